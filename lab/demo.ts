@@ -46,7 +46,7 @@ async function main(args: readonly string[]): Promise<number> {
   const options = parseOptions(args)
   const narrator = new Narrator(options.json ? process.stderr : process.stdout)
   const removed = cleanStale('demo', { alsoKept: options.clean })
-  if (removed.length > 0) narrator.say(`took away what was left of ${removed.length} earlier run(s)`)
+  if (removed.length > 0) narrator.print(`took away what was left of ${removed.length} earlier run(s)`)
   if (options.clean) return 0
 
   const environment = await prepare(options, narrator)
@@ -66,27 +66,27 @@ async function prepare(options: DemoOptions, narrator: Narrator): Promise<DemoEn
   let reason = options.loopback ? 'asked for' : whyNoNamespaces()
   const k3s = reason === null && options.k3s !== null ? await withBinary(options.k3s, narrator) : options.k3s
   try {
-    const say = (line: string): void => narrator.say(line)
+    const say = (line: string): void => narrator.print(line)
     if (reason === null) await installMissing('demo', say)
     if (reason === null && k3s?.hasKubelets === true) await installMissing('pods', say)
   } catch (error) {
-    narrator.say(narrator.warn(errorText(error)))
+    narrator.print(narrator.warn(errorText(error)))
     reason = 'packages are missing'
   }
   const program = await findProgram()
   try {
     if (reason === null) {
       const environment = await namespaces(program, nodes, k3s, rollout !== null)
-      narrator.say(`${nodes} machines in namespaces, on one switch, with the same configuration`)
+      narrator.print(`${nodes} machines in namespaces, on one switch, with the same configuration`)
       return environment
     }
   } catch (error) {
-    narrator.say(narrator.warn(errorText(error)))
+    narrator.print(narrator.warn(errorText(error)))
     reason = 'machines cannot be made here'
   }
   if (k3s !== null) throw new Error(`k3s needs machines of its own: ${reason}`)
   if (rollout !== null) throw new Error(`a rollout needs machines of its own: ${reason}`)
-  narrator.say(`${nodes} daemons on loopback addresses, without a mesh (${reason})`)
+  narrator.print(`${nodes} daemons on loopback addresses, without a mesh (${reason})`)
   return loopback(program, nodes)
 }
 
@@ -99,7 +99,7 @@ async function runScenario(
   const timings: Timings = { firstContactMs: null, formedMs: null, meshMs: null, distributionMs: null }
   const watch = new StatusWatch(() => environment.hosts, nodes > 5 ? 400 : 100)
   const checks: Check[] = []
-  watch.onChange((change) => narrator.tell(change))
+  watch.onChange((change) => narrator.reportChange(change))
   watch.onChange(({ atMs }) => {
     const { view } = watch
     if (hasContact(view)) timings.firstContactMs ??= atMs
@@ -118,28 +118,28 @@ async function runScenario(
         environment.timeoutMs,
       )
       .catch((error: unknown) => {
-        narrator.say(narrator.bad(errorText(error)))
+        narrator.print(narrator.bad(errorText(error)))
         for (const host of environment.hosts)
-          narrator.say(`${host.name}: ${host.log().split('\n').slice(-8).join('\n  ')}`)
+          narrator.print(`${host.name}: ${host.log().split('\n').slice(-8).join('\n  ')}`)
       })
     const { keys } = environment
     const formed = await finalChecks(environment, watch.view, keys)
     narrator.heading('The cluster')
-    narrator.say(clusterTable(environment.hosts, watch.view))
+    narrator.print(clusterTable(environment.hosts, watch.view))
     checks.push(...formed)
     if (options.chaos && formed.every((item) => item.ok)) {
       checks.push(...(await chaos(environment, watch, keys, narrator)))
       narrator.heading('The cluster afterwards')
-      narrator.say(clusterTable(environment.hosts, watch.view))
+      narrator.print(clusterTable(environment.hosts, watch.view))
     } else if (options.chaos) {
-      checks.push({ name: 'chaos', ok: false, seen: 'not begun: the cluster was not whole' })
+      checks.push({ name: 'chaos', ok: false, seen: 'skipped because the cluster was unhealthy' })
     }
     if (options.rollout !== null && environment.slots !== null) {
       const isHealthy = checks.every((item) => item.ok)
       checks.push(
         ...(isHealthy
           ? await rollout(environment, environment.slots, watch, options.rollout === 'bad', narrator)
-          : [{ name: 'rollout', ok: false, seen: 'not begun: the cluster was not whole' }]),
+          : [{ name: 'rollout', ok: false, seen: 'skipped because the cluster was unhealthy' }]),
       )
     }
   } finally {
@@ -159,11 +159,11 @@ async function runScenario(
 function summarise({ timings, checks, notChecked }: Report, narrator: Narrator): void {
   narrator.heading('Checks')
   for (const { name, ok, seen } of checks) {
-    narrator.say(
+    narrator.print(
       `${ok ? narrator.good('ok    ') : narrator.bad('FAILED')}  ${name}${seen === undefined ? '' : ` (${seen})`}`,
     )
   }
-  for (const name of notChecked) narrator.say(`${narrator.warn('not checked')}  ${name}`)
+  for (const name of notChecked) narrator.print(`${narrator.warn('not checked')}  ${name}`)
   narrator.heading('From the first start')
   const times = [
     ['first contact', timings.firstContactMs],
@@ -173,15 +173,15 @@ function summarise({ timings, checks, notChecked }: Report, narrator: Narrator):
   ] as const
   for (const [name, value] of times) {
     const seconds = value === null ? '-' : `${(value / 1_000).toFixed(2)} s`
-    narrator.say(`${name.padEnd(13)}  ${seconds.padStart(8)}`)
+    narrator.print(`${name.padEnd(13)}  ${seconds.padStart(8)}`)
   }
 }
 
 function keep(environment: DemoEnvironment, narrator: Narrator): void {
   environment.keep()
   narrator.heading('Left running')
-  for (const host of environment.hosts) narrator.say(`${host.name}: ${environment.enter(host)}`)
-  narrator.say('to end it: npm run demo -- --clean')
+  for (const host of environment.hosts) narrator.print(`${host.name}: ${environment.enter(host)}`)
+  narrator.print('to end it: npm run demo -- --clean')
 }
 
 process.exitCode = await runCommand(USAGE, main)

@@ -21,7 +21,7 @@ import { installMissing } from './machines/packages.ts'
 import { whyNoNamespaces } from './machines/privileges.ts'
 import { findProgram } from './machines/program.ts'
 import { cleanStale } from './machines/registry.ts'
-import { NotInTime, until } from './machines/until.ts'
+import { until, WaitTimeoutError } from './machines/until.ts'
 import { isDistributed, isReady, type LabView } from './machines/view.ts'
 import { describeView, StatusWatch } from './machines/watch.ts'
 import type { DatastoreServer } from './machines/writer.ts'
@@ -75,12 +75,12 @@ async function main(args: readonly string[]): Promise<number> {
   cleanStale('nemesis')
   const reason = whyNoNamespaces()
   if (reason !== null) throw new Error(`the nemesis needs machines, and none can be made here: ${reason}`)
-  await installMissing('lab', (line) => narrator.say(line))
+  await installMissing('lab', (line) => narrator.print(line))
   // Without libfaketime only the clock fault is left out.
-  await installMissing('nemesis', (line) => narrator.say(line)).catch((error: unknown) =>
-    narrator.say(narrator.warn(errorText(error))),
+  await installMissing('nemesis', (line) => narrator.print(line)).catch((error: unknown) =>
+    narrator.print(narrator.warn(errorText(error))),
   )
-  narrator.say(
+  narrator.print(
     `seed ${options.seed}, ${options.nodes} machines (again: npm run lab -- nemesis --seed ${options.seed})`,
   )
   const report = await run(options, narrator)
@@ -194,7 +194,7 @@ class Nemesis {
     }
     if (lanes.agents.length === 0) this.#leftOut.set('wipe', 'there are no agents')
     const schedule = this.#draw(lanes)
-    this.#narrator.say(`servers: ${lanes.servers.map(({ name }) => name).join(', ')}`)
+    this.#narrator.print(`servers: ${lanes.servers.map(({ name }) => name).join(', ')}`)
     const clients = new Clients(
       servers,
       keyValue(() => CREDENTIALS),
@@ -251,7 +251,7 @@ class Nemesis {
       fleet: this.#fleet,
       lanes,
       leader: () => this.#leader(lanes[lane]),
-      say: (host, text) => this.#narrator.event(this.#watch.elapsedMs(), host, text),
+      log: (host, text) => this.#narrator.event(this.#watch.elapsedMs(), host, text),
       pass: async (ms) => {
         await sleep(ms)
       },
@@ -308,7 +308,9 @@ class Nemesis {
     for (;;) {
       const isLast = this.#isOver
       this.#checker.lines(
-        this.#tails.flatMap(({ host, tail }) => tail.news().map((line) => ({ host: host.name, line }))),
+        this.#tails.flatMap(({ host, tail }) =>
+          tail.readNewEvents().map((line) => ({ host: host.name, line })),
+        ),
       )
       await this.#fleet.restartExited()
       if (isLast) return
@@ -320,8 +322,8 @@ class Nemesis {
     const result = await check(name, poll)
     this.#checks.push(result)
     if (!result.ok) {
-      this.#narrator.say(this.#narrator.bad(`${name}: ${result.seen ?? 'no'}`))
-      this.#narrator.say(describeView(this.#watch.view))
+      this.#narrator.print(this.#narrator.bad(`${name}: ${result.seen ?? 'no'}`))
+      this.#narrator.print(describeView(this.#watch.view))
     }
   }
 
@@ -332,16 +334,16 @@ class Nemesis {
 
 function printReport({ counts, leftOut, checks, seed, seconds }: Report, narrator: Narrator): void {
   narrator.heading('What happened')
-  for (const [name, count] of Object.entries(counts)) narrator.say(`${String(count).padStart(6)}  ${name}`)
+  for (const [name, count] of Object.entries(counts)) narrator.print(`${String(count).padStart(6)}  ${name}`)
   for (const [name, why] of Object.entries(leftOut))
-    narrator.say(`${narrator.warn('left out')}  ${name}: ${why}`)
+    narrator.print(`${narrator.warn('left out')}  ${name}: ${why}`)
   narrator.heading('Checks')
   for (const { name, ok, seen } of checks)
-    narrator.say(
+    narrator.print(
       `${ok ? narrator.good('ok    ') : narrator.bad('FAILED')}  ${name}${seen === undefined ? '' : ` (${seen})`}`,
     )
   const failed = checks.filter(({ ok }) => !ok).length
-  narrator.say(`\nseed ${seed}, ${seconds} s\n${checks.length - failed} passed, ${failed} failed`)
+  narrator.print(`\nseed ${seed}, ${seconds} s\n${checks.length - failed} passed, ${failed} failed`)
 }
 
 async function keepLogs(lab: Lab, directory: string): Promise<void> {
@@ -356,7 +358,7 @@ async function keepLogs(lab: Lab, directory: string): Promise<void> {
 
 /** Ignores a timeout, so that the run continues, and rethrows any other error. */
 function notInTime(error: unknown): null {
-  if (error instanceof NotInTime) return null
+  if (error instanceof WaitTimeoutError) return null
   throw error
 }
 

@@ -19,7 +19,7 @@ import { Site } from './sweep/site.ts'
 /** The approximate duration of one stage of the k3s startup. */
 const STAGE_MS = { fake: 1_000, real: 5_000 } as const
 
-const say = (line: string): void => console.log(`${process.uptime().toFixed(0).padStart(5)} s  ${line}`)
+const log = (line: string): void => console.log(`${process.uptime().toFixed(0).padStart(5)} s  ${line}`)
 
 async function main(args: readonly string[]): Promise<number> {
   const { seed, sizes, phases, timeoutMs, logs, real } = parseOptions(
@@ -28,17 +28,17 @@ async function main(args: readonly string[]): Promise<number> {
     randomInt(1, 1_000_000),
   )
   cleanStale('sweep')
-  await installMissing('lab', say)
-  if (real !== null) await installMissing('pods', say)
+  await installMissing('lab', log)
+  if (real !== null) await installMissing('pods', log)
   const program = await findProgram()
   const completed: Phase[] = []
   const onCut = ({ phase }: Cut, where: string): void =>
-    say(`cut ${completed.push(phase)}, ${phase}: ${where}`)
+    log(`cut ${completed.push(phase)}, ${phase}: ${where}`)
 
   for (const [index, hosts] of sizes.entries()) {
     // Each cluster has its own seed, so that it can be rerun alone.
     const own = seed + index
-    say(`--seed ${own} --nodes ${hosts}, on ${real?.first ?? 'the fake k3s'}`)
+    log(`--seed ${own} --nodes ${hosts}, on ${real?.first ?? 'the fake k3s'}`)
     const cuts = drawCuts(randomFrom(own, 'cuts'), hosts, STAGE_MS[real === null ? 'fake' : 'real']).filter(
       ({ step, phase }) => phases.includes(phase) && (step === 'form' || phases.includes(step)),
     )
@@ -52,17 +52,17 @@ async function main(args: readonly string[]): Promise<number> {
     })
     try {
       if (!lab.losesUnsynced) throw new Error('a true power cut needs loop devices')
-      await new Lifecycle(await Site.prepare(lab, program, real), { cuts, timeoutMs, onCut, say }).run()
+      await new Lifecycle(await Site.prepare(lab, program, real), { cuts, timeoutMs, onCut, log }).run()
     } catch (error) {
       for (const host of lab.hosts.slice(0, hosts)) await show(host, logs)
-      say(`FAILED after cut ${completed.length} (--seed ${own} --nodes ${hosts}): ${errorText(error)}`)
+      log(`FAILED after cut ${completed.length} (--seed ${own} --nodes ${hosts}): ${errorText(error)}`)
       return 1
     } finally {
       await lab.destroy()
     }
   }
   const counts = phases.map((phase) => `${phase} ${completed.filter((each) => each === phase).length}`)
-  say(`all ${completed.length} cuts passed: ${counts.join(', ')}`)
+  log(`all ${completed.length} cuts passed: ${counts.join(', ')}`)
   return 0
 }
 

@@ -22,7 +22,7 @@
 import { flagsOf, runCommand, UsageError, wholeNumber } from './campaign/flags.ts'
 import { messageText } from './engine/trace.ts'
 import { bootstrapModel } from './explore/bootstrap.ts'
-import { rivalsModel } from './explore/competing-leaders.ts'
+import { competingLeadersModel } from './explore/competing-leaders.ts'
 import { createCores, keysOf } from './explore/cores.ts'
 import { growingModel, leavingModel, planModel } from './explore/initial-states.ts'
 import type { Model, ModelBounds } from './explore/model.ts'
@@ -57,7 +57,7 @@ process.exitCode = await runCommand(USAGE, async (args) => {
     leavingModel(keys.slice(0, 3), bounds),
     growingModel(keys.slice(0, 3), 1, bounds),
     growingModel(keys.slice(0, 3), 2, bounds),
-    rivalsModel(keys, { ...bounds, crashes: 0 }),
+    competingLeadersModel(keys, { ...bounds, crashes: 0 }),
   ].filter(({ name }) => name.includes(values.only))
   if (models.length === 0) throw new UsageError(`no model's name contains ${JSON.stringify(values.only)}`)
   const results = models.map((model) => {
@@ -90,9 +90,10 @@ function nameOf(machine: number): string {
   return String.fromCharCode(97 + machine)
 }
 
-function textOf({ machine, heard, move, said }: SearchStep): string {
+function textOf({ machine, received, move, sent }: SearchStep): string {
   const names = (id: string): string => id.slice(0, 1)
-  const event = heard === null ? move : `hears ${nameOf(heard.from)}: ${messageText(heard.message, names)}`
-  const answers = said.map(({ to, message }) => `\n       to ${nameOf(to)}: ${messageText(message, names)}`)
+  const event =
+    received === null ? move : `hears ${nameOf(received.from)}: ${messageText(received.message, names)}`
+  const answers = sent.map(({ to, message }) => `\n       to ${nameOf(to)}: ${messageText(message, names)}`)
   return `${nameOf(machine)}  ${event}${answers.join('')}`
 }

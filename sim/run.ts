@@ -42,7 +42,7 @@ const USAGE = `usage: npm run sim -- [--fresh [--seeds N]] [--json]
 exit codes: 0 no violation, 1 a rule broke or nothing was proven, 2 wrong usage`
 
 /** One in this many seeds runs twice, to compare the digests. */
-const TWICE_EVERY = 50
+const RERUN_EVERY = 50
 
 process.exitCode = await runCommand(USAGE, async (args) => {
   const values = flagsOf(args, {
@@ -78,7 +78,7 @@ process.exitCode = await runCommand(USAGE, async (args) => {
   }
 
   const count = wholeNumber('seeds', seeds ?? '3000', 1)
-  const options = { first: values.first, twiceEvery: TWICE_EVERY }
+  const options = { first: values.first, rerunEvery: RERUN_EVERY }
   const started = performance.now()
   const tallies: Tally[] = []
   let required: readonly string[] = []
@@ -96,7 +96,7 @@ process.exitCode = await runCommand(USAGE, async (args) => {
       if (!values.json) console.log(`${count} seeds from ${first}, and the corpus`)
       tallies.push(await tallyOf(corpusSchedules(), options))
     }
-    tallies.push(...(await tallyInParallel({ from: first, count, twiceEvery: TWICE_EVERY })))
+    tallies.push(...(await tallyInParallel({ from: first, count, rerunEvery: RERUN_EVERY })))
   }
   const summary = summaryOf(tallies, (performance.now() - started) / 1000, required)
   if (values.json) console.log(JSON.stringify(summary))
@@ -144,7 +144,7 @@ async function replay(schedule: Schedule, everything: boolean): Promise<number> 
     `network ${JSON.stringify(network)}${byzantine === null ? '' : `, a Byzantine node ${JSON.stringify(byzantine)}`}`,
   )
   for (const fault of faults) console.log(`fault ${JSON.stringify(fault)}`)
-  const trace = createTrace((line) => console.log(line), { everything, hears: true })
+  const trace = createTrace((line) => console.log(line), { everything, showsReceived: true })
   const result = await runSchedule(schedule, trace)
   console.log(verdict(seed, result))
   return result.violation === null ? 0 : 1

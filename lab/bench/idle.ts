@@ -4,7 +4,7 @@ import * as z from 'zod'
 import { EXAMPLE_APP } from '../k3s/with-add-ons.ts'
 import { ADMINS, callAs } from '../kubernetes/administrator.ts'
 import type { LabHost } from '../machines/host.ts'
-import { bringRelease } from '../machines/released.ts'
+import { installRelease } from '../machines/released.ts'
 import { eventually, onePod, type RealParts, type Shop, withShop } from './apps/shop.ts'
 import { type Figure, figureOf } from './figure.ts'
 import { cpuSeconds, daemonProcesses, k3sProcess, residentMiB } from './process-cost.ts'
@@ -23,7 +23,7 @@ export const idle = (bench: Bench, parts: RealParts): Promise<Figure[]> =>
       await shop.apply('single', onePod('single'))
       await shop.untilWell()
       const before = await measure(shop, bench, 'previous release')
-      await shop.restartDaemons(bringRelease(shop.lab, bench))
+      await shop.restartDaemons(installRelease(shop.lab, bench))
       // In its first minutes, a daemon spends a fifth of its CPU time on compiling and on shrinking its heap.
       const now = await measure(shop, bench, 'this release', SETTLE_MS + 2_000 * bench.idleSeconds)
       await addApps(shop, 2, 10)

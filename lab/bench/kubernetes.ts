@@ -4,10 +4,10 @@
  */
 import { constants } from 'node:fs'
 import { join } from 'node:path'
-import { SKIP_PREFLIGHT, WITHOUT_PARTS as WITHOUT_PARTS_OF_K0S } from '../k0s/in-namespaces.ts'
+import { SKIP_PREFLIGHT, DISABLE_COMPONENTS as WITHOUT_PARTS_OF_K0S } from '../k0s/in-namespaces.ts'
 import { installK3s } from '../k3s/install.ts'
 import { provision } from '../k3s/provision.ts'
-import { WITHOUT_PARTS } from '../k3s/without-kubelet.ts'
+import { DISABLE_ADD_ONS } from '../k3s/without-kubelet.ts'
 import { ADMINS, type Admin } from '../kubernetes/administrator.ts'
 import type { LabHost } from '../machines/host.ts'
 import type { Lab } from '../machines/lab.ts'
@@ -43,7 +43,7 @@ export function kubernetesOf(env: NodeJS.ProcessEnv): BenchKubernetes {
     }
   }
   const k3s = fileIn(env, 'K3S_BIN')
-  const args = k3s === null ? [] : [WITHOUT_PARTS]
+  const args = k3s === null ? [] : [DISABLE_ADD_ONS]
   const program = k3s ?? `${SHARED_PATH}/k3s`
   return {
     ...{ kind: 'k3s', isReal: k3s !== null, program, args, admin: ADMINS.k3s },

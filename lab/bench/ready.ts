@@ -3,7 +3,7 @@
 import { type LabHost, outputOf } from '../machines/host.ts'
 import type { Lab } from '../machines/lab.ts'
 import type { MusterProgram } from '../machines/program.ts'
-import { bringRelease } from '../machines/released.ts'
+import { installRelease } from '../machines/released.ts'
 import { until } from '../machines/until.ts'
 import { type Figure, figureOf, spread } from './figure.ts'
 import { type Bench, startAll, untilReady, withLab, withPreviousRelease } from './setting.ts'
@@ -15,7 +15,7 @@ export const ready = (bench: Bench): Promise<Figure[]> =>
       const [host] = lab.hosts
       if (host === undefined) throw new Error('a host is needed')
       const current = host.program
-      const previous = bringRelease(lab, { program })
+      const previous = installRelease(lab, { program })
       const figures: Figure[] = []
       const compare = async (
         name: string,

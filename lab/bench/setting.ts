@@ -6,7 +6,7 @@ import { type ConfigurationOptions, configuration, newToken } from '../machines/
 import type { StartOptions } from '../machines/host.ts'
 import { createLab, type Lab } from '../machines/lab.ts'
 import type { MusterProgram } from '../machines/program.ts'
-import { RELEASE_BEFORE, release } from '../machines/released.ts'
+import { PREVIOUS_RELEASE, release } from '../machines/released.ts'
 import { isReady } from '../machines/view.ts'
 import { StatusWatch } from '../machines/watch.ts'
 
@@ -63,7 +63,7 @@ export async function startAll(
 }
 
 export async function withPreviousRelease<T>(use: (program: MusterProgram) => Promise<T>): Promise<T> {
-  const { program, directory } = await release(RELEASE_BEFORE)
+  const { program, directory } = await release(PREVIOUS_RELEASE)
   return await use(program).finally(() => rm(directory, { recursive: true }))
 }
 

@@ -16,7 +16,7 @@ export const BUNDLED = [process.execPath, join(ROOT, 'dist/muster.mjs')] as cons
 export interface BuiltDisk {
   readonly file: string
   readonly system: { readonly version: string }
-  readonly remarks: readonly string[]
+  readonly warnings: readonly string[]
 }
 
 /** Writes a cloud-config without operator keys for a single-machine cluster, and returns its path. */

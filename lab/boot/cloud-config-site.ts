@@ -131,7 +131,7 @@ export async function makeSite(
       lanOctet = NICS[nics].lan
       await machine.cutPower()
       await machine.powerOn([
-        ...lan.card(lanOctet),
+        ...lan.nicArguments(lanOctet),
         ...capture('lan'),
         ...NICS[nics].bare.flatMap(bareInterface),
       ])

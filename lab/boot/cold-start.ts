@@ -6,7 +6,7 @@
 import { execa } from 'execa'
 import { installMissing } from '../machines/packages.ts'
 import { BUNDLED } from './built-disk.ts'
-import { type Box, EncryptedSite } from './encrypted-site.ts'
+import { type EncryptedMachine, EncryptedSite } from './encrypted-site.ts'
 import { SlowTime } from './slow-time.ts'
 
 const STARTS = 3
@@ -18,17 +18,18 @@ const timed = (muster: string): string =>
   `${muster} --help >/dev/null; from=$(date +%s%3N); ${muster} --help >/dev/null; echo $(($(date +%s%3N) - from))`
 
 /** @returns the seconds from the kernel's start to muster's */
-async function start(box: Box): Promise<string> {
+async function start(box: EncryptedMachine): Promise<string> {
   await box.powerOn()
-  await box.shows('login:')
+  await box.waitForOutput('login:')
   await box.until(`[ $(${STARTED}) != 0 ]`)
   return (Number(await box.run(STARTED)) / 1e6).toFixed(1)
 }
 
 async function measure(site: EncryptedSite, image: string, names: string[], isSetUp: string): Promise<void> {
-  const boxes: Box[] = []
+  const boxes: EncryptedMachine[] = []
   for (const name of names) boxes.push(await site.install(name, image, { time }))
-  const all = <T>(action: (box: Box) => Promise<T>): Promise<T[]> => Promise.all(boxes.map(action))
+  const all = <T>(action: (box: EncryptedMachine) => Promise<T>): Promise<T[]> =>
+    Promise.all(boxes.map(action))
   await all(start)
   await all((box) => box.until(`sleep 2; ${isSetUp} && sync`))
   for (let count = 0; count < STARTS; count++)

@@ -17,7 +17,7 @@ export class ConsoleListener {
     return this.#machine.console.slice(this.#since)
   }
 
-  async hear(words: RegExp): Promise<void> {
+  async waitForOutput(words: RegExp): Promise<void> {
     const options = { timeoutMs: this.#timeoutMs, everyMs: 2_000 }
     await until(`${words} on the console`, () => words.test(this.output), options)
   }
@@ -27,6 +27,6 @@ export class ConsoleListener {
    * because the previous rollout's problem is logged again when it clears.
    */
   endOfRolloutStep(): Promise<void> {
-    return this.hear(/"event":"os\.(landed|halted)"/)
+    return this.waitForOutput(/"event":"os\.(landed|halted)"/)
   }
 }

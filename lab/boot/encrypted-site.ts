@@ -18,7 +18,7 @@ echo ready; exec sleep infinity`
 
 const interfaceOf = (name: string): string => `52:54:00:00:00:0${name}`
 
-export class Box {
+export class EncryptedMachine {
   readonly qemu: QemuMachine
   readonly #shell: SerialShell
   #from = 0
@@ -35,7 +35,7 @@ export class Box {
   }
 
   /** Waits for the text to appear after the previous match. */
-  async shows(text: string): Promise<void> {
+  async waitForOutput(text: string): Promise<void> {
     const describe = (): string => this.qemu.console.slice(-3_000)
     await until(text, () => this.qemu.console.includes(text, this.#from), {
       ...LONG_WAIT,
@@ -66,10 +66,10 @@ export class EncryptedSite implements AsyncDisposable {
   readonly #ending = new AsyncDisposableStack()
   readonly #lan = execa('unshare', ['--net', 'sh', '-ec', LAN], { reject: false })
   readonly #inside = ['--target', String(this.#lan.pid), '--net', '--']
-  readonly person = new RemoteOperator(['nsenter', ...this.#inside, ...BUNDLED], this.directory)
+  readonly operator = new RemoteOperator(['nsenter', ...this.#inside, ...BUNDLED], this.directory)
   #settings: string | null = null
   #first = 0
-  #endDhcp = async (): Promise<void> => undefined
+  #stopDhcp = async (): Promise<void> => undefined
 
   static async start(): Promise<EncryptedSite> {
     const site = new EncryptedSite()
@@ -112,7 +112,7 @@ export class EncryptedSite implements AsyncDisposable {
     await builder.muster('image', 'build', file, ...options, ...(machines === 1 ? ['--one-machine'] : []))
   }
 
-  async install(name: string, image: string, hardware: Partial<Hardware> = {}): Promise<Box> {
+  async install(name: string, image: string, hardware: Partial<Hardware> = {}): Promise<EncryptedMachine> {
     const shell = new SerialShell(this.path(`${name}.shell`))
     const nic = [
       ...['-netdev', `tap,id=lan,ifname=cable-${name},script=no,downscript=no`],
@@ -130,7 +130,7 @@ export class EncryptedSite implements AsyncDisposable {
       devices: [...nic, ...shell.port],
       networkOf: this.#lan.pid ?? 0,
     })
-    return new Box(this.#ending.use(qemu), shell)
+    return new EncryptedMachine(this.#ending.use(qemu), shell)
   }
 
   addressOf(name: string): string {
@@ -139,9 +139,9 @@ export class EncryptedSite implements AsyncDisposable {
 
   /** Restarts the DHCP server with a new address for every machine. */
   async renumber(): Promise<void> {
-    await this.#endDhcp()
+    await this.#stopDhcp()
     this.#first += 10
-    this.#endDhcp = this.#serve(
+    this.#stopDhcp = this.#serve(
       ...'dnsmasq --no-daemon --conf-file= --no-resolv --no-hosts --leasefile-ro --dhcp-authoritative'.split(
         ' ',
       ),
@@ -166,7 +166,7 @@ export class EncryptedSite implements AsyncDisposable {
   /** Waits until the status is ready, and lists exactly these disk problems for the machine. */
   async untilDiskProblems(name: string, codes: readonly string[]): Promise<void> {
     const isDiskProblem = (code: string): boolean => code.startsWith('disk.') && code.endsWith(`.${name}`)
-    await this.person.until(
+    await this.operator.until(
       `the problems [${codes}]`,
       ({ self, problems }) =>
         self.stage === 'ready' &&

@@ -9,7 +9,7 @@ import { createInterface } from 'node:readline'
 import { KairosEngine } from '../../src/host/os/engines/kairos/engine.ts'
 import { installedSlots } from '../../src/host/os/engines/kairos/installed.ts'
 import type { SlotDisk } from '../../src/host/os/engines/kairos/slot-disk.ts'
-import { type GuestMessage, type GuestOrder, orderSchema } from './serial.ts'
+import { type GuestCommand, type GuestMessage, guestCommandSchema } from './serial.ts'
 
 const SERIAL_PORT = '/dev/ttyS1'
 const output = openSync(SERIAL_PORT, 'w')
@@ -21,10 +21,10 @@ const installed = await installedSlots('/')
 const { layout } = installed
 const lines = createInterface({ input: createReadStream(SERIAL_PORT) })[Symbol.asyncIterator]()
 
-async function nextCommand(): Promise<GuestOrder> {
+async function nextCommand(): Promise<GuestCommand> {
   const { value, done } = await lines.next()
   if (done === true) throw new Error('the serial line has ended')
-  return orderSchema.parse(JSON.parse(value))
+  return guestCommandSchema.parse(JSON.parse(value))
 }
 
 let isStepwise = false
@@ -51,7 +51,7 @@ function stepwise(disk: SlotDisk): SlotDisk {
 
 const engine = new KairosEngine({ ...installed, disk: stepwise(installed.disk) })
 
-async function execute(order: GuestOrder): Promise<void> {
+async function execute(order: GuestCommand): Promise<void> {
   switch (order.verb) {
     case 'status':
       return
@@ -75,7 +75,7 @@ async function execute(order: GuestOrder): Promise<void> {
 }
 
 /** Damages a slot, as a user error or a failing disk would. */
-function corrupt({ slot, how }: Extract<GuestOrder, { verb: 'spoil' }>): void {
+function corrupt({ slot, how }: Extract<GuestCommand, { verb: 'spoil' }>): void {
   if (how === 'panics') {
     writeFileSync(`/oem/panics-${slot}`, '')
     execFileSync('sync')

@@ -3,7 +3,7 @@ import { copyFileSync, mkdtempSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import { execa } from 'execa'
 import { createSwitch, inNetworkOf, type Switch } from '../machines/switch.ts'
-import { beginSession, type Session } from './session.ts'
+import { type Session, startSession } from './session.ts'
 
 const MAIN = join(import.meta.dirname, '../../src/main.ts')
 /** The laptop uses the switch's own interface. */
@@ -59,12 +59,12 @@ export class InstallLan implements AsyncDisposable {
 
   /** QEMU's arguments for a machine that boots from the network; `number` starts at 1. */
   machine(number: number, firmware: 'BIOS' | 'UEFI'): readonly string[] {
-    if (firmware === 'BIOS') return this.card(number, 'bootindex=0')
-    return [...this.card(number), ...uefi(this.#directory)]
+    if (firmware === 'BIOS') return this.nicArguments(number, 'bootindex=0')
+    return [...this.nicArguments(number), ...uefi(this.#directory)]
   }
 
   /** Returns QEMU's arguments for the network interface only, by default for UEFI. */
-  card(number: number, option = 'romfile='): readonly string[] {
+  nicArguments(number: number, option = 'romfile='): readonly string[] {
     const lan = ['-netdev', `tap,id=lan,ifname=tap${number},script=no,downscript=no`]
     // OVMF has its own network stack, so the interface needs no boot ROM, and it skips a blank disk by itself.
     // With a bootindex, OVMF would delete all boot entries except QEMU's, including the installer's.
@@ -77,18 +77,18 @@ export class InstallLan implements AsyncDisposable {
   }
 
   /** Stops the site's DHCP server. */
-  endDhcp(): void {
+  stopDhcp(): void {
     this.#dhcp.kill()
   }
 
   /** Starts `muster image serve` on the laptop without a terminal, and waits until it is ready. */
   serve(image: string, ...more: readonly string[]): Promise<Session> {
-    return this.#ready(beginToServe(this.pid, image, '--interface', NIC, ...more))
+    return this.#ready(startImageServer(this.pid, image, '--interface', NIC, ...more))
   }
 
   /** Runs `muster image serve` on a pseudo-terminal. */
   serveAtTerminal(image: string): Promise<Session> {
-    return this.#ready(beginSession(serving(this.pid, image, '--interface', NIC), 'terminal'))
+    return this.#ready(startSession(serving(this.pid, image, '--interface', NIC), 'terminal'))
   }
 
   async #ready(session: Session): Promise<Session> {
@@ -97,7 +97,7 @@ export class InstallLan implements AsyncDisposable {
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
-    this.endDhcp()
+    this.stopDhcp()
     await this.#site.unplugAll()
     await this.#lan.unplugAll()
   }
@@ -107,8 +107,8 @@ export class InstallLan implements AsyncDisposable {
  * Runs `muster image serve`.
  * @param pid a process in the network of the laptop
  */
-export const beginToServe = (pid: number, ...args: readonly string[]): Session =>
-  beginSession(serving(pid, ...args), 'pipe')
+export const startImageServer = (pid: number, ...args: readonly string[]): Session =>
+  startSession(serving(pid, ...args), 'pipe')
 
 /** Keeps the contexts file next to the image, so that the contexts of the user who runs the tests stay unchanged. */
 const serving = (pid: number, ...args: readonly string[]): readonly string[] => [

@@ -19,7 +19,7 @@ const REMOTE_PORT = 7948
 
 export interface Lan extends AsyncDisposable {
   /** Returns QEMU's arguments for a machine's network interface. Machine numbers start at 1. */
-  card(machine: number): readonly string[]
+  nicArguments(machine: number): readonly string[]
   /** Forwarded addresses of the machines, in order. */
   readonly forwards: readonly string[]
 }
@@ -51,7 +51,7 @@ export async function startLan(
   )
   await until('the LAN', () => isOpen(ports[0] ?? 0))
   return {
-    card: (machine) => [
+    nicArguments: (machine) => [
       ...['-netdev', `socket,id=lan,connect=127.0.0.1:${hub.port}`],
       ...['-device', `virtio-net-pci,netdev=lan,mac=52:54:00:00:00:0${machine}`],
     ],

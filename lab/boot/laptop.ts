@@ -7,7 +7,7 @@ import { once } from 'node:events'
 import { appendFileSync, chmodSync, mkdirSync } from 'node:fs'
 import { join } from 'node:path'
 import { execa } from 'execa'
-import { beginSession, type Session } from './session.ts'
+import { type Session, startSession } from './session.ts'
 
 export const USER = 'anna'
 /** This script sets up the mount namespace in the laptop's directory, and keeps it alive until stdin closes. */
@@ -62,15 +62,15 @@ export class Laptop implements Disposable {
   }
 
   /** Starts a command on a terminal, in the user's home directory. */
-  begin(line: string): Session {
-    const session = beginSession(this.#asUser(line), 'terminal')
+  startCommand(line: string): Session {
+    const session = startSession(this.#asUser(line), 'terminal')
     void session.ended.then(() => appendFileSync(this.#transcript, `$ ${line}\n${session.text}\n`))
     return session
   }
 
   /** @returns what the terminal shows @throws if the command fails */
   async type(line: string): Promise<string> {
-    const session = this.begin(line)
+    const session = this.startCommand(line)
     const code = await session.ended
     if (code !== 0) throw new Error(`${line} ended with ${code}:\n${session.text}`)
     return session.text

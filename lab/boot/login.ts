@@ -23,7 +23,7 @@ export class SerialLogin implements Disposable {
     this.devices = ['-serial', `unix:${path}`]
     this.#server = createServer((line) => {
       this.#line = line
-      this.forget()
+      this.discardOutput()
       line.on('data', (bytes) => {
         this.#unread += bytes.toString()
       })
@@ -44,7 +44,7 @@ export class SerialLogin implements Disposable {
   }
 
   /** Discards the output of earlier boots. */
-  forget(): void {
+  discardOutput(): void {
     this.#unread = ''
   }
 

@@ -12,7 +12,7 @@ import { setTimeout } from 'node:timers/promises'
 import { execa } from 'execa'
 import { until } from '../machines/until.ts'
 import { type Board, boardArguments, qemuFor } from './board.ts'
-import { type GuestMessage, type GuestOrder, wordSchema } from './serial.ts'
+import { type GuestCommand, type GuestMessage, guestMessageSchema } from './serial.ts'
 import type { SlowTime } from './slow-time.ts'
 
 const MEMORY_MIB = 512
@@ -97,7 +97,7 @@ export class QemuMachine implements AsyncDisposable {
   }
 
   /** Returns the texts that appear unencrypted on the raw disk. The machine must be off. */
-  async readableOf(texts: readonly string[]): Promise<string[]> {
+  async findPlaintext(texts: readonly string[]): Promise<string[]> {
     const raw = join(this.#directory, 'disk.raw')
     await execa('qemu-img', ['convert', '-U', '-O', 'raw', this.#disk, raw])
     const search = 'tar --sparse -cP "$0" | LC_ALL=C grep -aFo -e "$1"; rm "$0"'
@@ -127,7 +127,7 @@ export class QemuMachine implements AsyncDisposable {
   }
 
   /** Resumes the saved machine. */
-  async goOn(): Promise<void> {
+  async resumeSnapshot(): Promise<void> {
     await this.powerOn(['-loadvm', SNAPSHOT_NAME])
   }
 
@@ -146,14 +146,14 @@ export class QemuMachine implements AsyncDisposable {
     return message
   }
 
-  async ask(order: GuestOrder): Promise<GuestMessage> {
+  async request(order: GuestCommand): Promise<GuestMessage> {
     this.#send(order)
     return this.#receive()
   }
 
   /** Sends a command to the guest program, and throws if it fails. */
-  async order(order: GuestOrder): Promise<Extract<GuestMessage, { kind: 'done' }>['status']> {
-    const message = await this.ask(order)
+  async runCommand(order: GuestCommand): Promise<Extract<GuestMessage, { kind: 'done' }>['status']> {
+    const message = await this.request(order)
     if (message.kind !== 'done') throw new Error(`${order.verb}: ${JSON.stringify(message)}`)
     return message.status
   }
@@ -164,13 +164,13 @@ export class QemuMachine implements AsyncDisposable {
   }
 
   /** Saves memory and disk, then powers off. */
-  async remember(): Promise<void> {
+  async saveSnapshot(): Promise<void> {
     await this.#monitor(`savevm ${SNAPSHOT_NAME}`)
     await this.cutPower()
   }
 
   /** Waits until the serial console shows the text after offset `from`. */
-  async shows(text: string, from = 0): Promise<void> {
+  async waitForOutput(text: string, from = 0): Promise<void> {
     await until(text, () => this.console.includes(text, from), {
       timeoutMs: BOOT_MS,
       describe: () => this.console.slice(-3_000),
@@ -291,7 +291,7 @@ export class QemuMachine implements AsyncDisposable {
     }
   }
 
-  #send(order: GuestOrder): void {
+  #send(order: GuestCommand): void {
     this.#serial?.write(`${JSON.stringify(order)}\n`)
   }
 
@@ -306,7 +306,7 @@ export class QemuMachine implements AsyncDisposable {
       const { value, done } = next
       if (done === true) throw new Error(`the machine went off; console:\n${this.console.slice(-3_000)}`)
       if (!value.startsWith('{')) continue
-      return wordSchema.parse(JSON.parse(value))
+      return guestMessageSchema.parse(JSON.parse(value))
     }
   }
 }

@@ -39,7 +39,7 @@ export class Rack implements AsyncDisposable {
     const lan = await startLan(count, registryPort)
     const machines = await Promise.all(
       Array.from({ length: count }, (_, i) =>
-        QemuMachine.on(directory, disk, { ...hardware, devices: lan.card(i + 1) }),
+        QemuMachine.on(directory, disk, { ...hardware, devices: lan.nicArguments(i + 1) }),
       ),
     )
     return new Rack(lan, machines, operator)
@@ -52,7 +52,7 @@ export class Rack implements AsyncDisposable {
 
   /** Waits until all machines form one ready cluster. */
   async ready(): Promise<StatusDocument> {
-    if (!this.#hasContext) await this.#operator.meet(this.#lan.forwards)
+    if (!this.#hasContext) await this.#operator.addContext(this.#lan.forwards)
     this.#hasContext = true
     return this.#operator.until(
       'one cluster of all machines',

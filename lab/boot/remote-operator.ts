@@ -51,7 +51,7 @@ export class RemoteOperator {
     })
   }
 
-  async meet(addresses: readonly string[]): Promise<void> {
+  async addContext(addresses: readonly string[]): Promise<void> {
     const add = ['context', 'add', CLUSTER, ...addresses, '--key', this.#key, '--yes']
     await until('a member that answers', async () => (await this.muster(...add)) !== '', {
       timeoutMs: TIMEOUT_MS,
@@ -59,7 +59,7 @@ export class RemoteOperator {
     })
   }
 
-  order(...args: readonly string[]): Promise<string> {
+  runCommand(...args: readonly string[]): Promise<string> {
     return this.muster('--cluster', CLUSTER, ...args)
   }
 
@@ -69,7 +69,7 @@ export class RemoteOperator {
       `${rollout?.number} ${rollout?.target} ${rollout?.isBack}`
     const before = nameOf(await this.until('an answer', () => true))
     // A busy machine may time out. Repeating a command that it did not accept is safe.
-    await until('the command is accepted', () => this.order(...command).then(() => true), {
+    await until('the command is accepted', () => this.runCommand(...command).then(() => true), {
       timeoutMs: TIMEOUT_MS,
       everyMs: PAUSE_MS,
     })
@@ -84,7 +84,7 @@ export class RemoteOperator {
     return until(
       what,
       async () => {
-        const text = await this.order('status', '--json')
+        const text = await this.runCommand('status', '--json')
         last = text
         const status = JSON.parse(text) as StatusDocument
         return holds(status) && status

@@ -4,7 +4,7 @@ import { slotStatusSchema } from '../../src/host/os/slot-engine.ts'
 
 const attempt = z.number().int().min(0)
 
-export const orderSchema = z.discriminatedUnion('verb', [
+export const guestCommandSchema = z.discriminatedUnion('verb', [
   z.strictObject({ verb: z.literal('status') }),
   z.strictObject({
     verb: z.literal('stage'),
@@ -23,12 +23,12 @@ export const orderSchema = z.discriminatedUnion('verb', [
   z.strictObject({ verb: z.literal('reboot') }),
   z.strictObject({ verb: z.literal('go') }),
 ])
-export type GuestOrder = z.infer<typeof orderSchema>
+export type GuestCommand = z.infer<typeof guestCommandSchema>
 
-export const wordSchema = z.discriminatedUnion('kind', [
+export const guestMessageSchema = z.discriminatedUnion('kind', [
   z.strictObject({ kind: z.literal('up'), version: z.string(), status: slotStatusSchema }),
   z.strictObject({ kind: z.literal('step'), name: z.string() }),
   z.strictObject({ kind: z.literal('done'), status: slotStatusSchema }),
   z.strictObject({ kind: z.literal('failed'), message: z.string() }),
 ])
-export type GuestMessage = z.infer<typeof wordSchema>
+export type GuestMessage = z.infer<typeof guestMessageSchema>

@@ -25,7 +25,7 @@ const READING_MS = 3_000
 const COLUMNS = 400
 
 /** Starts a command, either with pipes or on a pseudo-terminal from script(1). */
-export function beginSession(argv: readonly string[], where: 'terminal' | 'pipe'): Session {
+export function startSession(argv: readonly string[], where: 'terminal' | 'pipe'): Session {
   const line = `stty cols ${COLUMNS} rows 50 && exec ${argv.map(shellWord).join(' ')}`
   const [program = '', ...args] = where === 'pipe' ? argv : ['script', '-qefc', line, '/dev/null']
   const child = execa(program, args, { reject: false, all: true, env: { SHELL: '/bin/sh', TERM: 'xterm' } })

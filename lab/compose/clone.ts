@@ -3,7 +3,7 @@ import { existsSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import { execa } from 'execa'
 import type { StatusDocument } from '../../src/core/status/status.ts'
-import { command, filled } from '../manual/pages.ts'
+import { command, fillPlaceholders } from '../manual/pages.ts'
 import type { Engine } from './engine.ts'
 
 const ROOT = join(import.meta.dirname, '../..')
@@ -16,7 +16,7 @@ export const TIMEOUT_MS = 900_000
 export class Clone {
   readonly directory: string
   /** The documented commands that have been run. */
-  readonly typed = new Set<string>()
+  readonly commandsRun = new Set<string>()
   readonly #engine: Pick<Engine, 'env' | 'enter'>
 
   constructor(directory: string, engine: Pick<Engine, 'env' | 'enter'>) {
@@ -45,9 +45,9 @@ export class Clone {
   /** Runs the documented command with this prefix. No shell is used, so the command must be portable. */
   type(beginning: string, values: Readonly<Record<string, string>> = {}) {
     const { text } = command(PAGE, beginning)
-    this.typed.add(text)
+    this.commandsRun.add(text)
     return this.#start(
-      filled(text, values)
+      fillPlaceholders(text, values)
         .replace(/\bmuster(?=[_-])/g, PROJECT)
         .split(' '),
     )

@@ -113,7 +113,7 @@ export class Project {
     }
   }
 
-  async remains(): Promise<string[]> {
+  async leftovers(): Promise<string[]> {
     const own = ['--filter', `label=com.docker.compose.project=${this.#options.name}`]
     const found = [
       await this.docker('ps', '--all', '--quiet', ...own),

@@ -2,7 +2,7 @@
 import type { Project } from './containers.ts'
 
 /** Writes a key from the first container and reads it from the second. Each connects to the other's mesh address. */
-export type Through = (project: Project, first: string, second: string) => Promise<boolean>
+export type DatastoreCheck = (project: Project, first: string, second: string) => Promise<boolean>
 
 const addressOf = async (project: Project, container: string): Promise<string> =>
   (await project.status(container)).self.address ?? ''
@@ -21,7 +21,7 @@ call.on('timeout', () => call.destroy(new Error('no answer')))
 call.end(body)
 `
 
-export const throughEtcd: Through = async (project, first, second) => {
+export const throughEtcd: DatastoreCheck = async (project, first, second) => {
   const base64 = (text: string): string => Buffer.from(text).toString('base64')
   const [key, value] = [base64('through'), base64('the mesh')]
   const ask = async (container: string, peer: string, verb: string, body: object): Promise<string> => {
@@ -49,7 +49,7 @@ call.on('timeout', () => call.destroy(new Error('no answer')))
 call.end(body)
 `
 
-export const throughK3s: Through = async (project, first, second) => {
+export const throughK3s: DatastoreCheck = async (project, first, second) => {
   const ask = async (container: string, peer: string, method: string, more: readonly string[]) => {
     const [name = '', ...body] = more
     const url = `https://${await addressOf(project, peer)}:6443/api/v1/namespaces/default/configmaps${name}`

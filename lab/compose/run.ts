@@ -17,10 +17,10 @@ import { Project } from './containers.ts'
 import { throughEtcd, throughK3s } from './datastore-client.ts'
 import { type Engine, startEngine } from './engine.ts'
 import { type ComposeOptions, parseOptions, USAGE } from './options.ts'
-import { formsAndResumes, formsOfFive } from './scenarios.ts'
+import { formsAndResumes, formsWithFiveNodes } from './scenarios.ts'
 import { installTools } from './tools.ts'
 import { runWalkthrough } from './walkthrough.ts'
-import { doWithoutInternet, NODE_IN_IMAGE } from './without-internet.ts'
+import { NODE_IN_IMAGE, prepareOffline } from './without-internet.ts'
 
 const ROOT = join(import.meta.dirname, '../..')
 /** Must be on disk, because muster refuses a state directory on tmpfs. */
@@ -43,7 +43,7 @@ async function main(options: ComposeOptions): Promise<boolean> {
         if (options.kind === 'lab') return await runLab(checks, engine, directory, options.k3s)
         const clone = new Clone(join(directory, 'clone'), engine)
         await clone.checkOut()
-        const hasPods = await doWithoutInternet(clone.directory, process.env)
+        const hasPods = await prepareOffline(clone.directory, process.env)
         console.log(`with ${hasPods ? 'the real k3s' : 'the fake k3s, without pods'}`)
         await runWalkthrough(checks, clone, { isShort: options.isShort, hasPods })
       })
@@ -94,7 +94,7 @@ async function runLab(checks: Checks, { env }: Engine, directory: string, wanted
     k3s === null ? throughEtcd : throughK3s,
     runsAgents,
   )
-  if (runsAgents) await formsOfFive(checks, (await open('five', 5)).project)
+  if (runsAgents) await formsWithFiveNodes(checks, (await open('five', 5)).project)
 }
 
 async function programOfK3s({ binary }: K3s, directory: string): Promise<string> {

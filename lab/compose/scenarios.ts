@@ -4,7 +4,7 @@ import { until } from '../machines/until.ts'
 import { commonLeader, geneses, isDistributed, isReady, type LabView } from '../machines/view.ts'
 import type { Checks } from './checks.ts'
 import type { Project } from './containers.ts'
-import type { Through } from './datastore-client.ts'
+import type { DatastoreCheck } from './datastore-client.ts'
 import { found, type Needle, needleOfBytes, needleOfText, ProcessWatch } from './secrets.ts'
 
 /** Allows for the retry intervals of k3s on a busy host. */
@@ -15,7 +15,7 @@ export async function formsAndResumes(
   checks: Checks,
   project: Project,
   token: string,
-  through: Through,
+  through: DatastoreCheck,
   runsAgents: boolean,
 ): Promise<void> {
   const processes = new ProcessWatch()
@@ -46,7 +46,7 @@ export async function formsAndResumes(
   await checks.check('nothing is left after down', () => down(project))
 }
 
-export async function formsOfFive(checks: Checks, project: Project): Promise<void> {
+export async function formsWithFiveNodes(checks: Checks, project: Project): Promise<void> {
   await checks.check('five containers become ready', () => up(project, 5))
   await checks.check('they are one cluster, too', () => oneCluster(project, 5))
   await checks.check('nothing is left after down', () => down(project))
@@ -97,7 +97,7 @@ async function oneCluster(project: Project, nodes: number): Promise<string | fal
   return isOne && isReady(view, nodes) && isDistributed(view, nodes) && `genesis ${genesis.slice(0, 12)}`
 }
 
-async function writeAndRead(project: Project, through: Through): Promise<boolean> {
+async function writeAndRead(project: Project, through: DatastoreCheck): Promise<boolean> {
   const [first, second] = await project.containers()
   return first !== undefined && second !== undefined && through(project, first, second)
 }
@@ -199,7 +199,7 @@ async function keepsSecrets(project: Project, token: string, processes: readonly
 
 async function down(project: Project): Promise<boolean> {
   await project.compose('down', '--volumes', '--timeout', '5')
-  const left = await project.remains()
+  const left = await project.leftovers()
   if (left.length > 0) throw new Error(`still there: ${left.join(', ')}`)
   return true
 }

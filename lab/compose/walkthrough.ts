@@ -52,7 +52,9 @@ export async function runWalkthrough(checks: Checks, clone: Clone, options: Scen
   await checks.check('down --volumes leaves nothing', () => scenario.leavesNothing())
   if (holds && !options.isShort)
     await checks.check('every documented command was run', async () => {
-      const left = commandsIn(PAGE).filter(({ place, text }) => place === 'block' && !clone.typed.has(text))
+      const left = commandsIn(PAGE).filter(
+        ({ place, text }) => place === 'block' && !clone.commandsRun.has(text),
+      )
       assert.deepEqual(left, [])
     })
 }

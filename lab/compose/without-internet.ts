@@ -28,7 +28,7 @@ exec sh /opt/compose/node.sh`
 const SHOP_WITHOUT_PODS = 'apiVersion: v1\nkind: ConfigMap\nmetadata: {name: shop, namespace: default}\n'
 
 /** @returns whether the machines get the real k3s, which K3S_BIN names */
-export async function doWithoutInternet(clone: string, env: NodeJS.ProcessEnv): Promise<boolean> {
+export async function prepareOffline(clone: string, env: NodeJS.ProcessEnv): Promise<boolean> {
   const real = fileIn(env, 'K3S_BIN')
   const version = real === null ? OFFICIAL_K3S.tested.version : await k3sVersion(real)
   const k3s = real ?? (await installK3s(join(clone, 'k3s'), { version, node: NODE_IN_IMAGE }))

@@ -47,7 +47,7 @@ export async function chaos(
   )
   const killedAt = performance.now()
   await environment.kill(leader)
-  await run('another leader, known to every survivor', async () => {
+  await run('the remaining hosts agree on a new leader', async () => {
     await watch.until(
       'another leader',
       (view) => {
@@ -59,14 +59,14 @@ export async function chaos(
     return `after ${secondsSince(killedAt)}`
   })
   if (environment.distribution !== 'none') {
-    await run(`${environment.distribution} serves without it`, () =>
+    await run(`${environment.distribution} is available without the old leader`, () =>
       serves(environment, others, watch.view, keys, 'without-leader'),
     )
   }
   narrator.heading(`${leader.name} ${isReal ? 'gets power' : 'is started'} again`)
   await environment.revive(leader)
   await leader.startDaemon()
-  await run('it comes back as itself', async () => {
+  await run('the old leader rejoins with the same identity', async () => {
     await waitForAll(environment, watch)
     const after = watch.view.get(leader.index)?.self
     if (after?.id !== before?.id || after?.address !== before?.address) throw new Error('as someone else')
@@ -81,7 +81,7 @@ export async function chaos(
   narrator.heading(`${alone.name} is ${isReal ? 'cut off' : 'frozen (loopback cannot be cut)'}`)
   const id = watch.view.get(alone.index)?.self.id
   await environment.cutOff(alone)
-  await run('every other host sees it as silent', async () => {
+  await run('the other hosts report the disconnected host as unreachable', async () => {
     const at = performance.now()
     await watch.until(
       'it is reported as unreachable',
@@ -94,13 +94,13 @@ export async function chaos(
     return `after ${secondsSince(at)}`
   })
   if (environment.distribution !== 'none') {
-    await run(`${environment.distribution} serves without it, too`, () =>
+    await run(`${environment.distribution} is available without the disconnected host`, () =>
       serves(environment, rest, watch.view, keys, 'without-host'),
     )
   }
   narrator.heading(`${alone.name} ${isReal ? 'is connected' : 'goes on'} again`)
   await environment.heal(alone)
-  await run('everyone is ready, the cluster is the same', async () => {
+  await run('all hosts are ready again in the same cluster', async () => {
     await waitForAll(environment, watch)
     if (geneses(watch.view).join() !== genesis) throw new Error('another genesis')
     return genesis.slice(0, 12)

@@ -34,10 +34,10 @@ export async function finalChecks(
   const count = environment.hosts.length
   const addresses = [...view.values()].flatMap(({ self }) => self.address ?? [])
   const checks = [
-    await check('every host answers', () => view.size === count),
-    await check('one genesis, held by every host', () => only(geneses(view), 'genesis').slice(0, 12)),
-    await check('every host has an address of its own', () => new Set(addresses).size === count),
-    await check('one leader, known to every host', () => commonLeader(view) !== null),
+    await check('every host responds', () => view.size === count),
+    await check('all hosts have the same genesis', () => only(geneses(view), 'genesis').slice(0, 12)),
+    await check('every host has a unique address', () => new Set(addresses).size === count),
+    await check('all hosts agree on the leader', () => commonLeader(view) !== null),
     await check('every host is ready', () => isReady(view, count)),
   ]
   if (environment.kind === 'namespaces') {

@@ -2,7 +2,7 @@
 import { join } from 'node:path'
 import { installK3s } from '../k3s/install.ts'
 import { withKubelets } from '../k3s/provision.ts'
-import { WITHOUT_PARTS, withoutKubelet } from '../k3s/without-kubelet.ts'
+import { DISABLE_ADD_ONS, withoutKubelet } from '../k3s/without-kubelet.ts'
 import { configuration, newToken } from '../machines/configuration.ts'
 import type { K3s } from '../machines/distribution.ts'
 import type { LabHost } from '../machines/host.ts'
@@ -14,7 +14,7 @@ import { hasTool } from '../machines/packages.ts'
 import type { MusterProgram } from '../machines/program.ts'
 import { SLOTS_SETTINGS } from '../slots/slot-machines.ts'
 import { configMaps } from './config-maps.ts'
-import { type Slotted, slotted } from './rollout.ts'
+import { createSlotSetup, type SlotSetup } from './rollout.ts'
 
 export interface DemoEnvironment {
   readonly kind: 'namespaces' | 'loopback'
@@ -26,7 +26,7 @@ export interface DemoEnvironment {
   /** The timeout of each wait. A real Kubernetes on a busy host takes minutes longer than etcd. */
   readonly timeoutMs: number
   /** Null unless the machines boot from OS slots. */
-  readonly slots: Slotted | null
+  readonly slots: SlotSetup | null
   /** Starts the machine's daemon for the first time. */
   start(host: LabHost): Promise<void>
   /** Kills everything on the machine. */
@@ -56,7 +56,7 @@ export async function namespaces(
   const lab = await createLab({ name: 'demo', hosts: nodes, config, program, ownDirectories, ...kubelets })
   if (k3s?.binary === null) await installK3s(join(lab.directory, 'shared/k3s'), { version: 'v1.33.10+k3s1' })
   const hosts = [...lab.hosts]
-  const slots = hasSlots ? await slotted(lab) : null
+  const slots = hasSlots ? await createSlotSetup(lab) : null
   return {
     kind: 'namespaces',
     distribution: k3s === null ? 'etcd' : 'k3s',
@@ -88,7 +88,7 @@ export async function namespaces(
 
 function k3sSettings({ binary, hasKubelets }: K3s): Readonly<Record<string, unknown>> {
   if (binary === null) return { bin: `${SHARED_PATH}/k3s` }
-  return { bin: binary, ...(hasKubelets ? { args: [WITHOUT_PARTS] } : withoutKubelet(binary).settings) }
+  return { bin: binary, ...(hasKubelets ? { args: [DISABLE_ADD_ONS] } : withoutKubelet(binary).settings) }
 }
 
 function k3sNotChecked({ binary, hasKubelets }: K3s): string[] {
@@ -130,7 +130,7 @@ export async function loopback(program: MusterProgram, nodes: number): Promise<D
       'cuts in the network (loopback has no cables)',
       ...(distribution === 'none' ? ['etcd (etcd-server and etcd-client are not installed)'] : []),
     ],
-    keys: keyValue((host) => host.place.socket().replace(/\.sock$/, '.run/etcd')),
+    keys: keyValue((host) => host.access.socket().replace(/\.sock$/, '.run/etcd')),
     kill: (host) => lab.killAll(host),
     revive: async () => undefined,
     cutOff: async (host) => host.pause(),

@@ -19,10 +19,10 @@ const CACHE = join(import.meta.dirname, '../../node_modules/.cache/muster-demo')
 export async function withBinary(k3s: K3s, narrator: Narrator): Promise<K3s> {
   if (k3s.binary !== null) return k3s
   try {
-    const binary = await download((line) => narrator.say(line))
+    const binary = await download((line) => narrator.print(line))
     return { binary, hasKubelets: process.env.K3S_NODES === '1' }
   } catch (error) {
-    narrator.say(narrator.warn(`a fake takes the place of k3s: ${errorText(error)}`))
+    narrator.print(narrator.warn(`a fake takes the place of k3s: ${errorText(error)}`))
     return k3s
   }
 }

@@ -29,7 +29,7 @@ export class Narrator {
   readonly #last = new Map<number, StatusDocument>()
   #leader = ''
   /** For each host and kind of state: when it began, and whether it was printed. */
-  readonly #lasting = new Map<string, { text: string; sinceMs: number; isTold: boolean }>()
+  readonly #lasting = new Map<string, { text: string; sinceMs: number; isReported: boolean }>()
   /** The printed problems that are still active, by code, with the affected hosts. */
   readonly #problems = new Map<string, Set<number>>()
   /** The last printed wait reason. Usually all hosts wait for the same thing. */
@@ -39,19 +39,19 @@ export class Narrator {
     this.#stream = stream
   }
 
-  say(text: string): void {
+  print(text: string): void {
     this.#stream.write(`${text}\n`)
   }
 
   heading(text: string): void {
-    this.say(`\n${this.#style('bold', text)}`)
+    this.print(`\n${this.#style('bold', text)}`)
   }
 
   event(atMs: number, host: { readonly name: string; readonly index: number } | null, text: string): void {
     const time = `${(atMs / 1_000).toFixed(2).padStart(7)} s`
     const style = host === null ? 'bold' : (HOST_STYLES[(host.index - 1) % HOST_STYLES.length] ?? 'bold')
     const name = this.#style(style, (host?.name ?? 'cluster').padEnd(8))
-    this.say(`${this.#style('dim', time)}  ${name}  ${text}`)
+    this.print(`${this.#style('dim', time)}  ${name}  ${text}`)
   }
 
   good = (text: string): string => this.#style('green', text)
@@ -60,7 +60,7 @@ export class Narrator {
   strong = (text: string): string => this.#style('bold', text)
 
   /** Must be called on every poll, even without a change, to measure how long states last. */
-  tell({ host, before, after, atMs }: StatusChange): void {
+  reportChange({ host, before, after, atMs }: StatusChange): void {
     if (after === null) {
       this.event(atMs, host, this.warn('does not answer'))
       this.#forget(host.index)
@@ -164,11 +164,11 @@ export class Narrator {
   #lasts(key: string, text: string, atMs: number): boolean {
     const entry = this.#lasting.get(key)
     if (entry === undefined || entry.text !== text) {
-      this.#lasting.set(key, { text, sinceMs: atMs, isTold: false })
+      this.#lasting.set(key, { text, sinceMs: atMs, isReported: false })
       return false
     }
-    if (entry.isTold || atMs - entry.sinceMs < LASTING_MS) return false
-    entry.isTold = true
+    if (entry.isReported || atMs - entry.sinceMs < LASTING_MS) return false
+    entry.isReported = true
     return true
   }
 

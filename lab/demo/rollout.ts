@@ -9,7 +9,7 @@ import type { Lab } from '../machines/lab.ts'
 import { OriginServer } from '../machines/origin.ts'
 import { geneses, isDistributed, isReady, leaderHost } from '../machines/view.ts'
 import type { StatusChange, StatusWatch } from '../machines/watch.ts'
-import { DatastoreWriter, type Written } from '../machines/writer.ts'
+import { DatastoreWriter, type WriteStats } from '../machines/writer.ts'
 import { Downtimes } from '../slots/downtime.ts'
 import { type SlotMachines, slotMachines } from '../slots/slot-machines.ts'
 import { makeSystem, type SystemImage } from '../slots/system-image.ts'
@@ -18,7 +18,7 @@ import type { DemoEnvironment } from './environment.ts'
 import type { Narrator } from './narrator.ts'
 
 /** The additional parts of a demo whose machines boot from slots. */
-export interface Slotted {
+export interface SlotSetup {
   readonly machines: SlotMachines
   readonly origin: OriginServer
   make(version: string, diesOn: readonly string[]): SystemImage
@@ -28,11 +28,11 @@ export interface Slotted {
 const TIMEOUT_MS = 600_000
 const IMAGE_BYTES = 32 * 1024 * 1024
 
-export async function slotted(lab: Lab): Promise<Slotted> {
+export async function createSlotSetup(lab: Lab): Promise<SlotSetup> {
   const origin = await OriginServer.start(lab)
   const make = (version: string, diesOn: readonly string[]): SystemImage =>
     makeSystem(join(lab.directory, `${version}.img`), { version, diesOn: [...diesOn] }, IMAGE_BYTES)
-  const made: Slotted = {
+  const made: SlotSetup = {
     origin,
     make,
     listener: null,
@@ -48,7 +48,7 @@ export async function slotted(lab: Lab): Promise<Slotted> {
 
 export async function rollout(
   environment: DemoEnvironment,
-  slots: Slotted,
+  slots: SlotSetup,
   watch: StatusWatch,
   isBad: boolean,
   narrator: Narrator,
@@ -84,7 +84,7 @@ export async function rollout(
       narrator.event(watch.elapsedMs(), host, `boots ${version}`)
     },
   }
-  watch.onChange((change) => downs.saw(change))
+  watch.onChange((change) => downs.observe(change))
   watch.onChange(progressPrinter(watch, hosts, narrator))
 
   const words = [
@@ -95,9 +95,9 @@ export async function rollout(
     '--max-unavailable',
     '2',
   ]
-  narrator.say(`$ muster ${words.join(' ')}`)
+  narrator.print(`$ muster ${words.join(' ')}`)
   const ordered = await first.host.muster([...words, '--yes', '--why', 'the demo'])
-  narrator.say(`${ordered.stdout}${ordered.stderr}`.trim())
+  narrator.print(`${ordered.stdout}${ordered.stderr}`.trim())
   const checks: Check[] = []
   const run = async (
     name: string,
@@ -107,7 +107,7 @@ export async function rollout(
   }
 
   const wanted = isBad ? 'halted' : 'done'
-  await run(isBad ? 'it halts' : 'it reaches every machine', async () => {
+  await run(isBad ? 'the upgrade halts' : 'the upgrade reaches every machine', async () => {
     const at = performance.now()
     await watch.until(`the rollout is ${wanted}`, () => stateOf(watch) === wanted, TIMEOUT_MS)
     await watch.until('everyone is ready', (view) => isHealthy(view, hosts.length), TIMEOUT_MS)
@@ -116,32 +116,34 @@ export async function rollout(
   slots.listener = null
   const written = await writer.stop()
   const status = await first.host.muster(['rollout', 'status'])
-  narrator.say(`\n$ muster rollout status\n${status.stdout}`)
+  narrator.print(`\n$ muster rollout status\n${status.stdout}`)
 
   const versions = hosts.map((host) => machines.running(host))
   if (victim === undefined) {
     await run('every machine boots v2', () => versions.every((version) => version === 'v2'))
-    await run('servers go first, the leader last of them', () => inOrder(order, serving.length, leader))
+    await run('servers reboot before agents, and the leader is the last server', () =>
+      inOrder(order, serving.length, leader),
+    )
   } else {
     const reason = leaderStatus(watch.view)?.rollout?.reason ?? ''
-    await run(`it says why ${victim.name} fell back`, () => {
+    await run(`the status reports why ${victim.name} fell back`, () => {
       if (!reason.includes(`${victim.name}: died`)) throw new Error(reason)
       return reason
     })
-    await run(`${victim.name} is back with v1, without a person`, () => machines.running(victim) === 'v1')
-    await run('nobody is touched after it', () => order.at(-1) === victim)
+    await run(`${victim.name} falls back to v1 automatically`, () => machines.running(victim) === 'v1')
+    await run('no other machine reboots after the failure', () => order.at(-1) === victim)
   }
-  await run('never two servers are down', () => {
-    const { most } = downs
-    if (most.servers > 1) throw new Error(`${most.servers} were`)
-    return `at most ${most.servers} server, ${most.agents} agents`
+  await run('at most one server is down at a time', () => {
+    const { peak } = downs
+    if (peak.servers > 1) throw new Error(`${peak.servers} were`)
+    return `at most ${peak.servers} server, ${peak.agents} agents`
   })
   await run('no acknowledged write is lost', async () => {
     const lost = await writer.lost(first)
     if (lost.length > 0) throw new Error(`${lost.length} of ${written.acknowledged} are`)
     return writtenText(written)
   })
-  await run('the cluster is the same', () => geneses(watch.view).join() === genesis)
+  await run('the genesis is unchanged', () => geneses(watch.view).join() === genesis)
   return checks
 }
 
@@ -160,7 +162,7 @@ function inOrder(order: readonly LabHost[], servers: number, leader: number | nu
   return text
 }
 
-const writtenText = ({ acknowledged, failed, longestPauseMs }: Written): string =>
+const writtenText = ({ acknowledged, failed, longestPauseMs }: WriteStats): string =>
   `${acknowledged} written, ${failed} without an answer, the longest pause ${(longestPauseMs / 1_000).toFixed(1)} s`
 
 /** Returns a listener that prints a line whenever the leader reports a new rollout state for a machine. */

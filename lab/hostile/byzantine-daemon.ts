@@ -15,7 +15,7 @@ import { startNetwork } from '../../src/host/net/p2p/network.ts'
 import type { Network } from '../../src/host/net/p2p/types.ts'
 import { createCrypto } from '../../src/host/state/identity/crypto.ts'
 import { loadOrCreateIdentity } from '../../src/host/state/identity/identity.ts'
-import { answerTo, createForgeries, type Knowledge, learn } from './forgeries.ts'
+import { answerTo, createForgeries, learn, type ObservedCluster } from './forgeries.ts'
 import { breakFrames } from './frames.ts'
 
 /** The interval between messages to each peer, far below the flood limit. */
@@ -41,7 +41,7 @@ const keys = {
   wireguardKey: identity.wireguard.publicKey,
 }
 const random = randomFrom(1, 'liar')
-const known: Knowledge = {
+const known: ObservedCluster = {
   peers: new Set(),
   era: null,
   term: 0,

@@ -4,7 +4,7 @@
  * any founder can do.
  */
 
-import { boast, inventPlan, inventProposal } from '../../sim/actors/forgeries.ts'
+import { forgeBestServerRecord, inventPlan, inventProposal } from '../../sim/actors/forgeries.ts'
 import type { Keys } from '../../sim/engine/crypto.ts'
 import { randomBytes } from '../../sim/engine/crypto.ts'
 import type { Random } from '../../sim/engine/random.ts'
@@ -21,7 +21,7 @@ import { type NodeRecord, signRecord } from '../../src/core/base/record.ts'
 import type { CertifiedPlan } from '../../src/core/plan/plan.ts'
 import type { Message } from '../../src/core/protocol.ts'
 
-export interface Knowledge {
+export interface ObservedCluster {
   readonly peers: Set<NodeId>
   era: Digest | null
   term: Term | 0
@@ -30,7 +30,7 @@ export interface Knowledge {
   readonly expect: number
 }
 
-export function learn(known: Knowledge, message: Message): void {
+export function learn(known: ObservedCluster, message: Message): void {
   if (message.kind === 'digest') known.era = message.genesis ?? known.era
   if (message.kind === 'plan.share') {
     known.plan = message.certified
@@ -38,11 +38,11 @@ export function learn(known: Knowledge, message: Message): void {
   }
 }
 
-const recordOf = (keys: Keys, { networkId, expect }: Knowledge, id: NodeId, seq: number): NodeRecord =>
-  boast(keys, { id, seq, network: networkId, expect, name: 'liar' })
+const recordOf = (keys: Keys, { networkId, expect }: ObservedCluster, id: NodeId, seq: number): NodeRecord =>
+  forgeBestServerRecord(keys, { id, seq, network: networkId, expect, name: 'liar' })
 
 /** Forges promises, acceptances, a genesis and a plan. */
-export function answerTo(keys: Keys, random: Random, known: Knowledge, message: Message): Message[] {
+export function answerTo(keys: Keys, random: Random, known: ObservedCluster, message: Message): Message[] {
   const forged = keys.crypto.sign(randomBytes(random, 8))
   switch (message.kind) {
     case 'prepare': {
@@ -76,7 +76,7 @@ export function answerTo(keys: Keys, random: Random, known: Knowledge, message: 
   }
 }
 
-function inventedGenesis(keys: Keys, random: Random, known: Knowledge): Message {
+function inventedGenesis(keys: Keys, random: Random, known: ObservedCluster): Message {
   const peers = [...known.peers]
   const record = recordOf(keys, known, keys.id, 1)
   const { genesis, layers } = inventProposal(keys, random, peers, record, term(1))
@@ -89,7 +89,7 @@ function inventedGenesis(keys: Keys, random: Random, known: Knowledge): Message 
 export function createForgeries(
   keys: Keys,
   random: Random,
-  known: Knowledge,
+  known: ObservedCluster,
 ): readonly ((peer: NodeId) => Message)[] {
   const forged = (): Uint8Array => keys.crypto.sign(randomBytes(random, 8))
   const era = (): Digest => known.era ?? digest('e'.repeat(64))

@@ -4,8 +4,8 @@
  */
 import { existsSync, readdirSync, readFileSync, statSync } from 'node:fs'
 import { join } from 'node:path'
-import { scaled } from '../kubernetes/baked.ts'
-import { kindOf, type Owner, objectsIn, prune, type Written, write } from '../kubernetes/deploy.ts'
+import { scaled } from '../kubernetes/build-info.ts'
+import { kindOf, type ManifestObject, type Owner, objectsIn, prune, write } from '../kubernetes/deploy.ts'
 import { servedKinds } from '../kubernetes/discovery.ts'
 import { goErrorText, log } from '../kubernetes/log.ts'
 import type { Objects } from '../kubernetes/objects.ts'
@@ -71,14 +71,14 @@ export class Applier {
   }
 
   /** Continues after a rejected object, but then prunes nothing. Cluster-scoped objects are applied first. */
-  async #apply(name: string, wanted: readonly Written[]): Promise<void> {
+  async #apply(name: string, wanted: readonly ManifestObject[]): Promise<void> {
     const objects = this.#objects
     const owner: Owner = {
       label: 'k0s.k0sproject.io/stack',
       value: name,
       applied: 'k0s.k0sproject.io/last-applied-configuration',
     }
-    const rank = ({ metadata }: Written): number => Number(metadata.namespace !== undefined)
+    const rank = ({ metadata }: ManifestObject): number => Number(metadata.namespace !== undefined)
     const errors: string[] = []
     for (const object of wanted.toSorted((a, b) => rank(a) - rank(b))) {
       const kind = kindOf(await servedKinds(objects), object)

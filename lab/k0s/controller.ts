@@ -9,7 +9,7 @@ import { mkdirSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import * as z from 'zod'
-import { baked, scaled } from '../kubernetes/baked.ts'
+import { buildInfo, scaled } from '../kubernetes/build-info.ts'
 import { call } from '../kubernetes/https-client.ts'
 import { Fatal, goErrorText, log } from '../kubernetes/log.ts'
 import { Objects } from '../kubernetes/objects.ts'
@@ -40,7 +40,7 @@ export async function runController(flags: K0sFlags): Promise<void> {
   const isWorker = flags.is('enable-worker')
   await serveStatus(vars.socket, {
     Role: 'controller',
-    Version: baked.version,
+    Version: buildInfo.version,
     Workloads: isWorker,
     K0sVars: vars,
   })

@@ -39,7 +39,7 @@ export class K0sControllers {
 
   async #promote(): Promise<void> {
     const { etcd, stages } = this.#state
-    if (!stages.orders.promotes || !(await this.#leads())) return
+    if (!stages.injected.promotes || !(await this.#leads())) return
     const learner = (await etcd.members()).find(({ isLearner, name }) => isLearner && name !== '')
     if (learner === undefined) return
     try {
@@ -52,6 +52,6 @@ export class K0sControllers {
 
   async #watchNodes(): Promise<void> {
     if (!(await this.#leads())) return
-    for (const node of await this.#state.objects.list(NODES, '')) await this.#watch.look(node)
+    for (const node of await this.#state.objects.list(NODES, '')) await this.#watch.checkNode(node)
   }
 }

@@ -1,4 +1,4 @@
 /** Installs the fake k0s. */
-import { type Copy, installFake } from '../kubernetes/install.ts'
+import { type FakeOptions, installFake } from '../kubernetes/install.ts'
 
-export const installK0s = (path: string, copy: Copy): Promise<string> => installFake('k0s', path, copy)
+export const installK0s = (path: string, copy: FakeOptions): Promise<string> => installFake('k0s', path, copy)

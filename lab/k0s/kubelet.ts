@@ -8,11 +8,11 @@ import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { parse, stringify } from 'yaml'
 import * as z from 'zod'
-import { scaled } from '../kubernetes/baked.ts'
+import { scaled } from '../kubernetes/build-info.ts'
 import { call } from '../kubernetes/https-client.ts'
 import { goErrorText, log } from '../kubernetes/log.ts'
 import { KubeError, SECRETS } from '../kubernetes/objects.ts'
-import type { Pair } from '../kubernetes/pki.ts'
+import type { CertKeyPair } from '../kubernetes/pki.ts'
 import { checkLabels, Registration } from '../kubernetes/registration.ts'
 import { writeSynced } from '../kubernetes/synced-file.ts'
 import type { K0sControllerState } from './cluster-state.ts'
@@ -51,13 +51,13 @@ export class K0sKubelet {
     const { cluster } = Config.parse(parse(readFileSync(this.#vars.kubeletConfig, 'utf8'))).clusters[0]
     const ca = Buffer.from(cluster['certificate-authority-data'], 'base64').toString('utf8')
     const pem = readFileSync(this.#certificate, 'utf8')
-    const cert: Pair = { crt: pem, key: pem }
+    const cert: CertKeyPair = { crt: pem, key: pem }
     this.#servers = this.#isController ? ['https://127.0.0.1:6443'] : [...this.#remembered(), cluster.server]
     const reach = {
       url: () => this.#servers[0] ?? cluster.server,
       ca,
       cert,
-      onSilence: () => {
+      onUnreachable: () => {
         this.#servers = [...this.#servers.slice(1), ...this.#servers.slice(0, 1)]
       },
     }
@@ -77,7 +77,7 @@ export class K0sKubelet {
       reach,
     )
     await registration.register()
-    registration.beat()
+    registration.startHeartbeats()
     if (!this.#isController) this.#follow(reach.url, ca, cert)
   }
 
@@ -138,7 +138,7 @@ export class K0sKubelet {
   }
 
   /** Keeps `#servers` up to date. */
-  #follow(url: () => string, ca: string, cert: Pair): void {
+  #follow(url: () => string, ca: string, cert: CertKeyPair): void {
     const round = (): void => {
       call(`${url()}/api/v1/namespaces/default/endpoints/kubernetes`, { ca, cert })
         .then(({ text }) => {

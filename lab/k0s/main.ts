@@ -4,7 +4,7 @@
  */
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { baked } from '../kubernetes/baked.ts'
+import { buildInfo } from '../kubernetes/build-info.ts'
 import { runKubectl } from '../kubernetes/kubectl.ts'
 import { Fatal, goErrorText, log } from '../kubernetes/log.ts'
 import { K0sFlags } from './command-line.ts'
@@ -18,7 +18,7 @@ import { runWorker } from './worker.ts'
 async function main([command = '', ...args]: readonly string[]): Promise<void> {
   switch (command) {
     case 'version':
-      process.stdout.write(`${baked.version}\n`)
+      process.stdout.write(`${buildInfo.version}\n`)
       return
     case 'controller':
     case 'worker': {

@@ -4,7 +4,7 @@ import { chmodSync, existsSync, mkdirSync, readFileSync } from 'node:fs'
 import { isIP } from 'node:net'
 import { dirname, join } from 'node:path'
 import { stringify } from 'yaml'
-import { createAuthority, type Pair, type Subject, sign } from '../kubernetes/pki.ts'
+import { type CertKeyPair, createAuthority, type Subject, sign } from '../kubernetes/pki.ts'
 import { writeSynced } from '../kubernetes/synced-file.ts'
 import type { NodeConfig, Vars } from './settings.ts'
 
@@ -15,24 +15,24 @@ export function writePrivate(path: string, text: string): void {
   chmodSync(path, 0o640)
 }
 
-export const readPair = (path: string): Pair => ({
+export const readPair = (path: string): CertKeyPair => ({
   crt: readFileSync(`${path}.crt`, 'utf8'),
   key: readFileSync(`${path}.key`, 'utf8'),
 })
 
-function writePair(path: string, { crt, key }: Pair): void {
+function writePair(path: string, { crt, key }: CertKeyPair): void {
   writePrivate(`${path}.crt`, crt)
   writePrivate(`${path}.key`, key)
 }
 
 /** Loads the CA, or creates it if it is missing, like EnsureCA in k0s. */
-async function ensureAuthority(path: string, name: string): Promise<Pair> {
+async function ensureAuthority(path: string, name: string): Promise<CertKeyPair> {
   if (!existsSync(`${path}.crt`) || !existsSync(`${path}.key`)) writePair(path, await createAuthority(name))
   return readPair(path)
 }
 
 /** Reuses a certificate if the same CA signed it and it covers all hosts, like EnsureCertificate in k0s. */
-async function ensure(path: string, authority: Pair, subject: Subject): Promise<Pair> {
+async function ensure(path: string, authority: CertKeyPair, subject: Subject): Promise<CertKeyPair> {
   if (existsSync(`${path}.crt`)) {
     const found = new X509Certificate(readFileSync(`${path}.crt`))
     const isKnown = (subject.hosts ?? []).every((host) =>
@@ -84,7 +84,7 @@ export async function ensurePki(vars: Vars, { address, sans, port }: NodeConfig)
   writePrivate(vars.adminConfig, kubeconfig(`https://localhost:${port}`, authority.crt, admin))
 }
 
-export function kubeconfig(server: string, ca: string, { crt, key }: Pair): string {
+export function kubeconfig(server: string, ca: string, { crt, key }: CertKeyPair): string {
   const base64 = (text: string): string => Buffer.from(text).toString('base64')
   return stringify({
     apiVersion: 'v1',

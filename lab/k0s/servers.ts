@@ -6,7 +6,7 @@ import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import * as z from 'zod'
 import { certified } from '../kubernetes/access.ts'
-import { baked } from '../kubernetes/baked.ts'
+import { buildInfo } from '../kubernetes/build-info.ts'
 import { type ApiState, serveKubernetes } from '../kubernetes/kube-api.ts'
 import { Fatal, goErrorText, log } from '../kubernetes/log.ts'
 import { NODES } from '../kubernetes/objects.ts'
@@ -17,7 +17,7 @@ import { readPair } from './pki.ts'
 import { isValidJoinToken } from './tokens.ts'
 
 /** The Kubernetes version that k0s reports. For example, k0s v1.36.1+k0s.0 reports v1.36.1+k0s. */
-export const KUBERNETES = baked.version.replace(/(\+k0s).*/, '$1')
+export const KUBERNETES = buildInfo.version.replace(/(\+k0s).*/, '$1')
 
 type Handler = (request: IncomingMessage, path: string, body: string) => Promise<HttpAnswer>
 
@@ -36,7 +36,7 @@ async function serve(state: K0sControllerState, name: string, port: number, hand
     request.on('data', (chunk: Buffer) => chunks.push(chunk))
     request.on('end', async () => {
       const path = new URL(request.url ?? '/', 'https://server').pathname
-      await sleep(state.stages.orders.api.slowMs)
+      await sleep(state.stages.injected.api.slowMs)
       const answer = await handle(request, path, Buffer.concat(chunks).toString('utf8')).catch(
         (error: unknown) => failed(500, 'InternalError', goErrorText(error)),
       )

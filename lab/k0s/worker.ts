@@ -1,6 +1,6 @@
 /** `k0s worker`, which runs only a kubelet. */
 import { mkdirSync } from 'node:fs'
-import { baked } from '../kubernetes/baked.ts'
+import { buildInfo } from '../kubernetes/build-info.ts'
 import { Fatal, log } from '../kubernetes/log.ts'
 import type { K0sFlags } from './command-line.ts'
 import { K0sKubelet } from './kubelet.ts'
@@ -15,7 +15,12 @@ export async function runWorker(flags: K0sFlags): Promise<void> {
   mkdirSync(vars.data, { recursive: true, mode: 0o755 })
   for (const signal of ['SIGTERM', 'SIGINT'] as const) process.once(signal, () => process.exit(0))
   await stages.pass('start')
-  await serveStatus(vars.socket, { Role: 'worker', Version: baked.version, Workloads: true, K0sVars: vars })
+  await serveStatus(vars.socket, {
+    Role: 'worker',
+    Version: buildInfo.version,
+    Workloads: true,
+    K0sVars: vars,
+  })
   const kubelet = new K0sKubelet(vars, nodeSettings(flags), false)
   await kubelet.run(async () => {
     const given = tokenData(flags)

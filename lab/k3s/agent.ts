@@ -1,9 +1,9 @@
 /** `k3s agent`. Its stages are start → connected (the token matches the CA) → configured → node-registered. */
 import { setTimeout as sleep } from 'node:timers/promises'
 import * as z from 'zod'
-import { baked, scaled } from '../kubernetes/baked.ts'
+import { buildInfo, scaled } from '../kubernetes/build-info.ts'
 import { Fatal, goErrorText, log } from '../kubernetes/log.ts'
-import { askAs, authorityAt } from './introduction.ts'
+import { authorityAt, requestAs } from './join-request.ts'
 import { K3sKubelet } from './kubelet.ts'
 import { LoadBalancer } from './load-balancer.ts'
 import { startNetworkPolicies } from './network-policy.ts'
@@ -16,7 +16,7 @@ export async function runAgent(settings: K3sNodeSettings): Promise<void> {
   const stages = k3sStages(settings.dataDirectory)
   if (settings.token === '') throw new Fatal('--token is required')
   if (settings.server === '') throw new Fatal('--server is required')
-  log('info', `Starting k3s agent ${baked.version} (${baked.commit})`)
+  log('info', `Starting k3s agent ${buildInfo.version} (${buildInfo.commit})`)
   for (const signal of ['SIGTERM', 'SIGINT'] as const) process.once(signal, () => process.exit(0))
   await stages.pass('start')
   const balancer = new LoadBalancer(settings.dataDirectory, settings.server)
@@ -34,13 +34,13 @@ export async function runAgent(settings: K3sNodeSettings): Promise<void> {
   const waiting = (error: string): string =>
     `Waiting to retrieve agent configuration; server is not ready: ${error}`
   const config = await retry(5_000, waiting, async () =>
-    Config.parse(JSON.parse((await askAs('node', url, '/v1-k3s/config', ca, password)).text)),
+    Config.parse(JSON.parse((await requestAs('node', url, '/v1-k3s/config', ca, password)).text)),
   )
   checkFlannel(settings, config.FlannelBackend)
   makePodsNetwork(settings, config.FlannelBackend)
   await stages.pass('configured')
   const follow = (): void => {
-    askAs('node', url, '/v1-k3s/apiservers', ca, password)
+    requestAs('node', url, '/v1-k3s/apiservers', ca, password)
       .then(({ text }) => balancer.update(z.array(z.string()).parse(JSON.parse(text))))
       .catch((error: unknown) =>
         log('info', `Failed to retrieve list of apiservers from server: ${goErrorText(error)}`),
@@ -54,7 +54,7 @@ export async function runAgent(settings: K3sNodeSettings): Promise<void> {
   await kubelet.register()
   log('info', 'k3s agent is up and running')
   await stages.pass('node-registered')
-  kubelet.beat()
+  kubelet.startHeartbeats()
   if (config.DisableNPC === '') await startNetworkPolicies(kubelet)
 }
 

@@ -9,7 +9,7 @@ import { isIP } from 'node:net'
 import { dirname, join } from 'node:path'
 import { isDeepStrictEqual } from 'node:util'
 import * as z from 'zod'
-import { createAuthority, type Pair, type Subject, sign } from '../kubernetes/pki.ts'
+import { type CertKeyPair, createAuthority, type Subject, sign } from '../kubernetes/pki.ts'
 
 export const Authorities = z.record(z.string(), z.string())
 export type Authorities = Readonly<Record<string, string>>
@@ -33,7 +33,7 @@ export async function makeAuthorities(): Promise<Authorities> {
   return { ...Object.fromEntries(all), 'service.key': randomBytes(32).toString('hex') }
 }
 
-export function authorityOf(authorities: Authorities, name: keyof typeof NAMES): Pair {
+export function authorityOf(authorities: Authorities, name: keyof typeof NAMES): CertKeyPair {
   return { crt: authorities[`${name}.crt`] ?? '', key: authorities[`${name}.key`] ?? '' }
 }
 
@@ -57,7 +57,11 @@ const RENEWED_MS = 120 * 24 * 3_600_000
  * certificate file that a power cut has emptied.
  * @param path the path without `.crt` or `.key`
  */
-export async function keptCertificate(path: string, authority: Pair, subject: Subject): Promise<Pair> {
+export async function ensureCertificate(
+  path: string,
+  authority: CertKeyPair,
+  subject: Subject,
+): Promise<CertKeyPair> {
   checkKey(`${path}.key`)
   if (existsSync(`${path}.crt`) && existsSync(`${path}.key`)) {
     const kept = { crt: readFileSync(`${path}.crt`, 'utf8'), key: readFileSync(`${path}.key`, 'utf8') }

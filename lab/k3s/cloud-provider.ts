@@ -4,7 +4,7 @@
  */
 import { log } from '../kubernetes/log.ts'
 import { type Kube, NODES, type Objects } from '../kubernetes/objects.ts'
-import { PROVIDED } from '../kubernetes/registration.ts'
+import { PROVIDED_NODE_IP } from '../kubernetes/registration.ts'
 
 export const INTERNAL = 'k3s.io/internal-ip'
 export const EXTERNAL = 'k3s.io/external-ip'
@@ -12,10 +12,10 @@ export const HOSTNAME = 'k3s.io/hostname'
 
 const TYPES = { [INTERNAL]: 'InternalIP', [EXTERNAL]: 'ExternalIP', [HOSTNAME]: 'Hostname' } as const
 
-export async function keepAddresses(objects: Objects): Promise<void> {
+export async function syncNodeAddresses(objects: Objects): Promise<void> {
   for (const { metadata } of await objects.list(NODES, '')) {
     const { name, annotations = {} } = metadata
-    const provided = annotations[PROVIDED]
+    const provided = annotations[PROVIDED_NODE_IP]
     if (annotations[INTERNAL] === undefined) continue
     if (provided !== undefined && provided !== annotations[INTERNAL]) {
       const why = `failed to get node address from cloud provider that matches ip: ${provided}`

@@ -3,7 +3,7 @@
 import { existsSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import * as z from 'zod'
-import { isBefore } from '../kubernetes/baked.ts'
+import { isBefore } from '../kubernetes/build-info.ts'
 import type { EtcdGatewayClient } from '../kubernetes/etcd-gateway.ts'
 import type { Objects } from '../kubernetes/objects.ts'
 import { writeSynced } from '../kubernetes/synced-file.ts'
@@ -45,20 +45,20 @@ export async function saveBootstrap({
 }
 
 /** At startup, copies the bootstrap data from the datastore to disk, or to the datastore if it has none. */
-export async function settleBootstrap(state: K3sServerState): Promise<void> {
+export async function reconcileBootstrap(state: K3sServerState): Promise<void> {
   const { etcd, passwords, settings } = state
   const { directory } = settings
   const kept = await etcd.get(bootstrapKey(passwords.server))
   if (kept !== null) reconcilePasswd(directory, openBootstrap(passwords.server, kept.value).passwd)
   writePasswd(directory, passwords)
   if (kept === null) await saveBootstrap(state)
-  noteBootstrap(state)
+  recordBootstrap(state)
 }
 
 /** The path of a copy of the CAs in etcd's bootstrap data. The real k3s can read them while etcd is stopped. */
 const bootstrapCopyPath = (directory: string): string => join(directory, 'db/etcd/fake-bootstrap')
 
-export function noteBootstrap({ settings: { directory } }: K3sServerState): void {
+export function recordBootstrap({ settings: { directory } }: K3sServerState): void {
   if (existsSync(join(directory, 'db/etcd')))
     writeSynced(bootstrapCopyPath(directory), JSON.stringify(savedAuthorities(directory)))
 }

@@ -18,10 +18,10 @@ export class K3sFlags {
   /** Positional arguments. */
   readonly rest: string[] = []
   /** All arguments, as k3s records them in the Node's annotation. */
-  readonly told: readonly string[]
+  readonly nodeArgs: readonly string[]
 
   constructor(reported: readonly string[]) {
-    this.told = reported
+    this.nodeArgs = reported
   }
 
   add(name: string, value: string, isList: boolean): void {

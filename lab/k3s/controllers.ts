@@ -5,13 +5,13 @@
 import { hostname } from 'node:os'
 import { join } from 'node:path'
 import { announce, apiServers, every } from '../kubernetes/api-servers.ts'
-import { scaled } from '../kubernetes/baked.ts'
+import { scaled } from '../kubernetes/build-info.ts'
 import { makeCoreDns } from '../kubernetes/coredns.ts'
 import type { GatewayMember } from '../kubernetes/etcd-gateway.ts'
 import { goErrorText, log } from '../kubernetes/log.ts'
 import { ignoreMissing, NodeWatch, setCondition } from '../kubernetes/node-watch.ts'
 import { type Kube, NODES, SECRETS } from '../kubernetes/objects.ts'
-import { keepAddresses } from './cloud-provider.ts'
+import { syncNodeAddresses } from './cloud-provider.ts'
 import type { K3sServerState } from './cluster-state.ts'
 import { DeployController } from './deploy-controller.ts'
 import { passwordSecret } from './node-password.ts'
@@ -55,7 +55,7 @@ export class K3sControllers {
   }
 
   async #syncNodeAddresses(): Promise<void> {
-    if (await this.#leads()) await keepAddresses(this.#state.objects)
+    if (await this.#leads()) await syncNodeAddresses(this.#state.objects)
   }
 
   #every(ms: number, task: () => Promise<void>): void {
@@ -103,7 +103,7 @@ export class K3sControllers {
 
   async #reconcileLearner({ ID, name }: GatewayMember): Promise<void> {
     const { etcd, stages } = this.#state
-    if (!stages.orders.promotes) return
+    if (!stages.injected.promotes) return
     try {
       await etcd.promote(ID)
       log('info', `Promoted learner ${name}`)
@@ -141,8 +141,8 @@ export class K3sControllers {
     for (const node of await objects.list(NODES, '')) {
       if (node.metadata.deletionTimestamp === undefined) {
         await this.#finalize(node)
-        await this.#watch.look(node)
-      } else if (stages.orders.finishes) await this.#cleanUpDeletedNode(node)
+        await this.#watch.checkNode(node)
+      } else if (stages.injected.finishes) await this.#cleanUpDeletedNode(node)
     }
   }
 

@@ -2,7 +2,7 @@
  * Settings that must be equal on all servers. A joining server compares its values with those of the server that it
  * joins, and reports any differences. Older k3s releases lack some of these settings.
  */
-import { isSince } from '../kubernetes/baked.ts'
+import { isSince } from '../kubernetes/build-info.ts'
 import { Fatal, log } from '../kubernetes/log.ts'
 import type { K3sFlags } from './command-line.ts'
 

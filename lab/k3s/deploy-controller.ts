@@ -7,8 +7,8 @@ import { createHash } from 'node:crypto'
 import { existsSync, readdirSync, readFileSync, statSync } from 'node:fs'
 import { basename, join } from 'node:path'
 import { isDeepStrictEqual } from 'node:util'
-import { scaled } from '../kubernetes/baked.ts'
-import { existing, kindOf, objectsIn, prune, type Written, write } from '../kubernetes/deploy.ts'
+import { scaled } from '../kubernetes/build-info.ts'
+import { existing, kindOf, type ManifestObject, objectsIn, prune, write } from '../kubernetes/deploy.ts'
 import { servedKinds } from '../kubernetes/discovery.ts'
 import { goErrorText } from '../kubernetes/log.ts'
 import {
@@ -40,7 +40,7 @@ const FIXED: Readonly<Record<string, (object: Readonly<Record<string, unknown>>)
   DaemonSet: ({ spec }) => Object(spec).selector,
 }
 
-function mustReplace(old: Kube | null, next: Written): boolean {
+function mustReplace(old: Kube | null, next: ManifestObject): boolean {
   const fixed = FIXED[next.kind]
   return old !== null && fixed?.(next) !== undefined && !isDeepStrictEqual(fixed(old), fixed(next))
 }
@@ -98,7 +98,7 @@ export class DeployController {
     const content = readFileSync(path)
     const checksum = hashOf(content)
     if (!this.#isForced && Object(addon.spec).checksum === checksum) return
-    let wanted: Written[] | null = null
+    let wanted: ManifestObject[] | null = null
     try {
       wanted = objectsIn(content.toString())
       await this.#event(addon, 'Normal', 'ApplyingManifest', `Applying manifest at "${path}"`)
@@ -124,7 +124,7 @@ export class DeployController {
   }
 
   /** Like wrangler, this continues after a rejected object and still prunes. */
-  async #apply({ metadata }: Kube, wanted: readonly Written[]): Promise<void> {
+  async #apply({ metadata }: Kube, wanted: readonly ManifestObject[]): Promise<void> {
     const objects = this.#objects
     const owner = {
       label: 'objectset.rio.cattle.io/hash',

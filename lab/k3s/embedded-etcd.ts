@@ -19,19 +19,19 @@ import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import * as z from 'zod'
 import { API_SERVERS } from '../kubernetes/api-servers.ts'
-import { isBefore, scaled } from '../kubernetes/baked.ts'
-import { type EtcdEntry, EtcdGatewayClient, EtcdRefusal } from '../kubernetes/etcd-gateway.ts'
+import { isBefore, scaled } from '../kubernetes/build-info.ts'
+import { type EtcdEntry, EtcdGatewayClient, EtcdGatewayError } from '../kubernetes/etcd-gateway.ts'
 import { EtcdProcess } from '../kubernetes/etcd-process.ts'
 import { call } from '../kubernetes/https-client.ts'
 import { Fatal, goErrorText, log } from '../kubernetes/log.ts'
-import type { Pair } from '../kubernetes/pki.ts'
-import { type EtcdPlace, type EtcdStart, etcdArguments, restoreSnapshot } from './etcd-arguments.ts'
-import { endsInOrder, failed, OrderlyExit } from './orderly-exit.ts'
+import type { CertKeyPair } from '../kubernetes/pki.ts'
+import { type EtcdMemberConfig, type EtcdStart, etcdArguments, restoreSnapshot } from './etcd-arguments.ts'
+import { exitsGracefully, failed, GracefulExit } from './graceful-exit.ts'
 import type { ServerSettings } from './settings.ts'
 import type { K3sStages } from './stages.ts'
 
 /** How a joining server connects to an existing server. */
-export interface Introduction {
+export interface JoinTarget {
   readonly url: string
   readonly ca: string
   readonly password: string
@@ -43,10 +43,10 @@ export class EmbeddedEtcd {
   readonly #settings: ServerSettings
   readonly #stages: K3sStages
   readonly #etcdCa: string
-  readonly #cert: Pair
+  readonly #cert: CertKeyPair
   #process: EtcdProcess | null = null
 
-  constructor(settings: ServerSettings, stages: K3sStages, etcdCa: string, cert: Pair) {
+  constructor(settings: ServerSettings, stages: K3sStages, etcdCa: string, cert: CertKeyPair) {
     this.#settings = settings
     this.#stages = stages
     this.#etcdCa = etcdCa
@@ -59,7 +59,7 @@ export class EmbeddedEtcd {
     return `https://${this.#settings.address}:2380`
   }
 
-  async start(introduction: Introduction | null): Promise<void> {
+  async start(introduction: JoinTarget | null): Promise<void> {
     const { address } = this.#settings
     if (isInitialised(this.#settings)) {
       log('info', 'Starting etcd for existing cluster member')
@@ -120,7 +120,7 @@ export class EmbeddedEtcd {
     const done =
       // biome-ignore lint/suspicious/noTemplateCurlyInString: k3s' own message
       'Managed etcd cluster membership has been reset, restart without --cluster-reset flag now. Backup and delete ${datadir}/server/db on each peer etcd server and rejoin the nodes'
-    if (endsInOrder) throw new OrderlyExit(done)
+    if (exitsGracefully) throw new GracefulExit(done)
     log('info', done)
   }
 
@@ -171,7 +171,7 @@ export class EmbeddedEtcd {
     renameSync(sqlite, `${sqlite}.migrated`)
   }
 
-  async #join(introduction: Introduction): Promise<string[]> {
+  async #join(introduction: JoinTarget): Promise<string[]> {
     for (;;) {
       try {
         return await this.#addAsLearner(introduction)
@@ -180,7 +180,7 @@ export class EmbeddedEtcd {
         // k3s retries after these errors. Releases before May 2023 exit instead.
         const isRetryable =
           !isBefore(24) &&
-          error instanceof EtcdRefusal &&
+          error instanceof EtcdGatewayError &&
           /too many learner members|unhealthy cluster/.test(message)
         if (isRetryable) log('info', `Waiting for other members to finish joining etcd cluster: ${message}`)
         else if (error instanceof ListFailed)
@@ -191,7 +191,7 @@ export class EmbeddedEtcd {
     }
   }
 
-  async #addAsLearner({ url, ca, password }: Introduction): Promise<string[]> {
+  async #addAsLearner({ url, ca, password }: JoinTarget): Promise<string[]> {
     const { address, name: nodeName } = this.#settings
     const reply = await call(`${url}/db/info`, { ca, basic: { user: 'server', password } })
     if (reply.status !== 200) throw new ListFailed(`failed to get MemberList from server: ${reply.text}`)
@@ -239,14 +239,14 @@ export class EmbeddedEtcd {
     )
   }
 
-  #place(): EtcdPlace {
+  #place(): EtcdMemberConfig {
     const { address, directory, etcdArguments } = this.#settings
     return {
       name: this.name,
       address,
       dataDirectory: databaseDirectory(this.#settings),
       keys: join(directory, 'tls/etcd'),
-      more: etcdArguments,
+      extraArguments: etcdArguments,
     }
   }
 }

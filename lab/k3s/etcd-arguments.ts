@@ -2,16 +2,16 @@
 import { spawn } from 'node:child_process'
 import { rmSync } from 'node:fs'
 import { join } from 'node:path'
-import { baked } from '../kubernetes/baked.ts'
+import { buildInfo } from '../kubernetes/build-info.ts'
 import { log } from '../kubernetes/log.ts'
 
-export interface EtcdPlace {
+export interface EtcdMemberConfig {
   readonly name: string
   readonly address: string
   readonly dataDirectory: string
   /** The path of `server/tls/etcd`. */
   readonly keys: string
-  readonly more: readonly string[]
+  readonly extraArguments: readonly string[]
 }
 
 /** `new` and `join` pass an initial member list, `existing` uses etcd's WAL, and `reset` drops all other members. */
@@ -19,8 +19,8 @@ export type EtcdStart =
   | { readonly as: 'new' | 'reset' | 'existing' }
   | { readonly as: 'join'; readonly cluster: readonly string[] }
 
-export function etcdArguments(place: EtcdPlace, start: EtcdStart): string[] {
-  const { name, address, dataDirectory, keys, more } = place
+export function etcdArguments(place: EtcdMemberConfig, start: EtcdStart): string[] {
+  const { name, address, dataDirectory, keys, extraArguments } = place
   const peerUrl = `https://${address}:2380`
   const isReset = start.as === 'reset'
   const own = `${name}=${peerUrl}`
@@ -45,15 +45,15 @@ export function etcdArguments(place: EtcdPlace, start: EtcdStart): string[] {
     `--initial-cluster=${start.as === 'join' ? start.cluster.join(',') : own}`,
     `--initial-cluster-state=${start.as === 'new' || isReset ? 'new' : 'existing'}`,
     ...(isReset ? ['--force-new-cluster'] : []),
-    ...more,
+    ...extraArguments,
   ]
 }
 
 const LOOPBACK_CLIENT = 'https://127.0.0.1:2379'
 
 /** Makes a data directory with one member, as k3s does before a reset. */
-export async function restoreSnapshot(place: EtcdPlace, snapshot: string): Promise<void> {
-  log('info', `fake ${baked.version}: restoring ${snapshot}`)
+export async function restoreSnapshot(place: EtcdMemberConfig, snapshot: string): Promise<void> {
+  log('info', `fake ${buildInfo.version}: restoring ${snapshot}`)
   rmSync(place.dataDirectory, { recursive: true, force: true })
   const peerUrl = `https://${place.address}:2380`
   const args = [

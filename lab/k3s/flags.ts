@@ -2,7 +2,7 @@
  * The flags of k3s v1.35, by command and type. Each flag is also a key of config.yaml. The fake implements few of them,
  * but lists all so that it rejects the same flags as k3s.
  */
-import { isBefore } from '../kubernetes/baked.ts'
+import { isBefore } from '../kubernetes/build-info.ts'
 
 export type FlagKind = 'text' | 'boolean' | 'list'
 

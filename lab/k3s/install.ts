@@ -1,4 +1,4 @@
 /** Installs the fake k3s. */
-import { type Copy, installFake } from '../kubernetes/install.ts'
+import { type FakeOptions, installFake } from '../kubernetes/install.ts'
 
-export const installK3s = (path: string, copy: Copy): Promise<string> => installFake('k3s', path, copy)
+export const installK3s = (path: string, copy: FakeOptions): Promise<string> => installFake('k3s', path, copy)

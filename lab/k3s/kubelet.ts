@@ -3,7 +3,7 @@ import { randomBytes } from 'node:crypto'
 import { existsSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { baked, scaled } from '../kubernetes/baked.ts'
+import { buildInfo, scaled } from '../kubernetes/build-info.ts'
 import { call } from '../kubernetes/https-client.ts'
 import { goErrorText, log } from '../kubernetes/log.ts'
 import { checkLabels, Registration } from '../kubernetes/registration.ts'
@@ -57,8 +57,8 @@ export class K3sKubelet {
     await this.#registration().register()
   }
 
-  beat(): void {
-    this.#registration().beat()
+  startHeartbeats(): void {
+    this.#registration().startHeartbeats()
   }
 
   address(): Promise<string | null> {
@@ -66,14 +66,14 @@ export class K3sKubelet {
   }
 
   #registration(): Registration {
-    const { name, address, externalAddresses, dataDirectory, told } = this.#settings
+    const { name, address, externalAddresses, dataDirectory, nodeArgs } = this.#settings
     const { url, ca } = this.#supervisor
     if (this.#cert === null) throw new Error('the kubelet was not enrolled')
     const labels = ['node.kubernetes.io/instance-type=k3s', ...this.#settings.labels]
     const annotations = {
       [INTERNAL]: address,
       [HOSTNAME]: name,
-      'k3s.io/node-args': JSON.stringify(told),
+      'k3s.io/node-args': JSON.stringify(nodeArgs),
       // Without the flag, the Node keeps its previous external address.
       ...(externalAddresses.length > 0 ? { [EXTERNAL]: externalAddresses.join() } : {}),
     }
@@ -85,7 +85,7 @@ export class K3sKubelet {
         isInCloud: true,
         run: (image) => this.#containerd.run(image),
         sandboxError: this.#containerd.sandboxError,
-        version: baked.version,
+        version: buildInfo.version,
         images: join(dataDirectory, 'agent/images'),
         manifests: join(dataDirectory, 'agent/pod-manifests'),
       },

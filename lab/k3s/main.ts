@@ -4,12 +4,12 @@
  */
 import { writeFileSync } from 'node:fs'
 import { basename } from 'node:path'
-import { baked } from '../kubernetes/baked.ts'
+import { buildInfo } from '../kubernetes/build-info.ts'
 import { runKubectl } from '../kubernetes/kubectl.ts'
 import { Fatal, goErrorText, log } from '../kubernetes/log.ts'
 import { runAgent } from './agent.ts'
 import { readFlags } from './command-line.ts'
-import { OrderlyExit } from './orderly-exit.ts'
+import { GracefulExit } from './graceful-exit.ts'
 import { runServer } from './server.ts'
 import { KUBECONFIG, nodeSettings, serverSettings } from './settings.ts'
 import { runSnapshot } from './snapshot.ts'
@@ -21,7 +21,7 @@ async function main([command, ...args]: readonly string[]): Promise<void> {
     case '--version':
     case '-v':
       process.stdout.write(
-        `${basename(process.argv[1] ?? '')} version ${baked.version} (${baked.commit})\ngo version go1.24.5\n`,
+        `${basename(process.argv[1] ?? '')} version ${buildInfo.version} (${buildInfo.commit})\ngo version go1.24.5\n`,
       )
       return
     case 'ctr': {
@@ -62,7 +62,7 @@ function hideArguments(command: string): void {
 }
 
 main(process.argv.slice(2)).catch((error: unknown) => {
-  if (error instanceof OrderlyExit) {
+  if (error instanceof GracefulExit) {
     log('error', `Shutdown request received: ${JSON.stringify(error.message)}`)
     process.exit(0)
   }

@@ -4,10 +4,10 @@
  */
 import { networkInterfaces } from 'node:os'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { scaled } from '../kubernetes/baked.ts'
+import { scaled } from '../kubernetes/build-info.ts'
 import { goErrorText, log } from '../kubernetes/log.ts'
+import { failed } from './graceful-exit.ts'
 import type { K3sKubelet } from './kubelet.ts'
-import { failed } from './orderly-exit.ts'
 
 export async function startNetworkPolicies(kubelet: K3sKubelet): Promise<void> {
   const known = await addressInCluster(kubelet)

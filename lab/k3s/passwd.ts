@@ -5,7 +5,7 @@
 import { existsSync, readFileSync, statSync, utimesSync } from 'node:fs'
 import { join } from 'node:path'
 import * as z from 'zod'
-import { scaled } from '../kubernetes/baked.ts'
+import { scaled } from '../kubernetes/build-info.ts'
 import { Fatal, log } from '../kubernetes/log.ts'
 import type { K3sPasswords } from './access.ts'
 import { writePrivate } from './authorities.ts'

@@ -6,7 +6,7 @@ import { spawn } from 'node:child_process'
 import { mkdirSync, writeFileSync } from 'node:fs'
 import { networkInterfaces } from 'node:os'
 import { join } from 'node:path'
-import { isSince, scaled } from '../kubernetes/baked.ts'
+import { isSince, scaled } from '../kubernetes/build-info.ts'
 import { log } from '../kubernetes/log.ts'
 import type { K3sNodeSettings } from './settings.ts'
 

@@ -24,7 +24,7 @@ export const withKubelets = (binary: string): Pick<LabOptions, 'ownDirectories' 
 /** Uses drop-in files, because they apply to servers and agents, whatever arguments a test gives to k3s. */
 export async function provision(host: LabHost, binary: string): Promise<void> {
   const names = [SLEEP_IMAGE, await pauseImage(host, binary)]
-  await writeImages(join(host.place.stateDirectory, '../pause.tar'), [
+  await writeImages(join(host.access.stateDirectory, '../pause.tar'), [
     { names, files: [BUSYBOX], command: [BUSYBOX, 'sleep', '2147483647'] },
   ])
   const script = `mkdir -p ${IMAGES_PATH} ${dirname(CONTAINERD_PATH)} ${dirname(KUBELET_PATH)}

@@ -11,12 +11,12 @@ import { createServer } from 'node:https'
 import { dirname, join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { type Caller, certified } from '../kubernetes/access.ts'
-import { baked, minorOf, scaled } from '../kubernetes/baked.ts'
+import { buildInfo, minorOf, scaled } from '../kubernetes/build-info.ts'
 import { EtcdGatewayClient } from '../kubernetes/etcd-gateway.ts'
 import { type ApiState, serveKubernetes } from '../kubernetes/kube-api.ts'
 import { Fatal, goErrorText, log } from '../kubernetes/log.ts'
 import { Objects } from '../kubernetes/objects.ts'
-import type { Pair, Subject } from '../kubernetes/pki.ts'
+import type { CertKeyPair, Subject } from '../kubernetes/pki.ts'
 import { failed, respond } from '../kubernetes/response.ts'
 import { writeSynced } from '../kubernetes/synced-file.ts'
 import { callerOf } from './access.ts'
@@ -24,7 +24,7 @@ import {
   type Authorities,
   authorityOf,
   bootstrapKey,
-  keptCertificate,
+  ensureCertificate,
   makeAuthorities,
   saveAuthorities,
   savedAuthorities,
@@ -33,21 +33,15 @@ import {
 import {
   checkBootstrap,
   type K3sServerState,
-  noteBootstrap,
   openBootstrap,
-  settleBootstrap,
+  reconcileBootstrap,
+  recordBootstrap,
   storedAuthorities,
 } from './cluster-state.ts'
 import { K3sControllers } from './controllers.ts'
 import { compareCritical } from './critical.ts'
-import {
-  EmbeddedEtcd,
-  handleTombstone,
-  type Introduction,
-  isInitialised,
-  resetFlag,
-} from './embedded-etcd.ts'
-import { askAs, authorityAt } from './introduction.ts'
+import { EmbeddedEtcd, handleTombstone, isInitialised, type JoinTarget, resetFlag } from './embedded-etcd.ts'
+import { authorityAt, requestAs } from './join-request.ts'
 import { K3sKubelet } from './kubelet.ts'
 import { startNetworkPolicies } from './network-policy.ts'
 import { makePodsNetwork } from './pods-network.ts'
@@ -58,12 +52,12 @@ import { fullToken, parseToken } from './token.ts'
 
 export async function runServer(settings: ServerSettings): Promise<void> {
   const stages = k3sStages(settings.dataDirectory)
-  log('info', `Starting k3s ${baked.version} (${baked.commit})`)
+  log('info', `Starting k3s ${buildInfo.version} (${buildInfo.commit})`)
   mkdirSync(settings.directory, { recursive: true, mode: 0o700 })
   await stages.pass('start')
   checkVersion(settings)
   handleTombstone(settings)
-  const { authorities, password, introduction } = await prepared(settings)
+  const { authorities, password, joinTarget } = await prepared(settings)
   saveAuthorities(settings.directory, authorities)
   const etcdClient = await writeCertificates(settings, authorities)
   await stages.pass('bootstrapped')
@@ -83,12 +77,12 @@ export async function runServer(settings: ServerSettings): Promise<void> {
   endOnSignals(state)
   if (state.member !== null) {
     await sleep(scaled(2_000))
-    await state.member.start(introduction)
+    await state.member.start(joinTarget)
   }
   await stages.pass('etcd-started')
   await untilVoter(state)
   await checkToken(state)
-  await settleBootstrap(state)
+  await reconcileBootstrap(state)
   await stages.pass('voter')
   if (settings.disableApiServer) return
   await sleep(scaled(3_000))
@@ -110,7 +104,7 @@ export async function runServer(settings: ServerSettings): Promise<void> {
   await kubelet.enrol()
   await kubelet.register()
   await stages.pass('node-registered')
-  kubelet.beat()
+  kubelet.startHeartbeats()
   if (settings.critical.DisableNPC !== '') return
   try {
     await startNetworkPolicies(kubelet)
@@ -131,7 +125,7 @@ interface Prepared {
   readonly authorities: Authorities
   readonly password: string
   /** Null unless this server is joining an existing cluster. */
-  readonly introduction: Introduction | null
+  readonly joinTarget: JoinTarget | null
 }
 
 /** Loads the CAs from the disk, another server or the datastore, or generates new CAs. */
@@ -145,7 +139,7 @@ async function prepared(settings: ServerSettings): Promise<Prepared> {
       if (!settings.clusterReset) checkBootstrap(settings)
       const isComplete = saved !== null && !Object.values(saved).includes('')
       const authorities = isComplete ? saved : await authoritiesOfCluster(settings)
-      return { authorities, password: parseToken(token).password, introduction: null }
+      return { authorities, password: parseToken(token).password, joinTarget: null }
     }
     // With a server to join, `cluster-init` has no effect.
     if (datastore.endpoint === '' && server !== '') return await joining(settings)
@@ -156,11 +150,11 @@ async function prepared(settings: ServerSettings): Promise<Prepared> {
         return {
           authorities: openBootstrap(password, kept.value).authorities,
           password,
-          introduction: null,
+          joinTarget: null,
         }
     }
     if (settings.clusterInit) log('info', 'Managed etcd cluster initializing')
-    return { authorities: saved ?? (await makeAuthorities()), password, introduction: null }
+    return { authorities: saved ?? (await makeAuthorities()), password, joinTarget: null }
   } catch (error) {
     throw new Fatal(`starting kubernetes: preparing server: ${goErrorText(error)}`)
   }
@@ -181,13 +175,13 @@ async function joining(settings: ServerSettings): Promise<Prepared> {
   const ca = await authorityAt(url, token)
   log('info', 'Managed etcd cluster not yet initialized')
   const theirs = JSON.parse(
-    (await askAs('server', url, '/v1-k3s/config', ca, token.password)).text,
+    (await requestAs('server', url, '/v1-k3s/config', ca, token.password)).text,
   ) as Readonly<Record<string, unknown>>
   compareCritical(settings.critical, theirs)
   const authorities = JSON.parse(
-    (await askAs('server', url, '/v1-k3s/server-bootstrap', ca, token.password)).text,
+    (await requestAs('server', url, '/v1-k3s/server-bootstrap', ca, token.password)).text,
   ) as Authorities
-  return { authorities, password: token.password, introduction: { url, ca, password: token.password } }
+  return { authorities, password: token.password, joinTarget: { url, ca, password: token.password } }
 }
 
 function savedToken(directory: string): string {
@@ -198,12 +192,13 @@ function savedToken(directory: string): string {
 function checkVersion(settings: ServerSettings): void {
   const file = join(settings.directory, 'fake-version')
   const last = existsSync(file) ? minorOf(readFileSync(file, 'utf8')) : null
-  const now = minorOf(baked.version)
+  const now = minorOf(buildInfo.version)
   if (last !== null && settings.restorePath === '') {
-    if (now < last) throw new Fatal(`fake: these data were served by a later minor than ${baked.version}`)
-    if (now > last + 1) throw new Fatal(`fake: ${baked.version} leaves out a minor after what had these data`)
+    if (now < last) throw new Fatal(`fake: these data were served by a later minor than ${buildInfo.version}`)
+    if (now > last + 1)
+      throw new Fatal(`fake: ${buildInfo.version} leaves out a minor after what had these data`)
   }
-  writeSynced(file, baked.version)
+  writeSynced(file, buildInfo.version)
 }
 
 /** Exits after a delay if `cluster-cidr` has changed, as k3s does when it finds a pod CIDR outside that range. */
@@ -223,13 +218,13 @@ async function watchRange({ settings, member }: K3sServerState): Promise<void> {
 }
 
 /** @returns the client certificate for etcd */
-async function writeCertificates(settings: ServerSettings, authorities: Authorities): Promise<Pair> {
+async function writeCertificates(settings: ServerSettings, authorities: Authorities): Promise<CertKeyPair> {
   const hosts = settings.subjects
   const etcd = authorityOf(authorities, 'etcd/server-ca')
   const peer = authorityOf(authorities, 'etcd/peer-ca')
   const both = ['server', 'client'] as const
-  const keep = (name: string, authority: Pair, subject: Subject): Promise<Pair> =>
-    keptCertificate(join(settings.directory, 'tls', name), authority, subject)
+  const keep = (name: string, authority: CertKeyPair, subject: Subject): Promise<CertKeyPair> =>
+    ensureCertificate(join(settings.directory, 'tls', name), authority, subject)
   await keep('etcd/server-client', etcd, { commonName: 'etcd-server', hosts, uses: both })
   await keep('etcd/peer-server-client', peer, { commonName: 'etcd-peer', hosts, uses: both })
   await keep('serving-kube-apiserver', authorityOf(authorities, 'server-ca'), {
@@ -250,7 +245,7 @@ function assemble(
   stages: K3sStages,
   authorities: Authorities,
   password: string,
-  etcdClient: Pair,
+  etcdClient: CertKeyPair,
 ): K3sServerState {
   const { directory, datastore } = settings
   const { crt } = authorityOf(authorities, 'server-ca')
@@ -301,7 +296,7 @@ async function listen(state: K3sServerState): Promise<void> {
     request.on('end', async () => {
       const path = new URL(request.url ?? '/', 'https://server').pathname
       const body = Buffer.concat(chunks).toString('utf8')
-      const { slowMs } = stages.orders.api
+      const { slowMs } = stages.injected.api
       if (slowMs > 0) await sleep(slowMs)
       const answer = await supervise(state, request, path, body)
         .then(
@@ -324,7 +319,7 @@ const apiOf = (state: K3sServerState): ApiState => ({
   etcd: state.etcd,
   objects: state.objects,
   port: state.settings.port,
-  version: baked.version,
+  version: buildInfo.version,
   isApiUp: state.isApiUp,
   deleteNode: (name) => state.objects.markForDeletion(name),
 })
@@ -398,7 +393,7 @@ async function takeBootstrap(state: K3sServerState): Promise<void> {
   log('info', 'Cluster reset: backing up certificates directory')
   log('warning', 'Updating bootstrap data on disk from datastore')
   saveAuthorities(settings.directory, openBootstrap(passwords.server, kept.value).authorities)
-  noteBootstrap(state)
+  recordBootstrap(state)
 }
 
 async function checkToken({ etcd, passwords }: K3sServerState): Promise<void> {

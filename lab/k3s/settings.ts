@@ -8,7 +8,7 @@ import type { K3sFlags } from './command-line.ts'
 import { type Critical, criticalOf } from './critical.ts'
 
 export interface K3sNodeSettings {
-  readonly told: readonly string[]
+  readonly nodeArgs: readonly string[]
   readonly dataDirectory: string
   readonly name: string
   readonly address: string
@@ -55,7 +55,7 @@ export function nodeSettings(flags: K3sFlags): K3sNodeSettings {
   const flannelInterface = flags.text('flannel-iface')
   const configured = flags.list('node-ip')[0] ?? ''
   return {
-    told: flags.told,
+    nodeArgs: flags.nodeArgs,
     dataDirectory: flags.text('data-dir') || DATA_DIRECTORY,
     name: (flags.text('node-name') || hostname()).toLowerCase(),
     address: configured || (flannelInterface === '' ? ownAddress() : addressOf(flannelInterface)),

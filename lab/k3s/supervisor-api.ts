@@ -8,7 +8,7 @@ import { errorText } from '../../src/core/base/error-text.ts'
 import { releasesWith } from '../../src/core/kubernetes/releases.ts'
 import { type Caller, isOneOf, NODE } from '../kubernetes/access.ts'
 import { apiServers } from '../kubernetes/api-servers.ts'
-import { baked, isBefore } from '../kubernetes/baked.ts'
+import { buildInfo, isBefore } from '../kubernetes/build-info.ts'
 import { NODES } from '../kubernetes/objects.ts'
 import { sign } from '../kubernetes/pki.ts'
 import { failed, type HttpAnswer, json, text } from '../kubernetes/response.ts'
@@ -33,7 +33,7 @@ export async function supervise(
   // Old releases forward these paths to the API server, which does not know them.
   const isMissing =
     (path === '/v1-k3s/readyz' && isBefore(22)) ||
-    (path === '/v1-k3s/token' && releasesWith('token-rotation', baked.version) !== null)
+    (path === '/v1-k3s/token' && releasesWith('token-rotation', buildInfo.version) !== null)
   if (needed === undefined || isMissing) return null
   const isLocal = request.socket.remoteAddress?.endsWith('127.0.0.1') === true
   const caller = callerOf(request, state.passwords)
@@ -52,7 +52,7 @@ export async function supervise(
     case '/v1-k3s/readyz':
       return state.isApiUp ? text('ok') : failed(503, 'ServiceUnavailable', 'runtime core not ready')
     case '/v1-k3s/config':
-      return json({ ...state.settings.critical, Version: baked.version })
+      return json({ ...state.settings.critical, Version: buildInfo.version })
     case '/v1-k3s/apiservers':
       return json(await apiServers(state.etcd))
     case '/v1-k3s/token':

@@ -14,16 +14,16 @@ import {
   writeFileSync,
 } from 'node:fs'
 import { join } from 'node:path'
-import { baked } from '../kubernetes/baked.ts'
+import { buildInfo } from '../kubernetes/build-info.ts'
 import { Fatal } from '../kubernetes/log.ts'
 
 /** @param dataDirectory the value of --data-dir, which overrides the environment and the default */
 export function unpack(dataDirectory = process.env.K3S_DATA_DIR ?? '/var/lib/rancher/k3s'): void {
-  const checksum = createHash('sha256').update(baked.version).digest('hex')
+  const checksum = createHash('sha256').update(buildInfo.version).digest('hex')
   const own = join(dataDirectory, 'data', checksum)
   if (!existsSync(own)) extract(own, checksum)
   const program = join(own, 'bin/k3s')
-  if (readFileSync(program, 'utf8') !== baked.version)
+  if (readFileSync(program, 'utf8') !== buildInfo.version)
     throw new Fatal(`exec ${program} failed: exec format error`)
 }
 
@@ -31,7 +31,7 @@ function extract(own: string, checksum: string): void {
   // The real k3s uses a single temporary directory, protected by a lock.
   const temporary = `${own}-${process.pid}-tmp`
   mkdirSync(join(temporary, 'bin'), { recursive: true })
-  writeFileSync(join(temporary, 'bin/k3s'), baked.version)
+  writeFileSync(join(temporary, 'bin/k3s'), buildInfo.version)
   writeFileSync(join(temporary, 'bin/.sha256sums'), `${checksum}  k3s\n`)
   try {
     const current = join(own, '../current')

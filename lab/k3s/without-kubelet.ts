@@ -2,7 +2,7 @@
 import { spawnSync } from 'node:child_process'
 
 /** Add-ons whose images come from a registry. */
-export const WITHOUT_PARTS = '--disable=traefik,coredns,metrics-server,local-storage,servicelb'
+export const DISABLE_ADD_ONS = '--disable=traefik,coredns,metrics-server,local-storage,servicelb'
 
 interface WithoutKubelet {
   /** The arguments for running `k3s server` directly. */
@@ -15,7 +15,11 @@ interface WithoutKubelet {
 export function withoutKubelet(program: string): WithoutKubelet {
   const { stdout } = spawnSync(program, ['server', '--help'], { encoding: 'utf8' })
   const knowsEgress = stdout?.includes('--egress-selector-mode') === true
-  const args = ['--disable-agent', ...(knowsEgress ? ['--egress-selector-mode=cluster'] : []), WITHOUT_PARTS]
+  const args = [
+    '--disable-agent',
+    ...(knowsEgress ? ['--egress-selector-mode=cluster'] : []),
+    DISABLE_ADD_ONS,
+  ]
   return {
     serverArguments: [...args, '--flannel-backend=none', '--disable-network-policy'],
     settings: { flannel: 'none', args },

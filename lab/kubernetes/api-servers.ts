@@ -1,5 +1,5 @@
 /** API servers announce themselves in the datastore, as kube-apiserver does with its leases. */
-import { scaled } from './baked.ts'
+import { scaled } from './build-info.ts'
 import type { EtcdGatewayClient } from './etcd-gateway.ts'
 
 export const API_SERVERS = '/registry/masterleases/'

@@ -94,7 +94,7 @@ export async function definedKinds(objects: Objects): Promise<ResourceKind[]> {
     return versions.map(({ name }) => ({
       group: `/apis/${group}/${name}`,
       plural: names.plural,
-      place: `${group}/${names.plural}`,
+      keyPrefix: `${group}/${names.plural}`,
       isNamespaced: scope === 'Namespaced',
       kind: names.kind,
     }))
@@ -116,7 +116,7 @@ async function find(objects: Objects, path: string): Promise<Found | null> {
     kind: {
       group: `/apis/${group}/${wanted}`,
       plural: names.plural,
-      place: `${group}/${names.plural}`,
+      keyPrefix: `${group}/${names.plural}`,
       isNamespaced,
       kind: names.kind,
     },

@@ -7,17 +7,17 @@ import { admit } from './admission.ts'
 import { goErrorText, log } from './log.ts'
 import { apiVersionOf, Kube, KubeError, merge, type Objects, type ResourceKind } from './objects.ts'
 
-const Written = z.looseObject({
+const ManifestObject = z.looseObject({
   kind: z.string(),
   apiVersion: z.string().default(''),
   metadata: z
     .looseObject({ name: z.string().default(''), namespace: z.string().optional() })
     .default({ name: '' }),
 })
-export type Written = z.infer<typeof Written>
+export type ManifestObject = z.infer<typeof ManifestObject>
 
 /** Parses YAML 1.1 as Go does: the last duplicate key wins. A List is expanded into its items. */
-export function objectsIn(text: string): Written[] {
+export function objectsIn(text: string): ManifestObject[] {
   if (text.includes('\0')) throw new Error('yaml: control characters are not allowed')
   const options = { version: '1.1', uniqueKeys: false, logLevel: 'error' } as const
   return parseAllDocuments(text, options).flatMap((document) => {
@@ -29,7 +29,7 @@ export function objectsIn(text: string): Written[] {
     if (typeof value !== 'object') throw new Error(`json: cannot unmarshal ${typeof value} into Go value`)
     // The real error message also includes the whole document.
     if (!('kind' in value)) throw new Error(`Object 'Kind' is missing in '${json}'`)
-    return z.array(Written).parse('items' in value ? value.items : [value])
+    return z.array(ManifestObject).parse('items' in value ? value.items : [value])
   })
 }
 
@@ -47,7 +47,7 @@ export function manifestsIn(directory: string): Kube[] {
   })
 }
 
-export const kindOf = (kinds: readonly ResourceKind[], object: Written): ResourceKind | undefined =>
+export const kindOf = (kinds: readonly ResourceKind[], object: ManifestObject): ResourceKind | undefined =>
   kinds.find((each) => each.kind === object.kind && apiVersionOf(each) === object.apiVersion)
 
 /** How an applier marks its objects. */
@@ -75,7 +75,7 @@ export async function write(
   objects: Objects,
   kind: ResourceKind,
   namespace: string,
-  object: Written,
+  object: ManifestObject,
   { label, value, applied, annotations }: Owner,
 ): Promise<void> {
   const { name, resourceVersion } = object.metadata
@@ -118,7 +118,7 @@ function removed(last: unknown, next: unknown): object {
 export async function prune(
   objects: Objects,
   kind: ResourceKind,
-  wanted: readonly Written[],
+  wanted: readonly ManifestObject[],
   { label, value }: Owner,
 ): Promise<void> {
   for (const { metadata } of await objects.list(kind, '')) {

@@ -4,11 +4,11 @@ import { Agent, request } from 'node:https'
 import { createInterface } from 'node:readline'
 import * as z from 'zod'
 import { call } from './https-client.ts'
-import type { Pair } from './pki.ts'
+import type { CertKeyPair } from './pki.ts'
 
 /** An error with etcd's message, such as `etcdserver: too many learner members in cluster`. */
-export class EtcdRefusal extends Error {
-  override readonly name = 'EtcdRefusal'
+export class EtcdGatewayError extends Error {
+  override readonly name = 'EtcdGatewayError'
 }
 
 export interface GatewayMember {
@@ -37,10 +37,10 @@ export interface EtcdChange extends EtcdEntry {
 export class EtcdGatewayClient {
   readonly #endpoints: readonly string[]
   readonly #ca: string
-  readonly #cert: Pair
+  readonly #cert: CertKeyPair
   readonly #agent: Agent
 
-  constructor(endpoints: readonly string[], ca: string, cert: Pair) {
+  constructor(endpoints: readonly string[], ca: string, cert: CertKeyPair) {
     this.#endpoints = endpoints
     this.#ca = ca
     this.#cert = cert
@@ -182,10 +182,10 @@ export class EtcdGatewayClient {
           timeoutMs,
         })
         if (status === 200) return JSON.parse(text)
-        throw new EtcdRefusal(refusalOf(status, text))
+        throw new EtcdGatewayError(refusalOf(status, text))
       } catch (error) {
         last = error
-        if (error instanceof EtcdRefusal) break
+        if (error instanceof EtcdGatewayError) break
       }
     }
     throw last

@@ -1,6 +1,6 @@
 /** Runs Debian's etcd for a fake, as a child process that exits even if its parent gets SIGKILL. */
 import { type ChildProcess, spawn } from 'node:child_process'
-import { scaled } from './baked.ts'
+import { scaled } from './build-info.ts'
 
 const ETCD = '/usr/bin/etcd'
 

@@ -5,7 +5,7 @@
  */
 import * as z from 'zod'
 import { type Caller, isOneOf, NODE } from './access.ts'
-import { isBefore } from './baked.ts'
+import { isBefore } from './build-info.ts'
 import { BUDGETS, type Kube, KubeError, type Objects, PODS } from './objects.ts'
 
 const Pod = z.looseObject({
@@ -69,7 +69,7 @@ export async function evict(
   }
   const counts = !['Succeeded', 'Failed', 'Pending'].includes(pod.status.phase)
   if (counts && pod.metadata.deletionTimestamp === undefined) await checkBudget(objects, pod)
-  await endPod(objects, namespace, name)
+  await terminatePod(objects, namespace, name)
   return { kind: 'Status', apiVersion: 'v1', metadata: {}, status: 'Success', code: 201 }
 }
 
@@ -97,7 +97,7 @@ async function checkBudget(objects: Objects, { metadata: { namespace, name, labe
 }
 
 /** Marks the pod as terminating, for its kubelet to remove. A pod without a Node is deleted immediately. */
-export async function endPod(objects: Objects, namespace: string, name: string): Promise<void> {
+export async function terminatePod(objects: Objects, namespace: string, name: string): Promise<void> {
   const pod = Pod.parse(await objects.get(PODS, namespace, name))
   if (pod.spec.nodeName === '') {
     await objects.delete(PODS, namespace, name)

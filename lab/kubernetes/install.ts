@@ -3,7 +3,7 @@ import { chmodSync, mkdirSync, renameSync, writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import { build } from 'esbuild'
 
-export interface Copy {
+export interface FakeOptions {
   readonly version: string
   /** The multiplier for all intervals. The default of 0.1 runs ten times as fast as the real program. */
   readonly timeScale?: number
@@ -38,7 +38,7 @@ async function program(kind: 'k3s' | 'k0s'): Promise<string> {
 export async function installFake(
   kind: 'k3s' | 'k0s',
   path: string,
-  { version, timeScale = 0.1, node = process.execPath }: Copy,
+  { version, timeScale = 0.1, node = process.execPath }: FakeOptions,
 ): Promise<string> {
   const baked = JSON.stringify({ version, commit: commitOf(version), timeScale })
   const text = `#!${node}\nconst FAKE = ${baked}\n${await program(kind)}`

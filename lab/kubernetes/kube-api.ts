@@ -8,7 +8,7 @@ import { apiServers } from './api-servers.ts'
 import { checkDefinition, serveCustom } from './custom-resources.ts'
 import { discover, selected } from './discovery.ts'
 import type { EtcdGatewayClient } from './etcd-gateway.ts'
-import { checkNodeChange, endPod, evict, forbidden, podsOf } from './eviction.ts'
+import { checkNodeChange, evict, forbidden, podsOf, terminatePod } from './eviction.ts'
 import {
   apiVersionOf,
   DEFINITIONS,
@@ -25,7 +25,7 @@ import { failed, type HttpAnswer, json } from './response.ts'
 import type { StartStages } from './stages.ts'
 
 export interface ApiState {
-  readonly stages: Pick<StartStages, 'orders'>
+  readonly stages: Pick<StartStages, 'injected'>
   readonly etcd: Pick<EtcdGatewayClient, 'get' | 'list'>
   readonly objects: Objects
   readonly port: number
@@ -59,7 +59,7 @@ export async function serveKubernetes(
 }
 
 async function readiness(state: ApiState, path: string): Promise<HttpAnswer> {
-  const isFailureInjected = state.stages.orders.api.refuse.includes(path)
+  const isFailureInjected = state.stages.injected.api.refuse.includes(path)
   const isEtcdHealthy = await state.etcd.get('/registry/health').then(
     () => true,
     () => false,
@@ -212,6 +212,6 @@ async function remove(
   const pod = await state.objects.get(kind, namespace, name).catch(() => null)
   if (pod?.metadata.finalizers?.length) return state.objects.markForDeletion(name, kind, namespace)
   if (isAtOnce) return state.objects.delete(kind, namespace, name)
-  await endPod(state.objects, namespace, name)
+  await terminatePod(state.objects, namespace, name)
   return state.objects.get(kind, namespace, name).catch(() => Kube.parse({ metadata: { name } }))
 }

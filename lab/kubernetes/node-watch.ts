@@ -1,5 +1,5 @@
 /** Marks unresponsive Nodes as Unknown, like the Kubernetes node controller. Runs on the leading server. */
-import { scaled } from './baked.ts'
+import { scaled } from './build-info.ts'
 import { type Kube, KubeError, NODES, NodeStatus, type Objects } from './objects.ts'
 
 export class NodeWatch {
@@ -11,7 +11,7 @@ export class NodeWatch {
     this.#objects = objects
   }
 
-  async look(node: Kube): Promise<void> {
+  async checkNode(node: Kube): Promise<void> {
     const now = performance.now()
     const ready = NodeStatus.parse(node.status ?? {}).conditions.find(({ type }) => type === 'Ready')
     const text = String(ready?.lastHeartbeatTime)

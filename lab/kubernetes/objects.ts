@@ -45,7 +45,7 @@ export interface ResourceKind {
   readonly group: string
   readonly plural: string
   /** The etcd key prefix below /registry/. */
-  readonly place: string
+  readonly keyPrefix: string
   readonly isNamespaced: boolean
   readonly kind: string
 }
@@ -54,14 +54,14 @@ const CORE = '/api/v1'
 export const NODES: ResourceKind = {
   group: CORE,
   plural: 'nodes',
-  place: 'minions',
+  keyPrefix: 'minions',
   isNamespaced: false,
   kind: 'Node',
 }
 const namespaced = (kind: string, plural: string, group = CORE): ResourceKind => ({
   group,
   plural,
-  place: plural,
+  keyPrefix: plural,
   isNamespaced: true,
   kind,
 })
@@ -72,7 +72,7 @@ export const BUDGETS = namespaced('PodDisruptionBudget', 'poddisruptionbudgets',
 export const DEFINITIONS: ResourceKind = {
   group: '/apis/apiextensions.k8s.io/v1',
   plural: 'customresourcedefinitions',
-  place: 'apiextensions.k8s.io/customresourcedefinitions',
+  keyPrefix: 'apiextensions.k8s.io/customresourcedefinitions',
   isNamespaced: false,
   kind: 'CustomResourceDefinition',
 }
@@ -269,8 +269,8 @@ const isRecord = (value: unknown): value is Record<string, unknown> =>
 
 const keyOf = (kind: ResourceKind, namespace: string, name: string): string =>
   kind.isNamespaced && namespace !== ''
-    ? `/registry/${kind.place}/${namespace}/${name}`
-    : `/registry/${kind.place}/${name}`
+    ? `/registry/${kind.keyPrefix}/${namespace}/${name}`
+    : `/registry/${kind.keyPrefix}/${name}`
 
 /** Serialises the object without its resourceVersion, which is the revision of the etcd key. */
 function stored(object: Kube): string {

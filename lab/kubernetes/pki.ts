@@ -10,12 +10,12 @@ const YEAR_MS = 365 * 24 * 3600 * 1000
 const engine = webcrypto as unknown as Crypto
 
 /** A certificate and its key in PEM format. */
-export interface Pair {
+export interface CertKeyPair {
   readonly crt: string
   readonly key: string
 }
 
-export async function createAuthority(name: string): Promise<Pair> {
+export async function createAuthority(name: string): Promise<CertKeyPair> {
   const keys = await engine.subtle.generateKey(ALGORITHM, true, ['sign', 'verify'])
   const certificate = await x509.X509CertificateGenerator.createSelfSigned(
     {
@@ -47,7 +47,7 @@ export interface Subject {
   readonly uses: readonly ('server' | 'client')[]
 }
 
-export async function sign(authority: Pair, subject: Subject): Promise<Pair> {
+export async function sign(authority: CertKeyPair, subject: Subject): Promise<CertKeyPair> {
   const issuer = new x509.X509Certificate(authority.crt)
   const signingKey = await engine.subtle.importKey(
     'pkcs8',

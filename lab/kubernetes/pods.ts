@@ -6,7 +6,7 @@ import { type Admin, callAs } from './administrator.ts'
 
 const NAMESPACE = '/api/v1/namespaces/default'
 
-export interface PodsOf {
+export interface PodsOptions {
   readonly server: LabHost
   readonly admin: Admin
   readonly kubectl: readonly string[]
@@ -14,9 +14,9 @@ export interface PodsOf {
 }
 
 export class Pods {
-  readonly #of: PodsOf
+  readonly #of: PodsOptions
 
-  constructor(of: PodsOf) {
+  constructor(of: PodsOptions) {
     this.#of = of
   }
 
@@ -59,7 +59,7 @@ export class Pods {
     return server.exec([...kubectl, 'logs', name], { timeoutMs })
   }
 
-  looks<T>(what: string, poll: () => Promise<T>) {
+  waitFor<T>(what: string, poll: () => Promise<T>) {
     const { server, timeoutMs } = this.#of
     const describe = () => server.log().split('\n').slice(-25).join('\n')
     return until(what, poll, { timeoutMs, everyMs: 500, describe })
@@ -67,7 +67,7 @@ export class Pods {
 
   /** Creates the object with retries, because a new namespace briefly rejects pods. */
   #make(kind: string, body: object): Promise<unknown> {
-    return this.looks(`it takes ${JSON.stringify(body)}`, async () => {
+    return this.waitFor(`it takes ${JSON.stringify(body)}`, async () => {
       const { server, admin } = this.#of
       const { status, text } = await callAs(server, admin, 'POST', `${NAMESPACE}/${kind}`, body)
       if (status !== 201 && status !== 409) throw new Error(text)

@@ -3,11 +3,11 @@ import { existsSync, readdirSync, readFileSync, statSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import * as z from 'zod'
-import { baked, minorOf, scaled } from './baked.ts'
+import { buildInfo, minorOf, scaled } from './build-info.ts'
 import { manifestsIn } from './deploy.ts'
 import { type Call, call, type HttpsReply } from './https-client.ts'
 import { Fatal, goErrorText, log } from './log.ts'
-import type { Pair } from './pki.ts'
+import type { CertKeyPair } from './pki.ts'
 
 export interface NodeIdentity {
   readonly name: string
@@ -34,9 +34,9 @@ export interface NodeIdentity {
 export interface KubeletConnection {
   readonly url: () => string
   readonly ca: string
-  readonly cert: Pair
-  onSilence?(): void
-  onAnswer?(): void
+  readonly cert: CertKeyPair
+  onUnreachable?(): void
+  onReachable?(): void
 }
 
 const Located = z.object({
@@ -46,7 +46,7 @@ const Located = z.object({
   }),
 })
 /** The annotation in which the kubelet passes its address to the cloud provider. */
-export const PROVIDED = 'alpha.kubernetes.io/provided-node-ip'
+export const PROVIDED_NODE_IP = 'alpha.kubernetes.io/provided-node-ip'
 
 const Pods = z.object({
   items: z.array(
@@ -97,7 +97,7 @@ export class Registration {
   }
 
   /** Starts the heartbeats and the pod sync loop. A deleted Node is not registered again until the next start. */
-  beat(): void {
+  startHeartbeats(): void {
     const round = (): void => {
       this.#report({ status: { conditions: [ready()] } })
         .then(() => this.#mirror())
@@ -129,8 +129,8 @@ export class Registration {
     if (!isInCloud) return
     const { metadata, status } = Located.parse(JSON.parse(reply.text))
     const isLocated = status.addresses.length > 0
-    if (isLocated && metadata.annotations[PROVIDED] === address) return
-    const annotations = { [PROVIDED]: address }
+    if (isLocated && metadata.annotations[PROVIDED_NODE_IP] === address) return
+    const annotations = { [PROVIDED_NODE_IP]: address }
     this.#expect(await this.#patch({ metadata: { annotations }, status: isLocated ? {} : { addresses } }))
   }
 
@@ -194,9 +194,9 @@ export class Registration {
     const { gitVersion } = z
       .object({ gitVersion: z.string() })
       .parse(JSON.parse((await this.#api('GET', '/version')).text))
-    if (minorOf(baked.version) <= minorOf(gitVersion)) return
+    if (minorOf(buildInfo.version) <= minorOf(gitVersion)) return
     throw new Fatal(
-      `fake: a kubelet of ${baked.version} must not be newer than its server, which is ${gitVersion}`,
+      `fake: a kubelet of ${buildInfo.version} must not be newer than its server, which is ${gitVersion}`,
     )
   }
 
@@ -239,7 +239,7 @@ export class Registration {
   }
 
   async #api(method: string, path: string, body?: object): Promise<HttpsReply> {
-    const { url, ca, cert, onSilence, onAnswer } = this.#connection
+    const { url, ca, cert, onUnreachable, onReachable } = this.#connection
     const options: Call = {
       method,
       ca,
@@ -249,10 +249,10 @@ export class Registration {
     }
     try {
       const reply = await call(`${url()}${path}`, options)
-      onAnswer?.()
+      onReachable?.()
       return reply
     } catch (error) {
-      onSilence?.()
+      onUnreachable?.()
       throw error
     }
   }

@@ -21,7 +21,7 @@ const Fault = z.object({
   times: z.number().int().positive().nullable().default(null),
 })
 
-const Orders = z.object({
+const InjectedFailures = z.object({
   /** Whether the controllers promote etcd learners. */
   promotes: z.boolean().default(true),
   /** Whether the leader's controllers clean up after deleted Nodes. */
@@ -32,7 +32,7 @@ const Orders = z.object({
     .default({ slowMs: 0, refuse: [] }),
 })
 
-export type Orders = z.infer<typeof Orders>
+export type InjectedFailures = z.infer<typeof InjectedFailures>
 
 export class StartStages<Stage extends string = string> {
   readonly #file: string
@@ -44,12 +44,12 @@ export class StartStages<Stage extends string = string> {
     this.#done = this.#file.replace(/(\.json)?$/, '.done')
   }
 
-  get orders(): Orders {
-    return Orders.parse(existsSync(this.#file) ? JSON.parse(readFileSync(this.#file, 'utf8')) : {})
+  get injected(): InjectedFailures {
+    return InjectedFailures.parse(existsSync(this.#file) ? JSON.parse(readFileSync(this.#file, 'utf8')) : {})
   }
 
   async pass(stage: Stage): Promise<void> {
-    const fault = this.orders.stages[stage]
+    const fault = this.injected.stages[stage]
     if (fault === undefined || !this.#count(stage, fault.times)) return
     log('warning', `fake: told to ${fault.do} at ${stage}`)
     switch (fault.do) {

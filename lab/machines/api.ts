@@ -2,12 +2,12 @@
 import { request } from 'node:http'
 
 /** Returns the parsed JSON response. Throws on a timeout, or on any status other than 200. */
-export async function ask(socketPath: string, path: string, timeoutMs = 2_000): Promise<unknown> {
-  return JSON.parse(await askText(socketPath, path, timeoutMs))
+export async function getJson(socketPath: string, path: string, timeoutMs = 2_000): Promise<unknown> {
+  return JSON.parse(await getText(socketPath, path, timeoutMs))
 }
 
-/** Has a longer timeout than `ask`, because it is used only on running daemons. */
-export function askText(socketPath: string, path: string, timeoutMs = 60_000): Promise<string> {
+/** Has a longer timeout than `getJson`, because it is used only on running daemons. */
+export function getText(socketPath: string, path: string, timeoutMs = 60_000): Promise<string> {
   return new Promise((resolve, reject) => {
     const call = request({ socketPath, path, timeout: timeoutMs, agent: false }, (answer) => {
       const parts: Buffer[] = []

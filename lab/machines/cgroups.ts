@@ -43,7 +43,7 @@ export interface Limits {
   readonly memoryBytes: number
 }
 
-export interface Groups {
+export interface Cgroups {
   /** Mount commands for the machine's init, to run once it has a private /sys. It then sees only its own cgroups. */
   readonly mounts: string
   /** Runs `argv` in new groups, which it removes afterwards. */
@@ -58,7 +58,7 @@ export interface Groups {
   processes(): number[]
 }
 
-export function newGroups(): Groups {
+export function createCgroups(): Cgroups {
   const all = usable()
   const name = `lab-${randomUUID()}`
   const groups = all.map(({ parent }) => join(parent, name))

@@ -3,7 +3,7 @@ import { type ChildProcess, spawn } from 'node:child_process'
 import { closeSync, openSync, readFileSync } from 'node:fs'
 import { execa } from 'execa'
 import type { StatusDocument } from '../../src/core/status/status.ts'
-import { ask } from './api.ts'
+import { getJson } from './api.ts'
 import { childrenOf, signal } from './lab-machine.ts'
 import type { MusterProgram } from './program.ts'
 import { until } from './until.ts'
@@ -90,26 +90,26 @@ const ENVIRONMENT: Readonly<Record<string, string>> = {
 export class LabHost {
   readonly name: string
   readonly index: number
-  readonly place: HostAccess
+  readonly access: HostAccess
   #program: MusterProgram
   #daemon: RunningDaemon | null = null
 
   constructor(place: HostAccess, program: MusterProgram) {
     this.name = place.name
     this.index = place.index
-    this.place = place
+    this.access = place
     this.#program = program
   }
 
   get address(): string {
-    return this.place.address()
+    return this.access.address()
   }
 
   /** Runs a command on the host. A non-zero exit code is returned instead of thrown. */
   async exec(argv: readonly string[], options: ExecOptions = {}): Promise<ExecResult> {
     // Enforce the timeout inside the machine, because killing `nsenter` would leave the command running.
     const limit = ['timeout', '--kill-after=2', String((options.timeoutMs ?? 120_000) / 1_000)]
-    const [file, ...args] = this.place.inside([...limit, ...argv])
+    const [file, ...args] = this.access.inside([...limit, ...argv])
     const result = await execa(file, args, {
       reject: false,
       extendEnv: false,
@@ -134,17 +134,17 @@ export class LabHost {
 
   /** Starts a background process, which is killed with the machine at the latest. */
   spawn(argv: readonly string[]): ChildProcess {
-    const [file, ...args] = this.place.inside(argv)
+    const [file, ...args] = this.access.inside(argv)
     return spawn(file, args, { stdio: 'ignore', detached: true, env: ENVIRONMENT })
   }
 
   /** Starts `muster up`, and returns as soon as the process exists, without waiting for readiness. */
   async startDaemon(options: StartOptions = {}): Promise<void> {
-    await this.place.beforeDaemon?.()
+    await this.access.beforeDaemon?.()
     if (this.#daemon !== null) throw new Error(`the daemon of ${this.name} runs already`)
-    const up = options.upArguments ?? this.place.upArguments
-    const [file, ...args] = this.place.inside([...this.#program.argv, 'up', ...up])
-    const log = openSync(this.place.logFile, 'a')
+    const up = options.upArguments ?? this.access.upArguments
+    const [file, ...args] = this.access.inside([...this.#program.argv, 'up', ...up])
+    const log = openSync(this.access.logFile, 'a')
     const child = spawn(file, args, {
       stdio: ['ignore', log, log],
       detached: true,
@@ -157,7 +157,7 @@ export class LabHost {
     })
     const outer = child.pid
     if (outer === undefined) throw new Error(`cannot start the daemon of ${this.name}`)
-    const pid = this.place.wrapped
+    const pid = this.access.wrapped
       ? await until(`a daemon process on ${this.name}`, () => childrenOf(outer)[0] ?? hasEnded(child), {
           timeoutMs: 60_000,
           everyMs: 2,
@@ -178,7 +178,7 @@ export class LabHost {
 
   /** Runs `muster up` until it exits, for starts that must fail. */
   async up(options: StartOptions & { readonly timeoutMs?: number } = {}): Promise<ExecResult> {
-    const up = options.upArguments ?? this.place.upArguments
+    const up = options.upArguments ?? this.access.upArguments
     return this.muster(['up', ...up], {
       ...(options.env === undefined ? {} : { env: options.env }),
       timeoutMs: options.timeoutMs ?? 60_000,
@@ -213,7 +213,7 @@ export class LabHost {
   /** Returns the daemon's status, or null if the daemon does not respond. */
   async status(): Promise<StatusDocument | null> {
     if (this.#daemon === null) return null
-    return (await ask(this.place.socket(), '/v1/status').catch(() => null)) as StatusDocument | null
+    return (await getJson(this.access.socket(), '/v1/status').catch(() => null)) as StatusDocument | null
   }
 
   /** Waits for a matching status. The timeout error shows the last status. */
@@ -241,21 +241,21 @@ export class LabHost {
   /** Returns the daemon's log, including earlier runs. */
   log(): string {
     try {
-      return readFileSync(this.place.logFile, 'utf8')
+      return readFileSync(this.access.logFile, 'utf8')
     } catch {
       return ''
     }
   }
 
   bytes(): InterfaceBytes | null {
-    return this.place.bytes()
+    return this.access.bytes()
   }
 
   /** Finds the machine's processes with this name, and returns their PIDs on the test host. */
   async processes(name: string): Promise<number[]> {
     const { stdout } = await this.exec(['pgrep', '--exact', name])
     const inside = new Set(stdout.split('\n').filter(Boolean).map(Number))
-    return inside.size === 0 ? [] : this.place.outer(inside)
+    return inside.size === 0 ? [] : this.access.outer(inside)
   }
 
   async #end(name: NodeJS.Signals): Promise<void> {
@@ -271,7 +271,7 @@ export class LabHost {
 
 /** Translates a path on a running machine to a path on the test host. */
 export const pathOn = (host: LabHost, path: string): string =>
-  host.place.socket().replace('/run/muster.sock', path)
+  host.access.socket().replace('/run/muster.sock', path)
 
 function hasEnded(child: ChildProcess): boolean {
   return child.exitCode !== null || child.signalCode !== null

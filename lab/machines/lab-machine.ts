@@ -7,7 +7,7 @@ import { randomUUID } from 'node:crypto'
 import { existsSync, mkdirSync, readdirSync, readFileSync, readlinkSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { errorCode } from '../../src/core/base/error-text.ts'
-import { type Groups, type Limits, newGroups } from './cgroups.ts'
+import { type Cgroups, createCgroups, type Limits } from './cgroups.ts'
 import { until } from './until.ts'
 
 export interface MachineOptions {
@@ -72,7 +72,7 @@ done
  * its own interfaces. Each machine gets its own machine-id and boot ID. muster writes /etc/hosts, so that file is a
  * copy unless the machine has its own /etc.
  */
-const initScript = ({ mounts }: Groups): string => `
+const initScript = ({ mounts }: Cgroups): string => `
 set -e
 mount --make-rprivate /
 # The disks of other machines came with the mount namespace. One may be gone by now.
@@ -110,14 +110,14 @@ ${INIT_SCRIPT}
 
 const OWN = ['--net', '--uts', '--ipc', '--mount', '--pid', '--cgroup']
 
-export const ENTERED = [...OWN, ...(HAS_TIME ? ['--time'] : [])]
+export const NSENTER_FLAGS = [...OWN, ...(HAS_TIME ? ['--time'] : [])]
 
 /** Creates the machine's namespaces and starts its init. Throws if kernel support or privileges are missing. */
 export async function bootMachine(options: MachineOptions): Promise<LabMachine> {
   writeIdentity(options)
   const namespaces = [...OWN, '--mount-proc', ...uptimeFromNow()]
   const { hostName, directory, shared, ownDirectories = [] } = options
-  const groups = newGroups()
+  const groups = createCgroups()
   const script = ['bash', '-c', initScript(groups), 'lab', hostName, directory, shared, ...ownDirectories]
   const [file, ...args] = groups.run(['unshare', ...namespaces, '--fork', '--kill-child', ...script])
   const parent = spawn(file, args, {
@@ -165,7 +165,7 @@ export async function bootMachine(options: MachineOptions): Promise<LabMachine> 
     pid,
     inside: ([file, ...args]) => {
       if (file === undefined) throw new Error('no command')
-      const target = ['--target', String(pid), ...ENTERED, '--wdns=/']
+      const target = ['--target', String(pid), ...NSENTER_FLAGS, '--wdns=/']
       // Without the shell, nsenter would stop itself for good when its child is paused.
       const within = ['sh', '-c', '"$@"; exit $?', 'sh', file, ...args]
       return groups.enter(['nsenter', ...target, '--no-fork', '--', ...within])

@@ -7,11 +7,24 @@ import { join } from 'node:path'
 import type { Limits } from './cgroups.ts'
 import { Disk } from './disk.ts'
 import { type HostAccess, type InterfaceBytes, LabHost } from './host.ts'
-import { bootMachine, DISK_PATH, ENTERED, type LabMachine, outerPids, SHARED_PATH } from './lab-machine.ts'
+import {
+  bootMachine,
+  DISK_PATH,
+  type LabMachine,
+  NSENTER_FLAGS,
+  outerPids,
+  SHARED_PATH,
+} from './lab-machine.ts'
 import { createLan, type Topology } from './network.ts'
-import { onEnd } from './on-end.ts'
+import { onExit } from './on-exit.ts'
 import { installProgram, type MusterProgram } from './program.ts'
-import { makeLabDirectory, markOf, type ProcessMark, removeLabDirectory, writeNote } from './registry.ts'
+import {
+  identifyProcess,
+  makeLabDirectory,
+  type ProcessIdentity,
+  removeLabDirectory,
+  writeLabRecord,
+} from './registry.ts'
 
 export interface LabOptions {
   /** A short label for directory names. */
@@ -100,7 +113,7 @@ export async function createLab(options: LabOptions): Promise<Lab> {
     topology?.unplugNow()
     removeLabDirectory(directory)
   }
-  const forget = onEnd(destroyNow)
+  const forget = onExit(destroyNow)
   const destroy = async (): Promise<void> => {
     if (over) return
     await Promise.all([...machines.values()].map((machine) => machine.kill()))
@@ -113,10 +126,10 @@ export async function createLab(options: LabOptions): Promise<Lab> {
   const note = (kept: boolean): void => {
     const pids = [...machines.values()].map((machine) => machine.pid)
     pids.push(...(topology?.pids() ?? []))
-    const owner = markOf(process.pid)
+    const owner = identifyProcess(process.pid)
     if (owner === null) throw new Error('/proc is not mounted')
-    const processes = pids.map(markOf).filter((mark): mark is ProcessMark => mark !== null)
-    writeNote(directory, { name: options.name, owner, processes, kept })
+    const processes = pids.map(identifyProcess).filter((mark): mark is ProcessIdentity => mark !== null)
+    writeLabRecord(directory, { name: options.name, owner, processes, kept })
   }
 
   const network = (): Topology => {
@@ -239,7 +252,7 @@ export async function createLab(options: LabOptions): Promise<Lab> {
       }
     },
     enter: (host) => {
-      const target = `--target ${machineOf(host).pid} ${ENTERED.join(' ')} --wd=/`
+      const target = `--target ${machineOf(host).pid} ${NSENTER_FLAGS.join(' ')} --wd=/`
       return `nsenter ${target} -- env PATH=${SHARED_PATH}:$PATH bash`
     },
     keep: () => {

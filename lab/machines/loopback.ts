@@ -6,9 +6,15 @@ import { mkdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { type HostAccess, LabHost } from './host.ts'
 import { signal } from './lab-machine.ts'
-import { onEnd } from './on-end.ts'
+import { onExit } from './on-exit.ts'
 import { installProgram, type MusterProgram } from './program.ts'
-import { makeLabDirectory, markOf, processesNaming, removeLabDirectory, writeNote } from './registry.ts'
+import {
+  identifyProcess,
+  makeLabDirectory,
+  processesMatching,
+  removeLabDirectory,
+  writeLabRecord,
+} from './registry.ts'
 import { until } from './until.ts'
 
 export interface LoopbackLab {
@@ -68,12 +74,12 @@ export function createLoopbackLab(options: {
     killAllNow(`${directory}/`)
     removeLabDirectory(directory)
   }
-  const forget = onEnd(destroyNow)
+  const forget = onExit(destroyNow)
   const note = (kept: boolean): void => {
-    const owner = markOf(process.pid)
+    const owner = identifyProcess(process.pid)
     if (owner === null) throw new Error('/proc is not mounted')
     // A later clean-up finds processes by the lab's directory in their command lines.
-    writeNote(directory, { name: options.name, owner, processes: [], kept })
+    writeLabRecord(directory, { name: options.name, owner, processes: [], kept })
   }
   note(false)
 
@@ -81,7 +87,7 @@ export function createLoopbackLab(options: {
     directory,
     hosts,
     killAll,
-    enter: (host) => `${directory}/muster status --socket ${host.place.socket()}`,
+    enter: (host) => `${directory}/muster status --socket ${host.access.socket()}`,
     keep: () => {
       note(true)
       forget()
@@ -101,7 +107,7 @@ export function createLoopbackLab(options: {
 
 /** Kills the processes whose command line contains `path`, and returns their number. */
 function killProcesses(path: string): number {
-  const pids = processesNaming(path)
+  const pids = processesMatching(path)
   for (const pid of pids) signal(pid, 'SIGKILL')
   return pids.length
 }
@@ -115,7 +121,7 @@ function killAllNow(path: string): void {
 
 /** Kills the daemon and its children, which it finds by the state directory in their command lines. */
 async function killAll(host: LabHost): Promise<void> {
-  const isOver = (): boolean => killProcesses(host.place.stateDirectory) === 0
+  const isOver = (): boolean => killProcesses(host.access.stateDirectory) === 0
   await until(`the end of ${host.name}'s processes`, isOver, { everyMs: 20 })
   await host.kill9()
 }

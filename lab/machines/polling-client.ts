@@ -19,7 +19,7 @@ const QUICK: PollingPace = { timeoutS: 2, pauseS: 0.1 }
 /** For emulated machines, which respond slowly. */
 export const SLOW: PollingPace = { timeoutS: 10, pauseS: 5 }
 
-export interface Answers {
+export interface PollingStats {
   readonly asked: number
   readonly failed: number
   /** The longest time between two successful requests. */
@@ -52,11 +52,11 @@ export class PollingClient implements AsyncDisposable {
     return this.#since.length - 1 - failed
   }
 
-  begin(): void {
+  resetStats(): void {
     this.#since = this.#since.slice(-1)
   }
 
-  get answers(): Answers {
+  get answers(): PollingStats {
     const answered = this.#since.filter(({ isAnswered }) => isAnswered).map(({ at }) => at)
     const gaps = answered.slice(1).map((at, i) => at - (answered[i] ?? at))
     return {

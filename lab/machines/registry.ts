@@ -12,17 +12,17 @@ const PARENT = realpathSync('/var/tmp')
 const PREFIX = 'muster-lab-'
 
 /** Identifies a process even if its PID is reused later. */
-export interface ProcessMark {
+export interface ProcessIdentity {
   readonly pid: number
   /** In clock ticks since boot (proc(5), field 22). */
   readonly startTime: string
 }
 
-export interface LabNote {
+export interface LabRecord {
   readonly name: string
-  readonly owner: ProcessMark
+  readonly owner: ProcessIdentity
   /** The init processes of the machines and switches. Killing them stops the lab. */
-  readonly processes: readonly ProcessMark[]
+  readonly processes: readonly ProcessIdentity[]
   readonly kept: boolean
 }
 
@@ -30,12 +30,12 @@ export function makeLabDirectory(name: string): string {
   return mkdtempSync(join(PARENT, `${PREFIX}${name}-`))
 }
 
-export function writeNote(directory: string, note: LabNote): void {
+export function writeLabRecord(directory: string, note: LabRecord): void {
   writeFileSync(join(directory, 'lab.json'), `${JSON.stringify(note, null, 2)}\n`)
 }
 
 /** Returns the PID and start time of a process, or null if it does not exist. */
-export function markOf(pid: number): ProcessMark | null {
+export function identifyProcess(pid: number): ProcessIdentity | null {
   try {
     const stat = readFileSync(`/proc/${pid}/stat`, 'utf8')
     // Count from the end of field 2, the command name, because that name may contain spaces.
@@ -46,12 +46,12 @@ export function markOf(pid: number): ProcessMark | null {
   }
 }
 
-function runs(mark: ProcessMark): boolean {
-  return markOf(mark.pid)?.startTime === mark.startTime
+function runs(mark: ProcessIdentity): boolean {
+  return identifyProcess(mark.pid)?.startTime === mark.startTime
 }
 
 /** Lists the processes whose command line contains `path`. */
-export function processesNaming(path: string): number[] {
+export function processesMatching(path: string): number[] {
   return readdirSync('/proc')
     .filter((entry) => /^[0-9]+$/.test(entry))
     .map(Number)
@@ -78,7 +78,7 @@ export function cleanStale(name = '', { alsoKept = false } = {}): string[] {
     for (const mark of note.processes) {
       if (runs(mark)) signal(mark.pid, 'SIGKILL')
     }
-    for (const pid of processesNaming(`${directory}/`)) signal(pid, 'SIGKILL')
+    for (const pid of processesMatching(`${directory}/`)) signal(pid, 'SIGKILL')
     removeLabDirectory(directory)
     removed.push(directory)
   }
@@ -91,9 +91,9 @@ export function removeLabDirectory(directory: string): void {
   rmSync(directory, { recursive: true, force: true, maxRetries: 10, retryDelay: 50 })
 }
 
-function readNote(directory: string): LabNote | null {
+function readNote(directory: string): LabRecord | null {
   try {
-    return JSON.parse(readFileSync(join(directory, 'lab.json'), 'utf8')) as LabNote
+    return JSON.parse(readFileSync(join(directory, 'lab.json'), 'utf8')) as LabRecord
   } catch {
     return null
   }

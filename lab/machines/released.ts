@@ -10,7 +10,7 @@ import { bundledProgram, installProgram, type MusterProgram } from './program.ts
 const ROOT = join(import.meta.dirname, '../..')
 
 /** 0.4.0, the latest release. It must work in one cluster with this checkout during a rolling update. */
-export const RELEASE_BEFORE = '067b2902'
+export const PREVIOUS_RELEASE = '067b2902'
 /** 0.3.0, the first release with format level 16 and volume backups. */
 export const LEVEL_16_RELEASE = 'ff7c959e'
 /** 0.2.0, which runs beside this release until the cluster leaves format level 15. */
@@ -64,7 +64,7 @@ async function bringPackages(source: string): Promise<void> {
     })
 }
 
-export function bringRelease(lab: Lab, { program }: Pick<Released, 'program'>): MusterProgram {
+export function installRelease(lab: Lab, { program }: Pick<Released, 'program'>): MusterProgram {
   const directory = join(lab.directory, 'shared/released')
   mkdirSync(directory)
   return installProgram(program, directory, `${SHARED_PATH}/released`)

@@ -29,7 +29,7 @@ export interface Router {
   /** Connects the router to the outer network, or reconnects it with a new address. */
   connect(before: Switch, port: number, lease: Lease): Promise<void>
   /** Flushes the connection tracking table, as a power cut would. */
-  forget(): Promise<void>
+  flushConntrack(): Promise<void>
 }
 
 /** The public WireGuard port behind a `port-changing` NAT. */
@@ -117,6 +117,6 @@ export async function createRouter(site: Switch, options: RouterOptions): Promis
       uplink = { before, port }
       await before.plug(port, site.pid, lease)
     },
-    forget: () => run(['conntrack', '--flush']),
+    flushConntrack: () => run(['conntrack', '--flush']),
   }
 }

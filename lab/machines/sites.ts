@@ -22,7 +22,7 @@ export interface SiteOptions {
   /** The packet loss in each direction. Requires a router. */
   readonly lossPercent?: number
   /** Enables IPv6, either with IPv4 (`too`) or without it (`alone`). */
-  readonly six?: 'too' | 'alone'
+  readonly ipv6?: 'too' | 'alone'
 }
 
 /** Sites are numbered from 0. */
@@ -30,11 +30,11 @@ export interface LabSites extends Topology {
   publicAddressOf(site: number): string
   ipv6Of(machine: number): string
   /** Flushes the router's connection tracking table, as a power cut would. */
-  forget(site: number): Promise<void>
+  flushConntrack(site: number): Promise<void>
   /** Gives the site a new public address, as many ISPs do every night. */
   readdress(site: number): Promise<void>
   /** Sets the MTU between a running machine and its router. */
-  narrow(machine: number, mtu: number): Promise<void>
+  setMtu(machine: number, mtu: number): Promise<void>
   /** Moves a running machine to another site, where it gets a new address. */
   move(machine: number, site: number): Promise<void>
 }
@@ -59,7 +59,7 @@ interface Site {
   /** The site's routers, innermost first. Empty for machines directly on the internet. */
   readonly routers: readonly Router[]
   readonly delayMs: number
-  readonly six: SiteOptions['six']
+  readonly ipv6: SiteOptions['ipv6']
   readonly number: number
   /** The number of machines that have ever been at the site, because addresses are not reused. */
   seen: number
@@ -84,8 +84,8 @@ export async function createSites(options: readonly SiteOptions[]): Promise<LabS
     return made
   }
 
-  const withIpv6 = options.flatMap(({ nat, six }, number) =>
-    nat === null || six === undefined ? [] : [number],
+  const withIpv6 = options.flatMap(({ nat, ipv6 }, number) =>
+    nat === null || ipv6 === undefined ? [] : [number],
   )
   let lastPort = ROUTERS
   /** Connects the site with the next free public address. */
@@ -94,12 +94,12 @@ export async function createSites(options: readonly SiteOptions[]): Promise<LabS
     const lease = { address: `${INTERNET}.${site.port}`, prefix: 24, gateway: null }
     await site.routers.at(-1)?.connect(internet, site.port, lease)
     if (site.delayMs > 0) await internet.delay(site.port, site.delayMs)
-    if (site.six !== undefined) await routeIpv6(site.lan.pid, site.number, withIpv6)
+    if (site.ipv6 !== undefined) await routeIpv6(site.lan.pid, site.number, withIpv6)
   }
   const makeSite = async (options: SiteOptions, number: number): Promise<Site> => {
-    const { nat, carrier, egress = 'all', forwards = [], delayMs = 0, lossPercent = 0, six } = options
-    if (carrier !== undefined && six !== undefined) throw new Error('the lab has no IPv6 behind two routers')
-    if (nat === null) return { lan: internet, routers: [], delayMs, six, number, seen: 0, port: 0 }
+    const { nat, carrier, egress = 'all', forwards = [], delayMs = 0, lossPercent = 0, ipv6 } = options
+    if (carrier !== undefined && ipv6 !== undefined) throw new Error('the lab has no IPv6 behind two routers')
+    if (nat === null) return { lan: internet, routers: [], delayMs, ipv6, number, seen: 0, port: 0 }
     const lan = await newSwitch()
     const router = await createRouter(lan, {
       nat,
@@ -116,7 +116,7 @@ export async function createSites(options: readonly SiteOptions[]): Promise<LabS
       routers.push(await createRouter(between, { ...rules, address: gateway }))
       await router.connect(between, 1, { address: `${CARRIER}.2`, prefix: 24, gateway })
     }
-    const site = { lan, routers, delayMs, six, number, seen: 0, port: 0 }
+    const site = { lan, routers, delayMs, ipv6, number, seen: 0, port: 0 }
     await connect(site)
     return site
   }
@@ -144,7 +144,8 @@ export async function createSites(options: readonly SiteOptions[]): Promise<LabS
     const gateway = site.lan === internet ? null : `${HOME}.1`
     await site.lan.plug(machine, pid, { address, prefix: 24, gateway })
     if (site.lan === internet && site.delayMs > 0) await internet.delay(machine, site.delayMs)
-    if (site.six !== undefined) await plugIpv6(pid, machine, ipv6SiteOf(site), withIpv6, site.six === 'alone')
+    if (site.ipv6 !== undefined)
+      await plugIpv6(pid, machine, ipv6SiteOf(site), withIpv6, site.ipv6 === 'alone')
     machines.set(machine, { site, address, pid })
   }
 
@@ -192,16 +193,16 @@ export async function createSites(options: readonly SiteOptions[]): Promise<LabS
     },
     publicAddressOf: (site) => `${INTERNET}.${siteNumber(site).port}`,
     ipv6Of: (machine) => ipv6Of(machine, ipv6SiteOf(whereIs(machine).site)),
-    forget: async (site) => {
-      for (const router of siteNumber(site).routers) await router.forget()
+    flushConntrack: async (site) => {
+      for (const router of siteNumber(site).routers) await router.flushConntrack()
     },
     readdress: async (site) => {
       await connect(siteNumber(site))
-      for (const router of siteNumber(site).routers) await router.forget()
+      for (const router of siteNumber(site).routers) await router.flushConntrack()
     },
-    narrow: async (machine, mtu) => {
+    setMtu: async (machine, mtu) => {
       const { site, pid } = whereIs(machine)
-      if (pid !== null) await site.lan.narrow(machine, pid, mtu)
+      if (pid !== null) await site.lan.setMtu(machine, pid, mtu)
     },
     move: async (machine, site) => {
       const { site: before, pid } = whereIs(machine)

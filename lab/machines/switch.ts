@@ -20,7 +20,7 @@ export interface Switch {
   plug(port: number, machinePid: number, lease: Lease): Promise<void>
   /** Limits the bandwidth in both directions. */
   slow(port: number, machinePid: number, megabits: number): Promise<void>
-  narrow(port: number, machinePid: number, mtu: number): Promise<void>
+  setMtu(port: number, machinePid: number, mtu: number): Promise<void>
   delay(port: number, delayMs: number): Promise<void>
   /** Disconnects the port. Otherwise, a killed machine's network stack could briefly keep responding. */
   unplug(port: number): Promise<void>
@@ -94,7 +94,7 @@ export async function createSwitch(): Promise<Switch> {
       // link.
       await inNetworkOf(machinePid, ['sh', '-c', 'echo 11 >/proc/sys/net/ipv4/tcp_min_tso_segs'])
     },
-    narrow: async (port, machinePid, mtu) => {
+    setMtu: async (port, machinePid, mtu) => {
       await run(undefined, 'ip', 'link', 'set', `p${port}`, 'mtu', String(mtu))
       await inNetworkOf(machinePid, ['ip', 'link', 'set', 'eth0', 'mtu', String(mtu)])
     },

@@ -12,8 +12,8 @@ export interface UntilOptions {
 }
 
 /** The timeout error of `until`. Its message names the condition and the last observed state. */
-export class NotInTime extends Error {
-  override readonly name = 'NotInTime'
+export class WaitTimeoutError extends Error {
+  override readonly name = 'WaitTimeoutError'
 }
 
 /**
@@ -46,5 +46,5 @@ export async function until<T>(
   }
   const seen = options.describe === undefined ? '' : `\nlast seen: ${await options.describe()}`
   const cause = lastError instanceof Error ? `\nlast error: ${lastError.message}` : ''
-  throw new NotInTime(`not within ${timeoutMs} ms: ${what}${cause}${seen}`)
+  throw new WaitTimeoutError(`not within ${timeoutMs} ms: ${what}${cause}${seen}`)
 }

@@ -11,7 +11,7 @@ export interface DatastoreServer {
   readonly address: string
 }
 
-export interface Written {
+export interface WriteStats {
   readonly acknowledged: number
   readonly failed: number
   /** The longest time between acknowledged writes. */
@@ -43,7 +43,7 @@ export class DatastoreWriter {
     return this.#acknowledged.size
   }
 
-  async stop(): Promise<Written> {
+  async stop(): Promise<WriteStats> {
     this.#stop.abort()
     await this.#loop
     return {

@@ -20,7 +20,7 @@ const ROOT_PATH = '/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin'
 /** Matches a confirmation prompt of muster or apt at the end of the output. */
 const QUESTION = /\[y(?:\/\w)*\/n\] ?$/i
 
-export interface Typing {
+export interface ShellOptions {
   readonly isRoot: boolean
   readonly timeoutMs: number
 }
@@ -98,11 +98,11 @@ export class DebianMachine {
   }
 
   /** Types a line into bash at a terminal, and answers each question with y. */
-  async type(line: string, { isRoot, timeoutMs }: Typing): Promise<Screen> {
+  async type(line: string, { isRoot, timeoutMs }: ShellOptions): Promise<Screen> {
     const user = isRoot ? [] : ['setpriv', '--reuid', USER, '--regid', USER, '--init-groups']
     // A terminal that `script` makes has no size.
     const session = `stty rows 100 columns 200\n${line}`
-    const [file, ...args] = this.#host.place.inside([
+    const [file, ...args] = this.#host.access.inside([
       ...this.#commandPrefix(),
       ...['timeout', '--kill-after=2', String(timeoutMs / 1_000)],
       ...user,

@@ -98,7 +98,7 @@ export function shownOutput({ page, text }: DocCommand): string {
 }
 
 /** Puts values in the place of placeholders. @throws if the text lacks one of them */
-export function filled(text: string, values: Readonly<Record<string, string>>): string {
+export function fillPlaceholders(text: string, values: Readonly<Record<string, string>>): string {
   return Object.entries(values).reduce((before, [placeholder, value]) => {
     if (!before.includes(placeholder)) throw new Error(`there is no ${placeholder} in: ${text}`)
     return before.replace(placeholder, () => value)

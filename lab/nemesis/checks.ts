@@ -96,7 +96,7 @@ async function contents({ servers, ledger }: Evidence): Promise<string> {
   for (const server of servers) {
     const content = await contentOf(server)
     keys = Math.max(keys, content.size)
-    errors.push(...ledger.judge(content).map((error) => `${server.host.name}: ${error}`))
+    errors.push(...ledger.verify(content).map((error) => `${server.host.name}: ${error}`))
   }
   const { acknowledged } = ledger.counts
   return none(errors, `${acknowledged} acknowledged writes, ${keys} keys, ${servers.length} servers`)

@@ -83,7 +83,7 @@ export class Clock {
 /** Reads the daemon's wall clock from an HTTP Date header, as Unix time in milliseconds. */
 function dateOf(host: LabHost): Promise<number> {
   return new Promise((resolve, reject) => {
-    const options = { socketPath: host.place.socket(), path: '/v1/status', timeout: 2_000, agent: false }
+    const options = { socketPath: host.access.socket(), path: '/v1/status', timeout: 2_000, agent: false }
     const call = request(options, (answer) => {
       answer.resume()
       resolve(Date.parse(answer.headers.date ?? ''))

@@ -15,7 +15,7 @@ export interface NemesisStage {
   readonly lanes: Readonly<Record<Lane, readonly LabHost[]>>
   /** Waits briefly for a leader, and returns it if it is one of this lane's hosts. */
   leader(): Promise<LabHost | null>
-  say(host: LabHost | null, text: string): void
+  log(host: LabHost | null, text: string): void
   /** Sleeps for the given time. */
   pass(ms: number): Promise<void>
 }
@@ -31,29 +31,29 @@ export async function injectFault(stage: NemesisStage, lane: Lane, step: Nemesis
   const which = host === leader ? 'the leader: ' : ''
   switch (step.kind) {
     case 'kill':
-      stage.say(host, `${which}kill -9 of its daemon for ${seconds}`)
+      stage.log(host, `${which}kill -9 of its daemon for ${seconds}`)
       await fleet.kill(host)
       await stage.pass(step.holdMs)
       return fleet.start(host)
     case 'pause':
-      stage.say(host, `${which}its daemon stands still for ${seconds}`)
+      stage.log(host, `${which}its daemon stands still for ${seconds}`)
       host.pause()
       await stage.pass(step.holdMs)
       return host.resume()
     case 'power':
-      stage.say(host, `${which}loses power for ${seconds}`)
+      stage.log(host, `${which}loses power for ${seconds}`)
       await fleet.powerOff(host)
       await stage.pass(step.holdMs)
       return fleet.powerOn(host)
     case 'wipe':
-      stage.say(host, `its disk is wiped, power is back after ${seconds}`)
+      stage.log(host, `its disk is wiped, power is back after ${seconds}`)
       await fleet.powerOff(host)
       fleet.wipe(host)
       await stage.pass(step.holdMs)
       return fleet.powerOn(host)
     case 'blackout': {
       const dark = random.shuffled(stage.lanes.servers).slice(1)
-      stage.say(null, `power is gone for ${seconds}: ${namesOf(dark)}`)
+      stage.log(null, `power is gone for ${seconds}: ${namesOf(dark)}`)
       await Promise.all(dark.map((each) => fleet.powerOff(each)))
       await stage.pass(step.holdMs)
       await Promise.all(dark.map((each) => fleet.powerOn(each)))
@@ -62,7 +62,7 @@ export async function injectFault(stage: NemesisStage, lane: Lane, step: Nemesis
     case 'kill-etcd': {
       // etcd may still be restarting after the previous fault.
       const pids = await until(`etcd on ${host.name}`, () => etcdOn(host))
-      stage.say(host, `${which}kill -9 of its etcd`)
+      stage.log(host, `${which}kill -9 of its etcd`)
       for (const pid of pids) signal(pid, 'SIGKILL')
       return stage.pass(step.holdMs)
     }
@@ -83,7 +83,7 @@ export async function injectFault(stage: NemesisStage, lane: Lane, step: Nemesis
 }
 
 async function cut(
-  { fleet, lanes, say }: NemesisStage,
+  { fleet, lanes, log }: NemesisStage,
   kind: 'isolate' | 'groups' | 'one-way' | 'pair',
   host: LabHost,
   random: Random,
@@ -94,7 +94,7 @@ async function cut(
   const others = hosts.filter((other) => other !== host)
   switch (kind) {
     case 'isolate':
-      say(host, `${which}is cut off for ${seconds}`)
+      log(host, `${which}is cut off for ${seconds}`)
       return lab.cut([host], others)
     case 'groups': {
       // Each side of the partition gets a server, and the target host is on the smaller side.
@@ -102,18 +102,18 @@ async function cut(
       const mixed = random.shuffled(others.filter((other) => other !== far))
       const near = [host, ...mixed.slice(0, random.below(Math.ceil(hosts.length / 2)))]
       const rest = hosts.filter((other) => !near.includes(other))
-      say(null, `two halves for ${seconds}: ${namesOf(near)} | ${namesOf(rest)}`)
+      log(null, `two halves for ${seconds}: ${namesOf(near)} | ${namesOf(rest)}`)
       return lab.cut(near, rest)
     }
     case 'one-way': {
       const isInbound = random.perMille(500)
-      say(host, `${which}${isInbound ? 'hears nobody' : 'is heard by nobody'} for ${seconds}`)
+      log(host, `${which}${isInbound ? 'hears nobody' : 'is heard by nobody'} for ${seconds}`)
       for (const other of others) await lab.cutOneWay(isInbound ? other : host, isInbound ? host : other)
       return
     }
     case 'pair': {
       const other = random.pick(others)
-      say(host, `${which}it and ${other.name} cannot reach each other for ${seconds}`)
+      log(host, `${which}it and ${other.name} cannot reach each other for ${seconds}`)
       return lab.cut([host], [other])
     }
     default:
@@ -124,9 +124,9 @@ async function cut(
 /**
  * Fills the disk. `fallocate` takes most of the space, and `dd` takes the rest and any space freed later.
  */
-async function fillDisk({ fleet, say, pass }: NemesisStage, seconds: string, holdMs: number): Promise<void> {
+async function fillDisk({ fleet, log, pass }: NemesisStage, seconds: string, holdMs: number): Promise<void> {
   const host = fleet.smallDisk
-  say(host, `its disk is full for ${seconds}`)
+  log(host, `its disk is full for ${seconds}`)
   const rest = `dd if=/dev/zero of=${FILLER}.rest bs=4k oflag=append conv=notrunc 2>/dev/null`
   const isFull = `test "$(df --output=avail ${STATE_PATH} | tail -1)" -eq 0`
   const fill = `fallocate --length 1G ${FILLER}; for i in $(seq 50); do ${rest}; ${isFull} && exit 0; done; exit 1`
@@ -136,14 +136,14 @@ async function fillDisk({ fleet, say, pass }: NemesisStage, seconds: string, hol
 }
 
 async function jump(
-  { fleet: { clock }, say, pass }: NemesisStage,
+  { fleet: { clock }, log, pass }: NemesisStage,
   random: Random,
   holdMs: number,
 ): Promise<void> {
   if (clock === null) throw new Error('no clock can be made to jump')
   const offset = random.pick(OFFSETS.filter((each) => each !== clock.offset))
   const where = offset === 0 ? 'to the true time' : `to an hour ${offset > 0 ? 'ahead' : 'behind'}`
-  say(clock.host, `its wall clock jumps ${where}`)
+  log(clock.host, `its wall clock jumps ${where}`)
   await clock.set(offset)
   await pass(holdMs)
 }

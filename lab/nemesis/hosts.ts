@@ -64,7 +64,7 @@ export class NemesisHosts {
 
   /** Erases the state of a powered-off host. */
   wipe(host: LabHost): void {
-    rmSync(host.place.stateDirectory, { recursive: true, force: true })
+    rmSync(host.access.stateDirectory, { recursive: true, force: true })
     if (host === this.smallDisk) rmSync(this.#image(), { force: true })
   }
 
@@ -95,7 +95,7 @@ export class NemesisHosts {
   }
 
   #image(): string {
-    return join(this.smallDisk.place.stateDirectory, '..', IMAGE)
+    return join(this.smallDisk.access.stateDirectory, '..', IMAGE)
   }
 }
 

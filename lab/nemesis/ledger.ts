@@ -62,7 +62,7 @@ export class Ledger {
   }
 
   /** Compares one member's data with the ledger, and returns the errors. */
-  judge(content: ReadonlyMap<string, string>): string[] {
+  verify(content: ReadonlyMap<string, string>): string[] {
     const errors: string[] = []
     for (const [key, { acknowledged, open }] of this.#entries) {
       const right = new Set([acknowledged, ...(open === null ? [] : [open])])

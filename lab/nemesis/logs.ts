@@ -15,7 +15,7 @@ export class LogTail {
     this.#host = host
   }
 
-  news(): LoggedEvent[] {
+  readNewEvents(): LoggedEvent[] {
     const found: LoggedEvent[] = []
     for (;;) {
       const chunk = this.#read()
@@ -33,7 +33,7 @@ export class LogTail {
   #read(): Buffer {
     let file: number
     try {
-      file = openSync(this.#host.place.logFile, 'r')
+      file = openSync(this.#host.access.logFile, 'r')
     } catch {
       return Buffer.alloc(0)
     }

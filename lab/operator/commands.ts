@@ -4,8 +4,8 @@ import type { Random } from '../../sim/engine/random.ts'
 import { wholeCommand } from '../../src/cli/command.ts'
 import { processIo } from '../../src/cli/terminal/io.ts'
 import { musterKeys } from '../../src/config/merging/schema.ts'
-import { clusterKeys, isList, rightValue } from './keys.ts'
-import { ANY_WORDS, CONTEXT, FOR_SUBCOMMANDS, samplesFor, WRONG_WORDS } from './samples.ts'
+import { clusterKeys, isList, validValue } from './keys.ts'
+import { CONTEXT, FALLBACK_ARGUMENTS, FOR_SUBCOMMANDS, INVALID_ARGUMENTS, samplesFor } from './samples.ts'
 
 /** The excluded subcommands, with the reason. Endless subcommands are included, and get interrupted. */
 export const NOT_DRAWN: Readonly<Record<string, string>> = {
@@ -49,12 +49,12 @@ export type Mode = 'careful' | 'careless'
 export function drawLine(subcommand: CliCommand, mode: Mode, random: Random, key?: string): string[] {
   const isCareless = mode === 'careless'
   const orWrong = (word: string): string =>
-    isCareless && random.perMille(400) ? random.pick(WRONG_WORDS) : word
+    isCareless && random.perMille(400) ? random.pick(INVALID_ARGUMENTS) : word
   const wordFor = ({ argChoices, description }: Argument | Option, placeholder: string): string =>
     random.pick(
       argChoices ??
         samplesFor(FOR_SUBCOMMANDS, `${subcommand.name} ${placeholder} ${description}`) ??
-        ANY_WORDS,
+        FALLBACK_ARGUMENTS,
     )
 
   const flags = subcommand.command.options.flatMap((option) => {
@@ -70,7 +70,7 @@ export function drawLine(subcommand: CliCommand, mode: Mode, random: Random, key
       .map((argument) => wordFor(argument, `<${argument.name()}>`))
   const words = right.map(orWrong)
   if (isCareless && random.perMille(100)) words.pop()
-  if (isCareless && random.perMille(100)) words.push(random.pick(WRONG_WORDS))
+  if (isCareless && random.perMille(100)) words.push(random.pick(INVALID_ARGUMENTS))
   const asksDaemon = subcommand.command.options.some(({ long }) => long === '--socket')
   const mayBeRemote = isCareless || (asksDaemon && !flags.some((flag) => flag.startsWith('--socket')))
   const remotely = mayBeRemote && random.perMille(150) ? ['--cluster', CONTEXT] : []
@@ -99,12 +99,12 @@ function keyArguments({ name }: CliCommand, mode: Mode, random: Random, given?: 
       return [keyOf(() => true)]
     case 'config set': {
       const key = keyOf(() => true)
-      return [key, textOf(rightValue(key, random))]
+      return [key, textOf(validValue(key, random))]
     }
     case 'config add':
     case 'config remove': {
       const key = keyOf(isList)
-      return [key, ...[rightValue(key, random)].flat().map(textOf)]
+      return [key, ...[validValue(key, random)].flat().map(textOf)]
     }
     default:
       return null

@@ -6,7 +6,7 @@ import * as z from 'zod'
 import type { Random } from '../../sim/engine/random.ts'
 import { musterKeys, musterSchema } from '../../src/config/merging/schema.ts'
 import { keysWhere } from '../../src/core/base/setting-keys.ts'
-import { ANY_WORDS, FOR_KEYS, samplesFor } from './samples.ts'
+import { FALLBACK_ARGUMENTS, FOR_KEYS, samplesFor } from './samples.ts'
 
 /** The keys that `muster config set` can change. */
 export const clusterKeys = (): string[] => keysWhere(() => true)
@@ -33,7 +33,7 @@ export const keysForFiles = (): string[] => musterKeys().filter((key) => !(key i
 export const isList = (key: string): boolean => typeOf(schemaAt(key)) instanceof z.ZodArray
 
 /** A value that the key's schema accepts. @throws if none can be made */
-export const rightValue = (key: string, random: Random): unknown => drawValue(key, schemaAt(key), random)
+export const validValue = (key: string, random: Random): unknown => drawValue(key, schemaAt(key), random)
 
 function drawValue(path: string, schema: z.core.$ZodType, random: Random): unknown {
   const type = typeOf(schema)
@@ -63,7 +63,7 @@ function drawValue(path: string, schema: z.core.$ZodType, random: Random): unkno
     )
   }
   const examples = examplesOf(path)
-  return oneOf(examples.length > 0 ? examples : ANY_WORDS)
+  return oneOf(examples.length > 0 ? examples : FALLBACK_ARGUMENTS)
 }
 
 /** Returns the schema of the written value, without its preprocessing and transforms. */

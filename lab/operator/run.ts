@@ -3,7 +3,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { parseDocument, stringify } from 'yaml'
 import { DEFAULTS } from '../../src/config/merging/schema.ts'
 import { errorText } from '../../src/core/base/error-text.ts'
-import { askText } from '../machines/api.ts'
+import { getText } from '../machines/api.ts'
 import type { ExecResult, LabHost } from '../machines/host.ts'
 import { until } from '../machines/until.ts'
 import { isDistributed, isReady, type LabView } from '../machines/view.ts'
@@ -11,7 +11,7 @@ import { describeView } from '../machines/watch.ts'
 import { hintsFor, isIdle } from './clean-up.ts'
 import { BACKUP, CONTEXT, HOME, OPERATOR_KEY, OWN_FILE } from './samples.ts'
 import type { OperatorSite } from './site.ts'
-import { FOUNDERS, type Step, stepText } from './steps.ts'
+import { INITIAL_MACHINES, type Step, stepText } from './steps.ts'
 
 /**
  * These timeouts are multiples of the duration of `muster status`, so that they scale with the host's load. After
@@ -76,11 +76,11 @@ export class RandomOperator {
 
   async #bootstrap(): Promise<void> {
     const site = this.#site
-    const founders = site.hosts.slice(0, FOUNDERS)
+    const founders = site.hosts.slice(0, INITIAL_MACHINES)
     for (const host of founders)
-      await site.giveFile(host, host.index === 2 ? 'token-only.yaml' : 'first-day.yaml')
+      await site.writeConfig(host, host.index === 2 ? 'token-only.yaml' : 'first-day.yaml')
     await Promise.all(founders.map((host) => this.#start(host)))
-    await this.#until('the cluster has formed', (view) => isHealthy(view, FOUNDERS))
+    await this.#until('the cluster has formed', (view) => isHealthy(view, INITIAL_MACHINES))
     // Sets up an operator key and a context on every machine, for commands with --cluster, and saves a backup.
     const first = site.host(1)
     await this.#retryCommand(['operator', 'new', OPERATOR_KEY])
@@ -176,7 +176,7 @@ export class RandomOperator {
     this.#note('tidying up')
     // A token rotation locks out machines that were still pending, so give them the new token, as the status advises.
     const members = (await this.#until('the first machine answers', (view) => view.get(1) ?? false)).nodes
-    for (const host of hosts.slice(FOUNDERS))
+    for (const host of hosts.slice(INITIAL_MACHINES))
       if (!members.some(({ name, role }) => name === host.name && role !== 'pending')) await this.#join(host)
     const tried: string[] = []
     let plan = { index: -1, since: performance.now() }
@@ -214,7 +214,7 @@ export class RandomOperator {
   /** Reads the status of all started daemons. It also requests their metrics, to detect internal errors there. */
   async #view(): Promise<LabView> {
     const all = [...this.#started].map(async (host) => {
-      await askText(host.place.socket(), '/metrics', 2_000).catch((error: unknown) => {
+      await getText(host.access.socket(), '/metrics', 2_000).catch((error: unknown) => {
         if (BUG.test(errorText(error))) this.#violations.push(`${host.name}: ${errorText(error)}`)
       })
       const status = await host.status()

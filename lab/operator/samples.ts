@@ -166,10 +166,10 @@ export const FOR_SUBCOMMANDS: readonly Row<string>[] = [
 ]
 
 /** Fallback values for arguments that no row matches. */
-export const ANY_WORDS: readonly string[] = ['Drawn', '1', '10s', `${HOME}/folder`, url('hook')]
+export const FALLBACK_ARGUMENTS: readonly string[] = ['Drawn', '1', '10s', `${HOME}/folder`, url('hook')]
 
 /** Invalid values. None names a host, an image or a program, so none can reach outside the lab. */
-export const WRONG_WORDS: readonly string[] = [
+export const INVALID_ARGUMENTS: readonly string[] = [
   '',
   '-1',
   '1E99',

@@ -13,7 +13,7 @@ import { SHARED_PATH } from '../machines/lab-machine.ts'
 import { OriginServer } from '../machines/origin.ts'
 import type { MusterProgram } from '../machines/program.ts'
 import { CONFIGURATIONS, FILES, FOLDER, HOME, MACHINES, OWN_FILE, REAL_K3S, RELEASES } from './samples.ts'
-import { FOUNDERS } from './steps.ts'
+import { INITIAL_MACHINES } from './steps.ts'
 
 /** PATH includes SHARED_PATH for `muster`, and FOLDER for `k3s`. */
 const ENVIRONMENT = {
@@ -48,7 +48,7 @@ export class OperatorSite {
     const options = REAL_K3S === null ? { ownDirectories: ['/etc', '/var/lib'] } : withKubelets(REAL_K3S)
     const lab = await createLab({ name: 'operator', hosts: MACHINES, config: '', program, ...options })
     try {
-      await publishSamples(lab, await newToken(program, FOUNDERS))
+      await publishSamples(lab, await newToken(program, INITIAL_MACHINES))
       const site = new OperatorSite(lab)
       for (const host of site.hosts) await site.shell(host, CONFINE)
       return site
@@ -80,7 +80,7 @@ export class OperatorSite {
     await this.shell(host, `umask 077; cat >${path}`, text)
   }
 
-  async giveFile(host: LabHost, name: keyof typeof CONFIGURATIONS): Promise<void> {
+  async writeConfig(host: LabHost, name: keyof typeof CONFIGURATIONS): Promise<void> {
     await this.shell(host, `cp ${FOLDER}/${name} ${OWN_FILE}`)
   }
 

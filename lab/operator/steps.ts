@@ -1,7 +1,7 @@
 /** Derives the steps from the seed alone. Each round covers every subcommand and every configuration key. */
 import { type Random, randomFrom } from '../../sim/engine/random.ts'
 import { allSubcommands, type CliCommand, drawLine, type Mode, NOT_DRAWN } from './commands.ts'
-import { clusterKeys, keysForFiles, rightValue } from './keys.ts'
+import { clusterKeys, keysForFiles, validValue } from './keys.ts'
 import { MACHINES } from './samples.ts'
 
 export type Step =
@@ -16,7 +16,7 @@ export type Step =
   /** Joins the last machine, whose configuration contains only the token from `muster token pin`. */
   | { readonly kind: 'join'; readonly machine: number }
 
-export const FOUNDERS = MACHINES - 1
+export const INITIAL_MACHINES = MACHINES - 1
 /** The machines whose files are edited. Machine 1 keeps first-day.yaml, and machine 2 keeps token-only.yaml. */
 const EDITED = [3, MACHINES]
 
@@ -33,7 +33,7 @@ export async function drawSteps(seed: number, rounds: number): Promise<Step[]> {
   const subcommands = (await allSubcommands()).filter(({ name }) => !(name in NOT_DRAWN))
   const factories = Array.from({ length: rounds }, () => random.shuffled(round(subcommands, random))).flat()
   const joinsAt = random.below(factories.length / rounds / 2)
-  const steps = factories.map((factory, at) => factory(at < joinsAt ? FOUNDERS : MACHINES))
+  const steps = factories.map((factory, at) => factory(at < joinsAt ? INITIAL_MACHINES : MACHINES))
   return steps.toSpliced(joinsAt, 0, { kind: 'join', machine: MACHINES })
 }
 
@@ -43,14 +43,14 @@ function round(subcommands: readonly CliCommand[], random: Random): StepFactory[
     (machines) => ({
       kind: 'type',
       // An agent refuses most commands, so valid commands run on servers.
-      machine: random.between(1, mode === 'careful' ? FOUNDERS : machines),
+      machine: random.between(1, mode === 'careful' ? INITIAL_MACHINES : machines),
       words: drawLine(subcommand, mode, random, key),
     })
   const restart = (machine: number, keys: readonly string[]): Step => ({
     kind: 'restart',
     machine,
     how: random.pick(['stop', 'kill', 'power cut']),
-    edits: Object.fromEntries(keys.map((key) => [key, rightValue(key, random)])),
+    edits: Object.fromEntries(keys.map((key) => [key, validValue(key, random)])),
   })
   const changing = subcommands.filter(({ name }) => /^config (set|unset|add|remove)$/.test(name))
   const set = changing.filter(({ name }) => name === 'config set')

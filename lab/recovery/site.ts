@@ -34,7 +34,7 @@ export interface RecoverySite {
   /** The numbered rows that the `till` app had written before its last volume backup. */
   rows: string
   readonly requests: Request[]
-  say(line: string): void
+  log(line: string): void
 }
 
 export async function outputOf(running: Promise<ExecResult>): Promise<string> {
@@ -49,7 +49,7 @@ export const eventually = <T>(what: string, poll: () => T | Promise<T>) =>
 export async function createRecoverySite(
   program: MusterProgram,
   programs: Programs,
-  say: RecoverySite['say'],
+  log: RecoverySite['log'],
 ): Promise<RecoverySite> {
   const backups = { s3: 'http://10.77.0.8:8333/backups/shop-12', s3_credentials_file: `${SHARED_PATH}/keys` }
   const configWith = (token: string, more: Record<string, unknown>): string =>
@@ -89,7 +89,7 @@ export async function createRecoverySite(
   })
   const customer = await lab.addHost()
   lab.boostCpu(customer)
-  const [file, ...args] = customer.place.inside([
+  const [file, ...args] = customer.access.inside([
     process.execPath,
     join(import.meta.dirname, '../bench/apps/client.ts'),
     ADDRESS,
@@ -99,5 +99,5 @@ export async function createRecoverySite(
   createInterface(spawn(file, args, { stdio: ['pipe', 'pipe', 'inherit'] }).stdout).on('line', (line) =>
     requests.push(JSON.parse(line)),
   )
-  return { lab, programs, servers: lab.hosts.slice(0, 3), rows: '', requests, say }
+  return { lab, programs, servers: lab.hosts.slice(0, 3), rows: '', requests, log }
 }

@@ -29,7 +29,7 @@ const run = (host: LabHost, line: string) => host.muster(line.split(' '), { time
 export async function muster(site: RecoverySite, line: string, host = first(site)): Promise<string> {
   const running = run(host, line)
   const { stdout, stderr } = await running
-  site.say(`${host.name}$ muster ${line}\n${stderr}\n${stdout}`)
+  site.log(`${host.name}$ muster ${line}\n${stderr}\n${stdout}`)
   return await outputOf(running)
 }
 
@@ -92,7 +92,7 @@ async function form(hosts: readonly LabHost[], options: StartOptions = {}): Prom
 
 const backupsOn = async (host: LabHost): Promise<{ id: string; name: string; cluster: string }[]> =>
   JSON.parse(await outputOf(run(host, 'snapshot list --json'))).backups
-export const tillOf = async (site: RecoverySite): Promise<{ machine: string; offSite: unknown }> =>
+export const tillVolume = async (site: RecoverySite): Promise<{ machine: string; offSite: unknown }> =>
   JSON.parse(await outputOf(run(first(site), 'volume list --json'))).volumes[0]
 
 async function saveRows(site: RecoverySite): Promise<void> {
@@ -125,9 +125,9 @@ export async function installApps(site: RecoverySite): Promise<void> {
 }
 
 /** Sets up the first cluster, and waits until muster has automatically backed it up off site. */
-export async function openShop(site: RecoverySite): Promise<void> {
+export async function setUpFirstCluster(site: RecoverySite): Promise<void> {
   await installApps(site)
-  await eventually('the till is off site with its app', async () => (await tillOf(site)).offSite)
+  await eventually('the till is off site with its app', async () => (await tillVolume(site)).offSite)
 }
 
 /** Recovers the live cluster's backup on a trial machine in the same network. */
@@ -169,7 +169,7 @@ export async function recover(site: RecoverySite): Promise<{ answered: number; r
   const returned = (Date.now() - from) / 1_000
   await checkApps(site)
   const answered = await untilAnswering(site, from)
-  site.say(`all apps answered after ${answered} s, and the command returned after ${returned} s`)
+  site.log(`all apps answered after ${answered} s, and the command returned after ${returned} s`)
   assert.match(report, /Everything in the backup came back/)
   assert.match(await helm(site, 'status', 'menu'), /STATUS: deployed/)
   assert.match(await muster(site, 'config print --plan'), /12D3KooW.*volume_backups: 900s/s)
@@ -190,7 +190,7 @@ export async function recover(site: RecoverySite): Promise<{ answered: number; r
 /** Returns the outage of each power cut in seconds. An app with a local volume has to wait for its own machine. */
 export async function cutEachServer(site: RecoverySite): Promise<number[]> {
   const outages: number[] = []
-  const { machine } = await tillOf(site)
+  const { machine } = await tillVolume(site)
   for (const host of site.servers) {
     for (const selector of ['app=shop', 'app=menu', 'app.kubernetes.io/name=traefik'])
       await eventually(`${selector} runs on two machines`, async () => {
@@ -202,7 +202,7 @@ export async function cutEachServer(site: RecoverySite): Promise<number[]> {
     const from = Date.now()
     await site.lab.powerOff(host)
     outages.push(await untilAnswering(site, from, apps))
-    site.say(`power cut of ${host.name}: ${apps} answered after ${outages.at(-1)} s`)
+    site.log(`power cut of ${host.name}: ${apps} answered after ${outages.at(-1)} s`)
     await site.lab.powerOn(host)
     await form(site.servers)
     // In a recovered cluster, this command only waits until everything works.

@@ -44,9 +44,9 @@ export class S3Fake {
   /** Whether only virtual-hosted URLs (`http://BUCKET.HOST/KEY`) are accepted. */
   isByHost = false
   /** The number of upcoming downloads that are interrupted halfway. */
-  breaks = 0
+  downloadsToInterrupt = 0
   /** Method and path of accepted requests. */
-  readonly asked: string[] = []
+  readonly requests: string[] = []
   /** The maximum number of objects per page of a listing. */
   page = 1_000
   /** Whether the last page of a listing has an empty continuation token, as in Scality's CloudServer. */
@@ -73,7 +73,7 @@ export class S3Fake {
     const isByHost = request.headers.host?.startsWith(`${this.name}.`) ?? false
     const bucket = isByHost ? this.name : path.shift()
     const key = path.join('/')
-    this.asked.push(`${request.method} ${key}`)
+    this.requests.push(`${request.method} ${key}`)
     if (this.isByHost && !isByHost) throw new Refusal('SecondLevelDomainForbidden')
     if (bucket !== this.name) throw new Refusal('NoSuchBucket')
     if (request.method === 'POST') this.#upload(key, query, response)
@@ -120,9 +120,9 @@ export class S3Fake {
       'content-length': bytes.length,
       'last-modified': object.at.toUTCString(),
     })
-    if (this.breaks === 0) response.end(bytes)
+    if (this.downloadsToInterrupt === 0) response.end(bytes)
     else {
-      this.breaks -= 1
+      this.downloadsToInterrupt -= 1
       response.write(bytes.subarray(0, bytes.length / 2), () => response.destroy())
     }
   }

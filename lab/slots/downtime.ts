@@ -18,7 +18,7 @@ export class Downtimes {
   }
 
   /** The highest numbers of servers and agents that were down at the same time. */
-  get most(): { readonly servers: number; readonly agents: number } {
+  get peak(): { readonly servers: number; readonly agents: number } {
     return { servers: this.#servers, agents: this.#agents }
   }
 
@@ -39,7 +39,7 @@ export class Downtimes {
   }
 
   /** Marks a rebooted machine as up once it is healthy. Call this from {@link StatusWatch.onChange}. */
-  saw({ host, after }: StatusChange): void {
+  observe({ host, after }: StatusChange): void {
     if (this.#down.get(host)?.isOn !== true || after === null) return
     const { kind, healthy } = after.distribution
     if (isReady(new Map([[host.index, after]]), 1) && (kind === 'none' || healthy)) this.#down.delete(host)

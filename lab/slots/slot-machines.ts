@@ -26,7 +26,7 @@ export interface SlotMachinesOptions {
   readonly lab: Lab
   readonly system: SystemImage
   /** Installs the files of this OS version on the machine's disk, before the daemon starts. */
-  bring?(disk: string, version: string, host: LabHost): Promise<unknown>
+  installFiles?(disk: string, version: string, host: LabHost): Promise<unknown>
   /** Replaces the default arguments of `muster up`. */
   upArguments?(host: LabHost): readonly string[]
   /** Called at every boot except the first. */
@@ -47,7 +47,7 @@ export interface SlotMachines {
 }
 
 export function slotMachines(options: SlotMachinesOptions): SlotMachines {
-  const { lab, system, bring, onBoot, onReboot } = options
+  const { lab, system, installFiles, onBoot, onReboot } = options
   const bin = join(lab.directory, 'shared/bin')
   mkdirSync(bin)
   writeFileSync(join(bin, 'reboot'), REBOOT)
@@ -61,8 +61,8 @@ export function slotMachines(options: SlotMachinesOptions): SlotMachines {
     rmSync(join(diskOf(host), 'reboot'), { force: true })
     const boot = bootSlots(join(diskOf(host), 'slots'), host.name)
     running.set(host, boot.version)
-    await bring?.(diskOf(host), boot.version, host)
-    const upArguments = options.upArguments?.(host) ?? host.place.upArguments
+    await installFiles?.(diskOf(host), boot.version, host)
+    const upArguments = options.upArguments?.(host) ?? host.access.upArguments
     await host.startDaemon({ upArguments, env: { PATH: `${BIN_PATH}:${process.env.PATH ?? ''}` } })
     return boot
   }

@@ -17,7 +17,7 @@ export interface LifecycleOptions {
   /** The timeout of each check, counted from the last power cut. */
   readonly timeoutMs: number
   onCut(cut: Cut, where: string): void
-  say(line: string): void
+  log(line: string): void
 }
 
 export class Lifecycle {
@@ -73,7 +73,7 @@ export class Lifecycle {
     await runPods(site, this.#wait)
     await this.#wait('no confirmed write is lost', () => checkWrites(site))
     const pods = site.hosts.length * site.archives.size
-    this.#options.say(`ok after ${name}: ready; pods run: ${pods}; writes kept: ${site.confirmed.length}`)
+    this.#options.log(`ok after ${name}: ready; pods run: ${pods}; writes kept: ${site.confirmed.length}`)
   }
 
   /** Repeats the command only if it was not confirmed and has had no effect once the cluster is ready. */
@@ -83,7 +83,7 @@ export class Lifecycle {
     try {
       await type(server, command)
     } catch (error) {
-      this.#options.say(errorText(error))
+      this.#options.log(errorText(error))
       await this.#wait('the cluster is ready, and takes the command', async () => {
         await checkReady(this.#site)
         if ((await hasEffect?.()) === false) await type(server, command)

@@ -96,7 +96,7 @@ export class Power {
   #observe(machine: Machine): void {
     const { host, tail, events } = machine
     if (!host.running) throw new Error(`the daemon of ${host.name} has ended by itself`)
-    for (const { event, stage } of tail.news()) {
+    for (const { event, stage } of tail.readNewEvents()) {
       events.add(`log:${event}`).add(`log:${event} ${stage}`)
       if (event === 'shutdown.begun') machine.isShuttingDown = true
     }
@@ -153,7 +153,7 @@ export class Power {
   async #switchOnIfDue(machine: Machine): Promise<void> {
     if (machine.offUntil === null || performance.now() < machine.offUntil) return
     // Discard the log lines of the previous boot.
-    machine.tail.news()
+    machine.tail.readNewEvents()
     await this.#lab.powerOn(machine.host)
     await machine.host.startDaemon({ env: this.#env })
     machine.isShuttingDown = false
@@ -164,6 +164,6 @@ export class Power {
 function filesAt(host: LabHost, trigger: Trigger): string[] {
   const [place, pattern = ''] = trigger.split(':')
   if (place === 'log') return []
-  const cwd = place === 'k3s' ? pathOn(host, '/var/lib/rancher/k3s') : host.place.stateDirectory
+  const cwd = place === 'k3s' ? pathOn(host, '/var/lib/rancher/k3s') : host.access.stateDirectory
   return globSync(pattern, { cwd }).map((path) => join(host.name, path))
 }

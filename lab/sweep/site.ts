@@ -6,7 +6,7 @@ import { ownArchitecture } from '../../src/host/distribution/kubernetes/program/
 import { installK3s } from '../k3s/install.ts'
 import { pauseImage } from '../k3s/pause.ts'
 import { k3sVersion } from '../k3s/release.ts'
-import { WITHOUT_PARTS } from '../k3s/without-kubelet.ts'
+import { DISABLE_ADD_ONS } from '../k3s/without-kubelet.ts'
 import { ADMINS, callAs } from '../kubernetes/administrator.ts'
 import { type ContainerImage, writeImages } from '../kubernetes/images.ts'
 import { configuration, newToken } from '../machines/configuration.ts'
@@ -59,7 +59,7 @@ export class Site {
       files: [BUSYBOX],
       command: [BUSYBOX, 'sleep', '2147483647'],
     })
-    const settings = { ...(await site.publishK3s('first')), images, args: [WITHOUT_PARTS] }
+    const settings = { ...(await site.publishK3s('first')), images, args: [DISABLE_ADD_ONS] }
     const token = await newToken(program, site.hosts.length)
     lab.share(
       basename(CONFIG_PATH),

@@ -2,7 +2,7 @@
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
 import { stringify } from 'yaml'
-import { WITHOUT_PARTS } from '../k3s/without-kubelet.ts'
+import { DISABLE_ADD_ONS } from '../k3s/without-kubelet.ts'
 import { type LabHost, pathOn } from '../machines/host.ts'
 import { nodesOf } from './checks.ts'
 import type { StepName } from './plan.ts'
@@ -63,7 +63,7 @@ export const PREPARE: Readonly<Record<StepName, (site: Site) => Promise<Step>>> 
   async settings(site) {
     const value = 'event-ttl=2h'
     return {
-      command: configSet({ args: [WITHOUT_PARTS, `--kube-apiserver-arg=${value}`] }),
+      command: configSet({ args: [DISABLE_ADD_ONS, `--kube-apiserver-arg=${value}`] }),
       async hasEffect() {
         const nodeArgs = (await nodesOf(site)).map(({ metadata }) => metadata.annotations['k3s.io/node-args'])
         return nodeArgs.filter((args) => args?.includes(value)).length === site.servers.size
@@ -82,7 +82,7 @@ export const PREPARE: Readonly<Record<StepName, (site: Site) => Promise<Step>>> 
 
   async backup(site) {
     site.backedUp = site.confirmed.length
-    const file = join(site.server.place.stateDirectory, 'backups/sweep.backup')
+    const file = join(site.server.access.stateDirectory, 'backups/sweep.backup')
     return { command: SAVE, hasEffect: async () => existsSync(file) }
   },
 

@@ -17,7 +17,12 @@ import { SYSTEM_CLOCK } from '../../src/host/base/clock.ts'
 import { until } from '../machines/until.ts'
 
 export const PACE = { signal: new AbortController().signal, isUrgent: true }
-export const TERMS = { host: '127.0.0.1', mayAppend: true, signal: PACE.signal, onBytes: () => undefined }
+export const SERVE_OPTIONS = {
+  host: '127.0.0.1',
+  mayAppend: true,
+  signal: PACE.signal,
+  onBytes: () => undefined,
+}
 
 const IN_POD = 'echo 0 > "$1/cgroup.procs" && mount --bind "$2" "$3" && cd "$3" && exec sh -c "$4"'
 
@@ -56,7 +61,7 @@ export async function createRig({
   async function fetch(snapshot: string, to: string): Promise<string> {
     const order = randomUUID()
     await machine.handlers.clear({ path: to, bytes: 0 }, PACE.signal)
-    await lend(repository, { ...TERMS, mayAppend: false }, (lent, signal) =>
+    await lend(repository, { ...SERVE_OPTIONS, mayAppend: false }, (lent, signal) =>
       machine.handlers.fetch({ path: to, repository: lent, snapshot, order }, signal),
     )
     return order
@@ -95,7 +100,7 @@ export async function createRig({
     /** Takes a backup. The default pause limit is long enough for a very busy host. */
     async save(method: Method = { kind: 'paused', pauseMs: 60_000 }) {
       const about = { at: Date.now(), machine: 'rack-1', volume: 'pvc-1', cluster: 'shop-12' }
-      const { given, snapshot } = await lend(repository, TERMS, (lent, signal) =>
+      const { given, snapshot } = await lend(repository, SERVE_OPTIONS, (lent, signal) =>
         machine.handlers.save({ path, repository: lent, method, about, isUrgent: true }, signal),
       )
       return { ...given, snapshot: snapshot ?? '' }

@@ -11,7 +11,7 @@ import { randomBytes } from '../engine/crypto.ts'
 import { randomFrom } from '../engine/random.ts'
 import type { World } from '../engine/world.ts'
 import type { Endpoint } from '../network/network.ts'
-import { boast, inventPlan, inventProposal } from './forgeries.ts'
+import { forgeBestServerRecord, inventPlan, inventProposal } from './forgeries.ts'
 
 export interface ByzantinePlan {
   readonly everyMs: number
@@ -56,7 +56,7 @@ export function createByzantineNode(world: World, index: number, plan: Byzantine
     const network = world.machines[0]?.settings.networkId ?? someDigest()
     const expect = world.machines[0]?.settings.expect ?? 3
     return {
-      ...boast(keys, { id, seq, network, expect, name: 'server-1' }),
+      ...forgeBestServerRecord(keys, { id, seq, network, expect, name: 'server-1' }),
       genesis: random.perMille(300) ? someDigest() : null,
       datastore: random.perMille(100) && plan.bootstraps,
       founding: plan.bootstraps,
@@ -307,7 +307,13 @@ export function createByzantineNode(world: World, index: number, plan: Byzantine
     if (advertising.perMille(100)) invented = digest(keys.crypto.hash(randomBytes(advertising, 8)))
     advertises += 1
     const { networkId: network, expect } = world.machines[0]?.settings ?? { networkId: invented, expect: 3 }
-    const shown = boast(keys, { id: keys.id, seq: 2 ** 41 + advertises, network, expect, name: 'server-1' })
+    const shown = forgeBestServerRecord(keys, {
+      id: keys.id,
+      seq: 2 ** 41 + advertises,
+      network,
+      expect,
+      name: 'server-1',
+    })
     const records = [signRecord(keys.crypto, { ...shown, genesis: invented, founding: plan.bootstraps })]
     for (const peer of peers) {
       counters.add('clusters invented')

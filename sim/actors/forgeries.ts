@@ -13,7 +13,10 @@ import { CLUSTER } from '../engine/defaults.ts'
 import type { Random } from '../engine/random.ts'
 
 /** Builds a record that claims to be the best server. It has the attacker's keys, whichever node it names. */
-export const boast = (keys: Keys, { id, seq, network, expect, name }: ForgedFields): NodeRecord => ({
+export const forgeBestServerRecord = (
+  keys: Keys,
+  { id, seq, network, expect, name }: ForgedFields,
+): NodeRecord => ({
   id,
   seq,
   session: 'lie',

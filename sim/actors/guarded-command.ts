@@ -23,7 +23,7 @@ export interface GuardedCommandPart {
   answered(effect: Extract<Effect, { kind: 'answer' }>): void
   watch(process: string): void
   readonly isRunning: boolean
-  readonly orders: GuardedCommandRunnerPart
+  readonly runner: GuardedCommandRunnerPart
   readonly boots: number
 }
 
@@ -44,7 +44,7 @@ interface GuardedCommand {
 export function createGuardedCommandPart(world: World, machine: Machine): GuardedCommandPart | null {
   if (!world.hasGuardedCommands) return null
   const random = randomFrom(world.seed, `errand ${machine.index}`)
-  const orders = createGuardedCommandRunnerPart(world, machine)
+  const runner = createGuardedCommandRunnerPart(world, machine)
   const { counters } = world
   let boots = 0
   let isPowered = false
@@ -72,7 +72,7 @@ export function createGuardedCommandPart(world: World, machine: Machine): Guarde
     one.step = 'asks'
     requestCount += 1
     const request = `errand ${machine.index} ${requestCount}`
-    const isGiven = world.operator.errand(machine, one.fault.acceptDowntime, request)
+    const isGiven = world.operator.requestLock(machine, one.fault.acceptDowntime, request)
     one.request = isGiven ? request : null
     if (!isGiven) later(RETRY_MS, one, () => ask(one))
     else retryIfUnanswered(one, request, COMMAND_WAIT_MS + LATE_MS, () => ask(one))
@@ -149,7 +149,7 @@ export function createGuardedCommandPart(world: World, machine: Machine): Guarde
 
   const reportExit = (): void => {
     if (watched === null || machine.state === null || guarded?.process === watched) return
-    if (orders.runs(watched)) return
+    if (runner.runs(watched)) return
     machine.handle({ kind: 'errand.over', process: watched, code: ended.get(watched) ?? null })
     watched = null
   }
@@ -162,7 +162,7 @@ export function createGuardedCommandPart(world: World, machine: Machine): Guarde
     })
 
   return {
-    orders,
+    runner,
     bootId: () => `boot ${machine.index} ${isPowered ? boots : boots + 1}`,
     started: () => {
       if (!isPowered) boots += 1
@@ -170,7 +170,7 @@ export function createGuardedCommandPart(world: World, machine: Machine): Guarde
     },
     stopped: (power) => {
       watched = null
-      orders.stopped(power)
+      runner.stopped(power)
       if (!power) return
       isPowered = false
       const one = guarded

@@ -19,15 +19,15 @@ type CommandFault = Extract<Fault, { kind: 'command' }>
 
 export interface Operator {
   readonly keys: Keys | null
-  give(fault: CommandFault): void
+  sendCommand(fault: CommandFault): void
   /** Requests a recovery proposal, and confirms it on this machine and then on the other survivors. */
   recover(machine: Machine, isSigned: boolean): void
   /** Runs the recovery on one machine after another, until all live machines are in the same new generation. */
-  rescue(isSigned: boolean): void
+  recoverQuorum(isSigned: boolean): void
   surveyed(machine: Machine, request: string, survey: RecoverySurvey): void
   command(server: Machine, command: Command): void
   /** Requests the disruption lock for a guarded command, and returns whether the request could be sent. */
-  errand(machine: Machine, acceptDowntime: boolean, request: string): boolean
+  requestLock(machine: Machine, acceptDowntime: boolean, request: string): boolean
 }
 
 const ATTACKER = 'thief'
@@ -107,7 +107,8 @@ export function createOperator(world: World, keys: Keys | null): Operator {
       : null
     if (who === OPERATOR) world.counters.add(`commands to ${command.verb}`)
     world.trace?.machine(machine, `is told by ${who} to ${JSON.stringify(command)}`)
-    if (who === OPERATOR) world.oracles.commands.gave(command, operator === null ? 'unsigned' : 'signed')
+    if (who === OPERATOR)
+      world.oracles.commands.recordCommand(command, operator === null ? 'unsigned' : 'signed')
     if (operator !== null && era !== null) {
       remember(machine, era, command, operator)
     }
@@ -224,7 +225,7 @@ export function createOperator(world: World, keys: Keys | null): Operator {
   return {
     keys,
     recover,
-    rescue: (isSigned) => rescue(isSigned, world.oracles.generations.count(), world.now + RESCUE_MS),
+    recoverQuorum: (isSigned) => rescue(isSigned, world.oracles.generations.count(), world.now + RESCUE_MS),
     surveyed: (machine, request, { proposal }) => {
       const isSigned = surveys.get(request)
       if (isSigned === undefined) return
@@ -233,7 +234,7 @@ export function createOperator(world: World, keys: Keys | null): Operator {
       if (proposal !== null) agree(machine, proposal, isSigned)
     },
     command: (server, command) => ask(server, command, OPERATOR, null),
-    errand: (machine, acceptDowntime, request) => {
+    requestLock: (machine, acceptDowntime, request) => {
       const plan = machine.state?.durable.certified?.plan
       const role = plan?.members.find(({ id }) => id === machine.keys.id)?.role
       if (machine.paused || role === undefined || (role === 'agent' && keys === null)) return false
@@ -241,7 +242,7 @@ export function createOperator(world: World, keys: Keys | null): Operator {
       submit(machine, command, OPERATOR, role === 'agent' ? keys : null, request)
       return true
     },
-    give: (fault) => {
+    sendCommand: (fault) => {
       const machine = world.machines[fault.machine]
       const target = world.machines[fault.other]
       if (machine === undefined || target === undefined || machine.state === null) return

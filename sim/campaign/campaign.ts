@@ -3,7 +3,7 @@ import { ENOUGH_SEEDS } from '../engine/counters.ts'
 import type { Schedule } from '../engine/schedule.ts'
 import { type Result, runSchedule } from '../engine/world.ts'
 
-export interface Numbered {
+export interface ReplayableSchedule {
   readonly schedule: Schedule
   readonly replay: string
 }
@@ -22,7 +22,7 @@ export interface Summary {
 export interface CampaignOptions {
   readonly first: boolean
   /** One in this many schedules runs twice, to compare the digests. */
-  readonly twiceEvery: number
+  readonly rerunEvery: number
 }
 
 /** A worker's results, as plain data that can be passed between threads. */
@@ -43,8 +43,8 @@ export interface Failure {
 }
 
 export async function tallyOf(
-  schedules: Iterable<Numbered>,
-  { first, twiceEvery }: CampaignOptions,
+  schedules: Iterable<ReplayableSchedule>,
+  { first, rerunEvery }: CampaignOptions,
 ): Promise<Tally> {
   const counts = new Map<string, number>()
   const failures: Failure[] = []
@@ -67,7 +67,7 @@ export async function tallyOf(
     if (result.violation !== null) {
       failures.push({ text: `${verdict(schedule.seed, result)}\n  ${replay}`, schedule })
     }
-    if (count % twiceEvery === 0 && (await runSchedule(schedule)).digest !== result.digest) {
+    if (count % rerunEvery === 0 && (await runSchedule(schedule)).digest !== result.digest) {
       failures.push({ text: `seed ${schedule.seed}: two runs differ\n  ${replay}`, schedule: null })
     }
     steps += result.steps

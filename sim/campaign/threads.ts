@@ -2,12 +2,12 @@
 import { availableParallelism } from 'node:os'
 import { Worker } from 'node:worker_threads'
 import { drawSchedule } from '../engine/schedule.ts'
-import { type Numbered, type Tally, tallyOf } from './campaign.ts'
+import { type ReplayableSchedule, type Tally, tallyOf } from './campaign.ts'
 
 export interface Seeds {
   readonly from: number
   readonly count: number
-  readonly twiceEvery: number
+  readonly rerunEvery: number
 }
 
 export interface Share extends Seeds {
@@ -25,9 +25,9 @@ export async function tallyInParallel(
 }
 
 export const tallyShare = (share: Share): Promise<Tally> =>
-  tallyOf(numbered(share), { first: false, twiceEvery: share.twiceEvery })
+  tallyOf(numbered(share), { first: false, rerunEvery: share.rerunEvery })
 
-function* numbered({ from, count, first, step }: Share): Iterable<Numbered> {
+function* numbered({ from, count, first, step }: Share): Iterable<ReplayableSchedule> {
   for (let i = first; i < count; i += step) {
     const seed = from + i
     yield { schedule: drawSchedule(seed), replay: `npm run sim -- --seed ${seed}` }

@@ -5,7 +5,7 @@ import type { ClusterMember } from '../../src/core/status/report.ts'
 import { EncryptedDisk } from '../../src/features/disk-encryption/encrypted-disk.ts'
 import { unlockWithServers } from '../../src/features/disk-encryption/unlock.ts'
 import type { DedicatedCall } from '../../src/host/net/rpc/call.ts'
-import { type Machine, PLACES, running, TANG } from './world.ts'
+import { DISK_PATHS, type Machine, running, TANG } from './world.ts'
 
 /** A member with an unencrypted disk, which is always up. */
 export const UNENCRYPTED = 'plain'
@@ -17,7 +17,7 @@ export const seesAlive = (machine: Machine, id: string): boolean =>
 export async function boot(machine: Machine): Promise<void> {
   machine.world.log(machine.id, 'power on')
   machine.isOn = true
-  if (await running.run(machine, unlockWithServers, PLACES, 'data', new AbortController().signal))
+  if (await running.run(machine, unlockWithServers, DISK_PATHS, 'data', new AbortController().signal))
     startDaemon(machine)
 }
 
@@ -36,7 +36,7 @@ export function startDaemon(machine: Machine): void {
     machine,
     () =>
       new EncryptedDisk({
-        places: PLACES,
+        places: DISK_PATHS,
         self: machine.id as NodeId,
         plan: () => machine.plan as Plan,
         members: () => machine.plan.members.map(member),

@@ -1,5 +1,5 @@
 /** Checks rule 22: no machine is locked out. The checks read headers and key files, never the daemons' reports. */
-import { type Machine, PLACES, type Sealed, TANG, type Token } from './world.ts'
+import { DISK_PATHS, type Machine, type Sealed, TANG, type Token } from './world.ts'
 
 const tokensOf = ({ tokens }: Machine, type: string): Token[] =>
   [...tokens.values()].filter((token) => token.type === type)
@@ -72,7 +72,7 @@ export function checkConverged(machine: Machine): void {
   world.require(machine.slots.size === machine.tokens.size, `${id} leaks key slots`)
   for (const { server } of bindingsOf(machine))
     world.require(!isGone(machine, server), `${id} stays bound to ${server}, which has left`)
-  for (const file of machine.directory(PLACES.tang).keys())
+  for (const file of machine.directory(DISK_PATHS.tang).keys())
     world.require(
       world.whyLeft(file.replace(/\..*/, '')) !== 'revoked',
       `${id} keeps a revoked machine's key`,

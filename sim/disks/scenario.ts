@@ -5,7 +5,7 @@ import { Luks } from '../../src/features/disk-encryption/luks.ts'
 import { randomFrom } from '../engine/random.ts'
 import { boot, seesAlive, startDaemon, UNENCRYPTED } from './daemon.ts'
 import { canBind, canBootNow, checkConverged, dependsOn, unlockServersOf } from './oracles.ts'
-import { Machine, PLACES, running, World } from './world.ts'
+import { DISK_PATHS, Machine, running, World } from './world.ts'
 
 const MINUTE = 60_000
 const DAY = 24 * 60 * MINUTE
@@ -47,7 +47,7 @@ export async function runSeed(seed: number): Promise<World> {
   for (const id of 'abcde'.slice(0, random.between(2, 5))) {
     const machine = Object.assign(new Machine(world, id, random.below(lans)), { isOn: true, usesTang })
     world.machines.push(machine)
-    void running.run(machine, () => new Luks(PLACES.device).format('{}', PLACES.passphrase))
+    void running.run(machine, () => new Luks(DISK_PATHS.device).format('{}', DISK_PATHS.passphrase))
   }
   await world.run(MINUTE)
   world.plan = { ...world.plan, members: [{ id: UNENCRYPTED }] }
@@ -152,7 +152,8 @@ async function reboot(machine: Machine): Promise<void> {
   if (machine.daemon === null) return
   const timeout = new AbortController()
   world.after(20_000, () => timeout.abort())
-  if (await running.run(machine, rebootVeto, PLACES, timeout.signal)) return world.log(id, 'reboot vetoed')
+  if (await running.run(machine, rebootVeto, DISK_PATHS, timeout.signal))
+    return world.log(id, 'reboot vetoed')
   world.require(canBootNow(machine), `${id} may reboot although nothing unlocks its disk`)
   machine.powerOff()
 }

@@ -3,7 +3,7 @@ import { randomUUID } from 'node:crypto'
 import { basename, dirname } from 'node:path'
 import type { RunProgramOptions } from '../../src/host/base/run-program.ts'
 import { checkWrite } from './oracles.ts'
-import { type Machine, PLACES, running, type Sealed, TANG } from './world.ts'
+import { DISK_PATHS, type Machine, running, type Sealed, TANG } from './world.ts'
 
 const TIMEOUT_MS = 5_000
 
@@ -64,7 +64,7 @@ export const lanAddresses = (): never[] => []
 export async function findUnlockServer(key: string): Promise<string[]> {
   await latency()
   const found = here().world.machines.filter(
-    (other) => here().reaches(other.id) && other.directory(PLACES.tang).has(`${key}.exchange.jwk`),
+    (other) => here().reaches(other.id) && other.directory(DISK_PATHS.tang).has(`${key}.exchange.jwk`),
   )
   if (found.length === 0) await here().sleep(TIMEOUT_MS)
   return found.map(({ id }) => id)
@@ -82,7 +82,7 @@ export async function runTool(
     case 'cryptsetup':
       return await cryptsetup(args.slice(1), input)
     case 'jose':
-      return JSON.stringify({ passphrase: read(PLACES.passphrase) })
+      return JSON.stringify({ passphrase: read(DISK_PATHS.passphrase) })
     case 'tangd-keygen':
       for (const part of [second, third]) store(`${first}/${part}.jwk`, JSON.stringify({ d: randomUUID() }))
       return ''

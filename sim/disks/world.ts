@@ -7,7 +7,7 @@ import { diskPlaces } from '../../src/host/os/encrypted-layout/paths.ts'
 import { createQueue } from '../engine/queue.ts'
 import type { Random } from '../engine/random.ts'
 
-export const PLACES = diskPlaces('/simulated')
+export const DISK_PATHS = diskPlaces('/simulated')
 export const TANG = 'http://tang.invalid'
 
 /** The part of the plan that disk encryption reads. The main simulator tests how machines agree on it. */
@@ -68,7 +68,7 @@ export class Machine {
   }
 
   hasSecret(secret: string): boolean {
-    return [...this.directory(PLACES.tang).values()].includes(secret)
+    return [...this.directory(DISK_PATHS.tang).values()].includes(secret)
   }
 
   /** Whether an unlock server is reachable. A member serves its keys even while its own disk is locked. */

@@ -22,7 +22,7 @@ export interface Keys {
 }
 
 /** Creates a node's keys. Symbolic node IDs start with the given prefix. */
-export type Keymaker = (word: string, random: Random) => Promise<Keys> | Keys
+export type KeyFactory = (word: string, random: Random) => Promise<Keys> | Keys
 
 export const sha256 = (bytes: Uint8Array): Digest => digest(hash('sha256', bytes, 'hex'))
 
@@ -33,7 +33,7 @@ export function randomBytes(random: Random, length: number): Uint8Array {
 }
 
 /** Creates symbolic keys. Their secrets never leave this closure. */
-export function symbolicKeymaker(): Keymaker {
+export function symbolicKeyFactory(): KeyFactory {
   const secrets = new Map<NodeId, readonly number[]>()
   const ranks = new Map<unknown, Digest>()
 
@@ -89,7 +89,7 @@ const symbolicHash = (payload: Statement | Uint8Array): Digest =>
 
 const contextTag = (context: string): Uint8Array => hash('sha256', context, 'buffer').subarray(0, 8)
 
-export const realKeymaker: Keymaker = async (_word, random) => {
+export const realKeyFactory: KeyFactory = async (_word, random) => {
   const key = await generateKeyPairFromSeed('Ed25519', randomBytes(random, 32))
   const secret = randomBytes(random, 32)
   const sealKey = x25519.getPublicKey(secret)

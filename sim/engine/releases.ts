@@ -22,14 +22,22 @@ export const RELEASES = {
 } as const
 export type Release = keyof typeof RELEASES
 
-export const PRESENT = { level: LEVEL, start, step, nextDeadline, statusOf, messageSchema, durableSchema }
+export const CURRENT_CORE = {
+  level: LEVEL,
+  start,
+  step,
+  nextDeadline,
+  statusOf,
+  messageSchema,
+  durableSchema,
+}
 /** An earlier core matches these types only in the parts that the simulator uses. */
-export type Core = typeof PRESENT
+export type Core = typeof CURRENT_CORE
 
 const loaded: Partial<Record<Release, Core>> = {}
 
 export function coreOf(release: Release | 'present'): Core {
-  if (release === 'present') return PRESENT
+  if (release === 'present') return CURRENT_CORE
   loaded[release] ??= load(release)
   return loaded[release]
 }

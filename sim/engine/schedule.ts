@@ -11,7 +11,7 @@ import { withCommandsForAll } from '../seeds/commands-for-all.ts'
 import { type OwnFile, withDifferingFiles } from '../seeds/differing-files.ts'
 import { withFailoverSetting } from '../seeds/failovers.ts'
 import { drawFaults } from '../seeds/faults.ts'
-import { withOwnCommands } from '../seeds/guarded-commands.ts'
+import { withGuardedCommands } from '../seeds/guarded-commands.ts'
 import { withMembership } from '../seeds/membership.ts'
 import { withNewImages } from '../seeds/new-images.ts'
 import { withNewManifests } from '../seeds/new-manifests.ts'
@@ -78,7 +78,7 @@ const EXTENSIONS: readonly ScheduleExtension[] = [
   withNewImages,
   withRestores,
   withNewTokens,
-  withOwnCommands,
+  withGuardedCommands,
   withQuorumLoss,
   withCommandsForAll,
   withSharedAddress,

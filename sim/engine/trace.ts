@@ -34,10 +34,13 @@ const ROUTINE: ReadonlySet<Message['kind']> = new Set([
 export interface TraceOptions {
   /** Includes heartbeats, gossip and timer wake-ups. */
   readonly everything: boolean
-  readonly hears: boolean
+  readonly showsReceived: boolean
 }
 
-export function createTrace(write: (line: string) => void, { everything, hears }: TraceOptions): Trace {
+export function createTrace(
+  write: (line: string) => void,
+  { everything, showsReceived }: TraceOptions,
+): Trace {
   let world: World | null = null
   const stamp = (at: number): string => `${(at / 1000).toFixed(3).padStart(9)}  `
   const nameOf = (id: string): string =>
@@ -59,7 +62,7 @@ export function createTrace(write: (line: string) => void, { everything, hears }
     event: (machine, event) => {
       const what = eventText(event, nameOf)
       const routine = event.kind === 'timer' || (event.kind === 'message' && ROUTINE.has(event.message.kind))
-      const isShown = everything || (!routine && (hears || event.kind !== 'message'))
+      const isShown = everything || (!routine && (showsReceived || event.kind !== 'message'))
       if (what !== null && isShown) say(machine, what)
     },
   }

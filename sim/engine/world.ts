@@ -10,13 +10,13 @@ import type { Datastore } from '../machine/datastore.ts'
 import { createMachine, type Machine } from '../machine/machine.ts'
 import { createDht, type Dht } from '../network/dht.ts'
 import { createNetwork, LARGE_FROM, type Network } from '../network/network.ts'
-import { upIn } from '../oracles/agreement.ts'
+import { runningMachines } from '../oracles/agreement.ts'
 import { createOracles, type Oracles } from '../oracles/all.ts'
 import { contentOf } from '../oracles/contents.ts'
 import { expectedReady, outstandingWork, statusSummary, whyNotReady } from '../oracles/liveness.ts'
 import type { OwnFile } from '../seeds/differing-files.ts'
 import { type Counters, createCounters } from './counters.ts'
-import { type Keys, realKeymaker, sha256, symbolicKeymaker } from './crypto.ts'
+import { type Keys, realKeyFactory, sha256, symbolicKeyFactory } from './crypto.ts'
 import { REBOOT_MS } from './defaults.ts'
 import { createQueue } from './queue.ts'
 import { type Random, randomFrom } from './random.ts'
@@ -108,7 +108,7 @@ export async function runSchedule(
   const { seed, machines: plans } = schedule
   const queue = createQueue()
   const counters = createCounters()
-  const keymaker = schedule.crypto === 'real' ? realKeymaker : symbolicKeymaker()
+  const keymaker = schedule.crypto === 'real' ? realKeyFactory : symbolicKeyFactory()
   let violation: Violation | null = null
   let now = 0
   let steps = 0
@@ -306,7 +306,7 @@ function firstMissing(
   wanted: readonly Machine[],
   last: Machine | null,
 ): readonly [Machine, string] | undefined {
-  const up = upIn(world)
+  const up = runningMachines(world)
   for (const machine of last !== null && wanted.includes(last) ? [last, ...wanted] : wanted) {
     const why = whyNotReady(world, machine, up)
     if (why !== null) return [machine, why]
@@ -320,7 +320,7 @@ function longMissing(
   wanted: readonly Machine[],
   readyLast: Map<Machine, number>,
 ): readonly [Machine, string] | undefined {
-  const up = upIn(world)
+  const up = runningMachines(world)
   let late: readonly [Machine, string] | undefined
   for (const machine of wanted) {
     const why = whyNotReady(world, machine, up)

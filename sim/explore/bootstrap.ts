@@ -11,7 +11,7 @@ import type { NodeState } from '../../src/core/state.ts'
 import { CLUSTER } from '../engine/defaults.ts'
 import { contentOf } from '../oracles/contents.ts'
 import { LONG_AGO, type Model, type ModelBounds, NOW, TIMER } from './model.ts'
-import { takeTimesOut } from './times.ts'
+import { disableTimers } from './times.ts'
 
 /** An independent quorum formula, because the core's may have a planted bug. */
 const quorumOf = (expect: number): number => (expect === 1 ? 1 : Math.floor((expect + 1) / 2) + 1)
@@ -36,11 +36,18 @@ export function bootstrapModel(
     expect,
     bounds,
     cluster: { ...CLUSTER, ...cluster },
-    hears: new Set(['prepare', 'promise', 'founding.refused', 'propose', 'accepted', 'genesis.share']),
+    deliveredKinds: new Set([
+      'prepare',
+      'promise',
+      'founding.refused',
+      'propose',
+      'accepted',
+      'genesis.share',
+    ]),
     moves: [
       {
         name: 'campaigns',
-        comes: ({ founding, durable }) => {
+        nextEvent: ({ founding, durable }) => {
           if (founding.candidacy !== null || durable.genesis !== null) return null
           if (durable.founding.term >= bounds.terms) return null
           founding.standAt = millis(LONG_AGO)
@@ -50,7 +57,7 @@ export function bootstrapModel(
       },
       {
         name: 'stops waiting for the remaining machines',
-        comes: ({ founding: { candidacy } }) => {
+        nextEvent: ({ founding: { candidacy } }) => {
           if (candidacy === null || candidacy.quorumAt === null || candidacy.proposal !== null) return null
           candidacy.quorumAt = millis(LONG_AGO)
           return TIMER
@@ -61,7 +68,7 @@ export function bootstrapModel(
     messages: [],
     shares: () => [],
     settle: (state) => {
-      takeTimesOut(state)
+      disableTimers(state)
       const { founding, durable } = state
       // The replication model covers how a voter starts.
       founding.hasAccepted = false
@@ -116,7 +123,7 @@ export function bootstrapModel(
         ...(genesis === null ? [] : [{ rule: 1, key: 'the genesis', value: genesisText(genesis.genesis) }]),
       ]
     },
-    said: ({ sender, receiver, message }) => {
+    statedValues: ({ sender, receiver, message }) => {
       switch (message.kind) {
         case 'promise':
           return [{ rule: 2, key: `${sender} promised ${message.promise.term}`, value: receiver }]
@@ -136,7 +143,7 @@ export function bootstrapModel(
           return []
       }
     },
-    faultOfStep: (before, after, id, said) => {
+    checkStep: (before, after, id, said) => {
       const acceptedTerm = after.founding.accepted?.layers.at(-1)?.term ?? -1
       const held = before.founding.accepted?.layers.at(-1)?.term ?? -1
       if (after.founding.term < before.founding.term || acceptedTerm < held)
@@ -180,7 +187,7 @@ export function bootstrapModel(
       return null
     },
     // A received genesis needs no check, because the machine that certified it was checked.
-    proves: (before, after, said) =>
+    needsProof: (before, after, said) =>
       before.genesis === null && after.genesis !== null && said.some(({ kind }) => kind === 'genesis.share'),
     checkProof: ({ genesis }, id, disks) => {
       if (genesis === null) return null

@@ -13,7 +13,7 @@ import { bootstrapped, disksAfter, NO_CRASH, upTo } from './initial-states.ts'
 import type { Model, ModelBounds } from './model.ts'
 import { replicationModel } from './replication.ts'
 
-export function rivalsModel(keys: readonly Keys[], bounds: ModelBounds): Model {
+export function competingLeadersModel(keys: readonly Keys[], bounds: ModelBounds): Model {
   const { bootstrap, disks } = bootstrapped(keys, keys.length, { servers: 3, promote: 'any' })
   const { cluster } = bootstrap
   const beginning = {
@@ -52,7 +52,8 @@ export function rivalsModel(keys: readonly Keys[], bounds: ModelBounds): Model {
       move.name === 'campaigns'
         ? {
             ...move,
-            comes: (state) => (mayCampaign(state.id, state.durable.voting.term) ? move.comes(state) : null),
+            nextEvent: (state) =>
+              mayCampaign(state.id, state.durable.voting.term) ? move.nextEvent(state) : null,
           }
         : move,
     ),

@@ -7,13 +7,20 @@ import type { Effect, Event } from '../../src/core/events.ts'
 import { start, step } from '../../src/core/node.ts'
 import type { Message } from '../../src/core/protocol.ts'
 import type { Durable, NodeState } from '../../src/core/state.ts'
-import { type Keys, randomBytes, sha256, symbolicKeymaker } from '../engine/crypto.ts'
+import { type Keys, randomBytes, sha256, symbolicKeyFactory } from '../engine/crypto.ts'
 import { NO_DATASTORE } from '../engine/defaults.ts'
 import { randomFrom } from '../engine/random.ts'
-import { type Broken, FAR, type Model, NOW, type SentMessage, type StatedValue } from './model.ts'
+import {
+  FAR_FUTURE,
+  type Model,
+  type ModelViolation,
+  NOW,
+  type SentMessage,
+  type StatedValue,
+} from './model.ts'
 import { copyOf, textOf } from './state-copies.ts'
 
-export interface Local {
+export interface LocalState {
   readonly number: number
   readonly machine: number
   readonly state: NodeState
@@ -25,23 +32,23 @@ export interface Local {
 }
 
 export interface CoreAnswer {
-  readonly next: Local
-  readonly said: readonly number[]
-  readonly fault: Broken | null
-  readonly proves: boolean
+  readonly next: LocalState
+  readonly sent: readonly number[]
+  readonly fault: ModelViolation | null
+  readonly needsProof: boolean
 }
 
 export interface Cores {
   readonly keys: readonly Keys[]
   readonly messages: readonly SentMessage[]
-  readonly locals: readonly Local[]
-  readonly first: readonly Local[]
-  readonly firstLetters: readonly number[]
-  readonly asked: () => number
+  readonly locals: readonly LocalState[]
+  readonly first: readonly LocalState[]
+  readonly initialMessages: readonly number[]
+  readonly stepCount: () => number
   claimsOf(envelope: number): readonly number[]
   claim(key: number, value: number): StatedValue
-  hears(local: Local, envelope: number): CoreAnswer | null
-  moves(local: Local, move: number): CoreAnswer | null
+  deliver(local: LocalState, envelope: number): CoreAnswer | null
+  moves(local: LocalState, move: number): CoreAnswer | null
   readonly moveNames: readonly string[]
 }
 
@@ -66,7 +73,7 @@ export const settingsOf = ({ expect, cluster }: Pick<Model, 'expect' | 'cluster'
 
 /** Creates deterministic keys, so that one model can start from the states of another. */
 export async function keysOf(count: number): Promise<Keys[]> {
-  const keymaker = symbolicKeymaker()
+  const keymaker = symbolicKeyFactory()
   const keys: Keys[] = []
   for (let i = 0; i < count; i++) {
     keys.push(await keymaker(String.fromCharCode(97 + i), randomFrom(1, `keys ${i}`)))
@@ -119,7 +126,7 @@ export function recordIn(state: NodeState): SignedRecord {
 
 export function createCores(model: Model, keys: readonly Keys[]): Cores {
   const settings = settingsOf(model)
-  const locals: Local[] = []
+  const locals: LocalState[] = []
   const messages: SentMessage[] = []
   const messageClaims: (readonly number[])[] = []
   const known = new Map<string, number>()
@@ -152,7 +159,7 @@ export function createCores(model: Model, keys: readonly Keys[]): Cores {
     let number = knownMessages.get(text)
     if (number === undefined) {
       number = messages.push(envelope) - 1
-      messageClaims.push(numbered(model.said(envelope)))
+      messageClaims.push(numbered(model.statedValues(envelope)))
       knownMessages.set(text, number)
     }
     return number
@@ -177,7 +184,7 @@ export function createCores(model: Model, keys: readonly Keys[]): Cores {
     return { ...state, durable, session: '', entropy: entropyOf(machine, durable) }
   }
 
-  const localOf = (machine: number, state: NodeState, disk: Durable): Local => {
+  const localOf = (machine: number, state: NodeState, disk: Durable): LocalState => {
     const text = `${machine} ${textOf(state)} ${textOf({ durable: disk })}`
     const name = sha256(new TextEncoder().encode(text))
     const number = known.get(name)
@@ -193,8 +200,8 @@ export function createCores(model: Model, keys: readonly Keys[]): Cores {
   const sentMessagesIn = (effects: readonly Effect[]): { receiver: NodeId; message: Message }[] =>
     effects.flatMap((effect) =>
       effect.kind === 'send' &&
-      model.hears.has(effect.message.kind) &&
-      (machineOf.get(effect.to) ?? FAR) < model.machines
+      model.deliveredKinds.has(effect.message.kind) &&
+      (machineOf.get(effect.to) ?? FAR_FUTURE) < model.machines
         ? [{ receiver: effect.to, message: effect.message }]
         : [],
     )
@@ -224,7 +231,7 @@ export function createCores(model: Model, keys: readonly Keys[]): Cores {
     const { crypto, id } = keysAt(machine)
     const first = startCore(keysAt(machine), machine, settings, durable)
     const { state, effects } = first
-    state.founding.standAt = millis(FAR)
+    state.founding.standAt = millis(FAR_FUTURE)
     for (const peer of others(id)) {
       effects.push(...step(crypto, state, millis(NOW), { kind: 'connected', peer: peer.id }))
       const record = records.get(peer.id)
@@ -238,9 +245,8 @@ export function createCores(model: Model, keys: readonly Keys[]): Cores {
     const said = sentMessagesIn(effects)
     const now = settled(machine, state)
     const next = localOf(machine, now, now.durable)
-    const fault =
-      durable === null ? null : model.faultOfStep(durable, state.durable, keysAt(machine).id, said)
-    return { next, said: internMessages(machine, said), fault, proves: false }
+    const fault = durable === null ? null : model.checkStep(durable, state.durable, keysAt(machine).id, said)
+    return { next, sent: internMessages(machine, said), fault, needsProof: false }
   }
 
   const records = new Map<NodeId, SignedRecord>()
@@ -248,7 +254,7 @@ export function createCores(model: Model, keys: readonly Keys[]): Cores {
     records.set(keysAt(i).id, recordIn(startCore(keysAt(i), i, settings, null).state))
   }
 
-  const ask = (local: Local, eventFor: (state: NodeState) => Event | null): CoreAnswer | null => {
+  const ask = (local: LocalState, eventFor: (state: NodeState) => Event | null): CoreAnswer | null => {
     const { machine, disk } = local
     const { crypto, id } = keysAt(machine)
     asked += 1
@@ -263,8 +269,8 @@ export function createCores(model: Model, keys: readonly Keys[]): Cores {
     const said = sentMessagesIn(effects)
     const next = localOf(machine, settled(machine, state), after)
     if (next === local && said.length === 0) return null
-    const fault = model.faultOfStep(disk, after, id, said)
-    const proves = model.proves(
+    const fault = model.checkStep(disk, after, id, said)
+    const needsProof = model.needsProof(
       disk,
       after,
       said.map(({ message }) => message),
@@ -272,11 +278,11 @@ export function createCores(model: Model, keys: readonly Keys[]): Cores {
     for (const message of model.shares(disk, after)) {
       for (const { id: receiver } of others(id)) said.push({ receiver, message })
     }
-    return { next, said: internMessages(machine, said), fault, proves }
+    return { next, sent: internMessages(machine, said), fault, needsProof }
   }
 
   const moveNames = [...model.moves.map(({ name }) => name), 'crash']
-  const cached = (local: Local, code: number, answer: () => CoreAnswer | null): CoreAnswer | null => {
+  const cached = (local: LocalState, code: number, answer: () => CoreAnswer | null): CoreAnswer | null => {
     const found = local.answers.get(code)
     if (found !== undefined) return found
     const made = answer()
@@ -290,17 +296,17 @@ export function createCores(model: Model, keys: readonly Keys[]): Cores {
     messages,
     locals,
     first: begun.map(({ next }) => next),
-    firstLetters: [
-      ...new Set([...begun.flatMap(({ said }) => said), ...model.messages.map(internMessage)]),
+    initialMessages: [
+      ...new Set([...begun.flatMap(({ sent }) => sent), ...model.messages.map(internMessage)]),
     ].sort((a, b) => a - b),
-    asked: () => asked,
+    stepCount: () => asked,
     claimsOf: (envelope) => messageClaims[envelope] ?? [],
     claim: (key, value) => ({
       rule: rules[key] ?? 0,
       key: keyTexts[key] ?? '',
       value: valueTexts[value] ?? '',
     }),
-    hears: (local, envelope) =>
+    deliver: (local, envelope) =>
       cached(local, envelope, () => {
         const { sender, message } = messages[envelope] ?? { sender: keysAt(0).id, message: null }
         return message === null ? null : ask(local, () => ({ kind: 'message', from: sender, message }))
@@ -308,7 +314,7 @@ export function createCores(model: Model, keys: readonly Keys[]): Cores {
     moves: (local, move) =>
       cached(local, -1 - move, () => {
         const comes = model.moves[move]
-        if (comes !== undefined) return ask(local, (state) => comes.comes(state))
+        if (comes !== undefined) return ask(local, (state) => comes.nextEvent(state))
         return boot(local.machine, local.disk)
       }),
     moveNames,

@@ -5,7 +5,7 @@ import type { Keys } from '../engine/crypto.ts'
 import { bootstrapModel } from './bootstrap.ts'
 import { createCores, recordIn, settingsOf, startCore } from './cores.ts'
 import type { Model, ModelBounds, SentMessage } from './model.ts'
-import { type Beginning, replicationModel } from './replication.ts'
+import { type ReplicationSetup, replicationModel } from './replication.ts'
 
 /**
  * Runs the transitions and returns the disks. If `only` is set, no other machine gets the last transition's messages.
@@ -19,22 +19,22 @@ export function disksAfter(
 ): Durable[] {
   const cores = createCores(model, keys)
   const now = [...cores.first]
-  const sent = [...cores.firstLetters]
+  const sent = [...cores.initialMessages]
   let heard = 0
   for (const move of moves) {
     const local = now[machine]
     const moved = local === undefined ? null : cores.moves(local, cores.moveNames.indexOf(move))
     if (moved === null) throw new Error(`no such move of ${machine}: ${move}`)
     now[machine] = moved.next
-    sent.push(...moved.said)
+    sent.push(...moved.sent)
     for (; heard < sent.length; heard++) {
       const envelope = sent[heard] ?? -1
       const to = cores.messages[envelope]?.to ?? -1
       const isDropped = only !== null && move === moves.at(-1) && to !== only
-      const answer = isDropped || now[to] === undefined ? null : cores.hears(now[to], envelope)
+      const answer = isDropped || now[to] === undefined ? null : cores.deliver(now[to], envelope)
       if (answer === null) continue
       now[to] = answer.next
-      sent.push(...answer.said.filter((said) => !sent.includes(said)))
+      sent.push(...answer.sent.filter((said) => !sent.includes(said)))
     }
   }
   return now.map(({ disk }) => disk)
@@ -94,7 +94,7 @@ export function leavingModel(keys: readonly Keys[], bounds: ModelBounds): Model 
 
 /** Proposes to promote any spare until there are `most` voters. */
 export const upTo =
-  (most: number): Beginning['wanted'] =>
+  (most: number): ReplicationSetup['wanted'] =>
   ({ members, voters }) => {
     const spares = voters.length === most ? [] : members.filter(({ role }) => role === 'agent')
     return spares.map(({ id }) => ({ kind: 'promote', sealed: { node: id, sealed: new Uint8Array(48) } }))

@@ -8,7 +8,7 @@ import type { Durable, NodeState } from '../../src/core/state.ts'
 
 /** The clock is fixed. A {@link Transition} represents the expiry of a timer. */
 export const NOW = 1_000_000_000
-export const FAR = 2_000_000_000
+export const FAR_FUTURE = 2_000_000_000
 export const LONG_AGO = 0
 
 /** A message that the network may deliver any number of times, in any order, or never. */
@@ -27,7 +27,7 @@ export interface StatedValue {
   readonly value: string
 }
 
-export interface Broken {
+export interface ModelViolation {
   readonly rule: number
   readonly message: string
 }
@@ -36,7 +36,7 @@ export interface Broken {
 export interface Transition {
   readonly name: string
   /** Returns null if the timer cannot expire in this state. */
-  comes(state: NodeState): Event | null
+  nextEvent(state: NodeState): Event | null
 }
 
 export const TIMER: Event = { kind: 'timer' }
@@ -53,7 +53,7 @@ export interface Model {
   readonly cluster: ClusterSettings
   readonly bounds: ModelBounds
   /** The message kinds that the model delivers. All other kinds are dropped. */
-  readonly hears: ReadonlySet<Message['kind']>
+  readonly deliveredKinds: ReadonlySet<Message['kind']>
   /** Whether a message can pass. By default, all machines reach each other. */
   readonly reaches?: (from: NodeId, to: NodeId) => boolean
   readonly moves: readonly Transition[]
@@ -69,15 +69,15 @@ export interface Model {
    */
   isOver(envelope: SentMessage, receiver: NodeState, sender: NodeState): boolean
   onDisk(id: NodeId, durable: Durable): readonly StatedValue[]
-  said(envelope: SentMessage): readonly StatedValue[]
-  faultOfStep(
+  statedValues(envelope: SentMessage): readonly StatedValue[]
+  checkStep(
     before: Durable,
     after: Durable,
     id: NodeId,
     said: readonly { readonly receiver: NodeId; readonly message: Message }[],
-  ): Broken | null
+  ): ModelViolation | null
   /** Checks a machine's new certificate or leadership against all disks. */
-  checkProof(durable: Durable, id: NodeId, disks: ReadonlyMap<NodeId, Durable>): Broken | null
+  checkProof(durable: Durable, id: NodeId, disks: ReadonlyMap<NodeId, Durable>): ModelViolation | null
   /** Whether the step produced a certificate or a leader that must be checked. */
-  proves(before: Durable, after: Durable, said: readonly Message[]): boolean
+  needsProof(before: Durable, after: Durable, said: readonly Message[]): boolean
 }

@@ -13,7 +13,7 @@ import { isLeaving, type Plan } from '../../src/core/plan/plan.ts'
 import type { Durable, NodeState } from '../../src/core/state.ts'
 import { contentOf } from '../oracles/contents.ts'
 import {
-  FAR,
+  FAR_FUTURE,
   LONG_AGO,
   type Model,
   type ModelBounds,
@@ -22,7 +22,7 @@ import {
   TIMER,
   type Transition,
 } from './model.ts'
-import { takeTimesOut } from './times.ts'
+import { disableTimers } from './times.ts'
 
 /** Asserts each history entry, so that a plan that skips an entry conflicts with plans that have it. */
 const historyOf = (plan: Plan): StatedValue[] =>
@@ -35,7 +35,7 @@ const historyOf = (plan: Plan): StatedValue[] =>
 const continues = (plan: Plan, earlier: Plan): boolean =>
   earlier.history.every((line, i) => JSON.stringify(line) === JSON.stringify(plan.history[i]))
 
-export interface Beginning {
+export interface ReplicationSetup {
   readonly name: string
   readonly bounds: ModelBounds
   readonly cluster: Model['cluster']
@@ -45,13 +45,20 @@ export interface Beginning {
   readonly wanted: (plan: Plan) => readonly Cause['what'][]
 }
 
-export function replicationModel({ name, bounds, cluster, disks, messages, wanted }: Beginning): Model {
+export function replicationModel({
+  name,
+  bounds,
+  cluster,
+  disks,
+  messages,
+  wanted,
+}: ReplicationSetup): Model {
   const machines = disks.length
   /** The terms in the initial state do not count towards the bound. */
   const highest = bounds.terms + Math.max(...disks.map(({ voting }) => voting.term))
   const asked = (word: string, choice: number): Transition => ({
     name: word,
-    comes: ({ replication: { leadership }, durable: { certified, voting } }) => {
+    nextEvent: ({ replication: { leadership }, durable: { certified, voting } }) => {
       if (leadership === null || certified === null) return null
       const what = wanted((voting.accepted ?? certified).plan)[choice]
       if (what === undefined || leadership.queue.some(({ kind }) => kind === what.kind)) return null
@@ -65,11 +72,11 @@ export function replicationModel({ name, bounds, cluster, disks, messages, wante
     expect: machines,
     bounds,
     cluster,
-    hears: new Set(['poll', 'poll.answer', 'offer', 'signed', 'certify', 'join']),
+    deliveredKinds: new Set(['poll', 'poll.answer', 'offer', 'signed', 'certify', 'join']),
     moves: [
       {
         name: 'campaigns',
-        comes: (state) => {
+        nextEvent: (state) => {
           const { id, replication, durable } = state
           const { term } = durable.voting
           const era = durable.certified?.plan.era
@@ -94,7 +101,7 @@ export function replicationModel({ name, bounds, cluster, disks, messages, wante
       {
         // This happens once per leadership, to keep the state space finite.
         name: 'stops waiting for the second voter',
-        comes: ({ replication: { leadership } }) => {
+        nextEvent: ({ replication: { leadership } }) => {
           if (leadership?.pending?.withdrawAt == null || leadership.withdrawnIndex > 0) return null
           leadership.pending = { ...leadership.pending, withdrawAt: millis(LONG_AGO) }
           return TIMER
@@ -106,7 +113,7 @@ export function replicationModel({ name, bounds, cluster, disks, messages, wante
     shares: (before, { certified }) =>
       certified === null || certified === before.certified ? [] : [{ kind: 'plan.share', certified }],
     settle: (state) => {
-      takeTimesOut(state)
+      disableTimers(state)
       const { replication, durable } = state
       // Only the first entry depends on the initial members' format levels.
       if ((durable.certified?.index ?? 0) > 0) state.bootstrapLevels = new Map()
@@ -137,7 +144,7 @@ export function replicationModel({ name, bounds, cluster, disks, messages, wante
             ...historyOf(certified.plan),
           ]),
     ],
-    said: ({ sender, receiver, message }) => {
+    statedValues: ({ sender, receiver, message }) => {
       switch (message.kind) {
         case 'poll':
           return message.pre ? [] : [{ rule: 2, key: `${sender} voted in ${message.term}`, value: sender }]
@@ -160,7 +167,7 @@ export function replicationModel({ name, bounds, cluster, disks, messages, wante
           return []
       }
     },
-    faultOfStep: (before, after, id, said) => {
+    checkStep: (before, after, id, said) => {
       const [was, is] = [before.voting, after.voting]
       if (is.term < was.term) return { rule: 2, message: `${id} went back to term ${is.term}` }
       if (is.term === was.term && was.vote !== null && is.vote !== was.vote)
@@ -194,7 +201,7 @@ export function replicationModel({ name, bounds, cluster, disks, messages, wante
       }
       return null
     },
-    proves: (before, after, said) =>
+    needsProof: (before, after, said) =>
       said.some(({ kind }) => kind === 'offer') ||
       (after.certified !== before.certified && said.some(({ kind }) => kind === 'certify')),
     checkProof: ({ certified, voting, genesis }, id, all) => {
@@ -233,7 +240,7 @@ function settled(leadership: Leadership): Leadership {
     ...leadership,
     votes: [],
     chain: [],
-    pending: waits ? { ...pending, withdrawAt: millis(FAR) } : pending,
+    pending: waits ? { ...pending, withdrawAt: millis(FAR_FUTURE) } : pending,
   }
 }
 

@@ -4,19 +4,19 @@
  */
 import type { NodeId } from '../../src/core/base/ids.ts'
 import type { Durable } from '../../src/core/state.ts'
-import type { CoreAnswer, Cores, Local } from './cores.ts'
-import type { Broken, Model, SentMessage } from './model.ts'
+import type { CoreAnswer, Cores, LocalState } from './cores.ts'
+import type { Model, ModelViolation, SentMessage } from './model.ts'
 
-export interface Counterexample extends Broken {
+export interface Counterexample extends ModelViolation {
   readonly path: readonly SearchStep[]
 }
 
 export interface SearchStep {
   readonly machine: number
   /** The delivered message, or null for a timer expiry. */
-  readonly heard: SentMessage | null
+  readonly received: SentMessage | null
   readonly move: string
-  readonly said: readonly SentMessage[]
+  readonly sent: readonly SentMessage[]
 }
 
 export interface SearchResult {
@@ -102,10 +102,10 @@ export function search(model: Model, cores: Cores, maxStates: number): SearchRes
     return isReallyOver(row, number, receiver)
   }
   /** A message that counts as irrelevant must change nothing, and neither may any answer to it. */
-  const isReallyOver = (row: Int32Array, number: number, receiver: Local): boolean => {
-    const answer = cores.hears(receiver, number)
+  const isReallyOver = (row: Int32Array, number: number, receiver: LocalState): boolean => {
+    const answer = cores.deliver(receiver, number)
     if (answer === null) return true
-    if (answer.next === receiver && answer.said.every((envelope) => isOver(row, envelope))) return true
+    if (answer.next === receiver && answer.sent.every((envelope) => isOver(row, envelope))) return true
     modelError ??= `a discarded message still has an effect: ${cores.messages[number]?.message.kind}`
     return false
   }
@@ -167,15 +167,15 @@ export function search(model: Model, cores: Cores, maxStates: number): SearchRes
       const answer = local?.answers.get(code) ?? null
       path.unshift({
         machine,
-        heard: code >= 0 ? (cores.messages[code] ?? null) : null,
+        received: code >= 0 ? (cores.messages[code] ?? null) : null,
         move: code >= 0 ? '' : (cores.moveNames[-1 - code] ?? ''),
-        said: (answer?.said ?? []).flatMap((envelope) => cores.messages[envelope] ?? []),
+        sent: (answer?.sent ?? []).flatMap((envelope) => cores.messages[envelope] ?? []),
       })
     }
     return path
   }
 
-  const conflictOf = (a: readonly number[], b: readonly number[]): Broken | null => {
+  const conflictOf = (a: readonly number[], b: readonly number[]): ModelViolation | null => {
     for (let i = 0; i < a.length; i += 2) {
       for (let j = 0; j < b.length; j += 2) {
         if (a[i] !== b[j] || a[i + 1] === b[j + 1]) continue
@@ -187,7 +187,7 @@ export function search(model: Model, cores: Cores, maxStates: number): SearchRes
     return null
   }
 
-  const violationIn = (row: Int32Array, machine: number, answer: CoreAnswer): Broken | null => {
+  const violationIn = (row: Int32Array, machine: number, answer: CoreAnswer): ModelViolation | null => {
     if (answer.fault !== null) return answer.fault
     const messageSet = messageSets[row[machines] ?? 0]
     const { next } = answer
@@ -200,7 +200,7 @@ export function search(model: Model, cores: Cores, maxStates: number): SearchRes
       const theirs = conflictOf(next.claims, local.claims)
       if (theirs !== null) return theirs
     }
-    for (const envelope of answer.said) {
+    for (const envelope of answer.sent) {
       const claims = cores.claimsOf(envelope)
       const said = conflictOf(claims, messageSet.claims)
       if (said !== null) return said
@@ -209,7 +209,7 @@ export function search(model: Model, cores: Cores, maxStates: number): SearchRes
         if (disk !== null) return disk
       }
     }
-    if (!answer.proves) return null
+    if (!answer.needsProof) return null
     const id = cores.keys[machine]?.id
     if (id === undefined) return null
     const disks = new Map<NodeId, Durable>()
@@ -224,7 +224,7 @@ export function search(model: Model, cores: Cores, maxStates: number): SearchRes
   cores.first.forEach((local, i) => {
     row[i] = local.number
   })
-  row[machines] = internMessageSet(cores.firstLetters)
+  row[machines] = internMessageSet(cores.initialMessages)
   add(row, -1, 0, 0)
 
   const moves = cores.moveNames.length
@@ -234,14 +234,14 @@ export function search(model: Model, cores: Cores, maxStates: number): SearchRes
     transitions += 1
     for (let i = 0; i < width; i++) row[i] = rows[at * width + i] ?? 0
     row[machine] = answer.next.number
-    row[machines] = messagesAfter(row, row[machines] ?? 0, machine, answer.said)
+    row[machines] = messagesAfter(row, row[machines] ?? 0, machine, answer.sent)
     if (!add(row, at, machine, code)) return
     const wrong = violationIn(row, machine, answer)
     if (wrong !== null) found = { ...wrong, path: pathTo(count - 1) }
   }
   const takeAll = (
     at: number,
-    test: (machine: number, local: Local, messageSet: MessageSet) => void,
+    test: (machine: number, local: LocalState, messageSet: MessageSet) => void,
   ): void => {
     const messageSet = messageSets[rows[at * width + machines] ?? 0]
     for (let machine = 0; machine < machines && found === null; machine++) {
@@ -258,7 +258,7 @@ export function search(model: Model, cores: Cores, maxStates: number): SearchRes
     for (; at < count && isRunning(); at++) {
       takeAll(at, (machine, local, messageSet) => {
         for (const envelope of messageSet.to[machine] ?? [])
-          take(at, machine, envelope, cores.hears(local, envelope))
+          take(at, machine, envelope, cores.deliver(local, envelope))
         for (let move = 0; move < crash; move++) take(at, machine, -1 - move, cores.moves(local, move))
       })
     }
@@ -277,7 +277,7 @@ export function search(model: Model, cores: Cores, maxStates: number): SearchRes
     transitions,
     perCrash,
     localStates: cores.locals.length,
-    steps: cores.asked(),
+    steps: cores.stepCount(),
     messages: cores.messages.length,
     seconds: (performance.now() - started) / 1000,
     exhausted: found === null && at === count,

@@ -3,32 +3,32 @@
 import { millis, term } from '../../src/core/base/ids.ts'
 import { votersOf } from '../../src/core/consensus/voters.ts'
 import type { NodeState } from '../../src/core/state.ts'
-import { FAR, NOW } from './model.ts'
+import { FAR_FUTURE, NOW } from './model.ts'
 
 /** Disables the timers for gossip, heartbeats and problems. Models have transitions for the timers that matter. */
-export function takeTimesOut(state: NodeState): void {
+export function disableTimers(state: NodeState): void {
   const { founding, gossip, replication, heartbeats, admission, membership, recall } = state
   // The models have no stale disks.
   recall.remembered = null
   recall.began = false
-  recall.askAt = millis(FAR)
+  recall.askAt = millis(FAR_FUTURE)
   recall.told.clear()
   recall.entries.clear()
   recall.votes.clear()
   state.jitter = 1
-  state.problemsAt = millis(FAR)
+  state.problemsAt = millis(FAR_FUTURE)
   state.since.clear()
   state.heard.clear()
   state.lastOrders = { ...state.lastOrders, meshBasis: [], mesh: '', distributionBasis: [], distribution: '' }
-  gossip.renewAt = millis(FAR)
-  gossip.roundAt = millis(FAR)
+  gossip.renewAt = millis(FAR_FUTURE)
+  gossip.roundAt = millis(FAR_FUTURE)
   gossip.changes = 0
   gossip.moves = 0
   gossip.digest = null
-  heartbeats.nextAt = millis(FAR)
+  heartbeats.nextAt = millis(FAR_FUTURE)
   heartbeats.sentFacts = ''
   heartbeats.sentNews = ''
-  heartbeats.told = { facts: '', planIndex: 0, at: millis(FAR) }
+  heartbeats.told = { facts: '', planIndex: 0, at: millis(FAR_FUTURE) }
   heartbeats.askNext = 0
   heartbeats.view = {
     term: term(0),
@@ -42,26 +42,26 @@ export function takeTimesOut(state: NodeState): void {
   heartbeats.facts.clear()
   heartbeats.indexes.clear()
   heartbeats.seen.clear()
-  admission.askAt = millis(FAR)
-  admission.lookupAt = millis(FAR)
+  admission.askAt = millis(FAR_FUTURE)
+  admission.lookupAt = millis(FAR_FUTURE)
   admission.askNext = 0
   admission.toldOut.clear()
   membership.term = term(0)
-  membership.checkAt = millis(FAR)
+  membership.checkAt = millis(FAR_FUTURE)
   state.downtime.members.clear()
-  state.downtime.checkAt = millis(FAR)
+  state.downtime.checkAt = millis(FAR_FUTURE)
   membership.removal = null
-  founding.standAt = millis(FAR)
+  founding.standAt = millis(FAR_FUTURE)
   founding.backoffMs = 1
   founding.readySince = millis(NOW)
   founding.othersAt = null
   const { candidacy } = founding
   if (candidacy !== null) {
-    candidacy.retryAt = millis(FAR)
+    candidacy.retryAt = millis(FAR_FUTURE)
     candidacy.retryMs = 0
     if (candidacy.quorumAt !== null) candidacy.quorumAt = millis(NOW)
   }
-  replication.electionAt = millis(FAR)
+  replication.electionAt = millis(FAR_FUTURE)
   replication.heardLeader = millis(NOW)
   replication.askedLeader = millis(NOW)
   replication.leaderlessSince = null
@@ -70,7 +70,7 @@ export function takeTimesOut(state: NodeState): void {
   acked.clear()
   if (leadership === null) return
   for (const id of votersOf(state)) acked.set(id, millis(NOW))
-  leadership.heartbeatAt = millis(FAR)
-  leadership.publishAt = millis(FAR)
-  if (leadership.pending !== null) leadership.pending.retryAt = millis(FAR)
+  leadership.heartbeatAt = millis(FAR_FUTURE)
+  leadership.publishAt = millis(FAR_FUTURE)
+  if (leadership.pending !== null) leadership.pending.retryAt = millis(FAR_FUTURE)
 }

@@ -23,7 +23,7 @@ export const clone: FaultType<Clone> = {
     if (original === undefined || original.keys === machine.keys || machine.isDead) return
     machine.crash(true)
     trace(`gets a copy of ${original.name}'s disk`)
-    machine.become(original, fingerprint)
+    machine.cloneFrom(original, fingerprint)
     world.counters.add('cloned disks')
     later(offMs, () => machine.boot())
   },

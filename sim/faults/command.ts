@@ -1,7 +1,7 @@
 /** An operator runs a command that targets another machine. If it is unauthorized, an attacker runs it. */
 import { type FaultType, withOther } from './fault.ts'
 
-export interface Ordering {
+export interface OperatorCommand {
   readonly kind: 'command'
   readonly other: number
   readonly verb: (typeof COMMAND_VERBS)[number]
@@ -20,8 +20,8 @@ export const COMMAND_VERBS = [
   'config',
 ] as const
 
-export const command: FaultType<Ordering> = {
+export const command: FaultType<OperatorCommand> = {
   counters: ['commands accepted', 'commands refused'],
-  inject: ({ world }, fault) => world.operator.give(fault),
+  inject: ({ world }, fault) => world.operator.sendCommand(fault),
   renumber: withOther,
 }

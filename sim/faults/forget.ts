@@ -10,7 +10,7 @@ export const forget: FaultType<Forget> = {
   inject: ({ machine, later, trace }, { offMs }) => {
     trace('loses everything but the data of its datastore')
     machine.crash(true)
-    machine.forget()
+    machine.wipeMusterState()
     later(offMs, () => machine.boot())
   },
 }

@@ -1,5 +1,5 @@
 /** A machine is updated, or falls back to an earlier release on the same disk. */
-import { coreOf, PRESENT, type Release } from '../engine/releases.ts'
+import { CURRENT_CORE, coreOf, type Release } from '../engine/releases.ts'
 import type { FaultType } from './fault.ts'
 
 export interface Install {
@@ -11,10 +11,10 @@ export interface Install {
 export const install: FaultType<Install> = {
   inject: ({ world, machine, trace }, { release }) => {
     const core = coreOf(release === 'needed' ? 'present' : release)
-    const isTooOld = world.oracles.levels.isRaised() && machine.core.level < PRESENT.level
+    const isTooOld = world.oracles.levels.isRaised() && machine.core.level < CURRENT_CORE.level
     if (core === machine.core || (release === 'needed' && !isTooOld)) return
     trace(`gets the ${release} release, of level ${core.level}`)
-    world.counters.add(core === PRESENT ? 'updates of muster' : 'fallbacks to an earlier release')
+    world.counters.add(core === CURRENT_CORE ? 'updates of muster' : 'fallbacks to an earlier release')
     machine.install(core)
   },
 }

@@ -21,6 +21,6 @@ export const quorumLoss: FaultType<QuorumLoss> = {
       world.trace?.machine(machine, 'burns')
       machine.die()
     }
-    world.at(world.now + afterMs, () => world.operator.rescue(signed))
+    world.at(world.now + afterMs, () => world.operator.recoverQuorum(signed))
   },
 }

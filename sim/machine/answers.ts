@@ -4,8 +4,8 @@ import type { World } from '../engine/world.ts'
 export interface Answers {
   /** Expects a response. `isRequired` returns whether the machine has been running throughout. */
   expect(request: string, withinMs: number, isRequired: () => boolean): void
-  given(request: string): void
-  forget(): void
+  answered(request: string): void
+  clear(): void
 }
 
 export function createAnswers(world: World, name: string): Answers {
@@ -18,9 +18,9 @@ export function createAnswers(world: World, name: string): Answers {
           world.oracles.violate(11, `${request} given to ${name} was never answered`)
       })
     },
-    given: (request) => {
+    answered: (request) => {
       if (!awaited.delete(request)) world.oracles.violate(11, `${request} is answered twice`)
     },
-    forget: () => awaited.clear(),
+    clear: () => awaited.clear(),
   }
 }

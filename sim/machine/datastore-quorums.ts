@@ -17,7 +17,7 @@ export interface DatastoreQuorums {
 
 export function quorumsOf(world: World): DatastoreQuorums {
   const votersOf = ({ members }: Datastore): Member[] => members.filter(({ voter }) => voter)
-  const reaches = (a: Machine, b: Machine): boolean => world.network.passes(a.index, b.index)
+  const reaches = (a: Machine, b: Machine): boolean => world.network.canExchangePackets(a.index, b.index)
 
   const answers = (member: Member): boolean =>
     member.running && world.now >= member.startedAt && member.machine.state !== null && !member.machine.paused

@@ -108,7 +108,8 @@ export function createDatastorePart(world: World, machine: Machine): DatastorePa
     const works = running && store !== null && hasQuorum(store, machine) && isExpected
     // While the member starts, it is unknown whether it has a leader.
     const isLeaderless = member?.running !== true || (running && !works && !hasLeader(store, member))
-    const isSeen = (m: Member): boolean => answers(m) && world.network.passes(machine.index, m.machine.index)
+    const isSeen = (m: Member): boolean =>
+      answers(m) && world.network.canExchangePackets(machine.index, m.machine.index)
     return {
       version: '3.4.23',
       dataPresent: data !== null,
@@ -245,7 +246,7 @@ export function createDatastorePart(world: World, machine: Machine): DatastorePa
       }
       if (source !== null) counters.add('datastores back to a snapshot')
       create(given, fresh, source !== null)
-      if (fresh.store !== null && given.kind === 'k3s') k3s.continued(fresh.store, before)
+      if (fresh.store !== null && given.kind === 'k3s') k3s.datastoreContinued(fresh.store, before)
       counters.add('datastores reset')
       data = fresh
     }
@@ -266,7 +267,7 @@ export function createDatastorePart(world: World, machine: Machine): DatastorePa
     world.datastores.push(store)
     counters.add('datastores made')
     world.trace?.machine(machine, `makes the datastore ${store.id} for epoch ${given.epoch}`)
-    if (given.kind === 'k3s' && given.action === 'initialise') k3s.made(store, given)
+    if (given.kind === 'k3s' && given.action === 'initialise') k3s.datastoreCreated(store, given)
     into.store = store
     into.member = member
   }
@@ -318,7 +319,7 @@ export function createDatastorePart(world: World, machine: Machine): DatastorePa
           given.members.some((known) => known.name === member.name) &&
           member.machine.keys.id === given.members.find((known) => known.name === member.name)?.id &&
           answers(member) &&
-          world.network.passes(machine.index, member.machine.index) &&
+          world.network.canExchangePackets(machine.index, member.machine.index) &&
           hasQuorum(store, member.machine) &&
           (given.clusterId === null || store.id === given.clusterId),
       )
@@ -373,7 +374,9 @@ export function createDatastorePart(world: World, machine: Machine): DatastorePa
     )
     if (target === undefined) return
     const others = store.members.filter((member) => member.voter && member !== target)
-    const up = others.filter((m) => answers(m) && world.network.passes(machine.index, m.machine.index))
+    const up = others.filter(
+      (m) => answers(m) && world.network.canExchangePackets(machine.index, m.machine.index),
+    )
     if (up.length * 2 <= others.length) return
     store.members = store.members.filter((member) => member !== target)
     counters.add('datastore members removed')
@@ -395,7 +398,7 @@ export function createDatastorePart(world: World, machine: Machine): DatastorePa
       if (polling !== thisPoll || machine.state === null) return
       if (order !== null && order.kind !== 'none' && !hangs && !machine.paused) {
         if (fails) end()
-        else if (order.kind === 'etcd' || k3s.look(order, control)) reconcile(order)
+        else if (order.kind === 'etcd' || k3s.reconcile(order, control)) reconcile(order)
       }
       if (data?.store != null && serves(data.store.id)) servedAt = world.now
       report()

@@ -45,10 +45,10 @@ export interface DatastoreControl {
 
 export interface K3s {
   /** Reconciles k3s, and returns whether the datastore member, if any, may run now. */
-  look(order: K3sOrder, control: DatastoreControl): boolean
+  reconcile(order: K3sOrder, control: DatastoreControl): boolean
   facts(order: K3sOrder | null, base: DistributionFacts): DistributionFacts
-  made(store: Datastore, order: K3sOrder): void
-  continued(store: Datastore, before: Datastore): void
+  datastoreCreated(store: Datastore, order: K3sOrder): void
+  datastoreContinued(store: Datastore, before: Datastore): void
   stopped(): void
   wiped(): void
   copy(): K3sCopy
@@ -186,8 +186,11 @@ export function createK3s(world: World, machine: Machine): K3s {
     order.members.flatMap(({ id }) => {
       const server = world.machineOf(id)
       if (server === undefined || !server.datastore.serves(order.clusterId)) return []
-      const { passes } = world.network
-      return passes(machine.index, server.index) && passes(server.index, machine.index) ? [server] : []
+      const { canExchangePackets } = world.network
+      return canExchangePackets(machine.index, server.index) &&
+        canExchangePackets(server.index, machine.index)
+        ? [server]
+        : []
     })
 
   /** Rotates the server token, which needs a quorum. Returns whether the datastore has the new token. */
@@ -256,7 +259,7 @@ export function createK3s(world: World, machine: Machine): K3s {
     get disk() {
       return disk
     },
-    look: (order, control) => {
+    reconcile: (order, control) => {
       problem = null
       // Prepare the current settings before the upcoming ones.
       const { revision, settings } = order
@@ -315,10 +318,10 @@ export function createK3s(world: World, machine: Machine): K3s {
         problems: problem === null ? base.problems : [...base.problems, problem],
       }
     },
-    made: (store, order) => {
+    datastoreCreated: (store, order) => {
       apis.set(store, { serverSecret: textOf(order.secret), agentSecrets: new Map(), nodes: new Map() })
     },
-    continued: (store, before) => {
+    datastoreContinued: (store, before) => {
       const api = apiOf(before)
       apis.set(store, { ...api, agentSecrets: new Map(api.agentSecrets), nodes: new Map(api.nodes) })
     },

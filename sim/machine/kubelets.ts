@@ -9,7 +9,9 @@ export function probeKubelets(world: World, from: Machine, effect: Extract<Effec
   const unanswered = effect.machines.flatMap(({ id }) => {
     const other = world.machineOf(id)
     const answers =
-      other?.mesh.isUp() === true && from.mesh.isUp() && world.network.passes(from.index, other.index)
+      other?.mesh.isUp() === true &&
+      from.mesh.isUp() &&
+      world.network.canExchangePackets(from.index, other.index)
     if (answers) world.counters.add('kubelets that answered')
     // A failed probe does not count if the prober's own mesh is down.
     else if (state?.mesh.up === true) world.oracles.failover.missed(from, id)

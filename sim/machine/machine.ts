@@ -61,7 +61,7 @@ export interface Machine extends Endpoint {
   /** Gives the machine an empty disk and new keys. The machine must be off. */
   wipe(): void
   /** Like {@link wipe}, but keeps the datastore's data. */
-  forget(): void
+  wipeMusterState(): void
   readonly lanAddress: string
   readonly endpoint: string
   move(): void
@@ -72,7 +72,7 @@ export interface Machine extends Endpoint {
   /** Reverts to the saved disk copy, and returns whether there was one. The machine must be off. */
   restore(): boolean
   /** Clones another machine's disk, including its keys. The machine must be off. */
-  become(original: Machine, hasFingerprint: boolean): void
+  cloneFrom(original: Machine, hasFingerprint: boolean): void
   handle(event: Event): void
 }
 
@@ -183,7 +183,7 @@ export function createMachine(
   const crash = (power: boolean): void => {
     if (state === null) return
     run += 1
-    answers.forget()
+    answers.clear()
     distances.forget()
     leftAt = world.now
     state = null
@@ -352,16 +352,16 @@ export function createMachine(
         world.dht.lookup(machine, effect.era)
         return
       case 'errand-order':
-        guarded?.orders.order(effect.order)
+        guarded?.runner.order(effect.order)
         return
       case 'errand':
         guarded?.watch(effect.process)
         return
       case 'answer':
         counters.add(effect.ok ? 'commands accepted' : 'commands refused')
-        answers.given(effect.request)
+        answers.answered(effect.request)
         guarded?.answered(effect)
-        guarded?.orders.answered(effect)
+        guarded?.runner.answered(effect)
         return
       case 'surveyed':
         world.operator.surveyed(machine, effect.request, effect.survey)
@@ -414,7 +414,7 @@ export function createMachine(
     rearm()
   }
 
-  const forget = (): void => {
+  const wipeMusterState = (): void => {
     life += 1
     formerIds.push(keys.id)
     keys = identityAt(identities, life)
@@ -511,11 +511,11 @@ export function createMachine(
       answers.expect(request, withinMs, () => run === thisRun && !paused && !busy && awakeSince <= from)
     },
     wipe: () => {
-      forget()
+      wipeMusterState()
       datastore.wiped()
       os?.wiped()
     },
-    forget,
+    wipeMusterState,
     get lanAddress() {
       return lanAddress()
     },
@@ -541,7 +541,7 @@ export function createMachine(
       oracles.copied(keys.id, 'restored', copy.durable)
       return true
     },
-    become: (original, fingerprinted) => {
+    cloneFrom: (original, fingerprinted) => {
       formerIds.push(keys.id)
       keys = original.keys
       world.moved()

@@ -91,7 +91,7 @@ export function createMeshPart(world: World, machine: Machine): MeshPart {
   }
 
   const pathTo = (place: number | null): 'direct' | 'none' => {
-    if (place === null || !world.network.passes(machine.index, place)) return 'none'
+    if (place === null || !world.network.canExchangePackets(machine.index, place)) return 'none'
     const mesh = world.machines[place]?.mesh
     if (mesh === undefined || !mesh.isUp() || known[place] === UNKNOWN) return 'none'
     // A path exists if at least one side knows the other's address.

@@ -78,7 +78,7 @@ export class ShutdownPart {
 
   begin(timeoutMs: number): void {
     const { oracles, machines, counters } = this.#world
-    const ids = [oracles.shutdowns.given(this.#machine, timeoutMs)]
+    const ids = [oracles.shutdowns.requested(this.#machine, timeoutMs)]
     const orderAt = ({ boot, now }: Uptime): ShutdownOrder => ({
       ...{ ids, who: 'UPS', why: null, boot, until: now + timeoutMs, timeoutMs },
       ...{ stage: 'announce', remarks: { apps: null, backup: null } },
@@ -130,7 +130,7 @@ export class ShutdownPart {
   #keep(record: ShutdownRecord | null): void {
     const before = this.#record
     this.#record = record
-    this.#world.oracles.shutdowns.kept(this.#machine, record)
+    this.#world.oracles.shutdowns.persisted(this.#machine, record)
     if (record?.phase === 'going' && record.stage !== before?.stage)
       this.#world.trace?.machine(this.#machine, `is at the shutdown's stage ${record.stage}`)
   }

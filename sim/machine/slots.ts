@@ -45,8 +45,8 @@ const WINDOW_MS = 60_000
 
 const FIRST_IMAGE = 'good-0'
 
-export const CUTTING = ['alone', 'deaf', 'mute', 'router', 'shut'] as const
-const BAD = ['panics', 'sick', 'missing', 'podless', ...CUTTING] as const
+export const ISOLATING_IMAGES = ['alone', 'deaf', 'mute', 'router', 'shut'] as const
+const BAD = ['panics', 'sick', 'missing', 'podless', ...ISOLATING_IMAGES] as const
 
 const isOf = (digest: string, kind: (typeof BAD)[number]): boolean => digest.startsWith(kind)
 
@@ -111,7 +111,7 @@ export function createOsPart(world: World, machine: Machine): OsPart | null {
   /** Simulates the boot loader, which boots a trial image once, and the confirmed image after that. */
   const bootMachine = (): void => {
     boot()
-    const kind = CUTTING.find((cuts) => isOf(booted, cuts))
+    const kind = ISOLATING_IMAGES.find((cuts) => isOf(booted, cuts))
     if (kind === undefined) return
     counters.add('machines isolated by their image')
     const side = kind === 'router' ? siteOf(machine) : [machine.index]
@@ -138,7 +138,7 @@ export function createOsPart(world: World, machine: Machine): OsPart | null {
     const { armed } = disk
     booted = disk.good
     if (armed === null) return
-    if (!armed.isTried) oracles.tried(machine, armed.attempt, awakeMs)
+    if (!armed.isTried) oracles.trialBooted(machine, armed.attempt, awakeMs)
     if (!armed.isTried && !isOf(armed.digest, 'panics')) {
       disk = { ...disk, armed: { ...armed, isTried: true } }
       booted = armed.digest

@@ -33,7 +33,7 @@ export interface MutantResult {
 /** This many seeds run before the rest of the corpus. */
 const EARLY_SEEDS = 20
 /** One in this many seeds runs twice, to detect nondeterminism. */
-const TWICE_EVERY = 50
+const RERUN_EVERY = 50
 
 process.exitCode = await runCommand(USAGE, async (args) => {
   const values = flagsOf(args, {
@@ -65,7 +65,7 @@ process.exitCode = await runCommand(USAGE, async (args) => {
       yield { schedule, replay: `seed ${schedule.seed}` }
     }
   }
-  const { failures } = await tallyOf(schedules(), { first: true, twiceEvery: TWICE_EVERY })
+  const { failures } = await tallyOf(schedules(), { first: true, rerunEvery: RERUN_EVERY })
   const lines = failures[0]?.text.split('\n')
   const [firstLine] = lines ?? []
   const where = lines?.at(-1)?.trim() ?? ''

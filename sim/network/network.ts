@@ -71,7 +71,7 @@ export interface Network {
   /** Null if all machines are at one site. */
   roundTripMs(a: number, b: number): number | null
   /** Whether mesh packets pass in both directions. */
-  passes(a: number, b: number): boolean
+  canExchangePackets(a: number, b: number): boolean
   connects(a: number, b: number, sinceMs?: number): boolean
   /** Returns the endpoints that this endpoint believes to be connected. */
   peersOf(index: number, sinceMs?: number): number[]
@@ -98,8 +98,8 @@ interface Lane {
   spared: number
   healedAt: number
   /** The peer that `to` believes it is connected to, and since when. */
-  told: NodeId | null
-  toldAt: number
+  knownPeer: NodeId | null
+  knownSince: number
   waiting: Waiting[]
   /** In a large cluster, the messages that wait for a connection. */
   outbox: { readonly at: number; readonly message: Message }[]
@@ -150,7 +150,8 @@ export function createNetwork(world: World, plan: NetworkPlan, encoded: boolean,
     const some = clones.get(id)
     if (some === undefined) return indexes.get(id) ?? -1
     const reached = [...some].filter(
-      (index) => endpoints[index]?.id() === id && laneOf(index, from)?.told === id && linkOf(index, from)?.up,
+      (index) =>
+        endpoints[index]?.id() === id && laneOf(index, from)?.knownPeer === id && linkOf(index, from)?.up,
     )
     return reached.length === 0 ? (indexes.get(id) ?? -1) : random.pick(reached)
   }
@@ -158,7 +159,7 @@ export function createNetwork(world: World, plan: NetworkPlan, encoded: boolean,
   const hasAnother = (lane: Lane, peer: NodeId): boolean =>
     [...(clones.get(peer) ?? [])].some((index) => {
       const other = laneOf(index, lane.to.index)
-      return other !== undefined && other !== lane && other.told === peer
+      return other !== undefined && other !== lane && other.knownPeer === peer
     })
   const linksOf = (index: number): Link[] =>
     [...(neighbours[index] ?? [])].flatMap((other) => linkOf(index, other) ?? [])
@@ -169,8 +170,8 @@ export function createNetwork(world: World, plan: NetworkPlan, encoded: boolean,
     blocked: 0,
     spared: 0,
     healedAt: 0,
-    told: null,
-    toldAt: 0,
+    knownPeer: null,
+    knownSince: 0,
     waiting: [],
     outbox: [],
     lastAt: 0,
@@ -255,10 +256,10 @@ export function createNetwork(world: World, plan: NetworkPlan, encoded: boolean,
 
   /** Reports a new connection. An endpoint that did not notice the disconnect may not notice the reconnect either. */
   const notifyConnected = (lane: Lane, peer: NodeId): void => {
-    if (lane.told === peer && random.perMille(500)) return
-    if (lane.told !== null && !hasAnother(lane, lane.told)) lane.to.disconnected(lane.told)
-    lane.told = peer
-    lane.toldAt = world.now
+    if (lane.knownPeer === peer && random.perMille(500)) return
+    if (lane.knownPeer !== null && !hasAnother(lane, lane.knownPeer)) lane.to.disconnected(lane.knownPeer)
+    lane.knownPeer = peer
+    lane.knownSince = world.now
     lane.to.connected(peer)
     const back = laneOf(lane.to.index, lane.from.index)
     if (back === undefined || back.outbox.length === 0) return
@@ -273,7 +274,7 @@ export function createNetwork(world: World, plan: NetworkPlan, encoded: boolean,
     count(link, -1)
     link.up = false
     link.generation += 1
-    for (const [a, b] of relays.parted(link.lanes[0].from.index, link.lanes[0].to.index)) {
+    for (const [a, b] of relays.disconnected(link.lanes[0].from.index, link.lanes[0].to.index)) {
       const carried = linkOf(a, b)
       if (carried !== undefined) close(carried, notice)
     }
@@ -281,11 +282,11 @@ export function createNetwork(world: World, plan: NetworkPlan, encoded: boolean,
     const { generation } = link
     for (const lane of link.lanes) {
       lane.waiting.length = random.below(lane.waiting.length + 1)
-      const peer = lane.told
+      const peer = lane.knownPeer
       if (peer === null) continue
       world.at(world.now + random.pick(notice), () => {
-        if (link.generation !== generation || lane.told !== peer || lane.to.id() === null) return
-        lane.told = null
+        if (link.generation !== generation || lane.knownPeer !== peer || lane.to.id() === null) return
+        lane.knownPeer = null
         lane.epoch += 1
         if (!hasAnother(lane, peer)) lane.to.disconnected(peer)
       })
@@ -294,7 +295,7 @@ export function createNetwork(world: World, plan: NetworkPlan, encoded: boolean,
   }
 
   const deliver = (lane: Lane, content: Message | Uint8Array): void => {
-    if (lane.told === null) return
+    if (lane.knownPeer === null) return
     if (isLarge) {
       lane.budgets ??= limitsOfPeer(world.now)
       if (!lane.budgets.messages.take(1, world.now)) {
@@ -303,7 +304,7 @@ export function createNetwork(world: World, plan: NetworkPlan, encoded: boolean,
       }
     }
     counters.add('messages')
-    lane.to.receive(lane.told, content instanceof Uint8Array ? decodeOnce(content) : content)
+    lane.to.receive(lane.knownPeer, content instanceof Uint8Array ? decodeOnce(content) : content)
   }
 
   const pump = (lane: Lane, epoch: number): void => {
@@ -311,7 +312,7 @@ export function createNetwork(world: World, plan: NetworkPlan, encoded: boolean,
     const head = lane.waiting[0]
     if (head === undefined) return
     // During a partition, a stream buffers messages and delivers them late.
-    if (lane.blocked > 0 || lane.told !== head.sender) {
+    if (lane.blocked > 0 || lane.knownPeer !== head.sender) {
       world.at(world.now + (lane.blocked > 0 ? 200 : 1), () => pump(lane, epoch))
       return
     }
@@ -352,7 +353,7 @@ export function createNetwork(world: World, plan: NetworkPlan, encoded: boolean,
       if (at < lane.lastAt) counters.add('reordered')
       lane.lastAt = Math.max(lane.lastAt, at)
       world.at(at, () => {
-        if (lane.epoch === epoch && lane.blocked === 0 && lane.told === sender) deliver(lane, message)
+        if (lane.epoch === epoch && lane.blocked === 0 && lane.knownPeer === sender) deliver(lane, message)
       })
     }
   }
@@ -377,7 +378,7 @@ export function createNetwork(world: World, plan: NetworkPlan, encoded: boolean,
     const lane = laneOf(from, target)
     const sender = endpoints[from]?.id()
     if (link === undefined || lane === undefined || sender == null) return
-    if (laneOf(target, from)?.told !== to || !link.up) {
+    if (laneOf(target, from)?.knownPeer !== to || !link.up) {
       counters.add('unsendable')
       if (!isLarge) return
       lane.outbox.push({ at: world.now, message })
@@ -392,7 +393,7 @@ export function createNetwork(world: World, plan: NetworkPlan, encoded: boolean,
     const content = encoded ? encodeOnce(message) : message
     const machine = world.machines[from]
     if (content instanceof Uint8Array && machine !== undefined) {
-      world.oracles.bounds.carried(machine, content.length)
+      world.oracles.bounds.recordTraffic(machine, content.length)
     }
     if (plan.ordered) sendOrdered(lane, sender, content)
     else sendUnordered(lane, sender, content)
@@ -426,7 +427,7 @@ export function createNetwork(world: World, plan: NetworkPlan, encoded: boolean,
       for (const link of linksOf(index)) {
         for (const lane of link.lanes) {
           if (lane.to.index !== index) continue
-          lane.told = null
+          lane.knownPeer = null
           lane.epoch += 1
         }
         close(link, silent ? plan.noticeMs : [0, 1])
@@ -473,7 +474,7 @@ export function createNetwork(world: World, plan: NetworkPlan, encoded: boolean,
         for (const link of affected) if (!link.up && !isBlocked(link)) tryLater(link, plan.redialMs)
       }
     },
-    passes: (a, b) => a === b || (linkOf(a, b)?.lanes.every(isMeshOpen) ?? isLarge),
+    canExchangePackets: (a, b) => a === b || (linkOf(a, b)?.lanes.every(isMeshOpen) ?? isLarge),
     connects: (a, b, sinceMs = 0) =>
       a === b ||
       (linkOf(a, b)?.lanes.every((lane) => isOpen(lane) && world.now - lane.healedAt >= sinceMs) ?? isLarge),
@@ -481,7 +482,7 @@ export function createNetwork(world: World, plan: NetworkPlan, encoded: boolean,
       endpoints
         .filter((other) => {
           const lane = laneOf(other.index, index)
-          return lane?.told != null && lane.blocked === 0 && world.now - lane.toldAt >= sinceMs
+          return lane?.knownPeer != null && lane.blocked === 0 && world.now - lane.knownSince >= sinceMs
         })
         .map((other) => other.index),
   }

@@ -11,7 +11,7 @@ export interface Relays {
   /** Returns whether the two machines can connect, directly or through a relay. */
   connect(a: number, b: number): boolean
   /** Returns the pairs whose relayed connection depended on the connection between these two machines. */
-  parted(a: number, b: number): readonly Pair[]
+  disconnected(a: number, b: number): readonly Pair[]
 }
 
 /** Creates the relays. One in `every` machines is behind a NAT router. */
@@ -20,7 +20,7 @@ export function createRelays(
   random: Random,
   connected: (index: number) => readonly number[],
 ): Relays {
-  if (every === undefined) return { connect: () => true, parted: () => [] }
+  if (every === undefined) return { connect: () => true, disconnected: () => [] }
   /** The relayed connections, keyed by their two ends. */
   const carriers = new Map<string, { readonly ends: Pair; readonly relay: number }>()
   const carried = new Map<number, number>()
@@ -41,7 +41,7 @@ export function createRelays(
       }
       return false
     },
-    parted: (a, b) => {
+    disconnected: (a, b) => {
       const own = carriers.get(keyOf(a, b))
       if (own !== undefined) {
         carriers.delete(keyOf(a, b))

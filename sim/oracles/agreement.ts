@@ -35,7 +35,7 @@ export function differs(
   const { leader, term } = cluster
   const isLater = leader !== null && term > (newest?.term ?? 0)
   const isAgreed = isLater && replication.isElected(plan.era, term, leader, plan.voters)
-  const hasByzantineVoter = mayMislead(world, plan)
+  const hasByzantineVoter = includesByzantineVoter(world, plan)
   if (!isAgreed && newest !== null && (cluster.leader !== newest.leader || cluster.term !== newest.term)) {
     if (hasByzantineVoter) world.counters.add('exempt: a status believes a Byzantine voter')
     else
@@ -57,7 +57,7 @@ export function differs(
 }
 
 /** Whether a Byzantine node is a voter in the plan, or in an uncommitted entry that a machine has signed. */
-export const mayMislead = (world: World, plan: Plan): boolean =>
+export const includesByzantineVoter = (world: World, plan: Plan): boolean =>
   [plan, ...world.machines.flatMap(({ disk }) => disk.durable?.voting.accepted?.plan ?? [])].some(
     ({ voters }) => voters.some((id) => world.oracles.byzantineIds.has(id)),
   )
@@ -92,7 +92,7 @@ function differsInHealth(
   return null
 }
 
-export const upIn = (world: World): ReadonlyMap<string, Machine> =>
+export const runningMachines = (world: World): ReadonlyMap<string, Machine> =>
   new Map(world.machines.filter(isUp).map((machine) => [machine.keys.id, machine]))
 
 const isUp = ({ state, paused }: Machine): boolean => state !== null && !paused

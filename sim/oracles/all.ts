@@ -145,7 +145,7 @@ export function createOracles(
       rollouts.k3sChanged?.(machine, order, before, wasRunning),
     snapshotTaken: (machine, name) => rollouts.snapshotTaken?.(machine, name),
     rebooted: (machine, attempt) => os.rebooted?.(machine, attempt),
-    tried: (machine, attempt, awakeMs) => os.tried?.(machine, attempt, awakeMs),
+    trialBooted: (machine, attempt, awakeMs) => os.trialBooted?.(machine, attempt, awakeMs),
     commandStarted: (machine, attempt) => os.commandStarted?.(machine, attempt),
   }
 }

@@ -14,7 +14,7 @@ import type { Oracle, Violate } from './watch.ts'
 interface Statements {
   readonly promises: Map<number, NodeId>
   /** The previously accepted genesis that each promise reported, by term. */
-  readonly words: Map<number, string>
+  readonly reportedGeneses: Map<number, string>
   readonly acceptances: Map<number, string>
   readonly proposals: Map<number, string>
   highestPromise: number
@@ -49,7 +49,7 @@ export function createBootstrapOracle(
     if (entry === undefined) {
       entry = {
         promises: new Map(),
-        words: new Map(),
+        reportedGeneses: new Map(),
         acceptances: new Map(),
         proposals: new Map(),
         highestPromise: -1,
@@ -163,7 +163,7 @@ export function createBootstrapOracle(
         mine.highestPromise = Math.max(mine.highestPromise, promise.term)
         const { accepted: word } = promise
         once(
-          mine.words,
+          mine.reportedGeneses,
           promise.term,
           word === null ? 'nothing' : `${word.term} ${word.genesis}`,
           'promised',

@@ -9,7 +9,7 @@ import type { Violate } from './watch.ts'
 
 export interface BoundsOracle {
   sent(machine: Machine): void
-  carried(machine: Machine, bytes: number): void
+  recordTraffic(machine: Machine, bytes: number): void
   /** Checks the size of the disks. This is expensive, because it encodes their state. */
   checkDiskSizes(): void
 }
@@ -59,7 +59,7 @@ export function createBounds(violate: Violate, world: () => World, isProvoked: b
         )
       }
     },
-    carried: (machine, bytes) => {
+    recordTraffic: (machine, bytes) => {
       const window = windowOf(machine)
       window.bytes += bytes
       const peers = Math.max(1, world().machines.length - 1)

@@ -10,9 +10,9 @@ import type { Oracle, Violate } from './watch.ts'
 export interface GenerationOracle extends Oracle {
   /** Records a recovery confirmation on a node. `on` is null if an operator key signed it. */
   agreed(era: string, on: NodeId | null): void
-  beginningOf(era: string): { readonly before: string; readonly index: number; readonly base: string } | null
+  originOf(era: string): { readonly before: string; readonly index: number; readonly base: string } | null
   count(): number
-  hasRivals(): boolean
+  hasCompetingGenerations(): boolean
 }
 
 export function createGenerationOracle(violate: Violate): GenerationOracle {
@@ -56,9 +56,9 @@ export function createGenerationOracle(violate: Violate): GenerationOracle {
       given.add(on)
       agreements.set(era, given)
     },
-    beginningOf: (era) => begun.get(era) ?? null,
+    originOf: (era) => begun.get(era) ?? null,
     count: () => begun.size,
-    hasRivals: () => new Set([...begun.values()].map(({ before }) => before)).size < begun.size,
+    hasCompetingGenerations: () => new Set([...begun.values()].map(({ before }) => before)).size < begun.size,
     persisted: (id, durable, before) => {
       const own = before?.certified?.plan.era
       const now = durable.certified?.plan.era

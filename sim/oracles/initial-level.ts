@@ -4,7 +4,7 @@
  */
 import type { NodeId } from '../../src/core/base/ids.ts'
 import { LEVEL, levelOf } from '../../src/core/base/levels.ts'
-import { PRESENT } from '../engine/releases.ts'
+import { CURRENT_CORE } from '../engine/releases.ts'
 import type { World } from '../engine/world.ts'
 import type { Copies } from './copies.ts'
 import type { Oracle } from './watch.ts'
@@ -29,7 +29,7 @@ export function createInitialLevelOracle(
     persisted: (id, { founding, genesis, certified }, before) => {
       if (isDecided || (founding.term === 0 && genesis === null)) return
       const { machines, counters } = world()
-      isDecided = byzantineIds.size > 0 || machines.some(({ core }) => core !== PRESENT)
+      isDecided = byzantineIds.size > 0 || machines.some(({ core }) => core !== CURRENT_CORE)
       if (isDecided) return
       const first = certified?.plan.history[0]
       if (first === undefined) {

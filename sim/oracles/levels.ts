@@ -4,7 +4,7 @@
 import type { NodeId } from '../../src/core/base/ids.ts'
 import type { Plan } from '../../src/core/plan/plan.ts'
 import type { Message } from '../../src/core/protocol.ts'
-import { PRESENT } from '../engine/releases.ts'
+import { CURRENT_CORE } from '../engine/releases.ts'
 import type { World } from '../engine/world.ts'
 import type { Machine } from '../machine/machine.ts'
 import type { Oracle, Violate } from './watch.ts'
@@ -44,19 +44,23 @@ export function createLevelOracle(violate: Violate, world: () => World): LevelOr
   return {
     isRaised: () => raised.size > 0,
     started: ({ core, keys: { id }, disk: { durable } }) => {
-      if (core.level === PRESENT.level) supportedLevel.add(id)
-      if (core === PRESENT) return
+      if (core.level === CURRENT_CORE.level) supportedLevel.add(id)
+      if (core === CURRENT_CORE) return
       ranEarlier.add(id)
       if (durable !== null && !core.durableSchema.safeParse(durable).success)
         violate(16, `an earlier release treats the state of ${id} as corrupt, and moves it aside`)
     },
     reads: ({ core, keys, awakeSince }, message) => {
-      if (core === PRESENT || core.messageSchema.safeParse(message).success) return true
+      if (core === CURRENT_CORE || core.messageSchema.safeParse(message).success) return true
       // The sender may not know yet that the machine was downgraded. 0.2.0 logs such a message and drops it.
       const isLate =
         (message.kind === 'command' && message.ordered.command.verb === 'raise') ||
         (supportedLevel.has(keys.id) && world().now - awakeSince < DOWNGRADE_KNOWN_MS)
-      if (core.level === PRESENT.level || (raised.size === 0 && !isLate) || OF_ALL_LEVELS.has(message.kind))
+      if (
+        core.level === CURRENT_CORE.level ||
+        (raised.size === 0 && !isLate) ||
+        OF_ALL_LEVELS.has(message.kind)
+      )
         violate(16, `an earlier release cannot read a '${message.kind}'`)
       return false
     },

@@ -20,7 +20,7 @@ import { stageOf } from '../../src/core/rollouts/node-stage.ts'
 import type { World } from '../engine/world.ts'
 import type { Datastore } from '../machine/datastore.ts'
 import type { Machine } from '../machine/machine.ts'
-import { differs, mayMislead } from './agreement.ts'
+import { differs, includesByzantineVoter } from './agreement.ts'
 
 /** Returns why this machine is not ready, based on its observable state, or null. */
 export function whyNotReady(world: World, machine: Machine, up: ReadonlyMap<string, Machine>): string | null {
@@ -48,7 +48,7 @@ export function whyNotReady(world: World, machine: Machine, up: ReadonlyMap<stri
   if (stageOf(state, machine.clock()) !== 'ready') return 'its status says otherwise'
   if (state.replication.leader === null) {
     // A Byzantine voter can repeatedly pose as the leader, although it cannot certify anything.
-    if (!mayMislead(world, certified.plan)) return 'it knows no leader'
+    if (!includesByzantineVoter(world, certified.plan)) return 'it knows no leader'
     world.counters.add('exempt: a Byzantine voter prevents an election')
   }
   const difference = differs(world, machine.core.statusOf(state, machine.clock()), certified.plan, up)
@@ -119,7 +119,7 @@ export function expectedReady(world: World): {
   if (broken !== null) return { machines: [], exemption: broken }
   if (world.oracles.bootstrap.geneses() > 1) return { machines: [], exemption: exemption ?? 'two geneses' }
   // Both cluster generations keep running until an operator resets the machines of one of them.
-  if (world.oracles.generations.hasRivals())
+  if (world.oracles.generations.hasCompetingGenerations())
     return { machines: [], exemption: 'two conflicting cluster generations' }
   // A machine that reports that it needs an operator need not become ready.
   const able = on.filter(
@@ -153,7 +153,7 @@ export function expectedReady(world: World): {
     .map(({ plan: { voters: after } }) => after)
   if (next.some((after) => after.filter((id) => alive.has(id)).length * 2 <= after.length))
     return { machines: [], exemption: 'a change of the voters lost its quorum' }
-  if (mayMislead(world, plan) && on.every(({ state }) => state?.replication.leadership == null))
+  if (includesByzantineVoter(world, plan) && on.every(({ state }) => state?.replication.leadership == null))
     return { machines: [], exemption: 'a Byzantine voter prevents an election' }
   const stores = datastoreLost(world, plan.datastore.clusterId)
   if (stores !== null) return { machines: [], exemption: stores }
@@ -252,7 +252,7 @@ function keepsLock(
 /** After an abort, the daemon cannot tell whether the command will reboot the machine, so it asks an operator. */
 const awaitsUnknownReboot = (holder: Machine, { attempt }: DisruptionLock): boolean =>
   holder.state !== null &&
-  holder.guardedCommand?.orders.isUnreported(attempt) === true &&
+  holder.guardedCommand?.runner.isUnreported(attempt) === true &&
   holder.core.statusOf(holder.state, holder.clock()).problems.some(({ code }) => code === 'act.no-reboot')
 
 const isUnhealthyOnTrial = (machine: Machine | undefined): boolean =>

@@ -17,10 +17,10 @@ export interface CommandLog {
   /** Called when a server's removal starts, either automatically or by a command. */
   removalBegan(before: Plan, target: NodeId, by: NodeId, isDead: boolean): void
   /** Records an operator's command, which may be carried out once. */
-  gave(command: Command, how: How): void
+  recordCommand(command: Command, how: How): void
   /** Whether an operator has agreed to lose the writes since a snapshot. */
   readonly isSnapshotWanted: boolean
-  commandedLines(history: Plan['history']): void
+  checkHistory(history: Plan['history']): void
   received(machine: Machine, from: NodeId): void
 }
 
@@ -70,7 +70,7 @@ export function createCommandLog(violate: Violate, world: () => World): CommandL
   }
 
   return {
-    gave: (command, how) => {
+    recordCommand: (command, how) => {
       const key = `${how} ${command.verb}`
       given.set(key, (given.get(key) ?? 0) + 1)
       if (command.verb === 'rollout' && command.restoreSnapshot) isSnapshotWanted = true
@@ -78,7 +78,7 @@ export function createCommandLog(violate: Violate, world: () => World): CommandL
     get isSnapshotWanted() {
       return isSnapshotWanted
     },
-    commandedLines: (history) => {
+    checkHistory: (history) => {
       for (const line of history) {
         const verbs = COMMANDS[line.cause]
         if (line.by === null || verbs === undefined) continue

@@ -8,7 +8,7 @@ import type { World } from '../engine/world.ts'
 import type { Machine } from '../machine/machine.ts'
 import type { Copies } from './copies.ts'
 import type { Quorums } from './quorums.ts'
-import { isOutOfRestored, RECENT_MS, type StepOracle } from './rollout-steps.ts'
+import { awaitsRejoin, RECENT_MS, type StepOracle } from './rollout-steps.ts'
 import type { Oracle, Violate } from './watch.ts'
 
 const FAILS: ReadonlySet<string> = new Set(['fell-back', 'os-failed'])
@@ -36,7 +36,7 @@ export function createOsOracle(
     rolloutSteps.begin(machine, plan, { kind, attempt, isAccepted: isAccepted(plan) })
     if (!isPermitted(plan, id, attempt))
       violate(6, `${machine.name} reboots for ${attempt} without a majority’s permit`)
-    if (isAccepted(plan) || rolloutSteps.isHeldUp(machine)) return
+    if (isAccepted(plan) || rolloutSteps.isStalled(machine)) return
     if (plan.voters.length > 1 && machine.state?.replication.leadership != null)
       world().counters.add('leaders that reboot')
     const { now } = world()
@@ -65,7 +65,7 @@ export function createOsOracle(
   /** Whether a server falls back without permits, which is allowed only if no quorum depends on it. */
   const fallsBackWithoutPermits = (machine: Machine, plan: Plan, attempt: number): boolean => {
     const { name, keys, leftAt } = machine
-    if (rolloutSteps.isHeldUp(machine) || isPermitted(plan, keys.id, attempt, leftAt)) return false
+    if (rolloutSteps.isStalled(machine) || isPermitted(plan, keys.id, attempt, leftAt)) return false
     if (!isAccepted(plan) && quorums.misses(machine))
       violate(6, `${name} falls back without permits although a quorum needs it`)
     world().counters.add('fallbacks without permits')
@@ -125,13 +125,18 @@ export function createOsOracle(
   /** A voter may grant a permit only if its own datastore member is healthy. */
   const checkPermit = (machine: Machine, to: NodeId): void => {
     const plan = machine.disk.durable?.certified?.plan
-    if (plan === undefined || isAccepted(plan) || rolloutSteps.isHeldUp(machine) || !plan.voters.includes(to))
+    if (
+      plan === undefined ||
+      isAccepted(plan) ||
+      rolloutSteps.isStalled(machine) ||
+      !plan.voters.includes(to)
+    )
       return
     if (plan.settings.distribution === 'none' || plan.settings.k3s?.external === true) return
-    if (isOutOfRestored(plan, to)) return
+    if (awaitsRejoin(plan, to)) return
     if (
       plan.datastore.clusterId === null ||
-      !rolloutSteps.isTold() ||
+      !rolloutSteps.hasRecentReports() ||
       world().now - machine.datastore.servedAt <= RECENT_MS
     )
       return
@@ -146,7 +151,7 @@ export function createOsOracle(
       plan === undefined ||
       released.has(key) ||
       copies.has(machine.keys.id) ||
-      rolloutSteps.isHeldUp(machine)
+      rolloutSteps.isStalled(machine)
     )
       return
     released.add(key)
@@ -200,7 +205,7 @@ export function createOsOracle(
       // A machine may fall back in a later rollout step than the one that started its trial boot.
       const attempt = tried ?? held?.attempt ?? 0
       const { lateMs = 0 } = machine.os ?? {}
-      if (lateMs > RECENT_MS && !rolloutSteps.isHeldUp(machine))
+      if (lateMs > RECENT_MS && !rolloutSteps.isStalled(machine))
         violate(6, `${machine.name} reboots, and its window closed ${lateMs} ms ago`)
       const isServer = plan.voters.includes(id)
       if (isServer && tried === null && fallsBackWithoutPermits(machine, plan, attempt)) return
@@ -208,7 +213,7 @@ export function createOsOracle(
       else if (plan.os?.under.some((step) => step.node === id && step.attempt === attempt) !== true)
         violate(6, `${machine.name} reboots for ${attempt} outside its rollout step`)
     },
-    tried: (machine, attempt, awakeMs) => {
+    trialBooted: (machine, attempt, awakeMs) => {
       const { name, keys, leftAt } = machine
       const since = withoutStepSince.get(keys.id)
       const plan = machine.disk.durable?.certified?.plan

@@ -15,7 +15,7 @@ import { unexplained } from './steps.ts'
 import type { Oracle, Violate } from './watch.ts'
 
 interface ClusterGeneration {
-  readonly founders: Genesis
+  readonly genesis: Genesis
   readonly plans: Map<number, CertifiedPlan>
   readonly indexes: number[]
   readonly addresses: Map<string, NodeId>
@@ -55,15 +55,15 @@ export function createPlanOracle(
   let highest = 0
   let newest: CertifiedPlan | null = null
 
-  const generationOf = (certified: CertifiedPlan, founders: Genesis): ClusterGeneration => {
+  const generationOf = (certified: CertifiedPlan, genesis: Genesis): ClusterGeneration => {
     const { era } = certified.plan
     let entry = eras.get(era)
     if (entry === undefined) {
       // The previous generation's addresses stay reserved, even if no survivor knows them. Their nodes may get new
       // ones.
-      const before = eras.get(beginnings.beginningOf(era)?.before ?? '')
+      const before = eras.get(beginnings.originOf(era)?.before ?? '')
       entry = {
-        founders,
+        genesis,
         plans: new Map(),
         indexes: [],
         addresses: new Map(before?.addresses),
@@ -118,7 +118,7 @@ export function createPlanOracle(
     for (const { id, why } of plan.departed) {
       if (why === 'revoked') era.revoked.set(id, Math.min(index, era.revoked.get(id) ?? index))
     }
-    commands.commandedLines(plan.history)
+    commands.checkHistory(plan.history)
     const unauthorized = plan.history.find(({ by }) => by !== null && !commands.isOperator(by.who))
     if (unauthorized !== undefined)
       violate(9, `${unauthorized.by?.who} commanded '${unauthorized.cause}' in plan ${index}`)
@@ -178,7 +178,7 @@ export function createPlanOracle(
 
   /** Whether the node is an initial member, or was approved or promoted by an operator. */
   const mayServe = (era: ClusterGeneration, plan: Plan, id: NodeId): boolean =>
-    era.founders.members.some((member) => member.id === id) ||
+    era.genesis.members.some((member) => member.id === id) ||
     commands.approvedAsServers.has(id) ||
     plan.settings.promote === 'any'
 
@@ -210,15 +210,15 @@ export function createPlanOracle(
 
   /** Whether the later plan's generation descends from the earlier plan's, directly or indirectly. */
   const follows = (later: CertifiedPlan, earlier: CertifiedPlan): boolean => {
-    let era = beginnings.beginningOf(later.plan.era)?.before
-    while (era !== undefined && era !== earlier.plan.era) era = beginnings.beginningOf(era)?.before
+    let era = beginnings.originOf(later.plan.era)?.before
+    while (era !== undefined && era !== earlier.plan.era) era = beginnings.originOf(era)?.before
     return era !== undefined
   }
 
   /** A generation's first plan has no certificate, but the plan on which it builds must have one. */
   const checkBeginning = (
     { plan }: CertifiedPlan,
-    { before, index, base }: NonNullable<ReturnType<GenerationOracle['beginningOf']>>,
+    { before, index, base }: NonNullable<ReturnType<GenerationOracle['originOf']>>,
   ): void => {
     const known = eras.get(before)?.plans.get(index)
     if (known === undefined || contentOf(known.plan) !== base)
@@ -248,14 +248,14 @@ export function createPlanOracle(
     if (known !== undefined && contentOf(known.plan) !== content) {
       violate(3, `two plans are certified at index ${index}, in terms ${known.term} and ${term}`)
     }
-    const beginning = beginnings.beginningOf(certified.plan.era)
+    const beginning = beginnings.originOf(certified.plan.era)
     if (beginning !== null && index === beginning.index + 1) checkBeginning(certified, beginning)
     else if (index > 0) {
       const signers = replication.signersOf({ term, index }, content)
       const before = era.indexes.filter((other) => other < index).at(-1) ?? 0
       // Not every plan of a batch reaches a disk, so take the previous voters from the chain.
       const skipped = certified.chain.findLast((change) => change.index > before && change.index < index)
-      const old = skipped?.voters ?? era.plans.get(before)?.plan.voters ?? era.founders.voters
+      const old = skipped?.voters ?? era.plans.get(before)?.plan.voters ?? era.genesis.voters
       const signedOf = (voters: readonly NodeId[]): NodeId[] =>
         voters.filter((voter) => signers.has(voter) || byzantineIds.has(voter))
       const signed = signedOf([...new Set([...old, ...certified.plan.voters])])
@@ -285,7 +285,7 @@ export function createPlanOracle(
     newest: () => newest,
     wereServers: () => served,
     beganInTerm: (era) => {
-      const beginning = beginnings.beginningOf(era)
+      const beginning = beginnings.originOf(era)
       return beginning === null
         ? null
         : (eras.get(beginning.before)?.plans.get(beginning.index)?.term ?? null)

@@ -39,7 +39,7 @@ export function createQuorums(world: () => World, plans: PlanOracle): Quorums {
       isNeeded(
         machine,
         members.map((member) => member.machine),
-        network.passes,
+        network.canExchangePackets,
       )
     )
   }

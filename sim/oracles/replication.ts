@@ -23,7 +23,7 @@ export interface ReplicationOracle extends Oracle {
   signersOf(position: LogPosition, plan: string): ReadonlySet<NodeId>
   /** Whether the node has led this term, or has enough persisted votes to do so. */
   isElected(era: string, inTerm: number, id: string, voters: readonly NodeId[]): boolean
-  wasLed(era: string, inTerm: number, voters: readonly NodeId[]): boolean
+  hadLeader(era: string, inTerm: number, voters: readonly NodeId[]): boolean
   newest(era: string): { readonly term: number; readonly leader: NodeId } | null
 }
 
@@ -231,7 +231,7 @@ export function createReplicationOracle(violate: Violate): ReplicationOracle {
       return alone === undefined ? known : new Set([...known, alone])
     },
     isElected,
-    wasLed: (era, inTerm, electorate) =>
+    hadLeader: (era, inTerm, electorate) =>
       leaders.has(`${era} ${inTerm}`) || electorate.some((id) => isElected(era, inTerm, id, electorate)),
     newest: (era) => newest.get(era) ?? null,
   }

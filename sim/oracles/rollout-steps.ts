@@ -36,24 +36,24 @@ export interface StepOracle extends Oracle {
     given: Pick<Step, 'kind'> & { readonly attempt: number | undefined; readonly isAccepted: boolean },
   ): void
   /** Whether the machine was frozen or blocked by its disk, and so may act late on a decision. */
-  isHeldUp(machine: Machine): boolean
+  isStalled(machine: Machine): boolean
   /** Whether all datastore drivers have reported recently. */
-  isTold(): boolean
+  hasRecentReports(): boolean
 }
 
 /** Whether the server has not rejoined after a restore, so that its downtime does not affect the datastore. */
-export const isOutOfRestored = (plan: Plan | undefined, id: NodeId): boolean =>
+export const awaitsRejoin = (plan: Plan | undefined, id: NodeId): boolean =>
   plan?.os?.restore?.isBegun === true && !plan.datastore.members.includes(id)
 
 export function createStepOracle(violate: Violate, world: () => World, copies: Copies): StepOracle {
   const down = new Map<NodeId, Step>()
   const declined = new Set<string>()
 
-  const isHeldUp = (machine: Machine): boolean => world().now - machine.awakeSince < 2 * RECENT_MS
+  const isStalled = (machine: Machine): boolean => world().now - machine.awakeSince < 2 * RECENT_MS
   const serves = ({ datastore }: Machine): boolean => world().now - datastore.servedAt <= RECENT_MS
   const isMember = ({ disk, keys }: Machine): boolean =>
     disk.durable?.certified?.plan.datastore.members.includes(keys.id) === true
-  const isTold = (): boolean =>
+  const hasRecentReports = (): boolean =>
     world().machines.every(({ datastore }) => world().now - datastore.muteUntil > RECENT_MS)
 
   /** A server must not decline a lock under which it went down, unless it is retrying an interrupted trial boot. */
@@ -66,13 +66,13 @@ export function createStepOracle(violate: Violate, world: () => World, copies: C
     const machine = world().machineOf(id)
     if (held.attempt === attempt && machine?.os?.again !== attempt)
       violate(6, `${held.name} releases lock ${attempt} as unused after going down`)
-    else if (machine !== undefined && isMember(machine) && !isHeldUp(machine) && !serves(machine))
+    else if (machine !== undefined && isMember(machine) && !isStalled(machine) && !serves(machine))
       violate(6, `${held.name} releases lock ${attempt} while it is unhealthy`)
   }
 
   return {
-    isHeldUp,
-    isTold,
+    isStalled,
+    hasRecentReports,
     begin: (machine, { act, era }, { kind, attempt, isAccepted }) => {
       const { name, keys, disk, datastore } = machine
       const { id } = keys
@@ -87,8 +87,8 @@ export function createStepOracle(violate: Violate, world: () => World, copies: C
         if (other !== id && held.era === era) violate(6, `${name} goes down while ${held.name} is not back`)
       }
       down.set(id, { name, era, kind, attempt, since: disk.durable?.certified?.index ?? 0 })
-      if (isAccepted || isHeldUp(machine) || !isTold()) return
-      if (isOutOfRestored(disk.durable?.certified?.plan, id)) return
+      if (isAccepted || isStalled(machine) || !hasRecentReports()) return
+      if (awaitsRejoin(disk.durable?.certified?.plan, id)) return
       const voters = datastore.data?.store?.members.filter(({ voter }) => voter) ?? []
       const healthy = voters.filter((member) => member.machine !== machine && serves(member.machine))
       if (voters.length > 0 && healthy.length * 2 <= voters.length)

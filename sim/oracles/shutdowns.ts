@@ -11,11 +11,11 @@ import type { Violate } from './watch.ts'
 
 export interface ShutdownOracle {
   /** Records a shutdown order, and returns its ID. */
-  given(machine: Machine, timeoutMs: number): string
+  requested(machine: Machine, timeoutMs: number): string
   taken(machine: Machine, from: NodeId, ids: readonly string[]): void
   /** The network lost a call to this member. */
   unreachable(id: NodeId): void
-  kept(machine: Machine, record: ShutdownRecord | null): void
+  persisted(machine: Machine, record: ShutdownRecord | null): void
   /** Called when the machine asks its OS to power off. */
   poweredOff(machine: Machine, ids: readonly string[]): void
   logged(machine: Machine, event: string): void
@@ -49,7 +49,7 @@ export function createShutdownOracle(violate: Violate, world: () => World, copie
   let first: { readonly server: Machine; owed(): Machine[] } | null = null
 
   return {
-    given: (server, timeoutMs) => {
+    requested: (server, timeoutMs) => {
       const id = `order ${ends.size + 1}`
       ends.set(id, world().now + timeoutMs)
       const isBound = (other: Machine): boolean =>
@@ -96,7 +96,7 @@ export function createShutdownOracle(violate: Violate, world: () => World, copie
       if (left !== undefined)
         violate(15, `${machine.name} powers off, and has not told ${left.name}, which it can reach`)
     },
-    kept: (machine, record) => {
+    persisted: (machine, record) => {
       if (record === null) obeyed.delete(machine)
       if (record === null || record.phase === 'over') return void holds.delete(machine)
       const { now } = world()

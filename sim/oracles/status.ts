@@ -40,9 +40,9 @@ const lacksKey = (file: ClusterSettings, plan: ClusterSettings): boolean =>
 interface QuorumLoss {
   readonly id: string
   /** When the status last reported what is missing. */
-  saidAt: number
+  reportedAt: number
   /** The unreachable voters, and since when each has been unreachable. */
-  readonly unreached: Map<string, number>
+  readonly unreachableSince: Map<string, number>
 }
 
 export function createStatusOracle(
@@ -130,7 +130,7 @@ export function createStatusOracle(
     }
     // A cluster generation starts in the term of the plan on which it builds.
     const isBeginning = plans.beganInTerm(era) === term
-    if (leader === null && term > 0 && !isBeginning && !replication.wasLed(era, term, voters)) {
+    if (leader === null && term > 0 && !isBeginning && !replication.hadLeader(era, term, voters)) {
       violate(3, `${id}'s status is in term ${term}, which nobody ever led`)
     }
   }
@@ -196,7 +196,7 @@ export function createStatusOracle(
     return reached.length < quorumOf(settings.expect) ? 'founders' : null
   }
 
-  const noteUnreached = (machine: Machine, { unreached }: QuorumLoss): void => {
+  const noteUnreached = (machine: Machine, { unreachableSince }: QuorumLoss): void => {
     const { machines, network, now } = world()
     for (const voter of machine.disk.durable?.certified?.plan.voters ?? []) {
       // If a dead voter's disk runs in another machine, that machine is the voter.
@@ -204,12 +204,12 @@ export function createStatusOracle(
         ({ keys, state, index }) =>
           keys.id === voter && state !== null && network.connects(machine.index, index),
       )
-      if (isReached) unreached.delete(voter)
-      else if (!unreached.has(voter)) unreached.set(voter, now)
+      if (isReached) unreachableSince.delete(voter)
+      else if (!unreachableSince.has(voter)) unreachableSince.set(voter, now)
     }
   }
 
-  const omissionOf = (machine: Machine, { unreached }: QuorumLoss): string | null => {
+  const omissionOf = (machine: Machine, { unreachableSince }: QuorumLoss): string | null => {
     const { state, disk } = machine
     if (state === null) return null
     const { cluster, problems, waitingFor } = machine.core.statusOf(state, machine.clock())
@@ -236,7 +236,7 @@ export function createStatusOracle(
     const unnamed = plan?.voters.find(
       (voter) =>
         voter !== machine.keys.id &&
-        world().now - (unreached.get(voter) ?? world().now) >= NO_QUORUM_MS &&
+        world().now - (unreachableSince.get(voter) ?? world().now) >= NO_QUORUM_MS &&
         !text.includes(memberOf(plan, voter)?.name ?? voter),
     )
     return unnamed === undefined ? null : `does not name ${unnamed}, who is missing`
@@ -260,14 +260,16 @@ export function createStatusOracle(
         }
         const known = isolated.get(index)
         const entry =
-          known?.id === keys.id ? known : { id: keys.id, saidAt: now, unreached: new Map<string, number>() }
+          known?.id === keys.id
+            ? known
+            : { id: keys.id, reportedAt: now, unreachableSince: new Map<string, number>() }
         isolated.set(index, entry)
         noteUnreached(machine, entry)
         if ((now / 1_000 + index) % 5 !== 0) continue
         counters.add('statuses without a quorum')
         const omission = omissionOf(machine, entry)
-        if (omission === null) entry.saidAt = now
-        else if (now - entry.saidAt >= NO_QUORUM_MS) {
+        if (omission === null) entry.reportedAt = now
+        else if (now - entry.reportedAt >= NO_QUORUM_MS) {
           violate(11, `${keys.id} has long been without a quorum, and its status ${omission}`)
         }
       }

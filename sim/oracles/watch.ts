@@ -33,7 +33,7 @@ export interface Oracle {
   /** Called on a reboot. `attempt` is null if the machine falls back from an earlier rollout step's image. */
   rebooted?(machine: Machine, attempt: number | null): void
   /** Called when an armed image boots. `awakeMs` is how long the machine had been running before. */
-  tried?(machine: Machine, attempt: number, awakeMs: number): void
+  trialBooted?(machine: Machine, attempt: number, awakeMs: number): void
   /** Called when a guarded command starts. */
   commandStarted?(machine: Machine, attempt: number): void
 }

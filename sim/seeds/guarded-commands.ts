@@ -7,7 +7,7 @@ import { targetFrom } from './targeted-faults.ts'
 /** The effects of a command last this long at most. */
 const TAIL_MS = 60_000
 
-export const withOwnCommands: ScheduleExtension = (schedule, random) => {
+export const withGuardedCommands: ScheduleExtension = (schedule, random) => {
   const { machines } = schedule
   if (machines.length > 9 || !random.perMille(125)) return schedule
   const calmAt = Math.max(schedule.calmAt, random.pick([120_000, 200_000]))

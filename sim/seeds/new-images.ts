@@ -3,7 +3,7 @@ import type { RolloutPolicy } from '../../src/core/plan/os.ts'
 import { type Random, randomFrom } from '../engine/random.ts'
 import type { Schedule, ScheduleExtension } from '../engine/schedule.ts'
 import type { Fault } from '../faults/list.ts'
-import { CUTTING } from '../machine/slots.ts'
+import { ISOLATING_IMAGES } from '../machine/slots.ts'
 import { targetFrom, targetOthers, targetTrialBoot } from './targeted-faults.ts'
 
 const QUIET_MS = 40_000
@@ -60,7 +60,7 @@ function cuttingOff(seed: number): (fault: Fault) => Fault {
   const random = randomFrom(seed, 'images that cut off')
   return (fault) =>
     fault.kind === 'upgrade' && random.perMille(250)
-      ? { ...fault, image: fault.image.replace(/^[a-z]+/, random.pick(CUTTING)) }
+      ? { ...fault, image: fault.image.replace(/^[a-z]+/, random.pick(ISOLATING_IMAGES)) }
       : fault
 }
 

@@ -19,8 +19,8 @@ import {
   EMPTY_BYTES,
   FULL_BYTES,
   Host,
+  hasData,
   isNewer,
-  isSound,
   MINUTE,
   type StoredSnapshot,
   World,
@@ -172,7 +172,7 @@ export class Scenario {
   #checkChoice({ backup, warnings }: Planned, existing: readonly StoredSnapshot[]): void {
     const chosen = this.world.snapshots.find(({ id }) => id === backup?.id)
     const isBest = !existing.some(
-      (one) => chosen && isSound(one) && (isNewer(one, chosen) || !isSound(chosen)),
+      (one) => chosen && hasData(one) && (isNewer(one, chosen) || !hasData(chosen)),
     )
     // A wrong choice with a warning is acceptable only if a fault or an old release may have hidden the best backup.
     const isExempt = warnings.length > 0 && (!this.#isStable || this.#has('old-release'))
@@ -222,7 +222,7 @@ export class Scenario {
       // Pruning may already have replaced the reported backup with a newer one.
       this.#promised = world.repositories
         .get(BUCKET)
-        ?.find((one) => reported && (one.at === at || (isSound(one) && isNewer(one, reported))))
+        ?.find((one) => reported && (one.at === at || (hasData(one) && isNewer(one, reported))))
       const app = world.datastoreBackups
         .findLast(({ isInBucket }) => isInBucket)
         ?.objects.get('deployments/till')
@@ -245,7 +245,7 @@ export class Scenario {
       !world.record?.order && world.podHost,
       'the app is still down after the faults have ended',
     )
-    if (!world.snapshots.every(isSound)) return
+    if (!world.snapshots.every(hasData)) return
     const isCurrent = this.#promised && !(newest && isNewer(newest, this.#promised))
     world.require(
       18,
@@ -274,7 +274,7 @@ export class Scenario {
       await world.run(1_000)
       restored = world.snapshots.find(({ id }) => id === world.record?.order?.snapshot?.id) ?? restored
       // If a backup is nearly empty, the automatic recovery may wait for an operator to start the restore.
-      if (seconds === 60 && !world.snapshots.every(isSound)) void this.#command('restore', false)
+      if (seconds === 60 && !world.snapshots.every(hasData)) void this.#command('restore', false)
     }
     world.require(
       18,

@@ -9,7 +9,7 @@ import type { ClusterView } from '../../src/features/volumes/core/record.ts'
 import { NoRoom } from '../../src/features/volumes/room.ts'
 import type { Clock } from '../../src/host/base/clock.ts'
 import { KubernetesApiError } from '../../src/host/distribution/kubernetes/api-error.ts'
-import { BUCKET, type Data, type Host, isSound, type StoredSnapshot, type World } from './world.ts'
+import { BUCKET, type Data, type Host, hasData, type StoredSnapshot, type World } from './world.ts'
 
 const EPOCH = Date.UTC(2026, 11, 20)
 const NODE = {
@@ -277,10 +277,10 @@ export class SimulatedServer {
       async forgetAndPrune({ address }, ids) {
         const kept = snapshotsIn(address).filter(({ id }) => !ids.includes(id))
         // No run lasts for the eight weeks after which a deleted volume's backups expire.
-        for (const { volume, storedAt } of snapshotsIn(address).filter(isSound))
+        for (const { volume, storedAt } of snapshotsIn(address).filter(hasData))
           world.require(
             20,
-            kept.some((one) => one.volume === volume && isSound(one) && one.storedAt >= storedAt),
+            kept.some((one) => one.volume === volume && hasData(one) && one.storedAt >= storedAt),
             `pruning deletes the newest sound backup of ${volume} on ${address}`,
           )
         world.repositories.set(address, kept)

@@ -172,4 +172,4 @@ const POD = { volumes: [{ name: 'data', persistentVolumeClaim: { claimName: 'til
 
 /** Whether `a` was started after `b` was complete. Backups that overlap in time have no order. */
 export const isNewer = (a: StoredSnapshot, b: StoredSnapshot): boolean => a.startedAt > b.storedAt
-export const isSound = ({ bytes }: Snapshot): boolean => bytes > EMPTY_BYTES
+export const hasData = ({ bytes }: Snapshot): boolean => bytes > EMPTY_BYTES

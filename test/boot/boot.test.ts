@@ -43,21 +43,21 @@ beforeAll(async () => {
   expect({ version, slot: status.booted.slot }).toEqual({ version: 'v1', slot: 'active' })
   // These kernel arguments come from a GRUB script inside the image, as on Kairos.
   expect(booted.console).toMatch(/Command line: .* root=LABEL=COS_ACTIVE .* selinux=0/)
-  await booted.remember()
+  await booted.saveSnapshot()
 })
 afterAll(() => booted?.[Symbol.asyncDispose]())
 
 async function machine(): Promise<QemuMachine> {
   const copy = await booted.copy()
-  await copy.goOn()
+  await copy.resumeSnapshot()
   return copy
 }
 
 const wanted = ({ digest, size, version }: PreparedImage) => ({ digest, size, version })
 
 async function stageAndArm(vm: QemuMachine, image: PreparedImage, attempt = 1): Promise<SlotStatus> {
-  await vm.order({ verb: 'stage', image: wanted(image), stepwise: false })
-  return vm.order({ verb: 'arm', attempt, digest: image.digest, stepwise: false })
+  await vm.runCommand({ verb: 'stage', image: wanted(image), stepwise: false })
+  return vm.runCommand({ verb: 'arm', attempt, digest: image.digest, stepwise: false })
 }
 
 itIfLong(
@@ -70,7 +70,7 @@ itIfLong(
       const { version, status } = await vm.reboot()
       expect(version).toBe(image.version)
       expect(status.trial).toMatchObject({ attempt, isBooted: true })
-      const confirmed = await vm.order({ verb: 'confirm', attempt })
+      const confirmed = await vm.runCommand({ verb: 'confirm', attempt })
       expect(confirmed).toMatchObject({ booted: { slot: 'active', digest: image.digest }, trial: null })
       // The first image was installed with the disk, so muster does not know its digest.
       if (attempt > 0) expect(confirmed.slots[1]?.version).toBe(before)
@@ -120,7 +120,7 @@ itIfLong('an OS rollback persists across reboots', async () => {
   await using vm = await machine()
   await stageAndArm(vm, v2)
   await vm.reboot()
-  await vm.order({ verb: 'rollback', attempt: 1, reason: 'the till does not answer' })
+  await vm.runCommand({ verb: 'rollback', attempt: 1, reason: 'the till does not answer' })
   for (let i = 0; i < 2; i++) {
     const { version, status } = await vm.reboot()
     expect(version).toBe('v1')
@@ -132,10 +132,10 @@ itIfLong(
   'a machine boots the passive slot if the active slot is damaged, and boots the recovery system if both slots are damaged',
   async () => {
     await using vm = await machine()
-    await vm.order({ verb: 'spoil', slot: 'active', how: 'unreadable' })
+    await vm.runCommand({ verb: 'spoil', slot: 'active', how: 'unreadable' })
     const passive = await vm.reboot()
     expect(passive.status.booted.slot).toBe('passive')
-    await vm.order({ verb: 'spoil', slot: 'passive', how: 'unreadable' })
+    await vm.runCommand({ verb: 'spoil', slot: 'passive', how: 'unreadable' })
     const recovery = await vm.reboot()
     expect(recovery.status.booted.slot).toBe('recovery')
     await stageAndArm(vm, v2)
@@ -152,12 +152,12 @@ itIfLong(
   'a machine boots the passive slot if the active slot panics, and the recovery system if the passive slot also fails to boot',
   async () => {
     await using vm = await machine()
-    await vm.order({ verb: 'spoil', slot: 'active', how: 'panics' })
+    await vm.runCommand({ verb: 'spoil', slot: 'active', how: 'panics' })
     const { version, status } = await vm.reboot()
     expect({ version, active: status.slots[0]?.state }).toEqual({ version: 'v0', active: 'bad' })
     const toPassive = 'active active active passive active passive'
     expect(started(vm)).toBe(toPassive)
-    await vm.order({ verb: 'spoil', slot: 'passive', how: 'rootless' })
+    await vm.runCommand({ verb: 'spoil', slot: 'passive', how: 'rootless' })
     expect((await vm.reboot()).status.booted.slot).toBe('recovery')
     expect(started(vm)).toBe(`${toPassive} active passive passive passive recovery active passive recovery`)
   },
@@ -223,7 +223,7 @@ describe('a power cut during an OS upgrade', () => {
     await upgradeUntil(vm, 5)
     await vm.limitWrites(Math.round(v2.size / 40))
     const before = vm.writtenBytes
-    const next = vm.ask({ verb: 'go' }).catch((error: unknown) => String(error))
+    const next = vm.request({ verb: 'go' }).catch((error: unknown) => String(error))
     await until('a tenth of the image is on the disk', () => vm.writtenBytes - before > v2.size / 10)
     await vm.cutPower()
     expect(await next).toContain('the machine went off')
@@ -238,14 +238,14 @@ async function upgradeUntil(vm: QemuMachine, last: number): Promise<string[]> {
   const seen: string[] = []
   const short = (name: string): string =>
     name.replaceAll(/\/(run\/initramfs\/cos-state|usr\/local|oem)\//g, '')
-  let reply = await vm.ask({ verb: 'stage', image: wanted(v2), stepwise: true })
+  let reply = await vm.request({ verb: 'stage', image: wanted(v2), stepwise: true })
   for (;;) {
     if (reply.kind === 'step') {
       seen.push(short(reply.name))
       if (seen.length === last + 1) return seen
-      reply = await vm.ask({ verb: 'go' })
+      reply = await vm.request({ verb: 'go' })
     } else if (reply.kind === 'done') {
-      reply = await vm.ask({ verb: 'arm', attempt: 1, digest: v2.digest, stepwise: true })
+      reply = await vm.request({ verb: 'arm', attempt: 1, digest: v2.digest, stepwise: true })
     } else {
       throw new Error(JSON.stringify(reply))
     }

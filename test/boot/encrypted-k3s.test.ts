@@ -2,7 +2,7 @@
 import { randomUUID } from 'node:crypto'
 import { constants, writeFileSync } from 'node:fs'
 import { afterAll, beforeAll, describe, expect } from 'vitest'
-import { type Box, EncryptedSite, TANG } from '../../lab/boot/encrypted-site.ts'
+import { type EncryptedMachine, EncryptedSite, TANG } from '../../lab/boot/encrypted-site.ts'
 import { SlowTime } from '../../lab/boot/slow-time.ts'
 import { supplyBuild, TILL_APP, WITHOUT_METRICS } from '../../lab/k3s/with-add-ons.ts'
 import { fileIn } from '../../lab/machines/real-program.ts'
@@ -29,7 +29,7 @@ else describe('k3s on an encrypted disk', () => runScenario(k3s, images))
 function runScenario(program: string, archives: string): void {
   const step = stepsOf(SLOW_MS)
   let site: EncryptedSite
-  let a: Box
+  let a: EncryptedMachine
   let volumeData: string
 
   beforeAll(async () => {
@@ -49,7 +49,7 @@ function runScenario(program: string, archives: string): void {
 
   step('on an encrypted disk, an app from the configured manifests can write to its volume', async () => {
     await a.powerOn()
-    await a.shows('login:')
+    await a.waitForOutput('login:')
     await a.eventually(`[ -s ${VOLUME_FILE} ]`, POLL_MS)
     volumeData = await a.run(`cat ${VOLUME_FILE}`)
     expect(volumeData).toMatch(/^[\da-f-]{36}$/)
@@ -71,14 +71,16 @@ function runScenario(program: string, archives: string): void {
     expect(keys.split('\n')).toHaveLength(5)
     await a.qemu.cutPower()
     const harmless = site.read('ssh.pub')
-    expect(await a.qemu.readableOf([harmless, PASSWORD, volumeData, ...keys.split('\n')])).toEqual([harmless])
+    expect(await a.qemu.findPlaintext([harmless, PASSWORD, volumeData, ...keys.split('\n')])).toEqual([
+      harmless,
+    ])
   })
 
   step(
     'after a power cut, a Tang server unlocks the encrypted disk and an app resumes with its data',
     async () => {
       await a.powerOn()
-      await a.shows('login:')
+      await a.waitForOutput('login:')
       await a.eventually(`[ $(cat ${VOLUME_FILE} | wc -l) -gt 1 ]`, POLL_MS)
       expect(await a.run(`head -n 1 ${VOLUME_FILE}`)).toBe(volumeData)
       expect(await a.run('muster disk check')).toMatch(/^protected/)

@@ -2,7 +2,7 @@
 import { randomUUID } from 'node:crypto'
 import { writeFileSync } from 'node:fs'
 import { afterAll, beforeAll, expect } from 'vitest'
-import { type Box, EncryptedSite } from '../../lab/boot/encrypted-site.ts'
+import { type EncryptedMachine, EncryptedSite } from '../../lab/boot/encrypted-site.ts'
 import { SlowTime } from '../../lab/boot/slow-time.ts'
 import { newRecoveryKey } from '../../src/host/os/encrypted-layout/recovery-key.ts'
 import { stepsOf } from './steps.ts'
@@ -15,20 +15,20 @@ const time = new SlowTime(3)
 const VOLUME = '/var/lib/rancher/till'
 
 let site: EncryptedSite
-let a: Box
-let b: Box
-let c: Box
-const all = (action: (box: Box) => Promise<unknown>) => Promise.all([a, b, c].map(action))
+let a: EncryptedMachine
+let b: EncryptedMachine
+let c: EncryptedMachine
+const all = (action: (box: EncryptedMachine) => Promise<unknown>) => Promise.all([a, b, c].map(action))
 const cutAll = () => all((box) => box.qemu.cutPower())
 
-const boundTo = (count: number, box: Box) =>
+const boundTo = (count: number, box: EncryptedMachine) =>
   box.until(
     `sleep 2; [ "$(${HEADER} | grep -aoE 'muster-(binding|clear)' | tr -d '\\n')" = ${'muster-binding'.repeat(count)} ]`,
   )
 
 async function ready(...names: string[]) {
-  await site.person.meet([site.addressOf('a')])
-  return site.person.until(
+  await site.operator.addContext([site.addressOf('a')])
+  return site.operator.until(
     `${names} are ready`,
     ({ nodes, cluster, problems }) =>
       cluster.leader !== null &&
@@ -63,14 +63,14 @@ step(
     ])
     await all(async (box) => {
       await box.powerOn()
-      await box.shows('disk: erasing and encrypting')
+      await box.waitForOutput('disk: erasing and encrypting')
       if (powerCutConditions.has(box))
         await box.until(powerCutConditions.get(box) ?? '').then(() => box.powerOn())
-      await box.shows('login:')
+      await box.waitForOutput('login:')
     })
     await a.until(`${HEADER} | grep -aq '"9":'`)
     await a.powerOn()
-    await a.shows('login:')
+    await a.waitForOutput('login:')
     await all((box) => boundTo(2, box))
     await ready('a', 'b', 'c')
   },
@@ -98,14 +98,15 @@ step('the raw bytes of encrypted disks expose no network token, passphrase, log 
   await cutAll()
   const secrets = [...Object.values(SECRETS), ...tokens, passphrase, site.read('recovery-key')]
   const harmless = site.read('ssh.pub')
-  for (const box of [a, b, c]) expect(await box.qemu.readableOf([harmless, ...secrets])).toEqual([harmless])
+  for (const box of [a, b, c])
+    expect(await box.qemu.findPlaintext([harmless, ...secrets])).toEqual([harmless])
 })
 
 step(
   'three machines unlock each other’s encrypted disks after a power cut, even with new IP addresses',
   async () => {
     await site.renumber()
-    await all((box) => box.powerOn().then(() => box.shows('disk: unlocked')))
+    await all((box) => box.powerOn().then(() => box.waitForOutput('disk: unlocked')))
     await all((box) => box.until('[ ! -e /run/muster-disk/shut ]'))
     await all(async (box) => expect(await box.run(`cat ${VOLUME}`)).toBe(SECRETS.volume))
     expect(await a.run(`journalctl --directory=/var/log/journal --grep=${SECRETS.log}`)).toContain(
@@ -119,8 +120,8 @@ step(
   async () => {
     await cutAll()
     await a.powerOn()
-    await a.shows('The disk of a is locked. It waits for')
-    await a.shows(site.addressOf('a'))
+    await a.waitForOutput('The disk of a is locked. It waits for')
+    await a.waitForOutput(site.addressOf('a'))
     expect(await a.run('cat /run/initramfs/cos-state/boot_assessment')).not.toContain('muster_active')
     expect(await site.ssh('root', 'a', 'id', `${newRecoveryKey()}\n`)).toMatch(
       /^(?!.*uid=).*this disk needs/s,
@@ -133,7 +134,7 @@ step(
   async () => {
     await b.powerOn()
     await ready('a', 'b')
-    await expect(site.person.order('node', 'remove', 'b', '--yes')).rejects.toThrow(
+    await expect(site.operator.runCommand('node', 'remove', 'b', '--yes')).rejects.toThrow(
       'could unlock the disk of a',
     )
   },
@@ -142,15 +143,15 @@ step(
 step(
   'the encrypted disk of a revoked machine stays locked even on the cluster’s LAN, until the recovery key is typed at its console',
   async () => {
-    await site.person.order('node', 'revoke', 'c', '--yes')
+    await site.operator.runCommand('node', 'revoke', 'c', '--yes')
     for (const box of [a, b]) await boundTo(1, box)
     await c.powerOn()
-    await c.shows('The disk of c is locked')
+    await c.waitForOutput('The disk of c is locked')
     await expect(c.run('muster disk check')).rejects.toThrow(
       /(\n[ab]: the unlock server does not answer on this LAN){2}/,
     )
     await c.qemu.type(`${site.read('recovery-key')}\n`)
-    await c.shows('login:')
+    await c.waitForOutput('login:')
     expect(await c.run(`cat ${VOLUME}`)).toBe(SECRETS.volume)
     await c.qemu.cutPower()
   },
@@ -160,11 +161,11 @@ step(
   'the status reports a machine that cannot unlock its encrypted disk, and the recovery key unlocks that disk over SSH',
   async () => {
     await b.qemu.cutPower()
-    await site.person.until('a warning', ({ problems }) =>
+    await site.operator.until('a warning', ({ problems }) =>
       problems.some(({ code }) => code === 'disk.locked-out.a'),
     )
     await a.powerOn()
-    await a.shows('It waits for b.')
+    await a.waitForOutput('It waits for b.')
     expect(await site.ssh('root', 'a', '', `${site.read('recovery-key')}\n`)).toContain(
       'the disk is unlocked',
     )
@@ -176,12 +177,12 @@ step(
   async () => {
     c = await site.install('c', 'shop', { time })
     const joins = async (): Promise<string> => {
-      await c.shows('disk: erasing and encrypting')
-      await c.shows('login:')
+      await c.waitForOutput('disk: erasing and encrypting')
+      await c.waitForOutput('login:')
       await c.until('[ -e /run/muster.sock ]')
       const { id } = JSON.parse(await c.run('muster status --json || true')).self
-      await site.person.until('it waits', ({ nodes }) => nodes.some((node) => node.id === id))
-      await site.person.order('node', 'approve', id, '--yes')
+      await site.operator.until('it waits', ({ nodes }) => nodes.some((node) => node.id === id))
+      await site.operator.runCommand('node', 'approve', id, '--yes')
       await all((box) => boundTo(2, box))
       return id
     }
@@ -189,10 +190,10 @@ step(
     await ready('a', 'b')
     const first = await joins()
     await c.run(`touch ${VOLUME}`)
-    await site.person.order('node', 'reset', first, '--yes')
+    await site.operator.runCommand('node', 'reset', first, '--yes')
     expect(await joins()).not.toBe(first)
     await c.run(`test ! -e ${VOLUME}`)
     await c.qemu.cutPower()
-    expect(await c.qemu.readableOf(Object.values(SECRETS))).toEqual([])
+    expect(await c.qemu.findPlaintext(Object.values(SECRETS))).toEqual([])
   },
 )

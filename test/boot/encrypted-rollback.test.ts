@@ -8,20 +8,20 @@ const VOLUME = '/var/lib/rancher/till'
 
 it('an upgrade and its rollback keep the data on an encrypted disk', { timeout: 5_000_000 }, async () => {
   await using site = await EncryptedSite.start()
-  const { person } = site
+  const { operator } = site
   site.startTang()
   await site.build('shop', 1, KEYS)
   const machine = await site.install('a', 'shop')
   await machine.powerOn()
   // Without --with-config, the machine keeps its own network settings and still reaches the Tang server.
   await site.build('next', 1, { ...KEYS, network: OFFLINE })
-  await person.meet([site.addressOf('a')])
+  await operator.addContext([site.addressOf('a')])
   await machine.until(`sleep 20; muster disk check | grep -qF '${TANG} unlocks it'`)
   await site.untilDiskProblems('a', [])
   await machine.run(`echo sold >${VOLUME}; sync`)
 
-  const upgrade = await person.rollOut('upgrade', site.path('next.img'), '--accept-downtime', '--yes')
+  const upgrade = await operator.rollOut('upgrade', site.path('next.img'), '--accept-downtime', '--yes')
   expect(upgrade).toMatchObject({ state: 'done' })
-  expect(await person.rollOut('rollout', 'rollback', '--accept-downtime')).toMatchObject({ state: 'done' })
+  expect(await operator.rollOut('rollout', 'rollback', '--accept-downtime')).toMatchObject({ state: 'done' })
   expect(await machine.run(`cat ${VOLUME}`)).toBe('sold')
 })

@@ -2,7 +2,7 @@
 
 import { rootCertificates } from 'node:tls'
 import { afterAll, beforeAll, expect } from 'vitest'
-import { type Box, EncryptedSite, TANG } from '../../lab/boot/encrypted-site.ts'
+import { type EncryptedMachine, EncryptedSite, TANG } from '../../lab/boot/encrypted-site.ts'
 import { stepsOf } from './steps.ts'
 
 const SLOW_MS = 3_600_000
@@ -11,7 +11,7 @@ const KEYS = { disk_encryption: { tang: [TANG] }, ca_certs: { trusted: rootCerti
 const VOLUME = '/var/lib/rancher/till'
 
 let site: EncryptedSite
-let a: Box
+let a: EncryptedMachine
 let stopTang: () => Promise<void>
 
 /** Selects a boot menu entry for the next boot only. */
@@ -29,7 +29,7 @@ afterAll(() => site[Symbol.asyncDispose]())
 step(
   '`muster status` reports the problem disk.unprotected for an encrypted disk until the configured Tang server first responds',
   async () => {
-    await site.person.meet([site.addressOf('a')])
+    await site.operator.addContext([site.addressOf('a')])
     await site.untilDiskProblems('a', ['disk.unprotected.a'])
     stopTang = site.startTang()
     await site.untilDiskProblems('a', [])
@@ -44,8 +44,8 @@ step(
     await a.run(
       `echo 'network: {ethernets: {lan: {match: {name: "e*"}, dhcp4: true, mtu: large}}}' >>/oem/90_custom.yaml`,
     )
-    await site.person.order('shutdown', '--yes')
-    await a.shows('Power down')
+    await site.operator.runCommand('shutdown', '--yes')
+    await a.waitForOutput('Power down')
     await a.powerOn()
     await site.untilDiskProblems('a', [])
     expect(await a.run('cat /run/muster-cloud-config/faults')).toContain('stays as in the last boot')
@@ -61,13 +61,13 @@ step(
       'fsfreeze --freeze /usr/local; dd if=/dev/zero of=/dev/mapper/muster-data bs=4k count=1 oflag=direct,sync',
     )
     await a.powerOn()
-    await a.shows('recovery: COS_PERSISTENT is repaired')
-    await site.person.until('recovery', ({ problems }) =>
+    await a.waitForOutput('recovery: COS_PERSISTENT is repaired')
+    await site.operator.until('recovery', ({ problems }) =>
       problems.some(({ code }) => code === 'boot.recovery'),
     )
     expect(await site.ssh('anna', 'a', 'id')).toContain('(anna)')
     await a.powerOn()
-    await a.shows('login:')
+    await a.waitForOutput('login:')
     expect(await a.run(`cat ${VOLUME}`)).toBe('sold')
   },
 )
@@ -76,7 +76,7 @@ step('the recovery key unlocks the disk in the recovery system if the Tang serve
   await stopTang()
   await bootOnce('recovery')
   await a.powerOn()
-  await a.shows('COS_PERSISTENT is locked')
+  await a.waitForOutput('COS_PERSISTENT is locked')
   await a.run(`echo ${site.read('recovery-key')} | muster disk open && e2fsck -p /dev/mapper/muster-data`)
   await a.run('mount LABEL=COS_OEM /run/muster-disk/clear')
   stopTang = site.startTang()
@@ -87,14 +87,14 @@ step(
   async () => {
     await bootOnce('reset')
     await a.powerOn()
-    await a.shows('Type one of these words')
+    await a.waitForOutput('Type one of these words')
     await a.qemu.type('forget\n')
-    await a.shows('disk: erasing and encrypting')
-    await a.shows('login:')
+    await a.waitForOutput('disk: erasing and encrypting')
+    await a.waitForOutput('login:')
     await a.until('sleep 20; muster disk check')
     await a.run(`test ! -e ${VOLUME}`)
     await a.qemu.cutPower()
     const [token = ''] = site.read('machines.yaml').match(/muster1[^"]+/) ?? []
-    expect(await a.qemu.readableOf([token, TANG.slice(7)])).toEqual([TANG.slice(7)])
+    expect(await a.qemu.findPlaintext([token, TANG.slice(7)])).toEqual([TANG.slice(7)])
   },
 )

@@ -2,7 +2,7 @@
 import { randomUUID } from 'node:crypto'
 import { appendFileSync } from 'node:fs'
 import { afterAll, beforeAll, expect } from 'vitest'
-import { type Box, EncryptedSite, TANG } from '../../lab/boot/encrypted-site.ts'
+import { type EncryptedMachine, EncryptedSite, TANG } from '../../lab/boot/encrypted-site.ts'
 import { trailerOf } from '../../src/config/machine/carried.ts'
 import { stepsOf } from './steps.ts'
 
@@ -14,11 +14,11 @@ const PRIVATE = { path: '/etc/till', content: randomUUID(), permissions: '0600' 
 const VOLUME = '/var/lib/rancher/till'
 
 let site: EncryptedSite
-let a: Box
+let a: EncryptedMachine
 let stopTang: () => Promise<void>
 
 const upgrade = (...more: string[]) =>
-  site.person.rollOut('upgrade', site.path('next.img'), '--accept-downtime', '--yes', ...more)
+  site.operator.rollOut('upgrade', site.path('next.img'), '--accept-downtime', '--yes', ...more)
 
 beforeAll(async () => {
   site = await EncryptedSite.start()
@@ -27,7 +27,7 @@ beforeAll(async () => {
   a = await site.install('a', 'shop')
   await a.powerOn()
   await site.build('next', 1, { ...KEYS, network: OFFLINE })
-  await site.person.meet([site.addressOf('a')])
+  await site.operator.addContext([site.addressOf('a')])
   await a.until(`sleep 20; muster disk check | grep -qF '${TANG} unlocks it'`)
   await site.untilDiskProblems('a', [])
   await a.run(`echo sold >${VOLUME}; sync`)
@@ -38,13 +38,13 @@ step(
   'a machine with an encrypted disk refuses an OS upgrade that would store a private `write_files` entry unencrypted',
   async () => {
     const system = site.path('private.img')
-    await site.person.muster('image', 'extract', site.path('shop.img'), system)
+    await site.operator.muster('image', 'extract', site.path('shop.img'), system)
     appendFileSync(system, trailerOf({ write_files: [PRIVATE] }))
-    await site.person.order('upgrade', system, '--accept-downtime', '--yes')
-    await site.person.until('the refusal', (status) => JSON.stringify(status).includes('is private'))
-    await site.person.order('rollout', 'abort', '--yes')
+    await site.operator.runCommand('upgrade', system, '--accept-downtime', '--yes')
+    await site.operator.until('the refusal', (status) => JSON.stringify(status).includes('is private'))
+    await site.operator.runCommand('rollout', 'abort', '--yes')
     await a.run('sync')
-    expect(await a.qemu.readableOf([PRIVATE.content])).toEqual([])
+    expect(await a.qemu.findPlaintext([PRIVATE.content])).toEqual([])
   },
 )
 
@@ -64,11 +64,11 @@ step(
 step(
   'an encrypted machine falls back to its previous OS image if the new image cannot reach any unlock server',
   async () => {
-    await site.person.order('rollout', 'resume', '--yes')
-    await a.shows('disk: no unlock server has unlocked the disk')
-    await a.shows('disk: unlocked')
-    await site.person.until('the fallback', ({ rollout }) => rollout?.state === 'halted')
-    await site.person.order('rollout', 'abort', '--yes')
+    await site.operator.runCommand('rollout', 'resume', '--yes')
+    await a.waitForOutput('disk: no unlock server has unlocked the disk')
+    await a.waitForOutput('disk: unlocked')
+    await site.operator.until('the fallback', ({ rollout }) => rollout?.state === 'halted')
+    await site.operator.runCommand('rollout', 'abort', '--yes')
     expect(await a.run(`cat ${VOLUME}`)).toBe('sold')
   },
 )

@@ -15,7 +15,7 @@ import { SlowTime } from '../../lab/boot/slow-time.ts'
 import { EXAMPLE_APP, supplyBuild, TILL_APP, WITHOUT_METRICS } from '../../lab/k3s/with-add-ons.ts'
 import { fileIn } from '../../lab/machines/real-program.ts'
 import { until } from '../../lab/machines/until.ts'
-import { filled } from '../../lab/manual/pages.ts'
+import { fillPlaceholders } from '../../lab/manual/pages.ts'
 import { shellWord } from '../../src/core/base/shell-quoted.ts'
 import { useSharedDirectory } from '../directories.ts'
 import { leaveOut } from '../left-out.ts'
@@ -37,7 +37,7 @@ else describe('from a blank machine to an app', () => runScenario(k3s, images))
 
 /** Returns the documented machines.yaml with the tested k3s, its images, and an SSH key for debugging. */
 function machinesFile(token: string, release: object, sshKey: string): string {
-  const file = parseDocument(filled(SHOP_FILE, { 'muster1…': token }))
+  const file = parseDocument(fillPlaceholders(SHOP_FILE, { 'muster1…': token }))
   const distribution = { ...release, args: [WITHOUT_METRICS] }
   for (const [key, value] of Object.entries(distribution)) file.setIn(['muster', 'distribution', key], value)
   file.set('image', { virtual: true, files: 'files' })
@@ -86,7 +86,7 @@ function runScenario(program: string, archives: string): void {
     until(line, () => laptop.type(`${time.inside([]).map(shellWord).join(' ')} ${line}`), LONG_WAIT)
 
   step('`image build` produces an OS image that contains k3s and an app', async () => {
-    const shown = await laptop.type(filled(SCENARIO.newToken.text, { '--expect 3': '--expect 1' }))
+    const shown = await laptop.type(fillPlaceholders(SCENARIO.newToken.text, { '--expect 3': '--expect 1' }))
     const sshKey = await laptop.shell(
       'ssh-keygen -q -t ed25519 -N "" -f ~/.ssh/id_ed25519 && cat ~/.ssh/*.pub',
     )
@@ -102,11 +102,11 @@ function runScenario(program: string, archives: string): void {
     async () => {
       const blank = join(directory, 'blank.img')
       await execa('truncate', ['-s', '32G', blank])
-      await using serving = laptop.begin(SCENARIO.serve.text)
+      await using serving = laptop.startCommand(SCENARIO.serve.text)
       await serving.until('switch the machines on')
       time = new SlowTime(SLOWER)
       // The BIOS tries the network boot ROM only while the disk is blank.
-      const devices = ['-smp', '2', ...lan.card(1, 'rombar=1')]
+      const devices = ['-smp', '2', ...lan.nicArguments(1, 'rombar=1')]
       machine = await QemuMachine.on(directory, blank, {
         memoryMiB: 3_072,
         diskGiB: null,

@@ -13,7 +13,7 @@ import { buildMuster } from '../../lab/boot/muster-build.ts'
 import { QemuMachine } from '../../lab/boot/qemu.ts'
 import { makeWindowsDisk } from '../../lab/boot/windows-disk.ts'
 import { until } from '../../lab/machines/until.ts'
-import { filled } from '../../lab/manual/pages.ts'
+import { fillPlaceholders } from '../../lab/manual/pages.ts'
 import type { StatusDocument } from '../../src/core/status/status.ts'
 import { useSharedDirectory } from '../directories.ts'
 import { SCENARIO, SHOP_FILE } from './end-to-end-script.ts'
@@ -40,7 +40,7 @@ beforeAll(async () => {
   lan = await InstallLan.of(directory, 1)
   machine = await QemuMachine.on(directory, await makeWindowsDisk(join(directory, 'windows.img'), 64e9), {
     ...{ firmware: 'Secure Boot', nvmeSerial: SERIAL, hasScreen: true, memoryMiB: 1_536, diskGiB: null },
-    ...{ networkOf: lan.pid, devices: lan.card(1) },
+    ...{ networkOf: lan.pid, devices: lan.nicArguments(1) },
   })
 }, STEP_MS)
 afterAll(async () => {
@@ -67,7 +67,7 @@ const whenReady = (): Promise<StatusDocument> =>
 
 /** Returns the documented machines.yaml with an account and a static address. */
 function shopFile(token: string, sshKey: string): string {
-  const file = parseDocument(filled(SHOP_FILE, { 'muster1…': token }))
+  const file = parseDocument(fillPlaceholders(SHOP_FILE, { 'muster1…': token }))
   file.setIn(['muster', 'distribution'], { kind: 'none' })
   file.set('image', { virtual: true })
   file.set('users', [{ name: USER, sudo: 'ALL=(ALL) NOPASSWD:ALL', ssh_authorized_keys: [sshKey] }])
@@ -85,7 +85,7 @@ async function build(line: string): Promise<string> {
 }
 
 step('`image build` creates an OS image and an operator key that belong to the invoking user', async () => {
-  const shown = await laptop.type(filled(SCENARIO.newToken.text, { '--expect 3': '--expect 1' }))
+  const shown = await laptop.type(fillPlaceholders(SCENARIO.newToken.text, { '--expect 3': '--expect 1' }))
   const sshKey = await laptop.shell('ssh-keygen -q -t ed25519 -N "" -f ~/.ssh/id_ed25519 && cat ~/.ssh/*.pub')
   await laptop.shell('umask 077 && cat >machines.yaml', shopFile(/muster1\w+/.exec(shown)?.[0] ?? '', sshKey))
   expect(await build(SCENARIO.build.text)).toContain('.config/muster/shop-12.pem')
@@ -95,10 +95,10 @@ step('`image build` creates an OS image and an operator key that belong to the i
 step(
   '`image serve` asks before erasing a machine’s Windows disk, and reports when that machine has joined the cluster',
   async () => {
-    await using serving = laptop.begin(SCENARIO.serve.text)
+    await using serving = laptop.startCommand(SCENARIO.serve.text)
     await serving.until('switch the machines on')
     await machine.powerOn()
-    await machine.shows('where `muster image serve` runs')
+    await machine.waitForOutput('where `muster image serve` runs')
     await machine.screenshot(join(RECORDS, 'waiting.png'))
     await serving.answer(`Windows on nvme0n1 (64 GB, ${SERIAL}). Delete it?`, 'y')
     await serving.until('Installed.')

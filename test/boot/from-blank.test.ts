@@ -109,7 +109,7 @@ it(
     await answered()
     console.log(`${time.of(performance.now() - begun)} ms from power-on to the address`)
     for (const name of machines.keys()) await laptop.until(`is in the cluster: ${name}, server`)
-    await operator.meet(FIRMWARE.map((_, i) => `192.0.2.${11 + i}`))
+    await operator.addContext(FIRMWARE.map((_, i) => `192.0.2.${11 + i}`))
     const areAllReady = ({ nodes }: StatusDocument): boolean =>
       nodes.length === FIRMWARE.length && nodes.every(({ alive, stage }) => alive && stage === 'ready')
     const holderIn = ({ cluster }: StatusDocument) => machines.get(cluster.address?.holder ?? '')
@@ -119,7 +119,7 @@ it(
     )
 
     const holder = holderIn(formed)
-    poller.begin()
+    poller.resetStats()
     await holder?.cutPower()
     await until('a request fails', () => poller.answers.failed > 0, waitOptions)
     await answered()
@@ -132,8 +132,8 @@ it(
     await operator.until('all are back', areAllReady)
     await answered()
 
-    poller.begin()
-    await operator.order('upgrade', next, '--named', 'v2', '--yes')
+    poller.resetStats()
+    await operator.runCommand('upgrade', next, '--named', 'v2', '--yes')
     const { rollout } = await operator.until('the end of the rollout', ({ rollout }) =>
       ['done', 'halted'].includes(rollout?.state ?? ''),
     )

@@ -100,7 +100,7 @@ it(
     const upgrade = ['upgrade', `docker://${REGISTRY}/os/test:v2`, '--named', 'v2', '--health-deadline', '2h']
     if (IS_ALONE) upgrade.push('--accept-downtime')
     // A busy machine may time out. Repeating a command that it did not accept is safe.
-    await until('the upgrade is accepted', () => operator.order(...upgrade, '--yes'), {
+    await until('the upgrade is accepted', () => operator.runCommand(...upgrade, '--yes'), {
       timeoutMs: SLOW_MS,
       everyMs: PAUSE_MS,
     })

@@ -113,10 +113,10 @@ it('the installer prompts on the machine’s screen, and erases Windows only aft
   await machine.powerOn()
   /** Waits for the prompt, which shows that the console accepts input. Then types `keys` and waits for `then`. */
   const answers = async (prompt: string, keys: string, then: string): Promise<void> => {
-    await machine.shows(prompt, Math.max(0, machine.console.length - 2 * prompt.length))
+    await machine.waitForOutput(prompt, Math.max(0, machine.console.length - 2 * prompt.length))
     const from = machine.console.length
     await machine.type(keys)
-    await machine.shows(then, from)
+    await machine.waitForOutput(then, from)
   }
   await answers('(2 GB). Delete it? [y/N]', 'z\n', 'Type y or n')
   await answers('(2 GB). Delete it? [y/N]', '\n', 'the answer was no')
@@ -209,7 +209,7 @@ it('`image serve` asks before erasing each machine’s disk, and erases only the
     machines.set(nvmeSerial, running.use(machine))
     await machine.powerOn()
   }
-  for (const machine of machines.values()) await machine.shows('where `muster image serve` runs')
+  for (const machine of machines.values()) await machine.waitForOutput('where `muster image serve` runs')
   const order = laptop.text.includes('FIRST). Delete it?') ? ['FIRST', 'SECOND'] : ['SECOND', 'FIRST']
   const [wiped = expect.unreachable(), kept = expect.unreachable()] = order.map((serial) =>
     machines.get(serial),
@@ -220,14 +220,14 @@ it('`image serve` asks before erasing each machine’s disk, and erases only the
   await laptop.until('the answer was no')
   await kept.cutPower()
   expect(await kept.isUntouched(windows)).toBe(true)
-  await wiped.shows(IS_UP)
+  await wiped.waitForOutput(IS_UP)
   expect(await laptop.end()).toBe(0)
   expect(laptop.text.split('\n').filter((row) => row.split('52:54:').length > 2)).toEqual([])
 })
 
 it('`image serve --dhcp` installs the OS on machines that have a blank disk or are named with --wipe, and lets other machines boot their existing OS', async () => {
   await using lan = await InstallLan.of(directory, 3)
-  lan.endDhcp()
+  lan.stopDhcp()
   await using laptop = await lan.serve(
     image,
     '--dhcp',

@@ -87,7 +87,7 @@ export function useKairosMachine(base: string) {
     lan = await startLan(1)
     const stick = ['-drive', `file=${at('stick')},format=raw,if=virtio,readonly=on`]
     shell = new SerialShell(at('shell'))
-    const devices = [...lan.card(1), ...stick, ...shell.port, ...INSTRUCTION_CLOCK]
+    const devices = [...lan.nicArguments(1), ...stick, ...shell.port, ...INSTRUCTION_CLOCK]
     const diskGiB = Math.ceil(statSync(at('disk')).size / 2 ** 30) + SPARE_GIB
     machine = await QemuMachine.on(directory, at('disk'), { memoryMiB: 2_048, diskGiB, devices })
   }, SLOW_MS)
@@ -104,7 +104,7 @@ export function useKairosMachine(base: string) {
     shell.untilStatus(what, holds, SLOW_MS)
 
   async function untilBooted(): Promise<StatusDocument> {
-    await listener.hear(/daemon\.started/)
+    await listener.waitForOutput(/daemon\.started/)
     return statusWhen('a ready cluster', ({ nodes }) => nodes[0]?.stage === 'ready')
   }
 

@@ -101,7 +101,7 @@ function runScenario(base: string): void {
 
     lan = await startLan(1, Number(registry.host.split(':')[1]))
     shell = new SerialShell(at('shell'))
-    const devices = [...lan.card(1), ...shell.port, ...bootLoader, ...INSTRUCTION_CLOCK]
+    const devices = [...lan.nicArguments(1), ...shell.port, ...bootLoader, ...INSTRUCTION_CLOCK]
     machine = await QemuMachine.on(directory, disk, { memoryMiB: 2_048, diskGiB: null, devices })
   }, SLOW_MS)
   beforeEach(({ onTestFailed }) => {
@@ -129,7 +129,7 @@ function runScenario(base: string): void {
 
   it('the first boot of a bootc image forms a single-node cluster whose status shows the OS version', async () => {
     await machine.powerOn()
-    await listener.hear(/slots\.found/)
+    await listener.waitForOutput(/slots\.found/)
     formed = await statusWhen(
       'a ready cluster',
       ({ nodes }) => nodes[0]?.stage === 'ready' && nodes[0].os.slot !== null,

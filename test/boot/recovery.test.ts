@@ -110,7 +110,7 @@ it('the recovery system repairs an erased superblock of the persistent partition
   await expect.poll(() => slotsIn(shown()), { timeout: 3_000_000 }).toBe('active active recovery active')
   expect(shown()).toContain('slots: there is no partition COS_PERSISTENT')
   expect(shown()).toContain('recovery: COS_PERSISTENT is repaired')
-  login.forget()
+  login.discardOutput()
   await login.logIn('anna', PASSWORD)
   expect(await login.run('md5sum </usr/local/muster/identity')).toBe(identity)
   expect(await login.run('date -u +%F')).toBe('2031-05-05')

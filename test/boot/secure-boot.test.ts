@@ -59,9 +59,9 @@ async function stickOf(from: string): Promise<readonly string[]> {
 }
 
 async function expectInstalled(machine: QemuMachine, output = IS_SECURE): Promise<void> {
-  await machine.shows('Installed.')
-  await machine.shows(IS_UP)
-  await machine.shows(output)
+  await machine.waitForOutput('Installed.')
+  await machine.waitForOutput(IS_UP)
+  await machine.waitForOutput(output)
   expect(machine.console).not.toMatch(/error: /)
   expect(machine.console.match(/Loading muster's installer/g)).toHaveLength(1)
 }
@@ -69,7 +69,7 @@ async function expectInstalled(machine: QemuMachine, output = IS_SECURE): Promis
 it('`image serve` installs the OS on a Secure Boot machine in a LAN that already has a DHCP server', async () => {
   await using lan = await InstallLan.of(directory, 1)
   await using laptop = await lan.serve(image)
-  await using machine = await switchedOn(SECURE_BOOT_PC, lan.card(1), lan)
+  await using machine = await switchedOn(SECURE_BOOT_PC, lan.nicArguments(1), lan)
   await expectInstalled(machine)
   expect(laptop.text).toMatch(/is loading the signed GRUB[\s\S]*Installed\./)
   expect(laptop.text).not.toContain('Secure Boot off')
@@ -77,9 +77,9 @@ it('`image serve` installs the OS on a Secure Boot machine in a LAN that already
 
 it('`image serve --dhcp` installs the OS on a Secure Boot machine in a LAN that has no other DHCP server', async () => {
   await using lan = await InstallLan.of(directory, 1)
-  lan.endDhcp()
+  lan.stopDhcp()
   await using _ = await lan.serve(image, '--dhcp')
-  await using machine = await switchedOn(SECURE_BOOT_PC, lan.card(1), lan)
+  await using machine = await switchedOn(SECURE_BOOT_PC, lan.nicArguments(1), lan)
   await expectInstalled(machine)
 })
 
@@ -95,8 +95,8 @@ it('`image serve --unsigned` names the unsigned boot loader as the cause if a Se
   await using lan = await InstallLan.of(directory, 1)
   await using laptop = await lan.serve(image, '--unsigned')
   expect(laptop.text).toContain('machines need Secure Boot off')
-  await using machine = await switchedOn(SECURE_BOOT_PC, lan.card(1), lan)
-  await machine.shows('Access Denied')
+  await using machine = await switchedOn(SECURE_BOOT_PC, lan.nicArguments(1), lan)
+  await machine.waitForOutput('Access Denied')
   await machine.cutPower()
   await laptop.until('That program is not signed')
 })
@@ -108,6 +108,6 @@ it('the installer installs the OS on arm64 Secure Boot machines, both from a USB
   await expectInstalled(first)
   await using lan = await InstallLan.of(directory, 1)
   await using _ = await lan.serve(arm)
-  await using second = await switchedOn(board, lan.card(1), lan)
+  await using second = await switchedOn(board, lan.nicArguments(1), lan)
   await expectInstalled(second)
 })

@@ -142,11 +142,11 @@ describe('`muster upgrade --with-config` on a two-machine cluster', { timeout: S
       state: 'halted',
       reason: expect.stringContaining('reaches no other machine'),
     })
-    await operator.order('rollout', 'abort')
-    await operator.order(...ON_ALL, IS_NEXT)
+    await operator.runCommand('rollout', 'abort')
+    await operator.runCommand(...ON_ALL, IS_NEXT)
     // Poll the history for the command's result, because the status still shows the aborted OS rollout.
     await expect
-      .poll(() => operator.order('history'), { timeout: 600_000, interval: 20_000 })
+      .poll(() => operator.runCommand('history'), { timeout: 600_000, interval: 20_000 })
       .toContain('has run the command on every machine')
   })
 })

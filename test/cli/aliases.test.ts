@@ -44,7 +44,7 @@ it('the alias `muster act list` for `muster lock list` works on a remote cluster
   const { newKey, type } = laptop(lab().directory)
   const key = await newKey('me.pem')
   const member = await startMember()
-  member.lets({ operators: [key.id] })
+  member.authorize({ operators: [key.id] })
   await type(['context', 'add', 'shop', member.address, '--key', key.file, '--yes'])
   expect((await type(['--cluster', 'shop', 'act', 'list'])).stdout).toMatch(
     /^no disruption lock is held.*\n$/,

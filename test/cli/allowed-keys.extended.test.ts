@@ -12,11 +12,11 @@ async function withOperators() {
   const here = laptop(lab().directory)
   const [admin, guest] = [await here.newKey('boss.pem'), await here.newKey('guest.pem')]
   const member = await startMember()
-  member.lets({ operators: [admin.id], readers: [guest.id] })
+  member.authorize({ operators: [admin.id], readers: [guest.id] })
   member.daemon.onOrder = () => {
     const command = member.daemon.orders.at(-1)?.command
     const { operators } = command?.verb === 'config' ? command.settings : {}
-    if (operators !== undefined) member.lets({ readers: [], ...readKeys(operators) } as AuthorizedKeys)
+    if (operators !== undefined) member.authorize({ readers: [], ...readKeys(operators) } as AuthorizedKeys)
   }
   for (const [name, { file }] of [
     ['boss', admin],
@@ -57,7 +57,11 @@ describe('a remote user with a reader key', () => {
       expect(ran.stderr).toMatch(/you cannot .* with a read-only key/)
       expect(ran.stdout).not.toContain('hidden words')
     }
-    expect([member.daemon.orders, member.daemon.addresses, member.daemon.backupsAsked]).toEqual([[], [], []])
+    expect([member.daemon.orders, member.daemon.addresses, member.daemon.backupRequests]).toEqual([
+      [],
+      [],
+      [],
+    ])
   })
 })
 
@@ -113,7 +117,7 @@ describe('managing a cluster with operator keys', () => {
   it('`operator add` warns and asks for confirmation if someone else changes the authorized keys at the same time', async () => {
     const { member, admin, guest, type } = await withOperators()
     const planned = [member.daemon.planSettings]
-    member.lets({ operators: [admin.id] })
+    member.authorize({ operators: [admin.id] })
     planned.push(member.daemon.planSettings)
     await lab().start()
     lab().daemon.settings = () => planned.shift() ?? member.daemon.planSettings
@@ -137,7 +141,7 @@ describe('managing a cluster with operator keys', () => {
     expect([ran.code, ran.stderr]).toEqual([1, expect.stringMatching(/a file on a cluster member/)])
     expect(member.daemon.images).toEqual([])
     const restored = await type(['--cluster', 'boss', 'snapshot', 'restore', '/root/x.backup', '--yes'])
-    expect([restored.code, member.daemon.backupsAsked]).toEqual([1, []])
+    expect([restored.code, member.daemon.backupRequests]).toEqual([1, []])
   })
 
   it('the CLI accepts a key file with a byte order mark and CRLF line endings', async () => {
@@ -158,7 +162,7 @@ describe('removing an authorized key', () => {
     })
     const following = type(['--cluster', 'guest', 'logs', '--follow'])
     await eventually(() => expect(isFollowed).toBe(true))
-    member.lets({ operators: [admin.id] })
+    member.authorize({ operators: [admin.id] })
     expect((await following).code).not.toBe(0)
   })
 })

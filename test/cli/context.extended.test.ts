@@ -16,7 +16,7 @@ async function withContext() {
   const here = laptop(lab().directory)
   const key = await here.newKey('me.pem')
   const member = await startMember()
-  member.lets({ operators: [key.id] })
+  member.authorize({ operators: [key.id] })
   const added = await here.type(['context', 'add', 'shop', member.address, '--key', key.file, '--yes'])
   expect(added).toMatchObject({ code: 0, stderr: '' })
   return { ...here, key, member, added }
@@ -69,7 +69,7 @@ describe('the CLI, when managing a remote cluster,', () => {
     const { type, member, key } = await withContext()
     await member.stop()
     const other = await startMember(Number(member.address.split(':')[1]))
-    other.lets({ operators: [key.id] })
+    other.authorize({ operators: [key.id] })
     const ran = await type(['--cluster', 'shop', 'node', 'revoke', 'rack-3', '--yes', '--json'])
     expect(ran.code).toBe(1)
     expect(documentOf(ran)).toMatchObject({ error: { code: 'MUSTER_E_STRANGER' } })
@@ -109,13 +109,13 @@ describe('the CLI, when managing a remote cluster,', () => {
     const both = named.replace('members:', `members:\n      ${late.id}: {name: late, server: true}`)
     writeFileSync(contexts, both.replace(/ {4}reached: .*\n/, ''))
     expect((await type(['--cluster', 'shop', 'status'])).code).toBe(0)
-    late.lets({ operators: [key.id] })
+    late.authorize({ operators: [key.id] })
   })
 
   it('exits with 3 and does not switch to another member if the connected member goes down during `muster recover`', async () => {
     const { type, member, key, contexts } = await withContext()
     const other = await startMember()
-    other.lets({ operators: [key.id] })
+    other.authorize({ operators: [key.id] })
     const text = readFileSync(contexts, 'utf8')
     const named = text.replace(`- ${member.address}`, `- ${member.address}\n      - ${other.address}`)
     writeFileSync(
@@ -144,7 +144,7 @@ describe('the CLI, when managing a remote cluster,', () => {
   it('sends all requests of `muster recover` to the same member, even through a load balancer', async () => {
     const { contexts, type, key, member } = await withContext()
     const other = await startMember()
-    other.lets({ operators: [key.id] })
+    other.authorize({ operators: [key.id] })
     for (const { daemon } of [member, other]) daemon.surveyAnswer = recoverySurvey
     const backends = [member, other, other, member]
     const balancer = createServer((socket) => {
@@ -216,7 +216,7 @@ describe('the shared address of a remote cluster', () => {
     const holder = await startMember(portOf(member), SHARED)
     const next = await startMember()
     const all = [member, holder, next]
-    for (const each of all) each.lets({ operators: [key.id] })
+    for (const each of all) each.authorize({ operators: [key.id] })
     formCluster(all, SHARED)
     const add = ['context', 'add', 'shop', member.address, '--key', key.file, '--yes']
     expect((await type(add)).code).toBe(0)

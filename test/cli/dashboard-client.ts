@@ -41,7 +41,7 @@ export interface Visitor {
   read(path: string): Promise<string>
 }
 
-export const wordsOf = (page: string): string =>
+export const visibleText = (page: string): string =>
   page
     .replace(/<head>[\s\S]*<\/head>/, '')
     .replaceAll(/<[^>]+>/g, ' ')
@@ -67,6 +67,6 @@ export async function visit(address: string): Promise<Visitor> {
     get,
     fill,
     send: async (path, words) => (await fill(path, words))(),
-    read: async (path) => wordsOf(await (await get(path)).text()),
+    read: async (path) => visibleText(await (await get(path)).text()),
   }
 }

@@ -33,7 +33,7 @@ describe('the Kubernetes upgrade command (`muster k3s upgrade` or `muster k0s up
     const path = file('k3s', program('v1.36.3+k3s1'))
     const { code, stderr } = await muster('k3s', 'upgrade', path, '--yes')
     expect([code, stderr]).toEqual([0, expect.stringContaining('muster rollout status --watch')])
-    expect(lab().daemon.filesTaken).toEqual([path])
+    expect(lab().daemon.receivedFiles).toEqual([path])
     const artefacts = [
       { arch: ownArchitecture(), url: null, sha256: expect.stringMatching(/^[0-9a-f]{64}$/) },
     ]
@@ -83,7 +83,7 @@ describe('the Kubernetes upgrade command (`muster k3s upgrade` or `muster k0s up
     const { stdout } = await muster('k3s', 'upgrade', file('k3s', program(version)), '--yes')
     expect(stdout).toContain(`the machines run k3s ${version} already: nothing to change`)
     const changes = lab().daemon.orders.filter(({ command }) => !('dryRun' in command))
-    expect([changes, lab().daemon.filesTaken]).toEqual([[], []])
+    expect([changes, lab().daemon.receivedFiles]).toEqual([[], []])
   })
 
   it('prints the path at which the machines store the new k3s binary', async () => {
@@ -99,14 +99,14 @@ describe('the Kubernetes upgrade command (`muster k3s upgrade` or `muster k0s up
       muster('k3s', 'upgrade', file('k3s', program(version)), '--yes', ...flags)
     expect((await back('v1.36.3+k3s1')).stderr).toContain('add --allow-downgrade')
     expect((await back('v1.35.9+k3s1', '--allow-downgrade')).stderr).toContain('older minor version')
-    expect([lab().daemon.orders, lab().daemon.filesTaken]).toEqual([[], []])
+    expect([lab().daemon.orders, lab().daemon.receivedFiles]).toEqual([[], []])
     expect((await back('v1.36.3+k3s1', '--allow-downgrade')).code).toBe(0)
   })
 
   it('uploads nothing in a dry run', async () => {
     const { stdout } = await muster('k3s', 'upgrade', file('k3s', program('v1.36.3+k3s1')), '--dry-run')
     expect(stdout).toContain('  distribution.version: not set → v1.36.3+k3s1\n')
-    expect(lab().daemon.filesTaken).toEqual([])
+    expect(lab().daemon.receivedFiles).toEqual([])
   })
 
   it.each([

@@ -29,7 +29,7 @@ it('`muster logs` prints the local daemon’s last log entries, one per line', a
   expect(stdout).toBe(`2026-01-02 03:04:05Z warn  store.failed message="no space left" tries=2
 -                    a stack trace
 `)
-  expect(lab().daemon.questions).toEqual([
+  expect(lab().daemon.peerRequests).toEqual([
     { node: null, question: { about: 'logs', of: 'muster', ageMs: null, lines: 200, follow: false } },
   ])
 })
@@ -39,7 +39,7 @@ it('`muster logs NODE --all` prints the named machine’s logs, and labels each 
   lab().daemon.answers.set('rack-3', lines)
   const { stdout } = await run(logs('rack-3', '--all', '--since', '1h'))
   expect(stdout).toMatch(/^2026-01-02 03:04:05Z muster warn .*\n- +k3s +a stack trace\n$/)
-  expect(lab().daemon.questions).toEqual([
+  expect(lab().daemon.peerRequests).toEqual([
     {
       node: 'rack-3',
       question: { about: 'logs', of: 'all', ageMs: 3_600_000, lines: 10_000, follow: false },

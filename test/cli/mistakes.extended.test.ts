@@ -17,7 +17,7 @@ async function shop() {
   const here = laptop(lab().directory)
   const [own, other] = [await here.newKey('own.pem'), await here.newKey('other.pem')]
   const member = await startMember()
-  member.lets({ operators: [own.id, other.id] })
+  member.authorize({ operators: [own.id, other.id] })
   const muster = (line: string) => here.type(line.split(' '))
   await muster(`context add shop ${member.address} --key ${own.file} --yes`)
   await muster('context use shop')
@@ -62,7 +62,7 @@ it('`context add` requires --replace to point an existing context at another clu
   const { muster, own, saved, contexts } = await shop()
   const before = saved()
   const depot = await startMember()
-  depot.lets({ operators: [own.id] })
+  depot.authorize({ operators: [own.id] })
   const add = `context add shop ${depot.address} --key ${own.file} --yes`
   expect(await muster(add)).toMatchObject({ code: 1, stderr: expect.stringContaining('--replace') })
   expect(saved()).toEqual(before)

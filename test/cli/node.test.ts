@@ -106,7 +106,7 @@ describe('the muster CLI', () => {
   it('asks an interactive user for confirmation if `node promote` names a machine with high network latency', async () => {
     const status = readyStatus()
     const far = node(3, { role: 'agent', rttMs: 170 })
-    lab().daemon.become({ ...status, nodes: [...status.nodes.slice(0, 3), far] })
+    lab().daemon.setStatus({ ...status, nodes: [...status.nodes.slice(0, 3), far] })
     const words = at('node', 'promote', 'rack-4')
     const declined = await run(words, { isInteractive: true, stdin: 'n\n' })
     expect(declined.code).toBe(1)
@@ -140,7 +140,7 @@ describe('the muster CLI', () => {
 it('`muster node list` shows members and pending machines', async () => {
   const waiting = node(3, { role: 'pending', address: null, stage: null })
   const status = readyStatus()
-  lab().daemon.become({ ...status, nodes: [...status.nodes, waiting] })
+  lab().daemon.setStatus({ ...status, nodes: [...status.nodes, waiting] })
   const { stdout } = await run(at('node', 'list'))
   expect(stdout).toMatch(/rack-4 +pending +- +- +yes +12D3KooWDelta/)
   expect(documentOf(await run(at('node', 'list', '--json')))).toMatchObject({
@@ -153,7 +153,7 @@ describe('managing disruption locks', () => {
   const act = { kind: 'join', node: 'rack-2', attempt: 5, ageMs: 65_000, by: null }
 
   it('`muster lock list` shows the held lock, and `muster lock break` asks the daemon to release the lock', async () => {
-    lab().daemon.become({ ...readyStatus(), act })
+    lab().daemon.setStatus({ ...readyStatus(), act })
     expect((await run(at('act', 'list'))).stdout).toMatch(/^5: join on rack-2, for /)
     expect((await run(at('act', 'break', '--yes'))).code).toBe(0)
     expect(lab().daemon.orders[0]?.command).toEqual({ verb: 'act-break', attempt: 5 })
@@ -161,14 +161,14 @@ describe('managing disruption locks', () => {
   })
 
   it('`muster lock list` shows the purpose of a lock for a settings change as "reconfigure" in text output and as "upgrade" in JSON', async () => {
-    lab().daemon.become({ ...readyStatus(), act: { ...act, kind: 'upgrade' } })
+    lab().daemon.setStatus({ ...readyStatus(), act: { ...act, kind: 'upgrade' } })
     expect((await run(at('act', 'list'))).stdout).toMatch(/^5: reconfigure on rack-2, for /)
     expect(JSON.parse((await run(at('act', 'list', '--json'))).stdout).acts[0].kind).toBe('upgrade')
   })
 
   it('`muster lock break` requires a lock number if two rebooting agents each hold a lock', async () => {
     const turns = [6, 7].map((attempt) => ({ ...act, kind: 'reboot', node: `rack-${attempt}`, attempt }))
-    lab().daemon.become({ ...readyStatus(), turns })
+    lab().daemon.setStatus({ ...readyStatus(), turns })
     expect((await run(at('act', 'list'))).stdout).toMatch(/^6: reboot on rack-6, .*\n7: reboot on rack-7,/)
     const { code, stderr } = await run(at('act', 'break', '--yes'))
     expect(code).toBe(2)

@@ -71,7 +71,7 @@ describe('signing CLI commands with an operator key (--key)', () => {
     async (words, command) => {
       await lab().start()
       const act = { kind: 'join', node: 'rack-3', attempt: 7, ageMs: 65_000, by: null }
-      lab().daemon.become({ ...readyStatus(), act })
+      lab().daemon.setStatus({ ...readyStatus(), act })
       const { path, operator } = await newKey()
       const { code } = await run([...words, '--key', path, '--socket', lab().socket])
       expect(code).toBe(0)
@@ -94,7 +94,7 @@ describe('signing CLI commands with an operator key (--key)', () => {
 
   it('`node promote` fails with MUSTER_E_NOT_FOUNDED if the cluster has not formed yet', async () => {
     await lab().start()
-    lab().daemon.become(formingStatus())
+    lab().daemon.setStatus(formingStatus())
     const { path } = await newKey()
     const ran = await run(['node', 'promote', 'rack-2', '--key', path, '--socket', lab().socket, '--json'])
     expect(documentOf(ran)).toMatchObject({ error: { code: 'MUSTER_E_NOT_FOUNDED' } })

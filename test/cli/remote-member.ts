@@ -24,7 +24,7 @@ export interface RemoteMember {
   readonly credentials: KeyCredentials
   readonly daemon: FakeDaemon
   /** Sets the authorized keys in the member's plan. */
-  lets(people: Partial<AuthorizedKeys>): void
+  authorize(people: Partial<AuthorizedKeys>): void
   stop(): Promise<void>
   /** Listens again after `stop`, with the same key and address. */
   listenAgain(): Promise<void>
@@ -79,7 +79,7 @@ export async function startMember(
     address: `${host}:${at}`,
     credentials,
     daemon,
-    lets: ({ operators = [], readers = [] }) => {
+    authorize: ({ operators = [], readers = [] }) => {
       daemon.planSettings = {
         index: 15,
         settings: { ...SETTINGS, operators, ...(readers.length > 0 && { readers }) },

@@ -122,7 +122,7 @@ describe('muster rollout status --watch', () => {
     const watching = run(status('--watch'), { stdout })
     await expect.poll(() => stdout.text).toContain('1 of 4 done')
     const nodes = running.nodes.map((node) => ({ ...node, state: 'done' as const, detail: null }))
-    lab().daemon.become(withRollout({ state: 'done', nodes }))
+    lab().daemon.setStatus(withRollout({ state: 'done', nodes }))
     expect((await watching).code).toBe(0)
     expect(stdout.text).toContain('done, 4 of 4 done')
   })
@@ -152,7 +152,7 @@ describe('muster rollout status --watch', () => {
       const stdout = new Screen()
       const watching = run(status('--watch'), { stdout })
       await expect.poll(() => stdout.text).toContain('aborted, 1 of 4 done')
-      lab().daemon.become(abortedStatus(OS_ROLLOUT_STEP_MS + 1, 'rack-2 is lost'))
+      lab().daemon.setStatus(abortedStatus(OS_ROLLOUT_STEP_MS + 1, 'rack-2 is lost'))
       const { code, stderr } = await watching
       expect(code).toBe(1)
       expect(stdout.text).toContain('rack-2 is lost')

@@ -49,7 +49,7 @@ describe('muster run', () => {
       acceptDowntime: false,
     })
     const process = expect.stringMatching(/^\d+ \d+$/)
-    expect(lab().daemon.errands).toEqual([
+    expect(lab().daemon.guardedCommandReports).toEqual([
       { attempt: 7, process, reboots: false },
       { process, code: 7 },
     ])
@@ -65,7 +65,7 @@ describe('muster run', () => {
       stderr: expect.stringContaining('waiting: this machine is being drained'),
     })
 
-    daemon.errands = []
+    daemon.guardedCommandReports = []
     daemon.drainAnswers.push({
       ok: false,
       message: 'shop/till-0 did not leave',
@@ -74,7 +74,7 @@ describe('muster run', () => {
     })
     const stuck = await lockRun(script('exit 7'), {}, '--drain')
     expect(stuck).toMatchObject({ code: 125, stderr: expect.stringContaining('shop/till-0 did not leave') })
-    expect(daemon.errands).toEqual([{ cancelled: 7 }])
+    expect(daemon.guardedCommandReports).toEqual([{ cancelled: 7 }])
   })
 
   it('retries while the daemon awaits permission from a majority of the servers, and then runs the user’s command', async () => {
@@ -109,8 +109,8 @@ describe('muster run', () => {
       const timeout = new AbortController()
       daemon.onGuardedCommand = () => timeout.abort()
       await lockRun(words, { timeout: timeout.signal }, ...options)
-      expect(daemon.errands[0]).toMatchObject({ reboots })
-      daemon.errands = []
+      expect(daemon.guardedCommandReports[0]).toMatchObject({ reboots })
+      daemon.guardedCommandReports = []
       await lab().stop()
     }
   })
@@ -137,7 +137,7 @@ describe('muster run', () => {
     )
     expect(ran.stderr).toContain('did not start within 5 s')
     expect(noted).toThrow()
-    expect(daemon.errands).toEqual([])
+    expect(daemon.guardedCommandReports).toEqual([])
   })
 
   it('releases the disruption lock and exits with 125 if it times out waiting for permission to start the user’s command', async () => {
@@ -153,7 +153,10 @@ describe('muster run', () => {
     const ran = await lockRun(script(`echo began > ${directory}/note`), { timeout: timeout.signal }, '--json')
     expect(ran.code).toBe(125)
     expect(documentOf(ran)).toMatchObject({ error: { code: 'MUSTER_E_NOT_RUN' } })
-    expect(daemon.errands.slice(-2)).toEqual([{ process: expect.any(String), code: 125 }, { cancelled: 7 }])
+    expect(daemon.guardedCommandReports.slice(-2)).toEqual([
+      { process: expect.any(String), code: 125 },
+      { cancelled: 7 },
+    ])
     expect(noted).toThrow()
   })
 
@@ -174,7 +177,7 @@ describe('muster run', () => {
     })
     expect(ran.code).toBe(130)
     expect(ran.stderr).toContain('no lock is held')
-    expect(daemon.errands.at(-1)).toEqual({ cancelled: 7 })
+    expect(daemon.guardedCommandReports.at(-1)).toEqual({ cancelled: 7 })
     expect(noted).toThrow()
   })
 

@@ -91,7 +91,7 @@ describe('`muster config set` or `unset`', () => {
       'distribution.manifests',
       JSON.stringify([{ name: 'shop', content: text }]),
     ])
-    expect(lab().daemon.manifestsTaken).toEqual([{ name: 'shop', text }])
+    expect(lab().daemon.receivedManifests).toEqual([{ name: 'shop', text }])
     const manifests = [{ name: 'shop', url: null, sha256: expect.any(String) }]
     expect(ordered()).toMatchObject({ settings: { k3s: { ...k3s, manifests } } })
   })

@@ -18,7 +18,7 @@ async function withSites(count: number) {
   const members: RemoteMember[] = []
   for (let index = 0; index < count; index += 1) {
     const member = await startMember()
-    member.lets({ readers: [key.id] })
+    member.authorize({ readers: [key.id] })
     members.push(member)
   }
   const contexts = members.map(({ id, address }, index) => [
@@ -66,7 +66,7 @@ describe('muster sites', () => {
 
   it('shows "no access" instead of "unreachable" for a cluster that no longer authorizes the user’s key', async () => {
     const { type, members } = await withSites(1)
-    members[0]?.lets({})
+    members[0]?.authorize({})
     expect((await type(['sites'])).stdout).toMatch(/site-0 +no access .*not authorized/)
   })
 

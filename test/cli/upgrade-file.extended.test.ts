@@ -114,7 +114,7 @@ beforeEach(async () => {
   member.daemon.compareBlocks = ({ body, ...piece }) => withRefusal(slots.compareBlocks(piece, body))
   computer = laptop(work)
   const key = await computer.newKey('me.pem')
-  member.lets({ operators: [key.id] })
+  member.authorize({ operators: [key.id] })
   await computer.type(['context', 'add', 'shop-12', member.address, '--key', key.file, '--yes'])
 })
 afterEach(stopDaemon)

@@ -16,7 +16,7 @@ import {
 import { SHARED_PATH } from '../../lab/machines/lab-machine.ts'
 import { until } from '../../lab/machines/until.ts'
 import type { DebianMachine } from '../../lab/manual/debian-machine.ts'
-import { commandsIn, filled, shownFile } from '../../lab/manual/pages.ts'
+import { commandsIn, fillPlaceholders, shownFile } from '../../lab/manual/pages.ts'
 import { TOKEN } from '../config/config-files.ts'
 import { FIRST_VERSION } from '../k3s/machines.ts'
 import { testedK3s } from '../k3s/tested-program.ts'
@@ -55,7 +55,7 @@ async function publishK3s(): Promise<string> {
 async function cloudConfig(): Promise<string> {
   const { address } = cloud().origin.host
   const manual: Record<'packages' | 'write_files' | 'runcmd', unknown[]> = parse(
-    filled(shownFile(PAGE, 'block-metadata'), { '169.254.169.254': address }),
+    fillPlaceholders(shownFile(PAGE, 'block-metadata'), { '169.254.169.254': address }),
   )
   return `#cloud-config\n${stringify({
     packages: [...manual.packages, 'ufw'],
@@ -151,7 +151,7 @@ it('three machines with the ufw firewall form a k3s cluster that keeps its ident
   for (const machine of machines) expect(await clusterIdentity(machine)).toEqual(identity)
   await Promise.all(machines.map(expectFirewall))
   if (images !== null) {
-    await kubectl(first, 'apply -f -', filled(EXAMPLE_APP, { ScheduleAnyway: 'DoNotSchedule' }))
+    await kubectl(first, 'apply -f -', fillPlaceholders(EXAMPLE_APP, { ScheduleAnyway: 'DoNotSchedule' }))
     await expectPodNetwork(first)
   }
 
@@ -163,7 +163,10 @@ it('three machines with the ufw firewall form a k3s cluster that keeps its ident
 
 it('cloned VMs with the same host name and machine ID form a cluster through a static peer address when multicast is blocked', async () => {
   const peer = cloud().origin.host.address.replace(/\d+$/, String(cloud().lab.hosts.length + 1))
-  const block = filled(shownFile(PAGE, 'peers:'), { 'muster1…': TOKEN, '10.0.0.11, 10.0.0.12': peer })
+  const block = fillPlaceholders(shownFile(PAGE, 'peers:'), {
+    'muster1…': TOKEN,
+    '10.0.0.11, 10.0.0.12': peer,
+  })
   const runcmd = [
     'set -e',
     'iptables -I INPUT -d 224.0.0.0/4 -j DROP',

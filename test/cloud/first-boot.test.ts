@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest'
-import { filled, shownFile } from '../../lab/manual/pages.ts'
+import { fillPlaceholders, shownFile } from '../../lab/manual/pages.ts'
 import {
   expectCloudInitDone,
   listeningPorts,
@@ -15,7 +15,7 @@ import {
 const cloud = useCloud()
 
 it('a VM booted with the output of `muster user-data` forms a cluster, and listens only on the documented ports', async () => {
-  const own = filled(shownFile(PAGE, '/etc/motd'), { 'muster:\n  token: muster1…\n': MESH_ONLY })
+  const own = fillPlaceholders(shownFile(PAGE, '/etc/motd'), { 'muster:\n  token: muster1…\n': MESH_ONLY })
   const machine = await cloud().boot({ userData: await cloud().userData(own), machineId: 'uninitialized' })
   await expectCloudInitDone(machine)
   await readyStatus(machine)

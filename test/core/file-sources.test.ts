@@ -143,7 +143,7 @@ interface Machine {
   source: FileSource
   idleSince: number
   /** A sequence number that orders machines by when they started to use their current source. */
-  begunAt: number
+  startedAt: number
   isUp: boolean
 }
 
@@ -167,7 +167,7 @@ class Model {
         bytes: 0,
         source: { kind: 'none', why: '' },
         idleSince: 0,
-        begunAt: 0,
+        startedAt: 0,
         isUp: true,
       }
     })
@@ -193,7 +193,7 @@ class Model {
   /** Counts the machines that download from `id`. With `by`, counts only those that started before `by`. */
   #followersOf(id: NodeId, by?: Machine): number {
     const all = this.#nodes.filter(({ isUp, source }) => isUp && source.kind === 'member' && source.id === id)
-    return all.filter((node) => by === undefined || !all.includes(by) || node.begunAt < by.begunAt).length
+    return all.filter((node) => by === undefined || !all.includes(by) || node.startedAt < by.startedAt).length
   }
 
   #announced(): FilePeer[] {
@@ -222,7 +222,7 @@ class Model {
     // The source enforces its own limit on downloaders.
     const isTaken =
       choice.kind === 'member' && choice.id !== now && this.#followersOf(choice.id) > choice.others
-    if (choice.kind !== 'member' || choice.id !== now) node.begunAt = ++this.#begun
+    if (choice.kind !== 'member' || choice.id !== now) node.startedAt = ++this.#begun
     node.source = isTaken ? { kind: 'none', why: 'taken' } : choice
   }
 

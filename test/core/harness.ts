@@ -2,10 +2,10 @@
  * An in-memory test cluster of real cores. Messages arrive immediately unless the test drops them, and time advances
  * only when the test says so. A machine keeps its disk while it is off.
  */
-import { type Keys, randomBytes, sha256, symbolicKeymaker } from '../../sim/engine/crypto.ts'
+import { type Keys, randomBytes, sha256, symbolicKeyFactory } from '../../sim/engine/crypto.ts'
 import { CLUSTER, NO_DATASTORE } from '../../sim/engine/defaults.ts'
 import { randomFrom } from '../../sim/engine/random.ts'
-import { type Core, PRESENT } from '../../sim/engine/releases.ts'
+import { type Core, CURRENT_CORE } from '../../sim/engine/releases.ts'
 import { type Millis, millis, type NodeId, term } from '../../src/core/base/ids.ts'
 import type { Claim } from '../../src/core/base/record.ts'
 import type { ClusterSettings, Settings } from '../../src/core/base/settings.ts'
@@ -94,9 +94,9 @@ export interface TestWorld {
   shortApps: readonly string[] | null | 'silent'
   rebuilding: readonly string[]
   actor(index: number): Actor
-  tell(actor: Actor, event: Event): void
+  dispatch(actor: Actor, event: Event): void
   /** Delivers a message to a node. The sender need not exist. */
-  hear(actor: Actor, from: NodeId, message: Message): void
+  receive(actor: Actor, from: NodeId, message: Message): void
   pass(ms: number): void
   /** Advances time until the condition holds, and throws on timeout. */
   until(isTrue: () => boolean): void
@@ -110,7 +110,7 @@ export interface TestWorld {
 
 export async function createWorld(options: WorldOptions): Promise<TestWorld> {
   const { count, expect = count } = options
-  const keymaker = symbolicKeymaker()
+  const keymaker = symbolicKeyFactory()
   const queue: { readonly from: Actor; readonly to: NodeId; readonly message: Message }[] = []
   const actors: Actor[] = []
   const isolated = new Set<Actor>()
@@ -145,15 +145,15 @@ export async function createWorld(options: WorldOptions): Promise<TestWorld> {
 
   const connect = (a: Actor, b: Actor): void => {
     if (!a.isOn || !b.isOn || isolated.has(a) || isolated.has(b)) return
-    world.tell(a, { kind: 'connected', peer: b.id })
-    world.tell(b, { kind: 'connected', peer: a.id })
+    world.dispatch(a, { kind: 'connected', peer: b.id })
+    world.dispatch(b, { kind: 'connected', peer: a.id })
   }
 
   const disconnect = (actor: Actor): void => {
     for (const other of actors) {
       if (other === actor || !other.state.links.has(actor.id)) continue
-      if (other.isOn) world.tell(other, { kind: 'disconnected', peer: actor.id })
-      if (actor.isOn) world.tell(actor, { kind: 'disconnected', peer: other.id })
+      if (other.isOn) world.dispatch(other, { kind: 'disconnected', peer: actor.id })
+      if (actor.isOn) world.dispatch(actor, { kind: 'disconnected', peer: other.id })
     }
   }
 
@@ -175,12 +175,12 @@ export async function createWorld(options: WorldOptions): Promise<TestWorld> {
           break
         case 'mesh': {
           const peers = effect.order.peers.map(({ id }) => ({ id, path: 'direct' as const }))
-          world.tell(actor, { kind: 'mesh', facts: { up: true, peers, problems: [] } })
+          world.dispatch(actor, { kind: 'mesh', facts: { up: true, peers, problems: [] } })
           break
         }
         case 'ask-apps':
           if (world.shortApps !== 'silent')
-            world.tell(actor, {
+            world.dispatch(actor, {
               kind: 'apps',
               at: effect.at,
               short: world.shortApps,
@@ -197,7 +197,7 @@ export async function createWorld(options: WorldOptions): Promise<TestWorld> {
           actor.effects.push(effect)
           const isSet = typeof hold === 'object'
           const facts = { address, canHold: true, isSet, done, problems: [], isLeased: true } as const
-          world.tell(actor, { kind: 'address', facts })
+          world.dispatch(actor, { kind: 'address', facts })
           break
         }
         default:
@@ -215,7 +215,7 @@ export async function createWorld(options: WorldOptions): Promise<TestWorld> {
       const to = actors.find((actor) => actor.id === id)
       if (to === undefined || !to.isOn || isolated.has(from) || isolated.has(to)) continue
       if (!from.state.links.has(id) || world.drop(from, to, message)) continue
-      if (to.core !== PRESENT && !to.core.messageSchema.safeParse(message).success) continue
+      if (to.core !== CURRENT_CORE && !to.core.messageSchema.safeParse(message).success) continue
       takeStep(to, { kind: 'message', from: from.id, message })
     }
     isDelivering = false
@@ -235,11 +235,11 @@ export async function createWorld(options: WorldOptions): Promise<TestWorld> {
       if (actor === undefined) throw new RangeError(`there is no actor ${index}`)
       return actor
     },
-    tell: (actor, event) => {
+    dispatch: (actor, event) => {
       takeStep(actor, event)
       deliver()
     },
-    hear: (actor, from, message) => world.tell(actor, { kind: 'message', from, message }),
+    receive: (actor, from, message) => world.dispatch(actor, { kind: 'message', from, message }),
     pass: (ms) => {
       const end = world.now + ms
       for (let wakes = 0; ; wakes++) {
@@ -250,7 +250,7 @@ export async function createWorld(options: WorldOptions): Promise<TestWorld> {
           .reduce<{ actor: Actor; at: number } | null>((a, b) => (a === null || b.at < a.at ? b : a), null)
         if (due === null || due.at > end) break
         world.now = millis(Math.max(world.now, due.at))
-        world.tell(due.actor, { kind: 'timer' })
+        world.dispatch(due.actor, { kind: 'timer' })
       }
       world.now = millis(end)
     },
@@ -308,7 +308,7 @@ export async function createWorld(options: WorldOptions): Promise<TestWorld> {
       settings,
       claim,
       state: placeholderState(keys, settings, claim),
-      core: options.core?.(i) ?? PRESENT,
+      core: options.core?.(i) ?? CURRENT_CORE,
       isOn: false,
       disk: null,
       downtime: null,
@@ -356,7 +356,7 @@ export const planIn = (actor: Actor) => {
 }
 
 /** Modifies the node's latest plan directly, bypassing consensus. */
-export function amend(actor: Actor, changes: Partial<Plan>): void {
+export function patchPlan(actor: Actor, changes: Partial<Plan>): void {
   const certified = planIn(actor)
   const plan = { ...certified.plan, ...changes }
   actor.state.durable = { ...actor.state.durable, certified: { ...certified, plan } }
@@ -390,7 +390,15 @@ export function sendCommand(
   options: CommandOptions = {},
 ): () => Answer | undefined {
   const { request = `${world.now} ${at.effects.length} ${at.outbox.length}` } = options
-  world.tell(at, { kind: 'command', request, command, who: 'root', why: null, operator: null, ...options })
+  world.dispatch(at, {
+    kind: 'command',
+    request,
+    command,
+    who: 'root',
+    why: null,
+    operator: null,
+    ...options,
+  })
   return () =>
     at.effects.find((effect): effect is Answer => effect.kind === 'answer' && effect.request === request)
 }

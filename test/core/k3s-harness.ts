@@ -56,24 +56,25 @@ export function factsOf(
 }
 
 /** Applies every node's latest desired state. `except` overrides the observed state. */
-export function work(
+export function reconcile(
   world: TestWorld,
   except: (actor: Actor) => Partial<DistributionFacts> | null = () => ({}),
 ): void {
   for (const actor of world.actors) {
     if (!actor.isOn || (actor.order?.kind !== 'k3s' && actor.order?.kind !== 'k0s')) continue
     const changes = except(actor)
-    if (changes !== null) world.tell(actor, { kind: 'distribution', facts: factsOf(world, actor, changes) })
+    if (changes !== null)
+      world.dispatch(actor, { kind: 'distribution', facts: factsOf(world, actor, changes) })
   }
 }
 
-export function workUntil(
+export function reconcileUntil(
   world: TestWorld,
   isTrue: () => boolean,
-  except?: Parameters<typeof work>[1],
+  except?: Parameters<typeof reconcile>[1],
 ): void {
   world.until(() => {
-    work(world, except)
+    reconcile(world, except)
     return isTrue()
   })
 }
@@ -84,7 +85,7 @@ export async function running(
 ): Promise<TestWorld> {
   const cluster = { distribution: 'k3s', k3s: { ...plainKubernetes(), ...k3s } } as const
   const world = await formed({ ...options, cluster: { ...cluster, ...options.cluster } })
-  workUntil(world, () => {
+  reconcileUntil(world, () => {
     const { plan } = planIn(world.actor(0))
     const servers = plan.members.filter(({ role }) => role === 'server')
     return (

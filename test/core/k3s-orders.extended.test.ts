@@ -6,7 +6,16 @@ import { agentSecretFrom } from '../../src/core/membership/secrets.ts'
 import type { DistributionFacts } from '../../src/core/plan/orders.ts'
 import { atLeast, defined } from '../defined.ts'
 import { type Actor, formed, leaderOf, logged, planIn, sent, statusIn } from './harness.ts'
-import { agentsOf, CLUSTER_ID, factsOf, orderOf, running, serversOf, work, workUntil } from './k3s-harness.ts'
+import {
+  agentsOf,
+  CLUSTER_ID,
+  factsOf,
+  orderOf,
+  reconcile,
+  reconcileUntil,
+  running,
+  serversOf,
+} from './k3s-harness.ts'
 
 const action = (actor: Actor): string => (actor.order?.kind === 'k3s' ? actor.order.action : 'none')
 const K3S = { distribution: 'k3s', k3s: plainKubernetes() } as const
@@ -14,11 +23,11 @@ const K3S = { distribution: 'k3s', k3s: plainKubernetes() } as const
 describe('k3s servers', () => {
   test('stay out of the datastore until they have downloaded the k3s binary, while servers that have the binary proceed', async () => {
     const world = await formed({ count: 3, cluster: K3S })
-    work(world, () => ({ prepared: null }))
+    reconcile(world, () => ({ prepared: null }))
     world.pass(60_000)
     expect(planIn(world.actor(0)).plan.act).toBeNull()
     const [slow] = serversOf(world)
-    workUntil(
+    reconcileUntil(
       world,
       () => planIn(world.actor(0)).plan.datastore.members.length === 2,
       (actor) => (actor === slow ? { prepared: null } : {}),
@@ -50,7 +59,7 @@ describe('k3s servers', () => {
           return action(actor) === 'join' ? { healthy: false, problems: [ERROR] } : {}
         return others(actor, holder)
       }
-      workUntil(world, () => holder !== undefined && action(holder) === 'join', except)
+      reconcileUntil(world, () => holder !== undefined && action(holder) === 'join', except)
       const began = world.now
       const isOver = (): boolean => planIn(world.actor(0)).plan.datastore.aborted.length > 0
       return { world, began, except, isOver, holder: () => holder }
@@ -58,13 +67,13 @@ describe('k3s servers', () => {
 
     test('lose the disruption lock after a minute, so that another server can join', async () => {
       const { world, began, except, isOver, holder } = await stuck(() => ({}))
-      workUntil(world, isOver, except)
+      reconcileUntil(world, isOver, except)
       expect(planIn(world.actor(0)).plan.datastore.aborted).toEqual([holder()?.id])
       expect(world.now - began).toBeGreaterThan(UPGRADE_ERROR_MS - 1_000)
       expect(world.now - began).toBeLessThan(UPGRADE_ERROR_MS + 10_000)
-      workUntil(world, () => planIn(world.actor(0)).plan.datastore.members.length === 2, except)
+      reconcileUntil(world, () => planIn(world.actor(0)).plan.datastore.members.length === 2, except)
       expect(planIn(world.actor(0)).plan.datastore.members).not.toContain(holder()?.id)
-      workUntil(world, () => planIn(world.actor(0)).plan.datastore.members.length === 3)
+      reconcileUntil(world, () => planIn(world.actor(0)).plan.datastore.members.length === 3)
     })
 
     test('get a full minute for each join attempt before they lose the disruption lock', async () => {
@@ -73,7 +82,7 @@ describe('k3s servers', () => {
       )
       const lasted: number[] = []
       let { attempt, since } = { attempt: 0, since: world.now }
-      workUntil(
+      reconcileUntil(
         world,
         () => {
           const { act } = planIn(world.actor(0)).plan
@@ -92,7 +101,7 @@ describe('k3s servers', () => {
 
     test('keep the disruption lock until the join times out if no other server is ready to join', async () => {
       const { world, began, except, isOver } = await stuck(() => ({ prepared: null }))
-      workUntil(world, isOver, except)
+      reconcileUntil(world, isOver, except)
       expect(world.now - began).toBeGreaterThan(K3S_DEADLINE_MS - 1_000)
     })
   })
@@ -102,7 +111,10 @@ describe('k3s servers', () => {
     const server = world.actor(0)
     world.pass(5_000)
     const members = planIn(server).plan.members.map(({ name }) => ({ name, voter: true, healthy: false }))
-    world.tell(server, { kind: 'distribution', facts: factsOf(world, server, { healthy: false, members }) })
+    world.dispatch(server, {
+      kind: 'distribution',
+      facts: factsOf(world, server, { healthy: false, members }),
+    })
     const lost = () => statusIn(world, server).problems.find(({ code }) => code === 'datastore-lost')
     world.pass(6_000)
     expect(lost()).toBeUndefined()
@@ -116,8 +128,8 @@ describe('k3s servers', () => {
     const server = world.actor(0)
     for (const actor of world.actors) world.switchOff(actor)
     world.switchOn(server)
-    world.tell(server, { kind: 'shutdown', hold: 'returning' })
-    world.tell(server, {
+    world.dispatch(server, { kind: 'shutdown', hold: 'returning' })
+    world.dispatch(server, {
       kind: 'distribution',
       facts: factsOf(world, server, { healthy: false, members: [] }),
     })
@@ -126,7 +138,7 @@ describe('k3s servers', () => {
       statusIn(world, server).problems.flatMap(({ code, severity }) => (severity === 'error' ? code : []))
     expect(errors()).toEqual([])
     expect(statusIn(world, server).distribution.silent).toBe(true)
-    world.tell(server, { kind: 'shutdown', hold: null })
+    world.dispatch(server, { kind: 'shutdown', hold: null })
     expect(errors()).toEqual(['leader.none', 'datastore-lost'])
   })
 
@@ -138,8 +150,8 @@ describe('k3s servers', () => {
       return action(actor) === 'join' ? { healthy: false, members: unseen } : {}
     }
     const joiner = (): Actor | undefined => serversOf(world).find((server) => action(server) === 'join')
-    workUntil(world, () => joiner() !== undefined, late)
-    work(world, late)
+    reconcileUntil(world, () => joiner() !== undefined, late)
+    reconcile(world, late)
     world.pass(10_000)
     const found = defined(joiner())
     expect(statusIn(world, found).problems.map(({ code }) => code)).not.toContain('datastore-lost')
@@ -171,7 +183,7 @@ describe('k3s servers', () => {
     const world = await running({ count: 3 })
     const server = defined(serversOf(world)[0])
     expect(statusIn(world, server).self.stage).toBe('ready')
-    world.tell(server, { kind: 'distribution', facts: factsOf(world, server, { ready: false }) })
+    world.dispatch(server, { kind: 'distribution', facts: factsOf(world, server, { ready: false }) })
     expect(statusIn(world, server).self.stage).toBe('distributing')
   })
 })
@@ -184,7 +196,7 @@ describe('k3s agents', () => {
       expect(orderOf(agent)).toMatchObject({ role: 'agent', action: 'stop', secret: null })
       expect(orderOf(agent).agentSecret).not.toBeNull()
     }
-    workUntil(world, () => planIn(world.actor(0)).plan.datastore.clusterId !== null)
+    reconcileUntil(world, () => planIn(world.actor(0)).plan.datastore.clusterId !== null)
     world.pass(1_000)
     const [server] = serversOf(world)
     for (const agent of agentsOf(world)) {
@@ -223,7 +235,7 @@ describe('k3s agents', () => {
     const stranger = world.actor(3)
     const { era } = planIn(world.actor(0)).plan
     for (const server of serversOf(world)) {
-      world.hear(server, stranger.id, { kind: 'secret.ask', era, generation: 0 })
+      world.receive(server, stranger.id, { kind: 'secret.ask', era, generation: 0 })
       expect(sent(server, 'secret')).toEqual([])
       expect(logged(server, 'secret.refused')).toHaveLength(1)
     }
@@ -244,8 +256,8 @@ describe('k3s agents', () => {
       )
     agent.state.durable = { ...agent.state.durable, agentSecret: null }
     const before = logged(agent, 'message.refused').length
-    world.hear(agent, agent.id, { kind: 'secret', era, generation: 0, sealed: seal(agent) })
-    world.hear(agent, server.id, { kind: 'secret', era, generation: 0, sealed: seal(server) })
+    world.receive(agent, agent.id, { kind: 'secret', era, generation: 0, sealed: seal(agent) })
+    world.receive(agent, server.id, { kind: 'secret', era, generation: 0, sealed: seal(server) })
     expect(logged(agent, 'message.refused')).toHaveLength(before + 2)
   })
 
@@ -257,14 +269,14 @@ describe('k3s agents', () => {
       planIn(leader).plan.members.find(({ id }) => id === of.id)?.name
     const [oldName, firstName] = [nameOf(old) ?? '', nameOf(replacement) ?? '']
     const node = (name: string) => ({ name, ready: true, version: null })
-    work(world, (actor) => (actor === leader ? { nodes: [node(oldName), node(firstName)] } : {}))
+    reconcile(world, (actor) => (actor === leader ? { nodes: [node(oldName), node(firstName)] } : {}))
     const command = { verb: 'replace', old: old.id, new: replacement.id } as const
     const asked = { request: 'replace', who: 'root', why: null, operator: null }
-    world.tell(leader, { kind: 'command', command, ...asked })
+    world.dispatch(leader, { kind: 'command', command, ...asked })
     world.pass(5_000)
     expect(orderOf(leader).gone).toContain(oldName)
     expect(nameOf(replacement)).toBe(firstName)
-    work(world, (actor) => (actor === leader ? { nodes: [node(firstName)] } : {}))
+    reconcile(world, (actor) => (actor === leader ? { nodes: [node(firstName)] } : {}))
     world.until(() => nameOf(replacement) === oldName)
     world.pass(1_000)
     expect(orderOf(leader).gone).toEqual([firstName])
@@ -274,7 +286,7 @@ describe('k3s agents', () => {
     const world = await running({ count: 4 })
     const agent = defined(agentsOf(world)[0])
     for (const server of serversOf(world)) world.switchOff(server)
-    world.tell(agent, { kind: 'distribution', facts: factsOf(world, agent, { ready: false }) })
+    world.dispatch(agent, { kind: 'distribution', facts: factsOf(world, agent, { ready: false }) })
     world.pass(10_000)
     const codes = statusIn(world, agent).problems.map(({ code }) => code)
     expect(codes).toContain('distribution.no-server')

@@ -34,7 +34,7 @@ describe('in a large cluster,', () => {
     expect(patched.filter(({ to }) => voters.includes(to))).toEqual([])
     // A node without a plan receives the whole plan.
     const { era } = planIn(leader).plan
-    world.hear(leader, agent.id, { kind: 'plan.pull', era, index: 0 })
+    world.receive(leader, agent.id, { kind: 'plan.pull', era, index: 0 })
     expect(leader.outbox.at(-1)).toMatchObject({ to: agent.id, message: { kind: 'plan.share' } })
   })
 
@@ -47,7 +47,7 @@ describe('in a large cluster,', () => {
     const deliverPatch = (changes: Partial<MessageOf<'plan.patch'>>, own = former) => {
       agent.state.durable = { ...agent.state.durable, certified: own }
       const before = sent(agent, 'plan.pull').length
-      world.hear(agent, leader.id, { ...patch, ...changes })
+      world.receive(agent, leader.id, { ...patch, ...changes })
       const [asked] = sent(agent, 'plan.pull').slice(before)
       return { index: planIn(agent).index, asked: asked?.index ?? null }
     }

@@ -1,8 +1,8 @@
 /** Tests format levels by running the real cores of earlier releases alongside this one. */
 import { describe, expect, test } from 'vitest'
 import * as z from 'zod'
-import { LEVEL_15_RELEASE, RELEASE_BEFORE } from '../../lab/machines/released.ts'
-import { type Core, coreOf, PRESENT, RELEASES } from '../../sim/engine/releases.ts'
+import { LEVEL_15_RELEASE, PREVIOUS_RELEASE } from '../../lab/machines/released.ts'
+import { type Core, CURRENT_CORE, coreOf, RELEASES } from '../../sim/engine/releases.ts'
 import { encode } from '../../src/core/base/codec.ts'
 import { nodeId } from '../../src/core/base/ids.ts'
 import { LEVEL, levelOf, SINCE } from '../../src/core/base/levels.ts'
@@ -29,8 +29,8 @@ import {
   statusIn,
   type TestWorld,
 } from './harness.ts'
-import { agentsOf, configure, orderOf, running, work } from './k3s-harness.ts'
-import { slotted, upgrade } from './os-harness.ts'
+import { agentsOf, configure, orderOf, reconcile, running } from './k3s-harness.ts'
+import { slotCluster, upgrade } from './os-harness.ts'
 
 const OLDEST = coreOf('oldest')
 const RAISE = { verb: 'raise', level: LEVEL } as const
@@ -47,12 +47,12 @@ function resultOf(
   return ok ? 'ok' : message
 }
 
-function install(world: TestWorld, actors: readonly Actor[], core: Core = PRESENT): void {
+function install(world: TestWorld, actors: readonly Actor[], core: Core = CURRENT_CORE): void {
   for (const actor of actors) {
     world.switchOff(actor)
     actor.core = core
     world.switchOn(actor)
-    work(world)
+    reconcile(world)
     world.pass(10_000)
   }
 }
@@ -71,7 +71,7 @@ describe('a new cluster', () => {
       count: 2,
       expect: 1,
       off: (i) => i === 1,
-      core: (i) => (i === 1 ? OLDEST : PRESENT),
+      core: (i) => (i === 1 ? OLDEST : CURRENT_CORE),
     })
     const [server, old] = [world.actor(0), world.actor(1)]
     world.switchOn(old)
@@ -95,7 +95,7 @@ describe('after a power cut between bootstrap and the first Raft log entry,', ()
     const world = await createWorld({
       count: 3,
       cluster: BACKUPS,
-      core: (i) => cores[i] ?? PRESENT,
+      core: (i) => cores[i] ?? CURRENT_CORE,
       off: () => true,
     })
     world.drop = (_from, _to, { kind }) => kind === 'poll'
@@ -115,7 +115,7 @@ describe('after a power cut between bootstrap and the first Raft log entry,', ()
   test.each(['present', 'previous', '0.3.0'] as const)(
     'the cluster still gets its initial format level and settings while a member that runs the %s release of muster stays powered off',
     async (release) => {
-      const world = await cutPower([PRESENT, PRESENT, coreOf(release)])
+      const world = await cutPower([CURRENT_CORE, CURRENT_CORE, coreOf(release)])
       expect(planOf(world)).toMatchObject({ level: coreOf(release).level, settings: BACKUPS })
     },
   )
@@ -129,7 +129,7 @@ describe('after a power cut between bootstrap and the first Raft log entry,', ()
   })
 
   test.each([
-    ['a powered-off member runs muster 0.2.0', [PRESENT, PRESENT, OLDEST], false],
+    ['a powered-off member runs muster 0.2.0', [CURRENT_CORE, CURRENT_CORE, OLDEST], false],
     ['the leader cannot learn which level a powered-off member supports', [], true],
     ['all machines ran muster 0.3.0 during bootstrap', Array<Core>(3).fill(coreOf('0.3.0')), false],
   ])('the cluster starts at the older format level 15 if %s', async (_, cores, losesLevels) => {
@@ -143,7 +143,12 @@ describe('after a power cut between bootstrap and the first Raft log entry,', ()
 })
 
 test.each([
-  ['suggests that its muster may be too old if the cluster formed at format level 16', PRESENT, false, true],
+  [
+    'suggests that its muster may be too old if the cluster formed at format level 16',
+    CURRENT_CORE,
+    false,
+    true,
+  ],
   [
     'suggests that its muster may be too old if the cluster was raised to format level 16',
     OLDEST,
@@ -157,7 +162,7 @@ test.each([
   if (isRaised) expect(resultOf(world, RAISE)).toBe('ok')
   const codesAfterLossOf = (index: number): string[] => {
     world.switchOff(world.actor(index))
-    work(world, () => ({ healthy: false }))
+    reconcile(world, () => ({ healthy: false }))
     world.pass(60_000)
     const { problems } = statusIn(world, world.actor(0))
     return problems.filter(({ hint }) => hint.includes('too old for format level')).map(({ code }) => code)
@@ -168,7 +173,7 @@ test.each([
 
 describe('a cluster formed by muster 0.2.0', () => {
   test('refuses to raise its format level until every machine reports a new enough muster release', async () => {
-    const world = await formed({ count: 3, core: (i) => (i === 2 ? OLDEST : PRESENT) })
+    const world = await formed({ count: 3, core: (i) => (i === 2 ? OLDEST : CURRENT_CORE) })
     const [first, old] = [world.actor(0), world.actor(2)]
     expect(resultOf(world, RAISE, null, first)).toMatch(/on host-2 is too old .* 16$/)
     install(world, world.actors)
@@ -213,10 +218,10 @@ describe('a cluster formed by muster 0.2.0', () => {
       const world = await createWorld({
         count: 3,
         cluster: { ...LEVEL_16_SETTINGS, servers: 3, distribution, k3s },
-        core: (i) => (i === 0 ? OLDEST : PRESENT),
+        core: (i) => (i === 0 ? OLDEST : CURRENT_CORE),
       })
       for (const actor of world.actors)
-        world.tell(actor, {
+        world.dispatch(actor, {
           kind: 'latencies',
           peers: world.actors.filter((other) => other !== actor).map(({ id }) => ({ id, ms: 700 })),
         })
@@ -238,9 +243,9 @@ describe('a cluster formed by muster 0.2.0', () => {
       const world = await running({ count: 3, core: () => OLDEST })
       if (!isLeaderOld) install(world, world.actors)
       const [server = world.actor(0)] = followersOf(world)
-      install(world, [server], isLeaderOld ? PRESENT : OLDEST)
+      install(world, [server], isLeaderOld ? CURRENT_CORE : OLDEST)
       const problems = [{ code: DATA_DAMAGED, severity: 'error', message: 'torn', hint: 'wait' }] as const
-      work(world, (actor) => (actor === server ? { healthy: false, problems } : {}))
+      reconcile(world, (actor) => (actor === server ? { healthy: false, problems } : {}))
       world.pass(5_000)
       expect([...leaderOf(world).state.membership.damagedSince.keys()]).toEqual([server.id])
     }
@@ -248,23 +253,23 @@ describe('a cluster formed by muster 0.2.0', () => {
 })
 
 test('the cluster refuses to raise its format level during an OS rollout, and refuses an OS rollback to a muster release that is too old for the raised level', async () => {
-  const world = await slotted({ count: 3, core: () => OLDEST })
+  const world = await slotCluster({ count: 3, core: () => OLDEST })
   install(world, world.actors)
   const reportSlots = (fallback: number): void => {
     for (const [actor, slots] of world.slots) {
       slots.facts = { ...slots.facts, levels: { fallback, recovery: null } }
-      world.tell(actor, { kind: 'os', facts: slots.facts })
+      world.dispatch(actor, { kind: 'os', facts: slots.facts })
     }
     world.pass(5_000)
   }
   reportSlots(15)
   upgrade(world, leaderOf(world), 'good-1', { canary: 1 })
-  world.workUntil(() => planOf(world).act !== null)
+  world.reconcileUntil(() => planOf(world).act !== null)
   expect(resultOf(world, RAISE)).toMatch(/a new OS image waits|during an OS upgrade/)
-  world.workUntil(() => planOf(world).os?.state === 'paused')
+  world.reconcileUntil(() => planOf(world).os?.state === 'paused')
   expect(resultOf(world, RAISE)).toMatch(/a new OS image waits/)
   resultOf(world, { verb: 'rollout', to: 'resume' })
-  world.workUntil(() => planOf(world).os?.moved.length === 3)
+  world.reconcileUntil(() => planOf(world).os?.moved.length === 3)
   reportSlots(15)
   for (const actor of world.actors)
     expect(statusIn(world, actor).nodes.map(({ os }) => os.levels?.fallback)).toEqual([15, 15, 15])
@@ -349,7 +354,7 @@ function pathsOf(schema: unknown, path: string): string[] {
 
 test('the simulator and the end-to-end tests check compatibility against the same earlier muster releases', () => {
   expect(RELEASES).toMatchObject({
-    previous: { commit: RELEASE_BEFORE },
+    previous: { commit: PREVIOUS_RELEASE },
     oldest: { commit: LEVEL_15_RELEASE },
   })
 })
@@ -381,7 +386,7 @@ test.each([
         pathsOf(z.toJSONSchema(schema, { io: 'input', unrepresentable: 'any' }), root),
       )
     const before = new Set(known(earlier))
-    const added = [...new Set(known(PRESENT))].filter((path) => !before.has(path))
+    const added = [...new Set(known(CURRENT_CORE))].filter((path) => !before.has(path))
     const topmost = added.filter((path) => !added.some((other) => path.startsWith(`${other}.`)))
     const rows = Object.entries(SINCE).filter(
       ([path, level]) => level > earlier.level && !path.startsWith('backup.'),

@@ -87,7 +87,7 @@ describe('a muster node', () => {
       .filter((actor) => actor !== a)
       .map(({ id }) => ({ id, path: id === b.id ? ('none' as const) : ('direct' as const) }))
     a.state.meshed = false
-    world.tell(a, { kind: 'mesh', facts: { up: true, peers, problems: [] } })
+    world.dispatch(a, { kind: 'mesh', facts: { up: true, peers, problems: [] } })
     world.pass(5_000)
     expect(statusIn(world, a).self.stage).toBe('meshing')
     world.pass(20_000)
@@ -141,7 +141,7 @@ describe('a node whose disk was moved or copied to another machine', () => {
     a.state = startElsewhere(world, a, 'another machine')
     expect(a.state.blocked?.code).toBe('state.other-machine')
     expect(a.state.replication.role).toBe('idle')
-    world.tell(a, { kind: 'adopt' })
+    world.dispatch(a, { kind: 'adopt' })
     expect(a.state.blocked).toBeNull()
     expect(a.disk?.fingerprint).toBe(a.state.fingerprint)
     expect(a.state.replication.role).toBe('idle')
@@ -189,7 +189,7 @@ describe('a node whose disk was moved or copied to another machine', () => {
     const world = await formed({ count: 3 })
     const a = world.actor(0)
     a.state.blocked = { code: 'node.cloned', message: '', hint: '' }
-    world.tell(a, { kind: 'adopt' })
+    world.dispatch(a, { kind: 'adopt' })
     expect(a.state.blocked?.code).toBe('node.cloned')
   })
 })

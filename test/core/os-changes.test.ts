@@ -9,11 +9,11 @@ import type { Plan } from '../../src/core/plan/plan.ts'
 import { withoutNode } from '../../src/core/plan/rollout.ts'
 import { atLeast, defined } from '../defined.ts'
 import { type Actor, leaderOf, planIn } from './harness.ts'
-import { slotted, steered, target } from './os-harness.ts'
+import { rolloutAfter, slotCluster, target } from './os-harness.ts'
 
 /** Returns a plan with an OS upgrade in progress. */
 async function setUp(policy: Partial<RolloutPolicy> = {}) {
-  const world = await slotted({ count: 5 })
+  const world = await slotCluster({ count: 5 })
   const { plan } = planIn(world.actor(0))
   const { crypto } = world.actor(0).keys
   const given = { target: target('good-1'), policy: { ...DEFAULT_POLICY, ...policy } }
@@ -41,14 +41,14 @@ describe('in an OS rollout,', () => {
     const half = begin(plan, 'good-1', 'v1.30')
     expect(begin(half, 'good-1', 'v1.31').os?.before).toBe('v1.30')
     expect(begin(half, 'good-2', 'v1.31').os?.before).toBe('v1.31')
-    const back = steered(half, 'rollback', {})
+    const back = rolloutAfter(half, 'rollback', {})
     if (typeof back === 'string') throw new Error(back)
     expect(begin({ ...half, os: back }, 'good-1', 'v1.29').os?.before).toBe('v1.29')
   })
 
   test('a machine counts as rolled back as soon as it reports anything other than the upgrade’s target image', async () => {
     const { begun: started, apply, first } = await setUp()
-    const back = steered(started, 'rollback', {})
+    const back = rolloutAfter(started, 'rollback', {})
     if (typeof back === 'string') throw new Error(back)
     expect(back).toMatchObject({ number: 2, isBack: true, target: target('good-1'), moved: [] })
     const held = defined(apply({ ...started, os: back }, { kind: 'reboot', node: first.id }))
@@ -60,7 +60,7 @@ describe('in an OS rollout,', () => {
     for (const digest of [null, 'good-0'])
       expect(reportReboot(digest)).toMatchObject({ os: { moved: [first.id] } })
     // A second rollback still moves away from the upgrade's image. It does not undo the first rollback.
-    expect(steered({ ...started, os: back }, 'rollback', {})).toMatchObject({
+    expect(rolloutAfter({ ...started, os: back }, 'rollback', {})).toMatchObject({
       number: 3,
       target: back.target,
     })
@@ -155,23 +155,23 @@ describe('in an OS rollout,', () => {
     )
     expect(halted.os?.reason).toContain('no space')
     for (const to of ['resume', 'abort'] as const)
-      expect(steered(halted, to, {})).toMatchObject({ reason: null })
+      expect(rolloutAfter(halted, to, {})).toMatchObject({ reason: null })
   })
 
   test('changes to maxUnavailable and the maintenance window apply immediately without restarting the rollout', async () => {
     const { begun: started, apply, agent, other } = await setUp()
     const one = defined(apply(started, { kind: 'os-turn', node: agent.id }))
     expect(apply(one, { kind: 'os-turn', node: other.id })).toBeNull()
-    const os = steered(one, 'limit', { maxUnavailable: 2, window: '02:00-05:00' })
+    const os = rolloutAfter(one, 'limit', { maxUnavailable: 2, window: '02:00-05:00' })
     if (typeof os === 'string') throw new Error(os)
     expect(os).toEqual({ ...one.os, policy: { ...one.os?.policy, maxUnavailable: 2, window: '02:00-05:00' } })
     expect(apply({ ...one, os }, { kind: 'os-turn', node: other.id })).not.toBeNull()
     const few = { ...one, voters: one.voters.slice(0, 1) }
-    expect(steered(few, 'limit', {})).toMatch(/no quorum while one reboots/)
+    expect(rolloutAfter(few, 'limit', {})).toMatch(/no quorum while one reboots/)
     const aborted = { ...few, os: { ...os, state: 'aborted' as const, under: [] } }
-    expect(steered(aborted, 'rollback', {})).toMatch(/no quorum while one reboots/)
-    expect(steered(aborted, 'rollback', { acceptDowntime: true })).toMatchObject({ isBack: true })
-    expect(steered({ ...one, os: { ...os, state: 'aborted' } }, 'limit', {})).toMatch(/start a new one/)
+    expect(rolloutAfter(aborted, 'rollback', {})).toMatch(/no quorum while one reboots/)
+    expect(rolloutAfter(aborted, 'rollback', { acceptDowntime: true })).toMatchObject({ isBack: true })
+    expect(rolloutAfter({ ...one, os: { ...os, state: 'aborted' } }, 'limit', {})).toMatch(/start a new one/)
   })
 
   test('the progress of a node is forgotten when the node is removed from the cluster', async () => {

@@ -7,13 +7,13 @@ import { configure } from './k3s-harness.ts'
 import {
   answerTo,
   command,
+  k3sSlotCluster,
   OLD,
   osIn,
   powerOn,
   reportSlots,
   type SlotWorld,
-  slotted,
-  slottedK3s,
+  slotCluster,
   upgrade,
   upgrading,
 } from './os-harness.ts'
@@ -29,7 +29,7 @@ const actorOf = (world: SlotWorld, id: string | undefined): Actor =>
 describe('an agent that does not come back from its reboot in an OS rollout', () => {
   test('causes the rollout to halt, and a rollback is refused until an operator runs `muster lock break`', async () => {
     const world = await upgrading({ count: 5 })
-    world.workUntil(() => (osIn(world)?.under.length ?? 0) > 0)
+    world.reconcileUntil(() => (osIn(world)?.under.length ?? 0) > 0)
     const { node, attempt = 0 } = osIn(world)?.under[0] ?? {}
     const agent = actorOf(world, node)
     world.switchOff(agent)
@@ -46,21 +46,21 @@ describe('an agent that does not come back from its reboot in an OS rollout', ()
     expect(osIn(world)).toMatchObject({ state: 'halted', under: [] })
     expect(command(world, server, { verb: 'act-break', attempt })).toMatch(/not held/)
     expect(steer(world, 'rollback')).toBe('ok')
-    world.workUntil(() => osIn(world)?.moved.length === 4)
+    world.reconcileUntil(() => osIn(world)?.moved.length === 4)
 
     powerOn(world, agent)
-    world.workUntil(() => osIn(world)?.moved.length === 5)
+    world.reconcileUntil(() => osIn(world)?.moved.length === 5)
   })
 })
 
 describe('a paused OS rollout', () => {
   test('changes to "halted" and shows the boot failure if a machine falls back to its previous image', async () => {
-    const world = await slotted({ count: 5 })
+    const world = await slotCluster({ count: 5 })
     world.bad.set('panics-1', 'it died')
     upgrade(world, leaderOf(world), 'panics-1')
-    world.workUntil(() => planIn(leaderOf(world)).plan.act !== null)
+    world.reconcileUntil(() => planIn(leaderOf(world)).plan.act !== null)
     expect(steer(world, 'pause')).toBe('ok')
-    world.workUntil(() => planIn(leaderOf(world)).plan.act === null)
+    world.reconcileUntil(() => planIn(leaderOf(world)).plan.act === null)
     expect(osIn(world)).toMatchObject({
       state: 'halted',
       reason: expect.stringMatching(/^host-\d: it died$/),
@@ -76,7 +76,7 @@ describe.for(['pause', 'abort'] as const)(
   (to) => {
     test('is reported in the status of every running machine, with a hint to run `muster lock break`', async () => {
       const world = await upgrading({ count: 5 }, { canary: 1 })
-      world.workUntil(() => world.boots.length === 1)
+      world.reconcileUntil(() => world.boots.length === 1)
       const { node, attempt } = osIn(world)?.under[0] ?? {}
       world.switchOff(actorOf(world, node))
       expect(command(world, leaderOf(world), { verb: 'rollout', to })).toBe('ok')
@@ -92,13 +92,13 @@ describe.for(['pause', 'abort'] as const)(
 describe('an agent that cannot reach the cluster after booting a new OS image', () => {
   test('falls back to its previous image when the trial boot times out, and reports the reason', async () => {
     const world = await upgrading({ count: 5 }, { canary: 1 })
-    world.workUntil(() => world.boots.length === 1)
+    world.reconcileUntil(() => world.boots.length === 1)
     const agent = actorOf(world, osIn(world)?.under[0]?.node)
     world.isolate(agent)
-    world.workUntil(() => world.boots.length === 2)
+    world.reconcileUntil(() => world.boots.length === 2)
     expect(world.slots.get(agent)?.facts.booted.digest).toBe(OLD)
     world.rejoin(agent)
-    world.workUntil(() => osIn(world)?.state === 'halted')
+    world.reconcileUntil(() => osIn(world)?.state === 'halted')
     expect(osIn(world)).toMatchObject({
       under: [],
       reason: expect.stringMatching(/it reaches no other machine$/),
@@ -108,15 +108,15 @@ describe('an agent that cannot reach the cluster after booting a new OS image', 
 
 /** An operator has ended the rollout step of a machine that is unhealthy in its trial boot. */
 async function endedOnTrial(role: 'server' | 'agent') {
-  const world = await slotted({ count: 5 })
+  const world = await slotCluster({ count: 5 })
   upgrade(world, leaderOf(world), 'sick-1', { canary: role === 'agent' ? 1 : 0 })
-  world.workUntil(() => world.boots.length === 1)
+  world.reconcileUntil(() => world.boots.length === 1)
   const { act, os } = planIn(leaderOf(world)).plan
   const { node, attempt = 0 } = (role === 'server' ? act : os?.under[0]) ?? {}
   const unhealthy = actorOf(world, node)
   const slot = defined(world.slots.get(unhealthy))
   slot.facts = { ...slot.facts, failedCheck: 'a check fails' }
-  world.tell(unhealthy, { kind: 'os', facts: slot.facts })
+  world.dispatch(unhealthy, { kind: 'os', facts: slot.facts })
   expect(command(world, leaderOf(world), { verb: 'act-break', attempt })).toBe('ok')
   return { world, unhealthy, slot }
 }
@@ -125,10 +125,10 @@ describe.for(['server', 'agent'] as const)('an unhealthy %s in a trial boot', (r
   test('returns to its previous image if an operator cancels the machine’s upgrade and then starts a rollback', async () => {
     const { world, unhealthy, slot } = await endedOnTrial(role)
     expect(steer(world, 'rollback')).toBe('ok')
-    world.workUntil(() => world.boots.length === 2)
+    world.reconcileUntil(() => world.boots.length === 2)
     expect(slot.facts.booted.digest).toBe(OLD)
-    world.tell(unhealthy, { kind: 'os', facts: { ...slot.facts, failedCheck: null } })
-    world.workUntil(() => osIn(world)?.moved.length === 5)
+    world.dispatch(unhealthy, { kind: 'os', facts: { ...slot.facts, failedCheck: null } })
+    world.reconcileUntil(() => osIn(world)?.moved.length === 5)
     expect(osIn(world)?.state).toBe('running')
   })
 })
@@ -137,10 +137,10 @@ describe('a machine that stays unhealthy in a trial boot after an operator cance
   test('falls back to its previous image when the OS rollout is resumed', async () => {
     const { world, unhealthy, slot } = await endedOnTrial('server')
     expect(steer(world, 'resume')).toBe('ok')
-    world.workUntil(() => slot.facts.booted.digest === OLD)
+    world.reconcileUntil(() => slot.facts.booted.digest === OLD)
     slot.facts = { ...slot.facts, failedCheck: null }
-    world.tell(unhealthy, { kind: 'os', facts: slot.facts })
-    world.workUntil(() => osIn(world)?.state === 'halted')
+    world.dispatch(unhealthy, { kind: 'os', facts: slot.facts })
+    world.reconcileUntil(() => osIn(world)?.state === 'halted')
     expect(osIn(world)?.failed).toMatchObject([
       { node: unhealthy.id, reason: expect.stringMatching(/a check fails/) },
     ])
@@ -149,10 +149,10 @@ describe('a machine that stays unhealthy in a trial boot after an operator cance
   test('returns to its previous image and then upgrades normally if an operator rolls out a different image', async () => {
     const { world, unhealthy, slot } = await endedOnTrial('server')
     expect(upgrade(world, leaderOf(world), 'good-2')).toBe('ok')
-    world.workUntil(() => slot.facts.booted.digest === OLD)
+    world.reconcileUntil(() => slot.facts.booted.digest === OLD)
     slot.facts = { ...slot.facts, failedCheck: null }
-    world.tell(unhealthy, { kind: 'os', facts: slot.facts })
-    world.workUntil(() => osIn(world)?.moved.length === 5)
+    world.dispatch(unhealthy, { kind: 'os', facts: slot.facts })
+    world.reconcileUntil(() => osIn(world)?.moved.length === 5)
     expect(slot.facts.booted.digest).toBe('good-2')
   })
 })
@@ -160,16 +160,16 @@ describe('a machine that stays unhealthy in a trial boot after an operator cance
 describe('an unhealthy server that never booted the new OS image', () => {
   test('does not delay the OS rollback of agents', async () => {
     const world = await upgrading({ count: 5 }, { canary: 2 })
-    world.workUntil(() => osIn(world)?.state === 'paused')
+    world.reconcileUntil(() => osIn(world)?.state === 'paused')
     const [agent, next] = atLeast(1, world.boots)
     const server = actorOf(world, leaderOf(world).id)
     reportSlots(world, server, { failedCheck: 'a check fails', isReversible: true })
     world.pass(3_000)
     expect(steer(world, 'rollback')).toBe('ok')
-    world.workUntil(() => osIn(world)?.under.length === 1)
+    world.reconcileUntil(() => osIn(world)?.under.length === 1)
     const shown = statusIn(world, server).rollout?.nodes.find(({ name }) => name === next?.claim.name)
     expect(shown?.detail).toBe(`can roll back, and waits for ${agent.claim.name}`)
-    world.workUntil(() => osIn(world)?.moved.length === 4)
+    world.reconcileUntil(() => osIn(world)?.moved.length === 4)
     expect(world.slots.get(agent)?.facts.booted.digest).toBe(OLD)
     expect(world.boots).toEqual([agent, next, agent, next])
   })
@@ -177,16 +177,16 @@ describe('an unhealthy server that never booted the new OS image', () => {
 
 describe('an OS rollout in which a server falls back to its previous image', () => {
   test('halts with the boot failure as the reason, not with a health check that was already failing before the rollout', async () => {
-    const world = await slotted({ count: 5 })
+    const world = await slotCluster({ count: 5 })
     for (const [actor, slot] of world.slots) {
       slot.facts = { ...slot.facts, failedCheck: 'a check fails' }
-      world.tell(actor, { kind: 'os', facts: slot.facts })
+      world.dispatch(actor, { kind: 'os', facts: slot.facts })
     }
     world.bad.set('panics-1', 'it died')
     upgrade(world, leaderOf(world), 'panics-1')
-    world.workUntil(() => world.boots.length === 1)
+    world.reconcileUntil(() => world.boots.length === 1)
     const began = world.now
-    world.workUntil(() => osIn(world)?.state === 'halted')
+    world.reconcileUntil(() => osIn(world)?.state === 'halted')
     expect(world.now - began).toBeLessThan(2 * UPGRADE_ERROR_MS)
     expect(osIn(world)?.reason).toMatch(/^host-\d: it died$/)
     const shown = statusIn(world, leaderOf(world)).rollout?.nodes.filter(({ state }) => state === 'changing')
@@ -196,14 +196,14 @@ describe('an OS rollout in which a server falls back to its previous image', () 
 
 describe.for(['server', 'agent'] as const)('if one %s always fails to boot the new OS image,', (role) => {
   test('resuming the halted rollout upgrades the other machines of the same role before it retries the failing machine', async () => {
-    const world = await slotted({ count: 9, cluster: { servers: 5 } })
+    const world = await slotCluster({ count: 9, cluster: { servers: 5 } })
     const { members } = planIn(leaderOf(world)).plan
     const kind = members.filter((member) => member.role === role && member.id !== leaderOf(world).id)
-    world.stays.set(actorOf(world, kind[0]?.id), 'no driver')
+    world.undrainable.set(actorOf(world, kind[0]?.id), 'no driver')
     upgrade(world, leaderOf(world), 'good-1')
-    world.workUntil(() => osIn(world)?.state === 'halted')
+    world.reconcileUntil(() => osIn(world)?.state === 'halted')
     expect(steer(world, 'resume')).toBe('ok')
-    world.workUntil(() => osIn(world)?.state === 'halted')
+    world.reconcileUntil(() => osIn(world)?.state === 'halted')
     expect(kind.filter(({ id }) => osIn(world)?.moved.includes(id) !== true)).toEqual([kind[0]])
   })
 })
@@ -211,28 +211,28 @@ describe.for(['server', 'agent'] as const)('if one %s always fails to boot the n
 describe('if an OS rollout halts because its canary machine has gone down,', () => {
   test('one `muster rollout resume` is enough to upgrade all other machines after the canary has come back healthy', async () => {
     const world = await upgrading({ count: 5 }, { canary: 1 })
-    world.workUntil(() => world.boots.length === 1)
+    world.reconcileUntil(() => world.boots.length === 1)
     const canary = actorOf(world, world.boots[0]?.id)
     world.switchOff(canary)
     world.pass(LOST_MS)
     expect(osIn(world)?.state).toBe('halted')
     powerOn(world, canary)
-    world.workUntil(() => osIn(world)?.moved.length === 1)
+    world.reconcileUntil(() => osIn(world)?.moved.length === 1)
     expect(steer(world, 'resume')).toBe('ok')
-    world.workUntil(() => osIn(world)?.moved.length === 5)
+    world.reconcileUntil(() => osIn(world)?.moved.length === 5)
   })
 })
 
 describe('an OS rollout that halted because the last machine to upgrade went down', () => {
   test('completes automatically when that machine comes back healthy', async () => {
     const world = await upgrading({ count: 5 })
-    world.workUntil(() => world.boots.length === 5)
+    world.reconcileUntil(() => world.boots.length === 5)
     const last = actorOf(world, osIn(world)?.under[0]?.node)
     world.switchOff(last)
     world.pass(LOST_MS)
     expect(osIn(world)?.state).toBe('halted')
     powerOn(world, last)
-    world.workUntil(() => osIn(world)?.moved.length === 5)
+    world.reconcileUntil(() => osIn(world)?.moved.length === 5)
     expect(statusIn(world, leaderOf(world))).toMatchObject({ rollout: { state: 'done' }, problems: [] })
   })
 })
@@ -240,7 +240,7 @@ describe('an OS rollout that halted because the last machine to upgrade went dow
 describe('a halted OS rollout', () => {
   test('is shown as done, with no problems, after an operator removes the only machine that was not yet upgraded', async () => {
     const world = await upgrading({ count: 5 })
-    world.workUntil(() => world.boots.length === 5)
+    world.reconcileUntil(() => world.boots.length === 5)
     const last = actorOf(world, osIn(world)?.under[0]?.node)
     world.switchOff(last)
     world.pass(LOST_MS)
@@ -252,11 +252,11 @@ describe('a halted OS rollout', () => {
 
 describe('in an OS rollout, a server without A/B slots', () => {
   test('is not counted among the nodes that are left to upgrade', async () => {
-    const world = await slotted({ count: 5 })
+    const world = await slotCluster({ count: 5 })
     const without = defined(followersOf(world)[0])
-    world.tell(without, { kind: 'os', facts: null })
+    world.dispatch(without, { kind: 'os', facts: null })
     upgrade(world, leaderOf(world), 'good-1', { canary: 1 })
-    world.workUntil(() => osIn(world)?.state === 'paused')
+    world.reconcileUntil(() => osIn(world)?.state === 'paused')
     const { problems } = statusIn(world, leaderOf(world))
     expect(problems).toMatchObject([
       { code: 'os.paused', message: expect.stringMatching(/3 nodes are left/) },
@@ -264,11 +264,11 @@ describe('in an OS rollout, a server without A/B slots', () => {
   })
 
   test('is not shown in the status as holding up the agents’ upgrades', async () => {
-    const world = await slotted({ count: 5 })
+    const world = await slotCluster({ count: 5 })
     const without = defined(followersOf(world)[0])
-    world.tell(without, { kind: 'os', facts: null })
+    world.dispatch(without, { kind: 'os', facts: null })
     upgrade(world, leaderOf(world), 'good-1')
-    world.workUntil(() => osIn(world)?.under.length === 1)
+    world.reconcileUntil(() => osIn(world)?.under.length === 1)
     const waiting = statusIn(world, leaderOf(world)).rollout?.nodes.filter(({ state }) => state === 'waiting')
     expect(waiting?.map(({ detail }) => detail)).toEqual([
       expect.stringMatching(/^has the image, and waits for host-\d$/),
@@ -279,22 +279,22 @@ describe('in an OS rollout, a server without A/B slots', () => {
 describe('an OS rollout that upgrades agents in parallel', () => {
   test('lets a server start a guarded command before all agents have upgraded', async () => {
     const world = await upgrading({ count: 9, cluster: { servers: 3 } }, { maxUnavailable: 2 })
-    world.workUntil(() => osIn(world)?.under.length === 2)
+    world.reconcileUntil(() => osIn(world)?.under.length === 2)
     const server = defined(followersOf(world)[0])
     const guarded = { verb: 'act-run', node: server.id, acceptDowntime: false } as const
-    world.workUntil(() => command(world, server, guarded) === 'ok')
+    world.reconcileUntil(() => command(world, server, guarded) === 'ok')
     expect(osIn(world)?.moved.length).toBeLessThan(9)
   })
 
   test('shows in the status that the remaining agents are waiting for a server to run its guarded command', async () => {
     const world = await upgrading({ count: 9, cluster: { servers: 3 } }, { maxUnavailable: 2 })
-    world.workUntil(() => osIn(world)?.under.length === 2)
+    world.reconcileUntil(() => osIn(world)?.under.length === 2)
     const [server] = atLeast(1, followersOf(world))
     const leader = leaderOf(world)
     const agent = defined(world.actors.find(({ id }) => !planIn(leader).plan.voters.includes(id)))
     const guarded = { verb: 'act-run', node: server.id, acceptDowntime: false } as const
     const expectedDetail = `has the image, and waits for ${server.claim.name} to run its command`
-    world.workUntil(() => {
+    world.reconcileUntil(() => {
       command(world, server, guarded)
       return [leader, server, agent].every((actor) =>
         statusIn(world, actor).rollout?.nodes.some(({ detail }) => detail === expectedDetail),
@@ -305,15 +305,15 @@ describe('an OS rollout that upgrades agents in parallel', () => {
 
 describe('a slow OS upgrade on one agent', () => {
   test('does not prevent the promotion of another agent to replace a dead server', async () => {
-    const world = await slotted({ count: 5, cluster: { replaceAfterMs: 60_000, promote: 'any' } })
+    const world = await slotCluster({ count: 5, cluster: { replaceAfterMs: 60_000, promote: 'any' } })
     const voters = () => planIn(leaderOf(world)).plan.voters
     upgrade(world, leaderOf(world), 'good-1')
-    for (const actor of world.actors) if (!voters().includes(actor.id)) world.deaf.add(actor)
-    world.workUntil(() => osIn(world)?.under.length === 1)
+    for (const actor of world.actors) if (!voters().includes(actor.id)) world.ignoresReboot.add(actor)
+    world.reconcileUntil(() => osIn(world)?.under.length === 1)
     const leader = leaderOf(world)
     const dead = defined(world.actors.find((actor) => actor !== leader && voters().includes(actor.id)))
     world.switchOff(dead)
-    world.workUntil(() => voters().length === 3 && !voters().includes(dead.id))
+    world.reconcileUntil(() => voters().length === 3 && !voters().includes(dead.id))
     expect(osIn(world)?.under).toHaveLength(1)
   })
 })
@@ -324,7 +324,7 @@ describe.for(['server', 'agent'] as const)(
     test('resuming the rollout gives that machine another 30 minutes to come back', async () => {
       const world = await upgrading({ count: 5 })
       const currentStep = () => (role === 'server' ? planIn(leaderOf(world)).plan.act : osIn(world)?.under[0])
-      world.workUntil(() => currentStep() != null)
+      world.reconcileUntil(() => currentStep() != null)
       const lost = actorOf(world, currentStep()?.node)
       world.switchOff(lost)
       world.pass(2 * LOST_MS)
@@ -339,7 +339,7 @@ describe.for(['server', 'agent'] as const)(
       })
       expect(steer(world, 'resume')).toBe('ok')
       powerOn(world, lost)
-      world.workUntil(() => osIn(world)?.moved.length === 5)
+      world.reconcileUntil(() => osIn(world)?.moved.length === 5)
     })
   },
 )
@@ -347,11 +347,11 @@ describe.for(['server', 'agent'] as const)(
 describe('an OS rollout in a cluster that has shrunk from three servers to two', () => {
   test('waits and suggests --accept-downtime, and continues once an operator accepts downtime', async () => {
     const world = await upgrading({ count: 3 }, { canary: 1 })
-    world.workUntil(() => osIn(world)?.state === 'paused')
+    world.reconcileUntil(() => osIn(world)?.state === 'paused')
     const leader = leaderOf(world)
     const gone = defined(world.actors.find((actor) => actor !== leader && !world.boots.includes(actor)))
     expect(command(world, leader, { verb: 'remove', node: gone.id })).toBe('ok')
-    world.workUntil(() => planIn(leaderOf(world)).plan.voters.length === 2)
+    world.reconcileUntil(() => planIn(leaderOf(world)).plan.voters.length === 2)
     expect(steer(world, 'resume')).toBe('ok')
     world.pass(60_000)
     const waiting = statusIn(world, leaderOf(world)).rollout?.nodes.find(({ state }) => state === 'waiting')
@@ -359,13 +359,13 @@ describe('an OS rollout in a cluster that has shrunk from three servers to two',
     const limits = { acceptDowntime: true }
     expect(command(world, leaderOf(world), { verb: 'rollout', to: 'limit', limits })).toBe('ok')
     // There is no leader while one of two servers is down.
-    world.workUntil(() => planIn(leader).plan.os?.moved.length === 2)
+    world.reconcileUntil(() => planIn(leader).plan.os?.moved.length === 2)
   })
 })
 
 describe('while k3s settings and an OS image are both being rolled out,', () => {
   test('`muster rollout pause` and `muster rollout abort` affect the OS rollout only if `--os` is given', async () => {
-    const world = await slottedK3s(3)
+    const world = await k3sSlotCluster(3)
     const server = leaderOf(world)
     upgrade(world, server, 'good-1')
     configure(world, { version: 'v1.31.0+k3s1' })

@@ -23,7 +23,7 @@ import {
   type TestWorld,
   type WorldOptions,
 } from './harness.ts'
-import { work as workK3s } from './k3s-harness.ts'
+import { reconcile as reconcileK3s } from './k3s-harness.ts'
 
 export const OLD = 'good-0'
 
@@ -47,14 +47,14 @@ export interface SlotWorld extends TestWorld {
   /** Images that fail their trial boot, with the reason. */
   readonly bad: Map<string, string>
   /** Machines that cannot be drained, with the reason. */
-  readonly stays: Map<Actor, string>
+  readonly undrainable: Map<Actor, string>
   /** Machines that ignore an order to reboot. */
-  readonly deaf: Set<Actor>
+  readonly ignoresReboot: Set<Actor>
   /** Machines that keep failing to arm a trial boot, with the reason. */
   readonly failing: Map<Actor, string>
   /** Makes every machine carry out its most recently requested OS action. */
-  work(): void
-  workUntil(isTrue: () => boolean): void
+  reconcile(): void
+  reconcileUntil(isTrue: () => boolean): void
   readonly boots: Actor[]
 }
 
@@ -81,7 +81,7 @@ export const osOrderOf = (actor: Actor): OsOrder | null =>
   actor.effects.findLast((effect) => effect.kind === 'os')?.order ?? null
 
 /** Forms a cluster with A/B slots. `first` is the digest of the running image, or null if it is unknown. */
-export async function slotted(options: WorldOptions, first: string | null = OLD): Promise<SlotWorld> {
+export async function slotCluster(options: WorldOptions, first: string | null = OLD): Promise<SlotWorld> {
   const world = await formed({ ...options, claim: (i) => ({ name: `host-${i}`, ...options.claim?.(i) }) })
   world.until(() =>
     world.actors.every((actor) => !actor.isOn || planIn(actor).plan.members.length === options.count),
@@ -94,8 +94,8 @@ export async function slotted(options: WorldOptions, first: string | null = OLD)
     ]),
   )
   const bad = new Map<string, string>()
-  const stays = new Map<Actor, string>()
-  const deaf = new Set<Actor>()
+  const undrainable = new Map<Actor, string>()
+  const ignoresReboot = new Set<Actor>()
   const failing = new Map<Actor, string>()
   const boots: Actor[] = []
 
@@ -103,7 +103,7 @@ export async function slotted(options: WorldOptions, first: string | null = OLD)
     const slot = slots.get(actor)
     if (slot === undefined) throw new RangeError(`${actor.name} has no slots`)
     slot.facts = { ...slot.facts, ...changes }
-    if (actor.isOn) world.tell(actor, { kind: 'os', facts: slot.facts })
+    if (actor.isOn) world.dispatch(actor, { kind: 'os', facts: slot.facts })
   }
 
   const reboot = (actor: Actor, slot: Slots): void => {
@@ -145,7 +145,7 @@ export async function slotted(options: WorldOptions, first: string | null = OLD)
         tell(actor, { staged: number, drained: null, armed: null })
         return
       case 'drain': {
-        const why = stays.get(actor)
+        const why = undrainable.get(actor)
         if (why !== undefined) {
           tell(actor, { fallback: { attempt: step.attempt, reason: why } })
           return
@@ -162,7 +162,7 @@ export async function slotted(options: WorldOptions, first: string | null = OLD)
         return
       }
       case 'reboot':
-        if (!deaf.has(actor)) reboot(actor, slot)
+        if (!ignoresReboot.has(actor)) reboot(actor, slot)
         return
       case 'confirm':
         slot.former = slot.next
@@ -208,17 +208,17 @@ export async function slotted(options: WorldOptions, first: string | null = OLD)
     },
     slots,
     bad,
-    stays,
-    deaf,
+    undrainable,
+    ignoresReboot,
     failing,
     boots,
-    work: () => {
+    reconcile: () => {
       for (const actor of world.actors) workOf(actor)
     },
-    workUntil: (isTrue) => {
+    reconcileUntil: (isTrue) => {
       for (let i = 0; !isTrue(); i++) {
         if (i > 4_000) throw new Error('waited in vain')
-        slotWorld.work()
+        slotWorld.reconcile()
         world.pass(500)
       }
     },
@@ -253,33 +253,37 @@ export const upgrade = (
   })
 
 /** Forms a k3s cluster with A/B slots. If `version` is null, the OS image determines the k3s version. */
-export async function slottedK3s(
+export async function k3sSlotCluster(
   count: number,
   version: string | null = 'v1.30.0+k3s1',
   first: string | null = OLD,
   settings: { readonly address?: string } = {},
 ): Promise<SlotWorld> {
   const cluster = { ...settings, distribution: 'k3s', k3s: { ...plainKubernetes(), version } } as const
-  const world = await slotted({ count, cluster }, first)
-  go(world, () => {
+  const world = await slotCluster({ count, cluster }, first)
+  reconcileAllUntil(world, () => {
     const { act, datastore } = planIn(world.actor(0)).plan
     return datastore.members.length === 3 && act === null
   })
   return world
 }
 
-/** Runs the fake OS and k3s until the condition holds. For `except`, see {@link workK3s}. */
-export function go(world: SlotWorld, isTrue: () => boolean, except?: Parameters<typeof workK3s>[1]): void {
+/** Runs the fake OS and k3s until the condition holds. For `except`, see {@link reconcileK3s}. */
+export function reconcileAllUntil(
+  world: SlotWorld,
+  isTrue: () => boolean,
+  except?: Parameters<typeof reconcileK3s>[1],
+): void {
   for (let i = 0; !isTrue(); i++) {
     if (i > 2_000) throw new Error('waited in vain')
-    world.work()
-    workK3s(world, except)
+    world.reconcile()
+    reconcileK3s(world, except)
     world.pass(500)
   }
 }
 
 /** Returns the rollout after an operator's command, or the reason for the refusal. */
-export function steered(
+export function rolloutAfter(
   plan: Plan,
   to: SteeringCommand,
   limits: Partial<RolloutPolicy> = {},
@@ -295,7 +299,7 @@ export function steered(
 export function reportSlots(world: SlotWorld, actor: Actor, changes: Partial<OsFacts>): void {
   const slot = defined(world.slots.get(actor))
   slot.facts = { ...slot.facts, ...changes }
-  world.tell(actor, { kind: 'os', facts: slot.facts })
+  world.dispatch(actor, { kind: 'os', facts: slot.facts })
 }
 
 export const serversIn = (world: TestWorld): Actor[] =>
@@ -318,7 +322,7 @@ export const isOver = (world: SlotWorld): boolean => {
 
 /** Forms a cluster, and starts an upgrade to the image good-1. */
 export async function upgrading(options: WorldOptions, policy?: Partial<RolloutPolicy>): Promise<SlotWorld> {
-  const world = await slotted(options)
+  const world = await slotCluster(options)
   upgrade(world, leaderOf(world), 'good-1', policy)
   return world
 }
@@ -328,7 +332,7 @@ export async function inTrialBoot(
   policy?: Partial<RolloutPolicy>,
 ): Promise<{ world: SlotWorld; server: Actor }> {
   const world = await upgrading({ count: 3 }, policy)
-  world.workUntil(() => world.boots.length === 1)
+  world.reconcileUntil(() => world.boots.length === 1)
   return { world, server: defined(world.boots[0]) }
 }
 

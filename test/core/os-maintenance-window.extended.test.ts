@@ -1,7 +1,7 @@
 import { describe, expect, test } from 'vitest'
 import { DECLINE_MS } from '../../src/core/base/timing.ts'
 import { type Actor, leaderOf, planIn, statusIn } from './harness.ts'
-import { osOrderOf, type SlotWorld, slotted, upgrade } from './os-harness.ts'
+import { osOrderOf, type SlotWorld, slotCluster, upgrade } from './os-harness.ts'
 
 const planOf = (world: SlotWorld) => planIn(leaderOf(world)).plan
 const WINDOW = '02:00-05:00'
@@ -10,7 +10,7 @@ const WINDOW = '02:00-05:00'
 function setWindowOpen(world: SlotWorld, isOpen: boolean): void {
   for (const [actor, slot] of world.slots) {
     slot.facts = { ...slot.facts, isOpen }
-    if (actor.isOn) world.tell(actor, { kind: 'os', facts: slot.facts })
+    if (actor.isOn) world.dispatch(actor, { kind: 'os', facts: slot.facts })
   }
 }
 
@@ -21,7 +21,7 @@ function holderOf(world: SlotWorld, role: 'server' | 'agent'): Actor | undefined
 }
 
 async function inStep(role: 'server' | 'agent', step: 'drain' | 'reboot', window: string | null = WINDOW) {
-  const world = await slotted({ count: 5 })
+  const world = await slotCluster({ count: 5 })
   // The action has been requested, but not carried out.
   const isDue = (): boolean => {
     const holder = holderOf(world, role)
@@ -30,7 +30,7 @@ async function inStep(role: 'server' | 'agent', step: 'drain' | 'reboot', window
   upgrade(world, leaderOf(world), 'good-1', { window })
   for (let i = 0; !isDue(); i++) {
     if (i > 4_000) throw new Error('waited in vain')
-    world.work()
+    world.reconcile()
     for (let j = 0; j < 10 && !isDue(); j++) world.pass(50)
   }
   const holder = holderOf(world, role)
@@ -49,16 +49,16 @@ describe.for(['server', 'agent'] as const)(
       expect(holderOf(world, role)).toBe(holder)
       const shown = statusIn(world, holder).rollout?.nodes.find(({ state }) => state === 'changing')
       expect(shown?.detail).toBe('missed its maintenance window, 02:00-05:00, and postpones its rollout step')
-      world.workUntil(() => holderOf(world, role) === undefined)
+      world.reconcileUntil(() => holderOf(world, role) === undefined)
       expect(planOf(world)).toMatchObject({ os: { state: 'running', failed: [] } })
       expect(planOf(world).history.at(-1)?.cause).toBe('declined')
       for (let i = 0; i < 60; i++) {
-        world.work()
+        world.reconcile()
         world.pass(5_000)
       }
       expect(world.boots).toHaveLength(boots)
       setWindowOpen(world, true)
-      world.workUntil(() => planOf(world).os?.moved.length === 5)
+      world.reconcileUntil(() => planOf(world).os?.moved.length === 5)
       expect(world.boots).toHaveLength(5)
     })
 
@@ -68,7 +68,7 @@ describe.for(['server', 'agent'] as const)(
       const slot = world.slots.get(holder)
       const { attempt } = planOf(world).act ?? planOf(world).os?.under[0] ?? {}
       if (slot === undefined || attempt === undefined) throw new Error('nobody is mid-step')
-      world.tell(holder, { kind: 'os', facts: { ...slot.facts, isOpen: false, drained: attempt } })
+      world.dispatch(holder, { kind: 'os', facts: { ...slot.facts, isOpen: false, drained: attempt } })
       world.pass(1_000)
       expect(osOrderOf(holder)?.step).toEqual({ kind: 'stage' })
       expect(world.boots).toHaveLength(boots)
@@ -84,7 +84,7 @@ describe.for(['server', 'agent'] as const)(
       // The machine keeps its rollout step until it has cancelled the scheduled trial boot.
       world.pass(DECLINE_MS + 10_000)
       expect(holderOf(world, role)).toBe(holder)
-      world.work()
+      world.reconcile()
       world.pass(DECLINE_MS + 10_000)
       expect(holderOf(world, role)).toBeUndefined()
     })

@@ -4,7 +4,7 @@ import { agentSecretFrom } from '../../src/core/membership/secrets.ts'
 import type { Command, CommandAnswer } from '../../src/core/plan/commands.ts'
 import { defined } from '../defined.ts'
 import { type Actor, formed, planIn, runCommand, statusIn, type TestWorld } from './harness.ts'
-import { agentsOf, orderOf, running, serversOf, work, workUntil } from './k3s-harness.ts'
+import { agentsOf, orderOf, reconcile, reconcileUntil, running, serversOf } from './k3s-harness.ts'
 
 const runOnServer = (world: TestWorld, command: Command): CommandAnswer =>
   runCommand(world, defined(serversOf(world).find(({ isOn }) => isOn)), command)
@@ -27,7 +27,7 @@ describe('a token rotation', () => {
       expect(otherAgentSecret).not.toEqual(before.agentSecret)
       if (serversOf(world).includes(actor)) expect(secret).toEqual(before.secret)
     }
-    workUntil(world, () => moved().length > 0)
+    reconcileUntil(world, () => moved().length > 0)
     expect(moved()).toHaveLength(1)
     const { secret, agentSecret, otherSecret, renews } = orderOf(first(moved()))
     expect(renews).toBe(true)
@@ -36,7 +36,7 @@ describe('a token rotation', () => {
     // The agents' new secret must not be derivable from the servers' old secret.
     for (const generation of [0, 1])
       expect(agentSecret).not.toEqual(agentSecretFrom(before.secret ?? new Uint8Array(), generation))
-    workUntil(world, () => planIn(world.actor(0)).plan.rollout?.state === 'done')
+    reconcileUntil(world, () => planIn(world.actor(0)).plan.rollout?.state === 'done')
     world.pass(2_000)
     for (const actor of agentsOf(world)) {
       expect(orderOf(actor)).toMatchObject({ action: 'run', renews: true, secret: null })
@@ -112,8 +112,8 @@ describe('a token rotation', () => {
     const world = await running({ count: 1 })
     expect(rotate(world)).toMatchObject({ ok: false, hint: expect.stringContaining('--accept-downtime') })
     expect(rotate(world, true).ok).toBe(true)
-    workUntil(world, () => planIn(world.actor(0)).plan.rollout?.state === 'done')
-    work(world)
+    reconcileUntil(world, () => planIn(world.actor(0)).plan.rollout?.state === 'done')
+    reconcile(world)
     expect(statusIn(world, world.actor(0)).self.stage).toBe('ready')
   })
 
@@ -149,14 +149,14 @@ describe('a token rotation', () => {
     const problemMessage = () =>
       statusIn(world, world.actor(0)).problems.find(({ code }) => code === 'secrets.exposed')?.message
     const gone = first(serversOf(world).filter((server) => server !== world.actor(0)))
-    work(world)
+    reconcile(world)
     world.pass(5_000)
     expect(runOnServer(world, { verb: 'revoke', node: gone.id })).toMatchObject({ ok: true })
-    workUntil(world, () => problemMessage() !== undefined)
+    reconcileUntil(world, () => problemMessage() !== undefined)
     expect(problemMessage()).not.toContain('been rotated since')
-    workUntil(world, () => planIn(world.actor(0)).plan.act === null)
+    reconcileUntil(world, () => planIn(world.actor(0)).plan.act === null)
     expect(rotate(world, true).ok).toBe(true)
-    workUntil(world, () => problemMessage()?.includes('all tokens have been rotated since') === true)
+    reconcileUntil(world, () => problemMessage()?.includes('all tokens have been rotated since') === true)
     // The CA cannot be rotated, because it identifies the cluster in the plan.
     const { problems } = statusIn(world, world.actor(0))
     expect(problems.find(({ code }) => code === 'secrets.exposed')?.hint).not.toContain('rotate-ca')

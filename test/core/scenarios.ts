@@ -4,7 +4,7 @@ import { DEFAULT_POLICY } from '../../src/core/plan/os.ts'
 
 export interface TranscriptScenario {
   readonly name: string
-  readonly about: string
+  readonly description: string
   /** Names a scenario that starts the same way. The transcript omits the shared first lines, ignoring hashes. */
   readonly startsLike?: string
   readonly scenario: Scenario
@@ -13,15 +13,14 @@ export interface TranscriptScenario {
 export const scenarios: readonly TranscriptScenario[] = [
   {
     name: 'three-nodes-form',
-    about:
-      'Three machines are switched on together and become one cluster with a datastore of three members.',
+    description: 'Three machines start together and form one cluster with a datastore of three members.',
     scenario: { expect: 3, machines: machines(3) },
   },
   {
     name: 'the-candidate-dies',
-    about:
-      'Four machines. The candidate dies when its genesis is certified and nobody knows it yet. Another stands,' +
-      '\nhears from its promises what was accepted, and adopts it: the same genesis, in a higher term.',
+    description:
+      'Four machines bootstrap. The candidate crashes after its genesis is certified, before any other node knows.' +
+      '\nThe next candidate learns the accepted genesis from the promises, and adopts it in a higher term.',
     scenario: {
       seed: 77,
       expect: 4,
@@ -36,9 +35,9 @@ export const scenarios: readonly TranscriptScenario[] = [
   {
     name: 'the-leader-dies',
     startsLike: 'an-upgrade-completes',
-    about:
-      'Three servers and an agent. The leader loses power; the two that are left elect another of them, and the' +
-      '\nold leader comes back as itself and follows.',
+    description:
+      'The leader of three servers and an agent loses power. The other two servers elect a new leader. The old' +
+      '\nleader restarts with the same identity and becomes a follower.',
     scenario: {
       expect: 4,
       machines: machines(4),
@@ -50,8 +49,8 @@ export const scenarios: readonly TranscriptScenario[] = [
   },
   {
     name: 'a-fourth-node-joins',
-    about:
-      'Three machines have formed a cluster. A fourth comes later and is admitted as an agent, whatever it claims to be.',
+    description:
+      'A fourth machine joins a cluster of three. It is admitted as an agent, whatever hardware it claims.',
     scenario: {
       expect: 3,
       machines: [...machines(3), { startAt: 8_000, preference: 'prefer', cpus: 64, memoryMiB: 262_144 }],
@@ -62,8 +61,8 @@ export const scenarios: readonly TranscriptScenario[] = [
   {
     name: 'expect-values-differ',
     startsLike: 'a-fourth-node-joins',
-    about:
-      'Three machines have formed a cluster. A fourth is told to expect four: it refuses their genesis and says why.',
+    description:
+      'A machine with `expect: 4` finds a cluster of three. It rejects the genesis and reports the reason.',
     scenario: {
       expect: 3,
       machines: [...machines(3), { startAt: 8_000, expect: 4 }],
@@ -74,9 +73,9 @@ export const scenarios: readonly TranscriptScenario[] = [
   {
     name: 'a-dead-server-is-replaced',
     startsLike: 'an-upgrade-completes',
-    about:
-      'Three servers and an agent that may serve. One server dies for good; after its grace it is taken out of the' +
-      '\nvoters and of the plan, and the agent takes its place.',
+    description:
+      'One of three servers fails permanently. After the grace period, it is removed from the voters and from the' +
+      '\nplan, and an eligible agent replaces it.',
     scenario: {
       expect: 4,
       machines: machines(4),
@@ -89,9 +88,9 @@ export const scenarios: readonly TranscriptScenario[] = [
   {
     name: 'an-operator-recovers-the-quorum',
     startsLike: 'three-nodes-form',
-    about:
-      'Three servers, two of which are lost for good. The third does nothing by itself. An operator is shown what is left,' +
-      '\nand begins a new generation: it votes alone, and its datastore forgets the others and goes on with its own data.',
+    description:
+      'Two of three servers fail permanently, and the third waits. An operator reviews what remains and starts a' +
+      '\nnew cluster generation. The survivor becomes the only voter and datastore member, and keeps its data.',
     scenario: {
       expect: 3,
       machines: machines(3),
@@ -107,9 +106,9 @@ export const scenarios: readonly TranscriptScenario[] = [
   {
     name: 'a-revoked-node-stays-out',
     startsLike: 'an-upgrade-completes',
-    about:
-      'Three servers and an agent. An operator revokes one server on another: it is out at once, then votes no more, and' +
-      '\nthe agent takes its place. With a new disk and a new key it comes back, and waits for approval.',
+    description:
+      'An operator revokes one of three servers. It is blocked immediately and then loses its vote, and the agent' +
+      '\nreplaces it. The machine returns with a new disk and a new key, and waits for approval.',
     scenario: {
       expect: 4,
       machines: machines(4),
@@ -124,9 +123,9 @@ export const scenarios: readonly TranscriptScenario[] = [
   },
   {
     name: 'an-upgrade-completes',
-    about:
-      'Three servers and an agent that boot from slots. An operator upgrades them: each stages the image; the servers' +
-      '\nreboot one by one, each with the permit of a majority for every step, the leader last; then the agent.',
+    description:
+      'An operator upgrades three servers and an agent with A/B slots. Each machine stages the image. The servers' +
+      '\nreboot one at a time, the leader last, with a permit from a majority for every step. The agent follows.',
     scenario: {
       expect: 4,
       machines: machines(4),
@@ -139,9 +138,9 @@ export const scenarios: readonly TranscriptScenario[] = [
   {
     name: 'an-upgrade-halts',
     startsLike: 'an-upgrade-completes',
-    about:
-      'The same with an image that dies in its first boot: the first server falls back by itself, its result releases the' +
-      '\nlock, the rollout halts and says why, and nobody else reboots.',
+    description:
+      'An operator upgrades to an image that fails its first boot. The first server falls back automatically, and' +
+      '\nits result releases the lock. The rollout halts and reports the reason. No other machine reboots.',
     scenario: {
       expect: 4,
       machines: machines(4),
@@ -154,9 +153,9 @@ export const scenarios: readonly TranscriptScenario[] = [
   },
   {
     name: 'unapproved-nodes-stay-agents',
-    about:
-      'A cluster of one machine, with place for three. Three strangers with the token come, who would all serve:' +
-      '\ntwo are let in as agents, the third is told that it is full. The one voter stays the only one.',
+    description:
+      'Three unapproved machines with the token ask to be servers of a one-machine cluster that allows three nodes.' +
+      '\nTwo are admitted as agents, and the third is rejected because the cluster is full. No voter is added.',
     scenario: {
       expect: 1,
       machines: [{}, ...machines(3).map(() => ({ startAt: 8_000, preference: 'prefer', cpus: 64 }) as const)],

@@ -7,7 +7,7 @@ import { scenarios } from './scenarios.ts'
 
 async function transcriptOf(scenario: Scenario): Promise<string[]> {
   const lines: string[] = []
-  const trace = createTrace((line) => lines.push(line), { everything: false, hears: false })
+  const trace = createTrace((line) => lines.push(line), { everything: false, showsReceived: false })
   expect((await runSchedule(scheduleOf(scenario), trace)).violation).toBeNull()
   return lines
 }
@@ -17,7 +17,7 @@ const withoutHashes = (line: string): string => line.replace(/\b[\da-f]{8}\b/g, 
 describe('the messages that nodes exchange in a simulated scenario', () => {
   test.each(scenarios)(
     'match the stored transcript of the scenario named $name',
-    async ({ name, about, startsLike, scenario }) => {
+    async ({ name, description, startsLike, scenario }) => {
       const lines = await transcriptOf(scenario)
       const base = scenarios.find((other) => other.name === startsLike)
       if (base !== undefined) {
@@ -29,7 +29,9 @@ describe('the messages that nodes exchange in a simulated scenario', () => {
         })
         lines.splice(0, count, `(The first ${count} lines are also in ${base.name}.txt.)`)
       }
-      await expect(`${about}\n\n${lines.join('\n')}\n`).toMatchFileSnapshot(`../transcripts/${name}.txt`)
+      await expect(`${description}\n\n${lines.join('\n')}\n`).toMatchFileSnapshot(
+        `../transcripts/${name}.txt`,
+      )
     },
   )
 })

@@ -1,7 +1,7 @@
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
 import { describe, expect, it } from 'vitest'
-import { allPages, command, commandsIn, type DocCommand, filled } from '../../lab/manual/pages.ts'
+import { allPages, command, commandsIn, type DocCommand, fillPlaceholders } from '../../lab/manual/pages.ts'
 import { SCENARIO } from '../boot/end-to-end-script.ts'
 import { TESTED } from '../manual/script.ts'
 import { NOT_RUN } from './not-run.ts'
@@ -81,6 +81,6 @@ describe('extracting commands from Markdown', () => {
   it('throws if a test looks up a documented command by a prefix that matches no command or several commands', () => {
     expect(() => command('README.md', 'muster gone')).toThrow('README.md has 0 commands that begin with')
     expect(() => command('docs/machines.md', 'muster node')).toThrow(/has [1-9]\d* commands/)
-    expect(() => filled('muster logs MACHINE', { NODE: 'rack-1' })).toThrow('there is no NODE in')
+    expect(() => fillPlaceholders('muster logs MACHINE', { NODE: 'rack-1' })).toThrow('there is no NODE in')
   })
 })

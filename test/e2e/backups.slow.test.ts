@@ -109,11 +109,11 @@ describe('a cluster with an S3 backup bucket', () => {
     for (const host of hosts) {
       expect(await read(host, 'motto')).toBe('one token')
       expect(await read(host, 'later')).toBe('')
-      const aside = readdirSync(join(host.place.stateDirectory, 'etcd')).filter((name) =>
+      const aside = readdirSync(join(host.access.stateDirectory, 'etcd')).filter((name) =>
         name.includes('.aside-'),
       )
       expect(aside).toHaveLength(1)
-      expect(existsSync(join(host.place.stateDirectory, 'etcd', aside[0] ?? '', 'etcd/member/wal'))).toBe(
+      expect(existsSync(join(host.access.stateDirectory, 'etcd', aside[0] ?? '', 'etcd/member/wal'))).toBe(
         true,
       )
     }

@@ -14,7 +14,7 @@ afterAll(() => cluster?.lab.destroy())
 /** Copies the disk and also the machine UUID, because some boards have none and some hypervisors clone it. */
 function copyDisk(from: LabHost, to: LabHost): void {
   for (const part of ['disk', 'machine-id', 'product-uuid']) {
-    const place = (host: LabHost): string => join(host.place.stateDirectory, '../..', part)
+    const place = (host: LabHost): string => join(host.access.stateDirectory, '../..', part)
     rmSync(place(to), { recursive: true, force: true })
     cpSync(place(from), place(to), { recursive: true, verbatimSymlinks: true, preserveTimestamps: true })
   }

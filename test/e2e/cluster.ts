@@ -3,7 +3,7 @@
  * machine's state on timeout.
  */
 import { expect } from 'vitest'
-import { askText } from '../../lab/machines/api.ts'
+import { getText } from '../../lab/machines/api.ts'
 import { type ConfigurationOptions, configuration, newToken } from '../../lab/machines/configuration.ts'
 import type { LabHost } from '../../lab/machines/host.ts'
 import { keyValue } from '../../lab/machines/key-value.ts'
@@ -182,18 +182,18 @@ export function logged(host: LabHost, event: string): DaemonLogLine[] {
 }
 
 export async function historyOf(host: LabHost): Promise<readonly HistoryEntry[]> {
-  const text = await askText(host.place.socket(), '/v1/history')
+  const text = await getText(host.access.socket(), '/v1/history')
   return (JSON.parse(text) as { readonly history: readonly HistoryEntry[] }).history
 }
 
 /** Sums the running daemon's counter over all series that have these labels. */
-export async function counted(
+export async function counterTotal(
   host: LabHost,
   event: string,
   labels: Readonly<Record<string, string>> = {},
 ): Promise<number> {
   const name = `muster_${event.replaceAll(/[^a-z]+/g, '_')}_total`
-  const text = await askText(host.place.socket(), '/metrics')
+  const text = await getText(host.access.socket(), '/metrics')
   const wanted = Object.entries(labels).map(([label, value]) => `${label}="${value}"`)
   return text
     .split('\n')

@@ -26,7 +26,7 @@ afterEach(async () => {
   await page.stop()
 })
 
-const focused = () => browser.ask<string>('document.activeElement?.textContent ?? ""')
+const focused = () => browser.evaluate<string>('document.activeElement?.textContent ?? ""')
 /** Moves the focus to the element using only the keyboard. */
 const reach = async (name: string, times = 1) => {
   for (let found = 0; found < times; ) {
@@ -43,7 +43,7 @@ async function expectToFit(name: string): Promise<void> {
   ] as const) {
     await browser.resize(width, scheme)
     await eventually(async () =>
-      expect(await browser.ask('document.documentElement.scrollWidth')).toBeLessThanOrEqual(width),
+      expect(await browser.evaluate('document.documentElement.scrollWidth')).toBeLessThanOrEqual(width),
     )
     const directory = process.env.SCREENSHOTS
     if (directory) writeFileSync(`${directory}/${name}-${width}.png`, await browser.screenshot())
@@ -58,34 +58,34 @@ describe('muster dashboard in a browser', () => {
     daemon.healthNow = shopHealth(NOW)
     daemon.localVolumes = () => ({ ok: true, ...shopVolumes(NOW) })
     await browser.open(page.address())
-    await browser.see('s3://shop-backups/muster')
-    expect(await browser.ask('[...document.querySelectorAll("#apps a")].map((a) => a.href)')).toContain(
+    await browser.waitForText('s3://shop-backups/muster')
+    expect(await browser.evaluate('[...document.querySelectorAll("#apps a")].map((a) => a.href)')).toContain(
       'https://stock.shop.example/',
     )
     await expectToFit('dashboard')
     await browser.click('remove', '#machines')
-    await browser.see('allow-unchecked')
-    await browser.ask('document.querySelector("[name=allow-unchecked]").click()')
+    await browser.waitForText('allow-unchecked')
+    await browser.evaluate('document.querySelector("[name=allow-unchecked]").click()')
     await expectToFit('node-remove')
     await browser.click('Continue')
-    await browser.see(/^done$/m)
+    await browser.waitForText(/^done$/m)
     expect(daemon.orders).toMatchObject([{ command: { verb: 'remove' }, by: { allowUnchecked: true } }])
   })
 
   it('lets a user revoke a machine by keyboard with JavaScript disabled, and shows HTML in a machine name as plain text', async () => {
     await browser.withoutScripts()
     await browser.open(page.address())
-    await browser.see('Machines')
-    expect(await browser.ask('document.images.length')).toBe(0)
+    await browser.waitForText('Machines')
+    expect(await browser.evaluate('document.images.length')).toBe(0)
     await reach('actions', 2)
     await browser.press('Enter')
     await reach('revoke')
     await browser.press('Enter')
-    await browser.see(`${MARKUP} is banned permanently, and from now on`)
+    await browser.waitForText(`${MARKUP} is banned permanently, and from now on`)
     await reach('')
     await browser.type(`he wrote ${MARKUP}`)
     await browser.press('Enter')
-    await browser.see(/^done$/m)
+    await browser.waitForText(/^done$/m)
     expect(lab().daemon.orders).toMatchObject([
       { command: { verb: 'revoke', node: MARKUP }, by: { why: `he wrote ${MARKUP}` } },
     ])
@@ -93,23 +93,23 @@ describe('muster dashboard in a browser', () => {
 
   it('updates live without moving the keyboard focus', async () => {
     await browser.open(page.address())
-    await browser.see('Machines')
+    await browser.waitForText('Machines')
     await reach('actions')
     await browser.press('Enter')
     await reach('remove')
     lab().daemon.current = { ...readyStatus(), nodes: [node(0, { stage: 'leaving' }), node(1)] }
-    await browser.see('leaving')
+    await browser.waitForText('leaving')
     expect(await focused()).toBe('remove')
   })
 
   it.each([['light'], ['dark']] as const)('fits a phone screen in %s mode', async (scheme) => {
     await browser.resize(360, scheme)
     await browser.open(page.address())
-    await browser.see('Machines')
+    await browser.waitForText('Machines')
     await eventually(async () =>
-      expect(await browser.ask('document.documentElement.scrollWidth')).toBeLessThanOrEqual(360),
+      expect(await browser.evaluate('document.documentElement.scrollWidth')).toBeLessThanOrEqual(360),
     )
-    const [red = 0] = await browser.ask<number[]>(
+    const [red = 0] = await browser.evaluate<number[]>(
       'getComputedStyle(document.body).backgroundColor.match(/\\d+/g).map(Number)',
     )
     expect(red > 128).toBe(scheme === 'light')
@@ -117,10 +117,10 @@ describe('muster dashboard in a browser', () => {
 
   it('runs no command if another website submits an exact copy of a dashboard form', async () => {
     await browser.open(page.address())
-    await browser.see('Machines')
+    await browser.waitForText('Machines')
     await browser.click('remove', '#machines')
-    await browser.see('leaves the cluster permanently')
-    const form = await browser.ask<string>('document.querySelector("form").outerHTML')
+    await browser.waitForText('leaves the cluster permanently')
+    const form = await browser.evaluate<string>('document.querySelector("form").outerHTML')
     const home = new URL(page.address())
     const other = createServer((_, answer) => {
       const aimed = form.replace('action="', `action="${home.origin}`)
@@ -130,10 +130,10 @@ describe('muster dashboard in a browser', () => {
     try {
       for (const host of ['127.0.0.1', 'localhost']) {
         await browser.open(`http://${host}:${port}/`)
-        await browser.see('another site')
+        await browser.waitForText('another site')
         await browser.click('Continue')
-        await eventually(async () => expect(await browser.ask('location.origin')).toBe(home.origin))
-        await browser.see(/Not signed in|Forbidden/)
+        await eventually(async () => expect(await browser.evaluate('location.origin')).toBe(home.origin))
+        await browser.waitForText(/Not signed in|Forbidden/)
       }
     } finally {
       other.close()

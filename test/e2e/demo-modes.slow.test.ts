@@ -2,7 +2,7 @@ import { readFileSync } from 'node:fs'
 import { basename, join } from 'node:path'
 import { expect, it } from 'vitest'
 import { installK3s } from '../../lab/k3s/install.ts'
-import { ask } from '../../lab/machines/api.ts'
+import { getJson } from '../../lab/machines/api.ts'
 import { cleanStale } from '../../lab/machines/registry.ts'
 import { until } from '../../lab/machines/until.ts'
 import { ownArchitecture } from '../../src/host/distribution/kubernetes/program/elf.ts'
@@ -47,7 +47,7 @@ it('`npm run demo` with --keep leaves its cluster running after the command exit
     expect(await demo.ended, demo.output()).toBe(0)
     const { processes } = JSON.parse(readFileSync(join(directory, 'lab.json'), 'utf8'))
     const socket = `/proc/${processes[0].pid}/root/run/muster.sock`
-    expect(await ask(socket, '/v1/status')).toMatchObject({ self: { stage: 'ready' } })
+    expect(await getJson(socket, '/v1/status')).toMatchObject({ self: { stage: 'ready' } })
   } finally {
     // Clean up as --clean does.
     const own = basename(directory).replace('muster-lab-', '')

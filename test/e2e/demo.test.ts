@@ -4,7 +4,7 @@ import { existsSync } from 'node:fs'
 import { describe, expect, it } from 'vitest'
 import * as z from 'zod'
 import { parseOptions } from '../../lab/demo/options.ts'
-import { processesNaming } from '../../lab/machines/registry.ts'
+import { processesMatching } from '../../lab/machines/registry.ts'
 import { until } from '../../lab/machines/until.ts'
 import { UsageError } from '../../sim/campaign/flags.ts'
 import { directoryOf, start } from './demo.ts'
@@ -36,14 +36,14 @@ describe('`npm run demo` with --loopback', () => {
     expect(report.checks.map((check) => check.name)).toContain('a key written on one node is read on another')
     expect(report.notChecked.join()).toContain('WireGuard')
     expect(existsSync(directory)).toBe(false)
-    expect(processesNaming(directory)).toEqual([])
+    expect(processesMatching(directory)).toEqual([])
   })
 
   it('removes its files and stops its processes on SIGINT', async () => {
     const demo = start('--loopback', '--json')
     const directory = await until('the demo’s lab exists', () => directoryOf(demo.process.pid))
     await until('a datastore', () =>
-      processesNaming('--data-dir=').some((pid) => processesNaming(directory).includes(pid)),
+      processesMatching('--data-dir=').some((pid) => processesMatching(directory).includes(pid)),
     )
     // Simulate a child process of a daemon. Its arguments contain the lab's directory, but not a host's directory.
     spawn('tail', ['-f', `${directory}/muster.yaml`], { stdio: 'ignore' })
@@ -51,7 +51,7 @@ describe('`npm run demo` with --loopback', () => {
     expect(await demo.ended, demo.output()).toBe(130)
     expect(await demo.stdout).toBe('')
     expect(existsSync(directory)).toBe(false)
-    expect(processesNaming(directory)).toEqual([])
+    expect(processesMatching(directory)).toEqual([])
   })
 })
 

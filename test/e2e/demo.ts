@@ -11,8 +11,8 @@ const LABS = '/var/tmp'
 export const MODES = [
   { mode: ['--distribution', 'k3s'], shows: 'a key written on one node is read on another' },
   { mode: ['--rollout'], shows: 'rollout: no acknowledged write is lost' },
-  { mode: ['--nodes', '5', '--chaos'], shows: 'chaos: it comes back as itself' },
-  { mode: ['--rollout-bad'], shows: 'rollout: it halts' },
+  { mode: ['--nodes', '5', '--chaos'], shows: 'chaos: the old leader rejoins with the same identity' },
+  { mode: ['--rollout-bad'], shows: 'rollout: the upgrade halts' },
 ]
 
 interface Running {

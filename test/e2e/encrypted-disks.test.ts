@@ -22,7 +22,7 @@ let a: LabHost
 let b: LabHost
 let c: LabHost
 
-const onDisk = (host: LabHost, path: string): string => join(host.place.stateDirectory, '..', path)
+const onDisk = (host: LabHost, path: string): string => join(host.access.stateDirectory, '..', path)
 const soon = <T>(poll: () => Promise<T>) => expect.poll(poll, { timeout: TIMEOUT_MS, interval: 500 })
 const problemsOn = (host: LabHost) =>
   soon(async () =>

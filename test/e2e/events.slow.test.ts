@@ -44,7 +44,7 @@ interface WebhookEvent {
 
 function receivedEvents(): WebhookEvent[] {
   try {
-    const text = readFileSync(join(cluster.host(5).place.stateDirectory, '../told'), 'utf8')
+    const text = readFileSync(join(cluster.host(5).access.stateDirectory, '../told'), 'utf8')
     return text
       .trimEnd()
       .split('\n')

@@ -78,7 +78,7 @@ describe('the CLI', () => {
       for (const word of says) expect(stderr).toContain(word)
       expect(stderr).toContain('hint: ')
       expect(stderr + stdout).not.toContain(typo)
-      expect(existsSync(host.place.stateDirectory)).toBe(false)
+      expect(existsSync(host.access.stateDirectory)).toBe(false)
     },
   )
 
@@ -104,13 +104,13 @@ describe('the muster daemon', () => {
     const genesis = genesisOf(await untilReady([host]))
     const id = idOf(host)
     await host.stop()
-    const before = readFileSync(join(host.place.stateDirectory, 'state'))
+    const before = readFileSync(join(host.access.stateDirectory, 'state'))
     await sh(host, `mount --bind ${STATE_PATH} ${STATE_PATH} && mount -o remount,bind,ro ${STATE_PATH}`)
     const { exitCode, stderr } = await host.up()
     expect(exitCode, stderr).toBe(1)
     expect(stderr).toContain(STATE_PATH)
     expect(stderr).toMatch(/hint: mount that file system read-write/)
-    expect(readFileSync(join(host.place.stateDirectory, 'state'))).toEqual(before)
+    expect(readFileSync(join(host.access.stateDirectory, 'state'))).toEqual(before)
 
     await sh(host, `umount ${STATE_PATH}`)
     await host.startDaemon()
@@ -171,7 +171,7 @@ describe('the muster daemon', () => {
     const address = view.get(host.index)?.self.address ?? ''
     await keys.put(host, [address], 'kept', 'through the damage')
     await host.stop()
-    const directory = host.place.stateDirectory
+    const directory = host.access.stateDirectory
     const bytes = readFileSync(join(directory, 'state'))
     bytes.writeUInt8(bytes.readUInt8(100) ^ 1, 100)
     writeFileSync(join(directory, 'state'), bytes)
@@ -198,7 +198,7 @@ describe('the muster daemon', () => {
     await old.startDaemon()
     const genesis = genesisOf(await untilReady([old]))
     await cluster.lab.powerOff(old)
-    cpSync(old.place.stateDirectory, successor.place.stateDirectory, { recursive: true })
+    cpSync(old.access.stateDirectory, successor.access.stateDirectory, { recursive: true })
 
     await successor.startDaemon()
     const problem = await untilProblem(successor, 'state.other-machine')

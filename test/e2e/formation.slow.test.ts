@@ -5,7 +5,7 @@ import type { StatusDocument } from '../../src/core/status/status.ts'
 import {
   type Cluster,
   type ClusterOptions,
-  counted,
+  counterTotal,
   createCluster,
   expectBootstrappedOnce,
   genesisOf,
@@ -125,7 +125,7 @@ describe.concurrent('with five expected machines,', () => {
     await lab.cut(...sides)
     await startAll([host(2), host(5)])
     const candidacies = async (side: readonly LabHost[]): Promise<number> => {
-      const all = await Promise.all(side.map((each) => counted(each, 'founding.candidate')))
+      const all = await Promise.all(side.map((each) => counterTotal(each, 'founding.candidate')))
       return all.reduce((sum, count) => sum + count, 0)
     }
     for (const side of sides) await untilSeen(side, 'a candidate', async () => (await candidacies(side)) > 0)

@@ -90,7 +90,7 @@ describe('in a three-server cluster,', () => {
     )
     expect(ordered.exitCode, ordered.stderr).toBe(0)
     const ran = (host: LabHost): number => {
-      const file = join(host.place.stateDirectory, '../ran')
+      const file = join(host.access.stateDirectory, '../ran')
       return existsSync(file) ? readFileSync(file, 'utf8').split('\n').length - 1 : 0
     }
     const done: LabHost[] = []
@@ -131,14 +131,14 @@ describe('in a three-server cluster,', () => {
       ),
     )
     const lines = hosts.map((host) =>
-      readFileSync(join(host.place.stateDirectory, '../plain'), 'utf8').match(/\n/g),
+      readFileSync(join(host.access.stateDirectory, '../plain'), 'utf8').match(/\n/g),
     )
     expect(lines.map((found) => found?.length)).toEqual([1, 1, 1])
   })
 
   it('a guarded command with --all runs exactly once on each machine, even if a muster daemon restarts while the command runs', async () => {
     await untilFree()
-    const onDisk = (host: LabHost, name: string): string => join(host.place.stateDirectory, '..', name)
+    const onDisk = (host: LabHost, name: string): string => join(host.access.stateDirectory, '..', name)
     const script = `cd ${DISK_PATH}; echo >>begun; until [ -e go ]; do sleep 0.1; done`
     await succeeded(act(cluster.host(1), ['/bin/sh', '-c', script], '--all'))
     const first = await until(

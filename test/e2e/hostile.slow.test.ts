@@ -9,7 +9,7 @@ import { atLeast } from '../defined.ts'
 import {
   type Cluster,
   cachedProgram,
-  counted,
+  counterTotal,
   createCluster,
   genesisOf,
   historyOf,
@@ -101,7 +101,7 @@ describe('on a LAN with a malicious peer (valid network token) and an outsider (
       await untilSeen(founders, `${what} is refused`, () => founders.some((host) => wasRefused(host, what)))
     }
     for (const host of founders) {
-      expect(await counted(host, 'message.refused')).toBeGreaterThan(0)
+      expect(await counterTotal(host, 'message.refused')).toBeGreaterThan(0)
       const word = { from: expect.any(String), what: expect.any(String), why: expect.any(String) }
       for (const line of logged(host, 'message.refused')) expect(line).toMatchObject(word)
     }
@@ -110,7 +110,11 @@ describe('on a LAN with a malicious peer (valid network token) and an outsider (
   it('every member counts and logs invalid traffic, such as oversized or malformed frames', async () => {
     for (const host of founders) {
       for (const event of BROKEN) {
-        await untilSeen(founders, `${event} on ${host.name}`, async () => (await counted(host, event)) > 0)
+        await untilSeen(
+          founders,
+          `${event} on ${host.name}`,
+          async () => (await counterTotal(host, event)) > 0,
+        )
         expect(logged(host, event).length, event).toBeGreaterThan(0)
       }
     }
@@ -125,7 +129,11 @@ describe('on a LAN with a malicious peer (valid network token) and an outsider (
     expect(status.nodes.map((node) => node.id)).toEqual([status.self.id])
     expect(status.cluster).toMatchObject({ id: null, state: 'discovering' })
     for (const host of founders) {
-      await untilSeen(founders, 'it is counted', async () => (await counted(host, 'network.stranger')) > 0)
+      await untilSeen(
+        founders,
+        'it is counted',
+        async () => (await counterTotal(host, 'network.stranger')) > 0,
+      )
       expect(logged(host, 'network.stranger').map((line) => line.ip)).toContain(outsider.address)
       const nodes = (await statusOf(host)).nodes.map((node) => node.id)
       expect(nodes).not.toContain(status.self.id)
@@ -152,8 +160,8 @@ describe('on a LAN with a malicious peer (valid network token) and an outsider (
       expect(new Set(admitted).size).toBe(admitted.length)
     }
     for (const host of honest) {
-      const before = await counted(host, 'message.refused')
-      await untilSeen(honest, 'forgeries', async () => (await counted(host, 'message.refused')) > before)
+      const before = await counterTotal(host, 'message.refused')
+      await untilSeen(honest, 'forgeries', async () => (await counterTotal(host, 'message.refused')) > before)
     }
   })
 })

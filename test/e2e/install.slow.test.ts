@@ -3,7 +3,7 @@ import { readdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { execa } from 'execa'
 import { afterAll, beforeAll, expect, it } from 'vitest'
-import { beginToServe } from '../../lab/boot/install-lan.ts'
+import { startImageServer } from '../../lab/boot/install-lan.ts'
 import type { LabHost } from '../../lab/machines/host.ts'
 import { succeeded } from '../../lab/machines/host.ts'
 import { createLan, type Topology } from '../../lab/machines/network.ts'
@@ -60,7 +60,7 @@ async function askAsFirmware(
 const interfaceOf = async (host: LabHost): Promise<string> =>
   (await host.exec(['cat', '/sys/class/net/eth0/address'])).stdout
 
-const serve = (...more: readonly string[]) => beginToServe(laptop, image, '--interface', NIC, ...more)
+const serve = (...more: readonly string[]) => startImageServer(laptop, image, '--interface', NIC, ...more)
 const IS_SERVING = 'switch the machines on'
 
 it('`image serve --dhcp` offers a boot file to UEFI and BIOS network boot clients, and prints each machine’s progress until the machine is in the cluster', async () => {

@@ -8,10 +8,10 @@ it('machines behind symmetric IPv4 NATs connect directly over IPv6, while an IPv
 }) => {
   const [SERVER, ONE, OTHER, SIX_ALONE, FOUR_ALONE] = [1, 2, 3, 4, 5] as const
   const sites = await createSites([
-    { nat: null, six: 'too', machines: [SERVER] },
-    { nat: 'symmetric', six: 'too', machines: [ONE] },
-    { nat: 'symmetric', six: 'too', machines: [OTHER] },
-    { nat: 'symmetric', six: 'alone', machines: [SIX_ALONE] },
+    { nat: null, ipv6: 'too', machines: [SERVER] },
+    { nat: 'symmetric', ipv6: 'too', machines: [ONE] },
+    { nat: 'symmetric', ipv6: 'too', machines: [OTHER] },
+    { nat: 'symmetric', ipv6: 'alone', machines: [SIX_ALONE] },
     { nat: 'port-restricted', machines: [FOUR_ALONE] },
   ])
   const discovery = { peers: [sites.addressOf(SERVER), `[${sites.ipv6Of(SERVER)}]`] }

@@ -5,7 +5,7 @@ import { isReady, type LabView } from '../../lab/machines/view.ts'
 import type { StatusDocument } from '../../src/core/status/status.ts'
 import {
   type Cluster,
-  counted,
+  counterTotal,
   createCluster,
   genesisOf,
   historyOf,
@@ -65,7 +65,7 @@ describe('a nine-machine cluster with one configured peer address and no multica
     const view = await untilReady([...founders, late])
     expect(genesisOf(view)).toBe(genesisOf(formed))
     expect(view.get(late.index)?.self.role).toBe('agent')
-    expect(await counted(late, 'network.dht.lookup', { found: 'yes' })).toBeGreaterThan(0)
+    expect(await counterTotal(late, 'network.dht.lookup', { found: 'yes' })).toBeGreaterThan(0)
     for (const status of view.values()) {
       const servers = status.nodes.filter((node) => node.role === 'server').map((node) => node.id)
       const before = [...formed.values()]

@@ -39,7 +39,7 @@ interface Kill {
 async function killFor(event: string, hosts: readonly LabHost[]): Promise<Kill> {
   const host = await until(
     `a daemon logs ${event}`,
-    () => hosts.find((each) => readFileSync(each.place.logFile, 'utf8').includes(`"event":"${event}"`)),
+    () => hosts.find((each) => readFileSync(each.access.logFile, 'utf8').includes(`"event":"${event}"`)),
     {
       timeoutMs: TIMEOUT_MS,
       everyMs: 10,

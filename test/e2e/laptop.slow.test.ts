@@ -36,7 +36,7 @@ let members: readonly LabHost[]
 
 const type = (...words: string[]): Promise<ExecResult> =>
   cluster.host(4).muster(words, { env, timeoutMs: TIMEOUT_MS })
-const onDisk = (host: LabHost, path: string): string => join(host.place.stateDirectory, '..', path)
+const onDisk = (host: LabHost, path: string): string => join(host.access.stateDirectory, '..', path)
 
 async function boot(host: LabHost): Promise<void> {
   await makeImmutable(host, true)

@@ -63,7 +63,7 @@ describe('machines behind NAT routers', () => {
       await untilView(lab.hosts, 'a machine relays', (view) => relayIn(view) !== undefined),
     )
     if (relay === undefined) throw new Error('no machine relays')
-    await Promise.all([sites.forget(1), sites.readdress(2), lab.powerOff(relay)])
+    await Promise.all([sites.flushConntrack(1), sites.readdress(2), lab.powerOff(relay)])
     await expectProgress(direct, 'the direct conversation goes on')
     await expectProgress(relayed, 'the relayed conversation goes on')
     await lab.powerOn(relay)

@@ -73,7 +73,7 @@ describe('a member that relays mesh traffic for other machines', () => {
   })
 
   it('forwards packets of the mesh’s maximum size even if the underlying link has an MTU of only 1400', async () => {
-    await sites.narrow(OTHER, 1_400)
+    await sites.setMtu(OTHER, 1_400)
     await untilFull(cluster.host(ONE), cluster.host(OTHER))
     await untilFull(cluster.host(OTHER), cluster.host(ONE))
     await untilRelayed()

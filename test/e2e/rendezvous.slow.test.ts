@@ -52,7 +52,7 @@ async function startDiscoveryServer(host: LabHost, argv: readonly string[]): Pro
   const file = `${DISK_PATH}/addresses`
   const started = host.spawn(['sh', '-c', `exec "$@" > ${file}`, 'sh', ...argv])
   expect(started.pid).toBeDefined()
-  const outside = join(host.place.stateDirectory, '../addresses')
+  const outside = join(host.access.stateDirectory, '../addresses')
   const lines = await untilSeen([], 'an address of the rendezvous', () => {
     const text = existsSync(outside) ? readFileSync(outside, 'utf8') : ''
     return text.endsWith('\n') ? text.trim().split('\n') : null

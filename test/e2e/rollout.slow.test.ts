@@ -60,7 +60,7 @@ describe('a rollout of the operating system', () => {
     origin = await OriginServer.start(cluster.lab)
     downs = new Downtimes(isServer)
     watch = new StatusWatch(() => hosts, 200)
-    watch.onChange((change) => downs.saw(change))
+    watch.onChange((change) => downs.observe(change))
     machines = slotMachines({
       lab: cluster.lab,
       system: make('v1'),
@@ -98,8 +98,8 @@ describe('a rollout of the operating system', () => {
 
     expect(versions()).toEqual(hosts.map(() => 'v2'))
     // This does not count the leader, which the test powered off.
-    expect(downs.most.servers).toBe(1)
-    expect(downs.most.agents).toBeGreaterThan(0)
+    expect(downs.peak.servers).toBe(1)
+    expect(downs.peak.agents).toBeGreaterThan(0)
     expect(written.acknowledged).toBeGreaterThan(50)
     expect(await writer.lost(first())).toEqual([])
     const causes = (await historyOf(cluster.host(2))).map(({ cause }) => cause)
@@ -115,7 +115,7 @@ describe('a rollout of the operating system', () => {
     await rollBack('v2 loses the till')
     expect(await ended(2)).toBe('done')
     expect(versions()).toEqual(hosts.map(() => 'v1'))
-    expect(downs.most.servers).toBe(1)
+    expect(downs.peak.servers).toBe(1)
     await writer.stop()
     expect(await writer.lost(first())).toEqual([])
     const output = await cluster.host(1).muster(['rollout', 'status'])
@@ -151,7 +151,7 @@ describe('a rollout of the operating system', () => {
     await rollBack('v3 dies')
     expect(await ended(4)).toBe('done')
     expect(versions()).toEqual(hosts.map(() => 'v1'))
-    expect(downs.most.servers).toBe(1)
+    expect(downs.peak.servers).toBe(1)
     await writer.stop()
     expect(await writer.lost(first())).toEqual([])
   })

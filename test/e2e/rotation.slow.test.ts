@@ -13,7 +13,7 @@ afterEach(() => cluster.lab.destroy())
 
 /** Changes the machine ID and the product UUID, to simulate moving the disk to other hardware. */
 function changeHardwareIds(host: LabHost): void {
-  const home = join(host.place.stateDirectory, '../..')
+  const home = join(host.access.stateDirectory, '../..')
   for (const [file, id] of [
     ['machine-id', 'd'.repeat(31)],
     ['product-uuid', '4c4c4544-0042-3510-8052-b4c04f4e3'],

@@ -7,7 +7,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { base58btc } from 'multiformats/bases/base58'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
-import { askText } from '../../lab/machines/api.ts'
+import { getText } from '../../lab/machines/api.ts'
 import { configuration, newToken } from '../../lab/machines/configuration.ts'
 import type { LabHost } from '../../lab/machines/host.ts'
 import { createLab, type Lab } from '../../lab/machines/lab.ts'
@@ -55,7 +55,7 @@ function forbid(what: string, secret: Uint8Array): void {
 async function forbidKeysOf(host: LabHost): Promise<void> {
   const copy = mkdtempSync(join(tmpdir(), 'muster-secrets-'))
   try {
-    for (const file of ['state', 'identity']) cpSync(join(host.place.stateDirectory, file), join(copy, file))
+    for (const file of ['state', 'identity']) cpSync(join(host.access.stateDirectory, file), join(copy, file))
     const store = await openStateStore(copy, { version: LEVEL, parse: (value) => value })
     const identity = await loadOrCreateIdentity(store)
     await store.close()
@@ -115,7 +115,7 @@ describe('in a running cluster,', () => {
   it('no secret appears in any log', () => {
     for (const host of lab.hosts) {
       expectNothingIn(`the log of ${host.name}`, host.log())
-      const etcd = readFileSync(join(host.place.stateDirectory, 'etcd/etcd.log'), 'utf8')
+      const etcd = readFileSync(join(host.access.stateDirectory, 'etcd/etcd.log'), 'utf8')
       expectNothingIn(`etcd's log of ${host.name}`, etcd)
     }
   })
@@ -124,7 +124,7 @@ describe('in a running cluster,', () => {
     'no secret appears in the daemon’s response to GET %s',
     async (path) => {
       for (const host of lab.hosts) {
-        expectNothingIn(`${path} of ${host.name}`, await askText(host.place.socket(), path))
+        expectNothingIn(`${path} of ${host.name}`, await getText(host.access.socket(), path))
       }
     },
   )
@@ -146,7 +146,7 @@ describe('in a running cluster,', () => {
 
   it('secrets are stored only in files that no user but root can read', async () => {
     for (const host of lab.hosts) {
-      expect(statSync(host.place.stateDirectory).mode & 0o777).toBe(0o700)
+      expect(statSync(host.access.stateDirectory).mode & 0o777).toBe(0o700)
       for (const directory of [RUN_DIRECTORY, '/run/lab/disk/state']) {
         const { stdout } = await host.exec(['find', directory, '-type', 'f', '-perm', '/077'])
         const open = stdout.split('\n').filter((path) => path !== '')

@@ -194,5 +194,5 @@ it('a disaster recovery drill restores a volume backup made by muster 0.3.0 with
   expect(JSON.parse(got).backup.store).toBe('bucket')
   expect(await sh('cat old till/books')).toBe('monday\ntuesday')
   expect(await succeeds('save till')).toMatch(/consistent; on [ab]$/m)
-  expect(bucket.asked.filter((request) => !/^(GET|HEAD) /.test(request))).toEqual([])
+  expect(bucket.requests.filter((request) => !/^(GET|HEAD) /.test(request))).toEqual([])
 })

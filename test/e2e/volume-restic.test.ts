@@ -46,7 +46,7 @@ it('verifying a volume backup of 300 directories takes fewer than 50 S3 requests
   const { bucket, s3 } = await bucketWith(root)
   const repository = (await bucketStore({ ...s3, ...PACE }).find('key', CLAIM)) ?? expect.fail()
   await readBack(repository, 5, PACE)
-  expect(bucket.asked.length).toBeLessThan(50)
+  expect(bucket.requests.length).toBeLessThan(50)
 
   for (const [key, { bytes }] of bucket.objects) if (key.includes('/snapshots/')) bytes.fill(0)
   await expect(readBack(repository, 5, PACE)).rejects.toThrow(DamagedRepository)

@@ -34,7 +34,7 @@ const edited =
       chmodSync(join(root, name), mode)
     }
     return {
-      look: async () => read([file], { root }).warnings.filter(({ code }) => code !== lasting),
+      problems: async () => read([file], { root }).warnings.filter(({ code }) => code !== lasting),
       follow: (hint: string) => (typeof remedy === 'string' ? write(remedy) : remedy(hint, machine)),
     }
   }

@@ -351,11 +351,11 @@ describe('following the hint in `muster status`', () => {
   for (const [row, scenario] of Object.entries(SCENARIOS)) {
     const cause = row in CAUSES ? ` (${CAUSES[row]})` : ''
     it(`clears the problem ${row.replace('KIND', 'k3s')}${cause}`, { tags: tags[row] ?? [] }, async () => {
-      const { look, follow } = await scenario(machine)
-      const problem = (await look()).find(({ code }) => code === row.replace('KIND', 'k3s'))
+      const { problems, follow } = await scenario(machine)
+      const problem = (await problems()).find(({ code }) => code === row.replace('KIND', 'k3s'))
       expect(problem?.hint, 'it does not appear').toBeTruthy()
       await follow(problem?.hint ?? '')
-      expect(await look()).toEqual([])
+      expect(await problems()).toEqual([])
     })
   }
 })

@@ -40,7 +40,7 @@ export interface HintMachine {
 
 interface HintScenario {
   /** Returns the current problems. */
-  look(): Promise<readonly ReportedProblem[]>
+  problems(): Promise<readonly ReportedProblem[]>
   follow(hint: string): unknown
 }
 
@@ -124,7 +124,7 @@ const wrongProgram =
     const getting = { signal: new AbortController().signal, onProblem: () => undefined }
     const settings = { ...plainKubernetes(), version: VERSION, artefacts }
     return {
-      look: () => refusal(() => findProgram(settings, sources, getting)),
+      problems: () => refusal(() => findProgram(settings, sources, getting)),
       follow: () => put(root, 'usr/local/bin/k3s', script(VERSION)),
     }
   }
@@ -152,7 +152,7 @@ function installedK3s({ root, run }: HintMachine): HintScenario {
   put(root, 'var/lib/rancher/k3s/server/db/state.db', 'SQLite format 3')
   const preflightConfig = { ...PREFLIGHT_CONFIG, root }
   return {
-    look: async () =>
+    problems: async () =>
       (await runCheck('ports', preflightConfig)).filter(({ code }) => code === 'datastore.foreign-data'),
     follow: async (hint) => {
       await run(commandsIn(hint)[0] ?? '')
@@ -174,7 +174,7 @@ const dropIn =
   ({ root }: HintMachine): HintScenario => {
     const file = put(root, 'etc/rancher/k3s/config.yaml.d/own.yaml', text, 0o600)
     return {
-      look: () => refusal(() => checkDropIns(join(root, 'etc/rancher/k3s/config.yaml'))),
+      problems: () => refusal(() => checkDropIns(join(root, 'etc/rancher/k3s/config.yaml'))),
       follow: (hint) => {
         if (!/remove .* from|correct or remove the file/.test(hint)) throw new Error(hint)
         rmSync(file)
@@ -196,14 +196,14 @@ export const MACHINE_SCENARIOS: HintScenarios = {
   'KIND.unreadable-config': dropIn('token: [\n'),
   'k3s.no-mirrors': ({ root }) => {
     const file = put(root, 'etc/rancher/k3s/registries.yaml', 'configs: {}\n', 0o600)
-    const look = async () => [await mirrorsMissing(file)].filter((found) => found !== null)
-    return { look, follow: (hint) => writeFileSync(file, `${commandsIn(hint)[0]}\n`) }
+    const problems = async () => [await mirrorsMissing(file)].filter((found) => found !== null)
+    return { problems, follow: (hint) => writeFileSync(file, `${commandsIn(hint)[0]}\n`) }
   },
   'KIND.no-cgroups': (machine) => {
     put(machine.root, 'sys/fs/cgroup/cgroup.controllers', 'cpu pids\n')
-    const look = environmentCheck(machine, 'kernel')
+    const problems = environmentCheck(machine, 'kernel')
     return {
-      look,
+      problems,
       follow: () => put(machine.root, 'sys/fs/cgroup/cgroup.controllers', 'cpuset cpu memory pids\n'),
     }
   },
@@ -212,7 +212,7 @@ export const MACHINE_SCENARIOS: HintScenarios = {
     const order = { kind: 'k3s', role: 'server', genesis: digest('a1'.repeat(32)), epoch: 1, self }
     const hooks = { before: ['no-such-command'], after: [] }
     return {
-      look: () => refusal(() => runHooks('before', hooks, order as KubernetesOrder, join(root, 'state'))),
+      problems: () => refusal(() => runHooks('before', hooks, order as KubernetesOrder, join(root, 'state'))),
       follow: () => (hooks.before = ['true']),
     }
   },
@@ -222,45 +222,48 @@ export const MACHINE_SCENARIOS: HintScenarios = {
       .find((info) => info?.family === 'IPv4' && !info.internal)
     const settings = plainKubernetes()
     let args = [`--cluster-cidr=${own?.address}/30`]
-    const look = async () => {
+    const problems = async () => {
       const k3s = { ...settings, server: { ...settings.server, args } }
       return runCheck('ranges', { ...PREFLIGHT_CONFIG, cluster: { ...SETTINGS, k3s } })
     }
-    return { look, follow: (hint) => (args = [/--cluster-cidr=[\d./]+/.exec(hint)?.[0] ?? '']) }
+    return { problems, follow: (hint) => (args = [/--cluster-cidr=[\d./]+/.exec(hint)?.[0] ?? '']) }
   },
   'datastore.directory-unusable': ({ root }) => {
     const file = put(root, 'state', 'a file')
     const marker = { genesis: digest('a1'.repeat(32)), epoch: 1 }
     return {
-      look: () => refusal(() => writeMarker(join(file, 'marker.json'), marker)),
+      problems: () => refusal(() => writeMarker(join(file, 'marker.json'), marker)),
       follow: () => rmSync(file),
     }
   },
   'datastore.foreign-data': installedK3s,
   'datastore.no-etcd': ({ root, run }) => {
     const path = put(root, 'usr/bin/etcd', '#!/bin/sh\necho "etcd Version: 3.5.16"\n', 0o644)
-    return { look: () => refusal(() => etcdVersion(path)), follow: (hint) => run(commandsIn(hint)[0] ?? '') }
+    return {
+      problems: () => refusal(() => etcdVersion(path)),
+      follow: (hint) => run(commandsIn(hint)[0] ?? ''),
+    }
   },
   'datastore.etcd-version': ({ root }) => {
     const path = put(root, 'usr/bin/etcd', '#!/bin/sh\necho "etcd Version: 3.3.25"\n')
-    const look = () => refusal(() => etcdVersion(path))
-    return { look, follow: () => put(root, 'usr/bin/etcd', '#!/bin/sh\necho "etcd Version: 3.5.16"\n') }
+    const problems = () => refusal(() => etcdVersion(path))
+    return { problems, follow: () => put(root, 'usr/bin/etcd', '#!/bin/sh\necho "etcd Version: 3.5.16"\n') }
   },
   'clock.past': (machine) => {
     let now = Date.UTC(1970, 0, 1)
-    return { look: environmentCheck(machine, 'clock', () => now), follow: () => (now = Date.now()) }
+    return { problems: environmentCheck(machine, 'clock', () => now), follow: () => (now = Date.now()) }
   },
   'clock.unset': (machine) => {
     mkdirSync(join(machine.root, 'run/systemd/timesync'), { recursive: true })
     return {
-      look: environmentCheck(machine, 'clock'),
+      problems: environmentCheck(machine, 'clock'),
       follow: () => put(machine.root, 'run/systemd/timesync/synchronized', ''),
     }
   },
   'listen.port-taken': async (machine) => {
     const { server, port } = await listeningOn('127.0.0.1', machine)
     return {
-      look: async () => (await checkListenAddresses([`127.0.0.1:${port}`])).problems,
+      problems: async () => (await checkListenAddresses([`127.0.0.1:${port}`])).problems,
       follow: async (hint) => {
         const { stdout } = await execa('sh', ['-c', commandsIn(hint)[0] ?? ''])
         if (!stdout.includes(`pid=${process.pid},`))
@@ -273,7 +276,7 @@ export const MACHINE_SCENARIOS: HintScenarios = {
   'listen.failed': () => {
     let place = '203.0.113.9:7946'
     return {
-      look: async () => (await checkListenAddresses([place])).problems,
+      problems: async () => (await checkListenAddresses([place])).problems,
       follow: () => (place = '127.0.0.93:7946'),
     }
   },

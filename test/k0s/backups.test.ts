@@ -12,12 +12,12 @@ import { SHARED_PATH } from '../../lab/machines/lab-machine.ts'
 import { atLeast, defined } from '../defined.ts'
 import { historyOf, replaceMachines, startAll, statusOf, untilSeen } from '../e2e/cluster.ts'
 import {
+  CONFIG_MAPS_PATH,
   createConfigMap,
   createK0sCluster,
   expectConfigMaps,
   expectControllers,
   type K0sCluster,
-  NOTES,
   runMuster,
 } from './clusters.ts'
 import { itNeeds } from './tested-program.ts'
@@ -60,14 +60,16 @@ describe('three k0s servers and an agent', () => {
     await createConfigMap(controller, 'kept')
     await runMuster(controller, 'snapshot', 'save', 'last')
     copyFileSync(
-      join(controller.place.stateDirectory, 'backups/last.backup'),
+      join(controller.access.stateDirectory, 'backups/last.backup'),
       join(k0sCluster.cluster.lab.directory, 'shared/last.backup'),
     )
     await createConfigMap(controller, 'too-late')
     const after = await restore('last')
     await expectConfigMaps(after, 'kept')
     for (const host of after)
-      expect(await callAs(host, ADMINS.k0s, 'GET', `${NOTES}/too-late`)).toMatchObject({ status: 404 })
+      expect(await callAs(host, ADMINS.k0s, 'GET', `${CONFIG_MAPS_PATH}/too-late`)).toMatchObject({
+        status: 404,
+      })
   })
 
   itNeeds(

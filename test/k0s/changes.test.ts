@@ -11,7 +11,13 @@ import { historyOf, startAll, viewOf } from '../e2e/cluster.ts'
 import { expectRollingStop } from '../k3s/clusters.ts'
 import { K3sWriter } from '../k3s/machines.ts'
 import { downloadSettings, publishRelease, type Release } from '../k3s/releases.ts'
-import { createK0sCluster, expectControllers, type K0sCluster, NOTES, runMuster } from './clusters.ts'
+import {
+  CONFIG_MAPS_PATH,
+  createK0sCluster,
+  expectControllers,
+  type K0sCluster,
+  runMuster,
+} from './clusters.ts'
 import { VERSION } from './machines.ts'
 import { itNeeds, testedK0s } from './tested-program.ts'
 
@@ -87,7 +93,7 @@ describe('four machines that download k0s', () => {
         )
       await writer.untilWritten(writer.written + 20)
       const count = await writer.end()
-      const { text } = await callAs(by, ADMINS.k0s, 'GET', NOTES)
+      const { text } = await callAs(by, ADMINS.k0s, 'GET', CONFIG_MAPS_PATH)
       const names = new Set([...text.matchAll(/"name":"(life-\d+)"/g)].map(([, name]) => name))
       for (let number = 1; number <= count; number++) expect(names).toContain(`life-${number}`)
     },

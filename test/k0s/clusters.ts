@@ -16,7 +16,7 @@ import { agentArguments, testedK0s } from './tested-program.ts'
 
 /** The k0s binary for machines that do not download it. */
 const PROGRAM = testedK0s.binary ?? `${SHARED_PATH}/k0s`
-export const NOTES = '/api/v1/namespaces/default/configmaps'
+export const CONFIG_MAPS_PATH = '/api/v1/namespaces/default/configmaps'
 
 export interface K0sCluster {
   readonly cluster: Cluster
@@ -70,7 +70,7 @@ export const runMuster = (by: LabHost | undefined, ...words: string[]): Promise<
 
 export async function createConfigMap(by: LabHost | undefined, name: string): Promise<void> {
   if (by === undefined) throw new Error('there is no controller')
-  const { status, text } = await callAs(by, ADMINS.k0s, 'POST', NOTES, {
+  const { status, text } = await callAs(by, ADMINS.k0s, 'POST', CONFIG_MAPS_PATH, {
     metadata: { name },
     data: { said: name },
   })
@@ -80,6 +80,8 @@ export async function createConfigMap(by: LabHost | undefined, name: string): Pr
 export async function expectConfigMaps(by: readonly LabHost[], ...names: string[]): Promise<void> {
   for (const host of by) {
     for (const name of names)
-      expect(await callAs(host, ADMINS.k0s, 'GET', `${NOTES}/${name}`)).toMatchObject({ status: 200 })
+      expect(await callAs(host, ADMINS.k0s, 'GET', `${CONFIG_MAPS_PATH}/${name}`)).toMatchObject({
+        status: 200,
+      })
   }
 }

@@ -2,7 +2,7 @@
 import { join } from 'node:path'
 import { describe, expect } from 'vitest'
 import { OriginServer } from '../../lab/machines/origin.ts'
-import { type Answers, PollingClient } from '../../lab/machines/polling-client.ts'
+import { PollingClient, type PollingStats } from '../../lab/machines/polling-client.ts'
 import { until } from '../../lab/machines/until.ts'
 import { SLOTS_SETTINGS, slotMachines } from '../../lab/slots/slot-machines.ts'
 import { makeSystem } from '../../lab/slots/system-image.ts'
@@ -35,7 +35,7 @@ describe('three servers with a shared address', () => {
       for (const host of hosts) await machines.start(host)
       await serversOf(cluster, hosts)
       const client = await lab.addHost()
-      await using poller = new PollingClient(URL, (argv) => client.place.inside(argv))
+      await using poller = new PollingClient(URL, (argv) => client.access.inside(argv))
       /** Returns the servers' log lines about the address, and the client's failed requests. */
       const diagnostics = (): string => {
         const lines = hosts.flatMap((host) =>
@@ -49,14 +49,14 @@ describe('three servers with a shared address', () => {
       }
       const untilAvailable = (): Promise<unknown> =>
         until('the address answers', () => poller.consecutiveSuccesses >= STEADY, { timeoutMs: TIMEOUT_MS })
-      const printResult = (what: string, { asked, failed, longestGapMs }: Answers): void =>
+      const printResult = (what: string, { asked, failed, longestGapMs }: PollingStats): void =>
         console.log(`${what}: ${failed} of ${asked} requests failed, ${longestGapMs} ms without an answer`)
 
       await untilAvailable()
       const holderName = [...(await viewOf(hosts)).values()][0]?.cluster.address?.holder
       const holder = hosts.find(({ name }) => name === holderName)
       if (holder === undefined) throw new Error(`${holderName} is none of the servers`)
-      poller.begin()
+      poller.resetStats()
       await machines.cutPower(holder)
       await until('a request fails', () => poller.answers.failed > 0)
       await untilAvailable()
@@ -69,7 +69,7 @@ describe('three servers with a shared address', () => {
       const image = make('v2')
       const origin = await OriginServer.start(lab)
       const { url } = await origin.publish(image.path, 'v2.img')
-      poller.begin()
+      poller.resetStats()
       const args = ['upgrade', `${url}@sha256:${image.digest}`, '--named', 'v2', '--yes']
       const ordered = await server.host.muster(args, { timeoutMs: TIMEOUT_MS })
       expect(ordered.exitCode, ordered.stderr).toBe(0)

@@ -43,7 +43,7 @@ const STOCK = '/api/v1/namespaces/default/persistentvolumeclaims/stock'
 const TILL = '/apis/apps/v1/namespaces/default/deployments/till'
 
 export const WEB_PAGE = '<!DOCTYPE html>\n<html><body>Sign in</body></html>\n'
-export const sumOf = (text: string): string => createHash('sha256').update(text).digest('hex')
+export const sha256Of = (text: string): string => createHash('sha256').update(text).digest('hex')
 
 export function appChecks(of: () => AppCluster): void {
   const app = (...words: string[]): Promise<ExecResult> =>
@@ -188,7 +188,7 @@ export function appChecks(of: () => AppCluster): void {
       'http://muster/v1/manifests',
     ]
     await succeeded(server.exec(curl, { input: JSON.stringify({ name: 'page', text: WEB_PAGE }) }))
-    const item = `{name: page, url: "http://127.0.0.1:9/page.yaml", checksum: "${sumOf(WEB_PAGE)}"}`
+    const item = `{name: page, url: "http://127.0.0.1:9/page.yaml", checksum: "${sha256Of(WEB_PAGE)}"}`
     await succeeded(server.muster(['config', 'add', '--yes', 'distribution.manifests', item]))
     await untilProblem('page', 'it is not a manifest')
     await succeeded(app('remove', 'page', '--yes'))

@@ -4,7 +4,7 @@ import { join } from 'node:path'
 import { afterAll, beforeAll, expect, it } from 'vitest'
 import type { LabHost } from '../../lab/machines/host.ts'
 import { type Cluster, startAll, statusOf } from '../e2e/cluster.ts'
-import { claiming, localVolume, pod, workload } from '../host/observe/health/kubernetes.ts'
+import { localVolume, pod, specWithClaim, workload } from '../host/observe/health/kubernetes.ts'
 import { createK3sCluster, expectOneCluster } from './clusters.ts'
 import { callApi, TIMEOUT_MS } from './machines.ts'
 import { localClaim, SLEEPING_POD } from './objects.ts'
@@ -34,7 +34,7 @@ describeNeeds(['node'], 'an app whose volume is on the leader', () => {
   afterAll(() => cluster.lab.destroy())
 
   const reported = (): string[] => {
-    const path = join(cluster.host(4).place.stateDirectory, '../told')
+    const path = join(cluster.host(4).access.stateDirectory, '../told')
     const lines = existsSync(path) ? readFileSync(path, 'utf8').trimEnd().split('\n') : []
     return lines
       .map((line) => JSON.parse(line))
@@ -51,12 +51,12 @@ describeNeeds(['node'], 'an app whose volume is on the leader', () => {
     const isFake = testedK3s.has.includes('fake')
     const volume = localVolume('data', leader.name, 'default')
     const deployment = workload('till', 1, own)
-    Object.assign(deployment.spec.template.spec, SLEEPING_POD, claiming('data'))
+    Object.assign(deployment.spec.template.spec, SLEEPING_POD, specWithClaim('data'))
     await succeeds(other.muster(['config', 'set', 'volume_backups', 'never', '--yes']))
     await succeeds(leader.exec(['mkdir', '-p', volume.spec.local.path]))
     await cluster.lab.sync(leader)
     // The fake has no controllers, so the test creates the Deployment's pod.
-    const pods = isFake ? [pod('till', leader.name, { ...own, spec: claiming('data') })] : []
+    const pods = isFake ? [pod('till', leader.name, { ...own, spec: specWithClaim('data') })] : []
     for (const [path, body] of [
       ['/api/v1/persistentvolumes', volume],
       ['/api/v1/namespaces/default/persistentvolumeclaims', localClaim('data')],

@@ -34,7 +34,7 @@ describe('a k3s cluster that has lost all of its machines', () => {
     )
     await succeeded(server.host.muster(['snapshot', 'save', 'last'], { timeoutMs: TIMEOUT_MS }))
     copyFileSync(
-      join(server.host.place.stateDirectory, 'backups/last.backup'),
+      join(server.host.access.stateDirectory, 'backups/last.backup'),
       join(lab.directory, 'shared/last.backup'),
     )
 

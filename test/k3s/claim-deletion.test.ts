@@ -3,7 +3,7 @@ import { afterAll, beforeAll, expect, it } from 'vitest'
 import type { LabHost } from '../../lab/machines/host.ts'
 import { type Cluster, startAll, statusOf } from '../e2e/cluster.ts'
 import { localVolume } from '../host/observe/health/kubernetes.ts'
-import { map, sumOf } from './app-checks.ts'
+import { map, sha256Of } from './app-checks.ts'
 import { createK3sCluster, serversOf } from './clusters.ts'
 import { callApi, TIMEOUT_MS } from './machines.ts'
 import { localClaim } from './objects.ts'
@@ -76,7 +76,7 @@ describeNeeds(['node'], 'an app’s PersistentVolumeClaim', () => {
         ]),
       )
     await post('manifests', { name: 'menu', text: map('menu') })
-    await post('commands/manifest', { name: 'menu', file: { url: null, sha256: sumOf(map('menu')) } })
+    await post('commands/manifest', { name: 'menu', file: { url: null, sha256: sha256Of(map('menu')) } })
     await expect
       .poll(async () => (await statusOf(server)).problems, SOON)
       .toContainEqual(

@@ -121,7 +121,7 @@ export class DistributionNode<Machine extends Pick<K3sMachine, 'host' | 'read'> 
       drainTimeoutMs,
       serviceManager,
     }
-    const [file, ...args] = this.machine.host.place.inside([
+    const [file, ...args] = this.machine.host.access.inside([
       ...within,
       process.execPath,
       DAEMON,

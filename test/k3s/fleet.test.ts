@@ -12,7 +12,7 @@ import { configuration, newToken } from '../../lab/machines/configuration.ts'
 import type { LabHost } from '../../lab/machines/host.ts'
 import { createLab, type Lab, STATE_PATH } from '../../lab/machines/lab.ts'
 import { SHARED_PATH } from '../../lab/machines/lab-machine.ts'
-import { bringRelease, RELEASE_BEFORE, release } from '../../lab/machines/released.ts'
+import { installRelease, PREVIOUS_RELEASE, release } from '../../lab/machines/released.ts'
 import { addOffice, OFFICE_KEY, outputOf, REMOTE_SITE_CONFIG } from '../../lab/machines/remote-site.ts'
 import { createSites } from '../../lab/machines/sites.ts'
 import { SLOTS_SETTINGS, type SlotMachines, slotMachines } from '../../lab/slots/slot-machines.ts'
@@ -103,8 +103,8 @@ beforeAll(async () => {
   lab.share('real.yaml', stringify({ muster: { distribution: REAL_SETTINGS } }))
   await installK3s(join(shared, 'k3s'), { version: FIRST_VERSION, timeScale: 0.5 })
   if (REAL) await supplyAddOns({ ...lab, hosts: [shop(1)] }, testedK3s.images ?? '')
-  const previous = await release(RELEASE_BEFORE)
-  shop(2).install(bringRelease(lab, previous))
+  const previous = await release(PREVIOUS_RELEASE)
+  shop(2).install(installRelease(lab, previous))
   rmSync(previous.directory, { recursive: true })
   office = await addOffice(lab)
   const operators = [await outputOf(office.muster(['operator', 'new', OFFICE_KEY]))]

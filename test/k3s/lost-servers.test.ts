@@ -171,7 +171,7 @@ describeNeeds(['node'], 'in a k3s cluster with three servers and one agent,', ()
     const serverWithoutState = server(1)
     const before = await statusOf(serverWithoutState)
     await cluster.lab.powerOff(serverWithoutState)
-    renameSync(serverWithoutState.place.stateDirectory, `${serverWithoutState.place.stateDirectory}.lost`)
+    renameSync(serverWithoutState.access.stateDirectory, `${serverWithoutState.access.stateDirectory}.lost`)
     await powerOnAndStart(serverWithoutState)
     servers = await expectOneCluster(cluster, hosts, 3)
     const after = await statusOf(serverWithoutState)
@@ -184,8 +184,8 @@ describeNeeds(['node'], 'in a k3s cluster with three servers and one agent,', ()
     'the machines report datastore.orphan instead of bootstrapping again if they all lose muster’s state directory',
     async () => {
       await Promise.all(hosts.map((host) => cluster.lab.powerOff(host)))
-      const kept = (host: LabHost): string => `${host.place.stateDirectory}.kept`
-      for (const host of hosts) renameSync(host.place.stateDirectory, kept(host))
+      const kept = (host: LabHost): string => `${host.access.stateDirectory}.kept`
+      for (const host of hosts) renameSync(host.access.stateDirectory, kept(host))
       await powerOnAndStart(...hosts)
       const view = await untilProblems(hosts, 'datastore.orphan', 'founding.datastore-found')
       for (const { cluster: seen, self, problems } of view.values()) {
@@ -198,8 +198,8 @@ describeNeeds(['node'], 'in a k3s cluster with three servers and one agent,', ()
       for (const host of hosts) expect(await machineOf(cluster, host).pids()).toEqual([])
       await Promise.all(hosts.map((host) => cluster.lab.powerOff(host)))
       for (const host of hosts) {
-        renameSync(host.place.stateDirectory, `${host.place.stateDirectory}.empty`)
-        renameSync(kept(host), host.place.stateDirectory)
+        renameSync(host.access.stateDirectory, `${host.access.stateDirectory}.empty`)
+        renameSync(kept(host), host.access.stateDirectory)
       }
       await powerOnAndStart(...hosts)
       await expectOneCluster(cluster, hosts, 3)

@@ -246,7 +246,7 @@ export async function callApi(
 /** Returns the PIDs of a Node.js script on a lab machine, in the test's PID namespace. */
 export async function scriptPids(host: LabHost, name: string): Promise<number[]> {
   const { stdout } = await host.exec(['pgrep', '--full', name])
-  const pids = host.place.outer(new Set(stdout.split('\n').filter(Boolean).map(Number)))
+  const pids = host.access.outer(new Set(stdout.split('\n').filter(Boolean).map(Number)))
   return pids.filter((pid) => readTextOrNull(`/proc/${pid}/cmdline`)?.startsWith(`${process.execPath}\0`))
 }
 
@@ -259,7 +259,7 @@ export class K3sWriter {
   static start(host: LabHost, prefix: string, servers: readonly string[], kubeconfig: string): K3sWriter {
     const env = [`KUBE_SERVERS=${servers.join(',')}`, `KUBECONFIG=${kubeconfig}`]
     const argv = ['env', ...env, process.execPath, CLIENT, 'write', prefix]
-    const [file, ...args] = host.place.inside(argv)
+    const [file, ...args] = host.access.inside(argv)
     return new K3sWriter(spawn(file, args, { stdio: ['ignore', 'pipe', 'inherit'] }), host)
   }
 

@@ -29,7 +29,7 @@ const shop = (version: number): string =>
   ).join('---\n')
 
 /** The initial settings. Each machine's configuration file keeps this first version of the manifest. */
-export const FIRST_DAY = { manifests: [{ name: 'shop', content: shop(1) }] }
+export const INITIAL_SETTINGS = { manifests: [{ name: 'shop', content: shop(1) }] }
 
 /** Polls only once per second, because each poll starts processes on the machines. */
 const pollUntil = <T>(what: string, poll: () => Promise<T>) =>

@@ -2,14 +2,14 @@ import { afterAll, beforeAll } from 'vitest'
 import { startAll } from '../e2e/cluster.ts'
 import { createK3sCluster, serversOf } from './clusters.ts'
 import { callApi } from './machines.ts'
-import { FIRST_DAY, type ManifestCluster, manifestChecks } from './manifest-checks.ts'
+import { INITIAL_SETTINGS, type ManifestCluster, manifestChecks } from './manifest-checks.ts'
 import { testedK3s } from './tested-program.ts'
 
 let manifestCluster: ManifestCluster
 
 beforeAll(async () => {
   const count = testedK3s.has.includes('node') ? 4 : 3
-  const cluster = await createK3sCluster({ name: 'k3s-manifests', hosts: count, settings: FIRST_DAY })
+  const cluster = await createK3sCluster({ name: 'k3s-manifests', hosts: count, settings: INITIAL_SETTINGS })
   const { hosts } = cluster.lab
   manifestCluster = {
     kind: 'k3s',

@@ -35,7 +35,7 @@ describe('three servers whose OS images contain k3s', () => {
       const machines = slotMachines({
         lab,
         system: make('v1'),
-        bring: async (disk, version) => {
+        installFiles: async (disk, version) => {
           await RELEASES[version === 'v1' ? 'first' : 'minor'].install(join(disk, 'k3s'))
         },
       })

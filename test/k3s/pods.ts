@@ -111,12 +111,12 @@ export function itConnectsPods(setup: PodTestSetup): void {
 
   it('start from container images that muster downloaded as an archive', async () => {
     for (const name of [...webPods(), ...(setup.dnsAddress === null ? [] : ['names'])])
-      await pods.looks(`${name} runs`, () => pods.addressOf(name))
+      await pods.waitFor(`${name} runs`, () => pods.addressOf(name))
   })
 
   it('support kubectl logs and exec', async () => {
     for (const name of webPods()) {
-      await pods.looks(
+      await pods.waitFor(
         `${name} has logged its name`,
         async () => (await pods.logs(name)).stdout.trim() === name,
       )
@@ -127,7 +127,7 @@ export function itConnectsPods(setup: PodTestSetup): void {
   it('reach each other by pod IP address', async () => {
     for (const from of webPods())
       for (const to of webPods())
-        await pods.looks(
+        await pods.waitFor(
           `${from} has an answer of ${to}`,
           async () => (await get(from, (await pods.addressOf(to)) ?? '')) === to,
         )

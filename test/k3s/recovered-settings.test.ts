@@ -26,7 +26,7 @@ itNeeds(
     await lost.untilStatus('the rollout is done', ({ rollout }) => rollout?.state === 'done', TIMEOUT_MS)
     await muster(lost, 'snapshot save last')
     copyFileSync(
-      join(lost.place.stateDirectory, 'backups/last.backup'),
+      join(lost.access.stateDirectory, 'backups/last.backup'),
       join(lab.directory, 'shared/last.backup'),
     )
     await lab.powerOff(lost)

@@ -91,7 +91,7 @@ describe('restoring a datastore backup', () => {
       await first().until('there is a claim', async () => (await claim()) !== null)
       uid = await claim()
       await muster('snapshot', 'save', 'last')
-      copyFileSync(join(cluster.host(1).place.stateDirectory, 'backups/last.backup'), shared('last.backup'))
+      copyFileSync(join(cluster.host(1).access.stateDirectory, 'backups/last.backup'), shared('last.backup'))
 
       await replaceMachines(cluster.lab, hosts)
       await startAll(hosts)

@@ -23,7 +23,7 @@ import { UpgradeSite } from './upgrade-site.ts'
 
 const ADDRESS = '10.77.0.100'
 /** How long a serving check must keep failing. Checks also fail briefly after a good image boots. */
-export const LASTING_MS = 15_000
+export const SUSTAINED_FAILURE_MS = 15_000
 export const NO_CONTAINERS = /the pod check fails: .*\/bin\/false/
 
 export const daemonSet = (name: string, path: string): string => `apiVersion: apps/v1
@@ -107,7 +107,7 @@ export function useSite(servers: number, spare: number, { hasOwnCni = false } = 
     cluster.lab.boostCpu(client)
     await site.useRouter(client)
     const script = join(import.meta.dirname, '../../lab/bench/apps/client.ts')
-    const [file, ...args] = client.place.inside([process.execPath, script, ADDRESS, 'shop'])
+    const [file, ...args] = client.access.inside([process.execPath, script, ADDRESS, 'shop'])
     createInterface(spawn(file, args).stdout).on('line', (line) => requests.push(JSON.parse(line)))
   })
   beforeEach(async ({ task }) => {

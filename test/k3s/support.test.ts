@@ -70,17 +70,17 @@ describeNeeds(['node'], 'with a k3s server and an agent,', () => {
     for (const host of lab.hosts) {
       const copy = join(scratch, host.name)
       for (const file of ['state', 'identity'])
-        cpSync(join(host.place.stateDirectory, file), join(copy, file))
+        cpSync(join(host.access.stateDirectory, file), join(copy, file))
       const store = await openStateStore(copy, { version: LEVEL, parse: (value) => value })
       const identity = await loadOrCreateIdentity(store)
       await store.close()
       forbid(`the identity of ${host.name}`, identity.privateKeyProtobuf.reveal())
       forbid(`the WireGuard key of ${host.name}`, identity.wireguard.privateKey.reveal())
-      const tokens = readdirSync(join(host.place.stateDirectory, 'k3s')).filter((name) =>
+      const tokens = readdirSync(join(host.access.stateDirectory, 'k3s')).filter((name) =>
         name.endsWith('-token'),
       )
       for (const name of tokens) {
-        const text = readFileSync(join(host.place.stateDirectory, 'k3s', name), 'utf8').trim()
+        const text = readFileSync(join(host.access.stateDirectory, 'k3s', name), 'utf8').trim()
         secrets.set(`${name} of ${host.name}`, text.split(':').at(-1) ?? '')
       }
     }
@@ -103,7 +103,7 @@ describeNeeds(['node'], 'with a k3s server and an agent,', () => {
       expect(known.length).toBeGreaterThan(15)
       const lines = known.map((secret) => `level=info msg="it is ${secret}, they say"`)
       const text = [...lines, readFileSync(key, 'utf8').trimEnd(), 'the last line', ''].join('\n')
-      appendFileSync(join(host.place.stateDirectory, 'k3s/k3s.log'), text)
+      appendFileSync(join(host.access.stateDirectory, 'k3s/k3s.log'), text)
     }
   })
   afterAll(async () => {
@@ -134,7 +134,7 @@ describeNeeds(['node'], 'with a k3s server and an agent,', () => {
     const follower = agent.spawn(['sh', '-c', command])
     const seen = async (): Promise<string> => (await agent.exec(['cat', file])).stdout
     await untilSeen([server, agent], 'the last line', async () => (await seen()).includes('the last line'))
-    appendFileSync(join(server.place.stateDirectory, 'k3s/k3s.log'), 'something new\n')
+    appendFileSync(join(server.access.stateDirectory, 'k3s/k3s.log'), 'something new\n')
     await untilSeen([server, agent], 'a new line', async () => (await seen()).includes('something new'))
     follower.kill()
   })
@@ -145,7 +145,7 @@ describeNeeds(['node'], 'with a k3s server and an agent,', () => {
       0,
       'wrote /run/lab/disk/archive.tar.gz with the diagnostics of 2 machines',
     ])
-    const archive = readFileSync(join(agent.place.stateDirectory, '../archive.tar.gz'))
+    const archive = readFileSync(join(agent.access.stateDirectory, '../archive.tar.gz'))
     const entries = await unpackTar(gunzipSync(archive))
     const files = new Map(
       entries.map(({ header, data }) => [

@@ -5,7 +5,7 @@
 import { execFileSync } from 'node:child_process'
 import { constants } from 'node:fs'
 import { describe, it, type TestContext } from 'vitest'
-import { WITHOUT_PARTS, withoutKubelet } from '../../lab/k3s/without-kubelet.ts'
+import { DISABLE_ADD_ONS, withoutKubelet } from '../../lab/k3s/without-kubelet.ts'
 import { fileIn } from '../../lab/machines/real-program.ts'
 import { releasesWith } from '../../src/core/kubernetes/releases.ts'
 import { leaveOut } from '../left-out.ts'
@@ -101,7 +101,7 @@ export function testedProgram(
   return { binary, next, nextMinor, images, has: more, ...argumentsWithoutKubelet(binary) }
 }
 
-export const testedK3s = testedProgram(process.env, 'K3S', withoutKubelet, [WITHOUT_PARTS])
+export const testedK3s = testedProgram(process.env, 'K3S', withoutKubelet, [DISABLE_ADD_ONS])
 
 type ConditionalTest = (
   needs: readonly Capability[],

@@ -30,7 +30,7 @@ export class UpgradeSite {
     this.machines = slotMachines({
       lab: cluster.lab,
       system: this.#makeImage('v1'),
-      bring: async (disk, version, host) => {
+      installFiles: async (disk, version, host) => {
         if (this.dropsBaseline) rmSync(join(disk, 'state/serving-baseline.json'), { force: true })
         await this.#addDefaultRoute(host)
         await applyDefect(host, version)

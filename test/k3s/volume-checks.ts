@@ -1,6 +1,6 @@
 /** Helpers for the volume tests. */
 import { expect } from 'vitest'
-import { askText } from '../../lab/machines/api.ts'
+import { getText } from '../../lab/machines/api.ts'
 import type { LabHost } from '../../lab/machines/host.ts'
 import { type ListedVolume, listingSchema } from '../../src/features/volumes/core/listing.ts'
 import { TIMEOUT_MS } from './machines.ts'
@@ -15,7 +15,7 @@ export async function succeeds(running: ReturnType<LabHost['exec']>): Promise<st
 
 export async function listedOn(server: LabHost, claim: string): Promise<ListedVolume> {
   const { volumes } = listingSchema.parse(
-    JSON.parse(await askText(server.place.socket(), '/v1/volumes/local?brief=1')),
+    JSON.parse(await getText(server.access.socket(), '/v1/volumes/local?brief=1')),
   )
   return volumes.find((one) => one.claim === claim) ?? expect.fail(`${claim} is not listed`)
 }

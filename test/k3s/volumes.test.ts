@@ -5,7 +5,7 @@
 import { cpSync, existsSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import { afterAll, beforeAll, expect, it } from 'vitest'
-import { askText } from '../../lab/machines/api.ts'
+import { getText } from '../../lab/machines/api.ts'
 import type { LabHost } from '../../lab/machines/host.ts'
 import { DISK_PATH, SHARED_PATH } from '../../lab/machines/lab-machine.ts'
 import { recordName } from '../../src/features/volumes/kubernetes/records.ts'
@@ -192,10 +192,10 @@ describeNeeds(['node', 'rotation'], 'a volume on an agent', () => {
     const record = JSON.parse(stored.data.record)
     record.backup.at -= 2 * 3_600_000
     await callApi(server, 'PATCH', RECORD, { body: { data: { record: JSON.stringify(record) } } })
-    const metrics = () => askText(server.place.socket(), '/metrics')
+    const metrics = () => getText(server.access.socket(), '/metrics')
     await expect.poll(metrics, SOON).toContain('muster_volumes_late 1')
     await expect
-      .poll(() => askText(server.place.socket(), '/v1/notices'), SOON)
+      .poll(() => getText(server.access.socket(), '/v1/notices'), SOON)
       .toContain('default/till is overdue')
     await muster('volume save till')
     expect(await metrics()).toContain('muster_volumes_late 0')
@@ -261,7 +261,7 @@ describeNeeds(['node', 'rotation'], 'a volume on an agent', () => {
     await expect.poll(() => muster('status'), SOON).toMatch(/off site with app +1 of 1 volumes/)
     await muster('snapshot save last')
     await sh(server, `cp -a /var/lib/usb ${DISK_PATH}`)
-    cpSync(join(server.place.stateDirectory, '../usb'), join(cluster.lab.directory, 'shared/usb'), {
+    cpSync(join(server.access.stateDirectory, '../usb'), join(cluster.lab.directory, 'shared/usb'), {
       recursive: true,
     })
     await Promise.all([server, agent].map((host) => cluster.lab.powerOff(host)))
@@ -272,7 +272,7 @@ describeNeeds(['node', 'rotation'], 'a volume on an agent', () => {
     expect(await preview()).toMatch(
       /default\/till: .+ old .+ consistent, from node-\d of the lost cluster \w{8}, in \/var\/lib\/usb/,
     )
-    expect(existsSync(join(server.place.stateDirectory, 'backups/not-recovered.json'))).toBe(false)
+    expect(existsSync(join(server.access.stateDirectory, 'backups/not-recovered.json'))).toBe(false)
     await sh(server, 'mv /var/lib/usb /var/lib/unplugged')
     await muster(`snapshot restore ${FOLDER}/last.backup --yes`)
     await expect.poll(problems, SOON).toEqual(['volume.not-restored.default/till'])

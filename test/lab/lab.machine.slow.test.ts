@@ -8,7 +8,7 @@ import { outputOf } from '../../lab/machines/host.ts'
 import { createLab, type Lab } from '../../lab/machines/lab.ts'
 import { DISK_PATH, SHARED_PATH } from '../../lab/machines/lab-machine.ts'
 import type { MusterProgram } from '../../lab/machines/program.ts'
-import { cleanStale, processesNaming } from '../../lab/machines/registry.ts'
+import { cleanStale, processesMatching } from '../../lab/machines/registry.ts'
 import { until } from '../../lab/machines/until.ts'
 
 /** A placeholder for muster that only waits for SIGTERM. */
@@ -158,7 +158,7 @@ describe('the test lab of simulated machines', () => {
     await second?.startDaemon()
     await other.destroy()
     expect(existsSync(other.directory)).toBe(false)
-    expect(processesNaming(other.directory)).toEqual([])
+    expect(processesMatching(other.directory)).toEqual([])
     expect(readFileSync('/proc/self/mountinfo', 'utf8')).not.toContain(other.directory)
   })
 
@@ -177,10 +177,10 @@ describe('the test lab of simulated machines', () => {
     const directory = await new Promise<string>((resolve) => {
       owner.stdout.once('data', (chunk: Buffer) => resolve(chunk.toString().trim()))
     })
-    expect(processesNaming(directory).length).toBeGreaterThan(1)
+    expect(processesMatching(directory).length).toBeGreaterThan(1)
     expect(cleanStale('orphan')).toEqual([])
     owner.kill('SIGKILL')
-    await until('its machines are gone', () => processesNaming(directory).length === 0)
+    await until('its machines are gone', () => processesMatching(directory).length === 0)
     expect(cleanStale('orphan')).toEqual([directory])
     expect(existsSync(directory)).toBe(false)
   })

@@ -34,7 +34,7 @@ function narrate(...polls: readonly (readonly [LabHost, StatusDocument | null])[
   const narrator = new Narrator(stream)
   const last = new Map<LabHost, StatusDocument | null>()
   for (const [i, [host, after]] of polls.entries()) {
-    narrator.tell({ host, before: last.get(host) ?? null, after, atMs: i * 1_000 })
+    narrator.reportChange({ host, before: last.get(host) ?? null, after, atMs: i * 1_000 })
     last.set(host, after)
   }
   return String(stream.read() ?? '')

@@ -60,7 +60,7 @@ it('a clean shutdown of a simulated test machine keeps data that was not yet syn
 
 it('the power cut simulation protects the host by refusing to shut down any file system outside the test machine’s own loop device', async () => {
   // Use a directory on another lab machine's disk, so that a broken guard cannot harm the host.
-  const notMounted = join(neighbour.place.stateDirectory, '../not-mounted')
+  const notMounted = join(neighbour.access.stateDirectory, '../not-mounted')
   mkdirSync(notMounted)
   await expect(new Disk(notMounted).stop()).rejects.toThrow('is not on the loop device')
   expect(await sh(neighbour, 'echo works > /etc/d && sync /etc/d && cat /etc/d')).toBe('works')

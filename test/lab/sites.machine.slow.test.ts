@@ -182,7 +182,7 @@ describe('the test lab’s simulated multi-site network', () => {
     await until('it listens', async () => (await host(1).exec(['ss', '-ltn'])).stdout.includes(':7001'))
     host(3).spawn([process.execPath, '-e', script])
     await until('bytes arrive', async () => (await received()) > 3)
-    await sites.forget(1)
+    await sites.flushConntrack(1)
     const before = await received()
     // A working connection would have delivered more data by now.
     await probe(3)

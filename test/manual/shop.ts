@@ -6,7 +6,7 @@ import { createLab, type Lab } from '../../lab/machines/lab.ts'
 import { OriginServer } from '../../lab/machines/origin.ts'
 import { until } from '../../lab/machines/until.ts'
 import { DebianMachine, type Screen } from '../../lab/manual/debian-machine.ts'
-import { type DocCommand, filled } from '../../lab/manual/pages.ts'
+import { type DocCommand, fillPlaceholders } from '../../lab/manual/pages.ts'
 import type { StatusDocument } from '../../src/core/status/status.ts'
 import { TIMEOUT_MS } from '../k3s/machines.ts'
 
@@ -28,7 +28,7 @@ export interface Variation {
 export class Shop {
   readonly laptop: DebianMachine
   readonly racks: readonly [DebianMachine, DebianMachine, DebianMachine, DebianMachine]
-  readonly typed = new Set<DocCommand>()
+  readonly commandsRun = new Set<DocCommand>()
   readonly #lab: Lab
   readonly #begun = performance.now()
 
@@ -94,7 +94,7 @@ export class Shop {
     if (first === undefined) throw new Error('the block is empty')
     const text = ['set -e', ...block.map((command) => command.text)].join('\n')
     const screen = await this.typeAsRoot(machine, { ...first, text })
-    for (const command of block) this.typed.add(command)
+    for (const command of block) this.commandsRun.add(command)
     return screen
   }
 
@@ -154,10 +154,10 @@ export class Shop {
     { fill = {}, isCutOff = false }: Variation,
     isRoot: boolean,
   ): Promise<string> {
-    const line = filled(command.text, fill)
+    const line = fillPlaceholders(command.text, fill)
     const prompt = `${machine.name}${isRoot ? '#' : '$'} ${line}`
     const { text, exitCode }: Screen = await machine.type(line, { isRoot, timeoutMs: TIMEOUT_MS })
-    this.typed.add(command)
+    this.commandsRun.add(command)
     this.note(`${prompt}\n${text}`.trim())
     const shown = `${command.page}:${command.line}\n${prompt}\n${text}\n`
     expect(text, shown).not.toContain(BUG)

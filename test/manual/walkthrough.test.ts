@@ -10,7 +10,7 @@ import { installMissing } from '../../lab/machines/packages.ts'
 import { fileIn } from '../../lab/machines/real-program.ts'
 import { until } from '../../lab/machines/until.ts'
 import { type DebianMachine, HOME } from '../../lab/manual/debian-machine.ts'
-import { type DocCommand, filled, shownOutput } from '../../lab/manual/pages.ts'
+import { type DocCommand, fillPlaceholders, shownOutput } from '../../lab/manual/pages.ts'
 import { atLeast } from '../defined.ts'
 import { TIMEOUT_MS } from '../k3s/machines.ts'
 import { itNeeds, testedK3s } from '../k3s/tested-program.ts'
@@ -74,7 +74,7 @@ async function buildPackage(command: string): Promise<string> {
 }
 
 async function install(machine: DebianMachine, token: string): Promise<void> {
-  machine.write('my-cluster.yaml', filled(FILES.tokenOnly, { 'muster1…': token }))
+  machine.write('my-cluster.yaml', fillPlaceholders(FILES.tokenOnly, { 'muster1…': token }))
   machine.receive(debianPackage, basename(debianPackage))
   await typeAll(machine, BLOCKS.install)
 }
@@ -331,7 +331,9 @@ it('a user who follows the manual can update the OS packages of all machines, an
 
 it('a user who follows the manual restarts muster with a changed configuration file, without restarting k3s', async () => {
   const starts = await k3sStarts()
-  const added = [FILES.backupFolder, FILES.remote].map((file) => filled(file, { 'muster:\n': '' })).join('')
+  const added = [FILES.backupFolder, FILES.remote]
+    .map((file) => fillPlaceholders(file, { 'muster:\n': '' }))
+    .join('')
   for (const rack of expected.servers) {
     await shop.shell(rack, `mkdir -p ${BACKUP_FOLDER} && cat >>/etc/muster/muster.yaml`, added)
     await shop.typeAsRoot(rack, COMMANDS.restartMuster)
@@ -473,5 +475,5 @@ it('the manual’s end-to-end test runs every documented command that is listed 
     ...(RUNS_PODS ? [] : [askApp]),
     ...(releases.next === null ? [upgrade, pause, showRollout, resume] : []),
   ]
-  expect(new Set(TESTED.filter((command) => !shop.typed.has(command)))).toEqual(new Set(leftOut))
+  expect(new Set(TESTED.filter((command) => !shop.commandsRun.has(command)))).toEqual(new Set(leftOut))
 })

@@ -5,7 +5,7 @@ import { afterAll, beforeAll, expect, it } from 'vitest'
 import { EXAMPLE_APP, RESOLVER_PATH, supplyAddOns, WITH_ADD_ONS } from '../../lab/k3s/with-add-ons.ts'
 import { DISK_PATH, SHARED_PATH } from '../../lab/machines/lab-machine.ts'
 import { findProgram } from '../../lab/machines/program.ts'
-import { command, filled, shownFile } from '../../lab/manual/pages.ts'
+import { command, fillPlaceholders, shownFile } from '../../lab/manual/pages.ts'
 import { type Cluster, createCluster, startAll } from '../e2e/cluster.ts'
 import { serversOf } from '../k3s/clusters.ts'
 import { TIMEOUT_MS } from '../k3s/machines.ts'
@@ -16,7 +16,7 @@ const PAGE = 'docs/apps.md'
 const MUSTER = 'muster --cluster shop-12'
 const POLL = { timeout: TIMEOUT_MS, interval: 3_000 }
 /** The example app, which logs its password and crashes if the password is wrong. */
-const SHOP = filled(EXAMPLE_APP, {
+const SHOP = fillPlaceholders(EXAMPLE_APP, {
   'replicas: 3': 'replicas: 1',
   'trap exit': 'echo "password $DB_PASSWORD"; [ $DB_PASSWORD = right ] || exit 1; trap exit',
   '- name: web\n': `- name: web\n${shownFile(PAGE, 'secretKeyRef').replace(/^(?=.)/gm, ' '.repeat(10))}`,
@@ -67,7 +67,7 @@ describeNeeds(['containerd', 'images'], 'with an app on a real k3s cluster,', ()
     const [pod = ''] = /^shop-\S+/m.exec(await laptop(kubectl('get pods'))) ?? []
     await expect.poll(() => laptop(kubectl('logs deploy')), POLL).toContain('password wrong')
     await expect
-      .poll(() => laptop(filled(kubectl('logs POD'), { POD: pod })), POLL)
+      .poll(() => laptop(fillPlaceholders(kubectl('logs POD'), { POD: pod })), POLL)
       .toContain('password wrong')
   })
 

@@ -175,7 +175,7 @@ spec:
     await expect.poll(() => muster('status'), SOON).toMatch(/off site with app +1 of 1 volumes/)
     await muster('snapshot save last')
     await sh(`cp -a /var/lib/usb ${DISK_PATH}`)
-    cpSync(join(server.place.stateDirectory, '../usb'), join(cluster.lab.directory, 'shared/usb'), {
+    cpSync(join(server.access.stateDirectory, '../usb'), join(cluster.lab.directory, 'shared/usb'), {
       recursive: true,
     })
     await cluster.lab.powerOff(server)

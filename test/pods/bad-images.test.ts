@@ -1,7 +1,7 @@
 /** Rolls out defective changes to three real k3s servers while a client sends requests to the shared address. */
 import { expect, it } from 'vitest'
 import { applyDefect, DROPPED_TRAFFIC } from '../../lab/slots/defects.ts'
-import { LASTING_MS, longestGapMs, NO_CONTAINERS, site, useSite } from '../k3s/serving-site.ts'
+import { longestGapMs, NO_CONTAINERS, SUSTAINED_FAILURE_MS, site, useSite } from '../k3s/serving-site.ts'
 import { describeNeeds } from '../k3s/tested-program.ts'
 
 describeNeeds(['containerd', 'images'], 'three k3s servers that run apps', () => {
@@ -16,18 +16,18 @@ describeNeeds(['containerd', 'images'], 'three k3s servers that run apps', () =>
     ['cannot start containers', 'no-containers', NO_CONTAINERS],
   ])('roll back an OS upgrade on the first machine if the new image %s', async (_, version, failure) => {
     await site.upgrade(version)
-    await site.expectFallback(version, failure, LASTING_MS)
+    await site.expectFallback(version, failure, SUSTAINED_FAILURE_MS)
     expect(longestGapMs()).toBeLessThan(15_000)
   })
 
   it('report each network defect of a new OS image in turn, and roll the image back if its CA certificates are also missing', async () => {
     await site.upgrade('several')
     for (const [index, { failure }] of DROPPED_TRAFFIC.entries()) {
-      await site.untilFailing('several', failure, LASTING_MS)
+      await site.untilFailing('several', failure, SUSTAINED_FAILURE_MS)
       const upgraded = site.hosts.find(({ name }) => site.rebooted.has(name))
       await upgraded?.exec(['nft', `delete rule inet defect c handle ${index + 2}`])
     }
-    await site.expectFallback('several', /the system check fails: .*CA certificates/, LASTING_MS)
+    await site.expectFallback('several', /the system check fails: .*CA certificates/, SUSTAINED_FAILURE_MS)
   })
 
   it('roll back an OS image that does not boot', async () => {

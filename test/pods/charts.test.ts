@@ -12,7 +12,7 @@ import type { ExecResult, LabHost } from '../../lab/machines/host.ts'
 import { createLab, type Lab, STATE_PATH } from '../../lab/machines/lab.ts'
 import { DISK_PATH, SHARED_PATH } from '../../lab/machines/lab-machine.ts'
 import { fileIn } from '../../lab/machines/real-program.ts'
-import { bringRelease, LEVEL_16_RELEASE, release } from '../../lab/machines/released.ts'
+import { installRelease, LEVEL_16_RELEASE, release } from '../../lab/machines/released.ts'
 import { eventually, outputOf, TIMEOUT_MS } from '../../lab/recovery/site.ts'
 import { cachedProgram } from '../e2e/cluster.ts'
 import { describeNeeds, testedK3s } from '../k3s/tested-program.ts'
@@ -309,7 +309,7 @@ else
       const previous = await release(LEVEL_16_RELEASE)
       onTestFinished(() => rmSync(previous.directory, { recursive: true }))
       await server.stop()
-      server.install(bringRelease(lab, previous))
+      server.install(installRelease(lab, previous))
       await start('second.yaml')
       server.install(await cachedProgram())
       await expect.poll(() => outputOf(muster('app list')), SOON).toMatch(/till +applied/)

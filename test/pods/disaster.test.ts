@@ -6,9 +6,9 @@ import {
   cutEachServer,
   drill,
   loseAllMachines,
-  openShop,
   recover,
   restoreInPlace,
+  setUpFirstCluster,
 } from '../../lab/recovery/steps.ts'
 import { cachedProgram } from '../e2e/cluster.ts'
 import { describeNeeds } from '../k3s/tested-program.ts'
@@ -28,7 +28,7 @@ else
     })
     afterAll(() => site?.lab.destroy())
 
-    it('the cluster saves its backups to an S3 bucket', () => openShop(site))
+    it('the cluster saves its backups to an S3 bucket', () => setUpFirstCluster(site))
     it('a test recovery on separate machines does not affect the running cluster’s shared address or backups', () =>
       drill(site))
     it('after the loss of all machines, three replacement machines with new names report that the cluster can be recovered', () =>

@@ -57,7 +57,7 @@ describeNeeds(['containerd', 'images'], 'three servers with little CPU, memory a
     await readyStatus(first, 3)
     await kubectl(first, 'apply -f -', EXAMPLE_APP)
     const script = join(import.meta.dirname, '../../lab/bench/apps/client.ts')
-    const [file, ...args] = site.client.place.inside([process.execPath, script, ADDRESS, 'shop'])
+    const [file, ...args] = site.client.access.inside([process.execPath, script, ADDRESS, 'shop'])
     createInterface(spawn(file, args).stdout).on('line', (line) => requests.push(JSON.parse(line)))
     const isSettled = async (): Promise<boolean> => {
       const listed = await pods()

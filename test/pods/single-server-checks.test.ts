@@ -5,9 +5,9 @@ import {
   daemonSet,
   eventually,
   kubectl,
-  LASTING_MS,
   lastPasses,
   NO_CONTAINERS,
+  SUSTAINED_FAILURE_MS,
   site,
   untilServing,
   useSite,
@@ -59,7 +59,7 @@ describeNeeds(['containerd', 'images'], 'a single-server cluster', () => {
     await site.untilFailing('no-containers', NO_CONTAINERS, 0)
     await site.machines.cutPower(site.cluster.host(1))
     await site.machines.restorePower(site.cluster.host(1))
-    await site.expectFallback('no-containers', NO_CONTAINERS, LASTING_MS)
+    await site.expectFallback('no-containers', NO_CONTAINERS, SUSTAINED_FAILURE_MS)
     await untilServing()
     expect(await kubectl('get pods -A')).not.toContain('muster-check')
   })
@@ -67,7 +67,11 @@ describeNeeds(['containerd', 'images'], 'a single-server cluster', () => {
   it('rolls back an OS image that drops forwarded packets, even if the serving checks have no pre-upgrade results to compare with', async () => {
     site.dropsBaseline = true
     await site.upgrade('forward-drop', '--accept-downtime')
-    await site.expectFallback('forward-drop', /the (dns|ingress) check fails.*is unknown/, LASTING_MS)
+    await site.expectFallback(
+      'forward-drop',
+      /the (dns|ingress) check fails.*is unknown/,
+      SUSTAINED_FAILURE_MS,
+    )
   })
 
   it('accepts a working OS image even if an app is broken and no pre-upgrade health check results exist', async () => {

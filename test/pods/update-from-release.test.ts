@@ -7,7 +7,7 @@ import { afterAll, beforeAll, expect, it, vi } from 'vitest'
 import type { LabHost } from '../../lab/machines/host.ts'
 import { STATE_PATH } from '../../lab/machines/lab.ts'
 import { SHARED_PATH } from '../../lab/machines/lab-machine.ts'
-import { bringRelease, RELEASE_BEFORE, release } from '../../lab/machines/released.ts'
+import { installRelease, PREVIOUS_RELEASE, release } from '../../lab/machines/released.ts'
 import {
   ADDRESS,
   createRecoverySite,
@@ -23,7 +23,7 @@ import {
   kubectlOf,
   muster,
   page,
-  tillOf,
+  tillVolume,
   untilAnswering,
 } from '../../lab/recovery/steps.ts'
 import { LEVEL } from '../../src/core/base/levels.ts'
@@ -63,8 +63,8 @@ else
       site = await createRecoverySite(await cachedProgram(), programs, (line) =>
         process.stderr.write(`${line}\n`),
       )
-      const released = await release(RELEASE_BEFORE)
-      const previous = bringRelease(site.lab, released)
+      const released = await release(PREVIOUS_RELEASE)
+      const previous = installRelease(site.lab, released)
       rmSync(released.directory, { recursive: true })
       for (const host of site.servers) host.install(previous)
       await installApps(site)
@@ -110,7 +110,8 @@ else
       expect(await muster(site, 'snapshot save after-the-update')).toContain(BUCKET)
       await muster(site, 'volume save till')
       await vi.waitFor(
-        async () => expect(await tillOf(site)).toMatchObject({ offSite: { place: BUCKET }, problems: [] }),
+        async () =>
+          expect(await tillVolume(site)).toMatchObject({ offSite: { place: BUCKET }, problems: [] }),
         SOON,
       )
     })
@@ -120,7 +121,7 @@ else
       const requests = site.requests.filter(
         (request) => request.site === 'shop' && request.at >= updateBeganAt,
       )
-      site.say(
+      site.log(
         `${requests.length} requests, the slowest in ${Math.max(...requests.map(({ tookMs }) => tookMs))} ms`,
       )
       expect(requests.filter(({ failure }) => failure !== null)).toEqual([])

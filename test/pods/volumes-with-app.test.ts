@@ -8,7 +8,7 @@ import { basename, dirname } from 'node:path'
 import { afterAll, beforeAll, expect, it } from 'vitest'
 import { stringify } from 'yaml'
 import { EXAMPLE_APP, supplyAddOns, WITH_ADD_ONS } from '../../lab/k3s/with-add-ons.ts'
-import { askText } from '../../lab/machines/api.ts'
+import { getText } from '../../lab/machines/api.ts'
 import type { LabHost } from '../../lab/machines/host.ts'
 import { DISK_PATH, SHARED_PATH } from '../../lab/machines/lab-machine.ts'
 import { installMissing } from '../../lab/machines/packages.ts'
@@ -318,7 +318,7 @@ function scenario(): void {
   })
 
   it('muster reports a missing off-site volume backup during an S3 outage, and uploads the backup after the outage', async () => {
-    const events = () => askText(server.place.socket(), '/v1/notices')
+    const events = () => getText(server.access.socket(), '/v1/notices')
     await expect.poll(events, SOON).toContain('lacks the newest backup of')
     await sh(s3Host, 'nft delete table ip cut')
     expect((await tryMuster('volume save till')).stderr).toContain('almost empty')

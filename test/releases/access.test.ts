@@ -1,6 +1,6 @@
 import { rmSync } from 'node:fs'
 import { expect, it, onTestFinished } from 'vitest'
-import { bringRelease, LEVEL_16_RELEASE, release } from '../../lab/machines/released.ts'
+import { installRelease, LEVEL_16_RELEASE, release } from '../../lab/machines/released.ts'
 import { createCluster, startAll, untilReady } from '../e2e/cluster.ts'
 import { succeeds } from '../k3s/volume-checks.ts'
 
@@ -10,7 +10,7 @@ it('remote commands such as `muster kubectl` and `muster forward` exit with 1 an
   const cluster = await createCluster({ name: 'old-access', hosts: 2, expect: 1, more: { remote: {} } })
   onTestFinished(() => cluster.lab.destroy())
   const server = cluster.host(1)
-  server.install(bringRelease(cluster.lab, old))
+  server.install(installRelease(cluster.lab, old))
   await startAll([server])
   await untilReady([server])
   const muster = (line: string) =>

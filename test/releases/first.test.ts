@@ -1,7 +1,7 @@
 import { rmSync } from 'node:fs'
 import { afterAll, beforeAll, expect, it } from 'vitest'
 import type { LabHost } from '../../lab/machines/host.ts'
-import { bringRelease, FIRST_RELEASE, type Released, release } from '../../lab/machines/released.ts'
+import { FIRST_RELEASE, installRelease, type Released, release } from '../../lab/machines/released.ts'
 import type { LabView } from '../../lab/machines/view.ts'
 import { atLeast } from '../defined.ts'
 import {
@@ -36,7 +36,7 @@ it('a cluster formed by muster’s first release keeps its ID and etcd data when
 }) => {
   const { lab } = await createCluster({ name: 'first', hosts: 3, distribution: 'etcd' })
   onTestFinished(() => lab.destroy())
-  const [hosts, first] = [lab.hosts, bringRelease(lab, released)]
+  const [hosts, first] = [lab.hosts, installRelease(lab, released)]
   const [one, ...others] = atLeast(1, hosts)
   for (const host of hosts) host.install(first)
   await startAll(hosts)
@@ -67,7 +67,7 @@ it('a machine that discovers a cluster of an incompatible muster release does no
   // lab's 2 s are too short on a busy computer.
   const { lab } = await createCluster({ name: 'beside', hosts: 3, expect: 1, more: { settle: undefined } })
   onTestFinished(() => lab.destroy())
-  const first = bringRelease(lab, released)
+  const first = installRelease(lab, released)
   const [old, next, late] = atLeast(3, lab.hosts)
   old.install(first)
   late.install(first)

@@ -5,7 +5,7 @@ import { afterAll, beforeAll, expect, it } from 'vitest'
 import type { ExecResult, LabHost } from '../../lab/machines/host.ts'
 import { succeeded } from '../../lab/machines/host.ts'
 import { SHARED_PATH } from '../../lab/machines/lab-machine.ts'
-import { bringRelease, LEVEL_15_RELEASE, type Released, release } from '../../lab/machines/released.ts'
+import { installRelease, LEVEL_15_RELEASE, type Released, release } from '../../lab/machines/released.ts'
 import { SLOTS_SETTINGS, type SlotMachines, slotMachines } from '../../lab/slots/slot-machines.ts'
 import { makeSystem } from '../../lab/slots/system-image.ts'
 import {
@@ -40,7 +40,7 @@ beforeAll(async () => {
   })
   const { lab } = cluster
   members = lab.hosts.slice(0, 3)
-  cluster.host(1).install(bringRelease(lab, released))
+  cluster.host(1).install(installRelease(lab, released))
   makeSystem(join(lab.directory, 'shared/v2.img'), { version: 'v2', diesOn: [] }, 9 * 2 ** 20)
   machines = slotMachines({
     lab,

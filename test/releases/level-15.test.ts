@@ -4,7 +4,7 @@ import { join } from 'node:path'
 import { expect, it } from 'vitest'
 import type { LabHost } from '../../lab/machines/host.ts'
 import { succeeded } from '../../lab/machines/host.ts'
-import { bringRelease, LEVEL_15_RELEASE, release } from '../../lab/machines/released.ts'
+import { installRelease, LEVEL_15_RELEASE, release } from '../../lab/machines/released.ts'
 import {
   cachedProgram,
   genesisOf,
@@ -43,7 +43,7 @@ it('a cluster that was updated from muster 0.2.0 and raised to format level 16 r
   onTestFinished(() => cluster.lab.destroy())
   const hosts = cluster.lab.hosts.slice(0, 2)
   const late = cluster.host(3)
-  const [before, current] = [bringRelease(cluster.lab, released), await cachedProgram()]
+  const [before, current] = [installRelease(cluster.lab, released), await cachedProgram()]
   const update = async (host: LabHost): Promise<void> => {
     await host.stop()
     host.install(current)
@@ -86,7 +86,7 @@ it('a cluster that was updated from muster 0.2.0 and raised to format level 16 r
   expect(startsOfK3s()).toEqual(starts)
 
   await agent.stop()
-  const { stateDirectory } = agent.place
+  const { stateDirectory } = agent.access
   const stored = () => [readdirSync(stateDirectory), readFileSync(join(stateDirectory, 'state'))]
   const storedBefore = stored()
   const downgraded = await agent.up({ timeoutMs: TIMEOUT_MS })

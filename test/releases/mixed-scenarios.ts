@@ -4,12 +4,12 @@ import { afterAll, beforeAll, expect, it } from 'vitest'
 import type { LabHost } from '../../lab/machines/host.ts'
 import { OriginServer } from '../../lab/machines/origin.ts'
 import type { MusterProgram } from '../../lab/machines/program.ts'
-import { bringRelease, type Released, release } from '../../lab/machines/released.ts'
+import { installRelease, type Released, release } from '../../lab/machines/released.ts'
 import { until } from '../../lab/machines/until.ts'
 import {
   type Cluster,
   cachedProgram,
-  counted,
+  counterTotal,
   createCluster,
   expectServes,
   genesisOf,
@@ -25,7 +25,7 @@ import { k3sBinary } from '../k3s/releases.ts'
 import { testedK3s } from '../k3s/tested-program.ts'
 
 export async function expectNoneRefused(hosts: readonly LabHost[]): Promise<void> {
-  for (const host of hosts) expect(await counted(host, 'message.refused'), host.name).toBe(0)
+  for (const host of hosts) expect(await counterTotal(host, 'message.refused'), host.name).toBe(0)
 }
 
 /** Returns `distribution:` settings with one manifest, a ConfigMap that contains the motto. */
@@ -65,7 +65,7 @@ export function testMixedCluster(commit: string, level: number): void {
     const { lab } = await createCluster({ name: 'mixed', hosts: 3, distribution: 'etcd' })
     onTestFinished(() => lab.destroy())
     const { hosts } = lab
-    const [before, current] = [bringRelease(lab, released), await cachedProgram()]
+    const [before, current] = [installRelease(lab, released), await cachedProgram()]
     for (const host of hosts) host.install(before)
     await startAll(hosts)
     const genesis = genesisOf(await untilReady(hosts))
@@ -97,7 +97,7 @@ export function testMixedCluster(commit: string, level: number): void {
       const { lab } = await createCluster({ name: `founded-${old}`, hosts: 3, distribution: 'etcd' })
       onTestFinished(() => lab.destroy())
       const { hosts } = lab
-      const before = bringRelease(lab, released)
+      const before = installRelease(lab, released)
       for (const host of hosts.slice(0, old)) host.install(before)
       await startAll(hosts)
       const view = await untilReady(hosts)
@@ -115,7 +115,7 @@ export function testMixedCluster(commit: string, level: number): void {
     const cluster = await createK3sCluster({ name: 'mixed-apps', hosts: 3, settings: withShop('founded') })
     onTestFinished(() => cluster.lab.destroy())
     const { hosts } = cluster.lab
-    const before = bringRelease(cluster.lab, released)
+    const before = installRelease(cluster.lab, released)
     for (const host of hosts) host.install(before)
     await startAll(hosts)
     await untilReady(hosts)
@@ -157,7 +157,7 @@ export function testMixedCluster(commit: string, level: number): void {
       const tested = await k3sBinary(cluster, hasK3s ? null : testedK3s.binary, NEXT_VERSION)
       const env = await (await OriginServer.start(lab)).publishK3s(tested.path, tested.version)
       const old = cluster.host(1)
-      old.install(bringRelease(lab, released))
+      old.install(installRelease(lab, released))
       const options = hasK3s ? { upArguments: cluster.upWith('own', { settings: settings() }) } : { env }
       await old.startDaemon(options)
       for (const host of hosts.slice(1)) await host.startDaemon({ env })

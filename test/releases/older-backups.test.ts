@@ -5,11 +5,11 @@ import { expect, it, onTestFinished } from 'vitest'
 import type { LabHost } from '../../lab/machines/host.ts'
 import { DISK_PATH, SHARED_PATH } from '../../lab/machines/lab-machine.ts'
 import {
-  bringRelease,
   DEBIAN_12_RELEASE,
+  installRelease,
   LEVEL_15_RELEASE,
   LEVEL_16_RELEASE,
-  RELEASE_BEFORE,
+  PREVIOUS_RELEASE,
   release,
 } from '../../lab/machines/released.ts'
 import { startAll } from '../e2e/cluster.ts'
@@ -25,7 +25,7 @@ const muster = (host: LabHost, line: string) =>
   succeeds(host.muster(line.split(' '), { timeoutMs: TIMEOUT_MS }))
 const sh = (host: LabHost, script: string) => succeeds(host.exec(['sh', '-ec', script]))
 
-it.each([DEBIAN_12_RELEASE, LEVEL_15_RELEASE, LEVEL_16_RELEASE, RELEASE_BEFORE])(
+it.each([DEBIAN_12_RELEASE, LEVEL_15_RELEASE, LEVEL_16_RELEASE, PREVIOUS_RELEASE])(
   'a backup made by muster release %s works with the current `snapshot recover` and `snapshot restore` on a new machine',
   async (commit) => {
     const released = await release(commit)
@@ -39,7 +39,7 @@ it.each([DEBIAN_12_RELEASE, LEVEL_15_RELEASE, LEVEL_16_RELEASE, RELEASE_BEFORE])
     const { lab } = cluster
     onTestFinished(() => lab.destroy())
     const [lost, replacement] = [cluster.host(1), cluster.host(2)]
-    lost.install(bringRelease(lab, released))
+    lost.install(installRelease(lab, released))
     await sh(lost, `mkdir ${FOLDER}`)
     await startAll([lost])
     await serversOf(cluster, [lost])
@@ -47,7 +47,7 @@ it.each([DEBIAN_12_RELEASE, LEVEL_15_RELEASE, LEVEL_16_RELEASE, RELEASE_BEFORE])
     await callApi(lost, 'POST', `${DEFAULT}/configmaps`, { body: { metadata, data: { commit } } })
     const volume = localVolume('till', lost.name, 'default')
     const { path } = volume.spec.local
-    const hasVolumeBackups = [LEVEL_16_RELEASE, RELEASE_BEFORE].includes(commit)
+    const hasVolumeBackups = [LEVEL_16_RELEASE, PREVIOUS_RELEASE].includes(commit)
     if (hasVolumeBackups) {
       await sh(lost, `mkdir -p ${path}; echo monday >${path}/books`)
       await callApi(lost, 'POST', `${DEFAULT}/persistentvolumeclaims`, { body: localClaim('till') })
@@ -56,7 +56,7 @@ it.each([DEBIAN_12_RELEASE, LEVEL_15_RELEASE, LEVEL_16_RELEASE, RELEASE_BEFORE])
     }
     await muster(lost, 'snapshot save last')
     await sh(lost, `cp -a ${FOLDER} ${DISK_PATH}`)
-    cpSync(join(lost.place.stateDirectory, '../usb'), join(lab.directory, 'shared/usb'), { recursive: true })
+    cpSync(join(lost.access.stateDirectory, '../usb'), join(lab.directory, 'shared/usb'), { recursive: true })
     await lab.powerOff(lost)
 
     await sh(replacement, `cp -a ${SHARED_PATH}/usb ${FOLDER}`)
@@ -65,7 +65,7 @@ it.each([DEBIAN_12_RELEASE, LEVEL_15_RELEASE, LEVEL_16_RELEASE, RELEASE_BEFORE])
     const saved = async () =>
       JSON.parse((await callApi(replacement, 'GET', `${DEFAULT}/configmaps/till`)).text).data
     expect(await muster(replacement, 'snapshot recover --yes')).toMatch(
-      commit === RELEASE_BEFORE
+      commit === PREVIOUS_RELEASE
         ? /is recovered(?!.*does not record them)/s
         : /is recovered.*this backup does not record them/s,
     )

@@ -3,15 +3,15 @@ import { rmSync } from 'node:fs'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import { powerButtons } from '../../lab/machines/power-button.ts'
 import {
-  bringRelease,
+  installRelease,
   LEVEL_15_RELEASE,
-  RELEASE_BEFORE,
+  PREVIOUS_RELEASE,
   type Released,
   release,
 } from '../../lab/machines/released.ts'
 import { cachedProgram, createCluster, logged, untilReady, untilSeen } from '../e2e/cluster.ts'
 
-describe.each([RELEASE_BEFORE, LEVEL_15_RELEASE])('in a cluster of muster release %s,', (commit) => {
+describe.each([PREVIOUS_RELEASE, LEVEL_15_RELEASE])('in a cluster of muster release %s,', (commit) => {
   let released: Released
 
   beforeAll(async () => {
@@ -34,7 +34,7 @@ describe.each([RELEASE_BEFORE, LEVEL_15_RELEASE])('in a cluster of muster releas
         await lab.destroy()
       })
       const { hosts } = lab
-      const before = bringRelease(lab, released)
+      const before = installRelease(lab, released)
       for (const host of hosts) host.install(before)
       await Promise.all(hosts.map((host) => host.startDaemon({ env: buttons.env })))
       const view = await untilReady(hosts)

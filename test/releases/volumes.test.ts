@@ -2,7 +2,7 @@
 import { rmSync } from 'node:fs'
 import { expect, it } from 'vitest'
 import type { LabHost } from '../../lab/machines/host.ts'
-import { bringRelease, RELEASE_BEFORE, release } from '../../lab/machines/released.ts'
+import { installRelease, PREVIOUS_RELEASE, release } from '../../lab/machines/released.ts'
 import { startAll } from '../e2e/cluster.ts'
 import { localVolume } from '../host/observe/health/kubernetes.ts'
 import { createK3sCluster, serversOf } from '../k3s/clusters.ts'
@@ -15,13 +15,13 @@ import { expectNoneRefused } from './mixed-scenarios.ts'
 it('volume backup, restore and move work in both directions between machines that run different muster releases', async ({
   onTestFinished,
 }) => {
-  const released = await release(RELEASE_BEFORE)
+  const released = await release(PREVIOUS_RELEASE)
   onTestFinished(() => rmSync(released.directory, { recursive: true }))
   const cluster = await createK3sCluster({ name: 'mixed-volumes', hosts: 3 })
   const { lab } = cluster
   onTestFinished(() => lab.destroy())
   const [current, old, third] = [cluster.host(1), cluster.host(2), cluster.host(3)]
-  old.install(bringRelease(lab, released))
+  old.install(installRelease(lab, released))
   await startAll(lab.hosts)
   await serversOf(cluster, lab.hosts)
 

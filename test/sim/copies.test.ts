@@ -3,20 +3,20 @@ import { term } from '../../src/core/base/ids.ts'
 import type { Message } from '../../src/core/protocol.ts'
 import { type Actor, createWorld, formed, genesisIn } from '../core/harness.ts'
 import {
-  begin,
-  broken,
+  clearViolations,
   diskOf,
-  forget,
-  found,
+  expectViolation,
   machineOf,
   machines,
   oracles,
-  say,
+  recordSend,
+  recordWrite,
+  resetOracles,
   setTime,
-  written,
+  violations,
 } from './oracle-harness.ts'
 
-beforeEach(begin)
+beforeEach(resetOracles)
 
 describe('when a simulation copies a machine’s disk, the safety checker', () => {
   test('tolerates a double vote in one Raft term if the voter was restored from the disk copy', async () => {
@@ -34,13 +34,13 @@ describe('when a simulation copies a machine’s disk, the safety checker', () =
       ...diskOf(a),
       voting: { term: term(7), vote: to.id, accepted: null },
     })
-    written(a, diskWithVote(b))
-    say(a, b, vote, diskWithVote(b))
+    recordWrite(a, diskWithVote(b))
+    recordSend(a, b, vote, diskWithVote(b))
     oracles.copied(a.id, 'restored', diskOf(a))
     expect(oracles.copies.exemption()).toBeNull()
-    forget()
-    say(a, c, vote, diskWithVote(c))
-    expect(found).toEqual([])
+    clearViolations()
+    recordSend(a, c, vote, diskWithVote(c))
+    expect(violations).toEqual([])
     expect(oracles.copies.exemption()).toContain('equivocated')
   })
 
@@ -49,9 +49,9 @@ describe('when a simulation copies a machine’s disk, the safety checker', () =
     const [a, b] = [cluster.actor(0), cluster.actor(1)]
     oracles.copied(b.id, 'restored', diskOf(b))
     const { voting } = diskOf(a)
-    written(a, { voting: { ...voting, term: term(8), vote: a.id } })
-    written(a, { voting: { ...voting, term: term(7), vote: a.id } })
-    broken(2, 'went back from term 8 to 7')
+    recordWrite(a, { voting: { ...voting, term: term(8), vote: a.id } })
+    recordWrite(a, { voting: { ...voting, term: term(7), vote: a.id } })
+    expectViolation(2, 'went back from term 8 to 7')
   })
 
   test('reports a violation if a server with an outdated disk copy still votes 30 s after a peer stored a newer plan signed by that server', async () => {
@@ -61,10 +61,10 @@ describe('when a simulation copies a machine’s disk, the safety checker', () =
     if (certified === null) throw new Error('it has no plan')
     const own = { node: a.id, signature: new Uint8Array(16) }
     const newer = { ...certified, index: certified.index + 1, signatures: [own] }
-    written(a, { certified: newer })
+    recordWrite(a, { certified: newer })
     oracles.copied(a.id, 'restored', diskOf(a))
     setTime(100_000)
-    written(b, { certified: newer })
+    recordWrite(b, { certified: newer })
     machines.push(machineOf(a), { ...machineOf(b), index: 1 })
     const vote: Message = {
       kind: 'poll.answer',
@@ -74,11 +74,12 @@ describe('when a simulation copies a machine’s disk, the safety checker', () =
       granted: true,
       signature: own.signature,
     }
-    const reportsStaleDisk = (): boolean => found.some(({ message }) => message.includes('its disk is stale'))
-    say(a, b, vote, diskOf(a))
+    const reportsStaleDisk = (): boolean =>
+      violations.some(({ message }) => message.includes('its disk is stale'))
+    recordSend(a, b, vote, diskOf(a))
     expect(reportsStaleDisk()).toBe(false)
     setTime(130_000)
-    say(a, b, vote, diskOf(a))
+    recordSend(a, b, vote, diskOf(a))
     expect(reportsStaleDisk()).toBe(true)
   })
 
@@ -92,21 +93,21 @@ describe('when a simulation copies a machine’s disk, the safety checker', () =
       const line = { index: position, term: certified.term, cause, node: a.id, at: 0, by: null }
       return { ...certified, index: position, plan: { ...plan, history: [...plan.history, line] } }
     }
-    written(a, {})
+    recordWrite(a, {})
     oracles.copied(a.id, 'cloned', diskOf(a))
-    written(a, { certified: withEntry('admitted', index + 1) })
-    written(a, { certified })
-    written(a, { certified: withEntry('admitted', index + 1) })
+    recordWrite(a, { certified: withEntry('admitted', index + 1) })
+    recordWrite(a, { certified })
+    recordWrite(a, { certified: withEntry('admitted', index + 1) })
     expect(oracles.copies.exemption()).toBeNull()
     // One write contains two entries, so the intermediate state is on no disk.
-    written(a, { certified: withEntry('removed', index + 2) })
+    recordWrite(a, { certified: withEntry('removed', index + 2) })
     expect(oracles.copies.exemption()).toContain('equivocated')
   })
 
   test('counts the machine as two bootstrap participants if the machine is reset to a copy from before bootstrap', async () => {
     const cluster = await createWorld({ count: 4, expect: 9 })
     for (const actor of cluster.actors) {
-      written(actor, { founding: { term: term(1), candidate: cluster.actor(0).id, accepted: null } })
+      recordWrite(actor, { founding: { term: term(1), candidate: cluster.actor(0).id, accepted: null } })
     }
     expect(oracles.bootstrap.exemption()).toBeNull()
     oracles.copied(cluster.actor(1).id, 'restored', null)
@@ -121,20 +122,20 @@ describe('the simulator’s check of network traffic', () => {
     for (let i = 0; i < 500; i++) oracles.bounds.sent(a)
     setTime(10_000)
     for (let i = 0; i < 500; i++) oracles.bounds.sent(a)
-    expect(found).toEqual([])
+    expect(violations).toEqual([])
     oracles.bounds.sent(a)
-    broken(11, 'more than 500 messages per peer in 10 s')
+    expectViolation(11, 'more than 500 messages per peer in 10 s')
   })
 
   test('reports a node that sends a message larger than 16 KiB, or exceeds the limit on total bytes', async () => {
     const cluster = await createWorld({ count: 2, expect: 9 })
     const a = machineOf(cluster.actor(0))
-    oracles.bounds.carried(a, 16 * 1024)
-    expect(found).toEqual([])
-    oracles.bounds.carried(a, 16 * 1024 + 1)
-    broken(11, 'a message of 16385 bytes')
-    forget()
-    for (let i = 0; i < 10; i++) oracles.bounds.carried(a, 10_000)
-    broken(11, 'more than 100000 bytes')
+    oracles.bounds.recordTraffic(a, 16 * 1024)
+    expect(violations).toEqual([])
+    oracles.bounds.recordTraffic(a, 16 * 1024 + 1)
+    expectViolation(11, 'a message of 16385 bytes')
+    clearViolations()
+    for (let i = 0; i < 10; i++) oracles.bounds.recordTraffic(a, 10_000)
+    expectViolation(11, 'more than 100000 bytes')
   })
 })

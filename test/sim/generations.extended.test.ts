@@ -2,7 +2,7 @@ import { describe, expect, test } from 'vitest'
 import { machines, type Scenario } from '../../sim/engine/scenario.ts'
 import type { Fault } from '../../sim/faults/list.ts'
 import type { Machine } from '../../sim/machine/machine.ts'
-import { crash, ends, planOf, problemsOf, simulate, stageOf } from './run-scenario.ts'
+import { crash, expectReady, planOf, problemsOf, simulate, stageOf } from './run-scenario.ts'
 
 const dies = (at: number, machine: number): Fault => ({ at, machine, kind: 'dies' })
 const recover = (at: number, machine: number, signed = false): Fault => ({
@@ -31,7 +31,7 @@ describe('after the permanent loss of two of three servers', () => {
 
   test('`muster recover` makes the surviving server ready again as the only voter and datastore member', async () => {
     const run = await simulate({ ...three, faults: [...lost, recover(70_000, 2)], calmAt: 71_000 })
-    ends(run)
+    expectReady(run)
     const survivor = run.machine(2)
     expect(generationsOf(survivor)).toBe(1)
     expect(planOf(survivor).voters).toEqual([survivor.keys.id])
@@ -69,7 +69,7 @@ describe('after the permanent loss of two of three servers', () => {
     if (one === undefined || two === undefined || third === undefined) throw new Error('no three servers')
     const faults = [dies(60_000, one), dies(60_000, two), recover(70_000, third, true)]
     const run = await simulate({ ...scenario, faults, calmAt: 91_000 })
-    ends(run)
+    expectReady(run)
     const plan = planOf(run.machine(third))
     expect(plan.members).toHaveLength(3)
     expect(
@@ -83,7 +83,7 @@ describe('after the permanent loss of two of three servers', () => {
   test('the two servers report node.removed if they unexpectedly return after `muster recover`', async () => {
     const off = [crash(60_000, 0, 60_000), crash(60_000, 1, 60_000)]
     const run = await simulate({ ...signed, faults: [...off, recover(70_000, 2, true)], calmAt: 125_000 })
-    ends(run)
+    expectReady(run)
     for (const i of [0, 1]) {
       expect(generationOf(run.machine(i))).toBe(generationOf(run.machine(2)))
       expect(problemsOf(run.machine(i))).toContain('node.removed')
@@ -97,7 +97,7 @@ describe('after a quorum loss that two servers survive,', () => {
 
   test('running `muster recover` on each survivor makes both of them servers of the same cluster', async () => {
     const run = await simulate({ ...five, faults: [...lost, recover(90_000, 3)], calmAt: 110_000 })
-    ends(run)
+    expectReady(run)
     const [a, b] = [run.machine(3), run.machine(4)]
     expect(generationOf(a)).toBe(generationOf(b))
     expect(planOf(a).voters).toHaveLength(2)

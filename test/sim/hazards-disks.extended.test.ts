@@ -1,6 +1,6 @@
 import { describe, expect, test } from 'vitest'
 import { machines, type Scenario } from '../../sim/engine/scenario.ts'
-import { ends, planOf, problemsOf, simulate, stageOf } from './run-scenario.ts'
+import { expectReady, planOf, problemsOf, simulate, stageOf } from './run-scenario.ts'
 
 describe('in the simulator,', () => {
   test('a machine is blocked with the problem state.other-machine if it boots a copy of another member’s disk', async () => {
@@ -70,7 +70,7 @@ describe('in the simulator,', () => {
           faults: [{ at: 0, machine: skip % 3, kind: 'crash', point, skip, power: true, offMs: 5_000 }],
           calmAt: 26_000,
         })
-        ends(run)
+        expectReady(run)
       }
     }
   })
@@ -82,7 +82,7 @@ describe('in the simulator,', () => {
       faults: [0, 1, 2].map((machine) => ({ at: 25_000, machine, kind: 'disk-full', ms: 30_000 }) as const),
       calmAt: 56_000,
     })
-    ends(run)
+    expectReady(run)
     expect(run.count('failed writes')).toBeGreaterThan(0)
   })
 
@@ -93,7 +93,7 @@ describe('in the simulator,', () => {
       faults: [{ at: 60_000, machine: 0, kind: 'power-cut', offMs: [1_000, 9_000, 30_000] }],
       calmAt: 91_000,
     })
-    ends(all)
+    expectReady(all)
     const two = await simulate({
       ...scenario,
       faults: [{ at: 60_000, machine: 0, kind: 'power-cut', offMs: [1_000, 2_000, 600_000] }],

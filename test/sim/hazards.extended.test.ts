@@ -7,7 +7,7 @@ import type { Machine } from '../../sim/machine/machine.ts'
 import { statusOf } from '../../src/core/status/report.ts'
 import {
   crash,
-  ends,
+  expectReady,
   genesisOf,
   initialiserOf,
   planOf,
@@ -26,7 +26,7 @@ describe('a simulated bootstrap', () => {
         machines: machines(5),
         network: { delaysMs: [1, 20, 200] },
       })
-      ends(run)
+      expectReady(run)
       expect(new Set(run.machines.map(genesisOf)).size).toBe(1)
       expect(run.count('datastores made')).toBe(1)
     }
@@ -56,7 +56,7 @@ describe('a simulated bootstrap', () => {
           faults: [{ at: 50, machine, kind: 'crash', point, skip, power: false, offMs: 20_000 }],
           calmAt: 30_000,
         })
-        ends(run)
+        expectReady(run)
         expect(new Set(run.machines.map(genesisOf)).size).toBe(1)
       }
     }
@@ -109,7 +109,7 @@ describe('a simulated bootstrap', () => {
       byzantine,
       calmAt: 91_000,
     })
-    ends(run)
+    expectReady(run)
     expect(run.count('clusters invented')).toBeGreaterThan(0)
     expect(planOf(run.machine(3)).members.length).toBeGreaterThanOrEqual(4)
     for (const machine of run.machines) expect(problemsOf(machine)).not.toContain('genesis.conflict')
@@ -128,7 +128,7 @@ describe('a simulated bootstrap', () => {
       const network = { delaysMs: [100] }
       const scenario = { seed, expect: 3, machines: machines(3), byzantine, network, calmAt: 1_000 }
       const run = await simulate(scenario)
-      ends(run)
+      expectReady(run)
       expect(run.count('bootstraps stalled')).toBeGreaterThan(0)
       expect(run.readyAt).toBeLessThan(60_000)
     }
@@ -140,7 +140,7 @@ describe('a simulated bootstrap', () => {
       machines: [{}, {}, {}, { startAt: 90_000 }, { startAt: 90_000 }],
       calmAt: 91_000,
     })
-    ends(run)
+    expectReady(run)
     expect(new Set(run.machines.map(genesisOf)).size).toBe(1)
     expect(run.count('bootstraps')).toBe(1)
     expect(planOf(run.machine(3)).members).toHaveLength(5)
@@ -163,7 +163,7 @@ describe.each(['etcd', 'k3s'] as const)('a simulated %s datastore', (distributio
         faults: [crash(900 + afterMs, machine, 300_000)],
         calmAt: 400_000,
       })
-      ends(run)
+      expectReady(run)
       const { clusterId } = planOf(run.machine(machine)).datastore
       for (const each of run.machines) expect(each.datastore.serves(clusterId)).toBe(true)
     },
@@ -212,7 +212,7 @@ describe('a simulated datastore', () => {
       ],
       calmAt: 301_300,
     })
-    ends(run)
+    expectReady(run)
     const done = planOf(run.machine(machine)).datastore.clusterId
     expect(run.machine(machine).datastore.serves(done)).toBe(true)
   })
@@ -235,7 +235,7 @@ describe('a simulated datastore', () => {
 
   test('adds its five servers one at a time', async () => {
     const run = await simulate({ expect: 6, machines: machines(6), servers: 5 })
-    ends(run)
+    expectReady(run)
     expect(run.count('datastore joins')).toBe(4)
     expect(run.count('too many learners')).toBe(0)
   })
@@ -246,7 +246,7 @@ describe('a simulated datastore', () => {
       const [first] = [await initialiserOf(three)]
       const faults = [0, 1, 2].filter((i) => i !== first).map((i) => crash(2_500 + afterMs, i, 3_000))
       const run = await simulate({ ...three, faults, calmAt: 20_000 })
-      ends(run)
+      expectReady(run)
       expect(run.count('datastores made')).toBe(1)
     },
   )
@@ -255,7 +255,7 @@ describe('a simulated datastore', () => {
     const scenario: Scenario = { expect: 5, machines: machines(5), servers: 5 }
     const machine = await initialiserOf(scenario)
     const run = await simulate({ ...scenario, faults: [crash(12_000, machine, 60_000)], calmAt: 75_000 })
-    ends(run)
+    expectReady(run)
     for (const each of run.machines) {
       expect(each.datastore.serves(planOf(each).datastore.clusterId)).toBe(true)
     }
@@ -302,7 +302,7 @@ describe('a simulated machine', () => {
       expect(late.datastore.data).toBeNull()
       expect(problemsOf(late).includes('mesh.failed')).toBe(kind === 'mesh-fails')
       const run = await simulate({ ...scenario, calmAt: 90_000 })
-      ends(run)
+      expectReady(run)
       expect(run.count('datastores made')).toBe(1)
     },
   )
@@ -320,7 +320,7 @@ describe('a simulated machine', () => {
     expect([knows(meanwhile, 0), knows(meanwhile, 3)]).toEqual([true, false])
     expect(stageOf(meanwhile.machine(1))).toBe('ready')
     const run = await simulate(scenario)
-    ends(run)
+    expectReady(run)
     expect(knows(run, 3)).toBe(true)
   })
 
@@ -336,7 +336,7 @@ describe('a simulated machine', () => {
         meanwhile.machine(machine).datastore.serves(planOf(meanwhile.machine(machine)).datastore.clusterId),
       ).toBe(false)
       const run = await simulate({ ...scenario, faults, calmAt: 300_000 })
-      ends(run)
+      expectReady(run)
       expect(run.count('datastores made')).toBe(1)
       expect(planOf(run.machine(0)).datastore.initialiser).not.toBe(run.machine(machine).keys.id)
     },
@@ -349,7 +349,7 @@ describe('a simulated machine', () => {
     const meanwhile = await simulate({ ...scenario, faults, calmAt: 1_500_000, endAt: 1_490_000 })
     expect(planOf(meanwhile.machine(machine)).datastore.members).toHaveLength(4)
     const run = await simulate({ ...scenario, faults, calmAt: 1_500_000 })
-    ends(run)
+    expectReady(run)
     expect(planOf(run.machine(machine)).datastore.members).toHaveLength(5)
   })
 })
@@ -391,7 +391,7 @@ describe('a simulated cluster', () => {
       machines: machines(6),
       network: { ordered: false, lossPerMille: 200, duplicatePerMille: 200, delaysMs: [1, 50, 400] },
     })
-    ends(run)
+    expectReady(run)
     for (const word of ['lost', 'duplicated', 'reordered']) expect(run.count(word)).toBeGreaterThan(0)
   })
 
@@ -405,7 +405,7 @@ describe('a simulated cluster', () => {
       byzantine: { everyMs: 20, startAt: 0, bootstraps: false, replays: true, floods },
       calmAt: 60_000,
     })
-    ends(run)
+    expectReady(run)
     expect(run.count('forged messages')).toBeGreaterThan(1_000)
     expect(run.count('replays')).toBeGreaterThan(500)
     expect(run.count('refusals')).toBeGreaterThan(100)
@@ -428,8 +428,8 @@ describe('a simulated cluster', () => {
       ...scenario,
       faults: [jump(100, 0, 86_400_000), jump(10_000, 1, -86_400_000), crash(20_000, 1, 1_000)],
     })
-    ends(withoutJumps)
-    ends(withJumps)
+    expectReady(withoutJumps)
+    expectReady(withJumps)
     expect(withJumps.readyAt).toBe(withoutJumps.readyAt)
   })
 
@@ -441,7 +441,7 @@ describe('a simulated cluster', () => {
         faults: [{ at: 40_000, machine, kind: 'cut', with: [], oneWay: true, ms: 60_000 }],
         calmAt: 100_001,
       })
-      ends(run)
+      expectReady(run)
     }
   })
 
@@ -466,7 +466,7 @@ describe('a simulated cluster', () => {
         ],
         calmAt: 66_000,
       })
-      ends(run)
+      expectReady(run)
       expect(run.count('leaders')).toBeGreaterThan(1)
     }
   })

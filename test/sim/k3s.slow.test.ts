@@ -10,7 +10,7 @@ import { statusOf } from '../../src/core/status/report.ts'
 import type { StatusRollout } from '../../src/core/status/status.ts'
 import {
   crash,
-  ends,
+  expectReady,
   initialiserOf,
   planOf,
   problemsOf,
@@ -52,7 +52,7 @@ const serving = (run: ScenarioResult): boolean[] => {
 describe('a simulated k3s cluster', () => {
   test('of five machines forms with three servers, two agents and one datastore', async () => {
     const run = await simulate(five)
-    ends(run)
+    expectReady(run)
     expect(run.count('datastores made')).toBe(1)
     expect(serving(run)).toEqual([true, true, true])
     expect(run.machines.map(stageOf)).toEqual(Array.from({ length: 5 }, () => 'ready'))
@@ -61,7 +61,7 @@ describe('a simulated k3s cluster', () => {
 
   test('joins five servers one at a time, and its agents become ready', async () => {
     const run = await simulate({ ...three, expect: 7, machines: machines(7), servers: 5 })
-    ends(run)
+    expectReady(run)
     expect(run.count('datastore joins')).toBe(4)
     expect(run.count('too many learners')).toBe(0)
     expect(run.count('k3s agents ready')).toBeGreaterThanOrEqual(2)
@@ -73,7 +73,7 @@ describe('a simulated k3s cluster', () => {
       const first = await initialiserOf(three)
       const faults = [0, 1, 2].filter((i) => i !== first).map((i) => crash(9_000 + afterMs, i, 3_000))
       const run = await simulate({ ...three, faults, calmAt: 40_000 })
-      ends(run)
+      expectReady(run)
       expect(run.count('datastores made')).toBe(1)
       expect(serving(run)).toEqual([true, true, true])
     },
@@ -126,7 +126,7 @@ test('a revoked k3s server is removed from the plan and the datastore, and its N
     faults: [{ ...about, kind: 'command', verb: 'revoke' }],
     calmAt: 91_000,
   })
-  ends(run)
+  expectReady(run)
   const revoked = run.machine(target)
   expect(problemsOf(revoked)).toContain('node.revoked')
   expect(planOf(run.machine(issuer)).departed).toMatchObject([{ id: revoked.keys.id, why: 'revoked' }])
@@ -137,7 +137,7 @@ test('a revoked k3s server is removed from the plan and the datastore, and its N
 describe('a simulated k3s rollout', () => {
   test('takes a snapshot, upgrades the servers one at a time, and then the agents', async () => {
     const run = await simulate({ ...five, faults: [upgrade], calmAt: 91_000 })
-    ends(run)
+    expectReady(run)
     expect(rolloutIn(run)).toMatchObject({ number: 1, state: 'done', target: 'v1.31.2+k3s1' })
     expect(new Set(versions(run))).toEqual(new Set(['v1.31.2+k3s1']))
     expect(run.count('k3s snapshots')).toBe(1)
@@ -161,7 +161,7 @@ describe('a simulated k3s rollout', () => {
         perMille: 1_000,
       }
       const run = await simulate({ ...five, faults: [upgrade, targeted], calmAt: 120_000 })
-      ends(run)
+      expectReady(run)
       expect(run.count('leaders targeted')).toBeGreaterThan(0)
       expect(rolloutIn(run).state).toBe('done')
       expect(new Set(versions(run))).toEqual(new Set(['v1.31.2+k3s1']))
@@ -192,7 +192,7 @@ describe('a simulated k3s rollout', () => {
       faults: [configure(90_000, { server: CRASHES }), fixed],
       calmAt: 301_000,
     })
-    ends(run)
+    expectReady(run)
     expect(rolloutIn(run)).toMatchObject({ number: 2, state: 'done' })
     expect(serving(run)).toEqual([true, true, true])
   })
@@ -247,7 +247,7 @@ describe('a simulated k3s rollout', () => {
     ['a downgrade to an older minor release', 'v1.29.9+k3s1'],
   ])('refuses %s', async (_what, version) => {
     const run = await simulate({ ...five, faults: [configure(90_000, { version })], calmAt: 91_000 })
-    ends(run)
+    expectReady(run)
     expect(planOf(run.machine(0)).rollout).toBeNull()
     expect(run.count('commands refused')).toBe(1)
   })
@@ -262,7 +262,7 @@ describe('a simulated k3s rollout', () => {
     expect(planOf(refused.machine(0)).rollout).toBeNull()
     const accepted = configure(60_000, { registry: true }, { acceptDowntime: true })
     const run = await simulate({ ...scenario, faults: [accepted], calmAt: 61_000 })
-    ends(run)
+    expectReady(run)
     expect(rolloutIn(run).state).toBe('done')
     expect(run.count('k3s restarts')).toBe(1)
   })
@@ -270,7 +270,7 @@ describe('a simulated k3s rollout', () => {
   test('also upgrades a node that joins mid-rollout', async () => {
     const late = [...machines(5), { startAt: 95_000 }]
     const run = await simulate({ ...five, machines: late, faults: [upgrade], calmAt: 96_000 })
-    ends(run)
+    expectReady(run)
     expect(rolloutIn(run).nodes).toHaveLength(6)
     expect(new Set(versions(run))).toEqual(new Set(['v1.31.2+k3s1']))
   })
@@ -282,7 +282,7 @@ describe('a simulated k3s rollout', () => {
     expect(rolloutIn(paused).state).toBe('paused')
     expect(paused.count('k3s restarts')).toBeLessThan(2)
     const run = await simulate({ ...five, faults, calmAt: 301_000 })
-    ends(run)
+    expectReady(run)
     expect(rolloutIn(run).state).toBe('done')
   })
 })

@@ -4,7 +4,7 @@ import { runSchedule } from '../../sim/engine/world.ts'
 import type { Fault } from '../../sim/faults/list.ts'
 import { drawMixed } from '../../sim/seeds/mixed-releases.ts'
 import { FIRST_LEVEL, LEVEL, levelOf } from '../../src/core/base/levels.ts'
-import { ends, planOf, simulate } from './run-scenario.ts'
+import { expectReady, planOf, simulate } from './run-scenario.ts'
 
 const ALL = [0, 1, 2]
 const initial: Scenario = {
@@ -43,7 +43,7 @@ describe('after an update from muster 0.2.0 and a recovery from the loss of quor
     ],
   ])('%s', async (_, faults, level) => {
     const run = await simulate({ ...initial, faults: [...updated, ...recovered, ...faults], calmAt: 180_000 })
-    ends(run)
+    expectReady(run)
     const survivor = run.machine(2)
     expect(planOf(survivor).voters).toEqual([survivor.keys.id])
     expect(levelOf(planOf(survivor))).toBe(level)

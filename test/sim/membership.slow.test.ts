@@ -1,7 +1,7 @@
 import { describe, expect, test } from 'vitest'
 import { machines, type Scenario } from '../../sim/engine/scenario.ts'
 import type { Fault } from '../../sim/faults/list.ts'
-import { crash, ends, planOf, problemsOf, simulate, stageOf } from './run-scenario.ts'
+import { crash, expectReady, planOf, problemsOf, simulate, stageOf } from './run-scenario.ts'
 
 const dies = (at: number, machine: number): Fault => ({ at, machine, kind: 'dies' })
 const command = (
@@ -44,7 +44,7 @@ describe('simulated server loss:', () => {
     const [gone] = servers
     if (gone === undefined) throw new Error('no server')
     const run = await simulate({ ...five, faults: [dies(60_000, gone)], calmAt: 61_000 })
-    ends(run)
+    expectReady(run)
     const plan = planOf(run.machine(servers[1] ?? 0))
     expect(plan.departed).toMatchObject([{ id: run.machine(gone).keys.id, why: 'dead' }])
     expect(plan.datastore.members).toHaveLength(3)
@@ -63,7 +63,7 @@ describe('simulated server loss:', () => {
       if (away === undefined || one === undefined || two === undefined) throw new Error('no servers')
       const back = crash(60_000, away, 60_000)
       const first = await simulate({ ...five, distribution, faults: [back], calmAt: 121_000 })
-      ends(first)
+      expectReady(first)
       const isServer = (run: typeof first): boolean =>
         planOf(run.machine(away)).voters.includes(run.machine(away).keys.id)
       expect(stageOf(first.machine(away))).toBe('ready')
@@ -71,7 +71,7 @@ describe('simulated server loss:', () => {
       expect(planOf(first.machine(one)).departed).toEqual([])
       const faults = [back, dies(200_000, one), dies(300_000, two)]
       const second = await simulate({ ...five, distribution, faults, calmAt: 301_000 })
-      ends(second)
+      expectReady(second)
       expect(isServer(second)).toBe(true)
       expect(planOf(second.machine(away)).datastore.members).toHaveLength(3)
     },
@@ -83,7 +83,7 @@ describe('simulated server loss:', () => {
     if (flapping === undefined) throw new Error('no server')
     const faults = [0, 1, 2, 3, 4].map((i) => crash(60_000 + i * 25_000, flapping, 14_000))
     const run = await simulate({ ...five, faults, calmAt: 200_000 })
-    ends(run)
+    expectReady(run)
     expect(planOf(run.machine(flapping)).departed).toEqual([])
     expect(run.count('removals begun')).toBe(0)
   })
@@ -99,7 +99,7 @@ describe('simulated server loss:', () => {
     )
     const scenarioOfSeven: Scenario = { ...five, expect: 7, machines: machines(7) }
     const run = await simulate({ ...scenarioOfSeven, faults, calmAt: 8 * dayMs })
-    ends(run)
+    expectReady(run)
     expect(run.count('removals begun')).toBeGreaterThan(0)
     expect(run.count('removals begun')).toBeLessThan(5)
     const { voters } = planOf(run.machine(0))
@@ -125,7 +125,7 @@ describe('simulated server loss:', () => {
       },
     ]
     const run = await simulate({ ...five, faults, calmAt: 110_000 })
-    ends(run)
+    expectReady(run)
     const plan = planOf(run.machine(leader))
     expect(plan.act).toBeNull()
     expect(plan.voters).toHaveLength(3)
@@ -139,7 +139,7 @@ describe('simulated server loss:', () => {
     const scenario: Scenario = { ...five, membership: { promote: 'any', replaceAfterMs: 0 } }
     const faults = [command(60_000, issuer, 'remove', gone), crash(75_000, offline, 30_000)]
     const run = await simulate({ ...scenario, faults, calmAt: 106_000 })
-    ends(run)
+    expectReady(run)
     const plan = planOf(run.machine(offline))
     expect(plan.voters).not.toContain(run.machine(gone).keys.id)
     expect(run.machine(offline).disk.durable?.certified?.chain.length).toBeGreaterThan(0)
@@ -157,7 +157,7 @@ describe('a revoked machine', () => {
       { at: 80_000, machine: revoked, kind: 'wipe', offMs: 1_000 },
     ]
     const run = await simulate({ ...five, faults, calmAt: 82_000 })
-    ends(run)
+    expectReady(run)
     const plan = planOf(run.machine(issuer))
     const back = run.machine(revoked)
     expect(plan.departed.map(({ id }) => id)).toEqual(back.formerIds)

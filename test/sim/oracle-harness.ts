@@ -10,7 +10,7 @@ import type { Message } from '../../src/core/protocol.ts'
 import type { Durable } from '../../src/core/state.ts'
 import { type Actor, formed, planIn, type TestWorld } from '../core/harness.ts'
 
-export let found: { readonly rule: number; readonly message: string }[] = []
+export let violations: { readonly rule: number; readonly message: string }[] = []
 export let oracles: Oracles
 /** The machines that the oracles see. They are all connected to each other. */
 export let machines: Machine[] = []
@@ -19,17 +19,17 @@ let now = 0
 let disks = new Map<NodeId, Durable>()
 
 /** Resets the harness. Call it before each test. */
-export function begin(): void {
+export function resetOracles(): void {
   disks = new Map()
-  found = []
+  violations = []
   now = 0
   machines = []
   oracles = fresh()
 }
 
 /** Clears the violations found so far. */
-export const forget = (): void => {
-  found = []
+export const clearViolations = (): void => {
+  violations = []
 }
 
 export const setTime = (at: number): void => {
@@ -48,7 +48,7 @@ function fresh(): Oracles {
     counters: createCounters(),
   } as unknown as World
   return createOracles(
-    (rule, message) => found.push({ rule, message }),
+    (rule, message) => violations.push({ rule, message }),
     new Set(),
     3,
     () => world,
@@ -75,22 +75,22 @@ export const diskOf = (actor: Actor): Durable => {
   if (actor.disk === null) throw new Error(`${actor.name} has written nothing`)
   return actor.disk
 }
-export const written = (actor: Actor, changes: Partial<Durable>): void => {
+export const recordWrite = (actor: Actor, changes: Partial<Durable>): void => {
   const durable = { ...(disks.get(actor.id) ?? diskOf(actor)), ...changes }
   disks.set(actor.id, durable)
   oracles.persisted(actor.id, durable)
 }
-export const say = (actor: Actor, to: Actor, message: Message, durable = diskOf(actor)): void =>
+export const recordSend = (actor: Actor, to: Actor, message: Message, durable = diskOf(actor)): void =>
   oracles.sent(machineOf(actor, durable), to.id, message)
-export const broken = (rule: number, words: string): void => {
-  expect(found.map((each) => each.rule)).toContain(rule)
-  expect(found.map((each) => each.message).join('\n')).toContain(words)
+export const expectViolation = (rule: number, words: string): void => {
+  expect(violations.map((each) => each.rule)).toContain(rule)
+  expect(violations.map((each) => each.message).join('\n')).toContain(words)
 }
 
 /** Forms a cluster, and reports its writes to the oracles. */
-export async function history(count = 3): Promise<TestWorld> {
+export async function observedCluster(count = 3): Promise<TestWorld> {
   const cluster = await formed({ count, cluster: { distribution: 'etcd' } })
-  for (const actor of cluster.actors) written(actor, { genesis: null, certified: null })
+  for (const actor of cluster.actors) recordWrite(actor, { genesis: null, certified: null })
   return cluster
 }
 
@@ -103,7 +103,7 @@ export function certify(
   const certified: CertifiedPlan = { ...base, ...changes }
   for (const actor of cluster.actors) {
     const { index, base: hash, plan } = certified
-    written(actor, {
+    recordWrite(actor, {
       genesis: diskOf(actor).genesis,
       voting: {
         ...diskOf(actor).voting,
@@ -113,7 +113,7 @@ export function certify(
       },
     })
   }
-  found = []
+  violations = []
   return {
     ...certified,
     signatures: cluster.actors.map(({ id }) => ({ node: id, signature: new Uint8Array(16) })),

@@ -3,18 +3,27 @@ import { nodeId, term } from '../../src/core/base/ids.ts'
 import type { Plan } from '../../src/core/plan/plan.ts'
 import { planIn } from '../core/harness.ts'
 
-import { begin, broken, certify, diskOf, forget, found, history, written } from './oracle-harness.ts'
+import {
+  certify,
+  clearViolations,
+  diskOf,
+  expectViolation,
+  observedCluster,
+  recordWrite,
+  resetOracles,
+  violations,
+} from './oracle-harness.ts'
 
-beforeEach(begin)
+beforeEach(resetOracles)
 
 describe('the simulator’s check of the cluster plan detects', () => {
   async function changed(change: (plan: Plan) => Plan, first = (plan: Plan) => plan): Promise<void> {
-    const world = await history(4)
+    const world = await observedCluster(4)
     const a = world.actor(0)
     const plan = first(planIn(a).plan)
-    written(a, { certified: certify(world, { term: term(9), index: 50, plan }) })
-    expect(found).toEqual([])
-    written(a, { certified: certify(world, { term: term(9), index: 51, plan: change(plan) }) })
+    recordWrite(a, { certified: certify(world, { term: term(9), index: 50, plan }) })
+    expect(violations).toEqual([])
+    recordWrite(a, { certified: certify(world, { term: term(9), index: 51, plan: change(plan) }) })
   }
   const first = (plan: Plan, changes: Partial<Plan['members'][number]>): Plan => ({
     ...plan,
@@ -23,12 +32,12 @@ describe('the simulator’s check of the cluster plan detects', () => {
 
   test('a member that is given another member’s mesh address', async () => {
     await changed((plan) => first(plan, { address: plan.members[1]?.address ?? '' }))
-    broken(5, 'and was')
+    expectViolation(5, 'and was')
   })
 
   test('two members with the same name', async () => {
     await changed((plan) => first(plan, { name: plan.members[1]?.name ?? '' }))
-    broken(5, 'two members are called')
+    expectViolation(5, 'two members are called')
   })
 
   test('an agent that becomes a server without a promotion', async () => {
@@ -36,7 +45,7 @@ describe('the simulator’s check of the cluster plan detects', () => {
       ...plan,
       members: plan.members.map((member) => ({ ...member, role: 'server' as const })),
     }))
-    broken(9, 'became a server')
+    expectViolation(9, 'became a server')
   })
 
   test('a voter that is not a server', async () => {
@@ -44,12 +53,12 @@ describe('the simulator’s check of the cluster plan detects', () => {
       ...plan,
       members: plan.members.map((member) => ({ ...member, role: 'agent' as const })),
     }))
-    broken(9, 'votes in plan 51, but is not a server')
+    expectViolation(9, 'votes in plan 51, but is not a server')
   })
 
   test('the removal of two voters in one Raft log entry', async () => {
     await changed((plan) => ({ ...plan, voters: plan.voters.slice(2) }))
-    broken(3, 'change the voters at once')
+    expectViolation(3, 'change the voters at once')
   })
 
   test('a machine removal that no authorized operator key has signed', async () => {
@@ -67,7 +76,7 @@ describe('the simulator’s check of the cluster plan detects', () => {
         },
       ],
     }))
-    broken(9, "thief commanded 'removed'")
+    expectViolation(9, "thief commanded 'removed'")
   })
 
   const rotated = (plan: Plan, changes: Partial<Plan>): Plan => {
@@ -81,20 +90,20 @@ describe('the simulator’s check of the cluster plan detects', () => {
       (plan) => rotated(plan, { agentGeneration: plan.agentGeneration + 1 }),
       (plan) => ({ ...plan, settings: { ...plan.settings, distribution: 'none' } }),
     )
-    broken(3, 'the previous server secret')
+    expectViolation(3, 'the previous server secret')
   })
 
   test('a network token rotation that does not increment the plan’s `agentGeneration` counter by exactly one', async () => {
     await changed((plan) => rotated(plan, { secrets: [] }))
-    broken(3, "leaves 'agentGeneration' as it was")
-    forget()
-    begin()
+    expectViolation(3, "leaves 'agentGeneration' as it was")
+    clearViolations()
+    resetOracles()
     await changed((plan) => rotated(plan, { secrets: [], agentGeneration: plan.agentGeneration + 2 }))
-    broken(3, '1 rotations bring')
+    expectViolation(3, '1 rotations bring')
   })
 
   test('a revoked node that is a member again', async () => {
-    const world = await history(4)
+    const world = await observedCluster(4)
     const a = world.actor(0)
     const { plan } = planIn(a)
     const [gone, other] = plan.members.filter(({ role }) => role === 'agent')
@@ -109,16 +118,16 @@ describe('the simulator’s check of the cluster plan detects', () => {
     const revoked: Plan = { ...plan, settings, members: without, departed: [left] }
     const unapproved = { ...gone, id: nodeId('another'), name: 'another', address: '10.86.9.9' }
     expect(other).toBeUndefined()
-    written(a, { certified: certify(world, { term: term(9), index: 50, plan: revoked }) })
-    expect(found).toEqual([])
+    recordWrite(a, { certified: certify(world, { term: term(9), index: 50, plan: revoked }) })
+    expect(violations).toEqual([])
     const withNew = { ...revoked, members: [...without, unapproved] }
-    written(a, { certified: certify(world, { term: term(9), index: 51, plan: withNew }) })
-    broken(10, 'unapproved after a revocation')
-    forget()
-    written(a, {
+    recordWrite(a, { certified: certify(world, { term: term(9), index: 51, plan: withNew }) })
+    expectViolation(10, 'unapproved after a revocation')
+    clearViolations()
+    recordWrite(a, {
       certified: certify(world, { term: term(9), index: 52, plan: { ...revoked, members: plan.members } }),
     })
-    broken(10, 'was revoked, and is in plan 52')
+    expectViolation(10, 'was revoked, and is in plan 52')
   })
 
   test('the unsafe removal of a server at a time when no other server is reachable', async () => {
@@ -132,18 +141,18 @@ describe('the simulator’s check of the cluster plan detects', () => {
         successor: null,
       },
     }))
-    broken(6, 'is removed while only 0 of the other')
+    expectViolation(6, 'is removed while only 0 of the other')
   })
 
   test('a committed plan with signatures that the voters never actually made', async () => {
-    const world = await history()
+    const world = await observedCluster()
     const [a, b] = [world.actor(0), world.actor(1)]
     const { plan } = planIn(a)
     const signatures = world.actors.map(({ id }) => ({ node: id, signature: new Uint8Array(16) }))
-    written(b, {
+    recordWrite(b, {
       genesis: diskOf(b).genesis,
       certified: { ...planIn(a), term: term(9), index: 50, plan, signatures },
     })
-    broken(9, 'signed by')
+    expectViolation(9, 'signed by')
   })
 })

@@ -17,7 +17,7 @@ export interface ScenarioResult extends FinalWorld {
 
 export async function simulate(scenario: Scenario): Promise<ScenarioResult> {
   let ending: FinalWorld | null = null
-  const trace = TEST_TRACE ? createTrace(console.log, { everything: false, hears: true }) : null
+  const trace = TEST_TRACE ? createTrace(console.log, { everything: false, showsReceived: true }) : null
   const { violation, counts, readyAt, exemption } = await runSchedule(scheduleOf(scenario), trace, (end) => {
     ending = end
   })
@@ -52,7 +52,7 @@ export const stageOf = (machine: Machine): string =>
   machine.state === null ? 'off' : statusOf(machine.state, machine.clock()).self.stage
 export const crash = (at: number, machine: number, offMs: number, more: Partial<Fault> = {}): Fault =>
   ({ at, machine, kind: 'crash', point: null, skip: 0, power: true, offMs, ...more }) as Fault
-export const ends = (run: ScenarioResult): void => expect(run.readyAt).not.toBeNull()
+export const expectReady = (run: ScenarioResult): void => expect(run.readyAt).not.toBeNull()
 
 /** Runs the scenario, and returns the index of the machine that initialises the datastore. */
 export async function initialiserOf(scenario: Scenario): Promise<number> {

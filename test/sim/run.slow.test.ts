@@ -5,7 +5,7 @@ import { REQUIRED_COUNTERS } from '../../sim/engine/counters.ts'
 
 describe('simulator seeds that run in parallel', () => {
   test('give the same summary as a sequential run', async () => {
-    const seeds = { from: 100, count: 16, twiceEvery: 10 }
+    const seeds = { from: 100, count: 16, rerunEvery: 10 }
     const speed = { stepsPerSecond: expect.any(Number) }
     const one = summaryOf([await tallyShare({ ...seeds, first: 0, step: 1 })], 1, [])
     const shared = summaryOf(await tallyInParallel(seeds, 2), 1, [])

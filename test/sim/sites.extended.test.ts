@@ -1,7 +1,7 @@
 import { describe, expect, test } from 'vitest'
 import { machines, type Scenario } from '../../sim/engine/scenario.ts'
 import { heartbeatIn } from '../../src/core/kubernetes/etcd-heartbeat.ts'
-import { crash, ends, planOf, simulate } from './run-scenario.ts'
+import { crash, expectReady, planOf, simulate } from './run-scenario.ts'
 
 const sites = (of: readonly number[], apartMs: number): Pick<Scenario, 'network'> => ({
   network: { delaysMs: [1, 2, 5], sites: { of, apartMs } },
@@ -22,7 +22,7 @@ describe('a multi-site bootstrap', () => {
         distribution: 'none',
         ...sites(of, 75),
       })
-      ends(run)
+      expectReady(run)
       const { voters } = planOf(run.machine(0))
       const at = run.machines.filter(({ keys }) => voters.includes(keys.id)).map(({ index }) => of[index])
       expect(new Set(at).size, `seed ${seed}: servers at ${at.join()}`).toBe(1)
@@ -41,7 +41,7 @@ describe('servers on three continents', () => {
         faults: [crash(60_000, seed % 3, 20_000)],
         calmAt: 90_000,
       })
-      ends(run)
+      expectReady(run)
       expect(heartbeatIn(planOf(run.machine(0)).settings)).toBe(500)
     }
   })

@@ -4,14 +4,14 @@ import { term } from '../../src/core/base/ids.ts'
 import type { HostProblem } from '../../src/core/base/problem.ts'
 import type { CertifiedPlan } from '../../src/core/plan/plan.ts'
 import { type Actor, followersOf, formed, leaderOf } from '../core/harness.ts'
-import { begin, diskOf, forget, found, machineOf, oracles } from './oracle-harness.ts'
+import { clearViolations, diskOf, machineOf, oracles, resetOracles, violations } from './oracle-harness.ts'
 
 /** Forms a cluster under the status oracle. `read` returns the violations in the node's status. */
 async function scenario(
   reportedProblems: readonly HostProblem[] = [],
 ): Promise<{ readonly actor: Actor; readonly read: () => string[] }> {
   const cluster = await formed({ count: 3 })
-  begin()
+  resetOracles()
   const leader = leaderOf(cluster).id
   for (const actor of cluster.actors) {
     const durable = diskOf(actor)
@@ -30,10 +30,10 @@ async function scenario(
     clock: () => cluster.now,
   } as unknown as Machine
   const read = (): string[] => {
-    forget()
+    clearViolations()
     // The oracle samples the status only occasionally, so call it often enough.
     for (let i = 0; i < 200; i++) oracles.settled(machine)
-    return found.map(({ rule, message }) => `rule ${rule}: ${message}`)
+    return violations.map(({ rule, message }) => `rule ${rule}: ${message}`)
   }
   if (reportedProblems.length === 0) expect(read()).toEqual([])
   return { actor, read }

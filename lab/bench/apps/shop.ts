@@ -103,7 +103,7 @@ export class Shop {
     const customer = await this.lab.addHost()
     this.lab.boostCpu(customer)
     const script = [process.execPath, join(import.meta.dirname, 'client.ts')]
-    const [file, ...args] = customer.place.inside([...script, ADDRESS, ...sites])
+    const [file, ...args] = customer.access.inside([...script, ADDRESS, ...sites])
     const client = spawn(file, args, { stdio: ['pipe', 'pipe', 'inherit'] })
     createInterface(client.stdout).on('line', (line) => this.requests.push(JSON.parse(line)))
     this.sites.push(...sites)

@@ -19,7 +19,7 @@ export async function openUplink(
   admits: () => boolean,
 ): Promise<{ readonly address: string } & Disposable> {
   host.spawn([process.execPath, '-e', BRIDGE, `/run/${name}.sock`])
-  const path = join(dirname(host.place.socket()), `${name}.sock`)
+  const path = join(dirname(host.access.socket()), `${name}.sock`)
   await until(`the bridge on ${host.name}`, () => existsSync(path))
   const server = createServer({ noDelay: true }, (client) => {
     if (admits()) pipeline(client, connect(path), client, () => undefined)

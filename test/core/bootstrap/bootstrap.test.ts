@@ -99,7 +99,7 @@ describe('bootstrap', () => {
   test('records a machine’s new name in the genesis if the machine was renamed while waiting for peers', async () => {
     const world = await createWorld({ count: 2, off: (i) => i === 1 })
     const own = { addresses: [], endpoints: [], lanAddress: null }
-    world.tell(world.actor(0), { kind: 'addresses', ...own, name: 'rack-7' })
+    world.dispatch(world.actor(0), { kind: 'addresses', ...own, name: 'rack-7' })
     world.switchOn(world.actor(1))
     world.until(() => world.actors.every(({ state }) => state.genesisId !== null))
     expect(genesisIn(world.actor(1)).genesis.members.map(({ name }) => name)).toContain('rack-7')
@@ -161,9 +161,9 @@ describe('bootstrap', () => {
     const ids = (await createWorld({ count: 2 })).actors.map(({ id }) => id)
     const world = await createWorld({ count: 3, expect: 9, settings: () => ({ founders: ids }) })
     const [a, b, c] = [world.actor(0), world.actor(1), world.actor(2)]
-    world.hear(a, c.id, prepare(1))
+    world.receive(a, c.id, prepare(1))
     expect(lastOf(a, 'founding.refused').reason).toBe('not-founder')
-    world.hear(a, b.id, prepare(1))
+    world.receive(a, b.id, prepare(1))
     expect(lastOf(a, 'promise').promise.candidate).toBe(b.id)
   })
 
@@ -192,14 +192,14 @@ describe('a node that receives a Paxos prepare request for bootstrap', () => {
   test('saves its promise to disk, and refuses a second candidate in the same term even after a restart', async () => {
     const world = await belowQuorum()
     const [a, b, c] = [world.actor(0), world.actor(1), world.actor(2)]
-    world.hear(a, b.id, prepare(1))
+    world.receive(a, b.id, prepare(1))
     expect(lastOf(a, 'promise').promise.candidate).toBe(b.id)
     expect(a.disk?.founding).toMatchObject({ term: 1, candidate: b.id })
-    world.hear(a, c.id, prepare(1))
+    world.receive(a, c.id, prepare(1))
     expect(sent(a, 'promise')).toHaveLength(1)
     world.switchOff(a)
     world.switchOn(a)
-    world.hear(a, c.id, prepare(1))
+    world.receive(a, c.id, prepare(1))
     expect(sent(a, 'promise')).toHaveLength(1)
     expect(lastOf(a, 'founding.refused')).toMatchObject({ reason: 'term', promised: 1 })
   })
@@ -207,16 +207,16 @@ describe('a node that receives a Paxos prepare request for bootstrap', () => {
   test('resends its Paxos promise if the same candidate repeats the request', async () => {
     const world = await belowQuorum()
     const [a, b] = [world.actor(0), world.actor(1)]
-    world.hear(a, b.id, prepare(1))
-    world.hear(a, b.id, prepare(1))
+    world.receive(a, b.id, prepare(1))
+    world.receive(a, b.id, prepare(1))
     expect(sent(a, 'promise')).toHaveLength(2)
   })
 
   test('sends no promise if the node has already promised a higher term', async () => {
     const world = await belowQuorum()
     const [a, b, c] = [world.actor(0), world.actor(1), world.actor(2)]
-    world.hear(a, b.id, prepare(5))
-    world.hear(a, c.id, prepare(4))
+    world.receive(a, b.id, prepare(5))
+    world.receive(a, c.id, prepare(4))
     expect(sent(a, 'promise')).toHaveLength(1)
     expect(a.state.durable.founding.term).toBe(5)
   })
@@ -224,7 +224,7 @@ describe('a node that receives a Paxos prepare request for bootstrap', () => {
   test('refuses the request if the candidate expects a different cluster size', async () => {
     const world = await belowQuorum()
     const [a, b] = [world.actor(0), world.actor(1)]
-    world.hear(a, b.id, { kind: 'prepare', term: term(1), expect: 3 })
+    world.receive(a, b.id, { kind: 'prepare', term: term(1), expect: 3 })
     expect(sent(a, 'promise')).toEqual([])
     expect(lastOf(a, 'founding.refused')).toMatchObject({ reason: 'expect', expect: 9 })
   })
@@ -232,10 +232,10 @@ describe('a node that receives a Paxos prepare request for bootstrap', () => {
   test('refuses the request if the candidate’s term exceeds the node’s term by more than the maximum allowed jump', async () => {
     const world = await belowQuorum()
     const [a, b] = [world.actor(0), world.actor(1)]
-    world.hear(a, b.id, prepare(TERM_JUMP_MAX + 1))
+    world.receive(a, b.id, prepare(TERM_JUMP_MAX + 1))
     expect(sent(a, 'promise')).toEqual([])
     expect(lastOf(a, 'founding.refused').reason).toBe('term-jump')
-    world.hear(a, b.id, prepare(TERM_JUMP_MAX))
+    world.receive(a, b.id, prepare(TERM_JUMP_MAX))
     expect(sent(a, 'promise')).toHaveLength(1)
   })
 
@@ -257,7 +257,7 @@ describe('a node that receives a Paxos prepare request for bootstrap', () => {
     world.pass(2_000)
     const late = world.actor(3)
     world.switchOn(late)
-    world.hear(world.actor(0), late.id, { kind: 'prepare', term: term(7), expect: 3 })
+    world.receive(world.actor(0), late.id, { kind: 'prepare', term: term(7), expect: 3 })
     expect(lastOf(world.actor(0), 'founding.refused').reason).toBe('formed')
     expectSameGenesis(world)
     expect(late.state.genesisId).toBe(world.actor(0).state.genesisId)
@@ -318,7 +318,7 @@ describe('in the Paxos round of bootstrap,', () => {
   test('the proposer picks the genesis with the highest term if the nodes have already accepted different ones', async () => {
     const world = await belowQuorum()
     const [a, b] = [world.actor(0), world.actor(1)]
-    world.hear(a, b.id, prepare(9))
+    world.receive(a, b.id, prepare(9))
     const { promise } = lastOf(a, 'promise')
     const named = (inTerm: number) => ({
       ...promise,
@@ -344,19 +344,19 @@ describe('during bootstrap, a signed vote for a proposed genesis', () => {
     )
     const [first, second] = atLeast(2, others)
     // A late acceptance is not an error.
-    world.hear(candidate, first.id, { ...one, term: term(one.term - 1) })
+    world.receive(candidate, first.id, { ...one, term: term(one.term - 1) })
     expect(logged(candidate, 'message.refused')).toEqual([])
-    world.hear(candidate, first.id, one)
-    world.hear(candidate, second.id, {
+    world.receive(candidate, first.id, one)
+    world.receive(candidate, second.id, {
       ...two,
       acceptance: { node: second.id, signature: one.acceptance.signature },
     })
-    world.hear(candidate, first.id, {
+    world.receive(candidate, first.id, {
       ...two,
       acceptance: { node: second.id, signature: two.acceptance.signature },
     })
     expect(candidate.state.genesisId).toBeNull()
-    world.hear(candidate, second.id, two)
+    world.receive(candidate, second.id, two)
     expect(candidate.state.genesisId).not.toBeNull()
   })
 })

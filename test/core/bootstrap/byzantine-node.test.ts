@@ -7,7 +7,7 @@ import { type Actor, createWorld, statusIn, type TestWorld } from '../harness.ts
 
 interface Attacker {
   readonly id: NodeId
-  readonly say: (to: Actor, message: Message) => void
+  readonly send: (to: Actor, message: Message) => void
   /** Publishes a fresh record of the malicious node. */
   readonly show: (changes: Partial<NodeRecord>) => void
 }
@@ -15,22 +15,22 @@ interface Attacker {
 /** Starts the honest nodes and one extra, malicious node that has the token. */
 async function withAttacker(
   honest: number,
-): Promise<{ world: TestWorld; founders: readonly Actor[]; attacker: Attacker }> {
+): Promise<{ world: TestWorld; initialMembers: readonly Actor[]; attacker: Attacker }> {
   const world = await createWorld({ count: honest + 1, expect: honest, off: () => true })
-  const founders = world.actors.slice(0, honest)
+  const initialMembers = world.actors.slice(0, honest)
   const { id, keys, claim } = world.actor(honest)
-  const say = (to: Actor, message: Message): void => world.hear(to, id, message)
+  const send = (to: Actor, message: Message): void => world.receive(to, id, message)
   let seq = 0
   const show = (changes: Partial<NodeRecord>): void => {
     seq += 1
-    for (const founder of founders) {
+    for (const founder of initialMembers) {
       const own = founder.state.gossip.records.get(founder.id)?.signed.record
       if (own === undefined) throw new Error('a founder has no record')
       const record = { ...own, id, claim, seq, session: 'lie', addresses: [], endpoints: [], ...changes }
-      say(founder, { kind: 'records', records: [signRecord(keys.crypto, record)] })
+      send(founder, { kind: 'records', records: [signRecord(keys.crypto, record)] })
     }
   }
-  return { world, founders, attacker: { id, say, show } }
+  return { world, initialMembers, attacker: { id, send, show } }
 }
 
 const isFormed = (founders: readonly Actor[]): boolean =>
@@ -48,11 +48,11 @@ function delayMs(world: TestWorld, founders: readonly Actor[], attack: (round: n
 
 describe('bootstrap', () => {
   test('completes after a timeout even if a malicious node keeps claiming to have the datastore of an earlier cluster', async () => {
-    const { world, founders, attacker } = await withAttacker(3)
-    for (const founder of founders) world.switchOn(founder)
+    const { world, initialMembers, attacker } = await withAttacker(3)
+    for (const founder of initialMembers) world.switchOn(founder)
     const claim = { datastore: true, founding: false }
     // The honest nodes see the claim before they see each other.
-    const ms = delayMs(world, founders, (round) => {
+    const ms = delayMs(world, initialMembers, (round) => {
       if (round % 50 === 0) attacker.show(claim)
       if (round === 1_000)
         expect(statusIn(world, world.actor(0)).problems.map(({ code }) => code)).toContain(
@@ -63,12 +63,12 @@ describe('bootstrap', () => {
   })
 
   test('completes after a timeout even if a malicious node keeps advertising clusters that do not exist', async () => {
-    const { world, founders, attacker } = await withAttacker(3)
+    const { world, initialMembers, attacker } = await withAttacker(3)
     world.drop = () => true
-    for (const founder of founders) world.switchOn(founder)
+    for (const founder of initialMembers) world.switchOn(founder)
     attacker.show({ genesis: world.actor(0).keys.crypto.hash(Uint8Array.of(255)) })
     world.drop = () => false
-    const ms = delayMs(world, founders, (round) => {
+    const ms = delayMs(world, initialMembers, (round) => {
       if (round % 50 === 0)
         attacker.show({ genesis: world.actor(0).keys.crypto.hash(Uint8Array.of(round / 50)) })
     })
@@ -80,15 +80,15 @@ describe('bootstrap', () => {
     async (count) => {
       for (const termJump of [1, 1_000]) {
         for (const reach of [1, 2, count]) {
-          const { world, founders, attacker } = await withAttacker(count)
+          const { world, initialMembers, attacker } = await withAttacker(count)
           world.drop = () => true
-          for (const founder of founders) world.switchOn(founder)
+          for (const founder of initialMembers) world.switchOn(founder)
           world.drop = () => false
-          const ms = delayMs(world, founders, (round) => {
+          const ms = delayMs(world, initialMembers, (round) => {
             if (round % 50 === 0) attacker.show({ founding: true })
-            for (const founder of founders.slice(0, reach)) {
+            for (const founder of initialMembers.slice(0, reach)) {
               const next = term(founder.state.durable.founding.term + termJump)
-              attacker.say(founder, { kind: 'prepare', term: next, expect: count })
+              attacker.send(founder, { kind: 'prepare', term: next, expect: count })
             }
           })
           expect(ms, `${reach} are asked, ${termJump} terms ahead`).toBeLessThan(60_000)
@@ -99,23 +99,23 @@ describe('bootstrap', () => {
 
   test('completes within a minute even if a malicious node refuses the Paxos requests of all honest nodes', async () => {
     for (const alsoProposes of [false, true]) {
-      const { world, founders, attacker } = await withAttacker(3)
+      const { world, initialMembers, attacker } = await withAttacker(3)
       world.drop = (_from, _to, message) => message.kind === 'propose'
-      for (const founder of founders) world.switchOn(founder)
-      const ms = delayMs(world, founders, (round) => {
+      for (const founder of initialMembers) world.switchOn(founder)
+      const ms = delayMs(world, initialMembers, (round) => {
         if (round === 1) world.drop = () => false
         if (round % 50 === 0) attacker.show({ founding: true })
-        for (const founder of founders) {
+        for (const founder of initialMembers) {
           const inTerm = founder.state.durable.founding.term
           const promised = term(inTerm + 1_000)
-          attacker.say(founder, {
+          attacker.send(founder, {
             kind: 'founding.refused',
             term: inTerm,
             reason: 'term',
             promised,
             expect: 3,
           })
-          if (alsoProposes) attacker.say(founder, { kind: 'prepare', term: promised, expect: 3 })
+          if (alsoProposes) attacker.send(founder, { kind: 'prepare', term: promised, expect: 3 })
         }
       })
       expect(ms, alsoProposes ? 'it stands besides' : 'it refuses').toBeLessThan(60_000)
@@ -123,24 +123,25 @@ describe('bootstrap', () => {
   })
 
   test('completes after a timeout if two candidates reject each other and a malicious node never answers', async () => {
-    const { world, founders, attacker } = await withAttacker(2)
+    const { world, initialMembers, attacker } = await withAttacker(2)
     world.drop = (_from, _to, message) => message.kind === 'prepare'
-    for (const founder of founders) world.switchOn(founder)
-    world.until(() => founders.every(({ state }) => state.founding.candidacy?.term === 1))
+    for (const founder of initialMembers) world.switchOn(founder)
+    world.until(() => initialMembers.every(({ state }) => state.founding.candidacy?.term === 1))
     world.drop = () => false
-    const ms = delayMs(world, founders, (round) => {
+    const ms = delayMs(world, initialMembers, (round) => {
       if (round % 50 === 0) attacker.show({ founding: true })
     })
     expect(ms).toBeLessThan(70_000)
   })
 
   test('completes within a minute even if a malicious node keeps repeating the same Paxos prepare request', async () => {
-    const { world, founders, attacker } = await withAttacker(3)
+    const { world, initialMembers, attacker } = await withAttacker(3)
     world.drop = () => true
-    for (const founder of founders) world.switchOn(founder)
+    for (const founder of initialMembers) world.switchOn(founder)
     world.drop = () => false
-    const ms = delayMs(world, founders, () => {
-      for (const founder of founders) attacker.say(founder, { kind: 'prepare', term: term(900), expect: 3 })
+    const ms = delayMs(world, initialMembers, () => {
+      for (const founder of initialMembers)
+        attacker.send(founder, { kind: 'prepare', term: term(900), expect: 3 })
     })
     expect(ms).toBeLessThan(60_000)
   })

@@ -41,7 +41,7 @@ function advertise(world: TestWorld, to: Actor, genesis: Actor['state']['genesis
   const template = known ?? advertiser.state.gossip.records.get(advertiser.id)?.signed.record
   if (template === undefined) throw new Error('no record')
   const signed = signRecord(advertiser.keys.crypto, { ...template, seq: template.seq + 500, genesis })
-  world.hear(to, advertiser.id, { kind: 'records', records: [signed] })
+  world.receive(to, advertiser.id, { kind: 'records', records: [signed] })
 }
 
 describe('a node that has not joined a cluster', () => {
@@ -66,10 +66,10 @@ describe('a node that has not joined a cluster', () => {
     world.switchOn(newcomer)
     const { genesis, certificate } = genesisIn(sender)
     const half = { ...certificate, acceptances: certificate.acceptances.slice(0, 2) }
-    world.hear(newcomer, sender.id, { kind: 'genesis.share', certified: { genesis, certificate: half } })
+    world.receive(newcomer, sender.id, { kind: 'genesis.share', certified: { genesis, certificate: half } })
     expect(newcomer.state.genesisId).toBeNull()
     expect(logged(newcomer, 'message.refused').at(-1)?.fields.what).toBe('genesis')
-    world.hear(newcomer, sender.id, { kind: 'genesis.share', certified: { genesis, certificate } })
+    world.receive(newcomer, sender.id, { kind: 'genesis.share', certified: { genesis, certificate } })
     expect(newcomer.state.genesisId).not.toBeNull()
   })
 
@@ -121,7 +121,7 @@ describe('a node that has not joined a cluster', () => {
     world.switchOn(newcomer)
     world.pass(30_000)
     const { genesis, certificate } = genesisIn(world.actor(0))
-    world.hear(newcomer, world.actor(0).id, { kind: 'genesis.share', certified: { genesis, certificate } })
+    world.receive(newcomer, world.actor(0).id, { kind: 'genesis.share', certified: { genesis, certificate } })
     expect(newcomer.state.genesisId).toBeNull()
     expect(statusIn(world, newcomer).waitingFor[0]).toContain(other.id.slice(0, 12))
   })
@@ -134,13 +134,13 @@ describe('a cluster member', () => {
     const before = genesisIn(member).id
     const share = { genesis: other.genesis, certificate: other.certificate }
     // The member does not verify a genesis that no node has advertised.
-    world.hear(member, world.actor(1).id, { kind: 'genesis.share', certified: share })
+    world.receive(member, world.actor(1).id, { kind: 'genesis.share', certified: share })
     expect(member.state.joining.proven.size).toBe(0)
     advertise(world, member, other.id)
     world.pass(1_500)
     // An advertisement alone proves nothing.
     expect(statusIn(world, member).cluster.state).toBe('formed')
-    world.hear(member, world.actor(1).id, { kind: 'genesis.share', certified: share })
+    world.receive(member, world.actor(1).id, { kind: 'genesis.share', certified: share })
     expect(genesisIn(member).id).toBe(before)
     expect(planIn(member).plan.era).toBe(before)
     expect(statusIn(world, member).cluster.state).toBe('conflict')

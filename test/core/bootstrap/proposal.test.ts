@@ -66,7 +66,7 @@ function signers({ world, candidate }: { world: TestWorld; candidate: Actor }) {
 describe('in the Paxos round of bootstrap, a node', () => {
   test('accepts a valid genesis proposal and saves the proposal to disk', async () => {
     const { world, candidate, acceptor, message } = await interceptProposal()
-    world.hear(acceptor, candidate.id, message)
+    world.receive(acceptor, candidate.id, message)
     expect(sent(acceptor, 'accepted')).toHaveLength(1)
     expect(acceptor.disk?.founding.accepted?.layers.at(-1)?.term).toBe(message.term)
   })
@@ -75,7 +75,7 @@ describe('in the Paxos round of bootstrap, a node', () => {
     const { world, candidate, acceptor, message } = await interceptProposal()
     const layer = defined(message.proposal.layers[0])
     const layers = [{ ...layer, promises: layer.promises.slice(0, 2) }]
-    world.hear(acceptor, candidate.id, { ...message, proposal: { ...message.proposal, layers } })
+    world.receive(acceptor, candidate.id, { ...message, proposal: { ...message.proposal, layers } })
     expect(sent(acceptor, 'accepted')).toEqual([])
     expect(refused(acceptor)).toContain('it lacks a quorum')
   })
@@ -85,7 +85,7 @@ describe('in the Paxos round of bootstrap, a node', () => {
     const [layer] = atLeast(1, message.proposal.layers)
     const one = defined(layer?.promises[0])
     const layers = [{ ...layer, promises: [one, one, one] }]
-    world.hear(acceptor, candidate.id, { ...message, proposal: { ...message.proposal, layers } })
+    world.receive(acceptor, candidate.id, { ...message, proposal: { ...message.proposal, layers } })
     expect(refused(acceptor)).toContain('it lacks a quorum')
   })
 
@@ -94,7 +94,7 @@ describe('in the Paxos round of bootstrap, a node', () => {
     const layer = defined(message.proposal.layers[0])
     const promises = layer.promises.map((promise) => ({ ...promise, claim: { ...promise.claim, cpus: 64 } }))
     const layers = [{ ...layer, promises }]
-    world.hear(acceptor, candidate.id, { ...message, proposal: { ...message.proposal, layers } })
+    world.receive(acceptor, candidate.id, { ...message, proposal: { ...message.proposal, layers } })
     expect(refused(acceptor)).toContain('a promise in it is not valid')
   })
 
@@ -102,7 +102,7 @@ describe('in the Paxos round of bootstrap, a node', () => {
     const { world, candidate, acceptor, message } = await interceptProposal()
     const { genesis, layers } = message.proposal
     const altered = { ...genesis, nextAddress: genesis.nextAddress + 1 }
-    world.hear(acceptor, candidate.id, { ...message, proposal: { genesis: altered, layers } })
+    world.receive(acceptor, candidate.id, { ...message, proposal: { genesis: altered, layers } })
     expect(sent(acceptor, 'accepted')).toEqual([])
     // The candidate's signature covers the original genesis.
     expect(refused(acceptor)).toContain('its candidate did not sign it')
@@ -110,12 +110,12 @@ describe('in the Paxos round of bootstrap, a node', () => {
 
   test('rejects a genesis proposal after making a promise for a higher term', async () => {
     const { world, candidate, acceptor, message } = await interceptProposal()
-    world.hear(acceptor, 'nobody' as Actor['id'], {
+    world.receive(acceptor, 'nobody' as Actor['id'], {
       kind: 'prepare',
       term: term(message.term + 1),
       expect: 3,
     })
-    world.hear(acceptor, candidate.id, message)
+    world.receive(acceptor, candidate.id, message)
     expect(sent(acceptor, 'accepted')).toEqual([])
     expect(sent(acceptor, 'founding.refused').at(-1)).toMatchObject({
       reason: 'term',
@@ -125,22 +125,22 @@ describe('in the Paxos round of bootstrap, a node', () => {
 
   test('sends no more promises for a term in which it has already accepted a proposal', async () => {
     const { world, candidate, acceptor, message } = await interceptProposal()
-    world.hear(acceptor, candidate.id, message)
+    world.receive(acceptor, candidate.id, message)
     expect(sent(acceptor, 'accepted')).toHaveLength(1)
     const before = sent(acceptor, 'promise').length
-    world.hear(acceptor, candidate.id, { kind: 'prepare', term: message.term, expect: 3 })
+    world.receive(acceptor, candidate.id, { kind: 'prepare', term: message.term, expect: 3 })
     expect(sent(acceptor, 'promise')).toHaveLength(before)
   })
 
   test('rejects a second, different genesis proposal in the same term, even after a restart', async () => {
     const { world, candidate, acceptor, message } = await interceptProposal()
-    world.hear(acceptor, candidate.id, message)
+    world.receive(acceptor, candidate.id, message)
     world.switchOff(acceptor)
     world.switchOn(acceptor)
-    world.hear(acceptor, candidate.id, message)
+    world.receive(acceptor, candidate.id, message)
     expect(sent(acceptor, 'accepted')).toHaveLength(2)
     const { genesis, layers } = message.proposal
-    world.hear(acceptor, candidate.id, {
+    world.receive(acceptor, candidate.id, {
       ...message,
       proposal: { genesis: { ...genesis, nextAddress: 99 }, layers },
     })
@@ -213,18 +213,18 @@ describe('in the Paxos round of bootstrap, a node', () => {
   test('rejects a genesis proposal whose message has the wrong term or does not come from the proposer', async () => {
     const { world, candidate, acceptor, message } = await interceptProposal()
     const later = { ...message, term: term(message.term + 1) }
-    world.hear(acceptor, candidate.id, later)
+    world.receive(acceptor, candidate.id, later)
     expect(refused(acceptor)).toEqual([expect.stringMatching(/candidate.*term/)])
     // Another candidate forwards the proposal to a machine that has made no promise for this term.
     const third = defined(world.actors.find((actor) => actor !== candidate && actor !== acceptor))
     const { durable } = acceptor.state
     const founding = { term: term(0), candidate: null, accepted: null }
     acceptor.state.durable = { ...durable, founding }
-    world.hear(acceptor, third.id, message)
+    world.receive(acceptor, third.id, message)
     expect(refused(acceptor)).toHaveLength(2)
     expect(acceptor.state.durable.founding).toBe(founding)
     acceptor.state.founding.problems = ['datastore.port-taken']
-    world.hear(acceptor, candidate.id, message)
+    world.receive(acceptor, candidate.id, message)
     expect(sent(acceptor, 'founding.refused').at(-1)?.reason).toBe('blocked')
     expect(sent(acceptor, 'accepted')).toEqual([])
   })
@@ -242,7 +242,7 @@ describe('a Paxos promise during bootstrap', () => {
     const other = defined(world.actors.find((actor) => actor !== node && actor !== candidate))
     const { promise } = signers({ world, candidate })
     const counts = (from: Actor, message: MessageOf<'promise'>): boolean => {
-      world.hear(candidate, from.id, message)
+      world.receive(candidate, from.id, message)
       return candidate.state.founding.candidacy?.promises.has(node.id) === true
     }
     expect(counts(other, promised)).toBe(false)

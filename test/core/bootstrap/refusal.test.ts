@@ -2,7 +2,7 @@ import { describe, expect, test } from 'vitest'
 import { type Actor, createWorld, statusIn, type TestWorld } from '../harness.ts'
 
 const reportPreflight = (world: TestWorld, actor: Actor, ...codes: string[]): void =>
-  world.tell(actor, { kind: 'preflight', codes })
+  world.dispatch(actor, { kind: 'preflight', codes })
 const countFormed = ({ actors }: TestWorld): number =>
   actors.filter(({ state }) => state.genesisId !== null).length
 

@@ -13,11 +13,11 @@ import type { Message, MessageOf } from '../../../src/core/protocol.ts'
 import { atLeast, defined } from '../../defined.ts'
 import {
   type Actor,
-  amend,
   followersOf,
   formed,
   leaderOf,
   logged,
+  patchPlan,
   planIn,
   pollAnswer,
   sent,
@@ -62,42 +62,42 @@ async function withLeaderDown(): Promise<{ world: TestWorld; voter: Actor; other
 describe('in Raft leader elections, a node', () => {
   test('grants only one vote per term, and saves the vote to disk at once', async () => {
     const { world, voter, other, former } = await withLeaderDown()
-    world.hear(voter, other.id, poll(voter))
+    world.receive(voter, other.id, poll(voter))
     expect(isGranted(voter)).toBe(true)
     expect(voter.disk?.voting).toMatchObject({ term: voter.state.durable.voting.term, vote: other.id })
     const inTerm = voter.state.durable.voting.term
-    world.hear(voter, former.id, poll(voter, { term: inTerm }))
+    world.receive(voter, former.id, poll(voter, { term: inTerm }))
     expect(isGranted(voter)).toBe(false)
   })
 
   test('does not vote for a second candidate in the same term after a restart', async () => {
     const { world, voter, other, former } = await withLeaderDown()
-    world.hear(voter, other.id, poll(voter))
+    world.receive(voter, other.id, poll(voter))
     const inTerm = voter.state.durable.voting.term
     world.switchOff(voter)
     world.switchOn(voter)
     for (const { id } of planIn(voter).plan.members) {
-      world.hear(voter, id, { kind: 'recalled', era: planIn(voter).plan.era, entry: null, vote: null })
+      world.receive(voter, id, { kind: 'recalled', era: planIn(voter).plan.era, entry: null, vote: null })
     }
-    world.hear(voter, former.id, poll(voter, { term: inTerm }))
+    world.receive(voter, former.id, poll(voter, { term: inTerm }))
     expect(isGranted(voter)).toBe(false)
-    world.hear(voter, other.id, poll(voter, { term: inTerm }))
+    world.receive(voter, other.id, poll(voter, { term: inTerm }))
     expect(isGranted(voter)).toBe(true)
   })
 
   test('does not vote for a candidate whose log is behind its own', async () => {
     const { world, voter, other } = await withLeaderDown()
     const { index, term: inTerm } = planIn(voter)
-    world.hear(voter, other.id, poll(voter, { lastIndex: index - 1 }))
+    world.receive(voter, other.id, poll(voter, { lastIndex: index - 1 }))
     expect(isGranted(voter)).toBe(false)
-    world.hear(voter, other.id, poll(voter, { lastTerm: term(inTerm - 1), lastIndex: index + 9 }))
+    world.receive(voter, other.id, poll(voter, { lastTerm: term(inTerm - 1), lastIndex: index + 9 }))
     expect(isGranted(voter)).toBe(false)
   })
 
   test('does not vote in a term below its own', async () => {
     const { world, voter, other, former } = await withLeaderDown()
-    world.hear(voter, other.id, poll(voter, { term: term(9) }))
-    world.hear(voter, former.id, poll(voter, { term: term(8) }))
+    world.receive(voter, other.id, poll(voter, { term: term(9) }))
+    world.receive(voter, former.id, poll(voter, { term: term(8) }))
     expect(isGranted(voter)).toBe(false)
     expect(answers(voter).at(-1)?.term).toBe(9)
   })
@@ -108,7 +108,7 @@ describe('in Raft leader elections, a node', () => {
     const [voter] = followersOf(world)
     if (agent === undefined || voter === undefined) throw new Error('no agent')
     const before = answers(voter).length
-    world.hear(voter, agent.id, poll(voter))
+    world.receive(voter, agent.id, poll(voter))
     expect(answers(voter)).toHaveLength(before)
     expect(logged(voter, 'message.refused').at(-1)?.fields).toMatchObject({
       what: 'poll',
@@ -120,7 +120,7 @@ describe('in Raft leader elections, a node', () => {
     const world = await formed({ count: 3 })
     const [voter, other] = atLeast(2, followersOf(world))
     const inTerm = voter.state.durable.voting.term
-    world.hear(voter, other.id, poll(voter, { term: term(inTerm + 1) }))
+    world.receive(voter, other.id, poll(voter, { term: term(inTerm + 1) }))
     expect(isGranted(voter)).toBe(false)
     expect(voter.state.durable.voting.term).toBe(inTerm)
   })
@@ -129,7 +129,7 @@ describe('in Raft leader elections, a node', () => {
     const { world, voter, other } = await withLeaderDown()
     const { term: inTerm } = voter.state.durable.voting
     const before = answers(voter).length
-    world.hear(voter, other.id, poll(voter, { term: term(inTerm + TERM_JUMP_MAX + 1) }))
+    world.receive(voter, other.id, poll(voter, { term: term(inTerm + TERM_JUMP_MAX + 1) }))
     expect(answers(voter)).toHaveLength(before)
     expect(voter.disk?.voting).toMatchObject({ term: inTerm + TERM_JUMP_MAX, vote: null })
   })
@@ -142,9 +142,9 @@ describe('in Raft leader elections, a node', () => {
     world.isolate(partitioned)
     const far: Message = pollAnswer(partitioned, before + 5 * TERM_JUMP_MAX)
     for (const actor of others) {
-      world.hear(actor, partitioned.id, far)
+      world.receive(actor, partitioned.id, far)
       expect(actor.state.durable.voting.term).toBe(before + TERM_JUMP_MAX)
-      for (let i = 0; i < 4; i++) world.hear(actor, partitioned.id, far)
+      for (let i = 0; i < 4; i++) world.receive(actor, partitioned.id, far)
     }
     world.until(() => others.every(({ state }) => state.replication.leader !== null))
     const [one, lost] = atLeast(2, others)
@@ -157,14 +157,14 @@ describe('in Raft leader elections, a node', () => {
   test('grants a pre-vote without changing its durable state', async () => {
     const { world, voter, other } = await withLeaderDown()
     const before = voter.state.durable.voting
-    world.hear(voter, other.id, poll(voter, { pre: true }))
+    world.receive(voter, other.id, poll(voter, { pre: true }))
     expect(isGranted(voter)).toBe(true)
     expect(voter.state.durable.voting).toEqual(before)
   })
 
   test('refuses a pre-vote for a term that it has already reached', async () => {
     const { world, voter, other } = await withLeaderDown()
-    world.hear(voter, other.id, poll(voter, { pre: true, term: voter.state.durable.voting.term }))
+    world.receive(voter, other.id, poll(voter, { pre: true, term: voter.state.durable.voting.term }))
     expect(isGranted(voter)).toBe(false)
   })
 
@@ -175,7 +175,7 @@ describe('in Raft leader elections, a node', () => {
     const [voter] = atLeast(1, followersOf(world))
     const doesAnswer = (): boolean => {
       const before = answers(agent).length
-      world.hear(agent, voter.id, poll(agent, { pre: true }))
+      world.receive(agent, voter.id, poll(agent, { pre: true }))
       return answers(agent).length > before
     }
     expect(doesAnswer()).toBe(true)
@@ -191,7 +191,7 @@ describe('in Raft leader elections, a node', () => {
     for (const isLeaving of [true, false]) {
       const { world, voter } = await withLeaderDown()
       const act = { kind: 'remove', node: voter.id, attempt: 1, why: 'demoted', successor: null } as const
-      if (isLeaving) amend(voter, { act })
+      if (isLeaving) patchPlan(voter, { act })
       const before = sent(voter, 'poll').length
       world.pass(20_000)
       expect(sent(voter, 'poll').length === before).toBe(isLeaving)
@@ -215,7 +215,7 @@ describe('in Raft leader elections, a node', () => {
     const world = await formed({ count: 3 })
     const [voter, other] = atLeast(2, followersOf(world))
     const leader = leaderOf(world)
-    world.hear(voter, other.id, lead(voter, voter.state.replication.leaderTerm))
+    world.receive(voter, other.id, lead(voter, voter.state.replication.leaderTerm))
     expect(voter.state.replication.leader).toBe(leader.id)
     expect(logged(voter, 'message.refused').at(-1)?.fields.why).toBe('a second leader in one term')
   })
@@ -225,10 +225,10 @@ describe('in Raft leader elections, a node', () => {
     const { term: before } = voter.state.durable.voting
     world.switchOff(voter)
     world.switchOn(voter)
-    world.hear(voter, other.id, lead(voter, before + 1))
+    world.receive(voter, other.id, lead(voter, before + 1))
     expect(voter.state.replication).toMatchObject({ role: 'idle', leader: other.id })
     world.pass(RECALL_MS)
-    world.hear(voter, former.id, lead(voter, before))
+    world.receive(voter, former.id, lead(voter, before))
     expect(voter.state.replication.leaderTerm).toBe(before + 1)
     expect(voter.disk?.voting.term).toBe(before + 1)
   })
@@ -239,7 +239,7 @@ describe('in Raft leader elections, a node', () => {
     const [voter] = followersOf(world)
     if (agent === undefined || voter === undefined) throw new Error('no agent')
     const { leader, leaderTerm } = voter.state.replication
-    world.hear(voter, agent.id, lead(voter, leaderTerm + 1))
+    world.receive(voter, agent.id, lead(voter, leaderTerm + 1))
     expect(voter.state.replication).toMatchObject({ leader, leaderTerm })
     expect(logged(voter, 'message.refused').at(-1)?.fields.why).toBe('not a voter')
   })
@@ -247,10 +247,10 @@ describe('in Raft leader elections, a node', () => {
   test('raises its term by at most a fixed limit per heartbeat from a leader with a higher term', async () => {
     const { world, voter, other } = await withLeaderDown()
     const { term: before } = voter.state.durable.voting
-    world.hear(voter, other.id, lead(voter, before + 1))
+    world.receive(voter, other.id, lead(voter, before + 1))
     expect(voter.state.replication.leader).toBe(other.id)
     expect(voter.disk?.voting).toMatchObject({ term: before + 1, vote: null })
-    world.hear(voter, other.id, lead(voter, before + 5 * TERM_JUMP_MAX))
+    world.receive(voter, other.id, lead(voter, before + 5 * TERM_JUMP_MAX))
     // The node stops at an intermediate term, for which it knows no leader.
     expect(voter.state.replication).toMatchObject({ leader: null, leaderTerm: before + 1 })
     expect(voter.disk?.voting.term).toBe(before + 1 + TERM_JUMP_MAX)
@@ -263,7 +263,7 @@ describe('in Raft leader elections, a node', () => {
     const { leaderTerm } = leader.state.replication
     const hasLeaderAfter = (from: Actor, inTerm: number): boolean => {
       const { era } = planIn(voter).plan
-      world.hear(voter, from.id, { kind: 'resign', era, term: term(inTerm), successor: null })
+      world.receive(voter, from.id, { kind: 'resign', era, term: term(inTerm), successor: null })
       return voter.state.replication.leader !== null
     }
     expect(hasLeaderAfter(other, leaderTerm)).toBe(true)
@@ -276,7 +276,7 @@ describe('in Raft leader elections, a node', () => {
     const voter = defined(followersOf(world)[0])
     const soon = millis(world.now + 1)
     voter.state.replication.electionAt = soon
-    world.tell(voter, { kind: 'disconnected', peer: leaderOf(world).id })
+    world.dispatch(voter, { kind: 'disconnected', peer: leaderOf(world).id })
     expect(voter.state.replication.electionAt).toBe(soon)
   })
 
@@ -296,9 +296,9 @@ describe('in Raft leader elections, a node', () => {
     // Restore the agent's state from just after the election, when it still followed the old leader.
     Object.assign(agent.state.replication, { leader: former.id })
     agent.state.replication.heardLeader = world.now
-    world.hear(agent, next.id, { kind: 'plan.share', certified })
+    world.receive(agent, next.id, { kind: 'plan.share', certified })
     expect(agent.state.replication).toMatchObject({ leader: null, leaderTerm: certified.term })
-    world.hear(agent, next.id, {
+    world.receive(agent, next.id, {
       kind: 'beat.answer',
       era: certified.plan.era.slice(0, 8),
       term: certified.term,
@@ -311,8 +311,8 @@ describe('in Raft leader elections, a node', () => {
 
   test('replies to a deposed leader with the newer term', async () => {
     const { world, voter, other, former } = await withLeaderDown()
-    world.hear(voter, other.id, poll(voter, { term: term(7) }))
-    world.hear(voter, former.id, lead(voter, 1))
+    world.receive(voter, other.id, poll(voter, { term: term(7) }))
+    world.receive(voter, former.id, lead(voter, 1))
     expect(voter.outbox.at(-1)).toMatchObject({
       to: former.id,
       message: { kind: 'poll.answer', term: 7, granted: false },
@@ -334,11 +334,11 @@ describe('in a Raft election,', () => {
     )
     const actualVoter = defined([candidate, voter].find((actor) => actor !== actualCandidate))
     const answer = defined(answers(actualVoter).findLast((given) => given.granted && !given.pre))
-    world.hear(actualCandidate, former.id, answer)
+    world.receive(actualCandidate, former.id, answer)
     expect(actualCandidate.state.replication.role).toBe('candidate')
-    world.hear(actualCandidate, actualVoter.id, { ...answer, term: term(answer.term - 1) })
+    world.receive(actualCandidate, actualVoter.id, { ...answer, term: term(answer.term - 1) })
     expect(actualCandidate.state.replication.role).toBe('candidate')
-    world.hear(actualCandidate, actualVoter.id, answer)
+    world.receive(actualCandidate, actualVoter.id, answer)
     expect(actualCandidate.state.replication.role).toBe('leader')
   })
 
@@ -348,9 +348,9 @@ describe('in a Raft election,', () => {
     world.until(() => voter.state.replication.role === 'pre-candidate')
     const { term: before } = voter.state.durable.voting
     const preVote = (inTerm: number): Message => ({ ...pollAnswer(voter, inTerm), pre: true, granted: true })
-    world.hear(voter, other.id, preVote(before))
+    world.receive(voter, other.id, preVote(before))
     expect(voter.state.replication.role).toBe('pre-candidate')
-    world.hear(voter, other.id, preVote(before + 1))
+    world.receive(voter, other.id, preVote(before + 1))
     expect(voter.state.replication.role).toBe('candidate')
   })
 
@@ -423,7 +423,7 @@ describe('the Raft leader', () => {
     const world = await formed({ count: 3 })
     const leader = leaderOf(world)
     const voter = defined(followersOf(world)[0])
-    world.hear(leader, voter.id, pollAnswer(leader, 5))
+    world.receive(leader, voter.id, pollAnswer(leader, 5))
     expect(leader.state.replication.leadership).toBeNull()
     expect(leader.state.durable.voting).toMatchObject({ term: 5, vote: null })
   })
@@ -432,7 +432,7 @@ describe('the Raft leader', () => {
     const world = await formed({ count: 3 })
     const leader = leaderOf(world)
     const { term: before } = leader.state.durable.voting
-    world.hear(leader, nodeId('stranger'), pollAnswer(leader, 5))
+    world.receive(leader, nodeId('stranger'), pollAnswer(leader, 5))
     expect(leader.state.durable.voting.term).toBe(before)
     expect(leaderOf(world)).toBe(leader)
   })
@@ -441,7 +441,7 @@ describe('the Raft leader', () => {
     const world = await formed({ count: 3 })
     const leader = leaderOf(world)
     leader.state.blocked = { code: 'node.cloned', message: '', hint: '' }
-    world.tell(leader, { kind: 'timer' })
+    world.dispatch(leader, { kind: 'timer' })
     expect(leader.state.replication.leadership).toBeNull()
     expect(leader.state.replication.role).toBe('idle')
   })

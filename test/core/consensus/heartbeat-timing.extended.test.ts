@@ -11,7 +11,7 @@ import {
 } from '../../../src/core/base/timing.ts'
 import { livingVoters } from '../../../src/core/consensus/election.ts'
 import { atLeast, defined } from '../../defined.ts'
-import { amend, followersOf, formed, leaderOf, planIn, sent, statusIn } from '../harness.ts'
+import { followersOf, formed, leaderOf, patchPlan, planIn, sent, statusIn } from '../harness.ts'
 
 const INTERVAL_FACTOR = 8
 
@@ -29,7 +29,7 @@ async function largeCluster(members = INTERVAL_FACTOR * FULL_RATE_HEARTBEATS_MAX
     name: `other-${i}`,
     role: 'agent' as const,
   }))
-  for (const actor of world.actors) amend(actor, { members: [...plan.members, ...others] })
+  for (const actor of world.actors) patchPlan(actor, { members: [...plan.members, ...others] })
   const beatsIn = (ms: number): number => {
     const before = sent(agent, 'beat').length
     world.pass(ms)
@@ -99,7 +99,7 @@ describe('an agent of a large cluster', () => {
   test('reports a state change immediately', async () => {
     const { world, leader, agent, beatsIn } = await largeCluster()
     beatsIn(INTERVAL_FACTOR * MEMBER_HEARTBEAT_MS)
-    world.tell(agent, { kind: 'mesh', facts: { up: false, peers: [], problems: [] } })
+    world.dispatch(agent, { kind: 'mesh', facts: { up: false, peers: [], problems: [] } })
     expect(leader.state.heartbeats.facts.get(agent.id)?.mesh).toBe(false)
   })
 
@@ -122,7 +122,7 @@ describe('an agent of a large cluster', () => {
     const { world, leader, agent, beatsIn } = await largeCluster()
     beatsIn(INTERVAL_FACTOR * MEMBER_HEARTBEAT_MS)
     world.drop = () => true
-    world.tell(agent, { kind: 'disconnected', peer: leader.id })
+    world.dispatch(agent, { kind: 'disconnected', peer: leader.id })
     expect(agent.state.replication.leader).toBe(leader.id)
     expect(beatsIn(1_000)).toBe(1)
     world.pass(LEADER_RECONNECT_MS)
@@ -135,8 +135,8 @@ test('an agent does not count repeated disconnects as contact with the leader, a
   const { heardLeader } = agent.state.replication
   world.drop = () => true
   for (let ms = 0; ms <= LEADER_RECONNECT_MS; ms += 200) {
-    world.tell(agent, { kind: 'disconnected', peer: leader.id })
-    world.tell(agent, { kind: 'connected', peer: leader.id })
+    world.dispatch(agent, { kind: 'disconnected', peer: leader.id })
+    world.dispatch(agent, { kind: 'connected', peer: leader.id })
     world.pass(200)
   }
   expect(agent.state.replication).toMatchObject({ leader: null, heardLeader })

@@ -68,7 +68,7 @@ test('the leader discards a blocked node’s last health report, so the status s
   blocked.state.blocked = { code: 'state.restored', message: 'an old copy', hint: 'reset it' }
   for (let i = 0; i < 15; i++) {
     world.pass(1_000)
-    world.hear(leader, blocked.id, { kind: 'genesis.pull' })
+    world.receive(leader, blocked.id, { kind: 'genesis.pull' })
   }
   world.pass(2_000)
   expect(factsOf(leader.state, blocked.id)).toBeUndefined()
@@ -94,7 +94,7 @@ test('a delayed leader heartbeat does not overwrite newer information about the 
   world.switchOn(gone)
   world.until(isSeen)
   if (staleHeartbeat === undefined) throw new Error('the agent was told nothing')
-  world.hear(agent, leader.id, staleHeartbeat.message)
+  world.receive(agent, leader.id, staleHeartbeat.message)
   expect(isSeen()).toBe(true)
 })
 
@@ -103,7 +103,7 @@ test('the leader ignores heartbeats from non-members', async () => {
   const isAnswered = (from: Actor['id']): boolean => {
     const before = leader.outbox.length
     const era = generationTag(planIn(leader).plan.era)
-    world.hear(leader, from, { kind: 'beat', era, term: leaderTerm, planIndex: 0, seen: 0, facts: null })
+    world.receive(leader, from, { kind: 'beat', era, term: leaderTerm, planIndex: 0, seen: 0, facts: null })
     return leader.outbox.length > before
   }
   expect(isAnswered(agent.id)).toBe(true)
@@ -114,7 +114,7 @@ test('an agent without a leader ignores a redirect that names an unknown node as
   const { world, server, other, agent, leaderTerm, answer } = await withAgent()
   const followsRedirect = (of: Actor, named: Actor['id'], inTerm = leaderTerm): boolean => {
     const before = of.outbox.length
-    world.hear(of, server.id, answer({ leader: named, term: inTerm }))
+    world.receive(of, server.id, answer({ leader: named, term: inTerm }))
     return of.outbox.slice(before).some(({ to, message }) => to === named && message.kind === 'beat')
   }
   expect(followsRedirect(agent, other.id)).toBe(false)
@@ -133,7 +133,7 @@ test('an agent reports its state immediately to the leader of a new term, and ig
   const reportsState = (inTerm: number): boolean => {
     const before = sent(agent, 'beat').length
     const view = { version: 99, whole: true, nodes: [], datastore: null }
-    world.hear(agent, leader.id, answer({ term: term(inTerm), view }))
+    world.receive(agent, leader.id, answer({ term: term(inTerm), view }))
     return sent(agent, 'beat')
       .slice(before)
       .some(({ facts }) => facts !== null)
@@ -188,7 +188,7 @@ test('the leader waits for a short grace period before marking a disconnected ag
   world.drop = (from) => from === agent
   world.pass(3_900)
   expect(isAlive()).toBe(true)
-  world.tell(leader, { kind: 'disconnected', peer: agent.id })
+  world.dispatch(leader, { kind: 'disconnected', peer: agent.id })
   world.pass(900)
   expect(isAlive()).toBe(true)
   world.pass(3_000)
@@ -206,14 +206,14 @@ test('the status keeps showing a powered-off agent as unreachable after the agen
   world.drop = (from, to) => from === agent || to === agent
   world.until(() => shown()?.alive === false)
   world.pass(10_000)
-  world.tell(leader, { kind: 'disconnected', peer: agent.id })
+  world.dispatch(leader, { kind: 'disconnected', peer: agent.id })
   for (let i = 0; i < 20; i++) {
     expect(shown()).toMatchObject({ alive: false, stage: 'ready' })
     world.pass(500)
   }
   expect(shown()?.lastSeenMs).toBeGreaterThan(15_000)
   // The agent reconnects before it reports its state.
-  world.tell(leader, { kind: 'connected', peer: agent.id })
+  world.dispatch(leader, { kind: 'connected', peer: agent.id })
   world.pass(2_000)
   expect(shown()).toMatchObject({ alive: true, stage: 'discovering' })
   expect(factsOf(leader.state, agent.id)).toBeUndefined()

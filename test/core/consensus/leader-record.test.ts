@@ -64,10 +64,10 @@ describe('the DHT record that announces the elected leader', () => {
     world.isolate(finder)
     const dials = () => finder.effects.filter(({ kind }) => kind === 'dial').length
     const before = dials()
-    world.tell(finder, { kind: 'leader-records', records: [{ ...record, term: term(99) }] })
+    world.dispatch(finder, { kind: 'leader-records', records: [{ ...record, term: term(99) }] })
     expect(dials()).toBe(before)
     expect(logged(finder, 'leader-record.refused')).toHaveLength(1)
-    world.tell(finder, { kind: 'leader-records', records: [record] })
+    world.dispatch(finder, { kind: 'leader-records', records: [record] })
     expect(dials()).toBe(before + 1)
     expect(finder.state.replication.leaderTerm).toBe(record.term)
   })
@@ -89,7 +89,7 @@ describe('the DHT record that announces the elected leader', () => {
     expect(verifyLeaderRecord(crypto, genesisRoot(crypto, genesis, id), record)).toBe(true)
     const dials = () => leader.effects.filter(({ kind }) => kind === 'dial').length
     const before = dials()
-    world.tell(leader, { kind: 'leader-records', records: [record] })
+    world.dispatch(leader, { kind: 'leader-records', records: [record] })
     expect(dials()).toBe(before)
   })
 

@@ -54,7 +54,7 @@ describe('a server whose disk was restored from an old copy', () => {
     const [other] = world.actors.filter(({ id }) => id !== voter.id && planIn(voter).plan.voters.includes(id))
     if (other === undefined) throw new Error('no voter')
     const votes = sent(voter, 'poll.answer').length
-    world.hear(voter, other.id, {
+    world.receive(voter, other.id, {
       kind: 'poll',
       pre: false,
       era: planIn(other).plan.era,
@@ -84,8 +84,8 @@ describe('a server whose disk was restored from an old copy', () => {
     voter.disk = copy
     world.switchOn(voter)
     expect(voter.state.blocked?.code).toBe('state.restored')
-    world.hear(voter, other, { kind: 'plan.share', certified: newest })
-    world.hear(voter, other, { kind: 'recall', era: newest.plan.era })
+    world.receive(voter, other, { kind: 'plan.share', certified: newest })
+    world.receive(voter, other, { kind: 'recall', era: newest.plan.era })
     expect(sent(voter, 'recalled').at(-1)?.entry).toMatchObject({ term: newest.term, index: newest.index })
     expect(planIn(voter).index).toBe(copy.certified?.index)
   })
@@ -129,7 +129,7 @@ describe('a server whose disk was restored from an old copy', () => {
     world.drop = () => true
     world.switchOn(voter)
     const votes = record.votes.toSorted((a, b) => Number(a.node === voter.id) - Number(b.node === voter.id))
-    world.tell(voter, { kind: 'leader-records', records: [{ ...record, votes }] })
+    world.dispatch(voter, { kind: 'leader-records', records: [{ ...record, votes }] })
     expect(voter.state.blocked?.code).toBe('state.restored')
   })
 })
@@ -148,7 +148,7 @@ describe('while checking at startup that its disk is not an old copy, a server',
     expect(voter.order).toBeNull()
     expect(statusIn(world, voter).waitingFor.join()).toContain('the votes that this server signed')
     const votes = sent(voter, 'poll.answer').length
-    world.hear(voter, other.id, pollIn(voter, 50))
+    world.receive(voter, other.id, pollIn(voter, 50))
     expect(sent(voter, 'poll.answer')).toHaveLength(votes)
     world.drop = () => false
     world.pass(RECALL_RETRY_MS)
@@ -175,7 +175,7 @@ describe('while checking at startup that its disk is not an old copy, a server',
     world.drop = () => true
     world.switchOn(voter)
     const signed = sent(voter, 'signed').length
-    world.hear(voter, former.id, offer)
+    world.receive(voter, former.id, offer)
     // If the voter signed, the old leader would have a majority for an entry that the new leader lacks.
     expect(sent(voter, 'signed')).toHaveLength(signed)
   })
@@ -235,11 +235,11 @@ describe('while checking at startup that its disk is not an old copy, a server',
       signature: voter.keys.crypto.sign(voteStatement(era, inTerm, candidate.id)),
     })
     voter.state.durable = { ...voter.state.durable, voting: { ...voting, vote: other.id } }
-    world.hear(voter, other.id, { kind: 'recalled', era, entry: null, vote: vote(other) })
+    world.receive(voter, other.id, { kind: 'recalled', era, entry: null, vote: vote(other) })
     const former = vote(leaderOf(world), voting.term - 1)
-    world.hear(voter, other.id, { kind: 'recalled', era, entry: null, vote: former })
+    world.receive(voter, other.id, { kind: 'recalled', era, entry: null, vote: former })
     expect(voter.state.blocked).toBeNull()
-    world.hear(voter, other.id, { kind: 'recalled', era, entry: null, vote: vote(leaderOf(world)) })
+    world.receive(voter, other.id, { kind: 'recalled', era, entry: null, vote: vote(leaderOf(world)) })
     expect(voter.state.blocked?.code).toBe('state.restored')
   })
 
@@ -258,7 +258,7 @@ describe('while checking at startup that its disk is not an old copy, a server',
     const { era } = planIn(voter).plan
     const signature = other.keys.crypto.sign(new Uint8Array(1))
     const voters = [...planIn(voter).plan.voters]
-    world.hear(voter, other.id, {
+    world.receive(voter, other.id, {
       kind: 'recalled',
       era,
       entry: { before: voters, voters, term: term(9), index: 9, plan: era, base: era, signature },
@@ -317,14 +317,14 @@ describe('a server with an up-to-date disk', () => {
           signature: keys.crypto.sign(node === voter.id ? new Uint8Array(1) : statement),
         }))
     const data = planStatement(crypto, era, simpleConfig(voters), certified, planHashOf(crypto, plan), base)
-    world.hear(voter, other.id, {
+    world.receive(voter, other.id, {
       kind: 'plan.share',
       certified: { ...certified, signatures: signedBy(data) },
     })
     expect(planIn(voter).index).toBe(certified.index)
     const votes = signedBy(voteStatement(era, 9, other.id))
     const record: LeaderRecord = { era, term: term(9), leader: other.id, addresses: [], votes, chain: [] }
-    world.tell(voter, { kind: 'leader-records', records: [record] })
+    world.dispatch(voter, { kind: 'leader-records', records: [record] })
     expect(logged(voter, 'leader-record.refused')).toEqual([])
     expect(voter.state.blocked).toBeNull()
   })

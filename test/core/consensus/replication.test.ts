@@ -106,7 +106,7 @@ describe('in Raft log replication,', () => {
 
   test('a server saves an entry to disk when signing the entry', async () => {
     const { world, leader, voter, offer } = await intercepted()
-    world.hear(voter, leader.id, offer)
+    world.receive(voter, leader.id, offer)
     expect(sent(voter, 'signed').at(-1)).toMatchObject({ term: offer.term, index: offer.index })
     expect(voter.disk?.voting.accepted).toMatchObject({ term: offer.term, index: offer.index })
   })
@@ -114,21 +114,21 @@ describe('in Raft log replication,', () => {
   test('a server refuses to sign an entry whose listed changes do not produce the proposed plan', async () => {
     const { world, leader, voter, other, offer } = await intercepted()
     const count = sent(voter, 'signed').length
-    world.hear(voter, leader.id, { ...offer, causes: [] })
+    world.receive(voter, leader.id, { ...offer, causes: [] })
     const forgedCauses = offer.causes.map((cause) => ({
       ...cause,
       what: { kind: 'initialise' as const, node: other.id },
     }))
-    world.hear(voter, leader.id, { ...offer, causes: forgedCauses })
+    world.receive(voter, leader.id, { ...offer, causes: forgedCauses })
     expect(sent(voter, 'signed')).toHaveLength(count)
     expect(logged(voter, 'message.refused').at(-1)?.fields.why).toContain('plan does not follow')
-    world.hear(voter, leader.id, offer)
+    world.receive(voter, leader.id, offer)
     expect(sent(voter, 'signed')).toHaveLength(count + 1)
   })
 
   test('a server refuses to sign a second, different entry for the same term and index, even after a restart', async () => {
     const { world, leader, voter, other, offer } = await intercepted()
-    world.hear(voter, leader.id, offer)
+    world.receive(voter, leader.id, offer)
     const count = sent(voter, 'signed').length
     const causes = offer.causes.map((cause) => ({
       ...cause,
@@ -139,22 +139,22 @@ describe('in Raft log replication,', () => {
       causes,
       plan: planHashOf(voter.keys.crypto, { ...planIn(voter).plan, acts: 9 }),
     }
-    world.hear(voter, leader.id, forged)
+    world.receive(voter, leader.id, forged)
     expect(logged(voter, 'message.refused').at(-1)?.fields.why).toContain('another entry was signed')
     world.switchOff(voter)
     world.switchOn(voter)
     world.until(() => voter.state.recall.until === null)
-    world.hear(voter, leader.id, forged)
+    world.receive(voter, leader.id, forged)
     expect(sent(voter, 'signed')).toHaveLength(count)
-    world.hear(voter, leader.id, offer)
+    world.receive(voter, leader.id, offer)
     expect(sent(voter, 'signed')).toHaveLength(count + 1)
   })
 
   test('a server refuses to sign an entry from an earlier term', async () => {
     const { world, leader, voter, other, offer } = await intercepted()
-    world.hear(voter, other.id, pollAnswer(voter, offer.term + 1))
+    world.receive(voter, other.id, pollAnswer(voter, offer.term + 1))
     const count = sent(voter, 'signed').length
-    world.hear(voter, leader.id, offer)
+    world.receive(voter, leader.id, offer)
     expect(sent(voter, 'signed')).toHaveLength(count)
   })
 
@@ -163,9 +163,9 @@ describe('in Raft log replication,', () => {
     const count = sent(voter, 'signed').length
     const what = { kind: 'initialise', node: other.id } as const
     world.drop = (_from, _to, message) => message.kind === 'signed'
-    world.hear(voter, leader.id, offerWith(leader, [what], 0))
+    world.receive(voter, leader.id, offerWith(leader, [what], 0))
     expect(sent(voter, 'signed')).toHaveLength(count)
-    world.hear(voter, leader.id, offerWith(leader, [what]))
+    world.receive(voter, leader.id, offerWith(leader, [what]))
     expect(sent(voter, 'signed')).toHaveLength(count + 1)
   })
 
@@ -174,7 +174,7 @@ describe('in Raft log replication,', () => {
     world.pass(2_000)
     const leader = leaderOf(world)
     const agent = defined(world.actors.find(({ id }) => !planIn(leader).plan.voters.includes(id)))
-    world.hear(agent, leader.id, offerWith(leader, [{ kind: 'initialise', node: leader.id }]))
+    world.receive(agent, leader.id, offerWith(leader, [{ kind: 'initialise', node: leader.id }]))
     expect(sent(agent, 'signed')).toEqual([])
     expect(agent.state.durable.voting.accepted).toBeNull()
   })
@@ -188,7 +188,7 @@ describe('in Raft log replication,', () => {
     const offer = offerWith(leader, [{ kind: 'promote', sealed }])
     const later = { ...offer, term: term(offer.term + 1) }
     world.drop = (_from, _to, message) => message.kind === 'signed'
-    world.hear(agent, leader.id, later)
+    world.receive(agent, leader.id, later)
     expect(sent(agent, 'signed')).toHaveLength(1)
     expect(agent.disk?.voting).toMatchObject({ term: later.term, accepted: { term: later.term } })
   })
@@ -198,9 +198,9 @@ describe('in Raft log replication,', () => {
     const count = sent(voter, 'signed').length
     world.drop = (_from, _to, message) => message.kind === 'signed'
     const offer = offerWith(leader, [{ kind: 'initialise', node: other.id }])
-    world.hear(voter, leader.id, { ...offer, index: offer.index + 1 })
+    world.receive(voter, leader.id, { ...offer, index: offer.index + 1 })
     expect(sent(voter, 'signed')).toHaveLength(count + 1)
-    world.hear(voter, leader.id, offer)
+    world.receive(voter, leader.id, offer)
     expect(sent(voter, 'signed')).toHaveLength(count + 1)
   })
 
@@ -209,7 +209,7 @@ describe('in Raft log replication,', () => {
     world.drop = (_from, _to, message) => message.kind !== 'offer'
     proposeInitialise(world, leader, voter)
     const offer = offerOf(leader)
-    world.hear(voter, leader.id, offer)
+    world.receive(voter, leader.id, offer)
     const { index } = planIn(voter)
     const { era, term: inTerm, plan } = offer
     const certify: MessageOf<'certify'> = {
@@ -220,7 +220,7 @@ describe('in Raft log replication,', () => {
       plan,
       signatures: [],
     }
-    world.hear(voter, leader.id, certify)
+    world.receive(voter, leader.id, certify)
     expect(logged(voter, 'message.refused').at(-1)?.fields.what).toBe('certify')
     // If the certificate is for an entry that the voter did not sign, the voter requests the whole plan.
     const pullCount = (): number => sent(voter, 'plan.pull').length
@@ -229,21 +229,21 @@ describe('in Raft log replication,', () => {
       { term: term(inTerm + 1) },
       { plan: era },
     ].entries()) {
-      world.hear(voter, leader.id, { ...certify, ...other })
+      world.receive(voter, leader.id, { ...certify, ...other })
       expect(pullCount()).toBe(i + 1)
     }
-    world.hear(voter, leader.id, { ...certify, index })
+    world.receive(voter, leader.id, { ...certify, index })
     expect(pullCount()).toBe(3)
     expect(planIn(voter).index).toBe(index)
   })
 
   test('the leader does not count signatures for another index, term or cluster generation towards committing an entry', async () => {
     const { world, leader, voter, other, offer } = await intercepted()
-    world.hear(voter, leader.id, offer)
+    world.receive(voter, leader.id, offer)
     const signed = defined(sent(voter, 'signed').at(-1))
     const { index, term: inTerm } = signed
     for (const late of [{ index: index - 1 }, { term: term(inTerm - 1) }, { era: planIn(other).base }])
-      world.hear(leader, voter.id, { ...signed, ...late })
+      world.receive(leader, voter.id, { ...signed, ...late })
     expect(logged(leader, 'message.refused')).toEqual([])
     expect(planIn(leader).index).toBe(index - 1)
   })
@@ -255,7 +255,7 @@ describe('in Raft log replication,', () => {
     world.pass(1_500)
     expect(planIn(leader).index).toBeGreaterThan(planIn(voter).index)
     const offer = { ...offerOf(leader), baseIndex: planIn(leader).index }
-    world.hear(voter, leader.id, offer)
+    world.receive(voter, leader.id, offer)
     expect(voter.outbox.at(-1)?.message).toMatchObject({ kind: 'plan.pull', index: planIn(voter).index })
   })
 
@@ -269,18 +269,18 @@ describe('in Raft log replication,', () => {
     const before = planIn(leader).index
     proposeInitialise(world, leader, voter)
     const offer = offerOf(leader)
-    world.hear(voter, leader.id, offer)
+    world.receive(voter, leader.id, offer)
     const signed = defined(sent(voter, 'signed').at(-1))
     const { crypto } = agent.keys
     const { voters } = planIn(leader).plan
     const own = crypto.sign(
       planStatement(crypto, offer.era, simpleConfig(voters), offer, offer.plan, offer.base),
     )
-    world.hear(leader, agent.id, { ...signed, signature: { node: agent.id, signature: own } })
+    world.receive(leader, agent.id, { ...signed, signature: { node: agent.id, signature: own } })
     const stolen = { node: other.id, signature: signed.signature.signature }
-    world.hear(leader, other.id, { ...signed, signature: stolen })
+    world.receive(leader, other.id, { ...signed, signature: stolen })
     expect(planIn(leader).index).toBe(before)
-    world.hear(leader, voter.id, signed)
+    world.receive(leader, voter.id, signed)
     expect(planIn(leader).index).toBe(before + 1)
     expect(planIn(leader).signatures.map(({ node }) => node)).not.toContain(agent.id)
   })
@@ -300,10 +300,10 @@ describe('changing the set of Raft voters', () => {
     const { world, leader, voter, changes } = await fiveServers()
     world.drop = (_from, _to, message) => message.kind === 'signed'
     const count = sent(voter, 'signed').length
-    world.hear(voter, leader.id, offerWith(leader, changes.flat()))
+    world.receive(voter, leader.id, offerWith(leader, changes.flat()))
     expect(sent(voter, 'signed')).toHaveLength(count)
     expect(logged(voter, 'message.refused').at(-1)?.fields.why).toBe('it changes the voters twice')
-    world.hear(voter, leader.id, offerWith(leader, changes[0]))
+    world.receive(voter, leader.id, offerWith(leader, changes[0]))
     expect(sent(voter, 'signed')).toHaveLength(count + 1)
   })
 
@@ -340,7 +340,7 @@ describe('when processing queued plan changes, the leader', () => {
     const { leadership } = leader.state.replication
     const before = sent(leader, 'offer').length
     for (let i = 0; i <= CAUSES_MAX; i++) leadership?.queue.push({ kind: 'lead' })
-    world.tell(leader, { kind: 'timer' })
+    world.dispatch(leader, { kind: 'timer' })
     const sizes = new Set(
       sent(leader, 'offer')
         .slice(before)
@@ -358,7 +358,7 @@ describe('a new Raft leader', () => {
     proposeInitialise(world, leader, voter)
     const offer = offerOf(leader)
     world.isolate(leader)
-    world.hear(voter, leader.id, offer)
+    world.receive(voter, leader.id, offer)
     world.isolate(other)
     world.rejoin(other)
     world.switchOff(leader)
@@ -401,12 +401,12 @@ describe('a new Raft leader', () => {
       to === voter && (message.kind === 'certify' || message.kind === 'plan.share' || message.kind === 'lead')
     proposeInitialise(world, leader, voter)
     for (const { to, message } of leader.outbox.slice(-2)) {
-      if (message.kind === 'offer') world.hear(to === voter.id ? voter : other, leader.id, message)
+      if (message.kind === 'offer') world.receive(to === voter.id ? voter : other, leader.id, message)
     }
     const signed = [voter, other].map((actor) => sent(actor, 'signed').at(-1))
     for (const [i, actor] of [voter, other].entries()) {
       const message = signed[i]
-      if (message !== undefined) world.hear(leader, actor.id, message)
+      if (message !== undefined) world.receive(leader, actor.id, message)
     }
     expect(planIn(other).index).toBe(planIn(leader).index)
     expect(planIn(voter).index).toBe(planIn(leader).index - 1)

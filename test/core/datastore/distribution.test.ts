@@ -6,7 +6,7 @@ import { distributionOrder } from '../../../src/core/datastore/distribution.ts'
 import type { DistributionFacts } from '../../../src/core/plan/orders.ts'
 import type { DisruptionLock, Plan } from '../../../src/core/plan/plan.ts'
 import { atLeast, defined } from '../../defined.ts'
-import { type Actor, amend, formed, leaderOf, logged, planIn, type TestWorld } from '../harness.ts'
+import { type Actor, formed, leaderOf, logged, patchPlan, planIn, type TestWorld } from '../harness.ts'
 
 const holderOf = ({ actors }: TestWorld): Actor | undefined => {
   const plan = actors.find((actor) => actor.isOn)?.state.durable.certified?.plan
@@ -22,7 +22,7 @@ function reportHealthy(
   changes: Partial<DistributionFacts> = {},
 ): void {
   const { plan } = planIn(actor)
-  world.tell(actor, {
+  world.dispatch(actor, {
     kind: 'distribution',
     facts: {
       ...NO_DATASTORE,
@@ -142,7 +142,7 @@ describe('during datastore initialisation,', () => {
     while (world.now - began < 1.5 * INITIALISE_DEADLINE_MS) {
       world.pass(1_000)
       const others = world.actors.filter((actor) => actor !== first)
-      for (const other of others) world.hear(other, first.id, { kind: 'genesis.pull' })
+      for (const other of others) world.receive(other, first.id, { kind: 'genesis.pull' })
     }
     expect(holderOf(world)).not.toBe(first)
   })
@@ -173,7 +173,7 @@ describe('the etcd configuration that muster computes for a server', () => {
     const orderUnder = (act: DisruptionLock | null, isMember = true) => {
       const { datastore } = planIn(server).plan
       const members = [other.id, third.id, ...(isMember ? [server.id] : [])]
-      amend(server, { act, datastore: { ...datastore, members } })
+      patchPlan(server, { act, datastore: { ...datastore, members } })
       server.state.acts.permitted = act?.attempt ?? null
       const { state, keys } = server
       const step = { now: world.now, crypto: keys.crypto, state, effects: [], dirty: false }
@@ -245,7 +245,7 @@ describe('adding a server to the datastore:', () => {
     expect(doneCount()).toBe(1)
     const none = { reason: null, before: null, left: [], moved: [], under: [], snapshot: null }
     const limits = { rotates: false, acceptDowntime: false, maxUnavailable: 1 }
-    amend(joiner, { rollout: { kind: 'distribution', number: 1, state: 'done', ...none, ...limits } })
+    patchPlan(joiner, { rollout: { kind: 'distribution', number: 1, state: 'done', ...none, ...limits } })
     reportHealthy(world, joiner)
     expect(doneCount()).toBe(2)
   })

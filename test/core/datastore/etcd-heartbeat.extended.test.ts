@@ -14,14 +14,22 @@ import {
   statusIn,
   type TestWorld,
 } from '../harness.ts'
-import { agentsOf, configure, orderOf, running, serversOf, work, workUntil } from '../k3s-harness.ts'
+import {
+  agentsOf,
+  configure,
+  orderOf,
+  reconcile,
+  reconcileUntil,
+  running,
+  serversOf,
+} from '../k3s-harness.ts'
 
 /** Reports this latency between `far` and every other machine. */
 function setLatency(world: TestWorld, far: Actor, ms: number | null): void {
   for (const actor of world.actors) {
     const others = actor === far ? world.actors.filter((other) => other !== far) : [far]
     const peers = ms === null ? [] : others.map(({ id }) => ({ id, ms }))
-    world.tell(actor, { kind: 'latencies', peers })
+    world.dispatch(actor, { kind: 'latencies', peers })
   }
 }
 
@@ -32,7 +40,7 @@ describe('the etcd heartbeat interval', () => {
   test('is raised before the datastore is initialised if the latency between servers is high', async () => {
     const world = await formed({ count: 3, cluster: K0S })
     setLatency(world, world.actor(2), 180)
-    workUntil(world, () => planIn(world.actor(0)).plan.datastore.members.length === 3)
+    reconcileUntil(world, () => planIn(world.actor(0)).plan.datastore.members.length === 3)
     expect(heartbeat(world)).toBe(250)
     expect(world.actors.map((actor) => orderOf(actor).settings.etcdHeartbeatMs)).toEqual([250, 250, 250])
     expect(planIn(world.actor(0)).plan.history.filter(({ cause }) => cause === 'upgrade')).toEqual([])
@@ -44,7 +52,7 @@ describe('the etcd heartbeat interval', () => {
     const runFor = (ms: number): void => {
       for (let passed = 0; passed < ms; passed += 60_000) {
         world.pass(60_000)
-        work(world)
+        reconcile(world)
       }
     }
     setLatency(world, far, 180)
@@ -55,7 +63,7 @@ describe('the etcd heartbeat interval', () => {
     runFor(HEARTBEAT_SLOWER_AFTER_MS / 2)
     expect(heartbeat(world)).toBe(100)
     runFor(HEARTBEAT_SLOWER_AFTER_MS / 2)
-    workUntil(world, () => planIn(world.actor(0)).plan.rollout?.state === 'done')
+    reconcileUntil(world, () => planIn(world.actor(0)).plan.rollout?.state === 'done')
     expect(heartbeat(world)).toBe(250)
     const { history } = planIn(world.actor(0)).plan
     expect(history.filter(({ cause }) => cause === 'upgraded')).toHaveLength(3)
@@ -64,7 +72,7 @@ describe('the etcd heartbeat interval', () => {
     // New settings from an operator keep the heartbeat interval.
     configure(world, { version: null, rules: [], server: plainKubernetes().server, flannel: 'none' })
     expect(heartbeat(world)).toBe(250)
-    workUntil(world, () => planIn(world.actor(0)).plan.rollout?.state === 'done')
+    reconcileUntil(world, () => planIn(world.actor(0)).plan.rollout?.state === 'done')
     // An explicit interval in the settings overrides the tuned interval.
     const env = { ETCD_HEARTBEAT_INTERVAL: '120' }
     configure(world, { server: { ...plainKubernetes().server, env } })
@@ -74,7 +82,7 @@ describe('the etcd heartbeat interval', () => {
   test('stays at the k3s default if the latency between k3s servers is 400 ms', async () => {
     const world = await formed({ count: 3, cluster: { distribution: 'k3s', k3s: plainKubernetes() } })
     setLatency(world, world.actor(2), 400)
-    workUntil(world, () => planIn(world.actor(0)).plan.datastore.members.length === 3)
+    reconcileUntil(world, () => planIn(world.actor(0)).plan.datastore.members.length === 3)
     expect(planIn(world.actor(0)).plan.rollout).toBeNull()
   })
 })
@@ -82,7 +90,7 @@ describe('the etcd heartbeat interval', () => {
 test('muster does not add a tuned etcd heartbeat interval to Kubernetes settings that are already at their size limit', async () => {
   const world = await formed({ count: 3, cluster: K0S })
   setLatency(world, world.actor(2), 180)
-  workUntil(world, () => planIn(world.actor(0)).plan.datastore.members.length === 3)
+  reconcileUntil(world, () => planIn(world.actor(0)).plan.datastore.members.length === 3)
   const { server, ...others } = plainKubernetes()
   const filled = (count: number) => {
     const env = Object.fromEntries(Array.from({ length: count }, (_, i) => [`V${i}`, 'xxxxx']))
@@ -108,11 +116,11 @@ test('during bootstrap, a machine that measures high latency to its peers asks n
   const world = await createWorld({ count: 3, expect: 5, cluster: K0S })
   const [far, candidate] = [world.actor(2), world.actor(0)]
   const promises = () => {
-    world.hear(far, candidate.id, { kind: 'prepare', term: term(1), expect: 5 })
+    world.receive(far, candidate.id, { kind: 'prepare', term: term(1), expect: 5 })
     return far.outbox.flatMap(({ message }) => (message.kind === 'promise' ? [message.promise] : []))
   }
   const others = world.actors.filter((actor) => actor !== far)
-  world.tell(far, { kind: 'latencies', peers: others.map(({ id }) => ({ id, ms: null })) })
+  world.dispatch(far, { kind: 'latencies', peers: others.map(({ id }) => ({ id, ms: null })) })
   expect(promises()).toEqual([])
   setLatency(world, far, 180)
   expect(promises()).toMatchObject([{ claim: { serverPreference: 'avoid' } }])
@@ -122,10 +130,11 @@ test('during bootstrap, a machine with high latency asks not to be a server even
   const world = await createWorld({ count: 4, expect: 8, cluster: { ...K0S, servers: 3 } })
   const [found, far] = [world.actor(0), world.actor(3)]
   world.pass(3_000)
-  for (const { id } of [world.actor(1), world.actor(2)]) world.tell(far, { kind: 'disconnected', peer: id })
-  world.tell(far, { kind: 'latencies', peers: [{ id: found.id, ms: 150 }] })
+  for (const { id } of [world.actor(1), world.actor(2)])
+    world.dispatch(far, { kind: 'disconnected', peer: id })
+  world.dispatch(far, { kind: 'latencies', peers: [{ id: found.id, ms: 150 }] })
   expect(far.state.claim.serverPreference).toBe('avoid')
-  world.tell(found, { kind: 'latencies', peers: [{ id: far.id, ms: 150 }] })
+  world.dispatch(found, { kind: 'latencies', peers: [{ id: far.id, ms: 150 }] })
   expect(found.state.claim.serverPreference).toBe('neutral')
 })
 
@@ -133,9 +142,9 @@ test('a machine that is slow to measure the latency to its peers during bootstra
   const world = await createWorld({ count: 4, expect: 4, cluster: K0S })
   const slow = world.actor(3)
   const others = world.actors.filter((actor) => actor !== slow)
-  world.tell(slow, { kind: 'latencies', peers: others.map(({ id }) => ({ id, ms: null })) })
+  world.dispatch(slow, { kind: 'latencies', peers: others.map(({ id }) => ({ id, ms: null })) })
   world.pass(1_500)
-  world.tell(slow, { kind: 'latencies', peers: [] })
+  world.dispatch(slow, { kind: 'latencies', peers: [] })
   world.until(() => world.actors.every(({ state }) => state.genesisId !== null))
   expect(genesisIn(world.actor(0)).genesis.members).toHaveLength(4)
 })

@@ -8,9 +8,9 @@ import { defined } from '../../defined.ts'
 import { copyOf } from '../detached-node.ts'
 import {
   type Actor,
-  amend,
   followersOf,
   leaderOf,
+  patchPlan,
   planIn,
   sendCommand,
   sent,
@@ -51,7 +51,7 @@ function untilAllHave(world: TestWorld, version: string, servers = serversOf(wor
 function update(world: TestWorld, at = leaderOf(world)): void {
   const { name, ...file } = shop('2')
   const command = { verb: 'manifest', name, file } as const
-  world.tell(at, { kind: 'command', request: 'update', command, who: 'root', why: null, operator: null })
+  world.dispatch(at, { kind: 'command', request: 'update', command, who: 'root', why: null, operator: null })
 }
 
 const follower = (world: TestWorld): Actor => defined(followersOf(world)[0])
@@ -77,7 +77,7 @@ describe('a server’s lease to apply Kubernetes manifests', async () => {
       },
       /** Gives this server a plan that no other server has yet. */
       plan(manifests: Manifest[]): void {
-        amend(actor, { settings: { ...plan.settings, k3s: { ...plainKubernetes(), manifests } } })
+        patchPlan(actor, { settings: { ...plan.settings, k3s: { ...plainKubernetes(), manifests } } })
         Object.assign(planIn(actor), { index: index + 1 })
       },
     }
@@ -144,7 +144,7 @@ describe('a server’s lease to apply Kubernetes manifests', async () => {
 
   test('is not granted in a cluster that runs no Kubernetes', () => {
     const node = server()
-    amend(node.actor, { settings: { ...plan.settings, distribution: 'etcd', k3s: null } })
+    patchPlan(node.actor, { settings: { ...plan.settings, distribution: 'etcd', k3s: null } })
     expect(node.pass(5_000)).toEqual([])
   })
 })
@@ -196,7 +196,7 @@ describe('a new version of a Kubernetes manifest', () => {
     const majority = world.actors.filter((actor) => !minority.includes(actor))
     world.drop = (from, to) => minority.includes(from) !== minority.includes(to)
     // A broken connection triggers an immediate election, while the old leader still assumes that it has a quorum.
-    for (const actor of majority) world.tell(actor, { kind: 'disconnected', peer: deposed.id })
+    for (const actor of majority) world.dispatch(actor, { kind: 'disconnected', peer: deposed.id })
     const successor = () => majority.find(({ state }) => state.replication.role === 'leader')
     world.until(() => successor() !== undefined)
     expect(minority.map((actor) => visibleVersion(world, actor))).toEqual(['1', '1'])
@@ -237,7 +237,7 @@ describe('a server that missed a manifest update', () => {
     world.drop = (from, to) => from === late || to === late
     update(world)
     untilAllHave(world, '2', [leader])
-    for (const heartbeat of old) world.hear(late, leader.id, heartbeat)
+    for (const heartbeat of old) world.receive(late, leader.id, heartbeat)
     for (let ms = 0; ms <= MANIFEST_LEASE_MS; ms += 500) {
       expect(visibleVersion(world, late)).toBeNull()
       world.pass(500)
@@ -249,7 +249,7 @@ test('no server applies Kubernetes manifests while the datastore is being restor
   const world = await withShop(3)
   const leader = leaderOf(world)
   const command = { verb: 'restore', node: leader.id, backup: planIn(leader).plan.era } as const
-  world.tell(leader, { kind: 'command', request: 'r', command, who: 'root', why: null, operator: null })
+  world.dispatch(leader, { kind: 'command', request: 'r', command, who: 'root', why: null, operator: null })
   expect(planIn(leader).plan.datastore.remains).not.toBeNull()
   for (const server of world.actors) expect(ordersOf(server).at(-1)).toMatchObject({ due: [], until: null })
 })
@@ -269,7 +269,7 @@ describe('an agent', () => {
     expect(orderOf(agent).settings.manifests).toBeUndefined()
     expect(isPromoted()).toBe(false)
     const command = { verb: 'promote', node: agent.id } as const
-    world.tell(leader, { kind: 'command', request: 'p', command, who: 'root', why: null, operator: null })
+    world.dispatch(leader, { kind: 'command', request: 'p', command, who: 'root', why: null, operator: null })
     world.until(isPromoted)
     expect(ordersOf(agent).at(-1)).toMatchObject({ isWanted: true, planned: [shop('1')] })
   })

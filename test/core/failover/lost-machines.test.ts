@@ -16,7 +16,7 @@ import {
 import { handleProbe, takeProbed } from '../../../src/core/failover/witness.ts'
 import type { MeshFacts } from '../../../src/core/plan/orders.ts'
 import type { MessageOf } from '../../../src/core/protocol.ts'
-import { type Actor, amend, planIn } from '../harness.ts'
+import { type Actor, patchPlan, planIn } from '../harness.ts'
 import { agent, agents, alone, leader, second, third } from './harness.ts'
 
 const { plan } = planIn(leader)
@@ -220,11 +220,11 @@ test.each<[string, (actor: Actor) => unknown]>([
   ['is shutting down', ({ state }) => Object.assign(state, { shutdown: 'going' })],
   [
     'finds that failover is now disabled',
-    (actor) => amend(actor, { settings: { ...plan.settings, failoverAfterMs: 0 } }),
+    (actor) => patchPlan(actor, { settings: { ...plan.settings, failoverAfterMs: 0 } }),
   ],
   [
     'finds that the cluster no longer runs Kubernetes',
-    (actor) => amend(actor, { settings: { ...plan.settings, k3s: null } }),
+    (actor) => patchPlan(actor, { settings: { ...plan.settings, k3s: null } }),
   ],
   ['no longer has a stored plan', ({ state }) => Object.assign(state.durable, { certified: null })],
 ])('the failover of an unreachable machine is cancelled if the leader %s', (_, change) => {
@@ -237,7 +237,7 @@ test.each<[string, (actor: Actor) => unknown]>([
 test('in a large cluster, the leader asks only some agents to probe unreachable machines, and limits the number of machines per request', () => {
   const node = leaderWithout()
   const crowd = Array.from({ length: 100 }, (_, i) => ({ ...memberOf(agent), id: `crowd-${i}` as NodeId }))
-  amend(node.actor, { members: [...plan.members, ...crowd] })
+  patchPlan(node.actor, { members: [...plan.members, ...crowd] })
   node.after(61_000)
   expect([node.rounds.at(-1)?.nodes.length, node.sentTo(agent.id)]).toEqual([PROBED_MAX, []])
 })

@@ -9,9 +9,9 @@ import { generationStatement } from '../../../src/core/generations/generation.ts
 import { type Actor, createWorld, logged, planIn, sent, statusIn, type TestWorld } from '../harness.ts'
 import {
   answerTo,
-  begun,
   confirmedBy,
   generationIn,
+  generationRoot,
   lostQuorum,
   problemsIn,
   proposed,
@@ -25,7 +25,7 @@ const OTHER_ID = digest('e'.repeat(64))
 /** Makes a node advertise a cluster generation. Null means the first generation. */
 function advertise(world: TestWorld, to: Actor, from: NodeId, era: Digest | null): void {
   const { genesisId: genesis } = to.state
-  world.hear(to, from, { kind: 'digest', records: '0'.repeat(16), genesis, plan: null, era, pull: false })
+  world.receive(to, from, { kind: 'digest', records: '0'.repeat(16), genesis, plan: null, era, pull: false })
 }
 
 const wait = (world: TestWorld, ms: number): void => world.pass(ms + 1_000)
@@ -35,7 +35,7 @@ describe('when a peer advertises a different cluster generation, a node', () => 
     const { world, left, gone } = await lostQuorum()
     const [other] = gone
     const reportsConflict = (): boolean => problemsIn(world, left).includes('era.conflict')
-    world.tell(left, { kind: 'connected', peer: other.id })
+    world.dispatch(left, { kind: 'connected', peer: other.id })
     advertise(world, left, other.id, OTHER_ID)
     expect(reportsConflict()).toBe(true)
     wait(world, GENERATION_SHOWN_MS)
@@ -43,7 +43,7 @@ describe('when a peer advertises a different cluster generation, a node', () => 
     advertise(world, left, other.id, planIn(left).plan.era)
     expect(reportsConflict()).toBe(false)
     advertise(world, left, other.id, OTHER_ID)
-    world.tell(left, { kind: 'disconnected', peer: other.id })
+    world.dispatch(left, { kind: 'disconnected', peer: other.id })
     expect(reportsConflict()).toBe(true)
     wait(world, GENERATION_SHOWN_MS)
     expect(reportsConflict()).toBe(false)
@@ -53,7 +53,7 @@ describe('when a peer advertises a different cluster generation, a node', () => 
     const { world, left, gone } = await lostQuorum()
     const [other] = gone
     const start = startOf(left, { survivors: [left.id, other.id].sort() })
-    const { id } = begun(left, start)
+    const { id } = generationRoot(left, start)
     const pullCount = (): number => sent(left, 'era.pull').length
     for (const times of [1, 2]) {
       advertise(world, left, other.id, id)
@@ -61,7 +61,7 @@ describe('when a peer advertises a different cluster generation, a node', () => 
       expect(pullCount()).toBe(times)
       wait(world, GENERATION_RETRY_MS)
     }
-    world.hear(left, other.id, { kind: 'era.share', era: confirmedBy(id, start, other) })
+    world.receive(left, other.id, { kind: 'era.share', era: confirmedBy(id, start, other) })
     advertise(world, left, other.id, id)
     expect(pullCount()).toBe(2)
   })
@@ -70,7 +70,7 @@ describe('when a peer advertises a different cluster generation, a node', () => 
     const { world, left, gone } = await lostQuorum()
     const [other] = gone
     expect(recover(world, left, proposed(survey(world, left)).id)).toBe(true)
-    world.tell(left, { kind: 'connected', peer: other.id })
+    world.dispatch(left, { kind: 'connected', peer: other.id })
     advertise(world, left, other.id, null)
     expect(problemsIn(world, left)).not.toContain('era.conflict')
     wait(world, GENERATION_BEHIND_MS)
@@ -88,12 +88,12 @@ describe('the signed record that authorises a new cluster generation', () => {
     const newcomer = nodeId('newcomer')
     const sharesSentFor = (known: Digest): number => {
       const shares = sent(left, 'era.share').length
-      world.hear(left, newcomer, { kind: 'era.pull', era: known })
+      world.receive(left, newcomer, { kind: 'era.pull', era: known })
       return sent(left, 'era.share').length - shares
     }
     expect(sharesSentFor(before)).toBe(1)
     expect(sharesSentFor(OTHER_ID)).toBe(0)
-    world.hear(left, newcomer, { kind: 'era.share', era })
+    world.receive(left, newcomer, { kind: 'era.share', era })
     expect(logged(left, 'message.refused')).toEqual([])
   })
 })
@@ -103,8 +103,8 @@ describe('a quorum recovery proposal from another server', () => {
     const { world, left, gone } = await lostQuorum()
     const [other, third] = gone
     const start = startOf(left, { survivors: [other.id, third.id].sort() })
-    const { id } = begun(left, start)
-    world.hear(left, other.id, { kind: 'era.share', era: confirmedBy(id, start, other) })
+    const { id } = generationRoot(left, start)
+    world.receive(left, other.id, { kind: 'era.share', era: confirmedBy(id, start, other) })
     expect(problemsIn(world, left)).not.toContain('era.proposed')
     expect(proposed(survey(world, left)).kind).toBe('new')
   })
@@ -114,8 +114,8 @@ describe('a quorum recovery proposal from another server', () => {
     const [other] = gone
     const ids = Array.from({ length: 9 }, (_, at) => {
       const start = startOf(left, { survivors: [left.id, other.id].sort(), at })
-      const { id } = begun(left, start)
-      world.hear(left, other.id, { kind: 'era.share', era: confirmedBy(id, start, other) })
+      const { id } = generationRoot(left, start)
+      world.receive(left, other.id, { kind: 'era.share', era: confirmedBy(id, start, other) })
       return id
     })
     const [first = OTHER_ID, second = OTHER_ID] = ids
@@ -135,7 +135,7 @@ async function confirmedByOne() {
   const { consent } = left.state.durable
   if (consent === null) throw new Error('it has not left')
   const confirm = (by: Actor): void =>
-    world.hear(left, by.id, { kind: 'era.share', era: confirmedBy(id, consent.start, by) })
+    world.receive(left, by.id, { kind: 'era.share', era: confirmedBy(id, consent.start, by) })
   return { world, left, gone, id, confirm }
 }
 
@@ -159,13 +159,13 @@ describe('a server that has confirmed a quorum recovery', () => {
   test('periodically resends its confirmation to connected peers', async () => {
     const { world, left, gone } = await confirmedByOne()
     const [other] = gone
-    world.tell(left, { kind: 'connected', peer: other.id })
+    world.dispatch(left, { kind: 'connected', peer: other.id })
     wait(world, GENERATION_RETRY_MS)
     const shares = (): NodeId[] =>
       left.outbox.flatMap(({ to, message }) => (message.kind === 'era.share' ? [to] : []))
     const before = shares()
     expect(new Set(before)).toEqual(new Set([other.id]))
-    world.tell(left, { kind: 'timer' })
+    world.dispatch(left, { kind: 'timer' })
     expect(shares()).toEqual(before)
   })
 
@@ -202,11 +202,11 @@ describe('a cluster generation signed by an operator', () => {
     const { world, left, gone } = await lostQuorum({ cluster: { operators: [operator] } })
     const [other] = gone
     const start = startOf(left)
-    const { id } = begun(left, start)
+    const { id } = generationRoot(left, start)
     const signature = other.keys.crypto.sign(generationStatement(id))
     const era = { start, operator: { operator, signature }, confirmations: [] }
-    const hear = (): void => world.hear(left, other.id, { kind: 'era.share', era })
-    world.tell(left, { kind: 'clone', address: '192.168.0.9' })
+    const hear = (): void => world.receive(left, other.id, { kind: 'era.share', era })
+    world.dispatch(left, { kind: 'clone', address: '192.168.0.9' })
     hear()
     expect(left.state.durable.eras).toEqual([])
     left.state.blocked = null

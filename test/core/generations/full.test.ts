@@ -53,7 +53,7 @@ const withFullHistory = (operators: readonly NodeId[] = []): Promise<TestWorld> 
 
 const runCommand = (world: TestWorld, command: object) => {
   const given = { request: `at ${world.now}`, who: 'ann', why: null, operator: null }
-  world.tell(leaderOf(world), { kind: 'command', command: command as never, ...given })
+  world.dispatch(leaderOf(world), { kind: 'command', command: command as never, ...given })
   world.pass(5_000)
 }
 

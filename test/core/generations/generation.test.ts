@@ -20,9 +20,9 @@ import { atLeast } from '../../defined.ts'
 import { formed, leaderOf, planIn, sendCommand, sent, statusIn } from '../harness.ts'
 import { target } from '../os-harness.ts'
 import {
-  begun,
   confirmedBy,
   generationIn,
+  generationRoot,
   lostQuorum,
   proposed,
   recover,
@@ -34,7 +34,7 @@ import {
 describe('the first plan after a quorum recovery', () => {
   test('keeps the surviving servers and their secrets, and removes the lost servers', async () => {
     const { left, gone } = await lostQuorum()
-    const { id, first } = begun(left, startOf(left))
+    const { id, first } = generationRoot(left, startOf(left))
     const before = planIn(left)
     expect(first).toMatchObject({ index: before.index + 1, term: before.term, signatures: [], chain: [] })
     expect(first.plan).toMatchObject({
@@ -59,7 +59,7 @@ describe('the first plan after a quorum recovery', () => {
       isBack: true,
       restore: { name: 'before', node: left.id, isBegun: false },
     }
-    const { first } = begun(left, startOf(left, { base: { ...base, plan: { ...base.plan, os } } }))
+    const { first } = generationRoot(left, startOf(left, { base: { ...base, plan: { ...base.plan, os } } }))
     expect(first.plan.os).toMatchObject({ state: 'aborted', restore: null })
   })
 
@@ -67,7 +67,7 @@ describe('the first plan after a quorum recovery', () => {
     const { left } = await lostQuorum()
     const { plan } = planIn(left)
     const seen = plan.nextAddress + 7
-    expect(begun(left, startOf(left, { nextAddress: seen })).first.plan.nextAddress).toBe(seen + 64)
+    expect(generationRoot(left, startOf(left, { nextAddress: seen })).first.plan.nextAddress).toBe(seen + 64)
     const small: Plan = { ...plan, settings: { ...plan.settings, vpnCidr: '10.86.0.0/24' } }
     expect(addressGap(small, 200)).toBe(27)
     // Without a mesh, the counter is not an address and cannot run out.
@@ -79,9 +79,9 @@ describe('the first plan after a quorum recovery', () => {
     const { left, gone } = await lostQuorum()
     const [other] = gone
     const ids = [
-      begun(left, startOf(left)).id,
-      begun(left, startOf(left, { survivors: [other.id] })).id,
-      begun(left, startOf(left, { at: 2 })).id,
+      generationRoot(left, startOf(left)).id,
+      generationRoot(left, startOf(left, { survivors: [other.id] })).id,
+      generationRoot(left, startOf(left, { at: 2 })).id,
     ]
     expect(new Set([...ids, planIn(left).plan.era]).size).toBe(4)
   })
@@ -123,7 +123,7 @@ describe('the first plan after a quorum recovery', () => {
     const planAfter = (node: NodeId): Plan => {
       const act = { kind: 'initialise', node, attempt: 1 } as const
       const plan = { ...base.plan, members, voters: [left.id, lost.id].sort(), act }
-      return begun(left, startOf(left, { base: { ...base, plan } })).first.plan
+      return generationRoot(left, startOf(left, { base: { ...base, plan } })).first.plan
     }
     expect(planAfter(left.id).members.map(({ id }) => id)).toEqual([left.id, agent.id].sort())
     expect(planAfter(left.id).act).toEqual({ kind: 'initialise', node: left.id, attempt: 1 })
@@ -143,7 +143,7 @@ describe('the first plan after a quorum recovery', () => {
     })
     const everyone = world.actors.map(({ id }) => id)
     const lost = startOf(left, { base: formedPlan(everyone), sources: [left.id] })
-    expect(begun(left, lost).first.plan).toMatchObject({
+    expect(generationRoot(left, lost).first.plan).toMatchObject({
       act: { kind: 'reset', node: left.id },
       datastore: {
         epoch: 2,
@@ -157,7 +157,7 @@ describe('the first plan after a quorum recovery', () => {
     expect(rootOf(left.keys.crypto, { ...lost, sources: [b.id] })).toBeNull()
     const kept = startOf(left, { base: formedPlan([left.id]) })
     expect(keepsDatastore(kept.base.plan, [left.id])).toBe(true)
-    expect(begun(left, kept).first.plan).toMatchObject({
+    expect(generationRoot(left, kept).first.plan).toMatchObject({
       act: null,
       datastore: { epoch: 1, clusterId: 'd1', members: [left.id], remains: null },
     })
@@ -178,13 +178,13 @@ describe('validation of a new cluster generation', () => {
     const { crypto } = left.keys
     const survivors = world.actors.map(({ id }) => id).sort()
     const start = startOf(left, { survivors })
-    const { id } = begun(left, start)
+    const { id } = generationRoot(left, start)
     expect(proofOf(crypto, id, confirmedBy(id, start, left, ...gone))).toBe('confirmed')
     expect(proofOf(crypto, id, confirmedBy(id, start, left))).toBe('proposed')
     expect(proofOf(crypto, id, confirmedBy(id, start, left, left, left))).toBe('proposed')
     expect(proofOf(crypto, id, confirmedBy(id, start))).toBeNull()
     const alone = startOf(left)
-    const aloneId = begun(left, alone).id
+    const aloneId = generationRoot(left, alone).id
     expect(proofOf(crypto, aloneId, confirmedBy(aloneId, alone, ...gone))).toBeNull()
     expect(proofOf(crypto, id, confirmedBy(digest('0'.repeat(64)), start, left, ...gone))).toBeNull()
   })
@@ -193,7 +193,7 @@ describe('validation of a new cluster generation', () => {
     const { left, gone } = await lostQuorum()
     const [other] = gone
     const start = startOf(left, { survivors: [left.id, other.id].sort() })
-    const { id } = begun(left, start)
+    const { id } = generationRoot(left, start)
     const own = confirmedBy(id, start, left)
     const [mine, theirs] = atLeast(2, confirmedBy(id, start, left, other).confirmations)
     const swapped = [
@@ -216,7 +216,7 @@ describe('validation of a new cluster generation', () => {
       plan: { ...base.plan, settings: { ...base.plan.settings, operators: [person.id] } },
     }
     const start = startOf(left, { base: withOperator })
-    const { id } = begun(left, start)
+    const { id } = generationRoot(left, start)
     const signature = person.keys.crypto.sign(generationStatement(id))
     const era = (operator: NodeId): ClusterGeneration => ({
       start,
@@ -235,7 +235,7 @@ describe('validation of a new cluster generation', () => {
     const { root } = left.state
     if (root === null) throw new Error('no generation')
     const era = (start: GenerationStart): ClusterGeneration => ({ start, operator: null, confirmations: [] })
-    expect(follows(crypto, root, era(startOf(left)))?.id).toBe(begun(left, startOf(left)).id)
+    expect(follows(crypto, root, era(startOf(left)))?.id).toBe(generationRoot(left, startOf(left)).id)
     const base = planIn(left)
     const forged = { ...base, plan: { ...base.plan, nextAddress: 99 } }
     expect(follows(crypto, root, era(startOf(left, { base: forged, nextAddress: 99 })))).toBeNull()
@@ -345,11 +345,11 @@ describe('in a quorum recovery,', () => {
     world.switchOn(other)
     world.until(() => other.state.replication.leader !== null)
     const start = startOf(left)
-    const { id } = begun(left, start)
-    world.hear(other, left.id, { kind: 'era.share', era: confirmedBy(id, start, left) })
+    const { id } = generationRoot(left, start)
+    world.receive(other, left.id, { kind: 'era.share', era: confirmedBy(id, start, left) })
     expect(other.state.durable.eras).toEqual([])
     expect(statusIn(world, other).problems.map(({ code }) => code)).toContain('era.conflict')
-    world.hear(other, left.id, { kind: 'era.share', era: confirmedBy(id, start, other) })
+    world.receive(other, left.id, { kind: 'era.share', era: confirmedBy(id, start, other) })
     expect(other.state.durable.eras).toEqual([])
   })
 

@@ -49,11 +49,11 @@ export function survey(
   replies: readonly (readonly [Pick<Actor, 'id'>, Partial<Reply>])[] = [],
 ): RecoverySurvey {
   const request = `survey ${actor.effects.length}`
-  for (const [{ id }] of replies) world.tell(actor, { kind: 'connected', peer: id })
-  world.tell(actor, { kind: 'survey', request, from, who: 'ann', why: 'fire' })
-  for (const [{ id }, reply] of replies) world.hear(actor, id, replyTo(actor, reply))
+  for (const [{ id }] of replies) world.dispatch(actor, { kind: 'connected', peer: id })
+  world.dispatch(actor, { kind: 'survey', request, from, who: 'ann', why: 'fire' })
+  for (const [{ id }, reply] of replies) world.receive(actor, id, replyTo(actor, reply))
   world.pass(4_000)
-  for (const [{ id }] of replies) world.tell(actor, { kind: 'disconnected', peer: id })
+  for (const [{ id }] of replies) world.dispatch(actor, { kind: 'disconnected', peer: id })
   const found = actor.effects.filter((effect) => effect.kind === 'surveyed').at(-1)
   if (found === undefined || found.request !== request) throw new Error('there was no answer')
   return found.survey
@@ -72,7 +72,7 @@ export function answerTo(
   operator: ClusterGeneration['operator'] = null,
 ): CommandAnswer {
   const request = `recover ${actor.effects.length}`
-  world.tell(actor, { kind: 'recover', request, era, operator })
+  world.dispatch(actor, { kind: 'recover', request, era, operator })
   const found = actor.effects.filter((effect) => effect.kind === 'answer').at(-1)
   if (found === undefined || found.request !== request) throw new Error('there was no answer')
   return found
@@ -93,7 +93,7 @@ export function startOf(left: Actor, more: Partial<GenerationStart> = {}): Gener
   }
 }
 
-export const begun = (actor: Actor, start: GenerationStart): GenerationRoot =>
+export const generationRoot = (actor: Actor, start: GenerationStart): GenerationRoot =>
   defined(rootOf(actor.keys.crypto, start))
 
 export const confirmedBy = (

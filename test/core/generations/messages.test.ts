@@ -91,9 +91,9 @@ test.each(Object.entries(MESSAGES))(
       const [from, to, message] = build(here, era)
       const seen = (): string =>
         JSON.stringify([to.outbox.length, to.effects.length, to.state.durable, to.state.replication.leader])
-      here.world.tell(to, { kind: 'timer' })
+      here.world.dispatch(to, { kind: 'timer' })
       const before = seen()
-      here.world.hear(to, from.id, message)
+      here.world.receive(to, from.id, message)
       return seen() !== before
     }
     expect(hasEffect(OTHER_ID)).toBe(false)

@@ -6,11 +6,11 @@ import { GENERATIONS_MAX } from '../../../src/core/generations/generation.ts'
 import { plainKubernetes } from '../../../src/core/kubernetes/settings.ts'
 import type { DistributionFacts } from '../../../src/core/plan/orders.ts'
 import type { Plan } from '../../../src/core/plan/plan.ts'
-import { type Actor, amend, planIn, sent, type TestWorld } from '../harness.ts'
+import { type Actor, patchPlan, planIn, sent, type TestWorld } from '../harness.ts'
 import {
   answerTo,
-  begun,
   confirmedBy,
+  generationRoot,
   lostQuorum,
   proposed,
   recover,
@@ -29,10 +29,10 @@ async function etcdWithoutQuorum() {
   const datastore = (changes: Partial<Plan['datastore']> = {}): void => {
     const before = planIn(left).plan.datastore
     const formed = { epoch: 1, made: 1, clusterId: 'd1', members: everyone, remains: null }
-    amend(left, { act: null, datastore: { ...before, ...formed, ...changes } })
+    patchPlan(left, { act: null, datastore: { ...before, ...formed, ...changes } })
   }
   const settings = (changes: Partial<ClusterSettings>): void =>
-    amend(left, { settings: { ...planIn(left).plan.settings, ...changes } })
+    patchPlan(left, { settings: { ...planIn(left).plan.settings, ...changes } })
   datastore()
   return { ...fixture, datastore, settings }
 }
@@ -44,14 +44,15 @@ function reportDatastore(world: TestWorld, actor: Actor, changes: Partial<Distri
   const data = { dataPresent: true, dataBegun: true, dataEpoch: 1, dataGenesis: actor.state.genesisId }
   const members = [{ name: 'host-0', voter: true, healthy: true }]
   const works = { running: true, healthy: true, members, logIndex: 5 }
-  world.tell(actor, { kind: 'distribution', facts: { ...NO_DATASTORE, ...data, ...works, ...changes } })
+  world.dispatch(actor, { kind: 'distribution', facts: { ...NO_DATASTORE, ...data, ...works, ...changes } })
 }
 
 describe('`muster recover`', () => {
   test('gets replies only from members of the same cluster generation', async () => {
     const { world, left, gone } = await lostQuorum()
     const [other] = gone
-    for (const era of [OTHER_ID, planIn(left).plan.era]) world.hear(left, other.id, { kind: 'survey', era })
+    for (const era of [OTHER_ID, planIn(left).plan.era])
+      world.receive(left, other.id, { kind: 'survey', era })
     expect(sent(left, 'survey.word').map(({ era }) => era)).toEqual([planIn(left).plan.era])
   })
 
@@ -63,17 +64,17 @@ describe('`muster recover`', () => {
     const pullCount = (): number => sent(left, 'plan.pull').length
     const answers = () =>
       left.effects.flatMap((effect) => (effect.kind === 'surveyed' ? [effect.survey] : []))
-    world.tell(left, { kind: 'connected', peer: other.id })
+    world.dispatch(left, { kind: 'connected', peer: other.id })
     // No survey has started yet.
-    world.hear(left, other.id, newer)
+    world.receive(left, other.id, newer)
     expect(pullCount()).toBe(0)
-    world.tell(left, { kind: 'survey', request: 'first', from: null, who: 'ann', why: null })
+    world.dispatch(left, { kind: 'survey', request: 'first', from: null, who: 'ann', why: null })
     expect(answers()).toEqual([])
-    world.hear(left, other.id, replyTo(left))
+    world.receive(left, other.id, replyTo(left))
     expect(answers()).toHaveLength(1)
     expect(pullCount()).toBe(0)
-    world.tell(left, { kind: 'survey', request: 'second', from: null, who: 'ann', why: null })
-    world.hear(left, other.id, newer)
+    world.dispatch(left, { kind: 'survey', request: 'second', from: null, who: 'ann', why: null })
+    world.receive(left, other.id, newer)
     expect(pullCount()).toBe(1)
     expect(answers()).toHaveLength(1)
     world.pass(4_000)
@@ -87,7 +88,7 @@ describe('`muster recover`', () => {
     const [other] = gone
     const found = () => survey(world, left, null, [[other, { era: OTHER_ID }]])
     expect(found().refused?.message).toMatch(/did not report.*: host-1$/)
-    amend(left, { act: { kind: 'remove', node: other.id, attempt: 1, why: 'demoted', successor: null } })
+    patchPlan(left, { act: { kind: 'remove', node: other.id, attempt: 1, why: 'demoted', successor: null } })
     expect(proposed(found()).dropped).toEqual(['host-1', 'host-2'])
   })
 
@@ -132,7 +133,7 @@ describe('`muster recover`', () => {
       const found = proposed(survey(world, left, null, [[stranger, claim]]))
       expect(found.consequences).toEqual(untouched.consequences)
     }
-    amend(left, {
+    patchPlan(left, {
       voters: plan.voters.filter((id) => id !== agent.id),
       members: plan.members.map((member) => (member.id === agent.id ? { ...member, role: 'agent' } : member)),
     })
@@ -154,10 +155,12 @@ describe('`muster recover`', () => {
     const { durable } = left.state
     left.state.durable = {
       ...durable,
-      eras: Array.from({ length: GENERATIONS_MAX }, () => confirmedBy(begun(left, start).id, start, left)),
+      eras: Array.from({ length: GENERATIONS_MAX }, () =>
+        confirmedBy(generationRoot(left, start).id, start, left),
+      ),
     }
     expect(why()).toContain(`recovered ${GENERATIONS_MAX} times`)
-    world.tell(left, { kind: 'clone', address: '192.168.0.9' })
+    world.dispatch(left, { kind: 'clone', address: '192.168.0.9' })
     expect(why()).toContain('runs with this node’s identity')
   })
 })
@@ -255,13 +258,13 @@ describe('the preview of a quorum recovery', () => {
   test('lists all responding members even if a second preview is requested concurrently', async () => {
     const { world, left, gone } = await lostQuorum()
     const [other, third] = gone
-    for (const { id } of gone) world.tell(left, { kind: 'connected', peer: id })
+    for (const { id } of gone) world.dispatch(left, { kind: 'connected', peer: id })
     const ask = (request: string): void =>
-      world.tell(left, { kind: 'survey', request, from: null, who: 'ann', why: null })
+      world.dispatch(left, { kind: 'survey', request, from: null, who: 'ann', why: null })
     ask('first')
-    world.hear(left, other.id, replyTo(left))
+    world.receive(left, other.id, replyTo(left))
     ask('second')
-    world.hear(left, third.id, replyTo(left))
+    world.receive(left, third.id, replyTo(left))
     const answers = left.effects.flatMap((effect) => (effect.kind === 'surveyed' ? [effect.survey] : []))
     expect(answers.map(({ nodes }) => nodes.map(({ answers: isThere }) => isThere))).toEqual([
       [true, true, true],
@@ -275,7 +278,7 @@ describe('the preview of a quorum recovery', () => {
     const { term, index, plan } = planIn(left)
     const old = gone.map((actor) => [actor, { blocked: 'state.restored' }] as const)
     expect(proposed(survey(world, left, null, old)).consequences.join()).not.toContain('leave the cluster')
-    amend(left, {
+    patchPlan(left, {
       voters: plan.voters.filter((id) => id !== agent.id),
       members: plan.members.map((member) => (member.id === agent.id ? { ...member, role: 'agent' } : member)),
     })
@@ -312,7 +315,7 @@ describe('confirming a quorum recovery', () => {
     left.state.root = root && { ...root, id: OTHER_ID }
     expect(reply()).toContain('not know the recovery proposal')
     left.state.root = root
-    world.tell(left, { kind: 'clone', address: '192.168.0.9' })
+    world.dispatch(left, { kind: 'clone', address: '192.168.0.9' })
     expect(reply()).toContain('runs with this node’s identity')
     expect(left.state.durable.eras).toEqual([])
   })

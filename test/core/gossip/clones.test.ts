@@ -14,19 +14,19 @@ async function startedAt(host: string): Promise<{ world: TestWorld; server: Acto
   const world = await formed({ count: 3 })
   const [server] = followersOf(world)
   if (server === undefined) throw new Error('nobody follows')
-  world.tell(server, addressEvent('10.0.0.1'))
+  world.dispatch(server, addressEvent('10.0.0.1'))
   world.pass(1_000)
   world.switchOff(server)
   world.pass(1_000)
   world.drop = () => true
   world.switchOn(server)
-  world.tell(server, addressEvent(host))
+  world.dispatch(server, addressEvent(host))
   for (const other of world.actors)
-    if (other !== server) world.tell(server, { kind: 'disconnected', peer: other.id })
+    if (other !== server) world.dispatch(server, { kind: 'disconnected', peer: other.id })
   world.drop = () => false
   server.effects.length = 0
   for (const other of world.actors)
-    if (other !== server) world.tell(server, { kind: 'connected', peer: other.id })
+    if (other !== server) world.dispatch(server, { kind: 'connected', peer: other.id })
   return { world, server }
 }
 
@@ -40,7 +40,7 @@ describe('a server’s startup check for a clone of itself', () => {
       peer: server.id,
       addresses: ['/ip4/10.0.0.1/tcp/7946'],
     })
-    world.tell(server, { kind: 'clone', address: '10.0.0.1' })
+    world.dispatch(server, { kind: 'clone', address: '10.0.0.1' })
     world.pass(20_000)
     expect(server.state.blocked?.code).toBe('node.cloned')
     expect(server.state.replication.role).toBe('idle')
@@ -55,7 +55,7 @@ describe('a server’s startup check for a clone of itself', () => {
   test('does not delay startup after a cluster-wide power cut, even if every IP address has changed', async () => {
     const world = await formed({ count: 3 })
     const move = (net: number) => {
-      for (const [i, actor] of world.actors.entries()) world.tell(actor, addressEvent(`10.0.${net}.${i}`))
+      for (const [i, actor] of world.actors.entries()) world.dispatch(actor, addressEvent(`10.0.${net}.${i}`))
     }
     move(0)
     for (const actor of world.actors) world.switchOff(actor)
@@ -68,7 +68,7 @@ describe('a server’s startup check for a clone of itself', () => {
   test('does not delay startup in a single-node cluster', async () => {
     const world = await formed({ count: 1 })
     const server = world.actor(0)
-    world.tell(server, addressEvent('10.0.0.1'))
+    world.dispatch(server, addressEvent('10.0.0.1'))
     world.switchOff(server)
     world.switchOn(server)
     expect(isRecalling(server.state)).toBe(false)
@@ -85,7 +85,7 @@ test('`muster adopt` does not unblock a machine with a copied disk while the ori
   const world = await formed({ count: 3 })
   const { state } = world.actor(0)
   state.blocked = { code: 'state.other-machine', message: '', hint: '' }
-  world.tell(world.actor(0), { kind: 'clone', address: '10.0.0.1' })
-  world.tell(world.actor(0), { kind: 'adopt' })
+  world.dispatch(world.actor(0), { kind: 'clone', address: '10.0.0.1' })
+  world.dispatch(world.actor(0), { kind: 'adopt' })
   expect(state.blocked.code).toBe('node.cloned')
 })

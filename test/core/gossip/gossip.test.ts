@@ -1,5 +1,5 @@
 import { beforeAll, describe, expect, test } from 'vitest'
-import { sha256, symbolicKeymaker } from '../../../sim/engine/crypto.ts'
+import { sha256, symbolicKeyFactory } from '../../../sim/engine/crypto.ts'
 import { randomFrom } from '../../../sim/engine/random.ts'
 import { type NodeRecord, type SignedRecord, signRecord } from '../../../src/core/base/record.ts'
 import {
@@ -22,7 +22,7 @@ import {
   type TestWorld,
 } from '../harness.ts'
 
-const keymaker = symbolicKeymaker()
+const keymaker = symbolicKeyFactory()
 let template: NodeRecord
 
 beforeAll(async () => {
@@ -73,10 +73,10 @@ describe('gossiped node records', () => {
     const world = await createWorld({ count: 3, expect: 9 })
     const [a, b, c] = [world.actor(0), world.actor(1), world.actor(2)]
     const { session } = b.state
-    world.hear(a, c.id, records(alter(b, { session, seq: 5_000 })))
+    world.receive(a, c.id, records(alter(b, { session, seq: 5_000 })))
     expect(recordOf(a.state, b.id)?.seq).toBe(5_000)
-    world.hear(a, c.id, records(alter(b, { session, seq: 4_999 })))
-    world.hear(a, c.id, records(alter(b, { session, seq: 5_000, expect: 3 })))
+    world.receive(a, c.id, records(alter(b, { session, seq: 4_999 })))
+    world.receive(a, c.id, records(alter(b, { session, seq: 5_000, expect: 3 })))
     expect(recordOf(a.state, b.id)).toMatchObject({ seq: 5_000, expect: 9 })
   })
 
@@ -84,8 +84,8 @@ describe('gossiped node records', () => {
     const world = await createWorld({ count: 3, expect: 9 })
     const [a, b, c] = [world.actor(0), world.actor(1), world.actor(2)]
     const forged = signRecord(c.keys.crypto, { ...template, id: b.id, seq: 9_000 })
-    world.hear(a, c.id, records(forged))
-    world.hear(a, c.id, records(alter(b, { seq: 9_000, network: sha256(new Uint8Array(1)) })))
+    world.receive(a, c.id, records(forged))
+    world.receive(a, c.id, records(alter(b, { seq: 9_000, network: sha256(new Uint8Array(1)) })))
     expect(recordOf(a.state, b.id)?.seq).not.toBe(9_000)
     expect(logged(a, 'message.refused').map(({ fields }) => fields.from)).toEqual([c.id, c.id])
   })
@@ -102,7 +102,7 @@ describe('gossiped node records', () => {
     const { crypto } = a.keys
     const verify = crypto.verify
     crypto.verify = () => true
-    for (const signed of list) world.hear(a, world.actor(1).id, records(signed))
+    for (const signed of list) world.receive(a, world.actor(1).id, records(signed))
     crypto.verify = verify
     expect(a.state.gossip.records.size).toBe(RECORDS_MAX)
     for (const actor of world.actors) expect(recordOf(a.state, actor.id)).toBeDefined()
@@ -125,7 +125,7 @@ describe('gossip in a large cluster', () => {
     for (const { keys } of world.actors) keys.crypto.verify = () => true
     const [a, b] = [world.actor(0), world.actor(1)]
     for (const actor of world.actors) {
-      for (const signed of strangers.slice(0, LARGE_CLUSTER_FROM)) world.hear(actor, a.id, records(signed))
+      for (const signed of strangers.slice(0, LARGE_CLUSTER_FROM)) world.receive(actor, a.id, records(signed))
     }
     return { world, a, b, newcomers: strangers.slice(LARGE_CLUSTER_FROM) }
   }
@@ -134,7 +134,7 @@ describe('gossip in a large cluster', () => {
     const { world, a, b, newcomers } = await largeCluster()
     world.pass(3 * RECORD_RENEW_MS)
     const before = recordOf(a.state, a.id)?.seq ?? 0
-    for (const signed of newcomers) world.hear(a, b.id, records(signed))
+    for (const signed of newcomers) world.receive(a, b.id, records(signed))
     expect(recordOf(a.state, a.id)?.seq).toBe(before + 1)
     world.pass(RECORD_RENEW_MS)
     expect(recordOf(a.state, a.id)?.seq).toBe(before + 2)
@@ -155,7 +155,7 @@ describe('gossip in a large cluster', () => {
     const { world, a, b } = await largeCluster()
     world.drop = () => true
     world.pass(RECORDS_ASK_MS)
-    world.hear(a, b.id, {
+    world.receive(a, b.id, {
       kind: 'digest',
       records: 'f'.repeat(16),
       genesis: null,
@@ -166,9 +166,9 @@ describe('gossip in a large cluster', () => {
     const parts = sent(a, 'summary').at(-1)?.parts ?? []
     expect(parts.length).toBeGreaterThan(1)
     const before = sent(a, 'inventory').length
-    world.hear(a, b.id, { kind: 'summary', parts })
+    world.receive(a, b.id, { kind: 'summary', parts })
     expect(sent(a, 'inventory')).toHaveLength(before)
-    world.hear(a, b.id, { kind: 'summary', parts: parts.with(3, 'another') })
+    world.receive(a, b.id, { kind: 'summary', parts: parts.with(3, 'another') })
     expect(sent(a, 'inventory').slice(before)).toMatchObject([{ parts: [3], pull: true }])
   })
 })
@@ -211,7 +211,7 @@ describe('the sequence number of a node’s gossip record', () => {
   test('jumps ahead if a peer has a higher-numbered record from an earlier run of the node', async () => {
     const world = await createWorld({ count: 2, expect: 9 })
     const [a, b] = [world.actor(0), world.actor(1)]
-    world.hear(a, b.id, records(alter(a, { seq: 7 * RECORD_SEQ_BLOCK })))
+    world.receive(a, b.id, records(alter(a, { seq: 7 * RECORD_SEQ_BLOCK })))
     expect(recordOf(a.state, a.id)).toMatchObject({ seq: 7 * RECORD_SEQ_BLOCK + 1, session: a.state.session })
     expect(a.disk?.seq).toBeGreaterThan(7 * RECORD_SEQ_BLOCK)
     expect(a.state.blocked).toBeNull()
@@ -221,7 +221,7 @@ describe('the sequence number of a node’s gossip record', () => {
 describe('the detection of two machines with the same node identity', () => {
   const hearOwnRecord = (world: TestWorld, of: Actor, session: string, by = 1): void => {
     const seq = (recordOf(of.state, of.id)?.seq ?? 0) + by
-    world.hear(of, world.actor(1).id, records(alter(of, { seq, session })))
+    world.receive(of, world.actor(1).id, records(alter(of, { seq, session })))
   }
 
   test('blocks a node with node.cloned when another process keeps publishing newer records with its identity', async () => {
@@ -255,11 +255,11 @@ describe('the detection of two machines with the same node identity', () => {
     const world = await formed({ count: 3 })
     const server = world.actors.find(({ id, state }) => state.durable.certified?.plan.voters.includes(id))
     if (server === undefined) throw new Error('nobody serves')
-    world.tell(server, { kind: 'clone', address: '192.168.0.9' })
+    world.dispatch(server, { kind: 'clone', address: '192.168.0.9' })
     world.pass(CLONE_GONE_MS - 1_000)
     const problem = statusIn(world, server).problems.find(({ code }) => code === 'node.cloned')
     expect(problem?.message).toContain('192.168.0.9')
-    world.tell(server, { kind: 'clone', address: '192.168.0.9' })
+    world.dispatch(server, { kind: 'clone', address: '192.168.0.9' })
     world.pass(CLONE_GONE_MS - 1_000)
     expect(server.state.blocked?.code).toBe('node.cloned')
     world.pass(5_000)
@@ -272,7 +272,7 @@ describe('the detection of two machines with the same node identity', () => {
     const [a, b] = [world.actor(0), world.actor(1)]
     const { seq } = recordOf(a.state, a.id) ?? { seq: 0 }
     const deliver = (by: number, session: string): void =>
-      world.hear(b, a.id, records(alter(a, { seq: seq + by, session })))
+      world.receive(b, a.id, records(alter(a, { seq: seq + by, session })))
     const reportsClone = (): boolean =>
       statusIn(world, b).problems.some(({ code }) => code === 'node.cloned.host-0')
     world.drop = () => true
@@ -292,7 +292,7 @@ describe('the detection of two machines with the same node identity', () => {
     const promises = sent(a, 'promise').length
     hearOwnRecord(world, a, 'copy')
     hearOwnRecord(world, a, 'copy')
-    world.hear(a, world.actor(1).id, { kind: 'prepare', term: 9 as never, expect: 3 })
+    world.receive(a, world.actor(1).id, { kind: 'prepare', term: 9 as never, expect: 3 })
     expect(sent(a, 'promise')).toHaveLength(promises)
   })
 })
@@ -303,8 +303,8 @@ describe('the table of recently seen peers', () => {
     const a = world.actor(0)
     for (let i = 0; i < RECORDS_MAX + 50; i++) {
       const peer = `stranger-${i}` as Actor['id']
-      world.tell(a, { kind: 'connected', peer })
-      world.tell(a, { kind: 'disconnected', peer })
+      world.dispatch(a, { kind: 'connected', peer })
+      world.dispatch(a, { kind: 'disconnected', peer })
     }
     expect(a.state.heard.size).toBeLessThanOrEqual(RECORDS_MAX)
     for (const other of world.actors.slice(1)) expect(a.state.heard.has(other.id)).toBe(true)

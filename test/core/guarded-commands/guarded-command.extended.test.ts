@@ -33,7 +33,7 @@ type Answer = Extract<Effect, { kind: 'answer' }>
 /** Sends the event and waits for the response. */
 function answerTo(world: TestWorld, actor: Actor, event: Event): Answer {
   const count = actor.effects.length
-  world.tell(actor, event)
+  world.dispatch(actor, event)
   const find = (): Answer | undefined =>
     actor.effects.slice(count).find((effect): effect is Answer => effect.kind === 'answer')
   world.until(() => find() !== undefined)
@@ -64,7 +64,7 @@ const begin = (
   changes: Partial<Extract<Event, { kind: 'errand.begin' }>> = {},
 ): Answer => answerTo(world, actor, beginEvent(actor, changes))
 const reportExit = (world: TestWorld, actor: Actor, code: number | null = 0): void =>
-  world.tell(actor, { kind: 'errand.over', process: '7 7', code })
+  world.dispatch(actor, { kind: 'errand.over', process: '7 7', code })
 
 const lockIn = (world: TestWorld): Plan['act'] => planIn(leaderOf(world)).plan.act
 const causes = (world: TestWorld): string[] => planIn(leaderOf(world)).plan.history.map(({ cause }) => cause)
@@ -126,7 +126,7 @@ describe('a guarded command (`muster run`)', () => {
 
   test('keeps the disruption lock when an unrelated process exits', async () => {
     const { world, a } = await running()
-    world.tell(a, { kind: 'errand.over', process: '8 8', code: 0 })
+    world.dispatch(a, { kind: 'errand.over', process: '8 8', code: 0 })
     world.pass(3 * OS_STEADY_MS)
     expect(lockIn(world)).toMatchObject({ kind: 'run', node: a.id })
   })
@@ -179,7 +179,7 @@ describe('a guarded command (`muster run`)', () => {
     const { world, a } = await readyCluster()
     expect(requestLock(world, a).ok).toBe(true)
     world.until(() => planIn(a).plan.act !== null)
-    world.tell(a, { kind: 'errand.cancel', attempt: planIn(a).plan.act?.attempt ?? 0 })
+    world.dispatch(a, { kind: 'errand.cancel', attempt: planIn(a).plan.act?.attempt ?? 0 })
     world.pass(1_000)
     expect(lockIn(world)).toBeNull()
     expect(causes(world).at(-1)).toBe('returned')
@@ -201,16 +201,16 @@ describe('a guarded command (`muster run`)', () => {
     const count = a.effects.length
     const answers = (): string[] =>
       a.effects.slice(count).flatMap((effect) => (effect.kind === 'answer' ? [effect.message] : []))
-    world.tell(a, beginEvent(a))
+    world.dispatch(a, beginEvent(a))
     expect(begin(world, a, { process: '8 8' }).message).toContain('belongs to another command')
-    world.tell(a, { kind: 'errand.cancel', attempt: attempt + 1 })
+    world.dispatch(a, { kind: 'errand.cancel', attempt: attempt + 1 })
     expect(answers()).toHaveLength(1)
-    world.tell(a, { kind: 'errand.cancel', attempt })
+    world.dispatch(a, { kind: 'errand.cancel', attempt })
     expect(answers()[1]).toBe('the command was cancelled')
     world.until(() => lockIn(world) === null)
     expect(requestLock(world, a).ok).toBe(true)
     world.until(() => planIn(a).plan.act !== null)
-    world.tell(a, beginEvent(a))
+    world.dispatch(a, beginEvent(a))
     expect(runCommand(world, leader, { verb: 'act-break', attempt: attempt + 1 }).ok).toBe(true)
     world.until(
       () =>
@@ -225,7 +225,7 @@ describe('a guarded command (`muster run`)', () => {
     world.until(() => planIn(a).plan.act !== null)
     // The message that releases the lock does not reach the leader.
     world.drop = (from, to) => from === a && to === leader
-    world.tell(a, { kind: 'errand.cancel', attempt: planIn(a).plan.act?.attempt ?? 0 })
+    world.dispatch(a, { kind: 'errand.cancel', attempt: planIn(a).plan.act?.attempt ?? 0 })
     world.pass(500)
     world.switchOff(a)
     world.restart(a)

@@ -9,7 +9,7 @@ import {
 import type { DistributionFacts } from '../../../src/core/plan/orders.ts'
 import { nameOf } from '../../../src/core/plan/plan.ts'
 import { defined } from '../../defined.ts'
-import { type Actor, amend, planIn, sent, statusIn } from '../harness.ts'
+import { type Actor, patchPlan, planIn, sent, statusIn } from '../harness.ts'
 import { inTrialBoot, osOrderOf, type SlotWorld } from '../os-harness.ts'
 
 const DEADLINE_MS = 60_000
@@ -33,8 +33,8 @@ function observe(world: SlotWorld, actor: Actor, seen: Observation): void {
     healthy: i <= others,
   }))
   const peers = mesh.peers.map(({ id }) => ({ id, path }))
-  world.tell(actor, { kind: 'mesh', facts: { ...mesh, peers } })
-  world.tell(actor, { kind: 'distribution', facts: { ...distribution, members, ...datastore } })
+  world.dispatch(actor, { kind: 'mesh', facts: { ...mesh, peers } })
+  world.dispatch(actor, { kind: 'distribution', facts: { ...distribution, members, ...datastore } })
 }
 
 /** One of three servers has just started a trial boot of an image that breaks its network. */
@@ -42,7 +42,7 @@ async function cutOff(seen: Observation = {}): Promise<{ world: SlotWorld; serve
   const { world, server } = await inTrialBoot({ healthDeadlineMs: DEADLINE_MS })
   world.isolate(server)
   const { settings, datastore, voters } = planIn(server).plan
-  amend(server, {
+  patchPlan(server, {
     settings: { ...settings, distribution: 'etcd' },
     datastore: { ...datastore, clusterId: 'c', members: [...voters] },
   })
@@ -91,7 +91,7 @@ describe('a server that loses contact with the leader during a trial boot', () =
   test('falls back to the previous image if it reaches some peers but no leader', async () => {
     const { world, server } = await cutOff()
     const other = defined(world.actors.filter((actor) => actor !== server)[0])
-    world.tell(server, { kind: 'connected', peer: other.id })
+    world.dispatch(server, { kind: 'connected', peer: other.id })
     world.pass(2 * ISOLATED_MS)
     expect(stepOf(server)).toMatchObject({
       kind: 'rollback',
@@ -168,7 +168,7 @@ describe('a server that loses contact with the leader during a trial boot', () =
     world.pass(2 * ISOLATED_MS)
     world.restart(server)
     const facts = defined(world.slots.get(server)?.facts)
-    world.tell(server, { kind: 'os', facts: { ...facts, isLeaving: true } })
+    world.dispatch(server, { kind: 'os', facts: { ...facts, isLeaving: true } })
     world.pass(RECALL_MS)
     expect(permitsAnother(world, server)).toBe(false)
     world.pass(OS_ROLLOUT_STEP_MS)
@@ -181,10 +181,10 @@ function permitsAnother(world: SlotWorld, server: Actor): boolean {
   const other = defined(world.actors.find((actor) => actor !== server))
   const { plan } = planIn(server)
   const act = { kind: 'reboot', node: other.id, attempt: plan.acts + 1 } as const
-  amend(server, { act, acts: act.attempt })
+  patchPlan(server, { act, acts: act.attempt })
   observe(world, server, { path: 'direct', datastore: { healthy: true } })
   const before = sent(server, 'permit').length
   const { kind, attempt } = act
-  world.hear(server, other.id, { kind: 'permit.ask', era: plan.era, act: kind, attempt, nonce: 'n' })
+  world.receive(server, other.id, { kind: 'permit.ask', era: plan.era, act: kind, attempt, nonce: 'n' })
   return sent(server, 'permit').length > before
 }

@@ -4,7 +4,7 @@ import { PERMIT_RETRY_MS, PERMIT_ROUND_MS, REBOOT_PERMIT_MS } from '../../../src
 import type { DistributionFacts } from '../../../src/core/plan/orders.ts'
 import type { MessageOf } from '../../../src/core/protocol.ts'
 import { atLeast, defined } from '../../defined.ts'
-import { type Actor, amend, createWorld, logged, planIn, sent, type TestWorld } from '../harness.ts'
+import { type Actor, createWorld, logged, patchPlan, planIn, sent, type TestWorld } from '../harness.ts'
 import { agentsOf, factsOf, running, serversOf } from '../k3s-harness.ts'
 import { osOrderOf, upgrading } from '../os-harness.ts'
 
@@ -37,7 +37,7 @@ const permitBy = (
   ask = requestOf(holder),
 ): MessageOf<'permit'> | undefined => {
   const count = sent(voter, 'permit').length
-  world.hear(voter, holder.id, ask)
+  world.receive(voter, holder.id, ask)
   return sent(voter, 'permit')[count]
 }
 const actionOf = (holder: Actor): string => (holder.order?.kind === 'etcd' ? holder.order.action : 'none')
@@ -47,7 +47,7 @@ describe('a server that holds the disruption lock and needs the other servers’
     const { world, holder, voters } = await awaitingPermits()
     expect(actionOf(holder)).toBe('stop')
     const permit = defined(permitBy(world, voters[0], holder))
-    world.hear(holder, voters[0].id, permit)
+    world.receive(holder, voters[0].id, permit)
     expect(actionOf(holder)).toBe('initialise')
   })
 
@@ -55,14 +55,14 @@ describe('a server that holds the disruption lock and needs the other servers’
     const { world, holder, voters } = await awaitingPermits()
     const [voter, other] = voters
     const permit = defined(permitBy(world, voter, holder))
-    world.hear(holder, other.id, permit)
-    world.hear(holder, voter.id, { ...permit, attempt: permit.attempt + 1 })
-    world.hear(holder, voter.id, { ...permit, nonce: 'another.1' })
-    world.hear(holder, voter.id, { ...permit, signature: holder.keys.crypto.sign(new Uint8Array(1)) })
-    world.hear(holder, 'stranger' as Actor['id'], permit)
+    world.receive(holder, other.id, permit)
+    world.receive(holder, voter.id, { ...permit, attempt: permit.attempt + 1 })
+    world.receive(holder, voter.id, { ...permit, nonce: 'another.1' })
+    world.receive(holder, voter.id, { ...permit, signature: holder.keys.crypto.sign(new Uint8Array(1)) })
+    world.receive(holder, 'stranger' as Actor['id'], permit)
     expect(actionOf(holder)).toBe('stop')
     expect(logged(holder, 'act.permitted')).toEqual([])
-    world.hear(holder, voter.id, permit)
+    world.receive(holder, voter.id, permit)
     expect(actionOf(holder)).toBe('initialise')
   })
 
@@ -70,15 +70,15 @@ describe('a server that holds the disruption lock and needs the other servers’
     const { world, holder, voters } = await awaitingPermits(5)
     const [first, second] = voters
     const early = defined(permitBy(world, first, holder))
-    world.hear(holder, first.id, early)
+    world.receive(holder, first.id, early)
     world.pass(PERMIT_ROUND_MS + 1_000)
     const late = defined(permitBy(world, second, holder))
     expect(late.nonce).not.toBe(early.nonce)
-    world.hear(holder, second.id, late)
-    world.hear(holder, first.id, early)
+    world.receive(holder, second.id, late)
+    world.receive(holder, first.id, early)
     expect(actionOf(holder)).toBe('stop')
     const again = defined(permitBy(world, first, holder))
-    world.hear(holder, first.id, again)
+    world.receive(holder, first.id, again)
     expect(actionOf(holder)).toBe('initialise')
   })
 
@@ -86,7 +86,7 @@ describe('a server that holds the disruption lock and needs the other servers’
     const { world, holder, voters } = await awaitingPermits()
     const permit = defined(permitBy(world, voters[0], holder))
     world.now = millis(world.now + 60_000)
-    world.hear(holder, voters[0].id, permit)
+    world.receive(holder, voters[0].id, permit)
     expect(actionOf(holder)).toBe('stop')
   })
 
@@ -97,7 +97,7 @@ describe('a server that holds the disruption lock and needs the other servers’
     world.pass(100)
     world.switchOn(holder)
     holder.order = null
-    world.hear(holder, voters[0].id, permit)
+    world.receive(holder, voters[0].id, permit)
     expect(actionOf(holder)).not.toBe('initialise')
     expect(logged(holder, 'act.permitted')).toEqual([])
   })
@@ -107,17 +107,17 @@ describe('a server that holds the disruption lock and needs the other servers’
     const [voter] = voters
     const { act } = planIn(holder).plan
     if (act?.kind !== 'initialise') throw new Error('another lock')
-    for (const actor of [holder, voter]) amend(actor, { act: { ...act, attempt: act.attempt + 1 } })
+    for (const actor of [holder, voter]) patchPlan(actor, { act: { ...act, attempt: act.attempt + 1 } })
     world.pass(PERMIT_RETRY_MS)
     const permit = defined(permitBy(world, voter, holder))
-    world.hear(holder, voter.id, permit)
+    world.receive(holder, voter.id, permit)
     expect(actionOf(holder)).toBe('initialise')
   })
 
   test('reports a successful initialisation only once its etcd member is a healthy voter whose data belongs to this cluster', async () => {
     const { world, holder, voters } = await awaitingPermits()
     const permit = defined(permitBy(world, voters[0], holder))
-    world.hear(holder, voters[0].id, permit)
+    world.receive(holder, voters[0].id, permit)
     const { plan } = planIn(holder)
     const facts = {
       version: '3.5',
@@ -139,7 +139,7 @@ describe('a server that holds the disruption lock and needs the other servers’
       problems: [],
     }
     const tell = (changes: Partial<typeof facts>): void =>
-      world.tell(holder, { kind: 'distribution', facts: { ...facts, ...changes } })
+      world.dispatch(holder, { kind: 'distribution', facts: { ...facts, ...changes } })
     for (const changes of [
       { healthy: false },
       { voter: false },
@@ -198,13 +198,13 @@ describe('a server that is asked to permit a disruptive operation', () => {
     world.drop = () => true
     const permits = ({ id: node }: Actor, acceptDowntime = false): boolean => {
       const before = sent(voter, 'permit').length
-      amend(voter, { act: { kind: 'run', node, attempt: 90, acceptDowntime } })
+      patchPlan(voter, { act: { kind: 'run', node, attempt: 90, acceptDowntime } })
       const { era } = planIn(voter).plan
-      world.hear(voter, node, { kind: 'permit.ask', era, act: 'run', attempt: 90, nonce: 'n' })
+      world.receive(voter, node, { kind: 'permit.ask', era, act: 'run', attempt: 90, nonce: 'n' })
       return sent(voter, 'permit').length > before
     }
     const observe = (changes: Partial<DistributionFacts>): void =>
-      world.tell(voter, { kind: 'distribution', facts: factsOf(world, voter, changes) })
+      world.dispatch(voter, { kind: 'distribution', facts: factsOf(world, voter, changes) })
     const members = [holder, voter, third].map(({ claim: { name } }) => ({
       name,
       voter: true,
@@ -230,9 +230,9 @@ describe('a server that is asked to permit a disruptive operation', () => {
 
 test('if a server’s reboot in an OS rollout does not happen in time, the server tries again only with renewed permission from the other servers', async () => {
   const world = await upgrading({ count: 3 })
-  for (const actor of world.actors) world.deaf.add(actor)
+  for (const actor of world.actors) world.ignoresReboot.add(actor)
   const orderedToReboot = () => world.actors.find((actor) => osOrderOf(actor)?.step.kind === 'reboot')
-  world.workUntil(() => orderedToReboot() !== undefined)
+  world.reconcileUntil(() => orderedToReboot() !== undefined)
   const stuck = orderedToReboot()
   world.drop = (from, to) => from === stuck || to === stuck
   world.pass(REBOOT_PERMIT_MS + 5_000)

@@ -4,13 +4,13 @@ import { whyNotSpared } from '../../../src/core/locks/reboot-preview.ts'
 import type { Plan } from '../../../src/core/plan/plan.ts'
 import { type RolloutStrategy, waitsFor } from '../../../src/core/rollouts/rollout-steps.ts'
 import { followersOf, leaderOf, planIn } from '../harness.ts'
-import { running, work } from '../k3s-harness.ts'
+import { reconcile, running } from '../k3s-harness.ts'
 
 /** Returns the leader of three servers, with the given health reported for the last server's datastore. */
 async function leading(isLastHealthy: boolean) {
   const world = await running({ count: 3 })
   world.pass(5_000)
-  work(world)
+  reconcile(world)
   const leader = leaderOf(world)
   const [goes, last] = followersOf(world)
   if (goes === undefined || last === undefined) throw new Error('nobody follows')

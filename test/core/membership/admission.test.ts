@@ -4,11 +4,11 @@ import { CAUSES_MAX } from '../../../src/core/base/timing.ts'
 import { atLeast, defined } from '../../defined.ts'
 import {
   type Actor,
-  amend,
   followersOf,
   formed,
   leaderOf,
   logged,
+  patchPlan,
   planIn,
   sent,
   statusIn,
@@ -90,15 +90,15 @@ describe('a node that asks to join an existing cluster', () => {
     const leader = leaderOf(world)
     const own = defined(newcomer.state.gossip.records.get(newcomer.id)?.signed)
     const { era } = planIn(leader).plan
-    world.hear(leader, other.id, { kind: 'join', era, record: own })
+    world.receive(leader, other.id, { kind: 'join', era, record: own })
     // A request for another cluster is rejected too.
-    world.hear(leader, newcomer.id, { kind: 'join', era: planIn(leader).base, record: own })
+    world.receive(leader, newcomer.id, { kind: 'join', era: planIn(leader).base, record: own })
     const forged = signRecord(other.keys.crypto, own.record)
-    world.hear(leader, newcomer.id, { kind: 'join', era, record: forged })
+    world.receive(leader, newcomer.id, { kind: 'join', era, record: forged })
     world.pass(2_000)
     expect(planIn(leader).plan.members).toHaveLength(3)
     expect(logged(leader, 'message.refused').map(({ fields }) => fields.what)).toEqual(['join', 'join'])
-    world.hear(leader, newcomer.id, { kind: 'join', era, record: own })
+    world.receive(leader, newcomer.id, { kind: 'join', era, record: own })
     world.pass(2_000)
     expect(planIn(leader).plan.members).toHaveLength(4)
   })
@@ -106,7 +106,7 @@ describe('a node that asks to join an existing cluster', () => {
   test('searches for the servers at their known addresses and in the distributed hash table (DHT) after losing contact with them', async () => {
     const world = await existingCluster()
     const newcomer = world.actor(3)
-    world.tell(world.actor(0), {
+    world.dispatch(world.actor(0), {
       kind: 'addresses',
       addresses: ['/ip4/192.168.0.1/tcp/1'],
       endpoints: [],
@@ -135,7 +135,7 @@ describe('a reply that redirects a join request to the leader', () => {
     const answer = { kind: 'join.answer', era, leader, state: 'elsewhere' } as const
     const resendsJoin = (from: Actor, changes: object = {}): boolean => {
       const before = sent(newcomer, 'join').length
-      world.hear(newcomer, from.id, { ...answer, ...changes })
+      world.receive(newcomer, from.id, { ...answer, ...changes })
       return sent(newcomer, 'join').length > before
     }
     expect(resendsJoin(server)).toBe(true)
@@ -150,12 +150,12 @@ describe('a reply that redirects a join request to the leader', () => {
     const [server, other] = atLeast(2, followersOf(world))
     const addresses = ['/ip4/192.168.0.1/tcp/1']
     for (const actor of world.actors)
-      world.tell(actor, { kind: 'addresses', addresses, endpoints: [], lanAddress: null })
+      world.dispatch(actor, { kind: 'addresses', addresses, endpoints: [], lanAddress: null })
     world.pass(2_000)
     const followsRedirect = (named: Actor): boolean => {
       const { era } = planIn(server).plan
       const [sentBefore, done] = [server.outbox.length, server.effects.length]
-      world.hear(server, other.id, { kind: 'join.answer', era, leader: named.id, state: 'elsewhere' })
+      world.receive(server, other.id, { kind: 'join.answer', era, leader: named.id, state: 'elsewhere' })
       const later = server.outbox.slice(sentBefore)
       const asks = later.some(({ to, message }) => to === named.id && message.kind === 'join')
       const effects = server.effects.slice(done)
@@ -164,7 +164,7 @@ describe('a reply that redirects a join request to the leader', () => {
     expect(followsRedirect(leader)).toBe(false)
     server.state.links.delete(leader.id)
     expect(followsRedirect(leader)).toBe(false)
-    amend(server, { members: planIn(server).plan.members.filter(({ id }) => id !== server.id) })
+    patchPlan(server, { members: planIn(server).plan.members.filter(({ id }) => id !== server.id) })
     expect(followsRedirect(server)).toBe(false)
   })
 })
@@ -180,7 +180,7 @@ describe('a leader whose queue of pending plan changes is full', () => {
     const join = ({ id, keys, claim }: Actor): void => {
       const own = defined(leader.state.gossip.records.get(leader.id)?.signed.record)
       const record = signRecord(keys.crypto, { ...own, id, claim })
-      world.hear(leader, id, { kind: 'join', era: planIn(leader).plan.era, record })
+      world.receive(leader, id, { kind: 'join', era: planIn(leader).plan.era, record })
     }
     join(world.actor(3))
     expect(leadership.pending).not.toBeNull()

@@ -2,7 +2,7 @@ import { expect, test } from 'vitest'
 import type { Command } from '../../../src/core/plan/commands.ts'
 import { memberOf, nameOf } from '../../../src/core/plan/plan.ts'
 import { followersOf, leaderOf, planIn, sendCommand, statusIn } from '../harness.ts'
-import { orderOf, running, work, workUntil } from '../k3s-harness.ts'
+import { orderOf, reconcile, reconcileUntil, running } from '../k3s-harness.ts'
 
 /** Three servers, one of them dead, and a powered-off machine with the dead server's host name. */
 async function withDeadServer(count = 4) {
@@ -14,7 +14,7 @@ async function withDeadServer(count = 4) {
   Object.assign(replacement.claim, { name })
   world.switchOff(dead)
   world.pass(15_000)
-  work(world)
+  reconcile(world)
   world.pass(1_000)
   const send = (command: Command) => {
     sendCommand(world, leader, command)
@@ -25,7 +25,7 @@ async function withDeadServer(count = 4) {
   /** Finishes the removal, except that Kubernetes still lists the old Node. */
   const leaveDatastore = (): void => {
     const facts = { members, nodes: [{ name, ready: false, version: null }] }
-    workUntil(
+    reconcileUntil(
       world,
       () => planIn(leader).plan.act === null,
       () => facts,
@@ -50,12 +50,12 @@ test('a machine that replaces a dead server starts Kubernetes only after taking 
   expect(JSON.stringify(statusIn(world, replacement).waitingFor)).toContain(`the old Node ${name}`)
   expect(promote()).toMatchObject({ ok: false, later: true })
 
-  work(world)
+  reconcile(world)
   world.until(() => orderOf(replacement).action === 'run')
   expect(orderOf(replacement).self.name).toBe(name)
   expect(promote()).toMatchObject({ later: true, message: expect.stringContaining('is not ready') })
 
-  work(world)
+  reconcile(world)
   world.pass(15_000)
   expect(promote()).toMatchObject({ ok: true })
   expect(memberOf(planIn(leader).plan, replacement.id)).toMatchObject({ name, role: 'server' })
@@ -64,7 +64,7 @@ test('a machine that replaces a dead server starts Kubernetes only after taking 
 test('`muster node promote` is temporarily refused for an agent that is waiting to take over a removed server’s name', async () => {
   const { world, leader, replacement, name, send, leaveDatastore } = await withDeadServer()
   world.switchOn(replacement)
-  workUntil(world, () => replacement.state.distribution.ready)
+  reconcileUntil(world, () => replacement.state.distribution.ready)
   expect(send({ verb: 'remove', node: name })).toMatchObject({ ok: true })
   leaveDatastore()
   expect(orderOf(replacement).action).toBe('run')
@@ -82,12 +82,12 @@ test('agents keep their node names when a server with the same host name is remo
     Object.assign(agent.claim, { name })
     world.switchOn(agent)
   }
-  workUntil(world, () => agents.every(({ state }) => state.distribution.ready))
+  reconcileUntil(world, () => agents.every(({ state }) => state.distribution.ready))
   const names = () => agents.map(({ id }) => nameOf(planIn(leader).plan, id))
   const before = names()
   expect(send({ verb: 'remove', node: name })).toMatchObject({ ok: true })
   leaveDatastore()
-  work(world)
+  reconcile(world)
   world.pass(15_000)
   expect(names()).toEqual(before)
   expect(send({ verb: 'promote', node: replacement.id })).toMatchObject({ ok: true })

@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
 import { digest } from '../../../src/core/base/ids.ts'
 import { plainKubernetes } from '../../../src/core/kubernetes/settings.ts'
-import { amend, formed, leaderOf, logged, planIn, sent, type WorldOptions } from '../harness.ts'
+import { formed, leaderOf, logged, patchPlan, planIn, sent, type WorldOptions } from '../harness.ts'
 
 const K3S = { distribution: 'k3s', k3s: plainKubernetes(), servers: 3 } as const
 const OTHER_ID = digest('e'.repeat(64))
@@ -29,15 +29,15 @@ test('an agent stores a received Kubernetes join secret only if the sender is a 
     )
   const secret = { kind: 'secret', era, generation: 0, sealed: sealed(32) } as const
   const kept = () => agent.state.durable.agentSecret
-  world.hear(agent, agent.id, secret)
-  world.hear(agent, server.id, { ...secret, sealed: sealed(31) })
+  world.receive(agent, agent.id, secret)
+  world.receive(agent, server.id, { ...secret, sealed: sealed(31) })
   expect(logged(agent, 'message.refused').map(({ fields }) => fields.what)).toEqual(['secret', 'secret'])
-  world.hear(agent, server.id, { ...secret, era: OTHER_ID })
-  world.hear(agent, server.id, { ...secret, generation: 1, sealed: sealed(32, 1) })
+  world.receive(agent, server.id, { ...secret, era: OTHER_ID })
+  world.receive(agent, server.id, { ...secret, generation: 1, sealed: sealed(32, 1) })
   expect(kept()).toBeNull()
-  world.hear(agent, server.id, secret)
+  world.receive(agent, server.id, secret)
   expect(kept()).toEqual({ era, generation: 0, sealed: secret.sealed })
-  world.hear(agent, other.id, { ...secret, sealed: sealed(64) })
+  world.receive(agent, other.id, { ...secret, sealed: sealed(64) })
   expect(kept()?.sealed).toEqual(secret.sealed)
 })
 
@@ -45,13 +45,13 @@ test('a server hands out the agents’ Kubernetes join secret only to a member t
   const { world, agent, server, era } = await withAgent()
   const isGiven = (changes: object): boolean => {
     const before = sent(server, 'secret').length
-    world.hear(server, agent.id, { kind: 'secret.ask', era, generation: 0, ...changes })
+    world.receive(server, agent.id, { kind: 'secret.ask', era, generation: 0, ...changes })
     return sent(server, 'secret').length > before
   }
   expect(isGiven({})).toBe(true)
   expect(isGiven({ era: OTHER_ID })).toBe(false)
   expect(isGiven({ generation: 1 })).toBe(false)
-  amend(server, { members: planIn(server).plan.members.filter(({ id }) => id !== agent.id) })
+  patchPlan(server, { members: planIn(server).plan.members.filter(({ id }) => id !== agent.id) })
   expect(isGiven({})).toBe(false)
 })
 

@@ -12,7 +12,7 @@ import {
 import type { DepartedMember, Plan } from '../../../src/core/plan/plan.ts'
 import type { DatastoreView } from '../../../src/core/protocol.ts'
 import { atLeast, defined } from '../../defined.ts'
-import { amend, followersOf, formed, leaderOf, logged, planIn, sent } from '../harness.ts'
+import { followersOf, formed, leaderOf, logged, patchPlan, planIn, sent } from '../harness.ts'
 import { DEPARTED } from '../plan/full-plan.ts'
 
 /** Returns three servers that their leader sees as healthy. */
@@ -40,7 +40,7 @@ async function setUp() {
     state.heartbeats.facts.set(server.id, { ...facts, datastore: reported })
     state.heartbeats.view.datastore = reported
     state.membership.checkAt = world.now
-    world.tell(leader, { kind: 'timer' })
+    world.dispatch(leader, { kind: 'timer' })
   }
   return { world, leader, state, server, other, plan, members, nameOf, view, look: reportDatastore }
 }
@@ -206,13 +206,13 @@ describe('when managing the set of servers, the leader', () => {
 
   test('concludes that etcd has dropped a reachable server if the server is missing from etcd’s member list, unless the list is empty', async () => {
     const { world, leader, state, server, plan, members, nameOf, view } = await setUp()
-    amend(leader, { datastore: plan.datastore, settings: plan.settings })
+    patchPlan(leader, { datastore: plan.datastore, settings: plan.settings })
     const facts = defined(state.heartbeats.facts.get(server.id))
     state.heartbeats.facts.set(server.id, { ...facts, datastore: view({ healthy: false }) })
     const isDropped = (seen: DatastoreView['members']): boolean => {
       state.heartbeats.view.datastore = view({ members: seen })
       state.membership.checkAt = world.now
-      world.tell(leader, { kind: 'timer' })
+      world.dispatch(leader, { kind: 'timer' })
       return state.membership.droppedSince.has(server.id)
     }
     const others = members.filter(({ name }) => name !== nameOf(server.id))
@@ -237,7 +237,7 @@ describe('a leader', () => {
       look: reportDatastore,
     } = await setUp()
     const act = { kind: 'remove', node: server.id, attempt: 1, why: 'demoted', successor: null } as const
-    amend(leader, { acts: 1, act, datastore: plan.datastore })
+    patchPlan(leader, { acts: 1, act, datastore: plan.datastore })
     state.replication.acked.delete(other.id)
     const stays = (seen: Partial<DatastoreView>): boolean => {
       const since = millis(world.now - REMOVAL_UNSAFE_MS)
@@ -267,7 +267,7 @@ describe('a leader', () => {
       const [first = { name: '', voter: true, healthy: true }] = members
       const datastore = { ...plan.datastore, members: [server.id, other.id] }
       const name = isNameTaken ? first.name : 'host-9'
-      amend(leader, { settings: plan.settings, datastore, departed: [gone({ name })] })
+      patchPlan(leader, { settings: plan.settings, datastore, departed: [gone({ name })] })
       if (isRecovered) state.genesisId = planIn(leader).base
       reportDatastore(view({ members: isListed ? [...members, { ...first, name: 'host-9' }] : members }))
       const successor = sent(leader, 'resign').at(-1)?.successor ?? null
@@ -283,7 +283,7 @@ describe('a leader', () => {
     const { leader, server, other, plan, view, look: reportDatastore } = await setUp()
     const act = { kind: 'remove', node: server.id, attempt: 1, why: 'demoted', successor: null } as const
     const members = [server.id, other.id]
-    amend(leader, { acts: 1, act, settings: plan.settings, datastore: { ...plan.datastore, members } })
+    patchPlan(leader, { acts: 1, act, settings: plan.settings, datastore: { ...plan.datastore, members } })
     reportDatastore(view())
     expect(sent(leader, 'resign').at(-1)?.successor).toBe(other.id)
   })
@@ -291,7 +291,7 @@ describe('a leader', () => {
   test('records a demoted server as having left etcd only after seeing the server disappear from etcd’s member list', async () => {
     const { world, leader, state, server, plan, members, nameOf, view, look: reportDatastore } = await setUp()
     const act = { kind: 'remove', node: server.id, attempt: 1, why: 'demoted', successor: null } as const
-    amend(leader, { acts: 1, act, datastore: plan.datastore })
+    patchPlan(leader, { acts: 1, act, datastore: plan.datastore })
     const without = view({ members: members.filter(({ name }) => name !== nameOf(server.id)) })
     const isOut = (wasListed: boolean, ago = 0): boolean => {
       const since = millis(world.now - ago)

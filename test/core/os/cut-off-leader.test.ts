@@ -10,7 +10,7 @@ test('a machine’s trial boot succeeds only after the machine hears from a lead
   const world = await upgrading({ count: 3 })
   const onTrial = () =>
     world.actors.find(({ state }) => state.os.facts?.trial != null && state.os.wellSince !== null)
-  world.workUntil(() => onTrial() !== undefined)
+  world.reconcileUntil(() => onTrial() !== undefined)
   const server = onTrial()
   const wellSince = server?.state.os.wellSince
   if (server === undefined || wellSince == null) throw new Error('nothing is on trial')

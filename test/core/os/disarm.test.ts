@@ -5,8 +5,8 @@ import { wantsGuardedCommandPermit } from '../../../src/core/guarded-commands/ph
 import { osOrder } from '../../../src/core/os/os-rollout-step.ts'
 import type { OsFacts } from '../../../src/core/plan/os.ts'
 import { defined } from '../../defined.ts'
-import { type Actor, amend, leaderOf, planIn } from '../harness.ts'
-import { command, osOrderOf, type SlotWorld, slotted, upgrade, upgrading } from '../os-harness.ts'
+import { type Actor, leaderOf, patchPlan, planIn } from '../harness.ts'
+import { command, osOrderOf, type SlotWorld, slotCluster, upgrade, upgrading } from '../os-harness.ts'
 
 const slotOf = (world: SlotWorld, actor: Actor) => defined(world.slots.get(actor))
 
@@ -16,7 +16,7 @@ const factsOf = (world: SlotWorld, actor: Actor): OsFacts => slotOf(world, actor
 async function armed(): Promise<{ world: SlotWorld; server: Actor }> {
   const world = await upgrading({ count: 3 })
   const find = () => world.actors.find((actor) => factsOf(world, actor).armed !== null)
-  world.workUntil(() => {
+  world.reconcileUntil(() => {
     if (find() !== undefined) world.drop = (_from, _to, { kind }) => kind === 'permit'
     return find() !== undefined
   })
@@ -31,7 +31,7 @@ test('aborting an OS rollout cancels the pending trial boot, then releases the d
   expect(osOrderOf(server)?.step).toEqual({ kind: 'rest' })
   // The lock is held until the host has disarmed the trial boot.
   expect(planIn(leaderOf(world)).plan.act?.node).toBe(server.id)
-  world.work()
+  world.reconcile()
   expect(factsOf(world, server).armed).toBeNull()
   world.until(() => planIn(leaderOf(world)).plan.act === null)
   expect(world.boots).toEqual([])
@@ -49,7 +49,7 @@ test('a server may not run a guarded command until it has cancelled the trial bo
     return wantsGuardedCommandPermit(server.state, act)
   }
   expect(isWanted()).toBe(false)
-  world.work()
+  world.reconcile()
   expect(isWanted()).toBe(true)
 })
 
@@ -58,13 +58,13 @@ test('a server that has booted the image of an aborted OS rollout needs the disr
   const { os, act } = planIn(server).plan
   if (os === null) throw new Error('no rollout')
   const trial = act?.attempt ?? 0
-  world.tell(server, {
+  world.dispatch(server, {
     kind: 'os',
     facts: { ...factsOf(world, server), armed: null, drained: null, trial, isOrdered: false },
   })
   world.pass(2 * OS_STEADY_MS)
-  const stepIn = (changes: Parameters<typeof amend>[1]) => {
-    amend(server, changes)
+  const stepIn = (changes: Parameters<typeof patchPlan>[1]) => {
+    patchPlan(server, changes)
     server.state.acts.permitted = trial
     const { state, keys } = server
     return osOrder({ now: world.now, crypto: keys.crypto, state, effects: [], dirty: false })?.step.kind
@@ -75,12 +75,12 @@ test('a server that has booted the image of an aborted OS rollout needs the disr
 })
 
 test('a server’s pending fallback to its previous image starts when the next OS rollout gives the server the disruption lock', async () => {
-  const world = await slotted({ count: 3 })
+  const world = await slotCluster({ count: 3 })
   const server = defined(world.actors.find((actor) => actor !== leaderOf(world)))
   const booted = { slot: 'active', digest: 'stray', version: 'stray' }
   const facts = { ...factsOf(world, server), booted, trial: 1, isOrdered: false, isLeaving: true }
   slotOf(world, server).facts = facts
-  world.tell(server, { kind: 'os', facts })
+  world.dispatch(server, { kind: 'os', facts })
   world.pass(2 * OS_STEADY_MS)
   upgrade(world, leaderOf(world), 'good-1')
   const orders = new Set<string | undefined>()

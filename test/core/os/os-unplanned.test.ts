@@ -3,14 +3,14 @@ import { OS_STEADY_MS } from '../../../src/core/base/timing.ts'
 import { osProblems } from '../../../src/core/os/os-problems.ts'
 import { DEFAULT_POLICY } from '../../../src/core/plan/os.ts'
 import type { Actor } from '../harness.ts'
-import { osOrderOf, reportSlots, type SlotWorld, slotted, upgrading } from '../os-harness.ts'
+import { osOrderOf, reportSlots, type SlotWorld, slotCluster, upgrading } from '../os-harness.ts'
 
 const stepOf = (server: Actor) => osOrderOf(server)?.step
 
 describe('a server that is blocked because its new OS image changed the machine ID', () => {
   async function blocked(): Promise<{ world: SlotWorld; server: Actor }> {
     const world = await upgrading({ count: 3 })
-    world.workUntil(() => world.boots.length === 1)
+    world.reconcileUntil(() => world.boots.length === 1)
     const [server] = world.boots
     if (server === undefined) throw new Error('nobody booted')
     server.state.blocked = { code: 'state.other-machine', message: 'made on another machine', hint: 'x' }
@@ -31,11 +31,11 @@ describe('a server that is blocked because its new OS image changed the machine 
   test('does not fall back to its previous image while its datastore is still running', async () => {
     const { world, server } = await blocked()
     const { distribution } = server.state
-    world.tell(server, { kind: 'distribution', facts: { ...distribution, running: true } })
+    world.dispatch(server, { kind: 'distribution', facts: { ...distribution, running: true } })
     world.pass(2 * DEFAULT_POLICY.healthDeadlineMs)
     expect(stepOf(server)?.kind).not.toBe('rollback')
     server.state.blocked = { code: 'plan.conflict', message: 'x', hint: 'x' }
-    world.tell(server, { kind: 'distribution', facts: { ...distribution, running: false } })
+    world.dispatch(server, { kind: 'distribution', facts: { ...distribution, running: false } })
     world.pass(1_000)
     expect(stepOf(server)?.kind).not.toBe('rollback')
   })
@@ -43,7 +43,7 @@ describe('a server that is blocked because its new OS image changed the machine 
 
 describe('in a cluster without an OS rollout', () => {
   test('a machine that finds itself in a trial boot reports the problem os.stray-trial, and keeps the new image after becoming healthy', async () => {
-    const world = await slotted({ count: 3 })
+    const world = await slotCluster({ count: 3 })
     const server = world.actor(1)
     reportSlots(world, server, { trial: 7, failedCheck: 'no' })
     world.pass(2 * OS_STEADY_MS)
@@ -55,7 +55,7 @@ describe('in a cluster without an OS rollout', () => {
   })
 
   test('a trial boot that is scheduled for a machine’s next reboot is cancelled', async () => {
-    const world = await slotted({ count: 3 })
+    const world = await slotCluster({ count: 3 })
     const server = world.actor(1)
     expect(osOrderOf(server)).toBeNull()
     reportSlots(world, server, { armed: 7 })

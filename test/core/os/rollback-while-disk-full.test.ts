@@ -3,7 +3,7 @@ import { ISOLATED_MS } from '../../../src/core/base/timing.ts'
 import { rollbackWhileDiskFull } from '../../../src/core/os/rollback-while-disk-full.ts'
 import type { DistributionFacts } from '../../../src/core/plan/orders.ts'
 import { defined } from '../../defined.ts'
-import { type Actor, amend, planIn } from '../harness.ts'
+import { type Actor, patchPlan, planIn } from '../harness.ts'
 import type { SlotWorld } from '../os-harness.ts'
 import { inTrialBoot } from '../os-harness.ts'
 
@@ -13,7 +13,7 @@ const DEADLINE_MS = 60_000
 async function onTrial(): Promise<{ world: SlotWorld; server: Actor }> {
   const { world, server } = await inTrialBoot({ healthDeadlineMs: DEADLINE_MS })
   const { settings, datastore, voters } = planIn(server).plan
-  amend(server, {
+  patchPlan(server, {
     settings: { ...settings, distribution: 'etcd' },
     datastore: { ...datastore, clusterId: 'c', members: [...voters] },
   })
@@ -85,7 +85,7 @@ describe('a server whose disk rejects writes after an OS upgrade', () => {
     const fixture = await onTrial()
     const { os } = planIn(fixture.server).plan
     if (os === null) throw new Error('no rollout')
-    amend(fixture.server, { os: { ...os, policy: { ...os.policy, acceptDowntime: true } } })
+    patchPlan(fixture.server, { os: { ...os, policy: { ...os.policy, acceptDowntime: true } } })
     expect(orderedAfter(fixture, ISOLATED_MS + DEADLINE_MS, { healthy: false })?.kind).toBe('rollback')
   })
 

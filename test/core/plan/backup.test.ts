@@ -4,7 +4,7 @@ import { type Manifest, manifestsOf } from '../../../src/core/kubernetes/setting
 import type { Plan } from '../../../src/core/plan/plan.ts'
 import { atLeast, defined } from '../../defined.ts'
 import { type Actor, leaderOf, planIn, statusIn, type TestWorld } from '../harness.ts'
-import { orderOf, running, work, workUntil } from '../k3s-harness.ts'
+import { orderOf, reconcile, reconcileUntil, running } from '../k3s-harness.ts'
 
 const BACKUP = digest('ba'.repeat(32))
 
@@ -15,20 +15,20 @@ function resultOf(
   world: TestWorld,
   at: Actor,
   command: object,
-  except?: Parameters<typeof workUntil>[2],
+  except?: Parameters<typeof reconcileUntil>[2],
 ): string {
   const request = `r${at.effects.length}`
   const by = { who: 'a person', why: null, operator: null }
-  world.tell(at, { kind: 'command', request, command, ...by } as Parameters<TestWorld['tell']>[1])
+  world.dispatch(at, { kind: 'command', request, command, ...by } as Parameters<TestWorld['dispatch']>[1])
   const answered = (): string | undefined => {
     const reply = at.effects.findLast((effect) => effect.kind === 'answer' && effect.request === request)
     return reply?.kind === 'answer' ? (reply.ok ? 'ok' : reply.message) : undefined
   }
-  workUntil(world, () => answered() !== undefined, except)
+  reconcileUntil(world, () => answered() !== undefined, except)
   return answered() ?? ''
 }
 
-const restore = (world: TestWorld, at: Actor, except?: Parameters<typeof workUntil>[2]): string =>
+const restore = (world: TestWorld, at: Actor, except?: Parameters<typeof reconcileUntil>[2]): string =>
   resultOf(world, at, { verb: 'restore', node: at.id, backup: BACKUP }, except)
 
 const isComplete = (world: TestWorld): boolean =>
@@ -50,7 +50,7 @@ describe('a restore of the datastore from a backup', () => {
       return {}
     }
     expect(restore(world, holder, watch)).toBe('ok')
-    workUntil(world, () => isComplete(world) && datastoreIn(world).epoch > before.epoch, watch)
+    reconcileUntil(world, () => isComplete(world) && datastoreIn(world).epoch > before.epoch, watch)
     expect([...restoredBy]).toEqual([`${holder.name} reset ${BACKUP}`])
     expect([...ranDatastore]).toEqual([holder.name])
     const { backup, ...after } = datastoreIn(world)
@@ -73,7 +73,7 @@ describe('a restore of the datastore from a backup', () => {
     }
     expect(restore(world, holder, watch)).toBe('ok')
     const isOver = (): boolean => world.actors.every((actor) => statusIn(world, actor).restore === undefined)
-    workUntil(world, () => isComplete(world) && isOver(), watch)
+    reconcileUntil(world, () => isComplete(world) && isOver(), watch)
     expect([...seen].filter((line) => !/^(before: false|3: )/.test(line)).sort()).toEqual([
       '0: true',
       '1: true',
@@ -90,10 +90,10 @@ describe('a restore of the datastore from a backup', () => {
       const isSlow = (actor: Actor): object => (actor === slow ? { ready: false } : {})
       const awaited = () => statusIn(world, holder).restore?.waitsFor
       expect(restore(world, holder, isSlow)).toBe('ok')
-      workUntil(world, () => isComplete(world) && (awaited()?.length ?? 0) <= 1, isSlow)
+      reconcileUntil(world, () => isComplete(world) && (awaited()?.length ?? 0) <= 1, isSlow)
       world.pass(10_000)
       expect(awaited()).toEqual([slow && orderOf(slow).self.name])
-      work(world)
+      reconcile(world)
       world.pass(5_000)
       expect(awaited()).toBeUndefined()
     },
@@ -106,7 +106,7 @@ describe('a restore of the datastore from a backup', () => {
     world.switchOff(off)
     expect(restore(world, holder)).toBe('ok')
     expect(statusIn(world, holder).restore).toBeDefined()
-    workUntil(world, () => statusIn(world, holder).restore === undefined)
+    reconcileUntil(world, () => statusIn(world, holder).restore === undefined)
     expect(datastoreIn(world).members).toHaveLength(2)
   })
 
@@ -118,12 +118,12 @@ describe('a restore of the datastore from a backup', () => {
       orderOf(actor).backup === undefined ? {} : { healthy: false, ready: false, running: false }
     expect(restore(world, holder, fails)).toBe('ok')
     const { act } = planIn(leaderOf(world)).plan
-    workUntil(world, () => orderOf(holder).backup === BACKUP, fails)
+    reconcileUntil(world, () => orderOf(holder).backup === BACKUP, fails)
     const at = world.actors.find((actor) => actor !== holder) ?? holder
     const request = 'enough'
     const command = { verb: 'act-break', attempt: act?.attempt ?? 0 } as const
-    world.tell(at, { kind: 'command', request, command, who: 'a person', why: null, operator: null })
-    workUntil(world, () => isComplete(world) && datastoreIn(world).epoch > before.epoch + 1, fails)
+    world.dispatch(at, { kind: 'command', request, command, who: 'a person', why: null, operator: null })
+    reconcileUntil(world, () => isComplete(world) && datastoreIn(world).epoch > before.epoch + 1, fails)
     expect(datastoreIn(world).members[0]).not.toBe(holder.id)
     expect(datastoreIn(world).backup).toBeUndefined()
   })
@@ -137,9 +137,9 @@ describe('a restore of the datastore from a backup', () => {
     expect(resultOf(world, other, { verb: 'act-break', attempt }, hangs)).toBe('ok')
     const isRebuilding = (): boolean =>
       planIn(leaderOf(world)).plan.act?.kind === 'reset' && datastoreIn(world).backup === undefined
-    workUntil(world, isRebuilding, hangs)
+    reconcileUntil(world, isRebuilding, hangs)
     expect(restore(world, other, hangs)).toBe('ok')
-    workUntil(world, () => isComplete(world))
+    reconcileUntil(world, () => isComplete(world))
     expect(datastoreIn(world).members[0]).toBe(other.id)
   })
 
@@ -176,7 +176,7 @@ describe('the Kubernetes manifests from a restored backup', () => {
   const withOne = (): Promise<TestWorld> => running({ count: 3 }, { manifests: ONE })
   const restoreManifests = (
     world: TestWorld,
-    except?: Parameters<typeof workUntil>[2],
+    except?: Parameters<typeof reconcileUntil>[2],
     manifests = TWO,
   ): string => {
     const at = leaderOf(world)
@@ -198,7 +198,7 @@ describe('the Kubernetes manifests from a restored backup', () => {
     }
     for (const actor of world.actors) watch(actor)
     expect(restoreManifests(world, watch)).toBe('ok')
-    workUntil(world, () => isComplete(world) && datastoreIn(world).epoch > epoch, watch)
+    reconcileUntil(world, () => isComplete(world) && datastoreIn(world).epoch > epoch, watch)
     expect([...seen]).toEqual(['0 1', '1 2'])
     expect(planIn(leaderOf(world)).plan.rollout).toBeNull()
     expect(datastoreIn(world)).not.toHaveProperty('hasBackupManifests')

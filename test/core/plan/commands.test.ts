@@ -87,7 +87,7 @@ describe('an operator’s command to change the cluster', () => {
     const { plan, index } = planIn(leader)
     for (const origin of [agent.id, leader.id]) {
       const ordered = { id: plan.era, command, origin, index, who: 'thief', why: null, operator: null }
-      world.hear(leader, agent.id, { kind: 'command', era: plan.era, ordered })
+      world.receive(leader, agent.id, { kind: 'command', era: plan.era, ordered })
     }
     expect(planIn(leader).index).toBe(index)
   })

@@ -81,7 +81,7 @@ export async function planFixture(): Promise<PlanFixture> {
   }
 }
 
-export const holding = (plan: Plan, act: DisruptionLock): Plan => ({ ...plan, act })
+export const withLock = (plan: Plan, act: DisruptionLock): Plan => ({ ...plan, act })
 
 export const DEPARTED: DepartedMember = {
   id: 'gone' as NodeId,

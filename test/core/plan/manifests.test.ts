@@ -1,7 +1,7 @@
 import { describe, expect, test } from 'vitest'
 import { MANIFESTS_MAX, manifestsOf } from '../../../src/core/kubernetes/settings.ts'
 import type { Command } from '../../../src/core/plan/commands.ts'
-import { amend, followersOf, leaderOf, planIn, type TestWorld } from '../harness.ts'
+import { followersOf, leaderOf, patchPlan, planIn, type TestWorld } from '../harness.ts'
 import { agentsOf, configure, running } from '../k3s-harness.ts'
 
 const manifest = (name: string, digit: string) => ({ name, url: null, sha256: digit.repeat(64) })
@@ -14,7 +14,7 @@ const manifestsIn = (world: TestWorld) => manifestsOf(planOf(world).settings.k3s
 
 function runCommand(world: TestWorld, command: Command, at = leaderOf(world), more = {}) {
   const request = `request ${at.effects.length}`
-  world.tell(at, { kind: 'command', request, command, who: 'root', why: null, operator: null, ...more })
+  world.dispatch(at, { kind: 'command', request, command, who: 'root', why: null, operator: null, ...more })
   world.pass(2_000)
   return at.effects.find((effect) => effect.kind === 'answer' && effect.request === request)
 }
@@ -98,7 +98,7 @@ describe('the request with which `muster app` changes one app’s manifest', () 
     const world = await running({ count: 1 }, WITH_SHOP)
     const server = leaderOf(world)
     const { datastore } = planOf(world)
-    amend(server, { datastore: { ...datastore, remains: { clusterId: null, nodes: [server.id] } } })
+    patchPlan(server, { datastore: { ...datastore, remains: { clusterId: null, nodes: [server.id] } } })
     expect(runCommand(world, set(NEW_SHOP))).toMatchObject({ ok: false, later: true })
   })
 })

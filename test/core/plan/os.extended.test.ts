@@ -9,16 +9,16 @@ import {
   answerTo,
   bootedBy,
   command,
-  go,
   isOver,
+  k3sSlotCluster,
   osIn,
   osOrderOf,
   powerOn,
+  reconcileAllUntil,
   reportSlots,
   type SlotWorld,
   serversIn,
-  slotted,
-  slottedK3s,
+  slotCluster,
   target,
   upgrade,
   upgrading,
@@ -26,10 +26,10 @@ import {
 
 describe('OS upgrades in a five-machine cluster:', () => {
   test('the servers upgrade one at a time with the leader last, followed by the agents', async () => {
-    const world = await slotted({ count: 5 })
+    const world = await slotCluster({ count: 5 })
     const first = leaderOf(world)
     expect(upgrade(world, first, 'good-1')).toBe('ok')
-    world.workUntil(() => isOver(world))
+    world.reconcileUntil(() => isOver(world))
     for (const actor of world.actors) expect(bootedBy(world, actor)).toBe('good-1')
     const servers = serversIn(world)
     const names = world.boots.map(({ name }) => name)
@@ -46,21 +46,21 @@ describe('OS upgrades in a five-machine cluster:', () => {
   })
 
   test('a machine is not rebooted if it already runs the target image', async () => {
-    const world = await slotted({ count: 5 })
+    const world = await slotCluster({ count: 5 })
     const [agent] = atLeast(1, agentsIn(world))
     reportSlots(world, agent, { booted: { slot: 'active', digest: 'good-1', version: 'good-1' } })
     world.pass(5_000)
     upgrade(world, leaderOf(world), 'good-1')
-    world.workUntil(() => isOver(world))
+    world.reconcileUntil(() => isOver(world))
     expect(world.boots).toHaveLength(4)
     expect(world.boots).not.toContain(agent)
   })
 
   test('a machine reports a disk error as the problem os.not-staged, even before an upgrade is requested', async () => {
-    const world = await slotted({ count: 5 })
+    const world = await slotCluster({ count: 5 })
     const actor = world.actor(0)
     const slot = defined(world.slots.get(actor))
-    world.tell(actor, { kind: 'os', facts: { ...slot.facts, problem: 'the disk is not there' } })
+    world.dispatch(actor, { kind: 'os', facts: { ...slot.facts, problem: 'the disk is not there' } })
     const { problems } = statusIn(world, actor)
     expect(problems).toMatchObject([{ code: 'os.not-staged', message: 'the disk is not there' }])
   })
@@ -69,7 +69,7 @@ describe('OS upgrades in a five-machine cluster:', () => {
     const world = await upgrading({ count: 5 })
     const agent = defined(agentsIn(world)[0])
     const waits = new Set<string>()
-    world.workUntil(() => {
+    world.reconcileUntil(() => {
       for (const { name, detail } of statusIn(world, agent).rollout?.nodes ?? [])
         if (detail !== null) waits.add(detail.replace(/host-\d/g, 'X').replace(name, 'X'))
       return isOver(world)
@@ -92,10 +92,10 @@ describe('OS upgrades in a five-machine cluster:', () => {
   })
 
   test('the rollout halts and shows the reason as soon as one machine falls back to its previous image', async () => {
-    const world = await slotted({ count: 5 })
+    const world = await slotCluster({ count: 5 })
     world.bad.set('panics-1', 'it died')
     upgrade(world, leaderOf(world), 'panics-1')
-    world.workUntil(() => osIn(world)?.state === 'halted')
+    world.reconcileUntil(() => osIn(world)?.state === 'halted')
     expect(world.boots).toHaveLength(1)
     const { act, os } = planIn(leaderOf(world)).plan
     expect(act).toBeNull()
@@ -104,7 +104,7 @@ describe('OS upgrades in a five-machine cluster:', () => {
     const shown = statusIn(world, leaderOf(world)).rollout?.nodes ?? []
     expect(shown.flatMap(({ state, detail }) => (state === 'failed' ? detail : []))).toEqual(['it died'])
     world.pass(120_000)
-    world.work()
+    world.reconcile()
     expect(world.boots).toHaveLength(1)
     const { problems, rollout } = statusIn(world, world.actor(0))
     expect(problems.map(({ code }) => code)).toContain('os.halted')
@@ -112,29 +112,30 @@ describe('OS upgrades in a five-machine cluster:', () => {
   })
 
   test('a failed drain halts the rollout before any reboot, and the reason names the pod that could not be evicted', async () => {
-    const world = await slotted({ count: 5 })
-    for (const actor of world.actors) world.stays.set(actor, 'did not go down: default/web did not leave')
+    const world = await slotCluster({ count: 5 })
+    for (const actor of world.actors)
+      world.undrainable.set(actor, 'did not go down: default/web did not leave')
     upgrade(world, leaderOf(world), 'good-1')
-    world.workUntil(() => osIn(world)?.state === 'halted')
+    world.reconcileUntil(() => osIn(world)?.state === 'halted')
     expect(world.boots).toHaveLength(0)
     const { act, os } = planIn(leaderOf(world)).plan
     expect(act).toBeNull()
     expect(os?.reason).toMatch(/default\/web did not leave/)
     const [server] = os?.failed ?? []
     expect(serversIn(world).map(({ id }) => id)).toContain(server?.node)
-    world.stays.clear()
+    world.undrainable.clear()
     expect(command(world, leaderOf(world), { verb: 'rollout', to: 'resume' })).toBe('ok')
-    world.workUntil(() => isOver(world))
+    world.reconcileUntil(() => isOver(world))
     expect(world.boots).toHaveLength(5)
   })
 
   test('a machine returns to its previous image if a health check still fails when the trial boot times out', async () => {
-    const world = await slotted({ count: 5 })
+    const world = await slotCluster({ count: 5 })
     upgrade(world, leaderOf(world), 'sick-1', { healthDeadlineMs: 60_000 })
-    world.workUntil(() => world.boots.length === 1)
+    world.reconcileUntil(() => world.boots.length === 1)
     const unhealthy = defined(world.boots[0])
     const facts = defined(world.slots.get(unhealthy)?.facts)
-    world.tell(unhealthy, { kind: 'os', facts: { ...facts, failedCheck: 'a check fails' } })
+    world.dispatch(unhealthy, { kind: 'os', facts: { ...facts, failedCheck: 'a check fails' } })
     world.pass(40_000)
     expect(osOrderOf(unhealthy)?.step).toEqual({ kind: 'wait' })
     world.pass(30_000)
@@ -144,20 +145,20 @@ describe('OS upgrades in a five-machine cluster:', () => {
     })
     const slot = world.slots.get(unhealthy)
     if (slot !== undefined) slot.facts = { ...slot.facts, failedCheck: null }
-    world.workUntil(() => osIn(world)?.state === 'halted')
+    world.reconcileUntil(() => osIn(world)?.state === 'halted')
     expect(bootedBy(world, unhealthy)).toBe('good-0')
     expect(planIn(leaderOf(world)).plan.act).toBeNull()
   })
 
   test('a rollout with one canary upgrades one agent and then pauses until an operator runs `muster rollout resume`', async () => {
     const world = await upgrading({ count: 5 }, { canary: 1 })
-    world.workUntil(() => osIn(world)?.state === 'paused')
+    world.reconcileUntil(() => osIn(world)?.state === 'paused')
     expect(agentsIn(world).map(({ name }) => name)).toContain(world.boots[0]?.name)
     world.pass(60_000)
-    world.work()
+    world.reconcile()
     expect(world.boots).toHaveLength(1)
     expect(command(world, leaderOf(world), { verb: 'rollout', to: 'resume' })).toBe('ok')
-    world.workUntil(() => isOver(world))
+    world.reconcileUntil(() => isOver(world))
     expect(world.boots).toHaveLength(5)
   })
 
@@ -165,7 +166,7 @@ describe('OS upgrades in a five-machine cluster:', () => {
     const world = await upgrading({ count: 5 }, { canary: 1 })
     for (const server of serversIn(world)) {
       const slot = world.slots.get(server)
-      if (slot !== undefined) world.tell(server, { kind: 'os', facts: { ...slot.facts, staged: 1 } })
+      if (slot !== undefined) world.dispatch(server, { kind: 'os', facts: { ...slot.facts, staged: 1 } })
     }
     world.pass(30_000)
     expect(planIn(leaderOf(world)).plan.act).toBeNull()
@@ -173,21 +174,21 @@ describe('OS upgrades in a five-machine cluster:', () => {
     expect(new Set(shown?.map(({ detail }) => detail))).toEqual(
       new Set(['has the image, and waits for an agent to go first']),
     )
-    world.workUntil(() => osIn(world)?.state === 'paused')
+    world.reconcileUntil(() => osIn(world)?.state === 'paused')
     expect(agentsIn(world)).toContain(world.boots[0])
   })
 
   test('no further server reboots after the leader crashes, until the crashed machine is back', async () => {
     const world = await upgrading({ count: 5 })
-    world.workUntil(() => world.boots.length === 1)
+    world.reconcileUntil(() => world.boots.length === 1)
     const dead = leaderOf(world)
     expect(planIn(dead).plan.act).not.toBeNull()
     world.switchOff(dead)
     world.until(() => world.actors.some((actor) => actor.isOn && actor.state.replication.leadership !== null))
     const [server] = world.boots
-    world.workUntil(() => osIn(world)?.moved.includes(server?.id ?? dead.id) === true)
+    world.reconcileUntil(() => osIn(world)?.moved.includes(server?.id ?? dead.id) === true)
     for (let i = 0; i < 60; i++) {
-      world.work()
+      world.reconcile()
       world.pass(1_000)
     }
     // While one of three servers is off, muster must not reboot another.
@@ -195,33 +196,33 @@ describe('OS upgrades in a five-machine cluster:', () => {
       server?.name,
     ])
     powerOn(world, dead)
-    world.workUntil(() => isOver(world))
+    world.reconcileUntil(() => isOver(world))
   })
 
   test('a server releases the disruption lock and upgrades later if the other servers do not permit its reboot in time', async () => {
-    const world = await slotted({ count: 5 })
+    const world = await slotCluster({ count: 5 })
     world.drop = (_from, _to, message) => message.kind === 'permit'
     upgrade(world, leaderOf(world), 'good-1')
-    world.workUntil(() => planIn(leaderOf(world)).plan.act !== null)
+    world.reconcileUntil(() => planIn(leaderOf(world)).plan.act !== null)
     const { act } = planIn(leaderOf(world)).plan
     world.pass(DECLINE_MS - 5_000)
     expect(planIn(leaderOf(world)).plan.act).toEqual(act)
-    world.workUntil(() => planIn(leaderOf(world)).plan.act?.attempt !== act?.attempt)
+    world.reconcileUntil(() => planIn(leaderOf(world)).plan.act?.attempt !== act?.attempt)
     expect(planIn(leaderOf(world)).plan.history.map(({ cause }) => cause)).toContain('declined')
     expect(world.boots).toHaveLength(0)
     expect(osIn(world)?.state).toBe('running')
     world.drop = () => false
-    world.workUntil(() => isOver(world))
+    world.reconcileUntil(() => isOver(world))
     expect(world.boots).toHaveLength(5)
   })
 
   test('a server does not reboot once it has asked to release the disruption lock, even if its daemon restarts', async () => {
-    const world = await slotted({ count: 5 })
+    const world = await slotCluster({ count: 5 })
     const holdsLock = ({ id }: Actor): boolean => planIn(leaderOf(world)).plan.act?.node === id
     world.drop = (from, _to, message) =>
       message.kind === 'permit' || (holdsLock(from) && message.kind === 'beat')
     upgrade(world, leaderOf(world), 'good-1')
-    world.workUntil(() => world.actors.some(holdsLock))
+    world.reconcileUntil(() => world.actors.some(holdsLock))
     const holder = defined(world.actors.find(holdsLock))
     const { attempt } = planIn(holder).plan.act ?? {}
     world.until(() => holder.disk?.declined?.attempt === attempt)
@@ -230,31 +231,31 @@ describe('OS upgrades in a five-machine cluster:', () => {
     powerOn(world, holder)
     const before = holder.outbox.length
     world.pass(DECLINE_MS)
-    world.work()
+    world.reconcile()
     expect(world.boots).toHaveLength(0)
     expect(holder.outbox.slice(before).map(({ message }) => message.kind)).not.toContain('permit.ask')
     world.drop = () => false
-    world.workUntil(() => isOver(world))
+    world.reconcileUntil(() => isOver(world))
   })
 
   test('a powered-off agent is upgraded after being powered on again', async () => {
-    const world = await slotted({ count: 5 })
+    const world = await slotCluster({ count: 5 })
     const [, late] = atLeast(2, agentsIn(world))
     world.switchOff(late)
     upgrade(world, leaderOf(world), 'good-1')
-    world.workUntil(() => osIn(world)?.moved.length === 4)
+    world.reconcileUntil(() => osIn(world)?.moved.length === 4)
     powerOn(world, late)
-    world.workUntil(() => isOver(world))
+    world.reconcileUntil(() => isOver(world))
     expect(bootedBy(world, late)).toBe('good-1')
   })
 
   test('the rollout skips a machine that has no A/B slots, but waits for a machine that has not yet reported its slots', async () => {
-    const world = await slotted({ count: 5 })
+    const world = await slotCluster({ count: 5 })
     const [without, agent] = atLeast(2, agentsIn(world))
-    world.tell(without, { kind: 'os', facts: null })
+    world.dispatch(without, { kind: 'os', facts: null })
     upgrade(world, leaderOf(world), 'good-1')
     const rollout = () => statusIn(world, agent).rollout
-    world.workUntil(() => osIn(world)?.moved.length === 4)
+    world.reconcileUntil(() => osIn(world)?.moved.length === 4)
     world.until(() => rollout()?.state === 'done')
     const skipped = { state: 'skipped', detail: 'has no A/B slots that muster knows: it stays as it is' }
     expect(rollout()?.nodes.filter(({ state }) => state !== 'done')).toEqual([
@@ -278,7 +279,7 @@ describe('OS upgrades in a five-machine cluster:', () => {
       state: 'waiting',
       detail: expect.stringMatching(/has not reported which/),
     })
-    world.tell(without, { kind: 'os', facts: null })
+    world.dispatch(without, { kind: 'os', facts: null })
     world.until(() => rollout()?.state === 'done')
   })
 
@@ -291,7 +292,7 @@ describe('OS upgrades in a five-machine cluster:', () => {
 
   test('the rollout halts if the upgrading server goes down, and the disruption lock stays held until an operator runs `muster lock break`', async () => {
     const world = await upgrading({ count: 5 })
-    world.workUntil(() => planIn(leaderOf(world)).plan.act !== null)
+    world.reconcileUntil(() => planIn(leaderOf(world)).plan.act !== null)
     const { act } = planIn(leaderOf(world)).plan
     const holder = world.actors.find(({ id }) => id === act?.node)
     if (holder === undefined || act === null) throw new Error('no holder')
@@ -307,7 +308,7 @@ describe('OS upgrades in a five-machine cluster:', () => {
   test.for(['server', 'agent'] as const)(
     'the rollout halts and shows the error if the upgrading %s cannot set up its trial boot',
     async (role) => {
-      const world = await slotted({ count: 5 })
+      const world = await slotCluster({ count: 5 })
       const reason = 'the trial cannot be armed: no room for grubenv'
       const failing = (role === 'server' ? serversIn : agentsIn)(world)
       for (const actor of failing) world.failing.set(actor, reason)
@@ -316,11 +317,11 @@ describe('OS upgrades in a five-machine cluster:', () => {
         statusIn(world, world.actor(0)).rollout?.nodes.flatMap(({ state, detail }) =>
           state === 'changing' ? [detail] : [],
         )
-      world.workUntil(() => details()?.includes(reason) === true)
+      world.reconcileUntil(() => details()?.includes(reason) === true)
       const before = planIn(leaderOf(world)).plan
       expect(before.os?.state).toBe('running')
       const reportedAt = world.now
-      world.workUntil(() => osIn(world)?.state === 'halted')
+      world.reconcileUntil(() => osIn(world)?.state === 'halted')
       expect(world.now - reportedAt).toBeLessThan(2 * UPGRADE_ERROR_MS)
       const { act, os } = planIn(leaderOf(world)).plan
       expect(os?.reason).toMatch(/^host-\d: the trial cannot be armed: no room for grubenv$/)
@@ -332,17 +333,17 @@ describe('OS upgrades in a five-machine cluster:', () => {
 
       world.failing.clear()
       expect(command(world, leaderOf(world), { verb: 'rollout', to: 'resume' })).toBe('ok')
-      world.workUntil(() => isOver(world))
+      world.reconcileUntil(() => isOver(world))
       expect(world.boots).toHaveLength(5)
     },
   )
 
   test('the rollout halts before any reboot if a machine cannot stage the image', async () => {
-    const world = await slotted({ count: 5 })
+    const world = await slotCluster({ count: 5 })
     upgrade(world, leaderOf(world), 'missing-1')
     const [, other] = atLeast(2, world.actors)
     const facts = defined(world.slots.get(other)?.facts)
-    world.tell(other, { kind: 'os', facts: { ...facts, problem: 'no room' } })
+    world.dispatch(other, { kind: 'os', facts: { ...facts, problem: 'no room' } })
     world.pass(90_000)
     expect(osIn(world)).toMatchObject({ state: 'halted', reason: expect.stringMatching(/no room/) })
     expect(world.boots).toHaveLength(0)
@@ -361,10 +362,10 @@ describe('a dry run of an operator’s command on the leader', () => {
   }
 
   test('reports the unhealthy servers that would delay an OS upgrade, and the number of machines without A/B slots', async () => {
-    const world = await slotted({ count: 5 })
+    const world = await slotCluster({ count: 5 })
     expect(dryRun(world)).toMatchObject({ ok: true, message: 'nothing stands in the way of the upgrade' })
     const agent = defined(agentsIn(world)[0])
-    world.tell(agent, { kind: 'os', facts: null })
+    world.dispatch(agent, { kind: 'os', facts: null })
     const [, server] = atLeast(2, followersOf(world))
     world.switchOff(server)
     world.pass(15_000)
@@ -377,7 +378,7 @@ describe('a dry run of an operator’s command on the leader', () => {
   })
 
   test('validates a settings change without applying it', async () => {
-    const world = await slotted({ count: 5 })
+    const world = await slotCluster({ count: 5 })
     const { index } = planIn(leaderOf(world))
     const change = (maxNodes: number, more = {}) =>
       answerTo(world, leaderOf(world), {
@@ -393,13 +394,13 @@ describe('a dry run of an operator’s command on the leader', () => {
   })
 
   test('refuses an OS upgrade that cannot start, such as one that overlaps a running upgrade', async () => {
-    const one = await slotted({ count: 1 })
+    const one = await slotCluster({ count: 1 })
     expect(dryRun(one)).toMatchObject({ ok: false, message: expect.stringMatching(/accept the downtime/) })
     expect(dryRun(one, { acceptDowntime: true }).ok).toBe(true)
-    const world = await slotted({ count: 5 })
+    const world = await slotCluster({ count: 5 })
     expect(dryRun(world, { snapshot: true }).message).toMatch(/cannot take a snapshot/)
     upgrade(world, leaderOf(world), 'good-2')
-    world.workUntil(() => planIn(leaderOf(world)).plan.act !== null)
+    world.reconcileUntil(() => planIn(leaderOf(world)).plan.act !== null)
     expect(dryRun(world)).toMatchObject({
       ok: false,
       message: expect.stringMatching(/changing to another image/),
@@ -409,19 +410,19 @@ describe('a dry run of an operator’s command on the leader', () => {
 
 describe('the datastore snapshot before an OS upgrade', () => {
   test('is taken once, if requested, before the first server is drained', async () => {
-    const world = await slottedK3s(3)
+    const world = await k3sSlotCluster(3)
     expect(upgrade(world, leaderOf(world), 'good-1', { snapshot: true })).toBe('ok')
     const without = () => ({ snapshot: null })
-    go(world, () => planIn(leaderOf(world)).plan.act?.kind === 'reboot', without)
+    reconcileAllUntil(world, () => planIn(leaderOf(world)).plan.act?.kind === 'reboot', without)
     const holder = defined(world.actors.find(({ id }) => id === planIn(leaderOf(world)).plan.act?.node))
     let rounds = 0
-    go(world, () => ++rounds > 120, without)
+    reconcileAllUntil(world, () => ++rounds > 120, without)
     expect(world.boots).toHaveLength(0)
     expect(osOrderOf(holder)?.step).toEqual({ kind: 'wait' })
     const name = osIn(world)?.snapshot?.name ?? ''
     expect(name).toMatch(/^muster-os-1-/)
     expect(orderOf(holder).snapshot).toBe(name)
-    go(
+    reconcileAllUntil(
       world,
       () => isOver(world),
       (actor) => ({ snapshot: actor === holder ? name : null }),
@@ -434,33 +435,33 @@ describe('the datastore snapshot before an OS upgrade', () => {
   })
 
   test('is named in the status hint when the upgrade halts because a machine fell back to its previous image', async () => {
-    const world = await slottedK3s(3)
+    const world = await k3sSlotCluster(3)
     world.bad.set('panics-1', 'it died')
     upgrade(world, leaderOf(world), 'panics-1', { snapshot: true })
-    go(world, () => osIn(world)?.state === 'halted')
+    reconcileAllUntil(world, () => osIn(world)?.state === 'halted')
     const { problems } = statusIn(world, world.actor(0))
     const halted = problems.find(({ code }) => code === 'os.halted')
     expect(halted?.hint).toMatch(/the snapshot muster-os-1-\S+ on host-\d has the datastore from before/)
   })
 
   test('need not be restored in a rollback if at least one server still runs the pre-upgrade Kubernetes version', async () => {
-    const world = await slottedK3s(3, null)
+    const world = await k3sSlotCluster(3, null)
     upgrade(world, leaderOf(world), 'good-1')
     const versions = (actor: Actor) => ({
       version: bootedBy(world, actor) === 'good-1' ? 'v1.31.0+k3s1' : 'v1.30.0+k3s1',
     })
     const rollBack = (more: object = {}) =>
       command(world, leaderOf(world), { verb: 'rollout', to: 'rollback', ...more })
-    go(world, () => osIn(world)?.moved.length === 1, versions)
+    reconcileAllUntil(world, () => osIn(world)?.moved.length === 1, versions)
     command(world, leaderOf(world), { verb: 'rollout', to: 'pause' })
-    go(world, () => planIn(leaderOf(world)).plan.act === null, versions)
+    reconcileAllUntil(world, () => planIn(leaderOf(world)).plan.act === null, versions)
     expect(osIn(world)?.moved.length).toBeLessThan(3)
     expect(rollBack()).toBe('ok')
-    go(world, () => isOver(world), versions)
+    reconcileAllUntil(world, () => isOver(world), versions)
     for (const actor of world.actors) expect(bootedBy(world, actor)).toBe('good-0')
 
     upgrade(world, leaderOf(world), 'good-1')
-    go(world, () => isOver(world), versions)
+    reconcileAllUntil(world, () => isOver(world), versions)
     expect(osIn(world)?.before).toBe('v1.30.0+k3s1')
     expect(rollBack()).toMatch(/read the datastore: v1\.30\.0\+k3s1 is an older minor version than v1\.31/)
     expect(osIn(world)?.number).toBe(3)
@@ -469,17 +470,17 @@ describe('the datastore snapshot before an OS upgrade', () => {
   })
 
   test('cannot be requested in a cluster that does not support snapshots', async () => {
-    const world = await slotted({ count: 5 })
+    const world = await slotCluster({ count: 5 })
     expect(upgrade(world, leaderOf(world), 'good-1', { snapshot: true })).toMatch(/cannot take a snapshot/)
   })
 })
 
 describe('a single-server cluster', () => {
   test('accepts an OS upgrade only if the operator accepts downtime', async () => {
-    const world = await slotted({ count: 1 })
+    const world = await slotCluster({ count: 1 })
     expect(upgrade(world, world.actor(0), 'good-1')).toMatch(/accept the downtime/)
     expect(upgrade(world, world.actor(0), 'good-1', { acceptDowntime: true })).toBe('ok')
-    world.workUntil(() => isOver(world))
+    world.reconcileUntil(() => isOver(world))
     expect(bootedBy(world, world.actor(0))).toBe('good-1')
   })
 })

@@ -7,7 +7,16 @@ import { defined } from '../../defined.ts'
 import { copyOf } from '../detached-node.ts'
 import { type Actor, leaderOf, planIn, statusIn } from '../harness.ts'
 import { orderOf } from '../k3s-harness.ts'
-import { command, go, OLD, osIn, type SlotWorld, slottedK3s, steered, upgrade } from '../os-harness.ts'
+import {
+  command,
+  k3sSlotCluster,
+  OLD,
+  osIn,
+  reconcileAllUntil,
+  rolloutAfter,
+  type SlotWorld,
+  upgrade,
+} from '../os-harness.ts'
 
 const NEW = 'good-1'
 
@@ -40,9 +49,9 @@ async function upgraded(
   first: string | null = OLD,
   settings = {},
 ): Promise<{ world: SlotWorld; holder: Actor }> {
-  const world = await slottedK3s(5, null, first, settings)
+  const world = await k3sSlotCluster(5, null, first, settings)
   expect(upgrade(world, leaderOf(world), NEW, { snapshot: true })).toBe('ok')
-  go(world, () => isOver(world), versionsIn(world))
+  reconcileAllUntil(world, () => isOver(world), versionsIn(world))
   const holder = defined(world.actors.find(({ id }) => id === osIn(world)?.snapshot?.node))
   return { world, holder }
 }
@@ -62,7 +71,7 @@ describe('an OS rollback with a datastore restore', () => {
       const served: string[] = []
       const reset: Actor[] = []
       const versions = versionsIn(world)
-      go(
+      reconcileAllUntil(
         world,
         () => isOver(world),
         (actor) => {
@@ -90,9 +99,9 @@ describe('an OS rollback with a datastore restore', () => {
     const plan = () => planIn(leaderOf(world)).plan
     const run = { verb: 'act-run', node: holder.id, acceptDowntime: true } as const
     expect(rollBack(world)).toBe('ok')
-    go(world, () => planIn(holder).plan.act?.kind === 'reboot', versionsIn(world))
+    reconcileAllUntil(world, () => planIn(holder).plan.act?.kind === 'reboot', versionsIn(world))
     expect(command(world, leaderOf(world), { verb: 'rollout', to: 'pause' })).toBe('ok')
-    go(world, () => plan().os?.moved.includes(holder.id) === true, versionsIn(world))
+    reconcileAllUntil(world, () => plan().os?.moved.includes(holder.id) === true, versionsIn(world))
 
     // If the rollback were running, the restore would get the lock first.
     const running: Plan = { ...plan(), os: { ...(plan().os ?? expect.fail()), state: 'running' } }
@@ -103,8 +112,8 @@ describe('an OS rollback with a datastore restore', () => {
     expect(command(world, leaderOf(world), { verb: 'rollout', to: 'resume' })).toBe('ok')
     world.pass(3_000)
     expect(plan()).toMatchObject({ act: { kind: 'run' }, os: { restore: { isBegun: false } } })
-    world.tell(holder, { kind: 'errand.cancel', attempt: plan().acts })
-    go(world, () => isOver(world), versionsIn(world))
+    world.dispatch(holder, { kind: 'errand.cancel', attempt: plan().acts })
+    reconcileAllUntil(world, () => isOver(world), versionsIn(world))
     expect(plan().os?.restore?.isBegun).toBe(true)
   })
 
@@ -113,7 +122,7 @@ describe('an OS rollback with a datastore restore', () => {
     const { epoch } = datastoreIn(world)
     for (let i = 0; i < 2; i++) {
       expect(rollBack(world)).toBe('ok')
-      go(world, () => isOver(world), versionsIn(world))
+      reconcileAllUntil(world, () => isOver(world), versionsIn(world))
       expect(datastoreIn(world).epoch).toBe(epoch + 1)
     }
   })
@@ -122,7 +131,7 @@ describe('an OS rollback with a datastore restore', () => {
     const { world, holder } = await upgraded()
     const { plan: upgradedPlan } = planIn(leaderOf(world))
     const again = (plan: Plan): Plan => {
-      const os = steered(plan, 'rollback', {}, true)
+      const os = rolloutAfter(plan, 'rollback', {}, true)
       if (typeof os === 'string') throw new Error(os)
       expect(os.moved).toEqual([])
       return { ...plan, os }
@@ -130,7 +139,7 @@ describe('an OS rollback with a datastore restore', () => {
     const rollingBack = again(upgradedPlan)
     expect(isDistributionHeldBack(holder.state, rollingBack)).toBe(false)
     expect(rollBack(world)).toBe('ok')
-    go(world, () => isOver(world), versionsIn(world))
+    reconcileAllUntil(world, () => isOver(world), versionsIn(world))
     const { plan } = planIn(leaderOf(world))
     for (const { state } of serversIn(world)) expect(isDistributionHeldBack(state, again(plan))).toBe(false)
     // Until the restore, the first rolled-back server still stays out of the datastore.
@@ -145,13 +154,13 @@ describe('an OS rollback with a datastore restore', () => {
       const isFailing = orderOf(actor).source !== null
       return isFailing ? { healthy: false, ready: false, running: false } : versionsIn(world)(actor)
     }
-    go(world, () => datastoreIn(world).remains !== null, fails)
+    reconcileAllUntil(world, () => datastoreIn(world).remains !== null, fails)
     expect(upgrade(world, leaderOf(world), 'good-2')).toMatch(/is being restored from a snapshot/)
     let rounds = 0
-    go(world, () => ++rounds > 60, fails)
+    reconcileAllUntil(world, () => ++rounds > 60, fails)
     expect(planIn(leaderOf(world)).plan.act).toMatchObject({ kind: 'reset', node: holder.id })
     expect(command(world, leaderOf(world), { verb: 'rollout', to: 'abort' })).toBe('ok')
-    go(world, () => datastoreIn(world).members.length === 3, versionsIn(world))
+    reconcileAllUntil(world, () => datastoreIn(world).members.length === 3, versionsIn(world))
     const { members, epoch, made } = datastoreIn(world)
     expect({ epoch, made }).toEqual({ epoch: before.epoch + 2, made: before.made })
     expect(members[0]).not.toBe(holder.id)
@@ -166,25 +175,25 @@ describe('an OS rollback with a datastore restore', () => {
       orderOf(actor).source === null
         ? versionsIn(world)(actor)
         : { healthy: false, ready: false, running: false }
-    go(world, () => act()?.kind === 'reset', fails)
+    reconcileAllUntil(world, () => act()?.kind === 'reset', fails)
     const { attempt = 0 } = act() ?? {}
     expect(command(world, leaderOf(world), { verb: 'act-break', attempt })).toBe('ok')
-    go(world, () => act() !== null, fails)
+    reconcileAllUntil(world, () => act() !== null, fails)
     expect(act()).toMatchObject({ kind: 'reset', node: holder.id })
-    go(world, () => isOver(world), versionsIn(world))
+    reconcileAllUntil(world, () => isOver(world), versionsIn(world))
   })
 
   test('cannot be aborted after the snapshot has been restored, as long as a server still runs the newer OS image', async () => {
     const { world, holder } = await upgraded()
     expect(rollBack(world)).toBe('ok')
-    go(
+    reconcileAllUntil(
       world,
       () => datastoreIn(world).members.includes(holder.id) && osIn(world)?.restore?.isBegun === true,
       versionsIn(world),
     )
     const lead = () => leaderOf(world)
     expect(command(world, lead(), { verb: 'rollout', to: 'pause' })).toBe('ok')
-    go(world, () => planIn(lead()).plan.act === null, versionsIn(world))
+    reconcileAllUntil(world, () => planIn(lead()).plan.act === null, versionsIn(world))
     expect(command(world, lead(), { verb: 'rollout', to: 'abort' })).toMatch(
       /cannot use until they roll back/,
     )
@@ -195,20 +204,20 @@ describe('an OS rollback with a datastore restore', () => {
     const problem = statusIn(world, holder).problems.find(({ code }) => code === 'os.datastore-returns')
     for (const { id } of left) expect(problem?.message).toContain(nameOf(planIn(lead()).plan, id))
     expect(command(world, lead(), { verb: 'rollout', to: 'resume' })).toBe('ok')
-    go(world, () => isOver(world), versionsIn(world))
+    reconcileAllUntil(world, () => isOver(world), versionsIn(world))
     for (const actor of world.actors) expect(bootedBy(world, actor)).toBe(OLD)
   })
 
   test('leaves a server "not ready" after the restore while the server still runs the newer OS image', async () => {
     const { world, holder } = await upgraded(OLD, { address: '192.0.2.9' })
     expect(rollBack(world)).toBe('ok')
-    go(
+    reconcileAllUntil(
       world,
       () => osIn(world)?.restore?.isBegun === true && datastoreIn(world).remains === null,
       versionsIn(world),
     )
     expect(command(world, leaderOf(world), { verb: 'rollout', to: 'pause' })).toBe('ok')
-    go(world, () => planIn(leaderOf(world)).plan.act === null, versionsIn(world))
+    reconcileAllUntil(world, () => planIn(leaderOf(world)).plan.act === null, versionsIn(world))
     const stopped = serversIn(world).find((actor) => bootedBy(world, actor) === NEW) ?? expect.fail()
     const [stoppedHealthyAt, holderHealthyAt] = [stopped, holder].map(({ state }) => state.address.wellAt)
     world.pass(10_000)
@@ -223,7 +232,7 @@ describe('an OS rollback with a datastore restore', () => {
     const { world, holder } = await upgraded()
     const stuck = defined(serversIn(world).find((actor) => actor !== holder))
     const slot = defined(world.slots.get(stuck))
-    world.tell(stuck, { kind: 'os', facts: { ...slot.facts, isReversible: false } })
+    world.dispatch(stuck, { kind: 'os', facts: { ...slot.facts, isReversible: false } })
     world.pass(5_000)
     expect(rollBack(world)).toMatch(
       /^cannot restore the snapshot: the server host-\d has no previous image to roll back to, so it could not rejoin/,
@@ -234,17 +243,23 @@ describe('an OS rollback with a datastore restore', () => {
     const { world, holder } = await upgraded()
     const others = serversIn(world).filter((actor) => actor !== holder)
     world.switchOff(holder)
-    go(world, () => others.some(({ state }) => state.replication.leadership !== null), versionsIn(world))
+    reconcileAllUntil(
+      world,
+      () => others.some(({ state }) => state.replication.leadership !== null),
+      versionsIn(world),
+    )
     world.pass(10_000)
     expect(rollBack(world)).toMatch(/has the snapshot that the rollback must restore, but is unreachable/)
     world.switchOn(holder)
-    go(world, () => isOver(world) && holder.state.distribution.ready, versionsIn(world))
+    reconcileAllUntil(world, () => isOver(world) && holder.state.distribution.ready, versionsIn(world))
     const { os } = planIn(leaderOf(world)).plan
     if (os?.snapshot == null) throw new Error('no snapshot')
     const { plan } = planIn(leaderOf(world))
-    expect(steered({ ...plan, agentGeneration: 7 }, 'rollback', {}, true)).toMatch(/rotated since/)
-    expect(steered({ ...plan, os: { ...os, snapshot: null } }, 'rollback', {}, true)).toMatch(/no snapshot/)
-    expect(steered(plan, 'rollback', {}, true)).toMatchObject({
+    expect(rolloutAfter({ ...plan, agentGeneration: 7 }, 'rollback', {}, true)).toMatch(/rotated since/)
+    expect(rolloutAfter({ ...plan, os: { ...os, snapshot: null } }, 'rollback', {}, true)).toMatch(
+      /no snapshot/,
+    )
+    expect(rolloutAfter(plan, 'rollback', {}, true)).toMatchObject({
       restore: { node: holder.id, isBegun: false },
     })
   })
@@ -253,7 +268,7 @@ describe('an OS rollback with a datastore restore', () => {
     async (why) => {
       const { world, holder } = await upgraded()
       const { plan } = planIn(leaderOf(world))
-      const os = steered(plan, 'rollback', {}, true)
+      const os = rolloutAfter(plan, 'rollback', {}, true)
       if (typeof os === 'string') throw new Error(os)
       const act = { kind: 'remove', node: holder.id, attempt: 99, why, successor: null } as const
       const next: NextPlan = (changes) => ({ ...plan, ...changes })

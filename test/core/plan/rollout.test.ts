@@ -4,7 +4,7 @@ import { completed, failedAt, paused, resumed } from '../../../src/core/plan/cha
 import type { Plan } from '../../../src/core/plan/plan.ts'
 import { ROLLOUT_KINDS, type Rollout, rolloutOf, storeRollout } from '../../../src/core/plan/rollout.ts'
 import { defined } from '../../defined.ts'
-import { holding, type PlanFixture, planFixture } from './full-plan.ts'
+import { type PlanFixture, planFixture, withLock } from './full-plan.ts'
 
 let fixture: PlanFixture
 let plans: Readonly<Record<Rollout['kind'], Plan>>
@@ -19,7 +19,7 @@ beforeAll(async () => {
       failed: [{ node: spare, attempt: 2, reason: 'it died' }],
     }),
     command: {
-      ...holding(plan, { kind: 'run', node, attempt: 5, acceptDowntime: false }),
+      ...withLock(plan, { kind: 'run', node, attempt: 5, acceptDowntime: false }),
       errand: {
         ...{
           words: ['apt', 'upgrade'],

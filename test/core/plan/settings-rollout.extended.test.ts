@@ -16,10 +16,10 @@ import {
   CLUSTER_ID,
   configure,
   orderOf,
+  reconcile,
+  reconcileUntil,
   running,
   serversOf,
-  work,
-  workUntil,
 } from '../k3s-harness.ts'
 
 const OLD = 'v1.30.0+k3s1'
@@ -252,7 +252,7 @@ describe('when a rollout of k3s settings reaches a server, that server', () => {
   test('downloads the k3s binary and takes a datastore snapshot before it asks the other servers for permission to restart', async () => {
     const world = await running({ count: 3 })
     configure(world, { version: NEW })
-    workUntil(
+    reconcileUntil(
       world,
       () => changing(world) !== undefined,
       () => ({ snapshot: null }),
@@ -265,7 +265,7 @@ describe('when a rollout of k3s settings reaches a server, that server', () => {
       sent(holder, 'permit.ask').filter(({ act }) => act === 'upgrade').length
     world.pass(30_000)
     expect(requestCount()).toBe(0)
-    work(world)
+    reconcile(world)
     world.pass(1_000)
     expect(requestCount()).toBeGreaterThan(0)
     expect(orderOf(holder)).toMatchObject({ revision: 1, version: NEW, action: 'run' })
@@ -275,23 +275,23 @@ describe('when a rollout of k3s settings reaches a server, that server', () => {
     const world = await running({ count: 3 })
     configure(world, { version: NEW })
     const isHeld = (): boolean => changing(world) !== undefined
-    workUntil(world, isHeld, () => ({ snapshot: null }))
+    reconcileUntil(world, isHeld, () => ({ snapshot: null }))
     const holder = defined(changing(world))
     const failed = defined(serversOf(world).find((server) => server !== holder))
     const unhealthy = (actor: Actor) => (actor === failed ? { healthy: false } : {})
-    work(world, (actor) => ({ ...unhealthy(actor), snapshot: null }))
+    reconcile(world, (actor) => ({ ...unhealthy(actor), snapshot: null }))
     for (let i = 0; i < 20; i++) {
-      work(world, unhealthy)
+      reconcile(world, unhealthy)
       world.pass(1_000)
     }
     expect(orderOf(holder)).toMatchObject({ revision: 0, version: OLD })
-    workUntil(world, () => orderOf(holder).revision === 1)
+    reconcileUntil(world, () => orderOf(holder).revision === 1)
   })
 
   test('does not revert to the old settings if its daemon restarts in the middle of the update', async () => {
     const world = await running({ count: 3 })
     configure(world, { version: NEW })
-    workUntil(
+    reconcileUntil(
       world,
       () => world.actors.some((actor) => orderOf(actor).revision === 1),
       (actor) => (changing(world) === actor ? { ready: false } : {}),
@@ -302,11 +302,11 @@ describe('when a rollout of k3s settings reaches a server, that server', () => {
     holder.order = null
     world.drop = (_from, _to, message) => message.kind === 'permit'
     world.switchOn(holder)
-    world.tell(holder, { kind: 'distribution', facts })
+    world.dispatch(holder, { kind: 'distribution', facts })
     world.pass(20_000)
     expect(orderOf(holder).revision).toBe(1)
     world.drop = () => false
-    workUntil(world, () => rolloutIn(world)?.state === 'done')
+    reconcileUntil(world, () => rolloutIn(world)?.state === 'done')
     for (const server of serversOf(world))
       expect(orderOf(server)).toMatchObject({ revision: 1, version: NEW })
   })
@@ -317,7 +317,7 @@ describe('a k3s settings rollout', () => {
     const world = await running({ count: 5 })
     const leader = leaderOf(world)
     configure(world, { version: NEW })
-    workUntil(world, () => rolloutIn(world)?.state === 'done')
+    reconcileUntil(world, () => rolloutIn(world)?.state === 'done')
     const { history } = planIn(world.actor(0)).plan
     const updateOrder = history
       .filter(({ cause }) => cause === 'upgraded' || cause === 'turned')
@@ -346,11 +346,11 @@ describe('a k3s settings rollout', () => {
       changing(world) === actor && orderOf(actor).revision === 1
         ? { ready: false, healthy: false, problems: what.includes('error') ? [problem] : [] }
         : {}
-    workUntil(world, () => world.actors.some((actor) => orderOf(actor).revision === 1), failing)
-    work(world, failing)
+    reconcileUntil(world, () => world.actors.some((actor) => orderOf(actor).revision === 1), failing)
+    reconcile(world, failing)
     world.pass(afterMs - 20_000)
     expect(rolloutIn(world)?.state).toBe('running')
-    work(world, failing)
+    reconcile(world, failing)
     world.pass(40_000)
     expect(rolloutIn(world)).toMatchObject({ state: 'halted', reason: expect.stringContaining(why) })
     expect(planIn(world.actor(0)).plan.act).not.toBeNull()
@@ -372,7 +372,7 @@ describe('a k3s settings rollout', () => {
   test('completes in a cluster that uses an external datastore instead of etcd', async () => {
     const world = await running({ count: 5 }, { version: OLD, external: true })
     configure(world, { version: NEW })
-    workUntil(
+    reconcileUntil(
       world,
       () => rolloutIn(world)?.state === 'done',
       () => ({ members: [] }),
@@ -390,7 +390,7 @@ describe('a k3s settings rollout', () => {
       hint: 'space',
     } as const
     configure(world, { version: NEW })
-    workUntil(
+    reconcileUntil(
       world,
       () => rolloutIn(world)?.state === 'halted',
       (actor) => ({ prepared: 0, problems: actor === failed ? [problem] : [] }),
@@ -399,7 +399,7 @@ describe('a k3s settings rollout', () => {
     expect(planIn(world.actor(0)).plan.act).toBeNull()
     const command = { verb: 'rollout', to: 'resume' } as const
     const given = { request: 'resume', command, who: 'root', why: null, operator: null }
-    world.tell(leaderOf(world), { kind: 'command', ...given })
+    world.dispatch(leaderOf(world), { kind: 'command', ...given })
     world.pass(2_000)
     expect(rolloutIn(world)).toMatchObject({ state: 'running', reason: null })
   })
@@ -408,12 +408,12 @@ describe('a k3s settings rollout', () => {
     const world = await running({ count: 5 })
     const steer = (to: 'pause' | 'resume') => {
       const given = { request: `${to} ${world.now}`, who: 'root', why: null, operator: null }
-      world.tell(leaderOf(world), { kind: 'command', command: { verb: 'rollout', to }, ...given })
+      world.dispatch(leaderOf(world), { kind: 'command', command: { verb: 'rollout', to }, ...given })
       world.pass(2_000)
     }
     configure(world, { version: NEW })
     const slow = () => ({ ready: false })
-    workUntil(world, () => world.actors.some((actor) => orderOf(actor).revision === 1), slow)
+    reconcileUntil(world, () => world.actors.some((actor) => orderOf(actor).revision === 1), slow)
     world.pass(30_000)
     steer('pause')
     world.pass(UPGRADE_DEADLINE_MS)
@@ -427,7 +427,7 @@ describe('a k3s settings rollout', () => {
   test('releases the disruption lock after a halt if the lock holder has not begun its update', async () => {
     const world = await running({ count: 5 })
     configure(world, { version: NEW })
-    workUntil(
+    reconcileUntil(
       world,
       () => changing(world) !== undefined,
       () => ({ snapshot: null }),
@@ -440,9 +440,9 @@ describe('a k3s settings rollout', () => {
       hint: 'space',
     } as const
     const stuck = (actor: Actor) => ({ snapshot: null, problems: actor === holder ? [problem] : [] })
-    workUntil(world, () => rolloutIn(world)?.state === 'halted', stuck)
+    reconcileUntil(world, () => rolloutIn(world)?.state === 'halted', stuck)
     expect(changing(world)).toBe(holder)
-    workUntil(world, () => planIn(world.actor(0)).plan.act === null, stuck)
+    reconcileUntil(world, () => planIn(world.actor(0)).plan.act === null, stuck)
     expect(planIn(world.actor(0)).plan.history.at(-1)?.cause).toBe('declined')
     for (const actor of world.actors) expect(orderOf(actor)).toMatchObject({ revision: 0, version: OLD })
   })
@@ -456,17 +456,17 @@ describe('a k3s settings rollout', () => {
     world.pass(5_000)
     configure(world, { version: NEW })
     for (let i = 0; i < 60; i++) {
-      work(world)
+      reconcile(world)
       world.pass(1_000)
     }
     const known = leaderOf(world)
     expect(planIn(known).plan.rollout).toMatchObject({ state: 'running', moved: [] })
     expect(planIn(known).plan.act).toBeNull()
     world.switchOn(away)
-    workUntil(world, () => (planIn(known).plan.rollout?.moved.length ?? 0) === 4)
+    reconcileUntil(world, () => (planIn(known).plan.rollout?.moved.length ?? 0) === 4)
     expect(planIn(known).plan.rollout?.state).toBe('running')
     world.switchOn(gone)
-    workUntil(world, () => planIn(known).plan.rollout?.state === 'done')
+    reconcileUntil(world, () => planIn(known).plan.rollout?.state === 'done')
   })
 
   test('requires the operator to accept downtime if the datastore shrinks from three servers to two during the rollout', async () => {

@@ -3,7 +3,7 @@ import { UPGRADE_ERROR_MS } from '../../../src/core/base/timing.ts'
 import { type KubernetesSettings, plainKubernetes } from '../../../src/core/kubernetes/settings.ts'
 import { joinSettingsOf } from '../../../src/core/plan/settings-to-join.ts'
 import { type Actor, formed, planIn, type TestWorld } from '../harness.ts'
-import { configure, factsOf, orderOf, serversOf, work, workUntil } from '../k3s-harness.ts'
+import { configure, factsOf, orderOf, reconcile, reconcileUntil, serversOf } from '../k3s-harness.ts'
 
 const server = (...args: string[]): Partial<KubernetesSettings> => ({
   server: { ...plainKubernetes().server, args },
@@ -15,11 +15,11 @@ async function changed(k3s: Partial<KubernetesSettings>): Promise<{ world: TestW
   const late = serversOf(world)[2]
   if (late === undefined) throw new Error('no third server')
   const unprepared = (actor: Actor) => (actor === late ? { prepared: null } : {})
-  workUntil(world, () => planIn(world.actor(0)).plan.datastore.members.length === 2, unprepared)
+  reconcileUntil(world, () => planIn(world.actor(0)).plan.datastore.members.length === 2, unprepared)
   configure(world, k3s, true)
   const isOrdered = (): boolean => orderOf(late).action === 'join'
   // A pending join takes priority over the rollout.
-  workUntil(world, isOrdered, (actor) => (actor === late && isOrdered() ? null : {}))
+  reconcileUntil(world, isOrdered, (actor) => (actor === late && isOrdered() ? null : {}))
   return { world, late }
 }
 
@@ -29,19 +29,25 @@ describe('a server that joins k3s during a rollout', () => {
     expect(orderOf(late)).toMatchObject({ revision: 0, settings: { server: { args: [] } } })
     expect(orderOf(late).members).toHaveLength(2)
     // The server must keep the old settings while it is an etcd learner, which lacks data that k3s reads at start-up.
-    world.tell(late, { kind: 'distribution', facts: factsOf(world, late, { healthy: false, voter: false }) })
+    world.dispatch(late, {
+      kind: 'distribution',
+      facts: factsOf(world, late, { healthy: false, voter: false }),
+    })
     world.pass(100)
     expect(orderOf(late).revision).toBe(0)
-    work(world)
+    reconcile(world)
     world.pass(100)
     expect(orderOf(late)).toMatchObject({ revision: 1, action: 'join' })
     // During the restart for the new settings, the server reports that it is not an etcd voter.
-    world.tell(late, { kind: 'distribution', facts: factsOf(world, late, { healthy: false, voter: false }) })
+    world.dispatch(late, {
+      kind: 'distribution',
+      facts: factsOf(world, late, { healthy: false, voter: false }),
+    })
     world.pass(100)
     expect(orderOf(late).revision).toBe(1)
-    workUntil(world, () => planIn(late).plan.datastore.members.includes(late.id))
+    reconcileUntil(world, () => planIn(late).plan.datastore.members.includes(late.id))
     expect(planIn(late).plan.rollout?.moved).toContain(late.id)
-    workUntil(world, () => planIn(world.actor(0)).plan.rollout?.state === 'done')
+    reconcileUntil(world, () => planIn(world.actor(0)).plan.rollout?.state === 'done')
   })
 
   test('starts with the new settings if k3s does not require them to match on all servers', async () => {
@@ -60,7 +66,7 @@ describe('a server that joins k3s during a rollout', () => {
   test('starts with the existing members’ k3s version, and upgrades after it has joined', async () => {
     const { world, late } = await changed({ version: 'v1.31.2+k3s1' })
     expect(orderOf(late)).toMatchObject({ revision: 0, version: null })
-    workUntil(world, () => planIn(late).plan.datastore.members.includes(late.id))
+    reconcileUntil(world, () => planIn(late).plan.datastore.members.includes(late.id))
     expect(orderOf(late)).toMatchObject({ revision: 1, version: 'v1.31.2+k3s1' })
   })
 
@@ -69,9 +75,9 @@ describe('a server that joins k3s during a rollout', () => {
     ['returns to the members’ k3s version if it has no etcd data', false, { revision: 0, version: null }],
   ])('%s when the settings change again during its restart', async (_, dataBegun, order) => {
     const { world, late } = await changed({ version: 'v1.31.2+k3s1' })
-    workUntil(world, () => orderOf(late).revision === 1)
+    reconcileUntil(world, () => orderOf(late).revision === 1)
     const facts = factsOf(world, late, { healthy: false, voter: false, ready: false, dataBegun })
-    world.tell(late, { kind: 'distribution', facts })
+    world.dispatch(late, { kind: 'distribution', facts })
     configure(world, server('--kubelet-arg=v=3'), true)
     expect(orderOf(late)).toMatchObject({ ...order, action: 'join', prepare: { revision: 2 } })
   })
@@ -84,7 +90,7 @@ describe('a server that joins k3s during a rollout', () => {
     const problem = { code: 'k3s.port-taken', severity: 'error', message: 'taken', hint: 'end it' } as const
     const facts = { healthy: false, voter: false, ready: false, dataBegun: false, revision: null }
     for (let ms = 0; ms < 2 * UPGRADE_ERROR_MS; ms += 5_000) {
-      work(world, (actor) => (actor === late ? { ...facts, problems: [problem] } : {}))
+      reconcile(world, (actor) => (actor === late ? { ...facts, problems: [problem] } : {}))
       world.pass(5_000)
     }
     expect(planIn(world.actor(0)).plan.rollout?.state).toBe(state)
@@ -93,7 +99,7 @@ describe('a server that joins k3s during a rollout', () => {
   test('drops settings that the operator replaced before any member ran them', async () => {
     const { world, late } = await changed(server('--typo'))
     const facts = factsOf(world, late, { healthy: false, voter: false, ready: false })
-    world.tell(late, { kind: 'distribution', facts })
+    world.dispatch(late, { kind: 'distribution', facts })
     configure(world, server('--disable=servicelb'), true)
     world.pass(100)
     expect(orderOf(late)).toMatchObject({ revision: 0, action: 'join', prepare: { revision: 2 } })

@@ -5,8 +5,8 @@ import { breakRolloutStep } from '../../../src/core/plan/changes/rollout.ts'
 import { DEFAULT_POLICY } from '../../../src/core/plan/os.ts'
 import { DEPARTED_MAX, type DepartedMember, type Plan } from '../../../src/core/plan/plan.ts'
 import { defined } from '../../defined.ts'
-import { steered } from '../os-harness.ts'
-import { DEPARTED, holding, type PlanFixture, planFixture } from './full-plan.ts'
+import { rolloutAfter } from '../os-harness.ts'
+import { DEPARTED, type PlanFixture, planFixture, withLock } from './full-plan.ts'
 
 let fixture: PlanFixture
 beforeAll(async () => {
@@ -30,7 +30,7 @@ describe('removing a machine from the plan', () => {
     const leftAfter = (reasons: (i: number) => DepartedMember['why']): readonly NodeId[] | null => {
       const departed = Array.from({ length: DEPARTED_MAX }, (_, i) => gone(i, reasons(i)))
       const lock = { kind: 'remove', node, attempt: 5, why: 'dead', successor: null } as const
-      const out = holding({ ...datastore({ members: [leader, server] }), departed }, lock)
+      const out = withLock({ ...datastore({ members: [leader, server] }), departed }, lock)
       return fixture.apply([out, { kind: 'left', node, attempt: 5 }])?.departed.map(({ id }) => id) ?? null
     }
     const left = leftAfter((i) => (i === 1 ? 'dead' : 'revoked'))
@@ -49,7 +49,7 @@ describe('removing a machine from the plan', () => {
 
   test('cannot be advanced or cancelled by a plan change that names a different machine', () => {
     const { plan, server, other } = fixture
-    const held = holding(plan, { kind: 'remove', node: other, attempt: 5, why: 'dead', successor: null })
+    const held = withLock(plan, { kind: 'remove', node: other, attempt: 5, why: 'dead', successor: null })
     for (const kind of ['datastore-left', 'stay'] as const) {
       expect(fixture.apply([held, { kind, node: server, attempt: 5 }])).toBeNull()
       expect(fixture.apply([held, { kind, node: other, attempt: 5 }])).not.toBeNull()
@@ -84,14 +84,14 @@ describe('in a rollout,', () => {
 
 test('`muster rollout` refuses to resume a running rollout, abort an aborted rollout, or restore a snapshot from a demoted server', () => {
   const { image, server: node, agent } = fixture
-  const after = (changes: Parameters<PlanFixture['image']>[0], to: Parameters<typeof steered>[1]) =>
-    steered(image(changes), to)
+  const after = (changes: Parameters<PlanFixture['image']>[0], to: Parameters<typeof rolloutAfter>[1]) =>
+    rolloutAfter(image(changes), to)
   expect(after({}, 'resume')).toBe('the rollout is already running')
   expect(after({ state: 'paused' }, 'resume')).toMatchObject({ state: 'running' })
   expect(after({ state: 'aborted' }, 'abort')).toBe('the rollout was already aborted')
   expect(after({}, 'abort')).toMatchObject({ state: 'aborted' })
   const rollBack = (holder: NodeId) =>
-    steered(
+    rolloutAfter(
       image({ snapshot: { name: 'before', node: holder, generation: 0 } }),
       'rollback',
       DEFAULT_POLICY,

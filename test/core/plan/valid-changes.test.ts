@@ -7,7 +7,7 @@ import type { NodeId } from '../../../src/core/base/ids.ts'
 import { SERVERS_MAX } from '../../../src/core/plan/changes/membership.ts'
 import { DEFAULT_POLICY } from '../../../src/core/plan/os.ts'
 import type { DepartedMember, Plan } from '../../../src/core/plan/plan.ts'
-import { type Case, DEPARTED, holding, type PlanFixture, planFixture } from './full-plan.ts'
+import { type Case, DEPARTED, type PlanFixture, planFixture, withLock } from './full-plan.ts'
 
 const gone = (changes: Partial<DepartedMember>): DepartedMember => ({ ...DEPARTED, ...changes })
 
@@ -23,7 +23,7 @@ const CASES: Readonly<
         'an agent': [none, { kind: 'initialise', node: agent }],
         'there is a datastore': [datastore({}), { kind: 'initialise', node }],
         'another lock is held': [
-          holding(none, { kind: 'run', node: other, attempt: 1, acceptDowntime: false }),
+          withLock(none, { kind: 'run', node: other, attempt: 1, acceptDowntime: false }),
           { kind: 'initialise', node },
         ],
         'data of one is left': [
@@ -78,13 +78,16 @@ const CASES: Readonly<
     ]
   },
   'abort a datastore join': ({ plan, server: node, other }) => {
-    const held = holding(plan, { kind: 'join', node, attempt: 5 })
+    const held = withLock(plan, { kind: 'join', node, attempt: 5 })
     return [
       [held, { kind: 'abort', node, attempt: 5 }],
       {
         'another node’s lock': [held, { kind: 'abort', node: other, attempt: 5 }],
         'an earlier lock': [held, { kind: 'abort', node, attempt: 4 }],
-        'no join': [holding(plan, { kind: 'reboot', node, attempt: 5 }), { kind: 'abort', node, attempt: 5 }],
+        'no join': [
+          withLock(plan, { kind: 'reboot', node, attempt: 5 }),
+          { kind: 'abort', node, attempt: 5 },
+        ],
       },
     ]
   },
@@ -149,7 +152,7 @@ const CASES: Readonly<
           { kind: 'rolled', number: 3 },
         ],
         'a server is mid-step': [
-          holding(done, { kind: 'upgrade', node, attempt: 5 }),
+          withLock(done, { kind: 'upgrade', node, attempt: 5 }),
           { kind: 'rolled', number: 3 },
         ],
       },
@@ -242,11 +245,11 @@ const CASES: Readonly<
   'record that a server left the datastore': ({ plan, datastore, leader, server, other: node }) => {
     const lock = { kind: 'remove', node, attempt: 5, why: 'dead', successor: null } as const
     return [
-      [holding(plan, lock), { kind: 'datastore-left', node, attempt: 5 }],
+      [withLock(plan, lock), { kind: 'datastore-left', node, attempt: 5 }],
       {
-        'an earlier removal': [holding(plan, lock), { kind: 'datastore-left', node, attempt: 4 }],
+        'an earlier removal': [withLock(plan, lock), { kind: 'datastore-left', node, attempt: 4 }],
         'no member': [
-          holding(datastore({ members: [leader, server] }), lock),
+          withLock(datastore({ members: [leader, server] }), lock),
           { kind: 'datastore-left', node, attempt: 5 },
         ],
       },
@@ -254,12 +257,12 @@ const CASES: Readonly<
   },
   'finish removing a server': ({ plan, datastore, leader, server, other: node }) => {
     const lock = { kind: 'remove', node, attempt: 5, why: 'dead', successor: null } as const
-    const out = holding(datastore({ members: [leader, server] }), lock)
+    const out = withLock(datastore({ members: [leader, server] }), lock)
     return [
       [out, { kind: 'left', node, attempt: 5 }],
       {
         'an earlier removal': [out, { kind: 'left', node, attempt: 4 }],
-        'the datastore has it': [holding(plan, lock), { kind: 'left', node, attempt: 5 }],
+        'the datastore has it': [withLock(plan, lock), { kind: 'left', node, attempt: 5 }],
         'another node’s removal': [out, { kind: 'left', node: server, attempt: 5 }],
         'the last voter': [
           { ...out, voters: [node] },
@@ -281,7 +284,7 @@ const CASES: Readonly<
         'a server': [plan, { kind: 'promote', sealed: { node: server, sealed: bytes } }],
         'it is not eligible': [{ ...plan, members }, what],
         'there are enough': [{ ...plan, voters: many }, what],
-        'another lock is held': [holding(plan, { kind: 'join', node: other, attempt: 5 }), what],
+        'another lock is held': [withLock(plan, { kind: 'join', node: other, attempt: 5 }), what],
       },
     ]
   },

@@ -10,7 +10,7 @@ import { COMMAND_WINDOW, type Command, commandStatement } from '../../../src/cor
 import { DEFAULT_POLICY } from '../../../src/core/plan/os.ts'
 import { COMMANDS_MAX, type DepartedMember, type Plan } from '../../../src/core/plan/plan.ts'
 import { target } from '../os-harness.ts'
-import { DEPARTED, holding, type PlanFixture, planFixture } from './full-plan.ts'
+import { DEPARTED, type PlanFixture, planFixture, withLock } from './full-plan.ts'
 
 const COMMAND_ID = digest('a'.repeat(64))
 const OTHER = digest('b'.repeat(64))
@@ -141,7 +141,7 @@ describe('a server that processes a `muster node` command', () => {
     ])
     // A removal that is already in progress continues.
     const lock = { kind: 'remove', node: server, attempt: 5, why: 'demoted', successor: null } as const
-    const leaving = holding(plan, lock)
+    const leaving = withLock(plan, lock)
     expect(executed(leaving, causeOf({ verb: 'revoke', node: server }, [server])).act).toEqual({
       ...lock,
       why: 'revoked',
@@ -151,7 +151,7 @@ describe('a server that processes a `muster node` command', () => {
 
   test('refuses to demote an agent, or to demote a server while the disruption lock is held', () => {
     const { plan, agent, server } = fixture
-    const busy = holding(plan, { kind: 'join', node: server, attempt: 5 })
+    const busy = withLock(plan, { kind: 'join', node: server, attempt: 5 })
     const demote = (on: Plan, node: NodeId) => execute(on, causeOf({ verb: 'demote', node }, [node]))
     expect(demote(plan, agent)).toBe('the node is not a server')
     expect(demote(busy, server)).toContain('lock 5 is held')
@@ -159,7 +159,7 @@ describe('a server that processes a `muster node` command', () => {
     // Removing an agent does not release another machine's disruption lock.
     expect(
       executed(
-        holding(plan, { kind: 'run', node: server, attempt: 5, acceptDowntime: false }),
+        withLock(plan, { kind: 'run', node: server, attempt: 5, acceptDowntime: false }),
         causeOf({ verb: 'remove', node: agent }, [agent]),
       ).act,
     ).toMatchObject({ attempt: 5 })
@@ -176,7 +176,7 @@ describe('a server that processes a `muster node` command', () => {
       expect(executed(serving(mayServe), replace).members.find(({ id }) => id === agent)).toMatchObject({
         mayServe,
       })
-    const busy = holding(plan, { kind: 'join', node: spare, attempt: 5 })
+    const busy = withLock(plan, { kind: 'join', node: spare, attempt: 5 })
     expect(execute(busy, causeOf({ verb: 'replace', old: server, new: agent }, [server, agent]))).toContain(
       'lock 5',
     )
@@ -204,21 +204,23 @@ describe('breaking the disruption lock', () => {
 
   test('cancels the lock holder’s operation, such as a datastore join, but only if the operator gives the current lock number', () => {
     const { plan, datastore, settings, server: node, other } = fixture
-    expect(breakLock(holding(plan, { kind: 'join', node, attempt: 5 }), 4)).toMatch('lock 4 is not held')
-    expect(breakLock(holding(plan, { kind: 'join', node, attempt: 5 }))).toMatchObject({
+    expect(breakLock(withLock(plan, { kind: 'join', node, attempt: 5 }), 4)).toMatch('lock 4 is not held')
+    expect(breakLock(withLock(plan, { kind: 'join', node, attempt: 5 }))).toMatchObject({
       datastore: { aborted: [node] },
     })
-    expect(breakLock(holding(plan, { kind: 'run', node, attempt: 5, acceptDowntime: false }))).toMatchObject({
-      datastore: { aborted: [] },
-    })
-    expect(breakLock(holding(settings({}), { kind: 'upgrade', node, attempt: 5 }))).toMatchObject({
+    expect(breakLock(withLock(plan, { kind: 'run', node, attempt: 5, acceptDowntime: false }))).toMatchObject(
+      {
+        datastore: { aborted: [] },
+      },
+    )
+    expect(breakLock(withLock(settings({}), { kind: 'upgrade', node, attempt: 5 }))).toMatchObject({
       rollout: { state: 'halted' },
     })
-    expect(breakLock(holding(settings({}), { kind: 'join', node, attempt: 5 }))).toMatchObject({
+    expect(breakLock(withLock(settings({}), { kind: 'join', node, attempt: 5 }))).toMatchObject({
       rollout: { state: 'running' },
     })
     const from = (...nodes: NodeId[]) =>
-      holding(datastore({ clusterId: null, members: [], remains: { clusterId: 'ds-1', nodes } }), {
+      withLock(datastore({ clusterId: null, members: [], remains: { clusterId: 'ds-1', nodes } }), {
         kind: 'reset',
         node,
         attempt: 5,
@@ -230,7 +232,7 @@ describe('breaking the disruption lock', () => {
   test('abandons a running datastore restore on k3s, but leaves the restore pending on k0s', () => {
     const { datastore, server: node, other } = fixture
     const remains = { clusterId: 'ds-1', nodes: [node, other] }
-    const plan = holding(datastore({ clusterId: null, members: [], remains, backup: OTHER as Digest }), {
+    const plan = withLock(datastore({ clusterId: null, members: [], remains, backup: OTHER as Digest }), {
       kind: 'reset',
       node,
       attempt: 5,
@@ -290,8 +292,8 @@ describe('a server that validates an operator’s command', () => {
       /cannot rotate .* rollout/,
     )
     const restore = causeOf({ verb: 'restore', node, backup: OTHER }, [node])
-    expect(execute(holding(plan, { kind: 'reboot', node, attempt: 5 }), restore)).toContain('lock 5 is held')
-    expect(execute(holding(plan, { kind: 'join', node, attempt: 5 }), restore)).toMatchObject({
+    expect(execute(withLock(plan, { kind: 'reboot', node, attempt: 5 }), restore)).toContain('lock 5 is held')
+    expect(execute(withLock(plan, { kind: 'join', node, attempt: 5 }), restore)).toMatchObject({
       act: { kind: 'reset' },
     })
   })

@@ -1,19 +1,26 @@
 import { describe, expect, test } from 'vitest'
 import type { Command } from '../../../src/core/plan/commands.ts'
 import { leaderOf, planIn, statusIn, type TestWorld } from '../harness.ts'
-import { configure, running, workUntil } from '../k3s-harness.ts'
+import { configure, reconcileUntil, running } from '../k3s-harness.ts'
 
 const rolloutIn = (world: TestWorld) => planIn(leaderOf(world)).plan.rollout
 const isDone = (world: TestWorld) => (): boolean => rolloutIn(world)?.state === 'done'
 
 function workFor(world: TestWorld, ms: number): void {
   const end = world.now + ms
-  workUntil(world, () => world.now >= end)
+  reconcileUntil(world, () => world.now >= end)
 }
 
 function runCommand(world: TestWorld, command: Command): void {
   const request = `${world.now}`
-  world.tell(leaderOf(world), { kind: 'command', request, command, who: 'root', why: null, operator: null })
+  world.dispatch(leaderOf(world), {
+    kind: 'command',
+    request,
+    command,
+    who: 'root',
+    why: null,
+    operator: null,
+  })
   world.pass(1_000)
 }
 
@@ -22,7 +29,7 @@ async function rolling(shortBefore: readonly string[] = []): Promise<TestWorld> 
   const world = await running({ count: 3 })
   world.shortApps = shortBefore
   configure(world, { version: 'v1.30.4+k3s1' })
-  workUntil(world, () => planIn(leaderOf(world)).plan.act !== null)
+  reconcileUntil(world, () => planIn(leaderOf(world)).plan.act !== null)
   return world
 }
 
@@ -37,13 +44,13 @@ describe('a rollout', () => {
         'waits for all replicas of default/shop',
       )
     world.shortApps = []
-    workUntil(world, isDone(world))
+    reconcileUntil(world, isDone(world))
   })
 
   test('does not wait for an app that already lacked replicas before the rollout began', async () => {
     const world = await rolling(['default/broken'])
     const startedAt = world.now
-    workUntil(world, isDone(world))
+    reconcileUntil(world, isDone(world))
     expect(world.now - startedAt).toBeLessThan(60_000)
   })
 
@@ -62,7 +69,7 @@ describe('a rollout', () => {
     )
     world.shortApps = ['default/broken']
     const repairedAt = world.now
-    workUntil(world, isDone(world))
+    reconcileUntil(world, isDone(world))
     expect(world.now - repairedAt).toBeLessThan(60_000)
   })
 
@@ -79,7 +86,7 @@ describe('a rollout', () => {
     )
     runCommand(world, { verb: 'rollout', to: 'pause' })
     runCommand(world, { verb: 'rollout', to: 'resume' })
-    workUntil(world, isDone(world))
+    reconcileUntil(world, isDone(world))
   })
 
   test('updates no machine while a storage volume is rebuilding its replicas, even if Kubernetes stops responding', async () => {
@@ -92,7 +99,7 @@ describe('a rollout', () => {
       expect(rolloutIn(world)?.moved).toEqual([])
     }
     world.rebuilding = []
-    workUntil(world, isDone(world))
+    reconcileUntil(world, isDone(world))
   })
 
   test.each([
@@ -103,7 +110,7 @@ describe('a rollout', () => {
     async (_, answer) => {
       const world = await rolling()
       world.shortApps = answer
-      workUntil(world, isDone(world))
+      reconcileUntil(world, isDone(world))
       expect(rolloutIn(world)?.state).toBe('done')
     },
   )

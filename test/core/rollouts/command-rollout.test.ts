@@ -16,7 +16,7 @@ import {
   type TestWorld,
   type WorldOptions,
 } from '../harness.ts'
-import { slotted, upgrade } from '../os-harness.ts'
+import { slotCluster, upgrade } from '../os-harness.ts'
 
 type Answer = Extract<Effect, { kind: 'answer' }>
 
@@ -54,7 +54,7 @@ function hosts(world: TestWorld, run: (actor: Actor) => string | null | 'runs' =
     if (order.process === null) {
       const request = `begin ${attempt} ${world.now}`
       const isAsked = actor.state.errand.asking !== null
-      if (!isAsked) world.tell(actor, { kind: 'errand.begin', request, attempt, process, reboots })
+      if (!isAsked) world.dispatch(actor, { kind: 'errand.begin', request, attempt, process, reboots })
       return
     }
     if (known.get(actor) !== attempt) {
@@ -63,8 +63,8 @@ function hosts(world: TestWorld, run: (actor: Actor) => string | null | 'runs' =
     }
     const fault = run(actor)
     if (fault === 'runs') return
-    world.tell(actor, { kind: 'errand.over', process, code: null })
-    world.tell(actor, { kind: 'errand.verdict', attempt, fault })
+    world.dispatch(actor, { kind: 'errand.over', process, code: null })
+    world.dispatch(actor, { kind: 'errand.verdict', attempt, fault })
   }
   return {
     began,
@@ -78,7 +78,7 @@ function hosts(world: TestWorld, run: (actor: Actor) => string | null | 'runs' =
 
 function runCommand(world: TestWorld, actor: Actor, command: Command): Answer {
   const request = `${command.verb} ${world.now}`
-  world.tell(actor, { kind: 'command', request, command, who: 'root', why: 'weekly', operator: null })
+  world.dispatch(actor, { kind: 'command', request, command, who: 'root', why: 'weekly', operator: null })
   const find = () =>
     actor.effects.find((effect): effect is Answer => effect.kind === 'answer' && effect.request === request)
   world.until(() => find() !== undefined)
@@ -137,7 +137,7 @@ describe('a command rollout (`muster run --all`)', () => {
   })
 
   test('is shown as "done" in the status after finishing, while an earlier, aborted OS upgrade is still shown as "aborted"', async () => {
-    const world = await slotted({ count: 3 })
+    const world = await slotCluster({ count: 3 })
     const leader = leaderOf(world)
     upgrade(world, leader, 'good-1')
     runCommand(world, leader, { verb: 'rollout', to: 'abort' })
@@ -150,11 +150,11 @@ describe('a command rollout (`muster run --all`)', () => {
   })
 
   test('can finish while an OS upgrade is halted, and then stays in the status as "done" until the upgrade is resumed', async () => {
-    const world = await slotted({ count: 3 })
+    const world = await slotCluster({ count: 3 })
     const shown = () => statusIn(world, leaderOf(world))
     world.bad.set('panics-1', 'it died')
     upgrade(world, leaderOf(world), 'panics-1')
-    world.workUntil(() => planIn(leaderOf(world)).plan.os?.state === 'halted')
+    world.reconcileUntil(() => planIn(leaderOf(world)).plan.os?.state === 'halted')
     expect(runCommand(world, leaderOf(world), RUN_ALL)).toMatchObject({ ok: true })
     hosts(world).until(() => guardedCommandIn(world) === undefined)
     expect(shown()).toMatchObject({
@@ -162,7 +162,7 @@ describe('a command rollout (`muster run --all`)', () => {
       beside: { state: 'halted' },
     })
     runCommand(world, leaderOf(world), { verb: 'rollout', to: 'resume' })
-    world.workUntil(() => planIn(leaderOf(world)).plan.os?.state === 'halted')
+    world.reconcileUntil(() => planIn(leaderOf(world)).plan.os?.state === 'halted')
     expect(shown()).toMatchObject({ rollout: { state: 'halted' }, beside: null })
   })
 
@@ -207,7 +207,7 @@ describe('a command rollout (`muster run --all`)', () => {
     expect(orderOf(one)?.process).toBe(`7 ${orderOf(one)?.attempt}`)
     world.pass(60_000)
     expect(planIn(leaderOf(world)).plan.act?.node).toBe(one.id)
-    world.tell(one, { kind: 'errand.verdict', attempt: orderOf(one)?.attempt ?? 0, fault: null })
+    world.dispatch(one, { kind: 'errand.verdict', attempt: orderOf(one)?.attempt ?? 0, fault: null })
     until(() => began.length === 2)
     expect(causes(world)).not.toContain('unguarded')
   })
@@ -222,7 +222,7 @@ describe('a command rollout (`muster run --all`)', () => {
     world.pass(60_000)
     world.switchOn(one)
     const attempt = orderOf(one)?.attempt ?? 0
-    world.tell(one, { kind: 'errand.verdict', attempt, fault: 'the command did not finish' })
+    world.dispatch(one, { kind: 'errand.verdict', attempt, fault: 'the command did not finish' })
     until(() => guardedCommandIn(world)?.state === 'halted')
     expect(began).toHaveLength(1)
     expect(guardedCommandIn(world)).toMatchObject({ failed: one.id, attempt: null })
@@ -316,7 +316,7 @@ describe('a command rollout (`muster run --all`)', () => {
     const attempt = orderOf(holder)?.attempt ?? 0
     runCommand(world, leaderOf(world), { verb: 'rollout', to: 'abort' })
     world.until(() => orderOf(holder) === null)
-    world.tell(holder, { kind: 'errand.begin', request: 'late', attempt, process: '7 7', reboots: false })
+    world.dispatch(holder, { kind: 'errand.begin', request: 'late', attempt, process: '7 7', reboots: false })
     world.until(() => planIn(leaderOf(world)).plan.act === null)
     expect(holder.disk?.errand).toMatchObject({ attempt, began: false })
   })
@@ -332,7 +332,7 @@ describe('a command rollout (`muster run --all`)', () => {
     expect(Object.keys(planIn(leaderOf(world)).plan)).not.toContain('errand')
     isHeld = false
     const [one] = atLeast(1, began)
-    world.tell(one, { kind: 'errand.over', process: one.disk?.errand?.process ?? '', code: 0 })
+    world.dispatch(one, { kind: 'errand.over', process: one.disk?.errand?.process ?? '', code: 0 })
     until(() => planIn(leaderOf(world)).plan.act === null)
     expect(causes(world).at(-1)).toBe('ran')
     expect(began).toHaveLength(1)

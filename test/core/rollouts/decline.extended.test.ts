@@ -3,15 +3,15 @@ import { millis } from '../../../src/core/base/ids.ts'
 import { DECLINE_MS, OS_STEADY_MS } from '../../../src/core/base/timing.ts'
 import { osOrder } from '../../../src/core/os/os-rollout-step.ts'
 import { defined } from '../../defined.ts'
-import { type Actor, amend, leaderOf, planIn } from '../harness.ts'
-import { OLD, osOrderOf, reportSlots, slotted, upgrade, upgrading } from '../os-harness.ts'
+import { type Actor, leaderOf, patchPlan, planIn } from '../harness.ts'
+import { OLD, osOrderOf, reportSlots, slotCluster, upgrade, upgrading } from '../os-harness.ts'
 
 test('in an OS rollout, a server that gets no permission to reboot keeps the disruption lock while its health check fails', async () => {
-  const world = await slotted({ count: 3 })
+  const world = await slotCluster({ count: 3 })
   world.drop = (_from, _to, { kind }) => kind === 'permit'
   upgrade(world, leaderOf(world), 'good-1')
   const holderNow = () => world.actors.find(({ id }) => planIn(leaderOf(world)).plan.act?.node === id)
-  world.workUntil(() => holderNow() !== undefined)
+  world.reconcileUntil(() => holderNow() !== undefined)
   const holder = defined(holderNow())
   reportSlots(world, holder, { failedCheck: 'its own check fails' })
   world.pass(3 * DECLINE_MS)
@@ -21,14 +21,14 @@ test('in an OS rollout, a server that gets no permission to reboot keeps the dis
 })
 
 test('an agent that has postponed its OS upgrade skips draining its pods only if the postponement was recorded in the current cluster generation', async () => {
-  const world = await slotted({ count: 5 })
+  const world = await slotCluster({ count: 5 })
   const { voters } = planIn(leaderOf(world)).plan
   upgrade(world, leaderOf(world), 'good-1')
   const mustDrain = (actor: Actor): boolean =>
     !voters.includes(actor.id) && osOrderOf(actor)?.step.kind === 'drain'
   for (let i = 0; !world.actors.some(mustDrain); i++) {
     if (i > 4_000) throw new Error('waited in vain')
-    world.work()
+    world.reconcile()
     for (let j = 0; j < 10 && !world.actors.some(mustDrain); j++) world.pass(50)
   }
   const agent = defined(world.actors.find(mustDrain))
@@ -47,10 +47,10 @@ test('an agent that has postponed its OS upgrade skips draining its pods only if
 })
 
 test('a server falls back to the previous OS image after an unhealthy trial boot, even if the server had earlier asked to postpone the upgrade', async () => {
-  const world = await slotted({ count: 3 })
+  const world = await slotCluster({ count: 3 })
   const healthDeadlineMs = 600_000
   upgrade(world, leaderOf(world), 'good-1', { healthDeadlineMs })
-  world.workUntil(() => world.boots.length === 1)
+  world.reconcileUntil(() => world.boots.length === 1)
   const server = defined(world.boots[0])
   const { plan } = planIn(server)
   const declined = { era: plan.era, attempt: plan.act?.attempt ?? 0 }
@@ -61,10 +61,10 @@ test('a server falls back to the previous OS image after an unhealthy trial boot
 })
 
 test('a machine that fails its health check in a trial boot falls back to the previous OS image, even outside the maintenance window', async () => {
-  const world = await slotted({ count: 3 })
+  const world = await slotCluster({ count: 3 })
   const healthDeadlineMs = 600_000
   upgrade(world, leaderOf(world), 'good-1', { window: '02:00-05:00', healthDeadlineMs })
-  world.workUntil(() => world.boots.length === 1)
+  world.reconcileUntil(() => world.boots.length === 1)
   const server = defined(world.boots[0])
   reportSlots(world, server, { failedCheck: 'its own check fails', isOpen: false })
   world.pass(healthDeadlineMs + OS_STEADY_MS)
@@ -73,14 +73,14 @@ test('a machine that fails its health check in a trial boot falls back to the pr
 
 test('a machine does not mark its trial boot as successful if the plan records that the machine was already rolled back from the booted OS image', async () => {
   const world = await upgrading({ count: 3 })
-  world.workUntil(() => planIn(leaderOf(world)).plan.os?.moved.length === 3)
+  world.reconcileUntil(() => planIn(leaderOf(world)).plan.os?.moved.length === 3)
   const server = world.actor(0)
   const { os } = planIn(server).plan
   if (os === null) throw new Error('no rollout')
   reportSlots(world, server, { trial: 99 })
   server.state.os.wellSince = millis(0)
   const stepIn = (changes: Partial<typeof os>) => {
-    amend(server, { os: { ...os, ...changes } })
+    patchPlan(server, { os: { ...os, ...changes } })
     const { state, keys } = server
     return osOrder({ now: world.now, crypto: keys.crypto, state, effects: [], dirty: false })?.step.kind
   }

@@ -3,7 +3,7 @@ import type { KubernetesSettings } from '../../../src/core/kubernetes/settings.t
 import { downgradeIn } from '../../../src/core/kubernetes/version-change.ts'
 import { historyOf } from '../../../src/core/status/report.ts'
 import { leaderOf, planIn, sendCommand, type TestWorld } from '../harness.ts'
-import { running, serversOf, work, workUntil } from '../k3s-harness.ts'
+import { reconcile, reconcileUntil, running, serversOf } from '../k3s-harness.ts'
 
 const [OLD, NEW, NEXT_MINOR] = ['v1.30.0+k3s1', 'v1.30.4+k3s1', 'v1.31.0+k3s1']
 const binary = (letter: string): KubernetesSettings['artefacts'] => [
@@ -55,7 +55,7 @@ describe('the k3s downgrade check', () => {
 
   test('requires --allow-downgrade for a version that is older than the k3s binary preinstalled on the machines', async () => {
     const world = await cluster(UNNAMED)
-    work(world, () => ({ version: NEW }))
+    reconcile(world, () => ({ version: NEW }))
     world.pass(2_000)
     expect(requestChange(world, { version: OLD })).toMatchObject(NEEDS_FLAG)
   })
@@ -71,7 +71,7 @@ describe('the k3s downgrade check', () => {
     requestChange(world, { version: NEXT_MINOR })
     const first = serversOf(world).find((server) => server !== leaderOf(world))
     const isFirstDone = (): boolean => planIn(world.actor(0)).plan.rollout?.moved.length === 1
-    workUntil(world, isFirstDone, (actor) => (actor === first ? {} : { prepared: 0 }))
+    reconcileUntil(world, isFirstDone, (actor) => (actor === first ? {} : { prepared: 0 }))
     for (const back of [{ version: OLD }, UNNAMED])
       expect(requestChange(world, back, true)).toMatchObject({
         ok: false,
@@ -102,7 +102,7 @@ test('the new k3s version appears both in the reply to an upgrade request and in
   expect(requestChange(world, { version: NEW })).toMatchObject({
     message: `k3s ${NEW} goes to every machine, one after another`,
   })
-  workUntil(world, () => planIn(leaderOf(world)).plan.rollout?.state === 'done')
+  reconcileUntil(world, () => planIn(leaderOf(world)).plan.rollout?.state === 'done')
   const history = historyOf(leaderOf(world).state).map(({ text }) => text)
   expect(history).toContain(`host-0 is healthy with k3s ${NEW}`)
   expect(history.at(-1)).toBe(`the cluster has k3s ${NEW} everywhere`)

@@ -10,7 +10,7 @@ import {
   reportSlots,
   type SlotWorld,
   serversIn,
-  slotted,
+  slotCluster,
   upgrade,
 } from '../os-harness.ts'
 
@@ -19,42 +19,42 @@ const rollBack = (world: SlotWorld): string =>
 
 describe('an OS rollback', () => {
   test('returns every machine to its previous image, even if that image’s digest is unknown', async () => {
-    const world = await slotted({ count: 5 }, null)
+    const world = await slotCluster({ count: 5 }, null)
     upgrade(world, leaderOf(world), 'good-1')
-    world.workUntil(() => isOver(world))
+    world.reconcileUntil(() => isOver(world))
     expect(rollBack(world)).toBe('ok')
     expect(statusIn(world, leaderOf(world)).rollout).toMatchObject({
       number: 2,
       target: 'the image before good-1',
       isBack: true,
     })
-    world.workUntil(() => isOver(world))
+    world.reconcileUntil(() => isOver(world))
     expect(world.boots).toHaveLength(10)
     for (const actor of world.actors) expect(bootedBy(world, actor)).toBeNull()
     expect(statusIn(world, world.actor(0)).problems).toEqual([])
   })
 
   test('undoes a half-finished upgrade by rebooting only the machines that run the new OS image', async () => {
-    const world = await slotted({ count: 5 }, null)
+    const world = await slotCluster({ count: 5 }, null)
     upgrade(world, leaderOf(world), 'good-1')
-    world.workUntil(() => osIn(world)?.moved.length === 1)
+    world.reconcileUntil(() => osIn(world)?.moved.length === 1)
     world.bad.set('good-1', 'it died')
-    world.workUntil(() => osIn(world)?.state === 'halted')
+    world.reconcileUntil(() => osIn(world)?.state === 'halted')
     const [first, fallen] = atLeast(2, world.boots)
     expect(rollBack(world)).toBe('ok')
-    world.workUntil(() => isOver(world))
+    world.reconcileUntil(() => isOver(world))
     expect(world.boots).toEqual([first, fallen, first])
     expect(statusIn(world, fallen).problems).toEqual([])
   })
 
   test('rolls back all other machines and then halts if one machine has no previous OS image', async () => {
-    const world = await slotted({ count: 5 }, null)
+    const world = await slotCluster({ count: 5 }, null)
     upgrade(world, leaderOf(world), 'good-1')
-    world.workUntil(() => isOver(world))
+    world.reconcileUntil(() => isOver(world))
     const stuck = defined(serversIn(world).find((actor) => actor !== leaderOf(world)))
     reportSlots(world, stuck, { isReversible: false })
     rollBack(world)
-    world.workUntil(() => osIn(world)?.state === 'halted')
+    world.reconcileUntil(() => osIn(world)?.state === 'halted')
     expect(world.actors.filter((actor) => bootedBy(world, actor) === 'good-1')).toEqual([stuck])
     expect(osIn(world)?.reason).toMatch(/^host-\d: there is nothing to roll back to/)
     const { problems } = statusIn(world, stuck)
@@ -64,14 +64,14 @@ describe('an OS rollback', () => {
   })
 
   test('reboots an agent into its previous image even if the agent is unhealthy', async () => {
-    const world = await slotted({ count: 5 }, null)
+    const world = await slotCluster({ count: 5 }, null)
     upgrade(world, leaderOf(world), 'good-1')
-    world.workUntil(() => isOver(world))
+    world.reconcileUntil(() => isOver(world))
     const agent = defined(agentsIn(world)[0])
-    world.tell(agent, { kind: 'mesh', facts: { up: false, peers: [], problems: [] } })
+    world.dispatch(agent, { kind: 'mesh', facts: { up: false, peers: [], problems: [] } })
     world.until(() => statusIn(world, agent).self.stage !== 'ready')
     rollBack(world)
-    world.workUntil(() => world.boots.slice(5).includes(agent))
+    world.reconcileUntil(() => world.boots.slice(5).includes(agent))
     expect(bootedBy(world, agent)).toBeNull()
   })
 })

@@ -1,11 +1,11 @@
 import { expect, test } from 'vitest'
 import { type ImageOrigin, versionFrom } from '../../../src/core/plan/os.ts'
 import { type Actor, leaderOf, planIn } from '../harness.ts'
-import { type SlotWorld, slotted, upgrade } from '../os-harness.ts'
+import { type SlotWorld, slotCluster, upgrade } from '../os-harness.ts'
 
 /** Runs an OS rollout. `originOf` gives each machine's image origin in staging order, or null if it reports none. */
 async function runRollout(originOf: (position: number) => ImageOrigin | null): Promise<SlotWorld> {
-  const world = await slotted({ count: 3 })
+  const world = await slotCluster({ count: 3 })
   const origins = new Map<Actor, ImageOrigin | null>()
   upgrade(world, leaderOf(world), 'dup')
   const reportVersions = (): void => {
@@ -22,11 +22,11 @@ async function runRollout(originOf: (position: number) => ImageOrigin | null): P
         booted: booted.digest === 'dup' ? { ...booted, version } : booted,
         armedVersion: armed === null ? null : version,
       }
-      world.tell(actor, { kind: 'os', facts: slot.facts })
+      world.dispatch(actor, { kind: 'os', facts: slot.facts })
     }
   }
   const os = () => planIn(leaderOf(world)).plan.os
-  world.workUntil(() => {
+  world.reconcileUntil(() => {
     reportVersions()
     return os()?.state === 'halted' || os()?.moved.length === 3
   })

@@ -4,7 +4,7 @@ import { runSchedule } from '../../../sim/engine/world.ts'
 import { DEFAULT_POLICY } from '../../../src/core/plan/os.ts'
 import { publicStatus } from '../../../src/core/status/public-view.ts'
 import { type Actor, leaderOf, planIn, sendCommand, statusIn, type TestWorld } from '../harness.ts'
-import { agentsOf, configure, orderOf, running, serversOf, workUntil } from '../k3s-harness.ts'
+import { agentsOf, configure, orderOf, reconcileUntil, running, serversOf } from '../k3s-harness.ts'
 
 const [OLD, NEW] = ['v1.30.0+k3s1', 'v1.30.4+k3s1']
 const FAILURE = 'the workloads check fails: default/till is not ready again'
@@ -12,13 +12,13 @@ const rolloutIn = (world: TestWorld) => planIn(leaderOf(world)).plan.rollout
 
 /** The fake hosts apply their desired state. Checks fail on the `broken` machines while they run the new version. */
 function checkUntil(world: TestWorld, state: string, broken: readonly Actor[]): void {
-  workUntil(world, () => {
+  reconcileUntil(world, () => {
     for (const actor of world.actors) {
       const { order, baseline } = actor.state.serving
       const isNew = orderOf(actor).version === NEW
       if (order?.phase === 'before' && baseline !== order.change) {
         expect(orderOf(actor).revision).toBe(actor.state.distribution.revision)
-        world.tell(actor, { kind: 'serving.baseline', change: order.change })
+        world.dispatch(actor, { kind: 'serving.baseline', change: order.change })
       } else if (order?.phase === 'after') {
         expect(baseline).toBe(order.change)
         const result = {
@@ -26,7 +26,7 @@ function checkUntil(world: TestWorld, state: string, broken: readonly Actor[]): 
           isOverdue: true,
           skipped: null,
         }
-        world.tell(actor, { kind: 'serving.result', order, result })
+        world.dispatch(actor, { kind: 'serving.result', order, result })
       }
     }
     return rolloutIn(world)?.state === state

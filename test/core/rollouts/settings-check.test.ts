@@ -1,7 +1,7 @@
 import { describe, expect, test } from 'vitest'
 import { type KubernetesSettings, plainKubernetes } from '../../../src/core/kubernetes/settings.ts'
 import { leaderOf, planIn, type TestWorld } from '../harness.ts'
-import { agentsOf, configure, running, serversOf, work, workUntil } from '../k3s-harness.ts'
+import { agentsOf, configure, reconcile, reconcileUntil, running, serversOf } from '../k3s-harness.ts'
 
 const OLD_ETCD = 'v1.33.4+k3s1'
 const BETWEEN = 'v1.33.10+k3s1'
@@ -32,10 +32,10 @@ describe('an upgrade to a k3s release with etcd 3.6', () => {
     expect(requestChange(world, { version: BETWEEN })).toMatchObject({ ok: true })
     const [first] = serversOf(world).filter((server) => server !== leaderOf(world))
     const isFirstDone = (): boolean => planIn(world.actor(0)).plan.rollout?.moved.length === 1
-    workUntil(world, isFirstDone, (actor) => (actor === first ? {} : { prepared: 0 }))
+    reconcileUntil(world, isFirstDone, (actor) => (actor === first ? {} : { prepared: 0 }))
     expect(requestChange(world, { version: NEW_ETCD })).toMatchObject({ ok: false })
-    workUntil(world, () => planIn(world.actor(0)).plan.rollout?.state === 'done')
-    work(world)
+    reconcileUntil(world, () => planIn(world.actor(0)).plan.rollout?.state === 'done')
+    reconcile(world)
     world.pass(2_000)
     expect(requestChange(world, { version: NEW_ETCD })).toMatchObject({ ok: true })
   })
@@ -51,7 +51,7 @@ describe('an upgrade to a k3s release with etcd 3.6', () => {
     if (off === undefined) throw new Error('there are three servers')
     world.switchOff(off)
     world.pass(60_000)
-    work(world, () => ({ version: BETWEEN }))
+    reconcile(world, () => ({ version: BETWEEN }))
     world.pass(2_000)
     expect(requestChange(world, { version: NEW_ETCD })?.message).toContain(OLD_ETCD)
   })
@@ -95,13 +95,13 @@ describe('changing the k3s flags of an existing cluster', () => {
       const { plan } = planIn(actor)
       Object.assign(plan, { settings: { ...plan.settings, k3s: { ...plainKubernetes(), ...changed } } })
     }
-    work(world)
+    reconcile(world)
     world.pass(2_000)
     expect(requestChange(world, withArgs())).toMatchObject({
       ok: false,
       message: expect.stringContaining('k3s accepts --cluster-cidr only when'),
     })
-    work(world, (actor) => (agentsOf(world).includes(actor) ? {} : { ready: false }))
+    reconcile(world, (actor) => (agentsOf(world).includes(actor) ? {} : { ready: false }))
     world.pass(2_000)
     expect(requestChange(world, withArgs())).toMatchObject({ ok: true })
   })

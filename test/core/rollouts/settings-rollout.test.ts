@@ -3,7 +3,7 @@ import { UPGRADE_ERROR_MS } from '../../../src/core/base/timing.ts'
 import { rolloutFacts } from '../../../src/core/datastore/distribution.ts'
 import { spaceAlarm } from '../../../src/host/distribution/datastore-problems.ts'
 import { type Actor, planIn, statusIn } from '../harness.ts'
-import { agentsOf, configure, factsOf, running, workUntil } from '../k3s-harness.ts'
+import { agentsOf, configure, factsOf, reconcileUntil, running } from '../k3s-harness.ts'
 
 const NEW = 'v1.31.0+k3s1'
 
@@ -15,12 +15,12 @@ test('a rollout counts an agent as updated only when its k3s is ready and runs t
   const rollout = () => planIn(world.actor(0)).plan.rollout
   for (const changes of [{ ready: false }, { version: 'v1.30.0+k3s1' }]) {
     const isLate = (actor: typeof agent) => (actor === agent ? changes : {})
-    workUntil(world, () => rollout()?.under.includes(agent.id) === true, isLate)
+    reconcileUntil(world, () => rollout()?.under.includes(agent.id) === true, isLate)
     let rounds = 0
-    workUntil(world, () => ++rounds > 100, isLate)
+    reconcileUntil(world, () => ++rounds > 100, isLate)
     expect(rollout()?.under).toEqual([agent.id])
   }
-  workUntil(world, () => rollout()?.state === 'done')
+  reconcileUntil(world, () => rollout()?.state === 'done')
 })
 
 test('a machine reports k3s problems of severity "error" as a reason to halt a rollout, but not those of severity "warning"', async () => {
@@ -28,7 +28,7 @@ test('a machine reports k3s problems of severity "error" as a reason to halt a r
   const server = world.actor(0)
   const reasonFor = (severity: 'warning' | 'error'): string | null => {
     const problems = [{ code: 'k3s.not-ready' as const, severity, message: 'something is odd', hint: 'look' }]
-    world.tell(server, { kind: 'distribution', facts: factsOf(world, server, { problems }) })
+    world.dispatch(server, { kind: 'distribution', facts: factsOf(world, server, { problems }) })
     return rolloutFacts(server.state)?.problem ?? null
   }
   expect([reasonFor('warning'), reasonFor('error')]).toEqual([null, 'something is odd'])
@@ -44,9 +44,13 @@ test('a k3s rollout completes even though every machine reports the datastore as
     ...(isSlow(actor) ? { prepared: null } : {}),
   })
   const since = world.now
-  workUntil(world, () => world.actors.every((actor) => !statusIn(world, actor).distribution.healthy), full)
+  reconcileUntil(
+    world,
+    () => world.actors.every((actor) => !statusIn(world, actor).distribution.healthy),
+    full,
+  )
   configure(world, { version: NEW })
   const state = () => planIn(world.actor(0)).plan.rollout?.state
-  workUntil(world, () => state() !== 'running', full)
+  reconcileUntil(world, () => state() !== 'running', full)
   expect(state()).toBe('done')
 })

@@ -49,7 +49,7 @@ describe('the shared address', () => {
     const { world } = await held()
     const leader = leaderOf(world)
     // If the leader has the address, it hands the address to a follower first.
-    world.tell(leader, { kind: 'address.leave' })
+    world.dispatch(leader, { kind: 'address.leave' })
     untilMoved(world, leader)
     const before = holders(world)
     expect(before).toHaveLength(1)
@@ -71,7 +71,7 @@ describe('the shared address', () => {
   it('moves within a second when its holder’s daemon shuts down gracefully', async () => {
     const { world, holder } = await held()
     world.pass(3_000)
-    world.tell(holder, { kind: 'address.leave' })
+    world.dispatch(holder, { kind: 'address.leave' })
     expect(untilMoved(world, holder)).toBeLessThan(1_000)
     expect(orderOf(holder)?.hold).toBe('no')
   })
@@ -80,10 +80,16 @@ describe('the shared address', () => {
     const { world, holder } = await held()
     world.pass(10_000)
     const command = { verb: 'act-run', node: holder.id, acceptDowntime: false } as const
-    world.tell(holder, { kind: 'command', request: 'run', command, who: 'root', why: '', operator: null })
+    world.dispatch(holder, { kind: 'command', request: 'run', command, who: 'root', why: '', operator: null })
     world.until(() => planIn(holder).plan.act !== null)
     const attempt = planIn(holder).plan.act?.attempt ?? 0
-    world.tell(holder, { kind: 'errand.begin', request: 'begin', attempt, process: '7 7', reboots: false })
+    world.dispatch(holder, {
+      kind: 'errand.begin',
+      request: 'begin',
+      attempt,
+      process: '7 7',
+      reboots: false,
+    })
     world.pass(10_000)
     expect(holder.effects).toContainEqual({ kind: 'errand', process: '7 7' })
     expect(holders(world)).toHaveLength(1)
@@ -100,9 +106,9 @@ describe('the shared address', () => {
       holds: false,
       isSet: false,
     } as const
-    world.tell(holder, { kind: 'address.leave' })
+    world.dispatch(holder, { kind: 'address.leave' })
     const message = { ...request, voters: 'of another plan.', fitness: 2 } as const
-    world.tell(holder, { kind: 'message', from: other.id, message })
+    world.dispatch(holder, { kind: 'message', from: other.id, message })
     expect(holders(world)).toEqual([holder])
   })
 
@@ -113,9 +119,9 @@ describe('the shared address', () => {
     // The other servers never learn that the address is free.
     world.drop = (from, _to, { kind }) =>
       isDropped() && kind === (from === holder ? 'address.release' : 'address.ask')
-    world.tell(holder, { kind: 'serving.entry-point', failure: 'port 80 does not answer' })
+    world.dispatch(holder, { kind: 'serving.entry-point', failure: 'port 80 does not answer' })
     world.until(isDropped)
-    world.tell(holder, { kind: 'serving.entry-point', failure: null })
+    world.dispatch(holder, { kind: 'serving.entry-point', failure: null })
     world.pass(1_500)
     expect(holders(world)).toEqual([])
     world.pass(1_000)
@@ -133,7 +139,7 @@ describe('the shared address', () => {
   it('stays on its new holder if the previous holder powers off just after the handover', async () => {
     const { world, holder } = await held()
     world.pass(3_000)
-    world.tell(holder, { kind: 'address.leave' })
+    world.dispatch(holder, { kind: 'address.leave' })
     untilMoved(world, holder)
     world.switchOff(holder)
     const [next] = holders(world)
@@ -152,7 +158,7 @@ describe('the shared address', () => {
     world.drop = (from, to) => from === holder || to === holder
     const before = other.outbox.length
     const message = { ...last, asked: last.asked + 1, fitness: 0 } as const
-    world.tell(other, { kind: 'message', from: holder.id, message })
+    world.dispatch(other, { kind: 'message', from: holder.id, message })
     world.pass(2_500)
     const asked = other.outbox.slice(before).filter(({ message }) => message.kind === 'address.ask')
     expect(asked.length).toBeGreaterThan(0)
@@ -163,7 +169,7 @@ describe('the shared address', () => {
     const { world, holder } = await held()
     holder.state.wallOffsetMs += 60_000
     world.drop = () => true
-    world.tell(holder, { kind: 'timer' })
+    world.dispatch(holder, { kind: 'timer' })
     expect(orderOf(holder)?.hold).toBe('no')
   })
 

@@ -30,4 +30,4 @@ export const planWith = (members: readonly { id: string; name: string; role: str
   ),
 })
 
-export const GOING: ShutdownRecord = { ...ORDER, phase: 'going', expected: ['a'], failure: null }
+export const SHUTTING_DOWN: ShutdownRecord = { ...ORDER, phase: 'going', expected: ['a'], failure: null }

@@ -2,10 +2,10 @@ import { describe, expect, test } from 'vitest'
 import { plainKubernetes } from '../../../src/core/kubernetes/settings.ts'
 import type { ShutdownHold } from '../../../src/core/shutdown/order.ts'
 import { formed, leaderOf, planIn, sent, type TestWorld } from '../harness.ts'
-import { agentsOf, configure, running, serversOf, work, workUntil } from '../k3s-harness.ts'
+import { agentsOf, configure, reconcile, reconcileUntil, running, serversOf } from '../k3s-harness.ts'
 
 function hold(world: TestWorld, hold: ShutdownHold): void {
-  for (const actor of world.actors) if (actor.isOn) world.tell(actor, { kind: 'shutdown', hold })
+  for (const actor of world.actors) if (actor.isOn) world.dispatch(actor, { kind: 'shutdown', hold })
 }
 const planOf = (world: TestWorld) => planIn(leaderOf(world)).plan
 
@@ -41,11 +41,11 @@ describe('during a cluster shutdown or restart', () => {
     hold(world, 'going')
     configure(world, { version: 'v1.30.1+k3s1' })
     for (let seconds = 0; seconds < 30; seconds += 1) {
-      work(world)
+      reconcile(world)
       world.pass(1_000)
     }
     expect(planOf(world)).toMatchObject({ acts, rollout: { state: 'running' } })
     hold(world, null)
-    workUntil(world, () => planOf(world).acts === acts + 3)
+    reconcileUntil(world, () => planOf(world).acts === acts + 3)
   })
 })

@@ -8,7 +8,7 @@ import {
   type ShutdownRecord,
   takeOrder,
 } from '../../../src/core/shutdown/order.ts'
-import { GOING, ORDER, TIMEOUT_MS } from './fixtures.ts'
+import { ORDER, SHUTTING_DOWN, TIMEOUT_MS } from './fixtures.ts'
 
 const at = (now: number, boot = ORDER.boot) => ({ boot, now })
 const take = (record: ShutdownRecord | null, changes: Partial<ShutdownOrder> = {}, uptime = at(0)) =>
@@ -16,21 +16,24 @@ const take = (record: ShutdownRecord | null, changes: Partial<ShutdownOrder> = {
 
 describe('a cluster shutdown request to a machine', () => {
   test('is ignored if the machine has rebooted since the request was issued, or if the request’s deadline has passed', () => {
-    expect(take(null, {}, at(TIMEOUT_MS - 1))).toEqual(GOING)
+    expect(take(null, {}, at(TIMEOUT_MS - 1))).toEqual(SHUTTING_DOWN)
     expect(take(null, {}, at(TIMEOUT_MS))).toBeNull()
     expect(take(null, {}, at(0, 'boot 2'))).toBeNull()
   })
 
   test('can neither return an ongoing shutdown to an earlier phase nor skip from the backup phase to powering off', () => {
-    const backingUp = { ...GOING, stage: 'backup' } as const
+    const backingUp = { ...SHUTTING_DOWN, stage: 'backup' } as const
     expect(take(backingUp, { stage: 'apps' })?.stage).toBe('backup')
     expect(take(backingUp, { stage: 'off' })?.stage).toBe('servers')
   })
 
   test('can make the deadline of an ongoing shutdown earlier, but never later', () => {
-    expect(take(GOING, { until: 50_000 })).toEqual(GOING)
-    expect(take(GOING, { ids: ['new'], until: 50_000 })).toMatchObject({ ids: ['old', 'new'], until: 50_000 })
-    expect(take(GOING, { ids: ['new'], until: 500_000 })?.until).toBe(TIMEOUT_MS)
+    expect(take(SHUTTING_DOWN, { until: 50_000 })).toEqual(SHUTTING_DOWN)
+    expect(take(SHUTTING_DOWN, { ids: ['new'], until: 50_000 })).toMatchObject({
+      ids: ['old', 'new'],
+      until: 50_000,
+    })
+    expect(take(SHUTTING_DOWN, { ids: ['new'], until: 500_000 })?.until).toBe(TIMEOUT_MS)
   })
 
   test.each([
@@ -42,16 +45,16 @@ describe('a cluster shutdown request to a machine', () => {
     ['resumes the shutdown if sent again after the machine has rebooted midway', 'servers', 'going'],
   ] as const)('%s', (_, stage, phase) => {
     const again = at(0, 'boot 2')
-    expect(take(recordAt({ ...GOING, stage }, again), { boot: 'boot 2' }, again)?.phase).toBe(phase)
+    expect(take(recordAt({ ...SHUTTING_DOWN, stage }, again), { boot: 'boot 2' }, again)?.phase).toBe(phase)
   })
 })
 
 test('failover is suspended for ten minutes after the first boot that follows a cluster shutdown, but not after later boots', () => {
-  const back = recordAt(GOING, at(0, 'boot 2'))
+  const back = recordAt(SHUTTING_DOWN, at(0, 'boot 2'))
   const over = recordAt(back, at(RETURN_MS, 'boot 2'))
   const records = [
     null,
-    GOING,
+    SHUTTING_DOWN,
     recordAt(back, at(RETURN_MS - 1, 'boot 2')),
     over,
     recordAt(over, at(0, 'boot 3')),
@@ -65,7 +68,7 @@ test.each([
 ] as const)(
   'a machine abandons a cluster shutdown and records the reason if the machine is still %s well after the shutdown’s deadline',
   (_, stage, why) => {
-    const record = { ...GOING, stage }
+    const record = { ...SHUTTING_DOWN, stage }
     expect(recordAt(record, at(TIMEOUT_MS + OVERDUE_MS - 1))).toEqual(record)
     expect(recordAt(record, at(TIMEOUT_MS + OVERDUE_MS))).toMatchObject({
       phase: 'returning',

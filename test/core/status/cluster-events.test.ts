@@ -26,21 +26,21 @@ const since = (ms: number): string => new Date(ms).toISOString()
 class Watcher {
   status: StatusDocument = readyStatus()
   history: HistoryEntry[] = historyOfThree()
-  told: DeliveredEvents | null = null
+  delivered: DeliveredEvents | null = null
   mistaken: readonly string[] = []
   now = START
 
-  look(afterMs = 0): ClusterEvent[] {
+  poll(afterMs = 0): ClusterEvent[] {
     this.now += afterMs
-    const { told, events, mistaken } = clusterEventsOf(this.told, this.status, this.history, this.now)
+    const { told, events, mistaken } = clusterEventsOf(this.delivered, this.status, this.history, this.now)
     // Round-trip the state as if it were stored on disk.
-    this.told = deliveredEventsSchema.parse(JSON.parse(JSON.stringify(told)))
+    this.delivered = deliveredEventsSchema.parse(JSON.parse(JSON.stringify(told)))
     this.mistaken = mistaken
     return events.map((alert) => clusterEventSchema.parse(alert))
   }
 
   events(afterMs = 0): string[] {
-    return this.look(afterMs).map(({ event }) => event)
+    return this.poll(afterMs).map(({ event }) => event)
   }
 
   change(changes: Partial<StatusDocument>): void {
@@ -81,7 +81,7 @@ const unreachable = problem({
 
 function watching(): Watcher {
   const watcher = new Watcher()
-  watcher.look()
+  watcher.poll()
   return watcher
 }
 
@@ -99,17 +99,17 @@ describe('cluster events', () => {
     const watcher = watching()
     watcher.enter('os-halt', 'rack-2 failed in its turn: the rollout is halted')
     watcher.change({ rollout: rollout({ state: 'halted', reason: 'its health check failed' }) })
-    const [first, ...others] = watcher.look()
+    const [first, ...others] = watcher.poll()
     expect(others).toEqual([])
     expect(first).toMatchObject({ event: 'rollout.halted', severity: 'error', isShared: true })
     expect(first?.message).toMatch(/rack-2 .*halted.*health check failed/)
     expect(first?.hint).toContain('muster rollout')
     expect(watcher.events()).toEqual([])
     watcher.enter('os-halt', 'rack-3 failed in its turn: the rollout is halted')
-    const [second] = watcher.look()
+    const [second] = watcher.poll()
     expect(second?.id).not.toBe(first?.id)
     watcher.change({ rollout: rollout({ state: 'done' }) })
-    expect(watcher.look().map(({ event, message }) => [event, message])).toEqual([
+    expect(watcher.poll().map(({ event, message }) => [event, message])).toEqual([
       ['rollout.done', 'the rollout of the operating system is complete: 2.0'],
     ])
     expect(watcher.events()).toEqual([])
@@ -120,7 +120,7 @@ describe('cluster events', () => {
     const lost = { ...watcher.status.cluster, leader: null }
     watcher.change({ problems: [problem({})], cluster: lost })
     expect(watcher.events(QUORUM_PATIENCE_MS - 1)).toEqual([])
-    const [alert] = watcher.look(1)
+    const [alert] = watcher.poll(1)
     expect(alert).toMatchObject({ event: 'quorum.lost', severity: 'error' })
     expect(alert?.message).toContain('rack-2, rack-3 are unreachable')
     // After a daemon restart, the status has no problems and no leader yet.
@@ -139,18 +139,18 @@ describe('cluster events', () => {
     for (const term of [2, 3]) {
       const watcher = new Watcher()
       watcher.enter('lead', 'rack-2 leads')
-      watcher.look()
+      watcher.poll()
       const led = watcher.status.cluster
       const datastore = problem({ code: 'datastore-lost' })
       watcher.change({ problems: [problem({}), datastore], cluster: { ...led, leader: null } })
-      const begun = watcher.look(PROBLEM_PATIENCE_MS)
+      const begun = watcher.poll(PROBLEM_PATIENCE_MS)
       expect(begun.map(({ event }) => event)).toEqual(['quorum.lost', 'problem.appeared'])
       // The other servers elected a new leader immediately.
       const at = since(START + 4_000)
       if (term === 3)
         watcher.history.push({ index: 4, term, at, cause: 'lead', node: 'x', text: 'rack-3 leads', by: null })
       watcher.change({ problems: [], cluster: { ...led, term } })
-      watcher.look(1_000)
+      watcher.poll(1_000)
       expect(watcher.mistaken).toEqual(begun.map(({ id }) => id))
     }
   })
@@ -158,23 +158,23 @@ describe('cluster events', () => {
   it('have distinct IDs for two outages of the same server, or two quorum losses, in quick succession', () => {
     const watcher = new Watcher()
     watcher.enter('lead', 'rack-2 leads')
-    watcher.look()
+    watcher.poll()
     const { nodes, cluster } = watcher.status
     const ids: (string | undefined)[] = []
     for (let n = 0; n < 2; n++) {
       const begun = since(watcher.now)
       const unreachable = problem({ code: 'node.silent.rack-2', severity: 'warning', since: begun })
       watcher.change({ nodes: [node(0), node(1, { alive: false }), node(2)], problems: [unreachable] })
-      ids.push(watcher.look(UNREACHABLE_EVENT_DELAY_MS)[0]?.id)
+      ids.push(watcher.poll(UNREACHABLE_EVENT_DELAY_MS)[0]?.id)
       watcher.change({ nodes, problems: [] })
-      watcher.look()
+      watcher.poll()
       watcher.change({
         cluster: { ...cluster, leader: null },
         problems: [problem({ since: since(watcher.now) })],
       })
-      ids.push(watcher.look(QUORUM_PATIENCE_MS)[0]?.id)
+      ids.push(watcher.poll(QUORUM_PATIENCE_MS)[0]?.id)
       watcher.change({ cluster, problems: [] })
-      watcher.look()
+      watcher.poll()
     }
     expect(new Set(ids).size).toBe(4)
     expect(ids).not.toContain(undefined)
@@ -187,7 +187,7 @@ describe('cluster events', () => {
     const nodes = [node(0), node(1, { alive: false }), node(2)]
     watcher.change({ nodes, problems: [unreachable] })
     expect(watcher.events(UNREACHABLE_EVENT_DELAY_MS - 1)).toEqual([])
-    expect(watcher.look(1)).toMatchObject([{ event: 'server.lost', message: 'rack-2 is unreachable' }])
+    expect(watcher.poll(1)).toMatchObject([{ event: 'server.lost', message: 'rack-2 is unreachable' }])
     // The problem disappears when the quorum returns, but the server is still lost.
     watcher.change({ problems: [] })
     expect(watcher.events(1_000)).toEqual([])
@@ -195,19 +195,19 @@ describe('cluster events', () => {
     watcher.change({ nodes: [node(0), node(1, { stage: 'distributing' }), node(2)] })
     expect(watcher.events(1_000)).toEqual([])
     watcher.change({ nodes: [node(0), node(1), node(2)] })
-    expect(watcher.look(1_000)).toMatchObject([{ event: 'server.back', message: 'rack-2 is back' }])
+    expect(watcher.poll(1_000)).toMatchObject([{ event: 'server.back', message: 'rack-2 is back' }])
   })
 
   it('include a warning when an agent stays unreachable, and a second event when the agent is reachable again', () => {
     const watcher = watching()
     const agent = { role: 'agent', alive: false } as const
     watcher.change({ nodes: [node(0), node(1, agent), node(2)], problems: [unreachable] })
-    const [alert, ...others] = watcher.look(UNREACHABLE_EVENT_DELAY_MS)
+    const [alert, ...others] = watcher.poll(UNREACHABLE_EVENT_DELAY_MS)
     expect(others).toEqual([])
     expect(alert).toMatchObject({ event: 'problem.appeared', severity: 'warning', isShared: true })
     expect(alert?.message).toMatch(/^rack-2 is unreachable/)
     watcher.change({ nodes: [node(0), node(1, { ...agent, alive: true }), node(2)], problems: [] })
-    expect(watcher.look()).toMatchObject([{ event: 'problem.gone', message: 'rack-2 is back' }])
+    expect(watcher.poll()).toMatchObject([{ event: 'problem.gone', message: 'rack-2 is back' }])
   })
 
   it.each([
@@ -217,7 +217,7 @@ describe('cluster events', () => {
   ])('include problem.appeared if the status keeps showing a backup warning with the code %j', (code) => {
     const watcher = watching()
     watcher.change({ problems: [problem({ code, severity: 'warning' })] })
-    expect(watcher.look(PROBLEM_PATIENCE_MS)).toMatchObject([{ event: 'problem.appeared' }])
+    expect(watcher.poll(PROBLEM_PATIENCE_MS)).toMatchObject([{ event: 'problem.appeared' }])
   })
 
   it('include a single combined event, not one per agent, if 200 agents become unreachable together', () => {
@@ -225,7 +225,7 @@ describe('cluster events', () => {
     const agents = Array.from({ length: 200 }, (_, n) => node(n + 3, { role: 'agent', alive: false }))
     const problems = agents.map(({ name }) => problem({ code: `node.silent.${name}`, severity: 'warning' }))
     watcher.change({ nodes: [node(0), node(1), node(2), ...agents], problems })
-    const [alert, ...others] = watcher.look(UNREACHABLE_EVENT_DELAY_MS)
+    const [alert, ...others] = watcher.poll(UNREACHABLE_EVENT_DELAY_MS)
     expect(others).toEqual([])
     expect(alert?.message).toMatch(/^rack-4, rack-5, rack-6, rack-7 and \d+ other agents are unreachable/)
     watcher.change({ problems: [...problems, problem({ since: since(START) })] })
@@ -234,7 +234,7 @@ describe('cluster events', () => {
       nodes: [node(0), node(1), node(2), ...agents.map((agent) => ({ ...agent, alive: true }))],
       problems: [],
     })
-    expect(watcher.look().filter(({ message }) => message.endsWith('are back'))).toHaveLength(1)
+    expect(watcher.poll().filter(({ message }) => message.endsWith('are back'))).toHaveLength(1)
   })
 
   it('include server.lost for a server in a planned reboot only if the server stays unreachable beyond the time allowed for maintenance', () => {
@@ -256,7 +256,7 @@ describe('cluster events', () => {
     expect(watcher.events()).toEqual(['server.replaced'])
     watcher.change({ nodes: [node(0), node(2)], problems: [] })
     watcher.enter('promote', 'rack-4 is a server now')
-    expect(watcher.look()).toMatchObject([{ event: 'problem.gone', message: 'rack-2 has left the cluster' }])
+    expect(watcher.poll()).toMatchObject([{ event: 'problem.gone', message: 'rack-2 has left the cluster' }])
   })
 
   it('include problem.gone when an operator removes an unreachable server, and then server.replaced when an agent is promoted to server', () => {
@@ -264,12 +264,12 @@ describe('cluster events', () => {
     watcher.enter('promote', 'rack-3 is a server now')
     expect(watcher.events()).toEqual([])
     watcher.change({ nodes: [node(0), node(1, { alive: false })], problems: [unreachable] })
-    const [lost] = watcher.look(UNREACHABLE_EVENT_DELAY_MS)
+    const [lost] = watcher.poll(UNREACHABLE_EVENT_DELAY_MS)
     watcher.enter('remove', 'rack-2 is leaving the cluster')
     watcher.change({ nodes: [node(0), node(2)], problems: [] })
-    expect(watcher.look()).toMatchObject([{ event: 'problem.gone', id: `${lost?.id}:over` }])
+    expect(watcher.poll()).toMatchObject([{ event: 'problem.gone', id: `${lost?.id}:over` }])
     watcher.enter('promote', 'rack-4 is a server now')
-    expect(watcher.look()).toMatchObject([{ event: 'server.replaced', message: 'rack-4 is a server now' }])
+    expect(watcher.poll()).toMatchObject([{ event: 'server.replaced', message: 'rack-4 is a server now' }])
   })
 
   it('include one power cut event if all servers boot at the same time, and none if the servers reboot one after another', () => {
@@ -279,7 +279,7 @@ describe('cluster events', () => {
       watcher.change({ cluster: { ...cluster, term: cluster.term + 1 } })
       watcher.enter('lead', 'leads')
     }
-    watcher.look()
+    watcher.poll()
     elect()
     for (let booted = 0; booted < 3; booted++) {
       watcher.enter('unguarded', 'has booted')
@@ -287,7 +287,7 @@ describe('cluster events', () => {
     }
     elect()
     for (let booted = 0; booted < 3; booted++) watcher.enter('unguarded', 'has booted')
-    expect(watcher.look()).toMatchObject([
+    expect(watcher.poll()).toMatchObject([
       { event: 'quorum.regained', message: expect.stringContaining('power cut') },
     ])
   })
@@ -311,11 +311,11 @@ describe('cluster events', () => {
     })
     watcher.change({ problems: [cloned, problem({ code: 'disk.small', severity: 'warning' })] })
     expect(watcher.events(PROBLEM_PATIENCE_MS - 1)).toEqual([])
-    expect(watcher.look(1)).toMatchObject([
+    expect(watcher.poll(1)).toMatchObject([
       { event: 'problem.appeared', message: 'rack-1: this disk is a copy', isShared: false },
     ])
     watcher.change({ problems: [] })
-    expect(watcher.look(1)).toMatchObject([{ event: 'problem.gone', severity: 'info' }])
+    expect(watcher.poll(1)).toMatchObject([{ event: 'problem.gone', severity: 'info' }])
   })
 })
 
@@ -325,7 +325,7 @@ it('a newly admitted machine emits no events for what happened before it joined'
   const { history } = watcher
   watcher.change({ cluster: { ...cluster, era: null } })
   watcher.history = []
-  watcher.look()
+  watcher.poll()
   watcher.history = history
   watcher.enter('os-halt', 'rack-2 failed in its turn')
   watcher.change({ cluster, rollout: rollout({ state: 'done' }) })
@@ -343,7 +343,7 @@ it('a status problem still produces a cluster event if its message and hint are 
 it('a new entry in the cluster history still produces an event after a recovery from quorum loss has truncated the history', () => {
   const watcher = new Watcher()
   for (let n = 0; n < 5; n++) watcher.enter('lead', 'rack-1 leads')
-  watcher.look()
+  watcher.poll()
   watcher.history.splice(4)
   watcher.enter('recovered', 'the cluster began a new era')
   watcher.enter('halt', 'rack-2 failed with the new settings')
@@ -356,11 +356,11 @@ it('two members that observe the same cluster-wide event compute the same event 
   const [one, two] = [new Watcher(), new Watcher()]
   two.change({ self: { ...two.status.self, id: 'other', name: 'rack-2' } })
   for (const watcher of [one, two]) {
-    watcher.look()
+    watcher.poll()
     watcher.enter('halt', 'rack-2 failed with the new settings')
     watcher.change({ problems: [problem({})], rollout: rollout({ kind: 'distribution', state: 'done' }) })
   }
-  const ids = (watcher: Watcher): string[] => watcher.look(QUORUM_PATIENCE_MS).map(({ id }) => id)
+  const ids = (watcher: Watcher): string[] => watcher.poll(QUORUM_PATIENCE_MS).map(({ id }) => id)
   const all = ids(one)
   expect(all).toHaveLength(3)
   expect(ids(two)).toEqual(all)
@@ -372,17 +372,17 @@ it('two members’ events for the same cluster-wide problem are recognised as du
   const [one, two] = [new Watcher(), new Watcher()]
   two.change({ self: { ...two.status.self, id: 'other', name: 'rack-2' } })
   const [first = [], second = []] = [one, two].map((watcher, n) => {
-    watcher.look()
+    watcher.poll()
     // The second machine notices the problems just after the minute changes.
     const begun = since(START + 58_000 + n * 4_000)
     watcher.change({ problems: codes.map((code) => problem({ code, since: begun, message: code })) })
-    return watcher.look(PROBLEM_PATIENCE_MS + 62_000)
+    return watcher.poll(PROBLEM_PATIENCE_MS + 62_000)
   })
   expect(first.map(({ message }) => message)).toEqual(codes)
   expect(first.every(({ isShared }) => isShared)).toBe(true)
   for (const [n, { id }] of second.entries()) expect(idsOfSame(id)).toContain(first[n]?.id)
   one.change({ problems: [] })
-  const over = one.look()
+  const over = one.poll()
   expect(over.map(({ event, isShared }) => [event, isShared])).toEqual(
     codes.map(() => ['problem.gone', true]),
   )

@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
 import { historyOf, statusOf } from '../../../src/core/status/report.ts'
-import { amend, formed, leaderOf, planIn, statusIn } from '../harness.ts'
+import { formed, leaderOf, patchPlan, planIn, statusIn } from '../harness.ts'
 
 const planted = (): never => {
   throw new Error('planted')
@@ -28,7 +28,7 @@ test('if formatting one entry of the cluster history throws, that entry shows on
   const before = historyOf(leader.state)
   const { history } = planIn(leader).plan
   // This timestamp is outside the range of Date.
-  amend(leader, {
+  patchPlan(leader, {
     history: [...history, { index: 99, term: 1, at: 9e15, cause: 'lead', node: null, by: null }],
   })
   const parts: string[] = []

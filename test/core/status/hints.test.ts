@@ -156,7 +156,7 @@ describe('the hint in the status', () => {
     expect(findProblem(world, moved, 'state.other-machine')?.hint).toContain(
       'if the disk was moved, run `muster adopt`',
     )
-    world.tell(moved, { kind: 'adopt' })
+    world.dispatch(moved, { kind: 'adopt' })
     world.pass(30_000)
     for (const actor of world.actors) expect(statusIn(world, actor).problems).toEqual([])
   })

@@ -19,44 +19,46 @@ class Leader {
   state = outageStateOf([])
   untold: RiskState['untold'] = new Map()
   now = Date.UTC(2026, 0, 2)
-  readonly notices: ClusterEvent[] = []
+  readonly events: ClusterEvent[] = []
 
   /** Checks the apps every ten seconds, and returns the new events. */
-  sees(seconds: number, ...apps: AppHealth[]): string[] {
-    const before = this.notices.length
+  observe(seconds: number, ...apps: AppHealth[]): string[] {
+    const before = this.events.length
     for (const end = this.now + 1_000 * seconds; this.now < end; this.now += 10_000) {
       const seen = [{ apps, isWhole: true }, this.status, this.now] as const
       const down = watchApps(this.state, ...seen)
       const next = { ...down, ...watchRisks({ ...down, untold: this.untold }, ...seen) }
       this.untold = next.untold
-      this.notices.push(...newClusterEventsOf(this.state.outages, next.outages))
+      this.events.push(...newClusterEventsOf(this.state.outages, next.outages))
       this.state = { ...next, outages: next.outages.map((outage) => outageSchema.parse(outage)) }
     }
-    return this.notices.slice(before).map(({ event, message }) => `${event}: ${message}`)
+    return this.events.slice(before).map(({ event, message }) => `${event}: ${message}`)
   }
 }
 
 it('an app that is down for over a minute causes one app.down event with the reason, and one app.up event when the app recovers', () => {
   const leader = new Leader()
-  expect(leader.sees(60, TILL_DOWN, STOCK)).toEqual([])
-  expect(leader.sees(3_600, TILL_DOWN, STOCK)).toEqual(['app.down: shop/till is down: cannot get its image'])
-  expect(leader.sees(3_600, TILL, STOCK)).toEqual(['app.up: shop/till is up again'])
-  expect(leader.notices[1]?.id).toBe(endOf(leader.notices[0]?.id ?? ''))
+  expect(leader.observe(60, TILL_DOWN, STOCK)).toEqual([])
+  expect(leader.observe(3_600, TILL_DOWN, STOCK)).toEqual([
+    'app.down: shop/till is down: cannot get its image',
+  ])
+  expect(leader.observe(3_600, TILL, STOCK)).toEqual(['app.up: shop/till is up again'])
+  expect(leader.events[1]?.id).toBe(endOf(leader.events[0]?.id ?? ''))
   expect(leader.state.outages).toEqual([])
-  expect(leader.sees(70, TILL_DOWN)).toHaveLength(1)
-  expect(leader.notices.map(({ event }) => event).slice(0, 2)).toEqual(['app.down', 'app.up'])
+  expect(leader.observe(70, TILL_DOWN)).toHaveLength(1)
+  expect(leader.events.map(({ event }) => event).slice(0, 2)).toEqual(['app.down', 'app.up'])
 })
 
 it('app.down is emitted for an app that takes over ten minutes to start, but not for a nine-minute start, a rolling update or a 30-second outage', () => {
   const leader = new Leader()
   const starting = { ...TILL_DOWN, isStarting: true }
-  leader.sees(900, { ...TILL, wanted: 3, ready: 2 })
-  leader.sees(30, TILL_DOWN)
-  leader.sees(10, TILL)
-  leader.sees(540, starting)
-  leader.sees(10, TILL)
-  expect(leader.notices).toEqual([])
-  expect(leader.sees(610, starting)).toHaveLength(1)
+  leader.observe(900, { ...TILL, wanted: 3, ready: 2 })
+  leader.observe(30, TILL_DOWN)
+  leader.observe(10, TILL)
+  leader.observe(540, starting)
+  leader.observe(10, TILL)
+  expect(leader.events).toEqual([])
+  expect(leader.observe(610, starting)).toHaveLength(1)
 })
 
 it('an app that is down causes no app.down event during a machine’s planned reboot, or in the minute after the reboot', () => {
@@ -65,25 +67,25 @@ it('an app that is down causes no app.down event during a machine’s planned re
     ...leader.status,
     act: { kind: 'reboot', node: 'rack-2', attempt: 1, ageMs: 0, by: null },
   }
-  leader.sees(300, TILL_DOWN)
+  leader.observe(300, TILL_DOWN)
   leader.status = readyStatus()
-  expect(leader.sees(40, TILL_DOWN)).toEqual([])
-  expect(leader.sees(30, TILL_DOWN)).toHaveLength(1)
+  expect(leader.observe(40, TILL_DOWN)).toEqual([])
+  expect(leader.observe(30, TILL_DOWN)).toHaveLength(1)
 })
 
 it('ten crashes of an app cause only one app.down event if the app is up for just 20 seconds between crashes', () => {
   const leader = new Leader()
   for (let crashes = 0; crashes < 10; crashes++) {
-    leader.sees(120, TILL_DOWN)
-    leader.sees(20, TILL)
+    leader.observe(120, TILL_DOWN)
+    leader.observe(20, TILL)
   }
-  expect(leader.notices).toHaveLength(1)
+  expect(leader.events).toHaveLength(1)
 })
 
 it('an app that is deleted while down is reported as deleted, not as up', () => {
   const leader = new Leader()
-  leader.sees(70, TILL_DOWN)
-  expect(leader.sees(70)).toEqual(['problem.gone: shop/till is deleted, or scaled to 0'])
+  leader.observe(70, TILL_DOWN)
+  expect(leader.observe(70)).toEqual(['problem.gone: shop/till is deleted, or scaled to 0'])
 })
 
 it('six apps that go down at the same time cause a single app.down event, which names the cause', () => {
@@ -94,34 +96,36 @@ it('six apps that go down at the same time cause a single app.down event, which 
       ? { ...app, ready: 0, why: 'on rack-1, which is silent' }
       : { ...app, isUnreachable: true },
   )
-  expect(leader.sees(300, ...down)).toEqual([
+  expect(leader.observe(300, ...down)).toEqual([
     'app.down: shop/a, shop/b, shop/c, shop/d, shop/e and 1 more are down. shop/traefik: on rack-1, which is silent',
   ])
-  expect(leader.sees(300, ...apps)).toEqual([expect.stringMatching(/^app.up: .* are up again$/)])
+  expect(leader.observe(300, ...apps)).toEqual([expect.stringMatching(/^app.up: .* are up again$/)])
 })
 
 it('a newly elected leader emits app.down sooner for an app that was already down before the election', () => {
-  expect(new Leader().sees(30, { ...TILL_DOWN, downMs: 40_000 })).toHaveLength(1)
-  expect(new Leader().sees(10, { ...TILL_DOWN, downMs: 3_600_000 })).toEqual([])
+  expect(new Leader().observe(30, { ...TILL_DOWN, downMs: 40_000 })).toHaveLength(1)
+  expect(new Leader().observe(10, { ...TILL_DOWN, downMs: 3_600_000 })).toEqual([])
 })
 
 it('muster emits exactly one "at risk" warning event if an app’s availability depends on a single machine for over an hour', () => {
   const leader = new Leader()
   const alone = { ...TILL, risk: { machine: 'rack-1', hint: 'give it a second one' } }
-  expect(leader.sees(600, alone)).toEqual([])
-  expect(leader.sees(3_600, alone)).toEqual([
+  expect(leader.observe(600, alone)).toEqual([])
+  expect(leader.observe(3_600, alone)).toEqual([
     'problem.appeared: at risk, with only one machine: shop/till on rack-1',
   ])
-  expect(leader.notices[0]).toMatchObject({ severity: 'warning', hint: 'give it a second one' })
-  expect(leader.sees(120, TILL_DOWN)).toEqual([expect.stringMatching(/^app.down/)])
-  expect(leader.sees(3_600, alone)).toEqual(['app.up: shop/till is up again'])
-  expect(leader.sees(10, { ...TILL, risk: null })).toEqual(['problem.gone: shop/till is no longer at risk'])
+  expect(leader.events[0]).toMatchObject({ severity: 'warning', hint: 'give it a second one' })
+  expect(leader.observe(120, TILL_DOWN)).toEqual([expect.stringMatching(/^app.down/)])
+  expect(leader.observe(3_600, alone)).toEqual(['app.up: shop/till is up again'])
+  expect(leader.observe(10, { ...TILL, risk: null })).toEqual([
+    'problem.gone: shop/till is no longer at risk',
+  ])
 })
 
 it('a StatefulSet is reported as up again only when all of its replicas are ready', () => {
   const leader = new Leader()
   const notes: AppHealth = { ...TILL, kind: 'StatefulSet', wanted: 2 }
-  expect(leader.sees(70, { ...notes, ready: 0 })).toHaveLength(1)
-  expect(leader.sees(300, { ...notes, ready: 1 })).toEqual([])
-  expect(leader.sees(70, { ...notes, ready: 2 })).toEqual(['app.up: shop/till is up again'])
+  expect(leader.observe(70, { ...notes, ready: 0 })).toHaveLength(1)
+  expect(leader.observe(300, { ...notes, ready: 1 })).toEqual([])
+  expect(leader.observe(70, { ...notes, ready: 2 })).toEqual(['app.up: shop/till is up again'])
 })

@@ -5,11 +5,11 @@ import { DISCOVERY_MS, LEADERLESS_MS, UNREACHABLE_AFTER_MS } from '../../../src/
 import { atLeast } from '../../defined.ts'
 import {
   type Actor,
-  amend,
   createWorld,
   followersOf,
   formed,
   leaderOf,
+  patchPlan,
   planIn,
   statusIn,
   type TestWorld,
@@ -207,7 +207,7 @@ describe('the problem list in the status', () => {
     world.pass(3_000)
     // Simulate `muster operator add`.
     for (const actor of world.actors)
-      amend(actor, { settings: { ...planIn(actor).plan.settings, operators: [added] } })
+      patchPlan(actor, { settings: { ...planIn(actor).plan.settings, operators: [added] } })
     expect(problem(world, world.actor(0), 'config.differs').message).toContain(
       `operators is ${named} here, ${added} in the cluster`,
     )
@@ -218,7 +218,7 @@ describe('the problem list in the status', () => {
     const world = await formed({ count: 3 })
     const actor = world.actor(0)
     const named = { code: 'mesh.no-wireguard', severity: 'error', message: 'm', hint: 'h' } as const
-    world.tell(actor, { kind: 'mesh', facts: { up: false, peers: [], problems: [named] } })
+    world.dispatch(actor, { kind: 'mesh', facts: { up: false, peers: [], problems: [named] } })
     world.pass(1_500)
     expect(problem(world, actor, 'mesh.no-wireguard').since).toMatch(/^2023-/)
     expect(waits(world, actor)).toContain('the mesh interface with 10.86.0.')

@@ -6,4 +6,4 @@ import { makeBundles, RaucMachine } from './rauc-machine.ts'
 const bundles = useSharedDirectory()
 beforeAll(() => makeBundles(bundles))
 
-slotContract({ name: 'RAUC itself', death: 'died', machine: () => RaucMachine.start(bundles) })
+slotContract({ name: 'RAUC itself', bootFailureReason: 'died', machine: () => RaucMachine.start(bundles) })

@@ -112,7 +112,7 @@ it('`muster forward` closes both ends of a tunnel when the operator key is remov
   const session = open()
   session.write('hello')
   await once(session, 'data')
-  site.member.lets({})
+  site.member.authorize({})
   await once(session, 'close')
   await eventually(() => expect(accepted.map(({ closed }) => closed)).toEqual([true, true]))
   expect(await text(open())).toBe('')

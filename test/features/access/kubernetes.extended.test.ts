@@ -89,7 +89,7 @@ it('`muster exec-credential` works while the Kubernetes API is down, but fails o
     stdout: expect.stringContaining('BEGIN CERTIFICATE'),
     stderr: expect.stringContaining('could not check your role'),
   })
-  site.member.lets({})
+  site.member.authorize({})
   expect(await site.muster('reader exec-credential')).toEqual({
     code: 1,
     stdout: '',
@@ -170,7 +170,7 @@ it('the kubeconfig from `muster kubeconfig --exec` reaches the API server throug
     O: ['muster:readers', `muster:${site.keys.reader.id}`],
     CN: `muster:${site.keys.reader.id}:${nameFor(whoAmI())}`,
   })
-  site.member.lets({})
+  site.member.authorize({})
   await expect(whoami()).rejects.toMatchObject({ code: 'ECONNRESET' })
 })
 

@@ -65,7 +65,7 @@ export async function startSite(kind: 'k3s' | 'k0s' = 'k3s') {
   await serve(routes)
   const { type, newKey, contexts } = laptop(directory)
   const keys = { operator: await newKey('operator.pem'), reader: await newKey('reader.pem') }
-  member.lets({ operators: [keys.operator.id], readers: [keys.reader.id] })
+  member.authorize({ operators: [keys.operator.id], readers: [keys.reader.id] })
   for (const [name, { file }] of Object.entries(keys))
     expect(await type(['context', 'add', name, member.address, '--key', file, '--yes'])).toMatchObject({
       code: 0,

@@ -82,7 +82,7 @@ it.each<[string, string[]]>([
     const { type, newKey } = laptop(lab().directory)
     const [key, member] = [await newKey('me.pem'), await startMember()]
     const { daemon, address } = member
-    member.lets({ readers: [key.id] })
+    member.authorize({ readers: [key.id] })
     const slowProxy = createServer((socket) => {
       const behind = connect(Number(address.split(':')[1]), '127.0.0.1')
       for (const end of [socket, behind]) end.on('error', () => undefined).on('close', () => socket.destroy())

@@ -54,10 +54,10 @@ const url = (): string => {
 /** A fake cluster with a growing history, in which every rollout halt is an event. */
 class Cluster {
   readonly history = historyOfThree()
-  looks = 0
+  polls = 0
   readonly bugs: string[] = []
   /** The number of queries to other members. */
-  asked = 0
+  peerQueries = 0
   status: StatusDocument = {
     ...readyStatus(),
     cluster: { ...readyStatus().cluster, leader: readyStatus().self.id },
@@ -87,12 +87,12 @@ function start(
     status: () => cluster.status,
     outages: () => [],
     history: () => {
-      cluster.looks += 1
+      cluster.polls += 1
       return cluster.history
     },
     webhook: { url: new Secret(to), key: new Secret(KEY), format, origin: { caFile: null, env: {} } },
     deliveredByOthers: async () => {
-      cluster.asked += 1
+      cluster.peerQueries += 1
       return others
     },
     log: () => undefined,
@@ -261,9 +261,9 @@ describe('the alert webhook', () => {
     cluster.status = { ...cluster.status, cluster: { ...cluster.status.cluster, leader: 'another' } }
     const delivery = start(cluster, { leaderMs: 60 * 60_000, othersMs: 60 * 60_000 })
     await untilFirstEvent(delivery, cluster, 'rack-1')
-    const { looks } = cluster
-    await eventually(() => expect(cluster.looks).toBeGreaterThan(looks + 10))
-    expect(cluster.asked).toBeLessThan(2)
+    const { polls } = cluster
+    await eventually(() => expect(cluster.polls).toBeGreaterThan(polls + 10))
+    expect(cluster.peerQueries).toBeLessThan(2)
   })
 
   it('causes the problem events.untold if it refuses connections, and the message shows only its host and port', async () => {

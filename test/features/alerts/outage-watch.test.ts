@@ -20,7 +20,7 @@ class Servers {
   apps: AppHealth[] | null = [TILL_DOWN]
   leader = 0
   term = 1
-  looks = 0
+  polls = 0
   /** Kubernetes responds to only one in this many checks. */
   answersEvery = 1
 
@@ -51,11 +51,11 @@ class Servers {
       onBug: rethrow,
       pollMs: 5,
       members: () => membersIn(ready),
-      clock: { ...SYSTEM_CLOCK, now: () => Date.UTC(2026, 0, 2) + 10_000 * this.looks },
+      clock: { ...SYSTEM_CLOCK, now: () => Date.UTC(2026, 0, 2) + 10_000 * this.polls },
       ask: async (id, { about }) => {
-        if (about === 'apps') this.looks += 1
+        if (about === 'apps') this.polls += 1
         const items = about === 'apps' ? this.apps : this.running.get(id ?? '')?.watch.outages()
-        if (items == null || (about === 'apps' && this.looks % this.answersEvery > 0))
+        if (items == null || (about === 'apps' && this.polls % this.answersEvery > 0))
           throw new Error('no answer')
         return (async function* () {
           yield* items
@@ -73,11 +73,11 @@ class Servers {
 
   /** Waits for far longer than any grace period. */
   async pass(): Promise<void> {
-    const end = this.looks + 20
-    await eventually(() => expect(this.looks).toBeGreaterThan(end))
+    const end = this.polls + 20
+    await eventually(() => expect(this.polls).toBeGreaterThan(end))
   }
 
-  async allHave(...events: string[]): Promise<void> {
+  async untilAllHave(...events: string[]): Promise<void> {
     await eventually(() => {
       const all = [...this.running.values()].map(({ delivery }) => delivery.recent())
       for (const own of all) expect(own).toEqual(all[0])
@@ -98,45 +98,45 @@ afterEach(async () => {
 it('each server records one app.down and one app.up event for an app outage, even if the leader changes during the outage', async () => {
   servers.start(0)
   servers.start(1)
-  await servers.allHave('app.down')
+  await servers.untilAllHave('app.down')
   await servers.stop(0)
   servers.leader = 2
   servers.term += 1
   servers.start(2)
   await servers.pass()
-  await servers.allHave('app.down')
+  await servers.untilAllHave('app.down')
   servers.apps = [{ ...STOCK, name: 'till' }]
-  await servers.allHave('app.down', 'app.up')
+  await servers.untilAllHave('app.down', 'app.up')
 })
 
 it('an app that stays down causes no app.up event and no second app.down event if the daemon restarts and Kubernetes is briefly unresponsive', async () => {
   servers.start(0)
-  await servers.allHave('app.down')
+  await servers.untilAllHave('app.down')
   await servers.stop(0)
   servers.apps = null
   servers.start(0)
   await servers.pass()
   servers.apps = [TILL_DOWN]
   await servers.pass()
-  await servers.allHave('app.down')
+  await servers.untilAllHave('app.down')
 })
 
 it('app.down is still emitted for an app outage if three out of four Kubernetes API requests fail', async () => {
   // A check fails only after the leader has tried all three servers.
   servers.answersEvery = 4
   servers.start(0)
-  await servers.allHave('app.down')
+  await servers.untilAllHave('app.down')
 })
 
 it('a new leader does not repeat the previous leader’s alert that an app depends on a single machine', async () => {
   servers.apps = [{ ...STOCK, risk: { machine: 'rack-1', hint: 'give it a second one' } }]
   servers.start(0)
   servers.start(1)
-  await servers.allHave('problem.appeared')
+  await servers.untilAllHave('problem.appeared')
   await servers.stop(0)
   servers.leader = 1
   servers.term += 1
   for (let passes = 0; passes < 4; passes++) await servers.pass()
   servers.apps = [{ ...STOCK, risk: null }]
-  await servers.allHave('problem.appeared', 'problem.gone')
+  await servers.untilAllHave('problem.appeared', 'problem.gone')
 })

@@ -85,7 +85,7 @@ async function apply(image: string, archive: Uint8Array, { isArriving = true, fl
     machines: [{ name: 'rack-2', report }],
   })
   daemon.onOrder = () => {
-    if (daemon.manifestsTaken.length > 0)
+    if (daemon.receivedManifests.length > 0)
       daemon.appsNow = [
         {
           name: 'shop',

@@ -64,7 +64,7 @@ describe('on a computer without Helm,', () => {
     const others = daemon.featureRoutes()
     daemon.featureRoutes = () => [...others, ...bindRoutes(CHART_ROUTES, { release: readRelease })]
     daemon.onOrder = () => {
-      const { name = '', text = '' } = daemon.manifestsTaken.at(-1) ?? {}
+      const { name = '', text = '' } = daemon.receivedManifests.at(-1) ?? {}
       daemon.appsNow = [{ name, sha256: sha256Hex(text), state: 'applied', reason: null, objects: [] }]
     }
     useDistribution('k3s')
@@ -79,13 +79,13 @@ describe('on a computer without Helm,', () => {
     )
     expect(stdout).toBe('till is applied: chart till 1.5.0 in the namespace shop\n')
     const { manifests } = read(config('{file: download.tgz, name: till, namespace: shop, values: "a: 1\\n"}'))
-    expect(manifests).toMatchObject(lab().daemon.manifestsTaken)
+    expect(manifests).toMatchObject(lab().daemon.receivedManifests)
   })
 
   it('`muster app apply` reuses a chart’s previously applied values if --values is not given', async () => {
     release = { ...release, values: ['password: old'] }
     await apply(file('till.tgz', ARCHIVE), '--timeout', '30m')
-    const { text = '' } = lab().daemon.manifestsTaken[0] ?? {}
+    const { text = '' } = lab().daemon.receivedManifests[0] ?? {}
     expect(text).toContain(btoa('password: old'))
     expect(valuesOf(text)[1]).toHaveProperty('spec.timeout', '1800000ms')
   })
@@ -222,7 +222,7 @@ describe('on a computer without Helm,', () => {
     useDistribution(kind)
     release = { ...release, ...changes }
     expect((await apply(file('till.tgz', ARCHIVE))).stderr).toContain(message)
-    expect(lab().daemon.manifestsTaken).toEqual([])
+    expect(lab().daemon.receivedManifests).toEqual([])
   })
 })
 

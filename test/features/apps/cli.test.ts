@@ -44,8 +44,8 @@ async function served(body: string | Buffer): Promise<string> {
 function setNextState(state: AppReport['state'], reason: string | null = null, isStalled?: true): void {
   const { daemon } = lab()
   daemon.onOrder = () => {
-    if (daemon.manifestsTaken.length === 0) return
-    const { name = '', text = '' } = daemon.manifestsTaken.at(-1) ?? {}
+    if (daemon.receivedManifests.length === 0) return
+    const { name = '', text = '' } = daemon.receivedManifests.at(-1) ?? {}
     daemon.appsNow = [{ name, sha256: sumOf(text), state, reason, isStalled, objects: null }]
   }
 }
@@ -61,7 +61,7 @@ describe('muster app apply', () => {
     lab().daemon.leftovers = ['shop']
     const { code, stderr } = await app(['apply', fileWith('shop.yaml', HOURS)])
     expect([code, stderr]).toEqual([2, expect.stringContaining('objects of an earlier app named shop')])
-    expect(lab().daemon.manifestsTaken).toEqual([])
+    expect(lab().daemon.receivedManifests).toEqual([])
     expect((await app(['apply', fileWith('till.yaml', HOURS)])).code).toBe(0)
   })
 
@@ -101,7 +101,7 @@ describe('muster app apply', () => {
     const bytes = Buffer.from(`\uFEFF${HOURS.replaceAll('\n', '\r\n')}`, 'utf16le')
     const { stdout } = await app(['apply', await served(bytes), '--checksum', sumOf(bytes)])
     expect(stdout).toBe('shop is applied: 1 object\n')
-    expect(lab().daemon.manifestsTaken).toEqual([{ name: 'shop', text: HOURS }])
+    expect(lab().daemon.receivedManifests).toEqual([{ name: 'shop', text: HOURS }])
   })
 
   const PAGE = '<!DOCTYPE html><html></html>'
@@ -140,7 +140,7 @@ describe('muster app apply', () => {
       '  PersistentVolumeClaim shop/stock, with the data on its volume',
       '  ConfigMap shop/old',
     ])
-    expect([code, lab().daemon.orders, lab().daemon.manifestsTaken]).toEqual([1, [], []])
+    expect([code, lab().daemon.orders, lab().daemon.receivedManifests]).toEqual([1, [], []])
   })
 
   it('reports that it will not delete a PVC that now belongs to another app', async () => {
@@ -207,7 +207,7 @@ describe('muster app apply', () => {
     const { stdout } = await app(['apply', fileWith('shop.yaml', HOURS), '--dry-run', '--json'])
     expect(JSON.parse(stdout)).toMatchObject({ name: 'shop', added: [], deleted: [stock] })
     expect(lab().daemon.orders).toMatchObject([{ command: { verb: 'manifest', dryRun: true } }])
-    expect(lab().daemon.manifestsTaken).toEqual([])
+    expect(lab().daemon.receivedManifests).toEqual([])
   })
 
   it('exits with 1 under --dry-run if the leader would refuse the change', async () => {

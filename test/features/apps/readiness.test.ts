@@ -7,12 +7,12 @@ import { readCluster, readinessOf } from '../../../src/features/apps/readiness.t
 import { readyStatus } from '../../host/api/fixtures.ts'
 import {
   apiOf,
-  claiming,
   ingress,
   type Lists,
   named,
   pod,
   service,
+  specWithClaim,
   waiting,
   workload,
 } from '../../host/observe/health/kubernetes.ts'
@@ -61,7 +61,7 @@ describe('the readiness check of an app', () => {
   })
 
   it('reports the app as not ready if a pod uses an unbound PVC, even a PVC that is not in the app’s manifest', async () => {
-    const pods = [pod('till', null, { spec: claiming('data'), status: {} })]
+    const pods = [pod('till', null, { spec: specWithClaim('data'), status: {} })]
     expect(await reasons({ pods, persistentvolumeclaims: [{ metadata: named('data') }] })).toContain(
       'shop/data: it has no volume',
     )

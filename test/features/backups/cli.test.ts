@@ -38,7 +38,7 @@ describe('the `muster snapshot` subcommand', () => {
     expect(documentOf(await run(at('save', '--json')))).toMatchObject({
       backup: { name: 'first', scheduled: false },
     })
-    expect(lab().daemon.backupsAsked).toEqual(['first', null])
+    expect(lab().daemon.backupRequests).toEqual(['first', null])
   })
 
   it('`save` exits with 1 if the backup could not be copied to one destination, and prints which destinations have a copy', async () => {

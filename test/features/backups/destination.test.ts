@@ -8,7 +8,7 @@ import { backupIn } from './fixtures.ts'
 import { bucketAt } from './served-bucket.ts'
 
 interface TestDestination {
-  readonly place: BackupDestination
+  readonly destination: BackupDestination
   corrupt(name: string, offset?: number): void
 }
 
@@ -20,17 +20,17 @@ function folder(): TestDestination {
     const bytes = readFileSync(path)
     writeFileSync(path, bytes.fill((bytes[offset] ?? 0) ^ 1, offset, offset + 1))
   }
-  return { place: new BackupFolder('usb', directory, false), corrupt }
+  return { destination: new BackupFolder('usb', directory, false), corrupt }
 }
 
 async function s3(): Promise<TestDestination> {
-  const { bucket, s3: place } = await bucketAt()
+  const { bucket, s3: destination } = await bucketAt()
   bucket.page = 1
   const corrupt = (name: string, offset = 9_000): void => {
     const bytes = bucket.objects.get(`shop 12/${name}.backup`)?.bytes
     bytes?.fill((bytes[offset] ?? 0) ^ 1, offset, offset + 1)
   }
-  return { place, corrupt }
+  return { destination, corrupt }
 }
 
 describe.each([
@@ -38,44 +38,44 @@ describe.each([
   ['an S3 bucket', s3],
 ])('%s as a backup destination', (_, make) => {
   it('stores, lists, returns and removes backups, and records when they were verified', async () => {
-    const { place } = await make()
-    expect(await place.list()).toEqual([])
+    const { destination } = await make()
+    expect(await destination.list()).toEqual([])
     const before = Date.now() - 2_000
     const own = testDirectory()
     const backups = [await backupIn(own, 'first'), await backupIn(own, 'second.one')]
-    for (const { path, ...backup } of backups) await place.put(backup, path)
-    const list = await place.list()
+    for (const { path, ...backup } of backups) await destination.put(backup, path)
+    const list = await destination.list()
     expect(list.map(({ id }) => id).sort()).toEqual(backups.map(({ id }) => id).sort())
     for (const { verifiedAt } of list) expect(verifiedAt).toBeGreaterThan(before)
     const back = join(own, 'back')
-    await place.fetch('second.one', back)
+    await destination.fetch('second.one', back)
     expect(readFileSync(back)).toEqual(readFileSync(backups[1]?.path ?? ''))
-    await place.remove('first')
-    expect((await place.list()).map(({ about }) => about.name)).toEqual(['second.one'])
+    await destination.remove('first')
+    expect((await destination.list()).map(({ about }) => about.name)).toEqual(['second.one'])
   })
 
   it('lists a backup with a damaged header as unreadable, unless another destination has a readable copy', async () => {
-    const { place, corrupt } = await make()
+    const { destination, corrupt } = await make()
     const { path, ...backup } = await backupIn(testDirectory())
-    await place.put(backup, path)
+    await destination.put(backup, path)
     corrupt('first', 0)
-    expect(await listBackups([place], [])).toEqual({
+    expect(await listBackups([destination], [])).toEqual({
       backups: [],
       silent: [],
-      unreadable: [{ name: 'first', place: place.name }],
+      unreadable: [{ name: 'first', place: destination.name }],
     })
-    const other = folder().place
+    const other = folder().destination
     await other.put(backup, path)
-    expect((await listBackups([place, other], [])).unreadable).toEqual([])
+    expect((await listBackups([destination, other], [])).unreadable).toEqual([])
   })
 
   it('returns a corrupted backup file as it is, and leaves verification to the caller', async () => {
-    const { place, corrupt } = await make()
+    const { destination, corrupt } = await make()
     const { path, ...backup } = await backupIn(testDirectory())
-    await place.put(backup, path)
+    await destination.put(backup, path)
     corrupt('first')
     const back = join(testDirectory(), 'back')
-    await place.fetch('first', back)
+    await destination.fetch('first', back)
     expect(readFileSync(back).equals(readFileSync(path))).toBe(false)
   })
 })

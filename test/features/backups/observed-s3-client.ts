@@ -40,9 +40,9 @@ process.env = new Proxy(env, {
 })
 
 const [, , address = '', keys = '', path = ''] = process.argv
-const { placeAt } = await import('./destination-at.ts')
+const { s3Location } = await import('./destination-at.ts')
 const { checkBackup } = await import('../../../src/features/backups/backup-file.ts')
-const s3 = placeAt(address, keys)
+const s3 = s3Location(address, keys)
 await s3.put(await checkBackup(path), path)
 const { length: kept } = await s3.list()
 fs.rmSync(keys)

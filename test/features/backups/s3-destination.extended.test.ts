@@ -5,7 +5,7 @@ import { join } from 'node:path'
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import { S3_CREDENTIALS } from '../../../lab/s3/bucket.ts'
 import { testDirectory } from '../../directories.ts'
-import { placeAt } from './destination-at.ts'
+import { s3Location } from './destination-at.ts'
 import { backupIn } from './fixtures.ts'
 import { bucketAt } from './served-bucket.ts'
 
@@ -35,10 +35,10 @@ describe('the S3 backup destination', () => {
     await expect(s3.list()).rejects.toThrow(/lacks aws_secret_access_key$/)
     writeFileSync(keys, S3_CREDENTIALS)
     const address = `http://127.0.0.1:${port}/backups`
-    await expect(placeAt(address, keys, 'elsewhere').list()).rejects.toMatchObject({
+    await expect(s3Location(address, keys, 'elsewhere').list()).rejects.toMatchObject({
       hint: expect.stringMatching(/^set the bucket’s region in backups.s3_region/),
     })
-    await expect(placeAt(`${address}-old`, keys).list()).rejects.toMatchObject({
+    await expect(s3Location(`${address}-old`, keys).list()).rejects.toMatchObject({
       message: expect.stringMatching(/404, NoSuchBucket/),
       hint: expect.stringMatching(/^create the bucket backups-old/),
     })
@@ -49,7 +49,7 @@ describe('the S3 backup destination', () => {
     const { path, ...backup } = await backupIn(testDirectory())
     await s3.put(backup, path)
     for (let i = 0; i < 3; i++) await s3.list()
-    expect(bucket.asked.filter((line) => line === 'GET first.backup')).toHaveLength(2)
+    expect(bucket.requests.filter((line) => line === 'GET first.backup')).toHaveLength(2)
   })
 
   it('uploads a large backup in parts, with the checksums that Object Lock requires', async () => {
@@ -90,7 +90,7 @@ describe('the S3 backup destination', () => {
     await s3.put(old, path)
     await s3.put(backup, newer)
     bucket.archived.add('shop 12/old.backup')
-    const restarted = placeAt(`http://127.0.0.1:${port}/backups/shop%2012`, keys)
+    const restarted = s3Location(`http://127.0.0.1:${port}/backups/shop%2012`, keys)
     expect((await restarted.list()).map(({ about }) => about.name)).toEqual(['new'])
     const { at } = bucket.objects.get('shop 12/old.backup') ?? {}
     await restarted.put(old, path)
@@ -109,7 +109,7 @@ describe('the S3 backup destination', () => {
       if (key === 'shop 12/old.backup') bucket.objects.delete(key)
       return get(key)
     })
-    const restarted = placeAt(`http://127.0.0.1:${port}/backups/shop%2012`, keys)
+    const restarted = s3Location(`http://127.0.0.1:${port}/backups/shop%2012`, keys)
     const namesIn = async (): Promise<string[]> => (await restarted.list()).map(({ about }) => about.name)
     const first = await namesIn()
     reading.mockRestore()
@@ -122,12 +122,12 @@ describe('the S3 backup destination', () => {
     const { bucket, s3 } = await bucketAt()
     const { path, ...backup } = await backupIn(testDirectory())
     await s3.put(backup, path)
-    bucket.breaks = 2
+    bucket.downloadsToInterrupt = 2
     const back = join(testDirectory(), 'back')
     await s3.fetch('first', back)
-    expect(bucket.breaks).toBe(0)
+    expect(bucket.downloadsToInterrupt).toBe(0)
     expect(readFileSync(back).equals(readFileSync(path))).toBe(true)
-    bucket.breaks = 20
+    bucket.downloadsToInterrupt = 20
     await expect(s3.fetch('first', back)).rejects.toThrow(/connection broke|aborted/)
   })
 

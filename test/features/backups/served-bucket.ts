@@ -5,7 +5,7 @@ import { listenOnLoopback } from '../../../lab/machines/free-port.ts'
 import { S3_CREDENTIALS, S3Fake } from '../../../lab/s3/bucket.ts'
 import type { S3Destination } from '../../../src/features/backups/s3-destination.ts'
 import { putFile, testDirectory } from '../../directories.ts'
-import { placeAt } from './destination-at.ts'
+import { s3Location } from './destination-at.ts'
 
 export interface ServedBucket {
   readonly bucket: S3Fake
@@ -20,5 +20,5 @@ export async function bucketAt(path = '/backups/shop 12/', host = '127.0.0.1'): 
   const port = await listenOnLoopback(bucket.server)
   onTestFinished(() => void bucket.server.close())
   const keys = putFile(join(testDirectory(), 'keys'), S3_CREDENTIALS)
-  return { bucket, port, keys, s3: placeAt(`http://${host}:${port}${path}`, keys) }
+  return { bucket, port, keys, s3: s3Location(`http://${host}:${port}${path}`, keys) }
 }

@@ -67,13 +67,13 @@ it('in a real browser, the dashboard shows "this key is not authorized" after th
   const { type, newKey } = laptop(directory)
   const key = await newKey('me.pem')
   const members = { depot: await startMember(), kiosk: await startMember(), shop: await startMember() }
-  for (const [name, { address, lets }] of Object.entries(members)) {
-    lets({ operators: [key.id] })
+  for (const [name, { address, authorize }] of Object.entries(members)) {
+    authorize({ operators: [key.id] })
     await type(['context', 'add', name, address, '--key', key.file, '--yes'])
   }
   await type(['context', 'use', 'shop'])
   await members.kiosk.stop()
-  const { daemon, lets } = members.shop
+  const { daemon, authorize } = members.shop
   const why = 'its image cannot be pulled from the registry; '.repeat(6)
   daemon.healthNow = {
     ...daemon.healthNow,
@@ -84,10 +84,10 @@ it('in a real browser, the dashboard shows "this key is not authorized" after th
   closing.push(browser.close, dashboard.stop, () => rmSync(directory, { recursive: true }))
   await browser.resize(1_100, 'light')
   await browser.open(dashboard.address())
-  await browser.see(/kiosk.*till is down.*depot/s)
-  expect(await browser.ask("document.querySelector('thead').offsetHeight")).toBeLessThan(48)
+  await browser.waitForText(/kiosk.*till is down.*depot/s)
+  expect(await browser.evaluate("document.querySelector('thead').offsetHeight")).toBeLessThan(48)
   await browser.click('shop')
-  await browser.see('History')
-  lets({})
-  await browser.see('out of date: this key is not authorized')
+  await browser.waitForText('History')
+  authorize({})
+  await browser.waitForText('out of date: this key is not authorized')
 })

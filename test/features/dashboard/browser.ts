@@ -12,8 +12,8 @@ import { eventually } from '../../eventually.ts'
 export interface Browser {
   open(url: string): Promise<void>
   /** Evaluates a script in the page. */
-  ask<T>(script: string): Promise<T>
-  see(text: string | RegExp): Promise<void>
+  evaluate<T>(script: string): Promise<T>
+  waitForText(text: string | RegExp): Promise<void>
   /** Clicks the first link or button with this name. */
   click(name: string, part?: string): Promise<void>
   type(text: string): Promise<void>
@@ -64,23 +64,24 @@ export async function startBrowser(): Promise<Browser> {
     if (error !== undefined) throw new Error(`${method}: ${error.message}`)
     return result
   }
-  const ask = async <T>(expression: string): Promise<T> => {
+  const evaluate = async <T>(expression: string): Promise<T> => {
     const answer = await send('Runtime.evaluate', { expression, returnByValue: true, awaitPromise: true })
     const { result, exceptionDetails } = answer as { result: { value: T }; exceptionDetails?: object }
     if (exceptionDetails !== undefined) throw new Error(JSON.stringify(exceptionDetails))
     return result.value
   }
   return {
-    ask,
+    evaluate,
     async open(url) {
       await send('Page.navigate', { url })
     },
-    see: (text) => eventually(async () => expect(await ask('document.body.innerText')).toMatch(text)),
+    waitForText: (text) =>
+      eventually(async () => expect(await evaluate('document.body.innerText')).toMatch(text)),
     async click(name, part = 'body') {
       const found = `[...document.querySelectorAll(${JSON.stringify(`${part} :is(a, button)`)})]
         .find((each) => each.textContent.trim() === ${JSON.stringify(name)})`
-      await eventually(async () => expect(await ask(`${found} !== undefined`)).toBe(true))
-      await ask(`${found}.click()`)
+      await eventually(async () => expect(await evaluate(`${found} !== undefined`)).toBe(true))
+      await evaluate(`${found}.click()`)
     },
     async type(text) {
       await send('Input.insertText', { text })

@@ -10,8 +10,8 @@ import {
   type ServedDashboard,
   serveDashboard,
   type Visitor,
+  visibleText,
   visit,
-  wordsOf,
 } from '../../cli/dashboard-client.ts'
 import { laptop, startMember } from '../../cli/remote-member.ts'
 import { run } from '../../cli/run.ts'
@@ -59,7 +59,7 @@ describe('muster dashboard', () => {
       })
       expect(asked.stderr).toContain(question)
       expect(lab().daemon.orders).toEqual([])
-      expect(wordsOf(await (await send(path, { why: 'it is <b>old</b>' })).text())).toContain('done')
+      expect(visibleText(await (await send(path, { why: 'it is <b>old</b>' })).text())).toContain('done')
       expect(lab().daemon.orders).toEqual([
         {
           command: { verb, node: 'rack-1' },
@@ -85,7 +85,7 @@ describe('muster dashboard', () => {
     }
     const answer = await (await send(`${home}do/node-replace?old=rack-1&new=rack-9`)).text()
     expect(answer).toContain('rack-9 is &lt;i&gt;not&lt;/i&gt; known')
-    expect(wordsOf(answer)).toContain('see the list')
+    expect(visibleText(answer)).toContain('see the list')
   })
 
   it('sends the matching request to the daemon when the user rolls back a rollout, breaks the disruption lock or saves a backup', async () => {
@@ -98,7 +98,7 @@ describe('muster dashboard', () => {
       { verb: 'rollout', to: 'rollback', kind: 'os', limits: { acceptDowntime: true } },
       { verb: 'act-break', attempt: 1 },
     ])
-    expect(wordsOf(await (await send(`${home}do/snapshot-save`)).text())).toContain(
+    expect(visibleText(await (await send(`${home}do/snapshot-save`)).text())).toContain(
       'there is no datastore here',
     )
   })
@@ -136,7 +136,7 @@ describe('muster dashboard', () => {
     const press = await fill(`${home}do/node-remove?node=rack-4`)
     const answers = await Promise.all([press(), press()])
     expect(new Set(answers.map(({ url }) => url)).size).toBe(1)
-    expect(wordsOf(await (await press()).text())).toContain('done')
+    expect(visibleText(await (await press()).text())).toContain('done')
     expect(lab().daemon.orders).toHaveLength(1)
   })
 
@@ -145,7 +145,7 @@ describe('muster dashboard', () => {
     expect(await (await get(`${home}do/snapshot-save`)).text()).toContain('<input name="name"')
     await send(`${home}do/snapshot-save`, { name: 'before-the-move' })
     await send(`${home}do/snapshot-save`, { name: '' })
-    expect(lab().daemon.backupsAsked).toEqual(['before-the-move', null])
+    expect(lab().daemon.backupRequests).toEqual(['before-the-move', null])
   })
 
   it('cancels the running conversion of a container image into an OS image if the user stops the dashboard with Ctrl-C', async () => {
@@ -199,8 +199,8 @@ describe('muster dashboard', () => {
     const here = laptop(lab().directory)
     const key = await here.newKey('me.pem')
     const members = [await startMember(), await startMember()]
-    for (const [at, { id, address, lets }] of members.entries()) {
-      lets({ operators: [key.id] })
+    for (const [at, { id, address, authorize }] of members.entries()) {
+      authorize({ operators: [key.id] })
       const words = ['context', 'add', `shop-${at}`, address, '--key', key.file, '--member', id]
       expect(await here.type(words)).toMatchObject({ code: 0 })
     }
@@ -301,6 +301,6 @@ it('the dashboard asks again before removing a machine if another machine has ta
   const { home, fill } = await open()
   const submit = await fill(`${home}do/node-remove?node=rack-4`)
   lab().daemon.current = { ...readyStatus(), nodes: [node(0), node(3, { id: 'successor', role: 'agent' })] }
-  expect(wordsOf(await (await submit()).text())).toMatch(/Nothing was done.* cluster shop-12 .*Continue/)
+  expect(visibleText(await (await submit()).text())).toMatch(/Nothing was done.* cluster shop-12 .*Continue/)
   expect(lab().daemon.orders).toEqual([])
 })

@@ -20,7 +20,7 @@ beforeEach(async () => {
     return { ok: true, way: 'muster' }
   }
   daemon.askPeer = async (node, { about }) => {
-    daemon.questions.push({ node, question: { about } })
+    daemon.peerRequests.push({ node, question: { about } })
     const volume = { name: 'pvc-1', claim: 'shop/till', machine: 'rack-2', path: '/data/till', createdAt: 0 }
     return (async function* () {
       yield volume
@@ -68,6 +68,6 @@ describe('muster node reset', () => {
   it('fails without sending a reset request if there is neither a terminal nor --yes, or if the machine name is unknown', async () => {
     expect((await reset(['rack-2'])).code).toBe(2)
     expect((await reset(['rakc-2', '--yes'])).stderr).toContain('no machine is called rakc-2')
-    expect(lab().daemon.questions).toEqual([])
+    expect(lab().daemon.peerRequests).toEqual([])
   })
 })

@@ -8,10 +8,10 @@ import {
   type TriedPulls,
 } from '../../../src/features/placement/core/image-pulls.ts'
 import {
-  claiming,
   indexOf,
   kubernetesNode,
   pod,
+  specWithClaim,
   waiting,
   workload,
 } from '../../host/observe/health/kubernetes.ts'
@@ -59,7 +59,7 @@ it.each([
   ],
   [
     'does not pre-pull the image of an app that has a volume',
-    tillWith('IfNotPresent', claiming('data')),
+    tillWith('IfNotPresent', specWithClaim('data')),
     'none',
     undefined,
   ],

@@ -4,12 +4,12 @@ import { risksOf } from '../../../src/core/status/apps/risks.ts'
 import { NOT_SPREADING, spreadApps } from '../../../src/features/placement/core/spreading.ts'
 import {
   ago,
-  claiming,
   indexOf,
   kubernetesNode,
   type Lists,
   localVolume,
   pod,
+  specWithClaim,
   UNREACHABLE,
   UNREADY,
   workload,
@@ -35,7 +35,7 @@ class Leader {
   now = 0
 
   /** Checks the pods every ten seconds, and returns the actions taken. */
-  async sees(seconds: number, lists: Lists = {}, ...unreachable: string[]): Promise<string[]> {
+  async observe(seconds: number, lists: Lists = {}, ...unreachable: string[]): Promise<string[]> {
     const index = await indexOf({ ...CROWDED, ...lists }, ...unreachable)
     const done: string[] = []
     for (const end = this.now + 1_000 * seconds; this.now < end; this.now += 10_000) {
@@ -49,38 +49,38 @@ class Leader {
 
 it('muster evicts one of two app replicas that share a machine after a second machine has been reachable for a minute', async () => {
   const leader = new Leader()
-  expect(await leader.sees(50)).toEqual([])
-  expect(await leader.sees(10, {}, 'rack-2', 'rack-3')).toEqual([])
-  expect(await leader.sees(60)).toEqual([])
-  expect(await leader.sees(10)).toEqual(['evict shop-2'])
-  expect(await leader.sees(600, { pods: [replica('shop', 1), replica('shop', 3, 'rack-2')] })).toEqual([])
+  expect(await leader.observe(50)).toEqual([])
+  expect(await leader.observe(10, {}, 'rack-2', 'rack-3')).toEqual([])
+  expect(await leader.observe(60)).toEqual([])
+  expect(await leader.observe(10)).toEqual(['evict shop-2'])
+  expect(await leader.observe(600, { pods: [replica('shop', 1), replica('shop', 3, 'rack-2')] })).toEqual([])
 })
 
 it('when it spreads replicas across machines, muster moves on to the next app if an evicted pod’s replacement stays unready', async () => {
   const leader = new Leader()
-  expect(await leader.sees(70, { pods: [...pair('shop'), ...pair('till')] })).toEqual(['evict shop-2'])
+  expect(await leader.observe(70, { pods: [...pair('shop'), ...pair('till')] })).toEqual(['evict shop-2'])
   const pods = [replica('shop', 1), replica('shop', 3, 'rack-2', { status: UNREADY }), ...pair('till')]
-  expect(await leader.sees(110, { pods })).toEqual([])
-  expect(new Set(await leader.sees(600, { pods }))).toEqual(new Set(['evict till-2']))
+  expect(await leader.observe(110, { pods })).toEqual([])
+  expect(new Set(await leader.observe(600, { pods }))).toEqual(new Set(['evict till-2']))
 })
 
 it('if a PodDisruptionBudget blocks an eviction that would spread an app’s replicas, muster continues with other apps and retries the eviction later', async () => {
   const pods = [...pair('shop', noted('refused')), ...pair('till')]
-  expect(await new Leader().sees(140, { pods })).toEqual(['evict shop-2', 'evict till-2', 'evict shop-2'])
+  expect(await new Leader().observe(140, { pods })).toEqual(['evict shop-2', 'evict till-2', 'evict shop-2'])
 })
 
 it('if an evicted replica is rescheduled onto the same machine, muster stops spreading that app until another Node becomes Ready', async () => {
   const leader = new Leader()
-  await leader.sees(70)
-  expect(await leader.sees(10, { pods: [replica('shop', 1), replica('shop', 3)] })).toEqual([
+  await leader.observe(70)
+  expect(await leader.observe(10, { pods: [replica('shop', 1), replica('shop', 3)] })).toEqual([
     'give-up shop-3',
   ])
   const pods = [replica('shop', 1), replica('shop', 3, 'rack-1', noted('came-back'))]
-  expect(await new Leader().sees(3_600, { pods })).toEqual([])
+  expect(await new Leader().observe(3_600, { pods })).toEqual([])
   expect(risksOf(await indexOf({ ...CROWDED, pods }))[1]).toMatch(/^shop\/shop: .* came to the same machine/)
   const status = { conditions: [{ type: 'Ready', status: 'True', lastTransitionTime: ago(5) }] }
   const nodes = [kubernetesNode('rack-1'), { ...kubernetesNode('rack-2'), status }]
-  expect(await new Leader().sees(70, { pods, nodes })).toEqual(['evict shop-3'])
+  expect(await new Leader().observe(70, { pods, nodes })).toEqual(['evict shop-3'])
 })
 
 const selecting = {
@@ -97,7 +97,10 @@ it.each<[string, Lists, string]>([
   ['the app has fewer pods than its replica count', { deployments: [workload('shop', 3)] }, 'not ready'],
   [
     'the app has a local volume',
-    { pods: pair('shop', { spec: claiming('data') }), persistentvolumes: [localVolume('data', 'rack-1')] },
+    {
+      pods: pair('shop', { spec: specWithClaim('data') }),
+      persistentvolumes: [localVolume('data', 'rack-1')],
+    },
     'its volume',
   ],
   [
@@ -125,12 +128,12 @@ it.each<[string, Lists, string]>([
 ])(
   'muster evicts no pod to spread an app across machines, and gives the reason in a hint, if %s',
   async (_, lists, hint) => {
-    expect(await new Leader().sees(600, lists)).toEqual([])
+    expect(await new Leader().observe(600, lists)).toEqual([])
     const apps = judgeApps(await indexOf({ ...CROWDED, ...lists }), Date.now())
     expect(apps.find(({ name }) => name === 'shop')?.risk?.hint).toContain(hint)
   },
 )
 
 it('muster evicts no pod to spread an app’s replicas if all other Nodes have a taint that the app does not tolerate', async () => {
-  expect(await new Leader().sees(600, { nodes: othersWith('witness') })).toEqual([])
+  expect(await new Leader().observe(600, { nodes: othersWith('witness') })).toEqual([])
 })

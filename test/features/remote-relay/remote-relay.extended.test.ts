@@ -100,7 +100,7 @@ async function setUp(limits: Partial<Limits> = {}) {
     connect: (server: NodeId) => connectRelayed(at, credentials, server, NEVER),
     async startServer(readers: NodeId[] = []) {
       const member = await startMember()
-      member.lets({ operators: [me.id], readers })
+      member.authorize({ operators: [me.id], readers })
       const { current } = member.daemon
       member.daemon.current = { ...current, cluster: { ...current.cluster, network: TOKEN.network } }
       const logged = Promise.withResolvers<void>()
@@ -187,7 +187,7 @@ it('`context add` creates a working context from a rendezvous address and a serv
 it('the remote CLI prints different errors for an operator key that was removed and for machines that have not formed a cluster yet', async () => {
   const { startServer, status } = await setUp()
   const server = await startServer()
-  server.lets({})
+  server.authorize({})
   expect(await status()).toMatchObject(failure(1, /this key is not authorized/))
   await eventually(async () =>
     expect(await status()).toMatchObject(failure(1, /shop is online, but this key/)),
@@ -279,7 +279,7 @@ it('a remote status request tries the next server if the first returns HTTP 503'
   const { at, me, stopRendezvous } = await setUp()
   stopRendezvous()
   const ready = await startMember()
-  ready.lets({ operators: [me.id] })
+  ready.authorize({ operators: [me.id] })
   const starting = createServer((await newIdentity()).credentials, (socket) =>
     socket
       .on('error', () => undefined)

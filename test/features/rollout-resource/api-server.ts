@@ -9,7 +9,7 @@ import type { EtcdChange, EtcdEntry } from '../../../lab/kubernetes/etcd-gateway
 import { call, type HttpsReply } from '../../../lab/kubernetes/https-client.ts'
 import { serveKubernetes } from '../../../lab/kubernetes/kube-api.ts'
 import { NODES, type ObjectStore, Objects } from '../../../lab/kubernetes/objects.ts'
-import { createAuthority, type Pair, sign } from '../../../lab/kubernetes/pki.ts'
+import { type CertKeyPair, createAuthority, sign } from '../../../lab/kubernetes/pki.ts'
 import { respond } from '../../../lab/kubernetes/response.ts'
 
 /** An in-memory object store with revisions and a change history. */
@@ -69,7 +69,7 @@ class MemoryStore implements ObjectStore {
   }
 
   /** Compacts the history as etcd does, so that older watches must list again. */
-  forget(): void {
+  compact(): void {
     this.#changes = []
     this.#forgotten = this.#revision
   }
@@ -85,15 +85,15 @@ export class ApiServerFake {
   readonly store = new MemoryStore()
   readonly #server: Server
   readonly #watches = new Set<{ destroy(): unknown }>()
-  readonly #ca: Pair
-  readonly #admin: Pair
+  readonly #ca: CertKeyPair
+  readonly #admin: CertKeyPair
 
-  private constructor(ca: Pair, serving: Pair, admin: Pair) {
+  private constructor(ca: CertKeyPair, serving: CertKeyPair, admin: CertKeyPair) {
     this.#ca = ca
     this.#admin = admin
     const objects = new Objects(this.store)
     const state = {
-      stages: { orders: { promotes: true, finishes: true, stages: {}, api: { refuse: [], slowMs: 0 } } },
+      stages: { injected: { promotes: true, finishes: true, stages: {}, api: { refuse: [], slowMs: 0 } } },
       etcd: this.store,
       objects,
       port: 0,
@@ -143,7 +143,7 @@ export class ApiServerFake {
   }
 
   /** Sends a request as the cluster administrator. */
-  ask(method: string, path: string, body?: object): Promise<HttpsReply> {
+  request(method: string, path: string, body?: object): Promise<HttpsReply> {
     return call(`${this.#url}${path}`, {
       method,
       ca: this.#ca.crt,

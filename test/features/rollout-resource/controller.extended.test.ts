@@ -98,14 +98,14 @@ const bodyOf = (name: string, spec: object): object => ({
 
 async function create(api: ApiServerFake, name: string, spec: object = {}): Promise<void> {
   const isThere = async (): Promise<boolean> =>
-    (await api.ask('POST', ROLLOUTS_PATH, bodyOf(name, spec))).status === 201
+    (await api.request('POST', ROLLOUTS_PATH, bodyOf(name, spec))).status === 201
   await until('the resource is accepted', isThere, WAIT)
 }
 
 async function untilPhase(api: ApiServerFake, name: string, phase: string): Promise<RolloutResource> {
   let last = ''
   const look = async (): Promise<RolloutResource | null> => {
-    last = (await api.ask('GET', `${ROLLOUTS_PATH}/${name}`)).text
+    last = (await api.request('GET', `${ROLLOUTS_PATH}/${name}`)).text
     const resource = resourceSchema.parse(JSON.parse(last))
     const { metadata, status } = resource
     return status.phase === phase && status.observedGeneration === metadata.generation ? resource : null
@@ -128,13 +128,13 @@ describe('the Rollout controller', () => {
     ])
 
     cluster.leader = 'b'
-    api.store.forget()
+    api.store.compact()
     api.breakWatches()
     cluster.rollout = cluster.rollout && { ...cluster.rollout, state: 'halted', reason: 'rack-1: died' }
     expect((await untilPhase(api, 'os', 'Halted')).status.message).toContain('rack-1: died')
     expect(cluster.orders).toHaveLength(1)
 
-    await api.ask('PATCH', `${ROLLOUTS_PATH}/os`, { spec: { resume: 1 } })
+    await api.request('PATCH', `${ROLLOUTS_PATH}/os`, { spec: { resume: 1 } })
     await until('the rollout is resumed', () => cluster.orders.length === 2, WAIT)
     expect(cluster.orders[1]).toMatchObject({
       command: { verb: 'rollout', to: 'resume' },
@@ -151,7 +151,7 @@ describe('the Rollout controller', () => {
     await create(api, 'os')
     expect((await untilPhase(api, 'os', 'Refused')).status.message).toMatch(/rack-1: died.*raise `resume`/)
     expect(cluster.orders).toEqual([])
-    await api.ask('PATCH', `${ROLLOUTS_PATH}/os`, { spec: { resume: 1 } })
+    await api.request('PATCH', `${ROLLOUTS_PATH}/os`, { spec: { resume: 1 } })
     await untilPhase(api, 'os', 'Running')
   })
 })
@@ -175,9 +175,9 @@ describe('muster’s watch on Kubernetes objects', () => {
     const { watch, leaving } = await listed(server, test)
     const events = watch()
     expect(await events.next()).toMatchObject(event('ADDED'))
-    await server.ask('PATCH', `${ROLLOUTS_PATH}/os`, { spec: { resume: 1 } })
+    await server.request('PATCH', `${ROLLOUTS_PATH}/os`, { spec: { resume: 1 } })
     expect(await events.next()).toMatchObject(event('MODIFIED'))
-    await server.ask('DELETE', `${ROLLOUTS_PATH}/os`)
+    await server.request('DELETE', `${ROLLOUTS_PATH}/os`)
     expect(await events.next()).toMatchObject(event('DELETED'))
     const last = events.next()
     leaving.abort()
@@ -211,7 +211,7 @@ describe('muster’s watch on Kubernetes objects', () => {
     server.breakWatches()
     expect(await events.next()).toMatchObject({ done: true })
     expect(await Array.fromAsync(watch('/apis/none/v1/things'))).toEqual([])
-    server.store.forget()
+    server.store.compact()
     expect(await Array.fromAsync(watch())).toEqual([])
   })
 })
@@ -226,15 +226,15 @@ describe('the tests’ fake Kubernetes API server', () => {
     expect(metadata.generation).toBe(1)
     expect(cluster.orders).toEqual([])
     const path = `${ROLLOUTS_PATH}/os`
-    const wrong = await api.ask('POST', ROLLOUTS_PATH, bodyOf('wrong', { canary: -1 }))
+    const wrong = await api.request('POST', ROLLOUTS_PATH, bodyOf('wrong', { canary: -1 }))
     expect(wrong).toMatchObject({ status: 422, text: expect.stringContaining('spec.canary') })
     const strict = `${ROLLOUTS_PATH}?fieldValidation=Strict`
-    const mistyped = await api.ask('POST', strict, bodyOf('mistyped', { canaries: 1 }))
+    const mistyped = await api.request('POST', strict, bodyOf('mistyped', { canaries: 1 }))
     expect(mistyped).toMatchObject({ status: 400, text: expect.stringContaining('canaries') })
     const stale = { metadata: { resourceVersion: '1' }, spec: { canary: 2 } }
-    expect((await api.ask('PATCH', path, stale)).status).toBe(409)
+    expect((await api.request('PATCH', path, stale)).status).toBe(409)
     // A patch of the main resource must not change the status subresource.
-    const both = await api.ask('PATCH', path, { spec: { canary: 2 }, status: { phase: 'Done' } })
+    const both = await api.request('PATCH', path, { spec: { canary: 2 }, status: { phase: 'Done' } })
     const changed = resourceSchema.parse(JSON.parse(both.text))
     expect(changed.metadata.generation).toBe(2)
     expect(changed.status.phase).not.toBe('Done')

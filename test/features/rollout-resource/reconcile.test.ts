@@ -65,14 +65,14 @@ class Fixture {
     this.known = NOTHING
   }
 
-  see(rollout: StatusRollout | null, ...history: HistoryEntry[]): void {
+  observe(rollout: StatusRollout | null, ...history: HistoryEntry[]): void {
     this.seen = { ...this.seen, index: this.seen.index + 1, rollout, history }
   }
 
   /** Simulates that the current generation's command produced this rollout. */
   applied(rollout: StatusRollout): void {
     this.known = { ...this.known, answer: { ok: true, message: 'done', hint: null, later: false } }
-    this.see(rollout)
+    this.observe(rollout)
   }
 
   get status(): RolloutStatus {
@@ -106,7 +106,7 @@ describe('the Rollout controller, given a new Rollout resource,', () => {
       status: { phase: 'Pending', order: { generation: 1, index: 40 } },
       next: null,
     })
-    world.see(null)
+    world.observe(null)
     const image = { digest: DIGEST, arch: null, size: null, source: 'https://files.example/os-v2.img' }
     expect(world.step().next).toMatchObject({
       kind: 'order',
@@ -123,7 +123,7 @@ describe('the Rollout controller, given a new Rollout resource,', () => {
   it('does not request the upgrade again if a previous leader has already started it', () => {
     const world = new Fixture()
     world.step()
-    world.see(rolloutOf(4), historyEntryOf(world, 41))
+    world.observe(rolloutOf(4), historyEntryOf(world, 41))
     expect(world.settle()).toMatchObject({
       status: { observedGeneration: 1, rollout: 4, phase: 'Running' },
       next: null,
@@ -132,7 +132,7 @@ describe('the Rollout controller, given a new Rollout resource,', () => {
 
   it('starts the upgrade even if the cluster history records an upgrade by an earlier resource of the same name', () => {
     const world = new Fixture()
-    world.see(null, historyEntryOf(world, 12))
+    world.observe(null, historyEntryOf(world, 12))
     expect(world.settle().next?.kind).toBe('order')
   })
 
@@ -162,15 +162,15 @@ describe('the Rollout controller, given a new Rollout resource,', () => {
 
   it('keeps the phase Pending while an earlier rollout is still changing a machine or Kubernetes settings', () => {
     const world = new Fixture()
-    world.see(rolloutOf(3, { nodes: [node('rack-1', 'changing')] }))
+    world.observe(rolloutOf(3, { nodes: [node('rack-1', 'changing')] }))
     expect(world.settle()).toMatchObject({
       status: { phase: 'Pending', message: expect.stringContaining('rack-1') },
       next: null,
     })
     expect(world.status.order).toBeUndefined()
-    world.see(rolloutOf(3, { kind: 'distribution' }))
+    world.observe(rolloutOf(3, { kind: 'distribution' }))
     expect(world.settle().status.message).toContain('Kubernetes rollout')
-    world.see(rolloutOf(3, { kind: 'distribution', state: 'done' }))
+    world.observe(rolloutOf(3, { kind: 'distribution', state: 'done' }))
     expect(world.settle().next?.kind).toBe('order')
   })
 
@@ -203,7 +203,7 @@ describe('the Rollout controller, given a new Rollout resource,', () => {
     const world = new Fixture()
     const first = world.settle().next
     world.known = { ...NOTHING, answer: { ok: false, message: 'no leader', hint: null, later: true } }
-    world.see(null)
+    world.observe(null)
     expect(world.settle()).toMatchObject({ status: { phase: 'Pending', message: 'no leader' }, next: first })
   })
 
@@ -241,7 +241,7 @@ describe('the Rollout controller, after starting an upgrade,', () => {
   it('sets the Ready condition once every machine has been upgraded or skipped', () => {
     const world = runningRollout()
     const nodes = [node('rack-1', 'done'), node('rack-2', 'skipped', 'has no A/B slots')]
-    world.see(rolloutOf(4, { state: 'done', nodes }))
+    world.observe(rolloutOf(4, { state: 'done', nodes }))
     const { status } = world.settle()
     expect(status).toMatchObject({ phase: 'Done', done: '1/1' })
     expect(status.nodes?.[0]).toMatchObject({ name: 'rack-2', state: 'skipped' })
@@ -256,7 +256,7 @@ describe('the Rollout controller, after starting an upgrade,', () => {
     world.seen = { ...world.seen, at: '2026-12-18T01:00:00Z' }
     world.settle()
     expect(since()).toEqual(first)
-    world.see(rolloutOf(4, { state: 'done' }))
+    world.observe(rolloutOf(4, { state: 'done' }))
     world.settle()
     expect(since()).toEqual(['2026-12-18T01:00:00Z', first[1]])
     expect(world.status.conditions?.[0]).toMatchObject({ type: 'Ready', status: 'True', reason: 'Done' })
@@ -282,20 +282,20 @@ describe('the Rollout controller, after starting an upgrade,', () => {
     'reacts to `spec.state: %s` by running `rollout %s` only after a concurrent rollout of Kubernetes settings has ended',
     (state, to) => {
       const world = runningRollout()
-      world.see(rolloutOf(3, { kind: 'distribution' }))
+      world.observe(rolloutOf(3, { kind: 'distribution' }))
       world.change({ state })
       expect(world.settle()).toMatchObject({
         status: { phase: 'Pending', message: expect.stringMatching(/^waiting for/), observedGeneration: 1 },
         next: null,
       })
-      world.see(rolloutOf(4))
+      world.observe(rolloutOf(4))
       expect(world.settle().next).toMatchObject({ command: { verb: 'rollout', to } })
     },
   )
 
   it('writes the reason for a halt to the resource’s status, and resumes the rollout when spec.resume is incremented', () => {
     const world = runningRollout()
-    world.see(rolloutOf(4, { state: 'halted', reason: 'rack-2: died' }))
+    world.observe(rolloutOf(4, { state: 'halted', reason: 'rack-2: died' }))
     expect(world.settle().status).toMatchObject({
       phase: 'Halted',
       message: expect.stringContaining('rack-2: died'),
@@ -323,7 +323,7 @@ describe('the Rollout controller, after starting an upgrade,', () => {
 
   it('marks the resource as Superseded and ignores changes to its spec.state if a different rollout starts', () => {
     const world = runningRollout()
-    world.see(rolloutOf(5))
+    world.observe(rolloutOf(5))
     expect(world.settle().status).toMatchObject({ phase: 'Superseded', nodes: [] })
     for (const spec of [
       { state: 'Aborted' },
@@ -364,14 +364,14 @@ describe('the Rollout controller', () => {
     'resumes a rollout in the state "$state" when spec.resume is incremented, but not when other fields change',
     (held) => {
       const world = runningRollout()
-      world.see(rolloutOf(4, held))
+      world.observe(rolloutOf(4, held))
       expect(orderedBy(world, { why: 'a better text' })).toBeNull()
       expect(orderedBy(world, { window: '02:00-05:00' })).toBe('limit')
       world.applied(rolloutOf(4, held))
       expect(orderedBy(world, { resume: 1 })).toBe('resume')
       world.applied(rolloutOf(4))
       world.settle()
-      world.see(rolloutOf(4, held))
+      world.observe(rolloutOf(4, held))
       expect(orderedBy(world, { why: 'the best text' })).toBeNull()
       expect(orderedBy(world, { resume: 0 })).toBeNull()
       expect(orderedBy(world, { resume: 1 })).toBe('resume')
@@ -381,7 +381,7 @@ describe('the Rollout controller', () => {
   it('suggests `muster lock break` in the resource’s status if a requested rollback is waiting for a machine that is down', () => {
     const world = runningRollout()
     const nodes = [node('rack-2', 'changing', 'is down: it is rebooting, or does not come up')]
-    world.see(rolloutOf(4, { ...HALTED, nodes }))
+    world.observe(rolloutOf(4, { ...HALTED, nodes }))
     expect(orderedBy(world, { state: 'RolledBack' })).toBeNull()
     expect(world.settle().status.message).toMatch(/^waiting for rack-2 .*`muster lock break`$/)
   })
@@ -396,7 +396,7 @@ describe('the Rollout controller', () => {
 
   it('does not resume a halted rollout if the user sets spec.state to Paused and back to Running without incrementing spec.resume', () => {
     const world = runningRollout()
-    world.see(rolloutOf(4, HALTED))
+    world.observe(rolloutOf(4, HALTED))
     expect(orderedBy(world, { state: 'Paused' })).toBeNull()
     expect(orderedBy(world, { state: 'Running' })).toBeNull()
     expect(orderedBy(world, { state: 'Paused', resume: 1 })).toBeNull()
@@ -405,7 +405,7 @@ describe('the Rollout controller', () => {
 
   it('restarts an upgrade that was aborted with the CLI only after the user sets spec.state to Aborted and back to Running', () => {
     const world = runningRollout()
-    world.see(rolloutOf(4, { state: 'aborted' }))
+    world.observe(rolloutOf(4, { state: 'aborted' }))
     expect(orderedBy(world, { why: 'a better text' })).toBeNull()
     expect(orderedBy(world, { state: 'Aborted' })).toBeNull()
     expect(orderedBy(world, { state: 'Running' })).toBe('upgrade')

@@ -8,7 +8,7 @@ import {
   orderFor,
   UNCALLED,
 } from '../../../src/features/shutdown/core/calls.ts'
-import { GOING, ORDER, planWith, TIMEOUT_MS } from '../../core/shutdown/fixtures.ts'
+import { ORDER, planWith, SHUTTING_DOWN, TIMEOUT_MS } from '../../core/shutdown/fixtures.ts'
 
 const REPORT = { boot: 'theirs', now: 7_000, stage: null, isServing: false, stays: null }
 
@@ -19,18 +19,18 @@ test('a machine accepts a cluster shutdown request only from a server of its clu
 })
 
 test('the server that announces a cluster shutdown converts the deadline to each member’s clock before sending it', () => {
-  expect(orderFor(UNCALLED, GOING)).toBeNull()
+  expect(orderFor(UNCALLED, SHUTTING_DOWN)).toBeNull()
   const { callee, againMs } = afterCall(UNCALLED, REPORT, 2_000)
   expect([callee.answer, againMs]).toEqual(['awaited', 0])
-  expect(orderFor(callee, GOING)).toEqual({ ...ORDER, boot: 'theirs', until: TIMEOUT_MS + 5_000 })
+  expect(orderFor(callee, SHUTTING_DOWN)).toEqual({ ...ORDER, boot: 'theirs', until: TIMEOUT_MS + 5_000 })
   const notified = afterCall(callee, REPORT, 2_000).callee
   expect(notified).toMatchObject({ answer: 'given', reported: REPORT })
   expect(afterCall(notified, null, 9_000).callee).toEqual({ ...notified, answer: 'none' })
 })
 
 test('a member that refuses a cluster shutdown request or cannot power off gives the reason in its reply', () => {
-  expect(answerToCall(GOING, ORDER, true)).toEqual({ stage: 'announce', stays: null })
+  expect(answerToCall(SHUTTING_DOWN, ORDER, true)).toEqual({ stage: 'announce', stays: null })
   expect(answerToCall(null, null, true)).toEqual({ stage: null, stays: null })
   expect(answerToCall(null, ORDER, false).stays).toBe('it does not know the requesting server')
-  expect(answerToCall(stayingOn(GOING, 'Access denied', 0), ORDER, true).stays).toBe('Access denied')
+  expect(answerToCall(stayingOn(SHUTTING_DOWN, 'Access denied', 0), ORDER, true).stays).toBe('Access denied')
 })

@@ -82,7 +82,7 @@ describe('muster shutdown', () => {
     const [member, here] = [await startMember(), laptop(lab().directory)]
     const key = await here.newKey('key.pem')
     member.daemon.shutdownProgress = [progress('off', 'off')]
-    member.lets({ readers: [key.id] })
+    member.authorize({ readers: [key.id] })
     const added = await here.type([
       'context',
       'add',
@@ -96,7 +96,7 @@ describe('muster shutdown', () => {
     expect(added.code, added.stderr).toBe(0)
     const words = ['--cluster', 'shop', 'shutdown', '--yes']
     expect((await here.type(words)).stderr).toContain('you cannot do this with a read-only key')
-    member.lets({ operators: [key.id] })
+    member.authorize({ operators: [key.id] })
     expect((await here.type(words)).code).toBe(0)
     expect(member.daemon.shutdowns).toHaveLength(1)
   })

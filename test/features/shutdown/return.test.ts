@@ -8,11 +8,11 @@ import {
   shutdownProblems,
 } from '../../../src/features/shutdown/core/return.ts'
 import { formed, statusIn } from '../../core/harness.ts'
-import { GOING } from '../../core/shutdown/fixtures.ts'
+import { SHUTTING_DOWN } from '../../core/shutdown/fixtures.ts'
 
 const world = await formed({ count: 1 })
 const status = statusIn(world, world.actor(0))
-const BACK: ShutdownRecord = { ...GOING, phase: 'returning' }
+const BACK: ShutdownRecord = { ...SHUTTING_DOWN, phase: 'returning' }
 
 /** Returns a status with machine `a`, which the shutdown powered off, and machine `b`, which was already off. */
 const statusWith = (a: Partial<StatusNode> = {}): StatusDocument => ({
@@ -45,8 +45,13 @@ test.each([
 test.each<[string, string, ShutdownRecord | null, StatusDocument | null]>([
   ['is empty if no shutdown has happened', '', null, null],
   ['is empty once the cluster has fully restarted', '', { ...BACK, phase: 'over' }, null],
-  ['names the user who started the shutdown', 'root is shutting the cluster down', GOING, null],
-  ['includes the user’s reason', 'root is shutting the cluster down: UPS', { ...GOING, why: 'UPS' }, null],
+  ['names the user who started the shutdown', 'root is shutting the cluster down', SHUTTING_DOWN, null],
+  [
+    'includes the user’s reason',
+    'root is shutting the cluster down: UPS',
+    { ...SHUTTING_DOWN, why: 'UPS' },
+    null,
+  ],
   [
     'includes the error if the local machine failed to power off',
     'this machine did not power off with the cluster: denied',

@@ -23,7 +23,7 @@ interface Machine {
   fault: string | null
   backUp(): Promise<string>
   /** This machine's calls to the agent wait for this promise. */
-  wayToAgent?: Promise<void>
+  agentReachable?: Promise<void>
 }
 
 let machines: Machine[] = []
@@ -73,7 +73,7 @@ function startDaemon(machine: Machine): void {
         planWith(machines.map(({ index }) => node(index, { role: index < 3 ? 'server' : 'agent' }))),
       async call(id, order) {
         await new Promise(setImmediate)
-        if (id === node(3).id) await machine.wayToAgent
+        if (id === node(3).id) await machine.agentReachable
         const { daemon } = machines.find(({ index }) => node(index).id === id) ?? {}
         if (!daemon || machine.daemon === null) return null
         return daemon.answer(order, idOf(machine.index))
@@ -146,7 +146,7 @@ describe('a cluster shutdown', () => {
   it('does not stop the apps while an agent has yet to acknowledge the shutdown request', async () => {
     cluster('k3s')
     const way = Promise.withResolvers<void>()
-    at(0).wayToAgent = way.promise
+    at(0).agentReachable = way.promise
     void shutDown(at(1))
     await expect.poll(() => at(0).disk?.stage).toBe('apps')
     expect(happened).toEqual([])

@@ -9,7 +9,7 @@ import {
   type ShutdownView,
   stateOfPeer,
 } from '../../../src/features/shutdown/core/stages.ts'
-import { GOING } from '../../core/shutdown/fixtures.ts'
+import { SHUTTING_DOWN } from '../../core/shutdown/fixtures.ts'
 
 const reported = (stage: ShutdownStage | null, more = {}) => ({
   reported: { stage, isServing: true, stays: null, ...more },
@@ -32,7 +32,7 @@ const viewOf = (peers: ShutdownPeer[], changes: Partial<ShutdownView> = {}): Shu
   ...changes,
 })
 const from = (stage: ShutdownStage, seconds: number, ...view: Parameters<typeof viewOf>) =>
-  advance({ ...GOING, stage }, viewOf(...view), 1_000 * seconds)
+  advance({ ...SHUTTING_DOWN, stage }, viewOf(...view), 1_000 * seconds)
 
 test.each<[string, string, Partial<ShutdownPeer>]>([
   ['has not yet acknowledged the shutdown request', 'on', NOT_ACKNOWLEDGED],
@@ -85,7 +85,7 @@ describe('during a cluster shutdown, a server', () => {
     'skips straight to powering off, %i s into the shutdown, if there are no apps to stop and no datastore to back up',
     (seconds) => {
       expect(from('announce', seconds, [], { hasApps: false, hasDatastore: false })).toEqual({
-        ...GOING,
+        ...SHUTTING_DOWN,
         stage: 'off',
       })
     },
@@ -111,7 +111,7 @@ describe('in a cluster shutdown,', () => {
   })
 
   test('the apps keep running until all machines have acknowledged the shutdown request or a tenth of the shutdown timeout has passed', () => {
-    const may = (peer: ShutdownPeer, now: number): boolean => mayStopApps(GOING, viewOf([peer]), now)
+    const may = (peer: ShutdownPeer, now: number): boolean => mayStopApps(SHUTTING_DOWN, viewOf([peer]), now)
     expect([may(agent(), 0), may(agent(NOT_ACKNOWLEDGED), 10_000)]).toEqual([true, true])
     expect([may(server(), 0), may(agent(NOT_ACKNOWLEDGED), 9_999)]).toEqual([false, false])
   })

@@ -103,7 +103,7 @@ describe('the daemon’s local API', () => {
     })
     await client.endGuardedCommand({ process, code: 3 })
     await client.cancelGuardedCommand({ attempt: 7 })
-    expect(daemon.errands).toEqual([
+    expect(daemon.guardedCommandReports).toEqual([
       { attempt: 7, process, reboots: true },
       { process, code: 3 },
       { cancelled: 7 },
@@ -116,7 +116,7 @@ describe('the daemon’s local API', () => {
     ] as const) {
       expect(await send('POST', `/v1/errand/${path}`, JSON.stringify(body))).toMatchObject({ status: 400 })
     }
-    expect(daemon.errands).toHaveLength(3)
+    expect(daemon.guardedCommandReports).toHaveLength(3)
   })
 
   it('answers a backup request with 400 if the backup name is missing or invalid, and with 409 if the network token is malformed', async () => {

@@ -184,26 +184,26 @@ export class FakeDaemon implements DaemonView {
     load: async () => ({ ok: false, message: 'it is damaged', hint: 'copy it again' }),
     get: async () => ({ ok: false, message: 'nobody has it', hint: 'load it' }),
   }
-  readonly manifestsTaken: RequestOf<'takeManifest'>[] = []
-  filesTaken: string[] = []
+  readonly receivedManifests: RequestOf<'takeManifest'>[] = []
+  receivedFiles: string[] = []
   /** The reports received from guarded commands. */
-  errands: GuardedCommandReport[] = []
+  guardedCommandReports: GuardedCommandReport[] = []
   onGuardedCommand: (report: GuardedCommandReport) => void = () => undefined
   guardedCommandAnswers: CommandAnswer[] = []
-  readonly backupsAsked: (string | null)[] = []
+  readonly backupRequests: (string | null)[] = []
   found: BackupListing = { backups: [], silent: [], unreadable: [] }
   takeover: Takeover | null = null
   missing: { name: string; why: string; hint: string }[] = []
   readonly backups: Parameters<typeof backupRoutes>[0] = {
     list: async () => this.found,
     save: async (name) => {
-      this.backupsAsked.push(name)
+      this.backupRequests.push(name)
       const [backup] = this.found.backups
       if (backup === undefined) throw new BackupError('there is no datastore here', 'ask on a server')
       return { ...backup, missing: this.missing }
     },
     open: async (from) => {
-      this.backupsAsked.push(from)
+      this.backupRequests.push(from)
       const backup = this.found.backups.find(({ about }) => about.name === from)
       if (backup === undefined) throw new BackupError(`no backup is called ${from}`, 'see the list')
       return { ...backup, takeover: this.takeover }
@@ -212,7 +212,7 @@ export class FakeDaemon implements DaemonView {
   healthNow: ClusterHealth = { apiVersion: 'muster/v1', machines: [], apps: null, backup: null }
   /** Peer RPC handlers by machine name. `rack-1` is the local machine. Machines without a handler are unreachable. */
   readonly answers = new Map<string, (question: PeerRequest, signal: AbortSignal) => AsyncIterable<unknown>>()
-  readonly questions: { readonly node: string | null; readonly question: PeerRequest }[] = []
+  readonly peerRequests: { readonly node: string | null; readonly question: PeerRequest }[] = []
   readonly #listeners = new Set<(event: LogEvent) => void>()
 
   constructor(status: StatusDocument = readyStatus()) {
@@ -246,7 +246,7 @@ export class FakeDaemon implements DaemonView {
     return this.#listeners.size
   }
 
-  become(status: StatusDocument): void {
+  setStatus(status: StatusDocument): void {
     this.current = status
     this.emit(logEvent('stage.changed', { stage: status.self.stage }))
   }
@@ -322,12 +322,12 @@ export class FakeDaemon implements DaemonView {
   bundleFile: FeatureHandlers['bundleFile'] = (wanted, signal) => this.bundles.get(wanted, signal)
 
   takeFile({ path }: RequestOf<'takeFile'>): Promise<TakenFile> {
-    this.filesTaken.push(path)
+    this.receivedFiles.push(path)
     return Promise.resolve({ ok: true, sha256: 'ef'.repeat(32) })
   }
 
   takeManifest(manifest: RequestOf<'takeManifest'>): Promise<TakenFile> {
-    this.manifestsTaken.push(manifest)
+    this.receivedManifests.push(manifest)
     return Promise.resolve({ ok: true, sha256: 'ef'.repeat(32) })
   }
 
@@ -368,7 +368,7 @@ export class FakeDaemon implements DaemonView {
     signal: AbortSignal,
   ): Promise<AsyncIterable<unknown>> {
     const question = { about, ...request }
-    this.questions.push({ node, question })
+    this.peerRequests.push({ node, question })
     const answer = this.answers.get(node ?? 'rack-1')
     if (answer !== undefined) return Promise.resolve(answer(question, signal))
     return Promise.reject(new PeerCallError('MUSTER_E_SILENT', `${node} does not answer`, 'see its status'))
@@ -420,7 +420,7 @@ export class FakeDaemon implements DaemonView {
   }
 
   #record(report: GuardedCommandReport): void {
-    this.errands.push(report)
+    this.guardedCommandReports.push(report)
     this.onGuardedCommand(report)
   }
 

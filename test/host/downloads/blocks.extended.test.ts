@@ -5,7 +5,7 @@ import { describe, expect, it } from 'vitest'
 import { BlockIndex } from '../../../src/host/downloads/blocks/block-index.ts'
 import { BLOCK_BYTES, idsOf, lackingIn } from '../../../src/host/downloads/blocks/blocks.ts'
 import { ContentStore } from '../../../src/host/downloads/store.ts'
-import { MEBIBYTE, noise, sha256, testNodes } from './nodes.ts'
+import { MEBIBYTE, randomContent, sha256, testNodes } from './nodes.ts'
 
 /** Transfers the bytes as a delta, and returns how many bytes the receiver did not already have. */
 async function exchange(index: BlockIndex, bytes: Uint8Array): Promise<number> {
@@ -20,14 +20,17 @@ async function exchange(index: BlockIndex, bytes: Uint8Array): Promise<number> {
 describe('a delta transfer of part of an OS image', () => {
   it('sends only the blocks that the receiver does not already have in an installed OS image', async () => {
     const nodes = testNodes()
-    const old = Array.from({ length: 6 }, () => noise(BLOCK_BYTES))
+    const old = Array.from({ length: 6 }, () => randomContent(BLOCK_BYTES))
     const slots = [old.slice(0, 4), old.slice(3)].map((blocks) => nodes.file(Buffer.concat(blocks)))
     const index = await BlockIndex.of(await Promise.all(slots))
     const reusable = [...old, Buffer.alloc(BLOCK_BYTES)]
     const choices = fc.array(fc.nat(reusable.length + 1), { minLength: 1, maxLength: 30, size: 'max' })
     await fc.assert(
       fc.asyncProperty(choices, fc.nat(BLOCK_BYTES - 1), async (chosen, tail) => {
-        const bytes = Buffer.concat([...chosen.map((i) => reusable[i] ?? noise(BLOCK_BYTES)), noise(tail)])
+        const bytes = Buffer.concat([
+          ...chosen.map((i) => reusable[i] ?? randomContent(BLOCK_BYTES)),
+          randomContent(tail),
+        ])
         expect(await exchange(index, bytes)).toBe(
           chosen.filter((i) => i >= reusable.length).length * BLOCK_BYTES + tail,
         )
@@ -37,7 +40,7 @@ describe('a delta transfer of part of an OS image', () => {
   })
 
   it('downloads blocks instead of reusing them if the receiver’s installed image has been corrupted, truncated or deleted', async () => {
-    const bytes = noise(4 * BLOCK_BYTES)
+    const bytes = randomContent(4 * BLOCK_BYTES)
     const slot = await testNodes().file(bytes)
     const index = await BlockIndex.of([join(slot, 'missing'), slot])
     await writeFile(slot, Buffer.from(bytes).fill(7, 5_000, 5_100))
@@ -50,20 +53,20 @@ describe('a delta transfer of part of an OS image', () => {
 
   it('rejects a block hash list or block data whose length does not match the expected size', async () => {
     const index = await BlockIndex.of([])
-    const ids = await idsOf(noise(BLOCK_BYTES))
+    const ids = await idsOf(randomContent(BLOCK_BYTES))
     expect(await index.pieceOf(ids, BLOCK_BYTES + 1)).toBeNull()
     for (const length of [0, 1, 2 * BLOCK_BYTES])
-      expect((await index.pieceOf(ids, BLOCK_BYTES))?.fill(noise(length))).toBe(false)
+      expect((await index.pieceOf(ids, BLOCK_BYTES))?.fill(randomContent(length))).toBe(false)
   })
 })
 
 describe('downloading an OS image from a peer', () => {
-  const old = noise(9 * MEBIBYTE)
+  const old = randomContent(9 * MEBIBYTE)
   const image = Buffer.concat([
     old.subarray(MEBIBYTE),
-    noise(MEBIBYTE / 2),
+    randomContent(MEBIBYTE / 2),
     old.subarray(0, MEBIBYTE),
-    noise(9),
+    randomContent(9),
   ])
 
   it.each([0, 10_001])(

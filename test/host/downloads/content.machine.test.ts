@@ -4,7 +4,7 @@ import { promisify } from 'node:util'
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import * as timing from '../../../src/core/base/timing.ts'
 import { PartialFile } from '../../../src/host/downloads/partial-file.ts'
-import { artefactOf, type ContentNode, MEBIBYTE, noise, sha256, testNodes } from './nodes.ts'
+import { artefactOf, type ContentNode, MEBIBYTE, randomContent, sha256, testNodes } from './nodes.ts'
 
 /** A generous timeout. It is not a performance requirement. */
 const SOON = { timeout: 120_000, interval: 20 }
@@ -37,7 +37,7 @@ describe('peer-to-peer file distribution', {
   it('downloads a file from its URL only once if several machines need the file at the same time', async () => {
     disableOriginFallback()
     const nodes = testNodes()
-    const bytes = noise(8 * MEBIBYTE)
+    const bytes = randomContent(8 * MEBIBYTE)
     const origin = await nodes.origin(bytes)
     const all: ContentNode[] = []
     for (let i = 0; i < 5; i++) all.push(await nodes.start())
@@ -64,7 +64,7 @@ describe('peer-to-peer file distribution', {
 
   it('resumes a download from the saved offset after a daemon restart', async () => {
     const nodes = testNodes()
-    const bytes = noise(12 * MEBIBYTE)
+    const bytes = randomContent(12 * MEBIBYTE)
     const origin = await nodes.origin(bytes)
     origin.perSecond = 8 * MEBIBYTE
     const artefact = artefactOf(bytes, origin.url)
@@ -84,7 +84,7 @@ describe('peer-to-peer file distribution', {
 
   it('resumes a download from the last received byte if the connection to the web server breaks', async () => {
     const nodes = testNodes()
-    const bytes = noise(12 * MEBIBYTE)
+    const bytes = randomContent(12 * MEBIBYTE)
     const origin = await nodes.origin(bytes)
     origin.behaviour = (_, response) => {
       origin.behaviour = null
@@ -101,10 +101,10 @@ describe('peer-to-peer file distribution', {
 
   it('obtains the correct file even if a peer sends corrupt data', async () => {
     const nodes = testNodes()
-    const bytes = noise(6 * MEBIBYTE)
+    const bytes = randomContent(6 * MEBIBYTE)
     const origin = await nodes.origin(bytes)
     const artefact = artefactOf(bytes, origin.url)
-    const liar = await nodes.liar(artefact.sha256, noise(bytes.length))
+    const liar = await nodes.startCorruptPeer(artefact.sha256, randomContent(bytes.length))
     const honest = await nodes.start()
     await vi.waitFor(() => expect(honest.peer.network.connected()).toContain(liar), SOON)
     expect(sha256(await readFile(await honest.content.ensure(artefact)))).toBe(artefact.sha256)
@@ -112,7 +112,7 @@ describe('peer-to-peer file distribution', {
   })
 
   it('stays within the configured download and upload rate limits', async () => {
-    const bytes = noise(2 * MEBIBYTE)
+    const bytes = randomContent(2 * MEBIBYTE)
     for (const side of ['upload', 'download'] as const) {
       const nodes = testNodes()
       const limit = { bytesPerSecond: MEBIBYTE }
@@ -129,7 +129,7 @@ describe('peer-to-peer file distribution', {
   it('serves files only to cluster members', async () => {
     disableOriginFallback()
     const nodes = testNodes()
-    const bytes = noise(3 * MEBIBYTE)
+    const bytes = randomContent(3 * MEBIBYTE)
     const origin = await nodes.origin(bytes)
     const owner = await nodes.start()
     const adopted = await owner.content.adoptLocal(await nodes.file(bytes))
@@ -148,9 +148,9 @@ describe('peer-to-peer file distribution', {
 
   it('reports content.checksum and stores no file if the URL serves data with the wrong checksum', async () => {
     const nodes = testNodes()
-    const origin = await nodes.origin(noise(MEBIBYTE))
+    const origin = await nodes.origin(randomContent(MEBIBYTE))
     const { content, directory } = await nodes.start()
-    const artefact = artefactOf(noise(MEBIBYTE), origin.url)
+    const artefact = artefactOf(randomContent(MEBIBYTE), origin.url)
     const controller = new AbortController()
     const pending = content.ensure(artefact, { signal: controller.signal }).catch(String)
     await vi.waitFor(() => expect(content.problems()[0]?.code).toBe('content.checksum'), SOON)
@@ -162,12 +162,12 @@ describe('peer-to-peer file distribution', {
   it('lets only one machine download from a URL, even if the URL serves data with the wrong checksum', async () => {
     disableOriginFallback()
     const nodes = testNodes()
-    const wrong = noise(6 * MEBIBYTE)
+    const wrong = randomContent(6 * MEBIBYTE)
     const origin = await nodes.origin(wrong)
     const all: ContentNode[] = []
     for (let i = 0; i < 4; i++) all.push(await nodes.start())
     await allConnected(all)
-    const artefact = artefactOf(noise(MEBIBYTE), origin.url)
+    const artefact = artefactOf(randomContent(MEBIBYTE), origin.url)
     const controller = new AbortController()
     const { signal } = controller
     const ensure = ({ content }: ContentNode): Promise<string> =>
@@ -199,14 +199,14 @@ describe('peer-to-peer file distribution', {
 
   it('downloads a file again if the stored copy is corrupt', async () => {
     const nodes = testNodes()
-    const bytes = noise(MEBIBYTE)
+    const bytes = randomContent(MEBIBYTE)
     const origin = await nodes.origin(bytes)
     const artefact = artefactOf(bytes, origin.url)
     const directory = await nodes.directory()
     const first = await nodes.start({ directory })
     const path = await first.content.ensure(artefact)
     await first.end()
-    await writeFile(path, noise(MEBIBYTE))
+    await writeFile(path, randomContent(MEBIBYTE))
     const { content } = await nodes.start({ directory })
     expect(await content.find(artefact.sha256)).toBeNull()
     expect(sha256(await readFile(await content.ensure(artefact)))).toBe(artefact.sha256)
@@ -231,7 +231,7 @@ describe('peer-to-peer file distribution', {
 
   it('fetches a file that has no URL from a peer that offers a local copy', async () => {
     const nodes = testNodes()
-    const bytes = noise(3 * MEBIBYTE)
+    const bytes = randomContent(3 * MEBIBYTE)
     const artefact = artefactOf(bytes, null)
     const [has, wants] = [await nodes.start(), await nodes.start()]
     const path = await nodes.file(bytes)

@@ -53,7 +53,7 @@ export interface Nodes {
   start(options?: Partial<ContentOptions>): Promise<ContentNode>
   origin(content: Uint8Array): Promise<TestOrigin>
   /** Starts a peer that serves these bytes as the artefact. All nodes that start later dial it. */
-  liar(artefact: string, bytes: Uint8Array): Promise<NodeId>
+  startCorruptPeer(artefact: string, bytes: Uint8Array): Promise<NodeId>
   /** Creates a directory that is removed after the test. */
   directory(): Promise<string>
   file(bytes: Uint8Array): Promise<string>
@@ -138,7 +138,7 @@ export function makeNodes(): Nodes {
       cleanups.unshift(origin.kill)
       return origin
     },
-    async liar(artefact, bytes) {
+    async startCorruptPeer(artefact, bytes) {
       const peer = await peers.start()
       const path = join(await directory(), 'file')
       await writeFile(path, bytes)
@@ -211,7 +211,7 @@ async function streamBody(origin: TestOrigin, response: ServerResponse, body: Ui
   response.end()
 }
 
-export const noise = (length: number): Uint8Array => new Uint8Array(randomBytes(length))
+export const randomContent = (length: number): Uint8Array => new Uint8Array(randomBytes(length))
 
 /** Creates a set of nodes that is stopped when the current test finishes. */
 export function testNodes(): Nodes {

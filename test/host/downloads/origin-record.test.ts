@@ -3,10 +3,10 @@ import { nodeId } from '../../../src/core/base/ids.ts'
 import { checksumMismatch } from '../../../src/host/downloads/errors.ts'
 import { OriginError, originContentError } from '../../../src/host/downloads/origin.ts'
 import { OriginRecord, type WrongFileReport } from '../../../src/host/downloads/origin-record.ts'
-import { artefactOf, noise, sha256 } from './nodes.ts'
+import { artefactOf, randomContent, sha256 } from './nodes.ts'
 
-const ARTEFACT = artefactOf(noise(16), 'http://files.example/k3s')
-const WRONG = sha256(noise(16))
+const ARTEFACT = artefactOf(randomContent(16), 'http://files.example/k3s')
+const WRONG = sha256(randomContent(16))
 const ADA: WrongFileReport = { id: nodeId('ada'), found: WRONG }
 const BEA: WrongFileReport = { id: nodeId('bea'), found: WRONG }
 const MINUTE_MS = 60_000
@@ -29,7 +29,7 @@ describe('when a peer reports that a download URL serves a corrupt file, the loc
   it('ignores further reports from that peer while the first report is unconfirmed', () => {
     const { record, reports } = setUp(ADA)
     record.hear(0)
-    reports.splice(0, 1, { ...ADA, found: sha256(noise(16)) })
+    reports.splice(0, 1, { ...ADA, found: sha256(randomContent(16)) })
     expect([record.isReported, record.hear(0)]).toEqual([false, null])
     expect(record.hasFailed(MINUTE_MS)).toBe(false)
   })

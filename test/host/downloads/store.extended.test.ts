@@ -3,11 +3,11 @@ import { join } from 'node:path'
 import { describe, expect, it } from 'vitest'
 import { ContentStore } from '../../../src/host/downloads/store.ts'
 import { useEmptyDirectory } from '../../directories.ts'
-import { MEBIBYTE, noise, sha256 } from './nodes.ts'
+import { MEBIBYTE, randomContent, sha256 } from './nodes.ts'
 
 const root = useEmptyDirectory()
 
-const BYTES = noise(20 * MEBIBYTE)
+const BYTES = randomContent(20 * MEBIBYTE)
 const SUM = sha256(BYTES)
 
 /** Appends the missing bytes up to `end`, and returns the offset at which the download resumed. */
@@ -48,7 +48,7 @@ describe('a partial download', () => {
   it('is discarded if its checksum is wrong', async () => {
     const store = await ContentStore.open(root)
     const part = await store.partial(SUM)
-    await part.append(noise(100))
+    await part.append(randomContent(100))
     expect(part.sum()).not.toBe(SUM)
     await part.discard()
     expect(await store.names()).toEqual({ whole: [], partial: [] })

@@ -1,12 +1,12 @@
 import { expect, test } from 'vitest'
 import { trackFailedImages } from '../../../src/host/os/failed-images.ts'
 import { leaderOf, planIn, statusIn } from '../../core/harness.ts'
-import { OLD, slotted, upgrade } from '../../core/os-harness.ts'
+import { OLD, slotCluster, upgrade } from '../../core/os-harness.ts'
 import { testDirectory } from '../../directories.ts'
 
 test('after a failed OS upgrade, a rollout of the previous image clears the os.fell-back warning, but muster still remembers which image failed', async () => {
   const directory = testDirectory()
-  const stage = await slotted({ count: 3 })
+  const stage = await slotCluster({ count: 3 })
   const cluster = { plan: () => planIn(leaderOf(stage)).plan, status: () => statusIn(stage, leaderOf(stage)) }
   const failedAfterStart = (): string[] => {
     const tracker = trackFailedImages(directory, cluster, () => expect.unreachable())
@@ -18,12 +18,12 @@ test('after a failed OS upgrade, a rollout of the previous image clears the os.f
 
   stage.bad.set('panic-1', 'the kernel panics')
   upgrade(stage, leaderOf(stage), 'panic-1')
-  stage.workUntil(() => cluster.plan().os?.state === 'halted')
+  stage.reconcileUntil(() => cluster.plan().os?.state === 'halted')
   expect(failedAfterStart()).toEqual(['panic-1'])
   expect(problems()).toContain('os.fell-back')
 
   upgrade(stage, leaderOf(stage), OLD)
-  stage.workUntil(() => cluster.plan().os?.moved.length === 3)
+  stage.reconcileUntil(() => cluster.plan().os?.moved.length === 3)
   expect(failedAfterStart()).toEqual(['panic-1'])
   expect(problems()).not.toContain('os.fell-back')
 })

@@ -10,25 +10,29 @@ import { K3osFake, KairosAgentFake, RaucFake, RosFake, SnapFake, TalosFake } fro
 import { KairosUkiFake } from './engines/kairos-uki.ts'
 import { slotContract, type TestMachine } from './slot-engine.ts'
 
-const fakes: readonly (readonly [string, () => TestMachine, Parameters<typeof slotContract>[0]['death']])[] =
-  [
-    ['RAUC with activate-installed=false', () => new RaucFake(false), 'died'],
-    ['RAUC with its default configuration', () => new RaucFake(true), 'died'],
-    ['ostree', () => new OstreeFake(), null],
-    ['rpm-ostree with greenboot', () => new RpmOstreeFake(), 'died'],
-    ['Atomic Host', () => new RpmOstreeFake(['atomic', 'host']), 'died'],
-    ['bootc with greenboot', () => new BootcFake(), 'died'],
-    ['bootc over composefs', () => new BootcFake('composefs'), 'died'],
-    ['Ubuntu Core 16 and 18', () => new SnapFake(false), 'died'],
-    ['Ubuntu Core 20 and later', () => new SnapFake(true), 'died'],
-    ['kairos-agent with GRUB', () => new KairosAgentFake(), 'died'],
-    ['kairos-agent with unified kernel images', () => new KairosUkiFake(), 'died'],
-    ['Talos', () => new TalosFake(), 'unknown'],
-    ['Talos before 1.13', () => new TalosFake('v1.12.4'), 'unknown'],
-    ['RancherOS', () => new RosFake(), null],
-    ['k3OS', () => new K3osFake(), null],
-  ]
-for (const [name, machine, death] of fakes) slotContract({ name, death, machine: async () => machine() })
+const fakes: readonly (readonly [
+  string,
+  () => TestMachine,
+  Parameters<typeof slotContract>[0]['bootFailureReason'],
+])[] = [
+  ['RAUC with activate-installed=false', () => new RaucFake(false), 'died'],
+  ['RAUC with its default configuration', () => new RaucFake(true), 'died'],
+  ['ostree', () => new OstreeFake(), null],
+  ['rpm-ostree with greenboot', () => new RpmOstreeFake(), 'died'],
+  ['Atomic Host', () => new RpmOstreeFake(['atomic', 'host']), 'died'],
+  ['bootc with greenboot', () => new BootcFake(), 'died'],
+  ['bootc over composefs', () => new BootcFake('composefs'), 'died'],
+  ['Ubuntu Core 16 and 18', () => new SnapFake(false), 'died'],
+  ['Ubuntu Core 20 and later', () => new SnapFake(true), 'died'],
+  ['kairos-agent with GRUB', () => new KairosAgentFake(), 'died'],
+  ['kairos-agent with unified kernel images', () => new KairosUkiFake(), 'died'],
+  ['Talos', () => new TalosFake(), 'unknown'],
+  ['Talos before 1.13', () => new TalosFake('v1.12.4'), 'unknown'],
+  ['RancherOS', () => new RosFake(), null],
+  ['k3OS', () => new K3osFake(), null],
+]
+for (const [name, machine, bootFailureReason] of fakes)
+  slotContract({ name, bootFailureReason, machine: async () => machine() })
 
 it('staging a k3OS image fails if the upgrade command exits with code 0 but leaves the old version set to boot next', async () => {
   const machine = new K3osFake()

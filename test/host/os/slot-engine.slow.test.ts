@@ -22,7 +22,7 @@ const images = {
 
 slotContract({
   name: 'the Kairos disk layout',
-  death: 'died',
+  bootFailureReason: 'died',
   machine: async (): Promise<TestMachine> => {
     const machine = await KairosTestMachine.installed('muster', v1, factory)
     return {
@@ -73,4 +73,8 @@ class ExecMachine implements TestMachine {
   }
 }
 
-slotContract({ name: 'a custom update program', death: 'died', machine: async () => new ExecMachine() })
+slotContract({
+  name: 'a custom update program',
+  bootFailureReason: 'died',
+  machine: async () => new ExecMachine(),
+})

@@ -32,10 +32,10 @@ export interface EngineUnderTest {
   readonly name: string
   machine(): Promise<TestMachine>
   /** The reason reported for an image that fails to boot, or null if the system has no automatic fallback. */
-  readonly death: Fallback['reason'] | null
+  readonly bootFailureReason: Fallback['reason'] | null
 }
 
-export function slotContract({ name, machine: make, death }: EngineUnderTest): void {
+export function slotContract({ name, machine: make, bootFailureReason }: EngineUnderTest): void {
   describe(`the OS upgrade backend for ${name}`, () => {
     let machine: TestMachine
     beforeEach(async () => {
@@ -165,12 +165,12 @@ export function slotContract({ name, machine: make, death }: EngineUnderTest): v
       expect((await status()).fallback).toBeNull()
     })
 
-    if (death !== null) {
+    if (bootFailureReason !== null) {
       it('reports a fallback if a new image fails to boot, and can then upgrade to another image', async () => {
         expect(await upgrade('dies', 1)).toBe('v1')
         const { digest } = machine.target('dies')
         const after = await status()
-        expect(after.fallback).toMatchObject({ from: digest, attempt: 1, reason: death })
+        expect(after.fallback).toMatchObject({ from: digest, attempt: 1, reason: bootFailureReason })
         expect(after.trial).toBeNull()
         await expect((await machine.engine()).confirm(1)).rejects.toMatchObject({
           code: 'MUSTER_E_SLOT_NOT_BOOTED',

@@ -23,7 +23,7 @@ import { loadOrCreateIdentity } from '../../../src/host/state/identity/identity.
 import { openStateStore } from '../../../src/host/state/store.ts'
 import { StoreError } from '../../../src/host/state/store-errors.ts'
 import { FIRST_START, leaderOf, NODE_SETTINGS } from '../../core/harness.ts'
-import { slotted, upgrading } from '../../core/os-harness.ts'
+import { slotCluster, upgrading } from '../../core/os-harness.ts'
 import { atLeast, defined } from '../../defined.ts'
 import { eventually } from '../../eventually.ts'
 
@@ -234,7 +234,7 @@ describe('the daemon’s consensus event loop', () => {
 
   it('starts an OS rollback if a trial boot does not become healthy in time, even while the state cannot be saved to disk', async () => {
     const world = await upgrading({ count: 3 })
-    world.workUntil(() => world.boots.length === 1)
+    world.reconcileUntil(() => world.boots.length === 1)
     const [server] = atLeast(1, world.boots)
     const facts = defined(world.slots.get(server)?.facts)
     machine.disk = () => Promise.reject(new Error('no space left'))
@@ -265,7 +265,7 @@ describe('the daemon’s consensus event loop', () => {
   })
 
   it('timestamps a new plan with the current system time', async () => {
-    const world = await slotted({ count: 1 })
+    const world = await slotCluster({ count: 1 })
     const { keys, id, disk: durable, settings } = leaderOf(world)
     driver = startCoreDriver(keys.crypto, machine, { ...nodeStart(), id, settings, durable })
     const isDatedNow = ({ at }: { at: string | null }) => Date.parse(at ?? '') > Date.now() - 60_000

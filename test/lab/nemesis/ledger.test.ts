@@ -15,7 +15,7 @@ function written(): Ledger {
 }
 
 const judge = (content: Readonly<Record<string, string>>): string[] =>
-  written().judge(new Map(Object.entries(content)))
+  written().verify(new Map(Object.entries(content)))
 
 describe('the chaos test’s final check of the datastore', () => {
   it.for(['2', '3'])(
@@ -50,7 +50,7 @@ describe('the chaos test’s final check of the datastore', () => {
     const ledger = new Ledger()
     ledger.next('a')
     ledger.failed('a')
-    expect(ledger.judge(new Map())).toEqual([])
+    expect(ledger.verify(new Map())).toEqual([])
     expect(ledger.counts).toEqual({ acknowledged: 0, failed: 1, reads: 0 })
   })
 })

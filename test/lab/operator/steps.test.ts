@@ -1,7 +1,7 @@
 /** Tests the generated steps. test/e2e/random-operator.slow.test.ts runs them against real daemons. */
 import { describe, expect, it } from 'vitest'
 import { allSubcommands, NOT_DRAWN } from '../../../lab/operator/commands.ts'
-import { clusterKeys, NOT_IN_FILES, rightValue } from '../../../lab/operator/keys.ts'
+import { clusterKeys, NOT_IN_FILES, validValue } from '../../../lab/operator/keys.ts'
 import { drawSteps, type Step, stepText } from '../../../lab/operator/steps.ts'
 import { randomFrom } from '../../../sim/engine/random.ts'
 import { musterKeys } from '../../../src/config/merging/schema.ts'
@@ -16,7 +16,7 @@ describe('the CLI fuzzer', () => {
     const random = randomFrom(1, 'values')
     // Use several seeds, because each generated list or section has only some of its fields.
     for (const key of [...musterKeys(), ...clusterKeys()])
-      for (let i = 0; i < 20; i++) expect(rightValue(key, random), key).toBeDefined()
+      for (let i = 0; i < 20; i++) expect(validValue(key, random), key).toBeDefined()
   })
 
   it('generates a call of every muster subcommand, except for explicitly excluded subcommands', async () => {

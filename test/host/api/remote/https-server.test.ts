@@ -74,7 +74,7 @@ describe('the remote API’s TLS identity', () => {
 describe('the remote API server', () => {
   it('responds even if the client’s TLS handshake takes several seconds', async ({ onTestFinished }) => {
     const [member, me] = [await startMember(), await newKey()]
-    member.lets({ operators: [me.id] })
+    member.authorize({ operators: [me.id] })
     // Advance the client's timers by exactly six seconds after it sends its first bytes.
     vi.useFakeTimers({ toFake: ['setTimeout', 'clearTimeout'] })
     const slowProxy = createServer((near) =>
@@ -129,7 +129,7 @@ describe('the remote API server', () => {
   it('returns HTTP 403 for a command that no operator has signed', async () => {
     const member = await startMember()
     const operator = await newKey()
-    member.lets({ operators: [operator.id] })
+    member.authorize({ operators: [operator.id] })
     const command = { node: 'rack-3', who: 'x', why: null, operator: null, once: null }
     const answer = await post(await secured(member, operator.credentials), '/v1/commands/revoke', command)
     expect(answer).toMatchObject({ status: 403, body: { error: { code: 'MUSTER_E_API_UNSIGNED' } } })
@@ -152,17 +152,17 @@ describe('the remote API server', () => {
   it('disconnects a client that sends no request or an incomplete request', async () => {
     const member = await startMember(undefined, undefined, { firstRequestMs: 500 })
     const operator = await newKey()
-    member.lets({ operators: [operator.id] })
+    member.authorize({ operators: [operator.id] })
     expect(await readAll(await secured(member, operator.credentials))).toBe('')
     const halting = await secured(member, operator.credentials)
     halting.write('POST /v1/backups HTTP/1.1\r\nhost: x\r\ncontent-length: 9\r\n\r\n{')
     expect(await readAll(halting)).toBe('')
-    expect(member.daemon.backupsAsked).toEqual([])
+    expect(member.daemon.backupRequests).toEqual([])
   })
 
   it('accepts a client with an operator key even if other IP addresses have filled the limit on unauthenticated connections', async () => {
     const [member, me] = [await startMember(), await newKey()]
-    member.lets({ operators: [me.id] })
+    member.authorize({ operators: [me.id] })
     for (let i = 0; i < 256; i++) {
       const idle = connectPlainly({
         host: '127.0.0.1',
@@ -190,7 +190,7 @@ describe('the remote API server', () => {
   it('keeps 80 connections from one IP address open if they are authenticated with an operator key', async () => {
     const member = await startMember()
     const operator = await newKey()
-    member.lets({ operators: [operator.id] })
+    member.authorize({ operators: [operator.id] })
     const opened: TLSSocket[] = []
     for (let count = 0; count < 80; count += 1) opened.push(await secured(member, operator.credentials))
     const answer = await post(await secured(member, operator.credentials), '/v1/commands/reset', {})

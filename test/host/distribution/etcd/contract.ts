@@ -6,7 +6,7 @@ import { existsSync, readdirSync, readFileSync, statSync, writeFileSync } from '
 import { join } from 'node:path'
 import { afterAll, describe, expect, it, vi } from 'vitest'
 import { blankLog } from '../../../../lab/machines/etcd-log.ts'
-import { processesNaming } from '../../../../lab/machines/registry.ts'
+import { processesMatching } from '../../../../lab/machines/registry.ts'
 import { until } from '../../../../lab/machines/until.ts'
 import { digest } from '../../../../src/core/base/ids.ts'
 import { connectEtcd } from '../../../../src/host/distribution/etcd/client.ts'
@@ -166,9 +166,9 @@ export function formationContract(): void {
 
   it('finish joining the etcd cluster as voters even if the muster daemon is killed during the join', async () => {
     const order = d.order('join', known([a, b, c]))
-    await d.runUntilKilled(order, null, lab.killer('nothing runs'))
+    await d.runUntilKilled(order, null, lab.writeKillerScript('nothing runs'))
     await until('nothing runs', () => d.etcdPid === null)
-    await d.runUntilKilled(order, null, lab.killer('etcd runs'))
+    await d.runUntilKilled(order, null, lab.writeKillerScript('etcd runs'))
     d.start().apply('join', order)
     await d.untilHealthy()
     expect(d.events).toContain('datastore.adopted')
@@ -259,7 +259,7 @@ export function formationContract(): void {
     const logs = [a, b, c].map(({ directory }) => readFileSync(join(directory, 'etcd.log'), 'utf8'))
     const reported = JSON.stringify([a, b, c, d].map(({ reports }) => reports))
     const seen = ['cmdline', 'environ'].flatMap((file) =>
-      processesNaming(lab.root).map((pid) => readFileSync(`/proc/${pid}/${file}`, 'utf8')),
+      processesMatching(lab.root).map((pid) => readFileSync(`/proc/${pid}/${file}`, 'utf8')),
     )
     const visible = [...logs, reported, ...seen].join('\n')
     for (const expected of ['--data-dir=', 'datastore.started', 'PATH=']) expect(visible).toContain(expected)
@@ -358,7 +358,7 @@ export function machineContract(
       'completes the initialisation after a restart (state after the kill: %s)',
       async (then) => {
         const { lab, node } = machine()
-        await node.runUntilKilled(node.order('initialise'), null, lab.killer(then))
+        await node.runUntilKilled(node.order('initialise'), null, lab.writeKillerScript(then))
         await until(then, () => (node.etcdPid === null) === (then === 'nothing runs'))
         node.start()
         expect(node.facts.dataEpoch).toBe(1)
@@ -487,7 +487,7 @@ export function machineContract(
       node.start().apply('initialise')
       expect(await node.untilProblem('datastore.no-space')).toContain('no space left')
       expect(node.facts.healthy).toBe(false)
-      make.room()
+      make.freeSpace()
       await node.untilHealthy()
     })
   })

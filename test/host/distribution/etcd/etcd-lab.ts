@@ -10,7 +10,7 @@ import { createServer } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { execa } from 'execa'
-import { processesNaming } from '../../../../lab/machines/registry.ts'
+import { processesMatching } from '../../../../lab/machines/registry.ts'
 import { until } from '../../../../lab/machines/until.ts'
 import { digest, nodeId } from '../../../../src/core/base/ids.ts'
 import type {
@@ -132,7 +132,7 @@ export class EtcdLabMember {
 
   /**
    * Runs the distribution in a separate process.
-   * @param until the event after which it gets SIGKILL, or null if the script from `killer` kills it
+   * @param until the event after which it gets SIGKILL, or null if the script from `writeKillerScript` kills it
    */
   async runUntilKilled(order: EtcdOrder, until: string | null, etcdBinary = ETCD): Promise<void> {
     const job = {
@@ -165,7 +165,7 @@ export class EtcdLabMember {
 
   /** The PID of etcd, or null if it is not running. */
   get etcdPid(): number | null {
-    return processesNaming(`--data-dir=${this.directory}/data/etcd`)[0] ?? null
+    return processesMatching(`--data-dir=${this.directory}/data/etcd`)[0] ?? null
   }
 
   /** Kills etcd and waits until it has exited. */
@@ -239,7 +239,7 @@ export class EtcdLab {
   }
 
   /** Writes an `etcd` wrapper script that kills the daemon that starts it, and returns the script's path. */
-  killer(then: 'etcd runs' | 'nothing runs'): string {
+  writeKillerScript(then: 'etcd runs' | 'nothing runs'): string {
     const last = then === 'etcd runs' ? `exec ${ETCD} "$@"` : 'exit 1'
     const script = `[ "$1" = --version ] && exec ${ETCD} --version\nkill -9 $PPID\n${last}`
     return this.program(`killer-${then === 'etcd runs' ? 'starts' : 'only'}`, script)
@@ -261,27 +261,27 @@ export class EtcdLab {
     if (response.statusCode !== 200) throw new Error(`etcd refuses the alarm: ${response.statusCode}`)
   }
 
-  /** Fills the member's disk until `room` is called. */
-  fill(member: EtcdLabMember): { room(): void } {
+  /** Fills the member's disk until `freeSpace` is called. */
+  fill(member: EtcdLabMember): { freeSpace(): void } {
     const mount = (...args: string[]): void => {
       execFileSync('mount', ['-t', 'tmpfs', ...args, 'none', member.directory])
     }
     mount('-o', 'size=1m')
     this.#mounts.push(member.directory)
-    return { room: () => mount('-o', 'remount,size=300m') }
+    return { freeSpace: () => mount('-o', 'remount,size=300m') }
   }
 
   async close(): Promise<void> {
     this.#api?.close()
     await Promise.all(this.#members.map((member) => member.leave()))
-    for (const pid of processesNaming(this.root)) {
+    for (const pid of processesMatching(this.root)) {
       try {
         process.kill(pid, 'SIGKILL')
       } catch {
         // The process has already exited.
       }
     }
-    await until('nothing runs any more', () => processesNaming(this.root).length === 0, { everyMs: 25 })
+    await until('nothing runs any more', () => processesMatching(this.root).length === 0, { everyMs: 25 })
     for (const directory of this.#mounts) execFileSync('umount', ['-l', directory])
     rmSync(this.root, { recursive: true, force: true })
   }

@@ -7,7 +7,7 @@ import { randomBytes } from 'node:crypto'
 import { chmodSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { createInterface } from 'node:readline'
 import { promisify } from 'node:util'
-import { processesNaming } from '../../../../lab/machines/registry.ts'
+import { processesMatching } from '../../../../lab/machines/registry.ts'
 import { type NodeId, nodeId } from '../../../../src/core/base/ids.ts'
 import type { MeshFacts, MeshOrder, MeshPeer } from '../../../../src/core/plan/orders.ts'
 import { readTextOrNull } from '../../../../src/host/base/files/read.ts'
@@ -122,7 +122,7 @@ function makeHost(
     await agent?.exited
   }
   const userspace = () =>
-    processesNaming(`\0${interfaceName}\0`).find((pid) =>
+    processesMatching(`\0${interfaceName}\0`).find((pid) =>
       readTextOrNull(`/proc/${pid}/cmdline`)?.split('\0')[0]?.endsWith('wireguard-go'),
     ) ?? null
   return {

@@ -4,16 +4,16 @@ import { initiationAt } from './initiation.ts'
 import {
   answerTo,
   BEFORE_KEYS_EXPIRE,
+  countWgSets,
   direct,
-  endUserspace,
   fakePeer,
   it,
+  killUserspace,
   meshOf,
   pathsOf,
   problem,
   RESPONSE,
   reaches,
-  setsOf,
   start,
   WAIT,
   WITHOUT_NET_ADMIN,
@@ -100,7 +100,7 @@ describe.concurrent('in the WireGuard mesh,', () => {
       const [a, b] = await meshOf(lab, 2)
       await reaches(b, a.mesh)
       await a.kill()
-      endUserspace(a, 'SIGKILL')
+      killUserspace(a, 'SIGKILL')
       // The last handshake that `b` received from `a` has tomorrow's timestamp.
       const keys = wireguardKeys(Buffer.from(a.privateKeyText, 'base64'))
       const initiation = initiationAt(Date.now() + 86_400_000, keys, b.peer().wireguardKey)
@@ -117,7 +117,7 @@ describe.concurrent('in the WireGuard mesh,', () => {
     it('restores mesh connectivity if wireguard-go was killed too', async ({ lab }) => {
       const [a, b] = await meshOf(lab, 2)
       await a.kill()
-      endUserspace(a, 'SIGKILL')
+      killUserspace(a, 'SIGKILL')
       start(a, [b.peer()])
       await direct(a)
       await reaches(a, b.mesh)
@@ -128,7 +128,7 @@ describe.concurrent('in the WireGuard mesh,', () => {
       const [a, b] = await meshOf(lab, 2)
       const process = a.userspace()
       await a.kill()
-      endUserspace(a, 'SIGSTOP')
+      killUserspace(a, 'SIGSTOP')
       start(a, [b.peer()])
       await reaches(a, b.mesh)
       expect(a.userspace()).not.toBe(process)
@@ -149,7 +149,7 @@ describe.concurrent('in the WireGuard mesh,', () => {
   describe('a machine’s WireGuard interface', () => {
     it('is recreated if the wireguard-go process dies', async ({ lab }) => {
       const [a, b] = await meshOf(lab, 2)
-      endUserspace(a, 'SIGKILL')
+      killUserspace(a, 'SIGKILL')
       await vi.waitFor(() => expect(a.events()).toContain('mesh.interface.lost'), WAIT)
       await reaches(a, b.mesh)
     })
@@ -220,10 +220,10 @@ describe.concurrent('in the WireGuard mesh,', () => {
       const tools = toolsOf(['ip', 'wg', 'wireguard-go'])
       start(a, [], { path: tools.path })
       await vi.waitFor(() => expect(a.facts().up).toBe(true), WAIT)
-      const before = setsOf(tools)
+      const before = countWgSets(tools)
       a.apply(Array.from({ length: 10 }, (_, index) => fakePeer(index + 20)))
       await vi.waitFor(() => expect(a.facts().peers).toHaveLength(10), WAIT)
-      expect(setsOf(tools) - before).toBe(1)
+      expect(countWgSets(tools) - before).toBe(1)
     })
   })
 })

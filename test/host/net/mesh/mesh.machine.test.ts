@@ -3,17 +3,17 @@ import { describe, expect, vi } from 'vitest'
 import { nodeId } from '../../../../src/core/base/ids.ts'
 import { readTextOrNull } from '../../../../src/host/base/files/read.ts'
 import {
+  countWgSets,
   direct,
   fakePeer,
   it,
   meshOf,
-  NOBODY,
   pathsOf,
   problem,
   reaches,
-  setsOf,
   start,
   takePort,
+  UNUSED_ENDPOINT,
   WAIT,
 } from './meshes.ts'
 
@@ -51,7 +51,7 @@ describe.concurrent('in the WireGuard mesh,', () => {
       lab,
     }) => {
       const [a, b] = [lab.host(1), lab.host(2)]
-      start(a, [b.peer([NOBODY, `${b.lan}:51871`])])
+      start(a, [b.peer([UNUSED_ENDPOINT, `${b.lan}:51871`])])
       // `b` has no endpoint for `a`, so `a` must initiate the handshake.
       start(b, [a.peer([])])
       await direct(a)
@@ -155,11 +155,11 @@ describe.concurrent('in the WireGuard mesh,', () => {
       start(a, [b.peer()], { path: tools.path })
       start(b, [a.peer()])
       await direct(a)
-      const before = setsOf(tools)
+      const before = countWgSets(tools)
       a.apply([{ ...b.peer(), name: 'renamed' }])
       a.apply([b.peer()], { network: 'renamed' })
       await reaches(a, b.mesh)
-      expect(setsOf(tools)).toBe(before)
+      expect(countWgSets(tools)).toBe(before)
     })
 
     it('never get the private key in arguments or environment, and the key is never logged', async ({

@@ -14,7 +14,7 @@ export const BEFORE_KEYS_EXPIRE = { timeout: 90_000, interval: 50 }
 /** The message type of WireGuard's handshake response. */
 export const RESPONSE = 2
 /** An endpoint that is unused on the LAN. */
-export const NOBODY = '192.168.77.250:51871'
+export const UNUSED_ENDPOINT = '192.168.77.250:51871'
 export const WITHOUT_NET_ADMIN = ['setpriv', '--bounding-set=-net_admin', '--inh-caps=-net_admin']
 export const WITHOUT_TUN = ['unshare', '--mount', 'sh', '-c', 'mount -t tmpfs none /dev/net; exec "$@"', 'sh']
 
@@ -88,14 +88,14 @@ export const fakePeer = (number: number): MeshPeer => ({
   name: `fake${number}`,
   address: `10.86.1.${number}`,
   wireguardKey: new Uint8Array(randomBytes(32)),
-  endpoints: [NOBODY],
+  endpoints: [UNUSED_ENDPOINT],
   session: null,
 })
 
-export const setsOf = (tools: Tools): number =>
+export const countWgSets = (tools: Tools): number =>
   tools.runs().filter((line) => line.startsWith('wg set')).length
 
-export function endUserspace(host: MeshHost, signal: NodeJS.Signals): void {
+export function killUserspace(host: MeshHost, signal: NodeJS.Signals): void {
   const pid = host.userspace()
   if (pid !== null) process.kill(pid, signal)
 }

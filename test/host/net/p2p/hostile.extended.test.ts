@@ -11,18 +11,18 @@ const MEBIBYTE = 1024 * 1024
 interface Fixture {
   readonly peers: TestPeers
   readonly victim: TestPeer
-  readonly friend: TestPeer
+  readonly honestPeer: TestPeer
 }
 
-const scene = it.extend<{ scene: Fixture }>({
+const scene = it.extend<{ fixture: Fixture }>({
   // biome-ignore lint/correctness/noEmptyPattern: vitest requires a destructuring pattern here
-  scene: async ({}, use) => {
+  fixture: async ({}, use) => {
     const peers = makePeers()
     try {
       const victim = await peers.start()
-      const friend = await peers.start({ peers: [victim.address] })
-      await vi.waitFor(() => expect(victim.network.connected()).toEqual([friend.id]), SOON)
-      await use({ peers, victim, friend })
+      const honestPeer = await peers.start({ peers: [victim.address] })
+      await vi.waitFor(() => expect(victim.network.connected()).toEqual([honestPeer.id]), SOON)
+      await use({ peers, victim, honestPeer })
     } finally {
       await peers.end()
     }
@@ -30,14 +30,14 @@ const scene = it.extend<{ scene: Fixture }>({
 })
 
 /** Checks that a well-behaved peer's message still arrives over the same connection. */
-async function expectUnaffected({ victim, friend }: Fixture): Promise<void> {
+async function expectUnaffected({ victim, honestPeer }: Fixture): Promise<void> {
   const payload = `word ${victim.received.length}`
-  friend.network.send(victim.id, bytes(payload))
+  honestPeer.network.send(victim.id, bytes(payload))
   await vi.waitFor(
     () => expect(victim.received.map((message) => text(message.bytes))).toContain(payload),
     SOON,
   )
-  expect(victim.network.connected()).toContain(friend.id)
+  expect(victim.network.connected()).toContain(honestPeer.id)
   expect(victim.log.filter(({ level }) => level === 'error')).toEqual([])
 }
 
@@ -99,7 +99,7 @@ describe.concurrent('a client without the network token', { timeout: 120_000 }, 
 describe.concurrent('a peer with the network token', { timeout: 120_000 }, () => {
   scene('can keep at most four message streams open on one connection', async ({ scene }) => {
     const { peers, victim } = scene
-    const attacker = await peers.stranger()
+    const attacker = await peers.startRawPeer()
     const connection = await attacker.connect(victim)
     const opened = await Promise.allSettled(
       Array.from({ length: 60 }, () => connection.newStream(MESSAGE_PROTOCOL, { maxOutboundStreams: 100 })),
@@ -113,7 +113,7 @@ describe.concurrent('a peer with the network token', { timeout: 120_000 }, () =>
 
   scene('causes only one log entry by sending several malformed frames', async ({ scene }) => {
     const { peers, victim } = scene
-    const attacker = await peers.stranger()
+    const attacker = await peers.startRawPeer()
     const connection = await attacker.connect(victim)
     const streams = await Promise.all(
       [1, 2, 3].map(() => connection.newStream(MESSAGE_PROTOCOL, { maxOutboundStreams: 9 })),
@@ -129,7 +129,7 @@ describe.concurrent('a peer with the network token', { timeout: 120_000 }, () =>
     'does not disrupt other peers by connecting under 20 different peer IDs and disconnecting again',
     async ({ scene }) => {
       const { peers, victim } = scene
-      const attackers = await Promise.all(Array.from({ length: 20 }, () => peers.stranger()))
+      const attackers = await Promise.all(Array.from({ length: 20 }, () => peers.startRawPeer()))
       await Promise.all(attackers.map((attacker) => attacker.connect(victim)))
       await vi.waitFor(() => expect(victim.network.connected()).toHaveLength(21), SOON)
       await Promise.all(attackers.map((attacker) => attacker.node.stop()))

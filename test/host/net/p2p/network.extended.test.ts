@@ -109,7 +109,7 @@ describe('in the p2p network,', { timeout: 300_000 }, () => {
   it('a node blocks a peer that sends an oversized frame, and still receives messages from other peers', async () => {
     const a = await peers.start()
     const friend = await peers.start({ peers: [a.address] })
-    const attacker = await peers.stranger()
+    const attacker = await peers.startRawPeer()
     const stream = await attacker.stream(a)
     stream.send(encode.single(bytes('fine')))
     stream.send(encode.single(new Uint8Array(MESSAGE_BYTES_MAX + 1)))
@@ -128,7 +128,7 @@ describe('in the p2p network,', { timeout: 300_000 }, () => {
     ['half a frame', new Uint8Array([100, 1, 2, 3])],
   ])('a node logs a warning and increments a counter if a peer sends %s', async (_what, garbage) => {
     const a = await peers.start()
-    const attacker = await peers.stranger()
+    const attacker = await peers.startRawPeer()
     const stream = await attacker.stream(a)
     stream.send(garbage)
     await stream.close().catch(() => undefined)
@@ -157,7 +157,7 @@ describe('in the p2p network,', { timeout: 300_000 }, () => {
 
   it('a node drops and counts the messages from a peer that exceed the rate limit', async () => {
     const a = await peers.start()
-    const attacker = await peers.stranger()
+    const attacker = await peers.startRawPeer()
     const stream = await attacker.stream(a)
     const frame = encode.single(bytes('flood')).subarray()
     const flood = Buffer.concat(Array.from({ length: 20_000 }, () => frame))
@@ -172,7 +172,7 @@ describe('in the p2p network,', { timeout: 300_000 }, () => {
 
   it('a peer that sends many maximum-size messages at once is throttled without message loss', async () => {
     const a = await peers.start()
-    const attacker = await peers.stranger()
+    const attacker = await peers.startRawPeer()
     const stream = await attacker.stream(a)
     const startedAt = performance.now()
     const frame = encode.single(new Uint8Array(MESSAGE_BYTES_MAX)).subarray()

@@ -37,7 +37,7 @@ export interface TestPeer {
 export interface TestPeers {
   start(options?: Partial<NetworkOptions> & { readonly token?: number }): Promise<TestPeer>
   /** Starts a plain libp2p node, with which a test can violate muster's protocol. */
-  stranger(options?: {
+  startRawPeer(options?: {
     readonly token?: number
     /** Whether to use @libp2p/pnet, which handles only a few small frames. */
     readonly original?: boolean
@@ -90,7 +90,7 @@ export function makePeers(): TestPeers {
         count: (name) => counts.get(name) ?? 0,
       }
     },
-    async stranger({ token = OUR_TOKEN, original = false, onStream = () => undefined } = {}) {
+    async startRawPeer({ token = OUR_TOKEN, original = false, onStream = () => undefined } = {}) {
       const hex = Buffer.from(pskOf(token)).toString('hex')
       const node = await createLibp2p({
         addresses: { listen: ['/ip4/127.0.0.1/tcp/0'] },

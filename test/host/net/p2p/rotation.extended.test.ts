@@ -16,7 +16,7 @@ describe('after a rotation of the network token, the p2p network', () => {
     known.add(member.id)
     const newcomer = await peers.start({ token: NEW, peers: [a.address] })
     await vi.waitFor(() => expect(a.network.connected()).toEqual([newcomer.id]), SOON)
-    const nonMember = await peers.stranger({ token: OLD })
+    const nonMember = await peers.startRawPeer({ token: OLD })
     // The rejection can arrive after the connection has opened.
     const refused = await nonMember.connect(a).catch(() => null)
     await vi.waitFor(() => expect(refused?.status).not.toBe('open'), SOON)
@@ -53,7 +53,7 @@ describe('after a rotation of the network token, the p2p network', () => {
   it('accepts only members on a machine that knows of the rotation but has not received the new token', async () => {
     const known = new Set<string>()
     const a = await peers.start({ token: OLD, isOutdated: true, isMember: (peer) => known.has(peer) })
-    const nonMember = await peers.stranger({ token: OLD })
+    const nonMember = await peers.startRawPeer({ token: OLD })
     const refused = await nonMember.connect(a).catch(() => null)
     await vi.waitFor(() => expect(refused?.status).not.toBe('open'), SOON)
     const member = await peers.start({ token: OLD })
@@ -71,7 +71,7 @@ describe('after a rotation of the network token, the p2p network', () => {
       former: [{ psk: pskOf(OLD), mdnsTag: '_old._udp.local' }],
       isMember: () => false,
     })
-    const nonMember = await peers.stranger({ token: OLD })
+    const nonMember = await peers.startRawPeer({ token: OLD })
     const refused = await nonMember.connect(a).catch(() => null)
     await vi.waitFor(() => expect(refused?.status).not.toBe('open'), SOON)
     const newcomer = await peers.start({ token: NEW, peers: [a.address] })

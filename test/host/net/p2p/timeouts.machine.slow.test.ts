@@ -34,7 +34,7 @@ describe.concurrent('in the p2p network,', () => {
     const peers = makePeers()
     onTestFinished(() => peers.end())
     const a = await peers.start()
-    const deaf = await peers.stranger({ onStream: (stream) => stream.pause() })
+    const deaf = await peers.startRawPeer({ onStream: (stream) => stream.pause() })
     await deaf.connect(a)
     const id = deaf.node.peerId.toString() as NodeId
     await vi.waitFor(() => expect(a.network.connected()).toEqual([id]), SOON)

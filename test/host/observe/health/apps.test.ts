@@ -12,7 +12,6 @@ import {
   ago,
   apiOf,
   appsOf,
-  claiming,
   indexOf,
   ingress,
   kubernetesNode,
@@ -22,6 +21,7 @@ import {
   named,
   pod,
   service,
+  specWithClaim,
   UNREACHABLE,
   UNREADY,
   waiting,
@@ -147,7 +147,7 @@ describe('a pod on an unreachable machine', () => {
 })
 
 describe('the health check for apps with volumes', () => {
-  const spec = claiming('data')
+  const spec = specWithClaim('data')
   const unplaced = { conditions: [{ type: 'PodScheduled', status: 'False', message: '0/3 nodes' }] }
 
   it('explains that an app is down because its local volume is on an unreachable or removed machine', async () => {
@@ -236,7 +236,7 @@ describe('the check for single points of failure', () => {
         pod('traefik', 'rack-3', SYSTEM),
         pod('metrics-server', 'rack-1', SYSTEM),
         pod('till', 'rack-2'),
-        pod('stock', 'rack-2', { spec: claiming('data') }),
+        pod('stock', 'rack-2', { spec: specWithClaim('data') }),
         ...['rack-1', 'rack-2'].map((on) => pod('web', on)),
         ...['rack-2', 'rack-2'].map((on) => pod('twins', on)),
       ],
@@ -387,7 +387,7 @@ it('the cluster status blames disk pressure for an app outage if the app’s pod
     nodes: [full],
     pods: [
       podOnRack1({ phase: 'Failed', reason: 'Evicted' }),
-      pod('till', null, { status: {}, spec: claiming('books') }),
+      pod('till', null, { status: {}, spec: specWithClaim('books') }),
     ],
     persistentvolumes: [localVolume('books', 'rack-1')],
   }

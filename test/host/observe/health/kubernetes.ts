@@ -59,7 +59,7 @@ export function pod(
   }
 }
 
-export const claiming = (claimName: string) => ({
+export const specWithClaim = (claimName: string) => ({
   volumes: [{ name: 'data', persistentVolumeClaim: { claimName } }],
 })
 

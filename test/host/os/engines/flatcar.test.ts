@@ -27,7 +27,7 @@ describe.each(disks)('on Flatcar with %s,', (_, make) => {
     return machine
   }
 
-  slotContract({ name: 'Flatcar', death: 'died', machine: async () => new FlatcarFake(make()) })
+  slotContract({ name: 'Flatcar', bootFailureReason: 'died', machine: async () => new FlatcarFake(make()) })
 
   it('muster reports the slot USR-B as "empty" if no image has ever been written to that partition', async () => {
     const { slots, next } = await (await start().engine()).status()

@@ -14,7 +14,7 @@ import { programAt } from './real.ts'
 interface Agent {
   readonly run: ToolFake
   /** Sets `upgrade.reboot: true` in the cloud-config. */
-  letReboot(): void
+  enableReboot(): void
   remove(): unknown
 }
 
@@ -24,7 +24,7 @@ function fakeAgent(): Agent {
   if (run === undefined) throw new Error('it has no agent')
   return {
     run,
-    letReboot: () => {
+    enableReboot: () => {
       machine.config['upgrade.reboot'] = 'true\n'
     },
     remove: () => machine.remove(),
@@ -45,7 +45,7 @@ function realAgent(path: string): Agent {
   write('etc/cos/grub.cfg', ['cos', 'fallback'].map((id) => `menuentry "x" --id ${id} {\n}\n`).join(''))
   return {
     run: (args) => programAt('unshare')(['--mount', '--net', 'sh', '-c', IN_ROOT, root, path, ...args]),
-    letReboot: () => write('oem/90_custom.yaml', '#cloud-config\nupgrade:\n  reboot: true\n'),
+    enableReboot: () => write('oem/90_custom.yaml', '#cloud-config\nupgrade:\n  reboot: true\n'),
     remove: () => rmSync(root, { recursive: true }),
   }
 }
@@ -70,7 +70,7 @@ describe.each(agents)('%s', (_, make) => {
       expect(runAgent('state', 'get', 'boot').stdout).toBe('active_boot')
       expect(runAgent('state', 'get', 'kairos.version').stdout.trim()).toBe('v1')
       expect(runAgent('config', 'get', 'upgrade.reboot').stdout).toBe('')
-      agent.letReboot()
+      agent.enableReboot()
       expect(runAgent('config', 'get', 'upgrade.reboot').stdout).toBe('true\n')
       expect(runAgent('grubedit', 'set', 'saved_entry=fallback').exitCode).toBe(0)
       expect(runAgent('bootentry', '--select', 'fallback').exitCode).toBe(0)

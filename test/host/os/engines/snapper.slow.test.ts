@@ -23,7 +23,7 @@ if (snapper === null) leaveOut('on the real snapper', 'SNAPPER_BIN, or a kernel 
 describe.each(kinds)('on openSUSE with %s,', (_, make) => {
   slotContract({
     name: 'transactional-update',
-    death: 'died',
+    bootFailureReason: 'died',
     machine: async () => new SnapperFake(make()),
   })
 

@@ -169,7 +169,7 @@ export interface Registry extends AsyncDisposable {
   readonly host: string
   readonly caFile: string
   /** The received requests, and whether each had credentials. */
-  readonly asked: string[]
+  readonly requests: string[]
   readonly manifests: Map<string, Buffer>
   readonly blobs: Map<string, Buffer>
   /** If set, the registry requires a token, which it issues for these credentials. */
@@ -182,7 +182,7 @@ export interface Registry extends AsyncDisposable {
    * Breaks the connection `times` times after `after` bytes of a layer. If `arrived` is set, the break waits for it,
    * because data in flight may be lost.
    */
-  breaks: {
+  interruption: {
     readonly after: number
     times: number
     readonly status?: number
@@ -191,7 +191,7 @@ export interface Registry extends AsyncDisposable {
   /** The number of layer bytes sent. */
   sent: number
   /** Where requests for blobs are redirected. */
-  elsewhere: string | null
+  redirectTo: string | null
   /** If set, every request gets this HTTP status. */
   status: number | null
   /** If set, the next `times` requests get a Retry-After header and the HTTP status `status`, by default 429. */
@@ -214,15 +214,15 @@ export async function startRegistry(
   const registry: Registry = {
     host,
     caFile,
-    asked: [],
+    requests: [],
     manifests: new Map(),
     blobs: new Map(),
     credentials: null,
     logins: null,
     token: 'the-token',
-    breaks: null,
+    interruption: null,
     sent: 0,
-    elsewhere: null,
+    redirectTo: null,
     status: null,
     limit: null,
     [Symbol.asyncDispose]: async () => {
@@ -235,7 +235,7 @@ export async function startRegistry(
   function answer(request: IncomingMessage, response: ServerResponse): unknown {
     const { authorization } = request.headers
     const path = request.url ?? ''
-    registry.asked.push(`${path} ${authorization?.split(' ')[0] ?? 'open'}`)
+    registry.requests.push(`${path} ${authorization?.split(' ')[0] ?? 'open'}`)
     const refuse = (status: number, headers: OutgoingHttpHeaders = {}): unknown =>
       response.writeHead(status, headers).end()
     if (registry.status !== null) return refuse(registry.status)
@@ -256,8 +256,8 @@ export async function startRegistry(
     // skopeo starts with this API version check.
     if (path === '/v2/') return response.end('{}')
     const [, kind, target = ''] = /^\/v2\/os\/test\/(manifests|blobs)\/(?:sha256:)?([^?]+)/.exec(path) ?? []
-    if (kind === 'blobs' && registry.elsewhere !== null) {
-      return refuse(307, { location: `https://${registry.elsewhere}${path}` })
+    if (kind === 'blobs' && registry.redirectTo !== null) {
+      return refuse(307, { location: `https://${registry.redirectTo}${path}` })
     }
     const bytes = (kind === 'manifests' ? registry.manifests : registry.blobs).get(target)
     if (bytes === undefined) return refuse(404)
@@ -272,14 +272,14 @@ export async function startRegistry(
       ...(start > 0 && { 'content-range': `bytes ${start}-${bytes.length - 1}/${bytes.length}` }),
     }
     response.writeHead(start > 0 ? 206 : 200, headers)
-    const { breaks } = registry
+    const { interruption } = registry
     const isLayer = kind === 'blobs' && bytes[0] !== 0x7b
-    if (isLayer && breaks !== null && breaks.times > 0 && rest.length > breaks.after) {
-      breaks.times -= 1
-      registry.sent += breaks.after
-      registry.status = breaks.status ?? null
-      return response.write(rest.subarray(0, breaks.after), async () => {
-        await breaks.arrived?.()
+    if (isLayer && interruption !== null && interruption.times > 0 && rest.length > interruption.after) {
+      interruption.times -= 1
+      registry.sent += interruption.after
+      registry.status = interruption.status ?? null
+      return response.write(rest.subarray(0, interruption.after), async () => {
+        await interruption.arrived?.()
         response.destroy()
       })
     }

@@ -399,7 +399,7 @@ describe('pulling an OS image from a container registry over TLS', () => {
     await expect(
       prepareImage(source(registry), options({ ...accessTo(registry, { caFile: null }), backoffMs: 1 })),
     ).rejects.toMatchObject({ code: 'MUSTER_E_SLOT_SOURCE' })
-    expect(registry.asked).toEqual([])
+    expect(registry.requests).toEqual([])
   })
 
   it('obtains a registry access token with the configured credentials, and fails if the password is wrong or missing', async () => {
@@ -408,7 +408,7 @@ describe('pulling an OS image from a container registry over TLS', () => {
     registry.credentials = { username: 'shop', password: 'right' }
     const by = (password: string) => accessTo(registry, { username: 'shop', password: new Secret(password) })
     await prepareImage(source(registry), options(by('right')))
-    expect(registry.asked.filter((line) => line.startsWith('/token'))).toHaveLength(1)
+    expect(registry.requests.filter((line) => line.startsWith('/token'))).toHaveLength(1)
     await expect(prepareImage(source(registry), options(by('wrong')))).rejects.toThrow(
       /did not return an access token/,
     )
@@ -419,17 +419,17 @@ describe('pulling an OS image from a container registry over TLS', () => {
   it('resumes after a broken connection, and keeps partial layers for the next attempt', async () => {
     await using running = await startOneRegistry()
     const { registry } = running
-    registry.breaks = { after: 100, times: 3 }
+    registry.interruption = { after: 100, times: 3 }
     const fastRetries = { ...accessTo(registry), backoffMs: 1 }
     await prepareImage(source(registry), options(fastRetries))
-    expect(registry.breaks.times).toBe(0)
+    expect(registry.interruption.times).toBe(0)
     // Break the connection in the middle of a layer, for longer than the retries last.
     const layers = join(work, 'images/layers')
     const arrived = () =>
       until('the first bytes are on disk', () =>
         readdirSync(layers).some((file) => statSync(join(layers, file)).size === 200),
       )
-    registry.breaks = { after: 200, times: 1, status: 503, arrived }
+    registry.interruption = { after: 200, times: 1, status: 503, arrived }
     registry.sent = 0
     await expect(prepareImage(source(registry), options(fastRetries))).rejects.toThrow(/HTTP status 503/)
     expect(registry.sent).toBe(200)
@@ -472,12 +472,12 @@ describe('pulling an OS image from a container registry over TLS', () => {
     )
     const access = accessTo(registry, { mirror: mirror.host, caFile: both })
     await prepareImage(source(registry), options(access))
-    expect(mirror.asked.length).toBeGreaterThan(0)
-    expect(registry.asked.length).toBeGreaterThan(0)
+    expect(mirror.requests.length).toBeGreaterThan(0)
+    expect(registry.requests.length).toBeGreaterThan(0)
     publish(mirror, built, 'v1')
-    registry.asked.length = 0
+    registry.requests.length = 0
     await prepareImage(source(registry), options(access))
-    expect(registry.asked).toEqual([])
+    expect(registry.requests).toEqual([])
     for (const [hex, bytes] of mirror.blobs) mirror.blobs.set(hex, Buffer.alloc(bytes.length))
     await prepareImage(source(registry), options(access))
   })
@@ -489,13 +489,13 @@ describe('pulling an OS image from a container registry over TLS', () => {
     publish(registry, built, 'v1')
     publish(store, built, 'v1')
     registry.credentials = { username: 'shop', password: 'right' }
-    registry.elsewhere = store.host
+    registry.redirectTo = store.host
     const both = join(work, 'both.pem')
     writeFileSync(both, `${await readFile(registry.caFile, 'utf8')}\n${await readFile(store.caFile, 'utf8')}`)
     const access = { username: 'shop', password: new Secret('right'), caFile: both }
     await prepareImage(source(registry), options(accessTo(registry, access)))
-    expect(store.asked.length).toBeGreaterThan(0)
-    expect(store.asked.every((line) => line.endsWith(' open'))).toBe(true)
+    expect(store.requests.length).toBeGreaterThan(0)
+    expect(store.requests.every((line) => line.endsWith(' open'))).toBe(true)
   })
 
   it('fails with "there is no such image" for an unknown tag, and with "access is denied" for HTTP 403', async () => {

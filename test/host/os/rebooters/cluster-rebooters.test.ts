@@ -64,9 +64,12 @@ it('the leader reports Kubernetes controllers and systemd services that reboot m
   const { spec } = DEFINITION
   const names = { plural: 'plans', singular: 'plan', kind: 'Plan', listKind: 'PlanList' }
   const plans = { ...DEFINITION, metadata: { name: 'plans.upgrade.cattle.io' } }
-  await api.ask('POST', DEFINITIONS_PATH, { ...plans, spec: { ...spec, group: 'upgrade.cattle.io', names } })
+  await api.request('POST', DEFINITIONS_PATH, {
+    ...plans,
+    spec: { ...spec, group: 'upgrade.cattle.io', names },
+  })
   const kured = daemonSet('kured', { image: 'ghcr.io/kubereboot/kured:1.23.0' })
-  await api.ask('POST', '/apis/apps/v1/namespaces/kube-system/daemonsets', kured)
+  await api.request('POST', '/apis/apps/v1/namespaces/kube-system/daemonsets', kured)
 
   const shell = {
     ...systemShell({ env: {}, notes: '/nowhere' }),

@@ -10,12 +10,12 @@ interface MachineSetup {
   readonly active: readonly string[]
   readonly files?: Readonly<Record<string, string>>
   /** The output of each command, keyed by its command line. */
-  readonly says?: Readonly<Record<string, string>>
+  readonly outputs?: Readonly<Record<string, string>>
   readonly refuses?: boolean
 }
 
 /** A fake systemd machine, on which masking a unit stops it permanently. */
-function machineWith({ active, files = {}, says = {}, refuses = false }: MachineSetup) {
+function machineWith({ active, files = {}, outputs = {}, refuses = false }: MachineSetup) {
   const on = new Set(active)
   const ran: string[] = []
   const answer = (stdout: string, exitCode = 0, stderr = '') => ({ exitCode, stdout, stderr })
@@ -31,7 +31,7 @@ function machineWith({ active, files = {}, says = {}, refuses = false }: Machine
             .join(''),
           3,
         )
-      if (program !== 'sh') return answer(says[line] ?? '')
+      if (program !== 'sh') return answer(outputs[line] ?? '')
       ran.push(args[1] ?? '')
       if (refuses) return answer('', 1, 'Failed to mask unit: Read-only file system\n')
       on.delete(/^systemctl mask --now (\S+)$/.exec(args[1] ?? '')?.[1] ?? '')
@@ -120,8 +120,8 @@ describe('muster’s scan for services that reboot the machine automatically', (
       {},
       { [ALLOWED]: '[]\n' },
     ],
-  ])('ignores %s if %s', async (unit, _, files, says) => {
-    expect(await unitsOf({ active: [unit], files, says })).toEqual([])
+  ])('ignores %s if %s', async (unit, _, files, outputs) => {
+    expect(await unitsOf({ active: [unit], files, outputs })).toEqual([])
   })
 
   it.each<[string, string, Readonly<Record<string, string>>, Readonly<Record<string, string>>]>([
@@ -175,8 +175,8 @@ describe('muster’s scan for services that reboot the machine automatically', (
       { '/etc/rauc-hawkbit-updater/config.conf': `[client]\npost_update_reboot=${yes}\n` },
       {},
     ]),
-  ])('reports %s if %s', async (unit, _, files, says) => {
-    expect(await unitsOf({ active: [unit], files, says })).toEqual([unit])
+  ])('reports %s if %s', async (unit, _, files, outputs) => {
+    expect(await unitsOf({ active: [unit], files, outputs })).toEqual([unit])
   })
 })
 

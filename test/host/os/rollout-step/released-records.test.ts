@@ -9,7 +9,7 @@ import { useEmptyDirectory } from '../../../directories.ts'
 import { eventually } from '../../../eventually.ts'
 import { NO_CHECKS, TwoSlotMachine } from '../two-slots.ts'
 
-const FIXTURES = join(import.meta.dirname, '../../../fixtures/turns')
+const FIXTURES = join(import.meta.dirname, '../../../fixtures/rollout-steps')
 
 interface Recorded {
   readonly state: string

@@ -105,7 +105,7 @@ describe('an OS container image in a registry', () => {
       ],
     })
     // A second machine gets the image from a peer, not from the registry.
-    registry.asked.length = 0
+    registry.requests.length = 0
     const there = join(work, 'there.img')
     const path = await fetchImage(
       { version: offer.version, images: offer.images },
@@ -123,7 +123,7 @@ describe('an OS container image in a registry', () => {
       },
     )
     expect(path).toMatchObject({ digest: image?.digest, path: there })
-    expect(registry.asked).toEqual([])
+    expect(registry.requests).toEqual([])
   })
 
   it('is pinned to a digest, so that later tag changes have no effect', async () => {
@@ -134,7 +134,7 @@ describe('an OS container image in a registry', () => {
     const offer = await offering
     publish(registry, others, 'moves')
     expect(offer.images[0]?.source).toMatch(new RegExp(`@sha256:${digestOf(resolved)}$`))
-    const tags = registry.asked.filter((line) => line.includes('/manifests/moves'))
+    const tags = registry.requests.filter((line) => line.includes('/manifests/moves'))
     expect(tags).toHaveLength(1)
   })
 
@@ -264,11 +264,11 @@ describe('an OS container image in a registry', () => {
   })
 
   it('can be downloaded on a second attempt after a registry outage made the first attempt fail', async () => {
-    registry.breaks = { after: 100, times: 1, status: 503 }
+    registry.interruption = { after: 100, times: 1, status: 503 }
     const offering = (): Promise<unknown> =>
       offerImage(offerRequest(`docker://${registry.host}/os/test:v1`), options())
     await expect(offering()).rejects.toMatchObject({ code: 'MUSTER_E_SLOT_SOURCE' })
-    registry.breaks = null
+    registry.interruption = null
     registry.status = null
     await offering()
     expect(files.size).toBe(1)

@@ -43,10 +43,10 @@ class Cluster {
   }
   pods: Pod[] = []
   /** For each pod, the number of evictions that a disruption budget rejects. */
-  readonly kept = new Map<string, number>()
+  readonly blockedEvictions = new Map<string, number>()
   readonly calls: string[] = []
   /** A concurrent change that is made just before the next patch. */
-  meanwhile: (() => void) | null = null
+  beforeNextPatch: (() => void) | null = null
   failingRequests = 0
   open = 0
 
@@ -65,8 +65,8 @@ class Cluster {
         }
       },
       patchNode: async (_: string, patch: object) => {
-        this.meanwhile?.()
-        this.meanwhile = null
+        this.beforeNextPatch?.()
+        this.beforeNextPatch = null
         const { metadata, spec } = patch as {
           metadata: { annotations: Record<string, string | null>; resourceVersion: string }
           spec: { unschedulable: true | null }
@@ -86,9 +86,9 @@ class Cluster {
         return now
       },
       evict: async ({ name }: PodReference) => {
-        const left = this.kept.get(name) ?? 0
+        const left = this.blockedEvictions.get(name) ?? 0
         if (left > 0) {
-          this.kept.set(name, left - 1)
+          this.blockedEvictions.set(name, left - 1)
           return 'it would violate the budget'
         }
         this.calls.push(`evict ${name}`)
@@ -135,14 +135,15 @@ describe('draining a Node', () => {
 
   test('retries an eviction that a PodDisruptionBudget blocks, and does not evict pods that are already terminating', async () => {
     cluster.pods = [pod('web'), pod('old', { isTerminating: true })]
-    cluster.kept.set('web', 3)
+    cluster.blockedEvictions.set('web', 3)
     await drainer().drain(signal)
     expect(cluster.calls).toEqual(['cordon', 'evict web'])
   })
 
   test('fails on timeout with an error that says which pods could not be evicted and why', async () => {
     cluster.pods = [pod('a'), pod('b'), pod('c'), pod('d'), pod('e')]
-    for (const { metadata } of cluster.pods) cluster.kept.set(metadata.name, Number.POSITIVE_INFINITY)
+    for (const { metadata } of cluster.pods)
+      cluster.blockedEvictions.set(metadata.name, Number.POSITIVE_INFINITY)
     const draining = drainer({ timeoutMs: 5 }).drain(signal)
     await expect(draining).rejects.toThrow(DrainError)
     await expect(draining).rejects.toThrow(/default\/d and 1 more could not be evicted .*violate the budget/)
@@ -161,7 +162,7 @@ describe('draining a Node', () => {
   })
 
   test('leaves the Node cordoned afterwards if a user cordoned the Node just as the drain began', async () => {
-    cluster.meanwhile = () => {
+    cluster.beforeNextPatch = () => {
       cluster.node = { version: 9, isCordoned: true, mark: null }
     }
     expect(await drainer().drain(signal)).toBe(true)
@@ -172,7 +173,7 @@ describe('draining a Node', () => {
 
   test('stops immediately when aborted', async () => {
     cluster.pods = [pod('web')]
-    cluster.kept.set('web', Number.POSITIVE_INFINITY)
+    cluster.blockedEvictions.set('web', Number.POSITIVE_INFINITY)
     const controller = new AbortController()
     const draining = drainer().drain(controller.signal)
     controller.abort(new Error('another order'))

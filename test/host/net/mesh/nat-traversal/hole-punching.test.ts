@@ -29,7 +29,7 @@ class Side {
   }
 
   /** Returns the source address and port after NAT. */
-  leavesAs(to: string): string {
+  mappedAddress(to: string): string {
     const known = this.#sentTo.get(to)
     const port = this.router === 'symmetric' ? this.#sentTo.size + 2 : 1
     const as = known ?? `${this.name}:${port}`
@@ -37,7 +37,7 @@ class Side {
     return as
   }
 
-  letsIn(from: string, at: string): boolean {
+  allowsInbound(from: string, at: string): boolean {
     if (this.router === 'blocks UDP') return false
     return this.router === 'none' ? at === this.outside : this.#sentTo.get(from) === at
   }
@@ -53,8 +53,8 @@ async function search(
     const [own, other] = [sides[index], sides[index === 0 ? 1 : 0]]
     const send = (to: string): void => {
       if (own.router === 'blocks UDP') return
-      const from = own.leavesAs(to)
-      if (to.startsWith(other.name) && other.letsIn(from, to)) other.endpoint = from
+      const from = own.mappedAddress(to)
+      if (to.startsWith(other.name) && other.allowsInbound(from, to)) other.endpoint = from
     }
     return new HolePunching(
       {

@@ -28,17 +28,17 @@ async function relayed(): Promise<[relay: TestPeer, a: TestPeer, b: TestPeer]> {
   return [relay, a, b]
 }
 
-function clientOf(from: TestPeer, to: TestPeer): { client: UdpRelayClient; heard: number[] } {
-  const heard: number[] = []
+function clientOf(from: TestPeer, to: TestPeer): { client: UdpRelayClient; received: number[] } {
+  const received: number[] = []
   const client = new UdpRelayClient({
     ticket: () => from.network.relayTicket(to.id),
     onTry: () => undefined,
     onChange: () => undefined,
-    onDatagram: (each) => heard.push(each.at(-1) ?? 0),
+    onDatagram: (each) => received.push(each.at(-1) ?? 0),
     count: () => undefined,
   })
   clients.push(client)
-  return { client, heard }
+  return { client, received }
 }
 
 it('UDP relay clients exchange datagrams in both directions while the relay is running', {
@@ -49,7 +49,7 @@ it('UDP relay clients exchange datagrams in both directions while the relay is r
   await vi.waitFor(() => expect([atA.client.isOpen, atB.client.isOpen]).toEqual([true, true]), SOON)
   atA.client.send(datagram(1))
   atB.client.send(datagram(2))
-  await vi.waitFor(() => expect([atA.heard, atB.heard]).toEqual([[2], [1]]), SOON)
+  await vi.waitFor(() => expect([atA.received, atB.received]).toEqual([[2], [1]]), SOON)
   await relay.network.stop()
   atA.client.send(datagram(3))
   await vi.waitFor(() => expect(atA.client.isOpen).toBe(false), SOON)

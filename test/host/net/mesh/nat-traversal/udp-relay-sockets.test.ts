@@ -18,12 +18,12 @@ const withAddresses = (...addresses: readonly string[]): Interfaces => ({
 })
 
 /** Opens a client socket that accepts datagrams only from the given address and port, as a NAT router does. */
-async function connectClient(address: string, port: number): Promise<{ socket: Socket; heard: number[] }> {
-  const heard: number[] = []
-  const socket = createSocket('udp4').on('message', (datagram) => heard.push(datagram[0] ?? 0))
+async function connectClient(address: string, port: number): Promise<{ socket: Socket; received: number[] }> {
+  const received: number[] = []
+  const socket = createSocket('udp4').on('message', (datagram) => received.push(datagram[0] ?? 0))
   socket.connect(port, address)
   await once(socket, 'connect')
-  return { socket, heard }
+  return { socket, received }
 }
 
 it('the UDP relay replies from the address that each client contacted, including addresses added later', async ({
@@ -56,7 +56,7 @@ it('the UDP relay replies from the address that each client contacted, including
       socket.send(pingWith(Buffer.from(tickets[i] ?? '', 'hex')))
       socket.send(new Uint8Array(1_452).fill(4))
     }
-    for (const { heard } of clients) expect(heard).toContain(4)
+    for (const { received } of clients) expect(received).toContain(4)
   })
 
   interfaces = withAddresses('127.0.0.3')

@@ -25,7 +25,7 @@ describe('libp2p private network encryption', () => {
 
   it('interoperates with @libp2p/pnet', async () => {
     const ours = await peers.start()
-    const theirs = await peers.stranger({ original: true })
+    const theirs = await peers.startRawPeer({ original: true })
     const stream = await theirs.stream(ours)
     stream.send(new Uint8Array([5, ...bytes('hello')]))
     await eventually(() => expect(ours.received.map((message) => text(message.bytes))).toEqual(['hello']))

@@ -140,7 +140,7 @@ describe('a revoked peer', () => {
 describe('a relay', () => {
   it('applies backpressure to the sender when the receiver stops reading', async () => {
     const relay = await peers.start()
-    const [sender, receiver] = [await peers.stranger(), await peers.stranger()]
+    const [sender, receiver] = [await peers.startRawPeer(), await peers.startRawPeer()]
     await receiver.node.handle('/muster/relayed/1', async (stream) => {
       const offered = lpStream(stream)
       await offered.read()

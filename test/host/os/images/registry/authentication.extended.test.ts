@@ -25,8 +25,8 @@ beforeAll(async () => {
 beforeEach(() => {
   for (const each of [registry, mirror]) {
     each.manifests.set('v1', Buffer.from('{}'))
-    Object.assign(each, { credentials: null, logins: null, elsewhere: null })
-    each.asked.length = 0
+    Object.assign(each, { credentials: null, logins: null, redirectTo: null })
+    each.requests.length = 0
   }
   registry.credentials = ROBOT
 })
@@ -77,7 +77,7 @@ it.each([
   async (_, scheme, logins) => {
     registry.logins = logins
     expect(await get({ [registry.host]: as(ROBOT) })).toBe('{}')
-    expect(registry.asked.at(-1)).toBe(`/v2/os/test/manifests/v1 ${scheme}`)
+    expect(registry.requests.at(-1)).toBe(`/v2/os/test/manifests/v1 ${scheme}`)
   },
 )
 
@@ -120,8 +120,8 @@ it.each([['Basic realm="mirror"'], ['Bearer realm="REALM"']])(
   async (login) => {
     Object.assign(mirror, { credentials: { username: 'other', password: 'other' }, logins: [login] })
     expect(await get({ [registry.host]: { ...as(ROBOT), mirror: mirror.host } })).toBe('{}')
-    expect(mirror.asked.length).toBeGreaterThan(0)
-    expect(mirror.asked.filter((line) => !line.endsWith(' open'))).toEqual([])
+    expect(mirror.requests.length).toBeGreaterThan(0)
+    expect(mirror.requests.filter((line) => !line.endsWith(' open'))).toEqual([])
   },
 )
 
@@ -129,18 +129,18 @@ it('the registry client logs in to a mirror with the mirror’s own credentials'
   mirror.credentials = { username: 'cache', password: 'own' }
   const accesses = { [registry.host]: { mirror: mirror.host }, [mirror.host]: as(mirror.credentials) }
   expect(await get(accesses)).toBe('{}')
-  expect(registry.asked).toEqual([])
+  expect(registry.requests).toEqual([])
 })
 
 it('the registry client adds the query parameter ns=<registry host> to requests to a mirror, but not to requests to the registry itself', async () => {
   mirror.manifests.clear()
   await get({ [registry.host]: { ...as(ROBOT), mirror: mirror.host } })
-  expect(mirror.asked).toEqual([`/v2/os/test/manifests/v1?ns=${registry.host} open`])
-  expect(registry.asked.filter((line) => line.includes('ns='))).toEqual([])
+  expect(mirror.requests).toEqual([`/v2/os/test/manifests/v1?ns=${registry.host} open`])
+  expect(registry.requests.filter((line) => line.includes('ns='))).toEqual([])
 })
 
 it('the registry client does not send the registry’s password to another host after a redirect, even if that host asks for a login', async () => {
-  Object.assign(registry, { elsewhere: mirror.host })
+  Object.assign(registry, { redirectTo: mirror.host })
   for (const logins of [['Bearer realm="REALM"'], ['Basic realm="mine"']]) {
     Object.assign(mirror, { credentials: { username: 'other', password: 'other' }, logins })
     const blob = { mediaType: 'x', digest: `sha256:${'a'.repeat(64)}`, size: 2 }
@@ -148,5 +148,5 @@ it('the registry client does not send the registry’s password to another host 
       `os.registries has none for ${mirror.host}`,
     )
   }
-  expect(mirror.asked.filter((line) => !line.endsWith(' open'))).toEqual([])
+  expect(mirror.requests.filter((line) => !line.endsWith(' open'))).toEqual([])
 })

@@ -5,7 +5,7 @@ const pending = new Set<() => void>()
 let installed = false
 
 /** Registers a synchronous clean-up, and returns a function that unregisters it. */
-export function onEnd(cleanUp: () => void): () => void {
+export function onExit(cleanUp: () => void): () => void {
   if (!installed) install()
   pending.add(cleanUp)
   return () => pending.delete(cleanUp)

@@ -1,6 +1,6 @@
 /** A joining node's first request to a server. The node verifies the server's CA before it sends any secret. */
 import * as z from 'zod'
-import { isBefore } from '../kubernetes/baked.ts'
+import { isBefore } from '../kubernetes/build-info.ts'
 import { call, type HttpsReply } from '../kubernetes/https-client.ts'
 import { Fatal, goErrorText } from '../kubernetes/log.ts'
 import { checkAuthority, type K3sToken } from './token.ts'
@@ -28,7 +28,7 @@ const STATUS_TEXT: Readonly<Record<number, string>> = {
   503: 'Service Unavailable',
 }
 
-export async function askAs(
+export async function requestAs(
   user: 'server' | 'node',
   url: string,
   path: string,
