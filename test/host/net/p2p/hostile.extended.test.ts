@@ -14,7 +14,7 @@ interface Fixture {
   readonly honestPeer: TestPeer
 }
 
-const scene = it.extend<{ fixture: Fixture }>({
+const test = it.extend<{ fixture: Fixture }>({
   // biome-ignore lint/correctness/noEmptyPattern: vitest requires a destructuring pattern here
   fixture: async ({}, use) => {
     const peers = makePeers()
@@ -60,27 +60,29 @@ const logCount = (peer: TestPeer, event: string): number =>
   peer.log.filter((entry) => entry.event === event).length
 
 describe.concurrent('a client without the network token', { timeout: 120_000 }, () => {
-  scene.for<[string, Uint8Array]>([
+  test.for<[string, Uint8Array]>([
     ['sends nothing', new Uint8Array(0)],
     ['speaks HTTP', bytes('GET / HTTP/1.1\r\nHost: x\r\n\r\n')],
     ['sends random bytes', crypto.getRandomValues(new Uint8Array(50_000))],
     ['sends only half of the handshake nonce', new Uint8Array(12)],
   ])(
     'is disconnected, with one log entry for repeated attempts, if the client %s',
-    async ([, data], { scene }) => {
-      const { victim } = scene
+    async ([, data], { fixture }) => {
+      const { victim } = fixture
       const sockets = [await openSocket(victim), await openSocket(victim)]
       const closed = sockets.map(closing)
       for (const socket of sockets) socket.write(data)
       await Promise.all(closed)
       await vi.waitFor(() => expect(victim.count('network.stranger')).toBe(2), SOON)
       expect(logCount(victim, 'network.stranger')).toBe(1)
-      await expectUnaffected(scene)
+      await expectUnaffected(fixture)
     },
   )
 
-  scene('is disconnected within the first 32 MiB if the client sends data without end', async ({ scene }) => {
-    const { victim } = scene
+  test('is disconnected within the first 32 MiB if the client sends data without end', async ({
+    fixture,
+  }) => {
+    const { victim } = fixture
     const socket = await openSocket(victim)
     const closed = closing(socket)
     const chunk = crypto.getRandomValues(new Uint8Array(60_000))
@@ -92,13 +94,13 @@ describe.concurrent('a client without the network token', { timeout: 120_000 }, 
     await closed
     expect(socket.bytesWritten - socket.writableLength).toBeLessThan(32 * MEBIBYTE)
     await vi.waitFor(() => expect(victim.count('network.stranger')).toBe(1), SOON)
-    await expectUnaffected(scene)
+    await expectUnaffected(fixture)
   })
 })
 
 describe.concurrent('a peer with the network token', { timeout: 120_000 }, () => {
-  scene('can keep at most four message streams open on one connection', async ({ scene }) => {
-    const { peers, victim } = scene
+  test('can keep at most four message streams open on one connection', async ({ fixture }) => {
+    const { peers, victim } = fixture
     const attacker = await peers.startRawPeer()
     const connection = await attacker.connect(victim)
     const opened = await Promise.allSettled(
@@ -108,11 +110,11 @@ describe.concurrent('a peer with the network token', { timeout: 120_000 }, () =>
     await vi.waitFor(() => {
       expect(streams.filter(({ status }) => status === 'open').length).toBeLessThanOrEqual(4)
     }, SOON)
-    await expectUnaffected(scene)
+    await expectUnaffected(fixture)
   })
 
-  scene('causes only one log entry by sending several malformed frames', async ({ scene }) => {
-    const { peers, victim } = scene
+  test('causes only one log entry by sending several malformed frames', async ({ fixture }) => {
+    const { peers, victim } = fixture
     const attacker = await peers.startRawPeer()
     const connection = await attacker.connect(victim)
     const streams = await Promise.all(
@@ -122,19 +124,18 @@ describe.concurrent('a peer with the network token', { timeout: 120_000 }, () =>
     await vi.waitFor(() => expect(victim.count('network.frame.malformed')).toBeGreaterThan(0), SOON)
     await vi.waitFor(() => expect(attacker.node.getConnections()).toEqual([]), SOON)
     expect(logCount(victim, 'network.frame.malformed')).toBe(1)
-    await expectUnaffected(scene)
+    await expectUnaffected(fixture)
   })
 
-  scene(
-    'does not disrupt other peers by connecting under 20 different peer IDs and disconnecting again',
-    async ({ scene }) => {
-      const { peers, victim } = scene
-      const attackers = await Promise.all(Array.from({ length: 20 }, () => peers.startRawPeer()))
-      await Promise.all(attackers.map((attacker) => attacker.connect(victim)))
-      await vi.waitFor(() => expect(victim.network.connected()).toHaveLength(21), SOON)
-      await Promise.all(attackers.map((attacker) => attacker.node.stop()))
-      await vi.waitFor(() => expect(victim.network.connected()).toHaveLength(1), SOON)
-      await expectUnaffected(scene)
-    },
-  )
+  test('does not disrupt other peers by connecting under 20 different peer IDs and disconnecting again', async ({
+    fixture,
+  }) => {
+    const { peers, victim } = fixture
+    const attackers = await Promise.all(Array.from({ length: 20 }, () => peers.startRawPeer()))
+    await Promise.all(attackers.map((attacker) => attacker.connect(victim)))
+    await vi.waitFor(() => expect(victim.network.connected()).toHaveLength(21), SOON)
+    await Promise.all(attackers.map((attacker) => attacker.node.stop()))
+    await vi.waitFor(() => expect(victim.network.connected()).toHaveLength(1), SOON)
+    await expectUnaffected(fixture)
+  })
 })
