@@ -34,11 +34,12 @@ export async function updates(bench: Bench): Promise<Figure[]> {
       withLab(bench, 1, 'none', (setting) => send(setting, disk, slot), {
         more: { os: SLOTS_SETTINGS, remote: {} },
       })
-    const whole = await sent(null)
+    // The labs run in parallel, because a single machine waits for peers before it forms a cluster.
+    const [whole, sameDay, otherKernel] = await Promise.all([sent(null), sent(today), sent(older)])
     return [
       figureOf('upload of the whole system', 'MiB', [whole]),
-      figureOf('upload of a rebuild of the same day', 'MiB', [await sent(today)], 0.05 * whole),
-      figureOf('upload of another kernel and ten packages', 'MiB', [await sent(older)], 0.35 * whole),
+      figureOf('upload of a rebuild of the same day', 'MiB', [sameDay], 0.05 * whole),
+      figureOf('upload of another kernel and ten packages', 'MiB', [otherKernel], 0.35 * whole),
     ]
   } finally {
     await rm(directory, { recursive: true, force: true })
