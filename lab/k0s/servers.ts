@@ -57,7 +57,7 @@ const apiOf = (state: K0sControllerState): ApiState => ({
   port: state.config.port,
   version: KUBERNETES,
   isApiUp: state.isApiUp,
-  // Deleting a Node does not remove its etcd member (see docs/remove_controller.md in k0s).
+  // Deleting a Node does not remove its etcd member (see remove_controller.md in k0s).
   deleteNode: (name) => state.objects.delete(NODES, '', name),
 })
 
