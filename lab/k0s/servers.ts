@@ -57,7 +57,7 @@ const apiOf = (state: K0sControllerState): ApiState => ({
   port: state.config.port,
   version: KUBERNETES,
   isApiUp: state.isApiUp,
-  // Deleting a Node does not remove its etcd member (see remove_controller.md in k0s).
+  // Deleting a Node does not remove its etcd member (see "Remove or replace a controller" in the k0s manual).
   deleteNode: (name) => state.objects.delete(NODES, '', name),
 })
 
