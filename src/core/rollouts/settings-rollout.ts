@@ -81,11 +81,13 @@ function isUpdated({ state, now }: StateAt, node: NodeId, { revision, settings }
  */
 export function watchJoiner(step: Step, plan: Plan, { node }: DisruptionLock): string | null {
   const { state, now } = step
-  const problem = factsOf(state, node)?.distribution?.problem ?? null
-  const error = lastingError(step, state.rollouts.settings, node, problem)
+  const reported = factsOf(state, node)?.distribution
+  const error = lastingError(step, state.rollouts.settings, node, reported?.problem ?? null)
   const rollout = rolloutOf(plan, 'settings')
   const joinSettings = joinSettingsOf(plan, (id) => isAlive(state, id, now))
-  const isNewest = joinSettings === null || joinSettings.revision.revision === revisionOf(plan)
+  // A server that joins etcd with older settings switches to the newest ones while it still holds the lock.
+  const hasSwitched = reported?.revision === revisionOf(plan)
+  const isNewest = hasSwitched || joinSettings === null || joinSettings.revision.revision === revisionOf(plan)
   if (error !== null && rollout?.state === 'running' && isNewest)
     halt(step, plan, settingsStrategy(step, plan, rollout), node, error)
   return error

@@ -83,12 +83,14 @@ describe('a server that joins k3s during a rollout', () => {
   })
 
   test.each([
-    ['does not cause the rollout to halt if k3s fails with the old settings', '--disable=x', 'running'],
-    ['causes the rollout to halt if k3s fails with the new settings', '--kubelet-arg=v=3', 'halted'],
-  ])('%s', async (_, flag, state) => {
+    ['does not cause the rollout to halt if k3s fails with the old settings', '--disable=x', 'running', null],
+    ['does not cause the rollout to halt if k3s fails as an etcd learner', '--disable=x', 'running', 0],
+    ['causes the rollout to halt if k3s fails with the new settings', '--kubelet-arg=v=3', 'halted', null],
+    ['causes the rollout to halt if k3s fails after switching to new settings', '--disable=x', 'halted', 1],
+  ])('%s', async (_, flag, state, revision) => {
     const { world, late } = await changed(server(flag))
     const problem = { code: 'k3s.port-taken', severity: 'error', message: 'taken', hint: 'end it' } as const
-    const facts = { healthy: false, voter: false, ready: false, dataBegun: false, revision: null }
+    const facts = { healthy: false, voter: false, ready: false, dataBegun: revision !== null, revision }
     for (let ms = 0; ms < 2 * UPGRADE_ERROR_MS; ms += 5_000) {
       reconcile(world, (actor) => (actor === late ? { ...facts, problems: [problem] } : {}))
       world.pass(5_000)
