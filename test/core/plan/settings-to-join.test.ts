@@ -98,7 +98,7 @@ describe('a server that joins k3s during a rollout', () => {
     expect(planIn(world.actor(0)).plan.rollout?.state).toBe(state)
   })
 
-  test('drops settings that the operator replaced before any member ran them', async () => {
+  test('joins with the members’ current settings if the operator corrects a mistyped k3s flag', async () => {
     const { world, late } = await changed(server('--typo'))
     const facts = factsOf(world, late, { healthy: false, voter: false, ready: false })
     world.dispatch(late, { kind: 'distribution', facts })

@@ -91,7 +91,7 @@ it.each([
     'b2 a2',
   ],
   ['prefers the cluster that used the configured network token', 'x2 x1 a2 a1', 'a2'],
-  ['lets the user choose if two clusters both used the configured network token', 'b2 b1 a2 a1', 'b2 a2'],
+  ['offers the newest backup of each cluster that used the network token', 'b2 b1 a2 a1', 'b2 a2'],
   [
     'offers both the original cluster and a cluster restored from the original under another network token',
     'x2<a2 a2 a1',

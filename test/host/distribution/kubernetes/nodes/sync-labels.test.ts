@@ -54,7 +54,7 @@ describe('applying the configured labels and taints to a Node', () => {
     ['topology.kubernetes.io/zone', 'may', true],
     ['node-role.kubernetes.io/worker', 'may not', false],
     ['kubernetes.io/anything', 'may not', false],
-  ])('knows that the label "%s" %s be set by a kubelet on its own Node', (label, _, may) => {
+  ])('classifies "%s" as a label that a kubelet %s set on its own Node', (label, _, may) => {
     expect(isForKubelet(label)).toBe(may)
   })
 

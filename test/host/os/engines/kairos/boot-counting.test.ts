@@ -79,6 +79,6 @@ it.each([
   expect(triesLeft(new Map([['muster_tries', count]]), isBooted)).toBe(left)
 })
 
-it('muster does not treat a recovery boot as an automatic fallback if the only evidence is `muster_why=unreadable` in grubenv', () => {
+it('muster reports no fallback reason for a recovery boot if GRUB recorded only that an OS image was unreadable', () => {
   expect(fallbackTriggerOf({ slot: 'recovery' }, new Map([['muster_why', 'unreadable']]))).toBeUndefined()
 })
