@@ -257,6 +257,8 @@ export function createOperator(world: World, keys: Keys | null): Operator {
         false
       if (!fault.authorized) {
         if (isServer || plan === undefined) return
+        const { attempts } = world.oracles.commands
+        attempts.push({ from: machine.keys.id, verb: command.verb, allow: () => allow(command) })
         ask(machine, command, ATTACKER, null)
         sendUnauthorized(machine, command)
         return

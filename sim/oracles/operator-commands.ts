@@ -12,7 +12,8 @@ type How = 'unsigned' | 'signed'
 export interface CommandLog {
   readonly approved: Set<NodeId>
   readonly approvedAsServers: Set<NodeId>
-  isOperator(who: string): boolean
+  /** The attacker's unsigned commands. They become valid if their machine is promoted before they arrive. */
+  readonly attempts: { readonly from: NodeId; readonly verb: Command['verb']; allow(): void }[]
   counts(name: string): void
   /** Called when a server's removal starts, either automatically or by a command. */
   removalBegan(before: Plan, target: NodeId, by: NodeId, isDead: boolean): void
@@ -20,7 +21,7 @@ export interface CommandLog {
   recordCommand(command: Command, how: How): void
   /** Whether an operator has agreed to lose the writes since a snapshot. */
   readonly isSnapshotWanted: boolean
-  checkHistory(history: Plan['history']): void
+  checkHistory(history: Plan['history'], planBefore: (index: number) => Plan | undefined): void
   received(machine: Machine, from: NodeId): void
 }
 
@@ -59,6 +60,7 @@ export function createCommandLog(violate: Violate, world: () => World): CommandL
   }
   const given = new Map<string, number>()
   const lines = new Map<string, Set<string>>()
+  const attempts: CommandLog['attempts'] = []
   let isSnapshotWanted = false
   const heard = new Map<number, Map<NodeId, number[]>>()
 
@@ -78,16 +80,25 @@ export function createCommandLog(violate: Violate, world: () => World): CommandL
     get isSnapshotWanted() {
       return isSnapshotWanted
     },
-    checkHistory: (history) => {
+    checkHistory: (history, planBefore) => {
       for (const line of history) {
         const verbs = COMMANDS[line.cause]
-        if (line.by === null || verbs === undefined) continue
-        const how: How = line.by.who === OPERATOR ? 'unsigned' : 'signed'
+        if (line.by === null) continue
+        const { who, where } = line.by
+        const how = who === OPERATOR ? 'unsigned' : who.startsWith('operator …') ? 'signed' : 'attacker'
         const key = `${how} ${line.cause}`
         const known = lines.get(key) ?? new Set()
         const size = known.size
         lines.set(key, known.add(JSON.stringify(line)))
         if (known.size === size) continue
+        if (how === 'attacker') {
+          const role = planBefore(line.index)?.members.find(({ id }) => id === where)?.role
+          const sent = attempts.filter(({ from, verb }) => from === where && verbs?.includes(verb))
+          if (role === 'server' && sent.length > 0) for (const attempt of sent) attempt.allow()
+          else violate(9, `${who} commanded '${line.cause}' in plan ${line.index}`)
+          continue
+        }
+        if (verbs === undefined) continue
         const asked = verbs.reduce((sum, verb) => sum + (given.get(`${how} ${verb}`) ?? 0), 0)
         if (known.size > asked)
           violate(
@@ -109,7 +120,7 @@ export function createCommandLog(violate: Violate, world: () => World): CommandL
     },
     approved: new Set(),
     approvedAsServers: new Set(),
-    isOperator: (who) => who === OPERATOR || who.startsWith('operator …'),
+    attempts,
     counts: (name) => world().counters.add(name),
     removalBegan: (before, target, by, isDead) => {
       const leader = world().machines.find(({ keys }) => keys.id === by)

@@ -77,6 +77,7 @@ export function createPlanOracle(
   }
 
   const checkContent = (era: ClusterGeneration, { plan, index }: CertifiedPlan): void => {
+    commands.checkHistory(plan.history, (at) => era.plans.get(era.indexes.findLast((i) => i < at) ?? 0)?.plan)
     const names = new Set<string>()
     for (const member of plan.members) {
       if (names.has(member.name)) violate(5, `two members are called ${member.name} in plan ${index}`)
@@ -118,10 +119,6 @@ export function createPlanOracle(
     for (const { id, why } of plan.departed) {
       if (why === 'revoked') era.revoked.set(id, Math.min(index, era.revoked.get(id) ?? index))
     }
-    commands.checkHistory(plan.history)
-    const unauthorized = plan.history.find(({ by }) => by !== null && !commands.isOperator(by.who))
-    if (unauthorized !== undefined)
-      violate(9, `${unauthorized.by?.who} commanded '${unauthorized.cause}' in plan ${index}`)
     const { clusterId, members, initialiser } = plan.datastore
     const servers = [
       ...members,
