@@ -19,6 +19,7 @@ import { startRemoteApi } from '../api/remote/https-server.ts'
 import { type LocalApiServer, startLocalApi } from '../api/server.ts'
 import { spreadManifest } from '../api/spread-manifests.ts'
 import { stackOf } from '../base/as-error.ts'
+import { UPLOAD_KEPT_MS } from '../downloads/content.ts'
 import type { AskPeer } from '../net/rpc/peers.ts'
 import { startHealthPoller } from '../observe/health/health-poller.ts'
 import { Redactor } from '../observe/journal/redactor.ts'
@@ -97,9 +98,9 @@ export function viewOf(base: DaemonContext, parts: Parts, ask: AskPeer): DaemonV
     },
     uploadPiece: async ({ body, ...piece }) => uploadedBytes((await parts.slots).addToUpload(piece, body)),
     compareBlocks: async ({ body, ...piece }) => withRefusal((await parts.slots).compareBlocks(piece, body)),
-    takeFile: ({ path }) => storedFile(content.adoptLocal(path)),
+    takeFile: ({ path }) => storedFile(content.adoptLocal(path, UPLOAD_KEPT_MS)),
     takeManifest: async ({ name, text }) => {
-      const taken = await storedFile(content.adoptText(name, text))
+      const taken = await storedFile(content.adoptText(name, text, UPLOAD_KEPT_MS))
       const servers = { status: driver.status(), ask }
       return taken.ok ? await spreadManifest({ name, sha256: taken.sha256 }, servers) : taken
     },

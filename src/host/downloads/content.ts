@@ -21,6 +21,8 @@ export type { ContentNetwork, Progress } from './download-options.ts'
 
 /** The maximum number of concurrent downloads. More would only compete for bandwidth. */
 const ACTIVE_MAX = 2
+/** How long an uploaded file is kept although nothing needs it. Its command may still be waiting for a confirmation. */
+export const UPLOAD_KEPT_MS = 24 * 3_600_000
 
 export interface ContentOptions extends LogAndCount {
   /** A dedicated subdirectory of the state directory that stores the files. */
@@ -42,14 +44,14 @@ export interface Content {
   /** Downloads the artefact if needed and returns its path. Errors are retried and reported in {@link problems}. */
   ensure(artefact: Artefact, options?: EnsureOptions): Promise<string>
   /** Copies a local file into the store, where peers can download it. */
-  adoptLocal(path: string): Promise<Artefact>
+  adoptLocal(path: string, keptMs?: number): Promise<Artefact>
   /**
    * Moves a completely written file into the artefact store, which must be on the same file system. The store may
    * delete the file again unless its checksum is passed to {@link keep}.
    */
   adoptPart(part: PartialFile): Promise<void>
   /** Stores the text of a Kubernetes manifest. Servers can download it, but agents cannot. */
-  adoptText(name: string, text: string): Promise<Artefact>
+  adoptText(name: string, text: string, keptMs?: number): Promise<Artefact>
   /** Downloads a newly uploaded Kubernetes manifest, which the plan does not list yet, from another server. */
   adoptFromPeer(manifest: Pick<Artefact, 'name' | 'sha256'>, signal: AbortSignal): Promise<void>
   /** Hides a stored file from agents, because it is a Kubernetes manifest and may contain Secrets. */
@@ -75,7 +77,8 @@ export interface Content {
   isShared(sha256: string): Promise<boolean>
   /**
    * Declares which downloaded files a daemon component (`owner`) still needs. Once every component has done so,
-   * unneeded files are deleted, except for running downloads and files that were imported since the daemon started.
+   * unneeded files are deleted, except for running downloads. An adopted file also stays for its `keptMs`, or by
+   * default until the daemon stops.
    */
   keep(sha256s: Iterable<string>, owner?: ArtefactOwner): Promise<string[]>
   facts(): readonly { readonly artefact: Artefact; readonly progress: Progress }[]
@@ -99,7 +102,8 @@ export async function startContent(options: ContentOptions): Promise<Content> {
   const sending = new ByteRateLimit(options.bytesPerSecond)
   const receiving = new ByteRateLimit(options.bytesPerSecond)
   const downloads = new Map<string, ActiveDownload>()
-  const adopted = new Set<string>()
+  /** The monotonic time until which each adopted file is exempt from garbage collection. */
+  const pinned = new Map<string, number>()
   const offered = new Set<string>()
   const collections = new Set<Promise<string[]>>()
   const withheld = new Set<string>()
@@ -143,10 +147,15 @@ export async function startContent(options: ContentOptions): Promise<Content> {
     else next()
   }
 
+  const pin = (sha256: string, keptMs = Number.POSITIVE_INFINITY): void => {
+    pinned.set(sha256, Math.max(pinned.get(sha256) ?? 0, performance.now() + keptMs))
+  }
+
   const collect = async (): Promise<string[]> => {
     if (ARTEFACT_OWNERS.some((owner) => !wanted.has(owner))) return []
+    for (const [sha256, until] of pinned) if (until <= performance.now()) pinned.delete(sha256)
     const kept = [...wanted.values()].flat()
-    const collection = store.collect(new Set([...kept, ...adopted, ...offered, ...downloads.keys()]))
+    const collection = store.collect(new Set([...kept, ...pinned.keys(), ...offered, ...downloads.keys()]))
     collections.add(collection)
     const gone = await collection.finally(() => collections.delete(collection))
     for (const sha256 of gone) options.log('info', 'content.removed', { sha256 })
@@ -238,29 +247,29 @@ export async function startContent(options: ContentOptions): Promise<Content> {
         await entry.path.catch(() => undefined)
       }
     },
-    adoptLocal: async (path) => {
+    adoptLocal: async (path, keptMs) => {
       const own = path === store.path(basename(path)) ? store.known(basename(path)) : null
       if (own !== null) return { sha256: basename(path), size: own.bytes, url: null, name: basename(path) }
       const { found, size } = await store.adopt(path, null, stopping.signal)
-      adopted.add(found)
+      pin(found, keptMs)
       // The cache's garbage collection may have deleted the new copy before the previous line marked it as in use. In
       // that case, copy the file again.
       await ensureCopy(found, path)
       return { sha256: found, size, url: null, name: basename(path) }
     },
     adoptPart: (part) => store.complete(part.sum(), part),
-    adoptText: async (name, text) => {
+    adoptText: async (name, text, keptMs) => {
       const bytes = Buffer.from(text)
       const sha256 = sha256Hex(bytes)
       withheld.add(sha256)
-      adopted.add(sha256)
+      pin(sha256, keptMs)
       await Promise.allSettled(collections)
       await store.take({ name, sha256, size: bytes.length }, Readable.from([bytes]), stopping.signal)
       return { sha256, size: bytes.length, url: null, name }
     },
     adoptFromPeer: async ({ name, sha256 }, signal) => {
       withheld.add(sha256)
-      adopted.add(sha256)
+      pin(sha256, UPLOAD_KEPT_MS)
       await Promise.allSettled(collections)
       await content.ensure({ name, sha256, size: null, url: null }, { signal })
     },
