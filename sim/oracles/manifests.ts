@@ -37,7 +37,8 @@ export function createManifestOracle(
 ): ManifestOracle {
   /** Both maps are keyed by the daemon's state, so their entries end with the process. */
   const placed = new WeakMap<NodeState, readonly Placed[]>()
-  const termLeftAt = new WeakMap<NodeState, number>()
+  /** The server's writes in terms after that of its plan, oldest first. A plan can arrive after its term has ended. */
+  const laterWrites = new WeakMap<NodeState, readonly { readonly term: number; readonly at: number }[]>()
   const newest = new Map<string, Placed>()
 
   const compare = (): void => {
@@ -67,8 +68,9 @@ export function createManifestOracle(
     persisted: (id, { voting, certified }) => {
       const machine = world().machineOf(id)
       if (machine?.state == null || certified === null) return
-      if (voting.term <= certified.term) termLeftAt.delete(machine.state)
-      else if (!termLeftAt.has(machine.state)) termLeftAt.set(machine.state, machine.clock())
+      const writes = [...(laterWrites.get(machine.state) ?? []), { term: voting.term, at: machine.clock() }]
+      const later = writes.filter(({ term }) => term > certified.term)
+      laterWrites.set(machine.state, later)
     },
     ordered: (machine, { planned, due, until }) => {
       const { state, disk } = machine
@@ -79,7 +81,7 @@ export function createManifestOracle(
       if (until === null || until <= machine.clock()) return
       if (plan.members.some(({ id }) => byzantineIds.has(id) || copies.has(id))) return
       // Another node may have certified a newer plan at the end of that term.
-      if (until - MANIFEST_LEASE_MS > (termLeftAt.get(state) ?? Number.POSITIVE_INFINITY))
+      if (laterWrites.get(state)?.some((write) => write.term > term && write.at < until - MANIFEST_LEASE_MS))
         violate(13, `${machine.name} renews its lease by a plan of term ${term}, after it has left that term`)
       // Skip manifests that the plan on disk has superseded, because the next desired state follows immediately.
       const current = plan.settings.k3s?.manifests?.map(({ sha256 }) => sha256) ?? []

@@ -1,6 +1,7 @@
 import { beforeEach, describe, expect, test } from 'vitest'
 import type { Datastore } from '../../sim/machine/datastore.ts'
-import { term } from '../../src/core/base/ids.ts'
+import { millis, term } from '../../src/core/base/ids.ts'
+import { MANIFEST_LEASE_MS } from '../../src/core/base/timing.ts'
 import type { DistributionOrder } from '../../src/core/plan/orders.ts'
 import type { Plan } from '../../src/core/plan/plan.ts'
 import type { Message } from '../../src/core/protocol.ts'
@@ -12,6 +13,7 @@ import {
   diskOf,
   expectViolation,
   machineOf,
+  machines,
   observedCluster,
   oracles,
   recordSend,
@@ -391,4 +393,19 @@ describe('the simulator’s liveness check', () => {
     oracles.logged(machineOf(world.actor(0)), 'state.restored', {})
     expectViolation(11, 'wrongly reports a copied disk')
   })
+})
+
+test('the simulator’s manifest check accepts a lease only if it dates from before the server left its plan’s term', async () => {
+  const a = (await observedCluster()).actor(0)
+  const machine = machineOf(a, { ...diskOf(a), certified: { ...planIn(a), term: term(11) } })
+  machines.push(machine)
+  for (const entered of [11, 12, 13]) {
+    setTime(entered * 100)
+    oracles.manifests.persisted(a.id, { ...diskOf(a), voting: { ...diskOf(a).voting, term: term(entered) } })
+  }
+  const order = { kind: 'k3s', planned: [], isWanted: true, due: [] } as const
+  oracles.manifests.ordered(machine, { ...order, until: millis(1_200 + MANIFEST_LEASE_MS) })
+  expect(violations).toEqual([])
+  oracles.manifests.ordered(machine, { ...order, until: millis(1_201 + MANIFEST_LEASE_MS) })
+  expectViolation(13, 'after it has left that term')
 })
