@@ -28,8 +28,11 @@ export async function updates(bench: Bench): Promise<Figure[]> {
     const file = await writeCloudConfig(person, directory, k3s === null ? {} : { image: { files: 'files' } })
     bench.say('updates: building the system twice')
     const [today, older] = [await systemOf(await buildDisk(person, file)), join(directory, 'older.img')]
-    const { file: disk } = await buildDisk(person, file)
-    bench.say(`the older system has ${await makeOlderSystem(today, older)}`)
+    const [{ file: disk }, packages] = await Promise.all([
+      buildDisk(person, file),
+      makeOlderSystem(today, older),
+    ])
+    bench.say(`the older system has ${packages}`)
     const sent = (slot: string | null) =>
       withLab(bench, 1, 'none', (setting) => send(setting, disk, slot), {
         more: { os: SLOTS_SETTINGS, remote: {} },
