@@ -89,6 +89,21 @@ describe('a node that has not joined a cluster', () => {
     )
   })
 
+  test('forms no second cluster while connected to members whose gossip records are stale', async () => {
+    const world = await formed({
+      count: 5,
+      expect: 3,
+      off: (i) => i >= 3,
+      settings: (i) => (i >= 3 ? { expect: 2 } : {}),
+    })
+    const newcomers = world.actors.slice(3)
+    for (const actor of newcomers) world.switchOn(actor)
+    world.pass(5_000)
+    world.drop = (from, _to, message) => !newcomers.includes(from) && message.kind === 'records'
+    world.pass(90_000)
+    expect(newcomers.map(({ state }) => state.genesisId)).toEqual([null, null])
+  })
+
   test('joins neither of two visible clusters, and reports genesis.conflict', async () => {
     const { world, other } = await twoClusters()
     const newcomer = world.actor(3)
