@@ -96,7 +96,7 @@ export const mutants: readonly Mutant[] = [
   {
     name: 'bootstrap: nodes form a second cluster despite a known genesis',
     file: 'bootstrap/refusal.ts',
-    from: 'if (!(isFormed || isOrphan) || !isInSight(state, known, now)) continue',
+    from: 'if (!(isFormed || isOrphan) || !isPresent(state, known, now)) continue',
     to: 'continue',
   },
   {

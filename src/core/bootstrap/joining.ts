@@ -8,8 +8,7 @@ import type { Digest, Millis, NodeId } from '../base/ids.ts'
 import type { NodeRecord } from '../base/record.ts'
 import { after, log, persist, refuse, type Step, send } from '../base/step.ts'
 import { GENESIS_ASK_MS, GENESIS_PROOF_MS, GENESIS_REFUSED_MS, ORPHAN_DATA_MS } from '../base/timing.ts'
-import { isFresh } from '../gossip/gossip.ts'
-import type { KnownRecord } from '../gossip/state.ts'
+import { isPresent } from '../gossip/gossip.ts'
 import { type CertifiedGenesis, genesisIdOf, verifyCertifiedGenesis } from '../plan/genesis.ts'
 import type { MessageOf } from '../protocol.ts'
 import type { NodeState } from '../state.ts'
@@ -45,13 +44,9 @@ export function considerRecord(step: Step, from: NodeId, { genesis, datastore }:
   considerGenesis(step, from, genesis)
 }
 
-/** A connected peer counts even if its record is stale, because members of a large cluster renew their records rarely. */
-export const isInSight = (state: NodeState, known: KnownRecord, now: Millis): boolean =>
-  isFresh(state, known, now) || state.links.has(known.signed.record.id)
-
 export function visibleGeneses(state: NodeState, now: Millis): Digest[] {
   const ids = [...state.gossip.records.values()]
-    .filter((known) => isInSight(state, known, now))
+    .filter((known) => isPresent(state, known, now))
     .map(({ signed }) => signed.record.genesis)
     .filter((id) => id !== null)
     .filter((id) => isSeen(state, id, now))

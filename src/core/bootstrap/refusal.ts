@@ -1,9 +1,10 @@
 /** Decides whether peer records, local data or host problems prevent this node from forming a cluster. */
 
 import type { Millis } from '../base/ids.ts'
+import { isPresent } from '../gossip/gossip.ts'
 import type { MessageOf } from '../protocol.ts'
 import type { NodeState } from '../state.ts'
-import { isDataSeen, isInSight, isSeen } from './joining.ts'
+import { isDataSeen, isSeen } from './joining.ts'
 
 export type BootstrapRefusal = MessageOf<'founding.refused'>['reason']
 
@@ -23,7 +24,7 @@ export function bootstrapRefusal(state: NodeState, now: Millis): BootstrapRefusa
     const { genesis, datastore } = known.signed.record
     const isFormed = genesis !== null && isSeen(state, genesis, now)
     const isOrphan = genesis === null && datastore && isDataSeen(state, now)
-    if (!(isFormed || isOrphan) || !isInSight(state, known, now)) continue
+    if (!(isFormed || isOrphan) || !isPresent(state, known, now)) continue
     return isFormed ? 'formed' : 'datastore'
   }
   return null

@@ -52,25 +52,15 @@ export const startGossip = (now: Millis, seq: number): GossipState => ({
 export const recordOf = (state: NodeState, id: NodeId): NodeRecord | undefined =>
   state.gossip.records.get(id)?.signed.record
 
-export const freshRecords = (state: NodeState, now: Millis): NodeRecord[] =>
-  sortedBy(freshUnordered(state, now), (record) => record.id)
-
-/**
- * Returns the gossip records of the nodes that are present: those that renewed their record recently, and those that
- * are connected. A connection also counts because cluster members renew their records only every few minutes.
- */
+/** Returns the gossip records of the nodes that are present, sorted by node ID. */
 export const presentRecords = (state: NodeState, now: Millis): NodeRecord[] =>
   sortedBy(state.gossip.records.values(), ({ signed }) => signed.record.id)
-    .filter((known) => isFresh(state, known, now) || state.links.has(known.signed.record.id))
+    .filter((known) => isPresent(state, known, now))
     .map(({ signed }) => signed.record)
 
-export function freshUnordered(state: NodeState, now: Millis): NodeRecord[] {
-  const fresh: NodeRecord[] = []
-  for (const known of state.gossip.records.values()) {
-    if (isFresh(state, known, now)) fresh.push(known.signed.record)
-  }
-  return fresh
-}
+/** A connected peer counts even if its record is stale, because members of a large cluster renew their records rarely. */
+export const isPresent = (state: NodeState, known: KnownRecord, now: Millis): boolean =>
+  isFresh(state, known, now) || state.links.has(known.signed.record.id)
 
 export const isFresh = (state: NodeState, { signed, advancedAt }: KnownRecord, now: Millis): boolean =>
   signed.record.id === state.id || now - advancedAt < RECORD_FRESH_MS

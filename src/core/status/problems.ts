@@ -1,5 +1,4 @@
 /** Collects the problems and pending conditions that a node's status shows, and tracks when each began. */
-import { sortedBy } from '../base/codec.ts'
 import { type Millis, millis } from '../base/ids.ts'
 import { olderMusterHint } from '../base/older-muster-hint.ts'
 import type { HostProblem } from '../base/problem.ts'
@@ -27,7 +26,7 @@ import {
 } from '../datastore/distribution-problems.ts'
 import { generationProblems } from '../generations/generation-problems.ts'
 import { cloneProblems } from '../gossip/clones.ts'
-import { freshUnordered, recordOf } from '../gossip/gossip.ts'
+import { presentRecords, recordOf } from '../gossip/gossip.ts'
 import { levelProblems, releaseProblems } from '../gossip/release-compatibility.ts'
 import { awaitedReboot, awaitsReboot } from '../guarded-commands/awaited-reboot.ts'
 import { downtimeMs } from '../membership/downtime.ts'
@@ -163,11 +162,8 @@ function bootstrapProblems(state: NodeState, now: Millis): HostProblem[] {
   if (state.genesisId !== null) return []
   const problems: HostProblem[] = []
   const { expect } = state.settings
-  const fresh = freshUnordered(state, now)
-  const differing = sortedBy(
-    fresh.filter((record) => record.expect !== expect),
-    (record) => record.id,
-  )
+  const present = presentRecords(state, now)
+  const differing = present.filter((record) => record.expect !== expect)
   if (differing.length > 0) {
     const list = differing.map((record) => `${record.claim.name} expects ${record.expect}`).join(', ')
     problems.push({
@@ -177,9 +173,8 @@ function bootstrapProblems(state: NodeState, now: Millis): HostProblem[] {
       hint: 'give all machines the same token, and the same `muster.expect` where it is set',
     })
   }
-  const withData = sortedBy(
-    fresh.filter((record) => record.datastore && record.genesis === null && record.id !== state.id),
-    (record) => record.id,
+  const withData = present.filter(
+    ({ id, datastore, genesis }) => datastore && genesis === null && id !== state.id,
   )
   if (withData.length > 0) {
     problems.push({
@@ -199,10 +194,7 @@ function bootstrapProblems(state: NodeState, now: Millis): HostProblem[] {
     })
   }
   const isLate = now - state.startedAt >= DISCOVERY_MS
-  const claiming = sortedBy(
-    fresh.filter(({ genesis }) => genesis !== null && !isSeen(state, genesis, now)),
-    (record) => record.id,
-  )
+  const claiming = present.filter(({ genesis }) => genesis !== null && !isSeen(state, genesis, now))
   if (claiming.length > 0 && isLate) {
     problems.push({
       code: 'genesis.not-given',
@@ -417,7 +409,7 @@ function bootstrapWait(state: NodeState, now: Millis): { key: string; text: stri
 
 /** Returns the names of machines that cannot take part in bootstrap until an operator fixes a problem on them. */
 const blockedMachines = (state: NodeState, now: Millis): string[] =>
-  freshUnordered(state, now)
+  presentRecords(state, now)
     .filter(
       ({ founding, genesis, datastore, pin }) => !founding && genesis === null && !datastore && pin === null,
     )

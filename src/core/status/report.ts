@@ -7,7 +7,7 @@ import { redactedAuthor } from '../base/redact.ts'
 import { isAlive, isInRecovery } from '../consensus/heartbeats.ts'
 import { pathTo as meshPathTo, relayTo as meshRelayTo, rttTo } from '../consensus/mesh-paths.ts'
 import { certifiedOf, planOf } from '../consensus/voters.ts'
-import { freshRecords, presentRecords, recordOf } from '../gossip/gossip.ts'
+import { presentRecords, recordOf } from '../gossip/gossip.ts'
 import { lockLine, lockSince, rolloutStepAgeMs } from '../membership/membership-problems.ts'
 import { fromOldPlan } from '../old-formats/plan.ts'
 import { isSpaceAlarm } from '../plan/datastore-alarms.ts'
@@ -237,7 +237,7 @@ const byName = <Node extends Pick<StatusNode, 'id' | 'name'>>(a: Node, b: Node):
   compareText(a.name, b.name) || compareText(a.id, b.id)
 
 function pendingNodes(state: NodeState, now: Millis): StatusNode[] {
-  const nodes = freshRecords(state, now).map((record) => pendingNode(state, record.id, now))
+  const nodes = presentRecords(state, now).map((record) => pendingNode(state, record.id, now))
   return nodes.sort(byName)
 }
 

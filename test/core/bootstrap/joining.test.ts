@@ -89,7 +89,7 @@ describe('a node that has not joined a cluster', () => {
     )
   })
 
-  test('forms no second cluster while connected to members whose gossip records are stale', async () => {
+  test('still reports connected members whose gossip records are stale, and forms no second cluster', async () => {
     const world = await formed({
       count: 5,
       expect: 3,
@@ -102,6 +102,9 @@ describe('a node that has not joined a cluster', () => {
     world.drop = (from, _to, message) => !newcomers.includes(from) && message.kind === 'records'
     world.pass(90_000)
     expect(newcomers.map(({ state }) => state.genesisId)).toEqual([null, null])
+    const { nodes, problems } = statusIn(world, world.actor(3))
+    expect(problems.map(({ code }) => code)).toContain('founding.expect-differs')
+    expect(nodes).toHaveLength(5)
   })
 
   test('joins neither of two visible clusters, and reports genesis.conflict', async () => {
