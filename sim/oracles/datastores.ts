@@ -8,6 +8,7 @@ import type { K3sOrder } from '../machine/k3s.ts'
 import type { Machine } from '../machine/machine.ts'
 import type { Copies } from './copies.ts'
 import type { PlanOracle } from './plans.ts'
+import { awaitsOwnRestore } from './rollout-steps.ts'
 import type { ObservedOrder, Oracle, Violate } from './watch.ts'
 
 /** The maximum age of a permit. It allows for one round of requests, a slow disk and a fast clock. */
@@ -84,7 +85,7 @@ export function createDatastoreOracle(
       pendingViolations.set(id, { session: machine.state?.session ?? '', rule, text: `${id} ${text}` })
     pendingViolations.delete(id)
     const isServing = isServer && plan.datastore.members.includes(id)
-    if (isServing && has && action === 'stop' && !isFirstBack(plan, id) && !copies.has(id))
+    if (isServing && has && action === 'stop' && !awaitsOwnRestore(plan, id) && !copies.has(id))
       doubt('is ordered to stop its datastore, although the plan lists it as a member', 6)
     if (action === 'run' && !isAgent && !plan.datastore.members.includes(id))
       doubt('runs a datastore that it is not a member of')
@@ -118,10 +119,6 @@ export function createDatastoreOracle(
     if (count * 2 <= plan.voters.length)
       violate(4, `${id} is ordered to ${action} with the permit of ${count} only`)
   }
-
-  /** Whether this server restores the snapshot, and therefore leaves the datastore first. */
-  const isFirstBack = ({ os }: Plan, id: NodeId): boolean =>
-    os?.restore?.isBegun === false && os.restore.node === id
 
   return {
     sent: (machine: Machine, to: NodeId, message: Message) => {

@@ -8,7 +8,7 @@ import type { World } from '../engine/world.ts'
 import type { Machine } from '../machine/machine.ts'
 import type { Copies } from './copies.ts'
 import type { Quorums } from './quorums.ts'
-import { awaitsRejoin, RECENT_MS, type StepOracle } from './rollout-steps.ts'
+import { awaitsOwnRestore, awaitsRejoin, RECENT_MS, type StepOracle } from './rollout-steps.ts'
 import type { Oracle, Violate } from './watch.ts'
 
 const FAILS: ReadonlySet<string> = new Set(['fell-back', 'os-failed'])
@@ -157,6 +157,7 @@ export function createOsOracle(
     released.add(key)
     if (machine.guardedCommand?.isRunning === true)
       violate(6, `${machine.name} releases lock ${attempt} while its command runs`)
+    if (awaitsOwnRestore(plan, machine.keys.id)) return
     const isMember = plan.datastore.members.includes(machine.keys.id)
     const isTold = world().now - machine.datastore.muteUntil > RECENT_MS
     if (isMember && isTold && world().now - machine.datastore.servedAt > RECENT_MS)

@@ -45,6 +45,10 @@ export interface StepOracle extends Oracle {
 export const awaitsRejoin = (plan: Plan | undefined, id: NodeId): boolean =>
   plan?.os?.restore?.isBegun === true && !plan.datastore.members.includes(id)
 
+/** Whether the server is going to restore the snapshot, and therefore leaves the datastore first. */
+export const awaitsOwnRestore = ({ os }: Plan, id: NodeId): boolean =>
+  os?.restore?.isBegun === false && os.restore.node === id
+
 export function createStepOracle(violate: Violate, world: () => World, copies: Copies): StepOracle {
   const down = new Map<NodeId, Step>()
   const declined = new Set<string>()
