@@ -61,6 +61,8 @@ export interface DatastorePart extends Part {
   readonly isBroken: boolean
   /** Whether the machine has settings with which k3s cannot start. */
   hasBadSettings(): boolean
+  /** Whether the core's latest order is to stop the datastore. */
+  isOrderedToStop(): boolean
   setBroken(isBroken: boolean): void
   /** Whether etcd lists this machine as a voter although it has lost its data. */
   isStale(): boolean
@@ -472,6 +474,7 @@ export function createDatastorePart(world: World, machine: Machine): DatastorePa
     },
     setBroken: k3s.setBroken,
     hasBadSettings: () => order?.kind === 'k3s' && k3s.hasBadSettings(order),
+    isOrderedToStop: () => order !== null && order.kind !== 'none' && order.action === 'stop',
     get isBroken() {
       return k3s.isBroken()
     },

@@ -157,7 +157,7 @@ export function createOsOracle(
     released.add(key)
     if (machine.guardedCommand?.isRunning === true)
       violate(6, `${machine.name} releases lock ${attempt} while its command runs`)
-    if (awaitsOwnRestore(plan, machine.keys.id)) return
+    if (awaitsOwnRestore(plan, machine.keys.id) && machine.datastore.isOrderedToStop()) return
     const isMember = plan.datastore.members.includes(machine.keys.id)
     const isTold = world().now - machine.datastore.muteUntil > RECENT_MS
     if (isMember && isTold && world().now - machine.datastore.servedAt > RECENT_MS)
