@@ -312,7 +312,14 @@ export function createPlanOracle(
         violate(3, `${id} went back from plan ${held?.index} to ${certified?.index ?? 'none'}`)
         return
       }
-      if (durable.genesis !== null) note(id, certified, durable.genesis.genesis)
+      if (durable.genesis === null) return
+      // A leader that becomes the only voter can certify further entries before its next write. The entry that changed
+      // the voters is then on disk only as a signed entry, and the chain omits it if it restores an earlier voter set.
+      const signed = before?.voting.accepted
+      const isSkipped = isOne && signed?.term === certified.term && signed.index < certified.index
+      if (isSkipped && held !== null && [signed, certified].every(({ plan }) => plan.voters.join() === id))
+        note(id, { ...held, ...signed }, durable.genesis.genesis)
+      note(id, certified, durable.genesis.genesis)
     },
   }
 }
