@@ -28,6 +28,8 @@ export interface OsPart {
   readonly again: number | null
   readonly isUnhealthy: boolean
   readonly isCutOff: boolean
+  /** Whether the machine confirmed the running image while it was the only server. */
+  readonly wasConfirmedAlone: boolean
   /** How long after the end of the maintenance window the last reboot into a new image was requested. */
   readonly lateMs: number
   errorOf(os: OsRollout): string | null
@@ -86,6 +88,7 @@ export function createOsPart(world: World, machine: Machine): OsPart | null {
   let baseline: string | null = null
   const windowOffsetMs = randomFrom(world.seed, `dusk ${machine.index}`).below(DAY_MS)
   const kept = new Set<string>([FIRST_IMAGE])
+  const confirmedAlone = new Set<string>()
   const isFirstNamed = randomFrom(world.seed, 'first image').perMille(500)
 
   function blank(): Disk {
@@ -264,6 +267,8 @@ export function createOsPart(world: World, machine: Machine): OsPart | null {
         if (trial() !== step.attempt) break
         disk = { ...disk, armed: null, good: booted, former: disk.good, fallback: null }
         kept.add(booted)
+        if (machine.disk.durable?.certified?.plan.voters.join() === machine.keys.id)
+          confirmedAlone.add(booted)
         if (isOf(booted, 'podless') && machine.disk.durable?.certified?.plan.os != null)
           oracles.violate(17, `${machine.name} keeps ${booted}, on which no pod starts`)
         counters.add('systems confirmed')
@@ -354,6 +359,9 @@ export function createOsPart(world: World, machine: Machine): OsPart | null {
     },
     get isCutOff() {
       return heal !== null
+    },
+    get wasConfirmedAlone() {
+      return confirmedAlone.has(booted)
     },
     errorOf: ({ target, isBack }) => {
       const digests = target.images.map(({ digest }) => digest)

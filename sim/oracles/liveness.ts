@@ -140,9 +140,8 @@ export function expectedReady(world: World): {
   if (plan.voters.length === 1 && on.filter(({ keys }) => keys.id === only).length > 1)
     return { machines: [], exemption: 'the only server has a running clone' }
   // An isolated single server stays leader, so it cannot tell that its image is at fault rather than its agents.
-  const isAlone = ({ keys, os }: Machine): boolean =>
-    keys.id === only && os?.isCutOff === true && !os.isOnTrial
-  if (plan.voters.length === 1 && on.some(isAlone))
+  // A rollback can boot that image again after other servers have joined.
+  if (on.some(({ os }) => os?.isCutOff === true && !os.isOnTrial && os.wasConfirmedAlone))
     return { machines: [], exemption: 'the only server keeps an image that cuts it off' }
   const voters = plan.voters.filter((id) => alive.has(id))
   if (voters.length * 2 <= plan.voters.length)
