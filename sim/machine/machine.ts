@@ -103,6 +103,8 @@ export function createMachine(
   let awakeSince = 0
   let leftAt = Number.NEGATIVE_INFINITY
   let busy = false
+  /** Events that an effect causes wait for the remaining effects, so that an older order never follows a newer one. */
+  let isPerforming = false
   let inbox: Event[] = []
   let timerAt = Number.POSITIVE_INFINITY
   let moves = 0
@@ -288,12 +290,14 @@ export function createMachine(
 
   const perform = (effects: readonly Effect[], dieAfter: number): void => {
     const thisRun = run
+    isPerforming = true
     for (let i = 0; i < effects.length; i++) {
       const effect = effects[i]
-      if (effect === undefined || run !== thisRun) return
+      if (effect === undefined || run !== thisRun) break
       performOne(effect)
       if (i === dieAfter) trapped('between-effects')
     }
+    isPerforming = false
   }
 
   const performOne = (effect: Effect): void => {
@@ -409,7 +413,7 @@ export function createMachine(
   const handle = (event: Event): void => {
     if (state === null) return
     inbox.push(event)
-    if (busy || paused) return
+    if (busy || paused || isPerforming) return
     drain()
     rearm()
   }
