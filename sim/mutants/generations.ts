@@ -76,8 +76,8 @@ export const generationMutants: readonly Mutant[] = [
     to: "const isStranded = act?.kind === 'join' && survivors.length === 0",
     also: {
       file: 'membership/server-replacement.ts',
-      from: '  if (plan.era === state.genesisId || ',
-      to: '  if (now >= 0 || ',
+      from: "  if (plan.act?.kind === 'remove' || members",
+      to: '  if (now >= 0 || members',
     },
   },
   {

@@ -80,13 +80,14 @@ export function tickMembership(step: Step): void {
 }
 
 /**
- * Transfers muster's leadership if this leader is not an etcd member, and etcd still lists servers that were lost
- * before `muster recover`. The leader must be an etcd member to remove them.
+ * Transfers muster's leadership if this leader is not an etcd member, and etcd still lists a server that has left the
+ * plan, after `muster recover` or an aborted join. The leader must be an etcd member to remove that server, and etcd
+ * accepts no new member until then.
  */
 function handsOver(step: Step, plan: Plan): boolean {
   const { state, now } = step
   const { members } = plan.datastore
-  if (plan.era === state.genesisId || plan.act?.kind === 'remove' || members.includes(state.id)) return false
+  if (plan.act?.kind === 'remove' || members.includes(state.id)) return false
   const isLeft = plan.departed.some(
     ({ server, name }) =>
       server && isListed(state, name) && !plan.members.some((other) => other.name === name),

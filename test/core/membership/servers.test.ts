@@ -257,7 +257,7 @@ describe('a leader', () => {
     expect(stays({})).toBe(true)
   })
 
-  test('hands leadership to a server in etcd if the leader is outside etcd and a stale etcd member must be removed after a quorum recovery', async () => {
+  test('hands leadership to a server in etcd if the leader is outside etcd and etcd still lists a server that has left the cluster', async () => {
     const handsOver = async ({
       isRecovered = true,
       isListed = true,
@@ -274,7 +274,7 @@ describe('a leader', () => {
       return successor === server.id || successor === other.id
     }
     expect(await handsOver()).toBe(true)
-    expect(await handsOver({ isRecovered: false })).toBe(false)
+    expect(await handsOver({ isRecovered: false })).toBe(true)
     expect(await handsOver({ isListed: false })).toBe(false)
     expect(await handsOver({ isNameTaken: true })).toBe(false)
   })
