@@ -12,6 +12,7 @@ import type { ServingOrder } from '../../src/core/serving/types.ts'
 import { recordedImageOf } from '../../src/host/os/rollout-step/facts.ts'
 import { REBOOT_MS } from '../engine/defaults.ts'
 import { randomFrom } from '../engine/random.ts'
+import { isOnlyVoter } from '../engine/voters.ts'
 import type { World } from '../engine/world.ts'
 import type { Machine } from './machine.ts'
 
@@ -267,7 +268,7 @@ export function createOsPart(world: World, machine: Machine): OsPart | null {
         if (trial() !== step.attempt) break
         disk = { ...disk, armed: null, good: booted, former: disk.good, fallback: null }
         kept.add(booted)
-        if (machine.disk.durable?.certified?.plan.voters.join() === machine.keys.id)
+        if (isOnlyVoter(machine.keys.id, machine.disk.durable?.certified?.plan.voters))
           confirmedAlone.add(booted)
         if (isOf(booted, 'podless') && machine.disk.durable?.certified?.plan.os != null)
           oracles.violate(17, `${machine.name} keeps ${booted}, on which no pod starts`)

@@ -8,6 +8,7 @@ import { type CertifiedPlan, type Plan, planHashOf } from '../../src/core/plan/p
 import type { Message } from '../../src/core/protocol.ts'
 import type { Durable } from '../../src/core/state.ts'
 import type { Counters } from '../engine/counters.ts'
+import { isOnlyVoter } from '../engine/voters.ts'
 import type { World } from '../engine/world.ts'
 import type { Machine } from '../machine/machine.ts'
 import { contentOf } from './contents.ts'
@@ -180,7 +181,7 @@ export function createCopies(violate: Violate, world: () => World): Copies {
       hold(id, certified)
       // No other node can detect that a single voter is stale or cloned. Such a voter therefore counts as conflicting
       // only once it has certified two divergent plans.
-      if (certified === null || certified.plan.voters.join() !== id) return
+      if (certified === null || !isOnlyVoter(id, certified.plan.voters)) return
       const { plan } = certified
       const newest = newestAlone.get(plan.era)
       if (newest === undefined) newestAlone.set(plan.era, certified)

@@ -6,6 +6,7 @@
 import type { NodeId } from '../../src/core/base/ids.ts'
 import type { Genesis } from '../../src/core/plan/genesis.ts'
 import type { CertifiedPlan, Plan } from '../../src/core/plan/plan.ts'
+import { isOnlyVoter } from '../engine/voters.ts'
 import { contentOf, short } from './contents.ts'
 import type { Copies } from './copies.ts'
 import type { GenerationOracle } from './generations.ts'
@@ -317,7 +318,7 @@ export function createPlanOracle(
       // the voters is then on disk only as a signed entry, and the chain omits it if it restores an earlier voter set.
       const signed = before?.voting.accepted
       const isSkipped = isOne && signed?.term === certified.term && signed.index < certified.index
-      if (isSkipped && held !== null && [signed, certified].every(({ plan }) => plan.voters.join() === id))
+      if (isSkipped && held !== null && [signed, certified].every(({ plan }) => isOnlyVoter(id, plan.voters)))
         note(id, { ...held, ...signed }, durable.genesis.genesis)
       note(id, certified, durable.genesis.genesis)
     },

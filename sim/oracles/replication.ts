@@ -6,6 +6,7 @@ import type { NodeId } from '../../src/core/base/ids.ts'
 import type { Plan } from '../../src/core/plan/plan.ts'
 import type { Message } from '../../src/core/protocol.ts'
 import type { Durable, NodeState } from '../../src/core/state.ts'
+import { isOnlyVoter } from '../engine/voters.ts'
 import type { Machine } from '../machine/machine.ts'
 import { contentOf, short } from './contents.ts'
 import { isBefore, type LogPosition, type Oracle, type Violate } from './watch.ts'
@@ -177,7 +178,7 @@ export function createReplicationOracle(violate: Violate): ReplicationOracle {
         // A single voter may send two plans after one write that covers both.
         const { certified } = message
         const isOnDisk = (durable?.certified?.index ?? -1) >= certified.index
-        if (certified.plan.voters.join() === id && isOnDisk) {
+        if (isOnlyVoter(id, certified.plan.voters) && isOnDisk) {
           noteSigned(id, certified, certified.plan)
         }
         return
@@ -186,7 +187,7 @@ export function createReplicationOracle(violate: Violate): ReplicationOracle {
         // A patch does not contain the whole plan, so only its position is recorded.
         const { term, index } = message.certified
         const isOnDisk = (durable?.certified?.index ?? -1) >= index
-        if (message.patch.rest.voters.join() === id && isOnDisk) patchedAlone.set(`${term}.${index}`, id)
+        if (isOnlyVoter(id, message.patch.rest.voters) && isOnDisk) patchedAlone.set(`${term}.${index}`, id)
         return
       }
       default:
@@ -215,11 +216,11 @@ export function createReplicationOracle(violate: Violate): ReplicationOracle {
         certified?.chain.at(-1)?.voters ??
         eras.at(-1)?.start.survivors ??
         genesis?.genesis.voters
-      const wasOnly = former?.join() === id
+      const wasOnly = isOnlyVoter(id, former)
       if (
         certified !== null &&
         certified !== before?.certified &&
-        (wasOnly || certified.plan.voters.join() === id)
+        (wasOnly || isOnlyVoter(id, certified.plan.voters))
       ) {
         noteSigned(id, certified, certified.plan)
       }

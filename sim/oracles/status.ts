@@ -6,6 +6,7 @@ import type { NodeId } from '../../src/core/base/ids.ts'
 import type { ClusterSettings } from '../../src/core/base/settings.ts'
 import { memberOf, type Plan } from '../../src/core/plan/plan.ts'
 import type { StatusDocument } from '../../src/core/status/status.ts'
+import { isOnlyVoter } from '../engine/voters.ts'
 import type { World } from '../engine/world.ts'
 import type { Machine } from '../machine/machine.ts'
 import type { PlanOracle } from './plans.ts'
@@ -189,7 +190,7 @@ export function createStatusOracle(
       // A Byzantine voter can claim to be the leader, and is not in the list of machines.
       if (voters.some((id) => world().oracles.byzantineIds.has(id))) return null
       const isCutOff = !reached.some(({ keys: { id } }) => id !== keys.id && voters.includes(id))
-      const leadsAlone = voters.join() === keys.id
+      const leadsAlone = isOnlyVoter(keys.id, voters)
       return (isCutOff && !leadsAlone) || !hasQuorum(voters) ? 'leader' : null
     }
     if (settings.pin !== null || reached.some((other) => other.disk.durable?.genesis != null)) return null
