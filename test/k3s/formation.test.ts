@@ -62,13 +62,15 @@ describe('k3s servers managed by muster', () => {
 
   itNeeds([], 'each have another server’s URL, and no cluster-init, in their k3s config file', async () => {
     for (const server of [a, b, c]) {
-      // The first server initially had no other server to point to.
-      await eventually(async () => expect(await configOf(server)).toMatch(/^server: /m))
+      // A server can be ready before it has rewritten the file with the full list of servers.
+      await eventually(async () => {
+        const text = await configOf(server)
+        for (const { self } of [a, b, c]) expect(text).toContain(self.address)
+      })
       const text = await configOf(server)
       expect(text).toMatch(/^server: https:\/\/10\.77\.0\.[123]:6443$/m)
       expect(text).not.toContain(`server: https://${server.self.address}:`)
       expect(text).not.toContain('cluster-init')
-      for (const { self } of [a, b, c]) expect(text).toContain(self.address)
     }
   })
 
