@@ -25,6 +25,21 @@ export function refuseUnknownSubcommands(group: Command): void {
 }
 
 /**
+ * Explains a mistyped subcommand of a group that is also a command, such as `muster sites`. commander treats the word as
+ * the group's argument, and reports too many arguments or an unknown option. Returns null for other errors.
+ */
+export function mistypedSubcommand(error: unknown, program: Command): UsageError | null {
+  const group = program.commands.find((each) => each.name() === program.args[0])
+  if (!(error instanceof CommanderError) || group === undefined) return null
+  if (group.commands.length === 0 || group.registeredArguments.length > 0) return null
+  const [word] = group.args
+  if (word === undefined || word.startsWith('-')) return null
+  return group.commands.some((each) => [each.name(), ...each.aliases()].includes(word))
+    ? null
+    : unknownCommand(group, word)
+}
+
+/**
  * Explains three common mistakes: an option before its command (`muster --json status`), a file without `--config`, and
  * a missing `--` in `muster run`. Returns null for other errors.
  */
@@ -91,9 +106,12 @@ const aliasOf = (word: string, known: readonly string[]): string =>
   ALIASES_IN_GROUPS.find((words) => words.includes(word))?.find((each) => known.includes(each)) ?? word
 
 function subcommandOf(group: Command, word: string): Command {
-  const known = group.commands.map((command) => command.name())
-  const found = group.commands[known.indexOf(word)]
-  if (found !== undefined) return found
+  const found = group.commands.find((command) => command.name() === word)
+  if (found === undefined) throw unknownCommand(group, word)
+  return found
+}
+
+function unknownCommand(group: Command, word: string): UsageError {
   const path = group.parent === null ? '' : `${group.name()} `
   const inGroup = group.commands.find(({ commands }) => commands.some((command) => command.name() === word))
   const meant = inGroup === undefined ? SYNONYMS.get(word) : `${inGroup.name()} ${word}`
@@ -101,7 +119,7 @@ function subcommandOf(group: Command, word: string): Command {
     .createHelp()
     .visibleCommands(group)
     .map((command) => command.name())
-  throw new UsageError(
+  return new UsageError(
     `unknown command ${path}${word}`,
     meant === undefined || group.parent !== null
       ? nearest(aliasOf(word, shown), shown, 'commands')
