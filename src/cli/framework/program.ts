@@ -15,7 +15,7 @@ import {
 } from './context.ts'
 import { EXIT } from './errors.ts'
 import { groupItems } from './help-groups.ts'
-import { addHelp, misplacedOption, mistypedSubcommand, refuseUnknownSubcommands } from './unknown-commands.ts'
+import { addHelp, misplacedOption, mistypedCommand } from './unknown-commands.ts'
 
 const HELP = `
 To manage a remote cluster, register it with \`muster context add\`, then run \`muster --cluster NAME COMMAND\`. These
@@ -94,7 +94,7 @@ export async function runCli(
     if (error instanceof CommanderError && error.code === 'commander.help') return EXIT.usage
     const { reportError } = await import('./report-error.ts')
     return reportError(
-      misplacedOption(error, argv, program) ?? mistypedSubcommand(error, program) ?? error,
+      misplacedOption(error, argv, program) ?? mistypedCommand(error, program) ?? error,
       helpFor(argv, program),
       argv.includes('--json'),
       context,
@@ -142,8 +142,6 @@ export async function programOf(
   ]))
     (await load())(program.commands.find((each) => each.name() === name) ?? program, context)
   addHelp(program)
-  for (const group of [program, ...program.commands.filter(({ commands }) => commands.length > 0)])
-    refuseUnknownSubcommands(group)
   return program
 }
 

@@ -20,23 +20,16 @@ export function addHelp(program: Command): void {
     })
 }
 
-export function refuseUnknownSubcommands(group: Command): void {
-  group.on('command:*', ([word = '']: readonly string[]) => void subcommandOf(group, word))
-}
-
 /**
- * Explains a mistyped subcommand of a group that is also a command, such as `muster sites`. commander treats the word as
- * the group's argument, and reports too many arguments or an unknown option. Returns null for other errors.
+ * Explains a mistyped command or subcommand, and returns null for other errors. commander's error code does not identify
+ * this mistake: for a group that is also a command, such as `muster sites`, it reports too many arguments.
  */
-export function mistypedSubcommand(error: unknown, program: Command): UsageError | null {
-  const group = program.commands.find((each) => each.name() === program.args[0])
-  if (!(error instanceof CommanderError) || group === undefined) return null
-  if (group.commands.length === 0 || group.registeredArguments.length > 0) return null
+export function mistypedCommand(error: unknown, group: Command): UsageError | null {
   const [word] = group.args
-  if (word === undefined || word.startsWith('-')) return null
-  return group.commands.some((each) => [each.name(), ...each.aliases()].includes(word))
-    ? null
-    : unknownCommand(group, word)
+  if (!(error instanceof CommanderError) || word === undefined || word.startsWith('-')) return null
+  if (group.commands.length === 0 || group.registeredArguments.length > 0) return null
+  const found = group.commands.find((each) => [each.name(), ...each.aliases()].includes(word))
+  return found === undefined ? unknownCommand(group, word) : mistypedCommand(error, found)
 }
 
 /**
