@@ -76,12 +76,13 @@ export class OperatorSite {
     return stdout
   }
 
+  /** Syncs the file, as editors do. Otherwise a power cut could bring back a draft that `config check` rejected. */
   async write(host: LabHost, path: string, text: string): Promise<void> {
-    await this.shell(host, `umask 077; cat >${path}`, text)
+    await this.shell(host, `umask 077; cat >${path} && sync ${path}`, text)
   }
 
   async writeConfig(host: LabHost, name: keyof typeof CONFIGURATIONS): Promise<void> {
-    await this.shell(host, `cp ${FOLDER}/${name} ${OWN_FILE}`)
+    await this.shell(host, `cp ${FOLDER}/${name} ${OWN_FILE} && sync ${OWN_FILE}`)
   }
 
   start(host: LabHost): Promise<void> {
