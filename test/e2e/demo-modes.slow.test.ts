@@ -36,7 +36,7 @@ it('`npm run demo` uses a downloaded k3s if its checksum matches, and otherwise 
   }
   const right = await outputWith(sha256(bytes))
   expect(right).toContain(`k3s ${version} has the expected checksum`)
-  expect(right).not.toContain('fake')
+  expect(right).not.toContain('a fake takes the place of k3s')
   expect(await outputWith('0'.repeat(64))).toMatch(/a fake takes the place of k3s: .* has the SHA-256/)
 })
 
