@@ -34,5 +34,11 @@ export const modelMutants: readonly Mutant[] = [
     file: 'consensus/replication.ts',
     from: "  if (state.replication.role === 'idle' && !catchUpTerm(step, from, message)) return\n",
     to: '',
+    // A node also enters its leader's term when it starts to vote, which would mask this bug.
+    also: {
+      file: 'consensus/election.ts',
+      from: '  if (replication.leaderTerm > state.durable.voting.term) enterTerm(step, replication.leaderTerm)\n',
+      to: '',
+    },
   },
 ]
