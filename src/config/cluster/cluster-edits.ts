@@ -1,6 +1,6 @@
 /** Edits individual settings of a running cluster, and validates the result like a configuration file. */
 import { resolve } from 'node:path'
-import { isMap, parseDocument, stringify } from 'yaml'
+import { type Document, isMap, parseDocument, stringify } from 'yaml'
 import type { HostProblem } from '../../core/base/problem.ts'
 import { keysWhere, PLAIN_SETTINGS, SETTINGS, withDefaults } from '../../core/base/setting-keys.ts'
 import type { ClusterSettings } from '../../core/base/settings.ts'
@@ -13,7 +13,7 @@ import { musterKeys } from '../merging/schema.ts'
 import { ConfigDocument, keepTexts } from '../reading/document.ts'
 import { suggestion } from '../reading/suggestion.ts'
 import { clusterKeys } from './cluster-keys.ts'
-import { listWith, nodeFor } from './edit-values.ts'
+import { listWith, nodeFor, refuse } from './edit-values.ts'
 import type { LocalManifest } from './manifests.ts'
 import { readCluster } from './settings.ts'
 
@@ -39,16 +39,26 @@ export function applyEdits(cluster: ClusterSettings, edits: readonly SettingEdit
   const errors = edits.flatMap(({ key }) => keyError(key, cluster) ?? [])
   if (errors.length > 0) throw new ConfigError(errors)
   const document = parseDocument(clusterText(cluster))
-  for (const edit of edits) {
-    const path = ['muster', ...edit.key.split('.')]
-    if (edit.kind === 'unset') document.deleteIn(path)
-    else if (edit.kind === 'set') document.setIn(path, nodeFor(edit.key, edit.value))
-    else document.setIn(path, listWith(edit.kind, edit.key, edit.value, document.getIn(path, true)))
-  }
+  for (const edit of edits) applyEdit(document, edit)
   if (isMap(document.contents)) keepTexts(document.contents)
   const edited = readClusterText(String(document), null, cluster)
   const named = PLAIN_SETTINGS.filter((name) => edits.some(({ key }) => SETTINGS[name].keys.includes(key)))
   return { ...edited, settings: withDefaults(edited.settings, named) }
+}
+
+function applyEdit(document: Document, edit: SettingEdit): void {
+  const path = ['muster', ...edit.key.split('.')]
+  if (edit.kind === 'unset') {
+    if (document.hasIn(path)) document.deleteIn(path)
+    return
+  }
+  for (let depth = 1; depth < path.length; depth++) {
+    const parent = path.slice(0, depth)
+    if (document.hasIn(parent) && !isMap(document.getIn(parent)))
+      refuse(edit.key, `${keyText(parent)} is not a map`, `set ${keyText(parent)} as a whole`)
+  }
+  if (edit.kind === 'set') document.setIn(path, nodeFor(edit.key, edit.value))
+  else document.setIn(path, listWith(edit.kind, edit.key, edit.value, document.getIn(path, true)))
 }
 
 /**

@@ -1,12 +1,12 @@
 /** Parses the value arguments of `muster config set`, `add` and `remove`. */
 import { basename } from 'node:path'
-import { isAlias, isMap, isScalar, isSeq, type Node, parseDocument, Scalar, YAMLSeq } from 'yaml'
+import { isAlias, isMap, isScalar, isSeq, type Node, parseDocument, Scalar, visit, YAMLSeq } from 'yaml'
 import { ConfigError, NOWHERE, shown } from '../config-error.ts'
 import { musterSchema } from '../merging/schema.ts'
 import { fileNameOf } from '../reading/checksums.ts'
 import { manifestName } from './manifests.ts'
 
-function refuse(key: string, message: string, hint: string): never {
+export function refuse(key: string, message: string, hint: string): never {
   throw new ConfigError([{ ...NOWHERE, key: `muster.${key}`, message, hint }])
 }
 
@@ -35,9 +35,18 @@ export function nodeFor(key: string, word: string): Node {
 
 /** Parses an argument as YAML. Text that only looks like YAML, such as `*.example`, is kept as a literal string. */
 function yamlOf(key: string, word: string): Node {
-  const { contents, errors, comment } = parseDocument(word, { logLevel: 'error' })
+  const document = parseDocument(word, { logLevel: 'error' })
+  const { contents, errors, comment } = document
   const isWhole = errors.length === 0 && comment === null && !contents?.comment
-  if (isWhole && contents !== null && !isAlias(contents) && !isScalar(contents)) return contents
+  if (isWhole && contents !== null && !isAlias(contents) && !isScalar(contents)) {
+    visit(contents, {
+      Alias(_, alias): void {
+        if (alias.resolve(document) === undefined)
+          refuse(key, `YAML reads *${alias.source} as an alias`, 'put that item in double quotes')
+      },
+    })
+    return contents
+  }
   if (!/^\s*[[{]/.test(word)) return new Scalar(word)
   const hint = 'write a list as [a, b] and a map as {a: b}, with shell quotes around the whole value'
   return refuse(key, 'the value is not valid YAML', hint)
