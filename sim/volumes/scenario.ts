@@ -155,11 +155,12 @@ export class Scenario {
     if (this.#servers.size === 0) return
     const { server } = world.random.pick([...this.#servers.values()])
     const existing = [...world.repositories.values()].flat()
+    const { volume } = world
     try {
       const planned = await placeOrder(server, requestSchema.parse({ kind, claim: CLAIM, dryRun }), signal)
       if (kind === 'cancel') this.#orders.delete(planned.id)
       else if (!dryRun) this.#orders.set(planned.id, { kind, at: world.now })
-      if (kind === 'restore') this.#checkChoice(planned, existing)
+      if (kind === 'restore') this.#checkChoice(planned, existing, volume)
     } catch (error) {
       const text = errorText(error)
       world.log(`${kind} is refused: ${text}`)
@@ -169,9 +170,13 @@ export class Scenario {
     }
   }
 
-  #checkChoice({ backup, warnings }: Planned, existing: readonly StoredSnapshot[]): void {
+  #checkChoice({ backup, warnings }: Planned, existing: readonly StoredSnapshot[], volume: string): void {
     const chosen = this.world.snapshots.find(({ id }) => id === backup?.id)
-    const isBest = !existing.some(
+    // A restore may announce that it takes a deleted claim's backup. It must then take the best of those.
+    const isOfDeletedClaim =
+      chosen?.volume !== volume && warnings.some((text) => text.includes('backup is of the deleted claim'))
+    const candidates = isOfDeletedClaim ? existing.filter((one) => one.volume !== volume) : existing
+    const isBest = !candidates.some(
       (one) => chosen && hasData(one) && (isNewer(one, chosen) || !hasData(chosen)),
     )
     // A wrong choice with a warning is acceptable only if a fault or an old release may have hidden the best backup.

@@ -6,6 +6,8 @@ import { FAULTS, Scenario } from '../../../sim/volumes/scenario.ts'
 it.each([
   [2, ['skew', 'full', 'bucket']],
   [4, FAULTS],
+  // Seed 53 covers a restore soon after the claim was recreated, which takes the deleted claim's backup.
+  [53, undefined],
   // Seed 104 covers a restore after a clock jump, where muster 0.3.0 has dropped the backup's sequence number.
   [104, undefined],
 ] as const)(
