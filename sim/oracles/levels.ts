@@ -56,9 +56,13 @@ export function createLevelOracle(violate: Violate, world: () => World): LevelOr
       const isLate =
         (message.kind === 'command' && message.ordered.command.verb === 'raise') ||
         (supportedLevel.has(keys.id) && world().now - awakeSince < DOWNGRADE_KNOWN_MS)
+      // Peers know one level for each identity, so they cannot serve clones that run different releases.
+      const hasNewerClone = world().machines.some(
+        (other) => other.keys.id === keys.id && other.core.level > core.level,
+      )
       if (
         core.level === CURRENT_CORE.level ||
-        (raised.size === 0 && !isLate) ||
+        (raised.size === 0 && !isLate && !hasNewerClone) ||
         OF_ALL_LEVELS.has(message.kind)
       )
         violate(16, `an earlier release cannot read a '${message.kind}'`)
