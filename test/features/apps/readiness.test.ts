@@ -2,7 +2,7 @@ import { gzipSync } from 'node:zlib'
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import type { Context } from '../../../src/cli/framework/context.ts'
 import type { Readiness } from '../../../src/features/apps/api.ts'
-import { untilReady } from '../../../src/features/apps/cli/wait.ts'
+import { untilReady } from '../../../src/features/apps/cli/wait-ready.ts'
 import { readCluster, readinessOf } from '../../../src/features/apps/readiness.ts'
 import { readyStatus } from '../../host/api/fixtures.ts'
 import {

@@ -19,10 +19,11 @@ import { inMebibytes } from '../../../host/base/files/free-space.ts'
 import { APP_ROUTES, HISTORY_ROUTES } from '../api.ts'
 import { keptImagesText } from '../app-report.ts'
 import { imagesNamedIn } from '../manifest-content.ts'
-import type { AppChange } from './change.ts'
-import { type AppOptions, changedMeanwhile, warnAndAsk } from './change-app.ts'
+import { type AppOptions, warnAndAsk } from './app-options.ts'
+import type { AppChange } from './compute-change.ts'
 import { type GivenArchive, openArchive } from './image-archive.ts'
 import { checkImages } from './image-checks.ts'
+import { changedMeanwhile } from './manifest-requests.ts'
 import { nullFromOlderDaemon } from './manifest-warnings.ts'
 
 /** The polling interval. Each machine answers at most one request per second. */

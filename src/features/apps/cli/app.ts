@@ -3,7 +3,7 @@
 import type { Command } from 'commander'
 import type { Context } from '../../../cli/framework/context.ts'
 import { HELP_GROUPS } from '../../../cli/framework/help-groups.ts'
-import { addAppApply } from './apply.ts'
+import { addAppApply } from './apply-command.ts'
 import { addAppHistory } from './history.ts'
 import { addAppList } from './list.ts'
 import { addAppRemove } from './remove.ts'

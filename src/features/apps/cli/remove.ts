@@ -16,19 +16,11 @@ import {
 } from '../../volumes/cli/claim-deletion.ts'
 import { NO_OBJECTS, NO_OBJECTS_SHA256, wholeApp } from '../manifest-content.ts'
 import { dropAbandonedImages } from './app-images.ts'
-import {
-  type AppOptions,
-  checked,
-  presentApps,
-  requireManifestAccepted,
-  sendManifest,
-  settled,
-  shown,
-  warnAndAsk,
-  withAppOptions,
-} from './change-app.ts'
+import { type AppOptions, shown, warnAndAsk, withAppOptions } from './app-options.ts'
 import { isChartApp, releaseOf } from './charts/release.ts'
 import { fateOf, without } from './deletions.ts'
+import { checked, presentApps, requireManifestAccepted, sendManifest } from './manifest-requests.ts'
+import { settled } from './wait-applied.ts'
 
 const HELP = `
 All objects of the app are deleted together with their volumes, on both k3s and k0s. The command lists them, asks for

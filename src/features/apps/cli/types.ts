@@ -1,7 +1,7 @@
 /** The types that the steps of an app deployment share. */
 import type { AppArchive } from '../../../core/kubernetes/app-archives.ts'
 import type { AppObject, AppReport, ReleaseReport } from '../app-report.ts'
-import type { AppOptions } from './change-app.ts'
+import type { AppOptions } from './app-options.ts'
 import type { ChartPreview } from './charts/preview.ts'
 
 /** What the cluster has under an app's name. */

@@ -28,11 +28,11 @@ import { hasKubernetes, osRolloutOf, type StatusDocument } from '../../../core/s
 import { sha256Hex } from '../../../host/base/files/checksum.ts'
 import { APP_ROUTES } from '../../apps/api.ts'
 import { ALL_APPS, type AppReport } from '../../apps/app-report.ts'
-import { carryOut } from '../../apps/cli/carry-out.ts'
-import { presentApps, requireManifestAccepted } from '../../apps/cli/change-app.ts'
+import { readChange, resultText } from '../../apps/cli/change-workflow.ts'
 import { HelmError } from '../../apps/cli/charts/chart-source.ts'
 import { objectsText, straysOf } from '../../apps/cli/deletions.ts'
-import { readChange, resultText } from '../../apps/cli/deploy.ts'
+import { executeChange } from '../../apps/cli/execute-change.ts'
+import { presentApps, requireManifestAccepted } from '../../apps/cli/manifest-requests.ts'
 import { backupLines, claimsToBackUp } from '../../volumes/cli/claim-deletion.ts'
 import { imageState, mayOwnVolume } from '../core/guards.ts'
 import type { WantedApp, WantedSite } from './folder.ts'
@@ -166,6 +166,6 @@ export const compareApp =
       lines: [`app ${name} ${resultText(change, true)}`, ...change.warnings, ...backupLines(claims, options)],
       check: async () =>
         change.isSameManifest || requireManifestAccepted(name, change.sha256, options, context),
-      send: () => carryOut(change, claims, options, context),
+      send: () => executeChange(change, claims, options, context),
     }
   }

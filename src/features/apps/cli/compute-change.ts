@@ -1,4 +1,4 @@
-/** Computes an app's change as a value. The preview prints it, the prompt asks about it, and carry-out.ts performs it. */
+/** Computes an app's change as a value. The preview prints it, the prompt asks about it, and execute-change.ts performs it. */
 import { type Archive, archivesInUse } from '../../../core/kubernetes/app-archives.ts'
 import { sha256Hex } from '../../../host/base/files/checksum.ts'
 import type { AppObject } from '../app-report.ts'
@@ -32,7 +32,7 @@ export interface AppChange extends Pick<Present, 'name' | 'old'>, Pick<Images, '
   readonly warnings: readonly string[]
 }
 
-export function changeOf(present: Present, target: Target, { uploads, stored }: Images): AppChange {
+export function computeChange(present: Present, target: Target, { uploads, stored }: Images): AppChange {
   const { name, old, others, hasLeftovers, archives } = present
   const { chart, objects } = target
   const sha256 = sha256Hex(target.text)

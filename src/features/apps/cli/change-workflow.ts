@@ -14,17 +14,18 @@ import { APP_ROUTES } from '../api.ts'
 import type { AppReport, ServedKind } from '../app-report.ts'
 import { archiveLine, archivesFor, requireUploadsAccepted } from './app-images.ts'
 import { refuseMistakenName } from './app-name.ts'
-import { carryOut } from './carry-out.ts'
-import { type AppChange, changeOf } from './change.ts'
-import { checked, requireManifestAccepted, shown, warnAndAsk } from './change-app.ts'
+import { shown, warnAndAsk } from './app-options.ts'
 import type { GivenChart } from './charts/chart-source.ts'
 import { chartTarget } from './charts/target.ts'
+import { type AppChange, computeChange } from './compute-change.ts'
 import { objectsText } from './deletions.ts'
+import { executeChange } from './execute-change.ts'
+import { checked, requireManifestAccepted } from './manifest-requests.ts'
 import { appObjectOf, type GivenManifest } from './manifest-source.ts'
 import { nullFromOlderDaemon } from './manifest-warnings.ts'
 import { inNamespace, scoped, scopedApp, servedKinds } from './namespace.ts'
 import type { DeployOptions, Target } from './types.ts'
-import { readyLines, untilReady } from './wait.ts'
+import { readyLines, untilReady } from './wait-ready.ts'
 
 interface Deployment {
   readonly name: string
@@ -65,7 +66,7 @@ export async function deploy(
   }
   if (change.warnings.length > 0) await warnAndAsk(warnings, options, context)
   for (const hint of hints) context.printNote(hint)
-  const objects = await carryOut(change, claims, options, context)
+  const objects = await executeChange(change, claims, options, context)
   const urls = options.wait && (await untilReady(change, options, context))
   print(urls ? readyLines(name, urls, objects) : [], urls)
 }
@@ -111,7 +112,7 @@ export async function readChange(
   if (isNameDerived) refuseMistakenName(present, target)
   const rendered = target.chart ? target.chart.rendered : target.text
   const uploads = await archivesFor(options.image ?? [], rendered, old !== undefined, options, context)
-  return changeOf(present, target, { uploads, stored })
+  return computeChange(present, target, { uploads, stored })
 }
 
 function manifestTarget(

@@ -8,20 +8,22 @@ import { untilClaimsDeleted, withClaimBackups } from '../../volumes/cli/claim-de
 import { APP_ROUTES, WORKLOAD_ROUTES, workloadKindSchema } from '../api.ts'
 import type { AppObject, AppReport, ReleaseReport } from '../app-report.ts'
 import { archivesFor, bringImages, requireImagesKept } from './app-images.ts'
-import type { AppChange } from './change.ts'
-import { type AppOptions, checked, sendManifest, settled } from './change-app.ts'
+import type { AppOptions } from './app-options.ts'
 import { releaseOf } from './charts/release.ts'
 import { HELM_TIMEOUT_MS } from './charts/target.ts'
+import type { AppChange } from './compute-change.ts'
 import { objectsText, straysOf, without } from './deletions.ts'
+import { checked, sendManifest } from './manifest-requests.ts'
 import { nullFromOlderDaemon } from './manifest-warnings.ts'
 import type { DeployOptions, Target } from './types.ts'
-import { explainFailure } from './wait.ts'
+import { settled } from './wait-applied.ts'
+import { explainFailure } from './wait-ready.ts'
 
 /** How much longer than Helm's timeout the command waits, so that it can show Helm's error about a hook that hangs. */
 const HELM_MARGIN_MS = 3 * 60_000
 
 /** Returns the objects that the app has afterwards. `claims` are backed up before they are deleted. */
-export async function carryOut(
+export async function executeChange(
   change: AppChange,
   claims: readonly string[],
   options: DeployOptions,

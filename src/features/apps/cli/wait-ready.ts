@@ -10,8 +10,10 @@ import { durationText } from '../../../host/api/status-text.ts'
 import { type Readiness, WORKLOAD_ROUTES } from '../api.ts'
 import type { AppObject, AppReport } from '../app-report.ts'
 import { isCustomResource } from '../app-report.ts'
-import { type AppOptions, changedMeanwhile, lostContact, shown } from './change-app.ts'
+import { type AppOptions, shown } from './app-options.ts'
 import { objectsText } from './deletions.ts'
+import { changedMeanwhile } from './manifest-requests.ts'
+import { lostContact } from './wait-applied.ts'
 
 const POLL_MS = 2_000
 /**
