@@ -9,8 +9,10 @@ import { bundledProgram, installProgram, type MusterProgram } from './program.ts
 
 const ROOT = join(import.meta.dirname, '../..')
 
-/** 0.4.0, the latest release. It must work in one cluster with this checkout during a rolling update. */
-export const PREVIOUS_RELEASE = '067b2902'
+/** 0.5.0, the latest release. It must work in one cluster with this checkout during a rolling update. */
+export const PREVIOUS_RELEASE = '7902c753'
+/** 0.4.0, the first release whose backups record the cluster's settings and operator keys. */
+export const SETTINGS_BACKUP_RELEASE = '067b2902'
 /** 0.3.0, the first release with format level 16 and volume backups. */
 export const LEVEL_16_RELEASE = 'ff7c959e'
 /** 0.2.0, which runs beside this release until the cluster leaves format level 15. */

@@ -14,8 +14,9 @@ import { durableSchema } from '../../src/core/state.ts'
 import { statusOf } from '../../src/core/status/report.ts'
 
 export const RELEASES = {
-  /** 0.4.0, the latest release. */
-  previous: { commit: '067b2902', level: 16 },
+  /** 0.5.0, the latest release. */
+  previous: { commit: '7902c753', level: 16 },
+  '0.4.0': { commit: '067b2902', level: 16 },
   '0.3.0': { commit: 'ff7c959e', level: 16 },
   /** 0.2.0, the oldest release that can run in one cluster with this one. */
   oldest: { commit: '741021ba', level: 15 },

@@ -1,6 +1,6 @@
 /**
- * Follows docs/updating-muster.md on three servers of muster 0.4.0, with the real k3s and its add-ons, and with
- * SeaweedFS as the bucket. Each test builds on those before it.
+ * Follows docs/updating-muster.md on three servers of the previous release, with the real k3s and its add-ons, and
+ * with SeaweedFS as the bucket. Each test builds on those before it.
  */
 import { rmSync } from 'node:fs'
 import { afterAll, beforeAll, expect, it, vi } from 'vitest'
@@ -33,7 +33,7 @@ import { listedOn, SOON } from '../k3s/volume-checks.ts'
 import { leaveOut } from '../left-out.ts'
 import { expectNoneRefused } from '../releases/mixed-scenarios.ts'
 
-const NAME = 'a cluster of muster 0.4.0 with apps, a volume and off-site backups'
+const NAME = 'a cluster of the previous muster release with apps, a volume and off-site backups'
 const BUCKET = 's3://backups/shop-12'
 const programs = recoveryPrograms(process.env)
 

@@ -11,6 +11,7 @@ import {
   LEVEL_16_RELEASE,
   PREVIOUS_RELEASE,
   release,
+  SETTINGS_BACKUP_RELEASE,
 } from '../../lab/machines/released.ts'
 import { startAll } from '../e2e/cluster.ts'
 import { localVolume } from '../host/observe/health/kubernetes.ts'
@@ -21,11 +22,13 @@ import { succeeds } from '../k3s/volume-checks.ts'
 
 const DEFAULT = '/api/v1/namespaces/default'
 const FOLDER = '/var/lib/usb'
+const WITH_SETTINGS = [SETTINGS_BACKUP_RELEASE, PREVIOUS_RELEASE]
+const WITH_VOLUMES = [LEVEL_16_RELEASE, ...WITH_SETTINGS]
 const muster = (host: LabHost, line: string) =>
   succeeds(host.muster(line.split(' '), { timeoutMs: TIMEOUT_MS }))
 const sh = (host: LabHost, script: string) => succeeds(host.exec(['sh', '-ec', script]))
 
-it.each([DEBIAN_12_RELEASE, LEVEL_15_RELEASE, LEVEL_16_RELEASE, PREVIOUS_RELEASE])(
+it.each([DEBIAN_12_RELEASE, LEVEL_15_RELEASE, ...WITH_VOLUMES])(
   'a backup made by muster release %s works with the current `snapshot recover` and `snapshot restore` on a new machine',
   async (commit) => {
     const released = await release(commit)
@@ -47,7 +50,7 @@ it.each([DEBIAN_12_RELEASE, LEVEL_15_RELEASE, LEVEL_16_RELEASE, PREVIOUS_RELEASE
     await callApi(lost, 'POST', `${DEFAULT}/configmaps`, { body: { metadata, data: { commit } } })
     const volume = localVolume('till', lost.name, 'default')
     const { path } = volume.spec.local
-    const hasVolumeBackups = [LEVEL_16_RELEASE, PREVIOUS_RELEASE].includes(commit)
+    const hasVolumeBackups = WITH_VOLUMES.includes(commit)
     if (hasVolumeBackups) {
       await sh(lost, `mkdir -p ${path}; echo monday >${path}/books`)
       await callApi(lost, 'POST', `${DEFAULT}/persistentvolumeclaims`, { body: localClaim('till') })
@@ -65,7 +68,7 @@ it.each([DEBIAN_12_RELEASE, LEVEL_15_RELEASE, LEVEL_16_RELEASE, PREVIOUS_RELEASE
     const saved = async () =>
       JSON.parse((await callApi(replacement, 'GET', `${DEFAULT}/configmaps/till`)).text).data
     expect(await muster(replacement, 'snapshot recover --yes')).toMatch(
-      commit === PREVIOUS_RELEASE
+      WITH_SETTINGS.includes(commit)
         ? /is recovered(?!.*does not record them)/s
         : /is recovered.*this backup does not record them/s,
     )

@@ -18,6 +18,7 @@ import { readHistory, readVersion } from '../../../src/features/apps/history/sto
 import { openBackup } from '../../../src/features/backups/backup-file.ts'
 import { DefaultSchedule } from '../../../src/features/backups/default-schedule.ts'
 import { imageName } from '../../../src/features/backups/image-copies.ts'
+import { NotRecovered } from '../../../src/features/recovery/not-recovered.ts'
 import { clusterKey, readRecords, recordName } from '../../../src/features/volumes/kubernetes/records.ts'
 import { KubernetesApiError } from '../../../src/host/distribution/kubernetes/api.ts'
 import { lastStart } from '../../../src/host/distribution/kubernetes/start/last-start.ts'
@@ -363,6 +364,11 @@ describe('the current muster release', () => {
     const failed = trackFailedImages(directory, { plan: () => null, status: () => expect.fail() }, () => null)
     failed.stop()
     expect(failed.known()).toEqual([{ digest: 'a'.repeat(64), reason: 'the trial boot failed' }])
+  })
+
+  it('reads the list of what a recovery could not restore, which release 0.5.0 stored', () => {
+    const missing = new NotRecovered(at('0.5.0/node-1')).read()
+    expect(missing).toEqual([{ what: 'the image shop', why: 'it is not off site' }])
   })
 
   it('reads the app history that release 0.5.0 stored, including the manifest of each app version', async () => {
