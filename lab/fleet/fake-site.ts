@@ -120,7 +120,7 @@ export class FakeSite {
               return { isRestarted: false, pods: [`${name}-0`] }
             },
             appImages: () => ({ archives: [], machines: [] }),
-            hasLeftovers: () => ({ apiVersion, hasLeftovers: false }),
+            hasLeftovers: () => ({ apiVersion, hasLeftovers: false, isChecked: true }),
             readiness: () => ({
               apps: [...this.#apps.values()].map((app) => ({ ...app, ...steady, ...this.readiness() })),
             }),

@@ -12,6 +12,7 @@ import type { StatusDocument } from '../core/status/status.ts'
 import type { DaemonClient } from '../host/api/client.ts'
 import { durationText } from '../host/api/status-text.ts'
 import { type GatedProcess, startGatedProcess } from '../host/os/guarded-commands/gated-process.ts'
+import { pollDaemon } from './framework/ask-daemon.ts'
 import {
   type CommandOptions,
   confirmSendPrint,
@@ -279,10 +280,11 @@ async function lockOfThisNode(
   { client, self, stop }: LockRequest,
   over: AbortSignal,
 ): Promise<number | null> {
-  for (let ms = 0; ms < OWN_LOCK_VISIBLE_MS && !stop.aborted && !over.aborted; ms += POLL_MS) {
-    const act = (await ifDaemonAnswers(() => client.status()))?.act ?? null
+  const until = AbortSignal.any([over, stop, AbortSignal.timeout(OWN_LOCK_VISIBLE_MS)])
+  for await (const reply of pollDaemon(() => client.status(), { intervalMs: POLL_MS, until })) {
+    if (reply.kind !== 'answered') continue
+    const { act } = reply.value
     if (act?.kind === 'run' && act.node === self.name) return act.attempt
-    await pause(POLL_MS, over, stop)
   }
   return null
 }
@@ -336,13 +338,12 @@ async function waitUntilReleased(
   context.printNote(
     `waiting until ${self.name} is healthy again; until then the machine holds disruption lock ${attempt}`,
   )
-  while (!over.aborted && !stop.aborted) {
-    const status = await ifDaemonAnswers(() => client.status())
-    if (status !== null) {
-      failedCheck = status.nodes.find(({ id }) => id === self.id)?.serving?.failed
-      if (status.act?.attempt !== attempt) return { returned: true, failedCheck }
-    }
-    await pause(POLL_MS, over, stop)
+  const until = AbortSignal.any([over, stop])
+  for await (const reply of pollDaemon(() => client.status(), { intervalMs: POLL_MS, until })) {
+    if (reply.kind !== 'answered') continue
+    const { nodes, act } = reply.value
+    failedCheck = nodes.find(({ id }) => id === self.id)?.serving?.failed
+    if (act?.attempt !== attempt) return { returned: true, failedCheck }
   }
   context.printNote(`${self.name} still holds lock ${attempt}, and releases the lock once it is healthy`)
   return { returned: false, failedCheck }

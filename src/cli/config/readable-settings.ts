@@ -1,8 +1,9 @@
 /** Reads the part of the cluster settings that every key may see. */
+
 import { printablePlan } from '../../config.ts'
 import type { DaemonClient } from '../../host/api/client.ts'
 import { DaemonApiError } from '../../host/api/errors.ts'
-import { isUnknownRoute } from '../status/daemon-away.ts'
+import { askDaemon } from '../framework/ask-daemon.ts'
 
 type ReadableSettings = Awaited<ReturnType<DaemonClient['redactedSettings']>>
 
@@ -13,8 +14,9 @@ export async function readableSettings(client: DaemonClient): Promise<ReadableSe
     return { operators: settings.operators, readers: settings.readers ?? [], text: printablePlan(settings) }
   } catch (denial) {
     if (!(denial instanceof DaemonApiError && denial.code === 'MUSTER_E_API_RIGHT')) throw denial
-    return await client.redactedSettings().catch((error: unknown) => {
-      throw isUnknownRoute(error) ? denial : error
-    })
+    const reply = await askDaemon(() => client.redactedSettings())
+    if (reply.kind === 'too-old') throw denial
+    if (reply.kind === 'cannot-tell') throw reply.error
+    return reply.value
   }
 }

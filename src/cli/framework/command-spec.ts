@@ -4,7 +4,8 @@ import type { Command as CliCommand } from 'commander'
 import type { Command } from '../../core/plan/commands.ts'
 import type { Departure } from '../../core/status/apps/volumes.ts'
 import type { StatusDocument } from '../../core/status/status.ts'
-import { nullIfUnanswered } from './affected-volumes.ts'
+import { VOLUMES_UNKNOWN } from './affected-volumes.ts'
+import { askDaemon } from './ask-daemon.ts'
 import {
   COMMAND_HELP,
   type CommandOptions,
@@ -63,12 +64,13 @@ export async function departureEffects(
 ): Promise<string[]> {
   if (departure === undefined) return []
   const client = context.connect(options)
-  // This status is needed only for warnings, so continue without it if the daemon does not answer. The user sees the
-  // connection error later, when the command is sent.
-  const status = await client.status().catch(nullIfUnanswered)
-  const members = status?.nodes.filter(({ role }) => role !== 'pending') ?? []
+  const reply = await askDaemon(() => client.status())
+  // The user sees a lasting connection error later, when the command is sent.
+  if (reply.kind === 'too-old' || reply.kind === 'cannot-tell') return [VOLUMES_UNKNOWN]
+  const status = reply.value
+  const members = status.nodes.filter(({ role }) => role !== 'pending')
   const [machine, ...others] = machinesNamed(word, members)
-  if (status === null || machine === undefined || others.length > 0) return []
+  if (machine === undefined || others.length > 0) return []
   // Do not offer to move volumes off a revoked machine, which is untrusted and must leave immediately.
   if (offersMove && departure !== 'revoke') await beforeDeparture(client, machine.name, context)
   const lines = await previewDeparture(client, status, departure, machine, options.allowUnchecked)

@@ -9,7 +9,8 @@ import { departureLines, lastReplicaVeto, unknownVolumesVeto } from '../../core/
 import type { StatusDocument, StatusNode } from '../../core/status/status.ts'
 import type { DaemonClient } from '../../host/api/client.ts'
 import { plain } from '../terminal/plain.ts'
-import { nullIfUnanswered, readClusterVolumes, VOLUMES_UNKNOWN } from './affected-volumes.ts'
+import { readClusterVolumes, VOLUMES_UNKNOWN } from './affected-volumes.ts'
+import { askDaemon } from './ask-daemon.ts'
 import { CliError } from './errors.ts'
 
 export const ALLOW_UNCHECKED_HELP = 'continue even if muster cannot check whether data would be lost'
@@ -20,8 +21,8 @@ const UNKNOWN =
 /** Asks the daemon for warnings to show before machines leave the cluster. `leaving` lists their node IDs or names. */
 export async function featureWarnings(client: DaemonClient, leaving: readonly string[]): Promise<string[]> {
   if (leaving.length === 0) return []
-  const answer = await client.departureWarnings({ leaving: leaving.join(',') }).catch(nullIfUnanswered)
-  return answer?.warnings.map(plain) ?? [UNKNOWN]
+  const reply = await askDaemon(() => client.departureWarnings({ leaving: leaving.join(',') }))
+  return reply.kind === 'answered' ? reply.value.warnings.map(plain) : [UNKNOWN]
 }
 
 /**
@@ -46,8 +47,9 @@ export async function previewDeparture(
         : kind === 'erase' && unknownVolumesVeto(name)
       return departureRefusal(veto ? [veto] : [], allowUnchecked)
     }
-    const answer =
-      (await client.checkDeparture({ kind, node: id, allowUnchecked }).catch(nullIfUnanswered)) ?? checkHere()
+    const reply = await askDaemon(() => client.checkDeparture({ kind, node: id, allowUnchecked }))
+    // A daemon that cannot tell now repeats its own check when it receives the command.
+    const answer = reply.kind === 'answered' ? reply.value : checkHere()
     if (answer?.ok === false) throw new CliError('MUSTER_E_REFUSED', answer.message, answer.hint ?? '')
   }
   return volumes === null ? [VOLUMES_UNKNOWN] : departureLines(volumes, name, kind)

@@ -1,7 +1,8 @@
 /** Repeats a command while the cluster refuses it for a temporary reason, such as a server that is leaving. */
-import { setTimeout as sleep } from 'node:timers/promises'
+
 import { type Command, type CommandAnswer, isTemporaryRefusal } from '../../core/plan/commands.ts'
 import type { StatusNode } from '../../core/status/status.ts'
+import { pollDaemon, tooOldError } from './ask-daemon.ts'
 import { type CommandOptions, machinesNamed, sendCommand, withMachines } from './cluster-command.ts'
 import type { Context } from './context.ts'
 
@@ -14,16 +15,21 @@ export async function sendWhenPossible(
   options: CommandOptions,
   context: Context,
 ): Promise<CommandAnswer> {
-  const { nodes } = await context.connect(options).status()
+  const client = context.connect(options)
+  const { nodes } = await client.status()
   const deadline = context.io.timeout(WAIT_MINUTES * 60_000)
   let answer = await sendCommand(command, options, context)
+  if (!isTemporaryRefusal(answer) || deadline.aborted) return answer
   let shown: string | null = null
-  while (isTemporaryRefusal(answer) && !deadline.aborted) {
+  // Poll the status instead of the command. A command whose answer is lost may have taken effect, and is not repeated.
+  for await (const reply of pollDaemon(() => client.status(), { intervalMs: RETRY_MS, until: deadline })) {
     if (answer.message !== shown)
       context.printNote(`Waiting (at most ${WAIT_MINUTES} min): ${answer.message}`)
     shown = answer.message
-    await sleep(RETRY_MS)
+    if (reply.kind === 'too-old') throw tooOldError('report its status')
+    if (reply.kind === 'cannot-tell') continue
     answer = await sendCommand(pinned(command, nodes), options, context)
+    if (!isTemporaryRefusal(answer)) break
   }
   return answer
 }

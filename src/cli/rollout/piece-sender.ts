@@ -1,10 +1,11 @@
 /** Uploads an OS image in chunks. Blocks that the receiving machine can copy from its older images are not sent. */
+
 import { promisify } from 'node:util'
 import { zstdCompress } from 'node:zlib'
 import type { DaemonClient } from '../../host/api/client.ts'
 import { idsOf, lackingIn } from '../../host/downloads/blocks/blocks.ts'
 import type { UploadRequest } from '../../host/os/sources/upload-requests.ts'
-import { isUnknownRoute } from '../status/daemon-away.ts'
+import { askDaemon } from '../framework/ask-daemon.ts'
 
 export type UploadAnswer = Awaited<ReturnType<DaemonClient['upload']>>
 
@@ -34,7 +35,11 @@ export class PieceSender {
       return { sha256: this.#sha256, offset, body }
     }
     if (this.#compares) {
-      const compared = await this.#member.compareBlocks(await request(await idsOf(piece))).catch(ifOlder)
+      const ids = await request(await idsOf(piece))
+      const reply = await askDaemon(() => this.#member.compareBlocks(ids))
+      if (reply.kind === 'cannot-tell') throw reply.error
+      // An older daemon has no delta uploads. @until 15
+      const compared = reply.kind === 'too-old' ? null : reply.value
       if (compared !== null && (!compared.ok || compared.bytes !== offset)) return compared
       if (compared !== null && compared.lacks !== null) {
         const lacking = lackingIn(piece, Buffer.from(compared.lacks, 'base64'))
@@ -44,10 +49,4 @@ export class PieceSender {
     }
     return await this.#member.uploadPiece(await request(piece))
   }
-}
-
-/** Returns null if the error means that the daemon is too old for delta uploads. Rethrows other errors. @until 15 */
-function ifOlder(error: unknown): null {
-  if (isUnknownRoute(error)) return null
-  throw error
 }

@@ -1,6 +1,5 @@
 /** Uploads an image file to a member, with progress output and resumption after interruptions. */
 
-import { setTimeout as sleep } from 'node:timers/promises'
 import { errorText } from '../../core/base/error-text.ts'
 import { shellWord } from '../../core/base/shell-quoted.ts'
 import type { DaemonClient } from '../../host/api/client.ts'
@@ -8,6 +7,7 @@ import { DaemonApiError } from '../../host/api/errors.ts'
 import { inMebibytes } from '../../host/base/files/free-space.ts'
 import { UPLOAD_PIECE_BYTES } from '../../host/os/sources/upload-requests.ts'
 import { type ImageFile, measure, piecesOf } from '../../tools/disk-images/image-file.ts'
+import { pollDaemon, tooOldError } from '../framework/ask-daemon.ts'
 import type { Context } from '../framework/context.ts'
 import { CliError } from '../framework/errors.ts'
 import { isDaemonAway } from '../status/daemon-away.ts'
@@ -75,22 +75,23 @@ async function withRetries<T>(
   printNote: Context['printNote'],
   { io }: Context,
 ): Promise<T> {
-  for (let over: AbortSignal | null = null; ; await sleep(RETRY_MS)) {
-    try {
-      return await ask()
-    } catch (error) {
-      if (!isDaemonAway(error)) throw error
-      if (over === null) printNote(`${errorText(error)}; trying again`)
-      over ??= io.timeout(RETRY_FOR_MS)
-      if (over.aborted)
-        throw new DaemonApiError(
-          'MUSTER_E_NOT_REACHED',
-          `the upload was interrupted: ${errorText(error)}`,
-          'run the command again within a day to resume the upload',
-          { cause: error },
-        )
-    }
+  let over: AbortSignal | null = null
+  let failure: unknown
+  for await (const reply of pollDaemon(ask, { intervalMs: RETRY_MS })) {
+    if (reply.kind === 'answered') return reply.value
+    if (reply.kind === 'too-old') throw tooOldError('accept uploads')
+    if (!isDaemonAway(reply.error)) throw reply.error
+    failure = reply.error
+    if (over === null) printNote(`${errorText(failure)}; trying again`)
+    over ??= io.timeout(RETRY_FOR_MS)
+    if (over.aborted) break
   }
+  throw new DaemonApiError(
+    'MUSTER_E_NOT_REACHED',
+    `the upload was interrupted: ${errorText(failure)}`,
+    'run the command again within a day to resume the upload',
+    { cause: failure },
+  )
 }
 
 /** Reports upload progress: as one updating line on a terminal, and otherwise as a line for every 10 %. */

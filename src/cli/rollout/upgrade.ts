@@ -11,6 +11,7 @@ import { policySchema, VERSION_MAX } from '../../core/plan/os-schema.ts'
 import { rolloutOutcome, runsImage } from '../../core/status/rollout-outcome.ts'
 import { countDone, osRolloutOf, type StatusDocument, type StatusRollout } from '../../core/status/status.ts'
 import { type ImageFile, type measure, openImageFile } from '../../tools/disk-images/image-file.ts'
+import { askDaemon } from '../framework/ask-daemon.ts'
 import {
   COMMAND_HELP,
   type CommandOptions,
@@ -24,7 +25,6 @@ import { CliError, UsageError } from '../framework/errors.ts'
 import { HELP_GROUPS } from '../framework/help-groups.ts'
 import { isOutdated, refusedError } from '../framework/outdated.ts'
 import { withConfig } from '../image/with-config.ts'
-import { isUnknownRoute } from '../status/daemon-away.ts'
 import { requireTerminalOrYes } from '../terminal/confirm.ts'
 import { parseDuration } from '../terminal/duration.ts'
 import { plain } from '../terminal/plain.ts'
@@ -252,16 +252,14 @@ async function checkRepeat(
 ): Promise<UpgradeResult | null> {
   if (runsImage(await context.connect(options).status(), planned.target))
     return { message: 'the machines run this image already: nothing to change', changed: false }
-  const past = await context
-    .connect(options)
-    .pastUpgrades()
-    .catch((error: unknown) => {
-      if (!isUnknownRoute(error)) throw error
-      if (planned.latest !== null)
-        context.printNote('The daemon is too old to tell whether this image has failed before.')
-      return null
-    })
-  const answer = past && answerToRepeat(past, planned, options.retry === true)
+  const past = await askDaemon(() => context.connect(options).pastUpgrades())
+  if (past.kind === 'cannot-tell') throw past.error
+  if (past.kind === 'too-old') {
+    if (planned.latest !== null)
+      context.printNote('The daemon is too old to tell whether this image has failed before.')
+    return null
+  }
+  const answer = answerToRepeat(past.value, planned, options.retry === true)
   const { order, target } = planned
   if (answer?.ok === false) throw refusedError(answer, { order, target, needsRetry: answer.needsRetry })
   return answer && { message: answer.message, changed: false }

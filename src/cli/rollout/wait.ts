@@ -1,12 +1,12 @@
 /** Waits for the end of a rollout, also while its reboots make the cluster unreachable. */
-import { setTimeout as sleep } from 'node:timers/promises'
+
 import type { Command } from 'commander'
 import { type RolloutOutcome, rolloutOutcome } from '../../core/status/rollout-outcome.ts'
 import type { StatusDocument, StatusRollout } from '../../core/status/status.ts'
 import { durationText } from '../../host/api/status-text.ts'
+import { pollDaemon, tooOldError } from '../framework/ask-daemon.ts'
 import type { Context, SocketOption } from '../framework/context.ts'
 import { CliError } from '../framework/errors.ts'
-import { isDaemonAway } from '../status/daemon-away.ts'
 import { parseDuration } from '../terminal/duration.ts'
 
 export interface WaitOptions extends SocketOption {
@@ -37,27 +37,31 @@ export async function untilDone(
   const { timeout = ROLLOUT_TIMEOUT_MS, pollMs = 1_000, signal } = options
   const client = context.connect(options)
   const printed = new Set<string>()
-  for (let progressAt = performance.now(); ; await sleep(pollMs, undefined, { signal })) {
-    const status = await client.status().catch((error: unknown) => {
-      if (!isDaemonAway(error) || performance.now() - progressAt > timeout) throw error
-      return null
-    })
-    const { state, text } = status
-      ? outcomeOf(status)
-      : { state: 'running', text: 'the cluster does not answer' }
-    if (status && state === 'done') return status
+  let progressAt = performance.now()
+  for await (const reply of pollDaemon(() => client.status(), { intervalMs: pollMs, until: signal })) {
+    if (reply.kind === 'too-old') throw tooOldError('report its status')
+    if (reply.kind === 'cannot-tell' && performance.now() - progressAt > timeout) throw reply.error
+    const { state, text } = reply.kind === 'answered' ? outcomeOf(reply.value) : NO_ANSWER
+    if (reply.kind === 'answered' && state === 'done') return reply.value
+    if (state === 'stopped') throw notDone(text)
     const isNew = !printed.has(text)
     if (isNew || state === 'scheduled') progressAt = performance.now()
-    if (state === 'stopped' || performance.now() - progressAt > timeout)
-      throw new CliError(
-        'MUSTER_E_NOT_REACHED',
-        state === 'stopped' ? text : `no progress for ${durationText(timeout)}: ${text}`,
-        '`muster rollout status` shows the details, and how to continue or go back',
-      )
+    if (performance.now() - progressAt > timeout)
+      throw notDone(`no progress for ${durationText(timeout)}: ${text}`)
     if (isNew) context.printNote(`waiting: ${text}`)
     printed.add(text)
   }
+  throw signal?.reason
 }
+
+const NO_ANSWER: RolloutOutcome = { state: 'running', text: 'the cluster does not answer' }
+
+const notDone = (message: string): CliError =>
+  new CliError(
+    'MUSTER_E_NOT_REACHED',
+    message,
+    '`muster rollout status` shows the details, and how to continue or go back',
+  )
 
 /** @param planIndex the lowest plan index that can contain the rollout. A member that lags behind shows an earlier one. */
 export const untilRolledOut = (

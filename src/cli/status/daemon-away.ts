@@ -11,12 +11,6 @@ export function isDaemonAway(error: unknown): error is DaemonAway {
   return error instanceof DaemonApiError && error.code === 'MUSTER_E_API_TIMEOUT'
 }
 
-/** Detects a daemon that is too old to know the route. The remote API reports unknown routes as forbidden. */
-export const isUnknownRoute = (error: unknown): boolean =>
-  error instanceof DaemonApiError &&
-  (error.code === 'MUSTER_E_API_NOT_FOUND' ||
-    (error.code === 'MUSTER_E_API_RIGHT' && error.message.startsWith('this concerns only one machine')))
-
 /** Returns the status, the error if the daemon is temporarily unavailable, or null after Ctrl-C. */
 export async function statusOrAway(
   client: StatusClient,

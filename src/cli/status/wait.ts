@@ -1,13 +1,13 @@
 /** Implements `muster status --wait`, which also waits for the daemon to start. */
-import { setTimeout as sleep } from 'node:timers/promises'
+
 import type { NodeStage, StatusDocument } from '../../core/status/status.ts'
 import { NoDaemonError } from '../../host/api/errors.ts'
 import type { StatusClient } from '../../host/api/status-client.ts'
 import { durationText, waitingText } from '../../host/api/status-text.ts'
+import { pollDaemon, type RequestError, tooOldError } from '../framework/ask-daemon.ts'
 import { CliError } from '../framework/errors.ts'
 import type { Io } from '../terminal/io.ts'
 import { plain } from '../terminal/plain.ts'
-import { type DaemonAway, isDaemonAway } from './daemon-away.ts'
 
 /** The startup stages of a node, in order. The stages `blocked` and `leaving` can occur at any time. */
 export const STAGES: readonly NodeStage[] = [
@@ -33,19 +33,19 @@ export async function waitForStage(
 ): Promise<StatusDocument> {
   const over = io.timeout(timeoutMs)
   let last: StatusDocument | null = null
-  let failure: DaemonAway | null = null
-  for (;;) {
-    try {
-      last = await client.status(over)
-      failure = null
-      if (isReached(last.self.stage, stage) && !(stage === 'ready' && last.restore)) return last
-    } catch (error) {
-      if (isDaemonAway(error)) failure = error
-      else if (!over.aborted) throw error
+  let failure: RequestError | null = null
+  for await (const reply of pollDaemon(() => client.status(over), { intervalMs: POLL_MS, until: over })) {
+    if (reply.kind === 'too-old') throw tooOldError('report its status')
+    if (reply.kind === 'cannot-tell') {
+      failure = reply.error
+      continue
     }
-    if (over.aborted) throw notReached(stage, timeoutMs, last, failure, io.now())
-    await sleep(POLL_MS, undefined, { signal: over }).catch(() => undefined)
+    last = reply.value
+    failure = null
+    const isRestoring = stage === 'ready' && last.restore !== undefined
+    if (isReached(last.self.stage, stage) && !isRestoring) return last
   }
+  throw notReached(stage, timeoutMs, last, failure, io.now())
 }
 
 function isReached(now: NodeStage, wanted: NodeStage): boolean {
@@ -57,7 +57,7 @@ function notReached(
   stage: NodeStage,
   timeoutMs: number,
   last: StatusDocument | null,
-  failure: DaemonAway | null,
+  failure: RequestError | null,
   now: Date,
 ): Error {
   const time = durationText(timeoutMs)

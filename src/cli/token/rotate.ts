@@ -1,8 +1,8 @@
 /** Implements `muster token rotate`. */
 
-import { setTimeout as sleep } from 'node:timers/promises'
 import type { Command as CliCommand } from 'commander'
 import type { DaemonClient } from '../../host/api/client.ts'
+import { pollDaemon, type RequestError, tooOldError } from '../framework/ask-daemon.ts'
 import {
   COMMAND_HELP,
   type CommandOptions,
@@ -57,7 +57,7 @@ async function rotate(options: Options, context: Context): Promise<void> {
     context,
     sendWhenPossible,
   )
-  const token = await tokenAfter(generation, client)
+  const token = await tokenAfter(generation, client, context)
   if (options.json) return context.printJson({ ok: true, message, token })
   context.print(plain(message))
   context.printNote(
@@ -70,17 +70,23 @@ const PAUSE_MS = 200
 /** How long to wait for the new token to reach this node. An agent has to fetch it from a server. */
 const WAIT_MS = 20_000
 
-async function tokenAfter(generation: number, client: DaemonClient): Promise<string> {
-  const until = performance.now() + WAIT_MS
-  for (;;) {
-    const now = await client.networkToken()
-    if (now.generation > generation && now.token !== null) return now.token
-    if (performance.now() >= until)
-      throw new CliError(
-        'MUSTER_E_REFUSED',
-        'the tokens were rotated, but this node does not know the new token yet',
-        'to print the new token, wait a moment and run `muster token pin`, preferably on a server',
-      )
-    await sleep(PAUSE_MS)
+async function tokenAfter(generation: number, client: DaemonClient, { io }: Context): Promise<string> {
+  const polling = { intervalMs: PAUSE_MS, until: io.timeout(WAIT_MS) }
+  let failure: RequestError | undefined
+  for await (const reply of pollDaemon(() => client.networkToken(), polling)) {
+    if (reply.kind === 'too-old') throw tooOldError('print the new token')
+    if (reply.kind === 'cannot-tell') {
+      failure = reply.error
+      continue
+    }
+    failure = undefined
+    if (reply.value.generation > generation && reply.value.token !== null) return reply.value.token
   }
+  throw new CliError(
+    'MUSTER_E_REFUSED',
+    `the tokens were rotated, but ${failure?.message ?? 'this node does not know the new token yet'}`,
+    'to print the new token, wait a moment and run `muster token pin`, preferably on a server',
+    {},
+    failure,
+  )
 }

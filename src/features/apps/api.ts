@@ -5,6 +5,7 @@ import { appArchiveSchema } from '../../core/kubernetes/app-archives.ts'
 import { ENDPOINT_LENGTH_MAX } from '../../core/status/health.ts'
 import { boundedText, COMMAND_MS, get, post, queryFlag, type RouteTable } from '../../host/api/route.ts'
 import {
+  appObjectSchema,
   appStateSchema,
   appsSchema,
   leftoversSchema,
@@ -45,10 +46,13 @@ export const APP_ROUTES = {
     needsServer: true,
     isFirstStep: true,
   }),
-  /** Reports whether Kubernetes still has objects of an app that is not in the plan. */
+  /** Reports whether Kubernetes may still have objects of an app that is not in the plan. */
   hasLeftovers: get('/v1/leftovers', 'read', {
     request: z.object({ app: z.string().default('') }),
-    answer: leftoversSchema.transform(({ hasLeftovers }) => hasLeftovers),
+    answer: leftoversSchema.extend({
+      /** False if no server can tell, in which case `hasLeftovers` is true. Releases up to 0.5.0 omit it. */
+      isChecked: z.boolean().optional(),
+    }),
     timeoutMs: COMMAND_MS,
   }),
 } satisfies RouteTable
@@ -70,6 +74,11 @@ export const readinessSchema = appStateSchema.pick({ name: true, sha256: true })
     .array(
       z.object({
         reason: z.string().max(REASON_MAX),
+        /** The object that is not ready. Releases up to 0.5.0 omit it. */
+        object: appObjectSchema
+          .pick({ kind: true, name: true })
+          .extend({ namespace: z.string().max(253) })
+          .optional(),
         crashed: containerSchema.optional(),
         isFinal: z.boolean().optional(),
       }),

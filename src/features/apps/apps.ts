@@ -47,10 +47,10 @@ export interface Apps {
   applyAgain(app: PlannedManifest): Promise<boolean>
   /**
    * Whether Kubernetes has objects of an app that is not in the plan, as after restoring a backup without manifests.
-   * Applying a new manifest under that name would delete any of those objects that it does not list. Returns false if
-   * no server responds.
+   * Applying a new manifest under that name would delete any of those objects that it does not list. Returns null if
+   * no server can tell.
    */
-  hasLeftovers(name: string): Promise<boolean>
+  hasLeftovers(name: string): Promise<boolean | null>
   release(request: ReleaseRequest): Promise<ReleaseReport>
   readonly peerCalls: readonly PeerCallHandler[]
   problems(): HostProblem[]
@@ -69,6 +69,8 @@ const POLL_MS = 5_000
 const ASK_MS = { open: 10_000, applied: 5 * 60_000 } as const
 /** The minimum delay between two peer RPCs to a server, which accepts one call per second from each member. */
 const ASK_AGAIN_MS = 1_500
+/** Concurrent commands on one member share the server's rate limit, so a single call can fail. */
+const LEFTOVERS_ATTEMPTS = 3
 const OBJECTS_TIMEOUT_MS = 100_000
 /** How long a request for the app list waits for fresh data before it returns the cached list. */
 const LIST_WAIT_MS = 3_000
@@ -157,12 +159,15 @@ export function startApps(options: FeatureContext & ReadBackOptions): Apps {
   const answerLeftovers = (name: string): Promise<boolean> =>
     withApi((kind, api) => HAS_OBJECTS[kind](api, options.placeOf(kind, name).owner))
 
-  const askLeftovers = async (name: string): Promise<boolean> => {
-    // Wait before calling a server. This member has probably just requested the app list, and a second call within one
-    // second would exceed the server's rate limit.
-    await clock.sleep(ASK_AGAIN_MS)
-    const found = await firstResponse(otherServers(), (id) => itemFrom(ask, id, LEFTOVERS_CALL, { name }))
-    return found?.hasLeftovers ?? false
+  const askLeftovers = async (name: string): Promise<boolean | null> => {
+    for (let attempt = 0; attempt < LEFTOVERS_ATTEMPTS; attempt++) {
+      // Wait before calling a server. This member has probably just requested the app list, and a second call within
+      // one second would exceed the server's rate limit.
+      await clock.sleep(ASK_AGAIN_MS)
+      const found = await firstResponse(otherServers(), (id) => itemFrom(ask, id, LEFTOVERS_CALL, { name }))
+      if (found !== null) return found.hasLeftovers
+    }
+    return null
   }
 
   /** Fetches the app reports from another server. Returns null if no server responds. */

@@ -89,10 +89,10 @@ export const appRoutes = (
     apps: async ({ objects, check }) => ({ apiVersion, apps: await apps.list(objects === '1', check) }),
     appImages,
     applyAgain: async (app) => ({ hasBegun: await apps.applyAgain(app) }),
-    hasLeftovers: async ({ app }) => ({
-      apiVersion,
-      hasLeftovers: fileNameSchema.safeParse(app).success && (await apps.hasLeftovers(app)),
-    }),
+    async hasLeftovers({ app }) {
+      const found = fileNameSchema.safeParse(app).success && (await apps.hasLeftovers(app))
+      return { apiVersion, hasLeftovers: found ?? true, isChecked: found !== null }
+    },
   })
 
 const historyRoutes = (withApi: <T>(use: (api: Requests) => Promise<T>) => Promise<T>): BoundRoute[] =>

@@ -171,6 +171,7 @@ export function readinessOf(
       return {
         ...cause,
         isFinal,
+        object: { kind: object.kind, namespace: object.metadata.namespace, name: object.metadata.name },
         reason: `${objectText({ ...object.metadata, kind: object.kind })}: ${cause.reason}`,
       }
     },
@@ -180,7 +181,10 @@ export function readinessOf(
       (each) =>
         each.group === 'apps' && each.kind in COLLECTIONS && !cluster.health.has(keyOf(each.kind, each)),
     )
-    .map((each) => ({ reason: `${objectText(each)}: it does not exist` }))
+    .map((each) => ({
+      reason: `${objectText(each)}: it does not exist`,
+      object: { kind: each.kind, namespace: each.namespace ?? 'default', name: each.name },
+    }))
   return {
     isUnknown:
       (pods.length === 0 && manifest.some(isCustomResource)) ||

@@ -65,6 +65,26 @@ describe('muster app apply', () => {
     expect((await app(['apply', fileWith('till.yaml', HOURS)])).code).toBe(0)
   })
 
+  it('requires confirmation if no server can tell whether objects of an earlier app exist', async () => {
+    lab().daemon.hasLeftovers = async () => null
+    const { code, stderr } = await app(['apply', fileWith('shop.yaml', HOURS)])
+    expect([code, stderr]).toEqual([
+      2,
+      expect.stringContaining('No server can tell whether Kubernetes still has'),
+    ])
+    expect(lab().daemon.receivedManifests).toEqual([])
+  })
+
+  it('refuses even with --yes if no server can tell which volumes need a backup', async () => {
+    const { daemon } = lab()
+    daemon.planSettings = { index: 4, settings: { ...settings, volumeBackupsMs: 3_600_000 } }
+    daemon.hasLeftovers = async () => null
+    const words = ['apply', fileWith('shop.yaml', HOURS), '--yes']
+    expect(await app(words)).toMatchObject({ code: 1, stderr: expect.stringContaining('cannot back up') })
+    expect(daemon.receivedManifests).toEqual([])
+    expect((await app([...words, '--skip-volume-backup'])).code).toBe(0)
+  })
+
   it('retries and succeeds if another command changes the same app concurrently', async () => {
     const { daemon } = lab()
     daemon.appsNow = [appWith('shop', null)]
@@ -268,7 +288,7 @@ describe('the preview of a change to the manifests in the cluster settings', () 
       {
         routes: () => ({
           apps: async () => [old],
-          hasLeftovers: async () => false,
+          hasLeftovers: async () => ({ hasLeftovers: false, isChecked: true }),
           servedKinds: async () => ({ kinds: [] }),
         }),
       } as never,

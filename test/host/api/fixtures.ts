@@ -299,7 +299,7 @@ export class FakeDaemon implements DaemonView {
 
   appImages: FeatureHandlers['appImages'] = () => ({ archives: [], machines: [] })
 
-  hasLeftovers(app: string): Promise<boolean> {
+  hasLeftovers(app: string): Promise<boolean | null> {
     return Promise.resolve(this.leftovers.includes(app))
   }
 

@@ -9,7 +9,7 @@ import { HELP_GROUPS } from '../../../cli/framework/help-groups.ts'
 import { errorCode, errorText } from '../../../core/base/error-text.ts'
 import { joinSockets } from '../../../host/api/tunnel.ts'
 import { ACCESS_ROUTES, type ForwardTarget, targetSchema } from '../api.ts'
-import { explainOldServer, remoteClusterName, withRemoteCluster } from './remote.ts'
+import { remoteClusterName, requestAccess, withRemoteCluster } from './remote.ts'
 
 interface Options {
   readonly port?: string
@@ -58,11 +58,12 @@ async function forward(text: string, { port = '0', namespace }: Options, context
     throw new UsageError(`--port ${port} is not a port number`, 'specify a number up to 65535')
   const cluster = remoteClusterName(context)
   const open = (signal?: AbortSignal): Promise<Socket> =>
-    context
-      .connect({})
-      .routes(ACCESS_ROUTES)
-      .forward({ ...target, by: whoAmI() }, signal)
-      .catch(explainOldServer)
+    requestAccess(() =>
+      context
+        .connect({})
+        .routes(ACCESS_ROUTES)
+        .forward({ ...target, by: whoAmI() }, signal),
+    )
   // Try the target once, so that a wrong name or a missing permission fails the command.
   const trial = await open()
   trial.destroy()

@@ -10,7 +10,7 @@ import { chooseCluster } from '../../../cli/sites/choose-cluster.ts'
 import { contextsPath } from '../../../cli/sites/contexts-path.ts'
 import { ACCESS_ROUTES, CERTIFICATE_LIFETIME_MS, CLOCK_SKEW_MS } from '../api.ts'
 import { ensureProxy, PROXY_PORT, proxyHost, runProxy } from './proxy.ts'
-import { explainOldServer, remoteClusterName, withRemoteCluster } from './remote.ts'
+import { remoteClusterName, requestAccess, withRemoteCluster } from './remote.ts'
 
 const apiVersion = 'client.authentication.k8s.io/v1'
 
@@ -25,11 +25,12 @@ export async function execKubeconfig(
   [command, ...args]: readonly string[] = ['muster'],
 ): Promise<string> {
   const name = remoteClusterName(context)
-  const { server, ca } = await context
-    .connect({})
-    .routes(ACCESS_ROUTES)
-    .endpoint({ address: address ?? 'mesh' })
-    .catch(explainOldServer)
+  const { server, ca } = await requestAccess(() =>
+    context
+      .connect({})
+      .routes(ACCESS_ROUTES)
+      .endpoint({ address: address ?? 'mesh' }),
+  )
   const contexts = resolve(contextsPath(context.io))
   const host = proxyHost(contexts, name)
   const cluster = {
@@ -72,7 +73,7 @@ export function addCredential(program: Command, context: Context): void {
     .action(async (host: string | undefined) => {
       const name = remoteClusterName(context)
       const [{ cert, key, warning }] = await Promise.all([
-        context.connect({}).routes(ACCESS_ROUTES).credential({ by: whoAmI() }).catch(explainOldServer),
+        requestAccess(() => context.connect({}).routes(ACCESS_ROUTES).credential({ by: whoAmI() })),
         host && ensureProxy(host, name),
       ])
       if (warning !== null) context.printNote(`muster: warning: ${warning}`)

@@ -1,8 +1,9 @@
 /** Holds what the access commands share: the selection of a remote cluster, and the error for outdated servers. */
+
 import { type Command, Option } from 'commander'
+import { askDaemon } from '../../../cli/framework/ask-daemon.ts'
 import type { Context } from '../../../cli/framework/context.ts'
 import { CliError, UsageError } from '../../../cli/framework/errors.ts'
-import { isUnknownRoute } from '../../../cli/status/daemon-away.ts'
 
 /** Lets a command accept --cluster. The CLI allows that flag only on commands with --socket, so add a hidden one. */
 export const withRemoteCluster = (command: Command): Command =>
@@ -17,8 +18,11 @@ export function remoteClusterName(context: Context): string {
   )
 }
 
-export function explainOldServer(error: unknown): never {
-  if (!isUnknownRoute(error)) throw error
+/** Returns the answer to a request for a tunnel or a credential, and throws if there is none. */
+export async function requestAccess<T>(request: () => Promise<T>): Promise<T> {
+  const reply = await askDaemon(request)
+  if (reply.kind === 'answered') return reply.value
+  if (reply.kind === 'cannot-tell') throw reply.error
   throw new CliError(
     'MUSTER_E_OLDER',
     'the server runs muster 0.3.0 or older, which has no tunnels or short-lived credentials',

@@ -1,6 +1,12 @@
 /** Distributes the images of `app apply --image` before the manifest is applied. */
 
-import { setTimeout as sleep } from 'node:timers/promises'
+import {
+  askDaemon,
+  cannotTellError,
+  pollDaemon,
+  type RequestError,
+  tooOldError,
+} from '../../../cli/framework/ask-daemon.ts'
 import {
   confirmAndSend,
   levelLines,
@@ -10,21 +16,18 @@ import {
 import type { Context } from '../../../cli/framework/context.ts'
 import { CliError } from '../../../cli/framework/errors.ts'
 import { sendFile } from '../../../cli/rollout/send-file.ts'
-import { isUnknownRoute } from '../../../cli/status/daemon-away.ts'
 import { parseDuration } from '../../../cli/terminal/duration.ts'
 import { joinNames } from '../../../core/base/join-names.ts'
 import type { Archive } from '../../../core/kubernetes/app-archives.ts'
 import type { Command } from '../../../core/plan/commands.ts'
 import { inMebibytes } from '../../../host/base/files/free-space.ts'
 import { APP_ROUTES, HISTORY_ROUTES } from '../api.ts'
-import { keptImagesText } from '../app-report.ts'
 import { imagesNamedIn } from '../manifest-content.ts'
 import { type AppOptions, warnAndAsk } from './app-options.ts'
 import type { AppChange } from './compute-change.ts'
 import { type GivenArchive, openArchive } from './image-archive.ts'
 import { checkImages } from './image-checks.ts'
-import { changedMeanwhile } from './manifest-requests.ts'
-import { nullFromOlderDaemon } from './manifest-warnings.ts'
+import { changedMeanwhile, readArchives } from './manifest-requests.ts'
 
 /** The polling interval. Each machine answers at most one request per second. */
 const POLL_MS = 1_500
@@ -53,11 +56,12 @@ export async function archivesFor(
 ): Promise<GivenArchive[]> {
   if (paths.length === 0) return []
   const named = imagesNamedIn(manifest ?? '')
-  const known = await context
-    .connect(options)
-    .routes(APP_ROUTES)
-    .appImages({ machines: '1' })
-    .catch(nullFromOlderDaemon)
+  const reply = await askDaemon(() =>
+    context.connect(options).routes(APP_ROUTES).appImages({ machines: '1' }),
+  )
+  if (reply.kind === 'cannot-tell') throw reply.error
+  // A daemon that is too old refuses the upload later, with the format level that it needs.
+  const known = reply.kind === 'too-old' ? null : reply.value
   const architectures = [...new Set(known?.machines.flatMap(({ report }) => report?.architecture ?? []))]
   const all = await Promise.all(paths.map(openArchive))
   const text = manifest ?? `# ${all.flatMap(({ archive }) => archive.images).join(' ')}`
@@ -97,12 +101,8 @@ export async function bringImages(
     await raiseFor(change(app, null), options, context)
   }
   const client = context.connect(options)
-  if (
-    await client
-      .routes(HISTORY_ROUTES)
-      .appHistory({ app })
-      .then(() => false, isUnknownRoute)
-  )
+  const history = await askDaemon(() => client.routes(HISTORY_ROUTES).appHistory({ app }))
+  if (history.kind === 'too-old')
     context.printNote(
       `warning: earlier uploads of ${app} stay on the machines’ disks until you update muster on the servers`,
     )
@@ -129,10 +129,18 @@ async function untilOnMachines(
   options: AppOptions,
   context: Context,
 ): Promise<void> {
-  const over = context.io.timeout(parseDuration(options.timeout))
+  const routes = context.connect(options).routes(APP_ROUTES)
+  const polling = { intervalMs: POLL_MS, until: context.io.timeout(parseDuration(options.timeout)) }
   let lastLine = ''
-  for (; lastLine === '' || !over.aborted; await sleep(POLL_MS)) {
-    const { machines } = await context.connect(options).routes(APP_ROUTES).appImages({ machines: '1' })
+  let lastError: RequestError | null = null
+  for await (const reply of pollDaemon(() => routes.appImages({ machines: '1' }), polling)) {
+    if (reply.kind === 'too-old') throw tooOldError('distribute images')
+    if (reply.kind === 'cannot-tell') {
+      lastError = reply.error
+      continue
+    }
+    lastError = null
+    const { machines } = reply.value
     const lacking = machines.filter(({ report }) => !sums.every((sum) => report?.ready.includes(sum)))
     if (lacking.length === 0) return
     const [failure] = lacking.flatMap(({ report }) => sums.flatMap((sum) => report?.faults[sum] ?? []))
@@ -140,6 +148,7 @@ async function untilOnMachines(
     if (line !== lastLine) context.printNote(`Waiting for the images on ${line}`)
     lastLine = line
   }
+  if (lastError !== null) throw cannotTellError('the container images have reached the machines', lastError)
   throw new CliError(
     'MUSTER_E_NOT_REACHED',
     `timed out waiting for the container images to reach ${lastLine}`,
@@ -166,15 +175,19 @@ export async function dropAbandonedImages(
   context: Context,
 ): Promise<string | null> {
   const client = context.connect(options)
-  const known = await client.routes(APP_ROUTES).appImages({}).catch(nullFromOlderDaemon)
-  const history = await client.routes(HISTORY_ROUTES).appHistory({ app }).catch(nullFromOlderDaemon)
-  const kept = history?.versions.flatMap(({ archives }) => archives.map(({ sha256 }) => sha256)) ?? []
-  const drop =
-    known?.archives.flatMap((each) => (each.app === app && !kept.includes(each.sha256) ? each.sha256 : [])) ??
-    []
+  const own = (await readArchives(client)).filter((archive) => archive.app === app)
+  if (own.length === 0) return null
+  const history = await askDaemon(() => client.routes(HISTORY_ROUTES).appHistory({ app }))
+  if (history.kind === 'cannot-tell')
+    throw cannotTellError(`a kept version needs the images of ${app}`, history.error)
+  const versions = history.kind === 'too-old' ? [] : history.value.versions
+  const kept = versions.flatMap(({ archives }) => archives.map(({ sha256 }) => sha256))
+  const drop = own.map(({ sha256 }) => sha256).filter((sum) => !kept.includes(sum))
   if (drop.length === 0) return null
   if (options.dryRun) return `the images of ${app} would be removed`
   const basis = { app: { name: app, sha256: null } }
   const answer = await confirmAndSend(change(app, null, drop), null, { ...options, basis }, context)
-  return answer === keptImagesText(app) ? answer : `the images of ${app} are removed`
+  // The daemon accepts the command but keeps the images if a pod still needs them.
+  const areKept = (await readArchives(client)).some(({ sha256 }) => drop.includes(sha256))
+  return areKept ? answer : `the images of ${app} are removed`
 }

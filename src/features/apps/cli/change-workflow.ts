@@ -10,7 +10,6 @@ import {
   possibleRestoreHints,
   restoreHints,
 } from '../../volumes/cli/claim-deletion.ts'
-import { APP_ROUTES } from '../api.ts'
 import type { AppReport, ServedKind } from '../app-report.ts'
 import { archiveLine, archivesFor, requireUploadsAccepted } from './app-images.ts'
 import { refuseMistakenName } from './app-name.ts'
@@ -20,9 +19,8 @@ import { chartTarget } from './charts/target.ts'
 import { type AppChange, computeChange } from './compute-change.ts'
 import { objectsText } from './deletions.ts'
 import { executeChange } from './execute-change.ts'
-import { checked, requireManifestAccepted } from './manifest-requests.ts'
+import { checked, readArchives, readLeftovers, requireManifestAccepted } from './manifest-requests.ts'
 import { appObjectOf, type GivenManifest } from './manifest-source.ts'
-import { nullFromOlderDaemon } from './manifest-warnings.ts'
 import { inNamespace, scoped, scopedApp, servedKinds } from './namespace.ts'
 import type { DeployOptions, Target } from './types.ts'
 import { readyLines, untilReady } from './wait-ready.ts'
@@ -94,7 +92,6 @@ export async function readChange(
   context: Context,
 ): Promise<AppChange> {
   const client = context.connect(options)
-  const routes = client.routes(APP_ROUTES)
   const kinds = await servedKinds(client)
   const listed = apps.find((app) => app.name === name)
   const old = listed && scopedApp(await checked(listed, options, context), kinds)
@@ -102,8 +99,8 @@ export async function readChange(
     name,
     old,
     others: apps.filter((app) => app !== listed).map((app) => scopedApp(app, kinds)),
-    hasLeftovers: old === undefined && (await routes.hasLeftovers({ app: name })),
-    archives: (await routes.appImages({}).catch(nullFromOlderDaemon))?.archives ?? [],
+    hasLeftovers: old === undefined && (await readLeftovers(name, client)),
+    archives: await readArchives(client),
   }
   const target =
     'text' in source

@@ -32,50 +32,123 @@ export interface AppChange extends Pick<Present, 'name' | 'old'>, Pick<Images, '
   readonly warnings: readonly string[]
 }
 
-export function computeChange(present: Present, target: Target, { uploads, stored }: Images): AppChange {
-  const { name, old, others, hasLeftovers, archives } = present
-  const { chart, objects } = target
+export function computeChange(present: Present, target: Target, images: Images): AppChange {
+  const { name, old } = present
   const sha256 = sha256Hex(target.text)
   const isSameManifest = old?.sha256 === sha256
-  const before = hasLeftovers ? null : old === undefined ? [] : isSameManifest ? objects : old.objects
+  const before = objectsBefore(present, target, isSameManifest)
   const missing = straysOf(old, 'deleted')
-  const fate = fateOf(without(before ?? [], objects), old, others, lacksHeading(name))
-  const isIn =
-    (all: readonly Archive[]) =>
-    (one: Archive): boolean =>
-      all.some((each) => each.sha256 === one.sha256)
-  const isOwn = isIn(archives.filter(({ app }) => app === name))
-  const areInEffect = (these: readonly Archive[]): boolean =>
-    these.every(
-      (one) =>
-        isOwn(one) &&
-        archivesInUse(archives, new Set(one.images))
-          .filter(({ architectures }) => architectures.some((each) => one.architectures.includes(each)))
-          .every(isIn(these)),
-    )
-  const reinstated = areInEffect(stored.filter(isOwn)) ? [] : stored.filter(isOwn)
-  const lost = stored.filter((one) => !isIn(archives)(one))
+  const deletions = withChartDeletions(manifestDeletions(present, before, target), target)
+  const reinstated = archivesToReinstate(present, images.stored)
+  const uploaded = images.uploads.map(({ archive }) => archive)
   return {
     name,
     old,
     target,
     sha256,
     isSameManifest,
-    uploads,
+    uploads: images.uploads,
     reinstated,
     missing,
-    hasNewImages: reinstated.length > 0 || !areInEffect(uploads.map(({ archive }) => archive)),
-    added: chart ? chart.added : before && without(objects, without(before, missing)),
-    deleted: before === null || chart?.deleted === null ? null : [...fate.deleted, ...(chart?.deleted ?? [])],
-    atRisk: [...(before === null ? wholeApp(name) : fate.deleted), ...(chart?.atRisk ?? [])],
+    hasNewImages: reinstated.length > 0 || !areInEffect(uploaded, present),
+    added: addedObjects(before, missing, target),
+    deleted: deletions.deleted,
+    atRisk: deletions.atRisk,
     warnings: [
-      ...(before === null ? [hasLeftovers ? leftoverDeletions(name) : unknownDeletions(name)] : fate.lines),
-      ...(isSameManifest ? [] : others.flatMap((app) => sharedWith(app, objects) ?? [])),
-      ...(old === undefined && chart?.release.rendered != null
-        ? [`muster takes over the existing Helm release ${chart.release.namespace}/${name}.`]
-        : []),
-      ...(chart?.lines ?? []),
-      ...lost.map(({ images }) => `The cluster no longer has this version’s upload of ${images.join(', ')}.`),
+      ...deletions.lines,
+      ...(isSameManifest ? [] : sharingWarnings(present, target)),
+      ...chartWarnings(present, target),
+      ...lostImageWarnings(present, images.stored),
     ],
   }
+}
+
+/** Returns the objects that Kubernetes has under the app's name, or null if they are unknown. */
+function objectsBefore(
+  { old, hasLeftovers }: Present,
+  target: Target,
+  isSameManifest: boolean,
+): readonly AppObject[] | null {
+  if (hasLeftovers !== false) return null
+  if (old === undefined) return []
+  if (isSameManifest) return target.objects
+  return old.objects
+}
+
+function addedObjects(
+  before: readonly AppObject[] | null,
+  missing: readonly AppObject[],
+  { chart, objects }: Target,
+): readonly AppObject[] | null {
+  if (chart !== undefined) return chart.added
+  if (before === null) return null
+  const existing = without(before, missing)
+  return without(objects, existing)
+}
+
+interface Deletions extends Pick<AppChange, 'deleted' | 'atRisk'> {
+  readonly lines: readonly string[]
+}
+
+/** Determines what Kubernetes deletes because the new manifest lacks it. */
+function manifestDeletions(
+  { name, old, others, hasLeftovers }: Present,
+  before: readonly AppObject[] | null,
+  target: Target,
+): Deletions {
+  if (before === null) {
+    const line =
+      hasLeftovers === false ? unknownDeletions(name) : leftoverDeletions(name, hasLeftovers === true)
+    return { deleted: null, atRisk: wholeApp(name), lines: [line] }
+  }
+  const dropped = without(before, target.objects)
+  const { deleted, lines } = fateOf(dropped, old, others, lacksHeading(name))
+  return { deleted, atRisk: deleted, lines }
+}
+
+/** Adds what Helm deletes from the release. */
+function withChartDeletions(deletions: Deletions, { chart }: Target): Deletions {
+  if (chart === undefined) return deletions
+  const atRisk = [...deletions.atRisk, ...chart.atRisk]
+  if (deletions.deleted === null || chart.deleted === null) return { ...deletions, deleted: null, atRisk }
+  return { ...deletions, deleted: [...deletions.deleted, ...chart.deleted], atRisk }
+}
+
+const sharingWarnings = ({ others }: Present, { objects }: Target): string[] =>
+  others.flatMap((app) => sharedWith(app, objects) ?? [])
+
+function chartWarnings({ name, old }: Present, { chart }: Target): readonly string[] {
+  if (chart === undefined) return []
+  const isTakeover = old === undefined && chart.release.rendered !== null
+  if (!isTakeover) return chart.lines
+  return [`muster takes over the existing Helm release ${chart.release.namespace}/${name}.`, ...chart.lines]
+}
+
+function lostImageWarnings({ archives }: Present, stored: readonly Archive[]): string[] {
+  const lost = stored.filter((archive) => !hasArchive(archives, archive))
+  return lost.map(({ images }) => `The cluster no longer has this version’s upload of ${images.join(', ')}.`)
+}
+
+const hasArchive = (all: readonly Archive[], wanted: Archive): boolean =>
+  all.some(({ sha256 }) => sha256 === wanted.sha256)
+
+const ownArchives = ({ name, archives }: Present): Archive[] => archives.filter(({ app }) => app === name)
+
+function archivesToReinstate(present: Present, stored: readonly Archive[]): Archive[] {
+  const own = ownArchives(present)
+  const available = stored.filter((archive) => hasArchive(own, archive))
+  return areInEffect(available, present) ? [] : available
+}
+
+/** Whether the app already has these archives, and no other archive has taken one of their tags. */
+function areInEffect(wanted: readonly Archive[], present: Present): boolean {
+  const own = ownArchives(present)
+  for (const archive of wanted) {
+    if (!hasArchive(own, archive)) return false
+    for (const provider of archivesInUse(present.archives, new Set(archive.images))) {
+      const isSameArchitecture = provider.architectures.some((each) => archive.architectures.includes(each))
+      if (isSameArchitecture && !hasArchive(wanted, provider)) return false
+    }
+  }
+  return true
 }

@@ -83,5 +83,10 @@ export function deletionLines(deleted: readonly AppObject[], others: readonly Ap
 export const unknownDeletions = (name: string): string =>
   `No server can tell which objects ${name} has now. Objects missing from the new manifest are deleted, with their volumes.`
 
-export const leftoverDeletions = (name: string): string =>
-  `Kubernetes still has objects of an earlier app named ${name}, whose manifest muster does not have. Objects missing from the new manifest are deleted, with their volumes.`
+/** @param isCertain false if no server can tell whether there are leftovers */
+export function leftoverDeletions(name: string, isCertain: boolean): string {
+  const finding = isCertain
+    ? `Kubernetes still has objects of an earlier app named ${name}, whose manifest muster does not have.`
+    : `No server can tell whether Kubernetes still has objects of an earlier app named ${name}.`
+  return `${finding} Objects missing from the new manifest are deleted, with their volumes.`
+}

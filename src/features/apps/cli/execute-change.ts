@@ -1,4 +1,5 @@
 /** Performs a confirmed change of an app, and checks that it has taken effect. */
+import { askDaemon } from '../../../cli/framework/ask-daemon.ts'
 import { requireCurrent } from '../../../cli/framework/cluster-command.ts'
 import type { Context } from '../../../cli/framework/context.ts'
 import { CliError } from '../../../cli/framework/errors.ts'
@@ -14,7 +15,6 @@ import { HELM_TIMEOUT_MS } from './charts/target.ts'
 import type { AppChange } from './compute-change.ts'
 import { objectsText, straysOf, without } from './deletions.ts'
 import { checked, sendManifest } from './manifest-requests.ts'
-import { nullFromOlderDaemon } from './manifest-warnings.ts'
 import type { DeployOptions, Target } from './types.ts'
 import { settled } from './wait-applied.ts'
 import { explainFailure } from './wait-ready.ts'
@@ -149,31 +149,33 @@ function requireDeployed({ name, state, reason }: AppReport, { isDeployed, error
 
 /** Creates the namespace given with --namespace. A failure is only a warning, because agents have no Kubernetes API. */
 async function createNamespace(name: string, options: AppOptions, context: Context): Promise<void> {
-  const answer = await context
-    .connect(options)
-    .routes(WORKLOAD_ROUTES)
-    .createNamespace({ name })
-    .catch((error: unknown) => {
-      context.printNote(`warning: cannot ensure that the namespace ${name} exists: ${errorText(error)}`)
-      return null
-    })
-  if (answer?.isNew) context.printNote(`Created the namespace ${name}.`)
+  const reply = await askDaemon(() =>
+    context.connect(options).routes(WORKLOAD_ROUTES).createNamespace({ name }),
+  )
+  if (reply.kind === 'answered') {
+    if (reply.value.isNew) context.printNote(`Created the namespace ${name}.`)
+    return
+  }
+  const why = reply.kind === 'too-old' ? 'the daemon is too old' : reply.error.message
+  context.printNote(`warning: cannot ensure that the namespace ${name} exists: ${why}`)
 }
 
 async function applyAgain(app: AppReport, options: AppOptions, context: Context): Promise<void> {
   const { name, sha256 } = app
-  const answer = await context
-    .connect(options)
-    .routes(APP_ROUTES)
-    .applyAgain({ name, sha256 })
-    .catch(nullFromOlderDaemon)
-  if (answer?.hasBegun) return context.printNote(`Waiting for Kubernetes to apply ${name} again.`)
+  const reply = await askDaemon(() =>
+    context.connect(options).routes(APP_ROUTES).applyAgain({ name, sha256 }),
+  )
+  if (reply.kind === 'answered' && reply.value.hasBegun)
+    return context.printNote(`Waiting for Kubernetes to apply ${name} again.`)
   const missing = straysOf(app, 'deleted')
   if (missing.length === 0) return
+  const cause = reply.kind === 'cannot-tell' ? reply.error : undefined
   throw new CliError(
     'MUSTER_E_REFUSED',
-    `${name} is missing ${objectsText(missing)}, and this machine cannot reapply it`,
+    `${name} is missing ${objectsText(missing)}, and this machine cannot reapply it${cause ? `: ${cause.message}` : ''}`,
     'run the command on a server, or with --cluster and an operator’s key',
+    {},
+    cause,
   )
 }
 

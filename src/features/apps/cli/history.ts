@@ -1,5 +1,7 @@
 /** Implements `muster app history`, `muster app show` and `muster app rollback`. */
+
 import type { Command as CliCommand } from 'commander'
+import { askDaemon, tooOldError } from '../../../cli/framework/ask-daemon.ts'
 import { COMMAND_HELP } from '../../../cli/framework/cluster-command.ts'
 import {
   type Context,
@@ -10,7 +12,6 @@ import {
 } from '../../../cli/framework/context.ts'
 import { CliError, UsageError } from '../../../cli/framework/errors.ts'
 import { nearest } from '../../../cli/framework/nearest.ts'
-import { isUnknownRoute } from '../../../cli/status/daemon-away.ts'
 import { plain } from '../../../cli/terminal/plain.ts'
 import { table } from '../../../cli/terminal/table.ts'
 import { chartOfManifest } from '../../../config/manifest/chart-manifest.ts'
@@ -96,17 +97,10 @@ async function historyOf(
   apps: readonly AppReport[],
   client: DaemonClient,
 ): Promise<{ versions: readonly Version[]; current: Version | undefined }> {
-  const { versions, names } = await client
-    .routes(HISTORY_ROUTES)
-    .appHistory({ app: name })
-    .catch((error: unknown) => {
-      if (!isUnknownRoute(error)) throw error
-      throw new CliError(
-        'MUSTER_E_OLDER',
-        'the daemon is too old to keep app versions',
-        'update muster on the servers',
-      )
-    })
+  const reply = await askDaemon(() => client.routes(HISTORY_ROUTES).appHistory({ app: name }))
+  if (reply.kind === 'too-old') throw tooOldError('keep app versions')
+  if (reply.kind === 'cannot-tell') throw reply.error
+  const { versions, names } = reply.value
   const app = apps.find((each) => each.name === name && each.sha256 !== NO_OBJECTS_SHA256)
   if (app !== undefined && app.sha256 !== versions.at(-1)?.sha256)
     throw new CliError(

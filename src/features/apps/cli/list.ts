@@ -1,6 +1,7 @@
 /** Implements `muster app list`. */
 
 import type { Command as CliCommand } from 'commander'
+import { askDaemon } from '../../../cli/framework/ask-daemon.ts'
 import {
   type Context,
   type JsonOption,
@@ -15,7 +16,6 @@ import { ALL_APPS, type AppReport, HELM_FAILED } from '../app-report.ts'
 import { NO_OBJECTS_SHA256 } from '../manifest-content.ts'
 import { releaseOf } from './charts/release.ts'
 import { objectsText, straysOf } from './deletions.ts'
-import { nullFromOlderDaemon } from './manifest-warnings.ts'
 
 const HELP = `
 An app's state is applied, pending, refused, removing or incomplete. "applied" means that all its objects exist in
@@ -33,12 +33,11 @@ export function addAppList(app: CliCommand, context: Context): void {
     .action(async (options: JsonOption & SocketOption) => {
       const client = context.connect(options)
       const reports = await client.routes(APP_ROUTES).apps({ check: ALL_APPS })
-      const known = await client
-        .routes(WORKLOAD_ROUTES)
-        .readiness({ app: ALL_APPS })
-        .catch(nullFromOlderDaemon)
+      const readiness = await askDaemon(() => client.routes(WORKLOAD_ROUTES).readiness({ app: ALL_APPS }))
+      // Without an answer, the readiness of every app is shown as unknown.
+      const known = readiness.kind === 'answered' ? readiness.value.apps : []
       const apps = reports.map(rowOf).map((row) => {
-        const found = known?.apps.find(({ name, sha256 }) => name === row.name && sha256 === row.sha256)
+        const found = known.find(({ name, sha256 }) => name === row.name && sha256 === row.sha256)
         const waitingFor = found?.blockers.map(({ reason }) => reason) ?? []
         const isClear = row.state === 'applied' && waitingFor.length === 0
         const ready = found === undefined || (isClear && found.isUnknown) ? null : isClear
@@ -58,13 +57,18 @@ export function addAppList(app: CliCommand, context: Context): void {
           name,
           state,
           sha256.slice(0, 12),
-          ready === null ? 'unknown' : ready ? 'yes' : 'no',
+          readyText(ready),
           urls.join(',') || '-',
           reason ?? waitingFor[0] ?? '',
         ].map(plain),
       )
       context.print(table(['NAME', 'STATE', 'CHECKSUM', 'READY', 'URLS', 'REASON'], rows).join('\n'))
     })
+}
+
+function readyText(ready: boolean | null): string {
+  if (ready === null) return 'unknown'
+  return ready ? 'yes' : 'no'
 }
 
 function rowOf(app: AppReport) {

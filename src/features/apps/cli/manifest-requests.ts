@@ -1,8 +1,11 @@
+import { askDaemon } from '../../../cli/framework/ask-daemon.ts'
 import { confirmAndSend, reasonAndKeyOf, requireAccepted } from '../../../cli/framework/cluster-command.ts'
 import type { Context } from '../../../cli/framework/context.ts'
 import { CliError } from '../../../cli/framework/errors.ts'
 import { parseDuration } from '../../../cli/terminal/duration.ts'
 import { isKubernetes } from '../../../core/base/settings.ts'
+import type { AppArchive } from '../../../core/kubernetes/app-archives.ts'
+import type { DaemonClient } from '../../../host/api/client.ts'
 import { APP_ROUTES } from '../api.ts'
 import type { AppReport } from '../app-report.ts'
 import type { AppOptions } from './app-options.ts'
@@ -26,6 +29,27 @@ export async function checked(app: AppReport, options: AppOptions, context: Cont
   const apps = await context.connect(options).routes(APP_ROUTES).apps({ check: app.name })
   const now = apps.find(({ name, sha256 }) => name === app.name && sha256 === app.sha256)
   return { ...app, strays: now?.strays }
+}
+
+/** Returns whether Kubernetes has objects of an app that is not in the plan, or null if no server can tell. */
+export async function readLeftovers(app: string, client: DaemonClient): Promise<boolean | null> {
+  const reply = await askDaemon(() => client.routes(APP_ROUTES).hasLeftovers({ app }))
+  if (reply.kind === 'too-old') return null
+  if (reply.kind === 'cannot-tell') throw reply.error
+  const { hasLeftovers, isChecked } = reply.value
+  if (isChecked !== undefined) return isChecked ? hasLeftovers : null
+  // Releases up to 0.5.0 also answer false if no server reaches Kubernetes. @until 16
+  if (hasLeftovers) return true
+  const { distribution } = await client.status()
+  return distribution.healthy ? false : null
+}
+
+/** Returns the uploaded image archives of all apps. A daemon that is too old for uploads has none. */
+export async function readArchives(client: DaemonClient): Promise<readonly AppArchive[]> {
+  const reply = await askDaemon(() => client.routes(APP_ROUTES).appImages({}))
+  if (reply.kind === 'too-old') return []
+  if (reply.kind === 'cannot-tell') throw reply.error
+  return reply.value.archives
 }
 
 /**

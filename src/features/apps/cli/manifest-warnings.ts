@@ -1,15 +1,16 @@
 /** Warns about Kubernetes objects that a settings change through `muster config` would delete. */
 
+import { askDaemon } from '../../../cli/framework/ask-daemon.ts'
 import type { CliFeature } from '../../../cli/framework/context.ts'
 import type { LocalManifest } from '../../../config/cluster/manifests.ts'
 import { chartOfManifest, hasValues } from '../../../config/manifest/chart-manifest.ts'
 import { readManifest } from '../../../config/manifest/read-manifest.ts'
 import type { ClusterSettings } from '../../../core/base/settings.ts'
+import { isKubernetes } from '../../../core/base/settings.ts'
 import type { DaemonClient } from '../../../host/api/client.ts'
-import { DaemonApiError } from '../../../host/api/errors.ts'
 import { backupLines, claimsToBackUp, withClaimBackups } from '../../volumes/cli/claim-deletion.ts'
 import { APP_ROUTES } from '../api.ts'
-import { ALL_APPS, type AppObject } from '../app-report.ts'
+import { ALL_APPS, type AppObject, type AppReport } from '../app-report.ts'
 import { wholeApp } from '../manifest-content.ts'
 import { unknownPreview } from './charts/preview.ts'
 import { installableRelease } from './charts/release.ts'
@@ -22,6 +23,7 @@ import {
   unknownDeletions,
   without,
 } from './deletions.ts'
+import { readLeftovers } from './manifest-requests.ts'
 import { appObjectOf } from './manifest-source.ts'
 import { scoped, servedKinds } from './namespace.ts'
 
@@ -58,8 +60,9 @@ export async function manifestWarnings(
   const warnings: string[] = []
   const atRisk: AppObject[] = []
   for (const { name } of added) {
-    if (!(await client.routes(APP_ROUTES).hasLeftovers({ app: name }).catch(nullFromOlderDaemon))) continue
-    warnings.push(leftoverDeletions(name))
+    const hasLeftovers = isKubernetes(current.distribution) && (await readLeftovers(name, client))
+    if (hasLeftovers === false) continue
+    warnings.push(leftoverDeletions(name, hasLeftovers === true))
     atRisk.push(...wholeApp(name))
   }
   for (const { name, sha256, text, chart } of brought) {
@@ -75,8 +78,7 @@ export async function manifestWarnings(
   }
   if (changed.length === 0) return { warnings, atRisk }
   const kinds = await servedKinds(client)
-  const apps =
-    (await client.routes(APP_ROUTES).apps({ objects: '1', check: ALL_APPS }).catch(nullFromOlderDaemon)) ?? []
+  const apps = await checkedApps(client)
   const objectsOf = (sha256: string): readonly AppObject[] | null => {
     const text = brought.find((each) => each.sha256 === sha256)?.text
     const reading = text === undefined ? null : readManifest(Buffer.from(text), '')
@@ -125,10 +127,12 @@ export async function manifestWarnings(
   return { warnings: [...warnings, ...deletions], atRisk }
 }
 
-/** Converts an API error to null, because older daemons lack the app routes. @until 15 */
-export function nullFromOlderDaemon(error: unknown): null {
-  if (error instanceof DaemonApiError) return null
-  throw error
+/** Returns no apps for a daemon that cannot list them. The objects of every manifest then count as unknown. */
+async function checkedApps(client: DaemonClient): Promise<readonly AppReport[]> {
+  const reply = await askDaemon(() => client.routes(APP_ROUTES).apps({ objects: '1', check: ALL_APPS }))
+  if (reply.kind === 'too-old') return []
+  if (reply.kind === 'cannot-tell') throw reply.error
+  return reply.value
 }
 
 const stemOf = (name: string): string => name.replace(/(-v?\d+)+$/, '')

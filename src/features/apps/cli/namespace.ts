@@ -1,6 +1,6 @@
 /** Implements `--namespace` for manifests, with the rules of `kubectl apply --namespace`. */
+import { askDaemon } from '../../../cli/framework/ask-daemon.ts'
 import { UsageError } from '../../../cli/framework/errors.ts'
-import { isUnknownRoute } from '../../../cli/status/daemon-away.ts'
 import { insertNamespace } from '../../../config/manifest/kubernetes-yaml.ts'
 import { at } from '../../../config/manifest/object-checks.ts'
 import { type ManifestObject, objectOf, valuesOf } from '../../../config/manifest/read-manifest.ts'
@@ -13,14 +13,12 @@ const CLUSTER_SCOPED =
   /^(.*\.k8s\.io)?\/(Namespace|Node|PersistentVolume|ClusterRole(Binding)?|CustomResourceDefinition|APIService|CSIDriver|\w+Class|\w+WebhookConfiguration|\w+AdmissionPolicy(Binding)?)$/
 
 /** Returns the kinds that the cluster serves, or none if it cannot tell. */
-export const servedKinds = (client: DaemonClient): Promise<readonly ServedKind[]> =>
-  client
-    .routes(WORKLOAD_ROUTES)
-    .servedKinds()
-    .then(
-      ({ kinds }) => kinds,
-      (error: unknown) => (isUnknownRoute(error) ? [] : Promise.reject(error)),
-    )
+export async function servedKinds(client: DaemonClient): Promise<readonly ServedKind[]> {
+  const reply = await askDaemon(() => client.routes(WORKLOAD_ROUTES).servedKinds())
+  if (reply.kind === 'too-old') return []
+  if (reply.kind === 'cannot-tell') throw reply.error
+  return reply.value.kinds
+}
 
 const hasNamespace = (group: string, kind: string, kinds: readonly ServedKind[]): boolean =>
   kinds.find((each) => each.kind === kind && groupOf(each.apiVersion) === group)?.namespaced ??

@@ -9,7 +9,8 @@ export interface Present {
   readonly name: string
   readonly old: AppReport | undefined
   readonly others: readonly AppReport[]
-  readonly hasLeftovers: boolean
+  /** Whether Kubernetes has objects of an earlier app with this name. Null if no server can tell. */
+  readonly hasLeftovers: boolean | null
   readonly archives: readonly AppArchive[]
 }
 

@@ -1,9 +1,13 @@
 /** Implements `muster app apply --wait`. */
 
-import { setTimeout as sleep } from 'node:timers/promises'
+import {
+  askDaemon,
+  cannotTellError,
+  pollDaemon,
+  type RequestError,
+} from '../../../cli/framework/ask-daemon.ts'
 import type { Context } from '../../../cli/framework/context.ts'
 import { CliError } from '../../../cli/framework/errors.ts'
-import { type DaemonAway, isDaemonAway, isUnknownRoute } from '../../../cli/status/daemon-away.ts'
 import { parseDuration } from '../../../cli/terminal/duration.ts'
 import { errorText } from '../../../core/base/error-text.ts'
 import { durationText } from '../../../host/api/status-text.ts'
@@ -13,7 +17,6 @@ import { isCustomResource } from '../app-report.ts'
 import { type AppOptions, shown } from './app-options.ts'
 import { objectsText } from './deletions.ts'
 import { changedMeanwhile } from './manifest-requests.ts'
-import { lostContact } from './wait-applied.ts'
 
 const POLL_MS = 2_000
 /**
@@ -33,22 +36,23 @@ export async function untilReady(
   const over = context.io.timeout(timeoutMs)
   const printed = new Set<string>()
   let last: Readiness | undefined
-  let away: DaemonAway | undefined
+  let lastError: RequestError | null = null
   let stable = 0
   context.printNote(`Waiting for ${name} to become ready.`)
-  for (; !over.aborted; await sleep(POLL_MS, undefined, { signal: over }).catch(() => undefined)) {
-    const answer = await routes.readiness({ app: name }, over).catch((error: unknown) => {
-      if (isDaemonAway(error) && !over.aborted) away = error
-      if (isDaemonAway(error) || over.aborted) return null
-      if (!isUnknownRoute(error)) throw error
+  const read = () => routes.readiness({ app: name }, over)
+  for await (const reply of pollDaemon(read, { intervalMs: POLL_MS, until: over })) {
+    if (reply.kind === 'too-old')
       throw new CliError(
         'MUSTER_E_OLDER',
         `${name} is applied, but the daemon is too old for --wait`,
         'update muster on the machines',
       )
-    })
-    if (answer !== null) away = undefined
-    const app = answer?.apps[0]
+    if (reply.kind === 'cannot-tell') {
+      lastError = reply.error
+      continue
+    }
+    lastError = null
+    const [app] = reply.value.apps
     if (app !== undefined && app.sha256 !== sha256 && last !== undefined) throw changedMeanwhile(name)
     if (app?.sha256 !== sha256) continue
     stable = app.blockers.length === 0 && app.restarts === (last ?? app).restarts ? stable + 1 : 0
@@ -69,7 +73,7 @@ export async function untilReady(
         { name, reasons: [failed] },
       )
   }
-  if (away !== undefined) throw lostContact(`${name} is ready`, away)
+  if (lastError !== null) throw cannotTellError(`${name} is ready`, lastError)
   const reasons = last?.blockers.map(({ reason }) => reason) ?? ['no server reports its readiness']
   throw new CliError(
     'MUSTER_E_NOT_REACHED',
@@ -81,12 +85,11 @@ export async function untilReady(
 
 /** Prints why an app's pods are not ready after its installation has failed, for example in a Helm hook. */
 export async function explainFailure(name: string, options: AppOptions, context: Context): Promise<void> {
-  const answer = await context
-    .connect(options)
-    .routes(WORKLOAD_ROUTES)
-    .readiness({ app: name })
-    .catch(() => null)
-  await printBlockers(answer?.apps[0]?.blockers ?? [], options, context)
+  const reply = await askDaemon(() =>
+    context.connect(options).routes(WORKLOAD_ROUTES).readiness({ app: name }),
+  )
+  // The caller reports the failure itself, so these details are optional.
+  if (reply.kind === 'answered') await printBlockers(reply.value.apps[0]?.blockers ?? [], options, context)
 }
 
 async function printBlockers(

@@ -1,15 +1,16 @@
 /** Surveys, changes and observes one site. Each step reads the site again, so any run can continue the work of another. */
 
 import { setTimeout as sleep } from 'node:timers/promises'
+import { askDaemon } from '../../../cli/framework/ask-daemon.ts'
 import { CliError } from '../../../cli/framework/errors.ts'
 import { isOutdated } from '../../../cli/framework/outdated.ts'
 import { untilDone, type WaitOptions } from '../../../cli/rollout/wait.ts'
 import { isDaemonAway } from '../../../cli/status/daemon-away.ts'
 import { errorText } from '../../../core/base/error-text.ts'
+import { statefulSetInOldReason } from '../../../core/old-formats/sentences.ts'
 import { hasKubernetes, type StatusDocument } from '../../../core/status/status.ts'
 import { RelayError } from '../../../host/api/remote/relay-client.ts'
-import { APP_ROUTES, WORKLOAD_ROUTES } from '../../apps/api.ts'
-import { nullFromOlderDaemon } from '../../apps/cli/manifest-warnings.ts'
+import { APP_ROUTES, type Readiness, WORKLOAD_ROUTES } from '../../apps/api.ts'
 import { isBusy, openRollout } from '../core/guards.ts'
 import { type Observation, observationOf } from '../core/soak.ts'
 import {
@@ -151,7 +152,7 @@ export async function observe(site: Site): Promise<Observation> {
         site.apps.some((app) => app.name === name) &&
         apps.some((app) => app.sha256 === sha256 && app.state === 'applied')
       )
-        for (const { reason } of blockers) await replaceStuckPods(site, reason)
+        for (const blocker of blockers) await replaceStuckPods(site, blocker)
     return observationOf(apps, readiness, site.unchecked)
   } catch (error) {
     if (isDaemonAway(error)) return { kind: 'unknown', why: 'the cluster does not answer' }
@@ -163,15 +164,20 @@ export async function observe(site: Site): Promise<Observation> {
  * A StatefulSet never replaces an unready pod of an abandoned version, which would defeat a revert. Pods of the last
  * complete version stay, because during a release they would return with the new version, which may be broken.
  */
-async function replaceStuckPods({ context }: Site, blocker: string): Promise<void> {
-  const [, namespace, name] = /^StatefulSet ([\w.-]+)\/([\w.-]+):/.exec(blocker) ?? []
-  if (namespace === undefined || name === undefined) return
+async function replaceStuckPods(
+  { context }: Site,
+  { object, reason }: Readiness['blockers'][number],
+): Promise<void> {
+  if (object !== undefined && object.kind !== 'StatefulSet') return
+  const set = object ?? statefulSetInOldReason(reason)
+  if (set === null) return
+  const { namespace, name } = set
+  const routes = context.connect({}).routes(WORKLOAD_ROUTES)
+  const reply = await askDaemon(() =>
+    routes.finishRollback({ kind: 'StatefulSet', namespace, name, images: [], keepCurrent: true }),
+  )
   // 0.4.0 lacks the route. After any failure the app stays unready, which the soak reports.
-  const answer = await context
-    .connect({})
-    .routes(WORKLOAD_ROUTES)
-    .finishRollback({ kind: 'StatefulSet', namespace, name, images: [], keepCurrent: true })
-    .catch(nullFromOlderDaemon)
-  for (const pod of answer?.pods ?? [])
+  if (reply.kind === 'too-old' || reply.kind === 'cannot-tell') return
+  for (const pod of reply.value.pods)
     context.printNote(`replacing the outdated pod ${pod}, which is not ready`)
 }

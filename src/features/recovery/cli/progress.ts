@@ -1,9 +1,9 @@
 /** Waits for the stages of a recovery, and prints what each stage is waiting for. */
+
 import { randomUUID } from 'node:crypto'
-import { setTimeout as sleep } from 'node:timers/promises'
+import { pollDaemon, tooOldError } from '../../../cli/framework/ask-daemon.ts'
 import type { Context } from '../../../cli/framework/context.ts'
 import { CliError } from '../../../cli/framework/errors.ts'
-import { isDaemonAway } from '../../../cli/status/daemon-away.ts'
 import { plain } from '../../../cli/terminal/plain.ts'
 import { hasKubernetes } from '../../../core/status/status.ts'
 import type { DaemonClient } from '../../../host/api/client.ts'
@@ -165,11 +165,11 @@ export class Progress {
     const finished = new Set<string>()
     let deadline = io.timeout(this.#timeoutMs)
     let before: readonly Pending[] = []
-    for (let passed = 0; ; await sleep(POLL_MS)) {
-      const waiting = await look().catch((error: unknown): Pending[] => {
-        if (isDaemonAway(error)) return [{ what: 'the daemon', why: error.message }]
-        throw error
-      })
+    let passed = 0
+    for await (const reply of pollDaemon(look, { intervalMs: POLL_MS })) {
+      if (reply.kind === 'too-old') throw tooOldError('report the progress of a recovery')
+      const waiting: readonly Pending[] =
+        reply.kind === 'answered' ? reply.value : [{ what: 'the daemon', why: reply.error.message }]
       passed = waiting.length === 0 ? passed + 1 : 0
       if (passed === rounds) return []
       for (const item of waiting) this.#print(item)
@@ -183,5 +183,6 @@ export class Progress {
       if (deadline.aborted && passed === 0 && !waiting.some(({ isBusy }) => isBusy)) return [...waiting]
       before = waiting
     }
+    return [...before]
   }
 }

@@ -1,8 +1,7 @@
 /** Backs up volumes on behalf of the commands that delete their claims. */
-import { setTimeout as sleep } from 'node:timers/promises'
+import { askDaemon, pollDaemon } from '../../../cli/framework/ask-daemon.ts'
 import type { Context, VolumeBackupOption as Options } from '../../../cli/framework/context.ts'
 import { CliError } from '../../../cli/framework/errors.ts'
-import { isUnknownRoute } from '../../../cli/status/daemon-away.ts'
 import { errorText } from '../../../core/base/error-text.ts'
 import { joinNames } from '../../../core/base/join-names.ts'
 import type { DaemonClient } from '../../../host/api/client.ts'
@@ -41,32 +40,30 @@ async function listClaims(
   client: DaemonClient,
   context: Context,
 ): Promise<readonly Pick<ClaimState, 'claim' | 'parents'>[]> {
-  try {
-    const answer = await client.routes(CLAIM_ROUTES).claims()
-    // A busy Kubernetes API can miss one deadline.
-    return accepted(answer.ok ? answer : await client.routes(CLAIM_ROUTES).claims()).claims
-  } catch (error) {
-    if (!isUnknownRoute(error)) throw error
-    // 0.4.0 knows only the names of the claims, so any possible owner in a claim's namespace counts. @until 16
-    const { volumes } = accepted(await client.routes(VOLUME_ROUTES).localVolumes({ brief: '1' }))
-    const owners = deleted.filter(
-      ({ kind }) => !OWNS_NO_CLAIM.test(kind) && !/^(PersistentVolumeClaim|Namespace)$/.test(kind),
+  const routes = client.routes(CLAIM_ROUTES)
+  const reply = await askDaemon(() => routes.claims())
+  if (reply.kind === 'cannot-tell') throw reply.error
+  // A busy Kubernetes API can miss one deadline.
+  if (reply.kind === 'answered') return accepted(reply.value.ok ? reply.value : await routes.claims()).claims
+  // 0.4.0 knows only the names of the claims, so any possible owner in a claim's namespace counts. @until 16
+  const { volumes } = accepted(await client.routes(VOLUME_ROUTES).localVolumes({ brief: '1' }))
+  const owners = deleted.filter(
+    ({ kind }) => !OWNS_NO_CLAIM.test(kind) && !/^(PersistentVolumeClaim|Namespace)$/.test(kind),
+  )
+  if (owners.length > 0 && volumes.length > 0)
+    context.printNote(
+      'warning: this server’s muster is too old to find claims outside the namespaces of the deleted objects',
     )
-    if (owners.length > 0 && volumes.length > 0)
-      context.printNote(
-        'warning: this server’s muster is too old to find claims outside the namespaces of the deleted objects',
-      )
-    return volumes
-      .filter(({ isScheduled }) => isScheduled)
-      .map(({ claim }) => ({
-        claim,
-        parents: [
-          `PersistentVolumeClaim ${claim}`,
-          `Namespace ${claim.split('/')[0]}`,
-          ...owners.filter(({ namespace }) => claim.startsWith(`${namespace ?? 'default'}/`)).map(parentKey),
-        ],
-      }))
-  }
+  return volumes
+    .filter(({ isScheduled }) => isScheduled)
+    .map(({ claim }) => ({
+      claim,
+      parents: [
+        `PersistentVolumeClaim ${claim}`,
+        `Namespace ${claim.split('/')[0]}`,
+        ...owners.filter(({ namespace }) => claim.startsWith(`${namespace ?? 'default'}/`)).map(parentKey),
+      ],
+    }))
 }
 
 /** Returns the claims that these deletions destroy, and throws if one cannot be backed up. It changes nothing. */
@@ -133,10 +130,13 @@ export async function withClaimBackups(
       throw noBackup(claim, error)
     }
   }
-  await hold(true).catch((error: unknown) => {
-    if (!isUnknownRoute(error)) throw noBackup(joinNames(claims), error)
+  const held = await askDaemon(() =>
+    client.routes(CLAIM_ROUTES).holdClaims({ claims: [...claims], isHeld: true }),
+  )
+  if (held.kind === 'cannot-tell') throw noBackup(joinNames(claims), held.error)
+  if (held.kind === 'too-old')
     context.printNote('warning: this server’s muster is too old to back up what the pods write from now on')
-  })
+  else if (!held.value.ok) throw noBackup(joinNames(claims), held.value.message)
   await send()
 }
 
@@ -152,17 +152,19 @@ export async function untilClaimsDeleted(
   const over = context.io.timeout(timeoutMs)
   context.printNote(`Waiting for the final backup of ${joinNames(claims)}.`)
   let pod: string | undefined
-  for (let polls = 0; !over.aborted; polls++, await sleep(POLL_MS)) {
-    const answer = await routes.claims().catch((error: unknown) => (isUnknownRoute(error) ? 'older' : null))
-    if (answer === 'older') return
-    if (!answer?.ok) continue
-    const left = answer.claims.filter(({ claim }) => claims.includes(claim))
+  let polls = 0
+  for await (const reply of pollDaemon(() => routes.claims(over), { intervalMs: POLL_MS, until: over })) {
+    // An older server makes no final backup, of which `withClaimBackups` has warned.
+    if (reply.kind === 'too-old') return
+    if (reply.kind === 'cannot-tell' || !reply.value.ok) continue
+    polls += 1
+    const left = reply.value.claims.filter(({ claim }) => claims.includes(claim))
     const awaited = left.find((each) => each.pod !== undefined)?.pod
     if (awaited !== undefined && awaited !== pod) context.printNote(`Waiting for the pod ${awaited} to end.`)
     pod = awaited
     const failed = left.find(({ error }) => error !== null)
     if (failed?.error) throw new CliError('MUSTER_E_NOT_REACHED', failed.error, heldClaimHint(failed.claim))
-    if (left.some(({ isDeleted, isInUse }) => polls < CASCADE_POLLS || (isDeleted && !isInUse))) continue
+    if (left.some(({ isDeleted, isInUse }) => polls <= CASCADE_POLLS || (isDeleted && !isInUse))) continue
     for (const { claim } of left.filter(({ isInUse }) => isInUse))
       context.printNote(`A pod still uses ${claim}. When that pod ends, the claim is backed up and deleted.`)
     return

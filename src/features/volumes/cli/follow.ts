@@ -1,6 +1,6 @@
 /** Shows the progress of a backup, restore or move. The job runs on the servers, and outlives this command. */
 
-import { setTimeout as sleep } from 'node:timers/promises'
+import { pollDaemon, type RequestError, tooOldError } from '../../../cli/framework/ask-daemon.ts'
 import type { Context } from '../../../cli/framework/context.ts'
 import { CliError } from '../../../cli/framework/errors.ts'
 import { errorText } from '../../../core/base/error-text.ts'
@@ -32,18 +32,17 @@ export async function followOrder(
 ): Promise<{ message: string; volume: ListedVolume }> {
   let heardAt = performance.now()
   let shown = { text: 'beginning', at: 0 }
-  let lastError: unknown
-  for (; performance.now() - heardAt < PATIENCE_MS; await sleep(POLL_MS)) {
-    lastError = null
-    const answer = await client
-      .routes(VOLUME_ROUTES)
-      .localVolumes({ brief: '1' })
-      .catch((error: unknown) => {
-        lastError = error
-        return null
-      })
-    const volume = answer?.ok ? answer.volumes.find((one) => one.claim === claim) : undefined
-    if (volume === undefined) continue
+  let lastError: RequestError | null = null
+  const list = () => client.routes(VOLUME_ROUTES).localVolumes({ brief: '1' })
+  for await (const reply of pollDaemon(list, { intervalMs: POLL_MS })) {
+    if (reply.kind === 'too-old') throw tooOldError('list volumes')
+    lastError = reply.kind === 'cannot-tell' ? reply.error : null
+    const volumes = reply.kind === 'answered' && reply.value.ok ? reply.value.volumes : []
+    const volume = volumes.find((one) => one.claim === claim)
+    if (volume === undefined) {
+      if (performance.now() - heardAt >= PATIENCE_MS) break
+      continue
+    }
     heardAt = performance.now()
     const { order, outcome } = volume
     if (outcome?.id === id) {

@@ -1,5 +1,5 @@
 /** Offers to move the volumes off a reachable machine before it is removed or reset. */
-import { nullIfUnanswered } from '../../../cli/framework/affected-volumes.ts'
+import { askDaemon } from '../../../cli/framework/ask-daemon.ts'
 import type { Context } from '../../../cli/framework/context.ts'
 import { ask, isYes } from '../../../cli/terminal/confirm.ts'
 import { joinNames } from '../../../core/base/join-names.ts'
@@ -9,10 +9,12 @@ import { accepted, followOrder } from './follow.ts'
 
 /** Offers to move a machine's volumes. Throws if a move fails, which aborts the machine's removal or reset. */
 export async function offerMove(client: DaemonClient, machine: string, context: Context): Promise<void> {
-  const answer = await client.routes(VOLUME_ROUTES).localVolumes({ brief: '1' }).catch(nullIfUnanswered)
-  const claims = answer?.ok
-    ? answer.volumes.flatMap((one) => (one.machine === machine && one.isAlive ? one.claim : []))
-    : []
+  const reply = await askDaemon(() => client.routes(VOLUME_ROUTES).localVolumes({ brief: '1' }))
+  // Only the offer is omitted. The checks of the departure itself follow.
+  if (reply.kind !== 'answered' || !reply.value.ok) return
+  const claims = reply.value.volumes.flatMap((one) =>
+    one.machine === machine && one.isAlive ? one.claim : [],
+  )
   if (
     claims.length === 0 ||
     !(await client.status()).nodes.some(({ name, alive }) => alive && name !== machine)

@@ -1,10 +1,10 @@
 /** Requests a chart app's Helm release from the daemon. */
 
+import { askDaemon } from '../../../../cli/framework/ask-daemon.ts'
 import { CliError, UsageError } from '../../../../cli/framework/errors.ts'
-import { isUnknownRoute } from '../../../../cli/status/daemon-away.ts'
+import { isDaemonAway } from '../../../../cli/status/daemon-away.ts'
 import { NEEDS_K3S } from '../../../../config/manifest/chart-manifest.ts'
 import type { DaemonClient } from '../../../../host/api/client.ts'
-import { DaemonApiError } from '../../../../host/api/errors.ts'
 import { CHART_ROUTES } from '../../api.ts'
 import type { AppObject, AppReport, ReleaseReport, ReleaseRequest } from '../../app-report.ts'
 import { without } from '../deletions.ts'
@@ -19,16 +19,15 @@ export const isChartApp = ({ name, objects }: AppReport): boolean =>
   without(wrapperObjects(name), objects ?? []).length === 0
 
 export async function releaseOf(request: ReleaseRequest, client: DaemonClient): Promise<ReleaseReport> {
-  try {
-    return await client.routes(CHART_ROUTES).release(request)
-  } catch (error) {
-    if (!(error instanceof DaemonApiError) || error.code === 'MUSTER_E_API_TIMEOUT') throw error
-    throw new CliError(
-      isUnknownRoute(error) ? 'MUSTER_E_OLDER' : 'MUSTER_E_REFUSED',
-      `cannot read the Helm release ${request.name}: ${error.message}`,
-      'charts need a ready server with muster 0.4.0 or later: run the command there, or with --cluster and an operator’s key',
-    )
-  }
+  const reply = await askDaemon(() => client.routes(CHART_ROUTES).release(request))
+  if (reply.kind === 'answered') return reply.value
+  const what = `cannot read the Helm release ${request.name}`
+  const hint =
+    'charts need a ready server with muster 0.4.0 or later: run the command there, or with --cluster and an operator’s key'
+  if (reply.kind === 'too-old') throw new CliError('MUSTER_E_OLDER', `${what}: the daemon is too old`, hint)
+  const { message } = reply.error
+  if (isDaemonAway(reply.error)) throw reply.error
+  throw new CliError('MUSTER_E_REFUSED', `${what}: ${message}`, hint)
 }
 
 /** Returns the current release, and throws if the cluster cannot safely install a chart with this name. */

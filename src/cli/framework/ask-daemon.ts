@@ -1,0 +1,81 @@
+/** Gives commands one way to ask the daemon, and one way to wait for it. Neither takes an error for an answer. */
+import { setTimeout as sleep } from 'node:timers/promises'
+import { isOldUnknownRouteMessage } from '../../core/old-formats/sentences.ts'
+import { DaemonApiError, NoDaemonError } from '../../host/api/errors.ts'
+import { CliError } from './errors.ts'
+
+export type RequestError = DaemonApiError | NoDaemonError
+
+/** The result of a request. A command that guards data or access must not take the last two kinds for good news. */
+export type Reply<T> =
+  | { readonly kind: 'answered'; readonly value: T }
+  /** The daemon's release lacks the route. */
+  | { readonly kind: 'too-old' }
+  /** The daemon is unreachable, has refused the request, or could not find out. */
+  | { readonly kind: 'cannot-tell'; readonly error: RequestError }
+
+export async function askDaemon<T>(request: () => Promise<T>): Promise<Reply<T>> {
+  try {
+    return { kind: 'answered', value: await request() }
+  } catch (error) {
+    if (!(error instanceof DaemonApiError || error instanceof NoDaemonError)) throw error
+    return isUnknownRoute(error) ? { kind: 'too-old' } : { kind: 'cannot-tell', error }
+  }
+}
+
+interface Polling {
+  readonly intervalMs: number
+  /** Ends the polling when it aborts. The first request is always made. */
+  readonly until?: AbortSignal | undefined
+}
+
+/**
+ * Repeats a request and yields each reply, also while the daemon restarts. Pass `until` to the request too, so that a
+ * request that hangs cannot prolong the wait.
+ * @throws the error of a request that can never succeed, such as one without permission
+ */
+export async function* pollDaemon<T>(
+  request: () => Promise<T>,
+  { intervalMs, until }: Polling,
+): AsyncGenerator<Reply<T>, void, undefined> {
+  do {
+    let reply: Reply<T>
+    try {
+      reply = await askDaemon(request)
+    } catch (error) {
+      if (until?.aborted && error === until.reason) return
+      throw error
+    }
+    if (reply.kind === 'cannot-tell' && PERMANENT_CODES.has(reply.error.code)) throw reply.error
+    yield reply
+    await sleep(intervalMs, undefined, { signal: until }).catch(() => undefined)
+  } while (!until?.aborted)
+}
+
+const PERMANENT_CODES: ReadonlySet<string> = new Set([
+  'MUSTER_E_API_ANSWER',
+  'MUSTER_E_API_BODY',
+  'MUSTER_E_API_DENIED',
+  'MUSTER_E_API_KEY',
+  'MUSTER_E_API_QUERY',
+  'MUSTER_E_API_RIGHT',
+  'MUSTER_E_API_TOO_LARGE',
+  'MUSTER_E_STRANGER',
+])
+
+const isUnknownRoute = ({ code, message }: RequestError): boolean =>
+  code === 'MUSTER_E_API_NOT_FOUND' || (code === 'MUSTER_E_API_RIGHT' && isOldUnknownRouteMessage(message))
+
+/** @param task completes "the daemon is too old to …" */
+export const tooOldError = (task: string): CliError =>
+  new CliError('MUSTER_E_OLDER', `the daemon is too old to ${task}`, 'update muster on the machines')
+
+/** @param question completes "cannot tell whether …" */
+export const cannotTellError = (question: string, error: RequestError): CliError =>
+  new CliError(
+    'MUSTER_E_NOT_REACHED',
+    `cannot tell whether ${question}: ${error.message}`,
+    error.hint,
+    {},
+    error,
+  )
