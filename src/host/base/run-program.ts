@@ -2,6 +2,7 @@
 import type { FileHandle } from 'node:fs/promises'
 import type { Readable } from 'node:stream'
 import { execa, type Options, type Result } from 'execa'
+import { dropOomProtection } from './oom-score.ts'
 import { explainDenial } from './security-policy.ts'
 
 type Redirection = 'ignore' | 'inherit' | FileHandle
@@ -60,11 +61,9 @@ export async function runProgram(
   const { input, stdio, encoding = 'utf8' } = options
   const stdin = input === undefined ? { stdin: 'ignore' as const } : { input }
   const streams = stdio === undefined ? stdin : redirect(stdio)
-  return outcomeOf(
-    program,
-    await execa(program, args, { ...execaOptions(options), ...streams, encoding }),
-    encoding,
-  )
+  const child = execa(program, args, { ...execaOptions(options), ...streams, encoding })
+  dropOomProtection(child.pid)
+  return outcomeOf(program, await child, encoding)
 }
 
 export interface StreamedProgram {
@@ -92,6 +91,7 @@ export function streamProgram(
     all: mergesStderr,
     buffer: { stdout: false, stderr: !mergesStderr },
   })
+  dropOomProtection(child.pid)
   return {
     output: child.all ?? child.stdout,
     ended: child.then((result) => outcomeOf(program, result, 'utf8')),

@@ -1,5 +1,6 @@
 /** Spawns a process that waits for permission to run its command. If muster dies first, the command never runs. */
 
+import { dropOomProtection } from '../../base/oom-score.ts'
 import { processIdentity } from '../../base/processes.ts'
 import { type StartProgramOptions, startProgram } from '../../base/start-program.ts'
 
@@ -36,6 +37,7 @@ export async function startGatedProcess(
     stdio: [...streams, 'pipe'],
   })
   if (child.pid === null) throw (await child.ended).startError
+  dropOomProtection(child.pid)
   const known = processIdentity(child.pid)
   if (known === null) return null
   return {
