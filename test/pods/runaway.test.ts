@@ -110,7 +110,7 @@ describeNeeds(['containerd', 'images'], 'three servers with little CPU, memory a
   it.each([
     ['burns CPU', 'burn', BURN, /(node-\d): default\/burn-\w+ uses \S+ CPU/g],
     ['floods its log', 'flood', FLOOD, /(node-\d): default\/flood-\w+ writes/g],
-    ['leaks memory slowly', 'slow', leak(8), /(node-\d).*(?:killed|Evicted:).* default\/slow-/g],
+    ['leaks memory slowly', 'slow', leak(8), /(node-\d).*killed.* default\/slow-/g],
   ])(
     'keep serving an app while another pod %s, and report that pod by name',
     async (_, name, script, reportPattern) => {
@@ -120,7 +120,7 @@ describeNeeds(['containerd', 'images'], 'three servers with little CPU, memory a
   )
 
   it('keep or resume serving an app after another pod rapidly exhausts memory, and report that pod’s name', async () => {
-    await expectSurvival('fast', leak(50), /(node-\d).*(?:killed|Evicted:).* default\/fast-/g)
+    await expectSurvival('fast', leak(50), /(node-\d).*killed.* default\/fast-/g)
     await until('the shop answers', () => requests.at(-1)?.failure === null)
   })
 })

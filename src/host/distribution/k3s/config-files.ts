@@ -1,4 +1,4 @@
-/** Writes k3s' files: config.yaml, tokens, registry mirrors, kube-vip. */
+/** Writes k3s' files: config.yaml, tokens, registry mirrors, kubelet settings, kube-vip. */
 import { stat, utimes } from 'node:fs/promises'
 import { join } from 'node:path'
 import type { KubernetesOrder } from '../../../core/plan/orders.ts'
@@ -6,6 +6,7 @@ import type { StartContext } from '../kubernetes/distro.ts'
 import { moveForeignAside, writeIfChanged } from '../kubernetes/managed-files.ts'
 import { configYaml, HEADER, type K3sConfig } from './arguments.ts'
 import { writeKubeVip } from './kube-vip.ts'
+import { writeKubeletDefaults } from './kubelet-defaults.ts'
 import type { K3sPaths } from './paths.ts'
 import { writeMirrors } from './registry-mirrors.ts'
 import { passwordOfBackup } from './restored-token.ts'
@@ -21,6 +22,7 @@ export async function writeFiles(
   await writeTokens(order, paths)
   await writeIfChanged(paths.config, configYaml(configuration))
   await writeMirrors(order.settings, paths, version)
+  await writeKubeletDefaults(paths)
   if (order.role === 'agent') return
   await writeKubeVip(order.settings, paths, machine.lanInterface)
   await backdatePasswd(join(paths.server, 'cred/passwd'))

@@ -1,5 +1,4 @@
-/** Writes the kubelet settings that keep one pod from exhausting a machine's memory or filling its disk with logs. */
-import { totalmem } from 'node:os'
+/** Writes the kubelet settings that keep one pod from filling a machine's disk with logs. */
 import { join } from 'node:path'
 import { stringify } from 'yaml'
 import { writeIfChanged } from '../kubernetes/managed-files.ts'
@@ -9,9 +8,9 @@ import type { K3sPaths } from './paths.ts'
 const DEFAULTS = {
   apiVersion: 'kubelet.config.k8s.io/v1beta1',
   kind: 'KubeletConfiguration',
-  // k3s sets no memory threshold. At Kubernetes' usual 100 MiB, the kernel is already paging out the kubelet. Unlike a
-  // hard threshold, a soft one does not reduce allocatable memory.
-  evictionSoft: { 'memory.available': `${Math.min(256, Math.round(totalmem() / 10 / 2 ** 20))}Mi` },
+  // There is no memory threshold, because the kubelet counts active page cache as used, and would evict a pod for
+  // mapping a large file. 0.5.0 had one, so a user's `eviction-soft` may rely on this grace period, which the kubelet
+  // requires.
   evictionSoftGracePeriod: { 'memory.available': '1s' },
   // With more files, the kubelet compresses an old log before it rotates the current one. If a pod writes faster than
   // gzip compresses, each log is then larger than the one before.

@@ -147,6 +147,14 @@ describe('the k3s configuration and token files that muster writes', () => {
     expect(parse(read(paths.config))).toMatchObject({ 'node-name': 'ada' })
   })
 
+  it('replace the kubelet settings of 0.5.0, whose memory threshold could evict a healthy pod', async () => {
+    const settings = join(paths.agent, 'etc/kubelet.conf.d/00-muster.conf')
+    putFile(settings, 'evictionSoft: {memory.available: 256Mi}\n')
+    await write(k3sOrder({ role: 'agent' }))
+    expect(parse(read(settings))).not.toHaveProperty('evictionSoft')
+    expect(parse(read(settings))).toMatchObject({ containerLogMaxFiles: 2 })
+  })
+
   it('include the cluster CA’s hash in the join token once the CA is known', async () => {
     await write(k3sOrder())
     const secret = new Uint8Array(32).fill(7)
