@@ -32,9 +32,14 @@ export async function podCgroups(group: string, depth = 0): Promise<string[]> {
 export const cgroupCounter = (group: string, file: string, pattern: RegExp): number =>
   Number(pattern.exec(readTextOrNull(join(group, file)) ?? '')?.[1])
 
+/** Reads a cgroup's memory.stat, and returns a function that looks up its fields. A missing field is NaN. */
+export function memoryStat(group: string): (field: string) => number {
+  const text = readTextOrNull(join(group, 'memory.stat')) ?? ''
+  return (field) => Number(new RegExp(`^${field} (\\d+)`, 'm').exec(text)?.[1])
+}
+
 /** Counts anonymous memory and tmpfs, but not the page cache, which the kernel can reclaim. */
 export function unreclaimableBytes(group: string): number {
-  const field = (name: string): number =>
-    cgroupCounter(group, 'memory.stat', new RegExp(`^${name} (\\d+)`, 'm'))
-  return field('anon') + field('shmem') || field('total_rss') + field('total_shmem')
+  const stat = memoryStat(group)
+  return stat('anon') + stat('shmem') || stat('total_rss') + stat('total_shmem')
 }

@@ -43,7 +43,7 @@ export interface InitSystem {
   /** Returns the exit status and output of the unit's last finished run, even if the unit has been restarted since. */
   endedRun(role: NodeRole): Promise<EndedRun>
   /** Does the periodic work that the init system lacks, such as log rotation. */
-  maintain(): Promise<void>
+  maintain(role: NodeRole): Promise<void>
 }
 
 const ROLES: readonly NodeRole[] = ['server', 'agent']
@@ -130,7 +130,7 @@ export function managedService(manager: InitSystem, run: string, owner: ServiceO
       seen = await manager.status(role)
       const hasEnded = seen.restarts > before.restarts || (!seen.isActive && before.isActive)
       const ended = hasEnded ? await manager.endedRun(role) : null
-      await manager.maintain()
+      await manager.maintain(role)
       if (ended === null) return false
       failures += Math.max(1, seen.restarts - before.restarts)
       const reason = program.exitReason(ended.output)

@@ -2,11 +2,11 @@
  * Emulates `MemoryMin` of system.slice on cgroup v1, which ignores that setting, with a memory limit on all pods
  * together. The kernel then kills a leaking pod before it pages out the code of k3s and muster.
  */
+import { existsSync } from 'node:fs'
 import { writeFile } from 'node:fs/promises'
 import { freemem, totalmem } from 'node:os'
-import { join } from 'node:path'
+import { dirname, join } from 'node:path'
 import { unreclaimableBytes } from '../../base/cgroups.ts'
-import { readTextOrNull } from '../../base/files/read.ts'
 
 /** The page cache that the code of k3s, containerd and muster needs on a server. */
 const CODE_BYTES = 320 * 2 ** 20
@@ -29,27 +29,29 @@ export function podMemoryLimit({ total, available, usedByPods, memoryMin }: Mach
   return limit > usedByPods ? Math.floor(limit) : null
 }
 
+const limitFile = (root: string): string =>
+  join(root, 'sys/fs/cgroup/memory/kubepods.slice/memory.limit_in_bytes')
+
+/** Returns the page cache that the limit keeps from pods, which is 0 without cgroup v1 and systemd. */
+export const withheldCacheBytes = (root: string): number => (existsSync(limitFile(root)) ? CODE_BYTES : 0)
+
 /**
- * Must run periodically, because the kubelet and systemd reset the limit. `show` runs `systemctl show --value`. A lower
- * limit from the kubelet's reservations or from the user stays in force.
+ * Must run periodically, because the kubelet and systemd reset the limit. `showBytes` reads properties of systemd
+ * units. A lower limit from the kubelet's reservations or from the user stays in force.
  */
 export async function limitPodMemory(
   root: string,
-  show: (unit: string, properties: string) => Promise<string>,
+  showBytes: (units: readonly string[], properties: string) => Promise<readonly number[]>,
 ): Promise<void> {
-  const pods = join(root, 'sys/fs/cgroup/memory/kubepods.slice')
-  const file = join(pods, 'memory.limit_in_bytes')
-  if (readTextOrNull(file) === null) return
-  const lowest = async (unit: string, properties: string): Promise<number> => {
-    const values = (await show(unit, properties)).trim().split('\n')
-    return Math.min(...values.map((value) => Number.parseFloat(value.replace('infinity', 'Infinity'))))
-  }
-  const configured = await lowest('kubepods.slice', 'MemoryLimit,MemoryMax')
+  const file = limitFile(root)
+  if (!existsSync(file)) return
+  const configured = Math.min(...(await showBytes(['kubepods.slice'], 'MemoryLimit,MemoryMax')))
+  const [memoryMin = Number.NaN] = await showBytes(['system.slice'], 'MemoryMin')
   const limit = podMemoryLimit({
-    memoryMin: await lowest('system.slice', 'MemoryMin'),
+    memoryMin,
     total: totalmem(),
     available: freemem(),
-    usedByPods: unreclaimableBytes(pods),
+    usedByPods: unreclaimableBytes(dirname(file)),
   })
   if (limit === null || Number.isNaN(configured)) return
   // The kernel refuses the limit if the pods have just outgrown it. The previous limit then stays.

@@ -9,6 +9,7 @@ import type { KubernetesPaths } from '../kubernetes/paths.ts'
 import { serviceFailed } from '../kubernetes/problems/kubernetes-problems.ts'
 import type { NodeRole } from '../kubernetes/program/program-info.ts'
 import { type EndedRun, environmentFilePath, type InitSystem, type ServiceStatus } from './managed-service.ts'
+import { adjustMemoryProtection } from './memory-protection.ts'
 import { limitPodMemory } from './pod-memory-limit.ts'
 import type { Launch } from './service.ts'
 import { systemdCommand, systemdSlice, systemdUnit, type UnitSettings, unitSettings } from './unit.ts'
@@ -25,9 +26,18 @@ const SLICE_DROP_IN = 'system.slice.d/00-muster.conf'
 
 const shell = new ResidentShell()
 
-async function show(unit: string, properties: string, ...flags: string[]): Promise<string> {
-  const args = ['show', unit, `--property=${properties}`, ...flags]
+async function show(units: readonly string[], properties: string, ...flags: string[]): Promise<string> {
+  const args = ['show', ...units, `--property=${properties}`, ...flags]
   return (await shell.run('systemctl', args, { ...process.env }, TOOL_MS)).stdout
+}
+
+const showBytes = async (units: readonly string[], properties: string): Promise<number[]> =>
+  parseBytes(await show(units, properties, '--value'))
+
+/** Parses the amounts that `systemctl show --value` prints. If it printed none, the result is one NaN. */
+export function parseBytes(text: string): number[] {
+  const values = text.trim().split(/\n+/)
+  return values.map((value) => Number.parseFloat(value.replace('infinity', 'Infinity')))
 }
 
 export function systemd(paths: KubernetesPaths, root: string): InitSystem {
@@ -61,7 +71,7 @@ export function systemd(paths: KubernetesPaths, root: string): InitSystem {
       { path: sliceDropIn, text: systemdSlice(placed(launch), totalmem()) },
     ],
     reload: () => systemctl(kind, 'daemon-reload'),
-    status: async (role) => parseShow(await show(unit(role), PROPERTIES.join())),
+    status: async (role) => parseShow(await show([unit(role)], PROPERTIES.join())),
     // Use --no-block, because systemd would otherwise wait until the server is ready.
     start(role) {
       sinceS = nowS()
@@ -75,7 +85,12 @@ export function systemd(paths: KubernetesPaths, root: string): InitSystem {
     },
     output: (role) => journal(role, LINES),
     endedRun: async (role) => endedRunIn(await journal(role, LINES_SEARCHED), unit(role)),
-    maintain: () => limitPodMemory(root, (slice, properties) => show(slice, properties, '--value')),
+    async maintain(role) {
+      await adjustMemoryProtection(root, ['muster.service', unit(role)], (units) =>
+        showBytes(units, 'MemoryMin'),
+      )
+      await limitPodMemory(root, showBytes)
+    },
   }
 }
 

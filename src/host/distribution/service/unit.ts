@@ -47,20 +47,23 @@ const execStart = ({ program, binary, args }: UnitSettings): string => {
 }
 
 /**
- * The memory that the kernel does not reclaim from system services. Without it, a leaking pod makes the kernel drop the
- * services' code from the page cache, which stalls them long before the OOM killer acts. A small server uses 700 to
- * 1,000 MB for the data of k3s and muster, and 250 MB for their code.
+ * The most memory that the kernel does not reclaim from k3s or k0s. memory-protection.ts lowers it to what they need.
+ * Without it, a leaking pod makes the kernel drop their code from the page cache, which stalls them long before the OOM
+ * killer acts. A small server uses 700 to 1,000 MB for the data of k3s and muster, and 250 MB for their code.
  */
 const MEMORY_MIN_MIB = { server: 1_280, agent: 512 } as const
+/** The `MemoryMin` in config/muster.service. */
+const MUSTER_MEMORY_MIN_MIB = 384
 
 /**
- * Generates the drop-in for system.slice. The pods' cgroup competes with that slice, so settings of the services alone
- * would have no effect on pods. The kubelet gives the pods a CPU weight of 39 per core, or 100 with cgroup v1. Unlike
- * the kubelet's reservations, these settings do not reduce a Node's allocatable resources.
+ * Generates the drop-in for system.slice, because a service is protected only as far as its slice is. Unlike the
+ * kubelet's reservations, this does not reduce a Node's allocatable memory. The slice keeps its default CPU weight,
+ * because backups and image transfers run in it, and a higher weight would let them starve the pods.
  */
 export function systemdSlice({ program, role }: UnitSettings, machineBytes: number): string {
-  const mebibytes = Math.min(MEMORY_MIN_MIB[role], (machineBytes / 2 ** 20) * (2 / 3))
-  return `${fileHeader(program)}\n[Slice]\nCPUWeight=1000\nMemoryMin=${Math.floor(mebibytes)}M\n`
+  const services = MEMORY_MIN_MIB[role] + MUSTER_MEMORY_MIN_MIB
+  const mebibytes = Math.min(services, (machineBytes / 2 ** 20) * (2 / 3))
+  return `${fileHeader(program)}\n[Slice]\nMemoryMin=${Math.floor(mebibytes)}M\n`
 }
 
 /** The kubelet lowers only its own OOM score. `OOMScoreAdjust` also covers containerd; pods get their own scores. */

@@ -12,8 +12,10 @@ import { readDirectoryOrEmpty } from '../../base/files/read.ts'
 
 /** The load per core, or the fraction of memory in use, from which a machine is short of that resource. */
 const SHORT = 0.9
-/** A pod is heavy if it has this fraction of the machine's memory, or of the CPU time that the machine uses. */
-const HEAVY_SHARE = 0.25
+/** A pod is heavy if it has this fraction of the CPU time that the machine uses. */
+const HEAVY_CPU_SHARE = 0.25
+/** A pod is heavy if it has this fraction of the memory. A leak must take that much to exhaust a healthy machine. */
+const HEAVY_MEMORY_SHARE = 1 - SHORT
 /** The load also counts processes that wait for the disk, so the CPUs of a loaded machine can be idle. */
 const CORES_MIN = 0.1
 const CPU_SAMPLE_MS = 200
@@ -63,13 +65,13 @@ async function heavyOnCpu(hierarchy: string): Promise<Measured[]> {
   }
   const groups = await podCgroups(hierarchy)
   const [[, total], ...pods] = await Promise.all([coresOf(hierarchy), ...groups.map(coresOf)])
-  return pods.filter(([, cores]) => cores >= Math.max(CORES_MIN, HEAVY_SHARE * total))
+  return pods.filter(([, cores]) => cores >= Math.max(CORES_MIN, HEAVY_CPU_SHARE * total))
 }
 
 async function heavyOnMemory(hierarchy: string): Promise<Measured[]> {
   return (await podCgroups(hierarchy))
     .map((group): Measured => [podUidOf(group), unreclaimableBytes(group)])
-    .filter(([, bytes]) => bytes >= HEAVY_SHARE * totalmem())
+    .filter(([, bytes]) => bytes >= HEAVY_MEMORY_SHARE * totalmem())
 }
 
 /** Returns the highest rate, in bytes per second, at which one of a pod's recent log files was written. */

@@ -3,6 +3,8 @@ import { readFile, statfs } from 'node:fs/promises'
 import { availableParallelism, freemem, loadavg, totalmem } from 'node:os'
 import type { DiskHealth, MachineHealth } from '../../../core/status/health.ts'
 import { type Mount, mountOf, parseMountInfo } from '../../base/files/mounts.ts'
+import { protectedCacheBytes } from '../../distribution/service/memory-protection.ts'
+import { withheldCacheBytes } from '../../distribution/service/pod-memory-limit.ts'
 import { findHeavyPods } from './heavy-pods.ts'
 
 /** The maximum number of disks to report. Any further mounts usually belong to pods or to a storage server. */
@@ -12,13 +14,20 @@ export async function machineHealth(directory: string): Promise<MachineHealth> {
   const mounts = parseMountInfo(await readFile('/proc/self/mountinfo', 'utf8').catch(() => ''))
   const points = disksOf(mounts, directory)
   const disks = await Promise.all(points.map(async (path) => ({ path, used: await usedOf(path) })))
-  const usage = { load: (loadavg()[0] ?? 0) / availableParallelism(), memory: 1 - freemem() / totalmem() }
+  const usage = { load: (loadavg()[0] ?? 0) / availableParallelism(), memory: await memoryInUse() }
   const heavyPods = await findHeavyPods(usage)
   return {
     ...usage,
     ...(Object.keys(heavyPods).length > 0 && { heavyPods }),
     disks: disks.filter((disk): disk is DiskHealth => disk.used !== null),
   }
+}
+
+/** Returns the fraction of the memory that pods cannot get. It includes the cache that is reserved for the system. */
+async function memoryInUse(): Promise<number> {
+  const reserved = (await protectedCacheBytes('/')) + withheldCacheBytes('/')
+  const available = Math.max(0, freemem() - reserved)
+  return 1 - available / totalmem()
 }
 
 /**

@@ -184,9 +184,11 @@ describe('the k3s service definition', () => {
     expect(text).toContain('Conflicts=k3s-agent.service')
   })
 
-  it('reserves 1280 MiB with systemd’s MemoryMin, and caps the parent slice’s reservation at two thirds of the RAM', () => {
+  it('gives system.slice the MemoryMin of k3s plus that of muster, up to two thirds of the RAM, and no other setting', () => {
     expect(systemdUnit(settings)).toContain('MemoryMin=1280M')
-    expect(systemdSlice(settings, 8 * 2 ** 30)).toContain('MemoryMin=1280M')
+    const musterUnit = readFileSync(join(import.meta.dirname, '../../../../config/muster.service'), 'utf8')
+    expect(musterUnit).toContain('MemoryMin=384M')
+    expect(systemdSlice(settings, 8 * 2 ** 30)).toMatch(/\[Slice]\nMemoryMin=1664M\n$/)
     expect(systemdSlice(settings, 2 ** 30)).toContain('MemoryMin=682M')
   })
 

@@ -23,7 +23,9 @@ describe('the memory limit for all pods on cgroup v1', () => {
     const pods = join(root, 'sys/fs/cgroup/memory/kubepods.slice')
     putFile(join(pods, 'memory.stat'), 'total_rss 4096\ntotal_shmem 0\n')
     putFile(join(pods, 'memory.limit_in_bytes'), '8192')
-    await limitPodMemory(root, async (unit) => (unit === 'system.slice' ? '4096\n' : `infinity\n${MIB}\n`))
+    await limitPodMemory(root, async ([unit]) =>
+      unit === 'system.slice' ? [4_096] : [Number.POSITIVE_INFINITY, MIB],
+    )
     expect(readFileSync(join(pods, 'memory.limit_in_bytes'), 'utf8')).toBe(String(MIB))
   })
 })

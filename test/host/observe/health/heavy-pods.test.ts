@@ -28,14 +28,14 @@ it.each([
   ['v1', `memory/${V1}`, (bytes: number) => `rss 0\nshmem 0\ntotal_rss ${bytes}\ntotal_shmem 1\n`],
   ['v2', V2, (bytes: number) => `anon ${bytes}\nfile ${totalmem()}\nshmem 1\n`],
 ])(
-  'with cgroup %s, a pod that uses half of the RAM is reported as a heavy memory user only while the machine is short of memory',
+  'with cgroup %s, a pod that uses an eighth of the RAM is reported as a heavy memory user only while the machine is short of memory',
   async (_, group, stat) => {
     const short = { ...IDLE, memory: 0.95 }
     write(`sys/fs/cgroup/${group}/memory.stat`, stat(4_096))
     expect(await findHeavyPods(short, root)).toEqual({})
-    write(`sys/fs/cgroup/${group}/memory.stat`, stat(totalmem() / 2))
+    write(`sys/fs/cgroup/${group}/memory.stat`, stat(totalmem() / 8))
     expect(await findHeavyPods(short, root)).toEqual({
-      memory: { pod: 'shop/till-0', amount: totalmem() / 2 + 1 },
+      memory: { pod: 'shop/till-0', amount: totalmem() / 8 + 1 },
     })
     expect(await findHeavyPods(IDLE, root)).toEqual({})
   },

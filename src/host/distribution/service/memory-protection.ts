@@ -1,0 +1,65 @@
+/**
+ * Lowers the cgroup v2 memory protection of system services to what they need. systemd's `MemoryMin` is a fixed amount,
+ * and the kernel never reclaims the page cache within it, so image layers and backups would keep that memory from pods.
+ */
+import { writeFile } from 'node:fs/promises'
+import { join } from 'node:path'
+import { cgroupCounter, childCgroups, memoryStat } from '../../base/cgroups.ts'
+
+/** The most page cache that counts as a service's code. k3s and containerd together map about 200 MiB. */
+const CODE_MAX_BYTES = 320 * 2 ** 20
+/** Lets a service grow, or read more of its code, between two adjustments. */
+const HEADROOM_BYTES = 48 * 2 ** 20
+
+const systemSlice = (root: string): string => join(root, 'sys/fs/cgroup/system.slice')
+const protectedBytes = (group: string): number => cgroupCounter(group, 'memory.min', /(\d+)/) || 0
+const usedBytes = (group: string): number => cgroupCounter(group, 'memory.current', /(\d+)/)
+const sum = (amounts: readonly number[]): number => amounts.reduce((total, amount) => total + amount, 0)
+
+/** Returns the memory that a cgroup uses apart from caches. Like `MemAvailable`, it counts kernel caches as free. */
+function uncachedBytes(group: string): number {
+  const stat = memoryStat(group)
+  return usedBytes(group) - stat('active_file') - stat('inactive_file') - stat('slab_reclaimable')
+}
+
+function neededBytes(group: string): number {
+  const code = Math.min(memoryStat(group)('file_mapped'), CODE_MAX_BYTES)
+  return uncachedBytes(group) + code + HEADROOM_BYTES
+}
+
+/**
+ * Must run periodically, because the needs change and systemd resets the protection when it reloads.
+ * @param memoryMins returns each unit's `MemoryMin` in bytes, which is the upper limit of its protection
+ */
+export async function adjustMemoryProtection(
+  root: string,
+  services: readonly string[],
+  memoryMins: (units: readonly string[]) => Promise<readonly number[]>,
+): Promise<void> {
+  const slice = systemSlice(root)
+  if (Number.isNaN(usedBytes(slice))) return
+  const [sliceLimit, ...limits] = await memoryMins(['system.slice', ...services])
+  for (const [at, service] of services.entries()) {
+    const group = join(slice, service)
+    await protect(group, neededBytes(group), limits[at])
+  }
+  // The slice must cover all its services, including the user's. Otherwise the kernel scales down their protection.
+  const children = await childCgroups(slice)
+  await protect(slice, sum(children.map(protectedBytes)), sliceLimit)
+}
+
+async function protect(group: string, needed: number, limit = Number.NaN): Promise<void> {
+  const bytes = Math.min(needed, limit)
+  if (Number.isNaN(bytes)) return
+  // The write fails if the service has just stopped, or if a container's cgroups are read-only.
+  await writeFile(join(group, 'memory.min'), String(bytes)).catch(() => undefined)
+}
+
+/** Returns the cache that the kernel reports as available, although pods cannot take it from the system services. */
+export async function protectedCacheBytes(root: string): Promise<number> {
+  const slice = systemSlice(root)
+  const services = (await childCgroups(slice)).filter((group) => protectedBytes(group) > 0)
+  const granted = services.map((group) => Math.min(protectedBytes(group), usedBytes(group)))
+  const cache = Math.min(sum(granted), protectedBytes(slice)) - sum(services.map(uncachedBytes))
+  return Number.isNaN(cache) ? 0 : Math.max(cache, 0)
+}
