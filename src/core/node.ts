@@ -482,8 +482,10 @@ function factsNow(step: Step): NodeFacts {
   const far = farServers(state)
   const system = osReport(state, now)
   const serving = servingReport(state)
+  const { unready } = state.distribution
   return {
     stage: stageOf(state, now),
+    ...(unready && { unready }),
     mesh: state.mesh.up,
     datastore: ownRole(state) === 'server' ? datastoreNow(state) : null,
     distribution: rolloutFacts(state),

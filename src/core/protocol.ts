@@ -30,7 +30,7 @@ import { acceptanceSchema, certifiedGenesisSchema, genesisSchema } from './plan/
 import { osFactsSchema } from './plan/os.ts'
 import { planPatchSchema } from './plan/patch.ts'
 import { certifiedPlanSchema, ownLockKindSchema, planSignatureSchema } from './plan/plan.ts'
-import { stageSchema } from './plan/vocabulary.ts'
+import { stageSchema, unreadySchema } from './plan/vocabulary.ts'
 import { excusedAppsSchema } from './rollouts/excused-apps.ts'
 import { servingReportSchema } from './serving/types.ts'
 
@@ -95,6 +95,7 @@ const aliveSchema = z.object({
   id: nodeIdSchema,
   alive: z.boolean(),
   stage: stageSchema,
+  unready: unreadySchema,
   os: osSeenSchema.nullable(),
   serving: servingReportSchema.optional(),
   slotless: z.boolean(),
@@ -110,6 +111,7 @@ export type DatastoreView = z.infer<typeof datastoreViewSchema>
 
 const factsSchema = z.object({
   stage: stageSchema,
+  unready: unreadySchema,
   mesh: z.boolean(),
   /** The state of the node's datastore member. `damaged` means that it crashes at every start. */
   datastore: datastoreViewSchema.extend({ damaged: z.literal(true).optional() }).nullable(),

@@ -280,6 +280,16 @@ rack  …ooWBravo            alive
     )
   })
 
+  it('says that the API is slow, and not that the machine is starting, if it has been ready before', () => {
+    const ready = readyStatus()
+    const slow = { stage: 'distributing', unready: 'api' } as const
+    const nodes = ready.nodes.map((node) => ({ ...node, ...slow }))
+    const text = shown({ ...ready, self: { ...ready.self, ...slow }, nodes })
+    expect(text).toMatch(/but\s+its\s+API\s+is\s+slow\s+or\s+does\s+not\s+answer/)
+    expect(text).toContain('slow to answer')
+    expect(text).not.toMatch(/starting|bringing up/)
+  })
+
   it('is coloured only on a terminal, and only if colours are not disabled', () => {
     const plainText = shown(degradedStatus())
     const wide = new Screen(true, 500)

@@ -367,6 +367,9 @@ test.each([
     '0.3.0',
     [
       'message.beat.facts.serving',
+      'message.beat.facts.unready',
+      'message.beat.answer.view.nodes.unready',
+      'message.lead.view.nodes.unready',
       'message.beat.answer.view.apps',
       'message.beat.answer.view.excused',
       'message.beat.answer.view.nodes.serving',

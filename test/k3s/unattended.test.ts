@@ -127,25 +127,35 @@ itNeeds(
   },
 )
 
-itNeeds([], 'the shared address moves away from a server whose Kubernetes API server hangs', async () => {
-  const holder = await untilAddressHolder(servers)
-  const write = await clientOn(servers.find((host) => host !== holder) ?? first)
-  const pids = await machineOf(cluster, holder).pids()
-  expect(pids).not.toEqual([])
-  const began = Date.now()
-  for (const pid of pids) signal(pid, 'SIGSTOP')
-  try {
-    await untilAddressHolder(
-      servers,
-      servers.filter((host) => host !== holder),
-    )
-    console.log(`hung API: the address moved after ${Date.now() - began} ms`)
-    await write('beside-a-hung-api')
-  } finally {
-    for (const pid of pids) signal(pid, 'SIGCONT')
-  }
-  await expectOneCluster(cluster, hosts, 3)
-})
+itNeeds(
+  [],
+  'the shared address moves away from a server whose Kubernetes API server hangs, and every server’s status says why',
+  async () => {
+    const holder = await untilAddressHolder(servers)
+    const write = await clientOn(servers.find((host) => host !== holder) ?? first)
+    const pids = await machineOf(cluster, holder).pids()
+    expect(pids).not.toEqual([])
+    const began = Date.now()
+    for (const pid of pids) signal(pid, 'SIGSTOP')
+    try {
+      await untilAddressHolder(
+        servers,
+        servers.filter((host) => host !== holder),
+      )
+      console.log(`hung API: the address moved after ${Date.now() - began} ms`)
+      await write('beside-a-hung-api')
+      for (const host of servers)
+        await expect
+          .poll(async () => (await statusOf(host)).nodes, { timeout: TIMEOUT_MS })
+          .toContainEqual(
+            expect.objectContaining({ name: holder.name, stage: 'distributing', unready: 'api' }),
+          )
+    } finally {
+      for (const pid of pids) signal(pid, 'SIGCONT')
+    }
+    await expectOneCluster(cluster, hosts, 3)
+  },
+)
 
 itNeeds([], 'muster restarts k3s if both k3s and etcd are frozen with SIGSTOP', async () => {
   const since = new Date().toISOString()

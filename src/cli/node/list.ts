@@ -38,10 +38,10 @@ async function list(options: JsonOption & SocketOption, context: Context): Promi
   )
 }
 
-const row = ({ name, role, stage, address, alive, id }: StatusNode): string[] => [
+const row = ({ name, role, stage, unready, address, alive, id }: StatusNode): string[] => [
   name,
   role,
-  stage === null ? '-' : stageWord(stage),
+  stage === null ? '-' : stageWord(stage, unready),
   address ?? '-',
   alive ? 'yes' : 'no',
   id,

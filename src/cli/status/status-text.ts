@@ -1,11 +1,10 @@
 /** Renders the output of `muster status`. Callers must sanitize the status document first. */
 
-import { lockWord } from '../../core/plan/vocabulary.ts'
+import { lockWord, UNREADY_REASONS } from '../../core/plan/vocabulary.ts'
 import { type ClusterHealth, heavyPodLines, isDown, isUp, overloads } from '../../core/status/health.ts'
 import {
   countDone,
   hasKubernetes,
-  type NodeStage,
   type StatusDocument,
   type StatusNode,
   type StatusProblem,
@@ -104,13 +103,13 @@ const shortId = (id: string): string => `…${id.slice(-8)}`
 export function selfWords(status: StatusDocument, terminal: Terminal, isElsewhere: boolean): string {
   const { self } = status
   const place = self.role === 'pending' ? '' : ` (${[self.role, self.address ?? []].flat().join(', ')})`
-  const stage = stageWords(self.stage, status.distribution.kind, terminal)
+  const stage = stageWords(self, status.distribution.kind, terminal)
   return isElsewhere
     ? `connected to ${self.name}${place}, which ${stage}`
     : `this machine ${self.name}${place} ${stage}`
 }
 
-function stageWords(stage: NodeStage, kind: string, terminal: Terminal): string {
+function stageWords({ stage, unready }: StatusDocument['self'], kind: string, terminal: Terminal): string {
   switch (stage) {
     case 'discovering':
       return 'is looking for the others'
@@ -121,7 +120,8 @@ function stageWords(stage: NodeStage, kind: string, terminal: Terminal): string 
     case 'meshing':
       return 'is building its mesh'
     case 'distributing':
-      return `is bringing up ${kind}`
+      if (unready === undefined) return `is bringing up ${kind}`
+      return `runs ${kind}, but ${terminal.warn(UNREADY_REASONS[unready])}`
     case 'ready':
       return `is ${terminal.good('ready')}`
     case 'blocked':

@@ -48,6 +48,9 @@ export const SINCE = {
   'message.lead.view.apps': 16,
   'message.beat.answer.view.excused': 16,
   'message.lead.view.excused': 16,
+  'message.beat.facts.unready': 16,
+  'message.beat.answer.view.nodes.unready': 16,
+  'message.lead.view.nodes.unready': 16,
   'message.command.basis': 16,
   'message.command.answer.outdated': 16,
 

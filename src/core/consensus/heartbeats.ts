@@ -181,10 +181,12 @@ function refreshView(step: Step, own: NodeFacts): void {
     const slotless = told?.slotless ?? false
     const known = view.nodes.get(id)
     const isSame = known?.alive === alive && known.stage === stage && known.slotless === slotless
-    const serving = told?.serving
-    if (isSame && isSameOs(known.os, os) && JSON.stringify(known.serving) === JSON.stringify(serving))
-      continue
-    view.nodes.set(id, { id, alive, stage, os, slotless, version, ...(serving && { serving }) })
+    const { serving, unready } = told ?? {}
+    const hasSameChecks =
+      known?.unready === unready && JSON.stringify(known?.serving) === JSON.stringify(serving)
+    if (isSame && isSameOs(known.os, os) && hasSameChecks) continue
+    const checks = { ...(serving && { serving }), ...(unready && { unready }) }
+    view.nodes.set(id, { id, alive, stage, os, slotless, version, ...checks })
     changed = true
   }
   const datastore = datastoreOf(state, now)

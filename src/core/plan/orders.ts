@@ -1,8 +1,10 @@
 /** Defines orders (the complete desired state that the core sends to the host layer) and facts (the observed state). */
+
 import type { Digest, Millis, NodeId } from '../base/ids.ts'
 import type { HostProblem } from '../base/problem.ts'
 import type { KubernetesKind, VpnMode } from '../base/settings.ts'
 import type { KubernetesSettings, Manifest } from '../kubernetes/settings.ts'
+import type { UnreadyPart } from './vocabulary.ts'
 
 export interface MeshPeer {
   readonly id: NodeId
@@ -166,6 +168,8 @@ export interface DistributionFacts {
   readonly leaderless?: true
   /** The distribution is ready. For k3s this includes the API server and this machine's Node. */
   readonly ready: boolean
+  /** What fails if k3s or k0s has been ready since its start, but is not ready now. */
+  readonly unready?: UnreadyPart
   /** etcd's cluster ID, or the hash of k3s' server CA. */
   readonly clusterId: string | null
   readonly members: readonly { readonly name: string; readonly voter: boolean; readonly healthy: boolean }[]

@@ -13,6 +13,19 @@ export const stageSchema = z.enum([
 ])
 
 /**
+ * The part of k3s or k0s that fails its check, after it had been ready since its start. The node's stage is then
+ * `distributing`, as during startup. A part that only a later release knows is dropped.
+ */
+export const unreadySchema = z.enum(['api', 'datastore', 'node']).optional().catch(undefined)
+export type UnreadyPart = NonNullable<z.infer<typeof unreadySchema>>
+
+export const UNREADY_REASONS: Readonly<Record<UnreadyPart, string>> = {
+  api: 'its API is slow or does not answer',
+  datastore: 'its datastore is slow or has no quorum',
+  node: 'its Node is not ready',
+}
+
+/**
  * Returns the display name for a type of disruption lock. `upgrade` is shown as "reconfigure" and `reset` as "rebuild",
  * to avoid confusion with `muster upgrade` and `muster reset`.
  */
@@ -20,5 +33,8 @@ export const lockWord = (kind: string): string =>
   kind === 'upgrade' ? 'reconfigure' : kind === 'reset' ? 'rebuild' : kind
 
 /** Returns the display name of a node's lifecycle stage. JSON output and `--wait` use the internal name. */
-export const stageWord = (stage: z.infer<typeof stageSchema>): string =>
-  stage === 'distributing' ? 'starting' : stage
+export function stageWord(stage: z.infer<typeof stageSchema>, unready?: UnreadyPart): string {
+  if (stage !== 'distributing') return stage
+  if (unready === undefined) return 'starting'
+  return unready === 'node' ? 'Node not ready' : 'slow to answer'
+}

@@ -15,7 +15,7 @@ import { stageWord } from '../plan/vocabulary.ts'
 import type { NodeFacts } from '../protocol.ts'
 import { stageOf } from './node-stage.ts'
 
-export interface NodeReport extends Pick<NodeFacts, 'stage' | 'datastore'> {
+export interface NodeReport extends Pick<NodeFacts, 'stage' | 'unready' | 'datastore'> {
   readonly os: Omit<OsReport, 'landing' | 'reversible'> | null
 }
 
@@ -24,16 +24,22 @@ export function nodeReport(view: StateAt, plan: Plan, id: NodeId): NodeReport | 
   const { state, now } = view
   if (isLeader(state)) return factsOf(state, id)
   const datastore = datastoreSeen(view, plan, id)
-  if (id === state.id) return { stage: stageOf(state, now), datastore, os: osReport(state, now) }
+  if (id === state.id)
+    return {
+      stage: stageOf(state, now),
+      unready: state.distribution.unready,
+      datastore,
+      os: osReport(state, now),
+    }
   const reported = state.heartbeats.view.nodes.get(id)
   if (reported === undefined || !hasReported(state, id)) return undefined
-  const { stage, os } = reported
-  return { stage, datastore, os: os && { ...os, healthy: stage === 'ready', fallback: null } }
+  const { stage, unready, os } = reported
+  return { stage, unready, datastore, os: os && { ...os, healthy: stage === 'ready', fallback: null } }
 }
 
 export function stageText(view: StateAt, plan: Plan, id: NodeId): string {
-  const stage = nodeReport(view, plan, id)?.stage
-  return stage === undefined ? 'its daemon has just started' : stageWord(stage)
+  const report = nodeReport(view, plan, id)
+  return report === undefined ? 'its daemon has just started' : stageWord(report.stage, report.unready)
 }
 
 /** Whether a rollout should wait for this node instead of skipping it: the node is alive and needs no manual repair. */

@@ -13,14 +13,14 @@ export function imageStepText(view: StateAt, plan: Plan, os: OsRollout, id: Node
   const known = nodeReport(view, plan, id)
   if (!isAlive(view.state, id, view.now)) return 'is down: it is rebooting, or does not come up'
   if (known?.os == null) return 'is back, but has not reported which image it runs'
-  const { stage, os: seen } = known
+  const { stage, unready, os: seen } = known
   if (seen.problem !== null) return seen.problem
   const deadline = `${Math.round(os.policy.healthDeadlineMs / 60_000)} min after its boot`
   if (seen.trial !== null && isLeftover(os, osRolloutStepOf(plan, id)?.attempt ?? 0, seen))
     return 'discards the image that an earlier rollout step left on trial, then reboots'
   if (seen.trial !== null)
-    return `${osTargetText(os)} is on trial, ${stageWord(stage)}: it has to stay healthy, or falls back ${deadline}`
-  if (bootsWantedImage(os, seen)) return `runs ${osTargetText(os)}, ${stageWord(stage)}`
+    return `${osTargetText(os)} is on trial, ${stageWord(stage, unready)}: it has to stay healthy, or falls back ${deadline}`
+  if (bootsWantedImage(os, seen)) return `runs ${osTargetText(os)}, ${stageWord(stage, unready)}`
   const prefix = `${nameOf(plan, id)}: `
   if (os.state === 'halted' && os.reason?.startsWith(prefix)) return os.reason.slice(prefix.length)
   const { window } = os.policy

@@ -64,6 +64,7 @@ export function statusOf(state: NodeState, now: Millis, host = NO_HOST): StatusD
       id: state.id,
       name: member?.name ?? state.claim.name,
       stage: part('stage', () => shownStage(state, state.id, stageOf(state, now)), 'blocked'),
+      ...unreadyOf(state, state.id),
       address: member?.address ?? null,
       role: member?.role ?? 'pending',
     },
@@ -204,11 +205,17 @@ function shownStage(state: NodeState, id: NodeId, stage: NodeStage): NodeStage {
   return isStopped ? 'distributing' : stage
 }
 
+function unreadyOf(state: NodeState, id: NodeId): Pick<StatusNode, 'unready'> {
+  const unready = id === state.id ? state.distribution.unready : state.heartbeats.view.nodes.get(id)?.unready
+  return unready === undefined ? {} : { unready }
+}
+
 function members(state: NodeState, plan: Plan, now: Millis): StatusNode[] {
   const listed = clusterMembers(state, now).map(
     (member): StatusNode => ({
       ...member,
       stage: member.stage && shownStage(state, member.id, member.stage),
+      ...unreadyOf(state, member.id),
       ...(isInRecovery(state, member.id, now) ? { inRecovery: true } : {}),
       ...(servingReportOf(state, member.id) && { serving: servingReportOf(state, member.id) }),
       path: pathTo(state, plan, member.id, now),

@@ -2,7 +2,7 @@
 import * as z from 'zod'
 import type { Inferred } from '../base/inferred.ts'
 import { slotLevelsSchema } from '../plan/os.ts'
-import { stageSchema } from '../plan/vocabulary.ts'
+import { stageSchema, unreadySchema } from '../plan/vocabulary.ts'
 import { servingReportSchema } from '../serving/types.ts'
 
 export type NodeStage = z.infer<typeof stageSchema>
@@ -40,6 +40,8 @@ const nodeSchema = z.object({
   address: z.string().nullable(),
   role: roleSchema,
   stage: stageSchema.nullable(),
+  /** What fails if k3s or k0s had been ready, but is not now. Absent during startup, and in releases up to 0.5.0. */
+  unready: unreadySchema,
   alive: z.boolean(),
   /** Set if the machine has booted its recovery system. The machine then does not count as alive. */
   inRecovery: z.literal(true).optional(),
@@ -124,6 +126,7 @@ export const statusSchema = z.object({
     id: z.string(),
     name: z.string(),
     stage: stageSchema,
+    unready: unreadySchema,
     address: z.string().nullable(),
     role: roleSchema,
   }),

@@ -134,7 +134,7 @@ function headOf(
 ${problems === 0 ? '' : html`<p><a href="#problems">See ${problems === 1 ? '1 problem' : `${problems} problems`}</a></p>`}
 <ul class="facts">${factsOf(status, health, now).map(([label, fact]) => html`<li><strong>${fact}</strong> ${label}</li>`)}</ul>
 <p><small>${leader === undefined ? html`<strong class="bad">No leader is reachable.</strong>` : `${leader.name} is the leader.`}
-Reported by ${self.name}, which is ${stageWord(self.stage)}.</small></p>
+Reported by ${self.name}, which is ${stageWord(self.stage, self.unready)}.</small></p>
 ${actions.ofCluster(status)}</header>`
 }
 
@@ -316,7 +316,7 @@ const marksOf = ({ cluster }: StatusDocument, { id, role }: StatusNode): string 
 
 const stateOf = (node: StatusNode): Html =>
   node.alive
-    ? html`${node.stage === null ? 'alive' : stageWord(node.stage)}`
+    ? html`${node.stage === null ? 'alive' : stageWord(node.stage, node.unready)}`
     : html`<strong class="bad">${node.lastSeenMs === null ? 'not seen yet' : `unreachable for ${durationText(node.lastSeenMs)}`}</strong>`
 
 function meters(machine: MachineHealth | null, isAlive: boolean): Html {

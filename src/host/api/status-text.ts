@@ -123,8 +123,11 @@ export function ageText(since: string, now: Date): string {
 }
 
 /** Formats a node's lifecycle stage. It is hidden for an unreachable node, because it may be outdated. */
-export const stageText = ({ alive, stage, inRecovery }: StatusNode): string =>
-  inRecovery ? 'in recovery' : stage === null ? '' : alive ? stageWord(stage) : 'unreachable'
+export function stageText({ alive, stage, unready, inRecovery }: StatusNode): string {
+  if (inRecovery) return 'in recovery'
+  if (stage === null) return ''
+  return alive ? stageWord(stage, unready) : 'unreachable'
+}
 
 /** Describes the mesh path to a node, such as `direct, 2 ms` or `via rack-2, 34 ms, UDP blocked`. */
 export function pathText({ alive, path, rttMs, relay }: StatusNode): string {

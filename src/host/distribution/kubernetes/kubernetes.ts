@@ -47,7 +47,8 @@ import { Preparations, type PreparedProgram } from './program/preparation.ts'
 import { fileIdentity, type InstalledProgram, install } from './program/program.ts'
 import { SharedFiles } from './program/shared-files.ts'
 import { EMPTY_VERSION_REPORT, type VersionQuery, type VersionReport } from './program/version-query.ts'
-import { isHealthy, isReady, readinessProblems } from './readiness.ts'
+import { isHealthy, isReady, readinessProblems, unreadyPart } from './readiness.ts'
+import { ReadyMarker } from './ready-marker.ts'
 import { resetPodNetwork } from './restore/reset-pod-network.ts'
 import { isRestoring, RestoredNodes } from './restore/restored-nodes.ts'
 import { awaitsRebuild, StalePods } from './restore/stale-pods.ts'
@@ -132,6 +133,7 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
    * The SHA-256 of the k3s or k0s binary that this server shares on request, in addition to the configured downloads.
    */
   #offeredSha256: string | null = null
+  readonly #wasReady: ReadyMarker
   readonly #fallback: FallbackGuard
   readonly #stalePods: StalePods
   readonly #restoredNodes: RestoredNodes
@@ -147,6 +149,7 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
     this.kind = paths.program.kind
     this.data = { path: paths.server, markerPath: paths.marker, etcd: paths.etcd }
     this.#certificates = new InvalidCertificateWatch(paths.data)
+    this.#wasReady = new ReadyMarker(paths.run)
     this.#fallback = new FallbackGuard(this.kind, paths.state, options.isStandIn === true)
     this.#stalePods = new StalePods(paths.state)
     this.#restoredNodes = new RestoredNodes(distro.hasNode)
@@ -338,6 +341,7 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
     await noteStart(state, order, { ...started, ...ran, proxy, k3s: program.version })
     await this.#certificates.noteStart(order)
     this.#readyAt = Number.NEGATIVE_INFINITY
+    this.#wasReady.clear()
     this.#isEnabled = false
     this.#isRenewed = false
     this.#isSynced = false
@@ -351,7 +355,7 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
   // --- Monitoring and membership ---
 
   async observe(order: KubernetesOrder): Promise<ClusterObservation> {
-    const observed = await this.#distro.observe(order)
+    const observed = await this.#withUnreadyPart(order, await this.#distro.observe(order))
     // Flush keys and certificates before first reporting this member as healthy, because the cluster then relies on it.
     if (!this.#isSynced && isHealthy(order, observed)) {
       if (order.action !== 'run') await this.#distro.sync()
@@ -364,6 +368,13 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
     // Reporting a cluster ID tells the other machines that the restore has finished. Report none until the restored
     // Nodes have the annotation that muster later uses to find and delete obsolete Nodes.
     return isAnnotated ? observed : { ...observed, clusterId: null }
+  }
+
+  async #withUnreadyPart(order: KubernetesOrder, observed: ClusterObservation): Promise<ClusterObservation> {
+    if (!isReady(order, observed, this.#distro.hasNode(order)))
+      return this.#wasReady.isSet ? { ...observed, unready: unreadyPart(order, observed) } : observed
+    await this.#wasReady.set()
+    return observed
   }
 
   wrongCluster(order: KubernetesOrder, found: string, recorded: string): DatastoreError {
@@ -446,6 +457,7 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
   }
 
   onExit(): void {
+    this.#wasReady.clear()
     this.close()
     this.#target.askAgain()
   }

@@ -1,10 +1,11 @@
 /** Decides whether k3s or k0s is healthy and ready, and explains why if it is not. */
 import type { HostProblem } from '../../../core/base/problem.ts'
 import type { KubernetesOrder } from '../../../core/plan/orders.ts'
+import type { UnreadyPart } from '../../../core/plan/vocabulary.ts'
 import { noQuorum, spaceAlarm } from '../datastore-problems.ts'
 import type { ClusterObservation } from '../reconciler/observation.ts'
 import { API_PORT } from './paths.ts'
-import { notReady, serverUnreachable } from './problems/kubernetes-problems.ts'
+import { noLongerReady, notReady, serverUnreachable } from './problems/kubernetes-problems.ts'
 
 interface Observations {
   readonly observed: ClusterObservation
@@ -33,6 +34,16 @@ export function isReady(order: KubernetesOrder, observed: ClusterObservation, ha
   return isHealthy(order, observed) && apiReady && isNode
 }
 
+/** Returns the part that keeps a node from being ready. Call it only if {@link isReady} is false. */
+export function unreadyPart(order: KubernetesOrder, observed: ClusterObservation): UnreadyPart {
+  const { apiReady, nodes, self } = observed
+  if (!apiReady) return 'api'
+  if (order.role === 'server' && !isHealthy(order, observed))
+    return observed.clusterId === null ? 'api' : 'datastore'
+  // An API server can pass its readiness check, and then fail to list the Nodes in time.
+  return self === null && nodes.length === 0 ? 'api' : 'node'
+}
+
 export function readinessProblems(order: KubernetesOrder, observations: Observations): HostProblem[] {
   if (order.action === 'stop') return []
   // Check the quota alarm separately: a full datastore still serves reads, so the API server reports itself as ready.
@@ -59,6 +70,7 @@ function whyNotReady(
     const port = `agents must reach TCP port ${API_PORT} there`
     return [{ ...serverUnreachable(kind, addresses, port), severity: 'warning' }]
   }
+  if (observed.unready !== undefined) return [noLongerReady(kind, order.self.name, observed.unready)]
   return [notReady(kind, order.self.name, notReadyReason(order, observed))]
 }
 

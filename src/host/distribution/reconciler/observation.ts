@@ -1,4 +1,5 @@
 /** Defines the result of one poll of the local etcd, k3s or k0s. */
+import type { UnreadyPart } from '../../../core/plan/vocabulary.ts'
 import { ETCD_UNOBSERVED, type EtcdObservation } from '../etcd/observe.ts'
 import type { KubernetesNode } from '../kubernetes/api.ts'
 
@@ -14,6 +15,8 @@ export interface ClusterObservation extends EtcdObservation {
   readonly apiReady: boolean
   readonly nodes: readonly KubernetesNode[]
   readonly self: KubernetesNode | null
+  /** What fails if k3s or k0s has been ready since its start, but is not ready now. */
+  readonly unready?: UnreadyPart
 }
 
 export const NOTHING_OBSERVED: ClusterObservation = {

@@ -46,7 +46,7 @@ export function factsOf<Order extends MemberOrder>(
   found: readonly HostProblem[],
   onBug = rethrow,
 ): [facts: Facts, problems: readonly HostProblem[]] {
-  const { memberState, isLeaderless, logIndex, version, clusterId, members, nodes } = observed
+  const { memberState, isLeaderless, logIndex, version, clusterId, members, nodes, unready } = observed
   const { isRunning } = backend.service
   const facts = {
     ...factsFromDisk(backend),
@@ -57,6 +57,7 @@ export function factsOf<Order extends MemberOrder>(
     version: version ?? (isRunning ? backend.version() : null),
     healthy: order !== null && backend.isHealthy(order, observed),
     ready: order !== null && backend.isReady(order, observed),
+    ...(isRunning && unready && { unready }),
     clusterId,
     members: members.map(({ node, isLearner, isHealthy }) => ({
       name: node,

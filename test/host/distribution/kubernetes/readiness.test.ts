@@ -4,6 +4,7 @@ import {
   isHealthy,
   isReady,
   readinessProblems,
+  unreadyPart,
 } from '../../../../src/host/distribution/kubernetes/readiness.ts'
 import {
   type ClusterObservation,
@@ -75,6 +76,27 @@ describe('in the Kubernetes health check, a server', () => {
     for (const lacking of [{ apiReady: false }, { self: null }, { self: { ...NODE, ready: false } }])
       expect(isReady(order, { ...SERVING, ...lacking }, true)).toBe(false)
     expect(isReady(order, { ...SERVING, self: null }, false)).toBe(true)
+  })
+
+  it.each([
+    ['its API server fails the readiness check', VOTER, 'api'],
+    ['its API server does not list the Nodes', { ...SERVING, nodes: [], self: null }, 'api'],
+    ['its datastore does not answer', { ...SERVING, memberState: 'unknown' }, 'datastore'],
+    ['its Node is not Ready', { ...SERVING, self: { ...NODE, ready: false } }, 'node'],
+  ] as const)('names the failing part if %s', (_, observed, part) => {
+    expect(unreadyPart(k3sOrder({ clusterId: CA_HASH }), observed)).toBe(part)
+  })
+
+  it('that has been ready reports a slow API, with a hint that does not mention startup', () => {
+    const observed = { ...VOTER, unready: 'api' } as const
+    const observations = { observed, isRunning: true, hasNode: true, told: [], unreachable: [] }
+    expect(readinessProblems(k3sOrder({ clusterId: CA_HASH }), observations)).toMatchObject([
+      {
+        code: 'k3s.not-ready',
+        message: 'k3s is running, but its API is slow or does not answer',
+        hint: expect.not.stringContaining('startup'),
+      },
+    ])
   })
 
   it('is expected to have a Node unless the user disables its kubelet', () => {

@@ -3,6 +3,7 @@
 import type { HostProblem } from '../../../../core/base/problem.ts'
 import type { KubernetesKind } from '../../../../core/base/settings.ts'
 import type { KubernetesOrder } from '../../../../core/plan/orders.ts'
+import { UNREADY_REASONS, type UnreadyPart } from '../../../../core/plan/vocabulary.ts'
 import { SHARED_TEXT_MAX } from '../../../../core/status/shared-problems.ts'
 import type { ContentError } from '../../../downloads/errors.ts'
 import {
@@ -448,6 +449,11 @@ export const notReady = (kind: KubernetesKind, name: string, what: string): Host
   severity: 'warning',
   message: `${kind} is running, but ${what}`,
   hint: `startup can take several minutes on a slow machine; ${logsOf(name)} shows what ${kind} is waiting for`,
+})
+
+export const noLongerReady = (kind: KubernetesKind, name: string, part: UnreadyPart): HostProblem => ({
+  ...notReady(kind, name, UNREADY_REASONS[part]),
+  hint: `check whether the machine's CPU, memory or disk is overloaded; ${logsOf(name)} shows what ${kind} reports`,
 })
 
 export const notAServer = (kind: KubernetesKind): DatastoreError =>
