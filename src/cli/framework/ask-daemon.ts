@@ -38,6 +38,7 @@ export async function* pollDaemon<T>(
   request: () => Promise<T>,
   { intervalMs, until }: Polling,
 ): AsyncGenerator<Reply<T>, void, undefined> {
+  let internalErrors = 0
   do {
     let reply: Reply<T>
     try {
@@ -46,11 +47,16 @@ export async function* pollDaemon<T>(
       if (until?.aborted && error === until.reason) return
       throw error
     }
-    if (reply.kind === 'cannot-tell' && PERMANENT_CODES.has(reply.error.code)) throw reply.error
+    const failure = reply.kind === 'cannot-tell' ? reply.error : null
+    internalErrors = failure?.code === 'MUSTER_E_API_INTERNAL' ? internalErrors + 1 : 0
+    if (failure && (PERMANENT_CODES.has(failure.code) || internalErrors > INTERNAL_ERRORS_MAX)) throw failure
     yield reply
     await sleep(intervalMs, undefined, { signal: until }).catch(() => undefined)
   } while (!until?.aborted)
 }
+
+/** A request can fail inside a daemon that is stopping. More failures in a row indicate a bug. */
+const INTERNAL_ERRORS_MAX = 4
 
 const PERMANENT_CODES: ReadonlySet<string> = new Set([
   'MUSTER_E_API_ANSWER',
