@@ -72,7 +72,11 @@ export class ImageCopies {
     // an image from a concurrent upload is never mistaken for an unused image.
     const stored = await folder.list()
     if (stored.length === 0) return
-    const needed = (await place.list()).flatMap(({ about }) => about.images ?? [])
+    const unreadable: string[] = []
+    const backups = await place.list((name) => unreadable.push(name))
+    if (unreadable.length > 0)
+      throw new Error(`all images are kept, because the unreadable backup ${unreadable[0]} may need them`)
+    const needed = backups.flatMap(({ about }) => about.images ?? [])
     for (const { about } of stored) if (!needed.includes(about.name)) await folder.remove(about.name)
   }
 

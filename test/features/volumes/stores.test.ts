@@ -1,6 +1,12 @@
+import { join } from 'node:path'
 import { expect, it } from 'vitest'
 import { S3_REGION } from '../../../lab/s3/bucket.ts'
-import { bucketStore } from '../../../src/features/volumes/backup-server/stores.ts'
+import { FakeKubernetes } from '../../../sim/volumes/kubernetes.ts'
+import { bucketStore, directoryStore } from '../../../src/features/volumes/backup-server/stores.ts'
+import { clusterKey } from '../../../src/features/volumes/kubernetes/records.ts'
+import { requireDisks } from '../../../src/features/volumes/machine/mounted-disks.ts'
+import type { Requests } from '../../../src/host/distribution/kubernetes/objects.ts'
+import { putFile, testDirectory } from '../../directories.ts'
 import { bucketAt } from '../backups/served-bucket.ts'
 
 it('listing the volume backups in an S3 bucket returns the PVCs from all result pages, and omits the PVCs of another cluster', async () => {
@@ -16,4 +22,28 @@ it('listing the volume backups in an S3 bucket returns the PVCs from all result 
     signal: new AbortController().signal,
   })
   expect(await store.claims('key')).toEqual(['a/one', 'a/two', 'b/one'])
+})
+
+it('a backup folder that cannot be searched is an error, and counts neither as empty nor as absent', async () => {
+  const root = testDirectory()
+  putFile(join(root, 'volumes'), '')
+  await expect(directoryStore('folder', root, () => 'usb').find('key', 'a/one')).rejects.toThrow('ENOTDIR')
+  const below = directoryStore('folder', join(root, 'volumes/usb'), () => 'usb')
+  await expect(below.find('key', 'a/one')).rejects.toMatchObject({ code: 'ENOTDIR' })
+})
+
+it('a volume is not backed up if the list of its disks cannot be read', async () => {
+  const [volume, unreadable] = [testDirectory(), testDirectory()]
+  const absent = join(volume, 'absent')
+  await expect(requireDisks(volume, unreadable, absent)).rejects.toThrow('EISDIR')
+  await expect(requireDisks(volume, absent, unreadable)).rejects.toThrow('EISDIR')
+})
+
+it('no new key for volume backups is created if the server’s copy of the key cannot be read', async () => {
+  const kubernetes = new FakeKubernetes()
+  const api: Requests = {
+    request: async (method, path, body) => JSON.stringify(kubernetes.handle(method, path, body)),
+  }
+  await expect(clusterKey(api, testDirectory())).rejects.toThrow('EISDIR')
+  expect(kubernetes.objects.size).toBe(0)
 })

@@ -4,10 +4,10 @@
  * cluster's backup key, so that several clusters can share a bucket.
  */
 import { createHash } from 'node:crypto'
-import { existsSync } from 'node:fs'
 import { readdir, rename, stat } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
 import { makeDirectoryDurably, syncDirectory } from '../../../host/base/files/durable-file.ts'
+import { nullIfMissing } from '../../../host/base/files/read.ts'
 import { goVariables } from '../../../host/base/outbound/proxies.ts'
 import { readKeys } from '../../../host/base/s3/s3-keys.ts'
 import { S3Destination, type S3Options } from '../../backups/s3-destination.ts'
@@ -65,12 +65,13 @@ export function directoryStore(kind: 'server' | 'folder', root: string, place: (
   const find: Store['find'] = async (key, claim) => {
     // Concurrent callers share one stat() of the backup directory. If that is a hanging network share, each separate
     // call would block one of Node's few I/O threads.
-    checking ??= stat(root).catch(() => null)
-    const found = await checking
-    checking = null
-    if (found === null)
+    checking ??= nullIfMissing(stat(root)).finally(() => {
+      checking = null
+    })
+    if ((await checking) === null)
       throw new MissingFolder(`${root} does not exist`, 'create that folder, or mount its disk')
-    return existsSync(at(key, claim).address) ? at(key, claim) : null
+    const repository = at(key, claim)
+    return (await nullIfMissing(stat(repository.address))) === null ? null : repository
   }
   return {
     kind,

@@ -7,6 +7,7 @@ import * as z from 'zod'
 import type { Clock } from '../../../host/base/clock.ts'
 import { makeDirectoryDurably, writeDurably } from '../../../host/base/files/durable-file.ts'
 import { jsonOrNull } from '../../../host/base/files/json.ts'
+import { nullIfMissing } from '../../../host/base/files/read.ts'
 import { KubernetesApiError, secretPath } from '../../../host/distribution/kubernetes/api.ts'
 import { hasStatus, nullOnStatus } from '../../../host/distribution/kubernetes/api-error.ts'
 import {
@@ -122,7 +123,7 @@ export async function existingKey(api: Requests): Promise<string | null> {
  * @param file stores a copy of the key, because a restored datastore may predate the key
  */
 export async function clusterKey(api: Requests, file: string): Promise<string> {
-  const kept = await readFile(file, 'utf8').catch(() => null)
+  const kept = await nullIfMissing(readFile(file, 'utf8'))
   const read = () => readObject(api, secretPath('kube-system', SECRET), secretSchema)
   let secret = await read()
   if (secret === null) {

@@ -2,6 +2,7 @@
 import { readFile, statfs } from 'node:fs/promises'
 import { dirname, join, resolve } from 'node:path'
 import { type Mount, mountOf, parseMountInfo } from '../../../host/base/files/mounts.ts'
+import { nullIfMissing } from '../../../host/base/files/read.ts'
 import { VolumeError } from '../errors.ts'
 import { addPaths, readPaths } from './path-list.ts'
 
@@ -23,9 +24,8 @@ const mountsWithin = async (path: string) => (await readMounts()).filter(({ poin
  */
 export async function requireDisks(volume: string, file: string, fstab = '/etc/fstab'): Promise<void> {
   const mounted = (await mountsWithin(volume)).map(({ point }) => point)
-  const entries = (await readFile(fstab, 'utf8').catch(() => '')).matchAll(
-    /^\s*[^#\s]+\s+(\/\S*)(?!.*noauto)/gm,
-  )
+  const table = (await nullIfMissing(readFile(fstab, 'utf8'))) ?? ''
+  const entries = table.matchAll(/^\s*[^#\s]+\s+(\/\S*)(?!.*noauto)/gm)
   const configured = [...entries].map(([, point = '']) => resolve(point.replaceAll('\\040', ' ')))
   const missing = [...configured, ...(await readPaths(file))].find(
     (point) => isWithin(point, volume) && !mounted.includes(point),

@@ -2,9 +2,10 @@
 import { readFile } from 'node:fs/promises'
 import { dirname } from 'node:path'
 import { makeDirectoryDurably, writeDurably } from '../../../host/base/files/durable-file.ts'
+import { nullIfMissing } from '../../../host/base/files/read.ts'
 
 export const readPaths = async (file: string): Promise<string[]> =>
-  (await readFile(file, 'utf8').catch(() => '')).match(/^\/.*$/gm) ?? []
+  (await nullIfMissing(readFile(file, 'utf8')))?.match(/^\/.*$/gm) ?? []
 
 export async function addPaths(file: string, paths: readonly string[]): Promise<void> {
   const listed = await readPaths(file)

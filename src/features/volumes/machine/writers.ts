@@ -1,11 +1,25 @@
 /** Finds the pods that can write to a volume. It reads /proc and cgroups, because the Kubernetes API may be stale. */
 import { readFile } from 'node:fs/promises'
 import { join, relative } from 'node:path'
+import { errorCode } from '../../../core/base/error-text.ts'
 import { childCgroups, podCgroups } from '../../../host/base/cgroups.ts'
 import { type Mount, mountOf, parseMountInfo } from '../../../host/base/files/mounts.ts'
 
-/** Reads a file, or returns an empty string, because a process or cgroup can disappear at any moment. */
-const textOf = (path: string): Promise<string> => readFile(path, 'utf8').catch(() => '')
+/**
+ * The errors that mean that a file describes no process: the process or cgroup has ended, the process is a zombie
+ * (EINVAL), or the cgroup is threaded, so that its parent lists its processes (ENOTSUP).
+ */
+const NO_PROCESS: readonly unknown[] = ['ENOENT', 'ESRCH', 'ENODEV', 'EINVAL', 'ENOTSUP']
+
+/** Reads a file of a process or cgroup. Any other error is thrown, because it could hide a pod that writes. */
+async function textOf(path: string): Promise<string> {
+  try {
+    return await readFile(path, 'utf8')
+  } catch (error) {
+    if (NO_PROCESS.includes(errorCode(error))) return ''
+    throw error
+  }
+}
 
 /** Returns the PIDs in a cgroup and its descendants, as one list per cgroup. */
 async function processesIn(group: string): Promise<string[][]> {
