@@ -16,6 +16,7 @@ interface Stored {
 /** The HTTP status and the AWS message for each S3 error code. */
 const REFUSALS = {
   SecondLevelDomainForbidden: [403, 'Please use virtual hosted style to access.'],
+  AccessDenied: [403, 'Access Denied'],
   NoSuchBucket: [404, 'The specified bucket does not exist'],
   NoSuchKey: [404, 'The specified key does not exist.'],
   InvalidObjectState: [403, "The operation is not valid for the object's storage class"],
@@ -39,6 +40,10 @@ export class S3Fake {
   readonly objects = new Map<string, Stored>()
   /** Objects that a lifecycle rule has archived. They are listed, but unreadable. */
   readonly archived = new Set<string>()
+  /** Objects that the credentials may write and list, but not read. */
+  readonly forbidden = new Set<string>()
+  /** Objects that can be read, but are missing from listings. */
+  readonly unlisted = new Set<string>()
   /** Object Lock with a default retention, which requires a checksum of each body. */
   isLocked = false
   /** Whether only virtual-hosted URLs (`http://BUCKET.HOST/KEY`) are accepted. */
@@ -51,6 +56,8 @@ export class S3Fake {
   page = 1_000
   /** Whether the last page of a listing has an empty continuation token, as in Scality's CloudServer. */
   hasEmptyToken = false
+  /** Whether a truncated listing lacks its continuation token, as on servers that know only ListObjects version 1. */
+  lacksToken = false
   readonly server: Server
   readonly #uploads = new Map<string, Map<number, Buffer>>()
 
@@ -114,6 +121,7 @@ export class S3Fake {
     const object = this.objects.get(key)
     if (object === undefined) throw new Refusal('NoSuchKey')
     if (this.archived.has(key)) throw new Refusal('InvalidObjectState')
+    if (this.forbidden.has(key)) throw new Refusal('AccessDenied')
     const [isPart, from = '0', to] = /^bytes=(\d+)-(\d+)?$/.exec(headers.range ?? '') ?? []
     const bytes = object.bytes.subarray(Number(from), to === undefined ? undefined : Number(to) + 1)
     response.writeHead(isPart ? 206 : 200, {
@@ -135,7 +143,7 @@ export class S3Fake {
     const nameOf = (key: string): string =>
       isFolder(key) ? key.slice(0, key.indexOf('/', prefix.length) + 1) : key
     const named = new Map([...this.objects].map(([key, object]) => [nameOf(key), object]))
-    const all = [...named].filter(([key]) => key.startsWith(prefix) && key > after)
+    const all = [...named].filter(([key]) => key.startsWith(prefix) && key > after && !this.unlisted.has(key))
     const shown = all.sort(([a], [b]) => (a < b ? -1 : 1)).slice(0, this.page)
     const contents = shown.map(([key, { bytes, at }]) =>
       isFolder(key)
@@ -143,7 +151,7 @@ export class S3Fake {
         : `<Contents><Key>${escaped(key)}</Key><LastModified>${at.toISOString()}</LastModified><ETag>${md5(bytes, 'hex')}</ETag><Size>${bytes.length}</Size></Contents>`,
     )
     const more = all.length > shown.length
-    const token = more ? escaped(shown.at(-1)?.[0] ?? '') : ''
+    const token = more && !this.lacksToken ? escaped(shown.at(-1)?.[0] ?? '') : ''
     const next = more || this.hasEmptyToken ? `<NextContinuationToken>${token}</NextContinuationToken>` : ''
     const text = `<?xml version="1.0" encoding="UTF-8"?>\n<ListBucketResult><IsTruncated>${more}</IsTruncated>${contents.join('')}${next}</ListBucketResult>`
     response.writeHead(200, { 'content-type': 'application/xml' }).end(text)

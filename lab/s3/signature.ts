@@ -2,7 +2,7 @@
 import { createHash, createHmac, timingSafeEqual } from 'node:crypto'
 import type { IncomingMessage } from 'node:http'
 
-const S3_KEYS = { id: 'lab-key', secret: 'lab/secret+key' } as const
+export const S3_KEYS = { id: 'lab-key', secret: 'lab/secret+key' } as const
 /** The file that `s3_credentials_file` names in muster's configuration. */
 export const S3_CREDENTIALS = `[default]\naws_access_key_id = ${S3_KEYS.id}\naws_secret_access_key = ${S3_KEYS.secret}\n`
 export const S3_REGION = 'lab-1'

@@ -4,6 +4,7 @@ import { copyFile, readdir, rm, stat } from 'node:fs/promises'
 import { join } from 'node:path'
 import { errorText } from '../../core/base/error-text.ts'
 import { makeDirectoryDurably, moveDurably, writeDurably } from '../../host/base/files/durable-file.ts'
+import { nullIfMissing } from '../../host/base/files/read.ts'
 import { BackupError } from './backup-errors.ts'
 import { type CheckedBackup, checkBackup, readBackupHeader } from './backup-file.ts'
 
@@ -23,7 +24,7 @@ export interface BackupSource {
 }
 
 export interface BackupDestination extends BackupSource {
-  /** Stores a copy of the backup, and verifies it by reading it back. */
+  /** Stores a copy of the backup. Throws unless the copy can be read back, and a recovery would find it. */
   put(backup: CheckedBackup, path: string): Promise<void>
   remove(name: string): Promise<void>
   /** Returns a subfolder, which is created when something is first stored in it. */
@@ -59,7 +60,7 @@ export class BackupFolder implements BackupDestination {
     const folder = new BackupFolder(this.name, directory, false)
     return {
       name: this.name,
-      list: async () => ((await stat(directory).catch(() => null)) === null ? [] : folder.list()),
+      list: async () => ((await nullIfMissing(stat(directory))) === null ? [] : folder.list()),
       fetch: (name, to) => folder.fetch(name, to),
       put: async (backup, from) => {
         await this.#files()
@@ -97,6 +98,9 @@ export class BackupFolder implements BackupDestination {
     } finally {
       await rm(part, { force: true })
     }
+    const listed = await this.list()
+    if (!listed.some(({ id }) => id === backup.id))
+      throw new Error(`${this.#directory} does not list the stored copy, so a recovery would not find it`)
     await this.verified(name)
   }
 

@@ -31,13 +31,20 @@ export interface BucketObject {
   readonly tag: string
 }
 
+export interface BucketPage {
+  readonly objects: readonly BucketObject[]
+  readonly folders: readonly string[]
+  /** The continuation token, or null on the last page. */
+  readonly next: string | null
+}
+
 /** A client for one S3 bucket. Its methods throw AWS SDK errors, which s3-errors.ts turns into messages for users. */
 export interface BucketClient {
-  /** Lists one page of objects. Returns null if the endpoint responds with a list of buckets instead. */
-  list(
-    prefix: string,
-    after: string | null,
-  ): Promise<{ objects: BucketObject[]; folders: string[]; next: string | null } | null>
+  /**
+   * Lists one page of objects. Returns null if the response is not a listing. If the URL was split wrongly, a server
+   * can respond with its list of buckets, or with the empty object that represents a folder.
+   */
+  list(prefix: string, after: string | null): Promise<BucketPage | null>
   /** Reads an object, or a byte range of it. `range.to` is inclusive. */
   read(key: string, range?: { readonly from: number; readonly to?: number }): Promise<Readable>
   write(key: string, body: Readable | Uint8Array): Promise<void>
@@ -116,7 +123,7 @@ export function openBucket(options: BucketOptions): BucketClient {
         ...(after === null ? {} : { ContinuationToken: after }),
       }
       const page = await client.send(new ListObjectsV2Command(asked), { abortSignal })
-      if (options.isByHost && page.IsTruncated === undefined) return null
+      if (page.IsTruncated === undefined && page.Name === undefined) return null
       const objects = (page.Contents ?? []).map(({ Key = '', Size = 0, LastModified, ETag = '' }) => ({
         key: Key,
         size: Size,
@@ -125,7 +132,9 @@ export function openBucket(options: BucketOptions): BucketClient {
       }))
       const folders = (page.CommonPrefixes ?? []).flatMap((one) => one.Prefix?.slice(Prefix.length, -1) ?? [])
       // Treat an empty continuation token as the end of the list, because some S3 servers send one with the last page.
-      return { objects, folders, next: (page.IsTruncated !== false && page.NextContinuationToken) || null }
+      const next = (page.IsTruncated !== false && page.NextContinuationToken) || null
+      if (page.IsTruncated && next === null) throw new Error('it lists only a part of its objects')
+      return { objects, folders, next }
     },
     async read(Key, range) {
       const Range = range === undefined ? {} : { Range: `bytes=${range.from}-${range.to ?? ''}` }

@@ -3,6 +3,7 @@ import { createReadStream, createWriteStream } from 'node:fs'
 import { rm } from 'node:fs/promises'
 import { pipeline } from 'node:stream/promises'
 import { ARTEFACT_BYTES_MAX } from '../../core/file-sources.ts'
+import { limitConcurrency } from '../../host/base/limit-concurrency.ts'
 import { agentTo } from '../../host/base/outbound/http-request.ts'
 import { viaProxy } from '../../host/base/outbound/proxies.ts'
 import { type BucketAddress, possibleBuckets } from '../../host/base/s3/s3-address.ts'
@@ -16,8 +17,8 @@ import {
   type StoredBackup,
   VERIFIED_EXTENSION,
 } from './destination.ts'
-import type { BucketClient, BucketObject } from './s3-client.ts'
-import { isRefusal, statusOf, toBackupError } from './s3-errors.ts'
+import type { BucketClient, BucketObject, BucketPage } from './s3-client.ts'
+import { isArchived, isRefusal, statusOf, toBackupError } from './s3-errors.ts'
 
 export interface S3Options {
   /** The S3 bucket's URL, such as `https://HOST[:PORT]/BUCKET[/PREFIX]`. s3-address.ts lists all accepted forms. */
@@ -30,6 +31,10 @@ export interface S3Options {
 
 /** The maximum number of pages in a bucket listing, at 1,000 objects each. Backups alone never fill that many. */
 const PAGES_MAX = 16
+/** How many backup headers are read at once. A recovery starts without cached headers, and its listing has a timeout. */
+const HEADER_READS_MAX = 16
+
+const notListed = (): Error => new Error('it does not list its objects')
 
 export class S3Destination implements BackupDestination {
   readonly #options: S3Options
@@ -42,8 +47,8 @@ export class S3Destination implements BackupDestination {
   /** Caches the backup headers by object key and ETag. */
   readonly #headers = new Map<string, CheckedBackup>()
 
-  /** The sizes of backups in S3 that are unreadable, for example in archive storage. Uploads never overwrite them. */
-  readonly #unread = new Map<string, number>()
+  /** The backups that S3 refused to read in the last listing, by object key. Uploads never overwrite them. */
+  readonly #refused = new Map<string, { readonly size: number; readonly error: unknown }>()
 
   constructor(options: S3Options, candidates: readonly BucketAddress[] = possibleBuckets(options.address)) {
     this.#options = options
@@ -66,11 +71,16 @@ export class S3Destination implements BackupDestination {
 
   /**
    * Returns the S3 bucket's address for use by restic, and whether the object `key` exists under the bucket's prefix.
+   * A key that ends with a slash exists if that folder contains an object.
    */
   locate(key: string): Promise<BucketAddress & { readonly isThere: boolean }> {
     return this.#withBucket(async (bucket) => {
-      const found = await bucket.list(`${this.#at.prefix}${key}`, null)
-      return { ...this.#at, isThere: (found?.objects.length ?? 0) > 0 }
+      const wanted = `${this.#at.prefix}${key}`
+      const matches = (object: BucketObject): boolean =>
+        key.endsWith('/') ? object.key !== wanted : object.key === wanted
+      for await (const { objects } of this.#pages(bucket, key))
+        if (objects.some(matches)) return { ...this.#at, isThere: true }
+      return { ...this.#at, isThere: false }
     })
   }
 
@@ -86,18 +96,24 @@ export class S3Destination implements BackupDestination {
     return this.#withBucket(async (bucket) => {
       const { objects } = await this.#listAll(bucket, '')
       const notes = new Map(objects.map(({ key, at }) => [key, at]))
-      const kept: StoredBackup[] = []
-      this.#unread.clear()
-      for (const object of objects) {
+      const limited = limitConcurrency(HEADER_READS_MAX)
+      const failed = new AbortController()
+      const read = async (object: BucketObject): Promise<StoredBackup[]> => {
         const name = object.key.slice(this.#at.prefix.length, -BACKUP_EXTENSION.length)
-        if (!object.key.endsWith(BACKUP_EXTENSION) || !BACKUP_NAME.test(name)) continue
+        if (!object.key.endsWith(BACKUP_EXTENSION) || !BACKUP_NAME.test(name)) return []
+        failed.signal.throwIfAborted()
         const seen = await this.#readHeader(bucket, object)
-        if (seen === 'deleted') continue
+        if (seen === 'deleted') return []
         const verifiedAt = notes.get(`${object.key}${VERIFIED_EXTENSION}`) ?? null
-        if (seen?.about.name === name) kept.push({ ...seen, verifiedAt })
-        else onUnreadable?.(name)
+        if (seen?.about.name === name) return [{ ...seen, verifiedAt }]
+        onUnreadable?.(name)
+        return []
       }
-      return kept
+      this.#refused.clear()
+      const reads = objects.map((object) => limited(() => read(object)))
+      // After a failure, skip the reads that still wait in the queue.
+      const backups = await Promise.all(reads).finally(() => failed.abort())
+      return backups.flat()
     })
   }
 
@@ -108,13 +124,19 @@ export class S3Destination implements BackupDestination {
   put(backup: CheckedBackup, path: string): Promise<void> {
     return this.#withBucket(async (bucket) => {
       const { name } = backup.about
-      const unread = this.#unread.get(this.#keyOf(name))
-      if (unread === backup.bytes) return
-      if (unread !== undefined)
-        throw new BackupError(
-          `there is already an archived backup called ${name}`,
-          'choose a different name for the new backup',
-        )
+      const refused = this.#refused.get(this.#keyOf(name))
+      if (refused !== undefined) {
+        if (!isArchived(refused.error)) throw refused.error
+        if (refused.size !== backup.bytes)
+          throw new BackupError(
+            `there is already an archived backup called ${name}`,
+            'choose a different name for the new backup',
+          )
+        // An archived backup counts only if it was verified before the bucket's lifecycle rule archived it.
+        const marker = await this.locate(`${name}${BACKUP_EXTENSION}${VERIFIED_EXTENSION}`)
+        if (!marker.isThere) throw refused.error
+        return
+      }
       await bucket.write(this.#keyOf(name), createReadStream(path))
       const back = `${path}.back`
       try {
@@ -124,8 +146,20 @@ export class S3Destination implements BackupDestination {
       } finally {
         await rm(back, { force: true })
       }
+      await this.#requireListed(name)
       await bucket.write(`${this.#keyOf(name)}${VERIFIED_EXTENSION}`, new Uint8Array())
     })
+  }
+
+  /** Looks for a backup as a new machine does in a recovery: it finds the bucket from the URL, and lists all of it. */
+  async #requireListed(name: string): Promise<void> {
+    const fresh = new S3Destination(this.#options, this.#candidates)
+    const { objects } = await fresh.#withBucket((bucket) => fresh.#listAll(bucket, ''))
+    if (!objects.some(({ key }) => key === fresh.#keyOf(name)))
+      throw new BackupError(
+        `${name} was uploaded, but the bucket does not list it, so a recovery would not find it`,
+        'check the URL in backups.s3, and allow the credentials to list all objects under its prefix',
+      )
   }
 
   remove(name: string): Promise<void> {
@@ -135,11 +169,11 @@ export class S3Destination implements BackupDestination {
     })
   }
 
-  /** Deletes the S3 objects directly below a prefix. It lists only one page, so it deletes at most 1,000 objects. */
+  /** Deletes the S3 objects directly below a prefix. */
   removeBelow(prefix: string): Promise<void> {
     return this.#withBucket(async (bucket) => {
-      const found = await bucket.list(`${this.#at.prefix}${prefix}`, null)
-      for (const { key } of found?.objects ?? []) await bucket.remove(key)
+      const { objects } = await this.#listAll(bucket, prefix)
+      for (const { key } of objects) await bucket.remove(key)
     })
   }
 
@@ -169,7 +203,7 @@ export class S3Destination implements BackupDestination {
 
   /** Finds the bucket by trying each way to split the URL into endpoint, bucket and prefix. */
   async #find(): Promise<void> {
-    const refusals: unknown[] = []
+    const errors: unknown[] = []
     for (const at of this.#candidates) {
       try {
         const isBucket = await this.#withClient(
@@ -181,13 +215,13 @@ export class S3Destination implements BackupDestination {
         this.#isFound = true
         return
       } catch (error) {
-        // If S3 rejected the request, go on to the next possible bucket name in the URL. If the first request failed
-        // for another reason, such as a connection error, give up, because another name would not help.
-        if (refusals.length === 0 && !isRefusal(error)) throw error
-        refusals.push(error)
+        // The first request goes to the URL's own host. If that host does not respond, another bucket name cannot help.
+        // Later requests may go to a host name that does not exist.
+        if (at === this.#candidates[0] && !isRefusal(error)) throw error
+        errors.push(error)
       }
     }
-    throw refusals[0] ?? new Error('there is no bucket')
+    throw errors.find(isRefusal) ?? errors.at(-1) ?? notListed()
   }
 
   async #withClient<T>(at: BucketAddress, job: (bucket: BucketClient) => Promise<T>): Promise<T> {
@@ -210,16 +244,25 @@ export class S3Destination implements BackupDestination {
     }
   }
 
-  async #listAll(bucket: BucketClient, path: string) {
-    const all: { objects: BucketObject[]; folders: string[] } = { objects: [], folders: [] }
+  async #listAll(
+    bucket: BucketClient,
+    path: string,
+  ): Promise<{ objects: BucketObject[]; folders: string[] }> {
+    const pages = await Array.fromAsync(this.#pages(bucket, path))
+    return {
+      objects: pages.flatMap(({ objects }) => objects),
+      folders: pages.flatMap(({ folders }) => folders),
+    }
+  }
+
+  async *#pages(bucket: BucketClient, path: string): AsyncGenerator<BucketPage> {
     let after: string | null = null
     for (let page = 0; page < PAGES_MAX; page++) {
       const found = await bucket.list(`${this.#at.prefix}${path}`, after)
-      if (found === null) throw new Error('it does not list its objects')
-      all.objects.push(...found.objects)
-      all.folders.push(...found.folders)
+      if (found === null) throw notListed()
+      yield found
       after = found.next
-      if (after === null) return all
+      if (after === null) return
     }
     throw new Error('the bucket has too many objects to list: use a dedicated prefix for the backups')
   }
@@ -238,7 +281,7 @@ export class S3Destination implements BackupDestination {
     } catch (error) {
       if (!(error instanceof BackupError) && !isRefusal(error)) throw error
       if (statusOf(error) === 404) return 'deleted'
-      if (isRefusal(error)) this.#unread.set(key, size)
+      if (isRefusal(error)) this.#refused.set(key, { size, error })
       return null
     }
   }

@@ -24,6 +24,9 @@ export const isRefusal = (error: unknown): boolean => {
   return status !== null && status >= 300 && status < 500 && status !== 408 && status !== 429
 }
 
+export const isArchived = (error: unknown): boolean =>
+  error instanceof Error && error.name === 'InvalidObjectState'
+
 interface Asked {
   readonly host: string
   readonly bucket: string

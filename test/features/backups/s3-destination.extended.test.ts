@@ -9,13 +9,14 @@ import { s3Location } from './destination-at.ts'
 import { backupIn } from './fixtures.ts'
 import { bucketAt } from './served-bucket.ts'
 
-/** Resolves every host name to loopback, like a provider's wildcard DNS record. */
-function resolveAllToLoopback(): void {
+/** Resolves host names to loopback, like a provider's wildcard DNS record. Names with more labels do not exist. */
+function resolveToLoopback(labelsMax = Number.POSITIVE_INFINITY): void {
   const here = vi.spyOn(dns, 'lookup')
-  here.mockImplementation(((_name: string, options: { all?: boolean }, tell: (...args: unknown[]) => void) =>
-    options.all
-      ? tell(null, [{ address: '127.0.0.1', family: 4 }])
-      : tell(null, '127.0.0.1', 4)) as unknown as typeof dns.lookup)
+  here.mockImplementation(((name: string, options: { all?: boolean }, tell: (...args: unknown[]) => void) => {
+    if (name.split('.').length > labelsMax) tell(Object.assign(new Error(name), { code: 'ENOTFOUND' }))
+    else if (options.all) tell(null, [{ address: '127.0.0.1', family: 4 }])
+    else tell(null, '127.0.0.1', 4)
+  }) as unknown as typeof dns.lookup)
   onTestFinished(() => here.mockRestore())
 }
 
@@ -131,10 +132,49 @@ describe('the S3 backup destination', () => {
     await expect(s3.fetch('first', back)).rejects.toThrow(/connection broke|aborted/)
   })
 
+  it('lists its backups if the bucket is in the host name, and the prefix exists as a folder object', async () => {
+    const { bucket, s3, port, keys } = await bucketAt('/shop-12', 'backups.s3.example')
+    resolveToLoopback(3)
+    bucket.objects.set('shop-12/', { bytes: Buffer.alloc(0), at: new Date() })
+    const { path, ...backup } = await backupIn(testDirectory())
+    await s3.put(backup, path)
+    const recovering = s3Location(`http://backups.s3.example:${port}/shop-12`, keys)
+    expect(await recovering.list()).toMatchObject([{ id: backup.id, verifiedAt: expect.any(Number) }])
+    expect(recovering.name).toBe('s3://backups/shop-12')
+  })
+
+  it('does not count an upload that the bucket’s listing omits', async () => {
+    const { bucket, s3 } = await bucketAt('/backups')
+    bucket.unlisted.add('first.backup')
+    const { path, ...backup } = await backupIn(testDirectory())
+    await expect(s3.put(backup, path)).rejects.toThrow('a recovery would not find it')
+    expect([...bucket.objects.keys()]).toEqual(['first.backup'])
+  })
+
+  it.each([
+    ['forbidden', 'AccessDenied'],
+    ['archived', 'InvalidObjectState'],
+  ] as const)('does not count an upload that is %s at once, even on a retry', async (state, code) => {
+    const { bucket, s3 } = await bucketAt('/backups')
+    bucket[state].add('first.backup')
+    const { path, ...backup } = await backupIn(testDirectory())
+    await expect(s3.put(backup, path)).rejects.toThrow(code)
+    expect(await s3.list()).toEqual([])
+    await expect(s3.put(backup, path)).rejects.toThrow(code)
+  })
+
+  it('fails if a listing is truncated and cannot be continued', async () => {
+    const { bucket, s3 } = await bucketAt()
+    const { path, ...backup } = await backupIn(testDirectory())
+    await s3.put(backup, path)
+    Object.assign(bucket, { page: 1, lacksToken: true })
+    await expect(s3.list()).rejects.toThrow('only a part of its objects')
+  })
+
   it.each(['/backups/shop-12', '/shop-12'])(
     'accepts a URL with the path %s, and stores backups under shop-12/, if the bucket "backups" requires virtual-hosted-style requests',
     async (path) => {
-      resolveAllToLoopback()
+      resolveToLoopback()
       const host = path === '/shop-12' ? 'backups.s3.example' : 's3.example'
       const { bucket, s3 } = await bucketAt(path, host)
       bucket.isByHost = true

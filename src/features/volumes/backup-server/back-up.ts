@@ -9,6 +9,7 @@ import type { Snapshot } from '../core/snapshots.ts'
 import { hasShrunk, newestFirst, serialOf } from '../core/snapshots.ts'
 import { errorOf, VolumeError } from '../errors.ts'
 import { changeIfCurrent, changeRecord, recordName } from '../kubernetes/records.ts'
+import type { Repository } from '../restic.ts'
 import { type BackupServer, livingMachine, type Work, wakeServers } from './backup-server.ts'
 import { transferMs, whileResponding, withDeadline } from './deadlines.ts'
 import { dump } from './dump.ts'
@@ -79,15 +80,17 @@ export async function copyOffSite(
   const { claim, record } = volume
   const { tools } = server
   const key = await server.key()
+  /** Looks for the newest backup as a restore does. Returns its repository, or null if the store does not list it. */
+  const findNewest = async (store: Store, pace: Work): Promise<Repository | null> => {
+    const repository = await store.find(key, claim)
+    if (repository === null) return null
+    const snapshots = await tools.listSnapshots(repository, pace).catch(readableOf)
+    return snapshots.some(({ at }) => at === record?.backup?.at) ? repository : null
+  }
   const copyTo = async (store: Store, signal: AbortSignal): Promise<Copy> => {
     const limited = { ...work, signal }
-    const from = await server.own.find(key, claim)
-    if (
-      from === null ||
-      !(await tools.listSnapshots(from, limited).catch(readableOf)).some(
-        ({ at }) => at === record?.backup?.at,
-      )
-    )
+    const from = await findNewest(server.own, limited)
+    if (from === null)
       throw new VolumeError(
         `${server.own.place()} no longer has the volume’s newest backup`,
         `run \`muster volume save ${claim}\` to create a new backup`,
@@ -97,6 +100,11 @@ export async function copyOffSite(
     if (store.kind === 'bucket') await copy(signal)
     else
       await makingRoom(server, store, to, limited, () => tools.withinRoom(to.address, 'backup', signal, copy))
+    if ((await findNewest(store, limited)) === null)
+      throw new VolumeError(
+        'the backup was copied, but is not listed there, so a recovery would not find it',
+        'check that the folder or bucket keeps and lists all files under `volumes/`',
+      )
     return await maintain(server, store, to, copyIn(store, before), limited)
   }
   const copies = [copyIn(server.own, before)]
