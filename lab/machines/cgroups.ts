@@ -46,7 +46,7 @@ export interface Limits {
 export interface Cgroups {
   /** Mount commands for the machine's init, to run once it has a private /sys. It then sees only its own cgroups. */
   readonly mounts: string
-  /** Runs `argv` in new groups, which it removes afterwards. */
+  /** Runs `argv` in new groups and a new cgroup namespace, and removes the groups afterwards. */
   run(argv: readonly string[]): [string, ...string[]]
   /** Runs `argv` in the existing groups. */
   enter(argv: readonly string[]): [string, ...string[]]
@@ -64,20 +64,31 @@ export function createCgroups(): Cgroups {
   const groups = all.map(({ parent }) => join(parent, name))
   // In cgroup v2, only leaf cgroups can contain processes, so commands enter the `init` child.
   const entered = all.map(({ parent, options }) => join(parent, name, options === null ? 'init' : ''))
+  const enter: Cgroups['enter'] = (argv) => ['sh', '-c', INTO_GROUPS, 'sh', ...entered, '--', ...argv]
   return {
     mounts: mountsOf(all),
-    run: (argv) => ['bash', '-c', IN_NEW_GROUPS, 'lab', ...groups, '--', ...argv],
-    enter: (argv) => ['sh', '-c', INTO_GROUPS, 'sh', ...entered, '--', ...argv],
+    run: (argv) => {
+      // The namespace's root is the cgroup that the process is in, so the process may enter `init` only afterwards.
+      const inNamespace = ['unshare', '--cgroup', ...enter(argv)]
+      return ['bash', '-c', IN_NEW_GROUPS, 'lab', ...groups, '--', ...inNamespace]
+    },
+    enter,
     processes: () => groups.slice(0, 1).flatMap(processesIn),
     limit: ({ cores, memoryBytes }) => {
-      const set = (value: number | string, ...files: string[]): void => {
-        const path = groups.flatMap((group) => files.map((file) => join(group, file))).find(existsSync)
-        if (path === undefined) throw new Error(`the machine has no cgroup with ${files.join(' or ')}`)
+      const set = (file: string, value: number | string): void => {
+        const path = groups.map((group) => join(group, file)).find(existsSync)
+        if (path === undefined) throw new Error(`the machine has no cgroup with ${file}`)
         writeFileSync(path, String(value))
       }
-      set(all[0]?.options === null ? `max ${CPU_PERIOD_US}` : CPU_PERIOD_US, 'cpu.cfs_period_us', 'cpu.max')
-      set(cores * CPU_PERIOD_US, 'cpu.cfs_quota_us', 'cpu.max')
-      set(memoryBytes, 'memory.limit_in_bytes', 'memory.max')
+      const quotaUs = cores * CPU_PERIOD_US
+      if (all[0]?.options === null) {
+        set('cpu.max', `${quotaUs} ${CPU_PERIOD_US}`)
+        set('memory.max', memoryBytes)
+      } else {
+        set('cpu.cfs_period_us', CPU_PERIOD_US)
+        set('cpu.cfs_quota_us', quotaUs)
+        set('memory.limit_in_bytes', memoryBytes)
+      }
     },
     boostCpu: () => {
       for (const group of groups)
@@ -125,16 +136,26 @@ function usable(): readonly Hierarchy[] {
   }
 }
 
-/** Runs a command in new cgroups, and then removes them. It copies the parent's cpuset, which starts empty in v1. */
+/**
+ * Runs a command in new cgroups, and then removes them. In v1, a new cgroup needs a copy of its parent's cpuset. In v2,
+ * the root must delegate its controllers, because systemd enables only those that its own units use. The root of a
+ * container has the file `cgroup.type`, and cannot delegate while it has processes (see .ci/in-container).
+ */
 const IN_NEW_GROUPS = `
 groups=()
 while [ "$1" != -- ]; do groups+=("$1"); shift; done
 shift
 for group in "\${groups[@]}"; do
+  parent=\${group%/*}
   mkdir "$group"
-  for set in cpuset.cpus cpuset.mems; do
-    [ ! -w "$group/$set" ] || cat "\${group%/*}/$set" > "$group/$set"
-  done
+  if [ -e "$group/cgroup.controllers" ]; then
+    mkdir "$group/init"
+    [ -e "$parent/cgroup.type" ] || for controller in $(< "$parent/cgroup.controllers"); do
+      echo "+$controller" > "$parent/cgroup.subtree_control"
+    done
+  elif [ -e "$group/cpuset.cpus" ]; then
+    for set in cpuset.cpus cpuset.mems; do cat "$parent/$set" > "$group/$set"; done
+  fi
 done
 ( for group in "\${groups[@]}"; do echo 0 > "$group/cgroup.procs"; done; exec "$@" )
 ended=$?
@@ -153,11 +174,8 @@ const INTO_GROUPS = 'while [ "$1" != -- ]; do echo 0 > "$1/cgroup.procs"; shift;
 
 function mountsOf(all: readonly Hierarchy[]): string {
   if (all.some(({ options }) => options === null)) {
-    // A group that delegates controllers may have no processes.
     return `
 mount -t cgroup2 cgroup2 /sys/fs/cgroup
-mkdir /sys/fs/cgroup/init
-echo 0 > /sys/fs/cgroup/init/cgroup.procs
 for controller in $(cat /sys/fs/cgroup/cgroup.controllers); do
   echo "+$controller" > /sys/fs/cgroup/cgroup.subtree_control
 done`

@@ -108,9 +108,9 @@ ip link set lo up
 ${INIT_SCRIPT}
 `
 
-const OWN = ['--net', '--uts', '--ipc', '--mount', '--pid', '--cgroup']
+const OWN = ['--net', '--uts', '--ipc', '--mount', '--pid']
 
-export const NSENTER_FLAGS = [...OWN, ...(HAS_TIME ? ['--time'] : [])]
+export const NSENTER_FLAGS = [...OWN, '--cgroup', ...(HAS_TIME ? ['--time'] : [])]
 
 /** Creates the machine's namespaces and starts its init. Throws if kernel support or privileges are missing. */
 export async function bootMachine(options: MachineOptions): Promise<LabMachine> {

@@ -94,9 +94,10 @@ done
 printf '[Unit]\\nDefaultDependencies=no\\nWants=systemd-journald.service\\n' >/etc/systemd/system/lab.target
 `
 
-/** Mounts the cgroup hierarchy, which the lab machine's /sys lacks, and starts systemd. */
+/** Replaces the lab machine's cgroup mounts with that of the new cgroup namespace, and starts systemd. */
 const SYSTEMD_INIT = [
   'mount --make-rprivate /',
+  '! mountpoint -q /sys/fs/cgroup || umount --lazy /sys/fs/cgroup',
   'mount -t cgroup2 cgroup2 /sys/fs/cgroup',
   'export container=lab',
   'exec /usr/lib/systemd/systemd --system --unit=lab.target',
