@@ -70,8 +70,7 @@ async function prepare(options: DemoOptions, narrator: Narrator): Promise<DemoEn
     if (reason === null) await installMissing('demo', say)
     if (reason === null && k3s?.hasKubelets === true) await installMissing('pods', say)
   } catch (error) {
-    narrator.print(narrator.warn(errorText(error)))
-    reason = 'packages are missing'
+    reason = inOneLine(error)
   }
   const program = await findProgram()
   try {
@@ -81,13 +80,18 @@ async function prepare(options: DemoOptions, narrator: Narrator): Promise<DemoEn
       return environment
     }
   } catch (error) {
-    narrator.print(narrator.warn(errorText(error)))
-    reason = 'machines cannot be made here'
+    reason = inOneLine(error)
   }
   if (k3s !== null) throw new Error(`k3s needs machines of its own: ${reason}`)
   if (rollout !== null) throw new Error(`a rollout needs machines of its own: ${reason}`)
   narrator.print(`${nodes} daemons on loopback addresses, without a mesh (${reason})`)
   return loopback(program, nodes)
+}
+
+/** Shortens an error to its first line, which says what failed, and its last line, in which programs say why. */
+function inOneLine(error: unknown): string {
+  const [first = '', ...others] = errorText(error).trim().split('\n')
+  return [first, ...others.slice(-1)].join(' ')
 }
 
 async function runScenario(

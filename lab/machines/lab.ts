@@ -197,7 +197,10 @@ export async function createLab(options: LabOptions): Promise<Lab> {
     note(false)
     share('muster.yaml', options.config)
     const indices = Array.from({ length: options.hosts }, (_, i) => i + 1)
-    hosts.push(...(await Promise.all(indices.map(add))))
+    const adding = indices.map(add)
+    // If one machine fails, the others must finish booting before the lab can be removed.
+    await Promise.allSettled(adding)
+    hosts.push(...(await Promise.all(adding)))
   } catch (error) {
     await destroy()
     throw error

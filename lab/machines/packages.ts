@@ -1,6 +1,6 @@
 /** Installs the Debian packages that a lab needs. */
 import { accessSync, constants, existsSync, readFileSync } from 'node:fs'
-import { isAbsolute, join } from 'node:path'
+import { delimiter, isAbsolute, join } from 'node:path'
 import { execa } from 'execa'
 import * as z from 'zod'
 
@@ -38,11 +38,18 @@ export function hasTool(tool: string): boolean {
   })
 }
 
-export function missingPackages(purpose: Purpose): DebianPackage[] {
+export function packagesFor(purpose: Purpose): DebianPackage[] {
   const list = List.parse(JSON.parse(readFileSync(join(import.meta.dirname, 'packages.json'), 'utf8')))
-  return list.packages.filter(
-    (item) => item.for.includes(purpose) && item.arch === process.arch && !hasTool(item.tool),
-  )
+  return list.packages.filter((item) => item.for.includes(purpose) && item.arch === process.arch)
+}
+
+export const missingPackages = (purpose: Purpose): DebianPackage[] =>
+  packagesFor(purpose).filter(({ tool }) => !hasTool(tool))
+
+/** After `su`, root's PATH lacks the sbin directories, whose programs both dpkg and the lab need. */
+function completePath(): void {
+  const directories = process.env.PATH?.split(delimiter) ?? []
+  process.env.PATH = [...new Set([...directories, ...TOOL_DIRECTORIES])].join(delimiter)
 }
 
 /** The services that Debian starts automatically on installation, by package name. */
@@ -53,8 +60,12 @@ const SERVICES: Readonly<Record<string, string>> = {
   'docker-registry': 'docker-registry',
 }
 
-/** Installs missing packages, and disables the services that they start. Throws with apt's output on failure. */
+/**
+ * Installs missing packages, puts their programs on the PATH, and disables the services that they start.
+ * @throws with apt's output
+ */
 export async function installMissing(purpose: Purpose, say: (line: string) => void): Promise<void> {
+  completePath()
   const missing = missingPackages(purpose)
   if (missing.length === 0) return
   const names = missing.map((item) => item.name)

@@ -108,8 +108,9 @@ echo 0 > /proc/sys/net/netfilter/nf_conntrack_tcp_loose
 export async function createRouter(site: Switch, options: RouterOptions): Promise<Router> {
   const run = (argv: readonly string[], input?: string) => inNetworkOf(site.pid, argv, input)
   await run(['ip', 'addr', 'add', `${options.address}/24`, 'broadcast', '+', 'dev', 'br0'])
-  await run(['sh', '-e'], SETTINGS)
   await run(['nft', '-f', '-'], `${rulesOf(options)}${ipv6Rules(options)}`)
+  // The rules load the module nf_conntrack, without which its settings do not exist.
+  await run(['sh', '-e'], SETTINGS)
   let uplink: { readonly before: Switch; readonly port: number } | null = null
   return {
     connect: async (before, port, lease) => {

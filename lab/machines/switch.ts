@@ -59,10 +59,20 @@ export async function createSwitch(): Promise<Switch> {
   const run = (input: string | undefined, ...argv: string[]): Promise<void> => inNetworkOf(pid, argv, input)
   await run(undefined, 'ip', 'link', 'add', 'br0', 'type', 'bridge', 'stp_state', '0', 'mcast_snooping', '0')
   await run(undefined, 'ip', 'link', 'set', 'br0', 'up')
-  await run(RULES, 'nft', '-f', '-')
 
+  // The first partition loads the rules, so that a lab without partitions does not need nftables' bridge family.
+  let rules: Promise<void> | null = null
+  const loadRules = (): Promise<void> =>
+    run(RULES, 'nft', '-f', '-').catch((cause: unknown) => {
+      throw new Error(
+        'cannot partition the network: that needs nft and a kernel with CONFIG_NF_TABLES_BRIDGE',
+        { cause },
+      )
+    })
   const drop = async (pairs: readonly (readonly [number, number])[]): Promise<void> => {
     if (pairs.length === 0) return
+    rules ??= loadRules()
+    await rules
     const elements = pairs.map(([from, to]) => `"p${from}" . "p${to}"`).join(', ')
     await run(`add element bridge cut pairs { ${elements} }`, 'nft', '-f', '-')
   }
@@ -127,7 +137,11 @@ export async function createSwitch(): Promise<Switch> {
       await drop(pairs)
     },
     cutOneWay: (from, to) => drop([[from, to]]),
-    heal: () => run('flush set bridge cut pairs', 'nft', '-f', '-'),
+    heal: async () => {
+      if (rules === null) return
+      await rules
+      await run('flush set bridge cut pairs', 'nft', '-f', '-')
+    },
     keep: () => {
       owner.stdin?.write('keep\n')
     },
