@@ -2,7 +2,16 @@
  * Searches all output of three real daemons and their child programs for the token and the keys, in every common
  * encoding.
  */
-import { cpSync, mkdtempSync, readdirSync, readFileSync, readlinkSync, rmSync, statSync } from 'node:fs'
+import {
+  cpSync,
+  existsSync,
+  mkdtempSync,
+  readdirSync,
+  readFileSync,
+  readlinkSync,
+  rmSync,
+  statSync,
+} from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { base58btc } from 'multiformats/bases/base58'
@@ -40,7 +49,7 @@ beforeAll(async () => {
   forbid('the key of the network', deriveKeys(parsed).psk.reveal())
   for (const host of lab.hosts) await forbidKeysOf(host)
 })
-afterAll(() => lab.destroy())
+afterAll(() => lab?.destroy())
 
 function forbid(what: string, secret: Uint8Array): void {
   const bytes = Buffer.from(secret)
@@ -107,7 +116,8 @@ describe('in a running cluster,', () => {
         ['cmdline', 'environ'].map((file) => readFileSync(`/proc/${pid}/${file}`, 'utf8')).join('\n'),
       )
       const text = shown.join('\n')
-      for (const program of ['muster', '--data-dir=', 'wireguard-go']) expect(text).toContain(program)
+      const mesh = existsSync('/sys/module/wireguard') ? [] : ['wireguard-go']
+      for (const program of ['muster', '--data-dir=', ...mesh]) expect(text).toContain(program)
       expectNothingIn(`the processes of ${host.name}`, text)
     }
   })

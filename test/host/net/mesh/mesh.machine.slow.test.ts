@@ -18,6 +18,7 @@ import {
   WAIT,
   WITHOUT_NET_ADMIN,
   WITHOUT_TUN,
+  withoutKernelWireguard,
 } from './meshes.ts'
 
 describe.concurrent('in the WireGuard mesh,', () => {
@@ -100,7 +101,8 @@ describe.concurrent('in the WireGuard mesh,', () => {
       const [a, b] = await meshOf(lab, 2)
       await reaches(b, a.mesh)
       await a.kill()
-      killUserspace(a, 'SIGKILL')
+      await a.exec(`ip link delete ${a.interfaceName}`)
+      await vi.waitFor(() => expect(a.userspace()).toBeNull(), WAIT)
       // The last handshake that `b` received from `a` has tomorrow's timestamp.
       const keys = wireguardKeys(Buffer.from(a.privateKeyText, 'base64'))
       const initiation = initiationAt(Date.now() + 86_400_000, keys, b.peer().wireguardKey)
@@ -115,21 +117,21 @@ describe.concurrent('in the WireGuard mesh,', () => {
 
   describe('a muster daemon that restarts after being killed', () => {
     it('restores mesh connectivity if wireguard-go was killed too', async ({ lab }) => {
-      const [a, b] = await meshOf(lab, 2)
+      const [a, b] = await meshOf(lab, 2, withoutKernelWireguard())
       await a.kill()
       killUserspace(a, 'SIGKILL')
-      start(a, [b.peer()])
+      start(a, [b.peer()], withoutKernelWireguard())
       await direct(a)
       await reaches(a, b.mesh)
       await reaches(b, a.mesh)
     })
 
     it('replaces a wireguard-go process that hangs', async ({ lab }) => {
-      const [a, b] = await meshOf(lab, 2)
+      const [a, b] = await meshOf(lab, 2, withoutKernelWireguard())
       const process = a.userspace()
       await a.kill()
       killUserspace(a, 'SIGSTOP')
-      start(a, [b.peer()])
+      start(a, [b.peer()], withoutKernelWireguard())
       await reaches(a, b.mesh)
       expect(a.userspace()).not.toBe(process)
     })
@@ -148,7 +150,7 @@ describe.concurrent('in the WireGuard mesh,', () => {
 
   describe('a machine’s WireGuard interface', () => {
     it('is recreated if the wireguard-go process dies', async ({ lab }) => {
-      const [a, b] = await meshOf(lab, 2)
+      const [a, b] = await meshOf(lab, 2, withoutKernelWireguard())
       killUserspace(a, 'SIGKILL')
       await vi.waitFor(() => expect(a.events()).toContain('mesh.interface.lost'), WAIT)
       await reaches(a, b.mesh)
@@ -193,7 +195,7 @@ describe.concurrent('in the WireGuard mesh,', () => {
     ])('reports %s if `%s` is not installed', async ([code, , present], { lab, toolsOf }) => {
       const a = lab.host(1)
       const tools = toolsOf(present)
-      start(a, [], { path: tools.path })
+      start(a, [], present.includes('ip') ? withoutKernelWireguard(tools.path) : { path: tools.path })
       await problem(a, code)
       expect(a.facts().up).toBe(false)
       await a.kill()
@@ -207,9 +209,9 @@ describe.concurrent('in the WireGuard mesh,', () => {
       await problem(a, 'mesh.not-permitted')
     })
 
-    it('reports a problem if the TUN device is missing', async ({ lab }) => {
+    it('reports a problem if wireguard-go is needed and the TUN device is missing', async ({ lab }) => {
       const a = lab.host(1)
-      start(a, [], { wrap: WITHOUT_TUN })
+      start(a, [], { ...withoutKernelWireguard(), wrap: WITHOUT_TUN })
       await problem(a, 'mesh.no-tun')
     })
   })

@@ -18,6 +18,11 @@ export const UNUSED_ENDPOINT = '192.168.77.250:51871'
 export const WITHOUT_NET_ADMIN = ['setpriv', '--bounding-set=-net_admin', '--inh-caps=-net_admin']
 export const WITHOUT_TUN = ['unshare', '--mount', 'sh', '-c', 'mount -t tmpfs none /dev/net; exec "$@"', 'sh']
 
+/** Makes muster use wireguard-go, whatever the kernel has. */
+export const withoutKernelWireguard = (path = process.env.PATH ?? ''): AgentOptions => ({
+  path: `${import.meta.dirname}/without-wireguard:${path}`,
+})
+
 /** Each test has its own lab, so that all can run at once. */
 export const it = test.extend<{ lab: MeshLab; toolsOf: (names: readonly string[]) => Tools }>({
   // biome-ignore lint/correctness/noEmptyPattern: vitest requires a destructuring pattern here
@@ -46,14 +51,15 @@ export function start(host: MeshHost, peers: readonly MeshPeer[], options: Agent
   host.apply(peers)
 }
 
-export async function meshOf(lab: MeshLab, count: 2): Promise<[MeshHost, MeshHost]>
+export async function meshOf(lab: MeshLab, count: 2, options?: AgentOptions): Promise<[MeshHost, MeshHost]>
 export async function meshOf(lab: MeshLab, count: 3): Promise<[MeshHost, MeshHost, MeshHost]>
-export async function meshOf(lab: MeshLab, count: number): Promise<MeshHost[]> {
+export async function meshOf(lab: MeshLab, count: number, options?: AgentOptions): Promise<MeshHost[]> {
   const hosts = Array.from({ length: count }, (_, index) => lab.host(index + 1))
   for (const host of hosts)
     start(
       host,
       hosts.filter((other) => other !== host).map((other) => other.peer()),
+      options,
     )
   for (const host of hosts) await direct(host)
   return hosts
@@ -96,8 +102,7 @@ export const countWgSets = (tools: Tools): number =>
   tools.runs().filter((line) => line.startsWith('wg set')).length
 
 export function killUserspace(host: MeshHost, signal: NodeJS.Signals): void {
-  const pid = host.userspace()
-  if (pid !== null) process.kill(pid, signal)
+  process.kill(defined(host.userspace()), signal)
 }
 
 /** Sends the datagram from the WireGuard port of `from`, and returns the message type of the response. */
