@@ -122,6 +122,7 @@ const projects = [unit, machine, ...(isProjectNamed ? [k3s, releases, manual, cl
 export default defineConfig({
   test: {
     bail: isNamed(/\btest\/manual\b/) ? 1 : 0,
+    globalSetup: suite === 'quick' ? 'test/clean-environment.ts' : [],
     tags: [...REQUIREMENTS],
     reporters: [
       // The other projects have a few long tests, so their progress is worth printing.

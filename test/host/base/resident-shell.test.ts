@@ -3,7 +3,7 @@ import { ResidentShell } from '../../../src/host/base/resident-shell.ts'
 
 const shell = new ResidentShell()
 const run = (program: string, args: string[], timeoutMs = 20_000) =>
-  shell.run(program, args, { PATH: process.env.PATH }, timeoutMs)
+  shell.run(program, args, { PATH: '/usr/bin:/bin' }, timeoutMs)
 const parent = async (): Promise<number> => Number((await run('sh', ['-c', 'echo $PPID'])).stdout)
 
 it('the persistent shell through which the daemon runs programs returns the output and exit code of each program', async () => {
