@@ -1,4 +1,5 @@
 import { describe, expect, it } from 'vitest'
+import { cleanUpErrors } from './clean-up-hooks.ts'
 import { compatibilityErrors } from './compatibility.ts'
 import { featureErrors } from './features.ts'
 import { coreLayerErrors, importCycles, importErrors } from './imports.ts'
@@ -183,6 +184,14 @@ describe('the code style check', () => {
     expect(errorsOf(styleErrors, path, text).map((violation) => violation.message)).toEqual([
       expect.stringContaining(message),
     ])
+  })
+
+  it('reports a clean-up hook that uses the result of a set-up without checking for it', () => {
+    const found = (statement: string) =>
+      errorsOf(cleanUpErrors, 'test/planted.test.ts', `let lab: Lab; afterAll(() => { ${statement} })`)
+    expect(found('lab.destroy()')).toHaveLength(1)
+    expect(found('lab?.destroy()')).toEqual([])
+    expect(found('if (lab !== undefined) remove(lab.directory)')).toEqual([])
   })
 
   it('reports compatibility code whose `@until` comment names a release that is no longer supported', () => {

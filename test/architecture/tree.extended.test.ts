@@ -2,6 +2,7 @@ import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { describe, expect, it } from 'vitest'
 import { OLDEST } from '../../src/core/gossip/release-compatibility.ts'
+import { cleanUpErrors } from './clean-up-hooks.ts'
 import { compatibilityErrors } from './compatibility.ts'
 import { featureErrors } from './features.ts'
 import { COMPONENTS, coreLayerErrors, importCycles, importErrors } from './imports.ts'
@@ -55,6 +56,10 @@ describe('the source tree', () => {
 
   it('passes the code style check, which forbids skipped tests and suppressed type errors, among others', () => {
     expect(sources.flatMap(styleErrors)).toEqual([])
+  })
+
+  it('has no clean-up hook that throws if the set-up of its test has failed', () => {
+    expect(sources.flatMap(cleanUpErrors)).toEqual([])
   })
 
   it('has no compatibility code for unsupported releases', () => {

@@ -45,7 +45,7 @@ function runScenario(program: string, archives: string): void {
     await site.build('shop', 1, { disk_encryption: { tang: [TANG] } }, { distribution })
     a = await site.install('a', 'shop', { time: new SlowTime(6), memoryMiB: 3_072, diskGiB: 32 })
   }, SLOW_MS)
-  afterAll(() => site[Symbol.asyncDispose]())
+  afterAll(() => site?.[Symbol.asyncDispose]())
 
   step('on an encrypted disk, an app from the configured manifests can write to its volume', async () => {
     await a.powerOn()

@@ -52,7 +52,7 @@ beforeAll(async () => {
   b = await site.install('b', 'shop', { time })
   c = await site.install('c', 'shop', { time, firmware: 'Secure Boot' })
 }, SLOW_MS)
-afterAll(() => site[Symbol.asyncDispose]())
+afterAll(() => site?.[Symbol.asyncDispose]())
 
 step(
   'machines still form a cluster after power cuts while their disks are being encrypted or bound to unlock servers',

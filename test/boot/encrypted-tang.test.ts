@@ -24,7 +24,7 @@ beforeAll(async () => {
   a = await site.install('a', 'shop')
   await a.powerOn()
 }, SLOW_MS)
-afterAll(() => site[Symbol.asyncDispose]())
+afterAll(() => site?.[Symbol.asyncDispose]())
 
 step(
   '`muster status` reports the problem disk.unprotected for an encrypted disk until the configured Tang server first responds',

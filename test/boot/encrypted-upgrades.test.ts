@@ -32,7 +32,7 @@ beforeAll(async () => {
   await site.untilDiskProblems('a', [])
   await a.run(`echo sold >${VOLUME}; sync`)
 }, SLOW_MS)
-afterAll(() => site[Symbol.asyncDispose]())
+afterAll(() => site?.[Symbol.asyncDispose]())
 
 step(
   'a machine with an encrypted disk refuses an OS upgrade that would store a private `write_files` entry unencrypted',

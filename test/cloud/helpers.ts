@@ -22,7 +22,7 @@ export function useCloud(): () => Cloud {
       await installMissing(purpose, (line) => process.stderr.write(`${line}\n`))
     cloud = await Cloud.open()
   })
-  afterEach(() => cloud.stopMachines())
+  afterEach(() => cloud?.stopMachines())
   afterAll(() => cloud?.lab.destroy())
   return () => cloud
 }

@@ -25,7 +25,7 @@ beforeAll(async () => {
   await startAll(servers)
   await untilReady(servers)
 })
-afterAll(() => cluster.lab.destroy())
+afterAll(() => cluster?.lab.destroy())
 
 /** Pings ten times a second, and returns the longest gap between replies in milliseconds. */
 async function longestGap(happens: () => Promise<void>, seconds: number, address = ADDRESS): Promise<number> {

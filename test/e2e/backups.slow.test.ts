@@ -45,7 +45,7 @@ describe('a cluster with an S3 backup bucket', () => {
     await Promise.all(hosts.map((host) => host.startDaemon({ upArguments })))
     view = await untilReady(hosts)
   })
-  afterAll(() => cluster.lab.destroy())
+  afterAll(() => cluster?.lab.destroy())
 
   const addressesOf = (host: LabHost): string[] => {
     const address = view.get(host.index)?.self.address ?? null

@@ -16,7 +16,7 @@ import {
 } from './cluster.ts'
 
 let cluster: Cluster
-afterEach(() => cluster.lab.destroy())
+afterEach(() => cluster?.lab.destroy())
 
 const sh = async (host: LabHost, script: string): Promise<string> =>
   (await succeeded(host.exec(['sh', '-c', script]))).stdout

@@ -22,8 +22,8 @@ beforeEach(async () => {
   browser = await startBrowser()
 })
 afterEach(async () => {
-  await browser.close()
-  await page.stop()
+  await browser?.close()
+  await page?.stop()
 })
 
 const focused = () => browser.evaluate<string>('document.activeElement?.textContent ?? ""')

@@ -59,7 +59,7 @@ beforeAll(async () => {
     host.spawn(['systemd-socket-activate', '-l', '7945', '-a', '--inetd', '/usr/libexec/tangd', KEYS])
   }
 })
-afterAll(() => cluster.lab.destroy())
+afterAll(() => cluster?.lab.destroy())
 
 it('the first machine of a cluster reports disk.unprotected for its encrypted disk until other machines join and act as unlock servers', async () => {
   await a.startDaemon({ upArguments: [] })

@@ -32,7 +32,7 @@ beforeAll(async () => {
   await startAll(hosts)
   await untilReady(hosts)
 })
-afterAll(() => cluster.lab.destroy())
+afterAll(() => cluster?.lab.destroy())
 
 interface WebhookEvent {
   readonly at: string

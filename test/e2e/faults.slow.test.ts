@@ -21,7 +21,7 @@ beforeAll(async () => {
     more: { settle: '0s' },
   })
 })
-afterAll(() => cluster.lab.destroy())
+afterAll(() => cluster?.lab.destroy())
 
 const newHost = (): Promise<LabHost> => cluster.lab.addHost()
 

@@ -24,7 +24,7 @@ export function formedCluster(): () => Formed {
     await startAll(cluster.lab.hosts)
     formed = await untilReady(cluster.lab.hosts)
   })
-  afterAll(() => cluster.lab.destroy())
+  afterAll(() => cluster?.lab.destroy())
 
   return () => {
     const { lab } = cluster

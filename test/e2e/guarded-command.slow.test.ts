@@ -27,7 +27,7 @@ describe('in a three-server cluster,', () => {
     await untilReady(hosts)
   })
   afterAll(async () => {
-    await cluster.lab.destroy()
+    await cluster?.lab.destroy()
   })
 
   const causes = async (host: LabHost): Promise<string[]> => (await historyOf(host)).map(({ cause }) => cause)

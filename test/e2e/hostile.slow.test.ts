@@ -74,7 +74,7 @@ describe('on a LAN with a malicious peer (valid network token) and an outsider (
     expect((await statusOf(first)).cluster.id).toBeNull()
     await third.startDaemon()
   })
-  afterAll(() => cluster.lab.destroy())
+  afterAll(() => cluster?.lab.destroy())
 
   const maliciousPeerLog = async (): Promise<string> =>
     (await maliciousPeer.exec(['cat', `${DISK_PATH}/liar.log`])).stdout

@@ -37,7 +37,7 @@ describe('a cluster of machines with an immutable OS', () => {
     cluster = await createCluster({ name: 'immutable', hosts: 3, distribution: 'etcd' })
     for (const host of cluster.lab.hosts) await makeImmutable(host, host.index !== 3)
   })
-  afterAll(() => cluster.lab.destroy())
+  afterAll(() => cluster?.lab.destroy())
 
   it('forms, and each machine keeps its identity across a reboot', async () => {
     const { hosts } = cluster.lab

@@ -49,7 +49,7 @@ describe('a nine-machine cluster with one configured peer address and no multica
     if (found === undefined) throw new Error('all of them are servers')
     agent = found
   })
-  afterAll(() => cluster.lab.destroy())
+  afterAll(() => cluster?.lab.destroy())
 
   const discovery = (peer: LabHost) => ({ mdns: false, peers: [peer.address] })
 

@@ -56,7 +56,7 @@ describe('a cluster whose daemons are killed at each step of formation', () => {
   beforeAll(async () => {
     cluster = await createCluster({ name: 'killed', hosts: 3, distribution: 'etcd' })
   })
-  afterAll(() => cluster.lab.destroy())
+  afterAll(() => cluster?.lab.destroy())
 
   it('bootstraps exactly once, and every machine keeps its ID and address', async () => {
     const { hosts } = cluster.lab

@@ -65,7 +65,7 @@ beforeAll(async () => {
 })
 afterAll(async () => {
   rmSync(directory, { recursive: true })
-  await cluster.lab.destroy()
+  await cluster?.lab.destroy()
 })
 
 it('a remote operator reads a guarded command’s output from each machine, with the network token redacted', async () => {

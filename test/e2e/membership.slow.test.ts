@@ -40,7 +40,7 @@ describe('in a cluster of three servers and an agent,', () => {
     if (found === undefined || servers.length !== 3) throw new Error('not three servers and an agent')
     agent = found
   })
-  afterAll(() => cluster.lab.destroy())
+  afterAll(() => cluster?.lab.destroy())
 
   const server = (index: number): LabHost => defined(servers[index])
 

@@ -23,7 +23,7 @@ describe.each([
     before = await hostsOf(cluster.host(1))
     await startAll(cluster.lab.hosts)
   })
-  afterAll(() => cluster.lab.destroy())
+  afterAll(() => cluster?.lab.destroy())
 
   it('resolve each other by name', async () => {
     const { hosts } = cluster.lab

@@ -31,7 +31,7 @@ describe('machines behind NAT routers', () => {
     await startAll(cluster.lab.hosts)
     await untilReady(cluster.lab.hosts)
   })
-  afterAll(() => cluster.lab.destroy())
+  afterAll(() => cluster?.lab.destroy())
 
   it('connect directly to each other if their NAT types permit a direct path, and through a relay otherwise', async () => {
     const view = await untilView(

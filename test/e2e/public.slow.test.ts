@@ -22,7 +22,7 @@ beforeAll(async () => {
   await Promise.all(hosts.map((host) => host.startDaemon({ upArguments })))
   await untilReady(hosts)
 })
-afterAll(() => cluster.lab.destroy())
+afterAll(() => cluster?.lab.destroy())
 
 it('two machines with public IP addresses still agree on a leader if the third machine, through which they discovered each other, loses power', async () => {
   const configuredPeer = cluster.host(1)

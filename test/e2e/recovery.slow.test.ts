@@ -54,7 +54,7 @@ beforeAll(async () => {
   await muster(live, 'snapshot save last')
   expect(await muster(live, 'snapshot recover --yes', 1)).toContain('found no backup of an earlier cluster')
 })
-afterAll(() => cluster.lab.destroy())
+afterAll(() => cluster?.lab.destroy())
 
 it('a disaster recovery drill restores the data, but does not use the original cluster’s shared address, backup bucket or webhook', async () => {
   const events = { webhook: `https://${cluster.host(4).address}/alerts`, format: 'ntfy' }

@@ -41,7 +41,7 @@ describe('a member that relays mesh traffic for other machines', () => {
     const discovery = { peers: [LATE_ADDRESS] }
     cluster = await createCluster({ name: 'relayed-udp', hosts: 3, topology: sites, discovery })
   })
-  afterAll(() => cluster.lab.destroy())
+  afterAll(() => cluster?.lab.destroy())
 
   const run = async (host: LabHost, argv: readonly string[], input = ''): Promise<string> =>
     (await succeeded(host.exec(argv, { input }))).stdout

@@ -38,7 +38,7 @@ beforeAll(async () => {
   await startAll(members)
   await untilReady(members)
 })
-afterAll(() => cluster.lab.destroy())
+afterAll(() => cluster?.lab.destroy())
 
 it('remote commands are accepted only while the operator’s key is in the cluster’s list of operator keys', async () => {
   const [first, second] = members

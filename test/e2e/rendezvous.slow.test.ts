@@ -91,7 +91,7 @@ describe.each(Object.entries(DISCOVERY_SERVERS))(
       const address = await startDiscoveryServer(router, await argv())
       upArguments = cluster.upWith('afar', { discovery: { mdns: true, rendezvous: [address] } })
     })
-    afterAll(() => cluster.lab.destroy())
+    afterAll(() => cluster?.lab.destroy())
 
     it('form one cluster', async () => {
       await Promise.all(machines.map((host) => host.startDaemon({ upArguments })))

@@ -73,9 +73,9 @@ describe('a rollout of the operating system', () => {
     servers = serversIn(hosts, view)
   })
   afterAll(async () => {
-    watch.stop()
-    await machines.stop()
-    await cluster.lab.destroy()
+    watch?.stop()
+    await machines?.stop()
+    await cluster?.lab.destroy()
   })
 
   it('upgrades every machine and loses no acknowledged datastore write, even if the leader loses power midway', {

@@ -9,7 +9,7 @@ import { type Cluster, createCluster, logged, statusOf, untilReady, untilSeen } 
 const WAIT_MS = 180_000
 
 let cluster: Cluster
-afterEach(() => cluster.lab.destroy())
+afterEach(() => cluster?.lab.destroy())
 
 /** Changes the machine ID and the product UUID, to simulate moving the disk to other hardware. */
 function changeHardwareIds(host: LabHost): void {

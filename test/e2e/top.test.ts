@@ -28,7 +28,7 @@ beforeEach(async () => {
 })
 afterEach(async () => {
   await execa('tmux', [...at(), 'kill-server'], { reject: false })
-  await server.close()
+  await server?.close()
 })
 
 /** Set the prompt here, because an intermediate shell may drop PS1 from the environment. */

@@ -339,7 +339,7 @@ describe('following the hint in `muster status`', () => {
   })
   afterEach(() => {
     for (const undo of deferred) undo()
-    rmSync(machine.root, { recursive: true })
+    if (machine !== undefined) rmSync(machine.root, { recursive: true })
   })
 
   /** These hints name a program that a minimal system lacks. */

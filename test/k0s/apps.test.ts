@@ -19,6 +19,6 @@ beforeAll(async () => {
     share: (name, text) => k0sCluster.cluster.lab.share(name, text),
   }
 })
-afterAll(() => k0sCluster.cluster.lab.destroy())
+afterAll(() => k0sCluster?.cluster.lab.destroy())
 
 appChecks(() => apps)

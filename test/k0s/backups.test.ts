@@ -34,7 +34,7 @@ describe('three k0s servers and an agent', () => {
     k0sCluster = await createK0sCluster({ name: 'k0s-backups', hosts: 4 })
     await startAll(k0sCluster.hosts)
   })
-  afterAll(() => k0sCluster.cluster.lab.destroy())
+  afterAll(() => k0sCluster?.cluster.lab.destroy())
 
   const caChecksumOf = async (host: LabHost): Promise<string> =>
     (await host.exec(['sha256sum', '/var/lib/k0s/pki/ca.crt'])).stdout

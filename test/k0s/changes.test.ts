@@ -54,7 +54,7 @@ describe('four machines that download k0s', () => {
     cluster.upWith('muster', { settings: settings(first) })
     await startAll(hosts)
   })
-  afterAll(() => k0sCluster.cluster.lab.destroy())
+  afterAll(() => k0sCluster?.cluster.lab.destroy())
 
   const waitForControllers = (count: number, predicate?: (view: LabView) => boolean) =>
     expectControllers(k0sCluster, count, predicate)

@@ -17,7 +17,7 @@ describeNeeds(['fake'], 'with a k0s controller whose worker fails,', () => {
     const [server, victim] = [cluster.host(isFirst ? 1 : 2), cluster.host(isFirst ? 2 : 1)]
     failing = { cluster, server, victim, call: (...request) => callAs(server, ADMINS.k0s, ...request) }
   })
-  afterAll(() => failing.cluster.lab.destroy())
+  afterAll(() => failing?.cluster.lab.destroy())
 
   failoverChecks(() => failing)
 })

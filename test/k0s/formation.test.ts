@@ -40,7 +40,7 @@ describe('k0s servers managed by muster', () => {
     lab = machines.lab
     ;[a, b, c, d] = machines.all as [K0sNode, K0sNode, K0sNode, K0sNode]
   })
-  afterAll(() => lab.destroy())
+  afterAll(() => lab?.destroy())
 
   itNeeds(
     [],

@@ -28,7 +28,7 @@ describe('a k0s cluster with three servers and one agent', () => {
     hosts = k0sCluster.hosts
     await startAll(hosts)
   })
-  afterAll(() => k0sCluster.cluster.lab.destroy())
+  afterAll(() => k0sCluster?.cluster.lab.destroy())
 
   const controllers = () => expectControllers({ ...k0sCluster, hosts }, 3)
 

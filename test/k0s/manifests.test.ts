@@ -17,6 +17,6 @@ beforeAll(async () => {
   await startAll(hosts)
   await expectControllers(manifestCluster, 3)
 })
-afterAll(() => manifestCluster.cluster.lab.destroy())
+afterAll(() => manifestCluster?.cluster.lab.destroy())
 
 manifestChecks(() => manifestCluster)

@@ -31,7 +31,7 @@ describeNeeds(['node'], 'an app whose volume is on the leader', () => {
     await startAll(hosts)
     await expectOneCluster(cluster, hosts, 3)
   })
-  afterAll(() => cluster.lab.destroy())
+  afterAll(() => cluster?.lab.destroy())
 
   const reported = (): string[] => {
     const path = join(cluster.host(4).access.stateDirectory, '../told')

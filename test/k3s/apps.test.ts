@@ -28,7 +28,7 @@ beforeAll(async () => {
     share: (name, text) => cluster.lab.share(name, text),
   }
 })
-afterAll(() => cluster.lab.destroy())
+afterAll(() => cluster?.lab.destroy())
 
 appChecks(() => apps)
 

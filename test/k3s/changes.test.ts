@@ -76,7 +76,7 @@ describe('in a k3s cluster,', () => {
     await startAll(hosts)
     servers = await expectOneCluster(cluster, hosts, 3)
   })
-  afterAll(() => cluster.lab.destroy())
+  afterAll(() => cluster?.lab.destroy())
 
   const server = (index: number): K3sMachine => defined(servers[index])
 

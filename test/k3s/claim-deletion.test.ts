@@ -34,7 +34,7 @@ describeNeeds(['node'], 'an app’s PersistentVolumeClaim', () => {
     await startAll([server])
     await serversOf(cluster, [server])
   })
-  afterAll(() => cluster.lab.destroy())
+  afterAll(() => cluster?.lab.destroy())
 
   it('is backed up and then deleted by `app remove`, and a later `app rollback --dry-run` prints the command that restores the volume', async () => {
     await install('till', true)

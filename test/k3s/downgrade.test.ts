@@ -35,7 +35,7 @@ describeNeeds(['versions', 'minor'], 'on a server whose k3s was upgraded from a 
     await serversOf(cluster, cluster.lab.hosts)
     await upgrade('patch')
   })
-  afterAll(() => cluster.lab.destroy())
+  afterAll(() => cluster?.lab.destroy())
 
   it('k3s does not restart if the user reapplies the original configuration file or repeats the same upgrade', async () => {
     const pids = await machineOf(cluster, cluster.host(1)).pids()

@@ -42,8 +42,8 @@ describeNeeds(['node'], 'a machine that drains its own Kubernetes Node', () => {
     await server.until('it has seen the agent', ({ nodes }) => nodes.length === 2)
   })
   afterAll(async () => {
-    await Promise.all([server.stop(), agent.stop()])
-    await machines.lab.destroy()
+    await Promise.all([server?.stop(), agent?.stop()])
+    await machines?.lab.destroy()
   })
 
   const call = (method: string, path: string, body?: object) => server.machine.call(method, path, body)

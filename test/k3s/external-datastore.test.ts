@@ -50,7 +50,7 @@ describe('three machines with an external datastore', () => {
     await startAll(hosts)
     await untilView(hosts, 'all ready', (view) => isReady(view, hosts.length), TIMEOUT_MS)
   })
-  afterAll(() => cluster.lab.destroy())
+  afterAll(() => cluster?.lab.destroy())
 
   const machines = () => hosts.map((host) => machineOf(cluster, host))
   const hooksOf = async (host: LabHost): Promise<string[]> =>

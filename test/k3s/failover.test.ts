@@ -19,7 +19,7 @@ describeNeeds(['fake'], 'in a cluster of three k3s servers,', () => {
     const [victim, server] = [cluster.host(leader + 1), cluster.host(((leader + 1) % 3) + 1)]
     failing = { cluster, server, victim, call: (...request) => callAs(server, ADMINS.k3s, ...request) }
   })
-  afterAll(() => failing.cluster.lab.destroy())
+  afterAll(() => failing?.cluster.lab.destroy())
 
   failoverChecks(() => failing)
 

@@ -10,7 +10,7 @@ let machines: K3sMachines
 beforeAll(async () => {
   machines = await createMachines('k3s-trouble', 0)
 })
-afterAll(() => machines.lab.destroy())
+afterAll(() => machines?.lab.destroy())
 
 /** Adds a machine that is stopped and powered off after the test. */
 async function addNode({ onTestFinished }: TestContext): Promise<DistributionNode> {

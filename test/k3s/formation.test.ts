@@ -31,7 +31,7 @@ describe('k3s servers managed by muster', () => {
     all = [1, 2, 3, 4, 5].map((index) => new DistributionNode(machines.at(index)))
     ;[a, b, c, d] = all as [DistributionNode, DistributionNode, DistributionNode, DistributionNode]
   })
-  afterAll(() => machines.lab.destroy())
+  afterAll(() => machines?.lab.destroy())
 
   itNeeds(
     [],

@@ -15,7 +15,7 @@ describe('on a machine that is joining a k3s cluster as a server, muster', () =>
     first.start().apply('initialise')
     await first.untilHealthy()
   })
-  afterAll(() => machines.lab.destroy())
+  afterAll(() => machines?.lab.destroy())
 
   itNeeds([], 'does not start k3s while none of the existing servers responds', async () => {
     const order = planOf(first, joiner, [first])

@@ -32,7 +32,7 @@ describe('k3s', () => {
     machines = await createMachines('k3s-facts', 4)
     ;[a, b, c, d] = [machines.at(1), machines.at(2), machines.at(3), machines.at(4)]
   })
-  afterAll(() => machines.lab.destroy())
+  afterAll(() => machines?.lab.destroy())
 
   itNeeds([], 'rejects an unknown command-line flag', async () => {
     for (const role of ['server', 'agent']) {

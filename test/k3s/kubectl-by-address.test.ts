@@ -27,7 +27,7 @@ beforeAll(async () => {
   await startAll(servers)
   await untilReady(servers, TIMEOUT_MS)
 })
-afterAll(() => cluster.lab.destroy())
+afterAll(() => cluster?.lab.destroy())
 
 /** Lists ConfigMaps through the shared address, with certificate verification. */
 async function isAnswering(): Promise<boolean> {

@@ -28,7 +28,7 @@ describeNeeds(['node'], 'in a k3s cluster with three servers and one agent,', ()
     servers = await expectOneCluster(cluster, hosts, 3)
     genesis = (await statusOf(server(0))).cluster.id ?? ''
   })
-  afterAll(() => cluster.lab.destroy())
+  afterAll(() => cluster?.lab.destroy())
 
   const server = (index: number): LabHost => {
     const found = servers[index]

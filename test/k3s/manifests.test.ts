@@ -21,6 +21,6 @@ beforeAll(async () => {
   await startAll(hosts)
   manifestCluster = { ...manifestCluster, servers: (await serversOf(cluster, hosts)).map(({ host }) => host) }
 })
-afterAll(() => manifestCluster.cluster.lab.destroy())
+afterAll(() => manifestCluster?.cluster.lab.destroy())
 
 manifestChecks(() => manifestCluster)

@@ -59,7 +59,7 @@ describeNeeds(['node'], 'four new machines', () => {
     })
     await agent.startDaemon({ upArguments })
   })
-  afterAll(() => cluster.lab.destroy())
+  afterAll(() => cluster?.lab.destroy())
 
   itNeeds([], 'report datastore.port-taken and form no cluster while a k3s port is in use', async () => {
     const view = await untilView(

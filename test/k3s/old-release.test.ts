@@ -15,7 +15,7 @@ describe('servers with k3s 1.21', () => {
       DistributionNode,
     ]
   })
-  afterAll(() => machines.lab.destroy())
+  afterAll(() => machines?.lab.destroy())
 
   itNeeds(['fake'], 'form a cluster, and report that `muster token rotate` needs a newer k3s', async () => {
     for (const { machine } of [a, b]) {

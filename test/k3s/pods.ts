@@ -97,7 +97,7 @@ export function itConnectsPods(setup: PodTestSetup): void {
   })
   afterAll(async () => {
     rmSync(scratch, { recursive: true })
-    await cluster.lab.destroy()
+    await cluster?.lab.destroy()
   })
 
   async function startDnsServer(node: string, address: string): Promise<void> {

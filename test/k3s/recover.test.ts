@@ -18,7 +18,7 @@ describe('in a three-server k3s cluster,', () => {
     await startAll(hosts)
     await expectOneCluster(cluster, hosts, 3)
   })
-  afterAll(() => cluster.lab.destroy())
+  afterAll(() => cluster?.lab.destroy())
 
   const survivor = (): LabHost => cluster.host(1)
   const lost = (): LabHost[] => hosts.filter((host) => host !== survivor())

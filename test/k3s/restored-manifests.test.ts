@@ -46,7 +46,7 @@ describe('restoring a datastore backup', () => {
     cluster = await createK3sCluster({ name: 'k3s-restored', hosts: 3, settings: withShop(ONE) })
     hosts = [...cluster.lab.hosts]
   })
-  afterAll(() => cluster.lab.destroy())
+  afterAll(() => cluster?.lab.destroy())
 
   const first = () => machineOf(cluster, cluster.host(1))
   const shared = (name: string): string => join(cluster.lab.directory, 'shared', name)

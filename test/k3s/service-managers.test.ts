@@ -28,8 +28,8 @@ describe.each([
     a = new DistributionNode(machines.at(1), name === 'systemd' ? k3sWithoutKubelet() : MANAGED_K3S)
   })
   afterAll(async () => {
-    await machines.lab.destroy()
-    await manager.end()
+    await machines?.lab.destroy()
+    await manager?.end()
   })
 
   itNeeds(

@@ -68,7 +68,7 @@ describe('on a k3s server,', () => {
     a.apply('run', { settings: settings(), clusterId: a.facts?.clusterId ?? null })
     await a.untilReady()
   })
-  afterAll(() => machines.lab.destroy())
+  afterAll(() => machines?.lab.destroy())
 
   itNeeds(
     [],

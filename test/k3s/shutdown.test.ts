@@ -66,8 +66,8 @@ describeNeeds(['node'], 'in a cluster of three k3s servers and an agent, `muster
     agent = hosts.find((host) => !servers.includes(host)) ?? expect.fail('one is an agent')
   })
   afterAll(async () => {
-    await buttons.stop()
-    await cluster.lab.destroy()
+    await buttons?.stop()
+    await cluster?.lab.destroy()
   })
 
   itNeeds([], 'is refused with exit code 1 when run on the agent', async () => {

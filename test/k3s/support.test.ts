@@ -108,7 +108,7 @@ describeNeeds(['node'], 'with a k3s server and an agent,', () => {
   })
   afterAll(async () => {
     rmSync(scratch, { recursive: true })
-    await cluster.lab.destroy()
+    await cluster?.lab.destroy()
   })
 
   const expectNoSecretsIn = (text: string): void => {

@@ -75,7 +75,7 @@ describeNeeds(['node', 'rotation'], 'during a token rotation,', () => {
     agent.start().apply('run', orderOf(agent, { secret: null }))
     for (const node of [a, b, agent]) await node.untilReady()
   })
-  afterAll(() => machines.lab.destroy())
+  afterAll(() => machines?.lab.destroy())
 
   itNeeds([], 'k3s keeps its old server token until the rollout reaches the first server', async () => {
     for (const node of [a, b, agent]) runWithOldToken(node)

@@ -14,7 +14,7 @@ beforeAll(async () => {
   await a.untilHealthy()
   clusterId = a.facts?.clusterId ?? null
 })
-afterAll(() => machines.lab.destroy())
+afterAll(() => machines?.lab.destroy())
 
 it.each([
   ['its kubeconfigs and its etcd name file', 'server/cred/*.kubeconfig server/db/etcd/name'],

@@ -39,8 +39,8 @@ beforeAll(async () => {
   first = servers[0] ?? expect.fail('there are three')
 })
 afterAll(async () => {
-  await buttons.stop()
-  await cluster.lab.destroy()
+  await buttons?.stop()
+  await cluster?.lab.destroy()
 })
 
 const caDirectory = (): string => pathOn(first, `${DATA}/server/tls`)

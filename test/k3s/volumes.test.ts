@@ -59,7 +59,7 @@ describeNeeds(['node', 'rotation'], 'a volume on an agent', () => {
     await formCluster(cluster.lab.hosts)
     for (const host of cluster.lab.hosts) await cluster.lab.sync(host)
   })
-  afterAll(() => cluster.lab.destroy())
+  afterAll(() => cluster?.lab.destroy())
 
   it('is backed up by default to both a server and the configured backup folder', async () => {
     await write(agent, 'monday')

@@ -34,8 +34,8 @@ describe('the test lab of simulated machines', () => {
     two = second
     three = third
   })
-  afterAll(() => lab.destroy())
-  afterEach(() => lab.heal())
+  afterAll(() => lab?.destroy())
+  afterEach(() => lab?.heal())
 
   it('gives each machine its own host name, machine ID and boot ID', async () => {
     for (const file of ['/etc/hostname', '/etc/machine-id', '/proc/sys/kernel/random/boot_id']) {

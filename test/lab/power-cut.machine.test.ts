@@ -19,7 +19,7 @@ beforeAll(async () => {
   host = await lab.addHost()
   neighbour = await lab.addHost()
 })
-afterAll(() => lab.destroy())
+afterAll(() => lab?.destroy())
 
 const sh = async (on: LabHost, script: string): Promise<string> =>
   (await on.exec(['sh', '-c', script])).stdout

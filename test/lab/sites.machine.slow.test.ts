@@ -100,7 +100,7 @@ describe('the test lab’s simulated multi-site network', () => {
       return listen.every(({ stdout }) => stdout.includes(':7946') && stdout.includes(':443'))
     })
   })
-  afterAll(() => lab.destroy())
+  afterAll(() => lab?.destroy())
 
   it('gives machines at different sites the same private address', () => {
     expect([3, 4, 5, 6].map((index) => host(index).address)).toEqual(Array(4).fill('192.168.1.10'))

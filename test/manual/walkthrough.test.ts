@@ -53,7 +53,7 @@ beforeAll(async () => {
   await shop.offerK3s(releases.first.path, releases.first.version)
 })
 beforeEach(({ task }) => shop.note(`\n=== ${task.name}`))
-afterEach(() => shop.expectNoFailure())
+afterEach(() => shop?.expectNoFailure())
 afterAll(() => shop?.close())
 
 const names = (machines: readonly DebianMachine[]): string[] => machines.map(({ name }) => name).sort()

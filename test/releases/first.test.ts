@@ -21,7 +21,9 @@ let released: Released
 beforeAll(async () => {
   released = await release(FIRST_RELEASE)
 })
-afterAll(() => rmSync(released.directory, { recursive: true }))
+afterAll(() => {
+  if (released !== undefined) rmSync(released.directory, { recursive: true })
+})
 
 const addressesIn = (view: LabView): string[] => [...view.values()].flatMap(({ self }) => self.address ?? [])
 const untilProblem = (host: LabHost, code: string): Promise<unknown> =>

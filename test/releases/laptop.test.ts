@@ -59,7 +59,7 @@ beforeAll(async () => {
 afterAll(async () => {
   await machines?.stop()
   await cluster?.lab.destroy()
-  rmSync(released.directory, { recursive: true })
+  if (released !== undefined) rmSync(released.directory, { recursive: true })
 })
 
 it('servers of muster 0.2.0 and of the current release both accept a remote `config set`, and refuse `level raise` while 0.2.0 is in the cluster', async () => {

@@ -57,7 +57,9 @@ export function testMixedCluster(commit: string, level: number): void {
   beforeAll(async () => {
     released = await release(commit)
   })
-  afterAll(() => rmSync(released.directory, { recursive: true }))
+  afterAll(() => {
+    if (released !== undefined) rmSync(released.directory, { recursive: true })
+  })
 
   it('a cluster formed by an earlier muster release keeps working through a rolling update to the current release and a rolling downgrade', async ({
     onTestFinished,

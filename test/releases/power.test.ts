@@ -17,7 +17,9 @@ describe.each([PREVIOUS_RELEASE, LEVEL_15_RELEASE])('in a cluster of muster rele
   beforeAll(async () => {
     released = await release(commit)
   })
-  afterAll(() => rmSync(released.directory, { recursive: true }))
+  afterAll(() => {
+    if (released !== undefined) rmSync(released.directory, { recursive: true })
+  })
 
   it.for(['server', 'agent', 'server and agent'])(
     '`node reset` and `shutdown` on the server still reach the agent after muster is updated on the %s',

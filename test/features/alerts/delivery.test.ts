@@ -39,8 +39,8 @@ beforeEach(async () => {
 })
 afterEach(async () => {
   for (const delivery of running.splice(0)) await delivery.stop()
-  receiver.closeAllConnections()
-  receiver.close()
+  receiver?.closeAllConnections()
+  receiver?.close()
   answers.length = 0
   isFull = false
   received.length = 0

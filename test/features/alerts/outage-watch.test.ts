@@ -91,8 +91,8 @@ beforeEach(() => {
   servers = new Servers()
 })
 afterEach(async () => {
-  for (const n of [0, 1, 2]) await servers.stop(n)
-  rmSync(servers.directory, { recursive: true })
+  for (const n of [0, 1, 2]) await servers?.stop(n)
+  if (servers !== undefined) rmSync(servers.directory, { recursive: true })
 })
 
 it('each server records one app.down and one app.up event for an app outage, even if the leader changes during the outage', async () => {

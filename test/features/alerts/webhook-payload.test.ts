@@ -68,8 +68,8 @@ beforeEach(async () => {
   await once(server, 'listening')
 })
 afterEach(() => {
-  server.closeAllConnections()
-  server.close()
+  server?.closeAllConnections()
+  server?.close()
 })
 
 /** Sends a test alert, as `muster events test` does. */

@@ -54,8 +54,8 @@ beforeEach(async () => {
 })
 afterEach(async () => {
   await content?.stop()
-  server.closeAllConnections()
-  server.close()
+  server?.closeAllConnections()
+  server?.close()
 })
 
 const at = (path: string): string => `http://127.0.0.1:${(server.address() as AddressInfo).port}${path}`

@@ -26,7 +26,7 @@ beforeEach(async () => {
   url = `http://127.0.0.1:${port}/cluster`
 })
 afterEach(() => {
-  server.close()
+  server?.close()
 })
 
 /** Boots with an empty /run. `fetched` contains the other parts of Kairos' merged configuration. */

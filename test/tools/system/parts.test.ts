@@ -68,7 +68,7 @@ describe('the k3s binary for an OS image', () => {
     }).listen(0, '127.0.0.1')
     await once(mirror, 'listening')
   })
-  afterEach(() => void mirror.close())
+  afterEach(() => void mirror?.close())
 
   async function binaryFor(arch: 'amd64' | 'arm64', distribution = '{}'): Promise<string | null> {
     const token = encodeToken(makeToken(new Uint8Array(32).fill(7), 3, 'shop-12', null))

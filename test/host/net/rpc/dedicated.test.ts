@@ -51,8 +51,8 @@ beforeEach(() => {
   resetError = null
 })
 afterEach(async () => {
-  controller.abort()
-  await peers.end()
+  controller?.abort()
+  await peers?.end()
 })
 
 async function machine({ id, network }: TestPeer, role: 'server' | 'agent', hasProtocols: boolean) {

@@ -29,7 +29,7 @@ beforeEach(() => {
 })
 afterEach(async () => {
   for (const { rpc } of machines.splice(0)) rpc.stop()
-  await peers.end()
+  await peers?.end()
   members.clear()
   logged.length = 0
 })

@@ -30,7 +30,7 @@ beforeEach(() => {
   })
 })
 afterEach(() => {
-  journal.stop()
+  journal?.stop()
 })
 
 const query: JournalQuery = { of: 'all', ageMs: null, lines: 100, follow: false }

@@ -29,7 +29,7 @@ describe.each(['ostree', 'composefs'] as const)(
       await engine.confirm(1)
       await machine.shell.run('bootc', ['rollback'])
     })
-    afterEach(() => machine.remove())
+    afterEach(() => machine?.remove())
 
     it('an upgrade by muster still boots the new image on trial', async () => {
       const target = machine.target('v3')

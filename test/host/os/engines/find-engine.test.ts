@@ -17,7 +17,7 @@ beforeEach(() => {
   facts = []
   logged = []
 })
-afterEach(() => updater.stop())
+afterEach(() => updater?.stop())
 
 async function start(settings: SlotsSettings): Promise<void> {
   updater = await startOsUpdater({

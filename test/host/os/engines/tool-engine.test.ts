@@ -7,7 +7,7 @@ let machine: RaucFake
 beforeEach(() => {
   machine = new RaucFake(false)
 })
-afterEach(() => machine.remove())
+afterEach(() => machine?.remove())
 
 /** Simulates a power cut when the tool is called with this argument. */
 function cutBefore(argument: string): void {

@@ -63,8 +63,8 @@ beforeEach(async () => {
   start()
 })
 afterEach(async () => {
-  await slots.stop()
-  await machine.remove()
+  await slots?.stop()
+  await machine?.remove()
 })
 
 it('a machine boots the new OS image again if a rolled-back upgrade is retried', async () => {

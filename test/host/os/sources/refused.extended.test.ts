@@ -45,8 +45,8 @@ beforeAll(async () => {
   machine = await KairosTestMachine.installed('muster', installed, installed)
 })
 afterAll(async () => {
-  await machine.remove()
-  await nodes.end()
+  await machine?.remove()
+  await nodes?.end()
 })
 beforeEach(async () => {
   origin = await nodes.origin(good)
@@ -56,7 +56,7 @@ beforeEach(async () => {
 })
 afterEach(async () => {
   await slots?.stop()
-  await origin.kill()
+  await origin?.kill()
 })
 
 type Image = OsRelease['images'][number]

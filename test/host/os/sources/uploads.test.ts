@@ -45,8 +45,8 @@ beforeEach(async () => {
   uploads = await open()
 })
 afterEach(async () => {
-  await uploads.stop()
-  await content.stop()
+  await uploads?.stop()
+  await content?.stop()
 })
 
 function newFile() {

@@ -19,7 +19,7 @@ beforeEach(async () => {
   directory = testDirectory()
   store = await openStateStore(directory, format)
 })
-afterEach(() => store.close())
+afterEach(() => store?.close())
 
 async function restart(): Promise<void> {
   await store.close()

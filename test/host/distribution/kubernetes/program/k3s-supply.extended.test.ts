@@ -63,7 +63,7 @@ beforeEach(async () => {
 afterEach(async () => {
   vi.restoreAllMocks()
   for (const { supply } of machines) supply.stop()
-  await nodes.end()
+  await nodes?.end()
 })
 
 function advanceClock(ms: number): void {

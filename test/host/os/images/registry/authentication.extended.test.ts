@@ -31,8 +31,8 @@ beforeEach(() => {
   registry.credentials = ROBOT
 })
 afterAll(async () => {
-  await registry[Symbol.asyncDispose]()
-  await mirror[Symbol.asyncDispose]()
+  await registry?.[Symbol.asyncDispose]()
+  await mirror?.[Symbol.asyncDispose]()
 })
 
 const ROBOT = { username: 'robot', password: 'sesame' }

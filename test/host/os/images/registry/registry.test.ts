@@ -10,7 +10,7 @@ beforeAll(async () => {
   registry = await startRegistry(directory, 'registry')
   registry.manifests.set('v1', Buffer.from('{}'))
 })
-afterAll(() => registry[Symbol.asyncDispose]())
+afterAll(() => registry?.[Symbol.asyncDispose]())
 
 function ask(image = `${registry.host}/os/test:v1`, mirror: string | null = null): Promise<Uint8Array> {
   const reference = parseReference(image)
