@@ -3,8 +3,7 @@ name: compose
 on:
   push:
     paths: [compose.yaml, Dockerfile, 'config/compose/**', 'lab/compose/**', docs/compose.md, .github/workflows/compose.yaml]
-  schedule:
-    - cron: '43 2 * * *'
+  workflow_call:
   workflow_dispatch:
 permissions:
   contents: read
@@ -18,9 +17,8 @@ jobs:
     runs-on: ${{ matrix.runner }}
     timeout-minutes: 45
     steps:
-      - uses: actions/checkout@v4
-      - uses: actions/setup-node@v4
+      - uses: actions/checkout@v7
+      - uses: actions/setup-node@v7
         with:
           node-version: 20
-      - uses: azure/setup-kubectl@v4
       - run: npm run test:compose -- --official

@@ -1,6 +1,10 @@
 # Runs the gate's stages in parallel, and one test with the official k3s (test/README.md).
 name: gate
-on: [push, pull_request]
+on:
+  # Other branches are tested through their pull requests, and tags by packages.yaml.
+  push:
+    branches: [main]
+  pull_request:
 permissions:
   contents: read
 concurrency:
@@ -18,8 +22,8 @@ jobs:
     runs-on: ubuntu-26.04
     timeout-minutes: 20
     steps:
-      - uses: actions/checkout@v4
-      - uses: actions/setup-node@v4
+      - uses: actions/checkout@v7
+      - uses: actions/setup-node@v7
         with:
           node-version: 20
       - name: Check that the wg profile is enforced

@@ -1,8 +1,6 @@
-# Runs one job for each stage of .ci/stages. At night it runs all stages. gate.yaml and packages.yaml call it too.
+# Runs one job for each stage of .ci/stages. Other workflows call it. Started by hand, it runs all stages.
 name: stages
 on:
-  schedule:
-    - cron: '17 1 * * *'
   workflow_dispatch:
   workflow_call:
     inputs:
@@ -20,7 +18,7 @@ jobs:
     outputs:
       matrix: ${{ steps.list.outputs.matrix }}
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
       - id: list
         run: |
           matrix=$(.ci/run --matrix "$SCOPE")
@@ -46,15 +44,15 @@ jobs:
       STAGE: ${{ matrix.stage }}
       PROGRAMS: ${{ matrix.needs }}
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with:
           # Earlier releases are built from the history.
           fetch-depth: 0
       - if: startsWith(matrix.stage, 'slow-')
-        uses: actions/setup-go@v5
+        uses: actions/setup-go@v7
         with:
           go-version-file: test/e2e/go-dht/go.mod
           cache: false
-      - uses: mamba-org/setup-micromamba@v2
+      - uses: mamba-org/setup-micromamba@v3
       - run: echo "$PROGRAMS" | xargs .ci/download /opt/programs >>"$GITHUB_ENV"
       - run: .ci/in-container "$STAGE"

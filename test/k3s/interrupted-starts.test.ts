@@ -27,7 +27,7 @@ async function make({ onTestFinished }: TestContext, options: ClusterOptions): P
 }
 
 describeNeeds(['node'], 'five machines with an expected cluster size of five', () => {
-  // Timing bugs need many rounds, so the nightly run has ten on the fake.
+  // Timing bugs need many rounds, so the weekly run has ten on the fake.
   const isLong = testedK3s.has.includes('night') && testedK3s.has.includes('fake')
   const rounds = Array.from({ length: isLong ? 10 : 2 }, (_, i) => i + 1)
 

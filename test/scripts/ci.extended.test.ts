@@ -19,7 +19,7 @@ function run(stages: string, ...args: string[]) {
 
 it('the CI script .ci/run prints the output of a failed background stage and exits with code 1', async () => {
   const { stdout, exitCode } = await run(
-    `gate compose 1 true; gate boot 1 'echo no kernel; exit 3'; nightly other 1 false`,
+    `gate compose 1 true; gate boot 1 'echo no kernel; exit 3'; weekly other 1 false`,
   )
   expect(stdout).toContain('no kernel\n<== boot: FAILED (code 3)')
   expect(stdout).toMatch(/\n3 passed, 1 failed$/)
@@ -27,7 +27,7 @@ it('the CI script .ci/run prints the output of a failed background stage and exi
 })
 
 it('the CI script .ci/run runs only the stages given as arguments, and rejects an unknown stage name', async () => {
-  const stages = 'gate a 1 true; gate b 1 false; nightly c-1 1 true'
+  const stages = 'gate a 1 true; gate b 1 false; weekly c-1 1 true'
   expect(await run(stages, 'a', 'c-*')).toMatchObject({
     exitCode: 0,
     stdout: expect.stringMatching(/\n3 passed, 0 failed$/),
@@ -36,11 +36,11 @@ it('the CI script .ci/run runs only the stages given as arguments, and rejects a
 })
 
 it('the CI job matrix omits a stage that requires a program that cannot be downloaded, and prints a note about that stage', async () => {
-  expect(await run('nightly a 1 true K3S_BIN; nightly b 1 true BY_HAND', '--matrix', 'full')).toMatchObject({
+  expect(await run('weekly a 1 true K3S_BIN; weekly b 1 true BY_HAND', '--matrix', 'full')).toMatchObject({
     stdout: '[{"stage":"a","needs":"K3S_BIN"}]',
     stderr: 'left out b: no download',
   })
-  expect(await run('nightly a 1 true UNKNOWN', '--matrix', 'full')).toMatchObject({ exitCode: 2, stdout: '' })
+  expect(await run('weekly a 1 true UNKNOWN', '--matrix', 'full')).toMatchObject({ exitCode: 2, stdout: '' })
 })
 
 it('the full CI job matrix includes the disaster recovery test with a real k3s binary', async () => {

@@ -1,0 +1,23 @@
+#!/bin/sh
+# Runs as a service in the cgroup v2 guest. It prints lines of the form "LABEL: TEXT" for test/boot/cgroup-v2.test.ts.
+set -u
+exec >/dev/console 2>&1
+cd /mnt || exit
+export PATH="$PWD/node_modules/.bin:$PATH" HOME=/root NO_COLOR=1 MUSTER_LAB_PROGRAM=dist/muster.mjs
+
+modules() { cut -d ' ' -f 1 /proc/modules | xargs; }
+
+echo "kernel: $(uname -r)"
+echo "cgroup file system: $(stat --file-system --format=%T /sys/fs/cgroup)"
+echo "modules at boot: $(modules)"
+
+node lab/demo.ts --json >/run/demo.json
+echo "demo exit code: $?"
+echo "demo report: $(tr -d '\n' </run/demo.json)"
+echo "modules after the demo: $(modules)"
+
+MUSTER_SUITE=quick MUSTER_TEST_REPORT=/run/smoke.json vitest run --project machine
+echo "smoke test exit code: $?"
+echo "smoke test report: $(cat /run/smoke.json)"
+
+echo "cgroups left: $(find /sys/fs/cgroup -maxdepth 1 -name 'lab-*' | wc -l)"
