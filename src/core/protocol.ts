@@ -85,6 +85,7 @@ const osSeenSchema = osFactsSchema.pick({
   staged: true,
   fetched: true,
   open: true,
+  localTime: true,
   trial: true,
   problem: true,
   levels: true,

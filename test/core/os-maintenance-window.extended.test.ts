@@ -99,3 +99,17 @@ describe.for(['server', 'agent'] as const)(
     })
   },
 )
+
+test('while a rollout waits for the maintenance window, every machine’s status shows the local time of the others', async () => {
+  const world = await slotCluster({ count: 3 })
+  for (const slot of world.slots.values()) slot.facts = { ...slot.facts, localTime: '10:37 JST (UTC+09:00)' }
+  setWindowOpen(world, false)
+  upgrade(world, leaderOf(world), 'good-1', { window: WINDOW })
+  for (let i = 0; i < 10; i++) {
+    world.reconcile()
+    world.pass(500)
+  }
+  for (const actor of world.actors)
+    for (const { detail } of statusIn(world, actor).rollout?.nodes ?? [{ detail: null }])
+      expect(detail).toContain(`maintenance window, ${WINDOW}; its local time is 10:37 JST (UTC+09:00)`)
+})

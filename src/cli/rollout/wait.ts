@@ -38,13 +38,16 @@ export async function untilDone(
   const client = context.connect(options)
   const printed = new Set<string>()
   let progressAt = performance.now()
+  let wasScheduled = false
   for await (const reply of pollDaemon(() => client.status(), { intervalMs: pollMs, until: signal })) {
     if (reply.kind === 'too-old') throw tooOldError('report its status')
     if (reply.kind === 'cannot-tell' && performance.now() - progressAt > timeout) throw reply.error
     const { state, text } = reply.kind === 'answered' ? outcomeOf(reply.value) : NO_ANSWER
     if (reply.kind === 'answered' && state === 'done') return reply.value
     if (state === 'stopped') throw notDone(text)
-    const isNew = !printed.has(text)
+    // The text of a scheduled rollout has the machine's local time, which is not news every minute.
+    const isNew = !printed.has(text) && !(state === 'scheduled' && wasScheduled)
+    wasScheduled = state === 'scheduled'
     if (isNew || state === 'scheduled') progressAt = performance.now()
     if (performance.now() - progressAt > timeout)
       throw notDone(`no progress for ${durationText(timeout)}: ${text}`)

@@ -51,6 +51,9 @@ export const SINCE = {
   'message.beat.facts.unready': 16,
   'message.beat.answer.view.nodes.unready': 16,
   'message.lead.view.nodes.unready': 16,
+  'message.beat.facts.os.localTime': 16,
+  'message.beat.answer.view.nodes.os.localTime': 16,
+  'message.lead.view.nodes.os.localTime': 16,
   'message.command.basis': 16,
   'message.command.answer.outdated': 16,
 

@@ -203,7 +203,7 @@ const PROBLEM_LENGTH_MAX = 160
 
 function osSummary(told: OsReport | null): OsSeen | null {
   if (told === null) return null
-  const { slot, version, digest, staged, fetched, open, trial, problem, levels } = told
+  const { slot, version, digest, staged, fetched, open, localTime, trial, problem, levels } = told
   return {
     slot,
     version,
@@ -211,6 +211,7 @@ function osSummary(told: OsReport | null): OsSeen | null {
     staged,
     fetched,
     open,
+    ...(localTime !== undefined && { localTime }),
     trial,
     problem: problem?.slice(0, PROBLEM_LENGTH_MAX) ?? null,
     ...(levels !== undefined && { levels }),
@@ -225,6 +226,7 @@ function isSameOs(a: OsSeen | null, b: OsSeen | null): boolean {
     a.digest === b.digest &&
     a.staged === b.staged &&
     a.open === b.open &&
+    a.localTime === b.localTime &&
     a.trial === b.trial &&
     a.problem === b.problem &&
     a.levels?.fallback === b.levels?.fallback &&

@@ -20,6 +20,7 @@ export function osReport(state: NodeState, now: Millis): Omit<OsReport, 'landing
     reversible: facts.isReversible,
     fetched,
     open: isOpen,
+    ...(facts.localTime !== undefined && { localTime: facts.localTime }),
     trial,
     // Once a new OS image has failed its trial boot, always report the machine as unhealthy. The leader schedules the
     // reboot into the previous image only for an unhealthy machine.

@@ -139,6 +139,8 @@ export interface OsFacts {
   readonly fetched: { readonly bytes: number; readonly size: number } | null
   /** Whether the maintenance window is open, by this machine's clock. */
   readonly isOpen: boolean
+  /** This machine's time and zone, such as `10:37 JST (UTC+09:00)`. Present while a rollout waits for the window. */
+  readonly localTime?: string
   /** The ID of the OS upgrade for which this machine is drained and ready to reboot, or null. */
   readonly drained: number | null
   /** The ID of the OS upgrade attempt whose image is selected for the next boot, or null if there is none. */
@@ -180,6 +182,7 @@ export const osFactsSchema = z.object({
   reversible: z.boolean(),
   fetched: z.object({ bytes: countSchema, size: countSchema }).nullable(),
   open: z.boolean(),
+  localTime: z.string().max(64).optional(),
   trial: countSchema.nullable(),
   /** The machine has been continuously healthy for `OS_STEADY_MS`. */
   healthy: z.boolean(),

@@ -16,6 +16,7 @@ import { downtimeError } from '../plan/changes/os.ts'
 import {
   bootsWantedImage,
   isToRollBack,
+  type OsReport,
   type OsRollout,
   osRolloutStepOf,
   type RolloutPolicy,
@@ -133,6 +134,9 @@ function isCanaryPending(view: StateAt, plan: Plan, id: NodeId): boolean {
   return reported === undefined ? isAwaited(view, id) : reported.os !== null && isReady(view, plan, id)
 }
 
+const localTimeText = ({ localTime }: Pick<OsReport, 'localTime'>): string =>
+  localTime === undefined ? '' : `; its local time is ${localTime}`
+
 function lacksFor(view: StateAt, plan: Plan, os: OsRollout): RolloutStrategy['lacks'] {
   const { number, isBack, policy } = os
   const first = firstToRollBack(os)
@@ -154,7 +158,7 @@ function lacksFor(view: StateAt, plan: Plan, os: OsRollout): RolloutStrategy['la
     if (!reported.open)
       return policy.window === null
         ? 'has just started'
-        : `waits for its maintenance window, ${policy.window}`
+        : `waits for its maintenance window, ${policy.window}${localTimeText(reported)}`
     // Do not reboot a healthy machine that is test-booting an OS image. It is about to make that image its default.
     if (reported.trial !== null && reported.healthy) return 'keeps the image that it has on trial'
     if (reported.trial === null && (reported.staged !== number || (isBack && bootsWantedImage(os, reported))))

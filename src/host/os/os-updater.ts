@@ -17,7 +17,6 @@ import type { RegistrySettings } from './images/registry/reference.ts'
 import type { CarriedConfig } from './rollout-step/actions.ts'
 import { noteStarted } from './rollout-step/failed-start.ts'
 import { startHealthChecks } from './rollout-step/health-checks.ts'
-import { isWindowOpen } from './rollout-step/maintenance-window.ts'
 import { rebootMachine } from './rollout-step/reboot.ts'
 import { stagedImageError } from './rollout-step/staged-image-check.ts'
 import { type Shell, systemShell } from './shell.ts'
@@ -222,7 +221,6 @@ function slotsOf({ engine, kind }: FoundEngine, shell: Shell, options: OsUpdater
         log,
       }),
     health: startHealthChecks({ ...os.health, env: outboundVariables(process.env) }),
-    isOpen: (window) => isWindowOpen(window, new Date()),
     onFacts,
     log,
   })

@@ -1,4 +1,5 @@
 /** Polls this machine's OS slots, performs the requested step of an OS upgrade, and reports the status. */
+
 import { uptime } from 'node:os'
 import { join } from 'node:path'
 import { isDeepStrictEqual } from 'node:util'
@@ -10,6 +11,7 @@ import { RolloutStepActions, type RolloutStepActionsOptions } from './rollout-st
 import { DiskReserve, RESERVE_BYTES } from './rollout-step/disk-reserve.ts'
 import { armedIn, armedVersionIn, drainedFor, recordedImageOf, stagedIn } from './rollout-step/facts.ts'
 import type { HealthChecks } from './rollout-step/health-checks.ts'
+import { windowFacts } from './rollout-step/maintenance-window.ts'
 import { RolloutStepRecord } from './rollout-step/rollout-step.ts'
 import type { SlotStatus, StageTarget } from './slot-engine.ts'
 
@@ -30,7 +32,6 @@ export interface SlotControllerOptions extends RolloutStepActionsOptions {
     onProgress: (progress: FetchProgress) => void,
   ): Promise<StageTarget>
   readonly health: HealthChecks
-  isOpen(window: string | null): boolean
   levelsOf?(status: SlotStatus): Promise<SlotLevels>
   onFacts(facts: OsFacts): void
   readonly pollMs?: number
@@ -101,7 +102,11 @@ export class SlotController {
       // Publish the last known OS status together with the error, so that other machines can show why the rollout
       // waits.
       const unknown = unreadable(this.#options.name, errorIn(error))
-      this.#publish({ ...(this.#reported ?? unknown), problem: unknown.problem })
+      this.#publish({
+        ...(this.#reported ?? unknown),
+        ...(await windowFacts(order)),
+        problem: unknown.problem,
+      })
     }
   }
 
@@ -130,7 +135,7 @@ export class SlotController {
   }
 
   async #collectFacts(record: RolloutStepRecord, order: OsOrder | null): Promise<void> {
-    const { engine, health, isOpen, levelsOf, name, upMs = () => uptime() * 1_000 } = this.#options
+    const { engine, health, levelsOf, name, upMs = () => uptime() * 1_000 } = this.#options
     const { declares } = engine
     const status = await engine.status()
     await record.observe(status)
@@ -148,7 +153,7 @@ export class SlotController {
       isReversible: status.reversible !== null,
       ...(levelsOf && { levels: await levelsOf(status) }),
       fetched: null,
-      isOpen: order !== null && isOpen(order.window),
+      ...(await windowFacts(order)),
       drained: drainedFor(state, status, declares),
       armed: armedIn(state, status, declares),
       armedVersion: armedVersionIn(status),

@@ -40,7 +40,6 @@ export const start = (changes: Partial<SlotControllerOptions> = {}): SlotControl
       machine.calls.push('reboot')
     },
     health: { failure: () => null, stop: async () => undefined },
-    isOpen: () => true,
     log: () => undefined,
     pollMs: 5,
     upMs: () => 7_000,

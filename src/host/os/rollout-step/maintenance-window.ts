@@ -1,14 +1,50 @@
 /** Matches the maintenance window in which a machine may reboot, in local time. `22:30-05:00` spans midnight. */
+import { statSync } from 'node:fs'
+import type { OsFacts, OsOrder } from '../../../core/plan/os.ts'
+import { runProgram } from '../../base/run-program.ts'
 
-const WINDOW = /^([01][0-9]|2[0-3]):([0-5][0-9])-([01][0-9]|2[0-3]):([0-5][0-9])$/
+const WINDOW = /^((?:[01]\d|2[0-3]):[0-5]\d)-((?:[01]\d|2[0-3]):[0-5]\d)$/
+const DATE_OUTPUT = /^(\d\d:\d\d) (\S{1,16}) ([+-]\d\d)(\d\d)$/
+const DATE_TIMEOUT_MS = 10_000
 
-/** Returns whether `now` is inside the maintenance window. Null is always open, and a malformed window never is. */
-export function isWindowOpen(window: string | null, now: Date): boolean {
-  if (window === null) return true
-  const [, ...parts] = WINDOW.exec(window) ?? []
-  const [fromHour = 0, fromMinute = 0, toHour = 0, toMinute = 0] = parts.map(Number)
-  if (parts.length !== 4) return false
-  const minute = now.getHours() * 60 + now.getMinutes()
-  const [from, to] = [fromHour * 60 + fromMinute, toHour * 60 + toMinute]
-  return from <= to ? minute >= from && minute < to : minute >= from || minute < to
+/** Returns whether a time such as `04:30` is inside the maintenance window. A malformed window is never open. */
+export function isWindowOpen(window: string, time: string): boolean {
+  const [, from, to] = WINDOW.exec(window) ?? []
+  if (from === undefined || to === undefined) return false
+  return from <= to ? time >= from && time < to : time >= from || time < to
+}
+
+/** Returns whether the machine may reboot now. While the window keeps a rollout waiting, it adds the local time. */
+export async function windowFacts(order: OsOrder | null): Promise<Pick<OsFacts, 'isOpen' | 'localTime'>> {
+  if (order === null) return { isOpen: false }
+  if (order.window === null) return { isOpen: true }
+  const local = await localTime()
+  const isOpen = local !== null && isWindowOpen(order.window, local.time)
+  // The time changes every minute, and the leader sends every change to all members.
+  if (isOpen || order.step.kind === 'rest') return { isOpen }
+  return {
+    isOpen,
+    localTime: local === null ? 'unknown, because `date` fails' : `${local.time} ${local.zone}`,
+  }
+}
+
+interface LocalTime {
+  readonly time: string
+  readonly zone: string
+}
+
+/** `date` runs again only if the minute or the zone has changed. */
+let last: { readonly key: string; readonly local: LocalTime } | null = null
+
+/** Asks `date`, because Node keeps the zone that it started with, and uses its own copy of the zones' rules. */
+async function localTime(): Promise<LocalTime | null> {
+  const zoneFile = statSync('/etc/localtime', { throwIfNoEntry: false })
+  const key = [Math.floor(Date.now() / 60_000), zoneFile?.ino, zoneFile?.ctimeMs, process.env.TZ].join()
+  if (last?.key === key) return last.local
+  const options = { env: { LC_ALL: 'C' }, timeoutMs: DATE_TIMEOUT_MS }
+  const { stdout } = await runProgram('date', ['+%H:%M %Z %z'], options)
+  const [, time, abbreviation, hours, minutes] = DATE_OUTPUT.exec(stdout) ?? []
+  if (time === undefined) return null
+  last = { key, local: { time, zone: `${abbreviation} (UTC${hours}:${minutes})` } }
+  return last.local
 }

@@ -35,7 +35,6 @@ function start(): void {
     prepare: async () => v2,
     reboot: async () => undefined,
     health: { failure: () => null, stop: async () => undefined },
-    isOpen: () => true,
     onFacts: (reported) => {
       facts = reported
     },

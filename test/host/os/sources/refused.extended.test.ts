@@ -82,7 +82,6 @@ async function stage(
     },
     reboot: () => Promise.reject(new Error('it was to go down')),
     health: { failure: () => null, stop: async () => undefined },
-    isOpen: () => true,
     onFacts: (expectFacts) => {
       facts = expectFacts
     },
