@@ -4,6 +4,7 @@
  *     files ─▶ documents ─▶ `muster:` of each, checked ─▶ merged ─┬▶ token ─▶ settings
  *                        └▶ Kairos' blocks ─▶ table ──────────────┘
  */
+
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
 import type { LocalManifest } from './config/cluster/manifests.ts'
@@ -17,6 +18,7 @@ import { readCluster, readSettings } from './config/cluster/settings.ts'
 import { unsetSettings } from './config/cluster/unset-settings.ts'
 import { ConfigError, type ConfigIssue, locationText, NOWHERE } from './config/config-error.ts'
 import { type KairosReading, readKairosBlocks } from './config/kairos/kairos-blocks.ts'
+import { machineEnvironment } from './config/local/environment-files.ts'
 import { publicDatabaseWarnings } from './config/local/external-db.ts'
 import { type HostFlags, nonEmpty, readHostSettings } from './config/local/host-settings.ts'
 import { ignoredUserData, readDocuments } from './config/merging/config-documents.ts'
@@ -94,7 +96,11 @@ type WithoutToken = ClusterFiles & { readonly token: null }
 function read(inputs: ConfigInputs, needsToken: true): NodeConfig
 function read(inputs: ConfigInputs, needsToken: false): NodeConfig | WithoutToken
 function read(inputs: ConfigInputs, needsToken: boolean): NodeConfig | WithoutToken {
-  const { files, env, flags, root = '/', mayBeMember = false, isForOthers = false, inImage } = inputs
+  const { files, flags, root = '/', mayBeMember = false, isForOthers = false, inImage } = inputs
+  const machine = isForOthers ? null : machineEnvironment(inputs.env, root)
+  // The service's token file and directories belong to the service's configuration files only.
+  const namesOwnFiles = files.length > 0 || Boolean(inputs.env.MUSTER_CONFIG)
+  const env = machine === null || namesOwnFiles ? inputs.env : machine.service
   const errors: ConfigIssue[] = []
   const bootstrapErrors: ConfigIssue[] = []
   const warnings: HostProblem[] = []
@@ -145,7 +151,7 @@ function read(inputs: ConfigInputs, needsToken: boolean): NodeConfig | WithoutTo
   }
   const settings = skipsToken ? null : readSettings(settingsInputs)
   const cluster = skipsToken ? readCluster(settingsInputs) : null
-  const host = readHostSettings({ flags, env, root, isForOthers, muster, kairos, errors, warnings })
+  const host = readHostSettings({ flags, env, machine, root, isForOthers, muster, kairos, errors, warnings })
 
   const fatalErrors = errors.filter((error) => !isForOthers || !isAbsence(error))
   if (!mayBeMember || fatalErrors.length > 0) fatalErrors.push(...bootstrapErrors)

@@ -16,6 +16,8 @@ const PROGRAMS: Readonly<Record<string, string>> = {
   dpkg: 'dpkg',
   e2fsprogs: 'mke2fs',
   iproute2: 'ip',
+  python3: 'python3',
+  restic: 'restic',
   systemd: 'systemd-analyze',
   'tinyproxy-bin': 'tinyproxy',
   'wireguard-tools': 'wg',

@@ -5,9 +5,11 @@
  *     configuration ─▶ disk, keys ─▶ mesh, files, datastore, system ─▶ core ─▶ features ─▶ API ─▶ network
  */
 
-import { type ConfigInputs, isKairos, readConfig } from '../config.ts'
+import { machineEnvironment } from '../config/local/environment-files.ts'
+import { type ConfigInputs, isKairos, originOptionsOf, readConfig } from '../config.ts'
 import { startFeatures } from '../features/daemon.ts'
 import { createLog, logOptions } from './base/log/log.ts'
+import { maintainCaBundle } from './base/outbound/ca-bundle.ts'
 import { openApi, viewOf } from './daemon/api.ts'
 import { type DaemonOptions, openContext } from './daemon/context.ts'
 import { runFirstChecks, startCore } from './daemon/core.ts'
@@ -33,7 +35,8 @@ import { growPersistent } from './os/kairos/grow-persistent.ts'
 export async function runDaemon(inputs: ConfigInputs, version: string): Promise<number> {
   nameProcess()
   const config = readConfig({ ...inputs, mayBeMember: true })
-  const log = createLog(logOptions(inputs.env.MUSTER_LOG, process.stderr.isTTY === true))
+  const { MUSTER_LOG } = machineEnvironment(inputs.env).service
+  const log = createLog(logOptions(MUSTER_LOG, process.stderr.isTTY === true))
   const ended = Promise.withResolvers<DaemonExit>()
   const metrics = createMetrics()
   handleSignals(log, metrics, ended.resolve)
@@ -50,6 +53,7 @@ async function startDaemon(given: DaemonOptions): Promise<Daemon> {
   base.problems.push(() => resizeProblems)
   const { opened, keep, log, identity } = base
   try {
+    opened.defer(maintainCaBundle(originOptionsOf(base.config).env, log.write))
     const mesh = startMeshParts(base)
     const checks = await runFirstChecks(base)
     const files = await startFileParts(base)

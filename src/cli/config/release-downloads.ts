@@ -4,14 +4,17 @@
  */
 
 import type { SettingEdit } from '../../config/cluster/cluster-edits.ts'
+import { machineEnvironment } from '../../config/local/environment-files.ts'
 import { fileNameOf } from '../../config/reading/checksums.ts'
+import { defaultFiles } from '../../config/reading/config-files.ts'
 import { originOptionsOf, readConfig } from '../../config.ts'
 import { errorText } from '../../core/base/error-text.ts'
 import type { ClusterSettings } from '../../core/base/settings.ts'
 import { type KubernetesSettings, k3sVersion } from '../../core/kubernetes/settings.ts'
 import { checksumIn } from '../../host/base/files/checksum-list.ts'
+import { temporaryCaBundle } from '../../host/base/outbound/ca-bundle.ts'
 import { goVariables, isCausedByProxy, PROXY_HINT } from '../../host/base/outbound/proxies.ts'
-import { outboundVariables, type Variables } from '../../host/base/outbound/settings.ts'
+import { OUTBOUND_NAMES, outboundVariables, type Variables } from '../../host/base/outbound/settings.ts'
 import { fetchText } from '../../host/downloads/fetch-text.ts'
 import type { Context } from '../framework/context.ts'
 import { CliError } from '../framework/errors.ts'
@@ -149,12 +152,20 @@ export function proxyAndCa({ io: { env } }: Context): Parameters<typeof fetchTex
   try {
     return originOptionsOf(readConfig({ files: [], env, flags: {}, mayBeMember: true }))
   } catch {
-    return { caFile: null, env: outboundVariables(env) }
+    // A machine's proxy also applies while its configuration has an error.
+    const { own, cloud } = defaultFiles('/')
+    const isMachine = own.length + cloud.length > 0
+    return { caFile: null, env: isMachine ? machineEnvironment(env).outbound : outboundVariables(env) }
   }
 }
 
 /** Returns the environment for Helm and kustomize, so that they use the same proxy and CAs as muster. */
-export const downloaderEnvironment = (context: Context): Variables => ({
-  ...context.io.env,
-  ...goVariables(proxyAndCa(context).env),
-})
+export function downloaderEnvironment(context: Context): Variables {
+  const { env } = proxyAndCa(context)
+  // Go falls back to a lower-case variable, which may hold a value that muster has replaced or turned off.
+  const others = Object.entries(context.io.env).filter(([name]) => !OUTBOUND_NAMES.includes(name))
+  return {
+    ...Object.fromEntries(others),
+    ...goVariables({ ...env, ORIGIN_CA_BUNDLE: temporaryCaBundle(env) }),
+  }
+}

@@ -2,6 +2,7 @@
 
 import type { Command } from 'commander'
 import type { LocalManifest } from '../../config/cluster/manifests.ts'
+import { machineEnvironment } from '../../config/local/environment-files.ts'
 import type { ClusterSettings } from '../../core/base/settings.ts'
 import type { DaemonClient } from '../../host/api/client.ts'
 import type { StatusClient } from '../../host/api/status-client.ts'
@@ -77,7 +78,8 @@ export function contextOf(
   let chosen: RemoteCluster | null = null
   let local: SocketOption | null = null
   const cluster = (): string | null => chosen?.name ?? null
-  const socketOf = ({ socket }: SocketOption): string => socket ?? (io.env.MUSTER_SOCKET || DEFAULT_SOCKET)
+  const socketOf = ({ socket }: SocketOption): string =>
+    socket ?? (machineEnvironment(io.env).service.MUSTER_SOCKET || DEFAULT_SOCKET)
   const connect: Context['connect'] = (options) => chosen?.client ?? connectTo(socketOf(options))
   const printData = (text: string): void => void io.stdout.write(`${text}\n`)
   const labelPrompt = async (question: string): Promise<string> => {

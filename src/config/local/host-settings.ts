@@ -1,14 +1,14 @@
 /** Reads the machine-local settings. The order of precedence is flags, environment, files, defaults. */
 
-import { resolve } from 'node:path'
+import { join, resolve } from 'node:path'
 import type { HostProblem } from '../../core/base/problem.ts'
 import { Secret } from '../../core/base/secret.ts'
 import type { ReleaseSource } from '../../core/kubernetes/k3s-release.ts'
 import type { KubernetesSettings } from '../../core/kubernetes/settings.ts'
 import type { HostPort } from '../../host/base/host-port.ts'
 import { parseRelayAddress } from '../../host/base/host-port.ts'
-import { proxyWarnings } from '../../host/base/outbound/proxies.ts'
-import { machineOutboundVariables, outboundVariables } from '../../host/base/outbound/settings.ts'
+import { proxyErrors } from '../../host/base/outbound/proxies.ts'
+import { outboundVariables } from '../../host/base/outbound/settings.ts'
 import { readArtefacts } from '../cluster/k3s.ts'
 import { type ConfigIssue, locationText, NOWHERE, shown } from '../config-error.ts'
 import type { KairosReading } from '../kairos/kairos-blocks.ts'
@@ -17,6 +17,7 @@ import { DEFAULTS, INTERFACE_PATTERN, SOCKET_PATH_MAX } from '../merging/schema.
 import { isKairos } from '../reading/config-files.ts'
 import { listenError } from './addresses.ts'
 import { type BackupSettings, readBackups } from './backups.ts'
+import type { MachineEnvironment } from './environment-files.ts'
 import { type EventSettings, readEvents } from './events.ts'
 import { readExternalDb } from './external-db.ts'
 import { readReleaseSource } from './k3s-release.ts'
@@ -75,9 +76,13 @@ export interface OriginSettings {
 }
 
 /** Returns the CA file and the proxy variables in the form that the download functions accept. */
-export const originOptionsOf = ({ origin }: HostSettings) => ({
+export const originOptionsOf = ({ origin, stateDirectory }: HostSettings) => ({
   caFile: origin.caFile,
-  env: { ...origin.proxies.reveal(), ...(origin.caFile === null ? {} : { ORIGIN_CA_FILE: origin.caFile }) },
+  env: {
+    ...origin.proxies.reveal(),
+    ...(origin.caFile !== null && { ORIGIN_CA_FILE: origin.caFile }),
+    ORIGIN_CA_BUNDLE: join(stateDirectory, 'ca-bundle.pem'),
+  },
 })
 
 /** The machine-local k3s settings, which are never shared with the cluster. */
@@ -97,6 +102,8 @@ export interface LocalK3s {
 export interface HostInputs {
   readonly flags: HostFlags
   readonly env: Readonly<Record<string, string | undefined>>
+  /** Null if the configuration is meant for other machines. */
+  readonly machine: MachineEnvironment | null
   readonly root: string
   /** Whether the configuration is meant for other machines. */
   readonly isForOthers: boolean
@@ -130,8 +137,20 @@ function warnIfLanOnly({ muster, kairos, warnings }: HostInputs): void {
   })
 }
 
+function proxyWarnings({ outbound, placeOf }: MachineEnvironment): HostProblem[] {
+  return [...proxyErrors(outbound)].map(([name, { message }]) => {
+    const place = placeOf(name)
+    return {
+      code: 'config.proxy',
+      severity: 'warning',
+      message: `${place === null ? '' : `${place.file}:${place.line}: `}${message}. Connections that need the proxy fail`,
+      hint: `correct the variable in ${place?.file ?? 'the environment'}, and restart muster`,
+    }
+  })
+}
+
 export function readHostSettings(inputs: HostInputs): HostSettings {
-  const { flags, env, muster, kairos, errors } = inputs
+  const { flags, env, machine, muster, kairos, errors } = inputs
   const { vpn, discovery, state, socket, listen, distribution, content, page, remote } = muster.values
   const socketPath = resolve(flags.socket ?? nonEmpty(env.MUSTER_SOCKET) ?? socket ?? DEFAULTS.socket)
   const addError = (key: string, message: string, hint: string): void => {
@@ -154,8 +173,7 @@ export function readHostSettings(inputs: HostInputs): HostSettings {
     if (message !== null) addError('--listen', message, 'use IP or IP:PORT, such as 0.0.0.0')
   }
   warnIfLanOnly(inputs)
-  const outbound = inputs.isForOthers ? outboundVariables(env) : machineOutboundVariables(env, inputs.root)
-  if (!inputs.isForOthers) inputs.warnings.push(...proxyWarnings(outbound))
+  if (machine !== null) inputs.warnings.push(...machine.warnings, ...proxyWarnings(machine))
   return {
     stateDirectory: stateDirectoryOf(inputs, state),
     socketPath,
@@ -175,8 +193,8 @@ export function readHostSettings(inputs: HostInputs): HostSettings {
     events: readEvents(inputs),
     origin: {
       caFile: readCaFile(inputs),
-      proxies: new Secret(outbound),
-      k3s: new Secret(readReleaseSource(env, errors)),
+      proxies: new Secret(machine?.outbound ?? outboundVariables(env)),
+      k3s: new Secret(readReleaseSource(machine?.service ?? env, errors, machine?.placeOf)),
     },
     contentRate: content?.rate ?? null,
     backups: readBackups(inputs),

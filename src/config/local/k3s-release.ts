@@ -1,25 +1,30 @@
 /** Reads the k3s download mirror and the default k3s release from environment variables. */
 import { OFFICIAL_K3S, type ReleaseSource } from '../../core/kubernetes/k3s-release.ts'
 import { k3sVersion } from '../../core/kubernetes/settings.ts'
-import { type ConfigIssue, NOWHERE } from '../config-error.ts'
+import { type ConfigIssue, type ConfigLocation, NOWHERE } from '../config-error.ts'
+import type { MachineEnvironment } from './environment-files.ts'
 
 type Variables = Readonly<Record<string, string | undefined>>
 
-export function readReleaseSource(env: Variables, errors: ConfigIssue[]): ReleaseSource {
+export function readReleaseSource(
+  env: Variables,
+  errors: ConfigIssue[],
+  placeOf: MachineEnvironment['placeOf'] = () => null,
+): ReleaseSource {
+  const locate = (key: string): ConfigLocation => ({ ...NOWHERE, ...placeOf(key), key })
   // Treat empty variables as unset, because service scripts often export unconfigured options as `NAME=`.
   const [mirror, tested] = [env.MUSTER_K3S_MIRROR?.trim(), env.MUSTER_K3S_TESTED?.trim()]
   return {
-    address: mirror ? readMirror(mirror, errors) : OFFICIAL_K3S.address,
-    tested: tested ? readTested(tested, errors) : OFFICIAL_K3S.tested,
+    address: mirror ? readMirror(mirror, locate('MUSTER_K3S_MIRROR'), errors) : OFFICIAL_K3S.address,
+    tested: tested ? readTested(tested, locate('MUSTER_K3S_TESTED'), errors) : OFFICIAL_K3S.tested,
   }
 }
 
-function readMirror(text: string, errors: ConfigIssue[]): string | null {
+function readMirror(text: string, place: ConfigLocation, errors: ConfigIssue[]): string | null {
   if (text === 'off') return null
   if (/^https?:\/\/[^\s?#]+$/.test(text) && URL.canParse(text)) return text.replace(/\/+$/, '')
   errors.push({
-    ...NOWHERE,
-    key: 'MUSTER_K3S_MIRROR',
+    ...place,
     message: 'the value must be "off", or an http or https URL without a query string',
     hint: `specify the URL of a mirror of ${OFFICIAL_K3S.address}`,
   })
@@ -27,14 +32,13 @@ function readMirror(text: string, errors: ConfigIssue[]): string | null {
 }
 
 /** Parses MUSTER_K3S_TESTED, which overrides the default k3s release: `v1.36.3+k3s1 amd64=SHA256 arm64=SHA256`. */
-function readTested(text: string, errors: ConfigIssue[]): ReleaseSource['tested'] {
+function readTested(text: string, place: ConfigLocation, errors: ConfigIssue[]): ReleaseSource['tested'] {
   const [version = '', ...words] = text.split(/\s+/)
   const pins = words.map((word) => /^(amd64|arm64|arm)=([0-9a-f]{64})$/.exec(word))
   if (k3sVersion(version)?.kind === 'k3s' && pins.every((pin) => pin !== null))
     return { version, sha256: Object.fromEntries(pins.map(([, arch, sha256]) => [arch, sha256])) }
   errors.push({
-    ...NOWHERE,
-    key: 'MUSTER_K3S_TESTED',
+    ...place,
     message: 'the value must be a release of k3s, followed by its checksums if they are known',
     hint: `use the format "${OFFICIAL_K3S.tested.version} amd64=SHA256 arm64=SHA256"`,
   })

@@ -3,6 +3,7 @@
  * user's commands can use muster. muster-install.service retries after those commands, and starts muster.
  */
 import { shellQuoted } from '../../core/base/shell-quoted.ts'
+import { PROXY_SETTINGS_SCRIPT } from './proxy-settings-script.ts'
 
 export interface PackageSource {
   readonly url: string
@@ -36,19 +37,12 @@ schedule() {
   systemctl enable --quiet --now --no-block muster-install && touch $instance/muster-scheduled
   sync -f /etc
 }
-# These files are not shell scripts. curl and apt read only the lower-case http_proxy.
+# These files are not shell scripts. Like muster, the script adds the named CAs to those of the system.
 read_settings() {
-  local file name value
-  for file in /etc/environment /etc/default/muster; do
-    for name in {HTTP,HTTPS,ALL,NO}_PROXY {http,https,all,no}_proxy SSL_CERT_{FILE,DIR} CURL_CA_BUNDLE NODE_EXTRA_CA_CERTS; do
-      value=$(grep -sE "^\\s*(export +)?$name *=" $file) || continue
-      value=$(sed -E "\\$!d; s/^[^=]*= *//; s/\\s+$//; s/^([\\"'])(.*)\\1$/\\2/" <<<"$value")
-      export "$name=$value"
-      [[ $name != *_PROXY ]] || export "\${name,,}=$value"
-    done
-  done
-  [ -n "$NODE_EXTRA_CA_CERTS" ] || return 0
-  sed -s '$G' "\${CURL_CA_BUNDLE:-\${SSL_CERT_FILE:-/etc/ssl/certs/ca-certificates.crt}}" "$NODE_EXTRA_CA_CERTS" >ca.pem
+  local setting
+  while IFS= read -rd '' setting; do export "$setting"; done < <(perl -e '${PROXY_SETTINGS_SCRIPT}' /etc/environment /etc/default/muster)
+  [ -n "$CURL_CA_BUNDLE$SSL_CERT_FILE$NODE_EXTRA_CA_CERTS" ] || return 0
+  sed -s '$G' /etc/ssl/certs/ca-certificates.crt "$CURL_CA_BUNDLE" "$SSL_CERT_FILE" "$NODE_EXTRA_CA_CERTS" 2>/dev/null >ca.pem
   export CURL_CA_BUNDLE=$work/ca.pem
 }
 # Code 2 means that waiting for the network will not help.

@@ -1,5 +1,6 @@
 /** Powers off the whole cluster in a safe order, and brings its apps back after the next boot. */
 
+import { machineEnvironment } from '../../config/local/environment-files.ts'
 import { type BoundRoute, bindRoutes, errorResponse, jsonLines } from '../../host/api/routing.ts'
 import type { Feature, FeatureContext } from '../../host/daemon/feature.ts'
 import { withOwnApi } from '../../host/distribution/control-plane.ts'
@@ -25,7 +26,7 @@ export function shutdownFeature(
     withApi: (use) => withOwnApi(context, use),
     backUp: async () => (await backups.beforeShutdown()).about.name,
     keep: (record) => keepShutdown(config.stateDirectory, record),
-    power: powerSwitch(process.env),
+    power: powerSwitch(machineEnvironment(process.env).service),
     onHold: (hold) => driver.handle({ kind: 'shutdown', hold }),
   }
   const shutdown = new Shutdown(machine, context.shutdown)

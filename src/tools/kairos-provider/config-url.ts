@@ -7,9 +7,9 @@ import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { isDeepStrictEqual } from 'node:util'
 import { parse, stringify } from 'yaml'
+import { machineEnvironment } from '../../config/local/environment-files.ts'
 import { errorText } from '../../core/base/error-text.ts'
 import { isRecord } from '../../host/base/files/json.ts'
-import { machineOutboundVariables } from '../../host/base/outbound/settings.ts'
 import { fetchBytes } from '../../host/downloads/fetch-text.ts'
 import { CLOUD_DIRECTORIES } from '../../host/os/kairos/cloud-config.ts'
 import { CLUSTER_BLOCKS, type CloudConfig } from '../../host/os/kairos/other-provider.ts'
@@ -124,7 +124,7 @@ function deepMerge(lower: unknown, upper: unknown): unknown {
 }
 
 async function fetchCloudConfig(url: string, root: string): Promise<CloudConfig> {
-  const origin = { caFile: null, env: machineOutboundVariables(process.env, root) }
+  const origin = { caFile: null, env: machineEnvironment(process.env, root).outbound }
   const text = String(await fetchBytes(url, origin, AbortSignal.timeout(REQUEST_TIMEOUT_MS), BYTES_MAX))
   if (!HEADER.test(text)) throw new Error('the response has no #cloud-config line')
   try {

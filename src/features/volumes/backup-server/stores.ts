@@ -119,7 +119,7 @@ export function bucketStore(options: S3Options): Store {
       password: passwordOf(key, claim),
       args: [`--option=s3.region=${region}`, `--option=s3.bucket-lookup=${isByHost ? 'dns' : 'path'}`],
       env: {
-        ...goVariables(origin.env, origin.caFile),
+        ...goVariables(origin.env),
         AWS_ACCESS_KEY_ID: id,
         AWS_SECRET_ACCESS_KEY: secret,
         AWS_SESSION_TOKEN: sessionToken ?? undefined,

@@ -3,10 +3,9 @@
  * ignores ALL_PROXY, and silently connects directly if it does not support a proxy.
  */
 import ipaddr from 'ipaddr.js'
-import type { HostProblem } from '../../../core/base/problem.ts'
 import type { HostPort } from '../host-port.ts'
 import { percentDecoded } from '../percent-decoded.ts'
-import { CA_FILE_VARIABLES, type Variables } from './settings.ts'
+import type { Variables } from './settings.ts'
 
 export interface HttpProxy {
   /** The proxy's URL, including its credentials. */
@@ -47,23 +46,21 @@ export function configuredProxy(target: URL, env: Variables): HttpProxy | ProxyE
   return readProxy(variable, env)
 }
 
-export function proxyWarnings(env: Variables): HostProblem[] {
-  return [...new Set(SCHEMES.flatMap((scheme) => variableFor(scheme, env) ?? []))]
-    .map((variable) => readProxy(variable, env))
-    .filter((proxy) => proxy instanceof ProxyError)
-    .map(({ message }) => ({
-      code: 'config.proxy',
-      severity: 'warning',
-      message: `${message}. Connections that need the proxy fail`,
-      hint: 'correct the variable in /etc/default/muster, /etc/environment or the environment, and restart muster',
-    }))
+/** Returns the proxy variables that are in effect but unusable. */
+export function proxyErrors(env: Variables): Map<string, ProxyError> {
+  const errors = new Map<string, ProxyError>()
+  for (const variable of SCHEMES.flatMap((scheme) => variableFor(scheme, env) ?? [])) {
+    const proxy = readProxy(variable, env)
+    if (proxy instanceof ProxyError) errors.set(variable, proxy)
+  }
+  return errors
 }
 
 /**
- * Translates the settings for programs written in Go, such as containerd, restic and Helm. Go ignores ALL_PROXY and
- * CURL_CA_BUNDLE, prefers upper-case names, and trusts one file in addition to the system's directory of CAs.
+ * Translates the settings for programs written in Go, such as containerd, restic and Helm. Go ignores ALL_PROXY,
+ * and prefers upper-case names. It reads only one CA file, so it gets the bundle of all CAs that muster trusts.
  */
-export function goVariables(env: Variables, caFile: string | null = null): Record<string, string> {
+export function goVariables(env: Variables): Record<string, string> {
   const proxies = SCHEMES.map((scheme) => {
     const variable = variableFor(scheme, env)
     // Go connects directly if a proxy URL is malformed. A host that cannot exist makes the connection fail instead.
@@ -72,7 +69,7 @@ export function goVariables(env: Variables, caFile: string | null = null): Recor
   })
   const others = {
     NO_PROXY: exemptions(env).join(),
-    SSL_CERT_FILE: caFile || CA_FILE_VARIABLES.map((name) => env[name]).find(Boolean),
+    SSL_CERT_FILE: env.ORIGIN_CA_BUNDLE,
     SSL_CERT_DIR: env.SSL_CERT_DIR,
   }
   return Object.fromEntries([...proxies, ...Object.entries(others)].filter(([, value]) => value))

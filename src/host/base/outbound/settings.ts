@@ -1,8 +1,4 @@
 /** Collects the environment variables that select the proxy and the CAs for connections that leave the cluster. */
-import { readFileSync } from 'node:fs'
-import { join } from 'node:path'
-import { parseEnv } from 'node:util'
-import { decodeText } from '../files/text-encoding.ts'
 
 export type Variables = Readonly<Record<string, string | undefined>>
 
@@ -12,8 +8,10 @@ export const CA_FILE_VARIABLES = ['ORIGIN_CA_FILE', 'CURL_CA_BUNDLE', 'SSL_CERT_
 /** Each setting with all its spellings. */
 const SETTINGS: readonly (readonly string[])[] = [
   ...['HTTP_PROXY', 'HTTPS_PROXY', 'ALL_PROXY', 'NO_PROXY'].map((name) => [name, name.toLowerCase()]),
-  ...['CURL_CA_BUNDLE', 'SSL_CERT_FILE', 'SSL_CERT_DIR'].map((name) => [name]),
+  ...['CURL_CA_BUNDLE', 'SSL_CERT_FILE', 'SSL_CERT_DIR', 'NODE_EXTRA_CA_CERTS'].map((name) => [name]),
 ]
+
+export const OUTBOUND_NAMES: readonly string[] = SETTINGS.flat()
 
 /** Takes each setting from the first source that has it. An empty value therefore overrides the later sources. */
 export function outboundVariables(...sources: readonly Variables[]): Record<string, string> {
@@ -23,24 +21,4 @@ export function outboundVariables(...sources: readonly Variables[]): Record<stri
       return names.flatMap((name) => (source[name] ? [[name, source[name]]] : []))
     }),
   )
-}
-
-/**
- * Completes a process' settings with those of the machine. Both files are read here, because a login shell does not get
- * /etc/default/muster, and a service does not get /etc/environment.
- */
-export const machineOutboundVariables = (env: Variables, root: string): Record<string, string> =>
-  outboundVariables(
-    env,
-    variablesIn(join(root, 'etc/default/muster')),
-    variablesIn(join(root, 'etc/environment')),
-  )
-
-function variablesIn(path: string): Variables {
-  try {
-    const bytes = readFileSync(path)
-    return parseEnv(decodeText(bytes).text ?? bytes.toString('latin1'))
-  } catch {
-    return {}
-  }
 }

@@ -1,9 +1,9 @@
 /** Collects the CAs that muster trusts for servers outside the cluster: those that curl trusts, and Node's own list. */
-import { readFileSync } from 'node:fs'
+import { readFileSync, statSync } from 'node:fs'
 import { delimiter, join } from 'node:path'
 import { createSecureContext, getCACertificates, type SecureContext } from 'node:tls'
 import { errorCode } from '../../../core/base/error-text.ts'
-import { readDirectoryOrEmpty, readTextOrNull } from '../files/read.ts'
+import { readDirectoryOrEmpty } from '../files/read.ts'
 import { decodeText } from '../files/text-encoding.ts'
 import { CA_FILE_VARIABLES, type Variables } from './settings.ts'
 
@@ -13,40 +13,68 @@ export const SYSTEM_BUNDLES = [
   '/etc/pki/tls/certs/ca-bundle.crt',
   '/etc/ssl/ca-bundle.pem',
 ]
-/** The names under which OpenSSL looks up certificates in a directory. */
-const HASHED_NAME = /^[0-9a-f]{8}\.\d+$/
+/** OpenSSL's default file and directory. */
+const DEFAULT_FILE = '/etc/ssl/cert.pem'
+const DEFAULT_DIRECTORY = '/etc/ssl/certs'
 
-/** The last result is cached, because OpenSSL needs tens of milliseconds to parse the certificates. */
+/** The last results are cached, because reading and parsing the certificates takes tens of milliseconds. */
+let collected: { readonly versions: string; readonly pem: string } | null = null
 let cached: { readonly pem: string; readonly context: SecureContext } | null = null
 
 /** Reads the files on each call, so that a new or renewed CA needs no restart. @throws if a named file is unusable */
 export function trustedCas(env: Variables, caFile: string | null = null): SecureContext {
-  const hashed = (env.SSL_CERT_DIR?.split(delimiter) ?? []).flatMap((directory) =>
-    readDirectoryOrEmpty(directory).flatMap((name) => (HASHED_NAME.test(name) ? join(directory, name) : [])),
-  )
-  const pem = [
-    caFile && readCaFile(caFile, 'ca_file'),
-    ...CA_FILE_VARIABLES.map((name) => env[name] && readCaFile(env[name], name)),
-    ...[...SYSTEM_BUNDLES, ...hashed].map(readTextOrNull),
-  ].join('\n')
-  if (cached?.pem !== pem) {
-    const all = [pem, ...getCACertificates('default'), ...getCACertificates('system')]
-    const ca = [...new Set(all.flatMap(certificatesIn))]
-    // Like curl, accept an intermediate CA as a trust anchor.
-    cached = { pem, context: createSecureContext({ ca, allowPartialTrustChain: true }) }
-  }
+  if (caFile) checkCaFile(caFile, 'ca_file')
+  for (const name of CA_FILE_VARIABLES) if (env[name]) checkCaFile(env[name], name)
+  const pem = trustedPem(env, caFile)
+  // Like curl, accept an intermediate CA as a trust anchor.
+  if (cached?.pem !== pem)
+    cached = { pem, context: createSecureContext({ ca: certificatesIn(pem), allowPartialTrustChain: true }) }
   return cached.context
+}
+
+/**
+ * Returns all trusted certificates as one PEM text, and skips unusable files. Node's view of the system's CAs is not
+ * used, because Node reads them only once.
+ */
+export function trustedPem(env: Variables, caFile: string | null = null): string {
+  const named = [caFile, ...CA_FILE_VARIABLES.map((name) => env[name]), env.NODE_EXTRA_CA_CERTS]
+  const inDirectories = (env.SSL_CERT_DIR ?? DEFAULT_DIRECTORY)
+    .split(delimiter)
+    .flatMap((directory) => readDirectoryOrEmpty(directory).map((name) => join(directory, name)))
+  const paths = [...named, ...SYSTEM_BUNDLES, DEFAULT_FILE, ...inDirectories].flatMap((path) => path || [])
+  const versions = paths.map((path) => `${path} ${emptyOnError(fileVersion, path)}`).join('\n')
+  if (collected?.versions !== versions) {
+    const texts = [...paths.map((path) => emptyOnError(readText, path)), ...getCACertificates('bundled')]
+    collected = { versions, pem: `${[...new Set(texts.flatMap(certificatesIn))].join('\n')}\n` }
+  }
+  return collected.pem
+}
+
+function emptyOnError(read: (path: string) => string, path: string): string {
+  try {
+    return read(path)
+  } catch {
+    return ''
+  }
+}
+
+function fileVersion(path: string): string {
+  const { ino, size, ctimeMs } = statSync(path)
+  return `${ino} ${size} ${ctimeMs}`
+}
+
+function readText(path: string): string {
+  const bytes = readFileSync(path)
+  return decodeText(bytes).text ?? bytes.toString('latin1')
 }
 
 const certificatesIn = (text: string): string[] =>
   text.match(/-----BEGIN [A-Z ]*CERTIFICATE-----[^-]+-----END [A-Z ]+-----/g) ?? []
 
-function readCaFile(path: string, setting: string): string {
+function checkCaFile(path: string, setting: string): void {
   let reason = 'contains no PEM certificate'
   try {
-    const bytes = readFileSync(path)
-    const text = decodeText(bytes).text ?? bytes.toString('latin1')
-    if (certificatesIn(text).length > 0) return text
+    if (certificatesIn(readText(path)).length > 0) return
   } catch (error) {
     reason = errorCode(error) === 'ENOENT' ? 'does not exist' : `cannot be read (${errorCode(error)})`
   }

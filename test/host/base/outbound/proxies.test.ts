@@ -1,8 +1,5 @@
-import { mkdirSync, writeFileSync } from 'node:fs'
 import { expect, it } from 'vitest'
 import { goVariables, proxyFor } from '../../../../src/host/base/outbound/proxies.ts'
-import { machineOutboundVariables } from '../../../../src/host/base/outbound/settings.ts'
-import { testDirectory } from '../../../directories.ts'
 
 const ALL_PROXY = 'http://proxy.example:3128'
 const isDirect = (url: string, NO_PROXY: string): boolean =>
@@ -37,21 +34,6 @@ it('a proxy URL without a scheme defaults to http://', () => {
   expect(proxyFor(new URL('https://a.example'), { https_proxy: 'proxy:3128' })?.url.href).toBe(
     'http://proxy:3128/',
   )
-})
-
-it('muster looks up proxy and CA variables first in its environment, then in /etc/default/muster, and last in /etc/environment', () => {
-  const root = testDirectory()
-  mkdirSync(`${root}/etc/default`, { recursive: true })
-  writeFileSync(
-    `${root}/etc/default/muster`,
-    '\uFEFFexport HTTPS_PROXY="b:1"\r\nHTTP_PROXY=\r\nNO_PROXY=b\r\n',
-  )
-  writeFileSync(`${root}/etc/environment`, 'PATH=/bin\nhttps_proxy=c:1\nhttp_proxy=c:1\nSSL_CERT_FILE=/c\n')
-  expect(machineOutboundVariables({ no_proxy: 'a' }, root)).toEqual({
-    no_proxy: 'a',
-    HTTPS_PROXY: 'b:1',
-    SSL_CERT_FILE: '/c',
-  })
 })
 
 it('muster passes an unresolvable proxy URL to Go programs if the configured URL is malformed, so that they cannot bypass the proxy', () => {

@@ -8,7 +8,7 @@ import type { HostProblem } from '../../../../core/base/problem.ts'
 import { environmentOf } from '../../../../core/old-formats/settings.ts'
 import type { KubernetesOrder } from '../../../../core/plan/orders.ts'
 import { goVariables } from '../../../base/outbound/proxies.ts'
-import type { Variables } from '../../../base/outbound/settings.ts'
+import { CA_FILE_VARIABLES, type Variables } from '../../../base/outbound/settings.ts'
 import { clusterCidrs } from '../../cluster-cidrs.ts'
 import type { MachineNetwork } from '../machine/machine-network.ts'
 import { nodeNetworks } from './no-proxy.ts'
@@ -36,7 +36,9 @@ export function runtimeVariables(
 
 /** Identifies the proxy settings that containerd gets from this machine. Returns undefined if it gets no proxy. */
 export function runtimeProxyDigest(env: Variables, order: KubernetesOrder): string | undefined {
-  const variables = applicable(env, order)
+  // The bundle's path never changes, so the digest covers the first CA file that the settings name, as in 0.5.0.
+  const named = CA_FILE_VARIABLES.map((name) => env[name]).find(Boolean)
+  const variables = applicable({ ...env, ORIGIN_CA_BUNDLE: named }, order)
   return hasProxy(variables) ? hash('sha256', JSON.stringify(variables)) : undefined
 }
 

@@ -1,3 +1,4 @@
+import { hash } from 'node:crypto'
 import { expect, it } from 'vitest'
 import { plainKubernetes } from '../../../../../src/core/kubernetes/settings.ts'
 import {
@@ -14,7 +15,7 @@ const orderWith = (server: Partial<typeof plain.server>) =>
 
 it('the machine’s HTTP proxy is passed to k3s only in CONTAINERD_ variables, with cluster CIDRs and domains exempt from the proxy', () => {
   const order = orderWith({ args: ['--service-cidr=10.53.0.0/16'], env: { NO_PROXY: 'b.example' } })
-  expect(runtimeVariables({ ...PROXY, CURL_CA_BUNDLE: '/etc/ca.pem' }, order, machine)).toEqual({
+  expect(runtimeVariables({ ...PROXY, ORIGIN_CA_BUNDLE: '/etc/ca.pem' }, order, machine)).toEqual({
     CONTAINERD_HTTPS_PROXY: PROXY.https_proxy,
     CONTAINERD_NO_PROXY: 'a.example,b.example,10.86.0.0/16,10.42.0.0/16,10.53.0.0/16,.svc,.cluster.local',
     CONTAINERD_SSL_CERT_FILE: '/etc/ca.pem',
@@ -28,3 +29,9 @@ it.each([{ env: { HTTPS_PROXY: 'other' } }, { env: { CONTAINERD_https_proxy: '' 
     expect(runtimeProxyDigest(PROXY, orderWith(server))).toBeUndefined()
   },
 )
+
+it('the CA bundle does not change the proxy digest, so an update from 0.5.0 asks for no restart of k3s', () => {
+  const env = { ...PROXY, CURL_CA_BUNDLE: '/etc/ca.pem', ORIGIN_CA_BUNDLE: '/var/lib/muster/ca-bundle.pem' }
+  const released = { HTTPS_PROXY: PROXY.https_proxy, NO_PROXY: 'a.example', SSL_CERT_FILE: '/etc/ca.pem' }
+  expect(runtimeProxyDigest(env, orderWith({}))).toBe(hash('sha256', JSON.stringify(released)))
+})
