@@ -7,6 +7,7 @@
 
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
+import { decryptedSettingsAdvice } from './config/cluster/decrypted-settings.ts'
 import type { LocalManifest } from './config/cluster/manifests.ts'
 import {
   publicFileWarnings,
@@ -84,9 +85,11 @@ export interface ClusterFiles extends Pick<NodeConfig, 'unsaid' | 'manifests' | 
 /** Reads the cluster-wide settings for a running cluster. The files do not need a token. */
 export function readClusterFiles(files: readonly string[], env: ConfigInputs['env']): ClusterFiles {
   const config = read({ files, env, flags: {}, isForOthers: true }, false)
-  if (config.token === null) return config
-  const { settings, token, formerTokens, unsaid, manifests, advice } = config
-  return { cluster: settings.cluster, token: { token, formerTokens }, unsaid, manifests, advice }
+  const cluster = config.token === null ? config.cluster : config.settings.cluster
+  const advice = [...config.advice, ...decryptedSettingsAdvice(cluster)]
+  if (config.token === null) return { ...config, advice }
+  const { token, formerTokens, unsaid, manifests } = config
+  return { cluster, token: { token, formerTokens }, unsaid, manifests, advice }
 }
 
 export const readConfig = (inputs: ConfigInputs): NodeConfig => read(inputs, true)

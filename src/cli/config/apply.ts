@@ -2,6 +2,8 @@
 
 import { isDeepStrictEqual } from 'node:util'
 import type { Command as CliCommand } from 'commander'
+import { redactedCopy } from '../../config/manifest/ciphertext.ts'
+import { decrypting } from '../../config/reading/decrypting.ts'
 import { withoutSecrets } from '../../config/reading/secrecy.ts'
 import { type ClusterFiles, readClusterFiles } from '../../config.ts'
 import { settingsWhere } from '../../core/base/setting-keys.ts'
@@ -61,8 +63,10 @@ export function addConfigApply(config: CliCommand, context: Context): void {
     .addHelpText('after', HELP)
     .action((files: string[], options: ApplyOptions) => {
       // Read the files only once, because they may be pipes.
-      const read = readClusterFiles(files, context.io.env)
-      return retryIfOutdated(context, () => apply(read, options, context))
+      const { result: read, secrets } = decrypting(context.io.env, () =>
+        readClusterFiles(files, context.io.env),
+      )
+      return retryIfOutdated(context, () => apply(read, { ...options, secrets }, context))
     })
 }
 
@@ -78,13 +82,13 @@ async function apply(files: ClusterFiles, options: ApplyOptions, context: Contex
   warningAdvice(advice, context)
   if (!options.keep && unsaid.includes('k3s.version') && wanted.k3s?.version != null)
     context.printNote(`No file sets distribution.version: it stays ${wanted.k3s.version}.`)
-  const changes = changesBetween(current, wanted)
-  const fromFile = changesBetween(current, kept)
+  const changes = changesBetween(current, wanted, options.secrets)
+  const fromFile = changesBetween(current, kept, options.secrets)
   const resets = changes.filter((change) => !fromFile.some((other) => isDeepStrictEqual(other, change)))
   if (resets.length === 0 || options.yes === true || options.dryRun === true) {
     const about = (change: SettingChange): string =>
       resets.some(({ key }) => key === change.key) ? RESET_NOTE : ''
-    const more = { changes: plannedChanges(current, wanted, unsaid) }
+    const more = { changes: plannedChanges(current, wanted, unsaid, options.secrets) }
     await changeSettings(current, wanted, options, context, { about, more, manifests })
     if (resets.length > 0 && options.dryRun !== true)
       context.printNote(
@@ -93,7 +97,7 @@ async function apply(files: ClusterFiles, options: ApplyOptions, context: Contex
     return
   }
   for (const each of [wanted, kept]) {
-    refuseFixedKeys(changesBetween(current, each))
+    refuseFixedKeys(changesBetween(current, each, options.secrets))
     refuseLockout(current.operators, each.operators, options, context)
   }
   const effects = await effectLines(current, wanted, options, context)
@@ -192,14 +196,21 @@ function withSetting(into: unknown, from: unknown, [name = '', ...rest]: readonl
 }
 
 /** Lists the changed settings for the JSON output. Keys are ClusterSettings paths, not configuration file keys. */
-function plannedChanges(from: ClusterSettings, to: ClusterSettings, unsaid: readonly string[]): object[] {
+function plannedChanges(
+  from: ClusterSettings,
+  to: ClusterSettings,
+  unsaid: readonly string[],
+  secrets: readonly string[] = [],
+): object[] {
   const differing = (before: object, after: object, prefix: string): object[] =>
     Object.entries(after).flatMap(([name, now]: [string, unknown]) => {
       const was: unknown = Reflect.get(before, name)
       const key = `${prefix}${name}`
       if (isDeepStrictEqual(was, now)) return []
       if (prefix === '' && isRecord(was) && isRecord(now)) return differing(was, now, `${key}.`)
-      return [{ key, from: showable(was), to: showable(now), isDefault: unsaid.includes(key) }]
+      return [
+        { key, from: showable(was, secrets), to: showable(now, secrets), isDefault: unsaid.includes(key) },
+      ]
     })
   // Convert the settings to the JSON layout of earlier releases, which scripts may rely on: read-only keys are listed
   // in `operators`, and `failoverAfterMs` is nested under `k3s`.
@@ -211,8 +222,9 @@ function plannedChanges(from: ClusterSettings, to: ClusterSettings, unsaid: read
   return differing(flat(from), flat(to), '')
 }
 
-/** Redacts secrets in k3s arguments and environment variables. */
-const showable = (value: unknown): unknown => (isArguments(value) ? withoutSecrets(value) : value)
+/** Redacts decrypted values, and secrets in k3s arguments and environment variables. */
+const showable = (value: unknown, secrets: readonly string[]): unknown =>
+  redactedCopy(isArguments(value) ? withoutSecrets(value) : value, secrets)
 
 const isArguments = (value: unknown): value is K3sArguments =>
   isRecord(value) && Array.isArray(value.args) && isRecord(value.env)

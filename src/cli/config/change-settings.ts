@@ -39,6 +39,8 @@ export interface ChangeOptions extends OwnKeyOptions, VolumeBackupOption {
   readonly allowDowngrade?: true
   /** Set by `muster rollout rollback`, to suppress the hint about how to roll the change back. */
   readonly isRollback?: true
+  /** The values that were decrypted from the settings files. */
+  readonly secrets?: readonly string[]
 }
 
 export const CHANGE_HELP = `
@@ -82,7 +84,7 @@ export async function changeSettings(
     prepare = async () => undefined,
   }: ChangeTexts = {},
 ): Promise<void> {
-  const changes = changesBetween(current, wanted)
+  const changes = changesBetween(current, wanted, options.secrets)
   const preview = { ...more, changed: changes.length > 0, settings: changes }
   if (changes.length === 0) {
     await requireCurrent({ settings: current }, options, context)
@@ -199,7 +201,7 @@ export async function sendAndPrintSettings(
     message = await sendSettings(current, wanted, options, context)
   })
   if (before) await untilRolledOut('distribution', before.index + 1, options, context)
-  const settings = changesBetween(current, wanted)
+  const settings = changesBetween(current, wanted, options.secrets)
   if (options.json === true) return context.printJson({ ok: true, message, changed: true, settings })
   context.print(plain(message))
   if (wanted.k3s !== null && wanted.address !== undefined && wanted.address !== current.address)
@@ -220,7 +222,7 @@ export async function sendSettings(
 ): Promise<string> {
   // The reverse change adds the settings that were absent.
   const basis = { settings: { ...current, ...settingsChange(wanted, current) } }
-  const why = reasonFor(changesBetween(current, wanted), options.why)
+  const why = reasonFor(changesBetween(current, wanted, options.secrets), options.why)
   return await confirmAndSend(
     await settingsCommand(current, wanted, options, context),
     null,

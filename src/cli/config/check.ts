@@ -10,6 +10,7 @@ import { appliesCloudConfig } from '../../config/machine/at-boot.ts'
 import { CLOUD_CONFIG } from '../../config/machine/carried.ts'
 import { judge } from '../../config/machine/judges.ts'
 import { readMachineFile, reviewMachineConfig } from '../../config/machine/machine-config.ts'
+import { decrypting } from '../../config/reading/decrypting.ts'
 import { ConfigDocument } from '../../config/reading/document.ts'
 import { ConfigError, readClusterFiles, readConfig } from '../../config.ts'
 import { type Context, type JsonOption, withJson } from '../framework/context.ts'
@@ -86,8 +87,10 @@ function readAnyConfig(files: readonly string[], env: Context['io']['env']) {
   try {
     return readConfig({ files, env, flags: {} })
   } catch (error) {
-    if (files.length === 0 || files.some((file) => documentIn(file)?.isCloudConfig !== false)) throw error
-    const { token, advice } = readClusterFiles(files, env)
+    const { token, advice } = decrypting(env, () => {
+      if (files.length === 0 || files.some((file) => documentIn(file)?.isCloudConfig !== false)) throw error
+      return readClusterFiles(files, env)
+    }).result
     if (token !== null) throw error
     return { sources: files, warnings: [NO_TOKEN, ...advice], settings: null }
   }

@@ -1,11 +1,12 @@
 /** Implements `muster config edit`. */
 
-import { mkdtemp, readFile, rm, writeFile } from 'node:fs/promises'
-import { tmpdir } from 'node:os'
+import { readFile, rm, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import type { Command as CliCommand } from 'commander'
 import { clusterText, readClusterText } from '../../config/cluster/cluster-edits.ts'
+import { decrypting } from '../../config/reading/decrypting.ts'
 import { splitShellWords } from '../../config/reading/shell-words.ts'
+import { inTemporaryDirectory, temporaryDirectory } from '../../host/base/files/temporary-directory.ts'
 import { runProgram } from '../../host/base/run-program.ts'
 import { COMMAND_HELP } from '../framework/cluster-command.ts'
 import type { Context } from '../framework/context.ts'
@@ -45,13 +46,14 @@ const HEAD = `# The settings of the cluster, for all machines. After you leave t
 
 async function edit(options: ChangeOptions, context: Context): Promise<void> {
   const { settings } = await context.connect(options).settings()
-  const directory = await mkdtemp(join(tmpdir(), 'muster-'))
+  const { path: directory } = await temporaryDirectory('muster-')
   const file = join(directory, 'cluster.yaml')
   // Only the owner may read the file, because k3s arguments and environment variables may contain secrets.
-  await writeFile(file, HEAD + clusterText(settings), { mode: 0o600 })
+  await inTemporaryDirectory(writeFile(file, HEAD + clusterText(settings), { mode: 0o600 }))
   await openEditor(file, context)
   // Parse the edited file before the `try` block that deletes it, so that a typo does not lose the user's edits.
-  const wanted = readClusterText(await readFile(file, 'utf8'), file, settings)
+  const edited = await readFile(file, 'utf8')
+  const { result: wanted } = decrypting(context.io.env, () => readClusterText(edited, file, settings))
   warningAdvice(wanted.advice, context)
   let isKept = false
   try {

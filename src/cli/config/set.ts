@@ -2,6 +2,7 @@
 
 import type { Command as CliCommand } from 'commander'
 import { applyEdits, type SettingEdit } from '../../config/cluster/cluster-edits.ts'
+import { decrypting } from '../../config/reading/decrypting.ts'
 import { COMMAND_HELP } from '../framework/cluster-command.ts'
 import type { Context } from '../framework/context.ts'
 import { UsageError } from '../framework/errors.ts'
@@ -123,7 +124,9 @@ async function change(
   await retryIfOutdated(context, async () => {
     const { settings } = await context.connect(options).settings()
     const release = await downloadsOfRelease(settings, edits, context)
-    const wanted = applyEdits(settings, [...edits, ...release.edits])
+    const { result: wanted } = decrypting(context.io.env, () =>
+      applyEdits(settings, [...edits, ...release.edits]),
+    )
     warningAdvice(wanted.advice, context)
     await changeSettings(settings, wanted.settings, options, context, {
       manifests: wanted.manifests,

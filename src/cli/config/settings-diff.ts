@@ -2,6 +2,7 @@
 import { isDeepStrictEqual } from 'node:util'
 import { stringify } from 'yaml'
 import { clusterKeys } from '../../config/cluster/cluster-keys.ts'
+import { redactedCopy } from '../../config/manifest/ciphertext.ts'
 import { withoutSecrets } from '../../config/reading/secrecy.ts'
 import type { ClusterSettings } from '../../core/base/settings.ts'
 import { isRecord } from '../../host/base/files/json.ts'
@@ -13,9 +14,15 @@ export interface SettingChange {
   readonly to: unknown
 }
 
-export function changesBetween(from: ClusterSettings, to: ClusterSettings): SettingChange[] {
+/** @param secrets the values that were decrypted from the settings files, which are redacted too */
+export function changesBetween(
+  from: ClusterSettings,
+  to: ClusterSettings,
+  secrets: readonly string[] = [],
+): SettingChange[] {
   const real = (settings: ClusterSettings): unknown => clusterKeys(settings, (given) => given)
-  const shown = (settings: ClusterSettings): unknown => clusterKeys(settings, withoutSecrets)
+  const shown = (settings: ClusterSettings): unknown =>
+    redactedCopy(clusterKeys(settings, withoutSecrets), secrets)
   return differing('', { from: real(from), to: real(to) }, { from: shown(from), to: shown(to) })
 }
 

@@ -2,15 +2,15 @@
  * Builds the upload for `muster upgrade --with-config`: the OS image, followed by the OS settings from its
  * cloud-config.
  */
-import { mkdtemp, rm } from 'node:fs/promises'
-import { tmpdir } from 'node:os'
-import { join, resolve } from 'node:path'
+import { rm } from 'node:fs/promises'
+import { resolve } from 'node:path'
 import { unzipSync } from 'node:zlib'
 import { ConfigError, type ConfigIssue } from '../../config/config-error.ts'
 import { EXPOSURE_HINT, exposureOf, keysText, trailerOf } from '../../config/machine/carried.ts'
 import { type MachineConfig, readMachineFile } from '../../config/machine/machine-config.ts'
 import { holdsToken } from '../../config/reading/secrecy.ts'
 import { readConfig } from '../../config.ts'
+import { temporaryDirectory } from '../../host/base/files/temporary-directory.ts'
 import { DiskError } from '../../tools/disk-images/errors.ts'
 import { carriesConfig, type ImageFile } from '../../tools/disk-images/image-file.ts'
 import { copyCloudConfig, readDiskImage } from '../../tools/pxe/disk-image.ts'
@@ -29,7 +29,7 @@ export async function withConfig(system: ImageFile): Promise<WithConfig> {
       `${name} is not a disk image that supports --with-config`,
       'build the image with `muster image build` of this release, or omit --with-config',
     )
-  const work = await mkdtemp(join(tmpdir(), 'muster-config-'))
+  const { path: work } = await temporaryDirectory('muster-config-')
   try {
     const file = await copyCloudConfig(disk, work)
     const issues: ConfigIssue[] = []

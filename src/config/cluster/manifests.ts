@@ -6,17 +6,15 @@ import type { KubernetesSettings } from '../../core/kubernetes/settings.ts'
 import { sha256Hex } from '../../host/base/files/checksum.ts'
 import { type ConfigIssue, type ConfigLocation, shown } from '../config-error.ts'
 import type { KairosReading } from '../kairos/kairos-blocks.ts'
-import {
-  type ChartDownload,
-  exposedFilesWarnings,
-  extraValuesFiles,
-  valuesWarnings,
-} from '../manifest/chart-manifest.ts'
+import { exposedFilesWarnings, extraValuesFiles } from '../manifest/chart-archive.ts'
+import type { ChartDownload } from '../manifest/chart-manifest.ts'
+import { markDecrypted, valuesWarnings } from '../manifest/helm-values.ts'
 import type { ManifestIssue } from '../manifest/kubernetes-yaml.ts'
-import { MANIFEST_BYTES_MAX, readManifest, TOO_LARGE } from '../manifest/read-manifest.ts'
+import { exposureWarnings, MANIFEST_BYTES_MAX, readManifest, TOO_LARGE } from '../manifest/read-manifest.ts'
 import type { MergedConfig } from '../merging/merged-config.ts'
 import { fileNameOf, readChecksum } from '../reading/checksums.ts'
 import { besideFile, readBytes } from '../reading/config-files.ts'
+import { decryptedSoFar, plainContent } from '../reading/decrypting.ts'
 import { isChartEntry, readChartEntry } from './charts.ts'
 
 const NAME_MAX = 40
@@ -83,12 +81,22 @@ export function readManifests(inputs: KubernetesInputs, kind: 'k3s' | 'k0s'): { 
           hint,
         })
     }
+    const decrypted = (bytes: Uint8Array, source: string): Buffer | null => {
+      const plain = plainContent(Buffer.from(bytes))
+      if (!('hint' in plain)) return plain
+      bootstrapErrors.push({ ...place, message: `${source} ${plain.message}`, hint: plain.hint })
+      return null
+    }
     if (isChartEntry(item)) {
-      advise(valuesWarnings(item.values ?? '', 'values'))
+      const plain = decrypted(Buffer.from(item.values ?? ''), 'the text of `values`')?.toString()
+      if (plain === undefined) return []
+      const isDecrypted = plain !== (item.values ?? '') || decryptedSoFar().includes(plain)
+      const values = isDecrypted ? markDecrypted(plain) : item.values
+      advise(valuesWarnings(plain, 'values'))
       const archive = file === undefined ? undefined : fromFile(file, place, inputs)
       if (archive === null) return []
       if (archive !== undefined) advise(exposedFilesWarnings(extraValuesFiles(archive.bytes)))
-      const text = readChartEntry(kept, item, archive?.bytes ?? download, kind)
+      const text = readChartEntry(kept, { ...item, values }, archive?.bytes ?? download, kind)
       if (typeof text !== 'string') {
         bootstrapErrors.push({ ...place, ...text })
         return []
@@ -109,13 +117,15 @@ export function readManifests(inputs: KubernetesInputs, kind: 'k3s' | 'k0s'): { 
         ? fromFile(file ?? '', place, inputs)
         : { bytes: Buffer.from(content), source: `the content of ${kept}` }
     if (own === null) return []
-    const reading = readManifest(own.bytes, own.source)
+    const plain = decrypted(own.bytes, own.source)
+    if (plain === null) return []
+    const reading = readManifest(plain, own.source)
     if (reading.kind === 'error') {
       bootstrapErrors.push({ ...place, message: reading.message, hint: reading.hint })
       return []
     }
-    advise(reading.warnings)
-    const text = content ?? reading.text
+    advise([...reading.warnings, ...exposureWarnings(reading.text, decryptedSoFar(), own.source)])
+    const text = content !== undefined && plain.equals(own.bytes) ? content : reading.text
     const sha256 = sha256Hex(text)
     const wanted =
       checksum === undefined ? null : readChecksum(checksum, basename(file ?? called), at, bootstrapErrors)

@@ -1,12 +1,12 @@
 /** Wraps a Helm chart and its values in a manifest for k3s' Helm controller. */
 
-import { gunzipSync } from 'node:zlib'
 import { stringify } from 'yaml'
 import * as z from 'zod'
 import { sha256Hex } from '../../host/base/files/checksum.ts'
-import { isRecord } from '../../host/base/files/json.ts'
-import { type ManifestIssue, yamlDocuments } from './kubernetes-yaml.ts'
-import { pasteError, valuesOf, WARNINGS_MAX } from './read-manifest.ts'
+import { encryptedArchiveError } from './chart-archive.ts'
+import { valuesError } from './helm-values.ts'
+import type { ManifestIssue } from './kubernetes-yaml.ts'
+import { valuesOf } from './read-manifest.ts'
 
 /** The annotation that marks muster's HelmCharts. Its value identifies the chart together with its values. */
 export const CHART_DIGEST = 'muster.dev/chart-digest'
@@ -51,12 +51,17 @@ export interface Chart {
 
 export const isGzip = (bytes: Uint8Array): boolean => bytes[0] === 0x1f && bytes[1] === 0x8b
 
-/** Checks a Helm chart's size and the size and syntax of its values files. The error never quotes a value. */
-export function chartError({ source, values }: Chart): ManifestIssue | null {
+/**
+ * Checks a Helm chart's archive and values files. The error never quotes a value.
+ * @param mayPullInCluster whether the user's command can let the cluster download the chart
+ */
+export function chartError({ source, values }: Chart, mayPullInCluster = true): ManifestIssue | null {
+  const alternative =
+    ', or let the cluster download the chart: `muster app apply CHART --repo URL --version VERSION --pull-in-cluster`'
   if (source instanceof Uint8Array && source.length > CHART_BYTES_MAX)
     return {
       message: 'the chart’s archive is larger than 768 KiB, the most that k3s can store',
-      hint: 'list unneeded files in .helmignore, or let the cluster download the chart: `muster app apply CHART --repo URL --version VERSION --pull-in-cluster`',
+      hint: `list unneeded files in .helmignore${mayPullInCluster ? alternative : ''}`,
     }
   if (Buffer.byteLength(values.join('')) > VALUES_BYTES_MAX)
     return {
@@ -64,63 +69,11 @@ export function chartError({ source, values }: Chart): ManifestIssue | null {
       hint: 'keep only the values that differ from the Helm chart’s defaults',
     }
   for (const [index, text] of values.entries()) {
-    const label = values.length === 1 ? 'the values file' : `values file ${index + 1}`
-    for (const document of yamlDocuments(text, label)) {
-      if ('error' in document) return pasteError(text, label) ?? document.error
-      if (document.value !== null && !isRecord(document.value))
-        return (
-          pasteError(text, label) ?? {
-            message: `${label} is not a YAML map`,
-            hint: 'write lines such as `replicaCount: 2`',
-          }
-        )
-    }
+    const error = valuesError(text, values.length === 1 ? 'the values file' : `values file ${index + 1}`)
+    if (error !== null) return error
   }
-  return null
+  return source instanceof Uint8Array ? encryptedArchiveError(source) : null
 }
-
-/** Finds the mistakes that Helm accepts silently: repeated keys, and unusual spaces from copy and paste. */
-export const valuesWarnings = (text: string, file: string): ManifestIssue[] =>
-  [
-    pasteError(text, file) ?? [],
-    ...[...yamlDocuments(text, file)].map((each) => ('error' in each ? [] : each.warnings)),
-  ]
-    .flat()
-    .slice(0, WARNINGS_MAX)
-
-/** Helm's own limit for an unpacked chart. */
-export const UNPACKED_BYTES_MAX = 100 * 1024 ** 2
-/** Matches the name field of a tar header, for a file that is named like values. Helm's own folders do not count. */
-const EXTRA_VALUES =
-  /^[\w.-]+\/((?!templates\/|crds\/|charts\/|ci\/|values\.yaml\0)[\w./-]*(?:values|secret)[\w./-]*\.ya?ml)\0/i
-
-/** Lists the further values files in a chart's archive. It does not unpack them, because configuration is read synchronously. */
-export function extraValuesFiles(archive: Uint8Array): string[] {
-  try {
-    const tar = gunzipSync(archive, { maxOutputLength: UNPACKED_BYTES_MAX })
-    return Array.from(
-      { length: tar.length / 512 },
-      (_, block) => EXTRA_VALUES.exec(tar.toString('latin1', 512 * block, 512 * block + 100))?.[1] ?? [],
-    ).flat()
-  } catch {
-    return []
-  }
-}
-
-export const exposedFilesWarnings = (paths: readonly string[]): ManifestIssue[] =>
-  paths.length === 0
-    ? []
-    : [
-        {
-          message: `read-only keys can read the chart’s files, including ${paths.join(', ')}`,
-          hint: 'keep secret values outside the chart, or list their files in .helmignore',
-        },
-      ]
-
-export const hasValues = (files: readonly string[]): boolean =>
-  files.some((text) =>
-    [...yamlDocuments(text)].some((each) => 'error' in each || Object.keys(each.value ?? {}).length > 0),
-  )
 
 /**
  * Builds the manifest that installs a Helm chart. Pass a new `attempt` value to make Helm run again even though the

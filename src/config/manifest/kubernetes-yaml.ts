@@ -15,7 +15,7 @@ import {
 } from 'yaml'
 import { jsonOrNull } from '../../host/base/files/json.ts'
 import { shown } from '../config-error.ts'
-import { ALIASES_MAX, whyInvalid } from '../reading/document.ts'
+import { ALIASES_MAX, whyInvalid } from '../reading/yaml-errors.ts'
 
 /** An error or warning about a manifest. */
 export interface ManifestIssue {

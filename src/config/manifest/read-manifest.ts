@@ -4,6 +4,7 @@ import { decodeText } from '../../host/base/files/text-encoding.ts'
 import { notText } from '../reading/config-files.ts'
 import { CODE_FENCE, ODD_SPACE } from '../reading/document.ts'
 import { stray } from '../reading/pasted-text.ts'
+import { ciphertextError, scalarsIn } from './ciphertext.ts'
 import { type ManifestIssue, yamlDocuments } from './kubernetes-yaml.ts'
 import { at, objectWarnings } from './object-checks.ts'
 
@@ -57,6 +58,8 @@ export function readManifest(bytes: Uint8Array, file: string): ManifestReading {
     if (document.value === null) continue
     number += 1
     for (const item of itemsOf(document.value)) {
+      const encrypted = ciphertextError(item, text, file)
+      if (encrypted !== null) return refuse(encrypted)
       if (isKustomization(item)) return refuse(kustomizeError(file))
       const object = objectOf(item)
       if (object === null && isRecord(at(item, 'services'))) return refuse(composeError(file))
@@ -82,6 +85,24 @@ export const valuesOf = (text: string): unknown[] =>
     if ('error' in document) throw new Error(document.error.message)
     return document.value === null ? [] : itemsOf(document.value)
   })
+
+/** Warns if decrypted values are in objects that read-only keys can read, which are all objects except Secrets. */
+export function exposureWarnings(text: string, secrets: readonly string[], file: string): ManifestIssue[] {
+  if (secrets.length === 0) return []
+  const hidden = new Set(secrets)
+  const exposing = valuesOf(text).flatMap((value) => {
+    const { apiVersion: _, kind, metadata, ...content } = isRecord(value) ? value : {}
+    if (kind === 'Secret' || !scalarsIn(content).some((each) => hidden.has(each))) return []
+    return `${kind} ${at(metadata, 'name')}`
+  })
+  if (exposing.length === 0) return []
+  return [
+    {
+      message: `${file} has decrypted values in ${exposing.slice(0, WARNINGS_MAX).join(', ')}, which read-only keys can read`,
+      hint: 'keep secret values in a Secret',
+    },
+  ]
+}
 
 /** Expands any object with `items`, as Kubernetes does. Items inherit their kind from a list such as `PodList`. */
 export function itemsOf(value: unknown): unknown[] {

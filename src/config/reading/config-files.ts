@@ -15,6 +15,7 @@ import { errorCode } from '../../core/base/error-text.ts'
 import { decodeText } from '../../host/base/files/text-encoding.ts'
 import { CLOUD_DIRECTORIES, KAIROS_CLOUD_CONFIG } from '../../host/os/kairos/cloud-config.ts'
 import { type ConfigIssue, type ConfigLocation, NOWHERE } from '../config-error.ts'
+import { plainContent } from './decrypting.ts'
 import { stray } from './pasted-text.ts'
 
 /** The size limit of a configuration file. A cloud-config may embed several hundred kilobytes of scripts. */
@@ -117,7 +118,13 @@ export function readConfigFile(
   }
   const read = readBytes(file, errors, place, bytesMax, tooLarge)
   if (read === null) return null
-  const { bytes, isPublic } = read
+  // A file that was only found may belong to another program, so it is neither decrypted nor refused.
+  const bytes = isFound ? read.bytes : plainContent(read.bytes)
+  if ('hint' in bytes) {
+    errors.push(errorOf(file, place, bytes.message, bytes.hint))
+    return null
+  }
+  const isPublic = read.isPublic && bytes === read.bytes
   const { text, brokenLine } = decodeText(bytes)
   if (text === null && !isFound) {
     errors.push(errorOf(file, place, ...notText(bytes, brokenLine)))

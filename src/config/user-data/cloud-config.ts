@@ -14,8 +14,9 @@ import {
   visit,
 } from 'yaml'
 import { ConfigError } from '../config-error.ts'
-import { ODD_SPACE, plainYaml, whyInvalid } from '../reading/document.ts'
+import { ODD_SPACE, plainYaml } from '../reading/document.ts'
 import { otherForm } from '../reading/user-data-forms.ts'
+import { whyInvalid } from '../reading/yaml-errors.ts'
 import { hasPlaceholder, masked, PLACEHOLDER, STATEMENT_LINE, VALUE_LINE } from './placeholders.ts'
 
 export interface CloudConfig {

@@ -1,7 +1,7 @@
 /** Runs programs, and returns their exit status and output. The caller reports failures to the user. */
 import type { FileHandle } from 'node:fs/promises'
 import type { Readable } from 'node:stream'
-import { execa, type Options, type Result } from 'execa'
+import { execa, execaSync, type Options, type Result } from 'execa'
 import { dropOomProtection } from './oom-score.ts'
 import { explainDenial } from './security-policy.ts'
 
@@ -64,6 +64,27 @@ export async function runProgram(
   const child = execa(program, args, { ...execaOptions(options), ...streams, encoding })
   dropOomProtection(child.pid)
   return outcomeOf(program, await child, encoding)
+}
+
+/** Like `runProgram`, but blocks the process, so it is only for the CLI. `output` has the exact standard output. */
+export function runProgramSync(
+  program: string,
+  args: readonly string[],
+  {
+    env = {},
+    input = '',
+    timeoutMs = 0,
+  }: Pick<RunProgramOptions, 'env' | 'timeoutMs'> & { readonly input?: string },
+): ProgramOutcome & { readonly output: Buffer } {
+  const options = {
+    reject: false,
+    env,
+    timeout: timeoutMs,
+    stripFinalNewline: false,
+    encoding: 'latin1',
+  } as const
+  const result = execaSync(program, args, { ...options, input: Buffer.from(input) })
+  return { ...outcomeOf(program, result, 'latin1'), output: Buffer.from(result.stdout ?? '', 'latin1') }
 }
 
 export interface StreamedProgram {

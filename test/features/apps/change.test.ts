@@ -1,9 +1,6 @@
 import { describe, expect, it } from 'vitest'
-import {
-  chartManifest,
-  chartOfManifest,
-  extraValuesFiles,
-} from '../../../src/config/manifest/chart-manifest.ts'
+import { extraValuesFiles } from '../../../src/config/manifest/chart-archive.ts'
+import { chartManifest, chartOfManifest } from '../../../src/config/manifest/chart-manifest.ts'
 import type { AppObject, AppReport } from '../../../src/features/apps/app-report.ts'
 import { refuseMistakenName } from '../../../src/features/apps/cli/app-name.ts'
 import { neutralValues, packChart, unreadValues } from '../../../src/features/apps/cli/charts/chart-files.ts'

@@ -2,7 +2,8 @@ import { join } from 'node:path'
 import { describe, expect, it } from 'vitest'
 import type { Context } from '../../../src/cli/framework/context.ts'
 import { valuesOf } from '../../../src/config/manifest/read-manifest.ts'
-import { manifestFrom, type SourceOptions } from '../../../src/features/apps/cli/manifest-source.ts'
+import { appSourceOf, type SourceOptions } from '../../../src/features/apps/cli/app-source.ts'
+import { manifestFrom } from '../../../src/features/apps/cli/manifest-source.ts'
 import { inNamespace, namespaceName } from '../../../src/features/apps/cli/namespace.ts'
 import { putFile, testDirectory } from '../../directories.ts'
 
@@ -20,7 +21,8 @@ async function read(files: Record<string, string>, paths = ['.'], options: Sourc
   const notes: string[] = []
   const env = { PATH: root, MUSTER_CONFIG: join(root, 'missing.yaml') }
   const context = { io: { env }, printNote: (note: string) => notes.push(note) } as unknown as Context
-  const given = await manifestFrom(paths.map(pathOf), options, context)
+  const sources = paths.map((path) => appSourceOf(pathOf(path), options)).filter((source) => !source.isChart)
+  const given = await manifestFrom(sources, options, context)
   return { ...given, notes, names: given.objects.map(({ name }) => name) }
 }
 

@@ -1,12 +1,12 @@
 /** Implements `muster kubectl`. */
-import { mkdtemp, readFile, rm, writeFile } from 'node:fs/promises'
-import { tmpdir } from 'node:os'
+import { readFile, rm, writeFile } from 'node:fs/promises'
 import { join, resolve } from 'node:path'
 import type { Command } from 'commander'
 import type { Context } from '../../../cli/framework/context.ts'
 import { CliError, EXIT } from '../../../cli/framework/errors.ts'
 import { HELP_GROUPS } from '../../../cli/framework/help-groups.ts'
 import { errorCode } from '../../../core/base/error-text.ts'
+import { inTemporaryDirectory, temporaryDirectory } from '../../../host/base/files/temporary-directory.ts'
 import { ownCommandLine } from '../../../host/base/own-command-line.ts'
 import { startProgram } from '../../../host/base/start-program.ts'
 import { execKubeconfig } from './plugin.ts'
@@ -45,10 +45,10 @@ async function kubectl(args: readonly string[], context: Context): Promise<void>
     throw cannotKeep()
   const [node = '', ...words] = ownCommandLine()
   const kubeconfig = await execKubeconfig(context, null, [resolve(node), ...words])
-  const directory = await mkdtemp(join(tmpdir(), 'muster-kubectl-'))
+  const { path: directory } = await temporaryDirectory('muster-kubectl-')
   try {
     const env = { ...context.io.env, KUBECONFIG: join(directory, 'config') }
-    await writeFile(env.KUBECONFIG, kubeconfig)
+    await inTemporaryDirectory(writeFile(env.KUBECONFIG, kubeconfig))
     const child = startProgram('kubectl', args, { env, stdio: ['inherit', 'inherit', 'inherit'] })
     const { exitCode, startError } = await child.ended.finally(context.io.onSignal(child.kill))
     if (startError !== null)

@@ -8,14 +8,14 @@ import { retryIfOutdated } from '../../../cli/framework/outdated.ts'
 import { manifestName } from '../../../config/cluster/manifests.ts'
 import { appNameOf } from './app-name.ts'
 import { withAppOptions } from './app-options.ts'
+import { appSourceOf, type SourceOptions } from './app-source.ts'
 import { deploy } from './change-workflow.ts'
-import { type ChartOptions, chartFrom } from './charts/chart-source.ts'
 import { presentApps } from './manifest-requests.ts'
-import { manifestFrom, type SourceOptions } from './manifest-source.ts'
 import { namespaceName } from './namespace.ts'
+import { readApp } from './read-app.ts'
 import type { DeployOptions } from './types.ts'
 
-interface ApplyOptions extends DeployOptions, SourceOptions, ChartOptions {
+interface ApplyOptions extends DeployOptions, SourceOptions {
   readonly name?: string
 }
 
@@ -90,9 +90,9 @@ export function addAppApply(app: CliCommand, context: Context): void {
     .action((sources: string[], options: ApplyOptions) => apply(sources, options, context))
 }
 
-async function apply(sources: readonly string[], options: ApplyOptions, context: Context): Promise<void> {
-  const source =
-    (await chartFrom(sources, options, context)) ?? (await manifestFrom(sources, options, context))
+async function apply(words: readonly string[], options: ApplyOptions, context: Context): Promise<void> {
+  const sources = words.map((word) => appSourceOf(word, options))
+  const source = await readApp(sources, options, context)
   await retryIfOutdated(context, async () => {
     const apps = await presentApps(options, context)
     const name =

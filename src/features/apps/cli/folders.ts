@@ -1,75 +1,65 @@
-/** Finds the manifests in a folder like `kubectl apply -f`, and renders a kustomization like `kubectl apply -k`. */
+/** Finds the manifests in a folder like `kubectl apply -f`, and recognizes a kustomization. */
 
+import type { Dirent } from 'node:fs'
 import { readdir, readFile } from 'node:fs/promises'
-import { basename, dirname, join, resolve } from 'node:path'
-import { downloaderEnvironment } from '../../../cli/config/release-downloads.ts'
+import { basename, dirname, join } from 'node:path'
 import type { Context } from '../../../cli/framework/context.ts'
 import { UsageError } from '../../../cli/framework/errors.ts'
 import { readManifest } from '../../../config/manifest/read-manifest.ts'
-import { readConfig } from '../../../config.ts'
-import { runProgram } from '../../../host/base/run-program.ts'
+import { errorText } from '../../../core/base/error-text.ts'
+import type { FileSource, ManifestSource, SourceOptions } from './app-source.ts'
 
-export interface ManifestSource {
-  /** A file, a URL, `-` for stdin, or the folder of a kustomization. */
-  readonly path: string
-  readonly isKustomization?: true
-}
+export type ManifestPart =
+  | FileSource
+  | { readonly form: 'file'; readonly path: string; readonly isInFolder: true }
+  | { readonly form: 'kustomization'; readonly path: string }
 
 const KUSTOMIZATION_FILE = /^(kustomization\.ya?ml|Kustomization)$/
-const RENDER_MS = 5 * 60_000
+const MANIFEST_FILE = /\.(ya?ml|json)$/
+/** The rules by which sops encrypts the folder's files. */
+const SOPS_RULES = /^\.sops\.ya?ml$/
+const RENAMED_BY_ENCRYPTION = /\.(ya?ml|json)\.(enc|encrypted|sops|age|gpg|asc|secret|vault)$/
 
-/** Expands a folder argument into the manifests it contains. Other paths are passed on without being validated. */
-export async function expand(path: string, recursive: boolean, context: Context): Promise<ManifestSource[]> {
-  if (path === '-' || path.includes('://')) return [{ path }]
-  // Treat a kustomization.yaml as input for kustomize only if it is not a valid manifest. A Flux Kustomization object,
-  // for example, often has that file name.
-  const bytes = KUSTOMIZATION_FILE.test(basename(path)) ? await readFile(path).catch(() => null) : null
-  if (bytes !== null && readManifest(bytes, path).kind === 'error')
-    return [{ path: dirname(path), isKustomization: true }]
-  const entries = await readdir(path, { withFileTypes: true }).catch(() => null)
-  if (entries === null) return [{ path }]
-  if (entries.some(({ name }) => KUSTOMIZATION_FILE.test(name))) return [{ path, isKustomization: true }]
-  const files = (recursive ? await readdir(path, { withFileTypes: true, recursive }) : entries)
-    .filter((entry) => !entry.isDirectory() && /\.(ya?ml|json)$/.test(entry.name))
+/** Expands a folder into the manifests that it contains. Other sources are passed on without being validated. */
+export async function expand(
+  source: ManifestSource,
+  options: SourceOptions,
+  context: Context,
+): Promise<ManifestPart[]> {
+  if (source.form === 'file' && (await isForKustomize(source.path)))
+    return [{ form: 'kustomization', path: dirname(source.path) }]
+  if (source.form !== 'folder') return [source]
+  const { path } = source
+  const recursive = options.recursive === true
+  const top = await entriesOf(path, false)
+  if (top.some(({ name }) => KUSTOMIZATION_FILE.test(name))) return [{ form: 'kustomization', path }]
+  const files = (recursive ? await entriesOf(path, true) : top)
+    .filter((entry) => !entry.isDirectory() && !SOPS_RULES.test(entry.name))
     .map(({ parentPath, name }) => join(parentPath, name))
-  if (files.length === 0)
+    .sort()
+  for (const file of files.filter((each) => RENAMED_BY_ENCRYPTION.test(each)))
+    if (!files.includes(file.replace(/\.\w+$/, '')))
+      context.printNote(`warning: ${file} is skipped, because its name does not end in .yaml, .yml or .json`)
+  const manifests = files.filter((file) => MANIFEST_FILE.test(file))
+  const toInclude =
+    options.directory === undefined ? 'add --recursive' : 'list their files in a kustomization.yaml'
+  if (manifests.length === 0)
     throw new UsageError(
       `${path} contains no .yaml, .yml or .json files`,
-      'specify the folder that has the manifests, or add --recursive to read subfolders',
+      `specify the folder that has the manifests. To include subfolders, ${toInclude}`,
     )
-  if (!recursive && entries.some((entry) => entry.isDirectory() && !entry.name.startsWith('.')))
-    context.printNote(`The subfolders of ${path} are skipped. To include them, add --recursive.`)
-  return files.sort().map((file) => ({ path: file }))
+  if (!recursive && top.some((entry) => entry.isDirectory() && !entry.name.startsWith('.')))
+    context.printNote(`The subfolders of ${path} are skipped. To include them, ${toInclude}.`)
+  return manifests.map((file) => ({ form: 'file', path: file, isInFolder: true }))
 }
 
-export async function renderKustomization(folder: string, context: Context): Promise<Buffer> {
-  const env = downloaderEnvironment(context)
-  for (const [program, ...args] of renderers(env)) {
-    const result = await runProgram(program, [...args, resolve(folder)], { env, timeoutMs: RENDER_MS })
-    if (result.ok) return Buffer.from(`${result.stdout}\n`)
-    if (result.errno !== 'ENOENT' && result.errno !== 'EACCES')
-      throw new UsageError(
-        `kustomize cannot render ${folder}: ${result.why}`,
-        'correct the kustomization. If it needs options, render it yourself and pipe the result to `muster app apply - --name NAME`',
-      )
-  }
-  throw new UsageError(
-    `${folder} is a kustomization, and neither kubectl nor kustomize is installed`,
-    'install one of them, or run the command as root on a server',
-  )
+/** A kustomization.yaml that is a valid manifest is not for kustomize. A Flux Kustomization often has that name. */
+async function isForKustomize(path: string): Promise<boolean> {
+  const bytes = KUSTOMIZATION_FILE.test(basename(path)) ? await readFile(path).catch(() => null) : null
+  return bytes !== null && readManifest(bytes, path).kind === 'error'
 }
 
-/** Yields the commands to try for rendering a kustomization, ending with the kubectl built into k3s or k0s. */
-function* renderers(env: Context['io']['env']): Generator<[string, ...string[]]> {
-  yield ['kubectl', 'kustomize']
-  yield ['kustomize', 'build']
-  try {
-    const { k3s, stateDirectory } = readConfig({ files: [], env, flags: {}, mayBeMember: true })
-    const installed = ['k3s', 'k0s'].map((kind) =>
-      join(k3s.binDirectory ?? join(stateDirectory, kind, 'bin'), kind),
-    )
-    for (const binary of [...installed, k3s.bin ?? 'k3s']) yield [binary, 'kubectl', 'kustomize']
-  } catch {
-    // Without a readable muster configuration, the k3s or k0s binary cannot be found, so its kubectl is not tried.
-  }
-}
+const entriesOf = (path: string, recursive: boolean): Promise<Dirent[]> =>
+  readdir(path, { withFileTypes: true, recursive }).catch((error: unknown) => {
+    throw new UsageError(`${path} cannot be read: ${errorText(error)}`, 'check the folder’s permissions')
+  })

@@ -1,21 +1,23 @@
 /** Reads and checks everything that fleet.yaml refers to, before any site is contacted. */
 import { existsSync } from 'node:fs'
-import { basename, dirname, isAbsolute, join, relative } from 'node:path'
+import { basename, dirname, isAbsolute, join } from 'node:path'
 import { warningAdvice } from '../../../cli/config/change-settings.ts'
 import type { Context } from '../../../cli/framework/context.ts'
 import { UsageError } from '../../../cli/framework/errors.ts'
 import { ARCHITECTURE, type FileToSend, filesToSend, readSignatures } from '../../../cli/rollout/upgrade.ts'
 import type { ClusterContext, ClusterContexts } from '../../../cli/sites/contexts-file.ts'
 import { ConfigError, type ConfigLocation } from '../../../config/config-error.ts'
-import { chartError } from '../../../config/manifest/chart-manifest.ts'
+import { decrypting } from '../../../config/reading/decrypting.ts'
 import { type ClusterFiles, readClusterFiles } from '../../../config.ts'
 import { HintedError } from '../../../core/base/hinted-error.ts'
 import { withoutUndefined } from '../../../core/base/without-undefined.ts'
 import { imageOf, type OsRelease } from '../../../core/plan/os.ts'
 import { measure } from '../../../tools/disk-images/image-file.ts'
-import { chartFrom, type GivenChart, valuesFrom } from '../../apps/cli/charts/chart-source.ts'
-import { type GivenManifest, manifestFrom } from '../../apps/cli/manifest-source.ts'
+import { appSourceOf, isChartName } from '../../apps/cli/app-source.ts'
+import { type GivenChart, pathInChart, valuesFrom } from '../../apps/cli/charts/chart-source.ts'
+import type { GivenManifest } from '../../apps/cli/manifest-source.ts'
 import { inNamespace, namespaceName } from '../../apps/cli/namespace.ts'
+import { readApp } from '../../apps/cli/read-app.ts'
 import { releaseOf } from '../core/guards.ts'
 import { type AppEntry, type FleetFile, readFleetFile } from './fleet-file.ts'
 
@@ -107,31 +109,39 @@ export class FleetFolder {
       settings:
         settings.length === 0
           ? null
-          : await this.#load(own?.settings.length ? [...under, 'settings'] : ['settings'], settings, () =>
-              settingsFrom(settings),
+          : await this.#load(
+              own?.settings.length ? [...under, 'settings'] : ['settings'],
+              settings,
+              () => decrypting(this.#context.io.env, () => settingsFrom(settings)).result,
             ),
     }
   }
 
   async #app(name: string, common: AppEntry, own: AppEntry, under: KeyPath): Promise<WantedApp> {
     const placeOf = (key: keyof AppEntry): KeyPath => [...(key in own ? under : []), 'apps', name, key]
-    const { source: given = '', namespace, values: _, ...rest } = { ...common, ...own }
-    const options = withoutUndefined(rest)
+    // A site's own path or URL has nothing to do with the repository of the common chart.
+    const isReplaced = common.repo !== undefined && own.source !== undefined && !isChartName(own.source)
+    const inherited = isReplaced
+      ? {
+          namespace: common.namespace,
+          version: own.source?.startsWith('oci://') ? common.version : undefined,
+        }
+      : common
+    const { source: given = '', namespace, values: _, ...rest }: AppEntry = { ...inherited, ...own }
+    const options = { ...withoutUndefined(rest), directory: dirname(this.#file.document.file) }
     if (namespace !== undefined)
       await this.#load(placeOf('namespace'), namespace, () => namespaceName(namespace))
-    const isRemoteChart = rest.repo !== undefined || given.startsWith('oci://')
-    const pin = isRemoteChart ? 'version' : given.includes('://') ? 'checksum' : null
+    const origin = await this.#load(placeOf('source'), [given, options], () => appSourceOf(given, options))
+    const pin = origin.form === 'repository' ? 'version' : origin.form === 'url' ? 'checksum' : null
     if (pin !== null && rest[pin] === undefined)
       throw this.#error(
         placeOf('source'),
         `a download needs a ${pin}, so that all waves get the same content`,
         `add \`${pin}\``,
       )
-    const [path = given] = pin === null ? this.#paths(placeOf('source'), [given]) : []
-    const source = await this.#load(placeOf('source'), [path, namespace, options], async () => {
-      const chart = await chartFrom([path], options, this.#context)
-      if (chart !== null) return chart
-      const manifest = await manifestFrom([path], options, this.#context)
+    const source = await this.#load(placeOf('source'), [origin, namespace, options], async () => {
+      const manifest = await readApp([origin], options, this.#context)
+      if (!('text' in manifest)) return manifest
       const text = withLineFeeds(manifest.text)
       return { ...manifest, text, placedText: namespace ? inNamespace(text, namespace).text : text }
     })
@@ -142,19 +152,21 @@ export class FleetFolder {
     ] as const) {
       const place = [...above, 'apps', name, 'values']
       for (const file of this.#paths(place, entry.values)) {
-        if ('text' in source)
+        if (!origin.isChart)
           throw this.#error(
             place,
             'only a Helm chart has values',
             'give the site a kustomize overlay as its `source`',
           )
-        if (!relative(path, file).startsWith('..'))
+        if (pathInChart(origin, { form: 'file', path: file }) !== null)
           throw this.#error(
             place,
             `${file} is inside the chart, which every site gets`,
             'move the file out of the chart’s folder',
           )
-        values.push(await this.#load(place, file, () => checkedValues(file, source, this.#context)))
+        values.push(
+          await this.#load(place, file, () => valuesFrom({ form: 'file', path: file }, this.#context)),
+        )
       }
     }
     // Without any values, a chart would keep its previous ones, and reverting the folder would not reset them.
@@ -242,15 +254,5 @@ function settingsFrom(files: readonly string[]): ClusterFiles {
   throw new UsageError(
     `distribution.manifests in ${files.join(' or ')} would replace the site’s apps`,
     'list the manifests under `apps`',
-  )
-}
-
-async function checkedValues(file: string, { source }: GivenChart, context: Context): Promise<string> {
-  const text = withLineFeeds(await valuesFrom(file, context))
-  const error = chartError({ source, values: [text] })
-  if (error === null) return text
-  throw new UsageError(
-    error.message.replace('the values file', () => file),
-    error.hint,
   )
 }

@@ -8,7 +8,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 
 /** This directory is a tmpfs, so files can be created in it even when the disk is full. */
-const MEMORY = '/dev/shm'
+export const MEMORY = '/dev/shm'
 
 export async function anonymousFile(text = ''): Promise<FileHandle> {
   // Fall back to the temporary directory, because /dev/shm is missing or read-only in some containers.
@@ -17,6 +17,18 @@ export async function anonymousFile(text = ''): Promise<FileHandle> {
   // Write at an explicit position (pwrite), so that the file offset stays 0 and a child process reads the whole text.
   if (bytes.length > 0) await file.write(bytes, 0, bytes.length, 0)
   return file
+}
+
+/** Like `anonymousFile`, but never on a disk, so it suits secrets. */
+export async function memoryFile(text: string): Promise<FileHandle> {
+  const file = await openIn(MEMORY)
+  try {
+    await file.writeFile(text)
+    return file
+  } catch (error) {
+    await file.close()
+    throw error
+  }
 }
 
 async function openIn(directory: string): Promise<FileHandle> {

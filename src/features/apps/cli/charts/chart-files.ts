@@ -2,12 +2,11 @@
 import { gunzipSync, gzipSync } from 'node:zlib'
 import { packTar, unpackTar } from 'modern-tar'
 import { stringify } from 'yaml'
-import { type Chart, UNPACKED_BYTES_MAX } from '../../../../config/manifest/chart-manifest.ts'
+import { HELM_FILE, UNPACKED_BYTES_MAX } from '../../../../config/manifest/chart-archive.ts'
+import type { Chart } from '../../../../config/manifest/chart-manifest.ts'
 import { yamlDocuments } from '../../../../config/manifest/kubernetes-yaml.ts'
 import { isRecord } from '../../../../host/base/files/json.ts'
 
-const HELM_FILE =
-  /^(charts\/[^/]+\/)*((templates|crds)\/.*|charts\/[^/]+\.tgz|(Chart|requirements)\.(yaml|lock)|values\.(yaml|schema\.json))$/
 const NAMED_LIKE_VALUES = /values|secret/i
 const DATA_FILE = /\.(ya?ml|json|env)\b/i
 const GZIP_OS = { offset: 9, unix: 3 }

@@ -1,154 +1,162 @@
-/** Reads a Helm chart and its values. The local Helm packages folders, downloads charts and renders previews. */
+/** Reads a Helm chart and its values. */
 
-import { existsSync } from 'node:fs'
-import { mkdtempDisposable, readdir, readFile, writeFile } from 'node:fs/promises'
-import { tmpdir } from 'node:os'
-import { basename, dirname, join, relative } from 'node:path'
+import { readFile } from 'node:fs/promises'
+import { basename, join, relative } from 'node:path'
 import { parse } from 'yaml'
 import * as z from 'zod'
-import { downloaderEnvironment } from '../../../../cli/config/release-downloads.ts'
 import type { Context } from '../../../../cli/framework/context.ts'
-import { CliError, UsageError } from '../../../../cli/framework/errors.ts'
+import { UsageError } from '../../../../cli/framework/errors.ts'
 import {
-  CHART_ARCHIVE,
-  type Chart,
-  type ChartReference,
-  chartError,
-  EXACT_VERSION,
+  encryptedChartError,
   exposedFilesWarnings,
   extraValuesFiles,
-  valuesWarnings,
-} from '../../../../config/manifest/chart-manifest.ts'
+} from '../../../../config/manifest/chart-archive.ts'
+import { type Chart, chartError, EXACT_VERSION } from '../../../../config/manifest/chart-manifest.ts'
+import { markDecrypted, valuesError, valuesWarnings } from '../../../../config/manifest/helm-values.ts'
+import { notText } from '../../../../config/reading/config-files.ts'
 import { joinNames } from '../../../../core/base/join-names.ts'
 import { decodeText } from '../../../../host/base/files/text-encoding.ts'
-import { runProgram } from '../../../../host/base/run-program.ts'
-import { bytesFrom } from '../manifest-source.ts'
+import {
+  type ChartSource,
+  type FileSource,
+  fileSourceOf,
+  optionName,
+  type RepositorySource,
+  type SourceOptions,
+} from '../app-source.ts'
+import { readAsStored, readUserFile } from '../user-file.ts'
 import { chartFiles, packChart, possibleValues, unreadValues } from './chart-files.ts'
-
-export interface ChartOptions {
-  readonly values?: readonly string[]
-  readonly version?: string
-  readonly repo?: string
-  readonly plainHttp?: true
-  readonly pullInCluster?: true
-  readonly checksum?: string
-}
+import { helmArchive, referenceArguments } from './helm.ts'
 
 export interface GivenChart extends Chart {
   readonly name: string
   readonly version: string
 }
 
-const HELM_MS = 5 * 60_000
-const FORMS =
-  'pass one chart: a .tgz archive, a folder with Chart.yaml, an oci:// URL, REPOSITORY/CHART, or a name with --repo'
-
-/** Returns null if the sources are not a chart. */
 export async function chartFrom(
-  sources: readonly string[],
-  options: ChartOptions,
+  given: ChartSource,
+  options: SourceOptions,
   context: Context,
-): Promise<GivenChart | null> {
-  const [first = ''] = sources
-  const form = formOf(first, options)
-  const hasRemoteOption = (options.version ?? options.plainHttp ?? options.pullInCluster) !== undefined
-  if (sources.length > 1 && sources.some((each) => formOf(each, options) !== null))
+): Promise<GivenChart> {
+  if ((given.form === 'folder' || given.form === 'repository') && options.checksum !== undefined)
     throw new UsageError(
-      'a Helm chart cannot be combined with other files',
-      `${FORMS}; pass its values with --values, and the release’s name with --name`,
-    )
-  if (form !== 'remote' && hasRemoteOption)
-    throw new UsageError(
-      '--version, --plain-http and --pull-in-cluster are only for charts in a repository or registry',
-      'omit the option',
-    )
-  if (form === null && options.values !== undefined)
-    throw new UsageError('--values is only for Helm charts', `pass manifests without -f, or ${FORMS}`)
-  if (form === null) return null
-  if (form !== 'archive' && options.checksum !== undefined)
-    throw new UsageError(
-      '--checksum works only for a chart’s archive',
+      `${optionName('checksum', options)} works only for a chart’s archive`,
       'omit it, or pass the .tgz file or its URL',
     )
-  const values = await Promise.all((options.values ?? []).map((path) => valuesFrom(path, context)))
-  const source = await READERS[form](first, options, context, values)
-  const error = chartError({ source, values })
+  const files = (options.values ?? []).map((word) => fileSourceOf(word, options.directory))
+  const values: string[] = []
+  for (const file of files) values.push(await valuesFrom(file, context))
+  const passed = files.flatMap((file) => pathInChart(given, file) ?? [])
+  const source = await readChart(given, { passed, values }, options, context)
+  const error = chartError({ source, values }, options.directory === undefined)
   if (error !== null) throw new UsageError(error.message, error.hint)
   const chart = await identified({ source, values })
-  const exposed = [
-    ...('chart' in source
-      ? []
-      : form === 'remote'
-        ? extraValuesFiles(source)
-        : possibleValues(await chartFiles(source))),
-    ...(options.values ?? []).filter((path) => relative(first, path) === 'values.yaml'),
-  ]
+  const exposed = [...(await exposedFiles(given, source)), ...passed.filter((path) => path === 'values.yaml')]
   for (const { message, hint } of exposedFilesWarnings(exposed))
     context.printNote(`warning: ${message} (${hint})`)
   return chart
 }
 
-function formOf(source: string, { repo, version, values }: ChartOptions): keyof typeof READERS | null {
-  if (repo !== undefined || source.startsWith('oci://')) return 'remote'
-  if (existsSync(join(source, 'Chart.yaml'))) return 'folder'
-  if (CHART_ARCHIVE.test(source)) return 'archive'
-  // REPOSITORY/CHART refers to a repository from `helm repo add`.
-  const isPath = existsSync(source) || ((version ?? values) === undefined && existsSync(dirname(source)))
-  return /^\w[\w.-]*\/[\w-]+$/.test(source) && !isPath ? 'remote' : null
+/** Returns a file's path inside the chart's folder, or null if the chart is not a folder or the file is outside. */
+export function pathInChart(chart: ChartSource, file: FileSource): string | null {
+  if (chart.form !== 'folder' || file.form !== 'file') return null
+  const path = relative(chart.path, file.path)
+  return path.startsWith('../') ? null : path
 }
 
-const READERS = {
-  archive: (source, { checksum }, context) => bytesFrom(source, checksum, context),
-  async folder(source, { values: paths = [] }, context, values) {
-    const hint = 'correct the chart; if it lacks dependencies, run `helm dependency build` in its folder'
-    const passed = paths.map((path) => relative(source, path)).filter((path) => path !== 'values.yaml')
-    const all = await chartFiles(await helmArchive(['package', '--', source], hint, context))
-    const files = all.filter(({ path }) => !passed.includes(path))
-    const unread = unreadValues(files, values)
-    if (unread.length > 0)
-      context.printNote(`The chart is uploaded without ${joinNames(unread)}, which no template reads.`)
-    return await packChart(files.filter(({ path }) => !unread.includes(path)))
-  },
-  async remote(chart, { repo, version = '', plainHttp, pullInCluster }, context) {
-    if (repo !== undefined && !(plainHttp ? /^https?:\/\// : /^https:\/\//).test(repo))
-      throw new UsageError(
-        '--repo must be an https:// URL',
-        'add --plain-http to allow http://; for a registry, pass oci://HOST/CHART without --repo',
-      )
-    const reference = { chart, repo, version, plainHTTP: plainHttp }
-    if (pullInCluster !== true)
-      return await helmArchive(
-        ['pull', ...referenceArguments(reference)],
-        'no file or folder has this name, so muster took it for a chart. Check the name and the version; a private chart needs `helm registry login` or `helm repo add`',
-        context,
-      )
-    if (URL.parse(repo ?? chart)?.username)
-      throw new UsageError(
-        '--pull-in-cluster would store the URL’s credentials in a Job that read-only users can see',
-        'omit --pull-in-cluster',
-      )
-    if (EXACT_VERSION.test(version) && (repo !== undefined || chart.startsWith('oci://'))) return reference
-    throw new UsageError(
-      '--pull-in-cluster needs an exact version, and --repo or an oci:// URL',
-      'add, for example, --version 1.5.0',
-    )
-  },
-} satisfies Record<
-  string,
-  (
-    source: string,
-    options: ChartOptions,
-    context: Context,
-    values: readonly string[],
-  ) => Promise<Chart['source']>
->
-
-export async function valuesFrom(path: string, context: Context): Promise<string> {
-  const { text } = decodeText(await bytesFrom(path, undefined, context))
-  if (text === null) throw new UsageError(`${path} is not UTF-8 text`, 'save the values as YAML in UTF-8')
-  for (const { message, hint } of valuesWarnings(text, path))
+/** Reads, decrypts and checks a values file. */
+export async function valuesFrom(source: FileSource, context: Context): Promise<string> {
+  const { label, bytes, secrets } = await readUserFile(source, {}, context)
+  const { text, brokenLine } = decodeText(bytes)
+  if (text === null) {
+    const [message, hint] = notText(bytes, brokenLine)
+    throw new UsageError(`${label} ${message}`, hint)
+  }
+  const error = valuesError(text, label)
+  if (error !== null) throw new UsageError(error.message, error.hint)
+  for (const { message, hint } of valuesWarnings(text, label))
     context.printNote(`warning: ${message} (${hint})`)
-  return text
+  return secrets.length > 0 ? markDecrypted(text) : text
+}
+
+interface PassedValues {
+  /** The paths of the values files that are inside the chart's folder. */
+  readonly passed: readonly string[]
+  readonly values: readonly string[]
+}
+
+async function readChart(
+  given: ChartSource,
+  values: PassedValues,
+  options: SourceOptions,
+  context: Context,
+): Promise<Chart['source']> {
+  if (given.form === 'repository') return await fromRepository(given, options, context)
+  if (given.form === 'folder') return await fromFolder(given.path, values, context)
+  return (await readAsStored(given, options, context)).bytes
+}
+
+async function fromFolder(
+  folder: string,
+  { passed, values }: PassedValues,
+  context: Context,
+): Promise<Buffer> {
+  // Helm parses these files to package the chart, and would call an encrypted one invalid YAML.
+  for (const name of ['Chart.yaml', 'values.yaml']) {
+    const bytes = await readFile(join(folder, name)).catch(() => null)
+    const error = bytes && encryptedChartError(join(folder, name), bytes)
+    if (error) throw new UsageError(error.message, error.hint)
+  }
+  const hints = {
+    hint: 'correct the chart; if it lacks dependencies, run `helm dependency build` in its folder',
+    withoutHelm: 'install Helm or pass the chart’s .tgz archive',
+  }
+  const all = await chartFiles(await helmArchive(['package', '--', folder], hints, context))
+  const files = all.filter(({ path }) => path === 'values.yaml' || !passed.includes(path))
+  const unread = unreadValues(files, values)
+  if (unread.length > 0)
+    context.printNote(`The chart is uploaded without ${joinNames(unread)}, which no template reads.`)
+  return await packChart(files.filter(({ path }) => !unread.includes(path)))
+}
+
+async function fromRepository(
+  { chart, repo }: RepositorySource,
+  options: SourceOptions,
+  context: Context,
+): Promise<Chart['source']> {
+  const { version = '', plainHttp, pullInCluster } = options
+  const hasFlags = options.directory === undefined
+  const repoOption = optionName('repo', options)
+  if (repo !== undefined && !(plainHttp ? /^https?:\/\// : /^https:\/\//).test(repo))
+    throw new UsageError(
+      `${repoOption} must be an https:// URL`,
+      `${hasFlags ? 'add --plain-http to allow http://; ' : ''}for a registry, pass oci://HOST/CHART without ${repoOption}`,
+    )
+  const reference = { chart, repo, version, plainHTTP: plainHttp }
+  const isCertain = repo !== undefined || chart.startsWith('oci://')
+  if (pullInCluster !== true) {
+    const hints = {
+      hint: `${isCertain ? '' : 'no file or folder has this name, so muster took it for a chart; '}check the name and the version; a private chart needs \`helm registry login\` or \`helm repo add\``,
+      withoutHelm: `install Helm${hasFlags ? ', add --pull-in-cluster,' : ''} or pass the chart’s .tgz archive`,
+    }
+    return await helmArchive(['pull', ...referenceArguments(reference)], hints, context)
+  }
+  if (URL.parse(repo ?? chart)?.username)
+    throw new UsageError(
+      '--pull-in-cluster would store the URL’s credentials in a Job that read-only users can see',
+      'omit --pull-in-cluster',
+    )
+  if (EXACT_VERSION.test(version) && isCertain) return reference
+  throw new UsageError(
+    '--pull-in-cluster needs an exact version, and --repo or an oci:// URL',
+    'add, for example, --version 1.5.0',
+  )
+}
+
+/** Lists the files that may hold secret values. A published chart is the user's own less often, so fewer count. */
+async function exposedFiles({ form }: ChartSource, source: Chart['source']): Promise<string[]> {
+  if ('chart' in source) return []
+  return form === 'repository' ? extraValuesFiles(source) : possibleValues(await chartFiles(source))
 }
 
 export async function identified(chart: Chart): Promise<GivenChart> {
@@ -174,61 +182,4 @@ async function identify(archive: Uint8Array): Promise<Pick<GivenChart, 'name' | 
       'download the chart again, or create it with `helm package`',
     )
   }
-}
-
-const referenceArguments = ({ chart, repo = '', version, plainHTTP }: ChartReference): string[] => [
-  ...(plainHTTP ? ['--plain-http'] : []),
-  ...[`--repo=${repo}`, `--version=${version}`, '--', chart],
-]
-
-/** The local Helm has failed. */
-export class HelmError extends CliError {}
-
-/** Returns Helm's output, or null if Helm is not installed. */
-async function helm(args: readonly string[], hint: string, context: Context): Promise<string | null> {
-  const env = downloaderEnvironment(context)
-  const { ok, errno, stdout, why } = await runProgram('helm', args, { env, timeoutMs: HELM_MS })
-  if (errno === 'ENOENT') return null
-  if (ok) return stdout
-  throw new HelmError(
-    'MUSTER_E_REFUSED',
-    `helm ${args[0]} failed: ${why.replace(/^Error: |\s*Use --debug flag.*/gm, '')}`,
-    hint,
-  )
-}
-
-async function helmArchive(
-  [command = '', ...args]: readonly string[],
-  hint: string,
-  context: Context,
-): Promise<Buffer> {
-  await using folder = await mkdtempDisposable(join(tmpdir(), 'muster-chart-'))
-  if ((await helm([command, '--destination', folder.path, ...args], hint, context)) === null)
-    throw new UsageError(
-      `muster needs Helm to ${command} this chart, and helm is not on the PATH`,
-      `install Helm${command === 'pull' ? ', add --pull-in-cluster,' : ''} or pass the chart’s .tgz archive`,
-    )
-  const [file = ''] = await readdir(folder.path)
-  return await readFile(join(folder.path, file))
-}
-
-/** Renders the chart without access to the cluster. Returns null if Helm is not installed. */
-export async function renderChart(
-  name: string,
-  namespace: string,
-  { source, values }: Chart,
-  flags: readonly string[],
-  context: Context,
-): Promise<string | null> {
-  await using folder = await mkdtempDisposable(join(tmpdir(), 'muster-chart-'))
-  const saved = async (file: string, content: string | Uint8Array): Promise<string> => {
-    await writeFile(join(folder.path, file), content)
-    return join(folder.path, file)
-  }
-  const files = await Promise.all(
-    values.map(async (text, index) => `--values=${await saved(`${index}.yaml`, text)}`),
-  )
-  const chart = 'chart' in source ? referenceArguments(source) : [await saved('chart.tgz', source)]
-  const hint = 'correct the chart or its values; a chart that must query the cluster cannot be previewed'
-  return await helm(['template', name, '--namespace', namespace, ...flags, ...files, ...chart], hint, context)
 }

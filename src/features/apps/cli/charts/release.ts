@@ -4,6 +4,7 @@ import { askDaemon } from '../../../../cli/framework/ask-daemon.ts'
 import { CliError, UsageError } from '../../../../cli/framework/errors.ts'
 import { isDaemonAway } from '../../../../cli/status/daemon-away.ts'
 import { NEEDS_K3S } from '../../../../config/manifest/chart-manifest.ts'
+import { withoutDecrypted } from '../../../../config/manifest/helm-values.ts'
 import type { DaemonClient } from '../../../../host/api/client.ts'
 import { CHART_ROUTES } from '../../api.ts'
 import type { AppObject, AppReport, ReleaseReport, ReleaseRequest } from '../../app-report.ts'
@@ -20,7 +21,10 @@ export const isChartApp = ({ name, objects }: AppReport): boolean =>
 
 export async function releaseOf(request: ReleaseRequest, client: DaemonClient): Promise<ReleaseReport> {
   const reply = await askDaemon(() => client.routes(CHART_ROUTES).release(request))
-  if (reply.kind === 'answered') return reply.value
+  if (reply.kind === 'answered') {
+    const { error, values } = reply.value
+    return { ...reply.value, error: error && withoutDecrypted(error, values) }
+  }
   const what = `cannot read the Helm release ${request.name}`
   const hint =
     'charts need a ready server with muster 0.4.0 or later: run the command there, or with --cluster and an operator’s key'

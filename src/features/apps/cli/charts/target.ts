@@ -1,15 +1,19 @@
 /** Builds the manifest that installs a Helm chart in this cluster, and predicts its effect. */
 import type { Context } from '../../../../cli/framework/context.ts'
-import { CliError } from '../../../../cli/framework/errors.ts'
+import { CliError, UsageError } from '../../../../cli/framework/errors.ts'
 import { parseDuration } from '../../../../cli/terminal/duration.ts'
-import { chartManifest, hasValues, NEEDS_K3S } from '../../../../config/manifest/chart-manifest.ts'
+import { chartManifest, NEEDS_K3S } from '../../../../config/manifest/chart-manifest.ts'
+import { ciphertextError } from '../../../../config/manifest/ciphertext.ts'
+import { hasValues, secretsIn } from '../../../../config/manifest/helm-values.ts'
+import { exposureWarnings, valuesOf } from '../../../../config/manifest/read-manifest.ts'
 import { errorText } from '../../../../core/base/error-text.ts'
 import { sha256Hex } from '../../../../host/base/files/checksum.ts'
 import type { ReleaseReport, ServedKind } from '../../app-report.ts'
 import { straysOf } from '../deletions.ts'
 import type { DeployOptions, Present, Target } from '../types.ts'
 import { neutralValues } from './chart-files.ts'
-import { type GivenChart, renderChart } from './chart-source.ts'
+import type { GivenChart } from './chart-source.ts'
+import { renderChart } from './helm.ts'
 import { type ChartPreview, previewOf, templateFlags, unchangedPreview, unknownPreview } from './preview.ts'
 import { installableRelease, wrapperObjects } from './release.ts'
 
@@ -67,10 +71,22 @@ export async function chartTarget(
     if (unknown.lines.length === 0 && (options.dryRun || options.image)) context.printNote(`warning: ${line}`)
     return unknown
   }
+  const predicted = await preview()
+  if (old?.sha256 !== sha256Hex(text)) checkRendered(predicted.rendered ?? '', chart.values, context)
   return {
     text,
     objects: wrapperObjects(name),
     summary: `chart ${chart.name} ${chart.version} in the namespace ${release.namespace}`,
-    chart: { ...(await preview()), name: chart.name, release },
+    chart: { ...predicted, name: chart.name, release },
   }
+}
+
+/** Refuses a chart that renders an encrypted value, and warns if it shows a decrypted value to read-only keys. */
+function checkRendered(rendered: string, values: readonly string[], context: Context): void {
+  for (const object of valuesOf(rendered)) {
+    const error = ciphertextError(object, rendered, 'the chart’s output')
+    if (error !== null) throw new UsageError(error.message, 'move the secrets to an encrypted values file')
+  }
+  for (const { message, hint } of exposureWarnings(rendered, secretsIn(values), 'the chart’s output'))
+    context.printNote(`warning: ${message} (${hint})`)
 }

@@ -1,0 +1,92 @@
+/** Finds values that are still encrypted, and keeps decrypted values out of messages. */
+import { REDACTED } from '../../core/base/redact.ts'
+import {
+  ANSIBLE_VAULT,
+  DECRYPTED_IN_CLUSTER,
+  type EncryptionTool,
+} from '../../host/base/files/encrypted-file.ts'
+import { isRecord } from '../../host/base/files/json.ts'
+import { type ManifestIssue, yamlDocuments } from './kubernetes-yaml.ts'
+
+const SOPS: EncryptionTool = {
+  name: 'SOPS',
+  hint: 'keep the value in the whole file that sops wrote, with its `sops:` block, and pass that file to `muster app apply`',
+}
+
+/** The tools that encrypt single values, each with the pattern of a whole value. */
+const ENCRYPTED_VALUES: readonly (readonly [value: RegExp, tool: EncryptionTool])[] = [
+  [/^ENC\[AES256_GCM,data:.*\]\s*$/, SOPS],
+  [/^ENC\[(PKCS7|GPG),[^\]]*\]\s*$/, { name: 'eyaml', hint: 'decrypt the file with `eyaml decrypt`' }],
+  [/^EJ\[1:.*\]$/, { name: 'EJSON', hint: 'decrypt the file with `ejson decrypt`' }],
+]
+
+/** Returns the strings and numbers in a parsed document, except in objects that the cluster decrypts itself. */
+export function scalarsIn(value: unknown, seen = new Set<unknown>()): string[] {
+  if (typeof value === 'string' || typeof value === 'number') return [String(value)]
+  if (typeof value !== 'object' || value === null || seen.has(value)) return []
+  if (isRecord(value) && value.kind === DECRYPTED_IN_CLUSTER) return []
+  seen.add(value)
+  return Object.values(value).flatMap((each) => scalarsIn(each, seen))
+}
+
+/** Reports an encrypted value in a document of the YAML file `text`, which Kubernetes or Helm would use as it is. */
+export function ciphertextError(value: unknown, text: string, file: string): ManifestIssue | null {
+  const toolOf = (scalar: string): EncryptionTool | undefined => {
+    // Without Ansible's tag, the value is a whole vault file, which the app may decrypt itself.
+    if (scalar.startsWith('$ANSIBLE_VAULT;') && text.includes('!vault')) return ANSIBLE_VAULT
+    return ENCRYPTED_VALUES.find(([pattern]) => pattern.test(scalar))?.[1]
+  }
+  const tool = [...scalarsIn(value), ...secretData(value)].map(toolOf).find((each) => each !== undefined)
+  if (tool === undefined) return null
+  return { message: `${file} has a value that is still encrypted with ${tool.name}`, hint: tool.hint }
+}
+
+function secretData(value: unknown): string[] {
+  if (!isRecord(value) || value.kind !== 'Secret') return []
+  return scalarsIn(value.data).map((each) => Buffer.from(each, 'base64').toString())
+}
+
+/** Returns the values in a YAML text. In a file of another format, each line counts, without a leading `NAME=`. */
+export function valuesIn(text: string): string[] {
+  const documents = [...yamlDocuments(text)]
+  const isYaml = documents.every((each) => 'value' in each && typeof each.value === 'object')
+  if (isYaml) return documents.flatMap((each) => ('value' in each ? scalarsIn(each.value) : []))
+  return text.split('\n').map((line) => line.replace(/^[\w.-]+ *= *(?=[^=])/, '').trim())
+}
+
+/** Returns the values of a decrypted file that its encrypted form hides. */
+export function decryptedValues(encrypted: string, decrypted: string): string[] {
+  const visible = new Set(valuesIn(encrypted))
+  return [...new Set(valuesIn(decrypted))].filter((value) => value !== '' && !visible.has(value))
+}
+
+/** A shorter value is redacted only in quotes, because it could also be part of an ordinary word. */
+const UNQUOTED_LENGTH_MIN = 4
+
+/** Redacts the values in a message, also where they are escaped, base64-encoded or split into lines. */
+export function withoutValues(message: string, values: readonly string[]): string {
+  const spellings = values.flatMap((value) => [
+    value,
+    JSON.stringify(value).slice(1, -1),
+    Buffer.from(value).toString('base64'),
+    ...value.split('\n'),
+  ])
+  const patterns = [...new Set(spellings)]
+    .filter((spelling) => spelling.trim() !== '')
+    .sort((a, b) => b.length - a.length)
+    .map((spelling) => {
+      const literal = spelling.replace(/[\\^$.*+?()[\]{}|]/g, '\\$&')
+      return spelling.length < UNQUOTED_LENGTH_MIN ? `(?<=["'])${literal}(?=["'])` : literal
+    })
+  return patterns.length === 0 ? message : message.replace(new RegExp(patterns.join('|'), 'g'), REDACTED)
+}
+
+/** Redacts the values in all strings of JSON data. */
+export function redactedCopy(data: unknown, values: readonly string[]): unknown {
+  if (values.length === 0) return data
+  if (Array.isArray(data)) return data.map((each) => redactedCopy(each, values))
+  if (isRecord(data))
+    return Object.fromEntries(Object.entries(data).map(([key, each]) => [key, redactedCopy(each, values)]))
+  if (values.includes(String(data))) return REDACTED
+  return typeof data === 'string' ? withoutValues(data, values) : data
+}

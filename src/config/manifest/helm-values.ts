@@ -1,0 +1,52 @@
+/** Checks Helm values files, and keeps track of those that muster has decrypted. */
+import { isRecord } from '../../host/base/files/json.ts'
+import { ciphertextError, valuesIn, withoutValues } from './ciphertext.ts'
+import { type ManifestIssue, yamlDocuments } from './kubernetes-yaml.ts'
+import { pasteError, WARNINGS_MAX } from './read-manifest.ts'
+
+/** Checks a values file. The error never quotes a value. */
+export function valuesError(text: string, file: string): ManifestIssue | null {
+  for (const document of yamlDocuments(text, file)) {
+    if ('error' in document) return pasteError(text, file) ?? document.error
+    if (document.value !== null && !isRecord(document.value))
+      return (
+        pasteError(text, file) ?? {
+          message: `${file} is not a YAML map`,
+          hint: 'write lines such as `replicaCount: 2`',
+        }
+      )
+    const encrypted = ciphertextError(document.value, text, file)
+    if (encrypted !== null) return encrypted
+  }
+  return null
+}
+
+/** Finds the mistakes that Helm accepts silently: repeated keys, and unusual spaces from copy and paste. */
+export const valuesWarnings = (text: string, file: string): ManifestIssue[] =>
+  [
+    pasteError(text, file) ?? [],
+    ...[...yamlDocuments(text, file)].map((each) => ('error' in each ? [] : each.warnings)),
+  ]
+    .flat()
+    .slice(0, WARNINGS_MAX)
+
+export const hasValues = (files: readonly string[]): boolean =>
+  files.some((text) =>
+    [...yamlDocuments(text)].some((each) => 'error' in each || Object.keys(each.value ?? {}).length > 0),
+  )
+
+/**
+ * The last line of a decrypted values file. It is stored with the values, so that later commands protect them too, such
+ * as a rollback or an upgrade that keeps the values.
+ */
+const DECRYPTED = '# Decrypted by muster.\n'
+
+export const markDecrypted = (text: string): string => `${text}${text.endsWith('\n') ? '' : '\n'}${DECRYPTED}`
+
+export const isDecrypted = (text: string): boolean => text.endsWith(DECRYPTED)
+
+export const secretsIn = (files: readonly string[]): string[] => files.filter(isDecrypted).flatMap(valuesIn)
+
+/** Redacts an error of Helm, which can quote the values in these files. */
+export const withoutDecrypted = (message: string, files: readonly string[]): string =>
+  withoutValues(message, secretsIn(files))

@@ -1,0 +1,52 @@
+/**
+ * Lets a command decrypt the SOPS files that it reads as configuration. Everywhere else they are refused: a daemon lacks
+ * the user's keys, and an image or a bundle would store the decrypted text.
+ */
+import { AsyncLocalStorage } from 'node:async_hooks'
+import { sha256Hex } from '../../host/base/files/checksum.ts'
+import { decodeText } from '../../host/base/files/text-encoding.ts'
+import { ConfigError } from '../config-error.ts'
+import { decryptedValues, withoutValues } from '../manifest/ciphertext.ts'
+import { decrypt, type Environment, type Undecrypted } from './sops.ts'
+
+interface Scope {
+  readonly env: Environment
+  /** The results by the checksum of the file, so that sops asks for a passphrase only once. */
+  readonly results: Map<string, Buffer | Undecrypted>
+  readonly secrets: string[]
+}
+
+const scopes = new AsyncLocalStorage<Scope>()
+
+/**
+ * Calls `read`, during which configuration files, and the files that they name, are decrypted. A ConfigError does not
+ * quote their values. The caller must keep `secrets`, the decrypted values, out of its other output.
+ */
+export function decrypting<T>(env: Environment, read: () => T): { result: T; secrets: readonly string[] } {
+  const scope: Scope = { env, results: new Map(), secrets: [] }
+  try {
+    return { result: scopes.run(scope, read), secrets: scope.secrets }
+  } catch (error) {
+    if (!(error instanceof ConfigError)) throw error
+    const redacted = (text: string): string => withoutValues(text, scope.secrets)
+    throw new ConfigError(
+      error.faults.map((each) => ({ ...each, message: redacted(each.message), hint: redacted(each.hint) })),
+    )
+  }
+}
+
+/** Returns a file's decrypted content, or `bytes` itself if the file is not encrypted. */
+export function plainContent(bytes: Buffer): Buffer | Undecrypted {
+  const scope = scopes.getStore()
+  if (scope === undefined) return decrypt(bytes, { env: null })
+  const checksum = sha256Hex(bytes)
+  const result = scope.results.get(checksum) ?? decrypt(bytes, scope)
+  if (result === bytes) return bytes
+  scope.results.set(checksum, result)
+  if (!('hint' in result))
+    scope.secrets.push(...decryptedValues(decodeText(bytes).text ?? '', decodeText(result).text ?? ''))
+  return result
+}
+
+/** Returns the values that the current call of `decrypting` has decrypted. */
+export const decryptedSoFar = (): readonly string[] => scopes.getStore()?.secrets ?? []

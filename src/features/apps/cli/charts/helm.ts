@@ -1,0 +1,110 @@
+/** Runs the local Helm, which packages folders, downloads charts and renders previews. */
+
+import { readdir, readFile, writeFile } from 'node:fs/promises'
+import { join } from 'node:path'
+import { downloaderEnvironment } from '../../../../cli/config/release-downloads.ts'
+import type { Context } from '../../../../cli/framework/context.ts'
+import { CliError, UsageError } from '../../../../cli/framework/errors.ts'
+import type { Chart, ChartReference } from '../../../../config/manifest/chart-manifest.ts'
+import { isDecrypted, withoutDecrypted } from '../../../../config/manifest/helm-values.ts'
+import { errorCode } from '../../../../core/base/error-text.ts'
+import { MEMORY, memoryFile } from '../../../../host/base/files/anonymous-file.ts'
+import {
+  inTemporaryDirectory,
+  TemporaryDirectoryError,
+  temporaryDirectory,
+} from '../../../../host/base/files/temporary-directory.ts'
+import { runProgram } from '../../../../host/base/run-program.ts'
+
+const HELM_MS = 5 * 60_000
+const NO_SPACE = /no space left on device|disk quota exceeded/
+const LOCAL_FAILURE = /no space left on device|disk quota exceeded|read-only file system/
+
+/** The local Helm has failed. */
+export class HelmError extends CliError {}
+
+interface HelmRun {
+  /** What to do if Helm blames the chart. */
+  readonly hint: string
+  /** The temporary directory to which Helm writes. */
+  readonly folder: string
+  readonly cwd?: string
+  readonly values?: readonly string[]
+}
+
+export const referenceArguments = ({ chart, repo = '', version, plainHTTP }: ChartReference): string[] => [
+  ...(plainHTTP ? ['--plain-http'] : []),
+  ...[`--repo=${repo}`, `--version=${version}`, '--', chart],
+]
+
+/** Returns Helm's output, or null if Helm is not installed. */
+async function helm(args: readonly string[], run: HelmRun, context: Context): Promise<string | null> {
+  // Helm's own temporary files go to the same folder, so that an error about them is recognized too.
+  const env = { ...downloaderEnvironment(context), TMPDIR: run.folder }
+  const place = run.cwd === undefined ? {} : { cwd: run.cwd }
+  const { ok, errno, stdout, why } = await runProgram('helm', args, { env, timeoutMs: HELM_MS, ...place })
+  // A directory on the PATH that the user cannot read turns ENOENT into EACCES.
+  if (errno === 'ENOENT' || errno === 'EACCES') return null
+  if (ok) return stdout
+  if (NO_SPACE.test(why) && why.includes(run.folder)) throw new TemporaryDirectoryError('ENOSPC')
+  const reason = withoutDecrypted(why.replace(/^Error: |\s*Use --debug flag.*/gm, ''), run.values ?? [])
+  const message = `helm ${args[0]} failed: ${reason}`
+  if (!LOCAL_FAILURE.test(why)) throw new HelmError('MUSTER_E_REFUSED', message, run.hint)
+  throw new CliError(
+    'MUSTER_E_FILE',
+    message,
+    'Helm cannot write on this computer: free up space, or set HELM_CACHE_HOME to a writable directory',
+  )
+}
+
+/** Runs `helm package` or `helm pull`, and returns the archive. `withoutHelm` is the hint if Helm is not installed. */
+export async function helmArchive(
+  [command = '', ...args]: readonly string[],
+  hints: { readonly hint: string; readonly withoutHelm: string },
+  context: Context,
+): Promise<Buffer> {
+  await using folder = await temporaryDirectory('muster-chart-')
+  const run = { hint: hints.hint, folder: folder.path }
+  if ((await helm([command, '--destination', folder.path, ...args], run, context)) === null)
+    throw new UsageError(
+      `muster needs Helm to ${command} this chart, and helm is not on the PATH`,
+      hints.withoutHelm,
+    )
+  const file = (await readdir(folder.path, { withFileTypes: true })).find((entry) => entry.isFile())
+  // `helm package` ignores errors while it completes the archive, so a full directory can leave a truncated file.
+  await inTemporaryDirectory(writeFile(join(folder.path, 'probe'), '\n'))
+  return await readFile(join(folder.path, file?.name ?? ''))
+}
+
+/** Renders the chart without access to the cluster. Returns null if Helm is not installed. */
+export async function renderChart(
+  name: string,
+  namespace: string,
+  { source, values }: Chart,
+  flags: readonly string[],
+  context: Context,
+): Promise<string | null> {
+  await using folder = await temporaryDirectory('muster-chart-')
+  await using openFiles = new AsyncDisposableStack()
+  const saved = async (file: string, content: string | Uint8Array): Promise<string> => {
+    await inTemporaryDirectory(writeFile(join(folder.path, file), content))
+    return join(folder.path, file)
+  }
+  const inMemory = async (text: string): Promise<string> => {
+    const file = await memoryFile(text).catch((error: unknown) => {
+      throw new TemporaryDirectoryError(errorCode(error), MEMORY)
+    })
+    return `/proc/${process.pid}/fd/${openFiles.use(file).fd}`
+  }
+  const files: string[] = []
+  for (const [index, text] of values.entries())
+    files.push(
+      `--values=${isDecrypted(text) ? await inMemory(text) : await saved(`values-${index}.yaml`, text)}`,
+    )
+  const isReference = 'chart' in source
+  const chart = isReference ? referenceArguments(source) : [await saved('chart.tgz', source)]
+  const hint = 'correct the chart or its values; a chart that must query the cluster cannot be previewed'
+  // Helm 3 prefers a folder in its working directory to the repository's chart of the same name.
+  const run = { hint, values, folder: folder.path, ...(isReference && { cwd: folder.path }) }
+  return await helm(['template', name, '--namespace', namespace, ...flags, ...files, ...chart], run, context)
+}
