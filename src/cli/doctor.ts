@@ -6,6 +6,7 @@ import type { Command } from 'commander'
 import { locationText } from '../config/config-error.ts'
 import { ConfigError, type NodeConfig, originOptionsOf, readConfig } from '../config.ts'
 import type { HostProblem, ReportedProblem } from '../core/base/problem.ts'
+import { namesInOldProblem } from '../core/old-formats/sentences.ts'
 import type { StatusDocument } from '../core/status/status.ts'
 import { NoDaemonError } from '../host/api/errors.ts'
 import { pathText, stageText } from '../host/api/status-text.ts'
@@ -168,8 +169,8 @@ async function clusterChecks(status: StatusDocument): Promise<CheckResult[]> {
   const others = nodes.filter(({ path, role }) => path !== 'self' && role !== 'pending')
   const paths = others.map((node): CheckResult => {
     const { name, path, alive } = node
-    const concernsNode = ({ code, message }: ReportedProblem): boolean =>
-      code.endsWith(`.${name}`) || (/^(firewall|mesh)\./.test(code) && wordsOf(message).includes(name))
+    const concernsNode = ({ code, message, machines }: ReportedProblem): boolean =>
+      code.endsWith(`.${name}`) || (machines ?? namesInOldProblem(code, message)).includes(name)
     const about = !alive
       ? stageText(node) || 'unreachable'
       : node.relay === undefined
@@ -185,8 +186,6 @@ async function clusterChecks(status: StatusDocument): Promise<CheckResult[]> {
   const rest = problems.filter((problem) => !paths.some((check) => check.problems.includes(problem)))
   return [...paths, { name: 'cluster', about: cluster.state, problems: rest }]
 }
-
-const wordsOf = (text: string): string[] => text.split(/[\s,:]+/)
 
 const PATH_DESCRIPTIONS: Readonly<Record<StatusDocument['nodes'][number]['path'], string>> = {
   self: '',

@@ -250,7 +250,7 @@ async function waitForPermission(
     else if (answer !== null && held !== null && !answer.later) held = null
     else if (answer !== null && !answer.later)
       throw new CliError('MUSTER_E_NOT_RUN', answer.message, answer.hint ?? '')
-    else await explainWait(request, answer)
+    else await explainWait(request, answer, held)
     if (answer?.ok !== true) await pause(RETRY_MS, over, request.stop)
   }
 }
@@ -310,12 +310,16 @@ function timeoutError({ timeoutMs, lastReason }: LockRequest): CliError {
   )
 }
 
-async function explainWait(request: LockRequest, answer: CommandAnswer | null): Promise<void> {
+async function explainWait(
+  request: LockRequest,
+  answer: CommandAnswer | null,
+  held: number | null,
+): Promise<void> {
   const act = (await ifDaemonAnswers(() => request.client.status()))?.act ?? null
   const why = answer?.message ?? 'the daemon does not answer'
   const by =
     act?.by == null ? '' : `, requested by ${act.by.who}${act.by.why === null ? '' : ` (${act.by.why})`}`
-  const isHeld = act !== null && why.includes(`act ${act.attempt} `)
+  const isHeld = act !== null && answer !== null && !answer.timedOut && held === null
   if (why === request.lastReason) return
   request.lastReason = why
   request.context.printNote(`waiting: ${why}${isHeld ? `, for ${durationText(act.ageMs)}${by}` : ''}`)

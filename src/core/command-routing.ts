@@ -17,7 +17,7 @@ import { commandLockError } from './guarded-commands/queue.ts'
 import { releasesWith } from './kubernetes/releases.ts'
 import { olderMembersError, olderSlotsError, raiseError } from './membership/level-checks.ts'
 import { rotatedSecrets, sealServerSecret } from './membership/secrets.ts'
-import { isCaughtUp, LEARNER_PENDING, promotionError, removalError } from './membership/server-replacement.ts'
+import { isCaughtUp, promotionError, removalObstacle } from './membership/server-replacement.ts'
 import { type Basis, basisError } from './plan/basis.ts'
 import type { CommandCause } from './plan/causes.ts'
 import { levelRefusal } from './plan/changes/level.ts'
@@ -416,13 +416,13 @@ function liveStateError(
     case 'demote':
     case 'replace': {
       const isUnderWay = plan.act?.kind === 'remove' && plan.act.node === id
-      const error = isCounted(plan, id) && !isUnderWay ? removalError(state, plan, id, now) : null
-      return error === null
+      const obstacle = isCounted(plan, id) && !isUnderWay ? removalObstacle(state, plan, id, now) : null
+      return obstacle === null
         ? null
         : no(
-            `${nameOf(plan, id)} cannot be taken out of service now: ${error}`,
+            `${nameOf(plan, id)} cannot be taken out of service now: ${obstacle.message}`,
             'bring the other servers back online, then repeat the command',
-            error === LEARNER_PENDING || plan.act !== null,
+            obstacle.isLearnerPending === true || plan.act !== null,
           )
     }
     case 'promote': {

@@ -448,6 +448,7 @@ export const messageSchema = z.discriminatedUnion('kind', [
         code: z.string().max(64),
         message: z.string().max(512),
         hint: z.string().max(512),
+        isSpaceAlarm: z.literal(true).optional(),
       })
       .nullable(),
     /** The sender is the machine's recovery system (in-recovery.ts). */

@@ -1,6 +1,7 @@
 import { join } from 'node:path'
-import { describe, expect, it } from 'vitest'
+import { describe, expect, it, vi } from 'vitest'
 import { parseToken } from '../../src/core/base/token.ts'
+import { PeerCallError } from '../../src/host/net/rpc/protocol.ts'
 import { putFile } from '../directories.ts'
 import { formingStatus, readyStatus } from '../host/api/fixtures.ts'
 import { useDaemon } from './daemon.ts'
@@ -212,6 +213,18 @@ describe('muster token rotate', () => {
     expect(stdout.trimEnd().split('\n')).toEqual(['done', token])
     expect(stderr).toContain('configuration')
     expect(lab().daemon.orders[0]?.command).toEqual({ verb: 'rotate', acceptDowntime: true })
+  })
+
+  it('prints the new token even if the daemon is briefly unavailable after the rotation', async () => {
+    await lab().start()
+    const [{ daemon }, token] = [lab(), await newToken()]
+    daemon.onOrder = () => {
+      daemon.token = { generation: 1, token }
+      vi.spyOn(daemon, 'networkToken').mockImplementationOnce(() => {
+        throw new PeerCallError('MUSTER_E_API_TIMEOUT', 'no answer', 'wait')
+      })
+    }
+    expect(documentOf(await run(at('--yes', '--json')))).toMatchObject({ ok: true, token })
   })
 
   it('prints the new token with --json', async () => {

@@ -2,6 +2,7 @@
 
 import { errorText } from '../../core/base/error-text.ts'
 import { shellWord } from '../../core/base/shell-quoted.ts'
+import { isOldSignatureHint } from '../../core/old-formats/sentences.ts'
 import type { DaemonClient } from '../../host/api/client.ts'
 import { DaemonApiError } from '../../host/api/errors.ts'
 import { inMebibytes } from '../../host/base/files/free-space.ts'
@@ -63,7 +64,9 @@ export async function sendFile(
 function arrived(answer: UploadAnswer, file: ImageFile): number {
   const { name, isInDisk } = file
   if (answer.ok) return answer.bytes
-  const isToSign = isInDisk && answer.hint.includes('minisign')
+  const isUnsigned =
+    answer.code === undefined ? isOldSignatureHint(answer.hint) : answer.code === 'MUSTER_E_SLOT_SIGNATURE'
+  const isToSign = isInDisk && isUnsigned
   const before = isToSign
     ? `extract the OS image with \`muster image extract ${shellWord(name)} FILE${'config' in file ? ' --with-config' : ''}\`, then `
     : ''

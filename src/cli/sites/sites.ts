@@ -9,6 +9,7 @@ import {
   type StatusDocument,
   type StatusRollout,
 } from '../../core/status/status.ts'
+import { RelayError } from '../../host/api/remote/relay-client.ts'
 import { ageText } from '../../host/api/status-text.ts'
 import type { Variables } from '../../host/base/outbound/settings.ts'
 
@@ -35,7 +36,7 @@ with the time when it last responded. Apps that are down and overdue backups cou
 \`muster --cluster NAME status\`.
 
 JSON output: {"apiVersion", "sites": [{"name", "answers", "network", "state", "alive", "machines", "rollout", "problem",
-"problems", "seenAt", "fault", "errorCode",
+"problems", "seenAt", "fault", "errorCode", "offlineMs",
 "apps": {"up", "all"}, "versions": {"system", "kubernetes", "muster"}, "rollouts"}]}.
 Each version is a list, because machines can differ; "kubernetes" is that of the machine that answers. "rollouts" lists
 the latest rollouts as in \`muster rollout status --json\`, with the "digests" of an image. Null means unknown.
@@ -75,6 +76,8 @@ export interface SiteSummary {
   readonly fault: string | null
   /** The error code for `fault`, if it has one. */
   readonly errorCode?: string | undefined
+  /** How long the rendezvous has not seen the cluster, if it knows. */
+  readonly offlineMs?: number | undefined
   readonly apps: { readonly up: number; readonly all: number } | null
   readonly versions: Readonly<Record<'system' | 'kubernetes' | 'muster', readonly string[]>> | null
   readonly rollouts: readonly StatusRollout[] | null
@@ -129,7 +132,11 @@ export async function summarizeSites(
         const fault = signal.aborted
           ? `no answer within ${ANSWER_MS / 1_000} s`
           : (failureOf(error)?.message ?? String(error))
-        seen.push({ ...unreachable(name, site, fault), errorCode: failureOf(error)?.code })
+        seen.push({
+          ...unreachable(name, site, fault),
+          errorCode: failureOf(error)?.code,
+          offlineMs: offlineMsOf(error),
+        })
       }
     }
   }
@@ -181,6 +188,11 @@ function ofStatus(
 
 const distinct = (versions: readonly (string | null | undefined)[]): string[] =>
   [...new Set(versions.flatMap((version) => version ?? []))].sort()
+
+function offlineMsOf(error: unknown): number | undefined {
+  const answer = error instanceof Error && error.cause instanceof RelayError ? error.cause.answer : null
+  return answer?.kind === 'offline' ? (answer.forMs ?? undefined) : undefined
+}
 
 const unreachable = (
   name: string,

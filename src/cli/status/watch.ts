@@ -81,8 +81,8 @@ export function redrawing(context: Context): (text: string) => void {
 function printChanges(context: Context, shown: WatchedPart): Show {
   let last: string | null = null
   return (seen) => {
-    const state =
-      seen instanceof Error ? seen.message.replace(/seen .*? ago/, '') : JSON.stringify(shown.lasting(seen))
+    // Compare errors by their hints, because a message can contain an age.
+    const state = seen instanceof Error ? seen.hint : JSON.stringify(shown.lasting(seen))
     if (state === last) return
     const separator = last === null ? '' : '\n'
     last = state

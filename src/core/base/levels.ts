@@ -54,6 +54,7 @@ export const SINCE = {
   'message.beat.facts.os.localTime': 16,
   'message.beat.answer.view.nodes.os.localTime': 16,
   'message.lead.view.nodes.os.localTime': 16,
+  'message.trouble.problem.isSpaceAlarm': 16,
   'message.command.basis': 16,
   'message.command.answer.outdated': 16,
 

@@ -31,6 +31,10 @@ export interface ReportedProblem {
   readonly message: string
   /** How to fix the problem. Hints are redacted less strictly, so they must not quote program output. */
   readonly hint: string
+  /** The other machines that a firewall or mesh problem concerns. Releases up to 0.5.0 omit it. */
+  readonly machines?: readonly string[] | undefined
+  /** Set if the problem is etcd's NOSPACE alarm. A full disk has the same code. */
+  readonly isSpaceAlarm?: boolean | undefined
 }
 
 /** A problem raised by this process. Its code must be listed in the problem table. */

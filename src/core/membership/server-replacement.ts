@@ -149,7 +149,7 @@ function nextChange(state: NodeState, plan: Plan, now: Millis): NextChange | nul
   const isOver = isGenerationFull(state)
   const revoked = plan.departed.find(({ id, why }) => why === 'revoked' && isCounted(plan, id))
   if (!isOver && revoked !== undefined) {
-    const isSafe = removalError(state, plan, revoked.id, now) === null
+    const isSafe = removalObstacle(state, plan, revoked.id, now) === null
     return isSafe ? { kind: 'remove', node: revoked.id, why: 'revoked' } : null
   }
   const dropped = nextDropped(state, plan, now)
@@ -167,13 +167,13 @@ function nextChange(state: NodeState, plan: Plan, now: Millis): NextChange | nul
   if (spares.length === 0 && !isMoreThanWanted(plan)) return null
   const dead = deadServers(state, plan, now).map(({ id }) => ({
     id,
-    error: removalError(state, plan, id, now),
+    obstacle: removalObstacle(state, plan, id, now),
   }))
-  const first = dead.find(({ error }) => error === null)
+  const first = dead.find(({ obstacle }) => obstacle === null)
   if (first !== undefined) return { kind: 'remove', node: first.id, why: 'dead' }
   // A dead server cannot be removed while etcd has a learner (a joining member). Wait until the learner is gone, and
   // start no other join, because its learner would block the removal again.
-  return dead.some(({ error }) => error === LEARNER_PENDING) ? { kind: 'wait' } : null
+  return dead.some(({ obstacle }) => obstacle?.isLearnerPending) ? { kind: 'wait' } : null
 }
 
 /**
@@ -305,27 +305,40 @@ export function promotionError(state: NodeState, plan: Plan, now: Millis): strin
   return isFormed ? null : 'there is no datastore yet'
 }
 
-export const LEARNER_PENDING = 'another server is still joining the datastore'
+interface RemovalObstacle {
+  readonly message: string
+  /** etcd has a learner, which will soon be a voter or gone. */
+  readonly isLearnerPending?: true
+}
 
 /** Returns why the server cannot be removed safely (rule 6 of docs/protocol.md), or null if it can. */
-export function removalError(state: NodeState, plan: Plan, id: NodeId, now: Millis): string | null {
-  if (plan.voters.every((voter) => voter === id)) return 'it is the only server'
+export function removalObstacle(
+  state: NodeState,
+  plan: Plan,
+  id: NodeId,
+  now: Millis,
+): RemovalObstacle | null {
+  if (plan.voters.every((voter) => voter === id)) return { message: 'it is the only server' }
   const few = lackOfVoters(state, plan, id, now)
   // Also check that enough servers are still sending heartbeats, which reveals a failure seconds earlier than Raft.
   const heard = quorumMembersOf(plan, plan.voters, (voter) => isAlive(state, voter, now))
   const shortfall = few ?? quorumLackWithout(nameOf(plan, id), { voters: heard, datastore: null }, true)
-  if (shortfall !== null) return `without it only ${shortfall.well} of ${shortfall.all} servers answer`
+  if (shortfall !== null)
+    return { message: `without it only ${shortfall.well} of ${shortfall.all} servers answer` }
   const { datastore } = state.heartbeats.view
   // etcd may have made the server a voter before its join was aborted, and then need it to regain the quorum.
   if (plan.datastore.aborted.includes(id) && datastore?.healthy !== true)
-    return 'the datastore is not healthy, and may need this server to finish joining'
+    return { message: 'the datastore is not healthy, and may need this server to finish joining' }
   if (!plan.datastore.members.includes(id)) return null
-  if (datastore === null || !datastore.healthy) return 'the datastore is not healthy'
+  if (datastore === null || !datastore.healthy) return { message: 'the datastore is not healthy' }
   const name = nameOf(plan, id)
-  if (datastore.members.some((member) => member.name !== name && !member.voter)) return LEARNER_PENDING
+  if (datastore.members.some((member) => member.name !== name && !member.voter))
+    return { message: 'another server is still joining the datastore', isLearnerPending: true }
   const members = datastore.members.map((member) => ({ name: member.name, isWell: member.healthy }))
   const lack = quorumLackWithout(name, { voters: null, datastore: members }, true)
-  return lack === null ? null : `without it only ${lack.well} of ${lack.all} ${lack.among} are healthy`
+  return lack === null
+    ? null
+    : { message: `without it only ${lack.well} of ${lack.all} ${lack.among} are healthy` }
 }
 
 // --- removing a server -----------------------------------------------------------------------------------
@@ -393,8 +406,8 @@ function watchRemoval({ state, now }: Step, plan: Plan, { node, attempt }: Remov
   const removal = known ?? { attempt, since: now, wasListed: false, unsafeSince: null }
   membership.removal = removal
   if (isListed(state, nameOf(plan, node))) removal.wasListed = true
-  const error = removalError(state, plan, node, now)
-  if (error === null || error === LEARNER_PENDING) removal.unsafeSince = null
+  const obstacle = removalObstacle(state, plan, node, now)
+  if (obstacle === null || obstacle.isLearnerPending) removal.unsafeSince = null
   else removal.unsafeSince ??= now
   return removal
 }

@@ -12,3 +12,38 @@ export function statefulSetInOldReason(reason: string): { namespace: string; nam
   const [, namespace, name] = /^StatefulSet ([\w.-]+)\/([\w.-]+):/.exec(reason) ?? []
   return namespace === undefined || name === undefined ? null : { namespace, name }
 }
+
+/** The reason of an app whose Helm job has failed. */
+export const isOldHelmFailure = (reason: string | null): boolean =>
+  reason?.startsWith('Helm failed: operators can see') === true
+
+/** The reason of an app with an object that lacks a name, or on k0s a namespace. */
+export function omissionInOldReason(reason: string | null): 'name' | 'namespace' | undefined {
+  if (reason?.includes('names no namespace')) return 'namespace'
+  return reason?.includes('has no name') ? 'name' : undefined
+}
+
+/** The answer to a command for which no leader was found, or which the leader did not answer. */
+export const isOldTimeoutAnswer = (message: string): boolean =>
+  /^(the cluster had no leader for|no leader answered within) /.test(message)
+
+/** The detail of a machine in a rollout. */
+export const isOldWindowWait = (detail: string | null): boolean =>
+  detail?.includes('waits for its maintenance window') === true
+
+/** The problem that a server shares if etcd has reached its quota. */
+export const isOldSpaceAlarm = (message: string): boolean =>
+  message.includes('refuses writes (alarm NOSPACE)')
+
+/** The hint of an upload that was refused for lack of a signature. */
+export const isOldSignatureHint = (hint: string): boolean => hint.includes('minisign')
+
+/** Why a server is missing from the list of backups on an agent. */
+export const isOldOnlyServersReason = (why: string): boolean => why === 'only servers are told: ask there'
+
+/** The text of an entry in the cluster history began with the name of its machine. */
+export const isOldHistoryTextOf = (text: string, name: string): boolean => text.startsWith(`${name} `)
+
+/** Returns the words of a firewall or mesh problem, which include the names of the machines that it concerns. */
+export const namesInOldProblem = (code: string, message: string): string[] =>
+  /^(firewall|mesh)\./.test(code) ? message.split(/[\s,:]+/) : []

@@ -2,6 +2,7 @@
  * Defines the cluster commands. A server accepts them on its local socket, and any node accepts them with an operator's
  * signature (rule 9 of docs/protocol.md). Each command runs once, and expires after {@link COMMAND_WINDOW} commits.
  */
+
 import * as z from 'zod'
 import { encode, sameBytes, statement } from '../base/codec.ts'
 import type { Crypto, Statement } from '../base/crypto.ts'
@@ -13,6 +14,7 @@ import { COMMAND_WAIT_MS } from '../base/timing.ts'
 import { withoutUndefined } from '../base/without-undefined.ts'
 import { archiveSchema } from '../kubernetes/app-archives.ts'
 import { manifestFileSchema, manifestListSchema, manifestNameSchema } from '../kubernetes/settings.ts'
+import { isOldTimeoutAnswer } from '../old-formats/sentences.ts'
 import { clusterSettingsSchema } from './cluster-settings.ts'
 import { guardedCommandSchema } from './command-rollout.ts'
 import { limitsSchema } from './os.ts'
@@ -181,6 +183,8 @@ export const commandAnswerSchema = z.object({
   later: z.boolean(),
   /** Set if the command was refused because its basis had changed. The sender can read again and retry. */
   outdated: z.literal(true).optional(),
+  /** Set if no leader answered in time. The receiving member sets it, so it is never sent between members. */
+  timedOut: z.literal(true).optional(),
 })
 export type CommandAnswer = Readonly<z.infer<typeof commandAnswerSchema>>
 
@@ -197,20 +201,23 @@ export const no = (message: string, hint: string, later = false): CommandAnswer 
   later,
 })
 
-export const NO_LEADER: CommandAnswer = no(
+const timeoutAnswer = (message: string, hint: string): CommandAnswer => ({
+  ...no(message, hint, true),
+  timedOut: true,
+})
+
+export const NO_LEADER: CommandAnswer = timeoutAnswer(
   `the cluster had no leader for ${COMMAND_WAIT_MS / 1000} s: nothing was done`,
   '`muster status` shows which servers are missing',
-  true,
 )
-export const LEADER_TIMEOUT: CommandAnswer = no(
+export const LEADER_TIMEOUT: CommandAnswer = timeoutAnswer(
   `no leader answered within ${COMMAND_WAIT_MS / 1000} s`,
   'the command may still be carried out: check `muster history` before you repeat it',
-  true,
 )
 
 /** Whether a refused command can be retried. Timeouts are excluded, because the command may have been applied. */
-export const isTemporaryRefusal = ({ later, message }: CommandAnswer): boolean =>
-  later && message !== NO_LEADER.message && message !== LEADER_TIMEOUT.message
+export const isTemporaryRefusal = ({ later, timedOut, message }: CommandAnswer): boolean =>
+  later && !timedOut && !isOldTimeoutAnswer(message)
 
 export const commandStatement = (era: Digest, command: Command, index: number): Statement =>
   statement('command', era, command, index)

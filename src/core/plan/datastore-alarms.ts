@@ -1,12 +1,11 @@
 /** Recognises the datastore problems that affect decisions: a reached storage quota, and damaged data. */
-import type { HostProblem } from '../base/problem.ts'
 
-/** The message for etcd's NOSPACE alarm. Code matches this text, because a full disk has the same problem code. */
-export const SPACE_ALARM = 'the datastore has reached its quota and refuses writes (alarm NOSPACE)'
+import type { HostProblem } from '../base/problem.ts'
+import { isOldSpaceAlarm } from '../old-formats/sentences.ts'
 
 /** Whether a problem is etcd's NOSPACE alarm, including when another machine reported it. */
-export const isSpaceAlarm = ({ message }: Pick<HostProblem, 'message'>): boolean =>
-  message.includes(SPACE_ALARM)
+export const isSpaceAlarm = (problem: Pick<HostProblem, 'message' | 'isSpaceAlarm'>): boolean =>
+  problem.isSpaceAlarm ?? isOldSpaceAlarm(problem.message)
 
 /** The problem of a datastore that crashes at every start, for example after a power cut. */
 export const DATA_DAMAGED = 'datastore.damaged'

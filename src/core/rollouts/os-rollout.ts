@@ -155,16 +155,22 @@ function lacksFor(view: StateAt, plan: Plan, os: OsRollout): RolloutStrategy['la
     // An OS upgrade waits until the node is ready. An OS rollback does not, because it may be what repairs the node.
     if (!isBack && reported.trial === null && !isReady(view, plan, id))
       return `is not ready: ${stageText(view, plan, id)}`
-    if (!reported.open)
-      return policy.window === null
-        ? 'has just started'
-        : `waits for its maintenance window, ${policy.window}${localTimeText(reported)}`
+    if (awaitsWindow(view, plan, os, id))
+      return `waits for its maintenance window, ${policy.window}${localTimeText(reported)}`
+    if (!reported.open) return 'has just started'
     // Do not reboot a healthy machine that is test-booting an OS image. It is about to make that image its default.
     if (reported.trial !== null && reported.healthy) return 'keeps the image that it has on trial'
     if (reported.trial === null && (reported.staged !== number || (isBack && bootsWantedImage(os, reported))))
       return 'is not prepared yet'
     return isServer(plan, id) ? ofServer(id) : null
   }
+}
+
+/** Whether a machine is fit for its rollout step, but its maintenance window is closed by its own clock. */
+export function awaitsWindow(view: StateAt, plan: Plan, os: OsRollout, id: NodeId): boolean {
+  const reported = osReportOf(view, plan, id)
+  if (reported === null || reported.open || os.policy.window === null) return false
+  return os.isBack || reported.trial !== null || isReady(view, plan, id)
 }
 
 /**

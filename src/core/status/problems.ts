@@ -324,10 +324,12 @@ function pathProblems(state: NodeState, plan: Plan, now: Millis): HostProblem[] 
     (id) => now - sinceOf(state.since, noPathKey(id), now) >= MESH_WAIT_MS,
   )
   if (unreachable.length > 0 && state.mesh.up && state.meshed) {
+    const machines = unreachable.map((id) => memberOf(plan, id)?.name ?? id)
     problems.push({
       code: 'mesh.unreachable',
       severity: 'warning',
-      message: `no mesh path to ${unreachable.map((id) => memberOf(plan, id)?.name ?? id).join(', ')}`,
+      machines,
+      message: `no mesh path to ${machines.join(', ')}`,
       hint: `check that firewalls allow UDP between the machines (${unreachable
         .flatMap((id) => recordOf(state, id)?.endpoints[0] ?? [])
         .join(', ')})`,

@@ -98,10 +98,18 @@ export function statusOf(state: NodeState, now: Millis, host = NO_HOST): StatusD
 
 export const shownProblem = (
   state: NodeState,
-  { code, severity, message, hint }: HostProblem,
+  { code, severity, message, hint, machines, isSpaceAlarm: isAlarm }: HostProblem,
   now: Millis,
   onBug: OnBug,
-): StatusProblem => ({ code, severity, since: sinceText(state, code, now, onBug), message, hint })
+): StatusProblem => ({
+  code,
+  severity,
+  since: sinceText(state, code, now, onBug),
+  message,
+  hint,
+  ...(machines && { machines }),
+  ...(isAlarm && { isSpaceAlarm: true }),
+})
 
 const sinceText = (state: NodeState, key: string, now: Millis, onBug: OnBug): string =>
   guarded(onBug, 'status.since', () => wallTime(state, sinceOf(state.since, key, now)), NO_TIME)
@@ -436,6 +444,7 @@ export function historyOf(state: NodeState, onBug = rethrow): HistoryEntry[] {
       at: new Date(at).toISOString(),
       cause,
       node,
+      ...(node !== null && { name: nameOfNode(node) }),
       text: `${nameOfNode(node)} ${text}${by === null ? '' : byText(by)}`,
       by: by === null ? null : { ...by, where: nameOf(plan, by.where) },
     }

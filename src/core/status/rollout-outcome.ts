@@ -1,4 +1,5 @@
 /** Tells from a status document whether a rollout has ended, and whether a cluster runs an OS image. */
+import { isOldWindowWait } from '../old-formats/sentences.ts'
 import { isImageOf, type OsRelease } from '../plan/os.ts'
 import { countDone, osRolloutOf, rolloutKind, type StatusDocument, type StatusRollout } from './status.ts'
 
@@ -18,8 +19,7 @@ export function rolloutOutcome(status: StatusDocument, kind: StatusRollout['kind
   if (state !== 'running')
     return { state: 'stopped', text: `${what} is ${state}${reason === null ? '' : `: ${reason}`}` }
   const changing = nodes.find((node) => node.state === 'changing')
-  // Only this text tells that a window is closed by the machine's own clock, also on 0.4.0.
-  const scheduled = nodes.find(({ detail }) => detail?.includes('waits for its maintenance window'))
+  const scheduled = nodes.find(({ isScheduled, detail }) => isScheduled ?? isOldWindowWait(detail))
   const shown = changing ?? scheduled
   const details = (shown ? [shown] : nodes.filter((node) => node.state === 'waiting').slice(0, 3)).map(
     ({ name, detail }) => `; ${name}: ${detail}`,

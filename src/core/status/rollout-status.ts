@@ -10,6 +10,7 @@ import { shownCommand } from '../plan/command-rollout.ts'
 import { nameOf, type Plan } from '../plan/plan.ts'
 import type { RolloutKind } from '../plan/rollout.ts'
 import { isReady, stageText } from '../rollouts/node-reports.ts'
+import { awaitsWindow } from '../rollouts/os-rollout.ts'
 import { nextOf, type RolloutStrategy, waitsFor } from '../rollouts/rollout-steps.ts'
 import { strategyOf } from '../rollouts/strategies.ts'
 import { servingReportOf } from '../serving/state.ts'
@@ -17,7 +18,7 @@ import { imagePreparation, imageStepText } from './image-progress.ts'
 import { lastCommandRollout } from './last-command-rollout.ts'
 import type { StatusDocument, StatusRollout } from './status.ts'
 
-type Machine = Pick<StatusRollout['nodes'][number], 'state' | 'detail'>
+type Machine = Pick<StatusRollout['nodes'][number], 'state' | 'detail' | 'isScheduled'>
 
 /** Selects the rollout to show: the current one, or else the last image or command rollout, whichever is newer. */
 export function rolloutsOf(view: StateAt, plan: Plan): Pick<StatusDocument, 'rollout' | 'beside'> {
@@ -70,7 +71,15 @@ function machineIn(view: StateAt, plan: Plan, strategy: RolloutStrategy, id: Nod
   if (!left.includes(id)) return { state: 'done', detail: null }
   if (kind === 'image' && isSlotless(view.state, id))
     return { state: 'skipped', detail: 'has no A/B slots that muster knows: it stays as it is' }
-  return { state: 'waiting', detail: waitText(view, plan, strategy, id) }
+  const detail = waitText(view, plan, strategy, id)
+  return { state: 'waiting', detail, ...(isScheduled(view, plan, strategy, id) && { isScheduled: true }) }
+}
+
+/** Whether a machine is prepared for an OS rollout, and waits for its maintenance window. */
+function isScheduled(view: StateAt, plan: Plan, { rollout }: RolloutStrategy, id: NodeId): boolean {
+  if (rollout.kind !== 'image' || rollout.state !== 'running' || plan.os === null) return false
+  if (!isAlive(view.state, id, view.now) || imagePreparation(view, plan, plan.os, id) !== null) return false
+  return awaitsWindow(view, plan, plan.os, id)
 }
 
 function rolloutStepText(view: StateAt, plan: Plan, kind: RolloutKind, id: NodeId): string {

@@ -45,6 +45,7 @@ function problemToShare(state: NodeState, now: Millis): SharedProblem | null {
     code: code.slice(0, 64),
     message: message.slice(0, SHARED_TEXT_MAX),
     hint: hint.slice(0, SHARED_TEXT_MAX),
+    ...('isSpaceAlarm' in found && found.isSpaceAlarm === true && { isSpaceAlarm: true }),
   }
 }
 
@@ -95,7 +96,11 @@ export function problemsOfOthers(state: NodeState, now: Millis): HostProblem[] {
     const member = plan === null ? undefined : memberOf(plan, id)
     if (now - at >= SHARED_PROBLEM_GONE_MS || (plan !== null && member === undefined)) return []
     const name = member?.name ?? recordOf(state, id)?.claim.name ?? id
-    const texts = { message: `${name} says: ${problem.message}`, hint: `on ${name}: ${problem.hint}` }
+    const texts = {
+      message: `${name} says: ${problem.message}`,
+      hint: `on ${name}: ${problem.hint}`,
+      ...(problem.isSpaceAlarm && { isSpaceAlarm: true }),
+    }
     return inRecovery
       ? { ...texts, code: `node.recovery.${name}`, severity: 'error' }
       : { ...texts, code: `node.stopped.${name}`, severity: 'warning' }

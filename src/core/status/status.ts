@@ -17,6 +17,10 @@ const problemSchema = z.object({
   since: z.string(),
   message: z.string(),
   hint: z.string(),
+  /** The other machines that a firewall or mesh problem concerns. Releases up to 0.5.0 omit it. */
+  machines: z.array(z.string()).optional(),
+  /** Set if the problem is etcd's NOSPACE alarm. A full disk has the same code. */
+  isSpaceAlarm: z.boolean().optional(),
 })
 export type StatusProblem = Inferred<typeof problemSchema>
 
@@ -85,6 +89,8 @@ const rolloutSchema = z.object({
       /** `skipped` means that the machine has no A/B slots, so the rollout does not wait for it. */
       state: z.enum(['waiting', 'changing', 'done', 'failed', 'skipped']),
       detail: z.string().nullable(),
+      /** Set if the machine waits for its maintenance window. Releases up to 0.5.0 omit it. */
+      isScheduled: z.boolean().optional(),
     }),
   ),
 })
@@ -179,6 +185,8 @@ export const historyEntrySchema = z.object({
   /** A stable identifier of the change, such as `founded`, `admitted`, `initialised` or `joined`. */
   cause: z.string(),
   node: z.string().nullable(),
+  /** The name of that node. Releases up to 0.5.0 omit it. */
+  name: z.string().optional(),
   text: z.string(),
   by: z.object({ who: z.string(), where: z.string(), why: z.string().nullable() }).nullable(),
 })

@@ -32,7 +32,13 @@ export const backupListSchema = documentOf({
   /** The backups, newest first. */
   backups: z.array(backupSchema),
   /** The servers and external destinations whose backups could not be listed, each with the reason. */
-  silent: z.array(z.object({ name: z.string(), why: z.string() })),
+  silent: z.array(
+    z.object({
+      name: z.string(),
+      why: z.string() /** Set if this machine may not ask, because it is an agent. */,
+      isForbidden: z.boolean().optional(),
+    }),
+  ),
   /** The backup files whose header cannot be read. muster 0.3.0 does not send this field. */
   unreadable: z.array(z.object({ name: z.string(), place: z.string() })).optional(),
 })

@@ -14,7 +14,7 @@ export interface ListedBackup extends Omit<CheckedBackup, 'about'> {
 export interface BackupListing {
   /** The backups, newest first. */
   readonly backups: readonly ListedBackup[]
-  readonly silent: readonly { readonly name: string; readonly why: string }[]
+  readonly silent: readonly { readonly name: string; readonly why: string; readonly isForbidden?: boolean }[]
   /** The backup files whose header cannot be read, and of which no location has a readable copy. */
   readonly unreadable: readonly UnreadableBackup[]
 }
@@ -29,7 +29,11 @@ export async function listBackups(
   sources: readonly Pick<BackupSource, 'name' | 'list'>[],
   forbidden: readonly { readonly name: string }[],
 ): Promise<BackupListing> {
-  const silent = forbidden.map(({ name }) => ({ name, why: ONLY_SERVERS }))
+  const silent: BackupListing['silent'][number][] = forbidden.map(({ name }) => ({
+    name,
+    why: ONLY_SERVERS,
+    isForbidden: true,
+  }))
   const found = new Map<string, ListedBackup>()
   const skipped: UnreadableBackup[] = []
   const lists = await Promise.all(

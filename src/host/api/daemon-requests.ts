@@ -38,8 +38,14 @@ export async function storedFile(take: Promise<Artefact>): Promise<TakenFile> {
   }
 }
 
-export const uploadedBytes = (bytes: Promise<number>): Promise<AnswerOf<'upload'>> =>
-  withRefusal(bytes.then((bytes) => ({ bytes })))
+export async function uploadedBytes(bytes: Promise<number>): Promise<AnswerOf<'upload'>> {
+  try {
+    return { ok: true, bytes: await bytes }
+  } catch (error) {
+    if (!(error instanceof SlotError || error instanceof ContentError)) throw error
+    return { ok: false, code: error.code, message: error.message, hint: error.hint }
+  }
+}
 
 /** The RPC that asks a member whether it has the file with a given checksum. An empty response means no. */
 export const FILE_CALL = peerCall({

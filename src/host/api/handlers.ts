@@ -23,6 +23,7 @@ import {
   errorResponse,
   type Handlers,
   jsonLines,
+  NOT_FOUND,
   newRoutes,
   type RouteMiddleware,
   type Routes,
@@ -66,12 +67,9 @@ export function allRoutes({ view, onFailure }: RouteOptions, caller: RemoteCalle
     ...view.featureRoutes(),
   ]
   const routes = newRoutes(onFailure, async ({ req: { method, path } }, next) => {
-    const denial =
-      caller &&
-      whyRemoteDenied(
-        caller,
-        all.find((each) => each.method === method && each.path === path),
-      )
+    const route = all.find((each) => each.method === method && each.path === path)
+    if (caller !== null && route === undefined) return errorResponse(403, NOT_FOUND)
+    const denial = caller && route && whyRemoteDenied(caller, route)
     return denial ? errorResponse(403, denial) : await next()
   })
   for (const route of all) serve(routes, route, caller)

@@ -102,20 +102,19 @@ export interface AccessDenied {
   readonly hint: string
 }
 
-/** Returns why a remote client may not use a route, or null if it may. Unknown routes are always denied. */
+/** Returns why a remote client may not use a route, or null if it may. */
 export function whyRemoteDenied(
   caller: RemoteCaller,
-  route: { readonly may: PermissionName } | undefined,
+  route: { readonly may: PermissionName },
 ): AccessDenied | null {
-  const permission = route && PERMISSIONS[route.may]
-  if (permission !== undefined && permission[caller] !== 'no') return null
-  const isForOperators = permission !== undefined && permission.operator !== 'no'
+  const permission = PERMISSIONS[route.may]
+  if (permission[caller] !== 'no') return null
+  const isForOperators = permission.operator !== 'no'
   return {
     code: 'MUSTER_E_API_RIGHT',
     message: isForOperators
       ? 'you cannot do this with a read-only key'
-      : // Do not reword the start of this message: released clients recognise the error by that text.
-        'this concerns only one machine, and is not available through remote access',
+      : 'this request concerns only one machine, and is not available through remote access',
     hint: isForOperators
       ? 'use an operator’s key: pass it to `muster context add`'
       : 'log in to that machine, and run the command there',

@@ -72,7 +72,7 @@ export function newRoutes(
 ): Routes {
   const routes: Routes = new Hono()
   for (const guard of guards) routes.use(guard)
-  routes.notFound(() => errorResponse(404, notFound))
+  routes.notFound(() => errorResponse(404, NOT_FOUND))
   routes.onError((error) => {
     if (error instanceof PeerCallError) return errorResponse(503, error)
     onFailure?.(error)
@@ -173,7 +173,7 @@ const badQuery = ({ issues: [issue] }: z.ZodError): Refusal => ({
   hint: 'correct the URL’s query parameters: node=NAME selects a machine, and log requests also accept age=MS, lines=NUMBER and of=SOURCE (muster, program or all)',
 })
 
-const notFound: Refusal = {
+export const NOT_FOUND: Refusal = {
   code: 'MUSTER_E_API_NOT_FOUND',
   message: 'this daemon has no such endpoint',
   hint: 'the CLI and the daemon may have different versions: compare `muster version` with the version in `muster status`',

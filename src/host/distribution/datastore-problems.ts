@@ -3,7 +3,7 @@
 import { errorCode, errorText } from '../../core/base/error-text.ts'
 import type { HostProblem, ProblemCode } from '../../core/base/problem.ts'
 import type { KubernetesKind } from '../../core/base/settings.ts'
-import { DATA_DAMAGED, SPACE_ALARM } from '../../core/plan/datastore-alarms.ts'
+import { DATA_DAMAGED } from '../../core/plan/datastore-alarms.ts'
 import type { CredentialPaths } from './etcd/credentials.ts'
 import type { Marker } from './marker.ts'
 
@@ -175,7 +175,8 @@ const MAKE_ROOM =
 export const spaceAlarm = (kind: 'etcd' | KubernetesKind): HostProblem => ({
   code: 'datastore.no-space',
   severity: 'error',
-  message: SPACE_ALARM,
+  message: 'the datastore has reached its quota and refuses writes (alarm NOSPACE)',
+  isSpaceAlarm: true,
   hint:
     kind === 'k3s'
       ? `raise the quota from 2 GiB to 8 GiB with \`muster config add distribution.args --etcd-arg=quota-backend-bytes=8589934592\`, then delete the objects that filled the datastore. Alternatively, ${MAKE_ROOM}`

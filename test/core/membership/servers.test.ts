@@ -5,7 +5,7 @@ import { FACTS_REPEAT_MS, REMOVAL_UNSAFE_MS } from '../../../src/core/base/timin
 import {
   deadServers,
   promotionError,
-  removalError,
+  removalObstacle,
   serversChange,
   successorOf,
 } from '../../../src/core/membership/server-replacement.ts'
@@ -52,7 +52,7 @@ describe('a server', () => {
     const { world, state, server, other, plan, members, nameOf, view } = await setUp()
     const error = (seen: Partial<DatastoreView>, changes: Partial<Plan> = {}): string | null => {
       state.heartbeats.view.datastore = view(seen)
-      return removalError(state, { ...plan, ...changes }, server.id, world.now)
+      return removalObstacle(state, { ...plan, ...changes }, server.id, world.now)?.message ?? null
     }
     const learner = (id: NodeId) =>
       members.map((member) => (member.name === nameOf(id) ? { ...member, voter: false } : member))

@@ -11,10 +11,10 @@ import {
 import { plain, plainly } from '../../../cli/terminal/plain.ts'
 import { sizeText } from '../../../cli/terminal/size.ts'
 import { tableText } from '../../../cli/terminal/table.ts'
+import { isOldOnlyServersReason } from '../../../core/old-formats/sentences.ts'
 import { agoText } from '../../../host/api/status-text.ts'
 import type { BackupDocument } from '../api.ts'
 import { BACKUP_ROUTES } from '../api.ts'
-import { ONLY_SERVERS } from '../core/schedule.ts'
 import { unreadableText } from '../core/unreadable.ts'
 
 const HELP = `
@@ -39,8 +39,9 @@ async function list(options: JsonOption & SocketOption, context: Context): Promi
   const own = (await context.connect(options).status()).cluster.id
   const rows = plainly(found.backups).map((backup) => row(backup, own, io.now()))
   const header = ['name', 'made', 'size', 'of', 'verified', 'on', 'cluster']
-  const servers = found.silent.filter(({ why }) => why === ONLY_SERVERS).map(({ name }) => name)
-  const silent = found.silent.filter(({ why }) => why !== ONLY_SERVERS)
+  const forbidden = found.silent.filter(({ isForbidden, why }) => isForbidden ?? isOldOnlyServersReason(why))
+  const servers = forbidden.map(({ name }) => name)
+  const silent = found.silent.filter((source) => !forbidden.includes(source))
   if (rows.length > 0) context.print(tableText(header, rows, terminal))
   else if (servers.length === 0)
     context.print(

@@ -21,9 +21,10 @@ function row(site: SiteSummary, base: string, now: Date): Html {
   const tone =
     !answers || state === 'degraded' || state === 'conflict' ? 'bad' : state === 'formed' ? 'good' : 'warn'
   // An error from the rendezvous has a more recent time than this computer's last contact.
-  const unreachableText = fault?.includes('last seen')
-    ? fault
-    : `${fault ?? ''}; last seen ${seenAt === null ? 'never' : `${ageText(seenAt, now)} ago`}`
+  const unreachableText =
+    site.offlineMs !== undefined
+      ? fault
+      : `${fault ?? ''}; last seen ${seenAt === null ? 'never' : `${ageText(seenAt, now)} ago`}`
   const worst =
     problem === null
       ? ''

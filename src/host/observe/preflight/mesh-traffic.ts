@@ -15,6 +15,7 @@ export async function meshTrafficProblems({ self, nodes }: StatusDocument): Prom
       {
         code: 'firewall.mesh',
         severity: 'error',
+        machines: [name],
         message: `TCP connections through the mesh do not reach ${name}`,
         hint: `run \`muster doctor\` on ${name}, which checks its firewall. The firewall must allow all traffic on the mesh interface`,
       },

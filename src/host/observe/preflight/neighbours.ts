@@ -71,11 +71,8 @@ export class Neighbours {
   problems(now: number, port: number, interfaceName: string): HostProblem[] {
     for (const [peer, { heardAt }] of this.#heard) if (now - heardAt > FORGET_MS) this.#heard.delete(peer)
     const known = [...this.#heard].sort(([, a], [, b]) => (a.word.name < b.word.name ? -1 : 1))
-    const names = (test: (peer: string, neighbour: Neighbour) => boolean): string =>
-      known
-        .filter(([peer, neighbour]) => test(peer, neighbour))
-        .map(([, { word }]) => word.name)
-        .join(', ')
+    const names = (test: (peer: string, neighbour: Neighbour) => boolean): string[] =>
+      known.filter(([peer, neighbour]) => test(peer, neighbour)).map(([, { word }]) => word.name)
     const rules = { udp: `allow ${port}/udp`, mesh: `allow in on ${interfaceName}` }
     const what = { udp: `to ${port}/udp`, mesh: `through the mesh (${interfaceName})` }
     const problems: HostProblem[] = []
@@ -83,19 +80,21 @@ export class Neighbours {
       const hint = (where: string): string =>
         `allow this traffic ${where}: with ufw \`ufw ${rules[path]}\`; \`muster doctor\` there prints all commands for ufw or firewalld, including those for the pod range`
       const there = names((peer) => this.lostTo(peer, now).includes(path))
-      if (there !== '')
+      if (there.length > 0)
         problems.push({
           code: path === 'udp' ? 'firewall.udp' : 'firewall.mesh',
           severity: 'warning',
-          message: `packets that this machine sends ${what[path]} do not reach ${there}: most likely a firewall drops them`,
-          hint: hint(`on ${there}`),
+          message: `packets that this machine sends ${what[path]} do not reach ${there.join(', ')}: most likely a firewall drops them`,
+          machines: there,
+          hint: hint(`on ${there.join(', ')}`),
         })
       const senders = names((_, { word }) => word.lost.includes(path))
-      if (senders !== '')
+      if (senders.length > 0)
         problems.push({
           code: path === 'udp' ? 'firewall.udp-here' : 'firewall.mesh-here',
           severity: 'warning',
-          message: `packets sent by ${senders} ${what[path]} do not arrive here: most likely this machine's firewall drops them`,
+          message: `packets sent by ${senders.join(', ')} ${what[path]} do not arrive here: most likely this machine's firewall drops them`,
+          machines: senders,
           hint: hint('on this machine'),
         })
     }

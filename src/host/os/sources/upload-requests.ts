@@ -1,7 +1,6 @@
 /** Defines the upload API of `muster upgrade FILE`. An uploaded file becomes the image source `upload:SHA256`. */
 import * as z from 'zod'
 import { ARTEFACT_BYTES_MAX } from '../../../core/file-sources.ts'
-import { outcomeOf } from '../../base/outcome.ts'
 
 /** The size of an upload chunk. Each chunk needs its own connection, and an interruption loses at most one chunk. */
 export const UPLOAD_PIECE_BYTES = 8 * 1024 ** 2
@@ -27,7 +26,11 @@ export const uploadPieceSchema = z.object({
 export type UploadPiece = z.infer<typeof uploadPieceSchema>
 
 /** The response to an upload request. `bytes` is the number of bytes of the file received so far. */
-export const uploadAnswerSchema = outcomeOf(z.object({ bytes: z.number().int().min(0) }))
+export const uploadAnswerSchema = z.discriminatedUnion('ok', [
+  z.object({ ok: z.literal(true), bytes: z.number().int().min(0) }),
+  // Releases up to 0.5.0 omit `code`.
+  z.object({ ok: z.literal(false), code: z.string().optional(), message: z.string(), hint: z.string() }),
+])
 
 /**
  * The daemon's response when the client sends the block IDs of an upload chunk (downloads/blocks/blocks.ts). If the

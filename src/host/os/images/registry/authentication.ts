@@ -25,14 +25,16 @@ export class RegistryError extends Error {
   readonly isFinal: boolean
   /** The delay that the registry requested with Retry-After, or null. */
   readonly restMs: number | null
+  readonly isRateLimited: boolean
   constructor(
     message: string,
     isFinal: boolean,
-    options?: ErrorOptions & { readonly restMs?: number | null },
+    options?: ErrorOptions & { readonly restMs?: number | null; readonly isRateLimited?: boolean },
   ) {
     super(message, options)
     this.isFinal = isFinal
     this.restMs = options?.restMs ?? null
+    this.isRateLimited = options?.isRateLimited ?? false
   }
 }
 
@@ -163,16 +165,14 @@ export async function readBounded(response: IncomingMessage): Promise<Buffer> {
   return bytes
 }
 
-export const LIMITED = 'too many requests'
-
 function httpError({ statusCode: status = 0, headers }: IncomingMessage): RegistryError {
   const reasons: Readonly<Record<number, string>> = {
     401: 'the registry rejects the credentials',
     403: 'access is denied',
     404: 'there is no such image',
-    429: LIMITED,
+    429: 'too many requests',
   }
   const restMs = retryAfterMs(headers['retry-after'], Date.now())
   const description = `${reasons[status] ?? `HTTP status ${status}`}${retryAfterText(restMs)}`
-  return new RegistryError(description, FINAL_STATUS.has(status), { restMs })
+  return new RegistryError(description, FINAL_STATUS.has(status), { restMs, isRateLimited: status === 429 })
 }

@@ -13,7 +13,7 @@ import { sha256Hex } from '../../../base/files/checksum.ts'
 import { reasonOf } from '../../../base/outbound/failure-reason.ts'
 import { SlotError } from '../../slot-engine.ts'
 import type { OciDescriptor } from '../oci.ts'
-import { authenticatedRequests, LIMITED, RegistryError, readBounded } from './authentication.ts'
+import { authenticatedRequests, RegistryError, readBounded } from './authentication.ts'
 import { checkFile, damaged, type ImageBlobs, requireSmall } from './blobs.ts'
 import { DOCKER_HUB, type ImageReference, PLAIN_REGISTRY, type RegistrySettings } from './reference.ts'
 
@@ -66,6 +66,7 @@ export function registryBlobs(options: RegistryOptions): ImageBlobs {
     const errors: string[] = []
     const delays: number[] = []
     let isFinal = true
+    let isRateLimited = false
     for (const host of hosts) {
       try {
         // A mirror may serve images under a path prefix, as Harbor's proxy projects do.
@@ -76,12 +77,14 @@ export function registryBlobs(options: RegistryOptions): ImageBlobs {
       } catch (error) {
         if (!(error instanceof RegistryError)) throw error
         isFinal &&= error.isFinal
+        isRateLimited ||= error.isRateLimited
         errors.push(`${host}: ${error.message}`)
         if (error.restMs !== null) delays.push(error.restMs)
       }
     }
     throw new RegistryError(errors.join('; '), isFinal, {
       restMs: delays.length === 0 ? null : Math.min(...delays),
+      isRateLimited,
     })
   }
 
@@ -220,7 +223,7 @@ const unreachable = (what: string, failure: RegistryError): SlotError =>
   new SlotError(
     'MUSTER_E_SLOT_SOURCE',
     `cannot download ${what}: ${failure.message}`,
-    failure.message.includes(LIMITED)
+    failure.isRateLimited
       ? 'the registry is rate-limiting requests: try again later to resume the download. To avoid the limit, configure credentials or a mirror in os.registries'
       : 'check the reference, credentials, CA and proxy (os.registries), and try again; muster then resumes the download',
     { cause: failure },
