@@ -127,7 +127,10 @@ describeNeeds(['containerd', 'images'], 'an app with a volume and an uploaded co
   it('regains the data of an accidentally deleted PVC if the user runs the `volume restore` command that `app rollback` suggests', async () => {
     await breakWith(() =>
       succeeds(
-        apply(LEDGER.replace('name: books', 'name: boks').replace('first', 'third'), '--name ledger --yes'),
+        apply(
+          LEDGER.replace('name: books', 'name: boks').replace('claimName: books', 'claimName: book'),
+          '--name ledger --yes',
+        ),
       ),
     )
     const { stderr } = await tryMuster('app rollback ledger --yes --wait')

@@ -4,6 +4,7 @@ import { hostname, userInfo } from 'node:os'
 import type { Command as CliCommand } from 'commander'
 import { digest } from '../../core/base/ids.ts'
 import { FIRST_LEVEL, levelOf } from '../../core/base/levels.ts'
+import { isOldHistoryTextOf } from '../../core/old-formats/sentences.ts'
 import { type Basis, settingsBasisError } from '../../core/plan/basis.ts'
 import { type Command, type CommandAnswer, levelOfCommand } from '../../core/plan/commands.ts'
 import type { StatusNode } from '../../core/status/status.ts'
@@ -28,6 +29,7 @@ export interface CommandOptions extends JsonOption, KeyOption, SocketOption {
   readonly why?: string
   readonly yes?: true
   readonly allowUnchecked?: boolean
+  readonly skipVolumeBackup?: true
   /** The values that the command was computed from. The leader refuses the command if they have changed. */
   readonly basis?: Basis | undefined
 }
@@ -96,7 +98,8 @@ export async function sendCommand(
 ): Promise<CommandAnswer> {
   const client = context.connect(options)
   const { why, key } = reasonAndKeyOf(options, context)
-  const { basis, allowUnchecked } = options
+  const { basis } = options
+  const allowUnchecked = options.allowUnchecked ?? options.skipVolumeBackup
   // A leader that runs 0.4.0 or older ignores the basis, so check it here too. @until 16
   const outdated =
     (basis?.settings || basis?.app) && settingsBasisError((await client.settings()).settings, basis)
@@ -209,10 +212,12 @@ async function requireKnownMachines(
   if (unknown.length === 0) return
   // Look for the unknown machine names in the cluster history, because a user can also revoke a removed machine.
   const past = await client.history()
-  const word = unknown.find(
-    (each) =>
-      !past.some(({ node, text }) => node?.includes(each.replace(/^…/, '')) || text.startsWith(`${each} `)),
-  )
+  const isPast = (given: string): boolean =>
+    past.some(({ node, name, text }) => {
+      if (node?.includes(given.replace(/^…/, ''))) return true
+      return name === undefined ? isOldHistoryTextOf(text, given) : name === given
+    })
+  const word = unknown.find((each) => !isPast(each))
   if (word === undefined) return
   const names = nodes.map(({ name }) => name)
   const hint = names.length > NAMED_MAX ? 'see `muster node list`' : nearest(word, names, 'machines')

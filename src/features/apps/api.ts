@@ -15,6 +15,7 @@ import {
   servedKindSchema,
 } from './app-report.ts'
 import { versionSchema } from './core/history.ts'
+import { openRollbackSchema } from './core/outcomes.ts'
 import { imageReportSchema } from './images/app-images.ts'
 
 export const APP_ROUTES = {
@@ -153,8 +154,18 @@ export const HISTORY_ROUTES = {
   /** Lists an app's kept versions, oldest first, and the names of all apps that have any. */
   appHistory: get('/v1/apps/history', 'read', {
     request: z.object({ app: boundedText(253) }),
-    answer: z.object({ versions: z.array(versionSchema), names: z.array(z.string()) }),
+    answer: z.object({
+      versions: z.array(versionSchema),
+      names: z.array(z.string()),
+      rollback: openRollbackSchema.optional(),
+    }),
     timeoutMs: COMMAND_MS,
+    needsServer: true,
+  }),
+  /** Records that a rollback begins, or with null that it has finished, so that a repeated command can continue it. */
+  markRollback: post('/v1/apps/rollback-mark', 'datastore', {
+    request: z.strictObject({ app: boundedText(253), rollback: openRollbackSchema.nullable() }),
+    answer: z.object({}),
     needsServer: true,
   }),
   /** Returns the manifest of a kept version, including its Secrets, or null if the cluster does not have it. */

@@ -2,7 +2,6 @@
 import * as z from 'zod'
 
 export const REASON_MAX = 600
-export const HELM_FAILED = 'Helm failed: operators can see its error with `muster app list`'
 
 const word = z.string().max(253)
 export const appObjectSchema = z.object({
@@ -41,6 +40,10 @@ export const appStateSchema = z.object({
   reason: z.string().max(REASON_MAX).nullable(),
   /** The app counts as refused only because it has been pending for too long. */
   isStalled: z.boolean().optional(),
+  /** Helm has failed. Its error may quote secrets, so `reason` omits it. Releases up to 0.5.0 omit this field. */
+  isHelmFailed: z.boolean().optional(),
+  /** What an object of the manifest lacks, if that is why the app is refused. Releases up to 0.5.0 omit this field. */
+  omission: z.enum(['name', 'namespace']).optional().catch(undefined),
 })
 export type AppState = z.infer<typeof appStateSchema>
 
@@ -108,7 +111,3 @@ export const objectText = ({ kind, namespace, name }: Omit<AppObject, 'group'>):
 /** Whether the object is a custom resource other than a HelmChart. muster cannot check the readiness of those. */
 export const isCustomResource = ({ group }: AppObject): boolean =>
   group.includes('.') && !/\.k8s\.io$|^helm\.cattle\.io$/.test(group)
-
-/** The answer to a command that would delete images which are still needed. */
-export const keptImagesText = (app: string): string =>
-  `the images of ${app} stay until no kept version and no pod needs them`

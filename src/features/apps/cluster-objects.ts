@@ -7,6 +7,7 @@ import { listObjects, type Requests, readObject } from '../../host/distribution/
 import { metadataSchema } from '../../host/distribution/kubernetes/schemas.ts'
 import { objectText, type ServedKind } from './app-report.ts'
 import type { WantedObject } from './manifest-content.ts'
+import type { Refusal } from './refusals.ts'
 
 const resourceSchema = z.object({
   name: z.string(),
@@ -66,21 +67,21 @@ export class ClusterObjects {
 
   async stored(object: ObjectName): Promise<StoredObject | null> {
     const place = await this.#placeOf(object)
-    return 'error' in place ? null : await readObject(this.#api, place.object, storedSchema)
+    return 'reason' in place ? null : await readObject(this.#api, place.object, storedSchema)
   }
 
   /**
    * Applies an object as a server-side dry run. Returns Kubernetes' error, or null if the object would be accepted.
    * @param last the previously applied version; fields that only this version has are removed
    */
-  async refusalOf(object: WantedObject, last: unknown = null): Promise<string | null> {
+  async refusalOf(object: WantedObject, last: unknown = null): Promise<Refusal | null> {
     const about = objectText(object)
     const place = await this.#placeOf(object)
-    if ('error' in place) return `${about}: ${place.error}`
+    if ('reason' in place) return { ...place, reason: `${about}: ${place.reason}` }
     const isNew = (await this.stored(object)) === null
     // Check for resourceVersion here, because the API server rejects it in a real create but not in a dry run.
     if (isNew && (Reflect.get(Object(Reflect.get(object.value, 'metadata')), 'resourceVersion') ?? '') !== '')
-      return `${about}: resourceVersion should not be set on objects to be created`
+      return { reason: `${about}: resourceVersion should not be set on objects to be created` }
     try {
       if (isNew) await this.#api.request('POST', `${place.list}?dryRun=All`, object.value)
       else await this.#api.request('PATCH', `${place.object}?dryRun=All`, Object(patchOf(last, object.value)))
@@ -88,7 +89,7 @@ export class ClusterObjects {
     } catch (error) {
       if (!(error instanceof KubernetesApiError) || error.status === null) throw error
       // A conflict on create is not an error, because it means that k3s or k0s has just created the object.
-      return error.status === 409 && isNew ? null : `${about}: ${error.message}`
+      return error.status === 409 && isNew ? null : { reason: `${about}: ${error.message}` }
     }
   }
 
@@ -115,12 +116,13 @@ export class ClusterObjects {
     kind,
     namespace,
     name,
-  }: ObjectName): Promise<{ readonly list: string; readonly object: string } | { readonly error: string }> {
+  }: ObjectName): Promise<{ readonly list: string; readonly object: string } | Refusal> {
     const resource = (await this.#resourcesOf(apiVersion)).find((each) => each.kind === kind)
-    if (resource === undefined) return { error: `no matches for kind "${kind}" in version "${apiVersion}"` }
+    if (resource === undefined) return { reason: `no matches for kind "${kind}" in version "${apiVersion}"` }
     const inside = namespace ?? this.#defaultNamespace
-    if (resource.namespaced && inside === null) return { error: 'it names no namespace, and k0s needs one' }
-    if (/^\.{0,2}$/.test(name)) return { error: 'it has no name' }
+    if (resource.namespaced && inside === null)
+      return { reason: 'it names no namespace, and k0s needs one', omission: 'namespace' }
+    if (/^\.{0,2}$/.test(name)) return { reason: 'it has no name', omission: 'name' }
     const scope = resource.namespaced ? `/namespaces/${encodeURIComponent(inside ?? '')}` : ''
     const list = `${pathOf(apiVersion)}${scope}/${resource.name}`
     return { list, object: `${list}/${encodeURIComponent(name)}` }

@@ -2,17 +2,76 @@
 import { readFile } from 'node:fs/promises'
 import { manifestObjects } from '../../config.ts'
 import { errorText } from '../../core/base/error-text.ts'
+import { isKubernetes } from '../../core/base/settings.ts'
 import { type Manifest, manifestsOf, sameManifests } from '../../core/kubernetes/settings.ts'
-import { type Command, yes } from '../../core/plan/commands.ts'
+import { type Command, type CommandAnswer, no, yes } from '../../core/plan/commands.ts'
 import type { Feature, FeatureContext } from '../../host/daemon/feature.ts'
-import { type DeletedObject, parentKey } from '../volumes/core/claims.ts'
-import { keptImagesText } from './app-report.ts'
+import { type DeletedObject, mayOwnClaims } from '../volumes/core/claims.ts'
+import { type AppObject, objectText } from './app-report.ts'
+import type { Apps } from './apps.ts'
 import type { HistoryRecorder } from './history/recorder.ts'
-import { contentOf, wholeApp } from './manifest-content.ts'
+import { contentOf, type WantedObject, wholeApp } from './manifest-content.ts'
+import { explainNeeds, neededObjects } from './needed-objects.ts'
 
 export interface ClaimProtection {
-  /** Keeps the claims that these deletions destroy until their volumes are backed up. */
+  /** Keeps the claims that these deletions destroy until their volumes are backed up. Throws if it cannot. */
   holdClaimsOf(deleted: readonly DeletedObject[]): Promise<void>
+}
+
+interface Guarded {
+  readonly context: Pick<FeatureContext, 'content' | 'log' | 'settings'>
+  readonly apps: Pick<Apps, 'list' | 'hasLeftovers'>
+  readonly history: Pick<HistoryRecorder, 'record' | 'recordOutcomes' | 'needed'>
+  readonly volumes: ClaimProtection
+}
+
+/** What a command does to one app. */
+interface ManifestChange {
+  readonly name: string
+  /** The app's objects before the command. Null for a new app. */
+  readonly before: readonly AppObject[] | null
+  /** The objects of the new manifest. Empty if they are unknown, so that all earlier objects count as deleted. */
+  readonly after: readonly WantedObject[]
+}
+
+export function guardCommands(guarded: Guarded): Required<Feature>['aroundCommand'] {
+  const { context, history } = guarded
+  // A gap in the history does not stop the command, which may be the one that repairs Kubernetes.
+  const logGap = (error: unknown): void =>
+    context.log('warn', 'app.not-protected', { message: errorText(error) })
+  return async (command, { allowUnchecked }, send) => {
+    if ('dryRun' in command && command.dryRun) return await send(command)
+    if (command.verb === 'archives')
+      return (await answerIfImagesStay(guarded, command)) ?? (await send(command))
+    const before = manifestsOf(context.settings().k3s)
+    const after = manifestsAfter(command, before)
+    if (after === null) return await send(command)
+    const changes = await changesBetween(guarded, before, after)
+    const breakage = await refusalOfBreakage(guarded, changes)
+    if (breakage !== null) return breakage
+    const [unprotected] = await Promise.all([
+      holdClaims(guarded, changes),
+      history.recordOutcomes().catch(logGap),
+    ])
+    if (unprotected !== null && allowUnchecked !== true) return unprotected
+    const answer = await send(command)
+    if (answer.ok) await history.record().catch(logGap)
+    return answer
+  }
+}
+
+/** Releases up to 0.4.0 drop an archive as soon as the newest manifest no longer names it. They expect success. */
+async function answerIfImagesStay(
+  { context, history }: Guarded,
+  { app, add, drop }: Extract<Command, { verb: 'archives' }>,
+): Promise<CommandAnswer | null> {
+  if (add !== null || drop.length === 0) return null
+  const needed = await history.needed().catch((error: unknown) => {
+    context.log('warn', 'app.not-protected', { message: errorText(error) })
+    return null
+  })
+  const mayBeNeeded = needed === null || drop.some((sum) => needed.has(sum))
+  return mayBeNeeded ? yes(`the images of ${app} stay until no kept version and no pod needs them`) : null
 }
 
 /** Returns the manifests that the plan has after a command, or null if the command is not about manifests. */
@@ -25,49 +84,98 @@ function manifestsAfter(command: Command, before: readonly Manifest[]): readonly
   return sameManifests(after, before) ? null : after
 }
 
-export function guardCommands(
-  context: FeatureContext,
-  history: HistoryRecorder,
-  volumes: ClaimProtection,
-): Required<Feature>['aroundCommand'] {
-  // A failure does not stop the command, which may be the one that repairs Kubernetes.
-  const warn = (error: unknown): null => {
-    context.log('warn', 'app.not-protected', { message: errorText(error) })
+async function changesBetween(
+  guarded: Guarded,
+  before: readonly Manifest[],
+  after: readonly Manifest[],
+): Promise<ManifestChange[]> {
+  const { distribution } = guarded.context.settings()
+  if (!isKubernetes(distribution)) return []
+  const changes: ManifestChange[] = []
+  for (const name of new Set([...before, ...after].map((manifest) => manifest.name))) {
+    const old = before.find((manifest) => manifest.name === name)
+    const next = after.find((manifest) => manifest.name === name)
+    if (old?.sha256 === next?.sha256) continue
+    // k3s leaves the objects of a manifest that is no longer listed.
+    if (next === undefined && distribution === 'k3s') continue
+    changes.push({
+      name,
+      before: old === undefined ? null : await currentObjects(guarded, old),
+      after: (next && (await storedObjects(guarded, next))) ?? [],
+    })
+  }
+  return changes
+}
+
+/** Returns null if this machine lacks the manifest, or cannot parse it. */
+async function storedObjects(
+  { context }: Guarded,
+  { sha256 }: Manifest,
+): Promise<readonly WantedObject[] | null> {
+  const path = await context.content.find(sha256)
+  if (path === null) return null
+  const { objects, parseError } = await contentOf(await readFile(path), manifestObjects)
+  return parseError === null ? objects : null
+}
+
+async function currentObjects(guarded: Guarded, manifest: Manifest): Promise<readonly AppObject[]> {
+  const stored = await storedObjects(guarded, manifest)
+  if (stored !== null) return stored
+  const reports = await guarded.apps.list(true)
+  const report = reports.find(({ name, sha256 }) => name === manifest.name && sha256 === manifest.sha256)
+  return report?.objects ?? wholeApp(manifest.name)
+}
+
+/** Refuses a manifest that deletes what its own objects need. */
+async function refusalOfBreakage(
+  { apps }: Guarded,
+  changes: readonly ManifestChange[],
+): Promise<CommandAnswer | null> {
+  for (const { name, before, after } of changes) {
+    const suspected = neededObjects(before ?? [], after)
+    if (suspected.length === 0) continue
+    // The change deletes no object that is already gone, or that another app has taken over.
+    const report = (await apps.list(false, name)).find((app) => app.name === name)
+    const strays = new Set(report?.strays?.map(({ object }) => objectText(object)))
+    const needs = suspected.filter(({ object }) => !strays.has(objectText(object)))
+    if (needs.length === 0) continue
+    const { message, hint } = explainNeeds(name, needs)
+    return no(message, hint)
+  }
+  return null
+}
+
+/** Protects the claims that the changes delete (rule 25 of docs/protocol.md). Returns a refusal if that fails. */
+async function holdClaims(
+  guarded: Guarded,
+  changes: readonly ManifestChange[],
+): Promise<CommandAnswer | null> {
+  if (!guarded.context.settings().volumeBackupsMs) return null
+  try {
+    for (const change of changes) {
+      const deleted = await deletedBy(guarded, change)
+      if (deleted.some(mayOwnClaims)) await guarded.volumes.holdClaimsOf(deleted)
+    }
     return null
+  } catch (error) {
+    guarded.context.log('warn', 'app.not-protected', { message: errorText(error) })
+    return no(
+      `cannot protect the volumes that this change may delete: ${errorText(error)}`,
+      'nothing was changed. Run the command on a ready server, or pass --skip-volume-backup ("allowUnchecked" in the API) to continue without a backup',
+    )
   }
-  const objectsOf = async ({ sha256 }: Manifest): Promise<readonly DeletedObject[] | null> => {
-    const path = await context.content.find(sha256)
-    const content = path === null ? null : await contentOf(await readFile(path), manifestObjects)
-    return content?.parseError === null ? content.objects : null
+}
+
+async function deletedBy(
+  { apps }: Guarded,
+  { name, before, after }: ManifestChange,
+): Promise<readonly AppObject[]> {
+  if (before === null) {
+    const hasLeftovers = await apps.hasLeftovers(name)
+    return hasLeftovers === false ? [] : wholeApp(name)
   }
-  const holdClaims = async (before: readonly Manifest[], after: readonly Manifest[]): Promise<void> => {
-    const { distribution, volumeBackupsMs } = context.settings()
-    if (!volumeBackupsMs || context.status().self.role !== 'server') return
-    for (const old of before) {
-      const next = after.find(({ name }) => name === old.name)
-      // k3s leaves the objects of a manifest that is no longer listed.
-      if (next === undefined ? distribution === 'k3s' : next.sha256 === old.sha256) continue
-      const staying = new Set((next && (await objectsOf(next)))?.map(parentKey))
-      const deleted = ((await objectsOf(old)) ?? wholeApp(old.name)).filter(
-        (each) => !staying.has(parentKey(each)),
-      )
-      if (deleted.length > 0) await volumes.holdClaimsOf(deleted)
-    }
-  }
-  return async (command, _, send) => {
-    if ('dryRun' in command && command.dryRun) return await send(command)
-    // Releases up to 0.4.0 drop an archive as soon as the newest manifest no longer names it.
-    if (command.verb === 'archives' && command.add === null && command.drop.length > 0) {
-      const needed = await history.needed().catch(warn)
-      if (needed === null || command.drop.some((sum) => needed.has(sum)))
-        return yes(keptImagesText(command.app))
-    }
-    const before = manifestsOf(context.settings().k3s)
-    const after = manifestsAfter(command, before)
-    if (after === null) return await send(command)
-    await Promise.all([history.record().catch(warn), holdClaims(before, after).catch(warn)])
-    const answer = await send(command)
-    if (answer.ok) await history.record().catch(warn)
-    return answer
-  }
+  const keyOf = (object: AppObject): string =>
+    `${object.group} ${objectText({ ...object, namespace: object.namespace ?? 'default' })}`
+  const staying = new Set(after.map(keyOf))
+  return before.filter((object) => !staying.has(keyOf(object)))
 }

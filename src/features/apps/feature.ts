@@ -57,20 +57,23 @@ export function appsFeature(context: FeatureContext, volumes: ClaimProtection): 
     },
   })
   const workloads = workloadRoutes(context, apps)
-  const history = new HistoryRecorder(context)
+  const history = new HistoryRecorder(context, {
+    states: () => apps.list(false),
+    readiness: workloads.readinessHere,
+  })
   const withApi = async <T>(use: (api: Requests) => Promise<T>): Promise<T> => {
     if (context.status().self.role !== 'server' || context.settings().k3s === null) throw noApiHere()
     return await withOwnApi(context, use).catch(rethrowForClient)
   }
   const disks = [config.stateDirectory, dataDirectory ?? Object.values(DEFAULT_DATA_DIRECTORY)].flat()
   return {
-    aroundCommand: guardCommands(context, history, volumes),
+    aroundCommand: guardCommands({ context, apps, history, volumes }),
     stop: () => Promise.all([history.stop(), apps.stop(), images.stop(), workloads.stop()]),
     problems: () => [...apps.problems(), ...images.problems(), ...history.problems()],
     routes: appRoutes(apps, async ({ machines }) => ({
       archives: driver.plan()?.archives ?? [],
       machines: machines ? await imageReports(context) : [],
-    })).concat(workloads.routes, bindRoutes(CHART_ROUTES, apps), historyRoutes(withApi)),
+    })).concat(workloads.routes, bindRoutes(CHART_ROUTES, apps), historyRoutes(history, withApi)),
     peerCalls: [
       ...workloads.peerCalls,
       ...apps.peerCalls,
@@ -95,14 +98,21 @@ export const appRoutes = (
     },
   })
 
-const historyRoutes = (withApi: <T>(use: (api: Requests) => Promise<T>) => Promise<T>): BoundRoute[] =>
+const historyRoutes = (
+  history: HistoryRecorder,
+  withApi: <T>(use: (api: Requests) => Promise<T>) => Promise<T>,
+): BoundRoute[] =>
   bindRoutes(HISTORY_ROUTES, {
     async appHistory({ app }) {
+      // If this fails, the stored history is still correct, and only lacks the newest facts.
+      await history.recordOutcomes().catch(() => undefined)
       const apps = (await withApi(readHistory)).apps.filter(({ versions }) => versions.length > 0)
-      return {
-        versions: apps.find(({ name }) => name === app)?.versions ?? [],
-        names: apps.map(({ name }) => name),
-      }
+      const { versions = [], rollback } = apps.find(({ name }) => name === app) ?? {}
+      return { versions, rollback, names: apps.map(({ name }) => name) }
+    },
+    async markRollback({ app, rollback }) {
+      await withApi((api) => history.markRollback(api, app, rollback))
+      return {}
     },
     appManifest: ({ app, number }) =>
       withApi(async (api) => {

@@ -41,7 +41,7 @@ export async function readStack(check: ManifestCheck): Promise<Verdict> {
   for (const { object, last } of missing.slice(0, DRY_RUNS_MAX))
     refusals.push(await cluster.refusalOf(object, last))
   if (refusals.includes(null) || missing.length > DRY_RUNS_MAX) await check.touch()
-  return { kind: 'missing', reason: refusals.find((refusal) => refusal !== null) ?? null }
+  return { kind: 'missing', reason: null, ...refusals.find((refusal) => refusal !== null) }
 }
 
 export const stackHasObjects = async (api: Requests, owner: string): Promise<boolean> =>

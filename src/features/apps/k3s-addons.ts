@@ -8,7 +8,7 @@ import { listObjects, type Requests, readObject } from '../../host/distribution/
 import { eventSchema, metadataSchema, section, text } from '../../host/distribution/kubernetes/schemas.ts'
 import { DRY_RUNS_MAX, type ManifestCheck } from './applier.ts'
 import { ClusterObjects } from './cluster-objects.ts'
-import { REPLACED, type Verdict } from './refusals.ts'
+import type { Refusal, Verdict } from './refusals.ts'
 
 const ADDONS = '/apis/k3s.cattle.io/v1/namespaces/kube-system/addons'
 const KINDS = 'addon.k3s.cattle.io/gvks'
@@ -28,19 +28,19 @@ export async function readAddon(check: ManifestCheck): Promise<Verdict> {
   const addon = await readObject(check.api, `${ADDONS}/${check.owner}`, addonSchema)
   if (addon?.spec.checksum === check.sha256) return { kind: 'applied' }
   const isStalled = check.stalledMs('') >= EVENT_WAIT_MS
-  const reason = (await lastFailure(check)) ?? (isStalled ? await dryRun(check) : null)
-  if (reason !== null && addon !== null) await noteHalfApplied(check, addon)
+  const refusal = (await lastFailure(check)) ?? (isStalled ? await dryRun(check) : null)
+  if (refusal !== null && addon !== null) await noteHalfApplied(check, addon)
   // k3s has neither applied the manifest nor reported an error, as happens if its Addon object was deleted. Update the
   // file's mtime to trigger k3s, which skips unmodified files.
-  if (reason === null && isStalled && check.isLeader) await check.touch()
-  return { kind: 'missing', reason }
+  if (refusal === null && isStalled && check.isLeader) await check.touch()
+  return { kind: 'missing', reason: null, ...refusal }
 }
 
 /**
  * Returns k3s' latest error for a manifest. Only events from this server that are newer than the manifest file count,
  * because an event does not say which version of the file it is about.
  */
-async function lastFailure({ api, owner, node, writtenAt }: ManifestCheck): Promise<string | null> {
+async function lastFailure({ api, owner, node, writtenAt }: ManifestCheck): Promise<Refusal | null> {
   const fieldSelector = `involvedObject.kind=Addon,involvedObject.name=${owner}`
   const path = '/api/v1/namespaces/kube-system/events'
   const fresh = (await listObjects(api, path, eventSchema, { fieldSelector }))
@@ -55,19 +55,12 @@ async function lastFailure({ api, owner, node, writtenAt }: ManifestCheck): Prom
   if (failure === undefined || (failure.reason === 'ApplyManifestFailed' && !hasBegun)) return null
   const success = fresh.find(({ reason }) => reason === 'AppliedManifest')
   if (success !== undefined && success.at >= failure.at) return null
-  return failure.message
-    .replace(/^.*? manifest at "[^"]*" failed: /, '')
-    .replace(/failed to (?:create|update) (\S+) \S*, Kind=(\w+) for +\S+: /g, '$2 $1: ')
-    .replace(/DesiredSet - Replace Wait \S*, Kind=(\w+) (\S+) for +[^\s,]+/g, `$1 $2 ${REPLACED}`)
-    .replace(
-      /failed to list (\S*), Kind=(\w+) for +\S+: (?=the server could not find)/g,
-      'the kind $2 of $1 is gone: ',
-    )
+  return { reason: failure.message.replace(/^.*? manifest at "[^"]*" failed: /, '') }
 }
 
-async function dryRun({ api, content }: ManifestCheck): Promise<string | null> {
+async function dryRun({ api, content }: ManifestCheck): Promise<Refusal | null> {
   const { objects, parseError } = await content()
-  if (parseError !== null) return 'k3s cannot read it'
+  if (parseError !== null) return { reason: 'k3s cannot read it' }
   const cluster = new ClusterObjects(api, 'default')
   const missing = []
   for (const object of objects) if ((await cluster.stored(object)) === null) missing.push(object)

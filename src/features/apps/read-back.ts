@@ -7,7 +7,6 @@ import type { Clock } from '../../host/base/clock.ts'
 import type { Requests } from '../../host/distribution/kubernetes/objects.ts'
 import { ChecksumCache } from '../../host/distribution/kubernetes/program/fetch.ts'
 import type { AppObject, AppState, Stray } from './app-report.ts'
-import { HELM_FAILED } from './app-report.ts'
 import type { ManifestCheck, ReadApplier } from './applier.ts'
 import type { SupplyChart } from './charts/archives.ts'
 import { chartProgress } from './charts/helm-job.ts'
@@ -40,6 +39,7 @@ export interface ReadingServer {
   readonly isLeader: boolean
 }
 
+const HELM_FAILED = 'Helm failed: operators can see its error with `muster app list`'
 const APPLIERS: Readonly<Record<KubernetesKind, ReadApplier>> = { k3s: readAddon, k0s: readStack }
 /** How often a manifest is checked, by state. Unapplied manifests are checked often, because a user may be waiting. */
 const CHECK_MS = { pending: 900, refused: 4_000, applied: 60_000 } as const
@@ -58,7 +58,7 @@ const PENDING_MAX_MS = 10 * 60_000
 const TOUCH_MS = 60_000
 
 interface Tracked extends PlannedManifest {
-  verdict: Pick<AppState, 'state' | 'reason' | 'isStalled'>
+  verdict: Pick<AppState, 'state' | 'reason' | 'isStalled' | 'isHelmFailed' | 'omission'>
   dueAt: number
   /** When the manifest file was first seen in the manifest directory without having been applied. */
   missingSince: number | null
@@ -230,7 +230,11 @@ export class ReadBack {
     else if (found.kind === 'missing' && found.reason !== null) {
       const text = await content()
       const state = mayPass(found.reason, text) && !isOverdue ? 'pending' : 'refused'
-      app.verdict = { state, reason: shownReason(found.reason, text) }
+      app.verdict = {
+        state,
+        reason: shownReason(found.reason, text),
+        ...(found.omission && { omission: found.omission }),
+      }
     } else if (isOverdue)
       app.verdict = {
         state: 'refused',
@@ -254,7 +258,7 @@ export class ReadBack {
       app.helmError = progress.kind === 'failed' ? progress.message : null
     } else if (app.helmError === null)
       return { state: 'pending', reason: printableText(noArchive ?? progress.reason) }
-    return state === 'applied' ? null : { state, reason: HELM_FAILED }
+    return state === 'applied' ? null : { state, reason: HELM_FAILED, isHelmFailed: true }
   }
 
   async #read(path: string): Promise<ManifestContent> {

@@ -1,21 +1,24 @@
 /** Classifies the errors of applying a manifest as transient or permanent, and removes secrets from their text. */
 import { printableText, REDACTED, redactSecrets } from '../../core/base/redact.ts'
 import { isRecord } from '../../host/base/files/json.ts'
-import { REASON_MAX } from './app-report.ts'
+import { type AppState, REASON_MAX } from './app-report.ts'
 import type { ManifestContent, WantedObject } from './manifest-content.ts'
 
 /** Whether k3s or k0s has applied the current version of a manifest. */
 export type Verdict =
   | { readonly kind: 'applied' }
-  /** The manifest is not applied. `reason` is Kubernetes' unredacted error, or null if no error is known yet. */
-  | { readonly kind: 'missing'; readonly reason: string | null }
+  /** The manifest is not applied. The reason is null if no error is known yet. */
+  | { readonly kind: 'missing'; readonly reason: string | null; readonly omission?: AppState['omission'] }
 
-/**
- * The error text for a manifest that changes an immutable field of a Kubernetes object. The error is transient, because
- * k3s deletes and recreates the object when it retries.
- */
-export const REPLACED = 'cannot be changed in place, so k3s deletes it and creates it anew'
+export interface Refusal extends Pick<AppState, 'omission'> {
+  /** Kubernetes' unredacted error. */
+  readonly reason: string
+}
 
+/** k3s' error for a change of an immutable field. It is transient, because k3s recreates the object when it retries. */
+const REPLACED = /DesiredSet - Replace Wait \S*, Kind=(\w+) (\S+) for +[^\s,]+/g
+/** k3s' error for a kind whose CustomResourceDefinition no longer exists. */
+const KIND_GONE = /failed to list (\S*), Kind=(\w+) for +\S+: (?=the server could not find)/g
 const TRANSIENT =
   /failed calling webhook|conversion webhook|is being terminated|object is being deleted|the object has been modified|unable to handle the request|etcdserver:|connection refused|deadline exceeded|serviceaccount "[^"]*" not found/
 const NO_KIND = /could not find the requested resource|no matches for kind/
@@ -32,12 +35,12 @@ export function mayPass(reason: string, { objects }: ManifestContent): boolean {
   if (namespace !== undefined) return has('Namespace', namespace)
   // k3s cannot apply a manifest if an earlier version used a kind whose CRD has since been deleted. muster repairs this
   // automatically, so the error is transient unless the manifest still uses that kind.
-  const gone = [...reason.matchAll(/the kind (\w+) of (\S+) is gone/g)]
-  const isWanted = ([, kind, apiVersion]: RegExpExecArray): boolean =>
+  const gone = [...reason.matchAll(KIND_GONE)]
+  const isWanted = ([, apiVersion, kind]: RegExpExecArray): boolean =>
     objects.some((object) => object.kind === kind && object.apiVersion === apiVersion)
   if (gone.length > 0 && !gone.some(isWanted)) return true
   if (NO_KIND.test(reason)) return has('CustomResourceDefinition') || has('HelmChart')
-  return TRANSIENT.test(reason) || reason.includes(REPLACED)
+  return TRANSIENT.test(reason) || reason.search(REPLACED) >= 0
 }
 
 /** Redacts an error for the public status. Kubernetes' errors quote values, and sometimes whole objects or patches. */
@@ -46,7 +49,7 @@ export function shownReason(reason: string, { objects, parseError }: ManifestCon
     // Redact a short secret only where it is quoted, because it could also match part of an ordinary word.
     (text, value) =>
       value.length < 4 ? text.replaceAll(`"${value}"`, REDACTED) : text.replaceAll(value, REDACTED),
-    reason,
+    inPlainWords(reason),
   )
   const flat = printableText(redacted)
     .replace(/\{(?:.*\}|.*$)/, '{…}')
@@ -63,6 +66,12 @@ export function shownReason(reason: string, { objects, parseError }: ManifestCon
     parseError === null ? whole : `${parseError} (${whole.replace(/(?!'Kind')(?<!\w)["'`].*/, '…').trim()})`
   return redactSecrets(shown).slice(0, REASON_MAX)
 }
+
+const inPlainWords = (k3sError: string): string =>
+  k3sError
+    .replace(/failed to (?:create|update) (\S+) \S*, Kind=(\w+) for +\S+: /g, '$2 $1: ')
+    .replace(REPLACED, '$1 $2 cannot be changed in place, so k3s deletes it and creates it anew')
+    .replace(KIND_GONE, 'the kind $2 of $1 is gone: ')
 
 /** Returns the values of all Secrets, longest first: plain, base64-encoded, split into lines, and quoted as by Go. */
 function secretValues(objects: readonly WantedObject[]): string[] {

@@ -45,7 +45,7 @@ export const readyApps = async (context: FeatureContext): Promise<string[]> =>
 export function workloadRoutes(
   context: FeatureContext,
   apps: Apps,
-): Required<Pick<Feature, 'routes' | 'peerCalls' | 'stop'>> {
+): Required<Pick<Feature, 'routes' | 'peerCalls' | 'stop'>> & { readinessHere(): Promise<Readiness[]> } {
   const withApi = <T>(use: (api: Requests) => Promise<T>): Promise<T> =>
     withOwnApi(context, use).catch(rethrowForClient)
 
@@ -79,6 +79,7 @@ export function workloadRoutes(
   }
 
   return {
+    readinessHere: () => Array.fromAsync(readHere({ app: ALL_APPS })),
     stop: pollEvery(PLAN_POLL_MS, planAgeMs),
     peerCalls: [
       handleCall(READINESS_CALL, readHere),

@@ -2,6 +2,7 @@
  * Backs up a volume after its last write and before its claim disappears. A command that deletes a claim first gives it
  * a finalizer. Any server removes that finalizer once the claim's pods have ended and the volume is backed up.
  */
+
 import * as z from 'zod'
 import type { HostProblem } from '../../core/base/problem.ts'
 import { ControllerLoop } from '../../host/base/controller-loop.ts'
@@ -10,6 +11,7 @@ import { runsControlPlane } from '../../host/distribution/control-plane.ts'
 import { listObjects } from '../../host/distribution/kubernetes/objects.ts'
 import { metadataSchema, section, text } from '../../host/distribution/kubernetes/schemas.ts'
 import { peerCall } from '../../host/net/rpc/call.ts'
+import { itemsFromAnyServer } from '../../host/net/rpc/collect.ts'
 import { type BackupServer, wakeServers } from './backup-server/backup-server.ts'
 import { BUSY_MS, IDLE_MS } from './backup-server/scheduler.ts'
 import {
@@ -39,6 +41,8 @@ export const CLAIMS_CALL = peerCall({
   isRoutine: true,
 })
 
+/** The command has just listed the claims, and a server accepts one call per second from each member. */
+const ASK_AGAIN_MS = 1_500
 /** How long a server polls quickly after it has put a finalizer on a claim. */
 const EXPECT_DELETION_MS = 5 * 60_000
 /** How long a deleted claim may wait for its pods before that is a problem. */
@@ -55,6 +59,7 @@ const failureOf = (volume: LocalVolume | undefined, uid: string): string | null 
 }
 
 export class FinalBackups {
+  readonly #context: FeatureContext
   readonly #volumes: Volumes
   readonly #loop: ControllerLoop
   #heldAt = Number.NEGATIVE_INFINITY
@@ -63,6 +68,7 @@ export class FinalBackups {
   problems: readonly HostProblem[] = []
 
   constructor(context: FeatureContext, volumes: Volumes) {
+    this.#context = context
     this.#volumes = volumes
     this.#loop = new ControllerLoop({
       reconcile: async () => {
@@ -124,8 +130,15 @@ export class FinalBackups {
     })
   }
 
+  /** Holds the claims that these deletions destroy. An agent can only confirm that there are none, and throws otherwise. */
   async holdClaimsOf(deleted: readonly DeletedObject[]): Promise<void> {
-    const claims = claimsDeletedWith(deleted, await this.claims())
+    const all = await this.claims().catch(async (error: unknown) => {
+      await this.#context.clock.sleep(ASK_AGAIN_MS)
+      const listed = await itemsFromAnyServer(this.#context, CLAIMS_CALL, {})
+      if (listed === null) throw error
+      return listed
+    })
+    const claims = claimsDeletedWith(deleted, all)
     if (claims.length > 0) await this.hold(claims, true)
   }
 

@@ -31,7 +31,7 @@ const signedSchema = z.strictObject({
 })
 export const generationSignatureSchema = signedSchema.omit({ index: true })
 
-/** `allowUnchecked` lets a machine leave the cluster even if a check for data loss was inconclusive. */
+/** `allowUnchecked` lets a machine leave the cluster, or a manifest change, even if a check for data loss was inconclusive. */
 export const overrideSchema = z.strictObject({ allowUnchecked: z.boolean().optional() })
 export type ApiIssuer = CommandIssuer & z.infer<typeof overrideSchema>
 

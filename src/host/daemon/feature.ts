@@ -87,7 +87,7 @@ interface FeatureHooks {
   /** Middleware for commands that change the cluster. It passes a command on by calling `send`. */
   aroundCommand?(
     command: Command,
-    by: CommandIssuer,
+    by: CommandIssuer & { readonly allowUnchecked?: boolean | undefined },
     send: (command: Command) => Promise<CommandAnswer>,
   ): Promise<CommandAnswer>
   /** Returns warnings to show before the user confirms that these members leave. */

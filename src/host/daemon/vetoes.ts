@@ -76,7 +76,8 @@ export async function sendThroughFeatures(
   const [node] = driver.targetsOf(command)
   const refusal = kind && node && (await refusalToLeave(features, { kind, node }, allowUnchecked))
   const send = features.reduceRight(
-    (next, feature) => (given: Command) => feature.aroundCommand?.(given, by, next) ?? next(given),
+    (next, feature) => (given: Command) =>
+      feature.aroundCommand?.(given, { ...by, allowUnchecked }, next) ?? next(given),
     (given: Command) => driver.command(given, by),
   )
   return refusal || (await send(command))

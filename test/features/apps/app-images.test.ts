@@ -15,6 +15,7 @@ import { AppImages } from '../../../src/features/apps/images/app-images.ts'
 import { restartIfUsing } from '../../../src/features/apps/rollback-pods.ts'
 import { imageWarnings } from '../../../src/features/backups/takeover.ts'
 import { SYSTEM_CLOCK } from '../../../src/host/base/clock.ts'
+import { PeerCallError } from '../../../src/host/net/rpc/protocol.ts'
 import { useDaemon } from '../../cli/daemon.ts'
 import { run } from '../../cli/run.ts'
 import { putFile } from '../../directories.ts'
@@ -60,7 +61,11 @@ const ociOf = (annotations: object, omitted = '') => {
 }
 const REF = 'org.opencontainers.image.ref.name'
 
-async function apply(image: string, archive: Uint8Array, { isArriving = true, flags = [] as string[] } = {}) {
+async function apply(
+  image: string,
+  archive: Uint8Array,
+  { isArriving = true, outages = 0, flags = [] as string[] } = {},
+) {
   const { daemon, socket } = lab()
   const sumOf = (content: Uint8Array) => createHash('sha256').update(content).digest('hex')
   const pod = {
@@ -75,7 +80,7 @@ async function apply(image: string, archive: Uint8Array, { isArriving = true, fl
     ready: isArriving ? [sumOf(archive)] : [],
     faults: { [sumOf(archive)]: 'the disk is full' },
   }
-  daemon.appImages = () => ({
+  const images = () => ({
     archives: [
       FORMER,
       ...daemon.orders.flatMap(({ command }) =>
@@ -84,6 +89,12 @@ async function apply(image: string, archive: Uint8Array, { isArriving = true, fl
     ],
     machines: [{ name: 'rack-2', report }],
   })
+  let outagesLeft = outages
+  daemon.appImages = () => {
+    if (images().archives.length > 1 && outagesLeft-- > 0)
+      throw new PeerCallError('MUSTER_E_API_TIMEOUT', 'no answer', 'wait')
+    return images()
+  }
   daemon.onOrder = () => {
     if (daemon.receivedManifests.length > 0)
       daemon.appsNow = [
@@ -299,4 +310,8 @@ it('`app apply --image --dry-run` sends the request to add the container image t
   await apply('shop:2', await saved(['shop:2']), { flags: ['--dry-run'] })
   expect(lab().daemon.orders.at(-1)?.command).toMatchObject({ verb: 'archives', dryRun: true })
   expect((await apply('shop:2', await saved(['shop:2']))).stderr).toContain('earlier uploads of shop stay')
+})
+
+it('`app apply --image` keeps waiting for the images if the daemon is briefly unavailable', async () => {
+  expect(await apply('shop:2', await saved(['shop:2']), { outages: 1 })).toMatchObject({ code: 0 })
 })

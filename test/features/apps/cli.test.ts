@@ -28,6 +28,8 @@ const appWith = (name: string, objects: AppObject[] | null): AppReport => ({
 })
 const settings: ClusterSettings = { ...CLUSTER, maxNodes: 1_000, distribution: 'k3s', k3s: plainKubernetes() }
 
+const ELSEWHERE = HOURS.replace('shop}', 'other}')
+
 const app = (words: readonly string[], runOptions?: CliRunOptions): Promise<CommandResult> =>
   run(['app', ...words, '--socket', lab().socket], runOptions)
 
@@ -147,10 +149,10 @@ describe('muster app apply', () => {
 
   it('lists the objects that it would delete, with Namespaces and PVCs first, and changes nothing if the user declines', async () => {
     lab().daemon.appsNow = [
-      appWith('shop', [{ ...hours, name: 'old' }, hours, space, stock]),
+      appWith('shop', [{ ...hours, name: 'old' }, space, stock]),
       appWith('till', [{ ...hours, name: 'till' }]),
     ]
-    const { code, stderr } = await app(['apply', fileWith('shop.yaml', HOURS)], {
+    const { code, stderr } = await app(['apply', fileWith('shop.yaml', ELSEWHERE), '--name', 'shop'], {
       isInteractive: true,
       stdin: 'n\n',
     })
@@ -161,6 +163,32 @@ describe('muster app apply', () => {
       '  ConfigMap shop/old',
     ])
     expect([code, lab().daemon.orders, lab().daemon.receivedManifests]).toEqual([1, [], []])
+  })
+
+  it('keeps a Namespace that the new manifest lacks but has objects in, and changes nothing if that is repeated', async () => {
+    const { daemon } = lab()
+    daemon.appsNow = [appWith('shop', [hours, space])]
+    const words = ['apply', fileWith('shop.yaml', HOURS), '--json']
+    expect(JSON.parse((await app(words)).stdout)).toMatchObject({
+      deleted: [],
+      message: expect.stringContaining('keeping Namespace shop'),
+    })
+    const { text = '' } = daemon.receivedManifests[0] ?? {}
+    expect(text).toContain(`kind: Namespace\nmetadata: {name: "shop"}\n---\n${HOURS}`)
+    daemon.appsNow = [{ ...appWith('shop', [space, hours]), sha256: sumOf(text) }]
+    expect(JSON.parse((await app([...words, '--dry-run'])).stdout)).toMatchObject({ changed: false })
+  })
+
+  it('refuses even with --yes to delete a claim that the new manifest still mounts', async () => {
+    lab().daemon.appsNow = [appWith('shop', [hours, stock])]
+    const pod =
+      'apiVersion: v1\nkind: Pod\nmetadata: {name: till, namespace: shop}\nspec: {volumes: [{persistentVolumeClaim: {claimName: stock}}]}\n'
+    const { code, stderr } = await app(['apply', fileWith('shop.yaml', pod), '--name', 'shop', '--yes'])
+    expect([code, stderr]).toEqual([
+      1,
+      expect.stringContaining('PersistentVolumeClaim shop/stock (for Pod shop/till)'),
+    ])
+    expect(lab().daemon.orders).toEqual([])
   })
 
   it('reports that it will not delete a PVC that now belongs to another app', async () => {
@@ -176,8 +204,15 @@ describe('muster app apply', () => {
     lab().daemon.appsNow = [
       { ...appWith('shop', [hours, space, stock]), strays: [{ object: stock, fate: 'taken' }] },
     ]
-    const { stdout } = await app(['apply', fileWith('shop.yaml', HOURS), '--dry-run', '--json'])
-    expect(JSON.parse(stdout)).toMatchObject({ deleted: [space, stock] })
+    const { stdout } = await app([
+      'apply',
+      fileWith('shop.yaml', ELSEWHERE),
+      '--name',
+      'shop',
+      '--dry-run',
+      '--json',
+    ])
+    expect(JSON.parse(stdout)).toMatchObject({ deleted: [hours, space, stock] })
   })
 
   it.for([

@@ -6,10 +6,13 @@ import {
   type History,
   NO_HISTORY,
   type Observation,
+  recordOutcome,
+  recordRollback,
   recordVersions,
   trimOldest,
   unusedArchives,
 } from '../../../src/features/apps/core/history.ts'
+import { type Outcome, outcomeOf, rollbackTarget } from '../../../src/features/apps/core/outcomes.ts'
 import { changeHistory, readHistory, readVersion } from '../../../src/features/apps/history/store.ts'
 import { sha256Hex } from '../../../src/host/base/files/checksum.ts'
 import { fakeKubeSystem } from './kube-system.ts'
@@ -98,6 +101,108 @@ it('muster trims an app’s version history oldest first, but keeps the last two
     times === 0 ? SIX : trimOldest(trimmed(times - 1, ready), NOW, [], ready)
   expect([trimmed(1, []), trimmed(9, []), trimmed(9, ['shop'])].map(contentsOf)).toEqual(['cdef', 'ef', 'f'])
   expect(trimOldest(SIX, NOW, [...'bcde'], ['shop'])).toBe(SIX)
+})
+
+/** Applies the images a, b, c and so on. Each has the given outcome while it is current. */
+function withOutcomes(outcomes: readonly (Outcome | null)[]): { history: History; seen: Observation } {
+  let [history, seen] = [NO_HISTORY, NOW]
+  const uploads: AppArchive[] = []
+  for (const [index, outcome] of outcomes.entries()) {
+    const image = 'abcdefgh'.charAt(index)
+    uploads.push(upload(image))
+    seen = plan(index, image, [...uploads])
+    history = recordVersions(history, seen)
+    if (outcome !== null)
+      history = recordOutcome(history, { name: 'shop', number: index + 1, sha256: sha256Hex(image), outcome })
+  }
+  return { history, seen }
+}
+
+describe('the last version of an app that worked', () => {
+  it.for(['refused', 'not-ready', null] as const)(
+    'stays in the history with its image after six updates with the outcome %s',
+    (outcome) => {
+      const { history, seen } = withOutcomes(['ready', ...Array<Outcome | null>(6).fill(outcome)])
+      expect(contentsOf(history)).toBe('adefg')
+      expect(unusedArchives(history, seen, [])).toEqual([upload('b'), upload('c')])
+    },
+  )
+
+  it('is not trimmed from a full disk while its pods keep running after refused updates', () => {
+    const { history, seen } = withOutcomes(['steady', 'refused', 'refused', 'refused'])
+    const trim = (before: History): History => trimOldest(before, seen, [], ['shop'])
+    expect(contentsOf(trim(trim(trim(history))))).toBe('acd')
+  })
+
+  it('keeps its outcome during a later outage, unless it was only briefly ready', () => {
+    const afterOutage = (first: Outcome) => {
+      const outage = { name: 'shop', number: 1, sha256: sha256Hex('a'), outcome: 'not-ready' } as const
+      return versionsOf(recordOutcome(withOutcomes([first]).history, outage))[0]?.outcome
+    }
+    expect([afterOutage('steady'), afterOutage('ready')]).toEqual(['steady', 'not-ready'])
+  })
+
+  it('does not lend its outcome to a version that replaced it during the observation', () => {
+    const { history } = withOutcomes([null, null])
+    expect(
+      recordOutcome(history, { name: 'shop', number: 1, sha256: sha256Hex('a'), outcome: 'steady' }),
+    ).toEqual(history)
+  })
+})
+
+it.for<[(Outcome | null)[], number | undefined]>([
+  [['steady', 'steady', 'steady'], 2],
+  [['steady', 'refused', 'refused'], 1],
+  [['steady', 'not-ready', 'steady'], 1],
+  [['applied', null, 'not-ready'], 1],
+  [[null, null, 'steady'], 2],
+  [['not-ready', 'refused', 'not-ready'], 1],
+  [['refused', 'refused'], undefined],
+])('with the outcomes %j, a rollback chooses version %s', ([outcomes, expected]) => {
+  const versions = versionsOf(withOutcomes(outcomes).history)
+  expect(rollbackTarget(versions, versions.at(-1))?.number).toBe(expected)
+})
+
+it.for<[string, object, Outcome | null]>([
+  ['has just become ready', {}, 'ready'],
+  ['has been ready for a minute', { steadyMs: 60_000 }, 'steady'],
+  ['is ready between two crashes', { restarts: 3 }, null],
+  ['has a pod that is not ready', { blockers: ['down'] }, 'not-ready'],
+  ['has only custom resources', { isUnknown: true }, 'applied'],
+  ['has a release that cannot be read', { isUnknown: true, isUnreadable: true }, null],
+])('the outcome of an applied app that %s', ([, more, expected]) => {
+  const readiness = { blockers: [], restarts: 0, isUnknown: false, steadyMs: 1_000, ...more }
+  expect(outcomeOf({ state: 'applied' }, readiness)).toBe(expected)
+})
+
+describe('the stored app history', () => {
+  const PATH = '/api/v1/namespaces/kube-system/configmaps/muster-app-history'
+  const history = recordRollback(withOutcomes(['steady', 'refused']).history, 'shop', {
+    from: 2,
+    to: 1,
+    sha256: '',
+  })
+  const manifest = async () => Buffer.from('a')
+  /** Stores the history, and then rewrites its key `history` like a server with 0.5.0. */
+  async function rewritten(rewrite: (text: string) => string) {
+    const api = fakeKubeSystem()
+    await changeHistory(api, () => history, manifest)
+    const { metadata, data } = JSON.parse(await api.request('GET', PATH))
+    await api.request('PATCH', PATH, { metadata, data: { ...data, history: rewrite(data.history) } })
+    return api
+  }
+
+  it('keeps outcomes and an open rollback if a server with 0.5.0 drops the fields that it does not know', async () => {
+    const known = (key: string, value: unknown) => (['outcome', 'rollback'].includes(key) ? undefined : value)
+    expect(await readHistory(await rewritten((text) => JSON.stringify(JSON.parse(text), known)))).toEqual(
+      history,
+    )
+  })
+
+  it('is neither taken for an empty history nor overwritten if it is damaged', async () => {
+    const api = await rewritten((text) => text.slice(0, 50))
+    await expect(changeHistory(api, () => SIX, manifest)).rejects.toThrow('is damaged')
+  })
 })
 
 it('an app’s version history splits a large manifest across Secrets, and returns the manifest only while all of those Secrets exist', async () => {

@@ -2,6 +2,7 @@
 
 import { UsageError } from '../../../cli/framework/errors.ts'
 import { manifestName } from '../../../config/cluster/manifests.ts'
+import { omissionInOldReason } from '../../../core/old-formats/sentences.ts'
 import { sha256Hex } from '../../../host/base/files/checksum.ts'
 import { type AppObject, type AppReport, objectText } from '../app-report.ts'
 import { inBoth, objectsText, unknownDeletions, without } from './deletions.ts'
@@ -64,20 +65,30 @@ function difference(stored: readonly AppObject[], wanted: readonly AppObject[]):
     : null
 }
 
-function whyAnotherApp(
-  { objects: stored, state, reason }: AppReport,
-  { objects, chart }: Target,
-): string | null {
+/** Kubernetes' errors for an object with a wrong name, namespace or kind. */
+const MISNAMED = /namespaces "[^"]*" not found|metadata\.name|no matches for kind|could not find/
+
+/** Whether none of an app's objects has ever existed, so that correcting their names replaces nothing. */
+function wasNeverCreated({
+  objects,
+  state,
+  reason,
+  omission = omissionInOldReason(reason),
+}: AppReport): boolean {
+  if (state !== 'refused' || objects === null || reason === null) return false
+  if (omission === undefined && !MISNAMED.test(reason)) return false
+  if (objects.length === 1) return true
+  const lacksNamespace = ({ namespace }: AppObject): boolean =>
+    namespace === null ? omission === 'namespace' : reason.includes(`"${namespace}" not found`)
+  return objects.every(lacksNamespace)
+}
+
+function whyAnotherApp(old: AppReport, { objects, chart }: Target): string | null {
+  const stored = old.objects
   if (stored?.length === 0) return null
   if (chart?.release.chartName && chart.release.chartName !== chart.name)
     return `is a release of the chart ${chart.release.chartName}`
-  // Correcting the name, namespace or kind of an app's only object replaces nothing, because it never existed.
-  const isMisnamed =
-    /namespaces "[^"]*" not found|names no namespace|has no name|metadata\.name|no matches for kind|could not find/
-  const isAbsent = ({ namespace }: AppObject): boolean =>
-    stored?.length === 1 ||
-    (reason ?? '').includes(namespace === null ? 'names no namespace' : `"${namespace}" not found`)
-  if (state === 'refused' && isMisnamed.test(reason ?? '') && stored?.every(isAbsent)) return null
+  if (wasNeverCreated(old)) return null
   return (
     difference(stored ?? [], objects) ??
     (chart?.wanted ? difference(chart.release.objects, chart.wanted) : null)

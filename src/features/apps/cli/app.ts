@@ -7,6 +7,7 @@ import { addAppApply } from './apply-command.ts'
 import { addAppHistory } from './history.ts'
 import { addAppList } from './list.ts'
 import { addAppRemove } from './remove.ts'
+import { addAppRollback } from './rollback.ts'
 
 export function addApp(program: Command, context: Context): Command {
   const app = program
@@ -21,6 +22,7 @@ export function addApp(program: Command, context: Context): Command {
   addAppApply(app, context)
   addAppList(app, context)
   addAppHistory(app, context)
+  addAppRollback(app, context)
   addAppRemove(app, context)
   return app
 }

@@ -1,4 +1,5 @@
 /** Runs the sequence that `app apply` and `app rollback` share: read, compute the change, preview or ask, and act. */
+
 import type { Context } from '../../../cli/framework/context.ts'
 import { refusedError } from '../../../cli/framework/outdated.ts'
 import { isDaemonAway } from '../../../cli/status/daemon-away.ts'
@@ -19,6 +20,7 @@ import { chartTarget } from './charts/target.ts'
 import { type AppChange, computeChange } from './compute-change.ts'
 import { objectsText } from './deletions.ts'
 import { executeChange } from './execute-change.ts'
+import { keepNeeded } from './keep-needed.ts'
 import { checked, readArchives, readLeftovers, requireManifestAccepted } from './manifest-requests.ts'
 import { appObjectOf, type GivenManifest } from './manifest-source.ts'
 import { inNamespace, scoped, scopedApp, servedKinds } from './namespace.ts'
@@ -32,6 +34,8 @@ interface Deployment {
   readonly apps: readonly AppReport[]
   readonly isNameDerived?: boolean
   readonly stored?: readonly Archive[]
+  /** Runs after the user has confirmed the change, and before anything is sent. */
+  readonly beforeChange?: (change: AppChange) => Promise<void>
 }
 
 export async function deploy(
@@ -64,6 +68,7 @@ export async function deploy(
   }
   if (change.warnings.length > 0) await warnAndAsk(warnings, options, context)
   for (const hint of hints) context.printNote(hint)
+  await deployment.beforeChange?.(change)
   const objects = await executeChange(change, claims, options, context)
   const urls = options.wait && (await untilReady(change, options, context))
   print(urls ? readyLines(name, urls, objects) : [], urls)
@@ -102,11 +107,12 @@ export async function readChange(
     hasLeftovers: old === undefined && (await readLeftovers(name, client)),
     archives: await readArchives(client),
   }
-  const target =
+  const given =
     'text' in source
       ? manifestTarget(source, options, kinds)
       : await chartTarget(source, present, kinds, options, context)
-  if (isNameDerived) refuseMistakenName(present, target)
+  if (isNameDerived) refuseMistakenName(present, given)
+  const target = keepNeeded(present, given)
   const rendered = target.chart ? target.chart.rendered : target.text
   const uploads = await archivesFor(options.image ?? [], rendered, old !== undefined, options, context)
   return computeChange(present, target, { uploads, stored })
@@ -131,9 +137,12 @@ export function resultText(
   { old, target, isSameManifest, hasNewImages, missing }: AppChange,
   isPreview: boolean,
 ): string {
-  if (!isSameManifest || hasNewImages)
-    return `${isPreview ? `would be ${old ? 'updated' : 'added'}` : 'is applied'}: ${target.summary}`
-  if (missing.length > 0)
-    return `${isPreview ? 'is unchanged, and applying it would recreate' : 'is applied, and got back'} ${objectsText(missing)}`
-  return `${isPreview ? 'is unchanged' : 'is applied, and is unchanged'}${target.chart ? `: ${target.summary}` : ''}`
+  const isChanged = !isSameManifest || hasNewImages
+  if (isChanged && isPreview) return `would be ${old ? 'updated' : 'added'}: ${target.summary}`
+  if (isChanged) return `is applied: ${target.summary}`
+  if (missing.length > 0 && isPreview)
+    return `is unchanged, and applying it would recreate ${objectsText(missing)}`
+  if (missing.length > 0) return `is applied, and got back ${objectsText(missing)}`
+  const result = isPreview ? 'is unchanged' : 'is applied, and is unchanged'
+  return target.chart ? `${result}: ${target.summary}` : result
 }

@@ -35,7 +35,8 @@ export async function executeChange(
   const basis = { app: { name, sha256: seen } }
   const timeoutMs = parseDuration(options.timeout)
   await bringImages(change, { ...options, basis }, context)
-  if (target.namespace !== undefined) await createNamespace(target.namespace, options, context)
+  for (const namespace of namespacesToCreate(target, options))
+    await createNamespace(namespace, options, context)
   if (chart && !isSameManifest)
     await releaseOf({ name, namespace: chart.release.namespace, protect: true }, context.connect(options))
   // An unchanged manifest is sent too if it comes with images, because the servers then record a new version.
@@ -147,7 +148,18 @@ function requireDeployed({ name, state, reason }: AppReport, { isDeployed, error
   )
 }
 
-/** Creates the namespace given with --namespace. A failure is only a warning, because agents have no Kubernetes API. */
+/** A stored manifest does not say whether it was applied with --namespace, so a rollback creates all that it uses. */
+function namespacesToCreate(
+  { namespace, objects, chart }: Target,
+  { isRollback }: DeployOptions,
+): Set<string> {
+  if (!isRollback || chart !== undefined) return new Set(namespace === undefined ? [] : [namespace])
+  const used = new Set(objects.flatMap((object) => object.namespace ?? []))
+  const defined = objects.filter(({ kind }) => kind === 'Namespace').map(({ name }) => name)
+  return used.difference(new Set([...defined, 'default']))
+}
+
+/** Creates a namespace unless it exists. A failure is only a warning, because agents have no Kubernetes API. */
 async function createNamespace(name: string, options: AppOptions, context: Context): Promise<void> {
   const reply = await askDaemon(() =>
     context.connect(options).routes(WORKLOAD_ROUTES).createNamespace({ name }),
@@ -186,7 +198,7 @@ async function applyAgain(app: AppReport, options: AppOptions, context: Context)
 async function requireWhole(
   app: AppReport,
   mayLack: boolean,
-  options: AppOptions,
+  options: DeployOptions,
   context: Context,
 ): Promise<void> {
   const { name, state, reason } = app
@@ -198,14 +210,19 @@ async function requireWhole(
       'run the command again after the deletion has finished; Kubernetes deletes a PersistentVolumeClaim only when no pod uses it, so delete that pod. `muster volume restore` then brings the data back',
     )
   if (state === 'applied') return
-  const absent = /namespaces "([a-z0-9-]+)" not found/.exec(reason ?? '')?.[1]
-  const fix = absent
-    ? `add that Namespace to the manifest or pass \`--namespace ${absent}\``
-    : 'correct and reapply the manifest'
+  const fix = options.isRollback ? 'choose another version with --to' : fixOfRefusal(name, reason)
   throw new CliError(
     'MUSTER_E_REFUSED',
     `Kubernetes refuses ${name}: ${reason}`,
-    `the manifest’s other objects may have been applied; ${fix}, undo an update with \`muster app rollback ${name}\`, or remove it with \`muster app remove ${name}\``,
+    `the manifest’s other objects may have been applied; ${fix}`,
     { name, reason },
   )
+}
+
+function fixOfRefusal(name: string, kubernetesError: string | null): string {
+  const absent = /namespaces "([a-z0-9-]+)" not found/.exec(kubernetesError ?? '')?.[1]
+  const fix = absent
+    ? `add that Namespace to the manifest or pass \`--namespace ${absent}\``
+    : 'correct and reapply the manifest'
+  return `${fix}, undo an update with \`muster app rollback ${name}\`, or remove it with \`muster app remove ${name}\``
 }

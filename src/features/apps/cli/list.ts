@@ -11,8 +11,9 @@ import {
 } from '../../../cli/framework/context.ts'
 import { plain } from '../../../cli/terminal/plain.ts'
 import { table } from '../../../cli/terminal/table.ts'
+import { isOldHelmFailure } from '../../../core/old-formats/sentences.ts'
 import { APP_ROUTES, WORKLOAD_ROUTES } from '../api.ts'
-import { ALL_APPS, type AppReport, HELM_FAILED } from '../app-report.ts'
+import { ALL_APPS, type AppReport } from '../app-report.ts'
 import { NO_OBJECTS_SHA256 } from '../manifest-content.ts'
 import { releaseOf } from './charts/release.ts'
 import { objectsText, straysOf } from './deletions.ts'
@@ -43,7 +44,10 @@ export function addAppList(app: CliCommand, context: Context): void {
         const ready = found === undefined || (isClear && found.isUnknown) ? null : isClear
         return { ...row, ready, urls: found?.urls ?? [], waitingFor }
       })
-      for (const app of apps.filter(({ reason }) => reason === HELM_FAILED)) {
+      const helmFailures = reports.filter(
+        ({ isHelmFailed, reason }) => isHelmFailed ?? isOldHelmFailure(reason),
+      )
+      for (const app of apps.filter(({ name }) => helmFailures.some((each) => each.name === name))) {
         // Fetch Helm's own error message for the failed chart. If that is not permitted (with a read-only key, or on an
         // agent), keep the generic message.
         const release = await releaseOf({ name: app.name }, client).catch(() => null)

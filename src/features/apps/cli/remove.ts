@@ -2,6 +2,7 @@
  * Implements `muster app remove`. Deleting the manifest file is not enough: k3s keeps the objects, and k0s deletes them
  * only if its leader sees the deletion. So the command first applies an empty manifest, which both prune.
  */
+
 import type { Command as CliCommand } from 'commander'
 import { COMMAND_HELP } from '../../../cli/framework/cluster-command.ts'
 import type { Context } from '../../../cli/framework/context.ts'
@@ -14,6 +15,7 @@ import {
   untilClaimsDeleted,
   withClaimBackups,
 } from '../../volumes/cli/claim-deletion.ts'
+import type { AppObject, AppReport } from '../app-report.ts'
 import { NO_OBJECTS, NO_OBJECTS_SHA256, wholeApp } from '../manifest-content.ts'
 import { dropAbandonedImages } from './app-images.ts'
 import { type AppOptions, shown, warnAndAsk, withAppOptions } from './app-options.ts'
@@ -39,56 +41,96 @@ export function addAppRemove(app: CliCommand, context: Context): void {
     .action((name: string, options: AppOptions) => remove(name, options, context))
 }
 
+/** What the removal of an app deletes. */
+export interface Removal {
+  readonly app: AppReport
+  readonly isChart: boolean
+  /** Null if unknown. */
+  readonly deleted: readonly AppObject[] | null
+  /** The claims to back up first. */
+  readonly claims: readonly string[]
+  /** What the user must confirm. */
+  readonly warnings: readonly string[]
+}
+
 async function remove(name: string, options: AppOptions, context: Context): Promise<void> {
+  const print = (message: string, deleted: Removal['deleted'], more: readonly string[] = []): void =>
+    options.json
+      ? context.printJson({ ok: true, message, name, deleted })
+      : context.print([message, ...more].map(shown).join('\n'))
   const apps = await presentApps(options, context)
   const app = apps.find((each) => each.name === name)
   if (app === undefined) {
     const message = await dropAbandonedImages(name, options, context)
-    if (message !== null)
-      return options.json
-        ? context.printJson({ ok: true, message, name, deleted: [] })
-        : context.print(message)
-    const names = apps.map((each) => each.name)
-    const hint =
-      names.length === 0
-        ? 'this cluster has no apps, so there is nothing to remove'
-        : nearest(name, names, 'apps')
-    throw new CliError('MUSTER_E_REFUSED', `there is no app named ${name}`, hint)
+    if (message === null) throw unknownApp(name, apps)
+    return print(message, [])
   }
-  const others = apps.filter((each) => each !== app)
-  const heading = `Kubernetes deletes the objects of ${name}:`
+  const removal = await readRemoval(app, apps, options, context)
+  if (options.dryRun) {
+    if (app.sha256 !== NO_OBJECTS_SHA256)
+      await requireManifestAccepted(name, NO_OBJECTS_SHA256, options, context)
+    return print(`${name} would be removed`, removal.deleted, removal.warnings)
+  }
+  await warnAndAsk(removal.warnings, options, context)
+  await executeRemoval(removal, options, context)
+  print(`${name} is removed`, removal.deleted)
+}
+
+function unknownApp(name: string, apps: readonly AppReport[]): CliError {
+  const names = apps.map((each) => each.name)
+  const hint =
+    names.length === 0
+      ? 'this cluster has no apps, so there is nothing to remove'
+      : nearest(name, names, 'apps')
+  return new CliError('MUSTER_E_REFUSED', `there is no app named ${name}`, hint)
+}
+
+/** Asks the cluster what the removal of one of its `apps` would delete. It changes nothing. */
+export async function readRemoval(
+  app: AppReport,
+  apps: readonly AppReport[],
+  options: AppOptions,
+  context: Context,
+): Promise<Removal> {
+  const { name, objects } = app
+  if (objects === null) {
+    const claims = await claimsToBackUp(wholeApp(name), options, context)
+    const loss = `No server can tell which objects ${name} has. Kubernetes deletes all of them, with their volumes.`
+    return { app, isChart: false, deleted: null, claims, warnings: [loss, ...backupLines(claims, options)] }
+  }
   const release = isChartApp(app) ? await releaseOf({ name }, context.connect(options)) : null
   const ofRelease = release === null ? [] : without(release.objects, release.keptOnUninstall)
-  const fate = fateOf(
-    [...ofRelease, ...(app.objects ?? [])],
-    // For a chart, skip the check for objects that another app now owns, because `helm uninstall` deletes those too.
-    release === null ? await checked(app, options, context) : app,
-    others,
-    heading,
-  )
-  const deleted = app.objects && fate.deleted
-  const claims = await claimsToBackUp(deleted ?? wholeApp(name), options, context)
-  const losses =
-    deleted === null
-      ? [`No server can tell which objects ${name} has. Kubernetes deletes all of them, with their volumes.`]
-      : fate.lines
-  const warnings = [...losses, ...backupLines(claims, options)]
-  const print = (message: string, more: readonly string[] = []): void =>
-    options.json
-      ? context.printJson({ ok: true, message, name, deleted })
-      : context.print([message, ...more].map(shown).join('\n'))
-  if (options.dryRun && app.sha256 !== NO_OBJECTS_SHA256)
-    await requireManifestAccepted(name, NO_OBJECTS_SHA256, options, context)
-  if (options.dryRun) return print(`${name} would be removed`, warnings)
-  await warnAndAsk(warnings, options, context)
-  if (app.sha256 !== NO_OBJECTS_SHA256)
+  // For a chart, skip the check for objects that another app now owns, because `helm uninstall` deletes those too.
+  const report = release === null ? await checked(app, options, context) : app
+  const others = apps.filter((each) => each.name !== name)
+  const heading = `Kubernetes deletes the objects of ${name}:`
+  const { deleted, lines } = fateOf([...ofRelease, ...objects], report, others, heading)
+  const claims = await claimsToBackUp(deleted, options, context)
+  return {
+    app,
+    isChart: release !== null,
+    deleted,
+    claims,
+    warnings: [...lines, ...backupLines(claims, options)],
+  }
+}
+
+/** Performs a confirmed removal, and waits until the app's objects and claims are gone. */
+export async function executeRemoval(
+  { app, isChart, claims }: Removal,
+  options: AppOptions,
+  context: Context,
+): Promise<void> {
+  const { name, sha256, objects } = app
+  const hasBegun = sha256 === NO_OBJECTS_SHA256
+  if (!hasBegun)
     await withClaimBackups(claims, options, context, () =>
-      sendManifest(name, NO_OBJECTS, app.sha256, options, context),
+      sendManifest(name, NO_OBJECTS, sha256, options, context),
     )
   context.printNote(`Waiting for Kubernetes to delete the objects of ${name}.`)
   const doing = `deleted the objects of ${name}`
   const { state, reason } = await settled(
-    { name, sha256: NO_OBJECTS_SHA256, seen: app.sha256 },
+    { name, sha256: NO_OBJECTS_SHA256, seen: sha256 },
     doing,
     options,
     context,
@@ -100,26 +142,33 @@ async function remove(name: string, options: AppOptions, context: Context): Prom
       `Kubernetes keeps trying; run \`muster app remove ${name}\` again after you have fixed the cause`,
       { name, reason },
     )
-  // k3s' Helm job also completes if `helm uninstall` fails, so look for the release of any app that may be a chart.
-  if (release !== null || app.objects === null || app.sha256 === NO_OBJECTS_SHA256) {
-    const client = context.connect(options)
-    const after = await releaseOf({ name }, client).catch(async (error: unknown) => {
-      if (release !== null || !(error instanceof CliError)) throw error
-      // Agents and older daemons cannot read releases, but must still be able to remove a plain manifest.
-      if (error.code !== 'MUSTER_E_OLDER' && (await client.status()).self.role === 'server') throw error
-      context.printNote(
-        `warning: if ${name} was a Helm chart, check with \`helm list -A\` that its release is gone`,
-      )
-      return null
-    })
-    if (after?.orphanNamespace)
-      throw new CliError(
-        'MUSTER_E_REFUSED',
-        `Helm could not uninstall the release ${name}`,
-        `run \`helm uninstall ${name} --namespace ${after.orphanNamespace}\` against this cluster, with --no-hooks if a hook fails. Then remove the app again`,
-      )
-  }
+  const mayBeChart = isChart || objects === null || hasBegun
+  if (mayBeChart) await requireUninstalled(name, isChart, options, context)
   await sendManifest(name, null, NO_OBJECTS_SHA256, options, context)
   await untilClaimsDeleted(claims, parseDuration(options.timeout), options, context)
-  print(`${name} is removed`)
+}
+
+/** Throws if the app's Helm release remains. k3s' Helm job also completes if `helm uninstall` fails. */
+async function requireUninstalled(
+  name: string,
+  isChart: boolean,
+  options: AppOptions,
+  context: Context,
+): Promise<void> {
+  const client = context.connect(options)
+  const release = await releaseOf({ name }, client).catch(async (error: unknown) => {
+    if (isChart || !(error instanceof CliError)) throw error
+    // Agents and older daemons cannot read releases, but must still be able to remove a plain manifest.
+    if (error.code !== 'MUSTER_E_OLDER' && (await client.status()).self.role === 'server') throw error
+    context.printNote(
+      `warning: if ${name} was a Helm chart, check with \`helm list -A\` that its release is gone`,
+    )
+    return null
+  })
+  if (release?.orphanNamespace)
+    throw new CliError(
+      'MUSTER_E_REFUSED',
+      `Helm could not uninstall the release ${name}`,
+      `run \`helm uninstall ${name} --namespace ${release.orphanNamespace}\` against this cluster, with --no-hooks if a hook fails. Then remove the app again`,
+    )
 }

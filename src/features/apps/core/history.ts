@@ -1,4 +1,5 @@
 /** Decides which versions of each app are kept, and which uploaded image archives they keep alive. */
+
 import * as z from 'zod'
 import {
   type AppArchive,
@@ -6,6 +7,16 @@ import {
   archiveSchema,
   archivesInUse,
 } from '../../../core/kubernetes/app-archives.ts'
+import {
+  fallbacksIn,
+  hasFailed,
+  hasWorked,
+  isFinal,
+  type OpenRollback,
+  type Outcome,
+  openRollbackSchema,
+  outcomeSchema,
+} from './outcomes.ts'
 
 export const VERSIONS_MAX = 5
 const REMOVED_APPS_MAX = 32
@@ -23,6 +34,8 @@ export const versionSchema = z.object({
   why: z.string().nullable(),
   /** The uploaded archives that the version needs, oldest first. */
   archives: z.array(z.object(archiveSchema.shape)),
+  /** Absent if unknown. Releases up to 0.5.0 record none. */
+  outcome: outcomeSchema.optional().catch(undefined),
 })
 export type Version = z.infer<typeof versionSchema>
 
@@ -35,6 +48,7 @@ const appHistorySchema = z.object({
   deletable: z.array(z.string()),
   /** True if versions were recently deleted to free space. */
   isTrimmed: z.boolean(),
+  rollback: openRollbackSchema.optional(),
 })
 type AppHistory = z.infer<typeof appHistorySchema>
 
@@ -74,55 +88,134 @@ export const isOutdated = (seen: Observation, history: History): boolean =>
 /** Adds the observed versions to the history. The observation of a server that lags behind changes nothing. */
 export function recordVersions(history: History, seen: Observation): History {
   if (isOutdated(seen, history)) return history
-  const sequence =
-    1 + Math.max(0, ...history.apps.flatMap(({ versions }) => versions.map((each) => each.sequence)))
-  const apps = [...new Set([...history.apps, ...seen.apps].map(({ name }) => name))].map(
-    (name): AppHistory => {
-      const known = history.apps.find((app) => app.name === name)
-      const own = seen.archives.filter(({ app }) => app === name)
-      const deletable = sumsOf(own).filter((sum) => known?.deletable.includes(sum))
-      const app = { name, versions: [], isRemoved: false, isTrimmed: false, ...known, deletable }
-      const current = seen.apps.find((each) => each.name === name)
-      if (current === undefined)
-        return app.isRemoved || seen.unread.includes(name)
-          ? app
-          : { ...app, isRemoved: true, deletable: sumsOf(own) }
-      const { sha256, content, at, who, why, images } = current
-      const all = seen.archives.map(({ app: _, ...archive }) => archive)
-      const archives = archivesInUse(all, images ?? new Set(own.flatMap((each) => each.images)))
-      const last = app.versions.at(-1)
-      if (last?.content === content) {
-        const kept = images === null ? last.archives : archivesOfVersion(last, all, images)
-        // A new build under an old tag is a new version once the app is applied with it.
-        const isRebuilt =
-          images !== null &&
-          current.index > history.index &&
-          sumsOf(archives).some((sum) => !sumsOf(kept).includes(sum))
-        if (!isRebuilt)
-          return {
-            ...app,
-            isRemoved: false,
-            versions: app.versions.with(-1, { ...last, sha256, archives: kept }),
-          }
-      }
-      const version = { number: (last?.number ?? 0) + 1, sequence, sha256, content, at, who, why, archives }
-      const versions = [...app.versions, version].slice(-VERSIONS_MAX)
-      // The first version may be older than the history, and so older than an upload that awaits its manifest.
-      return { name, versions, isRemoved: false, isTrimmed: false, deletable: known ? sumsOf(own) : [] }
-    },
-  )
-  const expired = apps
-    .filter(({ isRemoved }) => isRemoved)
-    .sort((a, b) => (b.versions.at(-1)?.sequence ?? 0) - (a.versions.at(-1)?.sequence ?? 0))
-    .slice(REMOVED_APPS_MAX)
+  const names = new Set([...history.apps, ...seen.apps].map(({ name }) => name))
+  const recorded = [...names].map((name) => recordApp(name, history, seen))
+  const apps = expireRemovedApps(recorded).filter(isWorthListing)
+  return { era: seen.era, index: seen.index, apps }
+}
+
+function recordApp(name: string, history: History, seen: Observation): AppHistory {
+  const known = history.apps.find((app) => app.name === name)
+  const ownSums = sumsOf(ownArchives(name, seen))
+  const stillDeletable = ownSums.filter((sum) => known?.deletable.includes(sum))
+  const app: AppHistory = {
+    name,
+    versions: [],
+    isRemoved: false,
+    isTrimmed: false,
+    ...known,
+    deletable: stillDeletable,
+  }
+  const current = seen.apps.find((each) => each.name === name)
+  if (current === undefined) {
+    if (app.isRemoved || seen.unread.includes(name)) return app
+    return { ...app, isRemoved: true, deletable: ownSums }
+  }
+  const last = app.versions.at(-1)
+  const continued = last && continuedVersion(last, current, history, seen)
+  if (continued) return { ...app, isRemoved: false, versions: app.versions.with(-1, continued) }
+  const { sha256, content, at, who, why } = current
+  const number = (last?.number ?? 0) + 1
+  const archives = archivesOfApp(current, seen)
+  const version = { number, sequence: nextSequence(history), sha256, content, at, who, why, archives }
+  // The first version may be older than the history, and so older than an upload that awaits its manifest.
+  const deletable = known === undefined ? [] : ownSums
   return {
-    era: seen.era,
-    index: seen.index,
-    apps: apps
-      .map((app) => (expired.includes(app) ? { ...app, versions: [] } : app))
-      .filter(({ versions, deletable, isTrimmed }) => versions.length + deletable.length > 0 || isTrimmed),
+    ...app,
+    versions: [...makeRoom(app.versions), version],
+    isRemoved: false,
+    isTrimmed: false,
+    deletable,
   }
 }
+
+/** Returns the last version in its updated form, or null if the observed app is a new version. */
+function continuedVersion(
+  last: Version,
+  current: CurrentApp,
+  history: History,
+  seen: Observation,
+): Version | null {
+  const { sha256, content, images } = current
+  if (content !== last.content) return null
+  if (images === null) return { ...last, sha256 }
+  const archives = archivesOfVersion(last, allArchives(seen), images)
+  // A new build under an old tag is a new version once the app is applied with it.
+  const isAppliedAgain = current.index > history.index
+  const hasNewBuild = sumsOf(archivesOfApp(current, seen)).some((sum) => !sumsOf(archives).includes(sum))
+  if (isAppliedAgain && hasNewBuild) return null
+  return { ...last, sha256, archives }
+}
+
+/** Drops the oldest versions to make room for a new one. Failed attempts never push out the versions to return to. */
+function makeRoom(versions: readonly Version[]): Version[] {
+  const excess = Math.max(0, versions.length + 1 - VERSIONS_MAX)
+  const fallbacks = fallbacksIn(versions)
+  const droppable = versions.filter((version) => !fallbacks.includes(version))
+  const dropped = droppable.slice(0, excess)
+  return versions.filter((version) => !dropped.includes(version))
+}
+
+function expireRemovedApps(apps: readonly AppHistory[]): AppHistory[] {
+  const sequenceOf = ({ versions }: AppHistory): number => versions.at(-1)?.sequence ?? 0
+  const removed = apps.filter(({ isRemoved }) => isRemoved)
+  const newestFirst = removed.toSorted((a, b) => sequenceOf(b) - sequenceOf(a))
+  const expired = newestFirst.slice(REMOVED_APPS_MAX)
+  return apps.map((app) => (expired.includes(app) ? { ...app, versions: [] } : app))
+}
+
+const isWorthListing = ({ versions, deletable, isTrimmed }: AppHistory): boolean =>
+  versions.length > 0 || deletable.length > 0 || isTrimmed
+
+function nextSequence({ apps }: History): number {
+  const versions = apps.flatMap((app) => app.versions)
+  return 1 + Math.max(0, ...versions.map(({ sequence }) => sequence))
+}
+
+const ownArchives = (name: string, seen: Observation): AppArchive[] =>
+  seen.archives.filter(({ app }) => app === name)
+
+const allArchives = (seen: Observation): Archive[] => seen.archives.map(({ app: _, ...archive }) => archive)
+
+/** Returns the archives that now provide an app's images. An app with unknown images may need any of its uploads. */
+function archivesOfApp({ name, images }: CurrentApp, seen: Observation): Archive[] {
+  const uploaded = ownArchives(name, seen).flatMap((archive) => archive.images)
+  return archivesInUse(allArchives(seen), images ?? new Set(uploaded))
+}
+
+/** What a server has observed of an app's current version. */
+export interface ObservedOutcome extends Pick<Version, 'number' | 'sha256'> {
+  readonly name: string
+  readonly outcome: Outcome
+}
+
+/** Lists the current versions whose outcome can still change. */
+export function undecidedVersions({ apps }: History): Omit<ObservedOutcome, 'outcome'>[] {
+  return apps.flatMap(({ name, versions, isRemoved }) => {
+    const current = versions.at(-1)
+    if (isRemoved || current === undefined || isFinal(current)) return []
+    return { name, number: current.number, sha256: current.sha256 }
+  })
+}
+
+/** Records an outcome. It changes nothing if the app was changed during the observation. */
+export function recordOutcome(history: History, { name, number, sha256, outcome }: ObservedOutcome): History {
+  return changeApp(history, name, (app) => {
+    const current = app.versions.at(-1)
+    if (app.isRemoved || current?.number !== number || current.sha256 !== sha256 || isFinal(current))
+      return app
+    return { ...app, versions: app.versions.with(-1, { ...current, outcome }) }
+  })
+}
+
+/** Records that a rollback has begun, or with null that it has finished. */
+export const recordRollback = (history: History, name: string, rollback: OpenRollback | null): History =>
+  changeApp(history, name, ({ rollback: _, ...app }) => (rollback === null ? app : { ...app, rollback }))
+
+const changeApp = (history: History, name: string, change: (app: AppHistory) => AppHistory): History => ({
+  ...history,
+  apps: history.apps.map((app) => (app.name === name ? change(app) : app)),
+})
 
 /** A version keeps its archives although newer ones have the same tags, and takes others only for images that it lacks. */
 function archivesOfVersion(
@@ -141,15 +234,13 @@ export function neededArchives(
   seen: Observation,
   podImages: readonly string[],
 ): Set<string> {
-  const unknown = [...seen.unread, ...seen.apps.flatMap(({ name, images }) => (images === null ? name : []))]
-  const named = new Set([...podImages, ...seen.apps.flatMap(({ images }) => [...(images ?? [])])])
-  return new Set(
-    sumsOf([
-      ...apps.flatMap(({ versions }) => versions.flatMap(({ archives }) => archives)),
-      ...archivesInUse(seen.archives, named),
-      ...seen.archives.filter(({ app }) => unknown.includes(app)),
-    ]),
-  )
+  const versions = apps.flatMap((app) => app.versions)
+  const ofVersions = versions.flatMap(({ archives }) => archives)
+  const appImages = seen.apps.flatMap(({ images }) => [...(images ?? [])])
+  const inUse = archivesInUse(seen.archives, new Set([...podImages, ...appImages]))
+  const undeployed = seen.apps.filter(({ images }) => images === null).map(({ name }) => name)
+  const ofUnknownApps = [...seen.unread, ...undeployed].flatMap((name) => ownArchives(name, seen))
+  return new Set(sumsOf([...ofVersions, ...inUse, ...ofUnknownApps]))
 }
 
 export function unusedArchives(
@@ -159,16 +250,14 @@ export function unusedArchives(
 ): AppArchive[] {
   if (isOutdated(seen, history)) return []
   const needed = neededArchives(history, seen, podImages)
-  return seen.archives.filter(
-    ({ app, sha256 }) =>
-      !needed.has(sha256) &&
-      history.apps.some(({ name, deletable }) => name === app && deletable.includes(sha256)),
-  )
+  const isDeletable = ({ app, sha256 }: AppArchive): boolean =>
+    history.apps.some(({ name, deletable }) => name === app && deletable.includes(sha256))
+  return seen.archives.filter((archive) => isDeletable(archive) && !needed.has(archive.sha256))
 }
 
 /**
- * Deletes the oldest versions that free an archive. An app keeps its current version, and also its previous version
- * unless the app is in `ready`, because a broken app may need a rollback.
+ * Deletes the oldest versions that free an archive.
+ * @param ready the apps whose workloads are ready
  */
 export function trimOldest(
   history: History,
@@ -176,23 +265,43 @@ export function trimOldest(
   podImages: readonly string[],
   ready: readonly string[],
 ): History {
-  const candidates = history.apps
-    .flatMap(({ name, versions, isRemoved }) =>
-      versions.slice(0, isRemoved ? undefined : ready.includes(name) ? -1 : -2),
-    )
-    .sort((a, b) => a.sequence - b.sequence)
-  const without = (dropped: readonly Version[]): History => ({
-    ...history,
-    apps: history.apps.map((app) => {
-      const last = app.versions.findLastIndex((version) => dropped.includes(version))
-      return last < 0 ? app : { ...app, versions: app.versions.slice(last + 1), isTrimmed: true }
-    }),
-  })
-  const freeable = sumsOf(unusedArchives(without(candidates), seen, podImages))
+  const trimmable = history.apps.flatMap((app) => trimmableVersions(app, ready.includes(app.name)))
+  const oldestFirst = trimmable.toSorted((a, b) => a.sequence - b.sequence)
+  const fullyTrimmed = withoutVersions(history, trimmable, trimmable)
+  const freeable = sumsOf(unusedArchives(fullyTrimmed, seen, podImages))
   // Free the archive whose last user is the oldest. Versions of several apps may share it.
-  const sums = candidates.flatMap(({ archives }) => sumsOf(archives))
-  const oldest = sums.find((sum, index) => freeable.includes(sum) && sums.lastIndexOf(sum) === index)
-  return oldest === undefined
-    ? history
-    : without(candidates.filter(({ archives }) => sumsOf(archives).includes(oldest)))
+  const uses = oldestFirst.flatMap(({ archives }) => sumsOf(archives))
+  const lastUses = uses.filter((sum, index) => uses.lastIndexOf(sum) === index)
+  const freed = lastUses.find((sum) => freeable.includes(sum))
+  if (freed === undefined) return history
+  const users = trimmable.filter(({ archives }) => sumsOf(archives).includes(freed))
+  return withoutVersions(history, users, trimmable)
+}
+
+/** An app keeps its current version and the last that worked. If it may need a rollback, it keeps more. */
+function trimmableVersions({ versions, isRemoved }: AppHistory, isReady: boolean): Version[] {
+  const current = versions.at(-1)
+  if (isRemoved || current === undefined) return versions
+  const earlier = versions.slice(0, -1)
+  const kept = [versions.findLast(hasWorked)]
+  const isOnProbation = current.outcome === 'ready'
+  if (!isReady || hasFailed(current) || isOnProbation) kept.push(earlier.at(-1), ...fallbacksIn(earlier))
+  return earlier.filter((version) => !kept.includes(version))
+}
+
+/** Removes `dropped`, and the older versions of the same apps that are in `trimmable`. */
+function withoutVersions(
+  history: History,
+  dropped: readonly Version[],
+  trimmable: readonly Version[],
+): History {
+  const apps = history.apps.map((app) => {
+    const newestDropped = app.versions.findLastIndex((version) => dropped.includes(version))
+    if (newestDropped < 0) return app
+    const versions = app.versions.filter(
+      (version, index) => index > newestDropped || !trimmable.includes(version),
+    )
+    return { ...app, versions, isTrimmed: true }
+  })
+  return { ...history, apps }
 }

@@ -2,6 +2,7 @@
  * Records each app version that enters the plan, whichever command put it there. Every server records. The leader also
  * deletes the image archives that nothing needs, and old versions when space runs out.
  */
+
 import { readFile } from 'node:fs/promises'
 import { backOffMs } from '../../../core/base/back-off.ts'
 import { errorText } from '../../../core/base/error-text.ts'
@@ -16,16 +17,23 @@ import type { FeatureContext } from '../../../host/daemon/feature.ts'
 import { leadsControlPlane, withOwnApi } from '../../../host/distribution/control-plane.ts'
 import type { Requests } from '../../../host/distribution/kubernetes/objects.ts'
 import { mapPods } from '../../../host/distribution/kubernetes/pods.ts'
+import type { Readiness } from '../api.ts'
+import type { AppState } from '../app-report.ts'
 import {
   type History,
   missingArchives,
   NO_HISTORY,
   neededArchives,
   type Observation,
+  type ObservedOutcome,
+  recordOutcome,
+  recordRollback,
   recordVersions,
   trimOldest,
+  undecidedVersions,
   unusedArchives,
 } from '../core/history.ts'
+import { type OpenRollback, outcomeOf } from '../core/outcomes.ts'
 import { imageReports } from '../image-reports.ts'
 import { readyApps } from '../workload-routes.ts'
 import { planObserver } from './observe.ts'
@@ -34,6 +42,9 @@ import { changeHistory } from './store.ts'
 const POLL_MS = 2_000
 /** How often pods and disks are checked. Machines also get this time to free space before the next version is deleted. */
 const RECHECK_MS = 60_000
+/** How often the leader observes a new version, and for how long. Later it does so at each recheck. */
+const OBSERVE_MS = 5_000
+const NEW_VERSION_MS = 2 * 60_000
 /** How long the status reports deleted versions. */
 const REPORT_MS = 24 * 3_600_000
 
@@ -51,15 +62,23 @@ const imagesOfPods = async (api: Requests): Promise<string[]> =>
     )
   ).flat()
 
+/** This server's view of the current apps. */
+interface AppObserver {
+  states(): Promise<readonly AppState[]>
+  readiness(): Promise<readonly Readiness[]>
+}
+
 export class HistoryRecorder {
   readonly #context: FeatureContext
+  readonly #apps: AppObserver
   readonly #loop: ControllerLoop
   readonly #observe: ReturnType<typeof planObserver>
   #history: History = NO_HISTORY
-  #done = { key: '', until: 0 }
+  #done = { key: '', since: 0, until: 0 }
   #trimmedAt: number
 
-  constructor(context: FeatureContext) {
+  constructor(context: FeatureContext, apps: AppObserver) {
+    this.#apps = apps
     this.#context = context
     this.#observe = planObserver(context.content.find)
     this.#trimmedAt = context.clock.monotonic()
@@ -108,6 +127,20 @@ export class HistoryRecorder {
     if (plan !== null) await withOwnApi(this.#context, (api) => this.#record(api, plan))
   }
 
+  /** Records the current plan now, and how its apps have fared. Does nothing on an agent. */
+  async recordOutcomes(): Promise<void> {
+    const plan = this.#plan()
+    if (plan === null) return
+    await withOwnApi(this.#context, async (api) => {
+      await this.#record(api, plan)
+      await this.#recordOutcomes(api)
+    })
+  }
+
+  markRollback(api: Requests, app: string, rollback: OpenRollback | null): Promise<void> {
+    return this.#change(api, (history) => recordRollback(history, app, rollback))
+  }
+
   /** Returns the archives that a kept version or a pod needs, or null if this machine cannot tell. */
   async needed(): Promise<ReadonlySet<string> | null> {
     const plan = this.#plan()
@@ -141,6 +174,25 @@ export class HistoryRecorder {
     return seen
   }
 
+  async #recordOutcomes(api: Requests): Promise<void> {
+    const undecided = undecidedVersions(this.#history)
+    if (undecided.length === 0) return
+    // Read the states first. Readiness that was read before a manifest was applied describes the previous version.
+    const states = await this.#apps.states()
+    const isApplied = states.some(
+      ({ name, state }) => state === 'applied' && undecided.some((each) => each.name === name),
+    )
+    const readiness = isApplied ? await this.#apps.readiness().catch(() => []) : []
+    const observed = undecided.flatMap((version): ObservedOutcome | [] => {
+      const isThis = ({ name, sha256 }: Pick<AppState, 'name' | 'sha256'>): boolean =>
+        name === version.name && sha256 === version.sha256
+      const state = states.find(isThis)
+      const outcome = state && outcomeOf(state, readiness.find(isThis))
+      return outcome ? { ...version, outcome } : []
+    })
+    await this.#change(api, (history) => observed.reduce(recordOutcome, history))
+  }
+
   async #pass(): Promise<void> {
     const { clock } = this.#context
     const plan = this.#plan()
@@ -153,9 +205,19 @@ export class HistoryRecorder {
     if (plan === null || !hasApps || (key === this.#done.key && clock.monotonic() < this.#done.until)) return
     await withOwnApi(this.#context, async (api) => {
       const seen = await this.#record(api, plan)
-      if (leadsControlPlane(this.#context)) await this.#prune(api, plan, seen)
-      this.#done = { key, until: clock.monotonic() + (seen.unread.length > 0 ? POLL_MS : RECHECK_MS) }
+      const since = key === this.#done.key ? this.#done.since : clock.monotonic()
+      if (leadsControlPlane(this.#context)) {
+        await this.#recordOutcomes(api)
+        await this.#prune(api, plan, seen)
+      }
+      this.#done = { key, since, until: clock.monotonic() + this.#restMs(seen, clock.monotonic() - since) }
     })
+  }
+
+  #restMs({ unread }: Observation, unchangedMs: number): number {
+    if (unread.length > 0) return POLL_MS
+    const isObserving = unchangedMs < NEW_VERSION_MS && undecidedVersions(this.#history).length > 0
+    return isObserving && leadsControlPlane(this.#context) ? OBSERVE_MS : RECHECK_MS
   }
 
   async #prune(api: Requests, plan: Plan, seen: Observation): Promise<void> {

@@ -2,6 +2,7 @@
  * Stores the app history in kube-system, so that it needs no format level and is part of every datastore backup. One
  * ConfigMap lists the versions. Their manifests are in Secrets, compressed and split to fit the size limit.
  */
+
 import { isDeepStrictEqual, promisify } from 'node:util'
 import { gunzip, gzip } from 'node:zlib'
 import * as z from 'zod'
@@ -12,7 +13,9 @@ import { secretPath } from '../../../host/distribution/kubernetes/api.ts'
 import { hasStatus, nullOnStatus } from '../../../host/distribution/kubernetes/api-error.ts'
 import { patchObject, type Requests, readObject } from '../../../host/distribution/kubernetes/objects.ts'
 import { metadataSchema, section, text } from '../../../host/distribution/kubernetes/schemas.ts'
+import { PeerCallError } from '../../../host/net/rpc/protocol.ts'
 import { type History, historySchema, NO_HISTORY, type Version } from '../core/history.ts'
+import { openRollbackSchema, outcomeSchema } from '../core/outcomes.ts'
 
 const NAME = 'muster-app-history'
 const CONFIG_MAPS = '/api/v1/namespaces/kube-system/configmaps'
@@ -20,12 +23,21 @@ const PATH = `${CONFIG_MAPS}/${NAME}`
 const PART_BYTES = 900 * 1024
 const TRIES_MAX = 5
 
-const storedSchema = z
-  .object({ metadata: metadataSchema, data: section({ history: text }) })
-  .transform(({ metadata, data }) => ({
-    metadata,
-    history: historySchema.safeParse(jsonOrNull(data.history)).data,
-  }))
+const storedSchema = z.object({ metadata: metadataSchema, data: section({ history: text, progress: text }) })
+type Stored = z.infer<typeof storedSchema>
+/**
+ * The outcomes and the open rollback of each app. They have their own key in the ConfigMap, because a server with 0.5.0
+ * drops unknown fields when it rewrites the key `history`.
+ */
+const progressSchema = z.array(
+  z.object({
+    name: z.string(),
+    outcomes: z.array(
+      z.object({ number: z.int(), content: z.string(), outcome: outcomeSchema.optional().catch(undefined) }),
+    ),
+    rollback: openRollbackSchema.optional(),
+  }),
+)
 const partSchema = z.object({ data: section({ part: text }) })
 
 const prefixOf = (app: string, { number, sha256 }: Version): string =>
@@ -37,8 +49,45 @@ const manifestsIn = ({ apps }: History): Map<string, { app: string; sha256: stri
     ),
   )
 
+/** @throws if the history is damaged, because an empty history would make every kept image look unused */
+function historyIn(stored: Stored | null): History {
+  if (stored === null) return NO_HISTORY
+  const history = historySchema.safeParse(jsonOrNull(stored.data.history)).data
+  if (history === undefined)
+    throw new PeerCallError(
+      'MUSTER_E_APP_HISTORY',
+      `the app history in the ConfigMap kube-system/${NAME} is damaged`,
+      'repair that ConfigMap, or delete it to start a new history',
+    )
+  const progress = progressSchema.safeParse(jsonOrNull(stored.data.progress)).data ?? []
+  const apps = history.apps.map((app) => {
+    const { outcomes = [], rollback } = progress.find(({ name }) => name === app.name) ?? {}
+    const versions = app.versions.map((version) => {
+      const found = outcomes.find(
+        ({ number, content }) => number === version.number && content === version.content,
+      )
+      return found?.outcome === undefined ? version : { ...version, outcome: found.outcome }
+    })
+    return { ...app, versions, ...(rollback && { rollback }) }
+  })
+  return { ...history, apps }
+}
+
+function dataOf(history: History): Stored['data'] {
+  const apps = history.apps.map(({ rollback: _, versions, ...app }) => ({
+    ...app,
+    versions: versions.map(({ outcome: _outcome, ...version }) => version),
+  }))
+  const progress = history.apps.map(({ name, versions, rollback }) => ({
+    name,
+    outcomes: versions.map(({ number, content, outcome }) => ({ number, content, outcome })),
+    rollback,
+  }))
+  return { history: JSON.stringify({ ...history, apps }), progress: JSON.stringify(progress) }
+}
+
 export const readHistory = async (api: Requests): Promise<History> =>
-  (await readObject(api, PATH, storedSchema))?.history ?? NO_HISTORY
+  historyIn(await readObject(api, PATH, storedSchema))
 
 /** Updates the history by compare-and-swap. A manifest is stored before it is listed, and deleted after it is unlisted. */
 export async function changeHistory(
@@ -48,13 +97,13 @@ export async function changeHistory(
 ): Promise<History> {
   for (let tries = 1; ; tries++) {
     const stored = await readObject(api, PATH, storedSchema)
-    const before = stored?.history ?? NO_HISTORY
+    const before = historyIn(stored)
     const history = change(before)
     if (isDeepStrictEqual(history, before) || (stored === null && history.apps.length === 0)) return history
     const [had, has] = [manifestsIn(before), manifestsIn(history)]
     for (const [prefix, { app, sha256 }] of has)
       if (!had.has(prefix)) await writeParts(api, prefix, app, await manifestOf(sha256))
-    const data = { history: JSON.stringify(history) }
+    const data = dataOf(history)
     try {
       if (stored === null) await api.request('POST', CONFIG_MAPS, { metadata: { name: NAME }, data })
       else await patchObject(api, PATH, stored, { data })

@@ -11,6 +11,7 @@ import {
   claimsDeletedWith,
   type DeletedObject,
   heldClaimHint,
+  mayOwnClaims,
   parentKey,
 } from '../core/claims.ts'
 import { hasShrunk, newestFirst, preferring } from '../core/snapshots.ts'
@@ -21,10 +22,6 @@ const POLL_MS = 1_500
 const HINT_MS = 20_000
 /** The number of polls that Kubernetes gets to pass a deletion on to claims and pods. */
 const CASCADE_POLLS = 10
-
-/** These kinds can be deleted even if no server can list the claims. */
-const OWNS_NO_CLAIM =
-  /^(ConfigMap|Secret|Service|ServiceAccount|Ingress|Deployment|DaemonSet|(Cron)?Job|(Cluster)?Role(Binding)?|NetworkPolicy|PodDisruptionBudget)$/
 
 const noBackup = (what: string, error: unknown): CliError =>
   new CliError(
@@ -48,7 +45,7 @@ async function listClaims(
   // 0.4.0 knows only the names of the claims, so any possible owner in a claim's namespace counts. @until 16
   const { volumes } = accepted(await client.routes(VOLUME_ROUTES).localVolumes({ brief: '1' }))
   const owners = deleted.filter(
-    ({ kind }) => !OWNS_NO_CLAIM.test(kind) && !/^(PersistentVolumeClaim|Namespace)$/.test(kind),
+    (object) => mayOwnClaims(object) && !/^(PersistentVolumeClaim|Namespace)$/.test(object.kind),
   )
   if (owners.length > 0 && volumes.length > 0)
     context.printNote(
@@ -73,11 +70,7 @@ export async function claimsToBackUp(
   context: Context,
 ): Promise<string[]> {
   const client = context.connect(options)
-  if (
-    deleted.every(({ kind }) => OWNS_NO_CLAIM.test(kind)) ||
-    !(await client.settings()).settings.volumeBackupsMs
-  )
-    return []
+  if (!deleted.some(mayOwnClaims) || !(await client.settings()).settings.volumeBackupsMs) return []
   const all = await listClaims(deleted, client, context).catch((error: unknown) => {
     if (options.skipVolumeBackup) return []
     throw noBackup('the volumes that this change may delete', error)

@@ -26,6 +26,12 @@ export interface DeletedObject {
   readonly name: string
 }
 
+const OWNS_NO_CLAIM =
+  /^(ConfigMap|Secret|Service|ServiceAccount|Ingress|Deployment|DaemonSet|(Cron)?Job|(Cluster)?Role(Binding)?|NetworkPolicy|PodDisruptionBudget)$/
+
+/** Other objects can be deleted even if no server can list the claims. */
+export const mayOwnClaims = ({ kind }: DeletedObject): boolean => !OWNS_NO_CLAIM.test(kind)
+
 /** A claim names its Helm release but not the HelmChart's namespace, and its owner's API group but not the CRD. */
 export function parentKey({ kind, namespace, name }: DeletedObject): string {
   if (kind === 'CustomResourceDefinition') return `${kind} ${name.slice(name.indexOf('.') + 1)}`

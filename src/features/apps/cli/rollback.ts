@@ -1,0 +1,137 @@
+/** Implements `muster app rollback`. */
+import type { Command as CliCommand } from 'commander'
+import { askDaemon, type Reply } from '../../../cli/framework/ask-daemon.ts'
+import { COMMAND_HELP } from '../../../cli/framework/cluster-command.ts'
+import type { Context } from '../../../cli/framework/context.ts'
+import { CliError } from '../../../cli/framework/errors.ts'
+import { chartOfManifest } from '../../../config/manifest/chart-manifest.ts'
+import { readManifest } from '../../../config/manifest/read-manifest.ts'
+import { HISTORY_ROUTES } from '../api.ts'
+import type { Version } from '../core/history.ts'
+import { hasFailed, isResultOf, type OpenRollback, rollbackTarget } from '../core/outcomes.ts'
+import { withAppOptions } from './app-options.ts'
+import { deploy } from './change-workflow.ts'
+import { identified } from './charts/chart-source.ts'
+import type { AppChange } from './compute-change.ts'
+import { historyOf, type KeptVersions, NAME_HELP, storedVersion, versionNumber } from './history.ts'
+import { presentApps } from './manifest-requests.ts'
+import { appObjectOf } from './manifest-source.ts'
+import type { DeployOptions } from './types.ts'
+
+const HELP = `
+Without --to, the command skips versions that were refused or never became ready. The rollback becomes the app's newest
+version, so a second rollback undoes the first. After an error, the command continues the same rollback instead.
+
+A rollback does not change the data on volumes. If it recreates a deleted claim, it prints the command that restores the
+data.
+${COMMAND_HELP} The output has the same further keys as that of \`muster app apply\`.
+
+Examples:
+  muster app rollback shop --wait
+  muster app rollback shop --to 3 --dry-run`
+
+type RollbackOptions = DeployOptions & { readonly to?: number }
+
+export function addAppRollback(app: CliCommand, context: Context): void {
+  withAppOptions(app.command('rollback'))
+    .argument('<name>', NAME_HELP)
+    .option(
+      '--to <number>',
+      'a version from `muster app history` (default: the last earlier one that worked)',
+      versionNumber,
+    )
+    .option('--wait', 'wait until the app is ready, and print its URLs')
+    .summary('return an app to an earlier version, or bring a removed app back')
+    .description('Applies a kept version of an app again, with its Helm values and uploaded images.')
+    .addHelpText('after', HELP)
+    .action((name: string, options: RollbackOptions) => rollBack(name, options, context))
+}
+
+async function rollBack(name: string, options: RollbackOptions, context: Context): Promise<void> {
+  const client = context.connect(options)
+  const apps = await presentApps(options, context)
+  // With --to, the current version need not be recorded. It never is if no server can download its manifest.
+  const history = await historyOf(name, options.to === undefined ? apps : [], client)
+  const { number, storedAs } = chooseVersion(name, history, options, context)
+  const { text, archives } = await storedVersion(name, history.versions, storedAs, client)
+  const reading = readManifest(Buffer.from(text), `version ${number} of ${name}`)
+  if (reading.kind === 'error')
+    throw new CliError('MUSTER_E_REFUSED', reading.message, 'choose another version with --to')
+  const chart = chartOfManifest(name, text)
+  const source = chart ? await identified(chart) : { text, objects: reading.objects.map(appObjectOf) }
+  const why = options.why ?? `rollback to version ${number}`
+  context.printNote(`${name} ${options.dryRun ? 'would return' : 'returns'} to version ${number}.`)
+
+  const mark = (rollback: OpenRollback | null): Promise<Reply<unknown>> =>
+    askDaemon(() => client.routes(HISTORY_ROUTES).markRollback({ app: name, rollback }))
+  let hasBegun = false
+  const beforeChange = async ({ sha256 }: AppChange): Promise<void> => {
+    const reply = await mark({ from: history.versions.at(-1)?.number ?? 0, to: number, sha256 })
+    // With --to, a repeated command is safe without the mark. An older daemon leaves only the hint to pass --to.
+    if (reply.kind === 'cannot-tell' && options.to === undefined)
+      throw new CliError(
+        'MUSTER_E_NOT_REACHED',
+        `cannot record the rollback: ${reply.error.message}`,
+        `nothing was changed. To roll back without that record, pass \`--to ${number}\``,
+        {},
+        reply.error,
+      )
+    hasBegun = true
+  }
+  try {
+    await deploy(
+      { name, source, apps, stored: archives, beforeChange },
+      { ...options, why, isRollback: true, namespace: chart?.namespace },
+      context,
+    )
+  } catch (error) {
+    if (!hasBegun || !(error instanceof CliError)) throw error
+    const hint = `${error.hint}. To repeat this rollback, pass \`--to ${number}\``
+    throw new CliError(error.code, error.message, hint, error.data, error.cause)
+  }
+  if (!hasBegun) return
+  const ended = await mark(null)
+  if (ended.kind === 'cannot-tell')
+    context.printNote(
+      `warning: cannot record that the rollback has finished, so the next one needs --to: ${ended.error.message}`,
+    )
+}
+
+interface Choice {
+  readonly number: number
+  /** The kept version that has the content. It differs if the rollback has pushed its own target out of the history. */
+  readonly storedAs: number
+}
+
+function chooseVersion(
+  name: string,
+  { versions, current, rollback }: KeptVersions,
+  { to }: RollbackOptions,
+  context: Context,
+): Choice {
+  const newest = versions.at(-1)
+  if (rollback && newest && isResultOf(rollback, newest) && (to === undefined || to === rollback.to)) {
+    context.printNote(`Continuing the unfinished rollback of ${name}. To choose another version, pass --to.`)
+    const isKept = versions.some(({ number }) => number === rollback.to)
+    return { number: rollback.to, storedAs: isKept ? rollback.to : newest.number }
+  }
+  if (to !== undefined) return { number: to, storedAs: to }
+  const target = rollbackTarget(versions, current)
+  if (target === undefined) throw noTarget(name, versions.length > 1 || current === undefined)
+  const skipped = versions.filter((version) => version !== current && version.number > target.number)
+  for (const version of skipped)
+    context.printNote(`Skipping version ${version.number}, which ${whySkipped(version)}.`)
+  return { number: target.number, storedAs: target.number }
+}
+
+function whySkipped(version: Version): string {
+  if (!hasFailed(version)) return 'is not known to have worked'
+  return version.outcome === 'refused' ? 'was refused' : 'never became ready'
+}
+
+const noTarget = (name: string, hasRefused: boolean): CliError =>
+  new CliError(
+    'MUSTER_E_REFUSED',
+    `${name} has no earlier version${hasRefused ? ' that Kubernetes accepted' : ''}`,
+    `\`muster app history ${name}\` lists the kept versions${hasRefused ? ', and --to selects one anyway' : ''}`,
+  )

@@ -1,0 +1,112 @@
+/** Finds the objects that a new manifest would delete although its own objects need them. */
+import { at } from '../../config/manifest/object-checks.ts'
+import { joinNames } from '../../core/base/join-names.ts'
+import type { Explanation } from '../../core/base/problem.ts'
+import { type AppObject, isCustomResource, objectText } from './app-report.ts'
+
+type DefinedObject = AppObject & { readonly value: unknown }
+type Reference = Omit<AppObject, 'group'>
+
+export interface Need {
+  /** The object that would be deleted. */
+  readonly object: AppObject
+  readonly neededBy: AppObject
+}
+
+/** @param dropped the objects that the change deletes. Any that `wanted` still defines are ignored. */
+export function neededObjects(dropped: readonly AppObject[], wanted: readonly DefinedObject[]): Need[] {
+  const defined = new Set(wanted.map(keyOf))
+  const users = new Map<string, AppObject>()
+  for (const user of wanted) for (const reference of referencesOf(user)) users.set(keyOf(reference), user)
+  // An operator or a chart may take over a Secret or ConfigMap, as when a SealedSecret replaces a Secret.
+  const hasGenerator = wanted.some((object) => isCustomResource(object) || object.kind === 'HelmChart')
+  const needs: Need[] = []
+  for (const object of dropped) {
+    const neededBy = users.get(keyOf(object))
+    const mayBeGenerated = hasGenerator && GENERATED_KINDS.includes(object.kind)
+    if (neededBy !== undefined && !defined.has(keyOf(object)) && !mayBeGenerated)
+      needs.push({ object, neededBy })
+  }
+  return needs
+}
+
+export function explainNeeds(app: string, needs: readonly Need[]): Explanation {
+  const texts = needs.map(({ object, neededBy }) => `${objectText(object)} (for ${objectText(neededBy)})`)
+  return {
+    message: `the new manifest of ${app} would delete what it needs: ${joinNames(texts)}`,
+    hint: `nothing was changed. Keep these objects in the manifest, or first move them to another app. \`muster app show ${app}\` prints their definitions`,
+  }
+}
+
+const GENERATED_KINDS = ['Secret', 'ConfigMap', 'ServiceAccount']
+const CLUSTER_SCOPED_KINDS = ['Namespace', 'CustomResourceDefinition', 'PersistentVolume']
+
+const keyOf = ({ kind, namespace, name }: Reference): string =>
+  CLUSTER_SCOPED_KINDS.includes(kind) ? `${kind} ${name}` : `${kind} ${namespace ?? 'default'}/${name}`
+
+function referencesOf({ group, kind, namespace, value }: DefinedObject): Reference[] {
+  const references: Reference[] = []
+  const add = (target: string, name: unknown): void => {
+    if (typeof name === 'string') references.push({ kind: target, namespace, name })
+  }
+  add('Namespace', namespace)
+  if (kind === 'HelmChart') add('Namespace', at(value, 'spec', 'targetNamespace'))
+  if (kind === 'PersistentVolumeClaim') add('PersistentVolume', at(value, 'spec', 'volumeName'))
+  for (const plural of pluralsOf(kind)) add('CustomResourceDefinition', `${plural}.${group}`)
+  for (const path of POD_SPECS) {
+    const spec = at(value, ...path)
+    const account = at(spec, 'serviceAccountName')
+    // Kubernetes recreates the account `default`.
+    if (account !== 'default') add('ServiceAccount', account)
+    for (const [target, name] of sourcesIn(spec)) add(target, name)
+  }
+  return references
+}
+
+/** Guesses the resource names of a kind. The dropped CustomResourceDefinition is known only by its name. */
+function pluralsOf(kind: string): string[] {
+  const word = kind.toLowerCase()
+  return [word, `${word}s`, `${word}es`, word.replace(/y$/, 'ies')]
+}
+
+const POD_SPECS = [
+  ['spec'],
+  ['spec', 'template', 'spec'],
+  ['spec', 'jobTemplate', 'spec', 'template', 'spec'],
+]
+
+/** The fields of a pod's volumes and environment that name another object. */
+const SOURCE_FIELDS: ReadonlyMap<string, string> = new Map([
+  ['persistentVolumeClaim', 'PersistentVolumeClaim'],
+  ['configMap', 'ConfigMap'],
+  ['configMapRef', 'ConfigMap'],
+  ['configMapKeyRef', 'ConfigMap'],
+  ['secret', 'Secret'],
+  ['secretRef', 'Secret'],
+  ['secretKeyRef', 'Secret'],
+])
+
+const listAt = (value: unknown, ...path: string[]): unknown[] => {
+  const found = at(value, ...path)
+  return Array.isArray(found) ? found : []
+}
+
+/** Yields the kind and name of each object without which the pod cannot start. */
+function* sourcesIn(spec: unknown): Generator<[kind: string, name: unknown]> {
+  const volumes = listAt(spec, 'volumes')
+  const containers = [...listAt(spec, 'initContainers'), ...listAt(spec, 'containers')]
+  const holders = [
+    ...volumes,
+    ...volumes.flatMap((volume) => listAt(volume, 'projected', 'sources')),
+    ...containers.flatMap((container) => listAt(container, 'envFrom')),
+    ...containers
+      .flatMap((container) => listAt(container, 'env'))
+      .map((variable) => at(variable, 'valueFrom')),
+  ]
+  for (const holder of holders)
+    for (const [field, kind] of SOURCE_FIELDS) {
+      const source = at(holder, field)
+      if (source === undefined || at(source, 'optional') === true) continue
+      yield [kind, at(source, 'claimName') ?? at(source, 'secretName') ?? at(source, 'name')]
+    }
+}

@@ -1,0 +1,143 @@
+import { beforeEach, describe, expect, it } from 'vitest'
+import { CLUSTER } from '../../../sim/engine/defaults.ts'
+import { plainKubernetes } from '../../../src/core/kubernetes/settings.ts'
+import { LEADER_TIMEOUT, yes } from '../../../src/core/plan/commands.ts'
+import { HISTORY_ROUTES, WORKLOAD_ROUTES } from '../../../src/features/apps/api.ts'
+import { noApiHere } from '../../../src/features/apps/apps.ts'
+import {
+  type History,
+  NO_HISTORY,
+  recordOutcome,
+  recordRollback,
+  recordVersions,
+} from '../../../src/features/apps/core/history.ts'
+import type { Outcome } from '../../../src/features/apps/core/outcomes.ts'
+import { bindRoutes } from '../../../src/host/api/routing.ts'
+import { sha256Hex } from '../../../src/host/base/files/checksum.ts'
+import { useDaemon } from '../../cli/daemon.ts'
+import { run } from '../../cli/run.ts'
+
+const lab = useDaemon()
+const app = (...words: string[]) => run(['app', ...words, '--socket', lab().socket])
+const manifestOf = (price: string): string =>
+  `apiVersion: v1\nkind: ConfigMap\nmetadata: {name: till, namespace: cafe}\ndata: {price: ${price}}\n`
+
+const texts = new Map<string, string>()
+let history: History
+let canMark: boolean
+let namespaces: string[]
+
+const versions = () => history.apps[0]?.versions ?? []
+const currentPrice = () => /price: (\w+)/.exec(texts.get(versions().at(-1)?.sha256 ?? '') ?? '')?.[1]
+
+/** Makes a manifest the app's current version, as the servers would. */
+function record(text: string, outcome: Outcome): void {
+  const [sha256, index] = [sha256Hex(text), history.index + 1]
+  texts.set(sha256, text)
+  const current = {
+    name: 'till',
+    sha256,
+    content: sha256,
+    index,
+    at: null,
+    who: null,
+    why: null,
+    images: new Set<string>(),
+  }
+  history = recordVersions(history, { era: '', index, apps: [current], unread: [], archives: [] })
+  history = recordOutcome(history, { name: 'till', number: versions().at(-1)?.number ?? 0, sha256, outcome })
+  lab().daemon.appsNow = [{ name: 'till', sha256, state: 'applied', reason: null, objects: [] }]
+}
+
+beforeEach(async () => {
+  const { daemon } = lab()
+  history = NO_HISTORY
+  canMark = true
+  namespaces = []
+  daemon.planSettings = {
+    index: 4,
+    settings: { ...CLUSTER, maxNodes: 9, distribution: 'k3s', k3s: plainKubernetes() },
+  }
+  daemon.onOrder = () => {
+    const sent = daemon.receivedManifests.at(-1)
+    if (sent !== undefined) record(sent.text, 'ready')
+  }
+  const routes = [
+    ...daemon.featureRoutes(),
+    ...bindRoutes(
+      { ...HISTORY_ROUTES, createNamespace: WORKLOAD_ROUTES.createNamespace },
+      {
+        appHistory: () => ({ versions: versions(), names: ['till'], rollback: history.apps[0]?.rollback }),
+        appManifest: ({ number }) => ({
+          text: texts.get(versions().find((each) => each.number === number)?.sha256 ?? '') ?? null,
+        }),
+        markRollback({ rollback }) {
+          if (!canMark) throw noApiHere()
+          history = recordRollback(history, 'till', rollback)
+          return {}
+        },
+        createNamespace: ({ name }) => ({ isNew: namespaces.push(name) > 0 }),
+      },
+    ),
+  ]
+  daemon.featureRoutes = () => routes
+  // The command compares the app's checksum with the settings before it sends a change.
+  const { settings } = daemon.planSettings
+  Object.defineProperty(daemon, 'planSettings', {
+    get: () => {
+      const manifests = daemon.appsNow.map(({ name, sha256 }) => ({ name, sha256, url: null }))
+      return { index: 4, settings: { ...settings, k3s: { ...plainKubernetes(), manifests } } }
+    },
+  })
+  await lab().start()
+})
+
+describe('muster app rollback', () => {
+  it('returns to the only working version after five refused updates, which `app history` marks', async () => {
+    record(manifestOf('good'), 'ready')
+    for (const attempt of [1, 2, 3, 4, 5]) record(manifestOf(`try${attempt}`), 'refused')
+    expect((await app('history', 'till')).stdout).toMatch(/^1 +ready .*\n3 +refused /m)
+    const { code, stderr } = await app('rollback', 'till')
+    expect([code, stderr]).toEqual([0, expect.stringContaining('Skipping version 5, which was refused')])
+    expect(currentPrice()).toBe('good')
+  })
+
+  it('undoes an earlier rollback that has finished', async () => {
+    for (const price of ['old', 'new']) record(manifestOf(price), 'steady')
+    await app('rollback', 'till')
+    expect(currentPrice()).toBe('old')
+    await app('rollback', 'till')
+    expect(currentPrice()).toBe('new')
+  })
+
+  it.for([
+    ['without --to', [], 'd'],
+    ['with --to for a version that the rollback has pushed out of the history', ['--to', '1'], 'a'],
+  ] as const)('does not undo itself if it is repeated %s after a timeout', async ([, flags, expected]) => {
+    for (const price of 'abcde') record(manifestOf(price), 'steady')
+    lab().daemon.answer = LEADER_TIMEOUT
+    expect(await app('rollback', 'till', ...flags)).toMatchObject({
+      code: 1,
+      stderr: expect.stringContaining('To repeat this rollback, pass `--to'),
+    })
+    lab().daemon.answer = yes('done')
+    expect(await app('rollback', 'till', ...flags)).toMatchObject({
+      code: 0,
+      stderr: expect.stringContaining('Continuing the unfinished rollback'),
+    })
+    expect([currentPrice(), history.apps[0]?.rollback]).toEqual([expected, undefined])
+  })
+
+  it('needs --to if the cluster cannot record that the rollback has begun', async () => {
+    for (const price of ['old', 'new']) record(manifestOf(price), 'steady')
+    canMark = false
+    expect([(await app('rollback', 'till')).code, currentPrice()]).toEqual([1, 'new'])
+    expect([(await app('rollback', 'till', '--to', '1')).code, currentPrice()]).toEqual([0, 'old'])
+  })
+
+  it('creates the namespace that the earlier version uses but does not define', async () => {
+    for (const price of ['old', 'new']) record(manifestOf(price), 'steady')
+    await app('rollback', 'till')
+    expect(namespaces).toEqual(['cafe'])
+  })
+})
