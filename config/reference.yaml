@@ -172,9 +172,10 @@ muster:
     # An existing directory, such as on a USB disk or NFS share, that receives a copy of each backup. muster never
     # creates the directory, so nothing is written while the disk or share is not mounted.
     # folder: /mnt/share/backups
-    # An S3 bucket that receives a copy of each backup: https://HOST/BUCKET/PREFIX or https://BUCKET.HOST/PREFIX. The
-    # region is detected from AWS URLs. Only servers need the credentials file (mode 0600), which uses the AWS format
-    # with aws_access_key_id = … and aws_secret_access_key = …
+    # This server's own S3 bucket, which overrides the one from `muster snapshot bucket set`:
+    # https://HOST/BUCKET/PREFIX or https://BUCKET.HOST/PREFIX. The region is detected from AWS URLs. Put the credentials
+    # file (mode 0600) on servers only. It has the lines aws_access_key_id = … and aws_secret_access_key = …, and muster
+    # uses its first profile.
     # s3: https://s3.example.org/backups/shop-12
     # s3_region: us-east-1
     # s3_credentials_file: /etc/muster/s3-keys
@@ -220,11 +221,10 @@ muster:
     #     - {host: mirror.example.org, username: cache, password_file: mirror-password}
     registries: []
 
-  # A webhook that receives events by HTTP POST, such as an unreachable machine or a halted rollout. Set it on every
-  # machine, because each machine reports its own problems, and check it with `muster events test`. The format is
-  # inferred from the URL, or set to `ntfy` (phones), `slack` (Slack, Mattermost, Google Chat, Discord) or `json`
-  # (signed with the key in key_file, mode 0600). For a phone, {webhook: "https://ntfy.sh/TOPIC"} is enough. See
-  # docs/monitoring.md.
+  # This machine's own webhook, which overrides the one from `muster events webhook set`. Check it with
+  # `muster events test`. The format is inferred from the URL, or set to `ntfy` (phones), `slack` (Slack, Mattermost,
+  # Google Chat, Discord) or `json` (signed with the key in key_file, mode 0600). muster does not start if that file is
+  # missing. See docs/monitoring.md.
   # events: {webhook: "https://alerts.example.org/muster", key_file: webhook-key, format: json}
 
   discovery:

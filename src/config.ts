@@ -8,6 +8,7 @@
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
 import { decryptedSettingsAdvice } from './config/cluster/decrypted-settings.ts'
+import { ignoredKeys } from './config/cluster/ignored-keys.ts'
 import type { LocalManifest } from './config/cluster/manifests.ts'
 import {
   publicFileWarnings,
@@ -76,7 +77,7 @@ export interface ConfigInputs {
   readonly inImage?: ReadonlyMap<string, Uint8Array>
 }
 
-export interface ClusterFiles extends Pick<NodeConfig, 'unsaid' | 'manifests' | 'advice'> {
+export interface ClusterFiles extends Pick<NodeConfig, 'unsaid' | 'manifests' | 'advice' | 'ignored'> {
   readonly cluster: ClusterSettings
   /** The network token, or null if the configuration files contain none. */
   readonly token: Pick<NodeConfig, 'token' | 'formerTokens'> | null
@@ -88,8 +89,8 @@ export function readClusterFiles(files: readonly string[], env: ConfigInputs['en
   const cluster = config.token === null ? config.cluster : config.settings.cluster
   const advice = [...config.advice, ...decryptedSettingsAdvice(cluster)]
   if (config.token === null) return { ...config, advice }
-  const { token, formerTokens, unsaid, manifests } = config
-  return { cluster, token: { token, formerTokens }, unsaid, manifests, advice }
+  const { token, formerTokens, unsaid, manifests, ignored } = config
+  return { cluster, token: { token, formerTokens }, unsaid, manifests, advice, ignored }
 }
 
 export const readConfig = (inputs: ConfigInputs): NodeConfig => read(inputs, true)
@@ -158,8 +159,16 @@ function read(inputs: ConfigInputs, needsToken: boolean): NodeConfig | WithoutTo
 
   const fatalErrors = errors.filter((error) => !isForOthers || !isAbsence(error))
   if (!mayBeMember || fatalErrors.length > 0) fatalErrors.push(...bootstrapErrors)
+  const ignored = isForOthers ? ignoredKeys(muster, kairos) : []
   if (fatalErrors.length === 0 && cluster !== null)
-    return { cluster, token: null, unsaid: unsetSettings(muster, kairos), manifests: localManifests, advice }
+    return {
+      cluster,
+      token: null,
+      unsaid: unsetSettings(muster, kairos),
+      manifests: localManifests,
+      advice,
+      ignored,
+    }
   if (fatalErrors.length > 0 || token === null || settings === null) {
     throw new ConfigError(sortedByLocation(fatalErrors).map((error) => withPasteHint(error, texts)))
   }
@@ -170,6 +179,7 @@ function read(inputs: ConfigInputs, needsToken: boolean): NodeConfig | WithoutTo
     ...host,
     warnings: [...warnings, ...kairos.warnings, ...(mayBeMember ? [] : advice)],
     advice,
+    ignored,
     newcomerErrors: sortedByLocation(settings.pin === null ? bootstrapErrors : beside).map((error) =>
       withPasteHint(error, texts),
     ),

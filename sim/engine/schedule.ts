@@ -19,6 +19,7 @@ import { withNewSettings } from '../seeds/new-settings.ts'
 import { withNewTokens } from '../seeds/new-tokens.ts'
 import { withQuorumLoss } from '../seeds/quorum-losses.ts'
 import { withRestores } from '../seeds/restores.ts'
+import { withSealedSettings } from '../seeds/sealed-settings.ts'
 import { withSharedAddress } from '../seeds/shared-addresses.ts'
 import { withShutdowns } from '../seeds/shutdowns.ts'
 import { drawNetwork, THOUSAND } from '../seeds/speeds.ts'
@@ -86,6 +87,7 @@ const EXTENSIONS: readonly ScheduleExtension[] = [
   withFailoverSetting,
   withNewManifests,
   withShutdowns,
+  withSealedSettings,
 ]
 
 export function drawSchedule(seed: number): Schedule {

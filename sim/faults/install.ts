@@ -11,7 +11,7 @@ export interface Install {
 export const install: FaultType<Install> = {
   inject: ({ world, machine, trace }, { release }) => {
     const core = coreOf(release === 'needed' ? 'present' : release)
-    const isTooOld = world.oracles.levels.isRaised() && machine.core.level < CURRENT_CORE.level
+    const isTooOld = machine.core.level < world.oracles.levels.highestLevel()
     if (core === machine.core || (release === 'needed' && !isTooOld)) return
     trace(`gets the ${release} release, of level ${core.level}`)
     world.counters.add(core === CURRENT_CORE ? 'updates of muster' : 'fallbacks to an earlier release')

@@ -1,4 +1,5 @@
 /** Every kind of fault. sim/README.md says how to add one. */
+
 import type { World } from '../engine/world.ts'
 import { bootstrapPowerCut } from './bootstrap-power-cut.ts'
 import { breakLink } from './break.ts'
@@ -35,6 +36,7 @@ import { raise } from './raise.ts'
 import { recover } from './recover.ts'
 import { rotate } from './rotate.ts'
 import { runAll, steerAll } from './run-all.ts'
+import { sealedSetting } from './sealed-setting.ts'
 import { sever } from './sever.ts'
 import { shutdown } from './shutdown.ts'
 import { slow } from './slow.ts'
@@ -87,6 +89,7 @@ const KINDS = {
   'bootstrap-power-cut': bootstrapPowerCut,
   install,
   raise,
+  'sealed-setting': sealedSetting,
 }
 
 type Kinds = typeof KINDS

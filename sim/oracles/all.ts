@@ -1,4 +1,5 @@
 /** Combines all oracles. Each checks a rule of docs/protocol.md by observing disk writes and messages. */
+
 import type { NodeId } from '../../src/core/base/ids.ts'
 import type { Durable } from '../../src/core/state.ts'
 import type { World } from '../engine/world.ts'
@@ -22,6 +23,7 @@ import { createReplicationOracle, type ReplicationOracle } from './replication.t
 import { createRestoreOracle } from './restores.ts'
 import { createStepOracle } from './rollout-steps.ts'
 import { createRolloutOracle } from './rollouts.ts'
+import { createSealedSettingOracle } from './sealed-settings.ts'
 import { createShutdownOracle, type ShutdownOracle } from './shutdowns.ts'
 import { createStatusOracle } from './status.ts'
 import type { Oracle, Violate } from './watch.ts'
@@ -83,6 +85,7 @@ export function createOracles(
     rolloutSteps,
     rollouts,
     os,
+    createSealedSettingOracle(violate, world),
   ]
   const manifests = createManifestOracle(violate, world, copies, byzantineIds)
   const shutdowns = createShutdownOracle(violate, world, copies)

@@ -1,7 +1,9 @@
 /**
  * Checks rule 16, using the real schemas and voters of earlier releases to determine what they can read and compute.
  */
+
 import type { NodeId } from '../../src/core/base/ids.ts'
+import { FIRST_LEVEL } from '../../src/core/base/levels.ts'
 import type { Plan } from '../../src/core/plan/plan.ts'
 import type { Message } from '../../src/core/protocol.ts'
 import { CURRENT_CORE } from '../engine/releases.ts'
@@ -10,8 +12,8 @@ import type { Machine } from '../machine/machine.ts'
 import type { Oracle, Violate } from './watch.ts'
 
 export interface LevelOracle extends Oracle {
-  /** Whether any disk has had a plan of the new level, certified or not. */
-  isRaised(): boolean
+  /** The highest level of a plan that any disk has had, certified or not, if a machine ever ran an earlier release. */
+  highestLevel(): number
   started(machine: Machine): void
   reads(machine: Machine, message: Message): boolean
 }
@@ -23,28 +25,33 @@ const OF_ALL_LEVELS: ReadonlySet<Message['kind']> = new Set(['digest', 'records'
 const DOWNGRADE_KNOWN_MS = 10_000
 
 export function createLevelOracle(violate: Violate, world: () => World): LevelOracle {
-  /** The machines that ever ran a release that supports the highest level, and those that ran an earlier release. */
-  const [supportedLevel, ranEarlier] = [new Set<NodeId>(), new Set<NodeId>()]
-  /** Cluster generations in which a release of a lower level held a plan beyond the genesis. */
-  const shared = new Set<string>()
+  /** The highest level of the releases that each machine has run. */
+  const supported = new Map<NodeId, number>()
+  const ranEarlier = new Set<NodeId>()
+  /** For each cluster generation, the lowest level of a release that held a plan beyond the genesis. */
+  const shared = new Map<string, number>()
   const raised = new Set<string>()
+  let highest = FIRST_LEVEL
 
-  const checkRaised = (plan: Plan): void => {
-    const old = plan.members.find(({ id }) => ranEarlier.has(id) && !supportedLevel.has(id))
+  const supportedBy = (id: NodeId): number => supported.get(id) ?? CURRENT_CORE.level
+
+  const checkRaised = (plan: Plan, level: number): void => {
+    highest = Math.max(highest, level)
+    const old = plan.members.find(({ id }) => supportedBy(id) < level)
     if (old !== undefined) violate(16, `${old.id} is a member at level ${plan.level}, and was never updated`)
     if (/MUSTER_|reader:|etcd-heartbeat:/.test(JSON.stringify([plan.settings, plan.rollout])))
       violate(16, `a plan of level ${plan.level} still stores a value in a field of the old format`)
-    if (raised.has(plan.era)) return
-    raised.add(plan.era)
+    if (raised.has(`${plan.era} ${level}`)) return
+    raised.add(`${plan.era} ${level}`)
     world().counters.add(plan.raisedFrom === undefined ? 'clusters begun at the new level' : 'levels raised')
-    if (plan.raisedFrom === undefined && shared.has(plan.era))
+    if (plan.raisedFrom === undefined && (shared.get(plan.era) ?? level) < level)
       violate(16, 'the level of a cluster with an earlier release rose without an operator')
   }
 
   return {
-    isRaised: () => raised.size > 0,
+    highestLevel: () => highest,
     started: ({ core, keys: { id }, disk: { durable } }) => {
-      if (core.level === CURRENT_CORE.level) supportedLevel.add(id)
+      supported.set(id, Math.max(core.level, supported.get(id) ?? 0))
       if (core === CURRENT_CORE) return
       ranEarlier.add(id)
       if (durable !== null && !core.durableSchema.safeParse(durable).success)
@@ -55,22 +62,21 @@ export function createLevelOracle(violate: Violate, world: () => World): LevelOr
       // The sender may not know yet that the machine was downgraded. 0.2.0 logs such a message and drops it.
       const isLate =
         (message.kind === 'command' && message.ordered.command.verb === 'raise') ||
-        (supportedLevel.has(keys.id) && world().now - awakeSince < DOWNGRADE_KNOWN_MS)
+        (supportedBy(keys.id) > core.level && world().now - awakeSince < DOWNGRADE_KNOWN_MS)
       // Peers know one level for each identity, so they cannot serve clones that run different releases.
       const hasNewerClone = world().machines.some(
         (other) => other.keys.id === keys.id && other.core.level > core.level,
       )
-      if (
-        core.level === CURRENT_CORE.level ||
-        (raised.size === 0 && !isLate && !hasNewerClone) ||
-        OF_ALL_LEVELS.has(message.kind)
-      )
+      const mayBeMistaken = core.level === FIRST_LEVEL && (isLate || hasNewerClone)
+      if ((highest <= core.level && !mayBeMistaken) || OF_ALL_LEVELS.has(message.kind))
         violate(16, `an earlier release cannot read a '${message.kind}'`)
       return false
     },
-    logged: ({ keys }, event, { why }) => {
+    logged: ({ keys, core }, event, { why }) => {
       if (
         ranEarlier.size > 0 &&
+        // A machine that has just fallen back refuses to raise the level beyond its own.
+        core.level >= highest &&
         event === 'message.refused' &&
         /does not follow from its base/.test(String(why))
       )
@@ -79,10 +85,11 @@ export function createLevelOracle(violate: Violate, world: () => World): LevelOr
     persisted: (id, { certified, voting }, before) => {
       if (ranEarlier.size === 0) return
       for (const plan of [voting.accepted?.plan, certified?.plan])
-        if (plan?.level !== undefined) checkRaised(plan)
+        if (plan?.level !== undefined) checkRaised(plan, plan.level)
       const [was, is] = [before?.certified?.plan, certified?.plan]
       if (is === undefined || was?.era !== is.era) return
-      if (!supportedLevel.has(id) && is.history.length > 0) shared.add(is.era)
+      if (is.history.length > 0)
+        shared.set(is.era, Math.min(supportedBy(id), shared.get(is.era) ?? CURRENT_CORE.level))
       if ((is.level ?? 0) < (was.level ?? 0)) violate(16, `the level goes down on ${id}`)
       const hidden = was.settings.k3s?.server.env.MUSTER_FAILOVER_AFTER_MS
       const isOnlyRaised = is.level !== was.level && certified?.index === (before?.certified?.index ?? 0) + 1

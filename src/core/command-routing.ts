@@ -450,6 +450,7 @@ function liveStateError(
     case 'restore':
     case 'manifest':
     case 'archives':
+    case 'sealed-setting':
     case 'approve':
     case 'act-break':
     case 'run-all':

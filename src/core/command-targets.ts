@@ -32,6 +32,7 @@ const nodeArguments = (command: Command): string[] => {
     case 'config':
     case 'manifest':
     case 'archives':
+    case 'sealed-setting':
     case 'run-all':
     case 'rollout':
     case 'upgrade':

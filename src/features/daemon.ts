@@ -1,6 +1,8 @@
 /** Lists the features that the daemon runs. A feature that depends on another one gets it as an argument. */
+
 import type { Feature, FeatureContext } from '../host/daemon/feature.ts'
 import { accessFeature } from './access/feature.ts'
+import { ClusterWebhook } from './alerts/cluster-webhook.ts'
 import { alertsFeature } from './alerts/feature.ts'
 import { appsFeature } from './apps/feature.ts'
 import { backupsFeature } from './backups/feature.ts'
@@ -18,7 +20,12 @@ import { volumesFeature } from './volumes/feature.ts'
 import { readVolumeIndex } from './volumes/recovery-preview.ts'
 
 export function startFeatures(context: FeatureContext): Feature[] {
-  const backups = backupsFeature(context, () => readVolumeIndex(context))
+  const webhook = new ClusterWebhook(context)
+  const backups = backupsFeature(
+    context,
+    () => readVolumeIndex(context),
+    () => webhook.setting.value(),
+  )
   const shutdown = shutdownFeature(context, backups)
   const volumes = volumesFeature(context, backups)
   return [
@@ -30,11 +37,11 @@ export function startFeatures(context: FeatureContext): Feature[] {
     appsFeature(context, volumes),
     placementFeature(context, shutdown),
     volumes,
-    recoveryFeature(context, { ...backups, previewVolumes: volumes.previewVolumes }),
+    recoveryFeature(context, { ...backups, previewVolumes: volumes.previewVolumes }, webhook.setting),
     longhornFeature(context),
     accessFeature(context),
     rolloutResourceFeature(context),
-    alertsFeature(context, shutdown),
+    alertsFeature(context, webhook, shutdown),
     dashboardFeature(context),
     remoteRelayFeature(context),
   ]

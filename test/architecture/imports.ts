@@ -191,12 +191,13 @@ const FEATURE_LISTS: Readonly<Record<string, string>> = {
 
 /** The features that a feature may import. */
 const DEPENDENCIES: Readonly<Record<string, readonly string[]>> = {
-  alerts: ['shutdown'],
+  alerts: ['sealed-settings', 'shutdown'],
   apps: ['volumes'],
+  backups: ['sealed-settings'],
   dashboard: ['backups', 'volumes'],
-  fleet: ['apps', 'volumes'],
+  fleet: ['alerts', 'apps', 'backups', 'volumes'],
   placement: ['shutdown'],
-  recovery: ['backups', 'volumes'],
+  recovery: ['alerts', 'backups', 'sealed-settings', 'volumes'],
   shutdown: ['backups'],
   volumes: ['backups'],
 }

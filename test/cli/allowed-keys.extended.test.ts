@@ -1,5 +1,6 @@
 import { readFileSync, writeFileSync } from 'node:fs'
 import { describe, expect, it } from 'vitest'
+import { LEVEL } from '../../src/core/base/levels.ts'
 import { type AuthorizedKeys, readKeys } from '../../src/core/base/settings.ts'
 import { eventually } from '../eventually.ts'
 import { useDaemon } from './daemon.ts'
@@ -81,6 +82,19 @@ describe('managing a cluster with operator keys', () => {
     })
     expect((await order('remove', guest.id)).code).toBe(0)
     expect((await type(['--cluster', 'guest', 'status'])).stderr).toMatch(/was removed/)
+  })
+
+  it('`operator add --why` stores a label in the plan, also for a key that is already authorized', async () => {
+    const { type, member, guest } = await withOperators()
+    const { daemon } = member
+    daemon.current = { ...daemon.current, cluster: { ...daemon.current.cluster, level: LEVEL } }
+    const labels = [{ key: guest.id, label: 'Anna’s laptop' }]
+    await type(['--cluster', 'boss', 'operator', 'add', guest.id, '--read-only', '--why', 'Anna’s laptop'])
+    expect(daemon.orders.at(-1)?.command).toMatchObject({ verb: 'config', labels })
+    daemon.redactedSettings = () => ({ operators: [], readers: [guest.id], labels, text: '' })
+    expect((await type(['--cluster', 'guest', 'operator', 'list'])).stdout).toMatch(
+      /read-only +Anna’s laptop/,
+    )
   })
 
   it('`operator add` fails before asking for confirmation if the --why text is blank or too long, or the --key file is missing', async () => {

@@ -1,5 +1,6 @@
 import { beforeEach, expect, it } from 'vitest'
 import { CLUSTER } from '../../sim/engine/defaults.ts'
+import { LEVEL } from '../../src/core/base/levels.ts'
 import { plainKubernetes } from '../../src/core/kubernetes/settings.ts'
 import { no } from '../../src/core/plan/commands.ts'
 import { useDaemon } from './daemon.ts'
@@ -15,10 +16,10 @@ function atLevel(level: number, failoverAfterMs?: number): void {
   const { daemon } = lab()
   const nodes = daemon.current.nodes.map((node) => {
     const levels = {
-      fallback: node.name === 'rack-2' ? 15 : 16,
+      fallback: node.name === 'rack-2' ? 15 : LEVEL,
       recovery: node.name === 'rack-1' ? 15 : null,
     }
-    return { ...node, level: 16, os: { ...node.os, levels } }
+    return { ...node, level: LEVEL, os: { ...node.os, levels } }
   })
   daemon.current = { ...daemon.current, nodes, cluster: { ...daemon.current.cluster, level } }
   const failover = failoverAfterMs === undefined ? {} : { failoverAfterMs }
@@ -36,12 +37,12 @@ beforeEach(async () => {
 it('`level raise` warns in its confirmation prompt about machines whose passive slot or recovery system is too old for the new format level', async () => {
   const { code, stderr } = await muster('level raise', 'n\n')
   expect(stderr).toMatch(
-    /from 15 to 16\. This cannot be undone.*other slot of rack-2 may.*recovery system of rack-1 may/s,
+    /from 15 to 17\. This cannot be undone.*other slot of rack-2 may.*recovery system of rack-1 may/s,
   )
   expect([code, carriedOut()]).toEqual([1, []])
   expect((await muster('level raise')).code).toBe(2)
   await muster('level raise', 'y\n')
-  expect(carriedOut()).toEqual([{ verb: 'raise', level: 16 }])
+  expect(carriedOut()).toEqual([{ verb: 'raise', level: LEVEL }])
 })
 
 it('`level raise` does not ask for confirmation if the leader would refuse the change or the cluster already has the newest format level', async () => {
@@ -50,10 +51,10 @@ it('`level raise` does not ask for confirmation if the leader would refuse the c
     code: 1,
     stderr: expect.not.stringContaining('cannot be undone'),
   })
-  atLevel(16)
+  atLevel(LEVEL)
   expect(await muster('level raise')).toMatchObject({
     code: 0,
-    stdout: expect.stringContaining('16 already'),
+    stdout: expect.stringContaining(`${LEVEL} already`),
   })
   expect(carriedOut()).toEqual([])
 })
@@ -61,7 +62,7 @@ it('`level raise` does not ask for confirmation if the leader would refuse the c
 it('`level status --json` prints the current and highest format levels, and lists machines with an outdated passive slot or recovery system', async () => {
   expect(JSON.parse((await muster('level status --json')).stdout)).toEqual({
     level: 15,
-    highest: 16,
+    highest: LEVEL,
     older: [],
     olderSlots: { fallback: ['rack-2'], recovery: ['rack-1'] },
   })

@@ -293,6 +293,28 @@ describe('muster config apply', () => {
     expect((await run(at('config', 'apply', '--dry-run', path))).stdout).toBe('  admission: open → approve\n')
   })
 
+  it('names every key that it ignores, with its line and the way to set it', async () => {
+    lab().daemon.planSettings = { index: 4, settings }
+    const ignored = [
+      'events: {webhook: "https://ntfy.sh/secret-topic"}',
+      'backups: {every: 6h, s3: "https://s3.example.org/shop", s3_credentials_file: keys}',
+      'remote: {rendezvous: [relay.example.org]}',
+      'settle: 5s',
+    ]
+    const path = file(['admission: approve', ...ignored].map((line) => `  ${line}\n`).join(''))
+    const { stderr } = await run(at('config', 'apply', '--dry-run', path))
+    const named = [...stderr.matchAll(/:\d+: muster\.(\S+) is ignored: (.*)/g)]
+    expect(Object.fromEntries(named.map(([, key, way]) => [key, way]))).toEqual({
+      'events.webhook': expect.stringContaining('`muster events webhook set`'),
+      'backups.s3': expect.stringContaining('`muster snapshot bucket set`'),
+      'backups.s3_credentials_file': expect.stringContaining('`muster snapshot bucket set`'),
+      'backups.every': expect.stringContaining('each machine’s own configuration'),
+      'remote.rendezvous': expect.stringContaining('each machine’s own configuration'),
+      settle: expect.stringContaining('while a cluster forms'),
+    })
+    expect(stderr).not.toContain('secret-topic')
+  })
+
   it('exits with 2 if the configuration file has a misspelt key', async () => {
     lab().daemon.planSettings = { index: 4, settings }
     const { code, stderr } = await run(at('config', 'apply', '--yes', file('  admision: approve\n')))

@@ -77,8 +77,8 @@ describe('a new cluster', () => {
     world.switchOn(old)
     world.pass(60_000)
     expect(genesisIn(old).id).toBe(genesisIn(server).id)
-    for (const actor of world.actors)
-      expect(JSON.stringify(statusIn(world, actor).problems)).toContain('format level 16')
+    expect(JSON.stringify(statusIn(world, server).problems)).toContain(`format level ${LEVEL}`)
+    expect(JSON.stringify(statusIn(world, old).problems)).toContain('release.too-new')
     expect(resultOf(world, { verb: 'approve', node: old.id, as: 'agent' })).toContain('its muster is too old')
     install(world, [old])
     expect(planOf(world).members).toHaveLength(2)
@@ -144,13 +144,13 @@ describe('after a power cut between bootstrap and the first Raft log entry,', ()
 
 test.each([
   [
-    'suggests that its muster may be too old if the cluster formed at format level 16',
+    'suggests that its muster may be too old if the cluster formed at the newest format level',
     CURRENT_CORE,
     false,
     true,
   ],
   [
-    'suggests that its muster may be too old if the cluster was raised to format level 16',
+    'suggests that its muster may be too old if the cluster was raised to the newest format level',
     OLDEST,
     true,
     true,
@@ -175,7 +175,7 @@ describe('a cluster formed by muster 0.2.0', () => {
   test('refuses to raise its format level until every machine reports a new enough muster release', async () => {
     const world = await formed({ count: 3, core: (i) => (i === 2 ? OLDEST : CURRENT_CORE) })
     const [first, old] = [world.actor(0), world.actor(2)]
-    expect(resultOf(world, RAISE, null, first)).toMatch(/on host-2 is too old .* 16$/)
+    expect(resultOf(world, RAISE, null, first)).toMatch(/on host-2 is too old .* 17$/)
     install(world, world.actors)
     expect(resultOf(world, { verb: 'config', settings: LEVEL_16_SETTINGS, acceptDowntime: false })).toContain(
       'needs format level 16',

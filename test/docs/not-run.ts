@@ -26,6 +26,10 @@ export const NOT_RUN: Readonly<Record<string, readonly string[]>> = {
   'test/e2e/service.slow.test.ts runs it': ["sed 's|/usr/bin/env muster|"],
 
   // Other tests run the same commands, with arguments of their own.
+  'it needs a bucket and a webhook: test/pods/cluster-settings.test.ts': [
+    'muster snapshot bucket ',
+    'muster events webhook ',
+  ],
   'it needs a second cluster: test/e2e/recovery.slow.test.ts, test/pods/disaster.test.ts': [
     'muster snapshot recover',
   ],

@@ -29,7 +29,7 @@ const untilReported = (host: LabHost, text: RegExp) =>
     TIMEOUT_MS,
   )
 
-it('a cluster that was updated from muster 0.2.0 and raised to format level 16 rejects machines that still run 0.2.0', {
+it('a cluster that was updated from muster 0.2.0 and raised to the newest format level rejects machines that still run 0.2.0', {
   timeout: 10 * TIMEOUT_MS,
 }, async ({ onTestFinished }) => {
   const released = await release(LEVEL_15_RELEASE)
@@ -73,8 +73,8 @@ it('a cluster that was updated from muster 0.2.0 and raised to format level 16 r
   await update(agent)
   await expectNoneRefused(hosts)
   expect(await musterOutput(server, 'level', 'status')).toContain('has format level 15')
-  expect(await musterOutput(server, 'level', 'raise', '--yes')).toContain('has format level 16')
-  await agent.untilStatus('the format level is 16', (status) => status.cluster.level === 16, TIMEOUT_MS)
+  expect(await musterOutput(server, 'level', 'raise', '--yes')).toContain('has format level 17')
+  await agent.untilStatus('the format level is 17', (status) => status.cluster.level === 17, TIMEOUT_MS)
   expect(await musterOutput(agent, 'config', 'print', '--plan')).toBe(settings)
 
   // The older CLI, which a laptop may still have, can read and change the settings.
@@ -93,12 +93,12 @@ it('a cluster that was updated from muster 0.2.0 and raised to format level 16 r
   expect(downgraded.exitCode).not.toBe(0)
   expect(downgraded.stderr).toContain('start the newer muster')
   expect(stored()).toEqual(storedBefore)
-  await untilReported(server, /is unreachable.*too old for format level 16: boot its newer system/)
+  await untilReported(server, /is unreachable.*too old for format level 17: boot its newer system/)
   await update(agent)
 
   await late.startDaemon()
-  await untilReported(server, /muster on node-3 is too old for this cluster’s format level 16/)
-  await untilReported(late, /the cluster has format level 16/)
+  await untilReported(server, /muster on node-3 is too old for this cluster’s format level 17/)
+  await untilReported(late, /too new/)
   expect(await statusOf(late)).toMatchObject({ cluster: { id: genesis }, self: { role: 'pending' } })
   hosts.push(late)
   await update(late)

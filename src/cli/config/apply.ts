@@ -57,7 +57,7 @@ export function addConfigApply(config: CliCommand, context: Context): void {
     .option('--keep', 'keep the current values of settings that the files omit')
     .summary('apply a configuration file to the whole cluster')
     .description(
-      'Applies the cluster settings in the files to all machines, and ignores per-machine settings. Changes to the k3s settings or version are rolled out one machine at a time.',
+      'Applies the cluster settings in the files to all machines, and names the keys that it ignores. Changes to the k3s settings or version are rolled out one machine at a time.',
     )
     .argument('<file...>', 'configuration files in the format that `muster up` reads')
     .addHelpText('after', HELP)
@@ -66,6 +66,7 @@ export function addConfigApply(config: CliCommand, context: Context): void {
       const { result: read, secrets } = decrypting(context.io.env, () =>
         readClusterFiles(files, context.io.env),
       )
+      for (const sentence of read.ignored) context.printNote(`warning: ${sentence}`)
       return retryIfOutdated(context, () => apply(read, { ...options, secrets }, context))
     })
 }

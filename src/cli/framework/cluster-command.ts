@@ -125,7 +125,7 @@ export async function sendCommand(
  * @param data extra fields for the JSON error document
  */
 export async function requireAccepted(
-  command: Extract<Command, { verb: 'config' | 'manifest' | 'archives' | 'raise' }>,
+  command: Extract<Command, { verb: 'config' | 'manifest' | 'archives' | 'sealed-setting' | 'raise' }>,
   options: CommandOptions,
   context: Context,
   data: CliError['data'] = {},

@@ -69,6 +69,10 @@ export class DiskRun {
     this.arch = options.arch === undefined ? null : architectureOf(options.arch)
     this.output = resolve(options.output ?? `${disk.config.settings.network}.img`)
     for (const { message, hint } of disk.config.warnings) this.warn(`${message}; ${hint}`)
+    if (disk.config.backups.s3 !== null && !options.oneMachine)
+      this.warn(
+        'every machine with this image gets the credentials of `backups.s3`, including agents; remove the bucket from the image, and run `muster snapshot bucket set` after the installation',
+      )
   }
 
   /** A signal that is aborted when the user presses Ctrl-C. */

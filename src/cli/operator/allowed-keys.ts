@@ -3,8 +3,12 @@
 import type { Command as CliCommand } from 'commander'
 import { distance } from 'fastest-levenshtein'
 import { type NodeId, nodeId } from '../../core/base/ids.ts'
-import { type AuthorizedKeys, KEYS_MAX, writtenKeys } from '../../core/base/settings.ts'
+import { has } from '../../core/base/levels.ts'
+import { redactedText } from '../../core/base/redact.ts'
+import { type AuthorizedKeys, KEYS_MAX, LABEL_MAX, writtenKeys } from '../../core/base/settings.ts'
+import { labelsInHistory } from '../../core/old-formats/key-labels.ts'
 import type { Basis } from '../../core/plan/basis.ts'
+import { type KeyLabels, labelsOfKeys } from '../../core/plan/key-labels.ts'
 import { readableSettings } from '../config/readable-settings.ts'
 import {
   COMMAND_HELP,
@@ -44,6 +48,7 @@ interface AddOptions extends OwnKeyOptions {
 const HELP = `
 An operator can manage the cluster from any member with --key FILE, or remotely with \`muster --cluster NAME\`. A key
 added with --read-only can only view the status, history, logs and events remotely, and gets the Kubernetes role view.
+The --why of \`muster operator add\` becomes the key's label. To change a label, add the key again.
 
 If a file contains \`operators\`, \`muster config apply\` replaces the authorized keys with that list. Therefore, also
 remove a lost key from your configuration files.
@@ -54,13 +59,12 @@ Examples:
   muster operator remove 12D3KooW… --why "it was stolen"`
 
 const LIST_HELP = `
-Each key is shown with the --why of \`muster operator add\`, as long as \`muster history\` still has that entry.
-JSON output: {"apiVersion", "operators": […], "readers": […]}.
+Each key is shown with its label, which is the --why of \`muster operator add\`. Below format level 17, a label lasts
+only as long as \`muster history\` has that entry.
+JSON output: {"apiVersion", "operators": […], "readers": […], "labels": [{"key", "label"}]}.
 
 Exit codes: 0 success, 1 failure, 2 usage error, 3 daemon unreachable.`
 
-/** The maximum length of --why. A history entry is limited to 256 characters, and must also name the changed key. */
-const REASON_MAX = 200
 /** Unrelated keys differ in about 40 characters, so a key this close to an authorized key is mistyped. */
 const TYPOS_MAX = 16
 
@@ -103,6 +107,9 @@ async function add(key: NodeId, options: AddOptions, context: Context): Promise<
   const before = await authorizedKeys(options, context)
   const { operators, readers } = before
   const isThere = readOnly ? readers.includes(key) : operators.includes(key)
+  const labels = await newLabels(key, options, context)
+  if (isThere && labels !== undefined)
+    return await change({ before, after: before, labels }, null, 'labelled', key, options, context)
   if (isThere)
     return await printUnchanged(
       before,
@@ -123,7 +130,24 @@ async function add(key: NodeId, options: AddOptions, context: Context): Promise<
   }
   refuseLockout(operators, after.operators, options, context)
   const what = readOnly ? 'view the whole cluster, but not change it' : 'manage the whole cluster'
-  await change({ before, after }, `Whoever has the key ${key} may ${what}.`, 'added', key, options, context)
+  const question = `Whoever has the key ${key} may ${what}.`
+  await change({ before, after, labels }, question, 'added', key, options, context)
+  if (options.why !== undefined && labels === undefined && !(await keepsLabels(options, context)))
+    context.printNote(
+      'The key loses its label after 64 changes to the cluster, unless you run `muster level raise`.',
+    )
+}
+
+const keepsLabels = async (options: SocketOption, context: Context): Promise<boolean> =>
+  has((await context.connect(options).status()).cluster, 'plan.labels')
+
+/** Returns the label that --why gives to a key, or undefined if there is no new label for the plan. */
+async function newLabels(key: NodeId, options: AddOptions, context: Context): Promise<KeyLabels | undefined> {
+  if (options.why === undefined || !(await keepsLabels(options, context))) return undefined
+  validateReason(options.why, LABEL_MAX)
+  const label = redactedText(options.why).slice(0, LABEL_MAX)
+  const { labels = [] } = await context.connect(options).redactedSettings()
+  return labels.some((each) => each.key === key && each.label === label) ? undefined : [{ key, label }]
 }
 
 async function remove(key: NodeId, options: OwnKeyOptions, context: Context): Promise<void> {
@@ -176,11 +200,12 @@ export function refuseLockout(
 interface Keys {
   readonly before: AuthorizedKeys
   readonly after: AuthorizedKeys
+  readonly labels?: KeyLabels | undefined
 }
 
 async function change(
-  { before, after }: Keys,
-  question: string,
+  { before, after, labels }: Keys,
+  question: string | null,
   done: string,
   key: NodeId,
   options: CommandOptions,
@@ -189,7 +214,7 @@ async function change(
   const why = `…${key.slice(-8)} ${done}${reasonIn(options)}`
   const settings = { operators: writtenKeys(after) }
   await confirmSendPrint(
-    { verb: 'config', settings, acceptDowntime: false },
+    { verb: 'config', settings, acceptDowntime: false, ...(labels && { labels }) },
     question,
     { ...options, why, basis: basisOf(before) },
     context,
@@ -198,7 +223,7 @@ async function change(
 
 function reasonIn({ why }: CommandOptions): string {
   if (why === undefined) return ''
-  validateReason(why, REASON_MAX)
+  validateReason(why, LABEL_MAX)
   return `: ${why}`
 }
 
@@ -221,15 +246,20 @@ async function printUnchanged(
 }
 
 async function list(options: JsonOption & SocketOption, context: Context): Promise<void> {
-  const { operators, readers } = await readableSettings(context.connect(options))
-  if (options.json) return context.printJson({ apiVersion: 'muster/v1', operators, readers })
+  const client = context.connect(options)
+  const settings = await readableSettings(client)
+  const keys = { operators: settings.operators.map(nodeId), readers: settings.readers.map(nodeId) }
+  const { operators, readers } = keys
+  const inHistory = labelsInHistory([...operators, ...readers], await client.history())
+  const inPlan = (await keepsLabels(options, context)) ? (await client.redactedSettings()).labels : []
+  const labels = labelsOfKeys(keys, [...inHistory, ...(inPlan ?? [])])
+  if (options.json) return context.printJson({ apiVersion: 'muster/v1', operators, readers, labels })
   if (operators.length + readers.length === 0)
     return context.print('no keys are authorized, so only root on the servers can manage the cluster')
   const own = context.keyFor({})?.operator
-  const reasons = (await context.connect(options).history()).flatMap(({ by }) => by?.why ?? [])
   const mark = (key: string): string => {
-    const reason = reasons.flatMap((why) => why.split(`…${key.slice(-8)} added: `)[1] ?? []).slice(-1)
-    return [...reason.map(plain), ...(key === own ? ['this is yours'] : [])].join('; ')
+    const label = labels.filter((each) => each.key === key).map((each) => plain(each.label))
+    return [...label, ...(key === own ? ['this is yours'] : [])].join('; ')
   }
   const rows = [
     ...operators.map((key) => [key, 'read-write', mark(key)]),

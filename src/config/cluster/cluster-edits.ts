@@ -1,4 +1,5 @@
 /** Edits individual settings of a running cluster, and validates the result like a configuration file. */
+
 import { resolve } from 'node:path'
 import { type Document, isMap, parseDocument, stringify } from 'yaml'
 import type { HostProblem } from '../../core/base/problem.ts'
@@ -14,6 +15,7 @@ import { ConfigDocument, keepTexts } from '../reading/document.ts'
 import { suggestion } from '../reading/suggestion.ts'
 import { clusterKeys } from './cluster-keys.ts'
 import { listWith, nodeFor, refuse } from './edit-values.ts'
+import { BOOTSTRAP_KEYS, separateCommandFor } from './ignored-keys.ts'
 import type { LocalManifest } from './manifests.ts'
 import { readCluster } from './settings.ts'
 
@@ -169,7 +171,9 @@ function localKeyError(key: string): Pick<ConfigIssue, 'message' | 'hint'> {
   const [first = ''] = key.split('.')
   if (first.startsWith('token'))
     return { message, hint: '`muster token rotate` gives the cluster a new token' }
-  if (['expect', 'founders', 'settle'].includes(first))
+  const command = separateCommandFor(key)
+  if (command !== null) return { message: 'has a command of its own', hint: command }
+  if (BOOTSTRAP_KEYS.includes(first))
     return {
       message: 'this setting applies only when a cluster is first formed, so changing it has no effect',
       hint: 'nothing needs to be done',

@@ -34,7 +34,7 @@ export function takeSecretFiles(
       errors.push({
         ...place,
         message,
-        hint: 'put the file beside the cloud-config, and write a path such as secrets/s3-keys',
+        hint: 'put the file beside the cloud-config, and write a path such as secrets/mirror-password',
       })
       continue
     }

@@ -1,6 +1,6 @@
 /** The syntax of the backup settings. */
 import ipaddr from 'ipaddr.js'
-import { possibleBuckets } from '../../host/base/s3/s3-address.ts'
+import { possibleBuckets, regionIn } from '../../host/base/s3/s3-address.ts'
 import { absolutePath, checked, duration, text, trueOrFalse, whole } from '../reading/values.ts'
 
 export const DAY_MS = 86_400_000
@@ -20,12 +20,15 @@ export const backupKeys = () => ({
   keep: whole(1, 100),
   folder: absolutePath,
   drill: trueOrFalse,
-  s3: checked('a URL', addressError),
+  s3: checked('a URL', bucketUrlError),
   s3_region: text('the name of a region'),
   s3_credentials_file: text('the name of a file'),
 })
 
-function addressError(value: string): string | null {
+/** Returns the region of a bucket for which none is configured. Most providers other than AWS accept us-east-1. */
+export const regionOf = (url: string): string => regionIn(url) ?? 'us-east-1'
+
+export function bucketUrlError(value: string): string | null {
   if (!/^https?:\/\/[^/?#@]+(\/[^?#]*)?$/i.test(value) || !isBucketUrl(value))
     return 'is not the URL of a bucket: write https://HOST/BUCKET or https://HOST/BUCKET/PREFIX, and any % in it as %25'
   const host = new URL(value).hostname.replace(/^\[|\]$/g, '')

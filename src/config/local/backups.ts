@@ -1,17 +1,13 @@
-/**
- * Reads `muster.backups:`. Each machine takes these settings from its own configuration instead of the plan, so that
- * they also work while other members run older muster releases.
- */
+/** Reads `muster.backups:`, which each machine takes from its own configuration. Its `s3` overrides the cluster's bucket. */
 import { statSync } from 'node:fs'
 import { errorCode, errorText } from '../../core/base/error-text.ts'
 import type { HostProblem } from '../../core/base/problem.ts'
 import type { BackupSchedule } from '../../core/plan/backup.ts'
-import { regionIn } from '../../host/base/s3/s3-address.ts'
 import { keysWarning } from '../../host/base/s3/s3-keys.ts'
 import type { SectionInputs } from '../merging/merged-config.ts'
 import { besideFile } from '../reading/config-files.ts'
 import { readableSecretWarning } from '../reading/secrecy.ts'
-import { DAY_MS } from './backup-keys.ts'
+import { DAY_MS, regionOf } from './backup-keys.ts'
 
 export interface BackupSettings {
   /** The backup schedule, or null if none is configured. */
@@ -30,12 +26,8 @@ export interface BackupSettings {
   readonly s3: { readonly address: string; readonly region: string; readonly credentialsFile: string } | null
 }
 
-const BACKUP_DEFAULTS = {
-  /** The default number of backups to keep: a week of daily backups, plus one for the backup that is being written. */
-  keep: 8,
-  /** Most S3 providers other than AWS accept this region. */
-  region: 'us-east-1',
-} as const
+/** The default number of backups to keep: a week of daily backups, plus one for the backup that is being written. */
+const DEFAULT_KEEP = 8
 
 export function readBackups({ muster, errors, warnings }: SectionInputs): BackupSettings {
   const {
@@ -82,7 +74,7 @@ export function readBackups({ muster, errors, warnings }: SectionInputs): Backup
   return {
     schedule: every === 0 ? null : { everyMs: every, atMs: at ?? 0 },
     usesDefault: given === undefined,
-    keep: keep ?? BACKUP_DEFAULTS.keep,
+    keep: keep ?? DEFAULT_KEEP,
     isDrill: drill ?? false,
     folder: folder ?? null,
     s3:
@@ -90,7 +82,7 @@ export function readBackups({ muster, errors, warnings }: SectionInputs): Backup
         ? null
         : {
             address: s3,
-            region: s3_region ?? regionIn(s3) ?? BACKUP_DEFAULTS.region,
+            region: s3_region ?? regionOf(s3),
             credentialsFile,
           },
   }

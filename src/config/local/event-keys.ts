@@ -2,6 +2,8 @@
 import { checked, oneOf, text } from '../reading/values.ts'
 
 export const EVENT_FORMATS = ['json', 'ntfy', 'slack'] as const
+/** The minimum length of the signing key. Shorter keys could be guessed. */
+export const KEY_MIN = 16
 const URL_MAX = 2_048
 export const eventKeys = () => ({
   webhook: checked('an http or https URL', webhookError),
@@ -9,12 +11,12 @@ export const eventKeys = () => ({
   format: oneOf(EVENT_FORMATS, 'json, ntfy or slack'),
 })
 
-function webhookError(value: string): string | null {
+export function webhookError(value: string): string | null {
   if (value.length > URL_MAX) return `has more than ${URL_MAX} characters`
   const url = URL.canParse(value) ? new URL(value) : null
   if (url === null || !['http:', 'https:'].includes(url.protocol))
     return 'must be a URL that begins with https:// or http://'
   return url.username === '' && url.password === ''
     ? null
-    : 'must not contain a user name or password: events are signed with the key in key_file'
+    : 'must not contain a user name or password: events are signed with a key instead'
 }

@@ -4,7 +4,7 @@ import type { SectionInputs } from '../merging/merged-config.ts'
 import { besideFile, readConfigFile } from '../reading/config-files.ts'
 import { secretOf } from '../reading/pasted-text.ts'
 import { readableSecretWarning } from '../reading/secrecy.ts'
-import type { EVENT_FORMATS } from './event-keys.ts'
+import { type EVENT_FORMATS, KEY_MIN } from './event-keys.ts'
 
 export type EventFormat = (typeof EVENT_FORMATS)[number]
 
@@ -17,8 +17,6 @@ export interface EventSettings {
 }
 
 const KEY_BYTES_MAX = 4_096
-/** The minimum length of the signing key. Shorter keys could be guessed. */
-const KEY_MIN = 16
 
 export function readEvents(inputs: SectionInputs): EventSettings | null {
   const { muster, errors } = inputs
@@ -31,7 +29,7 @@ export function readEvents(inputs: SectionInputs): EventSettings | null {
     return null
   }
   const format = given ?? formatAt(webhook, named !== undefined)
-  if (format === 'ntfy' && new URL(webhook).pathname === '/') {
+  if (lacksTopic(webhook, format)) {
     const hint = 'write the URL as in the ntfy app on your phone: https://ntfy.sh/TOPIC'
     errors.push({
       ...muster.place('events.webhook'),
@@ -52,8 +50,11 @@ export function readEvents(inputs: SectionInputs): EventSettings | null {
   return named !== undefined && key === null ? null : { url: new Secret(webhook), key, format }
 }
 
+export const lacksTopic = (webhook: string, format: EventFormat): boolean =>
+  format === 'ntfy' && new URL(webhook).pathname === '/'
+
 /** Infers the payload format from the webhook URL, because chat services accept only their own format. */
-function formatAt(webhook: string, hasKey: boolean): EventFormat {
+export function formatAt(webhook: string, hasKey: boolean): EventFormat {
   const { hostname, pathname } = new URL(webhook)
   const isChat =
     ['hooks.slack.com', 'hooks.slack-gov.com', 'chat.googleapis.com'].includes(hostname) ||

@@ -4,10 +4,11 @@
  *
  *     15   0.2.0, and each plan that names no level
  *     16   0.3.0 to 0.5.0
+ *     17   the cluster-wide bucket and webhook, and key labels
  */
 
 /** The highest format level that this release supports. */
-export const LEVEL = 16
+export const LEVEL = 17
 /**
  * The format level of every cluster's initial state (genesis). It never changes, so that every release can recognise an
  * existing cluster instead of forming a second one (rule 1 of docs/protocol.md).
@@ -27,6 +28,11 @@ export const SINCE = {
 
   'command.remove.reset': 16,
   'command.archives': 16,
+  'command.sealed-setting': 17,
+  'command.config.labels': 17,
+
+  'cause.promote.sealed.copies': 17,
+  'cause.command.sealed.copies': 17,
 
   'plan.level': 16,
   'plan.raisedFrom': 16,
@@ -34,6 +40,8 @@ export const SINCE = {
   'plan.act.reset': 16,
   'plan.departed.reset': 16,
   'plan.history.version': 16,
+  'plan.secrets.copies': 17,
+  'plan.labels': 17,
 
   'message.trouble.inRecovery': 16,
   'message.beat.facts.datastore.damaged': 16,

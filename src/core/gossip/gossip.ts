@@ -3,7 +3,7 @@
 import { setBounded } from '../base/bounded-map.ts'
 import { sameItems, sortedBy } from '../base/codec.ts'
 import { compareText, type Millis, millis, type NodeId, term } from '../base/ids.ts'
-import { LEVEL } from '../base/levels.ts'
+import { FIRST_LEVEL } from '../base/levels.ts'
 import { type NodeRecord, type SignedRecord, signRecord, verifyRecord } from '../base/record.ts'
 import { after, type Deadline, jitter, log, persist, refuse, type Step, send, sendAll } from '../base/step.ts'
 import {
@@ -30,6 +30,7 @@ import { rankOf } from '../plan/genesis.ts'
 import { memberOf } from '../plan/plan.ts'
 import type { MessageOf } from '../protocol.ts'
 import type { NodeState } from '../state.ts'
+import { advertisedLevel } from './advertised-level.ts'
 import { clonedBlock, watchOtherRun } from './clones.ts'
 import { addToBucket, bucketDigest, bucketOf, inventoryOf, recordsDigest, seqsIn } from './record-store.ts'
 import type { GossipState, KnownRecord } from './state.ts'
@@ -65,6 +66,14 @@ export const isPresent = (state: NodeState, known: KnownRecord, now: Millis): bo
 export const isFresh = (state: NodeState, { signed, advancedAt }: KnownRecord, now: Millis): boolean =>
   signed.record.id === state.id || now - advancedAt < RECORD_FRESH_MS
 
+const ownLevel = ({ state, now }: Step): number =>
+  advertisedLevel(state.id, state.durable.certified?.plan, () =>
+    [...state.gossip.records.values()].map((known) => ({
+      record: known.signed.record,
+      isPresent: isPresent(state, known, now),
+    })),
+  )
+
 export function renewRecord(step: Step): void {
   const { state } = step
   const { gossip } = state
@@ -85,7 +94,7 @@ export function renewRecord(step: Step): void {
     addresses: [...state.addresses],
     endpoints: [...state.endpoints],
     version: state.version,
-    rules: LEVEL,
+    rules: ownLevel(step),
   })
   storeRecord(step, signed)
   gossip.renewAt = after(step, renewalPeriod(step))
@@ -282,6 +291,10 @@ function storeRecord(step: Step, signed: SignedRecord): boolean {
   const plan = durable.certified?.plan
   if (hasMoved && plan !== undefined && memberOf(plan, id) !== undefined) gossip.moves += 1
   addToBucket(gossip, rank, signed)
+  // A peer that starts or stops running 0.2.0 can change the level that this node advertises. @until 15
+  const concernsOldest = signed.record.rules === FIRST_LEVEL || known?.rules === FIRST_LEVEL
+  if (concernsOldest && ownLevel(step) !== recordOf(step.state, step.state.id)?.rules)
+    gossip.renewAt = step.now
   if (known !== undefined && isNewRun) checkForClone(step, id)
   return true
 }

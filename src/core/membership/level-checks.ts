@@ -15,7 +15,10 @@ import type { NodeState } from '../state.ts'
 
 /** Rejects a format level if any member is known to run a release that is too old for it. */
 export function olderMembersError(state: NodeState, plan: Plan, level: number): CommandAnswer | null {
-  const older = plan.members.filter(({ id }) => (recordOf(state, id)?.rules ?? level) < level)
+  const supported = ({ id }: Member): number => recordOf(state, id)?.rules ?? level
+  // Name only the oldest members, because the others advertise a lower level while a member runs 0.2.0.
+  const lowest = Math.min(...plan.members.map(supported))
+  const older = plan.members.filter((member) => lowest < level && supported(member) === lowest)
   if (older.length === 0) return null
   return no(`muster on ${namesOf(older)} is too old for format level ${level}`, 'update muster there first')
 }

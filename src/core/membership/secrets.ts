@@ -3,6 +3,7 @@
  * contains the server secret, encrypted for each server. Agents fetch a derived secret from a server, and store it
  * encrypted. After a rotation the previous secret is kept too, because nodes switch one at a time.
  */
+
 import { hkdf } from '@noble/hashes/hkdf.js'
 import { sha256 } from '@noble/hashes/sha2.js'
 import { utf8ToBytes } from '@noble/hashes/utils.js'
@@ -14,6 +15,7 @@ import { SECRET_RETRY_MS } from '../base/timing.ts'
 import { connectedServer, isMember, planOf } from '../consensus/voters.ts'
 import type { Member, SealedSecret } from '../plan/genesis.ts'
 import { isServer, memberOf, type Plan } from '../plan/plan.ts'
+import { SEALED_NAMES, type ServerSecrets, sealedContext } from '../plan/sealed-settings.ts'
 import type { MessageOf } from '../protocol.ts'
 import type { NodeState } from '../state.ts'
 import type { SecretsState } from './state.ts'
@@ -47,9 +49,29 @@ export function serverSecretsOf(step: Step, plan: Plan): Secrets | null {
   return sealed === undefined ? null : unpackSecrets(crypto.open(serversContext(state), sealed))
 }
 
-export function sealServerSecret(step: Step, plan: Plan, member: Member): SealedSecret | null {
+/** Encrypts the servers' secret and the sealed settings for a member that is about to be promoted. */
+export function sealServerSecret(step: Step, plan: Plan, member: Member): ServerSecrets | null {
   const secrets = serverSecretsOf(step, plan)
-  return secrets === null ? null : sealedTo(step, member, secrets)
+  if (secrets === null) return null
+  const sealed = sealedTo(step, member, secrets)
+  const copies = copiesFor(step, plan, member)
+  return Object.keys(copies).length === 0 ? sealed : { ...sealed, copies }
+}
+
+function copiesFor(step: Step, plan: Plan, member: Member): NonNullable<ServerSecrets['copies']> {
+  const { crypto, state } = step
+  const own = plan.secrets.find(({ node }) => node === state.id)?.copies
+  const copies: ServerSecrets['copies'] = {}
+  for (const name of SEALED_NAMES) {
+    const copy = own?.[name]
+    if (copy === undefined) continue
+    const context = sealedContext(name, copy.id)
+    // An unreadable setting is passed on as empty, because it must not block the replacement of a server.
+    const value = crypto.open(context, copy.sealed) ?? new Uint8Array()
+    const entropy = drawSecret(step, `${name} ${member.id}`)
+    copies[name] = { id: copy.id, sealed: crypto.seal(member.sealKey, context, value, entropy) }
+  }
+  return copies
 }
 
 function sealedTo(step: Step, { id, sealKey }: Member, secrets: Secrets): SealedSecret {

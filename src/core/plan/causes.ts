@@ -1,4 +1,5 @@
 /** Defines causes (requested plan changes) and the signed results that release a disruption lock (`act`). */
+
 import * as z from 'zod'
 import { statement } from '../base/codec.ts'
 import type { Crypto, Statement } from '../base/crypto.ts'
@@ -17,6 +18,7 @@ import { sealedSecretSchema } from './genesis.ts'
 import { isImageOf, type RebootResult, rebootResultSchema } from './os.ts'
 import { ownLockKindSchema, type Plan } from './plan.ts'
 import { revisionOf } from './revisions.ts'
+import { serverSecretsSchema } from './sealed-settings.ts'
 
 export const outcomeSchema = z.strictObject({
   act: ownLockKindSchema.exclude(['reboot', 'run']),
@@ -61,7 +63,7 @@ const causeKinds = [
   z.strictObject({ kind: z.literal('join'), node: nodeIdSchema }),
   z.strictObject({ kind: z.literal('outcome'), outcome: outcomeSchema }),
   z.strictObject({ kind: z.literal('declined'), decline: declineSchema }),
-  z.strictObject({ kind: z.literal('promote'), sealed: sealedSecretSchema }),
+  z.strictObject({ kind: z.literal('promote'), sealed: serverSecretsSchema }),
   /** Starts removing a dead server, or a revoked server whose removal was interrupted. */
   z.strictObject({ kind: z.literal('remove'), node: nodeIdSchema, why: z.enum(['dead', 'revoked']) }),
   /** Records that a server has been removed from the datastore's member list. */
@@ -78,8 +80,8 @@ const causeKinds = [
     targets: z.array(nodeIdSchema).max(2),
     /** The signed self-descriptions (gossip records) of the nodes that the command names, if they are not members. */
     records: z.array(signedRecordSchema).max(2),
-    /** For a promotion: the servers' secret, encrypted for the new server. */
-    sealed: sealedSecretSchema.nullable(),
+    /** For a promotion: the servers' secret and the sealed settings, encrypted for the new server. */
+    sealed: serverSecretsSchema.nullable(),
     /** For `muster upgrade`: the Kubernetes version in the servers' OS image before the upgrade. */
     before: z.string().max(64).nullable(),
     /** For a token rotation: the servers' new secret, encrypted for each server. */

@@ -17,9 +17,11 @@ import { manifestFileSchema, manifestListSchema, manifestNameSchema } from '../k
 import { isOldTimeoutAnswer } from '../old-formats/sentences.ts'
 import { clusterSettingsSchema } from './cluster-settings.ts'
 import { guardedCommandSchema } from './command-rollout.ts'
+import { keyLabelsSchema } from './key-labels.ts'
 import { limitsSchema } from './os.ts'
 import { osReleaseSchema, policySchema } from './os-schema.ts'
 import { resetMarkSchema } from './plan.ts'
+import { sealedChangeSchema } from './sealed-settings.ts'
 
 /**
  * A command expires after this many commits. That leaves time for a slow operator, and limits how many command IDs must
@@ -94,8 +96,12 @@ export const commandSchema = z.discriminatedUnion('verb', [
     acceptDowntime: z.boolean(),
     /** The operator has confirmed a downgrade of k3s or k0s. */
     allowDowngrade: z.literal(true).optional(),
+    /** New labels for authorized keys. The other keys keep their labels. */
+    labels: keyLabelsSchema.optional(),
     dryRun: dryRunSchema,
   }),
+  /** Sets or removes the cluster's bucket or webhook. */
+  sealedChangeSchema.extend({ verb: z.literal('sealed-setting'), dryRun: dryRunSchema }),
   /** Sets one manifest, or removes it if `file` is null. A file without a URL must already be stored on a member. */
   z.strictObject({
     verb: z.literal('manifest'),

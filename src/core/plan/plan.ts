@@ -2,6 +2,7 @@
  * Defines and verifies the plan: the replicated cluster state, signed by a majority of servers. causes.ts defines the
  * possible changes, and changes.ts applies them.
  */
+
 import * as z from 'zod'
 import { hashOf, statement } from '../base/codec.ts'
 import type { Crypto, Statement } from '../base/crypto.ts'
@@ -18,10 +19,12 @@ import {
 import { appArchivesSchema } from '../kubernetes/app-archives.ts'
 import { clusterSettingsSchema } from './cluster-settings.ts'
 import { commandRolloutSchema } from './command-rollout.ts'
-import { type Genesis, type Member, memberSchema, sealedSecretSchema } from './genesis.ts'
+import { type Genesis, type Member, memberSchema } from './genesis.ts'
 import { everyVoter, type JointConfig, voteOutcome } from './joint-config.ts'
+import { keyLabelsSchema } from './key-labels.ts'
 import { osSchema } from './os-schema.ts'
 import type { QuorumMember } from './quorum.ts'
+import { serverSecretsSchema } from './sealed-settings.ts'
 import { settingsRolloutSchema } from './settings-rollout.ts'
 
 export const HISTORY_MAX = 64
@@ -145,7 +148,8 @@ export const planSchema = z.strictObject({
   voters: z.array(nodeIdSchema).min(1).max(8),
   departed: z.array(departedSchema).max(DEPARTED_MAX),
   nextAddress: countSchema,
-  secrets: z.array(sealedSecretSchema).max(16),
+  /** Each server's encrypted copies of the servers' secret, the bucket and the webhook. */
+  secrets: z.array(serverSecretsSchema).max(16),
   /** A counter that gives each disruption lock, and each OS upgrade of an agent, a unique number. */
   acts: countSchema,
   /** The disruption lock, which allows one disruptive operation at a time. Null while the lock is free. */
@@ -159,6 +163,7 @@ export const planSchema = z.strictObject({
   /** The unfinished rollout of a guarded command (`muster run --all`). */
   errand: commandRolloutSchema.optional(),
   archives: appArchivesSchema.optional(),
+  labels: keyLabelsSchema.optional(),
   commands: z.array(z.strictObject({ id: digestSchema, index: countSchema })).max(COMMANDS_MAX),
   history: z.array(historySchema).max(HISTORY_MAX),
 })

@@ -79,6 +79,8 @@ export function doneText(
       return `the manifest ${command.name} ${command.file === null ? 'is removed' : 'goes to the servers'}`
     case 'archives':
       return `images of ${command.app} ${command.add === null ? 'are removed' : 'go to all machines'}`
+    case 'sealed-setting':
+      return `the cluster’s ${command.name} is ${command.value === null ? 'removed' : 'set'}`
     case 'raise':
       return `the cluster has format level ${command.level} now`
     case 'rotate':

@@ -1,10 +1,22 @@
 /** Declares the API routes for cluster events. */
 
 import * as z from 'zod'
+import { EVENT_FORMATS, KEY_MIN, webhookError } from '../../config/local/event-keys.ts'
 import { commandAnswerSchema } from '../../core/plan/commands.ts'
 import { clusterEventSchema } from '../../core/status/cluster-events.ts'
 import { followQuerySchema } from '../../host/api/request-schemas.ts'
 import { get, post, type RouteTable } from '../../host/api/route.ts'
+
+/** The cluster's webhook. Without a key, events are sent unsigned. */
+export const webhookSchema = z.object({
+  url: z.string().superRefine((url, context) => {
+    const message = webhookError(url)
+    if (message !== null) context.addIssue({ code: 'custom', message })
+  }),
+  key: z.string().min(KEY_MIN).nullable(),
+  format: z.enum(EVENT_FORMATS),
+})
+export type WebhookSetting = z.infer<typeof webhookSchema>
 
 const clusterEventsQuerySchema = followQuerySchema.extend({
   /**

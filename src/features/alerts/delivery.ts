@@ -52,7 +52,7 @@ const SHORT = {
   hint: '`muster events` shows the full text of the event',
 } as const
 
-const REFUSED = 'check the URL in `muster.events`, and whether `format` is what the receiver expects'
+const REFUSED = 'check the webhook’s URL and key, and whether its format is what the receiver expects'
 
 export interface EventDeliveryOptions extends Pick<FeatureContext, 'status' | 'clock' | 'log'> {
   readonly directory: string
@@ -60,7 +60,8 @@ export interface EventDeliveryOptions extends Pick<FeatureContext, 'status' | 'c
   readonly outages: () => readonly Outage[]
   /** Whether alerts are suppressed, as they are during a cluster shutdown and the following start. */
   readonly isQuiet?: () => boolean
-  readonly webhook: Webhook | null
+  /** Returns the webhook in effect, which can change while the daemon runs. */
+  readonly webhook: () => Webhook | null
   readonly deliveredByOthers: (ids: readonly string[], signal: AbortSignal) => Promise<ReadonlySet<string>>
   readonly onBug?: OnBug
   readonly timings?: Partial<DeliveryTimings>
@@ -72,7 +73,8 @@ export interface EventDelivery {
   recent(): readonly ClusterEvent[]
   follow(listener: (notice: ClusterEvent) => void): () => void
   delivered(ids: readonly string[]): string[]
-  test(): Promise<CommandAnswer>
+  /** Sends a test event to this webhook, or by default to the one in effect. */
+  test(hook?: Webhook): Promise<CommandAnswer>
   problems(): HostProblem[]
   stop(): Promise<void>
 }
@@ -91,6 +93,8 @@ export function startEventDelivery(options: EventDeliveryOptions): EventDelivery
   let failures = 0
   let retryAt = 0
   let why = ''
+  /** The webhook that `failures`, `retryAt` and `why` are about. */
+  let tried: Webhook | null = null
   // Each member adds a random delay, so that the members do not all send the same event to the webhook at once.
   const jitterMs = Math.random() * timings.othersMs
 
@@ -101,7 +105,7 @@ export function startEventDelivery(options: EventDeliveryOptions): EventDelivery
     const recorded = new Set(outbox.entries.map(({ notice }) => notice.id))
     const ofApps = newClusterEventsOf(outbox.outages, outages).filter(({ id }) => !recorded.has(id))
     const events = [...news.events, ...ofApps]
-    await outbox.add({ ...news, events }, outages, webhook !== null)
+    await outbox.add({ ...news, events }, outages, webhook() !== null)
     for (const notice of events) {
       log('info', 'event.noticed', { event: notice.event, message: notice.message })
       for (const listener of listeners) listener(notice)
@@ -167,7 +171,12 @@ export function startEventDelivery(options: EventDeliveryOptions): EventDelivery
     )
 
   const deliver = async (hook: Webhook): Promise<void> => {
-    while (!ending.signal.aborted && clock.monotonic() >= retryAt) {
+    if (hook !== tried) {
+      tried = hook
+      failures = 0
+      retryAt = 0
+    }
+    while (!ending.signal.aborted && hook === webhook() && clock.monotonic() >= retryAt) {
       const next = outbox.entries.find(({ sentBy }) => sentBy === null)
       if (next === undefined) return
       const { notice, number } = next
@@ -186,7 +195,8 @@ export function startEventDelivery(options: EventDeliveryOptions): EventDelivery
     await coalescedSleep(timings.beginMs, ending.signal)
     while (!ending.signal.aborted) {
       await checkStatus().catch((error: unknown) => onBug('events.making', error))
-      if (webhook !== null) await deliver(webhook).catch((error: unknown) => onBug('events.sending', error))
+      const hook = webhook()
+      if (hook !== null) await deliver(hook).catch((error: unknown) => onBug('events.sending', error))
       await coalescedSleep(timings.pollMs, ending.signal)
     }
   }
@@ -205,11 +215,12 @@ export function startEventDelivery(options: EventDeliveryOptions): EventDelivery
           ({ notice, sentBy }) => ids.includes(notice.id) && (sentBy === 'here' || sentBy === 'another'),
         )
         .map(({ notice }) => notice.id),
-    async test() {
-      if (webhook === null)
+    async test(given) {
+      const hook = given ?? webhook()
+      if (hook === null)
         return no(
           'no event webhook is configured on this machine',
-          'add `muster.events` to the machine’s configuration, then run `muster config check && systemctl restart muster`',
+          'set a webhook for the whole cluster with `muster events webhook set`',
         )
       const { name } = status().self
       const now = new Date(clock.now()).toISOString()
@@ -221,9 +232,9 @@ export function startEventDelivery(options: EventDeliveryOptions): EventDelivery
         hint: '',
         message: `this is a test: ${name} can send you its events`,
       })
-      const receiver = receiverHost(webhook)
+      const receiver = receiverHost(hook)
       try {
-        const answer = await postEvent(webhook, event, clock.now(), ending.signal)
+        const answer = await postEvent(hook, event, clock.now(), ending.signal)
         const message = `${receiver} answers with ${answer.status}${answer.text === '' ? '' : `: ${answer.text}`}`
         return refusalOfWebhook(answer) === null ? yes(message) : no(message, REFUSED)
       } catch (error) {
@@ -231,14 +242,14 @@ export function startEventDelivery(options: EventDeliveryOptions): EventDelivery
       }
     },
     problems: () =>
-      webhook === null || failures < FAILURES_SHOWN
+      tried === null || tried !== webhook() || failures < FAILURES_SHOWN
         ? []
         : [
             {
               code: 'events.untold',
               severity: 'warning',
-              message: `cannot send events to ${receiverHost(webhook)}: ${why}`,
-              hint: 'check `muster.events.webhook` and the receiver; muster queues the events and retries automatically',
+              message: `cannot send events to ${receiverHost(tried)}: ${why}`,
+              hint: 'check the receiver, and the webhook in `muster events webhook show`; muster queues the events and retries automatically',
             },
           ],
     async stop() {

@@ -3,6 +3,7 @@
 import { addAbortListener } from 'node:events'
 import { Readable } from 'node:stream'
 import * as z from 'zod'
+import { HintedError } from '../../core/base/hinted-error.ts'
 import { type CommandAnswer, no } from '../../core/plan/commands.ts'
 import type { Outage } from '../../core/status/apps/outages.ts'
 import type { ClusterEvent } from '../../core/status/cluster-events.ts'
@@ -10,11 +11,15 @@ import { type BoundRoute, bindRoutes, jsonLines } from '../../host/api/routing.t
 import type { Feature, FeatureContext } from '../../host/daemon/feature.ts'
 import { handleCall, peerCall } from '../../host/net/rpc/call.ts'
 import type { AskPeer } from '../../host/net/rpc/peers.ts'
+import { remindOnRevoke } from '../sealed-settings/revocation.ts'
+import { serveSetting } from '../sealed-settings/serve.ts'
 import type { Shutdown } from '../shutdown/shutdown.ts'
 import { EVENT_ROUTES } from './api.ts'
+import { type ClusterWebhook, summaryOfWebhook } from './cluster-webhook.ts'
 import { DELIVERED_CALL, deliveredByOthers } from './delivered-events.ts'
 import { type EventDelivery, startEventDelivery } from './delivery.ts'
 import { OUTAGES_CALL, startOutageWatch } from './outage-watch.ts'
+import { withoutUrl } from './webhook.ts'
 
 const EVENTS_CALL = peerCall({
   about: 'events',
@@ -22,18 +27,29 @@ const EVENTS_CALL = peerCall({
   item: z.unknown(),
 })
 
+class WebhookError extends HintedError {
+  override readonly name = 'WebhookError'
+}
+
 const MUTED = no(
   'this machine sends no alerts, because `backups.drill` marks its cluster as a copy for testing restores',
   'run the command on the production cluster instead',
 )
 
-export function alertsFeature(context: FeatureContext, shutdown: Pick<Shutdown, 'isQuiet'>): Feature {
-  const { config, status, origin } = context
+const REVOKED =
+  'The revoked machine knows the webhook’s URL and key: replace them, and run `muster events webhook set`'
+
+export function alertsFeature(
+  context: FeatureContext,
+  webhook: ClusterWebhook,
+  shutdown: Pick<Shutdown, 'isQuiet'>,
+): Feature {
+  const { config, status } = context
   const delivery = startEventDelivery({
     ...context,
     directory: config.stateDirectory,
     history: context.driver.history,
-    webhook: config.backups.isDrill ? null : config.events && { ...config.events, origin },
+    webhook: () => (config.backups.isDrill ? null : webhook.current()),
     outages: (): readonly Outage[] => watch.outages(),
     isQuiet: () => shutdown.isQuiet('machines'),
     deliveredByOthers: (ids, signal) => deliveredByOthers(context, ids, signal),
@@ -43,11 +59,33 @@ export function alertsFeature(context: FeatureContext, shutdown: Pick<Shutdown, 
     stored: delivery.storedOutages,
     isQuiet: () => shutdown.isQuiet('apps'),
   })
+  const test = config.backups.isDrill ? async () => MUTED : delivery.test
+  const served = serveSetting(context, {
+    setting: webhook.setting,
+    ownKey: 'events.webhook',
+    isForAgents: true,
+    summaryOf: (value) => summaryOfWebhook(webhook.webhookOf(value)),
+    inEffect: () => webhook.inEffect(),
+    async test(value) {
+      const { ok, message, hint } = await test(webhook.webhookOf(value))
+      if (!ok) throw new WebhookError('MUSTER_E_REFUSED', withoutUrl(message, value.url), hint ?? '')
+      return [`${new URL(value.url).host} has accepted a test event.`]
+    },
+  })
+  const withReminder = remindOnRevoke(context, () => (webhook.setting.id() === null ? null : REVOKED))
   return {
-    stop: () => watch.stop().then(() => delivery.stop()),
-    problems: delivery.problems,
-    routes: eventRoutes(context.ask, config.backups.isDrill ? async () => MUTED : delivery.test),
+    async stop() {
+      await webhook.stop()
+      await watch.stop()
+      await delivery.stop()
+    },
+    problems: () => [...delivery.problems(), ...webhook.problems()],
+    secrets: () => webhook.secrets(),
+    aroundCommand: (command, _, send) => withReminder(command, send),
+    routes: [...eventRoutes(context.ask, test), ...served.routes],
     peerCalls: [
+      ...served.peerCalls,
+      webhook.peerCall,
       handleCall(EVENTS_CALL, ({ follow }, signal) =>
         follow ? followEvents(delivery, signal) : delivery.recent(),
       ),

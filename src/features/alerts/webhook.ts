@@ -13,6 +13,7 @@ import type { Secret } from '../../core/base/secret.ts'
 import { sendRequest } from '../../host/base/outbound/http-request.ts'
 import { viaProxy } from '../../host/base/outbound/proxies.ts'
 import type { OriginOptions } from '../../host/downloads/origin.ts'
+import { Redactor } from '../../host/observe/journal/redactor.ts'
 import { type EventDocument, webhookPayload } from './webhook-payload.ts'
 
 const ANSWER_MS = 15_000
@@ -27,6 +28,12 @@ export interface Webhook {
 
 /** Returns only the webhook's host for use in messages, because the rest of the URL may be a credential. */
 export const receiverHost = ({ url }: Webhook): string => new URL(url.reveal()).host
+
+/** Redacts the parts of a webhook's URL after the host, which a receiver may quote in its response. */
+export function withoutUrl(text: string, url: string): string {
+  const { pathname, searchParams } = new URL(url)
+  return new Redactor([pathname, ...pathname.split('/'), ...searchParams.values()]).redact(text)
+}
 
 function signature(key: string, body: string, now: number): string {
   const seconds = Math.floor(now / 1_000)

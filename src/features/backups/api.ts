@@ -1,5 +1,7 @@
 /** Declares the API routes for datastore backups. */
+
 import * as z from 'zod'
+import { bucketUrlError } from '../../config/local/backup-keys.ts'
 import type { Inferred } from '../../core/base/inferred.ts'
 import { manifestListSchema } from '../../core/kubernetes/settings.ts'
 import { documentOf } from '../../host/api/answer-schemas.ts'
@@ -8,6 +10,20 @@ import { boundedText, COMMAND_MS, get, post } from '../../host/api/route.ts'
 import { outcomeOf } from '../../host/base/outcome.ts'
 
 const BACKUP_MS = 3_600_000
+
+/** Credentials and regions go into HTTP headers, so they must be printable ASCII without spaces. */
+const headerWord = z.string().regex(/^[!-~]+$/, 'is empty, or has a space or a character that is not ASCII')
+
+/** The cluster's bucket. */
+export const bucketSchema = z.object({
+  url: boundedText(1_024).superRefine((url, context) => {
+    const message = bucketUrlError(url)
+    if (message !== null) context.addIssue({ code: 'custom', message })
+  }),
+  region: z.string().regex(/^[\w-]{1,64}$/, 'must be a name such as eu-central-1'),
+  keys: z.object({ id: headerWord, secret: headerWord, sessionToken: headerWord.nullable() }),
+})
+export type Bucket = z.infer<typeof bucketSchema>
 
 export const backupSchema = z.object({
   id: z.string(),

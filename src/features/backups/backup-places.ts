@@ -1,4 +1,5 @@
 /** Groups the locations of backups: the local disk, the other servers and the external destinations. */
+
 import { join } from 'node:path'
 import { SerialQueue } from '../../host/base/serial-queue.ts'
 import type { Streams } from '../../host/net/p2p/streams/streams.ts'
@@ -9,6 +10,7 @@ import { ImageCopies } from './image-copies.ts'
 import { type BackupListing, listBackups } from './list-backups.ts'
 import { BackupPeer } from './peers.ts'
 import { S3Destination } from './s3-destination.ts'
+import { perTarget } from './s3-target.ts'
 import type { BackupCluster, BackupOptions } from './types.ts'
 
 export class BackupPlaces {
@@ -16,12 +18,9 @@ export class BackupPlaces {
   readonly local: BackupFolder
   /** A temporary directory, for one job at a time. */
   readonly work: string
-  readonly s3: S3Destination | null
-  /** The configured off-site backup directory and S3 bucket. The `backups.drill` setting makes them read-only. */
-  readonly offSite: readonly BackupDestination[]
-  readonly external: ExternalCopies
   readonly images: ImageCopies
   readonly #options: BackupOptions
+  readonly #current: () => Pick<BackupPlaces, 's3' | 'offSite' | 'external'>
   #streams: Streams | null = null
   /** Runs backup jobs one at a time, because they share one temporary directory. */
   readonly jobs = new SerialQueue()
@@ -31,17 +30,28 @@ export class BackupPlaces {
     this.#options = options
     this.local = new BackupFolder('here', directory, true)
     this.work = join(directory, 'work')
-    this.s3 = settings.s3 === null ? null : new S3Destination({ ...settings.s3, origin, signal: stopped })
     const folder = settings.folder === null ? null : new BackupFolder(settings.folder, settings.folder, false)
-    this.offSite = [folder, this.s3].filter((place) => place !== null)
     this.images = new ImageCopies(options)
-    this.external = new ExternalCopies(
-      settings.isDrill ? [] : this.offSite,
-      this.local,
-      this.images,
-      settings.keep,
-      options,
-    )
+    this.#current = perTarget(options.bucket, (target) => {
+      const s3 = target && new S3Destination({ ...target, origin, signal: stopped })
+      const offSite = [folder, s3].filter((place) => place !== null)
+      const writable = settings.isDrill ? [] : offSite
+      const external = new ExternalCopies(writable, this.local, this.images, settings.keep, options)
+      return { s3, offSite, external }
+    })
+  }
+
+  get s3(): S3Destination | null {
+    return this.#current().s3
+  }
+
+  /** The off-site backup directory and S3 bucket. The `backups.drill` setting makes them read-only. */
+  get offSite(): readonly BackupDestination[] {
+    return this.#current().offSite
+  }
+
+  get external(): ExternalCopies {
+    return this.#current().external
   }
 
   /** Enables backup transfers from other servers. Call it once the peer-to-peer network has started. */

@@ -4,21 +4,34 @@ import { join } from 'node:path'
 import { digest, nodeId } from '../../core/base/ids.ts'
 import { manifestsOf } from '../../core/kubernetes/settings.ts'
 import type { Feature, FeatureContext } from '../../host/daemon/feature.ts'
+import { remindOnRevoke } from '../sealed-settings/revocation.ts'
+import { serveSetting } from '../sealed-settings/serve.ts'
 import { backupRoutes } from './backup-answers.ts'
 import { type Backups, startBackups } from './backups.ts'
+import { ClusterBucket } from './cluster-bucket.ts'
 import { lastRestore } from './core/last-restore.ts'
 import { prepareRestore } from './node-backups.ts'
 import { setupOf, type VolumeIndex } from './saved-settings.ts'
-import type { BackupCluster } from './types.ts'
+import type { BackupCluster, BackupOptions } from './types.ts'
 
 export function backupsFeature(
   context: FeatureContext,
   volumeIndex: () => Promise<VolumeIndex | undefined>,
-): Feature & Omit<Backups, 'join'> {
+  webhook: () => object | null,
+): Feature & Omit<Backups, 'join'> & Pick<BackupOptions, 'bucket'> {
   const { config, driver } = context
+  const bucket = new ClusterBucket(context)
+  const served = serveSetting(context, bucket)
+  const withReminder = remindOnRevoke(context, bucket.revocationReminder)
   const backups = startBackups({
     ...context,
     volumeIndex,
+    bucket: bucket.target,
+    otherSettings: () => ({
+      labels: driver.plan()?.labels,
+      bucketUrl: bucket.setting.value()?.url,
+      webhook: webhook() ?? undefined,
+    }),
     directory: join(config.stateDirectory, 'backups'),
     settings: config.backups,
     distribution: context.datastore,
@@ -29,7 +42,11 @@ export function backupsFeature(
   return {
     ...backups,
     join: ({ streams }) => backups.join(streams),
-    routes: backupRoutes(backups),
+    bucket: bucket.target,
+    routes: [...backupRoutes(backups), ...served.routes],
+    peerCalls: served.peerCalls,
+    problems: () => [...backups.problems(), ...bucket.problems()],
+    secrets: () => bucket.secrets(),
     beforeRollout: backups.beforeChange,
     newestBackup: backups.newest,
     async aroundCommand(command, { operator }, send) {
@@ -39,7 +56,7 @@ export function backupsFeature(
       if ('ok' in given) return given
       if (given.verb === 'restore' && self !== undefined)
         await backups.beforeRestore(given.backup, driver.status().cluster.planIndex ?? 0)
-      return await send(given)
+      return await withReminder(given, send)
     },
   }
 }

@@ -71,8 +71,8 @@ async function fetchFromS3(s3: S3Destination | null, from: string, path: string)
   const name = (await s3?.nameIn(from).catch(unreached)) ?? null
   if (s3 === null || name === null)
     throw new BackupError(
-      `cannot download the backup ${from}: this machine’s configuration has ${s3 === null ? 'no S3 URL' : `another S3 URL, ${s3.name}`}`,
-      'configure the backup’s bucket in `backups.s3` and `backups.s3_credentials_file`, then try again',
+      `cannot download the backup ${from}: this server has ${s3 === null ? 'no bucket' : `another bucket, ${s3.name}`}`,
+      'set the backup’s bucket with `muster snapshot bucket set`, or download the backup and restore the file',
     )
   await s3.fetch(name, path).catch(unreached)
 }

@@ -60,7 +60,8 @@ export async function openForRestore(
     const { kind } = cluster
     const { k3s } = cluster.setup.settings
     const setup = opened.settings?.setup ?? null
-    if (kind === 'etcd' || k3s === null) return { ...checked, setup, lostImages: [], takeover: null }
+    const other = opened.settings?.other ?? {}
+    if (kind === 'etcd' || k3s === null) return { ...checked, setup, other, lostImages: [], takeover: null }
     if (options.settings.isDrill) await refuseKubeVip(setup)
     // If the cluster's settings are restored too, ignore the backup's k3s arguments here. A warning that they differ
     // from the current arguments would be pointless, because the current arguments are about to be replaced.
@@ -81,7 +82,14 @@ export async function openForRestore(
       ...(saved && withSetup ? await imageWarnings(saved, setup?.archives ?? []) : []),
       ...(setup && !withSetup ? setupWarnings(setup, cluster.setup, from) : []),
     ]
-    return { ...checked, setup, lostImages, volumes: saved?.volumes, takeover: { ...takeover, remarks } }
+    return {
+      ...checked,
+      setup,
+      other,
+      lostImages,
+      volumes: saved?.volumes,
+      takeover: { ...takeover, remarks },
+    }
   } finally {
     await rm(places.work, { recursive: true, force: true })
   }

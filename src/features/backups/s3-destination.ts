@@ -1,4 +1,5 @@
 /** Stores backups in a bucket of any S3 provider. Only the configured endpoint is contacted. */
+import { randomUUID } from 'node:crypto'
 import { createReadStream, createWriteStream } from 'node:fs'
 import { rm } from 'node:fs/promises'
 import { pipeline } from 'node:stream/promises'
@@ -7,9 +8,8 @@ import { limitConcurrency } from '../../host/base/limit-concurrency.ts'
 import { agentTo } from '../../host/base/outbound/http-request.ts'
 import { viaProxy } from '../../host/base/outbound/proxies.ts'
 import { type BucketAddress, possibleBuckets } from '../../host/base/s3/s3-address.ts'
-import { readKeys } from '../../host/base/s3/s3-keys.ts'
 import type { OriginOptions } from '../../host/downloads/origin.ts'
-import { BackupError } from './backup-errors.ts'
+import { asBackupError, BackupError } from './backup-errors.ts'
 import { BACKUP_NAME, type CheckedBackup, checkBackup, HEADER_MAX, parseHeader } from './backup-file.ts'
 import {
   BACKUP_EXTENSION,
@@ -19,15 +19,9 @@ import {
 } from './destination.ts'
 import type { BucketClient, BucketObject, BucketPage } from './s3-client.ts'
 import { isArchived, isRefusal, statusOf, toBackupError } from './s3-errors.ts'
+import { keysOf, type S3Target } from './s3-target.ts'
 
-export interface S3Options {
-  /** The S3 bucket's URL, such as `https://HOST[:PORT]/BUCKET[/PREFIX]`. s3-address.ts lists all accepted forms. */
-  readonly address: string
-  readonly region: string
-  readonly credentialsFile: string
-  readonly origin: OriginOptions
-  readonly signal: AbortSignal
-}
+export type S3Options = S3Target & { readonly origin: OriginOptions; readonly signal: AbortSignal }
 
 /** The maximum number of pages in a bucket listing, at 1,000 objects each. Backups alone never fill that many. */
 const PAGES_MAX = 16
@@ -58,15 +52,23 @@ export class S3Destination implements BackupDestination {
     this.#at = likeliest
   }
 
+  /**
+   * The name under which volume records track their copies. The cluster's bucket is named by its whole URL, because it
+   * can move to another provider that has the same bucket name and none of the copies.
+   */
   get name(): string {
+    return 'keys' in this.#options ? this.#options.address : this.#s3Url
+  }
+
+  get #s3Url(): string {
     return `s3://${this.#at.bucket}/${this.#at.prefix}`.replace(/\/$/, '')
   }
 
   /** Returns the backup name in `s3://BUCKET/…/NAME`, or null if the URL has another bucket or prefix. */
   async nameIn(address: string): Promise<string | null> {
     await this.#withBucket(async () => undefined)
-    const name = address.slice(this.name.length + 1).replace(/\.backup$/, '')
-    return address.startsWith(`${this.name}/`) && BACKUP_NAME.test(name) ? name : null
+    const name = address.slice(this.#s3Url.length + 1).replace(/\.backup$/, '')
+    return address.startsWith(`${this.#s3Url}/`) && BACKUP_NAME.test(name) ? name : null
   }
 
   /**
@@ -158,7 +160,7 @@ export class S3Destination implements BackupDestination {
     if (!objects.some(({ key }) => key === fresh.#keyOf(name)))
       throw new BackupError(
         `${name} was uploaded, but the bucket does not list it, so a recovery would not find it`,
-        'check the URL in backups.s3, and allow the credentials to list all objects under its prefix',
+        'check the bucket’s URL, and allow the credentials to list all objects under its prefix',
       )
   }
 
@@ -177,6 +179,32 @@ export class S3Destination implements BackupDestination {
     })
   }
 
+  /** Writes, lists, reads and deletes a small object, to test that the credentials allow all that backups need. */
+  async probe(): Promise<void> {
+    const name = `muster-probe-${randomUUID()}`
+    const key = (): string => `${this.#at.prefix}${name}`
+    const attempt = <T>(verb: string, job: (bucket: BucketClient) => Promise<T>): Promise<T> =>
+      this.#withBucket(job).catch((error: unknown) => {
+        const { message, hint } = asBackupError(error)
+        throw new BackupError(`cannot ${verb} a test object: ${message}`, hint)
+      })
+    const remove = (): Promise<void> => attempt('delete', (bucket) => bucket.remove(key()))
+    await attempt('write', (bucket) => bucket.write(key(), Buffer.from(name)))
+    try {
+      await attempt('list', async () => {
+        if (!(await this.locate(name)).isThere) throw new Error('the listing lacks the object')
+      })
+      await attempt('read', async (bucket) => {
+        if (String(await firstBytes(bucket, key(), name.length)) !== name)
+          throw new Error('its content differs')
+      })
+    } catch (error) {
+      await remove().catch(() => undefined)
+      throw error
+    }
+    await remove()
+  }
+
   /** Lists the names of the folders directly below a path, which ends with a slash. */
   foldersIn(path: string): Promise<string[]> {
     return this.#withBucket(async (bucket) => (await this.#listAll(bucket, path)).folders)
@@ -187,7 +215,6 @@ export class S3Destination implements BackupDestination {
   }
 
   async #withBucket<T>(job: (bucket: BucketClient) => Promise<T>): Promise<T> {
-    const { credentialsFile: keysFile } = this.#options
     try {
       if (!this.#isFound) await this.#find()
       return await this.#withClient(this.#at, job)
@@ -196,7 +223,7 @@ export class S3Destination implements BackupDestination {
       throw toBackupError(error, {
         host: `${url.host}${viaProxy(url, this.#options.origin.env)}`,
         bucket: this.#at.bucket,
-        keysFile,
+        target: this.#options,
       })
     }
   }
@@ -225,7 +252,7 @@ export class S3Destination implements BackupDestination {
   }
 
   async #withClient<T>(at: BucketAddress, job: (bucket: BucketClient) => Promise<T>): Promise<T> {
-    const { region, credentialsFile, origin, signal } = this.#options
+    const { region, origin, signal } = this.#options
     const { openBucket } = await import('./s3-client.ts')
     const url = new URL(at.endpoint)
     if (at.isByHost) url.hostname = `${at.bucket}.${url.hostname}`
@@ -233,7 +260,7 @@ export class S3Destination implements BackupDestination {
     const bucket = openBucket({
       ...at,
       region,
-      keys: readKeys(credentialsFile),
+      keys: keysOf(this.#options),
       agent,
       signal,
     })

@@ -1,9 +1,12 @@
 /** Translates S3 errors into messages with a hint. */
+
 import { errorCode, errorText } from '../../core/base/error-text.ts'
 import { asError } from '../../host/base/as-error.ts'
 import { reasonOf } from '../../host/base/outbound/failure-reason.ts'
 import { PROXY_HINT, ProxyError } from '../../host/base/outbound/proxies.ts'
+import { Redactor } from '../../host/observe/journal/redactor.ts'
 import { BackupError } from './backup-errors.ts'
+import { keysOf, type S3Target, settingNames } from './s3-target.ts'
 
 /** The fields of an AWS SDK error. The SDK is bundled separately, so `instanceof` cannot identify its errors. */
 interface Refusal extends Error {
@@ -30,11 +33,12 @@ export const isArchived = (error: unknown): boolean =>
 interface Asked {
   readonly host: string
   readonly bucket: string
-  readonly keysFile: string
+  readonly target: S3Target
 }
 
 /** Returns a hint for an S3 error code. See docs.aws.amazon.com/AmazonS3/latest/API/ErrorResponses.html. */
-function hintOf({ name, Region, Endpoint }: Refusal, { bucket, keysFile }: Asked): string | null {
+function hintOf({ name, Region, Endpoint }: Refusal, { bucket, target }: Asked): string | null {
+  const { keysFile, region, url } = settingNames(target)
   switch (name) {
     case 'InvalidAccessKeyId':
       return `correct aws_access_key_id in ${keysFile}; temporary keys need their aws_session_token, too`
@@ -47,11 +51,11 @@ function hintOf({ name, Region, Endpoint }: Refusal, { bucket, keysFile }: Asked
       return 'set this machine’s clock: it is off by more than 15 minutes'
     case 'AuthorizationHeaderMalformed':
     case 'IllegalLocationConstraintException':
-      return `set the bucket’s region in backups.s3_region${Region === undefined ? '' : `: ${Region}`}`
+      return `set the bucket’s region in ${region}${Region === undefined ? '' : `: ${Region}`}`
     case 'PermanentRedirect':
-      return `the bucket is in another region: use ${Endpoint ?? 'that region’s endpoint'} in backups.s3`
+      return `the bucket is in another region: use ${Endpoint ?? 'that region’s endpoint'} in ${url}`
     case 'NoSuchBucket':
-      return `create the bucket ${bucket} there, or correct backups.s3: https://HOST/BUCKET/PREFIX`
+      return `create the bucket ${bucket} there, or correct ${url}: https://HOST/BUCKET/PREFIX`
     case 'InvalidObjectState':
       return 'the object is archived: restore it from archive storage first. Do not archive new backups immediately, because muster reads them back after the upload'
     case 'AccessDenied':
@@ -79,8 +83,14 @@ export function toBackupError(error: unknown, asked: Asked): BackupError {
   const refusal = error as Refusal
   const texts = [refusal.name, errorText(refusal)].filter((part) => part !== '' && part !== 'UnknownError')
   return new BackupError(
-    `${asked.host} returned HTTP status ${status}, ${[...new Set(texts)].join(': ')}`,
+    `${asked.host} returned HTTP status ${status}, ${withoutKeys([...new Set(texts)].join(': '), asked.target)}`,
     hintOf(refusal, asked) ?? 'look up this error in the provider’s documentation',
     { cause: error },
   )
 }
+
+/** Redacts the credentials, because some providers quote the key ID in their errors. */
+const withoutKeys = (text: string, target: S3Target): string =>
+  'keys' in target
+    ? new Redactor(Object.values(keysOf(target)).filter((key) => key !== null)).redact(text)
+    : text

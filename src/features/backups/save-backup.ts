@@ -109,7 +109,7 @@ export class BackupSaver {
       const { size: bytes } = await stat(taken.path)
       await needSpace(work, bytes, name)
       await sealBackup(
-        { ...taken, settings: { ...saved, volumes } },
+        { ...taken, settings: { ...saved, volumes, other: this.#options.otherSettings?.() } },
         { ...about, version, status, bytes },
         token,
         local.path(name),

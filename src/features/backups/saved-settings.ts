@@ -1,4 +1,5 @@
 /** Defines the cluster settings that a backup includes. Later releases may add fields. */
+
 import { readFile } from 'node:fs/promises'
 import { promisify } from 'node:util'
 import { gzip } from 'node:zlib'
@@ -6,6 +7,7 @@ import * as z from 'zod'
 import { withDefaults } from '../../core/base/setting-keys.ts'
 import { BOOTSTRAP_FLAGS, bootstrapValue } from '../../core/kubernetes/bootstrap-flags.ts'
 import { MANIFESTS_MAX, manifestListSchema } from '../../core/kubernetes/settings.ts'
+import { keyLabelsSchema } from '../../core/plan/key-labels.ts'
 import type { FeatureContext } from '../../host/daemon/feature.ts'
 import { type Setup, setupSchema } from './core/setup.ts'
 
@@ -17,6 +19,15 @@ const volumeIndexSchema = z.object({
   claims: z.array(z.object({ claim: z.string(), cluster: z.string().nullable() })),
 })
 export type VolumeIndex = z.infer<typeof volumeIndexSchema>
+
+/** What the plan has besides the cluster settings. The bucket's credentials are never saved. */
+const otherSettingsSchema = z.object({
+  labels: keyLabelsSchema.optional(),
+  bucketUrl: z.string().optional(),
+  /** The webhook's URL, key and format, which a recovery validates. */
+  webhook: z.unknown().optional(),
+})
+export type OtherSettings = z.infer<typeof otherSettingsSchema>
 
 export const savedSettingsSchema = z.object({
   manifests: z
@@ -39,6 +50,8 @@ export const savedSettingsSchema = z.object({
   setup: setupSchema.optional().catch(undefined),
   /** Absent in backups of 0.4.0 or older, and if Kubernetes did not respond when the backup was saved. */
   volumes: volumeIndexSchema.optional().catch(undefined),
+  /** Absent in backups of 0.5.0 or older. */
+  other: otherSettingsSchema.optional().catch(undefined),
 })
 export type SavedSettings = z.infer<typeof savedSettingsSchema>
 

@@ -1,4 +1,5 @@
 /** The types that the parts of the backup feature share. */
+
 import type { BackupSettings } from '../../config/local/backups.ts'
 import type { Digest, NodeId } from '../../core/base/ids.ts'
 import type { Token } from '../../core/base/token.ts'
@@ -9,7 +10,8 @@ import type { CheckedBackup } from './backup-file.ts'
 import type { LastRestore } from './core/last-restore.ts'
 import type { OwnImage, Setup } from './core/setup.ts'
 import type { ListedBackup } from './list-backups.ts'
-import type { VolumeIndex } from './saved-settings.ts'
+import type { S3Target } from './s3-target.ts'
+import type { OtherSettings, VolumeIndex } from './saved-settings.ts'
 import type { Takeover } from './takeover.ts'
 
 export interface BackupCluster {
@@ -31,7 +33,9 @@ export interface BackupCluster {
 
 export interface BackupOptions extends Pick<FeatureContext, 'origin' | 'isNew' | 'clock' | 'log' | 'count'> {
   readonly directory: string
-  readonly settings: BackupSettings
+  readonly settings: Omit<BackupSettings, 's3'>
+  /** Returns the bucket in effect, which can change while the daemon runs. */
+  bucket(): S3Target | null
   readonly distribution: Pick<Distribution, 'save' | 'checkBackup'>
   /** The file store that holds the manifests. */
   readonly content: Pick<Content, 'find' | 'ensure' | 'adoptLocal' | 'withhold'>
@@ -42,6 +46,7 @@ export interface BackupOptions extends Pick<FeatureContext, 'origin' | 'isNew' |
   /** Returns the current network token (null if this machine does not know it), followed by earlier tokens. */
   tokens(): readonly [Token | null, ...Token[]]
   volumeIndex?(): Promise<VolumeIndex | undefined>
+  otherSettings?(): OtherSettings
 }
 
 export interface SavedBackup extends ListedBackup {
@@ -59,6 +64,7 @@ export interface RestorableBackup extends CheckedBackup {
 export interface RecoverableBackup extends RestorableBackup {
   /** The cluster settings and list of uploaded images at the time of the backup. Null for backups of 0.3.0 or older. */
   readonly setup: Setup | null
+  readonly other: OtherSettings
   readonly volumes?: VolumeIndex | undefined
   /** The container image archives of the backup that could not be copied to this machine, each with the reason. */
   readonly lostImages: readonly (OwnImage & { readonly why: string })[]

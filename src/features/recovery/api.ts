@@ -1,8 +1,10 @@
 /** Declares the API routes for disaster recovery. */
+
 import * as z from 'zod'
 import type { Inferred } from '../../core/base/inferred.ts'
 import { appArchivesSchema } from '../../core/kubernetes/app-archives.ts'
 import { clusterSettingsSchema } from '../../core/plan/cluster-settings.ts'
+import { commandSchema } from '../../core/plan/commands.ts'
 import { boundedText, COMMAND_MS, get, IMAGE_MS, post, type RouteTable } from '../../host/api/route.ts'
 import { outcomeOf } from '../../host/base/outcome.ts'
 import { backupSchema, takeoverSchema } from '../backups/api.ts'
@@ -19,6 +21,8 @@ const previewSchema = z.object({
   wanted: clusterSettingsSchema,
   /** The image archives to add to the plan. This server already has their files. */
   archives: appArchivesSchema,
+  /** The commands that restore the webhook and the key labels. Releases up to 0.5.0 do not send this field. */
+  commands: z.array(commandSchema).optional(),
   /** The backup that each volume is restored from. Absent if that is unknown until the datastore is restored. */
   volumes: z.array(volumePreviewSchema).optional(),
   warnings: z.array(z.string()),

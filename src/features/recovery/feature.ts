@@ -1,4 +1,5 @@
 /** Restores a destroyed cluster from its backups, and notifies the user if a new cluster finds such backups. */
+
 import { isAbsolute } from 'node:path'
 import { errorText } from '../../core/base/error-text.ts'
 import type { HostProblem } from '../../core/base/problem.ts'
@@ -12,6 +13,7 @@ import type { VolumePreviewer } from '../volumes/recovery-preview.ts'
 import { RECOVERY_ROUTES } from './api.ts'
 import { earlierClusterProblems, mayBeReplacement } from './lost-cluster.ts'
 import { NotRecovered } from './not-recovered.ts'
+import type { NewCluster } from './other-settings.ts'
 import { DRILL_CALL, prepareRecovery, type RecoveryBackups } from './prepare.ts'
 import { recoveryProgress } from './progress.ts'
 
@@ -30,22 +32,30 @@ const DRILL: HostProblem = {
 export function recoveryFeature(
   context: FeatureContext,
   backups: RecoveryBackups & VolumePreviewer,
+  webhook: NewCluster['webhook'],
 ): Feature {
-  const { isDrill, folder, s3 } = context.config.backups
+  const { isDrill, folder } = context.config.backups
   const notRecovered = new NotRecovered(context.config.stateDirectory)
   let earlier: HostProblem[] = []
+  /** The bucket at the time of the last listing. A new bucket is listed at once. */
+  let listed = { bucket: backups.bucket(), againAt: Number.NEGATIVE_INFINITY }
   const loop = new ControllerLoop({
     isCoalesced: true,
     async reconcile() {
-      if (folder === null && s3 === null) return LIST_MS
-      if (!mayBeReplacement(context)) return IDLE_MS
+      const bucket = backups.bucket()
+      const now = context.clock.monotonic()
+      if (bucket !== listed.bucket) earlier = []
+      else if (now < listed.againAt) return IDLE_MS
+      if ((folder === null && bucket === null) || !mayBeReplacement(context)) return IDLE_MS
+      listed = { bucket, againAt: now + RETRY_MS }
       const listing = await backups.list()
       earlier = earlierClusterProblems(context, listing.backups)
-      return listing.silent.length > 0 ? RETRY_MS : LIST_MS
+      if (listing.silent.length === 0) listed = { bucket, againAt: now + LIST_MS }
+      return IDLE_MS
     },
     onError(error) {
       context.log('debug', 'backup.not-listed', { message: errorText(error) })
-      return RETRY_MS
+      return IDLE_MS
     },
   })
   return {
@@ -63,7 +73,7 @@ export function recoveryFeature(
         try {
           return {
             ok: true as const,
-            ...(await prepareRecovery(context, backups, notRecovered, request, signal)),
+            ...(await prepareRecovery(context, { ...backups, webhook }, notRecovered, request, signal)),
           }
         } catch (error) {
           const refusal = refusalOf(error)

@@ -83,7 +83,7 @@ export function newestOfLostCluster(
   if (first === undefined)
     throw new BackupError(
       'found no backup of an earlier cluster',
-      'set `backups.folder` or `backups.s3` as in the lost cluster and restart muster, or run `muster snapshot recover FILE`',
+      'set the lost cluster’s bucket with `muster snapshot bucket set` or its folder with `backups.folder`, or run `muster snapshot recover FILE`',
     )
   if (others.length > 0)
     throw new BackupError(

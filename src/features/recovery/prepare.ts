@@ -13,14 +13,16 @@ import type { Backups } from '../backups/backups.ts'
 import { differingSettings, type Setup } from '../backups/core/setup.ts'
 import { unreadableText } from '../backups/core/unreadable.ts'
 import { setupOf } from '../backups/saved-settings.ts'
-import type { RecoverableBackup } from '../backups/types.ts'
+import type { BackupOptions, RecoverableBackup } from '../backups/types.ts'
 import type { VolumePreviewer } from '../volumes/recovery-preview.ts'
 import type { RecoveryPreview, RecoveryRequest } from './api.ts'
 import { type MergeInputs, type Missing, mergeSettings } from './core/merge-settings.ts'
 import { hasRestored, newestOfLostCluster } from './lost-cluster.ts'
 import type { NotRecovered } from './not-recovered.ts'
+import { type NewCluster, restoreOtherSettings } from './other-settings.ts'
 
-export type RecoveryBackups = Pick<Backups, 'list' | 'openWithImages' | 'isDueAfterRestore'>
+export type RecoveryBackups = Pick<Backups, 'list' | 'openWithImages' | 'isDueAfterRestore'> &
+  Pick<BackupOptions, 'bucket'>
 
 export const DRILL_CALL = peerCall({ about: 'drill', request: z.object({}), item: z.boolean() })
 
@@ -31,7 +33,7 @@ const NO_SETUP: Missing = {
 
 export async function prepareRecovery(
   context: FeatureContext,
-  backups: RecoveryBackups & VolumePreviewer,
+  backups: RecoveryBackups & VolumePreviewer & Pick<NewCluster, 'webhook'>,
   notRecovered: NotRecovered,
   request: RecoveryRequest,
   signal: AbortSignal,
@@ -72,6 +74,14 @@ export async function prepareRecovery(
       what: `the image ${name}`,
       why: `${why}; upload it with \`muster app apply FILE --image ARCHIVE\``,
     })
+  const other = restoreOtherSettings(opened.other, {
+    plan: context.driver.plan() ?? {},
+    webhook: backups.webhook,
+    hasBucket: backups.bucket() !== null,
+    isDrill: context.config.backups.isDrill,
+    keepsSettings: request.keepsSettings,
+  })
+  missing.push(...other.missing)
   notRecovered.previews.set(opened.id, missing)
   const volumes =
     opened.volumes && about.cluster !== cluster.id
@@ -85,6 +95,7 @@ export async function prepareRecovery(
     takeover: opened.takeover,
     current: current.settings,
     wanted,
+    commands: other.commands,
     archives:
       saved?.archives.filter(({ sha256 }) => !lostImages.some((lost) => lost.sha256 === sha256)) ?? [],
     volumes: typeof volumes === 'string' ? undefined : volumes,

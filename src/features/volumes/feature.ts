@@ -1,5 +1,6 @@
 /** Backs up local volumes with restic, restores them, and moves them between machines. */
 
+import { sealedIdOf } from '../../core/plan/sealed-settings.ts'
 import type { VolumeAge } from '../../core/status/apps/volumes.ts'
 import { bindRoutes, jsonLines } from '../../host/api/routing.ts'
 import type { Feature, FeatureContext } from '../../host/daemon/feature.ts'
@@ -14,17 +15,18 @@ import { CLAIMS_CALL, FinalBackups } from './final-backups.ts'
 import { getFile, lendHandler } from './get-file.ts'
 import { deletedClaims, discardCopy, leftoverHandlers, setAsideCopies } from './leftovers.ts'
 import { previewVolumes, type VolumePreviewer } from './recovery-preview.ts'
-import { Volumes } from './volumes.ts'
+import { Volumes, type VolumesOptions } from './volumes.ts'
 
 export function volumesFeature(
   context: FeatureContext,
-  backups: Omit<DatastoreBackups, 'settings'>,
+  backups: Omit<DatastoreBackups, 'settings'> & Pick<VolumesOptions, 'bucket'>,
 ): Feature & VolumePreviewer & Pick<FinalBackups, 'holdClaimsOf'> {
   const volumes = new Volumes({
     ...context,
     stateDirectory: context.config.stateDirectory,
     settings: context.config.backups,
-    datastore: { ...backups, settings: () => [context.settings(), context.driver.plan()?.archives] },
+    bucket: backups.bucket,
+    datastore: { ...backups, settings: () => savedSettings(context) },
     rules: () => context.settings().k3s?.rules ?? [],
     everyMs: () => context.settings().volumeBackupsMs ?? null,
   })
@@ -68,6 +70,13 @@ export function volumesFeature(
     metrics: () => [...gaugesOf(volumes.ages())],
     volumeAges: () => volumes.loadAges(),
   }
+}
+
+/** Returns the parts of the plan that a datastore backup contains, so that a change to them triggers a backup. */
+function savedSettings({ settings, driver }: FeatureContext): object {
+  const plan = driver.plan()
+  const webhook = plan && sealedIdOf(plan, 'webhook')
+  return [settings(), plan?.archives, ...(plan?.labels ?? []), ...(webhook === null ? [] : [webhook])]
 }
 
 function* gaugesOf(volumes: readonly VolumeAge[]): Generator<FeatureGauge> {

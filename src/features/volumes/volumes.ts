@@ -26,6 +26,7 @@ import {
 import type { OriginOptions } from '../../host/downloads/origin.ts'
 import type { PeerCallHandler } from '../../host/net/rpc/call.ts'
 import type { BackupSettings } from '../backups/backups.ts'
+import { perTarget, type S3Target } from '../backups/s3-target.ts'
 import type { DatastoreBackups } from './backup-server/app-backups.ts'
 import { AppBackups } from './backup-server/app-backups.ts'
 import { type BackupServer, TOOLS } from './backup-server/backup-server.ts'
@@ -52,7 +53,9 @@ export interface VolumesOptions
     Pick<FeatureContext, 'ask' | 'clock' | 'members' | 'send'> {
   readonly self: string
   readonly stateDirectory: string
-  readonly settings: BackupSettings
+  readonly settings: Pick<BackupSettings, 'folder'>
+  /** Returns the bucket in effect, which can change while the daemon runs. */
+  bucket(): S3Target | null
   readonly origin: OriginOptions
   readonly datastore: DatastoreBackups
   readonly log: WriteLog
@@ -65,7 +68,7 @@ export class Volumes {
   readonly machine: VolumeMachine
   readonly peerCalls: readonly PeerCallHandler[]
   readonly #loops: readonly ControllerLoop[]
-  readonly #stores: Pick<BackupServer, 'own' | 'external'>
+  readonly #stores: () => Pick<BackupServer, 'own' | 'external'>
   readonly #keyReads = new SerialQueue()
   readonly #scheduler: Scheduler
   #seen: { readonly volumes: readonly LocalVolume[]; readonly view: ClusterView } | null = null
@@ -76,7 +79,7 @@ export class Volumes {
     this.#options = options
     const {
       stateDirectory,
-      settings: { folder, s3 },
+      settings: { folder },
       origin,
       status,
       log,
@@ -114,13 +117,12 @@ export class Volumes {
         isCoalesced: true,
       }),
     ]
-    this.#stores = {
-      own: directoryStore('server', stateDirectory, () => status().self.name),
-      external: [
-        ...(folder === null ? [] : [directoryStore('folder', folder, () => folder)]),
-        ...(s3 === null ? [] : [bucketStore({ ...s3, origin, signal: passes.stopped })]),
-      ],
-    }
+    const own = directoryStore('server', stateDirectory, () => status().self.name)
+    const folders = folder === null ? [] : [directoryStore('folder', folder, () => folder)]
+    this.#stores = perTarget(options.bucket, (target) => {
+      const buckets = target === null ? [] : [bucketStore({ ...target, origin, signal: passes.stopped })]
+      return { own, external: [...folders, ...buckets] }
+    })
     const jobCalls = volumeCallHandler({
       ...this.machine.handlers,
       backups: (asked, signal) => this.withServer((server) => backupsHere(server, asked, signal)),
@@ -241,6 +243,9 @@ export class Volumes {
 
   #view(): ClusterView {
     const { cluster, self } = this.#options.status()
+    const external = this.#stores().external.map((store) => store.place())
+    // The cluster's bucket is named by its URL. A former one no longer counts, because its owner may delete it.
+    const isInUse = (place: string): boolean => !/^https?:/i.test(place) || external.includes(place)
     const tainting = this.#options.rules().filter(({ taints }) => taints.length > 0)
     return {
       cluster: cluster.id ?? '',
@@ -255,8 +260,8 @@ export class Volumes {
         isServer: role === 'server',
         isTainted: role === 'server' && tainting.some((rule) => matchesRule(rule, name, role)),
       })),
-      external: this.#options.datastore.isDrill() ? [] : this.#stores.external.map((store) => store.place()),
-      placesWithApp: this.#apps.placesWithApp,
+      external: this.#options.datastore.isDrill() ? [] : external,
+      placesWithApp: (volume) => this.#apps.placesWithApp(volume)?.filter(isInUse) ?? null,
       everyMs: this.#options.everyMs(),
       now: this.#options.clock.now(),
     }
@@ -287,7 +292,7 @@ export class Volumes {
       )
     return await withOwnApi(this.#options, (api) =>
       use({
-        ...this.#stores,
+        ...this.#stores(),
         api,
         clock,
         tools: TOOLS,

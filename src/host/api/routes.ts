@@ -8,6 +8,7 @@ import { surveySchema } from '../../core/generations/survey.ts'
 import { DEPARTURE_KINDS } from '../../core/membership/vetoes.ts'
 import { pastUpgradesSchema } from '../../core/os/repeated-upgrade.ts'
 import { type Command, commandAnswerSchema } from '../../core/plan/commands.ts'
+import { keyLabelsSchema } from '../../core/plan/key-labels.ts'
 import { osReleaseSchema } from '../../core/plan/os-schema.ts'
 import { volumeSchema } from '../../core/status/apps/volumes.ts'
 import { historyEntrySchema } from '../../core/status/status.ts'
@@ -108,6 +109,8 @@ export const ROUTES = {
     answer: z.object({
       operators: z.array(z.string()).readonly(),
       readers: z.array(z.string()).readonly(),
+      /** Absent in releases up to 0.5.0. */
+      labels: keyLabelsSchema.optional(),
       text: z.string(),
     }),
   }),
@@ -215,6 +218,7 @@ const COMMAND_PERMISSIONS: Readonly<Record<Command['verb'], PermissionName>> = {
   config: 'command',
   manifest: 'command',
   archives: 'command',
+  'sealed-setting': 'command',
   rotate: 'command',
   raise: 'command',
   restore: 'command',

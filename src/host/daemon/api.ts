@@ -78,7 +78,8 @@ export function viewOf(base: DaemonContext, parts: Parts, ask: AskPeer): DaemonV
     async redactedSettings() {
       const settings = base.core.settings()
       const text = new Redactor(await knownSecrets(base)).redact(printablePlan(settings))
-      return { operators: settings.operators, readers: settings.readers ?? [], text }
+      const labels = driver.plan()?.labels ?? []
+      return { operators: settings.operators, readers: settings.readers ?? [], labels, text }
     },
     networkToken: () => token.shown(),
     kubeconfig: ({ address }) => kubeconfigOf(distribution, address),

@@ -1,6 +1,7 @@
 /** The interface between the daemon and its features. features/daemon.ts lists the features. */
 
 import type { NodeConfig } from '../../config.ts'
+import type { Crypto } from '../../core/base/crypto.ts'
 import type { NodeId } from '../../core/base/ids.ts'
 import type { HostProblem } from '../../core/base/problem.ts'
 import type { ClusterSettings } from '../../core/base/settings.ts'
@@ -43,6 +44,7 @@ export interface FeatureContext extends LocalControlPlane, PeerClient {
   readonly shutdown: ShutdownRecord | null
   readonly config: NodeConfig
   readonly self: NodeId
+  readonly crypto: Pick<Crypto, 'seal' | 'open'>
   /** True if this machine belonged to no cluster when the daemon started. */
   readonly isNew: boolean
   readonly driver: CoreDriver
@@ -106,6 +108,8 @@ interface FeatureHooks {
   readonly replicatedVolumes?: ReadReplicatedVolumes
   newestBackup?(): { readonly at: number | null } | null
   volumeAges?(): Promise<readonly VolumeAge[]>
+  /** Returns the secrets that the feature holds, which are redacted from logs and support archives. */
+  secrets?(): readonly string[]
   recentEvents?(): readonly ClusterEvent[]
 }
 

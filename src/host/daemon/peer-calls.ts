@@ -25,7 +25,7 @@ import { APP_WARNINGS_CALL, APPS_CALL, HEALTH_CALL } from '../observe/health/hea
 import { localHealth } from '../observe/health/local-health.ts'
 import { startJournal } from '../observe/journal/journal.ts'
 import { ownSystemdUnit } from '../observe/journal/journald.ts'
-import { secretsIn } from '../observe/journal/known-secrets.ts'
+import { encodingsOfText, secretsIn } from '../observe/journal/known-secrets.ts'
 import { ownSecrets, passwordsInFiles } from '../observe/journal/own-secrets.ts'
 import { programLogOf, secretPathsOf } from '../observe/journal/program-logs.ts'
 import { Redactor } from '../observe/journal/redactor.ts'
@@ -77,9 +77,15 @@ export function startPeerCalls(base: DaemonContext, parts: Parts): Peers {
   return peers
 }
 
-export const knownSecrets = async ({ identity, token, config }: DaemonContext): Promise<string[]> => [
+export const knownSecrets = async ({
+  identity,
+  token,
+  config,
+  features,
+}: DaemonContext): Promise<string[]> => [
   ...ownSecrets(identity, token.all(), config),
   ...passwordsInFiles(config),
+  ...features.flatMap((each) => each.secrets?.() ?? []).flatMap(encodingsOfText),
   ...(await secretsIn(secretPathsOf(config))),
 ]
 

@@ -81,6 +81,7 @@ function start(
     format = 'json' as EventFormat,
   } = {},
 ): EventDelivery {
+  const webhook = { url: new Secret(to), key: new Secret(KEY), format, origin: { caFile: null, env: {} } }
   const delivery = startEventDelivery({
     clock: SYSTEM_CLOCK,
     directory: at,
@@ -90,7 +91,7 @@ function start(
       cluster.polls += 1
       return cluster.history
     },
-    webhook: { url: new Secret(to), key: new Secret(KEY), format, origin: { caFile: null, env: {} } },
+    webhook: () => webhook,
     deliveredByOthers: async () => {
       cluster.peerQueries += 1
       return others
@@ -275,6 +276,6 @@ describe('the alert webhook', () => {
     await eventually(() => expect(delivery.problems()).toMatchObject([{ code: 'events.untold' }]))
     const [problem] = delivery.problems()
     expect(problem?.message).toMatch(/^cannot send events to 127\.0\.0\.1:\d+: connection refused$/)
-    expect(problem?.hint).toContain('muster.events.webhook')
+    expect(problem?.hint).toContain('muster events webhook show')
   })
 })

@@ -40,7 +40,7 @@ class Servers {
       status,
       history: () => [],
       outages: (): readonly Outage[] => watch.outages(),
-      webhook: null,
+      webhook: () => null,
       deliveredByOthers: async () => new Set(),
       log: () => undefined,
       timings: { beginMs: 0, pollMs: 5 },

@@ -82,12 +82,12 @@ async function test(format: EventFormat, path = '/shop'): Promise<{ ok: boolean;
     status: readyStatus,
     history: historyOfThree,
     outages: () => [],
-    webhook: {
+    webhook: () => ({
       url: new Secret(`http://127.0.0.1:${port}${path}`),
       key: null,
       format,
       origin: { caFile: null, env: {} },
-    },
+    }),
     deliveredByOthers: async () => new Set<string>(),
     log: () => undefined,
   })

@@ -52,9 +52,9 @@ function setUp(
       isDrill: false,
       keep: 2,
       folder: null,
-      s3: null,
       ...changes,
     },
+    bucket: () => changes.s3 ?? null,
     origin: { caFile: null, env: {} },
     distribution: {
       save: async (into) => {
@@ -123,7 +123,7 @@ describe('a server’s datastore backups', () => {
     expect(existsSync(checked[0] ?? '')).toBe(true)
     await expect(backups.open('a', null)).rejects.toThrow(/no backup is called a/)
     await expect(backups.open('/nowhere/a.backup', null)).rejects.toThrow(/there is no file/)
-    await expect(backups.open('s3://backups/a', null)).rejects.toThrow(/no S3 URL/)
+    await expect(backups.open('s3://backups/a', null)).rejects.toThrow(/no bucket/)
   })
 
   it('cannot be saved under an invalid name or under the name of an existing backup', async () => {

@@ -28,6 +28,7 @@ import { authorityError } from '../command-authority.ts'
 import { type CommandRollout, shownCommand } from '../command-rollout.ts'
 import { COMMAND_WINDOW, type Command, changedSettings, levelOfCommand } from '../commands.ts'
 import type { SealedSecret } from '../genesis.ts'
+import { labelsOfKeys } from '../key-labels.ts'
 import { isOsUnderWay, osBreakText } from '../os.ts'
 import {
   COMMANDS_MAX,
@@ -58,6 +59,7 @@ import { beginRemoval, isCounted, promote, removeMember, replaceMember, SERVERS_
 import { beginOs, upgradeError } from './os.ts'
 import { type CommandRefusal, isRefusal, refusal } from './refusal.ts'
 import { breakRolloutStep, haltedWithoutLock } from './rollout.ts'
+import { changeSealedSetting, hasCurrentCopies } from './sealed-settings.ts'
 import { changeKubernetes, rotateK3s } from './settings-rollout.ts'
 import { steer } from './steer.ts'
 
@@ -148,6 +150,8 @@ function execute(
     case 'promote': {
       const id = targetOf(command.node, 0)
       if (id === null || sealed?.node !== id) return unknown(command.node)
+      if (!hasCurrentCopies(plan, sealed))
+        return refusal('the bucket or the webhook changed during the promotion', 'repeat the command', true)
       const changes = promote(plan, sealed)
       return changes === null ? notPromoted(plan, id) : { changes, node: id, name: 'promoted' }
     }
@@ -180,6 +184,11 @@ function execute(
     case 'archives': {
       const changes = changeArchives(plan, command)
       return isRefusal(changes) ? changes : { changes, node: null, name: 'archives' }
+    }
+    case 'sealed-setting': {
+      const changes = changeSealedSetting(plan, command)
+      const name = `${command.name}-${command.value === null ? 'removed' : 'set'}`
+      return isRefusal(changes) ? changes : { changes, node: null, name }
     }
     case 'manifest': {
       const settings = changeManifest(plan, command)
@@ -436,7 +445,7 @@ function configureAtOnce(plan: Plan, command: ConfigCommand, seen: number): Comm
 
 function configure(
   plan: Plan,
-  { settings: changed, acceptDowntime }: ConfigCommand,
+  { settings: changed, acceptDowntime, labels: given = [] }: ConfigCommand,
 ): CommandEffect | CommandRefusal {
   const fixed = FIXED.filter((key) => changed[key] !== undefined && changed[key] !== plan.settings[key])
   if (fixed.length > 0)
@@ -469,7 +478,9 @@ function configure(
     )
   const rolled = rollOut(plan, settings.k3s, acceptDowntime)
   if (isRefusal(rolled)) return rolled
-  return { changes: { ...rolled, settings }, node: null, name: 'configured' }
+  const known = [...(plan.labels ?? []), ...given]
+  const labels = known.length === 0 ? {} : { labels: labelsOfKeys(settings, known) }
+  return { changes: { ...rolled, ...labels, settings }, node: null, name: 'configured' }
 }
 
 function rollOut(
@@ -516,7 +527,12 @@ function rotate(
       'servers were added or removed after the token rotation was requested',
       'repeat the command',
     )
-  const secrets = { agentGeneration, secrets: [...rotated] }
+  // Each server keeps its copies of the bucket and the webhook, which do not depend on the rotated secret.
+  const withCopies = rotated.map((secret) => ({
+    ...plan.secrets.find(({ node }) => node === secret.node),
+    ...secret,
+  }))
+  const secrets = { agentGeneration, secrets: withCopies }
   if (distribution === 'none') return effect(secrets)
   if (plan.act !== null) return lockHeld(plan)
   if (plan.errand !== undefined) return guardedCommandFirst(plan.errand)

@@ -1,7 +1,10 @@
 /** Raises the plan's format level (base/levels.ts). The level is never lowered. */
-import { LEVEL, levelNeeded, levelOf } from '../../base/levels.ts'
+
+import { has, LEVEL, levelNeeded, levelOf } from '../../base/levels.ts'
+import { labelsInHistory } from '../../old-formats/key-labels.ts'
 import { fromOldPlan } from '../../old-formats/plan.ts'
 import type { Cause } from '../causes.ts'
+import { labelsOfKeys } from '../key-labels.ts'
 import { isOsUnderWay, osBreakText, osLeft } from '../os.ts'
 import type { Plan } from '../plan.ts'
 import { type CommandRefusal, refusal } from './refusal.ts'
@@ -27,7 +30,14 @@ export function raiseLevel(plan: Plan, level: number): Plan | CommandRefusal {
       'cannot raise the format level: machines are rolling back to their previous image, which may have an older muster version',
       'let the rollback finish, or end it with `muster rollout abort`',
     )
-  return { ...fromOldPlan(plan), level, raisedFrom: levelOf(plan) }
+  const raised = { ...fromOldPlan(plan), level, raisedFrom: levelOf(plan) }
+  return has(raised, 'plan.labels') && !has(plan, 'plan.labels') ? withLabelsOfHistory(raised) : raised
+}
+
+function withLabelsOfHistory(plan: Plan): Plan {
+  const { operators, readers = [] } = plan.settings
+  const found = labelsInHistory([...operators, ...readers], plan.history)
+  return { ...plan, labels: labelsOfKeys(plan.settings, found) }
 }
 
 /**

@@ -3,9 +3,10 @@
  * and then the voters and the member list. A revoked server leaves the member list first, so that peers stop serving
  * it.
  */
+
 import { sortedBy } from '../../base/codec.ts'
 import { compareText, type NodeId } from '../../base/ids.ts'
-import type { Member, SealedSecret } from '../genesis.ts'
+import type { Member } from '../genesis.ts'
 import { uniqueName } from '../node-names.ts'
 import { osRolloutStepOf, withoutRestore } from '../os.ts'
 import {
@@ -20,13 +21,15 @@ import {
   type RemoveLock,
 } from '../plan.ts'
 import { rolloutOf, storeRollout, withoutNode } from '../rollout.ts'
+import type { ServerSecrets } from '../sealed-settings.ts'
 import { resumedIfComplete } from './rollout.ts'
+import { hasCurrentCopies } from './sealed-settings.ts'
 
 /** The maximum number of servers. More servers would make etcd slow. */
 export const SERVERS_MAX = 7
 
 /** Makes an agent a server. The server joins the datastore later, under a separate disruption lock. */
-export function promote(plan: Plan, sealed: SealedSecret): Partial<Plan> | null {
+export function promote(plan: Plan, sealed: ServerSecrets): Partial<Plan> | null {
   const member = memberOf(plan, sealed.node)
   if (plan.act !== null || member?.role !== 'agent' || plan.voters.length >= SERVERS_MAX) return null
   // Do not promote an agent during its OS upgrade, because it could then reboot at the same time as another server.
@@ -39,9 +42,9 @@ export function promote(plan: Plan, sealed: SealedSecret): Partial<Plan> | null 
 }
 
 /** Promotes an agent automatically, if the agent is eligible to become a server. */
-export function promoteSpare(plan: Plan, sealed: SealedSecret, next: NextPlan): Plan | null {
+export function promoteSpare(plan: Plan, sealed: ServerSecrets, next: NextPlan): Plan | null {
   const mayServe = plan.settings.promote === 'any' || memberOf(plan, sealed.node)?.mayServe === true
-  const changes = mayServe ? promote(plan, sealed) : null
+  const changes = mayServe && hasCurrentCopies(plan, sealed) ? promote(plan, sealed) : null
   return changes === null ? null : next(changes, sealed.node)
 }
 

@@ -16,13 +16,14 @@ import { type ClusterEvent, idsOfSame } from '../../../core/status/cluster-event
 import type { DaemonClient } from '../../../host/api/client.ts'
 import { DaemonApiError, NoDaemonError } from '../../../host/api/errors.ts'
 import { EVENT_ROUTES } from '../api.ts'
+import { addEventsWebhook } from './webhook.ts'
 
 const HELP = `
 An event is recorded when a rollout halts or finishes, quorum is lost or regained, a machine becomes unreachable or
 returns, a server is replaced, or an error blocks a machine for several minutes. Servers also record when an app goes
 down or recovers. Each machine keeps its last 256 events. For more detail, use \`muster logs\`.
 
-To send events to a phone, a chat or a program, set \`muster.events\` in the configuration.
+To send events to a phone, a chat or a program, run \`muster events webhook set\`.
 
 JSON output: {"apiVersion", "events": [{"id", "at", "event", "severity", "message", "hint"}]}. With --follow, each event
 is a separate JSON document on one line.
@@ -52,17 +53,18 @@ export function addEvents(program: Command, context: Context): void {
     .addHelpText('after', HELP)
     .action((options: Options) => events(options, context))
   addTest(command, context)
+  addEventsWebhook(command, context)
 }
 
 const TEST_HELP = `
-The test uses \`muster.events\` from this machine's configuration, so run it on each machine.
+The test event comes from this machine. To test the cluster's webhook remotely, set it again.
 
 Exit codes: 0 the receiver accepted the event, 1 delivery failed, 2 usage error, 3 daemon unreachable.`
 
 function addTest(events: Command, context: Context): void {
   withSocket(withJson(events.command('test')))
     .summary('send a test event')
-    .description('Sends a test event to the receiver configured in `muster.events`, and shows the response.')
+    .description('Sends a test event to the webhook that this machine uses, and shows the response.')
     .addHelpText('after', TEST_HELP)
     .action(async (_: JsonOption & SocketOption, command: Command) => {
       const options: JsonOption & SocketOption = command.optsWithGlobals()

@@ -3,6 +3,7 @@
 import type { Command } from 'commander'
 import type { Context } from '../../../cli/framework/context.ts'
 import { HELP_GROUPS } from '../../../cli/framework/help-groups.ts'
+import { addSnapshotBucket } from './bucket.ts'
 import { addSnapshotImport } from './import.ts'
 import { addSnapshotList } from './list.ts'
 import { addSnapshotRestore } from './restore.ts'
@@ -12,7 +13,8 @@ const HELP = `
 A backup contains a datastore snapshot, the manifests and everything else that a restore needs. It is encrypted with the
 network token, and every server keeps a copy. Volumes are backed up separately: see \`muster volume\`.
 
-To set a schedule, a backup folder or an S3 bucket, see \`backups\` in config/reference.yaml.`
+To copy backups to an S3 bucket, run \`muster snapshot bucket set\`.
+To set a schedule or a backup folder, see \`backups\` in config/reference.yaml.`
 
 export function addSnapshot(program: Command, context: Context): Command {
   const snapshot = program
@@ -27,5 +29,6 @@ export function addSnapshot(program: Command, context: Context): Command {
   addSnapshotList(snapshot, context)
   addSnapshotRestore(snapshot, context)
   addSnapshotImport(snapshot, context)
+  addSnapshotBucket(snapshot, context)
   return snapshot
 }

@@ -41,8 +41,8 @@ interface Options extends CommandOptions {
 }
 
 const HELP = `
-Run this command on a server of a new cluster that has the lost cluster's backup folder or bucket in its configuration.
-It shows the changes and asks for confirmation. It then restores the settings, the shared address, operator keys,
+Run this command on a new cluster that has the lost cluster's backup folder, or its bucket (\`muster snapshot bucket set\`).
+It shows the changes and asks for confirmation. It then restores the settings, the shared address, operator keys, the webhook,
 uploaded images, the datastore and the volumes. It returns when all apps are up and every machine passes the serving
 checks, and lists what could not be restored.
 
@@ -119,7 +119,16 @@ async function recover(from: string | undefined, options: Options, context: Cont
 }
 
 async function showAndAsk(
-  { backup, takeover, current, wanted, archives, warnings, volumes: previews }: RecoveryPreview,
+  {
+    backup,
+    takeover,
+    current,
+    wanted,
+    archives,
+    warnings,
+    volumes: previews,
+    commands = [],
+  }: RecoveryPreview,
   missing: readonly Missing[],
   options: Options,
   context: Context,
@@ -146,6 +155,7 @@ async function showAndAsk(
       'Images that come back:',
       archives.map(({ app, images }) => `  ${images.join(', ')} (${app})`),
     ),
+    ...(commands.some(({ verb }) => verb === 'sealed-setting') ? ['The webhook comes back.'] : []),
     ...section('Will not come back:', missingLines(missing)),
     ...warnings.map((warning) => plain(`warning: ${warning}`)),
   ].join('\n')
@@ -175,13 +185,14 @@ function volumeLines(volumes: RecoveryPreview['volumes'], lostCluster: string, n
  * first steps can be repeated, and the daemons complete a datastore restore without the CLI.
  */
 async function begin(
-  { backup, takeover, current, wanted, archives }: RecoveryPreview,
+  { backup, takeover, current, wanted, archives, commands = [] }: RecoveryPreview,
   progress: Progress,
   options: Options,
   context: Context,
 ): Promise<void> {
   if (changesBetween(current, wanted).length > 0)
     await progress.commit(() => sendSettings(current, wanted, { ...options, acceptDowntime: true }, context))
+  for (const command of commands) await progress.commit(() => confirmAndSend(command, null, options, context))
   if (needsRollout(current.k3s, wanted.k3s)) await progress.untilFormed()
   for (const { app, ...add } of archives)
     await progress.commit(() =>

@@ -9,8 +9,8 @@ import { dirname, join } from 'node:path'
 import { makeDirectoryDurably, syncDirectory } from '../../../host/base/files/durable-file.ts'
 import { nullIfMissing } from '../../../host/base/files/read.ts'
 import { goVariables } from '../../../host/base/outbound/proxies.ts'
-import { readKeys } from '../../../host/base/s3/s3-keys.ts'
 import { S3Destination, type S3Options } from '../../backups/s3-destination.ts'
+import { keysOf } from '../../backups/s3-target.ts'
 import type { Found } from '../core/snapshots.ts'
 import { VolumeError } from '../errors.ts'
 import { createRepository, type Repository, requireRestic } from '../restic.ts'
@@ -107,13 +107,13 @@ export function directoryStore(kind: 'server' | 'folder', root: string, place: (
 
 export function bucketStore(options: S3Options): Store {
   const destination = new S3Destination(options)
-  const { region, credentialsFile, origin } = options
+  const { region, origin } = options
   const locate = async (key: string, claim: string) => {
     const { endpoint, bucket, prefix, isByHost, isThere } = await destination.locate(
       `${pathOf(key, claim)}/config`,
     )
     // With credentials in its environment, restic does not look for them at a cloud's metadata address.
-    const { id, secret, sessionToken } = readKeys(credentialsFile)
+    const { id, secret, sessionToken } = keysOf(options)
     const repository: Repository = {
       address: `s3:${endpoint}/${bucket}/${prefix}${pathOf(key, claim)}`,
       password: passwordOf(key, claim),

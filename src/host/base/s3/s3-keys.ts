@@ -22,12 +22,22 @@ interface Profile {
 }
 
 /** Reads the S3 keys without caching, because users rotate them. Errors never quote the file's content. */
-export const readKeys = (path: string): S3Keys => firstWithKeys(profilesOf(path), path).keys
+export const readKeys = (path: string): S3Keys => parseKeys(textOf(path), path).keys
 
-/** Returns a warning if a session token is missing or the choice of profile is ambiguous. */
-export function keysWarning(path: string): string | null {
-  const all = profilesOf(path)
-  const { name, keys } = firstWithKeys(all, path)
+export const keysWarning = (path: string): string | null => parseKeys(textOf(path), path).warning
+
+/** Parses a credentials file. There is a warning if a session token is missing or the choice of profile is ambiguous. */
+export function parseKeys(text: string, path: string): { keys: S3Keys; warning: string | null } {
+  const all = parseJson(text) ?? parseCsv(text) ?? parseAssignments(text)
+  const first = firstWithKeys(all, path)
+  return { keys: first.keys, warning: warningOn(all, first, path) }
+}
+
+function warningOn(
+  all: readonly Profile[],
+  { name, keys }: ReturnType<typeof firstWithKeys>,
+  path: string,
+): string | null {
   const profiles = all.filter(({ values }) => keysOf(values) !== null)
   if (keys.id.startsWith('ASIA') && keys.sessionToken === null)
     return `${path} has a key that AWS accepts only with its aws_session_token, which is missing`
@@ -36,10 +46,10 @@ export function keysWarning(path: string): string | null {
     : `${path} has the keys of ${profiles.length} profiles, and muster uses the first: ${name}`
 }
 
-function profilesOf(path: string): Profile[] {
+function textOf(path: string): string {
   const { text } = decodeText(bytesOf(path))
   if (text === null) throw new Error(`${path} is not a text file`)
-  return parseJson(text) ?? parseCsv(text) ?? parseAssignments(text)
+  return text
 }
 
 function bytesOf(path: string): Buffer {

@@ -1,0 +1,46 @@
+/** Names the keys that a command for a running cluster ignores, because they are not cluster settings. */
+import { keysWhere } from '../../core/base/setting-keys.ts'
+import { type ConfigLocation, locationText } from '../config-error.ts'
+import { KAIROS_TABLE } from '../kairos/kairos.ts'
+import type { KairosReading } from '../kairos/kairos-blocks.ts'
+import type { MergedConfig } from '../merging/merged-config.ts'
+import { musterKeys } from '../merging/schema.ts'
+
+/** The token is not applied either, but it is compared with the cluster's. */
+const TOKEN_KEYS = ['token', 'token_file']
+export const BOOTSTRAP_KEYS = ['expect', 'founders', 'settle']
+
+/** Returns how to set a key for the whole cluster, if a separate command does that. */
+export function separateCommandFor(key: string): string | null {
+  if (key.startsWith('backups.s3'))
+    return 'set the bucket for the whole cluster with `muster snapshot bucket set`'
+  if (key.startsWith('events.'))
+    return 'set the webhook for the whole cluster with `muster events webhook set`'
+  return null
+}
+
+function wayToSet(key: string): string {
+  if (BOOTSTRAP_KEYS.includes(key)) return 'it applies only while a cluster forms'
+  if (key === 'distribution.bin') return '`muster k3s upgrade FILE` installs a binary on all machines'
+  const command = separateCommandFor(key)
+  if (command === null) return 'set it in each machine’s own configuration, and restart muster there'
+  return `${command}, or with \`${key.startsWith('events.') ? 'webhook' : 'bucket'}\` in fleet.yaml`
+}
+
+/** Returns one sentence for each ignored key, with its location and the way to set it. */
+export function ignoredKeys(muster: MergedConfig, kairos: KairosReading): string[] {
+  const applied = [...keysWhere(({ isOfMachine }) => !isOfMachine), ...TOKEN_KEYS]
+  // The settings table lists some sections as a whole, and others by one of their keys.
+  const isApplied = (key: string): boolean =>
+    key.startsWith('distribution.kubevip') ||
+    applied.some((each) => key === each || key.startsWith(`${each}.`) || each.startsWith(`${key}.`))
+  const places: [string, ConfigLocation][] = [
+    ...musterKeys().map((key): [string, ConfigLocation] => [key, muster.place(key)]),
+    ...KAIROS_TABLE.flatMap(({ key, becomes }): [string, ConfigLocation][] =>
+      becomes === null ? [] : [[becomes, kairos.place(key)]],
+    ),
+  ]
+  return places
+    .filter(([key, { file }]) => file !== null && !isApplied(key))
+    .map(([key, place]) => `${locationText(place)} is ignored: ${wayToSet(key)}`)
+}

@@ -1,0 +1,105 @@
+/** Chooses the bucket in effect on this machine, and tests a new bucket for the cluster. */
+import type { BackupSettings } from '../../config/local/backups.ts'
+import type { HostProblem } from '../../core/base/problem.ts'
+import { Secret } from '../../core/base/secret.ts'
+import type { FeatureContext } from '../../host/daemon/feature.ts'
+import type { InEffect } from '../sealed-settings/api.ts'
+import { SealedSetting } from '../sealed-settings/sealed-setting.ts'
+import type { ServedSetting } from '../sealed-settings/serve.ts'
+import { type Bucket, bucketSchema } from './api.ts'
+import { BackupError } from './backup-errors.ts'
+import { S3Destination } from './s3-destination.ts'
+import type { S3Target } from './s3-target.ts'
+
+/** The time limit of a bucket's test, which is half of the API client's timeout. */
+const TEST_MS = 60_000
+
+const UNREADABLE: HostProblem = {
+  code: 'backup.not-copied.bucket',
+  severity: 'warning',
+  message:
+    'muster cannot copy backups to the cluster’s bucket, because this server cannot decrypt the setting',
+  hint: 'set the bucket again with `muster snapshot bucket set`',
+}
+
+const targetOf = ({ url, region, keys }: Bucket): S3Target => ({
+  address: url,
+  region,
+  keys: new Secret(keys),
+})
+
+export class ClusterBucket implements ServedSetting<Bucket> {
+  readonly setting: SealedSetting<Bucket>
+  readonly ownKey = 'backups.s3'
+  readonly isForAgents = false
+  readonly #context: FeatureContext
+  readonly #own: BackupSettings['s3']
+  readonly #targets = new WeakMap<Bucket, S3Target>()
+
+  constructor(context: FeatureContext) {
+    this.setting = new SealedSetting('bucket', bucketSchema, context)
+    this.#context = context
+    this.#own = context.config.backups.s3
+  }
+
+  /** Returns the machine's own bucket, or otherwise the cluster's. The object stays the same until the bucket changes. */
+  readonly target = (): S3Target | null => {
+    const bucket = this.setting.value()
+    if (this.#own !== null || bucket === null) return this.#own
+    const target = this.#targets.get(bucket) ?? targetOf(bucket)
+    this.#targets.set(bucket, target)
+    return target
+  }
+
+  summaryOf = ({ url, region }: Bucket) => ({ url, region })
+
+  inEffect(): InEffect {
+    const target = this.target()
+    if (target === null) return { source: 'none', value: null }
+    const value = { url: target.address, region: target.region }
+    return { source: target === this.#own ? 'machine' : 'cluster', value }
+  }
+
+  async test(bucket: Bucket, cancelled: AbortSignal): Promise<string[]> {
+    const { config, origin, status } = this.#context
+    const signal = AbortSignal.any([cancelled, AbortSignal.timeout(TEST_MS)])
+    const destination = new S3Destination({ ...targetOf(bucket), origin, signal })
+    const { self, cluster } = status()
+    try {
+      const stored = await destination.list()
+      // A drill must not write to the production cluster's bucket, and may have read-only credentials.
+      if (!config.backups.isDrill) await destination.probe()
+      const others = stored.filter(({ about }) => about.cluster !== cluster.id)
+      const networks = [...new Set(others.map(({ about }) => about.network))]
+      if (networks.length === 0) return []
+      return [
+        `${bucket.url} has backups of another cluster (${networks.join(', ')}), which this cluster never deletes. To restore a lost cluster from them, run \`muster snapshot recover\`. Otherwise, give each cluster its own prefix.`,
+      ]
+    } catch (error) {
+      if (!(error instanceof BackupError)) throw error
+      throw new BackupError(`the test on ${self.name} failed: ${error.message}`, error.hint)
+    }
+  }
+
+  leftBehind(before: Bucket, after: Bucket | null): string[] {
+    if (before.url === after?.url) return []
+    return [`The older backups remain in ${before.url}, where muster no longer reads or deletes them.`]
+  }
+
+  problems(): HostProblem[] {
+    return this.#own === null && this.setting.isUnreadable() ? [UNREADABLE] : []
+  }
+
+  secrets(): string[] {
+    return Object.values(this.setting.value()?.keys ?? {}).filter((key) => key !== null)
+  }
+
+  revocationReminder = (wasServer: boolean): string | null => {
+    if (!wasServer || (this.#own === null && this.setting.id() === null)) return null
+    const where =
+      this.#own === null
+        ? 'run `muster snapshot bucket set`'
+        : `put it in ${this.#own.credentialsFile} on each server`
+    return `The revoked server knows the key of the backup bucket: create a new key, ${where}, and delete the old key at your S3 provider`
+  }
+}

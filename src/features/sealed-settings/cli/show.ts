@@ -1,0 +1,52 @@
+/** Shows the cluster's bucket or webhook, and where the value in effect on each machine comes from. */
+import { askDaemon, tooOldError } from '../../../cli/framework/ask-daemon.ts'
+import type { Context, JsonOption, SocketOption } from '../../../cli/framework/context.ts'
+import { CliError } from '../../../cli/framework/errors.ts'
+import { plain } from '../../../cli/terminal/plain.ts'
+import { tableText } from '../../../cli/terminal/table.ts'
+import type { SealedName } from '../../../core/plan/sealed-settings.ts'
+import { type InEffect, type Summary, sealedRoutes } from '../api.ts'
+
+export const SHOW_HELP = `
+Exit codes: 0 success, 1 failure, 2 usage error, 3 daemon unreachable. JSON output: {"cluster", "machines": [{"name",
+"source", "value"}]}. "source" is cluster, machine, none or unknown.`
+
+const SOURCES: Readonly<Record<InEffect['source'], string>> = {
+  cluster: 'the cluster',
+  machine: 'its own configuration',
+  none: '-',
+  unknown: 'unknown: no answer',
+}
+
+export async function showSetting(
+  name: SealedName,
+  options: JsonOption & SocketOption,
+  context: Context,
+): Promise<void> {
+  const answer = await answerOf(name, () => context.connect(options).routes(sealedRoutes(name)).show())
+  if (!answer.ok) throw new CliError('MUSTER_E_REFUSED', answer.message, answer.hint)
+  const { cluster, machines } = answer
+  if (options.json) return context.printJson({ cluster, machines })
+  const rows = machines.map(({ name, source, value }) => [
+    plain(name),
+    source === 'unknown' ? '?' : summaryText(value),
+    SOURCES[source],
+  ])
+  context.print(`The cluster’s ${name}: ${summaryText(cluster)}`)
+  context.print(tableText(['machine', 'in effect', 'from'], rows, context.terminal))
+}
+
+/** Formats a summary as its first value, followed by the others with their names: `hooks.slack.com (format slack)`. */
+export function summaryText(summary: Summary | null): string {
+  if (summary === null) return 'none'
+  const [first, ...others] = Object.entries(summary)
+  return plain(`${first?.[1]} (${others.map((entry) => entry.join(' ')).join(', ')})`)
+}
+
+/** Returns the answer of a setting's route. Releases up to 0.5.0 lack these routes. */
+export async function answerOf<T>(name: SealedName, request: () => Promise<T>): Promise<T> {
+  const reply = await askDaemon(request)
+  if (reply.kind === 'too-old') throw tooOldError(`keep a ${name} for the whole cluster`)
+  if (reply.kind === 'cannot-tell') throw reply.error
+  return reply.value
+}

@@ -1,0 +1,119 @@
+/** Serves the routes with which operators see, test and change the bucket or the webhook. */
+import { isDeepStrictEqual } from 'node:util'
+import * as z from 'zod'
+import { HintedError } from '../../core/base/hinted-error.ts'
+import { joinNames } from '../../core/base/join-names.ts'
+import type { Explanation } from '../../core/base/problem.ts'
+import { SEALED_VALUE_MAX } from '../../core/plan/sealed-settings.ts'
+import { bindRoutes } from '../../host/api/routing.ts'
+import type { Feature, FeatureContext } from '../../host/daemon/feature.ts'
+import { handleCall, peerCall } from '../../host/net/rpc/call.ts'
+import { itemFrom } from '../../host/net/rpc/collect.ts'
+import { type InEffect, inEffectSchema, type Summary, sealedRoutes } from './api.ts'
+import type { SealedSetting } from './sealed-setting.ts'
+
+export interface ServedSetting<Value> {
+  readonly setting: SealedSetting<Value>
+  /** The key with which a machine's own configuration overrides the cluster's value. */
+  readonly ownKey: string
+  readonly isForAgents: boolean
+  summaryOf(value: Value): Summary
+  inEffect(): InEffect
+  /**
+   * Tries a value out, and returns notes for the operator.
+   * @throws HintedError if the value does not work
+   */
+  test(value: Value, signal: AbortSignal): Promise<string[]>
+  /** Returns notes on what replacing or removing a value leaves behind. */
+  leftBehind?(before: Value, after: Value | null): string[]
+}
+
+const UNKNOWN: InEffect = { source: 'unknown', value: null }
+
+const refused = ({ message, hint }: Explanation) => ({ ok: false as const, message, hint })
+
+export function serveSetting<Value>(
+  context: Pick<FeatureContext, 'ask' | 'members' | 'self'>,
+  served: ServedSetting<Value>,
+): Required<Pick<Feature, 'routes' | 'peerCalls'>> {
+  const { setting } = served
+  const { name } = setting
+  const call = peerCall({ about: `${name}-in-effect`, request: z.object({}), item: inEffectSchema })
+  const summaryOf = (value: Value | null): Summary | null => (value === null ? null : served.summaryOf(value))
+  const servers = () => context.members().filter(({ role }) => role === 'server')
+
+  const serverError = (): Explanation | null => {
+    if (servers().length === 0)
+      return {
+        message: 'this machine is not in a cluster yet',
+        hint: '`muster status` shows what the machine is waiting for',
+      }
+    if (servers().some(({ id }) => id === context.self)) return null
+    return {
+      message: `only servers manage the cluster’s ${name}, and this machine is an agent`,
+      hint: `run the command with --cluster, or on a server: ${joinNames(servers().map((each) => each.name))}`,
+    }
+  }
+
+  const machines = (): Promise<(InEffect & { name: string })[]> =>
+    Promise.all(
+      (served.isForAgents ? context.members() : servers()).map(async (member) => {
+        const answer = member.alive ? await itemFrom(context.ask, member.id, call, {}) : null
+        return { name: member.name, ...(answer ?? UNKNOWN) }
+      }),
+    )
+
+  const overrideNotes = async (): Promise<string[]> => {
+    const own = (await machines()).filter(({ source }) => source === 'machine')
+    if (own.length === 0) return []
+    return [
+      `The cluster’s ${name} has no effect on ${joinNames(own.map((each) => each.name))}, where \`${served.ownKey}\` in the machine’s own configuration takes precedence.`,
+    ]
+  }
+
+  const prepare = async (value: Value | null, isTested: boolean, signal: AbortSignal) => {
+    const before = setting.value()
+    const isSame = isDeepStrictEqual(before, value) && !setting.isUnreadable()
+    // Build the change before the test, so that it replaces the value that the notes are about.
+    const change = setting.changeTo(value)
+    const notes = before === null ? [] : (served.leftBehind?.(before, value) ?? [])
+    if (isTested && value !== null) notes.push(...(await served.test(value, signal)))
+    if (isTested) notes.push(...(await overrideNotes()))
+    return { ok: true as const, before: summaryOf(before), after: summaryOf(value), isSame, notes, change }
+  }
+
+  return {
+    peerCalls: [handleCall(call, () => [served.inEffect()])],
+    routes: bindRoutes(sealedRoutes(name), {
+      async show() {
+        const error = serverError()
+        if (error !== null) return refused(error)
+        return { ok: true as const, cluster: summaryOf(setting.value()), machines: await machines() }
+      },
+      async prepare({ value, test }, signal) {
+        const parsed = setting.schema.nullable().safeParse(value)
+        if (!parsed.success) return refused(invalid(name, parsed.error))
+        const error = serverError() ?? sizeError(name, parsed.data)
+        if (error !== null) return refused(error)
+        return await prepare(parsed.data, test, signal).catch((failure: unknown) => {
+          if (!(failure instanceof HintedError)) throw failure
+          return refused({ message: `the ${name} was not changed: ${failure.message}`, hint: failure.hint })
+        })
+      },
+    }),
+  }
+}
+
+const invalid = (name: string, { issues: [issue] }: z.ZodError): Explanation => ({
+  message: `the ${name} is invalid: ${[...(issue?.path ?? []), issue?.message].join(' ')}`,
+  hint: 'correct that value, and try again',
+})
+
+function sizeError(name: string, value: unknown): Explanation | null {
+  const bytes = Buffer.byteLength(JSON.stringify(value))
+  if (bytes <= SEALED_VALUE_MAX) return null
+  return {
+    message: `the ${name} and its key have ${bytes} bytes, but the limit is ${SEALED_VALUE_MAX}`,
+    hint: 'use a shorter URL or key',
+  }
+}

@@ -1,0 +1,47 @@
+import { expect, it } from 'vitest'
+import { digest, nodeId } from '../../../src/core/base/ids.ts'
+import { LEVEL } from '../../../src/core/base/levels.ts'
+import { webhookSchema } from '../../../src/features/alerts/api.ts'
+import { type NewCluster, restoreOtherSettings } from '../../../src/features/recovery/other-settings.ts'
+
+const WEBHOOK = { url: 'https://ntfy.sh/shop-12', key: null, format: 'ntfy' } as const
+const SAVED = {
+  labels: [{ key: nodeId('anna'), label: 'laptop' }],
+  bucketUrl: 'https://s3.example.org/backups/shop-12',
+  webhook: WEBHOOK,
+}
+const webhook: NewCluster['webhook'] = {
+  schema: webhookSchema,
+  value: () => null,
+  changeTo: () => ({ name: 'webhook', replaces: null, value: { id: digest('1'.repeat(64)), copies: [] } }),
+}
+const NEW: NewCluster = {
+  plan: { level: LEVEL },
+  webhook,
+  hasBucket: true,
+  isDrill: false,
+  keepsSettings: false,
+}
+const withWebhook = (url: string) => ({ webhook: { ...webhook, value: () => ({ ...WEBHOOK, url }) } })
+
+it.each<[string, Partial<NewCluster>, string[], string[]]>([
+  ['restores the key labels and the webhook', {}, ['config', 'sealed-setting'], []],
+  [
+    'names a bucket that the new cluster lacks',
+    { hasBucket: false },
+    ['config', 'sealed-setting'],
+    ['the bucket'],
+  ],
+  ['keeps the new cluster’s own webhook', withWebhook('https://ntfy.sh/new'), ['config'], ['the webhook']],
+  ['does not restore the same webhook twice', withWebhook(WEBHOOK.url), ['config'], []],
+  ['gives a drill no webhook', { isDrill: true }, ['config'], ['the webhook']],
+  [
+    'names what format level 16 cannot store',
+    { plan: { level: 16 } },
+    [],
+    ['the labels of the keys', 'the webhook'],
+  ],
+])('a recovery %s', (_, differences, verbs, lost) => {
+  const { commands, missing } = restoreOtherSettings(SAVED, { ...NEW, ...differences })
+  expect([commands.map(({ verb }) => verb), missing.map(({ what }) => what)]).toEqual([verbs, lost])
+})
