@@ -55,6 +55,7 @@ export function disableTimers(state: NodeState): void {
   founding.backoffMs = 1
   founding.readySince = millis(NOW)
   founding.othersAt = null
+  founding.repeatedAt = null
   const { candidacy } = founding
   if (candidacy !== null) {
     candidacy.retryAt = millis(FAR_FUTURE)

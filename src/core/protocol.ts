@@ -54,13 +54,15 @@ export const layerSchema = z.strictObject({
 })
 export type ProposalLayer = z.infer<typeof layerSchema>
 
+export const ROUNDS_MAX = 32
+
 /**
  * A proposed initial cluster state, with the signed promises of each Paxos round (`layers`). The promises prove that
  * the first round was free to choose any state, and that each later round had to propose the same state again.
  */
 export const proposalSchema = z.strictObject({
   genesis: genesisSchema,
-  layers: z.array(layerSchema).min(1).max(32),
+  layers: z.array(layerSchema).min(1).max(ROUNDS_MAX),
 })
 export type Proposal = z.infer<typeof proposalSchema>
 

@@ -252,6 +252,7 @@ const NOT_RUN: Readonly<Record<string, readonly ProblemRow[]>> = {
     'errand.halted',
     'errand.paused',
     'events.untold',
+    'founding.exhausted',
     'founding.held',
     'founding.unanswered',
     'genesis.conflict',

@@ -183,6 +183,7 @@ export const PROBLEMS = {
   'firewall.unknown': 'A firewall is active, but `muster doctor` cannot read its rules.',
 
   'founding.datastore-found': 'A machine has data of an unknown cluster, which blocks forming a new one.',
+  'founding.exhausted': 'Forming the cluster was interrupted too often, and the machines must be reset.',
   'founding.expect-differs': 'The machines disagree on how many of them to expect.',
   'founding.far': 'Some of the machines that would form the cluster have a high latency to this machine.',
   'founding.held': 'The cluster cannot form until you fix a problem on another machine.',

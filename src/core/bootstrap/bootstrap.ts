@@ -9,7 +9,7 @@
 import { nextBackOffMs } from '../base/back-off.ts'
 import { sortedBy } from '../base/codec.ts'
 import { compareText, type Digest, type Millis, type NodeId, type Term, term } from '../base/ids.ts'
-import type { NodeRecord } from '../base/record.ts'
+import { FOUNDERS_MAX, type NodeRecord } from '../base/record.ts'
 import { after, type Deadline, jitter, log, NEVER, persist, refuse, type Step, send } from '../base/step.ts'
 import {
   BOOTSTRAP_BACKOFF_MAX_MS,
@@ -17,7 +17,6 @@ import {
   BOOTSTRAP_GRACE_MS,
   BOOTSTRAP_RETRY_MS,
   CANDIDATE_RANK_WAIT_MS,
-  CANDIDATE_TIMEOUT_MS,
   LATENCY_MEASURED_MS,
   TERM_JUMP_MAX,
 } from '../base/timing.ts'
@@ -27,9 +26,10 @@ import type { KnownRecord } from '../gossip/state.ts'
 import { acceptanceStatement, bootstrapQuorum, genesisIdOf } from '../plan/genesis.ts'
 import type { BootstrapPromise, MessageOf, Proposal, ProposalLayer } from '../protocol.ts'
 import type { NodeState } from '../state.ts'
-import { noteCandidacy, termToExceed } from './candidates.ts'
+import { noteCandidacy, noteRepeat, rivalUntil, termToExceed } from './candidates.ts'
 import {
   highestAccepted,
+  isExhausted,
   newGenesis,
   promiseStatement,
   proposalError,
@@ -46,6 +46,7 @@ export const startBootstrap = (now: Millis): BootstrapState => ({
   backoffMs: BOOTSTRAP_BACKOFF_MS,
   readySince: null,
   othersAt: null,
+  repeatedAt: null,
   stood: new Map(),
   problems: [],
   hasAccepted: false,
@@ -113,9 +114,9 @@ function candidacyDueAt(state: NodeState, now: Millis): Millis | null {
   const settledAt = complete ? now : Math.min(state.gossip.newcomerAt + settings.settleMs, latestAt)
   // If another node is trying to form the cluster, wait for its attempt to time out. The nodes then start at staggered
   // times, so that their attempts do not collide.
-  const rivalUntil = founding.othersAt === null ? 0 : founding.othersAt + CANDIDATE_TIMEOUT_MS
+  const rivalEndsAt = rivalUntil(founding, state.durable.founding.accepted?.layers.length ?? 0)
   const rankedAt =
-    Math.max(founding.readySince, complete ? 0 : settledAt, rivalUntil) + rank * CANDIDATE_RANK_WAIT_MS
+    Math.max(founding.readySince, complete ? 0 : settledAt, rivalEndsAt) + rank * CANDIDATE_RANK_WAIT_MS
   return Math.max(rankedAt, settledAt, founding.standAt, Math.min(latencyKnownAt(state), latestAt)) as Millis
 }
 
@@ -123,8 +124,10 @@ function candidacyDueAt(state: NodeState, now: Millis): Millis | null {
  * Whether this node may propose a new cluster. An agent-only node may only repeat another node's proposal that it has
  * accepted, because a cluster of its own choosing might have no server.
  */
-const mayPropose = ({ claim, durable }: NodeState): boolean =>
-  claim.serverPreference !== 'never' || durable.founding.accepted !== null
+function mayPropose({ claim, durable }: NodeState): boolean {
+  const { accepted } = durable.founding
+  return accepted === null ? claim.serverPreference !== 'never' : !isExhausted(accepted)
+}
 
 function startCandidacy(step: Step): void {
   const { state } = step
@@ -157,18 +160,24 @@ function advanceCandidacy(step: Step, candidacy: Candidacy): void {
     const missing = known.filter((id) => !candidacy.promises.has(id))
     if (now >= awaitedUntil(state, candidacy.quorumAt, missing)) propose(step, candidacy)
   }
-  if (state.durable.genesis !== null || now < candidacy.retryAt) return
+  if (state.founding.candidacy === null || now < candidacy.retryAt) return
   candidacy.retryAt = after(step, candidacy.retryMs)
   // Back off once this node has accepted a proposal for the new cluster, because the Paxos messages then carry that
   // large proposal. Resending it every 400 ms would congest a 32 kbit/s link until all replies arrive too late.
   if (state.durable.founding.accepted !== null)
     candidacy.retryMs = nextBackOffMs(candidacy.retryMs, BOOTSTRAP_BACKOFF_MAX_MS)
+  const prepare: MessageOf<'prepare'> = {
+    kind: 'prepare',
+    term: candidacy.term,
+    expect: state.settings.expect,
+  }
   for (const id of known) {
     if (candidacy.proposal === null) {
-      if (!candidacy.promises.has(id)) {
-        send(step, id, { kind: 'prepare', term: candidacy.term, expect: state.settings.expect })
-      }
-    } else if (!candidacy.acceptances.has(id)) {
+      if (!candidacy.promises.has(id)) send(step, id, prepare)
+    } else if (candidacy.acceptances.has(id)) {
+      // This request gets no reply. It only keeps the peer from starting another round.
+      send(step, id, prepare)
+    } else {
       send(step, id, { kind: 'propose', term: candidacy.term, proposal: candidacy.proposal.value })
     }
   }
@@ -232,7 +241,10 @@ export function handlePrepare(step: Step, from: NodeId, message: MessageOf<'prep
     sendRefusal(step, from, message.term, 'term')
     return
   }
-  if ((founding.accepted?.layers.at(-1)?.term ?? -1) >= message.term) return
+  if ((founding.accepted?.layers.at(-1)?.term ?? -1) >= message.term) {
+    noteRepeat(state.founding, from, step.now)
+    return
+  }
   if (isMeasuring(state, from, step.now)) {
     // Another node is trying to form the cluster, so this node postpones its own attempt.
     state.founding.othersAt ??= step.now
@@ -280,7 +292,7 @@ function sendRefusal(step: Step, to: NodeId, asked: Term, reason: BootstrapRefus
 export function handleRefused(step: Step, from: NodeId, message: MessageOf<'founding.refused'>): void {
   const { state } = step
   const { candidacy } = state.founding
-  if (candidacy === null || message.term !== candidacy.term) return
+  if (candidacy === null || message.term !== candidacy.term || candidacy.acceptances.has(from)) return
   if (message.reason === 'term' && message.promised >= candidacy.term) {
     candidacy.refusals.set(from, message.promised)
     const founders = eligibleFounders(state, step.now).map((record) => record.id)
@@ -313,6 +325,8 @@ export function handlePromise(step: Step, from: NodeId, message: MessageOf<'prom
   const { candidacy } = step.state.founding
   const { promise, proposal } = message
   if (candidacy === null || promise.term !== candidacy.term || candidacy.proposal !== null) return
+  // A genesis has room for only this many members. The other machines join afterwards.
+  if (candidacy.promises.size >= FOUNDERS_MAX) return
   if (promise.node !== from || !validPromise(step, promise, candidacy.term, step.state.id)) {
     refuse(step, from, 'promise', 'not a valid promise for this term and candidate')
     return
@@ -349,6 +363,10 @@ function propose(step: Step, candidacy: Candidacy): void {
   const highest = highestAccepted(promises)
   const adopted = highest === null ? null : candidacy.proposals.get(highest.genesis)
   if (adopted === undefined) return
+  if (isExhausted(adopted)) {
+    backOff(step)
+    return
+  }
   const genesis = adopted?.genesis ?? newGenesis(step, promises)
   const id = genesisIdOf(crypto, genesis)
   const layer: ProposalLayer = {
@@ -397,6 +415,7 @@ export function handlePropose(step: Step, from: NodeId, message: MessageOf<'prop
       refuse(step, from, 'propose', 'a second genesis in one term')
       return
     }
+    noteRepeat(state.founding, from, step.now)
   } else {
     const error =
       last?.term !== message.term || last.candidate !== from

@@ -7,13 +7,14 @@
 import { backOffMs } from '../base/back-off.ts'
 import { setBounded } from '../base/bounded-map.ts'
 import type { Millis, NodeId, Term } from '../base/ids.ts'
-import { BOOTSTRAP_BACKOFF_MS, CANDIDACY_PAUSE_MAX_MS } from '../base/timing.ts'
+import {
+  BOOTSTRAP_BACKOFF_MS,
+  CANDIDACY_PAUSE_MAX_MS,
+  CANDIDATE_GONE_MS,
+  CANDIDATE_TIMEOUT_MS,
+} from '../base/timing.ts'
 import { bootstrapQuorum } from '../plan/genesis.ts'
-
-export interface CandidacyCount {
-  readonly times: number
-  readonly at: Millis
-}
+import type { BootstrapState, CandidacyCount } from './state.ts'
 
 const CANDIDATES_MAX = 1_024
 
@@ -25,6 +26,26 @@ export function noteCandidacy(counts: Map<NodeId, CandidacyCount>, candidate: No
   if (last !== undefined && now < last.at + pauseMs) return false
   setBounded(counts, candidate, { times: times + 1, at: now }, CANDIDATES_MAX)
   return true
+}
+
+/** Records that a candidate still collects signatures. The pause before its next attempt starts again. */
+export function noteRepeat(founding: BootstrapState, candidate: NodeId, now: Millis): void {
+  founding.othersAt ??= now
+  founding.repeatedAt = now
+  const last = founding.stood.get(candidate)
+  if (last !== undefined) founding.stood.set(candidate, { ...last, at: now })
+}
+
+/**
+ * Returns until when this node leaves bootstrap to another candidate. A proposal has room for a limited number of
+ * rounds, so the wait doubles with each round for as long as that candidate keeps repeating its requests. If all its
+ * replies are lost for a year, there are 24 rounds.
+ */
+export function rivalUntil({ othersAt, repeatedAt }: BootstrapState, rounds: number): number {
+  if (othersAt === null) return 0
+  const timeoutAt = othersAt + CANDIDATE_TIMEOUT_MS * 2 ** Math.max(0, rounds - 1)
+  const goneAt = Math.max(othersAt, repeatedAt ?? othersAt) + CANDIDATE_GONE_MS
+  return Math.min(timeoutAt, goneAt)
 }
 
 /**

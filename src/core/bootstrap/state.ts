@@ -2,7 +2,11 @@
 import type { Digest, Millis, NodeId, Term } from '../base/ids.ts'
 import type { CertifiedGenesis } from '../plan/genesis.ts'
 import type { BootstrapPromise, Proposal } from '../protocol.ts'
-import type { CandidacyCount } from './candidates.ts'
+
+export interface CandidacyCount {
+  readonly times: number
+  readonly at: Millis
+}
 
 /** This node's attempt as Paxos proposer. It is not persisted, so a restart never proposes twice in one term. */
 export interface Candidacy {
@@ -29,6 +33,8 @@ export interface BootstrapState {
   readySince: Millis | null
   /** When another node last started an attempt to form the cluster, or sent a proposal for it. */
   othersAt: Millis | null
+  /** When that node last showed that it is still collecting signatures for its proposal. */
+  repeatedAt: Millis | null
   readonly stood: Map<NodeId, CandidacyCount>
   /** The codes of the problems that prevent this machine from taking part in bootstrap. */
   problems: readonly string[]

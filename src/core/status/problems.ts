@@ -15,6 +15,7 @@ import {
 } from '../base/timing.ts'
 import { eligibleFounders } from '../bootstrap/bootstrap.ts'
 import { isDataSeen, isSeen, visibleGeneses } from '../bootstrap/joining.ts'
+import { isExhausted } from '../bootstrap/proposal.ts'
 import { isAlive, isInRecovery } from '../consensus/heartbeats.ts'
 import { unreachablePeers } from '../consensus/mesh-paths.ts'
 import { isRecalling } from '../consensus/recall.ts'
@@ -35,6 +36,7 @@ import { osProblems } from '../os/os-problems.ts'
 import { bootstrapQuorum } from '../plan/genesis.ts'
 import { memberOf, type Plan } from '../plan/plan.ts'
 import { majorityOf } from '../plan/quorum.ts'
+import { ROUNDS_MAX } from '../protocol.ts'
 import { entryPointProblems } from '../serving/problems.ts'
 import { addressProblems } from '../shared-address/problems.ts'
 import type { NodeState } from '../state.ts'
@@ -209,6 +211,13 @@ function bootstrapProblems(state: NodeState, now: Millis): HostProblem[] {
   return problems
 }
 
+const BOOTSTRAP_EXHAUSTED: HostProblem = {
+  code: 'founding.exhausted',
+  severity: 'error',
+  message: `forming the cluster was interrupted ${ROUNDS_MAX} times in a row, and cannot be attempted again`,
+  hint: 'find out why the machines keep restarting or losing their connections. Then run `muster reset` on all machines',
+}
+
 /** Returns a warning if this node has waited unusually long to form or find a cluster. */
 function longWaitProblem(state: NodeState, now: Millis): HostProblem | null {
   if (state.blocked !== null) return null
@@ -224,6 +233,7 @@ function longWaitProblem(state: NodeState, now: Millis): HostProblem | null {
   switch (key) {
     case 'founding':
     case 'settle':
+      if (isExhausted(state.durable.founding.accepted)) return BOOTSTRAP_EXHAUSTED
       return {
         code: 'founding.unanswered',
         severity: 'warning',
