@@ -82,7 +82,9 @@ export async function openStateStore<T>(directory: string, format: StateFormat<T
     async save(value) {
       if (closed) throw closedError(directory)
       if (loaded.kind === 'damaged') throw damagedError(loaded)
-      const bytes = envelop(MAGIC, format.versionOf?.(value) ?? format.version, encode(value))
+      const body = encode(value)
+      checkReadable(format, body, path)
+      const bytes = envelop(MAGIC, format.versionOf?.(value) ?? format.version, body)
       await writes.run(() => writeState(path, bytes))
     },
     async close() {
@@ -91,6 +93,19 @@ export async function openStateStore<T>(directory: string, format: StateFormat<T
       await writes.idle()
       lock.release()
     },
+  }
+}
+
+/** Refuses a state that the next start would reject as damaged, because the node would then need a reset. */
+function checkReadable<T>(format: StateFormat<T>, body: Uint8Array, path: string): void {
+  try {
+    format.parse(decode(body))
+  } catch (error) {
+    throw new StoreError(
+      'MUSTER_E_STATE_INVALID',
+      `${path} was not changed, because muster could not read the new state again (${errorText(error).slice(0, 300)})`,
+      'restart muster, which continues from the saved state, and report this as a bug',
+    )
   }
 }
 

@@ -50,6 +50,15 @@ const failure = async (attempt: Promise<unknown>): Promise<StoreError> => {
 }
 
 describe('the daemon’s state directory', () => {
+  it('keeps the saved state instead of writing one that cannot be read again', async () => {
+    const store = await open()
+    await store.save({ n: 1 })
+    const unreadable = { n: 2, unknown: true }
+    expect(await failure(store.save(unreadable))).toMatchObject({ code: 'MUSTER_E_STATE_INVALID' })
+    await store.close()
+    expect((await open()).load()).toMatchObject({ kind: 'state', value: { n: 1 } })
+  })
+
   it('is created empty and owner-only if it is missing', async () => {
     const store = await open()
     expect(store.load()).toEqual({ kind: 'fresh' })
