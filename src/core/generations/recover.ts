@@ -10,10 +10,10 @@ import { isKubernetes } from '../base/settings.ts'
 import { after, type Deadline, log, type Step, send, wallNow } from '../base/step.ts'
 import { SURVEY_MS } from '../base/timing.ts'
 import { isRecalling } from '../consensus/recall.ts'
-import { certifiedOf, generationOf, isAfter, isChainFull } from '../consensus/voters.ts'
+import { certifiedOf, generationOf, isAfter, isChainFull, jointConfigOf } from '../consensus/voters.ts'
 import type { Event } from '../events.ts'
 import { type CommandAnswer, no, yes } from '../plan/commands.ts'
-import { simpleConfig, voteOutcome } from '../plan/joint-config.ts'
+import { voteOutcome } from '../plan/joint-config.ts'
 import {
   type CertifiedPlan,
   type GenerationRoot,
@@ -331,7 +331,8 @@ function recoverError(
   // A server that has just started (`recalling`) will be able to vote within seconds, so count it towards the quorum.
   const isAble = ({ blocked: why }: SurveyAnswer): boolean => why === null || why === 'recalling'
   const able = new Set([...replies].filter(([, reply]) => isAble(reply)).map(([id]) => id))
-  if (voteOutcome(simpleConfig(plan.voters), able) !== 'won') return null
+  // After signing a change of the voters, this server also needs a majority of the new voters.
+  if (voteOutcome(jointConfigOf(state), able) !== 'won') return null
   const names = plan.voters.filter((id) => able.has(id)).map((id) => nameOf(plan, id))
   return {
     message: `there is nothing to recover: a majority of the servers answers (${names.join(', ')})`,

@@ -48,6 +48,18 @@ function reportDatastore(world: TestWorld, actor: Actor, changes: Partial<Distri
 }
 
 describe('`muster recover`', () => {
+  test('is offered if a majority of the servers answers, but a signed change of the voters has lost its quorum', async () => {
+    const { world, left, gone } = await lostQuorum()
+    const replies = [[gone[0], {}]] as const
+    expect(survey(world, left, null, replies).refused?.message).toContain('a majority of the servers answers')
+    const { durable } = left.state
+    const { term, index, plan } = planIn(left)
+    const withNewVoter = { ...plan, voters: [...plan.voters, nodeId('lost')] }
+    const accepted = { term, index: index + 1, base: OTHER_ID, plan: withNewVoter, causes: [] }
+    left.state.durable = { ...durable, voting: { ...durable.voting, accepted } }
+    expect(proposed(survey(world, left, null, replies)).survivors).toHaveLength(2)
+  })
+
   test('gets replies only from members of the same cluster generation', async () => {
     const { world, left, gone } = await lostQuorum()
     const [other] = gone
