@@ -102,7 +102,11 @@ function findSuspects(step: Step, plan: Plan): boolean {
     if (now < dueAt || isAlive(state, id, now) || own.suspects.size === PROBED_MAX) continue
     const known = before.get(id)
     const isSame = known !== undefined && !isHeardSince(state, id, known.since)
-    own.suspects.set(id, isSame ? known : { since: now, witnesses: new Map(), heldAt: null })
+    const suspect = isSame ? known : { since: now, witnesses: new Map(), heldAt: null }
+    own.suspects.set(id, suspect)
+    // Count the responding machines when the first probe ends, even if its result arrives slightly earlier.
+    const probedAt = suspect.since + PROBE_MS
+    if (now < probedAt) own.checkAt = millis(Math.min(own.checkAt, probedAt))
   }
   return [...own.suspects.values()].some(({ since }) => since === now)
 }
