@@ -162,6 +162,7 @@ function effectText(effect: Effect, nameOf: (id: string) => string, everything: 
       return `orders its slots to ${effect.order.step.kind} (rollout ${effect.order.number})`
     case 'signs':
     case 'downtime':
+    case 'reached-members':
     case 'bootstrap-levels':
       return null
     case 'errand-order':

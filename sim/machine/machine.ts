@@ -8,6 +8,7 @@ import type { Settings } from '../../src/core/base/settings.ts'
 import type { BootstrapLevels } from '../../src/core/consensus/state.ts'
 import type { Effect, Event } from '../../src/core/events.ts'
 import type { SavedDowntime } from '../../src/core/membership/state.ts'
+import type { ReachedMembers } from '../../src/core/os/state.ts'
 import { type Durable, levelOfState, type NodeState } from '../../src/core/state.ts'
 import { createGuardedCommandPart, type GuardedCommandPart } from '../actors/guarded-command.ts'
 import { identityAt, type Keys, randomBytes, sha256 } from '../engine/crypto.ts'
@@ -117,6 +118,7 @@ export function createMachine(
   let armed: Trap | null = null
   let downtime: SavedDowntime | null = null
   let bootstrapLevels: BootstrapLevels = []
+  let reachedMembers: ReachedMembers | null = null
 
   const clock = (): Millis => {
     const elapsed = world.now - bootedAt
@@ -162,6 +164,7 @@ export function createMachine(
       boot: guarded?.bootId() ?? null,
       downtime,
       bootstrapLevels,
+      reachedMembers,
       shutdown: shutdown.start(),
       ephemeral: null,
       damaged: null,
@@ -311,6 +314,9 @@ export function createMachine(
       case 'downtime':
         downtime = effect.downtime
         return
+      case 'reached-members':
+        reachedMembers = effect.reached
+        return
       case 'send':
         oracles.sent(machine, effect.to, effect.message)
         world.network.send(index, effect.to, effect.message)
@@ -427,6 +433,7 @@ export function createMachine(
     copy = null
     downtime = null
     bootstrapLevels = []
+    reachedMembers = null
     shutdown.wiped()
     hasFingerprint = true
     mesh.wiped()

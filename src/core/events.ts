@@ -14,6 +14,7 @@ import type { RecoverySurvey } from './generations/survey.ts'
 import type { CommandStartRequest } from './guarded-commands/state.ts'
 import type { HardwareIds } from './membership/hardware-ids.ts'
 import type { SavedDowntime } from './membership/state.ts'
+import type { ReachedMembers } from './os/state.ts'
 import type { Basis } from './plan/basis.ts'
 import type { GuardedCommandOrder } from './plan/command-rollout.ts'
 import type { Command, CommandAnswer, IdempotencyKey, SignedCommand } from './plan/commands.ts'
@@ -48,6 +49,7 @@ export interface NodeStart {
   /** How long other members had been unreachable when the daemon last ran. */
   readonly downtime?: SavedDowntime | null
   readonly bootstrapLevels?: BootstrapLevels
+  readonly reachedMembers?: ReachedMembers | null
   readonly boot: string | null
   readonly shutdown?: ShutdownHold
   /** The reason why the state directory does not survive a reboot, or null if it does. */
@@ -174,6 +176,8 @@ export type Effect =
   | { readonly kind: 'signs'; readonly signs: HardwareIds }
   /** Saves how long members have been unreachable, in a separate file. A failed write is harmless. */
   | { readonly kind: 'downtime'; readonly downtime: SavedDowntime }
+  /** Saves a list in a separate file. After a failed write, all members count as reached. */
+  | { readonly kind: 'reached-members'; readonly reached: ReachedMembers }
   /** Asks the host layer to report when the process of a `muster run` command has exited. */
   | { readonly kind: 'errand'; readonly process: string }
   /** The command to run for `muster run --all`, or null once this machine's rollout step is over. */

@@ -167,7 +167,7 @@ export function start(
       command: startRolloutStepTimes(),
     },
     heartbeatChange: null,
-    os: startOs(),
+    os: startOs(given.reachedMembers ?? null),
     serving: startServing(given.hasServingChecks === true),
     address: startAddress(now),
     manifests: startManifests(now),

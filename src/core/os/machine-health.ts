@@ -3,15 +3,19 @@ import { isDistributed } from '../datastore/distribution.ts'
 import type { Plan } from '../plan/plan.ts'
 import { servingFailure } from '../serving/state.ts'
 import type { NodeState } from '../state.ts'
+import { isCutOffFromAgents } from './reached-members.ts'
 
-export function isMachineHealthy(state: NodeState): boolean {
+export const isMachineHealthy = (state: NodeState): boolean => isSystemHealthy(state) && isDistributed(state)
+
+/** Whether the machine is healthy, apart from Kubernetes and the datastore. */
+export function isSystemHealthy(state: NodeState): boolean {
   return (
     state.blocked === null &&
     (state.os.facts?.failedCheck ?? null) === null &&
     state.mesh.up &&
     state.meshed &&
     state.replication.leader !== null &&
-    isDistributed(state)
+    !isCutOffFromAgents(state)
   )
 }
 
@@ -21,6 +25,7 @@ export function healthError(state: NodeState, plan: Plan): string {
     return plan.members.some(({ id }) => state.links.has(id))
       ? 'it sees no leader'
       : 'it reaches no other machine'
+  if (isCutOffFromAgents(state)) return 'it reaches no other machine'
   if (!isDistributed(state)) return state.distribution.problems[0]?.message ?? 'the distribution is not ready'
   return state.os.facts?.failedCheck ?? servingFailure(state) ?? 'it was not healthy for long enough'
 }

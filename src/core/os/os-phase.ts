@@ -29,9 +29,9 @@ import { isDistributionHeldBack } from '../plan/rollback-restore.ts'
 import { servingFailure } from '../serving/state.ts'
 import type { NodeState } from '../state.ts'
 import { healthError } from './machine-health.ts'
-import type { OsState } from './state.ts'
+import type { OsState, ReachedMembers } from './state.ts'
 
-export const startOs = (): OsState => ({
+export const startOs = (reached: ReachedMembers | null): OsState => ({
   facts: null,
   slotless: false,
   trialSince: null,
@@ -40,6 +40,7 @@ export const startOs = (): OsState => ({
   leaderless: null,
   datastoreLeaderless: null,
   selfRollbackAt: null,
+  reached,
 })
 
 export type OsPhase =

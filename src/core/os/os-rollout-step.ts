@@ -22,6 +22,7 @@ import type { NodeState } from '../state.ts'
 import { isMachineHealthy } from './machine-health.ts'
 import { osPhase, ROLLOUT_ABORTED_REASON, stepToPermit, trialError } from './os-phase.ts'
 import { orderUnplanned, trialEnd } from './os-unplanned.ts'
+import { saveReachedMembers } from './reached-members.ts'
 
 export function takeOsFacts({ state, now }: Step, facts: OsFacts | null): void {
   const { os } = state
@@ -47,6 +48,7 @@ export function tickOsRolloutStep(step: Step): void {
   if (os.facts === null) return
   if (!isMachineHealthy(state)) os.wellSince = null
   else os.wellSince ??= now
+  saveReachedMembers(step)
   tickIsolated(step)
   signReboot(step)
 }

@@ -1,7 +1,17 @@
 /** The part of a node's state that belongs to OS upgrades. */
+import * as z from 'zod'
 import type { Millis } from '../base/ids.ts'
+import { countSchema, digestSchema, nodeIdSchema } from '../base/record.ts'
 import type { LastingCondition } from '../locks/state.ts'
 import type { OsFacts } from '../plan/os.ts'
+
+/** The members that an only server reached before the reboot of one rollout step (reached-members.ts). */
+export const reachedMembersSchema = z.object({
+  era: digestSchema,
+  attempt: countSchema,
+  members: z.array(nodeIdSchema),
+})
+export type ReachedMembers = z.infer<typeof reachedMembersSchema>
 
 export interface OsState {
   /** The state of this machine's A/B OS slots. Null if it has none, or if they have not been read yet. */
@@ -19,4 +29,5 @@ export interface OsState {
    * When this machine began to roll back its OS without the servers' approval. Cleared if no reboot follows in time.
    */
   selfRollbackAt: Millis | null
+  reached: ReachedMembers | null
 }

@@ -21,6 +21,7 @@ import { whyEphemeral } from '../state/ephemeral.ts'
 import { keepSigns, readHardwareIds } from '../state/hardware-ids-file.ts'
 import { machineClaim } from '../state/identity/claim.ts'
 import { bootId, machineFingerprint, machineHardwareIds } from '../state/identity/fingerprint.ts'
+import { readReachedMembers, saveReachedMembers } from '../state/reached-members-file.ts'
 import type { DaemonContext } from './context.ts'
 import { replicatedVolumesOf } from './feature.ts'
 import { controlPlaneOf, type FileParts, type MeshParts, type SystemParts } from './parts.ts'
@@ -65,6 +66,7 @@ export function startCore(base: DaemonContext, parts: OrderedParts, { prospect, 
     knownSigns: readHardwareIds(stateDirectory),
     downtime: readDowntime(stateDirectory),
     bootstrapLevels: readBootstrapLevels(stateDirectory),
+    reachedMembers: readReachedMembers(stateDirectory),
     boot: bootId(),
     shutdown: holdOf(base.shutdown),
     ephemeral: whyEphemeral(stateDirectory),
@@ -135,6 +137,7 @@ function coreHostOf(base: DaemonContext, parts: OrderedParts): CoreHost {
     // Ignore errors when saving these two auxiliary files. A failing disk is reported when the main state file is
     // saved.
     keepSigns: (signs) => void keepSigns(stateDirectory, signs).catch(() => undefined),
+    saveReachedMembers: (reached) => void saveReachedMembers(stateDirectory, reached).catch(() => undefined),
     saveDowntime: (downtime) => void saveDowntime(stateDirectory, downtime).catch(() => undefined),
     problems: () => [
       ...config.warnings,

@@ -30,6 +30,7 @@ import type { SavedDowntime } from '../../core/membership/state.ts'
 import { nextDeadline, start, step } from '../../core/node.ts'
 import { fromOldPlan } from '../../core/old-formats/plan.ts'
 import { rollbackWhileDiskFull } from '../../core/os/rollback-while-disk-full.ts'
+import type { ReachedMembers } from '../../core/os/state.ts'
 import type { Basis } from '../../core/plan/basis.ts'
 import type { GuardedCommandOrder } from '../../core/plan/command-rollout.ts'
 import {
@@ -99,6 +100,7 @@ export interface CoreHost {
   /** Saves the hardware IDs, so that the next start can detect that the disk was moved to another machine. */
   keepSigns(signs: HardwareIds): void
   saveDowntime(downtime: SavedDowntime): void
+  saveReachedMembers(reached: ReachedMembers): void
   saveBootstrapLevels(levels: BootstrapLevels): Promise<void>
   /** Blocks connections with revoked peers. Each call replaces the previous list. */
   shun(peers: readonly NodeId[]): void
@@ -400,6 +402,9 @@ export function startCoreDriver(crypto: Crypto, machine: CoreHost, given: NodeSt
         return
       case 'downtime':
         machine.saveDowntime(effect.downtime)
+        return
+      case 'reached-members':
+        machine.saveReachedMembers(effect.reached)
         return
       case 'errand':
         machine.watchGuardedCommand(effect.process)

@@ -99,6 +99,7 @@ class RecordingHost implements CoreHost {
   watchGuardedCommand = (): void => undefined
   keepSigns = (): void => undefined
   saveDowntime = (): void => undefined
+  saveReachedMembers = (): void => undefined
   shun = (): void => undefined
   problems: CoreHost['problems'] = () => []
   readonly logged: string[] = []

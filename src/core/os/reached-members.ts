@@ -1,0 +1,55 @@
+/**
+ * Detects a new OS image that cuts off a cluster's only server (rule 17 of docs/protocol.md). Any other machine notices
+ * this because it has no leader, but an only server leads without a network.
+ *
+ * Before its reboot, the server saves which members it reaches. It keeps the new image only after it has heard from
+ * another member, unless it reached none before. If nothing was saved, for example by an earlier release, all members
+ * count as reached.
+ */
+import { sameItems } from '../base/codec.ts'
+import type { NodeId } from '../base/ids.ts'
+import type { Step } from '../base/step.ts'
+import { planOf } from '../consensus/voters.ts'
+import { downtimeMs } from '../membership/downtime.ts'
+import { osRolloutStepOf } from '../plan/os.ts'
+import type { Plan } from '../plan/plan.ts'
+import type { NodeState } from '../state.ts'
+
+/** A member counts as reached until it has been unreachable for this long, so that a reconnect does not hide it. */
+const ABSENT_MS = 60_000
+
+/** Returns the other members if this node is the only server, and otherwise none. */
+function ownAgents({ id }: NodeState, { voters, members }: Plan): NodeId[] {
+  if (voters.length > 1 || !voters.includes(id)) return []
+  return members.map((member) => member.id).filter((other) => other !== id)
+}
+
+function savedFor({ os: { reached } }: NodeState, { era }: Plan, attempt: number): readonly NodeId[] | null {
+  return reached?.era === era && reached.attempt === attempt ? reached.members : null
+}
+
+export function saveReachedMembers({ state, now, effects }: Step): void {
+  const plan = planOf(state)
+  if (plan === null || state.os.facts?.trial !== null) return
+  const rolloutStep = osRolloutStepOf(plan, state.id)
+  if (rolloutStep === null) return
+  const agents = ownAgents(state, plan)
+  if (agents.length === 0) return
+  const members = agents.filter((id) => (downtimeMs(state, id, now) ?? 0) < ABSENT_MS)
+  const saved = savedFor(state, plan, rolloutStep.attempt)
+  if (saved !== null && sameItems(saved, members)) return
+  const reached = { era: plan.era, attempt: rolloutStep.attempt, members }
+  state.os.reached = reached
+  effects.push({ kind: 'reached-members', reached })
+}
+
+/** Whether this node is the only server, and has not heard from any member since its trial boot although it should. */
+export function isCutOffFromAgents(state: NodeState): boolean {
+  const plan = planOf(state)
+  const attempt = state.os.facts?.trial ?? null
+  if (plan === null || attempt === null) return false
+  const agents = ownAgents(state, plan)
+  if (agents.some((id) => state.heard.has(id))) return false
+  const reached = savedFor(state, plan, attempt) ?? agents
+  return agents.some((id) => reached.includes(id))
+}
