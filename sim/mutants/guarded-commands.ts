@@ -4,6 +4,13 @@ import type { Mutant } from './mutant.ts'
 export const guardedCommandMutants: readonly Mutant[] = [
   {
     seedKind: 'guarded-commands',
+    name: 'guarded command: the lock holder and a restore wait for each other',
+    file: 'guarded-commands/guarded-command.ts',
+    from: 'isRestoreDue(plan) ? isSystemHealthy(state) : isMachineHealthy(state)',
+    to: 'isMachineHealthy(state)',
+  },
+  {
+    seedKind: 'guarded-commands',
     name: 'guarded command: the lock is released by a timeout',
     file: 'guarded-commands/guarded-command.ts',
     from: '  if (!begun.began) signResult(step, plan, begun)\n',
@@ -13,7 +20,7 @@ export const guardedCommandMutants: readonly Mutant[] = [
     seedKind: 'guarded-commands',
     name: 'guarded command: the lock is released before the node is healthy',
     file: 'guarded-commands/guarded-command.ts',
-    from: '  else if (\n    !isOver(state, begun) ||\n    !isMachineHealthy(state) ||\n    (isOrdered && verdictOn(state, attempt) === null)\n  )\n',
+    from: '  else if (\n    !isOver(state, begun) ||\n    !isHealthyAgain(state, plan) ||\n    (isOrdered && verdictOn(state, attempt) === null)\n  )\n',
     to: '  else if (!isOver(state, begun))\n',
     also: {
       from: '    if (now - errand.wellSince >= OS_STEADY_MS && !awaitsChecks(state)) signResult(step, plan, begun)\n',

@@ -17,12 +17,13 @@ import { isRecalling } from '../consensus/recall.ts'
 import { planOf } from '../consensus/voters.ts'
 import type { Event } from '../events.ts'
 import { ownLock } from '../locks/permits.ts'
-import { isMachineHealthy } from '../os/machine-health.ts'
+import { isMachineHealthy, isSystemHealthy } from '../os/machine-health.ts'
 import { signGuardedCommandResult } from '../plan/causes.ts'
 import { isRebootRecorded } from '../plan/changes/guarded-command.ts'
 import { GUARDED_COMMAND_ERROR_MAX, type GuardedCommandOrder } from '../plan/command-rollout.ts'
 import { type CommandAnswer, no, yes } from '../plan/commands.ts'
 import { isServer, nameOf, type Plan } from '../plan/plan.ts'
+import { isRestoreDue } from '../plan/rollback-restore.ts'
 import { awaitsBaseline, overdueServingFailure, servingFailure, TAKING_BASELINE } from '../serving/state.ts'
 import type { NodeState } from '../state.ts'
 import { commandRolloutStep, type GuardedCommandDecision, guardedCommandDecision, isOver } from './phase.ts'
@@ -145,7 +146,7 @@ export function tickGuardedCommand(step: Step): void {
   if (!begun.began) signResult(step, plan, begun)
   else if (
     !isOver(state, begun) ||
-    !isMachineHealthy(state) ||
+    !isHealthyAgain(state, plan) ||
     (isOrdered && verdictOn(state, attempt) === null)
   )
     errand.wellSince = null
@@ -154,6 +155,13 @@ export function tickGuardedCommand(step: Step): void {
     if (now - errand.wellSince >= OS_STEADY_MS && !awaitsChecks(state)) signResult(step, plan, begun)
   }
 }
+
+/**
+ * Whether the machine has recovered from its command. An OS rollback may have stopped the datastore until it is
+ * restored. The restore needs the disruption lock, so the lock holder must not wait for Kubernetes then.
+ */
+const isHealthyAgain = (state: NodeState, plan: Plan): boolean =>
+  isRestoreDue(plan) ? isSystemHealthy(state) : isMachineHealthy(state)
 
 /**
  * Whether to keep the disruption lock because the machine cannot run or expose pods yet. After a deadline the lock is

@@ -8,6 +8,7 @@ import { handOver } from '../guarded-commands/queue.ts'
 import { guardedCommandError } from '../plan/changes/guarded-command.ts'
 import { isOsUnderWay } from '../plan/os.ts'
 import { isServer, type Plan } from '../plan/plan.ts'
+import { isRestoreDue } from '../plan/rollback-restore.ts'
 import { type Rollout, rolloutOf } from '../plan/rollout.ts'
 import { isAwaited, isReady, stageText } from './node-reports.ts'
 import { nextOf, type RolloutStrategy } from './rollout-steps.ts'
@@ -22,7 +23,8 @@ export function nextGuardedCommand(step: Step, plan: Plan): string | null {
     propose(step, { kind: 'errand-done', number })
     return due
   }
-  if (state !== 'running') return null
+  // Let an OS rollback restore the datastore first, because no machine may be healthy until then.
+  if (state !== 'running' || isRestoreDue(plan)) return null
   // Choose the next machine for `muster run --all` as if no OS upgrades were running. The command still waits for the
   // running upgrades, but it then counts as pending, so that no new upgrade starts ahead of it.
   const free = { ...plan, os: plan.os && { ...plan.os, under: [] } }
