@@ -82,6 +82,7 @@ process.exitCode = await runCommand(USAGE, async (args) => {
   const started = performance.now()
   const tallies: Tally[] = []
   let required: readonly string[] = []
+  let generated = 0
   if (values.corpus) tallies.push(await tallyOf(corpusSchedules(), options))
   else if (values.first || values.mixed) {
     if (!values.first) required = MIXED_REQUIRED_COUNTERS
@@ -92,13 +93,14 @@ process.exitCode = await runCommand(USAGE, async (args) => {
     const isFresh = values.fresh || (from === undefined && seeds === undefined)
     const first = isFresh ? freshSeed() : wholeNumber('from', from ?? '1', 0)
     required = REQUIRED_COUNTERS
+    generated = count
     if (isFresh) {
       if (!values.json) console.log(`${count} seeds from ${first}, and the corpus`)
       tallies.push(await tallyOf(corpusSchedules(), options))
     }
     tallies.push(...(await tallyInParallel({ from: first, count, rerunEvery: RERUN_EVERY })))
   }
-  const summary = summaryOf(tallies, (performance.now() - started) / 1000, required)
+  const summary = summaryOf(tallies, (performance.now() - started) / 1000, required, generated)
   if (values.json) console.log(JSON.stringify(summary))
   else print(summary)
   const failing = tallies.flatMap(({ failures }) => failures).find((failure) => failure.schedule !== null)
@@ -158,7 +160,7 @@ async function shrinkAndReplay(schedule: Schedule, runs: number, out: string | u
   }
   const path = out ?? join(tmpdir(), `muster-seed-${schedule.seed}.json`)
   const found = shrunk.rule === 0 ? shrunk.message : `rule ${shrunk.rule}: ${shrunk.message}`
-  writeFileSync(path, `${JSON.stringify({ found, schedule: shrunk.schedule }, null, 2)}\n`)
+  writeFileSync(path, `${JSON.stringify({ found, exemptions: [], schedule: shrunk.schedule }, null, 2)}\n`)
   console.log(`\nshrunk in ${shrunk.runs} runs: ${sizeOf(schedule)} → ${sizeOf(shrunk.schedule)}`)
   console.log(`  npm run sim -- --schedule ${path}\n`)
   // If the core throws, the trace has already been printed up to that point.

@@ -14,6 +14,7 @@ import type { World } from '../engine/world.ts'
 import type { Fault } from '../faults/list.ts'
 import type { Machine } from '../machine/machine.ts'
 import { OPERATOR } from '../oracles/operator-commands.ts'
+import { checkDropped, isRecoveryDue, seesAllMachines } from '../oracles/recoveries.ts'
 
 type CommandFault = Extract<Fault, { kind: 'command' }>
 
@@ -22,8 +23,17 @@ export interface Operator {
   sendCommand(fault: CommandFault): void
   /** Requests a recovery proposal, and confirms it on this machine and then on the other survivors. */
   recover(machine: Machine, isSigned: boolean): void
-  /** Runs the recovery on one machine after another, until all live machines are in the same new generation. */
+  /**
+   * Runs the recovery on one machine after another, until all live machines are in the same new generation. The operator
+   * recovers again if that generation also loses its quorum.
+   */
   recoverQuorum(isSigned: boolean): void
+  /** Whether {@link recoverQuorum} was called. */
+  readonly isRecovering: boolean
+  /** Whether a recovery was requested on a machine that could not know of another one. */
+  readonly hasRecoveredBlindly: boolean
+  /** The time of the first request for a recovery, or minus infinity. */
+  readonly surveyedFirstAt: number
   surveyed(machine: Machine, request: string, survey: RecoverySurvey): void
   command(server: Machine, command: Command): void
   /** Requests the disruption lock for a guarded command, and returns whether the request could be sent. */
@@ -35,7 +45,8 @@ const ATTACKER = 'thief'
 const LATE_MS = 45_000
 const WALK_MS = 5_000
 const REST_MS = 20_000
-const RESCUE_MS = 600_000
+/** The time within which the other machines learn of a confirmed recovery on a fast network. */
+const ANNOUNCE_MS = 1_000
 
 export function createOperator(world: World, keys: Keys | null): Operator {
   let given = 0
@@ -163,11 +174,18 @@ export function createOperator(world: World, keys: Keys | null): Operator {
 
   /** For each survey, whether an operator key signs its proposal. */
   const surveys = new Map<string, boolean>()
+  let surveyedAt = Number.NEGATIVE_INFINITY
+  let surveyedFirstAt: number | null = null
+  let hasRecoveredBlindly = false
+  let isRecovering = false
 
   const recover = (machine: Machine, isSigned: boolean): void => {
     if (machine.state === null) return
     given += 1
     const request = `survey ${given}`
+    surveyedFirstAt ??= world.now
+    const isConcurrent = surveys.size > 0 || world.now - surveyedAt < ANNOUNCE_MS
+    hasRecoveredBlindly ||= isConcurrent || !seesAllMachines(world, machine)
     surveys.set(request, isSigned && keys !== null)
     world.counters.add('surveys')
     machine.handle({ kind: 'survey', request, from: null, who: OPERATOR, why: 'because' })
@@ -199,7 +217,7 @@ export function createOperator(world: World, keys: Keys | null): Operator {
   /** Returns the next machine to recover, or undefined once all are in a generation from after the quorum loss. */
   const next = (generations: number): Machine | undefined => {
     const newest = world.oracles.plans.newest()?.plan
-    const hasBegun = world.oracles.generations.count() > generations
+    const hasBegun = world.oracles.generations.count() > generations && !isRecoveryDue(world)
     const isLeft = ({ state, disk, keys: { id } }: Machine): boolean => {
       const plan = disk.durable?.certified?.plan
       if (state === null || plan === undefined || newest === undefined) return false
@@ -212,25 +230,36 @@ export function createOperator(world: World, keys: Keys | null): Operator {
     return world.machines.find((machine) => isLeft(machine) && rested(machine))
   }
 
-  const rescue = (isSigned: boolean, generations: number, until: number): void => {
-    if (world.now >= until) return
+  const rescue = (isSigned: boolean, generations: number): void => {
+    isRecovering = true
     const machine = next(generations)
     if (machine !== undefined) {
       visits.set(machine.index, world.now)
       recover(machine, isSigned)
     }
-    world.at(world.now + WALK_MS, () => rescue(isSigned, generations, until))
+    world.at(world.now + WALK_MS, () => rescue(isSigned, generations))
   }
 
   return {
     keys,
     recover,
-    recoverQuorum: (isSigned) => rescue(isSigned, world.oracles.generations.count(), world.now + RESCUE_MS),
+    recoverQuorum: (isSigned) => rescue(isSigned, world.oracles.generations.count()),
+    get surveyedFirstAt() {
+      return surveyedFirstAt ?? Number.NEGATIVE_INFINITY
+    },
+    get isRecovering() {
+      return isRecovering
+    },
+    get hasRecoveredBlindly() {
+      return hasRecoveredBlindly
+    },
     surveyed: (machine, request, { proposal }) => {
       const isSigned = surveys.get(request)
       if (isSigned === undefined) return
       surveys.delete(request)
+      surveyedAt = world.now
       world.counters.add(proposal === null ? 'recoveries refused' : `recoveries: ${proposal.kind}`)
+      if (proposal?.kind === 'new') checkDropped(world, machine, proposal.dropped)
       if (proposal !== null) agree(machine, proposal, isSigned)
     },
     command: (server, command) => ask(server, command, OPERATOR, null),

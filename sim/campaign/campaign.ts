@@ -1,11 +1,15 @@
 /** Runs many schedules, and summarises their events and violations. */
+import { isDeepStrictEqual } from 'node:util'
 import { ENOUGH_SEEDS } from '../engine/counters.ts'
 import type { Schedule } from '../engine/schedule.ts'
 import { type Result, runSchedule } from '../engine/world.ts'
+import { type Coverage, coverageCounters, coverageOf, isCoverageCounter } from './coverage.ts'
 
 export interface ReplayableSchedule {
   readonly schedule: Schedule
   readonly replay: string
+  /** The exemptions with which the run must end. */
+  readonly exemptions?: readonly string[]
 }
 
 export interface Summary {
@@ -16,6 +20,7 @@ export interface Summary {
   readonly stepsPerSecond: number
   readonly readyAfterCalmMs: { readonly median: number | null; readonly most: number | null }
   readonly counters: Readonly<Record<string, number>>
+  readonly coverage: readonly Coverage[]
   readonly violations: readonly string[]
 }
 
@@ -38,7 +43,7 @@ export interface Tally {
 
 export interface Failure {
   readonly text: string
-  /** Null if no single run shows the failure. */
+  /** Null if no single run violates a rule. */
   readonly schedule: Schedule | null
 }
 
@@ -56,7 +61,7 @@ export async function tallyOf(
   const add = (name: string, n: number): void => {
     counts.set(name, (counts.get(name) ?? 0) + n)
   }
-  for (const { schedule, replay } of schedules) {
+  for (const { schedule, replay, exemptions } of schedules) {
     if (first && failures.length > 0) break
     count += 1
     const result = await runGuarded(schedule)
@@ -66,6 +71,9 @@ export async function tallyOf(
     }
     if (result.violation !== null) {
       failures.push({ text: `${verdict(schedule.seed, result)}\n  ${replay}`, schedule })
+    } else if (exemptions !== undefined && !isDeepStrictEqual(result.exemptions, exemptions.toSorted())) {
+      const text = `the exemptions are ${JSON.stringify(result.exemptions)}, not ${JSON.stringify(exemptions)}`
+      failures.push({ text: `${text}\n  ${replay}`, schedule: null })
     }
     if (count % rerunEvery === 0 && (await runSchedule(schedule)).digest !== result.digest) {
       failures.push({ text: `seed ${schedule.seed}: two runs differ\n  ${replay}`, schedule: null })
@@ -73,10 +81,9 @@ export async function tallyOf(
     steps += result.steps
     virtualMs += result.virtualMs
     for (const [name, n] of result.counts) add(name, n)
-    if (result.exemption !== null) {
-      add('exempt seeds', 1)
-      add(`exemption: ${result.exemption}`, 1)
-    }
+    for (const name of coverageCounters(result.counts)) add(name, 1)
+    if (result.exemptions.length > 0) add('exempt seeds', 1)
+    for (const reason of result.exemptions) add(`exemption: ${reason}`, 1)
     if (schedule.crypto === 'real') add('seeds with real cryptography', 1)
     if (schedule.encoded) add('seeds with real encoding', 1)
     if (result.readyAt === null) continue
@@ -88,8 +95,17 @@ export async function tallyOf(
   return { schedules: count, steps, cpuMs, virtualMs, counts, readyMs, failures }
 }
 
-/** Merges the tallies. The campaign fails if a required counter is still zero. */
-export function summaryOf(tallies: readonly Tally[], seconds: number, required: readonly string[]): Summary {
+/**
+ * Merges the tallies. The campaign fails if a required counter is still zero, or if too few schedules checked a rule in
+ * full.
+ * @param seeds the number of generated schedules to which the rules' minimums apply
+ */
+export function summaryOf(
+  tallies: readonly Tally[],
+  seconds: number,
+  required: readonly string[],
+  seeds = 0,
+): Summary {
   const totals = new Map<string, number>()
   for (const { counts } of tallies) {
     for (const [name, n] of counts) totals.set(name, (totals.get(name) ?? 0) + n)
@@ -102,6 +118,14 @@ export function summaryOf(tallies: readonly Tally[], seconds: number, required: 
       if ((totals.get(name) ?? 0) === 0) violations.push(`nothing proven: no ${name} in ${count} seeds`)
     }
   }
+  const coverage = coverageOf(totals, seeds)
+  for (const { rule, inFull, minimum } of coverage) {
+    if (inFull < minimum)
+      violations.push(
+        `too little proven: ${inFull} schedules checked rule ${rule} in full, and the minimum is ${minimum}`,
+      )
+  }
+  const counters = [...totals].filter(([name]) => !isCoverageCounter(name))
   const readyMs = tallies.flatMap((tally) => tally.readyMs).sort((a, b) => a - b)
   return {
     schedules: count,
@@ -109,7 +133,8 @@ export function summaryOf(tallies: readonly Tally[], seconds: number, required: 
     seconds,
     stepsPerSecond: Math.round((1_000 * sum(({ steps }) => steps)) / sum(({ cpuMs }) => cpuMs)),
     readyAfterCalmMs: { median: readyMs[readyMs.length >> 1] ?? null, most: readyMs.at(-1) ?? null },
-    counters: Object.fromEntries([...totals].sort(([a], [b]) => (a < b ? -1 : 1))),
+    counters: Object.fromEntries(counters.sort(([a], [b]) => (a < b ? -1 : 1))),
+    coverage,
     violations,
   }
 }
@@ -122,11 +147,11 @@ async function runGuarded(schedule: Schedule): Promise<Result | Error> {
   }
 }
 
-export function verdict(seed: number, { violation, exemption, digest, steps, virtualMs }: Result): string {
+export function verdict(seed: number, { violation, exemptions, digest, steps, virtualMs }: Result): string {
   if (violation !== null) {
     return `seed ${seed}: rule ${violation.rule} broke after ${violation.at / 1000} s: ${violation.message}`
   }
-  const excused = exemption === null ? '' : ` (exempt: ${exemption})`
+  const excused = exemptions.length === 0 ? '' : ` (exempt: ${exemptions.join('; ')})`
   return `seed ${seed}: fine${excused}, ${steps} steps, ${virtualMs / 1000} s, digest ${digest}`
 }
 
@@ -139,6 +164,12 @@ export function print(summary: Summary): void {
   console.log(
     `ready after the last fault: median ${readyAfterCalmMs.median} ms, most ${readyAfterCalmMs.most} ms`,
   )
+  for (const { rule, exercised, inFull, minimum } of summary.coverage) {
+    const required = minimum > 0 ? ` (minimum ${minimum})` : ''
+    console.log(
+      `rule ${String(rule).padStart(2)}: ${exercised} schedules exercised it, ${inFull} checked it in full${required}`,
+    )
+  }
   for (const failure of violations) console.log(failure)
   console.log(violations.length === 0 ? 'no violation' : `${violations.length} violations`)
 }

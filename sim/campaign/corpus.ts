@@ -10,14 +10,17 @@ const hasMachines = (value: unknown): boolean =>
 
 /** A description of the bug that the schedule exposed. */
 const found = z.string().min(1)
+/** The exemptions with which the run must end, so that a new bug cannot pass as an exempt run. */
+const exemptions = z.array(z.string()).default([])
 const entrySchema = z.union([
-  z.strictObject({ found, schedule: z.custom<Schedule>(hasMachines) }),
-  z.strictObject({ found, scenario: z.custom<Scenario>(hasMachines) }),
+  z.strictObject({ found, exemptions, schedule: z.custom<Schedule>(hasMachines) }),
+  z.strictObject({ found, exemptions, scenario: z.custom<Scenario>(hasMachines) }),
 ])
 
 export interface CorpusEntry {
   readonly name: string
   readonly schedule: Schedule
+  readonly exemptions: readonly string[]
 }
 
 const directory = fileURLToPath(new URL('../corpus/', import.meta.url))
@@ -30,5 +33,6 @@ export const readCorpus = (): CorpusEntry[] =>
 
 export function readEntry(path: string, name: string): CorpusEntry {
   const entry = entrySchema.parse(JSON.parse(readFileSync(path, 'utf8')))
-  return { name, schedule: 'scenario' in entry ? scheduleOf(entry.scenario) : entry.schedule }
+  const schedule = 'scenario' in entry ? scheduleOf(entry.scenario) : entry.schedule
+  return { name, schedule, exemptions: entry.exemptions }
 }

@@ -4,8 +4,12 @@ import { FAULTS } from '../faults/list.ts'
 export interface Counters {
   add(name: string, count?: number): void
   logged(event: string): void
+  /** Records that an oracle skipped a check of this rule, so that the run did not check the rule in full. */
+  unchecked(rule: number | 'all'): void
   readonly counts: ReadonlyMap<string, number>
 }
+
+export const uncheckedCounter = (rule: number | 'all'): string => `skipped checks of rule ${rule}`
 
 const MEANINGS: Readonly<Record<string, string>> = {
   'founding.candidate': 'candidacies',
@@ -85,6 +89,7 @@ const REQUIRED_EVENTS = [
   'addresses taken',
   'machines marked as failed',
   'kubelets that answered',
+  'recoveries: new',
 ] as const
 
 /** The counters that must be non-zero in every campaign with at least {@link ENOUGH_SEEDS} seeds. */
@@ -106,6 +111,7 @@ export function createCounters(): Counters {
       const meaning = MEANINGS[event]
       if (meaning !== undefined) add(meaning)
     },
+    unchecked: (rule) => add(uncheckedCounter(rule)),
     counts,
   }
 }

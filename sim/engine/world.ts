@@ -13,7 +13,8 @@ import { createNetwork, LARGE_FROM, type Network } from '../network/network.ts'
 import { runningMachines } from '../oracles/agreement.ts'
 import { createOracles, type Oracles } from '../oracles/all.ts'
 import { contentOf } from '../oracles/contents.ts'
-import { expectedReady, outstandingWork, statusSummary, whyNotReady } from '../oracles/liveness.ts'
+import { expectedReady } from '../oracles/expected-ready.ts'
+import { outstandingWork, statusSummary, whyNotReady } from '../oracles/liveness.ts'
 import type { OwnFile } from '../seeds/differing-files.ts'
 import { type Counters, createCounters } from './counters.ts'
 import { type Keys, realKeyFactory, sha256, symbolicKeyFactory } from './crypto.ts'
@@ -59,6 +60,8 @@ export interface World {
   /** Adds a core's step to the run's digest. */
   stepped(machine: number, event: Event, effects: number): void
   woke(machine: number, why: string): void
+  /** Records that the current check of rule 11 leaves out a machine or a task. */
+  excuse(reason: string): void
 }
 
 export interface Violation {
@@ -71,6 +74,8 @@ export interface Result {
   readonly violation: Violation | null
   /** The reason why this run is exempt from some rules. */
   readonly exemption: string | null
+  /** All exemptions at the end of the run, including those for a single machine or task. */
+  readonly exemptions: readonly string[]
   readonly steps: number
   readonly virtualMs: number
   /** A hash of all events and of the final disk contents. */
@@ -116,6 +121,7 @@ export async function runSchedule(
   let hashB = 0x9e3779b9
   let momentSteps = 0
   let lastWoken = ''
+  const excuses = new Set<string>()
 
   const identities: Keys[][] = []
   for (let i = 0; i < plans.length; i++) {
@@ -205,6 +211,7 @@ export async function runSchedule(
     woke: (machine, why) => {
       lastWoken = `${machines[machine]?.name ?? machine}: ${why}`
     },
+    excuse: (reason) => excuses.add(reason),
   }
   trace?.attach(world)
   const network = createNetwork(world, schedule.network, schedule.encoded, plans.length)
@@ -231,6 +238,7 @@ export async function runSchedule(
   const readyLast = new Map<Machine, number>()
   let isOver = false
   const checkConvergence = (): void => {
+    excuses.clear()
     // A rollout may reboot machines after the last fault. They are not lost, so the run is neither over nor exempt.
     const rebooting = machines.filter(
       ({ state, isDead, leftAt }) => state === null && !isDead && now - leftAt <= Math.max(...REBOOT_MS),
@@ -287,11 +295,18 @@ export async function runSchedule(
   world.oracles.bounds.checkDiskSizes()
   atEnd({ machines })
   counters.add('steps', steps)
+  const bootstrapExemption = world.oracles.bootstrap.exemption()
+  const copiesExemption = world.oracles.copies.exemption()
+  if (bootstrapExemption !== null) counters.unchecked(1)
+  if (copiesExemption !== null) counters.unchecked('all')
+  if (readyAt === null || excuses.size > 0) counters.unchecked(11)
+  const general = [bootstrapExemption, copiesExemption, livenessExemption].filter((text) => text !== null)
   const disks = machines.map(({ disk }) => (disk.durable === null ? 'empty' : contentOf(disk.durable)))
   const course = `${(hashA >>> 0).toString(16).padStart(8, '0')}${(hashB >>> 0).toString(16).padStart(8, '0')}`
   return {
     violation,
-    exemption: world.oracles.bootstrap.exemption() ?? world.oracles.copies.exemption() ?? livenessExemption,
+    exemption: general[0] ?? null,
+    exemptions: [...new Set([...general, ...excuses])].sort(),
     steps,
     virtualMs: now,
     digest: `${course}-${sha256(new TextEncoder().encode(disks.join())).slice(0, 8)}`,

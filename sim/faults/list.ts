@@ -42,6 +42,7 @@ import { shutdown } from './shutdown.ts'
 import { slow } from './slow.ts'
 import { steer } from './steer.ts'
 import { steerOs } from './steer-os.ts'
+import { switchFailure } from './switch-failure.ts'
 import { targeted } from './targeted.ts'
 import { upgrade } from './upgrade.ts'
 import { wipe } from './wipe.ts'
@@ -90,6 +91,7 @@ const KINDS = {
   install,
   raise,
   'sealed-setting': sealedSetting,
+  'switch-failure': switchFailure,
 }
 
 type Kinds = typeof KINDS

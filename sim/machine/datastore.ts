@@ -67,6 +67,8 @@ export interface DatastorePart extends Part {
   /** Whether etcd lists this machine as a voter although it has lost its data. */
   isStale(): boolean
   isRemoved(): boolean
+  /** When a fault last deleted or replaced the data. */
+  readonly lostAt: number
   readonly data: { readonly genesis: Digest; readonly epoch: number; readonly store: Datastore | null } | null
 }
 
@@ -87,6 +89,7 @@ export function createDatastorePart(world: World, machine: Machine): DatastorePa
   let lastReport = ''
   let muteUntil = Number.NEGATIVE_INFINITY
   let servedAt = Number.NEGATIVE_INFINITY
+  let lostAt = Number.NEGATIVE_INFINITY
   let leftoverSince: number | null = null
   let problem: HostProblem | null = null
   let reportedProblems: readonly HostProblem[] = []
@@ -429,6 +432,7 @@ export function createDatastorePart(world: World, machine: Machine): DatastorePa
     },
     wiped: () => {
       data = null
+      lostAt = world.now
       k3s.wiped()
     },
     hang: (now) => {
@@ -450,6 +454,10 @@ export function createDatastorePart(world: World, machine: Machine): DatastorePa
     restore: (copy) => {
       if (copy !== null) k3s.restore(copy.k3s)
       data = copy?.data == null ? null : { ...copy.data }
+      lostAt = world.now
+    },
+    get lostAt() {
+      return lostAt
     },
     isStale: () => {
       const id = order !== null && order.kind !== 'none' ? order.clusterId : null

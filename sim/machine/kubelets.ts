@@ -13,11 +13,14 @@ export function probeKubelets(world: World, from: Machine, effect: Extract<Effec
       from.mesh.isUp() &&
       world.network.canExchangePackets(from.index, other.index)
     if (answers) world.counters.add('kubelets that answered')
-    // A failed probe does not count if the prober's own mesh is down.
-    else if (state?.mesh.up === true) world.oracles.failover.missed(from, id)
     return answers ? [] : id
   })
-  world.at(world.now + PROBE_MS, () => {
-    if (from.state === state) from.handle({ kind: 'probed', at: effect.at, unanswered })
+  const startedAt = world.now
+  // A failed probe does not count if the host has reported that the prober's own mesh is down.
+  const missed = from.mesh.isReportedUp() ? unanswered : []
+  world.at(startedAt + PROBE_MS, () => {
+    if (from.state !== state) return
+    for (const id of missed) world.oracles.failover.missed(from, id, startedAt)
+    from.handle({ kind: 'probed', at: effect.at, unanswered })
   })
 }

@@ -34,6 +34,8 @@ export interface Machine extends Endpoint {
   /** Null while the daemon is down. */
   readonly state: NodeState | null
   readonly paused: boolean
+  /** Whether the daemon cannot read events now, because it is frozen or waits for its disk. */
+  readonly isStalled: boolean
   /** The time since which the machine has run without a freeze or a full disk. */
   readonly awakeSince: number
   readonly leftAt: number
@@ -232,6 +234,7 @@ export function createMachine(
   const stepOnce = (of: NodeState, now: Millis, event: Event, isBehind = false): Effect[] => {
     const effects = core.step(keys.crypto, of, now, event, isBehind)
     world.stepped(index, event, effects.length)
+    oracles.failover.stepped(machine, event, effects)
     world.trace?.event(machine, event)
     return effects
   }
@@ -453,6 +456,9 @@ export function createMachine(
     },
     get paused() {
       return paused
+    },
+    get isStalled() {
+      return paused || busy
     },
     get leftAt() {
       return leftAt

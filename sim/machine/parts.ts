@@ -26,6 +26,7 @@ export interface MeshPart extends Part {
   order(effect: Extract<Effect, { kind: 'mesh' }>): void
   address(): string | null
   isUp(): boolean
+  isReportedUp(): boolean
   knows(machine: number): Known
 }
 
@@ -201,6 +202,7 @@ export function createMeshPart(world: World, machine: Machine): MeshPart {
     },
     address: () => (isUp ? (applied?.address ?? null) : null),
     isUp: () => isUp,
+    isReportedUp: () => lastReport?.up === true,
     knows,
   }
 }

@@ -12,6 +12,7 @@ import type { ServingOrder } from '../../src/core/serving/types.ts'
 import { recordedImageOf } from '../../src/host/os/rollout-step/facts.ts'
 import { REBOOT_MS } from '../engine/defaults.ts'
 import { randomFrom } from '../engine/random.ts'
+import { CURRENT_CORE } from '../engine/releases.ts'
 import { isOnlyVoter } from '../engine/voters.ts'
 import type { World } from '../engine/world.ts'
 import type { Machine } from './machine.ts'
@@ -29,8 +30,11 @@ export interface OsPart {
   readonly again: number | null
   readonly isUnhealthy: boolean
   readonly isCutOff: boolean
-  /** Whether the machine confirmed the running image while it was the only server. */
-  readonly wasConfirmedAlone: boolean
+  /**
+   * The machines that the running image cuts off for good. That needs an image which this machine confirmed as the only
+   * server, when it could not notice the fault.
+   */
+  readonly stranded: readonly number[]
   /** How long after the end of the maintenance window the last reboot into a new image was requested. */
   readonly lateMs: number
   errorOf(os: OsRollout): string | null
@@ -45,6 +49,9 @@ const SLOW_DRAIN_MS = [3_000, 30_000] as const
 /** The length of a simulated day. It leaves enough time outside the maintenance window to decline a rollout step. */
 const DAY_MS = 150_000
 const WINDOW_MS = 60_000
+
+/** The time within which a connected member has certainly sent a message. */
+const CONNECTED_MS = 15_000
 
 const FIRST_IMAGE = 'good-0'
 
@@ -82,6 +89,10 @@ export function createOsPart(world: World, machine: Machine): OsPart | null {
   /** The attempt for which the machine has been drained before a rollback. */
   let leaving: number | null = null
   let heal: (() => void) | null = null
+  /** The machines that the running image separates from the others. */
+  let isolated: readonly number[] = []
+  /** The members that were connected when the machine last lost power. */
+  let reached: readonly Machine[] = []
   let awakeMs = 0
   let lateMs = 0
   let serving: ServingOrder | null = null
@@ -123,6 +134,36 @@ export function createOsPart(world: World, machine: Machine): OsPart | null {
     const others = [...world.machines.keys(), world.machines.length].filter((i) => !side.includes(i))
     const [from, to] = kind === 'deaf' ? [others, side] : [side, others]
     heal = world.network.cut(from, to, kind === 'deaf' || kind === 'mute', kind === 'shut')
+    isolated = side.length < world.machines.length ? side : []
+    if (isolated.length > 0 && isOnlyServer()) counters.add('only servers isolated by their image')
+  }
+
+  const isOnlyServer = (): boolean =>
+    isOnlyVoter(machine.keys.id, machine.disk.durable?.certified?.plan.voters)
+
+  const isMember = ({ keys }: Machine): boolean =>
+    machine.disk.durable?.certified?.plan.members.some(({ id }) => id === keys.id) ?? false
+
+  const connectedMembers = (): Machine[] => {
+    const isAwake = ({ state, paused, awakeSince }: Machine): boolean =>
+      state !== null && !paused && world.now - awakeSince > CONNECTED_MS
+    if (awakeMs <= CONNECTED_MS) return []
+    const peers = world.network.peersOf(machine.index, CONNECTED_MS)
+    return world.machines.filter(
+      (other) =>
+        peers.includes(other.index) &&
+        world.network.connects(machine.index, other.index, CONNECTED_MS) &&
+        isAwake(other) &&
+        isMember(other),
+    )
+  }
+
+  /** An only server may keep an image that cuts it off only if it reached no member before. Earlier releases always do. */
+  const confirmAlone = (): void => {
+    confirmedAlone.add(booted)
+    const lost = reached.find(isMember)
+    if (isolated.length > 0 && lost !== undefined && machine.core === CURRENT_CORE)
+      oracles.violate(17, `${machine.name} keeps ${booted}, which cuts it off from ${lost.name}`)
   }
 
   /** Returns all agents, and as many servers as possible while the other servers keep a majority. */
@@ -268,8 +309,7 @@ export function createOsPart(world: World, machine: Machine): OsPart | null {
         if (trial() !== step.attempt) break
         disk = { ...disk, armed: null, good: booted, former: disk.good, fallback: null }
         kept.add(booted)
-        if (isOnlyVoter(machine.keys.id, machine.disk.durable?.certified?.plan.voters))
-          confirmedAlone.add(booted)
+        if (isOnlyServer()) confirmAlone()
         if (isOf(booted, 'podless') && machine.disk.durable?.certified?.plan.os != null)
           oracles.violate(17, `${machine.name} keeps ${booted}, on which no pod starts`)
         counters.add('systems confirmed')
@@ -308,8 +348,10 @@ export function createOsPart(world: World, machine: Machine): OsPart | null {
       if (power) {
         isPowered = false
         awakeMs = machine.paused ? 0 : world.now - machine.awakeSince
+        reached = connectedMembers()
         heal?.()
         heal = null
+        isolated = []
       }
       order = null
       serving = null
@@ -359,10 +401,10 @@ export function createOsPart(world: World, machine: Machine): OsPart | null {
       return isOf(booted, 'sick') || isOf(booted, 'podless')
     },
     get isCutOff() {
-      return heal !== null
+      return isolated.length > 0
     },
-    get wasConfirmedAlone() {
-      return confirmedAlone.has(booted)
+    get stranded() {
+      return trial() === null && confirmedAlone.has(booted) ? isolated : []
     },
     errorOf: ({ target, isBack }) => {
       const digests = target.images.map(({ digest }) => digest)

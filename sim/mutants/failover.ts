@@ -42,6 +42,21 @@ export const failoverMutants: readonly Mutant[] = [
   },
   {
     seedKind: 'failover',
+    name: 'failover: probes from during a partition count',
+    file,
+    from: '      if (now >= suspect.since + PROBE_MS) suspect.heldAt = now\n',
+    to: '',
+  },
+  {
+    seedKind: 'failover',
+    name: 'failover: a witness does not ping the suspected machine',
+    schedule: 'failover-a-witness-ignores-messages-from-the-suspected-machine',
+    file: 'failover/witness.ts',
+    from: '  ping(step, nodes)\n',
+    to: '',
+  },
+  {
+    seedKind: 'failover',
     name: 'failover: the configured delay is ignored',
     file,
     from: 'since + Math.max(waitMs(state), peerTimeoutMs(state, id))',

@@ -4,6 +4,20 @@ import type { Mutant } from './mutant.ts'
 export const generationMutants: readonly Mutant[] = [
   {
     seedKind: 'quorum-losses',
+    name: 'generations: a recovery drops the other surviving servers',
+    file: 'generations/recover.ts',
+    from: 'plan.voters.filter(isLeft).sort(compareText)',
+    to: '[state.id].filter(isLeft)',
+  },
+  {
+    seedKind: 'quorum-losses',
+    name: 'generations: a recovery waits for the destroyed servers',
+    file: 'generations/recover.ts',
+    from: 'state.links.has(id) && !replies.has(id)',
+    to: '!replies.has(id)',
+  },
+  {
+    seedKind: 'quorum-losses',
     name: 'generations: a dropped server keeps joining etcd',
     file: 'rollouts/held-lock.ts',
     from: '  isDroppedByRecovery(state)\n',

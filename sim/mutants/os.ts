@@ -4,6 +4,13 @@ import type { Mutant } from './mutant.ts'
 export const osMutants: readonly Mutant[] = [
   {
     seedKind: 'slots',
+    name: 'os: the only server keeps an image that cuts it off from its agents',
+    file: 'os/reached-members.ts',
+    from: 'return agents.some((id) => reached.includes(id))',
+    to: 'return false',
+  },
+  {
+    seedKind: 'slots',
     name: 'os: an image is kept although its serving checks fail',
     file: 'os/os-phase.ts',
     from: ' && hasServed(state)',

@@ -20,12 +20,13 @@ export function createAddressOracle(
   return {
     taken: (machine, address) => {
       const plan = planOf(machine)
+      if (plan === undefined) return
       // A Byzantine voter may grant the lease to every server.
-      if (plan === undefined || plan.voters.some((id) => byzantineIds.has(id))) return
+      if (plan.voters.some((id) => byzantineIds.has(id))) return world().counters.unchecked(12)
       for (const other of world().machines) {
         if (other === machine || other.address.held() !== address || planOf(other)?.era !== plan.era) continue
-        if (copies.has(machine.keys.id) || copies.has(other.keys.id)) continue
-        violate(12, `${machine.name} has ${address}, and ${other.name} still has it`)
+        if (copies.has(machine.keys.id) || copies.has(other.keys.id)) world().counters.unchecked(12)
+        else violate(12, `${machine.name} has ${address}, and ${other.name} still has it`)
       }
     },
     missing: () => {

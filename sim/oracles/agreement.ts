@@ -9,6 +9,7 @@ import type { Plan } from '../../src/core/plan/plan.ts'
 import type { StatusDocument, StatusNode } from '../../src/core/status/status.ts'
 import type { World } from '../engine/world.ts'
 import type { Machine } from '../machine/machine.ts'
+import { isStranded } from './blocked.ts'
 
 export function differs(
   world: World,
@@ -37,7 +38,7 @@ export function differs(
   const isAgreed = isLater && replication.isElected(plan.era, term, leader, plan.voters)
   const hasByzantineVoter = includesByzantineVoter(world, plan)
   if (!isAgreed && newest !== null && (cluster.leader !== newest.leader || cluster.term !== newest.term)) {
-    if (hasByzantineVoter) world.counters.add('exempt: a status believes a Byzantine voter')
+    if (hasByzantineVoter) world.excuse('a status believes a Byzantine voter')
     else
       return `it shows ${cluster.leader} as the leader of term ${cluster.term}, not ${newest.leader} of ${newest.term}`
   }
@@ -92,8 +93,11 @@ function differsInHealth(
   return null
 }
 
-export const runningMachines = (world: World): ReadonlyMap<string, Machine> =>
-  new Map(world.machines.filter(isUp).map((machine) => [machine.keys.id, machine]))
+/** Returns the running machines that the others can reach. */
+export function runningMachines(world: World): ReadonlyMap<string, Machine> {
+  const running = world.machines.filter((machine) => isUp(machine) && !isStranded(world, machine))
+  return new Map(running.map((machine) => [machine.keys.id, machine]))
+}
 
 const isUp = ({ state, paused }: Machine): boolean => state !== null && !paused
 

@@ -89,6 +89,7 @@ export function createOracles(
   ]
   const manifests = createManifestOracle(violate, world, copies, byzantineIds)
   const shutdowns = createShutdownOracle(violate, world, copies)
+  const failover = createFailoverOracle(violate, world, copies, byzantineIds)
   const disks = new Map<NodeId, Durable>()
   const status = createStatusOracle(violate, world, plans, replication, byzantineIds)
   const bounds = createBounds(violate, world, byzantineIds.size > 0)
@@ -112,7 +113,7 @@ export function createOracles(
     addresses: createAddressOracle(violate, world, copies, byzantineIds),
     manifests,
     shutdowns,
-    failover: createFailoverOracle(violate, world, copies, byzantineIds),
+    failover,
     settled: (machine) => {
       status.settled(machine)
       datastores.settled(machine)
@@ -132,6 +133,7 @@ export function createOracles(
     sent: (machine, to, message) => {
       copies.sent(machine, to, message)
       bounds.sent(machine)
+      failover.sent(machine, to, message)
       for (const oracle of all) oracle.sent?.(machine, to, message)
     },
     ordered: (machine, order) => {

@@ -112,6 +112,7 @@ export function createCopies(violate: Violate, world: () => World): Copies {
       const who = [...ids.keys()].find((id) => message.startsWith(id))
       if (rule === 2 && who !== undefined) {
         counters()?.add('exempt: a copied disk equivocated')
+        counters()?.unchecked(2)
         // Two records with the same sequence number do no lasting harm, and no other rule depends on them.
         if (!message.includes(' record ')) markEquivocation()
         return

@@ -1,28 +1,70 @@
 /**
- * Checks rule 14: a machine is marked as failed only if it is unreachable, and at least half of the machines respond.
+ * Checks rule 14: a machine is marked as failed only if the leader has not heard from it for `failover_after`, a majority
+ * of the voters has just failed to reach it, and half of the machines still respond.
+ *
+ * The oracle compares each decision with the messages and probes that the network had delivered by then. It therefore
+ * needs no allowance for slow networks or disks.
  */
 import type { NodeId } from '../../src/core/base/ids.ts'
+import type { Effect, Event } from '../../src/core/events.ts'
 import { settingsOf } from '../../src/core/old-formats/plan.ts'
 import type { FailoverOrder } from '../../src/core/plan/orders.ts'
 import type { Plan } from '../../src/core/plan/plan.ts'
+import type { Message } from '../../src/core/protocol.ts'
+import { CURRENT_CORE } from '../engine/releases.ts'
 import type { World } from '../engine/world.ts'
 import type { Machine } from '../machine/machine.ts'
 import type { Copies } from './copies.ts'
 import type { Violate } from './watch.ts'
 
 export interface FailoverOracle {
+  sent(machine: Machine, to: NodeId, message: Message): void
+  /** Called when the network delivers a message, which a stalled daemon reads only later. */
   received(machine: Machine, from: NodeId): void
-  /** Records that `machine` failed to reach the kubelet of `id`. */
-  missed(machine: Machine, id: NodeId): void
+  /** Called when the daemon has read an event, before its effects run. */
+  stepped(machine: Machine, event: Event, effects: readonly Effect[]): void
+  /** Called at the end of a probe in which `machine` did not reach the kubelet of `id`. */
+  missed(machine: Machine, id: NodeId, startedAt: number): void
   ordered(machine: Machine, order: FailoverOrder): void
 }
 
-/** The maximum age of a failed probe, which allows for two probe rounds, a slow clock and a slow disk. */
-const RECENT_MS = 10_000
-/** The maximum delay from a decision to its effect, or from sending a message to its delivery. */
-const UNDER_WAY_MS = 700
-/** Machines that have been off for longer than this need not count when the leader checks that half are reachable. */
+/** The maximum age of a failed probe. */
+const RECENT_MS = 8_000
+/** The share of `failover_after` that passes on the fastest clock. */
+const FAST_CLOCK = 0.95
+/** How much longer than its probe a leader with a slow clock waits for the other machines to respond. */
+const SLOW_CLOCK_MS = 100
+/** Machines that have been unreachable for longer than this need not count among those of which half must respond. */
 const LONG_GONE_MS = 9 * 60_000
+
+/** A probe that reached neither the daemon nor the kubelet of `target`. */
+interface FailedProbe {
+  readonly by: NodeId
+  readonly target: NodeId
+  readonly startedAt: number
+  /** Most machines had not responded when the probe ended, so the prober itself may have been cut off. */
+  isVoid: boolean
+}
+
+/** The last time at which something happened between a machine and a peer. */
+class LastTimes {
+  readonly #times = new Map<Machine, Map<NodeId, number>>()
+
+  set(machine: Machine, peer: NodeId, at: number): void {
+    const own = this.#times.get(machine) ?? new Map<NodeId, number>()
+    this.#times.set(machine, own.set(peer, at))
+  }
+
+  get(machine: Machine, peer: NodeId): number {
+    return this.#times.get(machine)?.get(peer) ?? Number.NEGATIVE_INFINITY
+  }
+}
+
+const planOf = ({ disk }: Machine): Plan | undefined => disk.durable?.certified?.plan
+const hasKubernetes = (machine: Machine): boolean => planOf(machine)?.settings.k3s != null
+const delayOf = (plan: Plan): number => FAST_CLOCK * (settingsOf(plan).failoverAfterMs ?? 0)
+const isMember = (plan: Plan | undefined, id: NodeId): boolean =>
+  plan?.members.some((member) => member.id === id) ?? false
 
 export function createFailoverOracle(
   violate: Violate,
@@ -30,73 +72,97 @@ export function createFailoverOracle(
   copies: Copies,
   byzantineIds: ReadonlySet<NodeId>,
 ): FailoverOracle {
-  /** Keyed by the receiver's index and then by sender. These maps stay empty if failover is disabled. */
-  const receivedAt = new Map<number, Map<NodeId, number>>()
-  const missedAt = new Map<string, number>()
-  const given = new Map<number, readonly string[]>()
-  const planOf = ({ disk }: Machine): Plan | undefined => disk.durable?.certified?.plan
+  const pinged = new LastTimes()
+  const ignored = new LastTimes()
+  const delivered = new LastTimes()
+  /** Includes new connections, which also prove that the peer is up. */
+  const read = new LastTimes()
+  const decidedAt = new Map<Machine, number>()
+  const marked = new Map<Machine, readonly string[]>()
+  let probes: FailedProbe[] = []
 
-  const errorOf = (leader: Machine, plan: Plan, id: NodeId, isNew: boolean): string | null => {
-    const { now, isFast } = world()
-    const waitMs = settingsOf(plan).failoverAfterMs ?? null
-    if (!waitMs) return 'failover_after is off'
-    if (!isFast) return null
-    const witnesses = plan.voters.filter(
-      (voter) => now - (missedAt.get(`${voter} ${id}`) ?? -RECENT_MS) < RECENT_MS,
+  /** Whether half of the machines have responded to the leader since `id` was unreachable for `failover_after`. */
+  const hasHalfResponded = (leader: Machine, plan: Plan, id: NodeId, at: number): boolean => {
+    const since = read.get(leader, id) + delayOf(plan)
+    const times = plan.members.map((member) =>
+      member.id === leader.keys.id ? Number.POSITIVE_INFINITY : read.get(leader, member.id),
     )
+    const responding = times.filter((time) => time >= since)
+    const counted = times.filter((time) => at - time < LONG_GONE_MS)
+    return 2 * responding.length >= counted.length
+  }
+
+  const errorOf = (leader: Machine, plan: Plan, id: NodeId): string | null => {
+    if (delayOf(plan) === 0) return 'failover_after is off'
+    const at = decidedAt.get(leader) ?? world().now
+    const deliveredAt = delivered.get(leader, id)
+    const heardAt = deliveredAt < at ? Math.max(deliveredAt, read.get(leader, id)) : read.get(leader, id)
+    if (at - heardAt < delayOf(plan)) return `it sent a message ${at - heardAt} ms ago`
+    const recent = probes.filter(({ target, startedAt }) => target === id && at - startedAt < RECENT_MS)
+    const witnesses = plan.voters.filter((voter) => recent.some(({ by }) => by === voter))
     if (2 * witnesses.length <= plan.voters.length)
-      return 'no majority of the servers has failed to reach its kubelet'
-    const idleMs = now - (receivedAt.get(leader.index)?.get(id) ?? Number.NEGATIVE_INFINITY)
-    if (idleMs > UNDER_WAY_MS && idleMs < 0.95 * waitMs) return `it sent a message ${idleMs} ms ago`
-    const lost = world().machineOf(id)
-    if (lost === undefined || !isNew) return null
-    const talking = plan.voters.filter((voter) => isTalking(world(), world().machineOf(voter), lost))
-    if (2 * talking.length > plan.voters.length) return 'most servers reach its daemon'
-    const alike = plan.members.filter((member) => {
-      const { state, leftAt } = world().machineOf(member.id) ?? lost
-      return state === null && Math.abs(leftAt - lost.leftAt) < UNDER_WAY_MS && now - leftAt < LONG_GONE_MS
-    })
-    const wasHeard = idleMs < now - lost.leftAt + UNDER_WAY_MS + 4_500
-    return wasHeard && 2 * alike.length > plan.members.length
-      ? 'most machines became unreachable with it'
-      : null
+      return 'no majority of the servers has failed to reach both its daemon and its kubelet'
+    if (!hasHalfResponded(leader, plan, id, at)) return 'most machines became unreachable with it'
+    if (!recent.some(({ by, isVoid }) => by === leader.keys.id && !isVoid))
+      return 'it has not been probed since most machines became reachable again'
+    return null
+  }
+
+  const voidIfCutOff = (machine: Machine, probe: FailedProbe): void => {
+    const plan = planOf(machine)
+    // A stalled daemon cannot tell whether the responses came during the probe. Earlier releases do not always check.
+    if (plan === undefined || machine.isStalled || machine.core !== CURRENT_CORE) return
+    probe.isVoid = !hasHalfResponded(machine, plan, probe.target, world().now)
   }
 
   return {
-    received: (machine, from) => {
-      if (planOf(machine)?.settings.k3s == null) return
-      const own = receivedAt.get(machine.index) ?? new Map<NodeId, number>()
-      receivedAt.set(machine.index, own.set(from, world().now))
+    sent: (machine, to, { kind }) => {
+      if (kind === 'probe') pinged.set(machine, to, world().now)
     },
-    missed: (machine, id) => missedAt.set(`${machine.keys.id} ${id}`, world().now),
+    received: (machine, from) => {
+      if (hasKubernetes(machine)) delivered.set(machine, from, world().now)
+    },
+    stepped: (machine, event, effects) => {
+      if (!hasKubernetes(machine)) return
+      const { now } = world()
+      decidedAt.set(machine, now)
+      if (event.kind === 'connected') read.set(machine, event.peer, now)
+      if (event.kind !== 'message') return
+      const { from, message } = event
+      read.set(machine, from, now)
+      if (message.kind !== 'probe' || !isMember(planOf(machine), from)) return
+      if (!effects.some((effect) => effect.kind === 'send' && effect.to === from))
+        ignored.set(machine, from, now)
+    },
+    missed: (machine, target, startedAt) => {
+      const { now, at, machineOf } = world()
+      const other = machineOf(target)
+      const isPingIgnored = other !== undefined && ignored.get(other, machine.keys.id) > startedAt
+      const isPingLost = pinged.get(machine, target) >= startedAt && !isPingIgnored
+      if (!isPingLost || delivered.get(machine, target) > startedAt) return
+      const probe: FailedProbe = { by: machine.keys.id, target, startedAt, isVoid: false }
+      // A slow disk can delay an order, so keep the probes for longer than they count.
+      probes = [...probes.filter((earlier) => now - earlier.startedAt < LONG_GONE_MS), probe]
+      at(now + SLOW_CLOCK_MS, () => voidIfCutOff(machine, probe))
+    },
     ordered: (machine, { lost }) => {
-      const before = given.get(machine.index) ?? []
-      given.set(
-        machine.index,
-        lost.map(({ name }) => name),
-      )
+      const names = lost.map(({ name }) => name)
+      const before = marked.get(machine) ?? []
+      marked.set(machine, names)
       const plan = planOf(machine)
-      if (plan === undefined || plan.members.some(({ id }) => byzantineIds.has(id) || copies.has(id))) return
-      for (const { id, name } of plan.members) {
-        if (!lost.some((each) => each.name === name)) continue
-        const isNew = !before.includes(name)
-        if (isNew) world().counters.add('machines marked as failed')
-        const fault = errorOf(machine, plan, id, isNew)
-        if (fault !== null) violate(14, `${machine.name} fails over ${name}, but ${fault}`)
+      if (plan === undefined) return
+      const { counters } = world()
+      // A Byzantine voter can testify falsely, and probes cannot tell two machines with one key apart.
+      const isUnreliable = plan.voters.some((id) => byzantineIds.has(id) || copies.isCloned(id))
+      for (const { id, name } of plan.members.filter((member) => names.includes(member.name))) {
+        if (!before.includes(name)) counters.add('machines marked as failed')
+        if (isUnreliable || byzantineIds.has(id) || copies.isCloned(id)) {
+          counters.unchecked(14)
+          continue
+        }
+        const error = errorOf(machine, plan, id)
+        if (error !== null) violate(14, `${machine.name} fails over ${name}, but ${error}`)
       }
     },
   }
-}
-
-/** Whether both machines have been running and connected without loss for the whole duration of a probe. */
-function isTalking({ now, network, lossy }: World, voter: Machine | undefined, other: Machine): boolean {
-  if (voter === undefined || voter === other || lossy) return false
-  return (
-    [voter, other].every(
-      ({ state, paused, awakeSince }) => state !== null && !paused && now - awakeSince > RECENT_MS,
-    ) &&
-    network.connects(voter.index, other.index, RECENT_MS) &&
-    network.peersOf(voter.index, RECENT_MS).includes(other.index) &&
-    network.peersOf(other.index, RECENT_MS).includes(voter.index)
-  )
 }

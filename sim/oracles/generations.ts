@@ -45,6 +45,10 @@ export function createGenerationOracle(violate: Violate): GenerationOracle {
     const isKept = certified.plan.datastore.clusterId !== null && base.plan.settings.k3s?.external !== true
     if (isKept && members.filter((node) => survivors.includes(node)).length * 2 <= members.length)
       violate(4, `a new generation keeps the datastore ${clusterId}, although too few of its members survive`)
+    const isMember = (node: NodeId): boolean => certified.plan.members.some((member) => member.id === node)
+    const dropped = base.plan.members.find((member) => member.role === 'agent' && !isMember(member.id))
+    if (dropped !== undefined && certified.index === base.index + 1)
+      violate(11, `a new generation drops the agent ${dropped.name}`)
     const newVoter = voters.find((node) => !base.plan.voters.includes(node))
     if (newVoter !== undefined)
       violate(9, `${newVoter} votes in a new generation, and did not in the one before`)

@@ -43,8 +43,10 @@ export function createInitialLevelOracle(
       const seen = seenBy.get(first.node)
       if (genesis?.genesis.members.every((member) => seen?.has(member.id)))
         expectedGeneration = certified?.plan.era ?? null
-      else if (levelOf(certified?.plan) < LEVEL)
+      else if (levelOf(certified?.plan) < LEVEL) {
         counters.add('exempt: the first leader never saw an initial member')
+        counters.unchecked(16)
+      }
     },
     missing: () => {
       const { machines, oracles } = world()

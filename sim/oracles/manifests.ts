@@ -61,7 +61,9 @@ export function createManifestOracle(
       newest.set(one.key, one)
     }
     // The handover has a margin of one second, so the rule does not cover slower heartbeats.
-    if (all.length > 0 && world().isFast) compare()
+    if (all.length === 0) return
+    if (world().isFast) compare()
+    else world().counters.unchecked(13)
   }
 
   return {
@@ -79,7 +81,8 @@ export function createManifestOracle(
       const { plan, index, term } = certified
       placed.delete(state)
       if (until === null || until <= machine.clock()) return
-      if (plan.members.some(({ id }) => byzantineIds.has(id) || copies.has(id))) return
+      if (plan.members.some(({ id }) => byzantineIds.has(id) || copies.has(id)))
+        return world().counters.unchecked(13)
       // Another node may have certified a newer plan at the end of that term.
       if (laterWrites.get(state)?.some((write) => write.term > term && write.at < until - MANIFEST_LEASE_MS))
         violate(13, `${machine.name} renews its lease by a plan of term ${term}, after it has left that term`)

@@ -59,7 +59,11 @@ export function createOsOracle(
     const given = voters.filter((voter) =>
       voter === id ? isAccepted(plan) : (signed?.get(voter) ?? -1) >= since,
     )
-    return given.length * 2 > voters.length || voters.some((voter) => byzantineIds.has(voter))
+    if (given.length * 2 > voters.length) return true
+    // The permits of a Byzantine voter are not recorded.
+    const hasByzantineVoter = voters.some((voter) => byzantineIds.has(voter))
+    if (hasByzantineVoter) world().counters.unchecked(6)
+    return hasByzantineVoter
   }
 
   /** Whether a server falls back without permits, which is allowed only if no quorum depends on it. */
@@ -158,6 +162,8 @@ export function createOsOracle(
     if (machine.guardedCommand?.isRunning === true)
       violate(6, `${machine.name} releases lock ${attempt} while its command runs`)
     if (awaitsOwnRestore(plan, machine.keys.id) && machine.datastore.isOrderedToStop()) return
+    // The datastore is about to be restored, and may have no quorum until then.
+    if (plan.os?.moved.some((id) => awaitsOwnRestore(plan, id)) === true) return
     const isMember = plan.datastore.members.includes(machine.keys.id)
     const isTold = world().now - machine.datastore.muteUntil > RECENT_MS
     if (isMember && isTold && world().now - machine.datastore.servedAt > RECENT_MS)

@@ -29,11 +29,12 @@ export function createQuorums(world: () => World, plans: PlanOracle): Quorums {
     return isQuorum(on.filter(votes)) && !isQuorum(on.filter((other) => other !== machine))
   }
   const isNeededNow = (machine: Machine): boolean => {
-    const { machineOf, network } = world()
+    const { machineOf, network, oracles } = world()
     const voters = plans.newest()?.plan.voters ?? []
     const members = machine.datastore.data?.store?.members.filter(({ voter }) => voter) ?? []
-    // A blocked server does not vote, but its datastore member may still run.
-    const votes = (seat: Machine): boolean => seat === machine || seat.state?.blocked == null
+    // A server with a copied disk, or one that waits for a recovery, does not vote. Its datastore member may still run.
+    const votes = (seat: Machine): boolean =>
+      seat === machine || !(oracles.copies.has(seat.keys.id) || seat.disk.durable?.consent != null)
     return (
       isNeeded(machine, voters.map(machineOf), network.connects, votes) ||
       isNeeded(

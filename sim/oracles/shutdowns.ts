@@ -108,8 +108,9 @@ export function createShutdownOracle(violate: Violate, world: () => World, copie
     },
     logged: (machine, event) => {
       const since = holds.get(machine)?.since
-      if (since !== undefined && event in FORBIDDEN && world().isFast && world().now - since > UNDER_WAY_MS)
-        violate(15, `${machine.name} ${FORBIDDEN[event]} during a shutdown`)
+      if (since === undefined || !(event in FORBIDDEN) || world().now - since <= UNDER_WAY_MS) return
+      if (world().isFast) violate(15, `${machine.name} ${FORBIDDEN[event]} during a shutdown`)
+      else world().counters.unchecked(15)
     },
   }
 }

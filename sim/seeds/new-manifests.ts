@@ -1,7 +1,7 @@
 /** Adds app updates, mostly just after a machine has been partitioned, frozen or killed. */
 
 import { randomFrom } from '../engine/random.ts'
-import type { ScheduleExtension } from '../engine/schedule.ts'
+import type { Schedule, ScheduleExtension } from '../engine/schedule.ts'
 import type { Fault } from '../faults/list.ts'
 
 export const withNewManifests: ScheduleExtension = (schedule) => {
@@ -23,5 +23,18 @@ export const withNewManifests: ScheduleExtension = (schedule) => {
       { kind: 'manifest', at: aim.at + random.pick([-20, 10, 500, 5_000]), machine: any(), version },
     )
   }
-  return { ...schedule, faults }
+  const updated = { ...schedule, faults }
+  return random.perMille(250) ? withoutDelays(updated) : updated
+}
+
+/** Rule 13 assumes that heartbeats arrive within a second, and few other schedules guarantee that. */
+function withoutDelays({ network, machines, faults, ...rest }: Schedule): Schedule {
+  const { discoverMs, redialMs, noticeMs } = network
+  const reliable = { ordered: true, lossPerMille: 0, duplicatePerMille: 0 }
+  return {
+    ...rest,
+    network: { ...reliable, delaysMs: [10, 20, 20, 30, 60, 200], discoverMs, redialMs, noticeMs },
+    machines: machines.map((machine) => ({ ...machine, diskMs: [0, 1, 2, 8, 40] })),
+    faults: faults.filter(({ kind }) => kind !== 'slow' && kind !== 'disk-full'),
+  }
 }
