@@ -1,6 +1,7 @@
 import { gzipSync } from 'node:zlib'
 import { describe, expect, it } from 'vitest'
-import { readManifest } from '../../src/config/manifest/read-manifest.ts'
+import { readableByK3s } from '../../src/config/manifest/kubernetes-yaml.ts'
+import { readManifest, valuesOf } from '../../src/config/manifest/read-manifest.ts'
 
 const HEAD = 'apiVersion: v1\nkind: ConfigMap\nmetadata:\n  name: shop\n'
 const SHOP = { apiVersion: 'v1', kind: 'ConfigMap', namespace: null, name: 'shop' }
@@ -44,6 +45,24 @@ items:
     expect(read(Buffer.from(`\ufeff${HEAD.replaceAll('\n', '\r\n')}`, 'utf16le'))).toMatchObject({
       text: HEAD,
     })
+  })
+
+  it.for<[string, unknown]>([
+    ['[wget, -O, -, a:]', ['wget', '-O', '-', 'a:']],
+    ['"Today\\\'s soup"', "Today's soup"],
+    ['[0644, 1_000, 0b11, 089, 1:30]', [420, 1000, 3, 89, '1:30']],
+    ['{on: 1, 1.10: 2}', { true: 1, '1.1': 2 }],
+    ['!!binary aGk=', 'hi'],
+    ['"a\u2028b\uFEFF"', 'a\u2028b\uFEFF'],
+  ])('reads %s as Kubernetes does', ([yaml, value]) => {
+    const reading = read(`${HEAD}value: ${yaml}\n`)
+    expect(reading.kind === 'manifest' && valuesOf(reading.text)).toMatchObject([{ value }])
+  })
+
+  it('rewrites a stream of JSON objects, and YAML in braces, so that k3s reads them as kubectl does', () => {
+    const json = JSON.stringify({ apiVersion: 'v1', kind: 'ConfigMap', metadata: { name: 'shop' } }, null, 2)
+    const text = readableByK3s(`${json}\n${json}\n---\n${json.replaceAll('"', '')}\n`)
+    expect(read(text)).toMatchObject({ objects: [SHOP, SHOP, SHOP], warnings: [] })
   })
 
   // kubectl 1.32 accepts each of these manifests.
@@ -109,6 +128,17 @@ items:
       `${HEAD}data:\n\u00a0 a: b\n`,
       'has a no-break space or another unusual space at line 6',
     ],
+    [
+      'a merge overrides an earlier key',
+      `${HEAD}  <<: {name: till}\n`,
+      'has << at line 5, which overrides the earlier key "name"',
+    ],
+    ['an unquoted URL in brackets has a query', `${HEAD}args: [http://a/?b]\n`, 'has a question mark'],
+    [
+      'a value is in typographic quotes',
+      `${HEAD}data:\n  a: “1.10”\n`,
+      'has a typographic quotation mark or dash at line 6',
+    ],
     ['a Pod has no name', 'apiVersion: v1\nkind: Pod\n', 'has a Pod without a name'],
   ] as const)('warns if %s', ([, text, message]) => {
     expect(read(text)).toMatchObject({
@@ -140,9 +170,20 @@ items:
       `${HEAD}  namespace: {{ site }}\n`,
       /template’s \{\{ … \}\} at line 5/,
     ],
+    ['a Windows path in double quotes', `${HEAD}data: {a: "C:\\data"}\n`, /use single quotes/],
+    ['a document after `...`, which Kubernetes ignores', `${HEAD}...\n${HEAD}`, /only ---/],
+    [
+      'an Ansible Vault value',
+      `${HEAD}data:\n  a: !vault |\n    $ANSIBLE_VAULT;1.1;AES256\n    6162\n`,
+      /Ansible Vault/,
+    ],
     ['a compressed file', gzipSync(HEAD), /gzip/],
-    ['a YAML alias bomb', `${HEAD}a0: &a0 [x]\n${bomb((a) => `[${a}, ${a}]`)}`, /more than 10000 times/],
-    ['a YAML merge bomb', `${HEAD}a0: &a0 {a: b}\n${bomb((a) => `{<<: [${a}, ${a}]}`)}`, /more than 10000/],
+    ['a YAML alias bomb', `${HEAD}a0: &a0 [x]\n${bomb((a) => `[${a}, ${a}]`)}`, /expand to more values/],
+    [
+      'a YAML merge bomb',
+      `${HEAD}a0: &a0 {a: b}\n${bomb((a) => `{<<: [${a}, ${a}]}`)}`,
+      /expand to more values/,
+    ],
   ] as const)('rejects %s, and names the file in the error', ([, text, cause]) => {
     const reading = read(text)
     expect(reading).toMatchObject({ kind: 'error', message: expect.stringMatching(/^app\.yaml /) })

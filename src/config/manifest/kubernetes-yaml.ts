@@ -1,21 +1,11 @@
-/**
- * Parses YAML as Kubernetes does. Its lenient YAML 1.1 parser accepts input that the `yaml` package rejects: duplicate
- * keys, and bracketed or quoted values that continue on an unindented line.
- */
-import {
-  type Document,
-  isCollection,
-  isMap,
-  isScalar,
-  isSeq,
-  Lexer,
-  LineCounter,
-  parseDocument,
-  visit,
-} from 'yaml'
-import { jsonOrNull } from '../../host/base/files/json.ts'
+/** Parses YAML as Kubernetes and Helm do. */
+import { isMap, isSeq, parseDocument, type YAMLError, type YAMLMap } from 'yaml'
+import { isRecord, jsonOrNull } from '../../host/base/files/json.ts'
 import { shown } from '../config-error.ts'
-import { ALIASES_MAX, whyInvalid } from '../reading/yaml-errors.ts'
+import { lookalike, stray } from '../reading/pasted-text.ts'
+import { whyInvalid } from '../reading/yaml-errors.ts'
+import { respell } from './yaml-respelling.ts'
+import { type OverriddenKey, ValueError, ValueReader } from './yaml-values.ts'
 
 /** An error or warning about a manifest. */
 export interface ManifestIssue {
@@ -24,25 +14,62 @@ export interface ManifestIssue {
 }
 
 type YamlDocument =
-  | { readonly value: unknown; readonly line: number; readonly warnings: readonly ManifestIssue[] }
+  | {
+      readonly value: unknown
+      readonly line: number
+      readonly warnings: readonly ManifestIssue[]
+      /** True if k3s takes the document for JSON, although it is only valid as YAML. */
+      readonly isMistakenForJson: boolean
+    }
   | { readonly error: ManifestIssue }
 
-const SEPARATOR = /^---[ \t]*(?:#.*)?$/m
-const FALSE_OR_TRUE = /^(?:(n|N|no|No|NO|off|Off|OFF)|y|Y|yes|Yes|YES|on|On|ON)$/
+/** Kubernetes splits a file at these lines before it parses the documents. */
+const SEPARATOR = /((?<=^|\n)---[ \t]*(?:#[^\n]*)?(?=\n|$))/
+const WARNINGS_OF_A_KIND_MAX = 10
+
+interface Part {
+  readonly separator: string
+  readonly text: string
+  /** k3s parses a document as JSON if it starts with `{`. It keeps the file's first line, even if that is `---`. */
+  readonly isTakenForJson: boolean
+}
+
+function partsOf(file: string): Part[] {
+  const pieces = ['', ...file.split(SEPARATOR)]
+  return Array.from({ length: pieces.length / 2 }, (_, index) => {
+    const [separator = '', text = ''] = pieces.slice(2 * index, 2 * index + 2)
+    const followsFirstLine = index === 1 && pieces[1] === ''
+    return { separator, text, isTakenForJson: !followsFirstLine && /^\s*\{/.test(text) }
+  })
+}
 
 /** Yields one document at a time, because a parsed document uses about forty times its size in memory. */
 export function* yamlDocuments(text: string, file = 'the manifest'): Generator<YamlDocument> {
   let line = 1
-  for (const part of text.split(SEPARATOR)) {
-    const read = readDocument(part, line, file)
-    // k3s parses a manifest document as JSON instead of YAML if it starts with `{`. For the first document, k3s looks
-    // at the start of the file, so a leading `---` makes it YAML.
-    const isTakenForJson = /^\s*\{/.test(line === 1 ? text : part)
-    yield 'value' in read && isTakenForJson && jsonOrNull(part) === null
-      ? { ...read, warnings: [notJson(file, read.line), ...read.warnings] }
-      : read
-    line += part.split('\n').length - 1
+  for (const part of partsOf(text)) {
+    const read = readDocument(part.text, line, file)
+    const json = part.isTakenForJson ? jsonOrNull(part.text) : null
+    if (json !== null)
+      yield { line, warnings: [], ...('error' in read ? {} : read), value: json, isMistakenForJson: false }
+    else yield 'error' in read ? read : { ...read, isMistakenForJson: part.isTakenForJson }
+    line += part.text.split('\n').length - 1
   }
+}
+
+/**
+ * Rewrites the two forms that kubectl reads but k3s rejects: several JSON objects without `---` between them, and a YAML
+ * document in braces. Any other text stays unchanged.
+ */
+export function readableByK3s(text: string): string {
+  const rewritten = ({ text: document, isTakenForJson }: Part): string => {
+    if (!isTakenForJson || jsonOrNull(document) !== null) return document
+    const objects = document.split(/(?<=\})\s*\n(?=\{)/)
+    if (objects.every((each) => jsonOrNull(each) !== null)) return objects.join('\n---\n')
+    return document.replace('{', '!!map {')
+  }
+  return partsOf(text)
+    .map((part) => part.separator + rewritten(part))
+    .join('')
 }
 
 /**
@@ -54,152 +81,153 @@ export function insertNamespace(
   namespace: string,
   isSelected: (object: unknown) => boolean,
 ): string {
-  const edit = (part: string): string => {
-    let source = parse(part).error === undefined ? part : indented(part)
-    const { document } = parse(source)
+  const edit = (original: string): string => {
+    const { document, originalOffset } = parse(original)
+    const reader = new ValueReader()
+    reader.read(document.contents)
     const items = document.get('items')
+    let source = original
     for (const object of (isSeq(items) ? items.items : [document.contents]).filter(isMap).reverse()) {
-      const metadata = object.get('metadata')
-      if (!isMap(metadata) || metadata.toJS(document).namespace || !isSelected(object.toJS(document)))
-        continue
-      const empty = metadata.get('namespace', true)?.range
-      const [first = 0] = metadata.range ?? []
-      const start = empty?.[0] ?? (metadata.flow ? first : source.lastIndexOf('\n', first)) + 1
-      const pair = `"namespace": "${namespace}"`
-      const entry = metadata.flow ? `${pair}, ` : `${/^ */.exec(source.slice(start))?.[0]}${pair}\n`
-      const added = empty ? ` "${namespace}" ` : entry
-      source = source.slice(0, start) + added + source.slice(empty?.[1] ?? start)
+      const metadata = object.items.findLast(({ key }) => String(key) === 'metadata')?.value
+      if (!isMap(metadata) || !isSelected(reader.valueOfMap(object))) continue
+      const value = reader.valueOfMap(metadata)
+      if (isRecord(value) && !value.namespace)
+        source = withNamespace(source, metadata, namespace, originalOffset)
     }
     return source
   }
-  return text.split(SEPARATOR).map(edit).join('---')
+  return partsOf(text)
+    .map((part) => part.separator + edit(part.text))
+    .join('')
 }
 
-const notJson = (file: string, line: number): ManifestIssue => ({
-  message: `${file} has a document that begins with { at line ${line}: k3s parses that document as JSON, and rejects the whole manifest`,
-  hint: 'remove the outer braces, and put each key on its own line',
-})
-
-function readDocument(text: string, firstLine: number, file: string): YamlDocument {
-  try {
-    const strictly = parse(text)
-    const { document, lines, error } = strictly.error === undefined ? strictly : parse(indented(text))
-    const lineOf = (offset = 0): number => firstLine + lines.linePos(offset).line - 1
-    if (error !== undefined) {
-      const message = `${file} is not valid YAML at line ${lineOf(error.pos[0])}${whyInvalid(error)}`
-      return { error: { message, hint: 'check indentation, quotes and brackets at this line' } }
-    }
-    const { errors, warnings } = inspect(document, file, lineOf)
-    if (errors[0] !== undefined) return { error: errors[0] }
-    const value: unknown = document.toJS({ maxAliasCount: ALIASES_MAX })
-    return { value, line: lineOf(document.contents?.range?.[0]), warnings }
-  } catch {
-    const message = `${file} cannot be read from line ${firstLine} on: it is nested too deeply, uses << on a value that is not a map, or uses a YAML anchor more than ${ALIASES_MAX} times`
-    return { error: { message, hint: 'replace the YAML aliases with their values' } }
-  }
+function withNamespace(
+  source: string,
+  metadata: YAMLMap,
+  namespace: string,
+  originalOffset: (offset: number) => number,
+): string {
+  const [emptyStart, emptyEnd] = metadata.get('namespace', true)?.range?.map(originalOffset) ?? []
+  if (emptyStart !== undefined)
+    return `${source.slice(0, emptyStart)} "${namespace}" ${source.slice(emptyEnd)}`
+  const first = originalOffset(metadata.range?.[0] ?? 0)
+  const start = (metadata.flow ? first : source.lastIndexOf('\n', first)) + 1
+  const pair = `"namespace": "${namespace}"`
+  const entry = metadata.flow ? `${pair}, ` : `${/^ */.exec(source.slice(start))?.[0]}${pair}\n`
+  return source.slice(0, start) + entry + source.slice(start)
 }
 
-function parse(text: string) {
-  const lines = new LineCounter()
+function parse(original: string) {
+  // Kubernetes ends the last line, which a block scalar then includes.
+  const { text, ...respelling } = respell(original.endsWith('\n') ? original : `${original}\n`)
   const document = parseDocument(text, {
-    lineCounter: lines,
+    schema: 'failsafe',
+    resolveKnownTags: false,
     prettyErrors: false,
     uniqueKeys: false,
-    merge: true,
     logLevel: 'error',
     // Accept a `#` comment with no space before it, as Kubernetes does. The parser's strict mode would reject it.
     strict: false,
   })
-  return { document, lines, error: document.errors[0] }
+  return { document, ...respelling }
 }
 
-/** Finds errors and duplicate keys, and converts values such as `yes` and `off` to booleans as Kubernetes does. */
-function inspect(document: Document, file: string, lineOf: (offset?: number) => number) {
-  const errors: ManifestIssue[] = []
-  const warnings: ManifestIssue[] = []
-  const anchors = new Set<string>()
-  const keysOf = new Map<object, Set<unknown>>()
-  visit(document, {
-    Alias(_, { source, range }) {
-      if (anchors.has(source)) return
-      errors.push({
-        message: `${file} is not valid YAML at line ${lineOf(range?.[0])}: a value that begins with * is an alias, but no anchor has that name`,
-        hint: 'put the value in quotes, such as "*.example.org"',
-      })
-    },
-    Value(place, node) {
-      if (node.anchor !== undefined) anchors.add(node.anchor)
-      if (place === 'key' && isCollection(node))
-        errors.push({
-          message: `${file} has a template’s {{ … }} at line ${lineOf(node.range?.[0])}, or a map or list where YAML expects a key name`,
-          hint: 'render the template first; if the braces are intended, put the value in quotes',
-        })
-      if (place === 'key' || !isScalar(node) || node.type !== 'PLAIN' || node.tag !== undefined) return
-      const truth = FALSE_OR_TRUE.exec(node.source ?? '')
-      if (truth !== null) node.value = truth[1] === undefined
-    },
-    Pair(_, { key }, path) {
-      const map = path.at(-1)
-      if (map === undefined || !isScalar(key) || typeof key.value === 'symbol') return
-      const seen = keysOf.get(map) ?? new Set()
-      if (seen.has(key.value))
-        warnings.push({
-          message: `${file} has the key ${shown(key.value)} twice in one map, at line ${lineOf(key.range?.[0])}: only the last value is used`,
-          hint: 'remove the duplicate key',
-        })
-      keysOf.set(map, seen.add(key.value))
-    },
-  })
-  return { errors, warnings }
-}
-
-/**
- * The maximum number of spaces added when re-indenting a multi-line YAML value. Real manifests are not nested this
- * deeply.
- */
-const INDENT_MAX = 200
-
-/** Indents the continuation lines of bracketed and quoted values, without changing values or line numbers. */
-function indented(text: string): string {
-  let done = ''
-  let rest = text
-  for (let start = firstOpener(rest); start !== null; start = firstOpener(rest)) {
-    const end = start + lengthOfValue(rest.slice(start))
-    const column = start - rest.lastIndexOf('\n', start)
-    const value = rest.slice(start, end).replaceAll('\n', `\n${' '.repeat(Math.min(column, INDENT_MAX))}`)
-    done += rest.slice(0, start) + value
-    rest = rest.slice(end)
+function readDocument(text: string, firstLine: number, file: string) {
+  const lineAt = (offset: number): number => firstLine + text.slice(0, offset).split('\n').length - 1
+  const { document, originalOffset, mistakes } = parse(text)
+  const lineOf = (offset: number): number => lineAt(originalOffset(offset))
+  const [error] = document.errors
+  if (error !== undefined) {
+    const line = lineOf(error.pos[0])
+    return { error: syntaxError(error, file, line, text.split('\n')[line - firstLine] ?? '') }
   }
-  return done + rest
-}
-
-/** Control tokens that the YAML lexer emits but that are not part of the source text. */
-const [DOCUMENT, BROKEN_FLOW, SCALAR] = ['\x02', '\x18', '\x1f']
-
-/** Yields tokens with their offsets. Plain and block scalars are skipped, as they may start with any character. */
-function* tokensOf(text: string): Generator<readonly [token: string, offset: number]> {
-  let offset = 0
-  let isScalar = false
-  for (const token of new Lexer().lex(text)) {
-    const isMark: boolean = !isScalar && [DOCUMENT, BROKEN_FLOW, SCALAR].includes(token)
-    if (!isScalar && !isMark) yield [token, offset]
-    if (!isMark) offset += token.length
-    isScalar = isMark && token === SCALAR
+  const reader = new ValueReader()
+  try {
+    const value = reader.read(document.contents)
+    const warnings = [
+      ...mistakes.map(({ offset, what, effect, hint }) => ({
+        message: `${file} has ${what} at line ${lineAt(offset)}, ${effect}`,
+        hint,
+      })),
+      ...reader.overridden
+        .slice(0, WARNINGS_OF_A_KIND_MAX)
+        .map((each) => overriddenWarning(each, file, lineOf(each.offset))),
+    ]
+    return { value, line: lineOf(document.contents?.range?.[0] ?? 0), warnings }
+  } catch (failure) {
+    if (failure instanceof ValueError) return { error: valueError(failure, file, lineOf(failure.offset)) }
+    return { error: tooDeep(file, firstLine) }
   }
 }
 
-function firstOpener(text: string): number | null {
-  for (const [token, offset] of tokensOf(text)) if (/^[[{"']/.test(token)) return offset
-  return null
+const tooDeep = (file: string, line: number): ManifestIssue => ({
+  message: `${file} cannot be read from line ${line} on: it is nested too deeply`,
+  hint: 'put deeply nested data into a quoted string',
+})
+
+/** The error never quotes `source`, the text of the line, which may contain a secret. */
+function syntaxError(error: YAMLError, file: string, line: number, source: string): ManifestIssue {
+  const invalid = `${file} is not valid YAML at line ${line}`
+  switch (error.code) {
+    case 'RESOURCE_EXHAUSTION':
+      return tooDeep(file, line)
+    case 'MULTIPLE_DOCS':
+      return {
+        message: `${file} has a document at line ${line} that Kubernetes would ignore or reject, because it does not follow a line with only ---`,
+        hint: 'separate the documents with a line that has only ---',
+      }
+    case 'UNEXPECTED_TOKEN':
+      return {
+        message: `${invalid}: this text does not belong to the map or list before it`,
+        hint: 'check quotes and brackets, and indent the line at least as far as the first line of its document',
+      }
+    case 'BAD_DQ_ESCAPE':
+      return {
+        message: `${invalid}: a backslash in double quotes begins an unknown escape`,
+        hint: "use single quotes, such as 'C:\\data', or double the backslash",
+      }
+    case 'BAD_SCALAR_START':
+      return {
+        message: `${invalid}: a value begins with a reserved character`,
+        hint: 'put the value in quotes',
+      }
+    default:
+      return {
+        message: `${invalid}${whyInvalid(error)}`,
+        hint: lookalike(source) ?? stray(source) ?? 'check indentation, quotes and brackets at this line',
+      }
+  }
 }
 
-/** Returns the length of the bracketed or quoted YAML value at the start of the text, regardless of its indentation. */
-function lengthOfValue(text: string): number {
-  let depth = 0
-  for (const [token, offset] of tokensOf(text)) {
-    if (token === '[' || token === '{') depth += 1
-    if (token === ']' || token === '}') depth -= 1
-    if (depth === 0) return offset + token.length
+function valueError({ kind }: ValueError, file: string, line: number): ManifestIssue {
+  const issues = {
+    'unknown-anchor': {
+      message: `${file} is not valid YAML at line ${line}: a value that begins with * is an alias, but no earlier value has that anchor`,
+      hint: 'put the value in quotes, such as "*.example.org"',
+    },
+    'complex-key': {
+      message: `${file} has a template’s {{ … }} at line ${line}, or a map or list where YAML expects a key name`,
+      hint: 'render the template first; if the braces are intended, put the value in quotes',
+    },
+    merge: {
+      message: `${file} uses << at line ${line} on a value that is not a map`,
+      hint: 'merge a map or a list of maps, such as `<<: [*a, *b]`',
+    },
+    'too-many-aliases': {
+      message: `${file} has YAML aliases that expand to more values than Kubernetes accepts, at line ${line}`,
+      hint: 'use fewer aliases inside anchored values',
+    },
   }
-  return text.length
+  return issues[kind]
 }
+
+const overriddenWarning = ({ key, isByMerge }: OverriddenKey, file: string, line: number): ManifestIssue =>
+  isByMerge
+    ? {
+        message: `${file} has << at line ${line}, which overrides the earlier key ${shown(key)} in Kubernetes and Helm`,
+        hint: 'move the << line to the top of its map',
+      }
+    : {
+        message: `${file} has the key ${shown(key)} twice in one map, at line ${line}: only the last value is used`,
+        hint: 'remove the duplicate key',
+      }

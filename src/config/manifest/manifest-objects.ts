@@ -1,6 +1,6 @@
 /** Parses a manifest into complete Kubernetes objects for the daemon. */
 import { setImmediate } from 'node:timers/promises'
-import { decodeText } from '../../host/base/files/text-encoding.ts'
+import { decodeYaml } from '../../host/base/files/text-encoding.ts'
 import { yamlDocuments } from './kubernetes-yaml.ts'
 import { itemsOf, MANIFEST_BYTES_MAX, objectOf, readManifest } from './read-manifest.ts'
 
@@ -14,7 +14,7 @@ export async function* manifestObjects(bytes: Uint8Array): AsyncGenerator<unknow
     const reading = readManifest(bytes, 'it')
     return reading.kind === 'error' ? reading.message : 'it is not a manifest'
   }
-  const text = bytes.length > MANIFEST_BYTES_MAX ? null : decodeText(bytes).text
+  const text = bytes.length > MANIFEST_BYTES_MAX ? null : decodeYaml(bytes).text
   if (text === null) return errorMessage()
   if (bytes.subarray(0, 4).includes(0)) return 'it is in UTF-16, which `muster app apply URL` converts'
   for (const document of yamlDocuments(text)) {

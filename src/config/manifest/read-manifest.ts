@@ -1,6 +1,6 @@
 /** Parses a manifest as Kubernetes tools do, and reports in advance what they would reject. */
 import { isRecord } from '../../host/base/files/json.ts'
-import { decodeText } from '../../host/base/files/text-encoding.ts'
+import { decodeYaml } from '../../host/base/files/text-encoding.ts'
 import { notText } from '../reading/config-files.ts'
 import { CODE_FENCE, ODD_SPACE } from '../reading/document.ts'
 import { stray } from '../reading/pasted-text.ts'
@@ -42,7 +42,7 @@ export function readManifest(bytes: Uint8Array, file: string): ManifestReading {
   const refuse = (issue: ManifestIssue): ManifestReading => ({ kind: 'error', ...issue })
   if (bytes.length > MANIFEST_BYTES_MAX)
     return refuse({ ...TOO_LARGE, message: `${file} ${TOO_LARGE.message}` })
-  const { text, brokenLine } = decodeText(bytes)
+  const { text, brokenLine } = decodeYaml(bytes)
   if (text === null) {
     const [message, hint] = notText(bytes, brokenLine)
     return refuse({ message: `${file} ${message}`, hint })
@@ -54,6 +54,7 @@ export function readManifest(bytes: Uint8Array, file: string): ManifestReading {
   for (const document of yamlDocuments(text, file)) {
     if ('error' in document)
       return refuse(wrongFileType(text, file) ?? pasteError(text, file) ?? document.error)
+    if (document.isMistakenForJson) warnings.push(notJson(file, document.line))
     warnings.push(...document.warnings.slice(0, WARNINGS_MAX))
     if (document.value === null) continue
     number += 1
@@ -123,6 +124,11 @@ export function objectOf(value: unknown): ManifestObject | null {
   return { apiVersion, kind, namespace: word('metadata', 'namespace'), name: word('metadata', 'name') ?? '' }
 }
 
+const notJson = (file: string, line: number): ManifestIssue => ({
+  message: `${file} has a document that begins with { at line ${line}: k3s parses that document as JSON, and rejects the whole manifest`,
+  hint: 'remove the outer braces, and put each key on its own line',
+})
+
 const noObject = (file: string, number: number, line: number): ManifestIssue => ({
   message: `${file} lacks apiVersion or kind in document ${number}, from line ${line} on`,
   hint: 'a manifest must contain Kubernetes objects, as for `kubectl apply -f`; Helm values are not manifests',
@@ -161,7 +167,7 @@ function wrongFileType(text: string, file: string): ManifestIssue | null {
 }
 
 /** Matches a Unicode space in the indentation, after a list item's dash, or after a key's colon. */
-const ODD_SYNTAX = new RegExp(`^[ -]*(?:\\w[\\w./-]*:)?${ODD_SPACE.source}`, 'm')
+const ODD_SYNTAX = new RegExp(`^[ -]*(?:\\w[\\w./-]*:)?(?:${ODD_SPACE.source}|[\\u200B\\uFEFF])`, 'm')
 
 /**
  * Reports Markdown code fences and Unicode spaces, which usually come from copy and paste. The text is not modified.

@@ -14,7 +14,7 @@ import {
 import { type ConfigIssue, type ConfigLocation, keyText } from '../config-error.ts'
 import { type ConfigFile, otherEncoding, readConfigFile } from './config-files.ts'
 import { isTemplate, otherForm } from './user-data-forms.ts'
-import { ALIASES_MAX, whyInvalid } from './yaml-errors.ts'
+import { whyInvalid } from './yaml-errors.ts'
 
 /** Matches the `#cloud-config` header and its Kairos variants at the start of a file, even with text after it. */
 const CLOUD_HEADER = /^#(cloud|kairos|node)-config\b/
@@ -22,6 +22,10 @@ const CLOUD_HEADER = /^#(cloud|kairos|node)-config\b/
 const ALMOST_HEADER = /^\s*#\s*(cloud|kairos|node)[-_ ]?config\b/i
 /** How many lines are searched for the `#cloud-config` header. As in Kairos, comments may precede the header. */
 const HEADER_LINES = 10
+/**
+ * The maximum number of YAML aliases, which prevents "billion laughs" attacks. It is enough for the largest cluster.
+ */
+const ALIASES_MAX = 10_000
 
 export class ConfigDocument {
   readonly file: string

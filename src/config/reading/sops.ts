@@ -7,7 +7,7 @@ import {
   type SopsPart,
   sopsParts,
 } from '../../host/base/files/encrypted-file.ts'
-import { decodeText } from '../../host/base/files/text-encoding.ts'
+import { decodeYaml } from '../../host/base/files/text-encoding.ts'
 import { type ProgramOutcome, runProgramSync } from '../../host/base/run-program.ts'
 
 export type Environment = Readonly<Record<string, string | undefined>>
@@ -44,7 +44,7 @@ export const SOPS_NOT_HERE: Undecrypted = {
 export function decrypt(bytes: Buffer, options: DecryptOptions): Buffer | Undecrypted {
   const tool = otherEncryption(bytes)
   if (tool !== null) return encryptedWith(tool)
-  const { text } = decodeText(bytes)
+  const { text } = decodeYaml(bytes)
   if (text === null || !hasSopsPart(text)) return bytes
   if (options.env === null) return SOPS_NOT_HERE
   const contents: Buffer[] = []

@@ -1,10 +1,5 @@
-/** Limits and error texts that the readers of configuration files and of manifests share. */
+/** Explains YAML syntax errors without quoting the file. */
 import type { YAMLError } from 'yaml'
-
-/**
- * The maximum number of YAML aliases, which prevents "billion laughs" attacks. It is enough for the largest cluster.
- */
-export const ALIASES_MAX = 10_000
 
 /** The YAML errors that are safe to show. Other error messages quote the file, which may contain secrets. */
 const QUOTABLE: ReadonlySet<string> = new Set([

@@ -3,7 +3,9 @@ import { chmodSync, renameSync, writeFileSync } from 'node:fs'
 import { chmod, mkdtemp, rm } from 'node:fs/promises'
 import { join } from 'node:path'
 import { aborted } from 'node:util'
+import { errorCode } from '../../core/base/error-text.ts'
 import type { Token } from '../../core/base/token.ts'
+import { TemporaryDirectoryError } from '../../host/base/files/temporary-directory.ts'
 import { workBeside } from '../disk-images/output.ts'
 import { INSTALLER_TOOLS, needTools } from '../disk-images/tools.ts'
 import { type Offer, writeBootFiles, writeBootPrograms } from './boot-files.ts'
@@ -77,7 +79,9 @@ export async function serveImage(path: string, options: ServeOptions): Promise<v
   const image = await readDiskImage(path)
   // Keep the boot files in /tmp, because dnsmasq serves them as an unprivileged user who may not be able to read
   // $TMPDIR.
-  const directory = await mkdtemp('/tmp/muster-serve-')
+  const directory = await mkdtemp('/tmp/muster-serve-').catch((error: unknown) => {
+    throw new TemporaryDirectoryError(errorCode(error), '/tmp')
+  })
   await using cleanup = new AsyncDisposableStack()
   cleanup.defer(() => rm(directory, { recursive: true, force: true }))
   await chmod(directory, 0o755)

@@ -71,20 +71,21 @@ export async function withSystem<T>(options: SystemOptions, use: (root: string) 
 
 async function workIn(folder: string): Promise<string> {
   const hint = 'choose another directory with `sudo TMPDIR=FOLDER …`'
-  const free = await freeBytes(folder).catch((error: unknown) => {
+  const unusable = (error: unknown): never => {
     throw new DiskError(
       'MUSTER_E_DISK_FILE',
       `cannot use ${folder} as the build directory: ${errorText(error)}`,
       hint,
     )
-  })
+  }
+  const free = await freeBytes(folder).catch(unusable)
   if (free < WORK_BYTES)
     throw new DiskError(
       'MUSTER_E_DISK_SPACE',
       `${folder} has ${inMebibytes(free)} free, but the build needs ${inMebibytes(WORK_BYTES)}`,
       `free up disk space in that directory, or ${hint}`,
     )
-  const work = await mkdtemp(join(folder, 'muster-system-'))
+  const work = await mkdtemp(join(folder, 'muster-system-')).catch(unusable)
   // apt downloads as an unprivileged user, who must be able to enter this directory.
   await chmod(work, 0o711)
   return work

@@ -1,10 +1,11 @@
 import { join } from 'node:path'
-import { describe, expect, it } from 'vitest'
+import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import type { Context } from '../../../src/cli/framework/context.ts'
 import { valuesOf } from '../../../src/config/manifest/read-manifest.ts'
 import { appSourceOf, type SourceOptions } from '../../../src/features/apps/cli/app-source.ts'
 import { manifestFrom } from '../../../src/features/apps/cli/manifest-source.ts'
 import { inNamespace, namespaceName } from '../../../src/features/apps/cli/namespace.ts'
+import { readApp } from '../../../src/features/apps/cli/read-app.ts'
 import { putFile, testDirectory } from '../../directories.ts'
 
 const HEAD = 'apiVersion: v1\nkind: ConfigMap\n'
@@ -85,6 +86,47 @@ it('`app apply` fails if one of the given manifest files is empty', async () => 
 it('`app apply` warns if an object in a plain manifest has the annotation `helm.sh/hook: pre-delete`', async () => {
   const { notes } = await read({ 'a.yaml': `${map('a')}  annotations: {helm.sh/hook: pre-delete}` })
   expect(notes).toEqual([expect.stringContaining('a Helm hook')])
+})
+
+it.for([
+  ['git-crypt', '\0GITCRYPT\0abc'],
+  ['Ansible Vault', '\uFEFF$ANSIBLE_VAULT;1.1;AES256\r\n6162\r\n'],
+  ['age', '-----BEGIN AGE ENCRYPTED FILE-----\nYWdl\n'],
+  ['OpenPGP', '-----BEGIN PGP MESSAGE-----\n\nhQEM\n'],
+  ['OpenSSL or transcrypt', 'U2FsdGVkX1+abc\n'],
+] as const)('`app apply` refuses a folder with a file that %s has encrypted', async ([tool, text]) => {
+  await expect(read({ 'a.yaml': map('a'), 'b.yaml': text })).rejects.toThrow(
+    `b.yaml is encrypted with ${tool}`,
+  )
+})
+
+describe('the source of an app in a file such as fleet.yaml', () => {
+  it.for<[string, SourceOptions, object]>([
+    ['sign', {}, { form: 'folder', isChart: true }],
+    ['sign', { repo: 'https://charts.example' }, { form: 'repository', chart: 'sign' }],
+    ['old.tgz', {}, { form: 'folder', isChart: false }],
+    ['shop/till', { version: '1.0.0' }, { form: 'file', isChart: false }],
+    ['-', {}, { form: 'file' }],
+    ['https://charts.example/till.tgz?key=1', {}, { form: 'url', isChart: true }],
+    ['oci://registry.example/till', {}, { form: 'repository' }],
+  ])('%s with the options %j has the form %j', ([word, options, form]) => {
+    const directory = testDirectory()
+    for (const name of ['sign/Chart.yaml', 'old.tgz/a.yaml']) putFile(join(directory, name), '')
+    expect(appSourceOf(word, { ...options, directory })).toMatchObject(form)
+  })
+
+  it('cannot be a path in a repository', () => {
+    const options = { repo: 'https://charts.example', directory: '.' }
+    expect(() => appSourceOf('./charts/sign', options)).toThrow('with `repo`, the source must be the name')
+  })
+})
+
+it('`app apply` names a missing temporary directory instead of blaming the chart', async () => {
+  const path = testDirectory()
+  onTestFinished(() => void vi.unstubAllEnvs())
+  vi.stubEnv('TMPDIR', join(path, 'missing'))
+  const reading = readApp([{ form: 'folder', path, isChart: true }], {}, {} as Context)
+  await expect(reading).rejects.toThrow(`the temporary directory ${path}/missing does not exist`)
 })
 
 describe('app apply --namespace', () => {

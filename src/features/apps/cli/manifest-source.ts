@@ -3,6 +3,7 @@
 import { basename, resolve } from 'node:path'
 import type { Context } from '../../../cli/framework/context.ts'
 import { UsageError } from '../../../cli/framework/errors.ts'
+import { readableByK3s } from '../../../config/manifest/kubernetes-yaml.ts'
 import type { ManifestObject } from '../../../config/manifest/read-manifest.ts'
 import {
   exposureWarnings,
@@ -10,7 +11,7 @@ import {
   readManifest,
   TOO_LARGE,
 } from '../../../config/manifest/read-manifest.ts'
-import { decodeText } from '../../../host/base/files/text-encoding.ts'
+import { decodeYaml } from '../../../host/base/files/text-encoding.ts'
 import { type AppObject, groupOf } from '../app-report.ts'
 import { type ManifestSource, optionName, type SourceOptions } from './app-source.ts'
 import { expand, type ManifestPart } from './folders.ts'
@@ -38,9 +39,11 @@ export async function manifestFrom(
   const found: (readonly ManifestObject[])[] = []
   for (const part of parts) {
     const { label, bytes, secrets } = await readPart(part, options, context)
+    const { text } = decodeYaml(bytes)
     // Like kubectl, skip a folder's files that contain only comments.
-    if ('isInFolder' in part && !/^[ \t]*(?!---)[^#\s]/m.test(decodeText(bytes).text ?? 'binary')) continue
-    const reading = readManifest(bytes, label)
+    if ('isInFolder' in part && !/^[ \t]*(?!---)[^#\s]/m.test(text ?? 'binary')) continue
+    const isReadable = text !== null && bytes.length <= MANIFEST_BYTES_MAX
+    const reading = readManifest(isReadable ? Buffer.from(readableByK3s(text)) : bytes, label)
     if (reading.kind === 'error') throw new UsageError(reading.message, reading.hint)
     for (const { message, hint } of [...reading.warnings, ...exposureWarnings(reading.text, secrets, label)])
       context.printNote(`warning: ${message} (${hint})`)

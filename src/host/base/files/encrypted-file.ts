@@ -80,6 +80,10 @@ export function sopsParts(text: string): SopsPart[] {
 
 export const hasSopsPart = (text: string): boolean => sopsParts(text).some(({ format }) => format !== null)
 
+/** Returns the name of the tool that has encrypted the file or one of its documents, or null. */
+export const encryptionOf = (bytes: Uint8Array): string | null =>
+  otherEncryption(bytes)?.name ?? (hasSopsPart(decodeText(bytes).text ?? '') ? 'SOPS' : null)
+
 function documentPart(text: string): SopsPart {
   const plain = { text, format: null, mac: null }
   const json = text.replace(/^---.*/, '')

@@ -18,14 +18,17 @@ const STATES: Readonly<Record<string, string>> = {
 export class TemporaryDirectoryError extends HintedError<'MUSTER_E_FILE'> {
   override readonly name = 'TemporaryDirectoryError'
 
-  /** @param code the system's error code, such as ENOSPC */
-  constructor(code: string | null, directory: string = tmpdir()) {
+  /**
+   * @param code the system's error code, such as ENOSPC
+   * @param fixed the directory, if TMPDIR does not choose it
+   */
+  constructor(code: string | null, fixed?: string) {
     super(
       'MUSTER_E_FILE',
-      `the temporary directory ${directory} ${STATES[code ?? ''] ?? `cannot be used (${code})`}`,
-      directory === tmpdir()
+      `the temporary directory ${fixed ?? tmpdir()} ${STATES[code ?? ''] ?? `cannot be used (${code})`}`,
+      fixed === undefined
         ? 'set TMPDIR to a writable directory with free space'
-        : `make ${directory} writable, with free space`,
+        : `make ${fixed} writable, with free space`,
     )
   }
 }

@@ -6,11 +6,16 @@ export type DecodedText =
   | { readonly text: string; readonly brokenLine: null }
   | { readonly text: null; readonly brokenLine: number }
 
-export function decodeText(bytes: Uint8Array): DecodedText {
+export const decodeText = (bytes: Uint8Array): DecodedText => decode(bytes, plainText)
+
+/** Like `decodeText`, but keeps the Unicode separators and byte-order marks that can be part of a YAML or JSON value. */
+export const decodeYaml = (bytes: Uint8Array): DecodedText => decode(bytes, plainYaml)
+
+function decode(bytes: Uint8Array, normalise: (text: string) => string): DecodedText {
   const encoding = encodingOf(bytes)
   try {
     const text = new TextDecoder(encoding, { fatal: true }).decode(bytes)
-    return { text: plainText(text), brokenLine: null }
+    return { text: normalise(withoutPadding(text)), brokenLine: null }
   } catch {
     return { text: null, brokenLine: brokenLine(bytes, encoding) }
   }
@@ -19,15 +24,18 @@ export function decodeText(bytes: Uint8Array): DecodedText {
 /** Trailing characters to strip: Ctrl-Z from DOS, and NULs from programs that write whole blocks. */
 const PADDING = '\0\u001A'
 
-/** Strips padding, normalises line endings and removes all byte-order marks (concatenated files have several). */
-function plainText(text: string): string {
+function withoutPadding(text: string): string {
   let end = text.length
   while (end > 0 && PADDING.includes(text.charAt(end - 1))) end--
-  return text
-    .slice(0, end)
-    .replace(/\r\n?|[\u0085\u2028\u2029]/g, '\n')
-    .replaceAll('\uFEFF', '')
+  return text.slice(0, end)
 }
+
+/** Normalises line endings, and removes all byte-order marks (concatenated files have several). */
+const plainText = (text: string): string =>
+  text.replace(/\r\n?|[\u0085\u2028\u2029]/g, '\n').replaceAll('\uFEFF', '')
+
+const plainYaml = (text: string): string =>
+  /[\r\n]/.test(text) ? text.replace(/\r\n?/g, '\n').replace(/(?<=^|\n)\uFEFF+/g, '') : plainText(text)
 
 /**
  * Detects a text's encoding. muster's input files start with an ASCII character, so a zero in the first two bytes

@@ -4,12 +4,14 @@
  * distribution's reconciler can take minutes.
  */
 
+import { readFile } from 'node:fs/promises'
 import { isDeepStrictEqual } from 'node:util'
 import type { HostProblem } from '../../../core/base/problem.ts'
 import { type DistributionKind, isKubernetes, type KubernetesKind } from '../../../core/base/settings.ts'
 import type { Manifest } from '../../../core/kubernetes/settings.ts'
 import type { ManifestsOrder } from '../../../core/plan/orders.ts'
 import { ControllerLoop } from '../../base/controller-loop.ts'
+import { encryptionOf } from '../../base/files/encrypted-file.ts'
 import type { WriteLog } from '../../base/log/log.ts'
 import type { Content } from '../../downloads/content.ts'
 import { problemOf } from '../datastore-problems.ts'
@@ -48,6 +50,8 @@ export class ManifestReconciler {
   readonly #checksums = new ChecksumCache()
   /** The manifest downloads, keyed by checksum and URL. */
   readonly #fetches = new Map<string, Fetch>()
+  /** The planned manifests that are encrypted, by checksum. They are never handed to k3s or k0s. */
+  readonly #encrypted = new Map<string, HostProblem>()
   readonly #loop = new ControllerLoop({
     reconcile: () => this.#pass().then(() => POLL_BLOCKED_MS),
     isCoalesced: true,
@@ -75,7 +79,11 @@ export class ManifestReconciler {
   }
 
   problems(): HostProblem[] {
-    const all = [this.#failure, ...[...this.#fetches.values()].map(({ problem }) => problem)]
+    const all = [
+      this.#failure,
+      ...this.#encrypted.values(),
+      ...[...this.#fetches.values()].map(({ problem }) => problem),
+    ]
     return all.filter((problem) => problem !== null).slice(0, 1)
   }
 
@@ -117,13 +125,18 @@ export class ManifestReconciler {
       abort.abort()
       this.#fetches.delete(key)
     }
+    for (const sha256 of this.#encrypted.keys())
+      if (!wanted.some((manifest) => manifest.sha256 === sha256)) this.#encrypted.delete(sha256)
     for (const [index, manifest] of wanted.entries()) {
       const { name, sha256 } = manifest
-      if (placed.has(name)) continue
+      if (placed.has(name) || this.#encrypted.has(sha256)) continue
       const source = await this.#options.content.find(sha256)
       if (source === null) this.#fetch(order.kind, manifest, index)
       else this.#fetches.delete(keyOf(manifest))
       if (source === null || !this.#isDue(manifest)) continue
+      const tool = encryptionOf(await readFile(source))
+      if (tool !== null) this.#encrypted.set(sha256, encryptedProblem(name, tool))
+      if (tool !== null || !this.#isDue(manifest)) continue
       this.#keepGuard(directory)
       await placeManifest(directory, name, source)
       this.#options.log('info', 'manifest.placed', { name, sha256 })
@@ -172,6 +185,13 @@ export class ManifestReconciler {
       })
   }
 }
+
+const encryptedProblem = (name: string, tool: string): HostProblem => ({
+  code: 'config.manifest',
+  severity: 'error',
+  message: `the manifest ${name} is encrypted with ${tool}, so it is not applied`,
+  hint: `pass its file or URL to \`muster app apply --name ${name}\` on a computer that can decrypt it`,
+})
 
 const keyOf = ({ sha256, url }: Manifest): string => `${sha256} ${url}`
 

@@ -326,3 +326,14 @@ test('the manifest reconciler stops cleanly if the distribution has no manifest 
   })
   await expect(reconciler.stop()).resolves.toBeUndefined()
 })
+
+test('the manifest reconciler reports a manifest that SOPS has encrypted, and applies only the others', async () => {
+  const { order, reconciler, directory } = await server('k3s')
+  const encrypted = 'kind: Secret\nsops:\n  mac: ENC[AES256_GCM,data:YQ==,iv:YQ==,tag:YQ==,type:str]\n'
+  await order({ db: encrypted, shop: ONE })
+  await expect.poll(() => existsSync(manifestPath(directory, 'shop'))).toBe(true)
+  expect(existsSync(manifestPath(directory, 'db'))).toBe(false)
+  expect(reconciler.problems()).toMatchObject([
+    { message: expect.stringContaining('db is encrypted with SOPS') },
+  ])
+})

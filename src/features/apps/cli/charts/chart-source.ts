@@ -13,9 +13,10 @@ import {
 } from '../../../../config/manifest/chart-archive.ts'
 import { type Chart, chartError, EXACT_VERSION } from '../../../../config/manifest/chart-manifest.ts'
 import { markDecrypted, valuesError, valuesWarnings } from '../../../../config/manifest/helm-values.ts'
+import { MANIFEST_BYTES_MAX } from '../../../../config/manifest/read-manifest.ts'
 import { notText } from '../../../../config/reading/config-files.ts'
 import { joinNames } from '../../../../core/base/join-names.ts'
-import { decodeText } from '../../../../host/base/files/text-encoding.ts'
+import { decodeYaml } from '../../../../host/base/files/text-encoding.ts'
 import {
   type ChartSource,
   type FileSource,
@@ -67,7 +68,13 @@ export function pathInChart(chart: ChartSource, file: FileSource): string | null
 /** Reads, decrypts and checks a values file. */
 export async function valuesFrom(source: FileSource, context: Context): Promise<string> {
   const { label, bytes, secrets } = await readUserFile(source, {}, context)
-  const { text, brokenLine } = decodeText(bytes)
+  // A larger file was read only in part.
+  if (bytes.length > MANIFEST_BYTES_MAX)
+    throw new UsageError(
+      `${label} is too large for Helm values`,
+      'keep only the values that differ from the defaults',
+    )
+  const { text, brokenLine } = decodeYaml(bytes)
   if (text === null) {
     const [message, hint] = notText(bytes, brokenLine)
     throw new UsageError(`${label} ${message}`, hint)

@@ -1,0 +1,303 @@
+/**
+ * Kubernetes and Helm parse YAML 1.1 with go-yaml, while the `yaml` package follows YAML 1.2. This file splits a
+ * document into tokens by go-yaml's rules, and respells each token that the package would refuse or read differently.
+ * The result is only parsed: the cluster gets the user's own text.
+ */
+
+export interface Respelling {
+  readonly text: string
+  /** Converts an offset in `text` to the offset in the original document. */
+  originalOffset(offset: number): number
+  /** The first mistake of each kind that the `yaml` package would not report. */
+  readonly mistakes: readonly Mistake[]
+}
+
+interface Mistake {
+  readonly offset: number
+  readonly what: string
+  readonly effect: string
+  readonly hint: string
+}
+
+interface Edit {
+  readonly start: number
+  readonly end: number
+  readonly text: string
+}
+
+/** YAML 1.1 also ends a line at NEL, and at the Unicode line and paragraph separators. */
+const OTHER_BREAKS = /[\u0085\u2028\u2029]/g
+const CONTROL_CHARACTER = /[^\t\n\r\u0020-\u007E\u0085\u00A0-\uFFFD]/
+/** Limits how far a line is indented, so that a deeply nested document cannot grow without bounds. */
+const INDENT_MAX = 200
+
+const SPACES_AND_COMMENTS = /(?:[ \t\n]+|#[^\n]*|(?<=^|\n)\uFEFF)*/y
+const BLOCK_INDICATOR = /[-?:](?=[ \t\n]|$)/y
+const QUOTED = /"[^"\\]*(?:\\[\s\S][^"\\]*)*"?|'[^']*(?:''[^']*)*'?/y
+/** An escaped line break includes the empty lines after it. */
+const ESCAPE = /\\\n(?:[ \t]*\n)*|\\[^\n]/g
+const ANCHOR_OR_ALIAS = /[&*][^ \t\n,[\]{}:]*/y
+const TAG = /![^ \t\n]*/y
+const BLOCK_SCALAR_HEADER = /[|>][^\n]*/y
+const VALID_HEADER = /^([|>](?:[-+][1-9]?|[1-9][-+]?)?)[ \t]*(?:#|$)/
+const SPACES = /[ \n]*/y
+/** What a word processor makes of a quoted value or of a list item. */
+const TYPOGRAPHIC = /^[\u2018-\u201F].*[\u2018-\u201F]$|^[\u2013\u2014\u2212] /
+const BLANKS = /[ \t\n]*/y
+/** Each finds the end of one line of a plain scalar, outside and inside brackets. */
+const BLOCK_PLAIN_END = /:(?=[ \t\n]|$)|(?<=[ \t])#|\n|$/g
+const FLOW_PLAIN_END = /:(?=[ \t\n]|$)|(?<=[ \t])#|[\n,[\]{}]|$/g
+
+export function respell(original: string): Respelling {
+  const { text, edits, mistakes } = new Scanner(original).scan()
+  const pieces: string[] = []
+  let done = 0
+  for (const edit of edits) {
+    pieces.push(text.slice(done, edit.start), edit.text)
+    done = edit.end
+  }
+  const originalOffset = offsetConverter(edits)
+  return { text: pieces.join('') + text.slice(done), originalOffset, mistakes }
+}
+
+const offsetConverter =
+  (edits: readonly Edit[]) =>
+  (offset: number): number => {
+    let growth = 0
+    for (const { start, end, text } of edits) {
+      if (offset < start + growth + text.length) return Math.min(start, offset - growth)
+      growth += text.length - (end - start)
+    }
+    return offset - growth
+  }
+
+class Scanner {
+  readonly #original: string
+  /** The document with only line feeds as line breaks. It has the same offsets as the original. */
+  readonly #text: string
+  readonly #edits: Edit[] = []
+  readonly #mistakes: Mistake[] = []
+  /** The columns of the enclosing block maps and lists. */
+  readonly #indents: number[] = []
+  #at = 0
+  #lineStart = 0
+  /** The number of open brackets. */
+  #depth = 0
+  /** The column of the token on this line that a colon would make a key. */
+  #keyColumn: number | null = null
+
+  constructor(original: string) {
+    this.#original = original
+    this.#text = original.replace(OTHER_BREAKS, '\n')
+  }
+
+  scan(): { text: string; edits: readonly Edit[]; mistakes: readonly Mistake[] } {
+    const control = this.#text.search(CONTROL_CHARACTER)
+    if (control >= 0)
+      this.#reject(control, 'a control character', 'delete it, or write it as an escape such as "\\x1b"')
+    for (this.#skipSpaces(); this.#at < this.#text.length; this.#skipSpaces()) {
+      if (this.#depth > 0) this.#flowToken()
+      else this.#blockToken()
+    }
+    return { text: this.#text, edits: this.#edits, mistakes: this.#mistakes }
+  }
+
+  get #indent(): number {
+    return this.#indents.at(-1) ?? -1
+  }
+
+  /** The spaces that make a line part of the current block map or list. go-yaml does not require them. */
+  get #margin(): string {
+    return ' '.repeat(Math.min(this.#indent + 1, INDENT_MAX))
+  }
+
+  #blockToken(): void {
+    const column = this.#at - this.#lineStart
+    while (this.#indent > column) this.#indents.pop()
+    const character = this.#text.charAt(this.#at)
+    if (this.#peek(BLOCK_INDICATOR) !== '') {
+      const start = character === ':' ? (this.#keyColumn ?? column) : column
+      if (start > this.#indent) this.#indents.push(start)
+      this.#keyColumn = null
+      this.#take(character)
+    } else if (character === '|' || character === '>') this.#blockScalar(column)
+    else {
+      this.#keyColumn ??= column
+      this.#valueToken()
+    }
+  }
+
+  #flowToken(): void {
+    const character = this.#text.charAt(this.#at)
+    // Inside brackets, these two are indicators even without a space after them.
+    if (character === '?' || character === ':') this.#take(character, `${character} `)
+    else if (',]}'.includes(character)) {
+      if (character !== ',') this.#depth -= 1
+      this.#take(character)
+    } else this.#valueToken()
+  }
+
+  #valueToken(): void {
+    const character = this.#text.charAt(this.#at)
+    if (character === '[' || character === '{') {
+      this.#depth += 1
+      this.#take(character)
+    } else if (character === '"' || character === "'") this.#quotedScalar()
+    else if (character === '&' || character === '*') this.#anchorOrAlias()
+    else if (character === '!') this.#tag()
+    else this.#plainScalar()
+  }
+
+  #skipSpaces(): void {
+    const spaces = this.#peek(SPACES_AND_COMMENTS)
+    const isInFlow = this.#depth > 0
+    const tab = isInFlow ? -1 : spaces.search(/(?<=\n)\t+[^\t\n]|(?<=\n)\t+$/)
+    if (tab >= 0) this.#reject(this.#at + tab, 'a tab at the start of a line', 'indent with spaces')
+    // The `yaml` package is stricter about the indentation of comments, and about tabs between tokens.
+    const uncommented = spaces.replace(/#[^\n]*|\uFEFF/g, '')
+    const plain = uncommented.replace(/^[^\n]+/, (line) => line.replaceAll('\t', ' '))
+    this.#take(spaces, isInFlow ? this.#indented(plain) : plain)
+  }
+
+  #quotedScalar(): void {
+    const token = this.#peek(QUOTED)
+    const kept = this.#withSeparators(token)
+    const unescaped = kept.startsWith('"') ? kept.replace(ESCAPE, (each) => this.#escape(each)) : kept
+    this.#take(token, this.#indented(unescaped))
+  }
+
+  /** A line or paragraph separator stays in a value, but swallows the spaces around it like a line break. */
+  #withSeparators(token: string): string {
+    const original = this.#original.slice(this.#at, this.#at + token.length)
+    if (original === token) return token
+    return original
+      .replaceAll('\u0085', '\n')
+      .split(/([\u2028\u2029])/)
+      .map((piece) => piece.replace(/^[ \t]+|(?<![ \t])[ \t]+$/g, ''))
+      .join('')
+  }
+
+  #escape(sequence: string): string {
+    if (sequence.includes('\n')) return `${'\\n'.repeat(sequence.split('\n').length - 2)}\\\n`
+    if (sequence === '\\/') this.#reject(this.#at, 'the escape \\/', 'write a plain slash')
+    return sequence === "\\'" ? "'" : sequence
+  }
+
+  #anchorOrAlias(): void {
+    const token = this.#peek(ANCHOR_OR_ALIAS)
+    if (!/^.[\w-]*$/.test(token))
+      this.#reject(this.#at, 'an anchor with a special character', 'use only letters, digits, _ and -')
+    this.#take(token, this.#text.charAt(this.#at + token.length) === ':' ? `${token} ` : token)
+  }
+
+  /** In YAML 1.1, a tag may contain commas, brackets and further exclamation marks. */
+  #tag(): void {
+    const token = this.#peek(TAG)
+    this.#take(token, token.startsWith('!<') ? token : token.replace(/[,[\]]|(?<=..)!/g, '_'))
+  }
+
+  #plainScalar(): void {
+    const token = this.#text.slice(this.#at, this.#plainScalarEnd())
+    const isInFlow = this.#depth > 0
+    if (isInFlow && token.includes('?'))
+      this.#reject(
+        this.#at,
+        'a question mark in an unquoted value inside brackets',
+        'put the value in quotes',
+      )
+    if (TYPOGRAPHIC.test(token))
+      this.#warn({
+        offset: this.#at,
+        what: 'a typographic quotation mark or dash',
+        effect: 'which becomes part of the value',
+        hint: 'retype it as a plain " or -, or put the whole value in plain quotes',
+      })
+    const kept = this.#withSeparators(token)
+    // Before a comma or a bracket, YAML 1.2 takes a lone dash for a list item, and a colon for the end of a key.
+    const isAmbiguous = token === '-' || token.endsWith(':') || kept !== token
+    const spelling = isAmbiguous ? `'${kept.replaceAll("'", "''")}'` : token
+    this.#take(token, isInFlow ? this.#indented(spelling) : spelling)
+  }
+
+  #plainScalarEnd(): number {
+    const lineEnd = this.#depth > 0 ? FLOW_PLAIN_END : BLOCK_PLAIN_END
+    let end = this.#at + 1
+    for (let start = this.#at; ; ) {
+      lineEnd.lastIndex = start
+      const stop = lineEnd.exec(this.#text)?.index ?? this.#text.length
+      let last = stop
+      while (last > start && ' \t'.includes(this.#text.charAt(last - 1))) last -= 1
+      if (last > start) end = last
+      if (this.#text.charAt(stop) !== '\n') return end
+      const blanks = this.#peek(BLANKS, stop)
+      start = stop + blanks.length
+      const column = blanks.length - blanks.lastIndexOf('\n') - 1
+      if (this.#text.charAt(start) === '#' || (this.#depth === 0 && column <= this.#indent)) return end
+    }
+  }
+
+  /** Respells a block scalar as a quoted one, because the parsers disagree about lines that have only spaces. */
+  #blockScalar(column: number): void {
+    const header = this.#peek(BLOCK_SCALAR_HEADER)
+    const indicators = VALID_HEADER.exec(header)?.[1]
+    if (indicators === undefined) return this.#take(header)
+    const start = this.#at + header.length + 1
+    const step = Number(/\d/.exec(indicators)?.[0] ?? 0)
+    const leadingBlanks = this.#peek(SPACES, start).split('\n')
+    const detected = leadingBlanks.reduce((most, { length }) => Math.max(most, length), this.#indent + 1)
+    const indent = step > 0 ? Math.max(this.#indent, 0) + step : Math.max(detected, 1)
+    const lastBreak = new RegExp(`\\n(?! {${indent}}| *\\n)|$`, 'g')
+    lastBreak.lastIndex = start - 1
+    const token = this.#text.slice(this.#at, lastBreak.exec(this.#text)?.index)
+    const lines = token
+      .split('\n')
+      .slice(1)
+      .map((line) => line.slice(indent))
+    const margin = column <= this.#indent ? ' ' : ''
+    this.#take(token, margin + JSON.stringify(blockText(lines, indicators)))
+  }
+
+  #indented(token: string): string {
+    return token.replaceAll('\n', `\n${this.#margin}`)
+  }
+
+  #peek(pattern: RegExp, at = this.#at): string {
+    pattern.lastIndex = at
+    return pattern.exec(this.#text)?.[0] ?? ''
+  }
+
+  /** Moves past the token, and records its new spelling. */
+  #take(token: string, spelling = token): void {
+    const start = this.#at
+    this.#at += token.length
+    if (spelling !== token) this.#edits.push({ start, end: this.#at, text: spelling })
+    const lastBreak = token.lastIndexOf('\n')
+    if (lastBreak < 0) return
+    this.#lineStart = start + lastBreak + 1
+    this.#keyColumn = null
+  }
+
+  #reject(offset: number, what: string, hint: string): void {
+    this.#warn({ offset, what, effect: 'which Kubernetes and Helm reject', hint })
+  }
+
+  #warn(mistake: Mistake): void {
+    if (!this.#mistakes.some(({ what }) => what === mistake.what)) this.#mistakes.push(mistake)
+  }
+}
+
+/** Joins the unindented lines of a block scalar. `indicators` is its header, such as `>-`. */
+function blockText(lines: readonly string[], indicators: string): string {
+  const count = lines.findLastIndex((line) => line !== '') + 1
+  const literal = lines.slice(0, count).join('\n')
+  // Folding joins two lines of text, or drops one of the line breaks between them. Indented lines are not folded.
+  const text = indicators.startsWith('>')
+    ? literal.replace(
+        /(?<=^|\n)([^ \t\n][^\n]*)\n(\n*)(?=[^ \t\n])/g,
+        (_, line, breaks) => line + (breaks || ' '),
+      )
+    : literal
+  if (indicators.includes('-')) return text
+  const ended = count === 0 ? '' : `${text}\n`
+  return indicators.includes('+') ? ended + '\n'.repeat(lines.length - count) : ended
+}
