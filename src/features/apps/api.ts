@@ -85,6 +85,14 @@ export const readinessSchema = appStateSchema.pick({ name: true, sha256: true })
       }),
     )
     .max(LISTED_MAX),
+  /**
+   * The app's CronJobs whose latest Job has failed (`isFinal`), or has pods that cannot run. They do not make the app
+   * unready. Releases up to 0.5.0 omit the list.
+   */
+  failingCronJobs: z
+    .array(z.object({ name: z.string().max(512), reason: z.string().max(REASON_MAX), isFinal: z.boolean() }))
+    .max(LISTED_MAX)
+    .optional(),
   urls: z.array(z.string().max(ENDPOINT_LENGTH_MAX)).max(LISTED_MAX),
   /** The total restart count of the app's containers. */
   restarts: z.number(),

@@ -70,6 +70,12 @@ export class ClusterObjects {
     return 'reason' in place ? null : await readObject(this.#api, place.object, storedSchema)
   }
 
+  /** Like `stored`, but returns all fields of the object. */
+  async live(object: ObjectName): Promise<Record<string, unknown> | null> {
+    const place = await this.#placeOf(object)
+    return 'error' in place ? null : await readObject(this.#api, place.object, z.looseObject({}))
+  }
+
   /**
    * Applies an object as a server-side dry run. Returns Kubernetes' error, or null if the object would be accepted.
    * @param last the previously applied version; fields that only this version has are removed

@@ -23,6 +23,7 @@ import { readHistory, readVersion } from './history/store.ts'
 import { IMAGES_CALL, imageReports, isDiskLow } from './image-reports.ts'
 import { AppImages } from './images/app-images.ts'
 import { localContainerd } from './images/containerd.ts'
+import { releaseRoutes } from './release-routes.ts'
 import { workloadRoutes } from './workload-routes.ts'
 
 export function appsFeature(context: FeatureContext, volumes: ClaimProtection): Feature {
@@ -73,7 +74,12 @@ export function appsFeature(context: FeatureContext, volumes: ClaimProtection): 
     routes: appRoutes(apps, async ({ machines }) => ({
       archives: driver.plan()?.archives ?? [],
       machines: machines ? await imageReports(context) : [],
-    })).concat(workloads.routes, bindRoutes(CHART_ROUTES, apps), historyRoutes(history, withApi)),
+    })).concat(
+      workloads.routes,
+      bindRoutes(CHART_ROUTES, apps),
+      historyRoutes(history, withApi),
+      releaseRoutes(context, withApi),
+    ),
     peerCalls: [
       ...workloads.peerCalls,
       ...apps.peerCalls,

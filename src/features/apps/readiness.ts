@@ -29,6 +29,7 @@ import { type Readiness, workloadKindSchema } from './api.ts'
 import { type AppObject, isCustomResource, objectText } from './app-report.ts'
 import { placeOf } from './charts/helm-job.ts'
 import { CONFIG_HASH, releaseObjects, revisionsOf } from './charts/release.ts'
+import { readCronJobRuns } from './cron-jobs.ts'
 
 type Blocker = Readiness['blockers'][number]
 
@@ -37,6 +38,7 @@ const COLLECTIONS = {
   StatefulSet: '/apis/apps/v1/statefulsets',
   DaemonSet: '/apis/apps/v1/daemonsets',
   Job: '/apis/batch/v1/jobs',
+  CronJob: '/apis/batch/v1/cronjobs',
   Pod: '/api/v1/pods',
   PersistentVolumeClaim: '/api/v1/persistentvolumeclaims',
   Service: '/api/v1/services',
@@ -90,6 +92,7 @@ export async function readCluster(server: Requests, { nodes, cluster }: StatusDo
   return {
     index,
     objects,
+    cronJobRuns: await readCronJobRuns(api),
     uncheckable: await uncheckableCharts(api, objects),
     undeployed: await undeployedCharts(api, objects),
     events: events.sort((a, b) => (a.lastTimestamp ?? 0) - (b.lastTimestamp ?? 0)),
@@ -191,6 +194,7 @@ export function readinessOf(
       own.some(({ key }) => cluster.uncheckable.has(key)),
     isUnreadable: own.some(({ key }) => cluster.uncheckable.get(key) === 'unreadable'),
     blockers: [...missing, ...blockers],
+    failingCronJobs: failingCronJobs(own, cluster),
     steadyMs: Math.min(
       planAgeMs,
       ...pods.filter((pod) => !pod.isFinished).map((pod) => steadyMsOf(pod, cluster)),
@@ -198,6 +202,15 @@ export function readinessOf(
     urls: [...new Set(own.flatMap(({ key }) => cluster.endpoints.get(key) ?? []))],
     restarts: pods.reduce((sum, { restarts }) => sum + restarts, 0),
   }
+}
+
+function failingCronJobs(own: readonly LiveObject[], cluster: ClusterState): Readiness['failingCronJobs'] {
+  return cluster.cronJobRuns.flatMap(({ cronJob, failure, running }) => {
+    if (!own.some(({ key }) => key === keyOf('CronJob', cronJob))) return []
+    const pods = running === null ? [] : (cluster.pods.get(keyOf('Job', running)) ?? [])
+    const reason = failure ?? pods.flatMap(podBlockers)[0]?.reason
+    return reason === undefined ? [] : [{ name: fullName(cronJob), reason, isFinal: failure !== null }]
+  })
 }
 
 /** Returns how long a pod has been ready without a restart. The kubelet's lease supplies the time by the same clock. */

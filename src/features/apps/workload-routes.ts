@@ -57,23 +57,25 @@ export function workloadRoutes(
     return context.clock.monotonic() - plan.seenAt
   }
 
+  const redacted = <T extends { readonly reason: string }>(each: T): T => ({
+    ...each,
+    reason: context.withoutSecrets(each.reason).slice(0, REASON_MAX),
+  })
+
   async function* readHere({ app }: { readonly app: string }): AsyncGenerator<Readiness> {
     if (!runsControlPlane(context)) throw noApiHere()
     const reports = await apps.list(true)
     const cluster = await withApi((api) => readCluster(api, context.status(), context.clock.now()))
     for (const { name, sha256, objects } of reports) {
       if (objects === null || (app !== name && app !== ALL_APPS)) continue
-      const { blockers, urls, ...rest } = readinessOf(objects, cluster, planAgeMs())
-      const redacted = blockers.map((each) => ({
-        ...each,
-        reason: context.withoutSecrets(each.reason).slice(0, REASON_MAX),
-      }))
+      const { blockers, failingCronJobs = [], urls, ...rest } = readinessOf(objects, cluster, planAgeMs())
       yield {
         name,
         sha256,
         ...rest,
         urls: urls.slice(0, LISTED_MAX),
-        blockers: redacted.slice(0, LISTED_MAX),
+        blockers: blockers.slice(0, LISTED_MAX).map(redacted),
+        failingCronJobs: failingCronJobs.slice(0, LISTED_MAX).map(redacted),
       }
     }
   }
