@@ -56,7 +56,7 @@ export { isKairos } from './config/reading/config-files.ts'
 export interface ConfigInputs {
   /** The files from --config. If the list is empty, MUSTER_CONFIG or the default locations are used. */
   readonly files: readonly string[]
-  /** Texts to read instead of the contents of these files. */
+  /** Texts to read instead of the contents of these files, which need not exist. */
   readonly texts?: ReadonlyMap<string, string>
   /** Environment variables, such as MUSTER_CONFIG, MUSTER_TOKEN_FILE, MUSTER_STATE and MUSTER_SOCKET. */
   readonly env: Readonly<Record<string, string | undefined>>
@@ -84,8 +84,12 @@ export interface ClusterFiles extends Pick<NodeConfig, 'unsaid' | 'manifests' | 
 }
 
 /** Reads the cluster-wide settings for a running cluster. The files do not need a token. */
-export function readClusterFiles(files: readonly string[], env: ConfigInputs['env']): ClusterFiles {
-  const config = read({ files, env, flags: {}, isForOthers: true }, false)
+export function readClusterFiles(
+  files: readonly string[],
+  env: ConfigInputs['env'],
+  texts: ReadonlyMap<string, string> = new Map(),
+): ClusterFiles {
+  const config = read({ files, texts, env, flags: {}, isForOthers: true }, false)
   const cluster = config.token === null ? config.cluster : config.settings.cluster
   const advice = [...config.advice, ...decryptedSettingsAdvice(cluster)]
   if (config.token === null) return { ...config, advice }

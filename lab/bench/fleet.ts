@@ -24,8 +24,8 @@ import type { Bench } from './setting.ts'
 const ROUND_TRIP_MS = 50
 const HOST = '127.0.0.1'
 const DIGEST = 'a'.repeat(64)
-const PRINT_PEAK =
-  '--import=data:text/javascript,process.on("exit",()=>console.error(process.resourceUsage().maxRSS))'
+const PRINT_USAGE =
+  '--import=data:text/javascript,process.on("exit",()=>console.error(JSON.stringify(process.resourceUsage())))'
 
 export const fleet = async (bench: Bench): Promise<Figure[]> => [
   ...(await measure(20, bench)),
@@ -112,21 +112,23 @@ async function measure(count: number, { program, runs }: Bench): Promise<Figure[
     ['sites', [], 'formed', 15],
     ['sites apply without changes', ['apply', folder], 'passed', 60],
   ] as const) {
-    const [seconds, samples]: [number[], number[]] = [[], []]
+    const [seconds, cpuSeconds, samples]: [number[], number[], number[]] = [[], [], []]
     while (seconds.length < runs) {
       const { stdout, stderr, durationMs } = await execa(
         node,
-        [PRINT_PEAK, ...main, 'sites', ...words, '--json'],
+        [PRINT_USAGE, ...main, 'sites', ...words, '--json'],
         { env, extendEnv: false },
       )
       const others = JSON.parse(stdout).sites.filter((site: { state: string }) => site.state !== state)
       if (others.length !== count - online.length)
         throw new Error(`${title}: ${others.length} sites are not ${state}: ${JSON.stringify(others)}`)
       seconds.push(durationMs / 1_000)
-      samples.push(Number(stderr.split('\n').at(-1)) / 1_024)
+      const usage: NodeJS.ResourceUsage = JSON.parse(stderr.split('\n').at(-1) ?? '')
+      cpuSeconds.push((usage.userCPUTime + usage.systemCPUTime) / 1e6)
+      samples.push(usage.maxRSS / 1_024)
     }
     const name = `${title}, ${count} sites`
-    figures.push(inSeconds(name, seconds, limit), {
+    figures.push(inSeconds(name, seconds, limit), inSeconds(`${name}, CPU time`, cpuSeconds, limit), {
       name: `${name}, peak RSS`,
       unit: 'MiB',
       samples,

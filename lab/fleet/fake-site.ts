@@ -9,9 +9,10 @@ import type { FailedImage } from '../../src/core/os/repeated-upgrade.ts'
 import { settingsBasisError } from '../../src/core/plan/basis.ts'
 import { type Command, changedSettings, yes } from '../../src/core/plan/commands.ts'
 import type { StatusDocument, StatusRollout } from '../../src/core/status/status.ts'
-import { APP_ROUTES, type Readiness, WORKLOAD_ROUTES } from '../../src/features/apps/api.ts'
+import { APP_ROUTES, HISTORY_ROUTES, type Readiness, WORKLOAD_ROUTES } from '../../src/features/apps/api.ts'
 import type { AppReport } from '../../src/features/apps/app-report.ts'
 import { appObjectOf } from '../../src/features/apps/cli/manifest-source.ts'
+import { type Drift, RELEASE_ROUTES, type ReleaseRecord } from '../../src/features/apps/release-api.ts'
 import type { DaemonView } from '../../src/host/api/handlers.ts'
 import { bindRoutes } from '../../src/host/api/routing.ts'
 import { sha256Hex } from '../../src/host/base/files/checksum.ts'
@@ -27,7 +28,11 @@ export class FakeSite {
   readonly unblocked: { name: string; keepCurrent: boolean | undefined }[] = []
   readonly #apps = new Map<string, AppReport>()
   readonly #texts = new Map<string, string>()
+  readonly #record: ReleaseRecord = {}
   statusRequests = 0
+  /** Further servers of the site, by name, and whether each is running. */
+  otherServers: Readonly<Record<string, boolean>> = {}
+  drift: Drift[] = []
   network: string
   settings: ClusterSettings
   digest: string | null = null
@@ -35,7 +40,7 @@ export class FakeSite {
   /** The state that the next image rollout reaches. Like 0.4.0, the site reports no digests for it. */
   nextRollout: Partial<StatusRollout> = {}
   /** Returns overrides for the default app readiness, which is a full day without restarts or blockers. */
-  readiness = (): Partial<Readiness> => ({})
+  readiness = (_app: string): Partial<Readiness> => ({})
 
   constructor(network: string, operator: NodeId, settings: ClusterSettings) {
     this.network = network
@@ -46,6 +51,11 @@ export class FakeSite {
     const reading = readManifest(Buffer.from(text), name)
     const objects = reading.kind === 'manifest' ? reading.objects.map(appObjectOf) : null
     this.#apps.set(name, { name, sha256: sha256Hex(text), state: 'applied', reason: null, objects })
+    this.#texts.set(sha256Hex(text), text)
+    this.#listApps()
+  }
+
+  #listApps(): void {
     const manifests = [...this.#apps.values()].map(({ name, sha256 }) => ({ name, sha256, url: null }))
     this.settings = { ...this.settings, k3s: { ...(this.settings.k3s ?? plainKubernetes()), manifests } }
   }
@@ -53,8 +63,12 @@ export class FakeSite {
   #apply(command: Command): void {
     const number = this.commands.push(command)
     if (command.verb === 'config') this.settings = changedSettings(this.settings, command.settings)
-    if (command.verb === 'manifest')
-      this.setApp(command.name, this.#texts.get(command.file?.sha256 ?? '') ?? '')
+    if (command.verb === 'manifest' && command.file !== null)
+      this.setApp(command.name, this.#texts.get(command.file.sha256) ?? '')
+    if (command.verb === 'manifest' && command.file === null) {
+      this.#apps.delete(command.name)
+      this.#listApps()
+    }
     if (command.verb !== 'upgrade') return
     const { version: target, images } = command.target
     this.rollout = {
@@ -78,9 +92,10 @@ export class FakeSite {
     return {
       ...{ apiVersion, self, rollout, act: null, turns: [], beside: null, waitingFor: [], problems: [] },
       cluster: { id, network, state: 'formed', expect: 1, term: 1, leader: id, ...plan },
-      nodes: [
-        { ...self, alive: true, lastSeenMs: 0, path: 'self', os: { slot: 'a', version: null, digest } },
-      ],
+      nodes: Object.entries({ till: true, ...this.otherServers }).map(([name, alive]) => ({
+        ...{ ...self, name, alive, lastSeenMs: 0, path: 'self' },
+        os: { slot: 'a', version: null, digest },
+      })),
       distribution: { kind: 'k3s', version: 'v1.36.3+k3s1', healthy: true, members: [] },
     }
   }
@@ -110,6 +125,8 @@ export class FakeSite {
             apps,
             appImages,
             hasLeftovers,
+            ...HISTORY_ROUTES,
+            ...RELEASE_ROUTES,
             readiness: WORKLOAD_ROUTES.readiness,
             finishRollback: WORKLOAD_ROUTES.finishRollback,
           },
@@ -119,10 +136,31 @@ export class FakeSite {
               this.unblocked.push({ name, keepCurrent })
               return { isRestarted: false, pods: [`${name}-0`] }
             },
+            appHistory: ({ app }) => {
+              const sha256 = this.#apps.get(app)?.sha256 ?? ''
+              const version = { number: 1, sequence: 1, sha256, content: sha256, at: null, archives: [] }
+              return {
+                names: [...this.#apps.keys()],
+                versions: [{ ...version, who: 'anna', why: 'hot fix' }],
+              }
+            },
+            appManifest: ({ app }) => ({ text: this.#texts.get(this.#apps.get(app)?.sha256 ?? '') ?? null }),
+            drift: () => ({ drift: this.drift, unread: [] }),
+            releaseRecord: () => ({ record: this.#record }),
+            recordRelease: ({ entries }) => {
+              for (const [part, entry] of Object.entries(entries))
+                if (entry === null) delete this.#record[part]
+                else this.#record[part] = entry
+              return {}
+            },
             appImages: () => ({ archives: [], machines: [] }),
             hasLeftovers: () => ({ apiVersion, hasLeftovers: false, isChecked: true }),
             readiness: () => ({
-              apps: [...this.#apps.values()].map((app) => ({ ...app, ...steady, ...this.readiness() })),
+              apps: [...this.#apps.values()].map((app) => ({
+                ...app,
+                ...steady,
+                ...this.readiness(app.name),
+              })),
             }),
           },
         ),

@@ -17,7 +17,7 @@ export const CLI_FEATURES: readonly CliFeature[] = [
       forward: async () => (await import('./access/cli/forward.ts')).addForward,
     },
   },
-  { commands: { sites: async () => (await import('./fleet/cli/apply.ts')).addSitesApply } },
+  { commands: { sites: async () => (await import('./fleet/cli/sites-commands.ts')).addSitesCommands } },
   { commands: { bundle: async () => (await import('./bundles/cli/bundle.ts')).addBundle } },
   { commands: { snapshot: async () => (await import('./backups/cli/snapshot.ts')).addSnapshot } },
   { commands: { snapshot: async () => (await import('./recovery/cli/recover.ts')).addSnapshotRecover } },

@@ -41,7 +41,7 @@ describe('the CLI, when given an unknown command,', () => {
     [['rollout', 'stop'], 'unknown command rollout stop', 'status, pause, resume, abort, rollback'],
     [['sites', 'aply', 'fleet'], 'unknown command sites aply', 'did you mean apply?'],
     [['sites', 'aply', 'fleet', '--dry-run'], 'unknown command sites aply', 'did you mean apply?'],
-    [['sites', 'fleet/', '--yes'], 'unknown command sites fleet/', 'the commands are apply'],
+    [['sites', 'fleet/', '--yes'], 'unknown command sites fleet/', 'the commands are apply, init'],
   ])('exits with 2 and suggests a valid subcommand if the arguments are %j', async (argv, message, hint) => {
     const { code, stderr } = await run(argv)
     expect(code).toBe(2)

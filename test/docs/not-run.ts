@@ -41,7 +41,10 @@ export const NOT_RUN: Readonly<Record<string, readonly string[]>> = {
     'helm list',
   ],
   'it needs a rendezvous: test/e2e/remote-site.slow.test.ts': ['muster context add shop-12 --rendezvous'],
-  'it needs several clusters: test/k3s/fleet.test.ts': ['muster sites apply'],
+  'it needs several clusters: test/k3s/fleet.test.ts, test/k3s/fleet-faults.test.ts': [
+    'muster sites apply',
+    'muster sites init',
+  ],
   'it needs cloud images: test/cloud/first-boot.test.ts': ['muster user-data ', 'sha256sum dist/'],
   'it needs the Helm controller of the real k3s: test/pods/charts.test.ts': ['muster app apply ./pihole-'],
   'it needs a real containerd: test/pods/app-images.test.ts': ['muster app apply shop.yaml --image'],

@@ -167,7 +167,7 @@ export async function refuseForeignToken(
     )
 }
 
-const RESET_NOTE = ' (reset to the default: no file sets it)'
+export const RESET_NOTE = ' (reset to the default: no file sets it)'
 
 /** Returns a copy of `wanted` in which the listed settings, such as `k3s.version`, keep their `current` values. */
 function keepingCurrent(

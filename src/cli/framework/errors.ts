@@ -3,7 +3,15 @@
 import { HintedError } from '../../core/base/hinted-error.ts'
 
 /** `notRun` means that `muster run` never started its command. timeout(1) uses 125 in the same way. */
-export const EXIT = { fine: 0, failed: 1, usage: 2, noDaemon: 3, drift: 4, notRun: 125 } as const
+export const EXIT = {
+  fine: 0,
+  failed: 1,
+  usage: 2,
+  noDaemon: 3,
+  drift: 4,
+  scheduled: 5,
+  notRun: 125,
+} as const
 
 export class UsageError extends HintedError {
   override readonly name = 'UsageError'

@@ -35,18 +35,21 @@ export function readDocuments(
   const explicit = named.length > 0 ? named : fromVariable
   const before = errors.length
   const places = explicit.length > 0 ? explicitSources(explicit) : defaultSources(root)
-  // Read the configuration files. Users may keep Kubernetes manifests among them, so allow those a larger size.
-  const sources = places
-    .flatMap(
-      ({ file, isFound }) =>
-        readConfigFile(
-          file,
-          isFound,
-          errors,
-          NOWHERE,
-          holdsManifest(file) ? MANIFEST_BYTES_MAX : undefined,
-        ) ?? [],
+  const readSource = ({ file, isFound }: Place): ConfigFile | null => {
+    const text = texts.get(file)
+    if (text !== undefined && !existsSync(file))
+      return { file, text, isFound, isPublic: false, brokenLine: null }
+    // Users may keep Kubernetes manifests among the configuration files, so allow those a larger size.
+    return readConfigFile(
+      file,
+      isFound,
+      errors,
+      NOWHERE,
+      holdsManifest(file) ? MANIFEST_BYTES_MAX : undefined,
     )
+  }
+  const sources = places
+    .flatMap((place) => readSource(place) ?? [])
     .map((source) => ({ ...source, text: texts.get(source.file) ?? source.text }))
   for (const { file, text } of sources) texts.set(file, text)
   const documents = sources

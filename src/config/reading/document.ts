@@ -53,8 +53,16 @@ export class ConfigDocument {
     return source === null ? null : ConfigDocument.parse(source, ['muster'], errors)
   }
 
-  /** Returns null if the file is not meant for muster, or if it is invalid. An invalid file also adds an error. */
-  static parse(source: ConfigFile, ours: readonly string[], errors: ConfigIssue[]): ConfigDocument | null {
+  /**
+   * Returns null if the file is not meant for muster, or if it is invalid. An invalid file also adds an error.
+   * @param formHint replaces the hint about a `muster:` block, for a file that has other keys
+   */
+  static parse(
+    source: ConfigFile,
+    ours: readonly string[],
+    errors: ConfigIssue[],
+    formHint?: string,
+  ): ConfigDocument | null {
     const isCloudConfig = hasHeader(source.text)
     if (source.isFound && !(isCloudConfig && mentions(source.text, ours))) return null
     const refuse = (line: number | null, message: string, hint: string): null => {
@@ -102,9 +110,10 @@ export class ConfigDocument {
     }
     const root = document.contents
     if (root === null || (isScalar(root) && root.value === null)) {
-      return refuse(null, 'is empty', 'add a `muster:` block')
+      return refuse(null, 'is empty', formHint ?? 'add a `muster:` block')
     }
-    if (!isMap(root)) return refuse(1, 'is not a map of settings', 'start the file with a `muster:` block')
+    if (!isMap(root))
+      return refuse(1, 'is not a map of settings', formHint ?? 'start the file with a `muster:` block')
     return new ConfigDocument(source, isCloudConfig, document, lines)
   }
 

@@ -1,64 +1,8 @@
 /** Runs the real CLI and remote API against fake sites. test/k3s/fleet.test.ts uses real daemons. */
-import { writeFileSync } from 'node:fs'
-import { join } from 'node:path'
-import { expect, it, onTestFinished } from 'vitest'
-import { FakeSite } from '../../../lab/fleet/fake-site.ts'
-import { freePort } from '../../../lab/machines/free-port.ts'
-import { readClusterFiles } from '../../../src/config.ts'
-import { credentialsOf } from '../../../src/host/api/remote/certificate.ts'
-import { startRemoteApi } from '../../../src/host/api/remote/https-server.ts'
-import { laptop } from '../../cli/remote-member.ts'
+import { expect, it } from 'vitest'
 import { documentOf, Screen } from '../../cli/run.ts'
-import { testDirectory } from '../../directories.ts'
 import { eventually } from '../../eventually.ts'
-
-const [V1, V2] = ['1'.repeat(64), '2'.repeat(64)]
-const APP = 'apiVersion: v1\nkind: ConfigMap\nmetadata: {name: till}\n'
-const FLEET = `waves:
-  - {name: pilot, sites: [a]}
-  - {name: rest, sites: [b]}
-soak: 400ms
-settings: common.yaml
-image: https://files.example.org/os.img@sha256:${V1}
-apps:
-  till: {source: till.yaml}
-`
-
-/** Starts the sites a and b, which already match the fleet folder, and the site c, which fleet.yaml does not list. */
-async function setUp() {
-  const folder = testDirectory()
-  const write = (name: string, text: string | Buffer): void =>
-    writeFileSync(join(folder, name), text, { mode: 0o600 })
-  const { type, newKey } = laptop(folder)
-  const key = await newKey('me.pem')
-  write('fleet.yaml', FLEET)
-  write('till.yaml', APP)
-  write('common.yaml', 'muster: {volume_backups: never}')
-  const start = async (name: string) => {
-    const site = new FakeSite(name, key.id, readClusterFiles([join(folder, 'common.yaml')], {}).cluster)
-    site.setApp('till', APP)
-    const options = { view: site.view(), port: await freePort(), credentials: await credentialsOf(site.key) }
-    const listen = () => {
-      const api = startRemoteApi({ ...options, listen: ['127.0.0.1'], log: () => undefined })
-      onTestFinished(() => api.close())
-      return api
-    }
-    const members = { [site.id]: { name: 'till', server: true } }
-    const context = { addresses: [`127.0.0.1:${options.port}`], key: key.file, members }
-    return Object.assign(site, { digest: V1, context, listen, api: listen() })
-  }
-  const [a, b, c] = [await start('a'), await start('b'), await start('c')]
-  write('contexts.yaml', JSON.stringify({ contexts: { a: a.context, b: b.context, c: c.context } }))
-  const apply = (flags = '--yes', stderr = new Screen()) =>
-    type(['sites', 'apply', folder, ...flags.split(' ')], { stderr })
-  return { a, b, c, write, apply }
-}
-const exits = (code: number, text = '') => ({
-  code,
-  stdout: expect.any(String),
-  stderr: expect.stringContaining(text),
-})
-const commandsOf = ({ commands }: FakeSite): string => commands.map(({ verb }) => verb).join()
+import { APP, commandsOf, exits, FLEET, setUp, V1, V2 } from './fake-fleet.ts'
 
 it('`sites apply` previews how each site differs from the fleet file, applies the changes in order, and changes nothing when run again', async () => {
   const { a, b, write, apply } = await setUp()
@@ -243,6 +187,13 @@ it.for([
     'only a Helm chart has values',
   ],
   ['an OS image without a digest', 'https', 'docker', ':6: image: the digest of this image is unknown'],
+  ['an unknown pattern', '[b]', '[shop-*]', ':3: waves.1.sites.0: no context matches shop-*'],
+  ['a share above 100%', '[b]', '[b], max_failed: 101%', ':3: waves.1.max_failed: must be a number of sites'],
+  ['a mistyped revoked key', 'soak:', 'revoked: [12D3KooWabc]\nsoak:', ':4: revoked.0: must be a public key'],
+  ['a misspelt inline setting', 'common.yaml', '{adress: 10.0.0.1}', ':5: settings.adress: '],
+  ['an app that is also retired', 'soak:', 'retire: till\nsoak:', 'apps.till: is also listed under `retire`'],
+  ['two apps that share an object', 'apps:', 'apps:\n  pos: {source: till.yaml}', 'add `retire: [OLD-NAME]`'],
+  ['an empty bucket', 'soak:', 'bucket:\nsoak:', ':4: bucket: must be a map'],
   [
     'site-specific settings for an undefined app',
     'apps:',

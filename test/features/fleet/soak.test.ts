@@ -1,16 +1,18 @@
 import fc from 'fast-check'
 import { expect, it } from 'vitest'
+import { appHealth, type ObservedReadiness } from '../../../src/features/fleet/core/health.ts'
 import {
   NEW_SOAK,
   type Observation,
-  type ObservedReadiness,
   observationOf,
   soakAfter,
 } from '../../../src/features/fleet/core/soak.ts'
 
 const APP = { name: 'till', sha256: 'a', state: 'applied', reason: null } as const
 const seen = (more: Partial<ObservedReadiness> = {}, unchecked: string[] = []): Observation =>
-  observationOf([APP], [{ ...APP, blockers: [], restarts: 0, isUnknown: false, ...more }], unchecked)
+  observationOf(
+    appHealth([APP], [{ ...APP, blockers: [], restarts: 0, isUnknown: false, ...more }], unchecked),
+  )
 const [READY, UNREADY, UNKNOWN] = [seen(), seen({ blockers: [{ reason: 'down' }] }), seen({ sha256: 'old' })]
 const RULES = { soakMs: 3, timeoutMs: 5, hasChanges: true }
 

@@ -117,7 +117,10 @@ export function refuseMistakenName({ name, old, others }: Present, target: Targe
 }
 
 /** Warns if another app defines the same objects. Namespace objects do not count, because apps often share them. */
-export function sharedWith({ name, objects }: AppReport, wanted: readonly AppObject[]): string | null {
+export function sharedWith(
+  { name, objects }: Pick<AppReport, 'name' | 'objects'>,
+  wanted: readonly AppObject[],
+): string | null {
   const [first, ...rest] = inBoth(wanted, objects ?? []).filter(({ kind }) => kind !== 'Namespace')
   if (first === undefined) return null
   const more = rest.length === 0 ? '' : ` and ${rest.length} more of these objects`

@@ -23,6 +23,8 @@ export interface GivenManifest {
   readonly fileName: string | null
   readonly text: string
   readonly objects: readonly AppObject[]
+  /** Whether any of the manifest's files was encrypted. */
+  readonly isDecrypted: boolean
 }
 
 /** Joins the sources into one manifest. The text of a single file stays unchanged, and so does its checksum. */
@@ -36,6 +38,7 @@ export async function manifestFrom(
   if (options.checksum !== undefined && parts.length > 1)
     throw new UsageError(`${checksum} applies to a single file`, `omit ${checksum}, or pass one file`)
   let joined = ''
+  let isDecrypted = false
   const found: (readonly ManifestObject[])[] = []
   for (const part of parts) {
     const { label, bytes, secrets } = await readPart(part, options, context)
@@ -51,6 +54,7 @@ export async function manifestFrom(
     if (Buffer.byteLength(joined) > MANIFEST_BYTES_MAX)
       throw new UsageError(`the app ${TOO_LARGE.message}`, 'split its files into several apps')
     found.push(reading.objects)
+    isDecrypted ||= secrets.length > 0
   }
   const objects = found.flat()
   if (objects.length === 0)
@@ -61,7 +65,7 @@ export async function manifestFrom(
   const [only, ...others] = sources
   const named = parts.find(({ form }) => form === 'kustomization') ?? only
   const fileName = named === undefined || others.length > 0 ? null : nameOf(named)
-  return { fileName, text: joined, objects: objects.map(appObjectOf) }
+  return { fileName, text: joined, objects: objects.map(appObjectOf), isDecrypted }
 }
 
 const readPart = (part: ManifestPart, options: SourceOptions, context: Context): Promise<UserFile> =>

@@ -1,178 +1,252 @@
-/** Implements `muster sites apply`. */
-
-import type { Command } from 'commander'
-import { withDowngradeOption } from '../../../cli/config/change-settings.ts'
-import { validateReason, withYesOption } from '../../../cli/framework/cluster-command.ts'
-import { type Context, withJson } from '../../../cli/framework/context.ts'
-import { CliError, EXIT } from '../../../cli/framework/errors.ts'
-import { withVolumeBackupOption } from '../../../cli/framework/feature.ts'
-import { withOwnKeyOption } from '../../../cli/operator/allowed-keys.ts'
-import { DOWNTIME_HELP } from '../../../cli/rollout/rollout-commands.ts'
+/** Implements `muster sites apply`: read the folder, preview, confirm, revoke keys, run the waves, and report. */
+import { setTimeout as sleep } from 'node:timers/promises'
+import { validateReason } from '../../../cli/framework/cluster-command.ts'
+import { withClusterOption } from '../../../cli/framework/cluster-hints.ts'
+import type { Context } from '../../../cli/framework/context.ts'
+import { CliError, EXIT, UsageError } from '../../../cli/framework/errors.ts'
+import { nearest } from '../../../cli/framework/nearest.ts'
 import { ROLLOUT_TIMEOUT_MS } from '../../../cli/rollout/wait.ts'
 import { readContexts } from '../../../cli/sites/contexts-file.ts'
 import { existingContextsPath } from '../../../cli/sites/contexts-path.ts'
-import {
-  keyReader,
-  type LearntContext,
-  type RemoteCluster,
-  remoteClusterOf,
-  saveLearnt,
-} from '../../../cli/sites/remote-cluster.ts'
 import { confirm, requireTerminalOrYes } from '../../../cli/terminal/confirm.ts'
-import { parseDuration } from '../../../cli/terminal/duration.ts'
 import { ConfigError, REPORTED_KEYS_MAX } from '../../../config/config-error.ts'
-import { joinNames } from '../../../core/base/join-names.ts'
-import { NoDaemonError } from '../../../host/api/errors.ts'
+import { SYSTEM_CLOCK } from '../../../host/base/clock.ts'
+import { limitConcurrency } from '../../../host/base/limit-concurrency.ts'
 import { shown } from '../../apps/cli/app-options.ts'
+import { isApp } from '../core/parts.ts'
+import { selects } from '../core/selection.ts'
+import { wasSeenRecently } from '../core/wave.ts'
+import { Connections } from './connect.ts'
 import type { FleetOptions } from './differences.ts'
-import { FleetFolder, type Wave } from './folder.ts'
-import { countsText, Progress } from './progress.ts'
-import { inState, type SiteRun, WaveRunner } from './waves.ts'
+import { type Folder, readFolder } from './folder.ts'
+import { Progress } from './progress.ts'
+import { haltError, inState, previewLines, refusalError, resultLines, type SiteReport } from './report.ts'
+import { RemoteSite } from './site.ts'
+import { readDrift } from './site-apps.ts'
+import { type Outcome, READS_MAX, type Wave, WaveRunner } from './waves.ts'
 
-const HELP = `
-The folder's fleet.yaml lists the waves, the settings, the system image and the apps (docs/fleet.md). A wave has passed
-when its rollouts have ended, and its apps have stayed ready without restarts for the soak time. A failure halts all
-later waves. To go back, revert the folder and apply it again. Offline sites are skipped.
+const REVOKE_ATTEMPTS = 4
+const REVOKE_RETRY_MS = 2_000
 
-The command keeps no state. After an interruption, run it again from any computer.
-
-JSON output: {"ok", "changed", "sites": [{"name", "wave", "state", "differences", "changed", "reason", "hint"}]}. The
-error of a failed wave also has "sites".
-
-Exit codes: 0 success, even if sites were skipped, 1 a site failed, 2 usage error or a
-mistake in the folder, 3 the first wave is offline, 4 --dry-run found differences.
-
-Examples:
-  muster sites apply fleet/ --dry-run
-  muster sites apply fleet/ --yes --why "release 42"`
-
-export function addSitesApply(sites: Command, context: Context): void {
-  const command = withYesOption(withJson(sites.command('apply')))
-    .summary('apply a folder to many clusters, wave by wave')
-    .description('Applies the settings, system image and apps in a folder to many clusters, wave by wave.')
-    .argument('<folder>', 'a folder with a fleet.yaml')
-    .option('--dry-run', 'show and validate the differences without applying them')
-    .option('--why <text>', 'a reason to record in each site’s history')
-    .option(
-      '--timeout <duration>',
-      'fail a site after this time without progress (default: 30m)',
-      parseDuration,
-    )
-    .option('--accept-downtime', DOWNTIME_HELP)
-    .option('--retry', 'roll out the image even where it has already failed')
-    .option('--delete-volumes', 'allow changes to an app that may delete its volumes')
-  withDowngradeOption(withOwnKeyOption(withVolumeBackupOption(command)))
-    .addHelpText('after', HELP)
-    // `muster sites` has --json too, and commander gives the option to that parent.
-    .action((folder: string) => apply(folder, command.optsWithGlobals(), context))
-}
-
-async function apply(folder: string, options: FleetOptions, context: Context): Promise<void> {
-  const { io, printNote } = context
+export async function applyFolder(path: string, options: FleetOptions, context: Context): Promise<void> {
   if (options.why !== undefined) validateReason(options.why)
-  const path = existingContextsPath(io)
-  const wanted = await new FleetFolder(folder, context).waves(readContexts(path))
-  const progress = new Progress(context)
-  const keyOf = keyReader(io.env)
-  const learnt: LearntContext[] = []
-  const waves = wanted.map((wave) => ({
-    ...wave,
-    sites: wave.sites.map((site): SiteRun => {
-      const { name, saved } = site
-      const remote = remoteClusterOf(name, saved, null, printNote, io.env, keyOf(saved))
-      learnt.push({ name, before: saved, after: remote.learnt })
-      return {
-        ...site,
-        options: { ...options, yes: true },
-        context: siteContext(remote, progress, context),
-        report: {
-          name,
-          wave: wave.name,
-          state: 'offline',
-          differences: [],
-          changed: false,
-          reason: null,
-          hint: null,
-        },
-      }
-    }),
-  }))
-  const all = waves.flatMap(({ sites }) => sites)
-  const sites = all.map(({ report }) => report)
-  const runner = new WaveRunner(waves, options.timeout ?? ROLLOUT_TIMEOUT_MS, progress)
-  await runner.survey(all)
-  await saveLearnt(
-    path,
-    learnt.filter(({ before, after }) => after() !== before),
-    printNote,
-    io.env,
-  )
-  if (runner.mistakes.size > 0)
-    throw new ConfigError([...runner.mistakes.values()].slice(0, REPORTED_KEYS_MAX))
-  const preview = options.json ? io.stderr : io.stdout
-  preview.write(`${waves.flatMap(previewLines).map(shown).join('\n')}\n`)
+  const contextsPath = existingContextsPath(context.io)
+  const folder = await readFolder(path, readContexts(contextsPath), context)
+  const connections = new Connections(context)
+  const run = new FleetRun(folder, connections, options, context)
+  await run.preview()
+  await connections.save(contextsPath)
+  if (options.dryRun) return run.finishDryRun()
+  try {
+    await run.apply()
+  } finally {
+    // The next run must know about a pilot that came online during this one.
+    if (run.hasChanged() && !context.io.env.MUSTER_KEY_FILE) await connections.save(contextsPath)
+  }
+}
 
-  const hasDrift = inState(all, 'differs').length > 0
-  if (options.dryRun && inState(all, 'failed').length > 0)
-    throw new CliError(
-      'MUSTER_E_REFUSED',
-      ['the folder cannot be applied to these sites', ...failureLines(all)].join('\n'),
-      'correct the folder, the flags or the sites; nothing was changed',
-      { sites },
+/** Returns whether --only and --skip select a site. */
+function selectionOf(
+  { waves, groups }: Folder,
+  { only, skip = [] }: FleetOptions,
+): (name: string) => boolean {
+  const names = waves.flatMap(({ sites }) => sites.map(({ name }) => name))
+  for (const selector of [...(only ?? []), ...skip])
+    if (!names.some((name) => selects(selector, name, groups)))
+      throw new UsageError(`${selector} matches no site of the folder`, nearest(selector, names, 'sites'))
+  const matchesAny = (selectors: readonly string[], name: string): boolean =>
+    selectors.some((selector) => selects(selector, name, groups))
+  const isSelected = (name: string): boolean => matchesAny(only ?? ['*'], name) && !matchesAny(skip, name)
+  if (names.some(isSelected)) return isSelected
+  throw new UsageError('no site is selected', 'check the waves, --only and --skip')
+}
+
+class FleetRun {
+  readonly #options: FleetOptions
+  readonly #context: Context
+  readonly #unplaced: readonly string[]
+  /** The waves with all their sites, and with only the selected ones. */
+  readonly #waves: readonly Wave<RemoteSite>[]
+  readonly #selected: readonly Wave<RemoteSite>[]
+  readonly #skipped: readonly RemoteSite[]
+  readonly #runner: WaveRunner
+  readonly #limit = limitConcurrency(READS_MAX)
+  /** What only the preview finds out about a site. */
+  readonly #findings = new Map<RemoteSite, { readonly drift: string[]; readonly notes: string[] }>()
+  /** The sites at which a revoked key may still work. `failed` sites have answered, but kept the key. */
+  readonly #unrevoked = new Map<RemoteSite, 'offline' | 'failed'>()
+
+  constructor(folder: Folder, connections: Connections, options: FleetOptions, context: Context) {
+    const isSelected = selectionOf(folder, options)
+    const progress = new Progress(context)
+    this.#options = options
+    this.#context = context
+    this.#unplaced = folder.unplaced
+    this.#waves = folder.waves.map((wave) => ({
+      ...wave,
+      sites: wave.sites.map((site) => {
+        const own = connections.contextOf(site.name, site.saved, (text) => progress.note(site.name, text))
+        return new RemoteSite(
+          { ...site, context: own, options: { ...options, yes: true } },
+          !isSelected(site.name),
+        )
+      }),
+    }))
+    this.#skipped = sitesOf(this.#waves).filter(({ name }) => !isSelected(name))
+    this.#selected = this.#waves
+      .map((wave) => ({ ...wave, sites: wave.sites.filter(({ name }) => isSelected(name)) }))
+      .filter(({ sites }) => sites.length > 0)
+    this.#runner = new WaveRunner(this.#selected, {
+      ...{ progress, clock: SYSTEM_CLOCK, timeoutMs: options.timeout ?? ROLLOUT_TIMEOUT_MS },
+      exitsIfScheduled: options.exitIfScheduled === true,
+      isComplete: options.only === undefined,
+    })
+  }
+
+  hasChanged(): boolean {
+    return sitesOf(this.#waves).some(({ isChanged }) => isChanged)
+  }
+
+  async preview(): Promise<void> {
+    const { io } = this.#context
+    const withRevocations = this.#skipped.filter(({ site }) => site.revoked.length > 0)
+    await this.#runner.preview()
+    await Promise.all(withRevocations.map((site) => this.#limit(() => site.survey())))
+    await Promise.all(sitesOf(this.#selected).map((site) => this.#limit(() => this.#inspect(site))))
+    const mistakes = new Map(
+      sitesOf(this.#waves).flatMap((site) => site.mistakes.map((each) => [each.message, each])),
     )
-  if (hasDrift && !options.dryRun && !options.yes) {
-    requireTerminalOrYes(io)
-    await confirm('The folder is applied wave by wave, also to offline sites that return in time.', io)
+    if (mistakes.size > 0) throw new ConfigError([...mistakes.values()].slice(0, REPORTED_KEYS_MAX))
+    const output = this.#options.json ? io.stderr : io.stdout
+    output.write(`${previewLines(this.#reports(), this.#unplaced).map(shown).join('\n')}\n`)
   }
-  const halted = options.dryRun
-    ? waves.slice(0, 1).find((wave) => wave.sites.every(({ report }) => report.state === 'offline'))
-    : await runner.run()
-  if (halted) throw haltError(halted, all)
-  if (options.dryRun && hasDrift) context.end(EXIT.drift)
-  const changed = options.dryRun ? hasDrift : sites.some((site) => site.changed)
-  if (options.json) return context.printJson({ ok: true, changed, sites })
-  const offline = inState(all, 'offline').map(({ name }) => name)
-  context.print(`${countsText(sites)}${changed ? '' : '; nothing to change'}`)
-  if (offline.length > 0) context.print(`Run the command again later for ${joinNames(offline)}.`)
-}
 
-/** Returns a context that addresses one site, and that labels its output with the site's name. */
-function siteContext({ name, client, key }: RemoteCluster, progress: Progress, context: Context): Context {
-  const note = (text: string): void => progress.note(name, text.trimEnd())
-  return {
-    ...context,
-    io: { ...context.io, stdout: { write: note }, stderr: { write: note } },
-    print: note,
-    printNote: note,
-    connect: () => client,
-    connectForStatus: () => client,
-    keyFor: () => key,
-    cluster: () => name,
+  /** A real run looks for drift only where it updates an app, and finds the faults later. */
+  async #inspect(site: RemoteSite): Promise<void> {
+    const state = this.#runner.stateOf(site)
+    const { dryRun } = this.#options
+    if (state.phase === 'offline') {
+      const isPilot = this.#selected.length > 1 && this.#selected[0]?.sites.includes(site)
+      const notes =
+        isPilot && wasSeenRecently(state) ? ['the later waves wait until it returns or is skipped'] : []
+      return void this.#findings.set(site, { drift: [], notes })
+    }
+    const { drift, unknown } =
+      dryRun || state.pending.some(isApp) ? await readDrift(site.site) : { drift: [], unknown: [] }
+    const look = dryRun ? await site.look() : null
+    const faults = look?.kind === 'seen' ? look.faults.map(({ why }) => why) : []
+    const others =
+      site.otherApps.length === 0 ? [] : [`apps that the folder does not name: ${site.otherApps.join(', ')}`]
+    const notes = [...new Set(faults), ...others, ...unknown].filter(
+      (note) => !site.differences.includes(note),
+    )
+    this.#findings.set(site, { drift, notes })
+  }
+
+  finishDryRun(): void {
+    const sites = this.#reports()
+    if (inState(sites, 'failed').length > 0) throw refusalError(sites)
+    const [first] = this.#selected
+    if (first?.sites.every((site) => this.#runner.stateOf(site).phase === 'offline'))
+      throw haltError({ kind: 'unreachable', wave: first.name }, sites, false)
+    const differs = sites.some(({ differences }) => differences.length > 0)
+    if (differs) this.#context.end(EXIT.drift)
+    this.#printResult(sites, differs)
+  }
+
+  async apply(): Promise<void> {
+    const { io } = this.#context
+    const hasPending = sitesOf(this.#selected).some((site) => this.#runner.stateOf(site).pending.length > 0)
+    const hasChanges = hasPending || this.#skipped.some(({ differences }) => differences.length > 0)
+    if (hasChanges && !this.#options.yes) {
+      requireTerminalOrYes(io)
+      await confirm('The folder is applied wave by wave, also to offline sites that return in time.', io)
+    }
+    await this.#revokeEverywhere(hasChanges)
+    const outcome = await this.#runner.run()
+    // A site may have come online in a wave that the run never reached, or only to refuse the folder.
+    const missed = [...this.#unrevoked].flatMap(([site, cause]) =>
+      cause === 'offline' && hasChanges ? [site] : [],
+    )
+    await Promise.all(missed.map((site) => this.#limit(() => this.#revoke(site, true, 1))))
+    this.#finish(outcome)
+  }
+
+  async #revokeEverywhere(isConfirmed: boolean): Promise<void> {
+    const revocations: Promise<void>[] = []
+    for (const site of sitesOf(this.#waves).filter((each) => each.site.revoked.length > 0)) {
+      const { phase, pending } = this.#runner.stateOf(site)
+      const isSkipped = this.#skipped.includes(site)
+      if (!isSkipped && phase === 'offline') this.#unrevoked.set(site, 'offline')
+      else if (isSkipped || phase === 'failed' || pending.includes('revoked'))
+        revocations.push(this.#limit(() => this.#revoke(site, isConfirmed, REVOKE_ATTEMPTS)))
+    }
+    await Promise.all(revocations)
+  }
+
+  /** Unless the run is confirmed, this only finds out whether a revoked key may still work at the site. */
+  async #revoke(site: RemoteSite, isConfirmed: boolean, attempts: number): Promise<void> {
+    const { printNote } = site.site.context
+    const result = await site.change('revoked', async () => isConfirmed)
+    if (result.kind === 'later' && attempts > 1) {
+      await sleep(REVOKE_RETRY_MS)
+      return await this.#revoke(site, isConfirmed, attempts - 1)
+    }
+    if (result.kind === 'sent') printNote('the revoked keys are removed')
+    if (result.kind === 'failed') printNote(`cannot revoke keys: ${result.problem.reason}`)
+    if (result.kind === 'sent' || result.kind === 'unchanged') this.#unrevoked.delete(site)
+    else this.#unrevoked.set(site, result.kind === 'later' ? 'offline' : 'failed')
+  }
+
+  #finish(outcome: Outcome): void {
+    const sites = this.#reports()
+    const states = sitesOf(this.#selected).map((site) => this.#runner.stateOf(site))
+    for (const { name, oldFaults, failedImage, phase } of states) {
+      const image = phase !== 'failed' && failedImage !== null ? [failedImage.problem.reason] : []
+      for (const why of new Set([...oldFaults.map((fault) => fault.why), ...image]))
+        this.#context.printNote(
+          withClusterOption(`${name} has a fault that is older than the release: ${why}`, name),
+        )
+    }
+    const unrevoked = [...this.#unrevoked]
+    const warning = `a revoked key may still work at ${unrevoked.map(([{ name }]) => name).join(', ')}`
+    if (unrevoked.length > 0) this.#context.printNote(`warning: ${warning}`)
+    if ('wave' in outcome)
+      throw haltError(
+        outcome,
+        sites,
+        states.some(({ problem }) => problem?.canRevert),
+      )
+    if (unrevoked.some(([, cause]) => cause === 'failed'))
+      throw new CliError('MUSTER_E_REFUSED', warning, 'fix the errors above, and run the command again', {
+        sites,
+      })
+    if (outcome.kind === 'scheduled') this.#context.end(EXIT.scheduled)
+    this.#printResult(sites, this.hasChanged())
+  }
+
+  #printResult(sites: readonly SiteReport[], changed: boolean): void {
+    if (this.#options.json) this.#context.printJson({ ok: true, changed, sites, unplaced: this.#unplaced })
+    else this.#context.print(resultLines(sites, changed).map(shown).join('\n'))
+  }
+
+  #reports(): SiteReport[] {
+    return this.#waves.flatMap((wave) => wave.sites.map((site) => this.#reportOf(site, wave.name)))
+  }
+
+  #reportOf(site: RemoteSite, wave: string): SiteReport {
+    const { name, phase, problem, oldFaults } = this.#runner.stateOf(site)
+    const { drift = [], notes = [] } = this.#findings.get(site) ?? {}
+    const differences = [...site.differences, ...drift]
+    const state = phase === 'current' && differences.length > 0 ? 'differs' : phase
+    return {
+      ...{ name, wave, differences, changed: site.isChanged },
+      state: this.#skipped.includes(site) ? 'skipped' : state,
+      notes: [...new Set([...notes, ...oldFaults.map(({ why }) => why)])],
+      reason: problem?.reason ?? null,
+      hint: problem?.hint ? withClusterOption(problem.hint, name) : null,
+    }
   }
 }
 
-const previewLines = ({ name, sites }: Wave<SiteRun>): string[] => [
-  `wave ${name}: ${countsText(sites.map(({ report }) => report))}`,
-  ...sites.flatMap(({ report: { name: site, state, reason, differences } }) =>
-    (reason === null ? differences : [`${state}: ${reason}`]).map((line) => `  ${site}: ${line}`),
-  ),
-]
-
-const failureLines = (sites: readonly SiteRun[]): string[] =>
-  inState(sites, 'failed').map(({ report }) => `${report.name}: ${report.reason} (${report.hint})`)
-
-function haltError({ name, sites }: Wave<SiteRun>, all: readonly SiteRun[]): Error {
-  const failures = failureLines(sites)
-  const data = { sites: all.map(({ report }) => report) }
-  return failures.length === 0
-    ? new NoDaemonError(
-        `no site of the first wave (${name}) is reachable, so nothing was changed`,
-        'try again later, or move a reachable site into that wave',
-      )
-    : new CliError(
-        'MUSTER_E_REFUSED',
-        [`the wave ${name} does not pass, so the run halts`, ...failures].join('\n'),
-        'to go back, revert the folder and run `muster sites apply` again. A site that keeps failing halts all later waves: fix it, or move it to a last wave of its own',
-        data,
-      )
-}
+const sitesOf = (waves: readonly Wave<RemoteSite>[]): RemoteSite[] => waves.flatMap(({ sites }) => sites)

@@ -1,5 +1,6 @@
-/** Compares a site with the folder, using the code and the guards of `config apply`, `upgrade` and `app apply`. */
-import { refuseForeignToken, settingsFromFiles } from '../../../cli/config/apply.ts'
+/** Compares a site's keys, settings and image with the folder, using the code and the guards of the single-site commands. */
+import { isDeepStrictEqual } from 'node:util'
+import { RESET_NOTE, refuseForeignToken, settingsFromFiles } from '../../../cli/config/apply.ts'
 import {
   type ChangeOptions,
   effectLines,
@@ -12,34 +13,26 @@ import { requireAccepted } from '../../../cli/framework/cluster-command.ts'
 import type { Context } from '../../../cli/framework/context.ts'
 import { CliError } from '../../../cli/framework/errors.ts'
 import { refuseLockout } from '../../../cli/operator/allowed-keys.ts'
-import {
-  dryRun,
-  type PlannedUpgrade,
-  resolveTarget,
-  startUpgrade,
-  untilUpgraded,
-} from '../../../cli/rollout/upgrade.ts'
-import { untilRolledOut, type WaitOptions } from '../../../cli/rollout/wait.ts'
-import { ConfigError } from '../../../config/config-error.ts'
-import { chartManifest } from '../../../config/manifest/chart-manifest.ts'
+import { dryRun, type PlannedUpgrade, resolveTarget, startUpgrade } from '../../../cli/rollout/upgrade.ts'
+import type { NodeId } from '../../../core/base/ids.ts'
+import { type ClusterSettings, readKeys, writtenKeys } from '../../../core/base/settings.ts'
 import { DEFAULT_POLICY } from '../../../core/plan/os.ts'
 import { rolloutOutcome } from '../../../core/status/rollout-outcome.ts'
-import { hasKubernetes, osRolloutOf, type StatusDocument } from '../../../core/status/status.ts'
-import { sha256Hex } from '../../../host/base/files/checksum.ts'
-import { APP_ROUTES } from '../../apps/api.ts'
-import { ALL_APPS, type AppReport } from '../../apps/app-report.ts'
-import { readChange, resultText } from '../../apps/cli/change-workflow.ts'
-import { HelmError } from '../../apps/cli/charts/helm.ts'
-import { objectsText, straysOf } from '../../apps/cli/deletions.ts'
-import { executeChange } from '../../apps/cli/execute-change.ts'
-import { presentApps, requireManifestAccepted } from '../../apps/cli/manifest-requests.ts'
-import { backupLines, claimsToBackUp } from '../../volumes/cli/claim-deletion.ts'
-import { imageState, mayOwnVolume } from '../core/guards.ts'
-import type { WantedApp, WantedSite } from './folder.ts'
+import { osRolloutOf, type StatusDocument } from '../../../core/status/status.ts'
+import { compareWebhook } from '../../alerts/cli/webhook.ts'
+import { compareBucket } from '../../backups/cli/bucket.ts'
+import { imageState, needsDowntime } from '../core/guards.ts'
+import type { Part } from '../core/parts.ts'
+import type { WantedSite } from './folder.ts'
 
-export interface FleetOptions extends ChangeOptions, Pick<WaitOptions, 'timeout'> {
+export interface FleetOptions extends ChangeOptions {
+  readonly timeout?: number
   readonly retry?: true
   readonly deleteVolumes?: true
+  readonly diff?: true
+  readonly exitIfScheduled?: true
+  readonly only?: readonly string[]
+  readonly skip?: readonly string[]
 }
 
 export interface Site extends WantedSite {
@@ -50,122 +43,131 @@ export interface Site extends WantedSite {
 
 export interface Difference {
   readonly lines: readonly string[]
+  /** The resets of settings and the newly authorized keys. */
+  readonly sensitive?: readonly string[]
+  /** Replaces the part under which the difference was compared. */
+  readonly part?: Part
+  /** Throws if the change must not be made. */
+  guard?(): unknown
   /** Asks the site's leader for a dry run. */
   check?(): Promise<unknown>
-  /** Absent if the site already has the change, but has not finished its rollout. */
-  send?(): Promise<unknown>
-  wait?(options: WaitOptions): Promise<unknown>
+  /** Returns `started` if the change may have started a rollout. */
+  send(): Promise<'started' | 'done'>
 }
 
-/** Changes nothing, and throws if a guard refuses the difference. */
-export type Comparison = (site: Site, status: StatusDocument) => Promise<Difference | null>
+/** Changes nothing. Returns null if the site matches the folder in this part. */
+export type Compare = (site: Site, status: StatusDocument) => Promise<Difference | null>
 
-export const compareSettings: Comparison = async ({ settings: files, options, context }, status) => {
-  if (files === null) return null
-  if (files.token !== null) await refuseForeignToken(files.token, options, context)
-  const { settings: current, index } = await context.connect(options).settings()
-  // --allow-downgrade only permits a version that the folder names. It does not reset an omitted one.
-  const { wanted } = settingsFromFiles(current, files, {})
-  const changes = changesBetween(current, wanted)
-  const wait: Difference['wait'] = (how) =>
-    untilRolledOut('distribution', index + Math.sign(changes.length), how, context)
-  if (changes.length === 0) {
-    const { state, text } = rolloutOutcome(status, 'distribution')
-    return state === 'done' ? null : { lines: [text], wait }
-  }
-  refuseFixedKeys(changes)
-  refuseLockout(current.operators, wanted.operators, options, context)
+const optionsAt = ({ acceptDowntime, ...others }: FleetOptions, status: StatusDocument): FleetOptions => ({
+  ...others,
+  ...(acceptDowntime && needsDowntime(status) && { acceptDowntime }),
+})
+
+function withoutKeys(settings: ClusterSettings, revoked: readonly NodeId[]): ClusterSettings {
+  const { operators, readers = [], ...others } = settings
+  const isValid = (key: NodeId): boolean => !revoked.includes(key)
+  const valid = { operators: operators.filter(isValid), readers: readers.filter(isValid) }
+  return { ...others, ...readKeys(writtenKeys(valid)) }
+}
+
+export const compareRevoked: Compare = async ({ revoked, options: given, context }, status) => {
+  if (revoked.length === 0) return null
+  const options = optionsAt(given, status)
+  const { settings: current } = await context.connect(options).settings()
+  const present = [...current.operators, ...(current.readers ?? [])].filter((key) => revoked.includes(key))
+  if (present.length === 0) return null
+  const wanted = withoutKeys(current, revoked)
   return {
-    lines: [
-      ...changes.flatMap(settingChangeLines),
-      ...(await effectLines(current, wanted, options, context)),
+    lines: present.map((key) => `the key ${key} would be revoked`),
+    guard: () => refuseLockout(current.operators, wanted.operators, options, context),
+    send: () => sendSettings(current, wanted, options, context).then(() => 'done'),
+  }
+}
+
+export const compareSettings: Compare = async (site, status) => {
+  const { settings: files, revoked, secrets, context } = site
+  if (files === null) return null
+  const options = { ...optionsAt(site.options, status), secrets }
+  if (files.token !== null) await refuseForeignToken(files.token, options, context)
+  const { settings: current } = await context.connect(options).settings()
+  // --allow-downgrade only permits a version that the folder names. It does not reset an omitted one.
+  const fromFiles = settingsFromFiles(current, files, {})
+  const before = withoutKeys(current, revoked)
+  const wanted = withoutKeys(fromFiles.wanted, revoked)
+  const changes = changesBetween(before, wanted, secrets)
+  if (changes.length === 0) return null
+
+  const requested = changesBetween(before, withoutKeys(fromFiles.kept, revoked), secrets)
+  const resets = changes.filter((change) => !requested.some((other) => isDeepStrictEqual(other, change)))
+  const newKeys = writtenKeys(wanted).filter((key) => !writtenKeys(before).includes(key))
+  const lines = changes.flatMap((change) =>
+    settingChangeLines(change).map((line) => (resets.includes(change) ? `${line}${RESET_NOTE}` : line)),
+  )
+  // A downgrade makes `effectLines` throw. That is a refusal, and must not hide the lines.
+  const effects = effectLines(current, wanted, options, context)
+  return {
+    part: changes.every(({ key }) => key === 'operators') ? 'keys' : 'settings',
+    lines: [...lines, ...(await effects.catch(() => []))],
+    sensitive: [
+      ...resets.map(({ key }) => `the reset of ${key}`),
+      ...newKeys.map((key) => `the new key ${key}`),
     ],
+    async guard() {
+      refuseFixedKeys(changes)
+      refuseLockout(current.operators, wanted.operators, options, context)
+      await effects
+    },
     check: async () =>
       requireAccepted(await settingsCommand(current, wanted, options, context), options, context),
-    send: () => sendSettings(current, wanted, options, context),
-    wait,
+    send: () => sendSettings(current, wanted, options, context).then(() => 'started'),
   }
 }
 
-export const compareImage: Comparison = async ({ image, window, options, context }, status) => {
-  const state = image && imageState(status, image.release)
-  if (image === null || state === 'runs') return null
-  const { release: target, files } = image
-  const { text } = rolloutOutcome(status, 'os')
-  if (state === 'failed' && !options.retry)
-    throw new CliError('MUSTER_E_REFUSED', text, 'if the folder’s image was not the cause, add --retry', {
-      needsRetry: true,
-    })
-  const policy = { ...DEFAULT_POLICY, window, acceptDowntime: options.acceptDowntime === true }
-  const planned: PlannedUpgrade = {
-    target,
-    policy,
-    files,
-    latest: osRolloutOf(status),
-    order: [],
-    source: null,
-    signature: null,
+export const compareSealed =
+  (part: 'bucket' | 'webhook'): Compare =>
+  async ({ bucket, webhook, options, context }) => {
+    let found: Awaited<ReturnType<typeof compareBucket>> = null
+    if (part === 'bucket' && bucket !== undefined) found = await compareBucket(bucket, options, context)
+    if (part === 'webhook' && webhook !== undefined) found = await compareWebhook(webhook, options, context)
+    if (found === null) return null
+    const { lines, check, send } = found
+    return {
+      lines,
+      check,
+      async send() {
+        for (const note of await send()) context.printNote(note)
+        return 'done'
+      },
+    }
   }
-  let hasStarted = false
-  const wait: Difference['wait'] = (how) => untilUpgraded(planned, hasStarted, how, context)
-  if (state === 'under way') return { lines: [text], wait }
+
+/** Throws an error with `needsRetry` in its data if the image has already failed at the site. */
+export const compareImage: Compare = async ({ image, window, options: given, context }, status) => {
+  const state = image && imageState(status, image.release)
+  if (image === null || state === 'runs' || state === 'under way') return null
+  const options = optionsAt(given, status)
+  if (state === 'failed' && !options.retry) {
+    const hint = 'if the folder’s image was not the cause, add --retry'
+    throw new CliError('MUSTER_E_REFUSED', rolloutOutcome(status, 'os').text, hint, { needsRetry: true })
+  }
+  const { release: target, files } = image
+  const policy = { ...DEFAULT_POLICY, window, acceptDowntime: options.acceptDowntime === true }
+  const latest = osRolloutOf(status)
+  const planned: PlannedUpgrade = { target, policy, files, latest, order: [], source: null, signature: null }
   const running = new Set(status.nodes.map(({ os }) => os.version ?? 'unknown'))
+  const reboots = window === null ? '' : `, with reboots in ${window}`
   return {
-    lines: [
-      `image: ${[...running].join(', ')} → ${target.version}${window === null ? '' : `, with reboots in ${window}`}`,
-    ],
+    lines: [`image: ${[...running].join(', ')} → ${target.version}${reboots}`],
     check: () => dryRun(planned, options, context),
     async send() {
       const { images } = await resolveTarget(planned, options, context)
-      hasStarted = (await startUpgrade({ ...planned, target: { ...target, images } }, null, options, context))
-        .changed
-    },
-    wait,
-  }
-}
-
-/** Returns the apps that may differ, with one request. A full comparison takes about six requests per app. */
-export async function appsToCompare({ apps, context }: Site, status: StatusDocument): Promise<WantedApp[]> {
-  const present: readonly AppReport[] =
-    apps.length > 0 && hasKubernetes(status)
-      ? await context.connect({}).routes(APP_ROUTES).apps({ check: ALL_APPS })
-      : []
-  return apps.filter(({ name, namespace = 'default', source }) => {
-    const app = present.find((each) => each.name === name)
-    const text = 'text' in source ? source.placedText : chartManifest(name, namespace, source)
-    return app?.sha256 !== sha256Hex(text) || app.state === 'refused' || straysOf(app, 'deleted').length > 0
-  })
-}
-
-export const compareApp =
-  ({ name, namespace, source, location }: WantedApp): Comparison =>
-  async ({ context, ...site }) => {
-    // A longer timeout would become part of a chart's manifest, and so count as a difference.
-    const options = { ...site.options, namespace, timeout: '5m' }
-    const apps = await presentApps(options, context)
-    const change = await readChange({ name, source, apps }, { ...options, dryRun: true }, context).catch(
-      (error: unknown) => {
-        // Rendering needs the site's Kubernetes version and APIs, so reading the folder cannot find this mistake.
-        throw error instanceof HelmError
-          ? new ConfigError([{ ...location, message: error.message, hint: error.hint }])
-          : error
-      },
-    )
-    if (change.isSameManifest && change.missing.length === 0) return null
-    const owners = change.atRisk.filter(mayOwnVolume)
-    if (owners.length > 0 && !options.deleteVolumes)
-      throw new CliError(
-        'MUSTER_E_REFUSED',
-        `the app ${name} may lose ${objectsText(owners)}, and the data of its volumes`,
-        change.deleted === null
-          ? `${change.warnings[0]}. Fix that so that muster can tell, or add --delete-volumes`
-          : 'keep these objects in the app, or add --delete-volumes',
+      const { changed } = await startUpgrade(
+        { ...planned, target: { ...target, images } },
+        null,
+        options,
+        context,
       )
-    const claims = await claimsToBackUp(change.atRisk, options, context)
-    return {
-      lines: [`app ${name} ${resultText(change, true)}`, ...change.warnings, ...backupLines(claims, options)],
-      check: async () =>
-        change.isSameManifest || requireManifestAccepted(name, change.sha256, options, context),
-      send: () => executeChange(change, claims, options, context),
-    }
+      return changed ? 'started' : 'done'
+    },
   }
+}

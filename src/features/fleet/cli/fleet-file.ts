@@ -3,52 +3,92 @@ import * as z from 'zod'
 import { nearest } from '../../../cli/framework/nearest.ts'
 import { manifestName } from '../../../config/cluster/manifests.ts'
 import { ConfigError, type ConfigIssue, REPORTED_KEYS_MAX } from '../../../config/config-error.ts'
+import { EVENT_FORMATS } from '../../../config/local/event-keys.ts'
 import { EXACT_VERSION } from '../../../config/manifest/chart-manifest.ts'
+import { readConfigFile } from '../../../config/reading/config-files.ts'
 import { ConfigDocument } from '../../../config/reading/document.ts'
 import { durationMs } from '../../../core/base/duration.ts'
+import { nodeId } from '../../../core/base/ids.ts'
 import { windowSchema } from '../../../core/plan/os-schema.ts'
+import type { Allowance } from '../core/wave.ts'
+import { WrittenYaml } from './written-yaml.ts'
 
 const HINT = 'see the example in docs/fleet.md'
 
 const text = z.string('must be a single value').min(1, 'must not be empty').max(2_048)
-const texts = z.preprocess(
-  (value) => (typeof value === 'string' ? [value] : value),
-  z.array(text, 'must be a name or path, or a list of them'),
-)
+const listOf = <Item extends z.ZodType>(item: Item) =>
+  z.preprocess((value) => (Array.isArray(value) ? value : [value]), z.array(item))
+const texts = listOf(text)
+const filesOrMaps = listOf(z.union([text, z.looseObject({})], 'must be a path or a map'))
 const duration = text
   .transform(durationMs)
   .pipe(z.number('must be a duration such as 90s, 5m or 1h').min(0).max(86_400_000, 'must be at most 24h'))
+const appName = text.refine(
+  (name) => manifestName(name) === name,
+  'is not a valid name: use up to 40 lowercase letters, digits and dashes',
+)
+const publicKey = text
+  .regex(/^(reader:)?12D3KooW[1-9A-HJ-NP-Za-km-z]{44}$/, 'must be a public key from `muster operator list`')
+  .transform((key) => nodeId(key.replace('reader:', '')))
+const allowance = text
+  .regex(/^(\d{1,6}|(100|\d\d?(\.\d+)?) ?%)$/, 'must be a number of sites, or a share such as 5%')
+  .transform(
+    (word): Allowance => ({ unit: word.endsWith('%') ? 'percent' : 'sites', amount: parseFloat(word) }),
+  )
 
-/** The message for an unknown key holds the known keys, from which `issuesOf` makes a suggestion. */
-const mapOf = <Shape extends z.ZodRawShape>(shape: Shape) =>
-  z.strictObject(shape, {
-    error: ({ code }) =>
-      `${code === 'unrecognized_keys' ? '' : 'must be a map with the keys '}${Object.keys(shape).join(', ')}`,
+/** For an unknown key, the message is the suggestion that `issuesOf` shows as the hint. */
+function mapOf<Shape extends z.ZodRawShape>(shape: Shape) {
+  const known = Object.keys(shape)
+  return z.strictObject(shape, {
+    error: (issue) =>
+      issue.code === 'unrecognized_keys'
+        ? nearest(issue.keys[0] ?? '', known, 'keys here')
+        : `must be a map with the keys ${known.join(', ')}`,
   })
+}
 
-const appSchema = mapOf({
+/** Accepts a map, or the word `none`, which becomes null. An empty value is a mistake, and must not remove anything. */
+const mapOrNone = <Shape extends z.ZodRawShape>(shape: Shape) =>
+  z.preprocess((value) => (value === 'none' ? null : (value ?? '')), mapOf(shape).nullable())
+
+const appSchema = mapOrNone({
   source: text.optional(),
   namespace: text.optional(),
-  values: texts.optional(),
+  values: filesOrMaps.optional(),
   repo: text.optional(),
   version: text.regex(EXACT_VERSION, 'must be an exact version, such as 1.5.0').optional(),
   checksum: text.optional(),
 })
-export type AppEntry = z.infer<typeof appSchema>
+export type AppEntry = NonNullable<z.infer<typeof appSchema>>
 
 const shared = {
-  settings: texts.default([]),
+  settings: filesOrMaps.default([]),
   apps: z.record(z.string(), appSchema, 'must be a map with the apps’ names as keys').default({}),
+  retire: listOf(appName).default([]),
   unchecked: texts.default([]),
   image: texts.optional(),
   signature: texts.optional(),
   window: text.pipe(windowSchema).optional(),
+  bucket: mapOrNone({
+    url: text.optional(),
+    region: text.optional(),
+    credentials: text.optional(),
+  }).optional(),
+  webhook: mapOrNone({
+    url_file: text.optional(),
+    key_file: text.optional(),
+    format: z.enum(EVENT_FORMATS, `must be one of ${EVENT_FORMATS.join(', ')}`).optional(),
+  }).optional(),
 }
+
+const siteSchema = mapOf({ ...shared, network: text.optional() })
+export type SiteEntry = z.infer<typeof siteSchema>
 
 const waveSchema = mapOf({
   name: text,
   sites: texts.refine(({ length }) => length > 0, 'must name a site'),
   soak: duration.optional(),
+  max_failed: allowance.prefault('0'),
 })
 
 const fleetSchema = mapOf({
@@ -56,45 +96,43 @@ const fleetSchema = mapOf({
     .array(waveSchema, 'must be a list such as `- {name: pilot, sites: [shop-1]}`')
     .min(1, 'must have a wave'),
   soak: duration.prefault('5m'),
+  groups: z.record(z.string(), texts, 'must be a map with the groups’ names as keys').default({}),
+  revoked: listOf(publicKey).default([]),
   ...shared,
-  sites: z
-    .record(
-      z.string(),
-      mapOf({ ...shared, network: text.optional() }),
-      'must be a map with the sites’ names as keys',
-    )
-    .default({}),
+  sites: z.record(z.string(), siteSchema, 'must be a map with the sites’ names as keys').default({}),
 })
-export type FleetFile = z.infer<typeof fleetSchema>
 
-export function readFleetFile(path: string): { fleet: FleetFile; document: ConfigDocument } {
+export interface FleetFile {
+  readonly fleet: z.infer<typeof fleetSchema>
+  readonly document: ConfigDocument
+  readonly written: WrittenYaml
+}
+
+/** The keys that may be left without a value, for example because all their entries are commented out. */
+const MAY_BE_EMPTY: readonly string[] = ['sites', 'apps', 'groups', 'retire', 'revoked']
+
+export function readFleetFile(path: string): FleetFile {
   const errors: ConfigIssue[] = []
-  const document = ConfigDocument.read(path, errors)
+  const source = readConfigFile(path, false, errors)
+  const document = source && ConfigDocument.parse(source, [], errors, HINT)
   // Read numbers as text, so that the site 012 and the version 1.10 keep their spelling.
   const entries = [...new Set(document?.topKeys())]
     .slice(0, REPORTED_KEYS_MAX)
-    .map((key) => [key, document?.texts(key, errors)])
-  if (document === null || errors.length > 0)
-    throw new ConfigError(
-      errors.map((error) => (/muster:|--config/.test(error.hint) ? { ...error, hint: HINT } : error)),
-    )
-  const { data: fleet, error } = fleetSchema.safeParse(
-    Object.fromEntries(
-      entries.filter(([key, value]) => value !== null || (key !== 'sites' && key !== 'apps')),
-    ),
-    { reportInput: true },
-  )
+    .map((key) => [key, document?.texts(key, errors)] as const)
+  if (source === null || document === null || errors.length > 0) throw new ConfigError(errors)
+  const given = entries.filter(([key, value]) => value !== null || !MAY_BE_EMPTY.includes(key))
+  const { data: fleet, error } = fleetSchema.safeParse(Object.fromEntries(given), { reportInput: true })
   const issues = fleet === undefined ? issuesOf(error, document) : nameIssues(fleet, document)
   if (fleet === undefined || issues.length > 0) throw new ConfigError(issues.slice(0, REPORTED_KEYS_MAX))
-  return { fleet, document }
+  return { fleet, document, written: new WrittenYaml(source.text) }
 }
 
 function issuesOf({ issues }: z.ZodError, document: ConfigDocument): ConfigIssue[] {
   const unknown = issues.flatMap((issue) =>
-    (issue.code === 'unrecognized_keys' ? issue.keys : []).map((key) => ({
+    (issue.code === 'unrecognized_keys' ? issue.keys.slice(0, 1) : []).map((key) => ({
       ...document.place([...issue.path, key]),
       message: 'unknown key',
-      hint: nearest(key, issue.message.split(', '), 'keys here'),
+      hint: issue.message,
     })),
   )
   // A mistyped key also causes a less helpful error about a missing key.
@@ -106,30 +144,31 @@ function issuesOf({ issues }: z.ZodError, document: ConfigDocument): ConfigIssue
   }))
 }
 
-function nameIssues({ waves, sites, apps }: FleetFile, document: ConfigDocument): ConfigIssue[] {
+function nameIssues(fleet: FleetFile['fleet'], document: ConfigDocument): ConfigIssue[] {
   const issues: ConfigIssue[] = []
   const add = (path: readonly PropertyKey[], message: string, hint: string): void =>
     void issues.push({ ...document.place(path), message, hint })
   const listed = new Set<string>()
-  for (const [index, wave] of waves.entries())
+  for (const [index, wave] of fleet.waves.entries())
     for (const [at, name] of wave.sites.entries()) {
       if (listed.has(name))
         add(['waves', index, 'sites', at], `${name} is listed twice`, 'keep each site in one wave')
       listed.add(name)
     }
-  const checkApps = (own: FleetFile['apps'], under: readonly string[]): void => {
-    for (const [name, { source = apps[name]?.source }] of Object.entries(own)) {
+  const isDefined = (name: string): boolean =>
+    [fleet, ...Object.values(fleet.sites)].some(({ apps, retire }) => apps[name] || retire.includes(name))
+  const checkApps = ({ apps, retire }: SiteEntry, under: readonly string[]): void => {
+    for (const [name, entry] of Object.entries(apps)) {
       const path = [...under, 'apps', name]
-      if (name === '' || manifestName(name) !== name)
+      if (!appName.safeParse(name).success)
         add(path, 'is not a valid name', 'use up to 40 lowercase letters, digits and dashes')
-      else if (source === undefined) add(path, 'has no source', 'add `source`, or correct the app’s name')
+      else if (!isDefined(name))
+        add(path, 'leaves out an app that the folder does not have', 'correct its name')
+      else if (entry !== null && retire.includes(name))
+        add(path, 'is also listed under `retire`', 'remove one of the two entries')
     }
   }
-  checkApps(apps, [])
-  for (const [name, site] of Object.entries(sites)) {
-    if (!listed.has(name))
-      add(['sites', name], 'is in no wave', 'add the site to a wave, or correct its name')
-    checkApps(site.apps, ['sites', name])
-  }
+  checkApps(fleet, [])
+  for (const [name, site] of Object.entries(fleet.sites)) checkApps(site, ['sites', name])
   return issues
 }

@@ -1,62 +1,47 @@
-/** Records each site's state, and prints one line per event on stderr. A terminal also gets a live summary of the wave. */
+/** Prints one line per event on stderr. A terminal also gets a live summary of the wave. */
 import { withClusterOption } from '../../../cli/framework/cluster-hints.ts'
 import type { Context } from '../../../cli/framework/context.ts'
 import { plain } from '../../../cli/terminal/plain.ts'
 import { terminalOf, truncated } from '../../../cli/terminal/terminal.ts'
 import { durationText } from '../../../host/api/status-text.ts'
+import type { SiteState } from '../core/site-state.ts'
 
-/** A site's entry in the JSON output. */
-export interface SiteReport {
-  readonly name: string
-  readonly wave: string
-  state: 'offline' | 'differs' | 'applying' | 'current' | 'waiting' | 'soaking' | 'passed' | 'failed'
-  differences: readonly string[]
-  /** Whether this run has begun to send a change. */
-  changed: boolean
-  reason: string | null
-  hint: string | null
-}
-
-export const countsText = (reports: readonly SiteReport[]): string =>
-  [...Map.groupBy(reports, ({ state }) => state)]
+export const countsText = (states: readonly string[]): string =>
+  [...Map.groupBy(states, (state) => state)]
     .map(([state, { length }]) => `${length} ${state === 'differs' && length > 1 ? 'differ' : state}`)
     .join(', ')
 
 export class Progress {
   readonly #io: Context['io']
   readonly #lastLines = new Map<string, string>()
-  #wave: { readonly title: string; readonly reports: readonly SiteReport[] } | null = null
-  #soak = ''
+  readonly #sites = new Map<string, SiteState>()
+  #wave: { readonly title: string; readonly names: readonly string[]; readonly soakMs: number } | null = null
 
   constructor({ io }: Context) {
     this.#io = io
   }
 
-  begin(title: string, reports: readonly SiteReport[]): void {
-    this.#wave = { title, reports }
+  begin(title: string, names: readonly string[], soakMs: number): void {
+    this.#wave = { title, names, soakMs }
     this.#write(`${plain(title)} starts\n`)
   }
 
   end(): void {
-    this.#soak = ''
     const summary = this.#summary()
     this.#wave = null
     this.#write(`${summary}\n`)
   }
 
-  set(
-    report: SiteReport,
-    state: SiteReport['state'],
-    reason: string | null = null,
-    hint: string | null = null,
-  ): void {
+  update(site: SiteState): void {
+    const { name, phase, problem } = site
+    const before = this.#sites.get(name)
+    this.#sites.set(name, site)
     const isQuiet =
-      state === 'current' || state === 'differs' || (state === 'passed' && report.state === 'current')
-    const isNew = state !== report.state || (state !== 'offline' && reason !== null)
-    Object.assign(report, { state, reason, hint: hint && withClusterOption(hint, report.name) })
-    if (this.#wave !== null && isNew && !isQuiet)
-      this.note(report.name, reason === null ? state : `${state}: ${reason}`)
-    else this.#write('')
+      phase === 'current' || phase === 'differs' || (phase === 'passed' && before?.phase === 'current')
+    const isNew =
+      phase !== before?.phase || (phase !== 'offline' && problem?.reason !== before.problem?.reason)
+    if (this.#wave === null || isQuiet || !isNew) this.#write('')
+    else this.note(name, problem === null ? phase : `${phase}: ${problem.reason}`)
   }
 
   note(site: string, text: string): void {
@@ -65,15 +50,13 @@ export class Progress {
     this.#write(`  ${site}: ${withClusterOption(plain(text), site)}\n`)
   }
 
-  showSoak(leftMs: number): void {
-    this.#soak = `; ${durationText(Math.max(0, leftMs))} of the soak left`
-    this.#write('')
-  }
-
   #summary(): string {
-    return this.#wave === null
-      ? ''
-      : plain(`${this.#wave.title}: ${countsText(this.#wave.reports)}${this.#soak}`)
+    if (this.#wave === null) return ''
+    const { title, names, soakMs } = this.#wave
+    const sites = names.flatMap((name) => this.#sites.get(name) ?? [])
+    const left = sites.filter(({ phase }) => phase === 'soaking').map(({ soak }) => soakMs - soak.steadyMs)
+    const soak = left.length === 0 ? '' : `; ${durationText(Math.max(...left))} of the soak left`
+    return plain(`${title}: ${countsText(sites.map(({ phase }) => phase))}${soak}`)
   }
 
   #write(lines: string): void {

@@ -1,183 +1,264 @@
-/** Surveys, changes and observes one site. Each step reads the site again, so any run can continue the work of another. */
-
+/** Surveys, observes and changes one site. Each step reads the site again, so any run can continue the work of another. */
 import { setTimeout as sleep } from 'node:timers/promises'
 import { askDaemon } from '../../../cli/framework/ask-daemon.ts'
 import { CliError } from '../../../cli/framework/errors.ts'
 import { isOutdated } from '../../../cli/framework/outdated.ts'
-import { untilDone, type WaitOptions } from '../../../cli/rollout/wait.ts'
-import { isDaemonAway } from '../../../cli/status/daemon-away.ts'
+import { ConfigError, type ConfigIssue } from '../../../config/config-error.ts'
 import { errorText } from '../../../core/base/error-text.ts'
-import { statefulSetInOldReason } from '../../../core/old-formats/sentences.ts'
 import { hasKubernetes, type StatusDocument } from '../../../core/status/status.ts'
-import { RelayError } from '../../../host/api/remote/relay-client.ts'
-import { APP_ROUTES, type Readiness, WORKLOAD_ROUTES } from '../../apps/api.ts'
-import { isBusy, openRollout } from '../core/guards.ts'
-import { type Observation, observationOf } from '../core/soak.ts'
+import { sha256Hex } from '../../../host/base/files/checksum.ts'
+import { APP_ROUTES } from '../../apps/api.ts'
+import { ALL_APPS, type AppReport } from '../../apps/app-report.ts'
+import { RELEASE_ROUTES } from '../../apps/release-api.ts'
+import type { RecordEntry, RecordUpdate, ReleaseRecord } from '../core/baseline.ts'
+import { awaitsImageReport, isBusy } from '../core/guards.ts'
+import { clusterHealth, type OpenRollout } from '../core/health.ts'
+import { appPart, type Digests, isApp, type Part } from '../core/parts.ts'
+import type { Change, Comparison, Look, Problem, Unreachable } from '../core/site-state.ts'
+import { compareApp, compareRetired, mayDiffer } from './app-differences.ts'
 import {
-  appsToCompare,
-  type Comparison,
-  compareApp,
+  type Compare,
   compareImage,
+  compareRevoked,
+  compareSealed,
   compareSettings,
+  type Difference,
   type Site,
 } from './differences.ts'
+import { isAway, lastSeenMs, needsRetry, problemOf, relayAnswerIn } from './problems.ts'
+import { readAppHealth } from './site-apps.ts'
+import type { ChangeResult, Failure, SiteAccess } from './waves.ts'
 
 const SURVEY_ATTEMPTS = 4
 const RETRY_MS = 3_000
+const NO_ANSWER = 'the cluster does not answer'
+const NO_LEADER: Unreachable = { kind: 'unreachable', why: 'the cluster has no leader', lastSeenMs: 0 }
 
-async function checkedStatus({ name, network, context }: Site): Promise<StatusDocument> {
-  const status = await context.connect({}).status()
-  if (status.cluster.network === network) return status
-  throw new CliError(
-    'MUSTER_E_REFUSED',
-    `the context ${name} leads to the network ${status.cluster.network}, but the folder expects ${network}`,
-    `correct the context, or set sites.${name}.network in fleet.yaml`,
-  )
-}
+export class RemoteSite implements SiteAccess {
+  readonly name: string
+  readonly digests: Digests
+  readonly site: Site
+  /** The lines that describe how the site differs, from the preview and from the changes that followed. */
+  differences: readonly string[] = []
+  /** The site's apps that the folder does not name. */
+  otherApps: readonly string[] = []
+  /** The mistakes in the folder that only this site could reveal. */
+  readonly mistakes: ConfigIssue[] = []
+  /** Whether this run has begun to send a change. */
+  isChanged = false
+  /** The comparisons in the order in which the site gets the parts. */
+  readonly #comparisons: ReadonlyMap<Part, Compare>
+  /** The last rollout that this run has started, and the lowest plan index that can contain it. */
+  #started: { readonly part: OpenRollout['part']; readonly planIndex: number } | null = null
+  #hasPreview = false
 
-/** Returns the site's differences, or why it is offline. A site that has answered once does not count as offline. */
-export async function survey(
-  site: Site,
-): Promise<{ readonly lines: string[] } | { readonly offline: string }> {
-  let status: StatusDocument | null = null
-  for (let attempt = 1; ; attempt += 1) {
+  /** @param isSkipped leaves out everything except the revoked keys */
+  constructor(site: Site, isSkipped: boolean) {
+    this.name = site.name
+    this.site = isSkipped ? { ...site, apps: [], retired: [] } : site
+    this.digests = digestsOf(site)
+    const all: [Part, Compare][] = [
+      ['revoked', compareRevoked],
+      ['bucket', compareSealed('bucket')],
+      ['webhook', compareSealed('webhook')],
+      ['settings', compareSettings],
+      ['image', compareImage],
+      ...site.apps.map((app): [Part, Compare] => [appPart(app.name), compareApp(app)]),
+      ...site.retired.map((name): [Part, Compare] => [appPart(name), compareRetired(name)]),
+    ]
+    this.#comparisons = new Map(isSkipped ? all.slice(0, 1) : all)
+  }
+
+  async survey(): Promise<Comparison | Unreachable | Failure> {
     try {
-      status = await checkedStatus(site)
-      return { lines: await differencesOf(site, status) }
+      return await this.#surveyWithRetries()
     } catch (error) {
-      if (!isDaemonAway(error)) throw error
-      const isLimited = error.cause instanceof RelayError && error.cause.answer?.kind === 'limit'
-      if (status === null && !isLimited) return { offline: error.message }
-      if (status !== null && openRollout(status).state !== 'done')
-        return { lines: [openRollout(status).text] }
-      if (attempt === SURVEY_ATTEMPTS) throw error
-      await sleep(RETRY_MS * attempt)
+      return { kind: 'failed', problem: problemOf(error, this.site) }
+    } finally {
+      this.#hasPreview = true
     }
   }
-}
 
-async function differencesOf(site: Site, status: StatusDocument): Promise<string[]> {
-  const { state, text } = openRollout(status)
-  // A member without a leader may report old values, so the comparison must wait.
-  if (status.cluster.leader === null) return [text]
-  const linesOf = async (compare: Comparison): Promise<readonly string[]> => {
-    const difference = await compare(site, status)
-    await difference?.check?.().catch(async (error: unknown) => {
-      if (!isBusy(status) && !isBusy(await checkedStatus(site))) throw error
-    })
-    return difference?.lines ?? []
+  /** A site that has answered once counts as offline only while a rollout reboots it. */
+  async #surveyWithRetries(): Promise<Comparison | Unreachable> {
+    let status: StatusDocument | null = null
+    for (let attempt = 1; ; attempt += 1) {
+      try {
+        status = await this.#status()
+        // A member without a leader may report old values.
+        return status.cluster.leader === null ? NO_LEADER : await this.#compareAll(status)
+      } catch (error) {
+        if (!isAway(error)) throw error
+        const why = errorText(error)
+        if (status === null && relayAnswerIn(error)?.kind !== 'limit')
+          return { kind: 'unreachable', why, lastSeenMs: this.isChanged ? 0 : lastSeenMs(error, this.site) }
+        if (status !== null && clusterHealth(status).rollout !== null) return { ...NO_LEADER, why }
+        if (attempt === SURVEY_ATTEMPTS) throw error
+        await sleep(RETRY_MS * attempt)
+      }
+    }
   }
-  const lines = [...(await linesOf(compareSettings)), ...(await linesOf(compareImage))]
-  // A Kubernetes that is down must not block the settings or the image that repair it.
-  for (const app of await appsToCompare(site, status))
-    lines.push(
-      ...(status.distribution.healthy || !hasKubernetes(status)
-        ? await linesOf(compareApp(app))
-        : [`app ${app.name} is compared once Kubernetes is healthy`]),
-    )
-  return lines.length > 0 || state === 'done' ? lines : [text]
-}
 
-export interface Pace extends Required<Pick<WaitOptions, 'timeout' | 'pollMs' | 'signal'>> {
-  /** Limits how many sites get a change at once. */
-  limit<T>(work: () => Promise<T>): Promise<T>
-}
-
-/** Applies the settings, the image and the apps in this order, and waits for each rollout. */
-export async function converge(site: Site, pace: Pace, onSend: () => void): Promise<void> {
-  const apply = async (compare: Comparison): Promise<void> => {
-    const difference = await whenPossible(site, pace, async (status) => {
-      const found = await compare(site, status)
-      pace.signal.throwIfAborted()
-      if (found?.send) onSend()
-      await found?.send?.()
-      return found
-    })
-    await difference?.wait?.(pace)
+  async #compareAll(status: StatusDocument): Promise<Comparison> {
+    const appParts = await this.#appsToCompare(status)
+    const changes: Change[] = []
+    const lines: string[] = []
+    let failedImage: Problem | null = null
+    for (const [part, compare] of this.#comparisons) {
+      if (isApp(part) && !appParts.includes(part)) continue
+      // A Kubernetes that is down must not block the settings or the image that repair it.
+      if (isApp(part) && isKubernetesDown(status)) {
+        changes.push({ part, sensitive: [], refusal: null })
+        lines.push(`${part.replace('.', ' ')} is compared once Kubernetes is healthy`)
+        continue
+      }
+      const { difference, error } = await this.#compareAndCheck(compare, status)
+      if (error instanceof ConfigError) this.mistakes.push(...error.faults)
+      const refusal = error === null ? null : problemOf(error, this.site)
+      if (needsRetry(error)) failedImage = refusal
+      else if (difference !== null || refusal !== null) {
+        changes.push({ part: difference?.part ?? part, sensitive: difference?.sensitive ?? [], refusal })
+        lines.push(...(difference?.lines ?? []))
+      }
+    }
+    const { rollout, faults } = clusterHealth(status)
+    const unfinished = [rollout ?? [], faults.filter(({ part }) => part !== null)].flat()
+    if (!this.#hasPreview) this.differences = [...lines, ...new Set(unfinished.map(({ why }) => why))]
+    if (failedImage === null) return { kind: 'compared', changes, failedImage }
+    return {
+      kind: 'compared',
+      changes,
+      failedImage: { problem: failedImage, record: await this.readRecord() },
+    }
   }
-  await apply(compareSettings)
-  await apply(compareImage)
-  await untilDone(openRollout, pace, site.context)
-  for (const app of await whenPossible(site, pace, (status) => appsToCompare(site, status)))
-    await apply(compareApp(app))
-}
 
-/** Repeats a step while the site is unreachable or busy, or if another command has changed the site meanwhile. */
-async function whenPossible<T>(
-  site: Site,
-  { timeout, pollMs, signal, limit }: Pace,
-  step: (status: StatusDocument) => Promise<T>,
-): Promise<T> {
-  for (let deadline: number | undefined; ; await sleep(pollMs, undefined, { signal })) {
-    let wasBusy = false
+  /** Returns the difference also if it is refused, so that the preview can show it. */
+  async #compareAndCheck(compare: Compare, status: StatusDocument) {
+    let difference: Difference | null = null
     try {
-      return await limit(async () => {
-        signal.throwIfAborted()
-        const status = await checkedStatus(site)
-        wasBusy = isBusy(status)
-        if (status.cluster.leader !== null) return await step(status)
-        throw new CliError('MUSTER_E_NOT_REACHED', 'the cluster has no leader', 'see `muster status`')
+      difference = await compare(this.site, status)
+      await difference?.guard?.()
+      await difference?.check?.().catch(async (error: unknown) => {
+        if (needsRetry(error) || (!isBusy(status) && !isBusy(await this.#status()))) throw error
       })
+      return { difference, error: null }
     } catch (error) {
-      deadline ??= performance.now() + timeout
-      if (signal.aborted || performance.now() > deadline) throw error
-      if (
-        !(
-          wasBusy ||
-          isDaemonAway(error) ||
-          isOutdated(error) ||
-          (await checkedStatus(site).then(isBusy, isDaemonAway))
-        )
-      )
-        throw error
-      site.context.printNote(
-        `waiting: ${isDaemonAway(error) ? 'the cluster does not answer' : errorText(error)}`,
-      )
+      if (isAway(error)) throw error
+      return { difference, error }
     }
   }
-}
 
-/** Returns the state of the site's apps, and unblocks the StatefulSets of the folder's apps. */
-export async function observe(site: Site): Promise<Observation> {
-  const client = site.context.connect({})
-  try {
-    const status = await checkedStatus(site)
-    const { state, text: why } = openRollout(status)
-    if (state !== 'done') return { kind: state === 'stopped' ? 'broken' : 'unknown', why }
-    const apps = hasKubernetes(status) ? await client.routes(APP_ROUTES).apps({}) : []
-    const readiness =
-      apps.length === 0 ? [] : (await client.routes(WORKLOAD_ROUTES).readiness({ app: '*' })).apps
-    for (const { name, sha256, blockers } of readiness)
-      if (
-        site.apps.some((app) => app.name === name) &&
-        apps.some((app) => app.sha256 === sha256 && app.state === 'applied')
-      )
-        for (const blocker of blockers) await replaceStuckPods(site, blocker)
-    return observationOf(apps, readiness, site.unchecked)
-  } catch (error) {
-    if (isDaemonAway(error)) return { kind: 'unknown', why: 'the cluster does not answer' }
-    throw error
+  async #appsToCompare(status: StatusDocument): Promise<Part[]> {
+    const { apps, retired, context } = this.site
+    const routes = context.connect({}).routes(APP_ROUTES)
+    let present: readonly AppReport[] = []
+    if (hasKubernetes(status) && this.#comparisons.has('settings'))
+      present = await routes.apps(isKubernetesDown(status) ? {} : { objects: '1', check: ALL_APPS })
+    const names = present.map(({ name }) => name)
+    this.otherApps = names.filter((name) => !this.#comparisons.has(appPart(name)))
+    const differing = apps.filter((app) => mayDiffer(app, present, this.site)).map(({ name }) => name)
+    return [...differing, ...retired.filter((name) => names.includes(name))].map(appPart)
+  }
+
+  async look(): Promise<Look | Failure> {
+    try {
+      const status = await this.#status()
+      if (status.cluster.leader === null) return NO_LEADER
+      const cluster = clusterHealth(status)
+      const { apps, faults } = await readAppHealth(this.site, status)
+      const rollout = this.#unreportedRollout(status) ?? cluster.rollout
+      return { kind: 'seen', rollout, apps, faults: [...cluster.faults, ...faults] }
+    } catch (error) {
+      if (isAway(error)) return { kind: 'unreachable', why: NO_ANSWER, lastSeenMs: 0 }
+      return { kind: 'failed', problem: problemOf(error, this.site) }
+    }
+  }
+
+  /** Returns the rollout that this run has started, while the status does not show its start or its result yet. */
+  #unreportedRollout(status: StatusDocument): OpenRollout | null {
+    if (this.#started === null) return null
+    const { part, planIndex } = this.#started
+    if ((status.cluster.planIndex ?? 0) < planIndex)
+      return { part, state: 'running', why: 'the change has not reached this member' }
+    const release = this.site.image?.release
+    if (part !== 'image' || release === undefined || !awaitsImageReport(status, release)) return null
+    return { part, state: 'running', why: 'the rollout has ended, but not all machines report this image' }
+  }
+
+  /** Without a record, no earlier fault is excused at a site that already has some of the release. */
+  async readRecord(): Promise<ReleaseRecord> {
+    const reply = await askDaemon(() => this.site.context.connect({}).routes(RELEASE_ROUTES).releaseRecord())
+    if (reply.kind === 'too-old' || reply.kind === 'cannot-tell') return new Map()
+    return new Map(Object.entries(reply.value.record) as [Part, RecordEntry][])
+  }
+
+  /** A failed write is safe, because a missing or outdated entry only makes a later run stricter. */
+  async writeRecord(update: RecordUpdate): Promise<void> {
+    if (update.size === 0) return
+    const routes = this.site.context.connect({}).routes(RELEASE_ROUTES)
+    await askDaemon(() => routes.recordRelease({ entries: Object.fromEntries(update) }))
+  }
+
+  async change(part: Part, approve: (change: Change) => Promise<boolean>): Promise<ChangeResult> {
+    let wasBusy = false
+    let isSending = false
+    try {
+      const status = await this.#status()
+      if (status.cluster.leader === null) return { kind: 'later', why: NO_LEADER.why }
+      const difference = await this.#comparisons.get(part === 'keys' ? 'settings' : part)?.(this.site, status)
+      if (!difference) return { kind: 'unchanged' }
+      this.#show(difference.lines)
+      await difference.guard?.()
+      const change = { part: difference.part ?? part, sensitive: difference.sensitive ?? [], refusal: null }
+      if (!(await approve(change))) return { kind: 'declined' }
+
+      wasBusy = isBusy(status)
+      isSending = this.isChanged = true
+      if ((await difference.send()) === 'started')
+        this.#started = {
+          part: part === 'image' ? part : 'settings',
+          planIndex: (status.cluster.planIndex ?? 0) + 1,
+        }
+      return { kind: 'sent' }
+    } catch (error) {
+      if (isAway(error)) return { kind: 'later', why: NO_ANSWER }
+      const problem = problemOf(error, this.site)
+      const mayPass =
+        isOutdated(error) || wasBusy || (isSending && (await this.#status().then(isBusy, isAway)))
+      if (mayPass) return { kind: 'later', why: problem.reason }
+      return { kind: 'failed', problem: { ...problem, canRevert: isSending && isApp(part) } }
+    }
+  }
+
+  /** Prints the lines of a change that the preview has not shown. */
+  #show(lines: readonly string[]): void {
+    if (lines.every((line) => this.differences.includes(line))) return
+    for (const line of lines) this.site.context.printNote(line)
+    this.differences = [...this.differences, ...lines]
+  }
+
+  async #status(): Promise<StatusDocument> {
+    const { name, network, context } = this.site
+    const status = await context.connect({}).status()
+    if (status.cluster.network === network) return status
+    throw new CliError(
+      'MUSTER_E_REFUSED',
+      `the context ${name} leads to the network ${status.cluster.network}, but the folder expects ${network}`,
+      `correct the context, or set sites.${name}.network in fleet.yaml`,
+    )
   }
 }
 
-/**
- * A StatefulSet never replaces an unready pod of an abandoned version, which would defeat a revert. Pods of the last
- * complete version stay, because during a release they would return with the new version, which may be broken.
- */
-async function replaceStuckPods(
-  { context }: Site,
-  { object, reason }: Readiness['blockers'][number],
-): Promise<void> {
-  if (object !== undefined && object.kind !== 'StatefulSet') return
-  const set = object ?? statefulSetInOldReason(reason)
-  if (set === null) return
-  const { namespace, name } = set
-  const routes = context.connect({}).routes(WORKLOAD_ROUTES)
-  const reply = await askDaemon(() =>
-    routes.finishRollback({ kind: 'StatefulSet', namespace, name, images: [], keepCurrent: true }),
-  )
-  // 0.4.0 lacks the route. After any failure the app stays unready, which the soak reports.
-  if (reply.kind === 'too-old' || reply.kind === 'cannot-tell') return
-  for (const pod of reply.value.pods)
-    context.printNote(`replacing the outdated pod ${pod}, which is not ready`)
+const isKubernetesDown = (status: StatusDocument): boolean =>
+  hasKubernetes(status) && !status.distribution.healthy
+
+function digestsOf({ settings, image, apps }: Site): Digests {
+  const digests = new Map<Part, string>(apps.map(({ name, sha256 }) => [appPart(name), sha256]))
+  if (settings !== null)
+    digests.set(
+      'settings',
+      sha256Hex(JSON.stringify({ ...settings.cluster, operators: undefined, readers: undefined })),
+    )
+  if (image !== null) digests.set('image', sha256Hex(image.release.images.map(({ digest }) => digest).join()))
+  return digests
 }

@@ -1,207 +1,341 @@
-/** Runs the waves in order, and halts at the first failure (rule 26 of docs/protocol.md). */
+/** Runs the waves in order. This file only asks the sites and acts on them; every decision is made in ../core. */
 import { setMaxListeners } from 'node:events'
-import { setTimeout as sleep } from 'node:timers/promises'
-import { CliError } from '../../../cli/framework/errors.ts'
-import { failureOf } from '../../../cli/framework/failure.ts'
-import { ConfigError, type ConfigIssue } from '../../../config/config-error.ts'
+import type { Clock } from '../../../host/base/clock.ts'
 import { limitConcurrency } from '../../../host/base/limit-concurrency.ts'
-import { NEW_SOAK, type Soak, type SoakRules, soakAfter } from '../core/soak.ts'
-import type { Site } from './differences.ts'
-import type { Wave } from './folder.ts'
-import type { Progress, SiteReport } from './progress.ts'
-import { converge, observe, survey } from './site.ts'
+import { openingOf, type RecordUpdate, type ReleaseRecord } from '../core/baseline.ts'
+import type { Digests, Part } from '../core/parts.ts'
+import {
+  afterChange,
+  afterFinalSurvey,
+  afterLook,
+  afterSurvey,
+  type Change,
+  type Comparison,
+  failed,
+  hasSoaked,
+  type Look,
+  newSite,
+  type Problem,
+  type SiteState,
+  type Unreachable,
+  waiting,
+  withBaseline,
+  withFailedImageJudged,
+} from '../core/site-state.ts'
+import { NEW_SOAK } from '../core/soak.ts'
+import {
+  type Allowance,
+  acceptance,
+  type Halt,
+  objection,
+  type Verdict,
+  type WaveRules,
+  waitsForWindow,
+  waveVerdict,
+} from '../core/wave.ts'
 
 /** Each request is a new connection. These limits keep a run near the default connection rate of a rendezvous. */
-const READS_MAX = 48
+export const READS_MAX = 48
 const POLL_MS_PER_SITE = 100
 const POLL_MS = 3_000
 const CHANGES_MAX = 16
-const REBOOT_MS = 5 * 60_000
 
-export interface SiteRun extends Site {
-  readonly report: SiteReport
+export interface Failure {
+  readonly kind: 'failed'
+  readonly problem: Problem
 }
 
-export const inState = (sites: readonly SiteRun[], ...states: SiteReport['state'][]): SiteRun[] =>
-  sites.filter(({ report }) => states.includes(report.state))
+export type ChangeResult =
+  | { readonly kind: 'sent' | 'unchanged' | 'declined' }
+  /** The site is busy or unreachable, or another command has changed it meanwhile. */
+  | { readonly kind: 'later'; readonly why: string }
+  | Failure
+
+/** The operations on one site. The simulation replaces them. */
+export interface SiteAccess {
+  readonly name: string
+  readonly digests: Digests
+  survey(): Promise<Comparison | Unreachable | Failure>
+  look(): Promise<Look | Failure>
+  readRecord(): Promise<ReleaseRecord>
+  writeRecord(entries: RecordUpdate): Promise<void>
+  /** Compares one part again, and sends the change if `approve` agrees. */
+  change(part: Part, approve: (change: Change) => Promise<boolean>): Promise<ChangeResult>
+}
+
+export interface Wave<Site> {
+  readonly name: string
+  readonly soakMs: number
+  readonly allowance: Allowance
+  readonly sites: readonly Site[]
+}
+
+export interface RunOptions {
+  readonly timeoutMs: number
+  /** Ends the run when only reboots remain that wait for a maintenance window. */
+  readonly exitsIfScheduled: boolean
+  /** Whether the run covers the whole folder, so that its release can count as passed. */
+  readonly isComplete: boolean
+  readonly clock: Pick<Clock, 'monotonic' | 'sleep'>
+  readonly progress: {
+    begin(title: string, sites: readonly string[], soakMs: number): void
+    update(site: SiteState): void
+    end(): void
+  }
+}
+
+export type Outcome = { readonly kind: 'passed' | 'scheduled' } | (Halt & { readonly wave: string })
 
 export class WaveRunner {
-  /** The distinct mistakes in the folder that have failed a site. */
-  readonly mistakes = new Map<string, ConfigIssue>()
-  readonly #waves: readonly Wave<SiteRun>[]
-  readonly #progress: Progress
-  readonly #timeoutMs: number
-  readonly #read = limitConcurrency(READS_MAX)
-  /** The names of the sites whose latest survey found that the folder's image has already failed there. */
-  readonly #needRetry = new Set<string>()
+  readonly #waves: readonly Wave<SiteAccess>[]
+  readonly #options: RunOptions
+  readonly #states = new Map<SiteAccess, SiteState>()
+  readonly #limitReads = limitConcurrency(READS_MAX)
+  readonly #limitChanges = limitConcurrency(CHANGES_MAX)
+  #release: readonly Part[] = []
+  /** The index of the first wave whose image waits for a maintenance window. */
+  #scheduledWave: number | null = null
 
-  constructor(waves: readonly Wave<SiteRun>[], timeoutMs: number, progress: Progress) {
+  constructor(waves: readonly Wave<SiteAccess>[], options: RunOptions) {
     this.#waves = waves
-    this.#timeoutMs = timeoutMs
-    this.#progress = progress
+    this.#options = options
   }
 
-  survey(sites: readonly SiteRun[]): Promise<void> {
-    return this.#each(sites, async (site) => {
-      this.#needRetry.delete(site.name)
-      const found = await survey(site)
-      if ('offline' in found) return this.#progress.set(site.report, 'offline', found.offline)
-      site.report.differences = found.lines
-      this.#progress.set(site.report, found.lines.length > 0 ? 'differs' : 'current')
-    })
+  stateOf(site: SiteAccess): SiteState {
+    return this.#states.get(site) ?? newSite(site.name, site.digests)
   }
 
-  /** Call this after surveying all sites. Returns the wave that did not pass, or null. */
-  async run(): Promise<Wave<SiteRun> | null> {
-    const lastChanged = this.#waves.findLastIndex(({ sites }) => inState(sites, 'differs').length > 0)
-    const hasChanges = lastChanged >= 0
+  /** Compares all sites with the folder. The parts that differ anywhere are the run's release. */
+  async preview(): Promise<void> {
+    const sites = this.#waves.flatMap((wave) => wave.sites)
+    await Promise.all(sites.map((site) => this.#previewSite(site)))
+    this.#release = this.#pendingIn(this.#waves)
+    for (const site of sites) this.#set(site, withFailedImageJudged(this.stateOf(site), this.#release))
+  }
+
+  /** Call this after `preview`. The first pass lets apps overtake images, and the second waits for the windows. */
+  async run(): Promise<Outcome> {
+    const overtaking = await this.#runWaves(0, false)
+    const scheduled = this.#scheduledWave
+    if ('wave' in overtaking || scheduled === null) return overtaking
+    if (this.#options.exitsIfScheduled) return { kind: 'scheduled' }
+    this.#scheduledWave = null
+    return await this.#runWaves(scheduled, true)
+  }
+
+  async #runWaves(from: number, waits: boolean): Promise<Outcome> {
     for (const [index, wave] of this.#waves.entries()) {
-      const { name, sites, soakMs } = wave
-      const rules = { soakMs, hasChanges, timeoutMs: this.#timeoutMs }
-      const hasFailed = (): boolean => inState(sites, 'failed').length > 0
-      const [first = wave] = this.#waves
-      if (index > 1 && index <= lastChanged) await this.#recheck(first, rules)
-      if (index > 1 && inState(first.sites, 'failed').length > 0) return first
-      this.#progress.begin(
-        `wave ${index + 1} of ${this.#waves.length} (${name})`,
-        sites.map(({ report }) => report),
-      )
+      if (index < from) continue
+      const pilotHalt = index > 1 ? await this.#recheckFirstWave(index) : null
+      if (pilotHalt !== null) return pilotHalt
+
+      const rules = this.#rulesOf(wave, waits)
       // The earlier waves may have taken hours.
-      if (hasChanges && index > 0) await this.survey(sites)
-      const startedAt = performance.now()
-      await this.#pass(sites, rules)
-      // An offline site may be rebooting into the release of an interrupted run. Give it time to return.
-      for (
-        let isLast = index >= lastChanged;
-        !isLast && !hasFailed() && inState(sites, 'offline').length > 0;
-      ) {
-        await sleep(pollMsFor(sites, rules))
-        isLast = performance.now() - startedAt > Math.min(REBOOT_MS, this.#timeoutMs)
-        await this.survey(inState(sites, 'offline'))
-        await this.#pass(sites, rules)
-      }
-      this.#progress.end()
-      if (hasFailed() || (index === 0 && inState(sites, 'passed').length === 0)) return wave
+      const isStale = waits || (rules.hasChanges && index > 0)
+      const title = `wave ${index + 1} of ${this.#waves.length} (${wave.name})`
+      const halt = await this.#runWave(title, wave, isStale ? wave.sites : [], rules)
+      if (rules.isLast) await this.#recordAcceptance(halt === null)
+      if (halt !== null) return halt
     }
-    return null
+    return { kind: 'passed' }
   }
 
   /** The first wave has run the release for longest, and is the first that a revert reaches. */
-  async #recheck(first: Wave<SiteRun>, rules: SoakRules): Promise<void> {
-    const sites = inState(first.sites, 'passed')
-    this.#progress.begin(
-      `recheck of wave 1 (${first.name})`,
-      sites.map(({ report }) => report),
-    )
-    await this.#soak(sites, { ...rules, soakMs: 0 })
-    await this.#each(inState(sites, 'passed'), requireCurrent)
-    this.#progress.end()
+  async #recheckFirstWave(nextIndex: number): Promise<Outcome | null> {
+    const [first] = this.#waves
+    const remaining = this.#statesIn(this.#waves.slice(nextIndex))
+    const mayChange = remaining.some(({ pending, withheld }) => pending.length > 0 || withheld !== null)
+    if (first === undefined || !mayChange) return null
+    for (const site of first.sites.filter((each) => hasSoaked(this.stateOf(each))))
+      this.#set(site, { ...this.stateOf(site), phase: 'current', problem: null, soak: NEW_SOAK })
+    const rules = { ...this.#rulesOf(first, false), soakMs: 0 }
+    return await this.#runWave(`recheck of wave 1 (${first.name})`, first, [], rules)
   }
 
-  /**
-   * Takes the surveyed sites of a wave to `passed`, unless one of them fails meanwhile. A site that has refused the folder
-   * must not keep a revert from the others. Only an image that has already failed in this wave spreads no further.
-   */
-  async #pass(all: readonly SiteRun[], rules: SoakRules): Promise<void> {
-    if (inState(all, 'differs', 'current').length === 0 || all.some(({ name }) => this.#needRetry.has(name)))
-      return
-    const sites = inState(all, 'differs', 'current', 'passed')
-    const steps = [
-      () => this.#change(inState(sites, 'differs'), rules),
-      () => this.#soak(sites, rules),
-      () => this.#each(rules.hasChanges ? sites : [], requireCurrent),
-    ]
-    for (const step of steps) if (inState(sites, 'failed').length === 0) await step()
-  }
-
-  async #change(sites: readonly SiteRun[], rules: SoakRules): Promise<void> {
-    const halt = new AbortController()
-    setMaxListeners(0, halt.signal)
-    const pace = {
-      timeout: rules.timeoutMs,
-      pollMs: pollMsFor(sites, rules),
-      signal: halt.signal,
-      limit: limitConcurrency(CHANGES_MAX),
+  /** Returns null if the wave has passed. */
+  async #runWave(
+    title: string,
+    wave: Wave<SiteAccess>,
+    stale: readonly SiteAccess[],
+    rules: WaveRules,
+  ): Promise<Outcome | null> {
+    const names = wave.sites.map(({ name }) => name)
+    this.#options.progress.begin(title, names, rules.soakMs)
+    await Promise.all(stale.map((site) => this.#survey(site)))
+    while (this.#verdict(wave, rules).kind === 'running') await this.#followSites(wave, rules)
+    let verdict = this.#verdict(wave, rules)
+    if (verdict.kind === 'passed' && rules.hasChanges) {
+      await Promise.all(wave.sites.map((site) => this.#verify(site)))
+      verdict = this.#verdict(wave, rules)
     }
-    await Promise.all(
-      sites.map(async (site) => {
-        this.#progress.set(site.report, 'applying')
-        try {
-          await converge(site, pace, () => {
-            site.report.changed = true
-          })
-          this.#progress.set(site.report, 'current')
-        } catch (error) {
-          if (halt.signal.aborted && error instanceof Error && error.name === 'AbortError') return
-          halt.abort()
-          this.#fail(site, error)
-        }
-      }),
-    )
+    this.#options.progress.end()
+    if (this.#statesIn([wave]).some(waitsForWindow)) this.#scheduledWave ??= this.#waves.indexOf(wave)
+    if (verdict.kind === 'running') return await this.#runWave(title, wave, [], rules)
+    if (verdict.kind === 'passed') return null
+    return verdict.kind === 'scheduled' ? { kind: 'scheduled' } : { ...verdict, wave: wave.name }
   }
 
-  /** Sites that have passed stay under observation until the whole wave has passed. */
-  async #soak(sites: readonly SiteRun[], rules: SoakRules): Promise<void> {
-    const soaks = new Map<SiteRun, { readonly soak: Soak; readonly at: number }>()
-    for (; ; await sleep(pollMsFor(sites, rules))) {
-      await this.#each(sites, async (site) => {
-        const seen = await observe(site)
-        const at = performance.now()
-        const before = soaks.get(site) ?? { soak: NEW_SOAK, at }
-        // In a large wave some request fails in every round. That does not undo a finished soak.
-        if (seen.kind === 'unknown' && before.soak.verdict === 'passed') return
-        const soak = soakAfter(before.soak, seen, at - before.at, rules)
-        soaks.set(site, { soak, at })
-        if (soak.verdict === 'failed')
-          throw new CliError(
-            'MUSTER_E_NOT_REACHED',
-            soak.why,
-            'see `muster app list`. An app that the folder no longer lists stays until you run `muster app remove NAME`',
-          )
-        this.#progress.set(site.report, soak.verdict, soak.why || null)
-      })
-      if (inState(sites, 'failed').length > 0 || inState(sites, 'passed').length === sites.length) return
-      this.#progress.showSoak(
-        rules.soakMs - Math.min(...[...soaks.values()].map(({ soak }) => soak.steadyMs)),
-      )
+  /** Lets each site advance at its own pace until the wave has a verdict. Sites that have passed stay under observation. */
+  async #followSites(wave: Wave<SiteAccess>, rules: WaveRules): Promise<void> {
+    const decided = new AbortController()
+    setMaxListeners(0, decided.signal)
+    const pollMs = pollMsFor(wave, rules)
+    const pause = (): Promise<void> =>
+      this.#options.clock.sleep(pollMs, decided.signal).catch(() => undefined)
+    const checkVerdict = (): void => {
+      if (this.#verdict(wave, rules).kind !== 'running') decided.abort()
+    }
+    const follow = async (site: SiteAccess): Promise<void> => {
+      while (!decided.signal.aborted && this.stateOf(site).phase !== 'failed') {
+        const before = this.stateOf(site)
+        await this.#advance(site, wave, rules)
+        const after = this.stateOf(site)
+        if (after.phase !== before.phase || after.pending !== before.pending) checkVerdict()
+        const canContinue = ['differs', 'current', 'applying'].includes(after.phase)
+        if (!canContinue) await pause()
+      }
+    }
+    const watchTime = async (): Promise<void> => {
+      while (!decided.signal.aborted) {
+        await pause()
+        checkVerdict()
+      }
+    }
+    await Promise.all([watchTime(), ...wave.sites.map(follow)]).finally(() => decided.abort())
+  }
+
+  async #advance(site: SiteAccess, wave: Wave<SiteAccess>, rules: WaveRules): Promise<void> {
+    const isOffline = this.stateOf(site).phase === 'offline'
+    // Nobody has confirmed a run whose preview showed no change, so it leaves a returning site alone.
+    if (isOffline && rules.hasChanges) await this.#survey(site)
+    if (isOffline) return
+    await this.#limitReads(() => this.#look(site, rules))
+    const { phase, pending } = this.stateOf(site)
+    const [part] = pending
+    if (phase === 'applying' && part !== undefined)
+      await this.#limitChanges(() => this.#change(site, part, wave, rules))
+  }
+
+  async #previewSite(site: SiteAccess): Promise<void> {
+    const found = await this.#limitReads(() => site.survey())
+    if (found.kind === 'failed') return this.#set(site, failed(this.stateOf(site), found.problem))
+    const previewed = found.kind === 'compared' ? found.changes.flatMap(({ sensitive }) => sensitive) : []
+    this.#set(site, { ...afterSurvey(this.stateOf(site), found), previewed })
+  }
+
+  async #survey(site: SiteAccess): Promise<void> {
+    const state = this.stateOf(site)
+    // A site that has failed after its change keeps that result.
+    if (state.phase === 'failed' && state.baseline !== null) return
+    const found = await this.#limitReads(() => site.survey())
+    if (found.kind === 'failed') return this.#set(site, failed(state, found.problem))
+    this.#set(site, withFailedImageJudged(afterSurvey(state, found), this.#release))
+  }
+
+  async #verify(site: SiteAccess): Promise<void> {
+    const state = this.stateOf(site)
+    if (!hasSoaked(state)) return
+    let found = await this.#limitReads(() => site.survey())
+    if (found.kind === 'unreachable') found = await this.#limitReads(() => site.survey())
+    this.#set(site, found.kind === 'failed' ? failed(state, found.problem) : afterFinalSurvey(state, found))
+  }
+
+  async #look(site: SiteAccess, rules: WaveRules): Promise<void> {
+    let state = this.stateOf(site)
+    const look = await site.look()
+    const now = this.#options.clock.monotonic()
+    if (look.kind === 'failed') return this.#set(site, failed(state, look.problem))
+    if (look.kind === 'seen' && state.baseline === null)
+      state = withBaseline(state, look, await site.readRecord(), rules)
+    this.#set(site, afterLook(state, look, now, rules))
+  }
+
+  async #change(site: SiteAccess, part: Part, wave: Wave<SiteAccess>, rules: WaveRules): Promise<void> {
+    const result = await site.change(part, (change) => this.#approve(site, change, wave, rules))
+    const state = this.stateOf(site)
+    const now = this.#options.clock.monotonic()
+    if (result.kind === 'declined') return
+    if (result.kind === 'failed') return this.#set(site, failed(state, result.problem))
+    if (result.kind === 'later') return this.#set(site, waiting(state, result.why, rules))
+    this.#set(site, afterChange(state, part, result.kind === 'sent', now))
+  }
+
+  /** Checks a change just before it is sent, and records which faults the site had before it. */
+  async #approve(
+    site: SiteAccess,
+    change: Change,
+    wave: Wave<SiteAccess>,
+    rules: WaveRules,
+  ): Promise<boolean> {
+    const state = this.stateOf(site)
+    const earlier = this.#statesIn(this.#waves.slice(0, this.#waves.indexOf(wave)))
+    const without = objection(state, change, { earlier, neighbours: this.#statesIn([wave]) }, rules)
+    if (without !== null) {
+      this.#set(site, without)
+      return false
+    }
+    const opening = state.baseline && openingOf(state.baseline, change.part)
+    if (opening !== null) {
+      await site.writeRecord(opening.entries)
+      this.#set(site, { ...state, baseline: opening.baseline })
+    }
+    return true
+  }
+
+  /** Tells the sites that the release has gone through all waves, so that later faults are not blamed on it. */
+  async #recordAcceptance(hasLastWavePassed: boolean): Promise<void> {
+    if (!this.#options.isComplete || this.#scheduledWave !== null) return
+    const writes = this.#waves.flatMap((wave, index) => {
+      const later = this.#statesIn(this.#waves.slice(index + 1))
+      const hasWavePassed = later.length > 0 || hasLastWavePassed
+      return wave.sites
+        .filter((site) => hasWavePassed || hasSoaked(this.stateOf(site)))
+        .map((site) => ({ site, entries: acceptance(this.stateOf(site), later, this.#release) }))
+    })
+    await Promise.all(writes.map(({ site, entries }) => this.#limitReads(() => site.writeRecord(entries))))
+  }
+
+  #rulesOf(wave: Wave<SiteAccess>, waits: boolean): WaveRules {
+    const later = this.#waves.slice(this.#waves.indexOf(wave) + 1)
+    return {
+      soakMs: wave.soakMs,
+      allowance: wave.allowance,
+      timeoutMs: this.#options.timeoutMs,
+      release: this.#release,
+      hasChanges: this.#release.length > 0,
+      waitsForWindow: waits,
+      isFirst: wave === this.#waves[0],
+      isLast: later.length === 0,
+      laterParts: this.#pendingIn(later),
+      holdsImage: this.#scheduledWave !== null,
+      startedAt: this.#options.clock.monotonic(),
     }
   }
 
-  async #each(sites: readonly SiteRun[], work: (site: SiteRun) => Promise<void>): Promise<void> {
-    await Promise.all(
-      sites.map((site) => this.#read(() => work(site)).catch((error: unknown) => this.#fail(site, error))),
-    )
+  #verdict(wave: Wave<SiteAccess>, rules: WaveRules): Verdict {
+    return waveVerdict(this.#statesIn([wave]), this.#options.clock.monotonic(), rules)
   }
 
-  #fail({ name, report, options }: SiteRun, error: unknown): void {
-    const failure = failureOf(error)
-    if (failure === null) throw error
-    if (error instanceof ConfigError)
-      for (const issue of error.faults) this.mistakes.set(issue.message, issue)
-    if (failure.data.needsRetry === true) this.#needRetry.add(name)
-    const isKeyGone = options.removeOwnKey && failure.code === 'MUSTER_E_API_KEY'
-    const hint = isKeyGone ? 'continue with a key that the folder lists' : failure.hint
-    this.#progress.set(report, 'failed', failure.explanations[0]?.message ?? failure.message, hint)
+  #statesIn(waves: readonly Wave<SiteAccess>[]): SiteState[] {
+    return waves.flatMap(({ sites }) => sites.map((site) => this.stateOf(site)))
+  }
+
+  #pendingIn(waves: readonly Wave<SiteAccess>[]): Part[] {
+    const parts = this.#statesIn(waves).flatMap(({ pending, withheld }) => [
+      ...pending,
+      ...(withheld?.parts ?? []),
+    ])
+    return [...new Set(parts)]
+  }
+
+  #set(site: SiteAccess, state: SiteState): void {
+    this.#states.set(site, state)
+    this.#options.progress.update(state)
   }
 }
 
-const pollMsFor = (sites: readonly SiteRun[], { soakMs }: SoakRules): number =>
-  Math.max(Math.min(POLL_MS, soakMs / 4 || POLL_MS), sites.length * POLL_MS_PER_SITE)
-
-/** A soak proves nothing about this folder if another run has replaced the release meanwhile. */
-async function requireCurrent(site: SiteRun): Promise<void> {
-  const first = await survey(site)
-  const found = 'offline' in first ? await survey(site) : first
-  if ('offline' in found)
-    throw new CliError(
-      'MUSTER_E_NOT_REACHED',
-      `went offline during the run: ${found.offline}`,
-      'check that the release is not the cause, because the next run skips an offline site',
-    )
-  if (found.lines.length > 0)
-    throw new CliError(
-      'MUSTER_E_REFUSED',
-      `no longer matches the folder: ${found.lines[0]}`,
-      '`muster history` shows who changed the site',
-    )
+/** A short soak needs several observations, and a large wave must not exhaust the rendezvous. */
+function pollMsFor({ sites }: Wave<SiteAccess>, { soakMs }: WaveRules): number {
+  const forSoak = soakMs === 0 ? POLL_MS : Math.min(POLL_MS, soakMs / 4)
+  return Math.max(forSoak, sites.length * POLL_MS_PER_SITE)
 }

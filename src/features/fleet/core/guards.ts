@@ -1,7 +1,7 @@
 /** Decides what a site needs next, and what it must not get without a flag. */
 import { isImageOf, type OsRelease } from '../../../core/plan/os.ts'
-import { type RolloutOutcome, rolloutOutcome, runsImage } from '../../../core/status/rollout-outcome.ts'
-import { osRolloutOf, type StatusDocument } from '../../../core/status/status.ts'
+import { rolloutOutcome, runsImage } from '../../../core/status/rollout-outcome.ts'
+import { countDone, osRolloutOf, type StatusDocument } from '../../../core/status/status.ts'
 
 const shortDigest = ({ images }: Pick<OsRelease, 'images'>): string => images[0]?.digest.slice(0, 12) ?? ''
 
@@ -27,13 +27,17 @@ export function imageState(
   return isSame ? 'under way' : 'differs'
 }
 
-/** Returns the first rollout that has not ended. An operator ends an unwanted image rollout by aborting it. */
-export function openRollout(status: StatusDocument): RolloutOutcome {
-  const settings = rolloutOutcome(status, 'distribution')
-  return settings.state !== 'done' || osRolloutOf(status)?.state === 'aborted'
-    ? settings
-    : rolloutOutcome(status, 'os')
+/** Whether the rollout of this release has ended, but a machine that has just booted has not reported its image yet. */
+export function awaitsImageReport(status: StatusDocument, release: OsRelease): boolean {
+  const latest = osRolloutOf(status)
+  if (latest?.state !== 'done' || latest.isBack || countDone(latest).all === 0) return false
+  const isThisRelease = latest.digests?.every((digest) => isImageOf(release, digest)) ?? true
+  return isThisRelease && !runsImage(status, release)
 }
+
+/** With three or more servers, a rollout needs no downtime, and accepting it would only turn off the quorum check. */
+export const needsDowntime = ({ nodes }: StatusDocument): boolean =>
+  nodes.filter(({ role }) => role === 'server').length < 3
 
 /** Whether the leader may refuse a change only because of work that ends by itself. */
 export const isBusy = (status: StatusDocument): boolean =>

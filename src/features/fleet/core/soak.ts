@@ -1,46 +1,17 @@
 /** Decides whether a site's apps have stayed ready for the soak time (rule 26 of docs/protocol.md). */
-
-export interface ObservedApp {
-  readonly name: string
-  readonly sha256: string
-  readonly state: 'applied' | 'pending' | 'refused'
-  readonly reason: string | null
-}
-
-export interface ObservedReadiness extends Pick<ObservedApp, 'name' | 'sha256'> {
-  readonly blockers: readonly { readonly reason: string; readonly isFinal?: boolean | undefined }[]
-  readonly restarts: number
-  readonly isUnknown: boolean
-  readonly isUnreadable?: boolean | undefined
-  readonly steadyMs?: number | undefined
-}
+import type { Health, ObservedReadiness } from './health.ts'
 
 export type Observation =
   | { readonly kind: 'unknown' | 'unready' | 'broken'; readonly why: string }
   | { readonly kind: 'ready'; readonly apps: readonly ObservedReadiness[] }
 
-/** Returns the worst state among a site's apps. `unchecked` names the apps that only have to be applied. */
-export function observationOf(
-  apps: readonly ObservedApp[],
-  readiness: readonly ObservedReadiness[],
-  unchecked: readonly string[],
-): Observation {
-  const all = apps.flatMap(({ name, sha256, state, reason }): Observation | [] => {
-    const app = `the app ${name}`
-    if (state === 'refused') return { kind: 'broken', why: `Kubernetes cannot apply ${app}: ${reason}` }
-    if (state === 'pending') return { kind: 'unknown', why: `${app} is not applied yet` }
-    if (unchecked.includes(name)) return []
-    const found = readiness.find((each) => each.name === name && each.sha256 === sha256)
-    if (found === undefined) return { kind: 'unknown', why: `the readiness of ${app} is unknown` }
-    const blocker = found.blockers.find(({ isFinal }) => isFinal) ?? found.blockers[0]
-    if (blocker !== undefined)
-      return { kind: blocker.isFinal ? 'broken' : 'unready', why: `${app} is not ready: ${blocker.reason}` }
-    if (found.isUnreadable) return { kind: 'unknown', why: `the Helm release of ${app} cannot be read` }
-    const why = `${app} has custom resources and no pods, so its readiness is unknown: list it under \`unchecked\``
-    return found.isUnknown ? { kind: 'broken', why } : []
-  })
-  const [worst] = ['broken', 'unready', 'unknown'].flatMap((kind) => all.filter((each) => each.kind === kind))
-  return worst ?? { kind: 'ready', apps: readiness.filter(({ name }) => !unchecked.includes(name)) }
+/** Returns the worst of a site's faults, or else its apps. */
+export function observationOf({ faults, apps }: Pick<Health, 'faults' | 'apps'>): Observation {
+  for (const kind of ['broken', 'unready', 'unknown'] as const) {
+    const fault = faults.find((each) => each.kind === kind)
+    if (fault !== undefined) return { kind, why: fault.why }
+  }
+  return { kind: 'ready', apps }
 }
 
 export interface SoakRules {

@@ -103,6 +103,8 @@ export async function lookUpSite(
 /** Combines the errors of all attempts to reach a cluster into one error that leads with the most specific cause. */
 export function relayFailure(name: string, errors: readonly unknown[]): Error {
   const relayed = errors.filter((error) => error instanceof RelayError)
+  // Among offline servers, the one that was seen last tells how long the site has been offline.
+  relayed.sort((a, b) => offlineMs(a) - offlineMs(b))
   const first = (kind: RelayAnswer['kind']) => relayed.find(({ answer }) => answer?.kind === kind)
   const refusal =
     first('limit') ?? first('unknown-key') ?? first('no-answer') ?? first('no-cluster') ?? first('offline')
@@ -153,5 +155,8 @@ export function relayFailure(name: string, errors: readonly unknown[]): Error {
       )
   }
 }
+
+const offlineMs = ({ answer }: RelayError): number =>
+  (answer?.kind === 'offline' ? answer.forMs : null) ?? Number.MAX_SAFE_INTEGER
 
 const SITE_HINT = 'check the power and the uplink at the site'

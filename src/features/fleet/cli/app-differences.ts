@@ -1,0 +1,157 @@
+/** Compares a site's apps with the folder, using the code and the guards of `app apply` and `app remove`. */
+import { CliError } from '../../../cli/framework/errors.ts'
+import { ConfigError } from '../../../config/config-error.ts'
+import type { AppObject, AppReport } from '../../apps/app-report.ts'
+import { sharedWith } from '../../apps/cli/app-name.ts'
+import type { AppOptions } from '../../apps/cli/app-options.ts'
+import { readChange, resultText } from '../../apps/cli/change-workflow.ts'
+import { HelmError } from '../../apps/cli/charts/helm.ts'
+import { isChartApp, releaseOf } from '../../apps/cli/charts/release.ts'
+import { inBoth, objectsText, straysOf, without } from '../../apps/cli/deletions.ts'
+import { executeChange } from '../../apps/cli/execute-change.ts'
+import { presentApps, requireManifestAccepted } from '../../apps/cli/manifest-requests.ts'
+import { executeRemoval, readRemoval } from '../../apps/cli/remove.ts'
+import { wholeApp } from '../../apps/manifest-content.ts'
+import { backupLines, claimsToBackUp } from '../../volumes/cli/claim-deletion.ts'
+import { mayOwnVolume } from '../core/guards.ts'
+import { replacementLines } from './changed-lines.ts'
+import type { Compare, Site } from './differences.ts'
+import { RENAME_HINT, type WantedApp } from './folder-apps.ts'
+
+/** A longer timeout would become part of a chart's manifest, and so count as a difference. */
+const appOptions = ({ options }: Site): AppOptions => ({ ...options, timeout: '5m' })
+
+/** Returns the objects that another app has applied since. Apps often share a Namespace, so that does not count. */
+const takenFrom = (app: AppReport | undefined): AppObject[] =>
+  straysOf(app, 'taken').filter(({ kind }) => kind !== 'Namespace')
+
+/** Tells from the site's list of apps whether an app may differ. A full comparison takes about six more requests. */
+export function mayDiffer(wanted: WantedApp, present: readonly AppReport[], site: Site): boolean {
+  const app = present.find(({ name }) => name === wanted.name)
+  if (app?.sha256 !== wanted.sha256 || app.state === 'refused') return true
+  const hasStrays = straysOf(app, 'deleted').length + takenFrom(app).length > 0
+  return (
+    hasStrays || rivalsOf(wanted, present, site).some((rival) => sharedWith(rival, wanted.objects) !== null)
+  )
+}
+
+/** Returns the other apps with the objects that they have after the run. A retired manifest may hand its objects over. */
+function rivalsOf({ name, source }: WantedApp, present: readonly AppReport[], site: Site): AppReport[] {
+  const handsOver = (app: AppReport): boolean =>
+    site.retired.includes(app.name) && !isChartApp(app) && 'text' in source
+  return present
+    .filter((app) => app.name !== name && !handsOver(app))
+    .map((app) => {
+      const wanted = site.apps.find((each) => each.name === app.name)
+      return wanted !== undefined && 'text' in wanted.source ? { ...app, objects: wanted.objects } : app
+    })
+}
+
+async function refuseSharing(
+  objects: readonly AppObject[],
+  rivals: readonly AppReport[],
+  site: Site,
+): Promise<void> {
+  for (const rival of rivals) {
+    const release = isChartApp(rival) ? await releaseOf({ name: rival.name }, site.context.connect({})) : null
+    const shared = sharedWith(release === null ? rival : { ...rival, objects: release.objects }, objects)
+    if (shared !== null) throw new CliError('MUSTER_E_REFUSED', shared, RENAME_HINT)
+  }
+}
+
+/** @param whyUnknown why muster cannot tell which of these objects are deleted, or null if it can */
+function refuseVolumeLoss(
+  name: string,
+  atRisk: readonly AppObject[],
+  whyUnknown: string | null,
+  site: Site,
+): void {
+  const owners = atRisk.filter(mayOwnVolume)
+  if (owners.length === 0 || site.options.deleteVolumes) return
+  throw new CliError(
+    'MUSTER_E_REFUSED',
+    `the app ${name} may lose ${objectsText(owners)}, and the data of its volumes`,
+    whyUnknown === null
+      ? 'keep these objects in an app, or add --delete-volumes'
+      : `${whyUnknown}. Fix that so that muster can tell, or add --delete-volumes`,
+  )
+}
+
+export const compareApp =
+  (app: WantedApp): Compare =>
+  async (site) => {
+    const { name, namespace, source, location } = app
+    const { context } = site
+    const options = { ...appOptions(site), namespace }
+    const apps = await presentApps(options, context)
+    const change = await readChange({ name, source, apps }, { ...options, dryRun: true }, context).catch(
+      (error: unknown) => {
+        // Rendering needs the site's Kubernetes version and APIs, so reading the folder cannot find this mistake.
+        throw error instanceof HelmError
+          ? new ConfigError([{ ...location, message: error.message, hint: error.hint }])
+          : error
+      },
+    )
+    const { target, isSameManifest, missing, atRisk, deleted, warnings } = change
+    const objects = target.chart?.wanted ?? target.objects
+    const rivals = rivalsOf(app, apps, site)
+    const taken = target.chart ? [] : takenFrom(change.old)
+    const isShared = rivals.some((rival) => sharedWith(rival, objects) !== null)
+    if (isSameManifest && missing.length + taken.length === 0 && !isShared) return null
+
+    const claims = await claimsToBackUp(atRisk, options, context)
+    // The guard below decides about shared objects, and allows them for a rename.
+    const sharing = apps.map((other) => sharedWith(other, target.objects))
+    return {
+      lines: [
+        `app ${name} ${resultText(change, true)}`,
+        ...(taken.length === 0 ? [] : [`another app has taken over ${objectsText(taken)}`]),
+        ...warnings.filter((line) => !sharing.includes(line)),
+        ...backupLines(claims, options),
+        ...(isSameManifest ? [] : await replacementLines(app, change, site)),
+      ],
+      async guard() {
+        await refuseSharing(objects, rivals, site)
+        refuseVolumeLoss(name, atRisk, deleted === null ? (warnings[0] ?? '') : null, site)
+      },
+      check: async () => isSameManifest || requireManifestAccepted(name, change.sha256, options, context),
+      send: () => executeChange(change, claims, options, context).then(() => 'done'),
+    }
+  }
+
+/** A site gets its apps first, so they have taken over the objects that they share with a retired app. */
+export const compareRetired =
+  (name: string): Compare =>
+  async (site) => {
+    const { context } = site
+    const options = appOptions(site)
+    const apps = await presentApps(options, context)
+    const app = apps.find((each) => each.name === name)
+    if (app === undefined) return null
+    const removal = await readRemoval(app, apps, options, context)
+    const needed = site.apps.flatMap(({ objects }) => objects)
+    const atRisk = removal.deleted ?? wholeApp(name)
+    const lost = without(atRisk, needed)
+    const isKnown = removal.deleted !== null
+    const losses = isKnown ? objectsText(lost) : 'all its objects'
+    const claims = await claimsToBackUp(lost, options, context)
+    return {
+      lines: [
+        `app ${name} would be removed${lost.length === 0 ? '' : ` with ${losses}`}`,
+        ...backupLines(claims, options),
+      ],
+      guard: () =>
+        refuseVolumeLoss(name, lost, isKnown ? null : 'No server can list the app’s objects', site),
+      async send() {
+        const stillOwned = inBoth(atRisk, needed)
+        if (stillOwned.length > 0)
+          throw new CliError(
+            'MUSTER_E_REFUSED',
+            `removing the app ${name} would delete ${objectsText(stillOwned)}, which the folder’s apps need`,
+            'change the app that needs them, for example by adding a comment, so that it takes them over',
+          )
+        await executeRemoval(removal, options, context)
+        return 'done'
+      },
+    }
+  }

@@ -1,0 +1,44 @@
+/** Connects a command to many sites at once. */
+import type { Context } from '../../../cli/framework/context.ts'
+import type { ClusterContext } from '../../../cli/sites/contexts-file.ts'
+import {
+  keyReader,
+  type LearntContext,
+  remoteClusterOf,
+  saveLearnt,
+} from '../../../cli/sites/remote-cluster.ts'
+
+export class Connections {
+  readonly #context: Context
+  readonly #keyOf: ReturnType<typeof keyReader>
+  readonly #learnt: LearntContext[] = []
+
+  constructor(context: Context) {
+    this.#context = context
+    this.#keyOf = keyReader(context.io.env)
+  }
+
+  /** Returns a context that addresses one site, and that passes all its output to `note`. */
+  contextOf(name: string, saved: ClusterContext, note: (text: string) => void): Context {
+    const { io, printNote } = this.#context
+    const { client, key, learnt } = remoteClusterOf(name, saved, null, printNote, io.env, this.#keyOf(saved))
+    this.#learnt.push({ name, before: saved, after: learnt })
+    const write = (text: string): void => note(text.trimEnd())
+    return {
+      ...this.#context,
+      io: { ...io, stdout: { write }, stderr: { write } },
+      print: write,
+      printNote: write,
+      connect: () => client,
+      connectForStatus: () => client,
+      keyFor: () => key,
+      cluster: () => name,
+    }
+  }
+
+  /** Saves the sites' members, and when each site was last seen, in the contexts file. */
+  save(path: string): Promise<void> {
+    const news = this.#learnt.filter(({ before, after }) => after() !== before)
+    return saveLearnt(path, news, this.#context.printNote, this.#context.io.env)
+  }
+}

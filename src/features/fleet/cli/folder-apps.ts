@@ -1,0 +1,158 @@
+/** Reads the apps that fleet.yaml gives one site. */
+import type { ConfigLocation } from '../../../config/config-error.ts'
+import { chartManifest } from '../../../config/manifest/chart-manifest.ts'
+import { valuesIn } from '../../../config/manifest/ciphertext.ts'
+import { markDecrypted } from '../../../config/manifest/helm-values.ts'
+import { withoutUndefined } from '../../../core/base/without-undefined.ts'
+import { sha256Hex } from '../../../host/base/files/checksum.ts'
+import type { AppObject } from '../../apps/app-report.ts'
+import { sharedWith } from '../../apps/cli/app-name.ts'
+import { type AppSource, appSourceOf, isChartName } from '../../apps/cli/app-source.ts'
+import { type GivenChart, pathInChart, valuesFrom } from '../../apps/cli/charts/chart-source.ts'
+import { appObjectOf, type GivenManifest } from '../../apps/cli/manifest-source.ts'
+import { inNamespace, namespaceName, scoped } from '../../apps/cli/namespace.ts'
+import { readApp } from '../../apps/cli/read-app.ts'
+import type { AppEntry } from './fleet-file.ts'
+import type { FolderReader } from './folder-reader.ts'
+import type { PlacedSite } from './layout.ts'
+import type { KeyPath } from './written-yaml.ts'
+
+export interface WantedApp {
+  readonly name: string
+  readonly namespace: string | undefined
+  /** The app's last entry in fleet.yaml. */
+  readonly location: ConfigLocation
+  readonly source: GivenChart | GivenManifest
+  /** The checksum and the objects of the app's manifest, as far as they can be told without a cluster. */
+  readonly sha256: string
+  readonly objects: readonly AppObject[]
+}
+
+export interface WantedApps {
+  readonly apps: readonly WantedApp[]
+  readonly retired: readonly string[]
+}
+
+interface AppLayer {
+  readonly entry: AppEntry
+  readonly path: KeyPath
+}
+
+export const RENAME_HINT =
+  'keep each object in one app. To rename an app, list it under `apps` with its new name, and add `retire: [OLD-NAME]`: the new app takes over the objects, and then the old app is removed. A Helm chart must keep its name'
+
+export async function appsOf({ layers }: PlacedSite, reader: FolderReader): Promise<WantedApps> {
+  const entries = new Map<string, AppLayer[]>()
+  const [leftOut, retired] = [new Set<string>(), new Set<string>()]
+  for (const { entry: site, path: above } of layers) {
+    for (const name of reader.file.written.keysAt([...above, 'apps'])) {
+      const [entry, path] = [site.apps[name], [...above, 'apps', name]]
+      if (entry) entries.set(name, [...(entries.get(name) ?? []), { entry, path }])
+      if (entry) leftOut.delete(name)
+      else leftOut.add(name)
+      retired.delete(name)
+    }
+    for (const name of site.retire) retired.add(name)
+  }
+  const apps: WantedApp[] = []
+  for (const [name, appLayers] of entries) {
+    if (leftOut.has(name) || retired.has(name)) continue
+    const app = await appOf(name, appLayers, reader)
+    const [shared] = apps.flatMap((other) => sharedWith(other, app.objects) ?? [])
+    if (shared !== undefined) throw reader.mistake(appLayers.at(-1)?.path ?? [], shared, RENAME_HINT)
+    apps.push(app)
+  }
+  return { apps, retired: [...retired] }
+}
+
+/** A later path or URL has nothing to do with the repository of the chart that it replaces. */
+function overlaid(under: AppEntry, over: AppEntry): AppEntry {
+  const isReplaced = under.repo !== undefined && over.source !== undefined && !isChartName(over.source)
+  if (!isReplaced) return { ...under, ...over }
+  const version = over.source?.startsWith('oci://') ? under.version : undefined
+  return { namespace: under.namespace, version, ...over }
+}
+
+async function appOf(name: string, layers: readonly AppLayer[], reader: FolderReader): Promise<WantedApp> {
+  const lastPath = layers.at(-1)?.path ?? []
+  const placeOf = (key: keyof AppEntry): KeyPath => [
+    ...(layers.findLast(({ entry }) => key in entry)?.path ?? lastPath),
+    key,
+  ]
+  const { source: word, namespace, values: _, ...keys } = layers.map(({ entry }) => entry).reduce(overlaid)
+  if (word === undefined)
+    throw reader.mistake(lastPath, 'has no source', 'add `source`, or correct the app’s name')
+  if (namespace !== undefined)
+    await reader.load(placeOf('namespace'), namespace, () => namespaceName(namespace))
+
+  const options = { ...withoutUndefined(keys), directory: reader.directory }
+  const origin = await reader.load(placeOf('source'), [word, options], () => appSourceOf(word, options))
+  const pin = origin.form === 'repository' ? 'version' : 'checksum'
+  if ((origin.form === 'repository' || origin.form === 'url') && keys[pin] === undefined) {
+    const message = `a download needs a ${pin}, so that all waves get the same content`
+    throw reader.mistake(placeOf('source'), message, `add \`${pin}\``)
+  }
+  const given = await reader.load(placeOf('source'), [origin, options], () =>
+    readApp([origin], options, reader.context),
+  )
+  const values: string[] = []
+  for (const layer of layers) values.push(...(await valuesOf(layer, origin, reader)))
+
+  const app = { name, namespace, location: reader.file.document.place(lastPath) }
+  if ('text' in given) {
+    const input = [origin, options, namespace]
+    return {
+      ...app,
+      ...(await reader.load(placeOf('source'), input, () => placedManifest(given, namespace))),
+    }
+  }
+  // Without any values, a chart would keep its previous ones, and reverting the folder would not reset them.
+  const source = { ...given, values: values.length > 0 ? values : ['{}'] }
+  const sha256 = reader.cached([name, origin, options, namespace, values], () =>
+    sha256Hex(chartManifest(name, namespace ?? 'default', source)),
+  )
+  return { ...app, source, sha256, objects: [] }
+}
+
+function placedManifest(
+  given: GivenManifest,
+  namespace: string | undefined,
+): Pick<WantedApp, 'source' | 'sha256' | 'objects'> {
+  const source = { ...given, text: withLineFeeds(given.text) }
+  const placed = namespace === undefined ? null : inNamespace(source.text, namespace)
+  const objects = (placed?.objects.map(appObjectOf) ?? given.objects).map((object) => scoped(object, []))
+  return { source, sha256: sha256Hex((placed ?? source).text), objects }
+}
+
+async function valuesOf(
+  { entry, path }: AppLayer,
+  origin: AppSource,
+  reader: FolderReader,
+): Promise<string[]> {
+  const { written } = reader.file
+  const texts: string[] = []
+  for (const [index, item] of (entry.values ?? []).entries()) {
+    const place = written.itemPath([...path, 'values'], index)
+    if (!origin.isChart)
+      throw reader.mistake(
+        place,
+        'only a Helm chart has values',
+        'give the site a kustomize overlay as its `source`',
+      )
+    if (typeof item !== 'string') {
+      const text = `${written.textAt(place)}\n`
+      texts.push(valuesIn(text).some((value) => reader.secrets.includes(value)) ? markDecrypted(text) : text)
+      continue
+    }
+    const file = { form: 'file', path: reader.path(place, item) } as const
+    if (pathInChart(origin, file) !== null) {
+      const message = `${file.path} is inside the chart, which every site gets`
+      throw reader.mistake(place, message, 'move the file out of the chart’s folder')
+    }
+    texts.push(withLineFeeds(await reader.load(place, file, () => valuesFrom(file, reader.context))))
+  }
+  return texts
+}
+
+/** Git may check the folder out with CRLF on one computer only, which must not count as a difference. */
+const withLineFeeds = (yaml: string): string => yaml.replaceAll('\r\n', '\n')

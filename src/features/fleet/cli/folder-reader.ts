@@ -1,0 +1,58 @@
+/** Reads the files that fleet.yaml names. Sites share most files, so each is read, packaged or downloaded only once. */
+import { existsSync } from 'node:fs'
+import { dirname, isAbsolute, join } from 'node:path'
+import type { Context } from '../../../cli/framework/context.ts'
+import type { ConfigError } from '../../../config/config-error.ts'
+import { HintedError } from '../../../core/base/hinted-error.ts'
+import type { FleetFile } from './fleet-file.ts'
+import { mistakeAt } from './layout.ts'
+import type { KeyPath } from './written-yaml.ts'
+
+export class FolderReader {
+  readonly file: FleetFile
+  /** The values that were decrypted from fleet.yaml. */
+  readonly secrets: readonly string[]
+  readonly context: Context
+  readonly directory: string
+  readonly #results = new Map<string, unknown>()
+
+  constructor(file: FleetFile, secrets: readonly string[], context: Context) {
+    this.file = file
+    this.secrets = secrets
+    this.context = context
+    this.directory = dirname(file.document.file)
+  }
+
+  /** Resolves the path that the key at `place` names, and throws if the file does not exist. */
+  path(place: KeyPath, given: string): string {
+    const path = isAbsolute(given) ? given : join(this.directory, given)
+    if (existsSync(path)) return path
+    throw this.mistake(place, `${path} does not exist`, 'write the path relative to fleet.yaml')
+  }
+
+  cached<T>(input: unknown, read: () => T): T {
+    const key = JSON.stringify(input)
+    if (!this.#results.has(key)) this.#results.set(key, read())
+    return this.#results.get(key) as T
+  }
+
+  /** Calls `read` once for each input of a key, and adds the key's line to its error. */
+  async load<T>(place: KeyPath, input: unknown, read: () => T | Promise<T>): Promise<T> {
+    try {
+      return await this.cached([place.at(-1), input], read)
+    } catch (error) {
+      throw error instanceof HintedError ? this.mistake(place, error.message, error.hint) : error
+    }
+  }
+
+  mistake(place: KeyPath, message: string, hint: string): ConfigError {
+    return mistakeAt(this.file, place, withKeyNames(message), withKeyNames(hint))
+  }
+}
+
+/** Adapts a message that is shared with `muster app apply`, whose flag is a key in fleet.yaml. */
+export const withKeyNames = (text: string): string =>
+  text.replace(
+    /(?<=^|[ (])`?--namespace( [a-z0-9-]+(?=`|$))?`?/g,
+    (_, name = '') => `\`namespace${name && `:${name}`}\``,
+  )

@@ -1,0 +1,180 @@
+/** Implements `muster sites init`, which writes a folder that describes the sites as they are. */
+import { existsSync, mkdirSync, readdirSync, writeFileSync } from 'node:fs'
+import { dirname, join } from 'node:path'
+import { isDeepStrictEqual } from 'node:util'
+import { Document, isCollection, stringify, visit } from 'yaml'
+import type { Context, JsonOption } from '../../../cli/framework/context.ts'
+import { CliError, UsageError } from '../../../cli/framework/errors.ts'
+import { failureOf } from '../../../cli/framework/failure.ts'
+import { readContexts } from '../../../cli/sites/contexts-file.ts'
+import { existingContextsPath } from '../../../cli/sites/contexts-path.ts'
+import { clusterKeys } from '../../../config/cluster/cluster-keys.ts'
+import { chartOfManifest } from '../../../config/manifest/chart-manifest.ts'
+import { holdsSecrets } from '../../../config/reading/secrecy.ts'
+import { errorText } from '../../../core/base/error-text.ts'
+import { manifestsOf } from '../../../core/kubernetes/settings.ts'
+import { NoDaemonError } from '../../../host/api/errors.ts'
+import { sha256Hex } from '../../../host/base/files/checksum.ts'
+import { limitConcurrency } from '../../../host/base/limit-concurrency.ts'
+import { HISTORY_ROUTES } from '../../apps/api.ts'
+import { Connections } from './connect.ts'
+import { READS_MAX } from './waves.ts'
+
+type Keys = Readonly<Record<string, unknown>>
+
+interface Snapshot {
+  readonly name: string
+  readonly network: string
+  readonly settings: Keys
+  /** A file with the `distribution` settings, if they contain secrets. */
+  readonly secretSettings: string | null
+  readonly apps: Readonly<Record<string, Keys>>
+}
+
+/** The folder's files by path. Sites with the same content share one file. */
+class Files {
+  readonly contents = new Map<string, string | Uint8Array>()
+  readonly #paths = new Map<string, string>()
+
+  add(stem: string, site: string, extension: string, content: string | Uint8Array): string {
+    const key = `${stem} ${sha256Hex(content)}`
+    const free = this.contents.has(`${stem}${extension}`)
+      ? `${stem}.${site}${extension}`
+      : `${stem}${extension}`
+    const path = this.#paths.get(key) ?? free
+    this.#paths.set(key, path)
+    this.contents.set(path, content)
+    return path
+  }
+}
+
+export async function initFolder(folder: string, options: JsonOption, context: Context): Promise<void> {
+  if (existsSync(folder) && writing(folder, () => readdirSync(folder)).some((name) => !name.startsWith('.')))
+    throw new UsageError(`${folder} is not empty`, 'name a new folder')
+  const contextsPath = existingContextsPath(context.io)
+  const { all, faulty } = readContexts(contextsPath)
+  const connections = new Connections(context)
+  const files = new Files()
+  const warnings = [...faulty].map(([name, { message }]) => `${name} is left out: ${message}`)
+  const limit = limitConcurrency(READS_MAX)
+  const reads = [...all].map(async ([name, saved]) => {
+    const warn = (text: string): void => void warnings.push(`${name}: ${text}`)
+    try {
+      return await limit(() => snapshotOf(name, files, connections.contextOf(name, saved, warn)))
+    } catch (error) {
+      if (failureOf(error) === null) throw error
+      warnings.push(`${name} is left out: ${errorText(error)}`)
+      return []
+    }
+  })
+  const sites = (await Promise.all(reads)).flat()
+  await connections.save(contextsPath)
+  if (files.contents.size > 0)
+    warnings.push('encrypt the files that contain secrets with SOPS before you commit them')
+  for (const warning of warnings) context.printNote(`warning: ${warning}`)
+  if (sites.length === 0) throw new NoDaemonError('no site is reachable', 'see `muster sites`')
+
+  for (const [name, content] of [...files.contents, ['fleet.yaml', fleetText(sites)] as const]) {
+    const path = join(folder, name)
+    writing(path, () => mkdirSync(dirname(path), { recursive: true }))
+    writing(path, () => writeFileSync(path, content, { mode: 0o600 }))
+  }
+  if (options.json) return context.printJson({ ok: true, sites: sites.map(({ name }) => name), warnings })
+  context.print(
+    `Wrote ${join(folder, 'fleet.yaml')}. Review its waves, and run \`muster sites apply ${folder} --dry-run\`.`,
+  )
+}
+
+function writing<T>(path: string, use: () => T): T {
+  try {
+    return use()
+  } catch (error) {
+    throw new CliError('MUSTER_E_FILE', `cannot write ${path}: ${errorText(error)}`, 'name a writable folder')
+  }
+}
+
+async function snapshotOf(name: string, files: Files, context: Context): Promise<Snapshot> {
+  const client = context.connect({})
+  const { network } = (await client.status()).cluster
+  const { settings } = await client.settings()
+  const routes = client.routes(HISTORY_ROUTES)
+  const apps: Record<string, Keys> = {}
+  for (const { name: app, sha256 } of manifestsOf(settings.k3s)) {
+    const version = (await routes.appHistory({ app })).versions.findLast((each) => each.sha256 === sha256)
+    const text = version && (await routes.appManifest({ app, number: version.number })).text
+    const entry = text ? appEntry(app, text, name, files) : null
+    if (entry !== null) apps[app] = entry
+    else
+      context.printNote(`the app ${app} is left out, because a folder cannot reproduce its present version`)
+  }
+  const { distribution, ...others } = clusterKeys(settings, (given) => given)
+  const { manifests: _, ...kept }: Keys = Object(distribution)
+  const hasSecrets = settings.k3s !== null && [settings.k3s.server, settings.k3s.agent].some(holdsSecrets)
+  if (!hasSecrets)
+    return { name, network, apps, settings: { ...others, distribution: kept }, secretSettings: null }
+  const secretSettings = files.add(
+    'settings/secret',
+    name,
+    '.yaml',
+    stringify({ muster: { distribution: kept } }),
+  )
+  return { name, network, apps, settings: others, secretSettings }
+}
+
+/** Returns null if reading the files back would give another manifest. A folder's files always get Unix line endings. */
+function appEntry(app: string, text: string, site: string, files: Files): Keys | null {
+  const chart = chartOfManifest(app, text)
+  if (chart === null)
+    return text.includes('\r\n') ? null : { source: files.add(`apps/${app}`, site, '.yaml', text) }
+  const { source, namespace, timeout, values } = chart
+  if ('chart' in source || timeout !== undefined || values.join().includes('\r\n')) return null
+  return {
+    source: files.add(`charts/${app}`, site, '.tgz', source),
+    namespace,
+    values: values.map((each, index) => files.add(`values/${app}-${index + 1}`, site, '.yaml', each)),
+  }
+}
+
+/** Returns the keys that have the same value in all maps. */
+const commonKeys = ([first = {}, ...others]: readonly Keys[]): Keys =>
+  Object.fromEntries(
+    Object.entries(first).filter(([key, value]) =>
+      others.every((other) => isDeepStrictEqual(other[key], value)),
+    ),
+  )
+
+/** Returns undefined if no key remains. */
+function ownKeys(keys: Keys, common: Keys): Keys | undefined {
+  const own = Object.entries(keys).filter(([key]) => !Object.hasOwn(common, key))
+  return own.length === 0 ? undefined : Object.fromEntries(own)
+}
+
+function fleetText(sites: readonly Snapshot[]): string {
+  const settings = commonKeys(sites.map((site) => site.settings))
+  const apps = commonKeys(sites.map((site) => site.apps))
+  const entries = sites.map(({ name, network, secretSettings, ...site }) => {
+    const inline = ownKeys(site.settings, settings)
+    const entry = {
+      network: network === name ? undefined : network,
+      settings: secretSettings === null ? inline : [inline ?? [], secretSettings].flat(),
+      apps: ownKeys(site.apps, apps),
+    }
+    return [name, entry] as const
+  })
+  const [pilot, ...rest] = sites.map(({ name }) => name)
+  const waves = [
+    { name: 'pilot', sites: [pilot] },
+    ...(rest.length === 0 ? [] : [{ name: 'rest', sites: rest }]),
+  ]
+  const document = new Document(
+    { waves, settings, apps, sites: new Map(entries) },
+    { aliasDuplicateObjects: false },
+  )
+  // Write each wave, app and site on one line.
+  visit(document, {
+    Collection(_, node, ancestors) {
+      node.flow = ancestors.filter(isCollection).length >= 2
+    },
+  })
+  return document.toString({ lineWidth: 0, flowCollectionPadding: false })
+}

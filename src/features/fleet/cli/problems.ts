@@ -1,0 +1,35 @@
+/** Turns the errors of one site into values, so that the run can continue with the other sites. */
+import { EXIT } from '../../../cli/framework/errors.ts'
+import { failureOf } from '../../../cli/framework/failure.ts'
+import { RelayError } from '../../../host/api/remote/relay-client.ts'
+import type { Problem } from '../core/site-state.ts'
+import type { Site } from './differences.ts'
+import { withKeyNames } from './folder-reader.ts'
+
+/** Rethrows an unexpected error. */
+export function problemOf(error: unknown, { options }: Site): Problem {
+  const failure = failureOf(error)
+  if (failure === null) throw error
+  const isKeyGone = options.removeOwnKey && failure.code === 'MUSTER_E_API_KEY'
+  return {
+    reason: withKeyNames(failure.explanations[0]?.message ?? failure.message),
+    hint: isKeyGone ? 'continue with a key that the folder lists' : withKeyNames(failure.hint),
+  }
+}
+
+export const isAway = (error: unknown): boolean => failureOf(error)?.exitCode === EXIT.noDaemon
+
+export const needsRetry = (error: unknown): boolean => failureOf(error)?.data.needsRetry === true
+
+export const relayAnswerIn = (error: unknown): RelayError['answer'] =>
+  error instanceof Error && error.cause instanceof RelayError ? error.cause.answer : null
+
+/** Returns how long ago this computer or a rendezvous last saw a site that has not answered, or null if that is unknown. */
+export function lastSeenMs(error: unknown, { saved, context }: Site): number | null {
+  const answer = relayAnswerIn(error)
+  if (answer !== null && answer.kind !== 'offline') return 0
+  const savedMs = context.io.now().getTime() - (Date.parse(saved.seen ?? '') || 0)
+  if (answer?.forMs != null) return Math.min(answer.forMs, savedMs)
+  // muster does not update a shared contexts file, so an old time in that file proves nothing.
+  return context.io.env.MUSTER_KEY_FILE ? null : savedMs
+}

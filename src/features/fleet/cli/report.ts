@@ -1,0 +1,102 @@
+/** Words the preview, the result and the errors of `muster sites apply`. */
+import { withClusterOption } from '../../../cli/framework/cluster-hints.ts'
+import { CliError } from '../../../cli/framework/errors.ts'
+import { joinNames } from '../../../core/base/join-names.ts'
+import { NoDaemonError } from '../../../host/api/errors.ts'
+import { partText } from '../core/parts.ts'
+import type { Phase } from '../core/site-state.ts'
+import type { Halt } from '../core/wave.ts'
+import { countsText } from './progress.ts'
+
+/** A site's entry in the JSON output. */
+export interface SiteReport {
+  readonly name: string
+  readonly wave: string
+  readonly state: Phase | 'skipped'
+  readonly differences: readonly string[]
+  /** What a run neither changes nor fails for, such as old faults. */
+  readonly notes: readonly string[]
+  /** Whether this run has begun to send a change. */
+  readonly changed: boolean
+  readonly reason: string | null
+  readonly hint: string | null
+}
+
+export const inState = (sites: readonly SiteReport[], ...states: SiteReport['state'][]): SiteReport[] =>
+  sites.filter(({ state }) => states.includes(state))
+
+const statesText = (sites: readonly SiteReport[]): string => countsText(sites.map(({ state }) => state))
+
+export const previewLines = (sites: readonly SiteReport[], unplaced: readonly string[]): string[] => [
+  ...[...Map.groupBy(sites, ({ wave }) => wave)].flatMap(([wave, members]) => [
+    `wave ${wave}: ${statesText(members)}`,
+    ...members.flatMap(({ name, state, reason, differences, notes }) => {
+      const lines = [...differences, ...notes, ...(reason === null ? [] : [`${state}: ${reason}`])]
+      return lines.map((line) => `  ${name}: ${line}`)
+    }),
+  ]),
+  ...(unplaced.length === 0 ? [] : [`in no wave: ${unplaced.join(', ')}`]),
+]
+
+export function problemLine({ name, reason, hint }: SiteReport): string {
+  return withClusterOption(`${name}: ${reason}${hint === null ? '' : ` (${hint})`}`, name)
+}
+
+export function resultLines(sites: readonly SiteReport[], isChanged: boolean): string[] {
+  const remaining = inState(sites, 'offline', 'scheduled').map(({ name }) => name)
+  return [
+    ...inState(sites, 'failed', 'blocked', 'scheduled').map(problemLine),
+    `${statesText(sites)}${isChanged ? '' : '; nothing to change'}`,
+    ...(remaining.length === 0 ? [] : [`Run the command again later for ${joinNames(remaining)}.`]),
+  ]
+}
+
+export const refusalError = (sites: readonly SiteReport[]): CliError =>
+  new CliError(
+    'MUSTER_E_REFUSED',
+    ['the folder cannot be applied to these sites', ...inState(sites, 'failed').map(problemLine)].join('\n'),
+    'correct the folder, the flags or the sites; nothing was changed',
+    { sites },
+  )
+
+const CONTINUE_HINT = 'leave it out with --skip NAME, or allow failures with `max_failed`'
+
+/** @param canRevert whether a revert can help at one of the wave's failed sites */
+export function haltError(
+  halt: Halt & { wave: string },
+  sites: readonly SiteReport[],
+  canRevert: boolean,
+): Error {
+  const members = sites.filter(({ wave }) => wave === halt.wave)
+  const halted = (lines: readonly string[], hint: string): CliError => {
+    const message = [`the wave ${halt.wave} does not pass, so the run halts`, ...lines].join('\n')
+    return new CliError('MUSTER_E_REFUSED', message, hint, { sites })
+  }
+  switch (halt.kind) {
+    case 'unreachable':
+      return new NoDaemonError(
+        `no site of the first wave (${halt.wave}) is reachable, so no wave was changed`,
+        'check that an earlier run has not taken the sites offline. Then try again later, or move a reachable site into that wave',
+      )
+    case 'lost':
+      return halted(
+        halt.sites.map((name) => `${name} is offline, and may have been online in the last 24 hours`),
+        `check whether the release has cut the site off. If it has not, add --skip ${halt.sites.join()}`,
+      )
+    case 'untested':
+      return halted(
+        [
+          `none of its sites has shown that ${partText(halt.part)} works`,
+          ...inState(members, 'failed', 'blocked').map(problemLine),
+        ],
+        'repair a site of the first wave, or move a healthy site into that wave',
+      )
+    case 'failed':
+      return halted(
+        inState(members, 'failed').map(problemLine),
+        canRevert
+          ? `to go back, revert the folder, list any app that the release added under \`retire\`, and run the command again. If the site is the cause, ${CONTINUE_HINT}`
+          : `fix the cause at each site, ${CONTINUE_HINT}`,
+      )
+  }
+}

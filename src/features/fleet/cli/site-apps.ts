@@ -1,0 +1,71 @@
+/** Reads the readiness and the drift of a site's apps. */
+import { askDaemon, tooOldError } from '../../../cli/framework/ask-daemon.ts'
+import { statefulSetInOldReason } from '../../../core/old-formats/sentences.ts'
+import { hasKubernetes, type StatusDocument } from '../../../core/status/status.ts'
+import { APP_ROUTES, type Readiness, WORKLOAD_ROUTES } from '../../apps/api.ts'
+import { ALL_APPS, objectText } from '../../apps/app-report.ts'
+import { RELEASE_ROUTES } from '../../apps/release-api.ts'
+import { appHealth, type Health } from '../core/health.ts'
+import type { Site } from './differences.ts'
+import { isAway } from './problems.ts'
+
+/** Unless this is a dry run, it also unblocks the StatefulSets of the folder's apps. */
+export async function readAppHealth(
+  site: Site,
+  status: StatusDocument,
+): Promise<Pick<Health, 'apps' | 'faults'>> {
+  const client = site.context.connect({})
+  const apps = hasKubernetes(status) ? await client.routes(APP_ROUTES).apps({}) : []
+  if (apps.length === 0) return { apps: [], faults: [] }
+  const reply = await askDaemon(() => client.routes(WORKLOAD_ROUTES).readiness({ app: ALL_APPS }))
+  if (reply.kind === 'too-old') throw tooOldError('report the readiness of apps')
+  if (reply.kind === 'cannot-tell' && isAway(reply.error)) throw reply.error
+  const readiness = reply.kind === 'answered' ? reply.value.apps : []
+  for (const { name, sha256, blockers } of site.options.dryRun ? [] : readiness) {
+    const isApplied = apps.some((app) => app.sha256 === sha256 && app.state === 'applied')
+    if (!isApplied || !site.apps.some((app) => app.name === name)) continue
+    for (const blocker of blockers) await replaceStuckPods(site, blocker)
+  }
+  return appHealth(apps, readiness, site.unchecked)
+}
+
+/**
+ * A StatefulSet never replaces an unready pod of an abandoned version, which would defeat a revert. Pods of the last
+ * complete version stay, because during a release they would return with the new version, which may be broken.
+ */
+async function replaceStuckPods(
+  { context }: Site,
+  { object, reason }: Readiness['blockers'][number],
+): Promise<void> {
+  if (object !== undefined && object.kind !== 'StatefulSet') return
+  const set = object ?? statefulSetInOldReason(reason)
+  if (set === null) return
+  const { namespace, name } = set
+  const routes = context.connect({}).routes(WORKLOAD_ROUTES)
+  const reply = await askDaemon(() =>
+    routes.finishRollback({ kind: 'StatefulSet', namespace, name, images: [], keepCurrent: true }),
+  )
+  // 0.4.0 lacks the route. After any failure the app stays unready, which the soak reports.
+  if (reply.kind === 'too-old' || reply.kind === 'cannot-tell') return
+  for (const pod of reply.value.pods)
+    context.printNote(`replacing the outdated pod ${pod}, which is not ready`)
+}
+
+/** Describes the fields of the folder's apps that were changed with kubectl. `unknown` says what was not checked. */
+export async function readDrift({ apps, context }: Site): Promise<{ drift: string[]; unknown: string[] }> {
+  if (apps.length === 0) return { drift: [], unknown: [] }
+  const reply = await askDaemon(() => context.connect({}).routes(RELEASE_ROUTES).drift())
+  const unchecked = 'changes made with kubectl were not checked'
+  if (reply.kind === 'too-old') return { drift: [], unknown: [`${unchecked}: the site’s muster is too old`] }
+  if (reply.kind === 'cannot-tell') return { drift: [], unknown: [`${unchecked}: ${reply.error.message}`] }
+  const isListed = (name: string): boolean => apps.some((app) => app.name === name)
+  return {
+    drift: reply.value.drift
+      .filter(({ app }) => isListed(app))
+      .map(
+        ({ app, object, fields }) =>
+          `${objectText(object)} was changed with kubectl, until the next update of the app ${app}: ${fields.join(', ')}`,
+      ),
+    unknown: reply.value.unread.filter(isListed).map((app) => `${unchecked} for the app ${app}`),
+  }
+}

@@ -1,0 +1,77 @@
+/** Declares `muster sites apply` and `muster sites init`. */
+import type { Command } from 'commander'
+import { withDowngradeOption } from '../../../cli/config/change-settings.ts'
+import { withYesOption } from '../../../cli/framework/cluster-command.ts'
+import { type Context, withJson } from '../../../cli/framework/context.ts'
+import { withVolumeBackupOption } from '../../../cli/framework/feature.ts'
+import { withOwnKeyOption } from '../../../cli/operator/allowed-keys.ts'
+import { parseDuration } from '../../../cli/terminal/duration.ts'
+import { applyFolder } from './apply.ts'
+import { initFolder } from './init.ts'
+
+const APPLY_HELP = `
+The folder's fleet.yaml lists the waves, the settings, the system image and the apps (docs/fleet.md). A wave has passed
+when its rollouts have ended, and its apps have stayed ready without restarts for the soak time. A failure halts all
+later waves. Offline sites are skipped, and faults that are older than the release are only reported.
+
+The command keeps no state. After an interruption, run it again from any computer.
+
+JSON output: {"ok", "changed", "sites": [{"name", "wave", "state", "differences", "notes", "changed", "reason",
+"hint"}], "unplaced"}. The error of a failed wave also has "sites".
+
+Exit codes: 0 success, even if sites were skipped, 1 a wave failed, 2 usage error or a mistake in the folder, 3 the
+first wave is offline, 4 --dry-run found differences, 5 --exit-if-scheduled left reboots waiting.
+
+Examples:
+  muster sites apply fleet/ --dry-run --diff
+  muster sites apply fleet/ --yes --skip shop-7 --why "release 42"`
+
+const INIT_HELP = `
+The folder describes the settings and apps that each reachable site has now, so its dry run shows no change. It names no
+system image, bucket or webhook. The files of apps may contain Secrets: encrypt them with SOPS before you commit them.
+
+JSON output: {"ok", "sites": […], "warnings": […]}.
+
+Exit codes: 0 success, 1 failure, 2 usage error, 3 no site is reachable.`
+
+const collectNames = (value: string, names: readonly string[] = []): string[] => [
+  ...names,
+  ...value.split(',').map((name) => name.trim()),
+]
+
+export function addSitesCommands(sites: Command, context: Context): void {
+  const apply = withYesOption(withJson(sites.command('apply')))
+    .summary('apply a folder to many clusters, wave by wave')
+    .description('Applies the settings, system image and apps in a folder to many clusters, wave by wave.')
+    .argument('<folder>', 'a folder with a fleet.yaml')
+    .option('--dry-run', 'show and validate the differences without applying them')
+    .option('--diff', 'also show the changed lines of apps, with secret values hidden')
+    .option(
+      '--only <sites>',
+      'change only these sites, groups or patterns, separated by commas',
+      collectNames,
+    )
+    .option('--skip <sites>', 'leave out these sites, groups or patterns, separated by commas', collectNames)
+    .option('--why <text>', 'a reason to record in each site’s history')
+    .option(
+      '--timeout <duration>',
+      'fail a site after this time without progress (default: 30m)',
+      parseDuration,
+    )
+    .option('--exit-if-scheduled', 'exit with 5 instead of waiting for a maintenance window')
+    .option('--accept-downtime', 'allow reboots and restarts at sites with fewer than three servers')
+    .option('--retry', 'roll out the image even where it has already failed')
+    .option('--delete-volumes', 'allow changes to an app that may delete its volumes')
+  withDowngradeOption(withOwnKeyOption(withVolumeBackupOption(apply)))
+    .addHelpText('after', APPLY_HELP)
+    // `muster sites` has --json too, and commander gives the option to that parent.
+    .action((folder: string) => applyFolder(folder, apply.optsWithGlobals(), context))
+  const init = withJson(sites.command('init'))
+    .summary('write a first folder from the running clusters')
+    .description(
+      'Writes a folder for `muster sites apply` that describes all registered clusters as they are.',
+    )
+    .argument('<folder>', 'a new or empty folder')
+    .addHelpText('after', INIT_HELP)
+    .action((folder: string) => initFolder(folder, init.optsWithGlobals(), context))
+}

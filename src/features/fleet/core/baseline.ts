@@ -1,0 +1,94 @@
+/**
+ * Decides which faults of a site are older than the release (rule 26 of docs/protocol.md). No clock is involved. Before
+ * a run changes a part, it writes the site's faults into the site's release record. When the part has passed all waves,
+ * its digest replaces that list. So a repeated run blames the release for the same faults as the first run.
+ */
+import type { Fault } from './health.ts'
+import { canCauseFault, type Digests, type Part } from './parts.ts'
+
+export type RecordEntry = { readonly faultsBefore: readonly string[] } | { readonly passed: string }
+
+/** The record is empty for a site that cannot keep one. */
+export type ReleaseRecord = ReadonlyMap<Part, RecordEntry>
+
+/** New entries for a release record. Null deletes an entry. */
+export type RecordUpdate = ReadonlyMap<Part, RecordEntry | null>
+
+export interface Baseline {
+  /** The IDs of the faults that are older than the release. */
+  readonly oldFaults: readonly string[]
+  /** The parts that the site already runs, but that have not passed all waves. */
+  readonly unproven: readonly Part[]
+  /** Whether the site had got some of the release before this run. */
+  readonly hasRelease: boolean
+  readonly record: ReleaseRecord
+}
+
+export interface SiteFacts {
+  readonly digests: Digests
+  /** The parts that still differ at the site. */
+  readonly pending: readonly Part[]
+  readonly faults: readonly Fault[]
+  readonly record: ReleaseRecord
+}
+
+export function hasPassed(record: ReleaseRecord, digests: Digests, part: Part): boolean {
+  const entry = record.get(part)
+  return entry !== undefined && 'passed' in entry && entry.passed === digests.get(part)
+}
+
+function faultsBefore(record: ReleaseRecord, part: Part): readonly string[] | null {
+  const entry = record.get(part)
+  return entry !== undefined && 'faultsBefore' in entry ? entry.faultsBefore : null
+}
+
+/** @param release the parts that differ at any site */
+export function baselineOf(
+  { digests, pending, faults, record }: SiteFacts,
+  release: readonly Part[],
+): Baseline {
+  const recorded = [...record.keys()].filter((part) => faultsBefore(record, part) !== null)
+  // These parts reached the site by hand or without a record, so any fault may be newer than they are.
+  const unrecorded = [...digests.keys()].filter(
+    (part) => !pending.includes(part) && !recorded.includes(part) && !hasPassed(record, digests, part),
+  )
+  // If no site differs, the run judges the release that was sent last.
+  const judged = release.length === 0 ? recorded : [...release, ...pending]
+  const earlierLists = judged.flatMap((part) => {
+    const list = unrecorded.includes(part) ? [] : faultsBefore(record, part)
+    return list === null ? [] : [list]
+  })
+  const present = faults.filter(({ kind }) => kind !== 'unknown').map(({ id }) => id)
+  const [first = present, ...others] = earlierLists
+  return {
+    oldFaults: first.filter((id) => others.every((list) => list.includes(id))),
+    unproven: [...recorded, ...unrecorded],
+    hasRelease: earlierLists.length > 0,
+    record,
+  }
+}
+
+/** Returns what to write before the site gets a part, or null. An earlier list stays, because its release has not passed. */
+export function openingOf(
+  baseline: Baseline,
+  part: Part,
+): { entries: RecordUpdate; baseline: Baseline } | null {
+  if (!canCauseFault(part) || faultsBefore(baseline.record, part) !== null) return null
+  const entries = new Map([[part, { faultsBefore: baseline.oldFaults }]])
+  return { entries, baseline: { ...baseline, record: new Map([...baseline.record, ...entries]) } }
+}
+
+/** Returns the entries that mark these parts as passed. A part that has left the folder loses its entry. */
+export function closingEntries(
+  record: ReleaseRecord,
+  digests: Digests,
+  parts: readonly Part[],
+): RecordUpdate {
+  const entries = new Map<Part, RecordEntry | null>()
+  for (const part of parts.filter(canCauseFault)) {
+    const digest = digests.get(part)
+    if (digest === undefined) entries.set(part, null)
+    else if (!hasPassed(record, digests, part)) entries.set(part, { passed: digest })
+  }
+  return entries
+}

@@ -1,0 +1,15 @@
+/** Names the parts of a folder. A site gets each part with a change of its own, and a release is a set of parts. */
+
+/** `keys` stands for a change of the settings that affects only the authorized keys. */
+export type Part = 'revoked' | 'keys' | 'settings' | 'bucket' | 'webhook' | 'image' | `app.${string}`
+
+/** The digest of what the folder wants at one site, for each part that can cause a fault. */
+export type Digests = ReadonlyMap<Part, string>
+
+export const appPart = (name: string): Part => `app.${name}`
+
+export const isApp = (part: Part): boolean => part.startsWith('app.')
+
+export const canCauseFault = (part: Part): boolean => part === 'settings' || part === 'image' || isApp(part)
+
+export const partText = (part: Part): string => `the ${part.replace('.', ' ')}`

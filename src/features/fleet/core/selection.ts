@@ -1,0 +1,42 @@
+/** Resolves the names, groups and patterns with which fleet.yaml, --only and --skip select sites. */
+
+export type Groups = ReadonlyMap<string, readonly string[]>
+
+/** In a pattern, `*` stands for any text. The name of a context cannot contain that character. */
+export const isPattern = (selector: string): boolean => selector.includes('*')
+
+function matches(pattern: string, name: string): boolean {
+  const [head = '', ...pieces] = pattern.split('*')
+  const tail = pieces.pop()
+  if (tail === undefined) return name === head
+  let end = head.length
+  for (const piece of pieces) {
+    const start = name.indexOf(piece, end)
+    if (start < 0) return false
+    end = start + piece.length
+  }
+  return name.startsWith(head) && name.slice(end).endsWith(tail)
+}
+
+export const selects = (selector: string, name: string, groups: Groups): boolean =>
+  (groups.get(selector) ?? [selector]).some((pattern) => matches(pattern, name))
+
+/**
+ * Returns the sites of each wave. A site belongs to the wave that lists its name, and otherwise to the first wave that
+ * has a matching group or pattern.
+ */
+export function sitesByWave(
+  waves: readonly (readonly string[])[],
+  contexts: readonly string[],
+  groups: Groups,
+): string[][] {
+  const placed = new Set(waves.flat().filter((selector) => contexts.includes(selector)))
+  return waves.map((selectors) =>
+    selectors.flatMap((selector) => {
+      if (contexts.includes(selector)) return [selector]
+      const matching = contexts.filter((name) => !placed.has(name) && selects(selector, name, groups))
+      for (const name of matching) placed.add(name)
+      return matching
+    }),
+  )
+}

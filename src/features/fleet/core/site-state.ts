@@ -1,0 +1,316 @@
+/**
+ * Decides from what a site reports what happens next at that site. The phases of a site in one run:
+ *
+ *   offline → differs → applying ⇄ waiting → soaking → passed, scheduled or blocked
+ *           → current ───────────↗
+ *
+ * Every phase can lead to `failed`.
+ */
+import { type Baseline, baselineOf, hasPassed, type ReleaseRecord } from './baseline.ts'
+import { type Fault, type Health, KUBERNETES_FAULT, type OpenRollout } from './health.ts'
+import { appPart, canCauseFault, type Digests, isApp, type Part, partText } from './parts.ts'
+import { NEW_SOAK, type Observation, observationOf, type Soak, type SoakRules, soakAfter } from './soak.ts'
+
+/** `scheduled` and `blocked` sites have passed the soak, but lack a part: an image waits for a window, or for a repair. */
+export type Phase =
+  | 'offline'
+  | 'differs'
+  | 'current'
+  | 'applying'
+  | 'waiting'
+  | 'soaking'
+  | 'passed'
+  | 'scheduled'
+  | 'blocked'
+  | 'failed'
+
+export interface Problem {
+  readonly reason: string
+  readonly hint: string | null
+  /** Set if the release may have caused the problem, and a revert can reach the site. */
+  readonly canRevert?: boolean
+  /** `needs-image` marks a fault that the image may repair, once it no longer waits for its window. */
+  readonly cause?: 'failed-image' | 'window' | 'needs-image'
+}
+
+export interface Change {
+  readonly part: Part
+  /** The resets of settings and the newly authorized keys in this change. */
+  readonly sensitive: readonly string[]
+  /** Why a guard or the site's leader refuses the change. */
+  readonly refusal: Problem | null
+}
+
+export interface Unreachable {
+  readonly kind: 'unreachable'
+  readonly why: string
+  /** How long ago the site was last seen, or null if that is unknown. */
+  readonly lastSeenMs: number | null
+}
+
+export interface Comparison {
+  readonly kind: 'compared'
+  readonly changes: readonly Change[]
+  /** Set if the folder's image has already failed at the site, which therefore does not get it again. */
+  readonly failedImage: { readonly problem: Problem; readonly record: ReleaseRecord } | null
+}
+
+export type Look = Unreachable | ({ readonly kind: 'seen' } & Health)
+
+export interface SiteState {
+  readonly name: string
+  readonly digests: Digests
+  readonly phase: Phase
+  readonly problem: Problem | null
+  /** Set while the site does not answer. */
+  readonly absence: Unreachable | null
+  /** The parts that the site is still to get in this run, in order. */
+  readonly pending: readonly Part[]
+  readonly sent: readonly Part[]
+  /** The parts that differ, but that the site does not get now. */
+  readonly withheld: { readonly parts: readonly Part[]; readonly problem: Problem } | null
+  /** The sensitive changes that the run's preview has shown. */
+  readonly previewed: readonly string[]
+  readonly failedImage: Comparison['failedImage']
+  readonly baseline: Baseline | null
+  /** The faults that the site has now, and that are older than the release. */
+  readonly oldFaults: readonly Fault[]
+  /** The parts that an old fault keeps the site from testing. */
+  readonly untested: readonly Part[]
+  readonly rollout: OpenRollout | null
+  /** When the site last made progress, and the reasons for which it has waited. A new reason counts as progress. */
+  readonly progress: { readonly at: number; readonly reasons: readonly string[] }
+  readonly lookedAt: number
+  readonly soak: Soak
+}
+
+export interface SiteRules extends SoakRules {
+  /** The parts that differed at any site in the run's preview. */
+  readonly release: readonly Part[]
+  /** False while the run lets apps overtake images that wait for a maintenance window. */
+  readonly waitsForWindow: boolean
+}
+
+/** The time that a site gets to come back from a reboot, before the run continues without it. */
+export const rebootMs = ({ timeoutMs }: SoakRules): number => Math.min(5 * 60_000, timeoutMs)
+
+export const hasSoaked = ({ phase }: SiteState): boolean => ['passed', 'scheduled', 'blocked'].includes(phase)
+
+export const newSite = (name: string, digests: Digests): SiteState => ({
+  ...{ name, digests, phase: 'offline', problem: null, absence: null, failedImage: null },
+  ...{ pending: [], sent: [], withheld: null, previewed: [], baseline: null, oldFaults: [], untested: [] },
+  ...{ rollout: null, progress: { at: 0, reasons: [] }, lookedAt: 0, soak: NEW_SOAK },
+})
+
+export const failed = (site: SiteState, problem: Problem): SiteState => ({
+  ...site,
+  phase: 'failed',
+  problem,
+})
+
+const inPhase = (site: SiteState, phase: Phase, reason = ''): SiteState => ({
+  ...site,
+  phase,
+  problem: reason === '' ? null : { reason, hint: null },
+})
+
+export function afterSurvey(site: SiteState, found: Comparison | Unreachable): SiteState {
+  if (found.kind === 'unreachable') return { ...inPhase(site, 'offline', found.why), absence: found }
+  const { changes, failedImage } = found
+  const pending = changes.map(({ part }) => part)
+  const compared = { ...site, absence: null, pending, withheld: null, failedImage, soak: NEW_SOAK }
+  const [refusal] = changes.flatMap((change) => change.refusal ?? [])
+  if (refusal !== undefined) return failed(compared, refusal)
+  return inPhase(compared, pending.length > 0 ? 'differs' : 'current')
+}
+
+/** Fails a site at which the folder's image has failed, unless that image belongs to an earlier release. */
+export function withFailedImageJudged(site: SiteState, release: readonly Part[]): SiteState {
+  if (site.failedImage === null || site.phase === 'offline') return site
+  const isOtherRelease = release.length > 0 && !release.includes('image')
+  const { problem, record } = site.failedImage
+  const isOld = isOtherRelease || hasPassed(record, site.digests, 'image')
+  return isOld ? site : failed(site, { ...problem, canRevert: true, cause: 'failed-image' })
+}
+
+/** Call this once per run, before the site's first change. The record must be read after the faults. */
+export function withBaseline(
+  site: SiteState,
+  { faults }: Health,
+  record: ReleaseRecord,
+  rules: SiteRules,
+): SiteState {
+  return { ...site, baseline: baselineOf({ ...site, faults, record }, rules.release) }
+}
+
+/** Decides whether the site gets its next part now (`applying`), has to wait, or has finished its soak. */
+export function afterLook(before: SiteState, look: Look, now: number, rules: SiteRules): SiteState {
+  const isFirstLook = before.phase === 'differs' || before.phase === 'current'
+  const elapsedMs = isFirstLook ? 0 : now - before.lookedAt
+  const progress = isFirstLook ? { at: now, reasons: [] } : before.progress
+  const site = { ...before, lookedAt: now, progress }
+  if (look.kind === 'unreachable') return afterSilence(site, look, elapsedMs, rules)
+
+  const { oldFaults, newFaults, apps } = sortedByAge(site, look)
+  const { rollout } = look
+  const seen: SiteState = {
+    ...site,
+    absence: null,
+    rollout,
+    oldFaults,
+    untested: untestedParts(site, look, oldFaults, rules),
+    // A rollout restarts pods, so the soak begins after it.
+    soak: rollout?.state === site.rollout?.state ? site.soak : NEW_SOAK,
+  }
+  const [next] = site.pending
+  const stopped = newFaults.find(({ kind, part }) => kind === 'broken' && part === 'image')
+  if (stopped !== undefined && !site.pending.includes('image'))
+    return failed(seen, { ...releaseProblem(seen, stopped.why), cause: 'failed-image' })
+  if (next !== undefined) return beforeChange(seen, next, newFaults, rules)
+  if (rollout?.state === 'running') return waiting(seen, rollout.why, rules)
+  if (rollout?.state === 'scheduled' && rules.waitsForWindow)
+    return { ...inPhase(seen, 'waiting', rollout.why), progress: { at: now, reasons: [] } }
+  return afterObservation(seen, observationOf({ faults: newFaults, apps }), elapsedMs, rules)
+}
+
+function afterSilence(site: SiteState, absence: Unreachable, elapsedMs: number, rules: SiteRules): SiteState {
+  if (site.baseline === null) return afterSurvey(site, absence)
+  // In a large wave some request fails in every round. That does not undo a finished soak.
+  if (hasSoaked(site)) return site
+  const silent = { ...site, absence }
+  if (site.pending.length > 0 || site.rollout !== null) return waiting(silent, absence.why, rules)
+  return afterObservation(silent, { kind: 'unknown', why: absence.why }, elapsedMs, rules)
+}
+
+function sortedByAge({ baseline, failedImage }: SiteState, { faults, apps }: Health) {
+  const oldIds = baseline?.oldFaults ?? []
+  const isKubernetesDown = faults.some(({ id }) => id === KUBERNETES_FAULT && oldIds.includes(id))
+  const isOld = ({ id, kind, part }: Fault): boolean =>
+    oldIds.includes(id) ||
+    (kind === 'unknown' && isKubernetesDown) ||
+    (part === 'image' && failedImage !== null)
+  return {
+    oldFaults: faults.filter(isOld),
+    newFaults: faults.filter((fault) => !isOld(fault)),
+    apps: apps.filter(({ name }) => !oldIds.includes(appPart(name))),
+  }
+}
+
+/** An app that was faulty before the release tests its new version only once it has been ready for a whole soak. */
+function untestedParts(
+  site: SiteState,
+  { apps }: Health,
+  oldFaults: readonly Fault[],
+  rules: SiteRules,
+): Part[] {
+  const recovering = apps
+    .filter(({ steadyMs = rules.soakMs }) => steadyMs < rules.soakMs)
+    .map(({ name }) => appPart(name))
+    .filter((part) => site.baseline?.oldFaults.includes(part))
+  const parts = [...oldFaults.flatMap(({ part }) => part ?? []), ...recovering]
+  if (site.failedImage !== null) parts.push('image')
+  const record = site.baseline?.record ?? new Map()
+  return parts.filter((part) => site.digests.has(part) && !hasPassed(record, site.digests, part))
+}
+
+/** An image waits for the rollout of the settings. An app waits for both rollouts, but not for a maintenance window. */
+function beforeChange(site: SiteState, next: Part, newFaults: readonly Fault[], rules: SiteRules): SiteState {
+  const comesFirst = (part: Part | null): boolean =>
+    (part === 'settings' && (next === 'image' || isApp(next))) || (part === 'image' && isApp(next))
+  const { rollout } = site
+  if (rollout?.state === 'running' && comesFirst(rollout.part)) return waiting(site, rollout.why, rules)
+  const stuck = newFaults.find(({ part }) => comesFirst(part))
+  if (stuck?.kind === 'broken') return failed(site, releaseProblem(site, stuck.why))
+  if (stuck !== undefined) return waiting(site, stuck.why, rules)
+
+  const outage = [...site.oldFaults, ...newFaults].find(({ id }) => id === KUBERNETES_FAULT)
+  if (outage === undefined || !isApp(next)) return inPhase(site, 'applying')
+  const isLasting = site.oldFaults.includes(outage) && site.lookedAt - site.progress.at >= rebootMs(rules)
+  if (!isLasting) return waiting(site, outage.why, rules)
+  return withholding(site, site.pending, { reason: outage.why, hint: 'see `muster status`' })
+}
+
+/** Lets the site wait, or fails it if it has made no progress for too long. */
+export function waiting(site: SiteState, reason: string, { timeoutMs }: SoakRules): SiteState {
+  const { at, reasons } = site.progress
+  if (!reasons.includes(reason))
+    return {
+      ...inPhase(site, 'waiting', reason),
+      progress: { at: site.lookedAt, reasons: [...reasons, reason] },
+    }
+  if (site.lookedAt - at <= timeoutMs) return inPhase(site, 'waiting', reason)
+  return failed(site, releaseProblem(site, `no progress: ${reason}`))
+}
+
+function afterObservation(
+  site: SiteState,
+  seen: Observation,
+  elapsedMs: number,
+  rules: SiteRules,
+): SiteState {
+  if (seen.kind === 'unknown' && hasSoaked(site) && site.soak.verdict === 'passed') return site
+  const soak = soakAfter(site.soak, seen, elapsedMs, rules)
+  const soaking = { ...site, soak }
+  if (soak.verdict === 'failed' && site.rollout?.state === 'scheduled') {
+    const problem = { reason: `${soak.why}; ${site.rollout.why}`, hint: null, cause: 'needs-image' } as const
+    return { ...soaking, phase: 'scheduled', problem }
+  }
+  if (soak.verdict === 'failed') return failed(soaking, releaseProblem(site, soak.why))
+  if (soak.verdict !== 'passed') return inPhase(soaking, soak.verdict, soak.why)
+
+  const { rollout, withheld, oldFaults, untested } = site
+  if (withheld !== null) {
+    const phase = withheld.problem.cause === 'window' ? 'scheduled' : 'blocked'
+    return { ...soaking, phase, problem: withheld.problem }
+  }
+  if (rollout?.part === 'image') return inPhase(soaking, 'scheduled', rollout.why)
+  const stuck = oldFaults.find(({ part }) => part !== null && !isApp(part) && untested.includes(part))
+  return stuck === undefined ? inPhase(soaking, 'passed') : inPhase(soaking, 'blocked', stuck.why)
+}
+
+const LOST_HINT =
+  'check whether the release has cut the site off. A revert cannot reach the site until it is online again'
+
+function releaseProblem(site: SiteState, reason: string): Problem {
+  if (site.absence !== null) return { reason, hint: LOST_HINT }
+  const canRevert = site.sent.some(canCauseFault) || site.baseline?.hasRelease === true
+  return { reason, hint: 'see `muster status` and `muster app list`', canRevert }
+}
+
+export function withholding(site: SiteState, parts: readonly Part[], problem: Problem): SiteState {
+  return {
+    ...inPhase(site, 'waiting', problem.reason),
+    pending: site.pending.filter((part) => !parts.includes(part)),
+    withheld: { parts: [...(site.withheld?.parts ?? []), ...parts], problem },
+  }
+}
+
+/** Returns why a site does not get a change that the run's preview has not shown, or null. */
+export function unpreviewed({ previewed }: SiteState, { sensitive }: Change): Problem | null {
+  const unseen = sensitive.filter((each) => !previewed.includes(each))
+  if (unseen.length === 0) return null
+  return {
+    reason: `not changed, because the preview did not show ${unseen.join(' or ')}`,
+    hint: 'check the folder with --dry-run, and run the command again',
+  }
+}
+
+/** @param isSent false if the site turned out to have the part already */
+export const afterChange = (site: SiteState, part: Part, isSent: boolean, now: number): SiteState => ({
+  ...site,
+  pending: site.pending.filter((each) => each !== part),
+  sent: isSent ? [...site.sent, part] : site.sent,
+  progress: { at: now, reasons: [] },
+  lookedAt: now,
+  soak: NEW_SOAK,
+})
+
+/** A soak proves nothing about this folder if another run has replaced the release meanwhile. */
+export function afterFinalSurvey(site: SiteState, found: Comparison | Unreachable): SiteState {
+  if (found.kind === 'unreachable')
+    return failed({ ...site, absence: found }, { reason: `went offline: ${found.why}`, hint: LOST_HINT })
+  const replaced = found.changes.find(({ part }) => !site.withheld?.parts.includes(part))
+  if (replaced === undefined) return site
+  const reason = `no longer matches the folder in ${partText(replaced.part)}`
+  return failed(site, { reason, hint: '`muster history` shows who changed the site' })
+}

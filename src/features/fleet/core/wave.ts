@@ -1,0 +1,161 @@
+/** Decides whether a wave has passed, and what the later waves may get (rule 26 of docs/protocol.md). */
+import { closingEntries, type RecordUpdate } from './baseline.ts'
+import { isApp, type Part, partText } from './parts.ts'
+import {
+  type Change,
+  failed,
+  hasSoaked,
+  type Problem,
+  rebootMs,
+  type SiteRules,
+  type SiteState,
+  unpreviewed,
+  withholding,
+} from './site-state.ts'
+
+/** How many sites of a wave may fail. */
+export interface Allowance {
+  readonly unit: 'sites' | 'percent'
+  readonly amount: number
+}
+
+export interface WaveRules extends SiteRules {
+  readonly allowance: Allowance
+  readonly isFirst: boolean
+  readonly isLast: boolean
+  /** The parts that later waves are still to get. */
+  readonly laterParts: readonly Part[]
+  /** Set while an earlier wave has not run the image yet, because it waits for a maintenance window. */
+  readonly holdsImage: boolean
+  readonly startedAt: number
+}
+
+export type Halt =
+  | { readonly kind: 'failed' | 'unreachable' }
+  | { readonly kind: 'lost'; readonly sites: readonly string[] }
+  | { readonly kind: 'untested'; readonly part: Part }
+
+/** A `scheduled` wave can be judged only after its maintenance window. */
+export type Verdict =
+  | { readonly kind: 'running' }
+  | { readonly kind: 'passed' }
+  | { readonly kind: 'scheduled' }
+  | Halt
+
+/** A pilot site that has been offline for longer than this was not taken offline by the current release. */
+const RECENT_MS = 24 * 3_600_000
+
+const allowedFailures = ({ unit, amount }: Allowance, siteCount: number): number =>
+  unit === 'sites' ? amount : Math.floor((amount * siteCount) / 100)
+
+export const wasSeenRecently = ({ absence }: SiteState): boolean =>
+  absence !== null && (absence.lastSeenMs ?? 0) < RECENT_MS
+
+const needsImage = ({ problem }: SiteState): boolean => problem?.cause === 'needs-image'
+
+export function waveVerdict(sites: readonly SiteState[], now: number, rules: WaveRules): Verdict {
+  const failures = sites.filter(({ phase }) => phase === 'failed')
+  const reachable = sites.filter(({ phase }) => phase !== 'failed' && phase !== 'offline')
+  // A failed site must not keep a release or a revert from its neighbours.
+  if (reachable.some(({ pending }) => pending.length > 0)) return { kind: 'running' }
+  const allowed = allowedFailures(rules.allowance, sites.length)
+  if (failures.length > allowed) return { kind: 'failed' }
+  if (!reachable.every(hasSoaked)) return { kind: 'running' }
+  if (failures.length + reachable.filter(needsImage).length > allowed) return { kind: 'scheduled' }
+  if (sites.some((site) => mayBeRebooting(site, now, rules))) return { kind: 'running' }
+  if (!rules.isFirst) return { kind: 'passed' }
+
+  if (reachable.length === 0) return { kind: failures.length > 0 ? 'failed' : 'unreachable' }
+  const lost = sites.filter(wasSeenRecently).map(({ name }) => name)
+  if (lost.length > 0 && !rules.isLast) return { kind: 'lost', sites: lost }
+  const part = rules.laterParts.find((each) => isUntested(each, sites))
+  if (part === undefined) return { kind: 'passed' }
+  const mayRecover = ({ progress }: SiteState): boolean => now - progress.at < rules.soakMs + rebootMs(rules)
+  return isApp(part) && reachable.some(mayRecover) ? { kind: 'running' } : { kind: 'untested', part }
+}
+
+/** An offline site may be rebooting into the release of an interrupted run, so the later waves wait for it. */
+function mayBeRebooting({ phase, absence }: SiteState, now: number, rules: WaveRules): boolean {
+  if (phase !== 'offline' || rules.laterParts.length === 0) return false
+  const offlineMs = Math.max(absence?.lastSeenMs ?? 0, now - rules.startedAt)
+  return offlineMs < rebootMs(rules)
+}
+
+/** Whether the wave's reachable sites are meant to run a part, and none of them has shown that it works. */
+function isUntested(part: Part, sites: readonly SiteState[]): boolean {
+  const meant = sites.filter(({ phase, digests }) => phase !== 'offline' && digests.has(part))
+  const hasTested = (site: SiteState): boolean =>
+    hasSoaked(site) &&
+    !needsImage(site) &&
+    !site.untested.includes(part) &&
+    !site.withheld?.parts.includes(part)
+  return meant.length > 0 && !meant.some(hasTested)
+}
+
+/** The parts that may have caused a site's old faults, and that were not judged because no site seemed to lack them. */
+function suspects({ baseline, oldFaults, failedImage }: SiteState, release: readonly Part[]): Part[] {
+  const isFaulty = failedImage !== null || oldFaults.some(({ kind }) => kind !== 'latent')
+  return isFaulty ? (baseline?.unproven ?? []).filter((part) => !release.includes(part)) : []
+}
+
+export interface Surroundings {
+  readonly earlier: readonly SiteState[]
+  readonly neighbours: readonly SiteState[]
+}
+
+const IMAGE_WAITS: Problem = {
+  reason: 'the image waits for the maintenance window of an earlier wave',
+  hint: null,
+  cause: 'window',
+}
+
+export const waitsForWindow = ({ phase, rollout }: SiteState): boolean =>
+  phase === 'scheduled' || (phase === 'blocked' && rollout?.state === 'scheduled')
+
+/** Returns null if the site may get this change now, and otherwise the site's state without the change. */
+export function objection(
+  site: SiteState,
+  change: Change,
+  { earlier, neighbours }: Surroundings,
+  rules: WaveRules,
+): SiteState | null {
+  const { part, refusal } = change
+  if (refusal !== null) return failed(site, refusal)
+  const unseen = unpreviewed(site, change)
+  if (unseen !== null) return withholding(site, site.pending, unseen)
+
+  const suffering = earlier.find((other) => suspects(other, rules.release).includes(part))
+  if (suffering !== undefined) {
+    const reason = `not changed, because ${partText(part)} may have caused a fault at ${suffering.name}`
+    return withholding(site, site.pending, { reason, hint: 'run the command again' })
+  }
+  if (part !== 'image') return null
+  if (rules.holdsImage) return withholding(site, [part], IMAGE_WAITS)
+  const broken = neighbours.filter(({ problem }) => problem?.cause === 'failed-image')
+  if (broken.length <= allowedFailures(rules.allowance, neighbours.length)) return null
+  return withholding(site, [part], { reason: `the image has failed at ${broken[0]?.name}`, hint: null })
+}
+
+/**
+ * Returns what to write into a site's release record after the last wave. A part that may have caused an old fault
+ * counts as passed only if a later wave has confirmed that it works.
+ */
+export function acceptance(
+  site: SiteState,
+  later: readonly SiteState[],
+  release: readonly Part[],
+): RecordUpdate {
+  const { baseline, digests, sent, pending, withheld } = site
+  const record = baseline?.record ?? site.failedImage?.record
+  if (record === undefined) return new Map()
+  const isConfirmed = (part: Part): boolean =>
+    later.length === 0 || later.some((other) => other.phase === 'passed' && other.digests.has(part))
+  const doubtful = suspects(site, release).filter((part) => !isConfirmed(part))
+  const lacking = [...pending, ...(withheld?.parts ?? []), ...doubtful]
+  const parts = [...digests.keys(), ...(baseline?.unproven ?? []), ...sent]
+  return closingEntries(
+    record,
+    digests,
+    parts.filter((part) => !lacking.includes(part)),
+  )
+}
