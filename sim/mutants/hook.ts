@@ -1,12 +1,13 @@
 /** A module hook that plants the bug named by MUSTER_MUTANT while the source is loaded. */
 import { registerHooks } from 'node:module'
 import { posix } from 'node:path'
+import { fleetMutants } from './fleet.ts'
 import { mutants } from './list.ts'
 import { modelMutants } from './models.ts'
 import { patchesOf } from './mutant.ts'
 import { volumeMutants } from './volumes.ts'
 
-const mutant = [...mutants, ...modelMutants, ...volumeMutants].find(
+const mutant = [...mutants, ...modelMutants, ...volumeMutants, ...fleetMutants].find(
   ({ name }) => name === process.env.MUSTER_MUTANT,
 )
 if (mutant === undefined) throw new Error('MUSTER_MUTANT names no mutant')

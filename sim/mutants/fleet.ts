@@ -1,0 +1,68 @@
+/** Planted bugs in the decisions of `muster sites apply`. */
+import type { Mutant } from './mutant.ts'
+
+export interface FleetMutant extends Mutant {
+  /** Whether the bug lets a bad release spread, or keeps a good release from a healthy site. */
+  readonly effect: 'spreads' | 'stuck'
+}
+
+const CORE = '../features/fleet/core'
+
+export const fleetMutants: readonly FleetMutant[] = [
+  {
+    name: 'fleet: a repeated run takes the faults of its own release for old ones',
+    effect: 'spreads',
+    file: `${CORE}/baseline.ts`,
+    from: 'const [first = present, ...others] = earlierLists',
+    to: 'const [first, ...others] = [present]',
+  },
+  {
+    name: 'fleet: a second bad version replaces the faults that were recorded before the first',
+    effect: 'spreads',
+    file: `${CORE}/baseline.ts`,
+    from: 'unrecorded.includes(part) ? [] : faultsBefore(record, part)',
+    to: 'pending.includes(part) ? null : unrecorded.includes(part) ? [] : faultsBefore(record, part)',
+  },
+  {
+    name: 'fleet: a pilot that the release has taken offline is skipped',
+    effect: 'spreads',
+    file: `${CORE}/wave.ts`,
+    from: 'lost.length > 0 && !rules.isLast',
+    to: 'false',
+  },
+  {
+    name: 'fleet: the image goes to later waves while the pilots wait for their window',
+    effect: 'spreads',
+    file: `${CORE}/wave.ts`,
+    from: 'if (rules.holdsImage)',
+    to: 'if (false)',
+  },
+  {
+    name: 'fleet: a wave passes without a soak',
+    effect: 'spreads',
+    file: `${CORE}/soak.ts`,
+    from: "steadyMs >= rules.soakMs ? 'passed' : 'soaking'",
+    to: "'passed'",
+  },
+  {
+    name: 'fleet: a fault that is older than the release fails the wave',
+    effect: 'stuck',
+    file: `${CORE}/site-state.ts`,
+    from: 'baseline?.oldFaults ?? []',
+    to: '[]',
+  },
+  {
+    name: 'fleet: a wave ignores its allowance of failed sites',
+    effect: 'stuck',
+    file: `${CORE}/wave.ts`,
+    from: 'if (failures.length > allowed)',
+    to: 'if (failures.length > 0)',
+  },
+  {
+    name: 'fleet: a release is never recorded as passed',
+    effect: 'stuck',
+    file: `${CORE}/wave.ts`,
+    from: 'if (record === undefined) return new Map()',
+    to: 'return new Map()',
+  },
+]
