@@ -182,7 +182,10 @@ function scenario(): void {
   it('a user with a reader key can read pods and logs, but not Secrets or Helm values', async () => {
     await succeeds(as('reader', 'kubectl wait --for=condition=complete job/helm-install-job --timeout=100s'))
     const visible = await succeeds(
-      as('reader', 'kubectl get all,configmaps,events -A -o yaml; kubectl logs job/helm-install-job'),
+      as(
+        'reader',
+        'kubectl get all,configmaps -A -o yaml; kubectl get events -o yaml; kubectl logs job/helm-install-job',
+      ),
     )
     expect(visible).toContain('STATUS: deployed')
     for (const form of [PASSWORD, btoa(PASSWORD)]) expect(visible).not.toContain(form)
@@ -192,6 +195,7 @@ function scenario(): void {
     for (const command of [
       'kubectl get secrets',
       'kubectl get helmcharts',
+      'kubectl get events -n kube-system',
       'helm get values till',
       'kubectl exec ds/web -- busybox true',
     ])

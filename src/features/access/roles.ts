@@ -9,6 +9,8 @@ import { listOf, metadataSchema, section, text } from '../../host/distribution/k
 const apiGroup = 'rbac.authorization.k8s.io'
 const RBAC = `/apis/${apiGroup}/v1`
 const READER_ROLE = 'muster:view-without-logs'
+/** k3s' Helm jobs can print secret values, and its event about a refused manifest can quote a whole Secret. */
+const MAY_QUOTE_SECRETS = ['pods/log', 'events']
 const CLUSTER_ROLES: Readonly<Record<RemoteCaller, string>> = {
   operator: 'cluster-admin',
   reader: READER_ROLE,
@@ -45,14 +47,17 @@ export async function ensureBinding(api: Requests, role: RemoteCaller): Promise<
 }
 
 /**
- * Grants a group the `view` role except for the pod logs in kube-system, where k3s' Helm jobs can print secret values.
- * RBAC has no deny rules, so the group gets a copy of `view` without logs, and `view` itself in every other namespace.
+ * Grants a group the `view` role except for the pod logs and events in kube-system. RBAC has no deny rules, so the group
+ * gets a copy of `view` without those, and `view` itself in every other namespace.
  */
 async function grantView(api: Requests, group: string): Promise<void> {
   const rulesOf = async (name: string) =>
     (await readObject(api, `${RBAC}/clusterroles/${name}?resourceVersion=0`, roleSchema))?.rules ?? []
   const rules = (await rulesOf('view'))
-    .map((rule) => ({ ...rule, resources: rule.resources.filter((resource) => resource !== 'pods/log') }))
+    .map((rule) => ({
+      ...rule,
+      resources: rule.resources.filter((resource) => !MAY_QUOTE_SECRETS.includes(resource)),
+    }))
     .filter(({ resources }) => resources.length > 0)
   if (!isDeepStrictEqual(rules, await rulesOf(READER_ROLE)))
     await nullOnStatus(

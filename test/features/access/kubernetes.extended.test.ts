@@ -63,7 +63,7 @@ it('a reader key gets access to pod logs outside kube-system, unless the muster:
   const items = ['kube-system', 'shop'].map((name) => ({ metadata: { name } }))
   site.objects.set('/api/v1/namespaces?fieldSelector=status.phase=Active', { items })
   site.objects.set(`${RBAC}/clusterroles/view`, {
-    rules: [{ verbs: ['get'], resources: ['pods', 'pods/log'] }],
+    rules: [{ verbs: ['get'], resources: ['pods', 'pods/log', 'events'] }],
   })
   const bindings = () => [...site.objects.keys()].filter((path) => path.includes('/rolebindings/'))
   site.objects.set(`${BINDINGS}/muster:readers`, { roleRef: { name: 'muster:view-without-logs' } })
