@@ -2,9 +2,10 @@
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { errorText } from '../../../core/base/error-text.ts'
+import { errorCode, errorText } from '../../../core/base/error-text.ts'
 import { writeDurablySync } from '../files/durable-file.ts'
 import { readTextOrNull } from '../files/read.ts'
+import { TemporaryDirectoryError } from '../files/temporary-directory.ts'
 import type { WriteLog } from '../log/log.ts'
 import { pollEvery } from '../shared-timer.ts'
 import type { Variables } from './settings.ts'
@@ -34,10 +35,14 @@ export function temporaryCaBundle(env: Variables): string {
   const pem = trustedPem(env)
   const known = temporary.get(pem)
   if (known !== undefined) return known
-  const directory = mkdtempSync(join(tmpdir(), 'muster-ca-'))
-  process.once('exit', () => rmSync(directory, { recursive: true, force: true }))
-  const path = join(directory, 'ca-bundle.pem')
-  writeFileSync(path, pem)
-  temporary.set(pem, path)
-  return path
+  try {
+    const directory = mkdtempSync(join(tmpdir(), 'muster-ca-'))
+    process.once('exit', () => rmSync(directory, { recursive: true, force: true }))
+    const path = join(directory, 'ca-bundle.pem')
+    writeFileSync(path, pem)
+    temporary.set(pem, path)
+    return path
+  } catch (error) {
+    throw new TemporaryDirectoryError(errorCode(error))
+  }
 }
