@@ -139,6 +139,11 @@ items:
       `${HEAD}data:\n  a: “1.10”\n`,
       'has a typographic quotation mark or dash at line 6',
     ],
+    [
+      'a ConfigMap contains an encrypted file',
+      `${HEAD}data: {a: $ANSIBLE_VAULT;1.1;AES256}\n`,
+      'has a ConfigMap that contains a file encrypted with Ansible Vault',
+    ],
     ['a Pod has no name', 'apiVersion: v1\nkind: Pod\n', 'has a Pod without a name'],
   ] as const)('warns if %s', ([, text, message]) => {
     expect(read(text)).toMatchObject({
@@ -177,6 +182,12 @@ items:
       `${HEAD}data:\n  a: !vault |\n    $ANSIBLE_VAULT;1.1;AES256\n    6162\n`,
       /Ansible Vault/,
     ],
+    [
+      'data that git-crypt has locked',
+      `${HEAD}binaryData: {a: ${btoa('\0GITCRYPT\0a')}}\n`,
+      /git-crypt unlock/,
+    ],
+    ['deeply nested lists', `${HEAD}a: ${'['.repeat(20_000)}${']'.repeat(20_000)}\n`, /nested too deeply/],
     ['a compressed file', gzipSync(HEAD), /gzip/],
     ['a YAML alias bomb', `${HEAD}a0: &a0 [x]\n${bomb((a) => `[${a}, ${a}]`)}`, /expand to more values/],
     [

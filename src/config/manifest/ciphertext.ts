@@ -4,6 +4,8 @@ import {
   ANSIBLE_VAULT,
   DECRYPTED_IN_CLUSTER,
   type EncryptionTool,
+  encryptionOf,
+  GIT_CRYPT,
 } from '../../host/base/files/encrypted-file.ts'
 import { isRecord } from '../../host/base/files/json.ts'
 import { type ManifestIssue, yamlDocuments } from './kubernetes-yaml.ts'
@@ -13,20 +15,24 @@ const SOPS: EncryptionTool = {
   hint: 'keep the value in the whole file that sops wrote, with its `sops:` block, and pass that file to `muster app apply`',
 }
 
-/** The tools that encrypt single values, each with the pattern of a whole value. */
+/** The patterns of encrypted values that no app can use, each with its tool. */
 const ENCRYPTED_VALUES: readonly (readonly [value: RegExp, tool: EncryptionTool])[] = [
   [/^ENC\[AES256_GCM,data:.*\]\s*$/, SOPS],
   [/^ENC\[(PKCS7|GPG),[^\]]*\]\s*$/, { name: 'eyaml', hint: 'decrypt the file with `eyaml decrypt`' }],
+  [/^\0GITCRYPT\0/, GIT_CRYPT],
   [/^EJ\[1:.*\]$/, { name: 'EJSON', hint: 'decrypt the file with `ejson decrypt`' }],
 ]
 
 /** Returns the strings and numbers in a parsed document, except in objects that the cluster decrypts itself. */
-export function scalarsIn(value: unknown, seen = new Set<unknown>()): string[] {
-  if (typeof value === 'string' || typeof value === 'number') return [String(value)]
-  if (typeof value !== 'object' || value === null || seen.has(value)) return []
-  if (isRecord(value) && value.kind === DECRYPTED_IN_CLUSTER) return []
-  seen.add(value)
-  return Object.values(value).flatMap((each) => scalarsIn(each, seen))
+export function scalarsIn(document: unknown): string[] {
+  // A set also iterates over the members that are added meanwhile, and visits an aliased value only once.
+  const values = new Set([document])
+  for (const value of values) {
+    if (typeof value !== 'object' || value === null) continue
+    if (isRecord(value) && value.kind === DECRYPTED_IN_CLUSTER) continue
+    for (const inner of Object.values(value)) values.add(inner)
+  }
+  return [...values].filter((value) => typeof value === 'string' || typeof value === 'number').map(String)
 }
 
 /** Reports an encrypted value in a document of the YAML file `text`, which Kubernetes or Helm would use as it is. */
@@ -36,14 +42,33 @@ export function ciphertextError(value: unknown, text: string, file: string): Man
     if (scalar.startsWith('$ANSIBLE_VAULT;') && text.includes('!vault')) return ANSIBLE_VAULT
     return ENCRYPTED_VALUES.find(([pattern]) => pattern.test(scalar))?.[1]
   }
-  const tool = [...scalarsIn(value), ...secretData(value)].map(toolOf).find((each) => each !== undefined)
+  const tool = [...scalarsIn(value), ...decodedData(value).map(String)]
+    .map(toolOf)
+    .find((each) => each !== undefined)
   if (tool === undefined) return null
   return { message: `${file} has a value that is still encrypted with ${tool.name}`, hint: tool.hint }
 }
 
-function secretData(value: unknown): string[] {
-  if (!isRecord(value) || value.kind !== 'Secret') return []
-  return scalarsIn(value.data).map((each) => Buffer.from(each, 'base64').toString())
+/** Returns the decoded `data` of a Secret, or `binaryData` of a ConfigMap. */
+function decodedData(value: unknown): Buffer[] {
+  if (!isRecord(value)) return []
+  const encoded = value.kind === 'Secret' ? value.data : value.binaryData
+  return scalarsIn(encoded).map((each) => Buffer.from(each, 'base64'))
+}
+
+/** Warns about an encrypted file inside a Secret or ConfigMap. It is no error, because the app may decrypt the file. */
+export function embeddedFileWarnings(value: unknown, file: string): ManifestIssue[] {
+  if (!isRecord(value) || (value.kind !== 'Secret' && value.kind !== 'ConfigMap')) return []
+  const texts = scalarsIn(value.kind === 'Secret' ? value.stringData : value.data)
+  const contents = [...decodedData(value), ...texts.map((each) => Buffer.from(each))]
+  const tool = contents.map(encryptionOf).find((each) => each !== null)
+  if (tool === undefined) return []
+  return [
+    {
+      message: `${file} has a ${value.kind} that contains a file encrypted with ${tool}, which the app gets as it is`,
+      hint: 'unless the app decrypts the file, put the plain file into a Secret, and encrypt that manifest with SOPS',
+    },
+  ]
 }
 
 /** Returns the values in a YAML text. In a file of another format, each line counts, without a leading `NAME=`. */

@@ -50,7 +50,7 @@ export function* yamlDocuments(text: string, file = 'the manifest'): Generator<Y
     const read = readDocument(part.text, line, file)
     const json = part.isTakenForJson ? jsonOrNull(part.text) : null
     if (json !== null)
-      yield { line, warnings: [], ...('error' in read ? {} : read), value: json, isMistakenForJson: false }
+      yield { value: json, line, warnings: 'error' in read ? [] : read.keyWarnings, isMistakenForJson: false }
     else yield 'error' in read ? read : { ...read, isMistakenForJson: part.isTakenForJson }
     line += part.text.split('\n').length - 1
   }
@@ -97,8 +97,8 @@ export function insertNamespace(
     return source
   }
   return partsOf(text)
-    .map((part) => part.separator + edit(part.text))
-    .join('')
+    .map((part) => edit(part.text))
+    .join('---')
 }
 
 function withNamespace(
@@ -133,6 +133,15 @@ function parse(original: string) {
 }
 
 function readDocument(text: string, firstLine: number, file: string) {
+  try {
+    return parsedDocument(text, firstLine, file)
+  } catch (error) {
+    if (error instanceof RangeError) return { error: tooDeep(file, firstLine) }
+    throw error
+  }
+}
+
+function parsedDocument(text: string, firstLine: number, file: string) {
   const lineAt = (offset: number): number => firstLine + text.slice(0, offset).split('\n').length - 1
   const { document, originalOffset, mistakes } = parse(text)
   const lineOf = (offset: number): number => lineAt(originalOffset(offset))
@@ -144,19 +153,18 @@ function readDocument(text: string, firstLine: number, file: string) {
   const reader = new ValueReader()
   try {
     const value = reader.read(document.contents)
-    const warnings = [
-      ...mistakes.map(({ offset, what, effect, hint }) => ({
-        message: `${file} has ${what} at line ${lineAt(offset)}, ${effect}`,
-        hint,
-      })),
-      ...reader.overridden
-        .slice(0, WARNINGS_OF_A_KIND_MAX)
-        .map((each) => overriddenWarning(each, file, lineOf(each.offset))),
-    ]
-    return { value, line: lineOf(document.contents?.range?.[0] ?? 0), warnings }
+    const spellingWarnings = mistakes.map(({ offset, what, effect, hint }) => ({
+      message: `${file} has ${what} at line ${lineAt(offset)}, ${effect}`,
+      hint,
+    }))
+    const keyWarnings = reader.overridden
+      .slice(0, WARNINGS_OF_A_KIND_MAX)
+      .map((each) => overriddenWarning(each, file, lineOf(each.offset)))
+    const line = lineOf(document.contents?.range?.[0] ?? 0)
+    return { value, line, keyWarnings, warnings: [...spellingWarnings, ...keyWarnings] }
   } catch (failure) {
     if (failure instanceof ValueError) return { error: valueError(failure, file, lineOf(failure.offset)) }
-    return { error: tooDeep(file, firstLine) }
+    throw failure
   }
 }
 

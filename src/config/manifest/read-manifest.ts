@@ -4,7 +4,7 @@ import { decodeYaml } from '../../host/base/files/text-encoding.ts'
 import { notText } from '../reading/config-files.ts'
 import { CODE_FENCE, ODD_SPACE } from '../reading/document.ts'
 import { stray } from '../reading/pasted-text.ts'
-import { ciphertextError, scalarsIn } from './ciphertext.ts'
+import { ciphertextError, embeddedFileWarnings, scalarsIn } from './ciphertext.ts'
 import { type ManifestIssue, yamlDocuments } from './kubernetes-yaml.ts'
 import { at, objectWarnings } from './object-checks.ts'
 
@@ -69,6 +69,7 @@ export function readManifest(bytes: Uint8Array, file: string): ManifestReading {
           wrongFileType(text, file) ?? pasteError(text, file) ?? noObject(file, number, document.line),
         )
       objects.push(object)
+      warnings.push(...embeddedFileWarnings(item, file))
       // Put HelmChart warnings first, because they can be about data loss and only the first WARNINGS_MAX warnings are
       // shown.
       if (object.apiVersion === 'helm.cattle.io/v1') warnings.unshift(...objectWarnings(item, object, file))
@@ -93,7 +94,8 @@ export function exposureWarnings(text: string, secrets: readonly string[], file:
   const hidden = new Set(secrets)
   const exposing = valuesOf(text).flatMap((value) => {
     const { apiVersion: _, kind, metadata, ...content } = isRecord(value) ? value : {}
-    if (kind === 'Secret' || !scalarsIn(content).some((each) => hidden.has(each))) return []
+    const visible = kind === 'Secret' ? [] : [content, at(metadata, 'annotations')]
+    if (!scalarsIn(visible).some((each) => hidden.has(each))) return []
     return `${kind} ${at(metadata, 'name')}`
   })
   if (exposing.length === 0) return []

@@ -35,21 +35,8 @@ export function readDocuments(
   const explicit = named.length > 0 ? named : fromVariable
   const before = errors.length
   const places = explicit.length > 0 ? explicitSources(explicit) : defaultSources(root)
-  const readSource = ({ file, isFound }: Place): ConfigFile | null => {
-    const text = texts.get(file)
-    if (text !== undefined && !existsSync(file))
-      return { file, text, isFound, isPublic: false, brokenLine: null }
-    // Users may keep Kubernetes manifests among the configuration files, so allow those a larger size.
-    return readConfigFile(
-      file,
-      isFound,
-      errors,
-      NOWHERE,
-      holdsManifest(file) ? MANIFEST_BYTES_MAX : undefined,
-    )
-  }
   const sources = places
-    .flatMap((place) => readSource(place) ?? [])
+    .flatMap((place) => readSource(place, texts.get(place.file), errors) ?? [])
     .map((source) => ({ ...source, text: texts.get(source.file) ?? source.text }))
   for (const { file, text } of sources) texts.set(file, text)
   const documents = sources
@@ -108,9 +95,18 @@ const isManifest = ({ file, text }: ConfigFile, all: readonly ConfigFile[]): boo
 const hasOnlyObjects = ({ text }: ConfigFile): boolean =>
   mentions(text, ['apiVersion']) && mentions(text, ['kind']) && !mentions(text, KNOWN_BLOCKS)
 
-function holdsManifest(file: string): boolean {
+/** Users may keep Kubernetes manifests among the configuration files. Those may be larger, and encrypted. */
+function readSource(
+  { file, isFound }: Place,
+  text: string | undefined,
+  errors: ConfigIssue[],
+): ConfigFile | null {
+  if (text !== undefined && !existsSync(file))
+    return { file, text, isFound, isPublic: false, brokenLine: null }
   const source = readConfigFile(file, true, [], NOWHERE, MANIFEST_BYTES_MAX)
   return source !== null && hasOnlyObjects(source)
+    ? { ...source, isFound }
+    : readConfigFile(file, isFound, errors)
 }
 
 interface Place {

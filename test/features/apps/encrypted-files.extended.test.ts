@@ -5,6 +5,7 @@ import { join } from 'node:path'
 import { beforeEach, describe, expect, it } from 'vitest'
 import { chartOfManifest } from '../../../src/config/manifest/chart-manifest.ts'
 import { valuesOf } from '../../../src/config/manifest/read-manifest.ts'
+import { readConfig } from '../../../src/config.ts'
 import { CHART_ROUTES } from '../../../src/features/apps/api.ts'
 import type { ReleaseReport } from '../../../src/features/apps/app-report.ts'
 import { bindRoutes } from '../../../src/host/api/routing.ts'
@@ -209,6 +210,12 @@ function encryptedFiles(): void {
     const { code, stderr } = await muster(['config', 'apply', settings, '--yes'])
     expect([code, stderr]).toEqual([2, expect.stringContaining('muster.address')])
     expect(stderr).not.toContain(PASSWORD)
+  })
+
+  it('a machine starts although an unused encrypted manifest lies in /etc/muster', () => {
+    file('etc/muster/secret.yaml', encrypt('a.yaml', SECRET, ONLY_DATA))
+    const config = file('etc/muster/muster.yaml', `muster: {token: ${TOKEN}}`)
+    expect(readConfig({ files: [], env: {}, flags: {}, root: lab().directory }).sources).toEqual([config])
   })
 
   it('a machine’s configuration refuses an encrypted manifest', () => {

@@ -1,12 +1,15 @@
 /** Reads the image names and architectures from a `docker save` or OCI archive. */
+
+import { createReadStream } from 'node:fs'
 import { stat } from 'node:fs/promises'
 import { Readable } from 'node:stream'
-import { text } from 'node:stream/consumers'
+import { buffer, text } from 'node:stream/consumers'
 import * as z from 'zod'
 import { UsageError } from '../../../cli/framework/errors.ts'
 import { errorCode, errorText } from '../../../core/base/error-text.ts'
 import { ARCHIVE_IMAGES_MAX, type Archive, archiveSchema } from '../../../core/kubernetes/app-archives.ts'
 import { fullImageName } from '../../../core/status/apps/images.ts'
+import { otherEncryption } from '../../../host/base/files/encrypted-file.ts'
 import { imagesIn, readImageArchive } from '../../../host/base/files/image-archive.ts'
 import { jsonOrNull } from '../../../host/base/files/json.ts'
 import { type ImageFile, measure, unpackedReader } from '../../../tools/disk-images/image-file.ts'
@@ -70,6 +73,8 @@ export async function openArchive(name: string): Promise<GivenArchive> {
 async function contentOf(path: string) {
   // Require a regular file, because the archive is read several times, which is impossible with a pipe.
   if (!(await stat(path)).isFile()) throw new Error('it is not a file')
+  const tool = otherEncryption(await buffer(createReadStream(path, { end: 255 })))
+  if (tool !== null) throw new Error(`it is encrypted with ${tool.name}`)
   const read = await unpackedReader(path)
   const files = await readImageArchive(Readable.from(read()), async ({ header, body }) =>
     header.size > DOCUMENT_BYTES_MAX ? null : jsonOrNull(await text(body)),

@@ -12,6 +12,10 @@ export interface EncryptionTool {
 const useSops = (command: string): string =>
   `decrypt it with \`${command}\`, and encrypt it with SOPS instead`
 
+export const GIT_CRYPT: EncryptionTool = {
+  name: 'git-crypt',
+  hint: 'run `git-crypt unlock` in the repository',
+}
 export const ANSIBLE_VAULT: EncryptionTool = { name: 'Ansible Vault', hint: useSops('ansible-vault decrypt') }
 const OPENPGP: EncryptionTool = {
   name: 'OpenPGP (GnuPG, git-secret or BlackBox)',
@@ -20,7 +24,7 @@ const OPENPGP: EncryptionTool = {
 
 /** Each tool with the pattern that its files begin with. */
 const SIGNATURES: readonly (readonly [start: RegExp, tool: EncryptionTool])[] = [
-  [/^\0GITCRYPT\0/, { name: 'git-crypt', hint: 'run `git-crypt unlock` in the repository' }],
+  [/^\0GITCRYPT\0/, GIT_CRYPT],
   [/^\$ANSIBLE_VAULT;/, ANSIBLE_VAULT],
   [
     /^(age-encryption\.org\/v1|-----BEGIN AGE ENCRYPTED FILE-----)/,
