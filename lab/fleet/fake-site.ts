@@ -55,6 +55,10 @@ export class FakeSite {
     this.#listApps()
   }
 
+  manifestOf(app: string): string | null {
+    return this.#texts.get(this.#apps.get(app)?.sha256 ?? '') ?? null
+  }
+
   #listApps(): void {
     const manifests = [...this.#apps.values()].map(({ name, sha256 }) => ({ name, sha256, url: null }))
     this.settings = { ...this.settings, k3s: { ...(this.settings.k3s ?? plainKubernetes()), manifests } }
@@ -144,7 +148,7 @@ export class FakeSite {
                 versions: [{ ...version, who: 'anna', why: 'hot fix' }],
               }
             },
-            appManifest: ({ app }) => ({ text: this.#texts.get(this.#apps.get(app)?.sha256 ?? '') ?? null }),
+            appManifest: ({ app }) => ({ text: this.manifestOf(app) }),
             drift: () => ({ drift: this.drift, unread: [] }),
             releaseRecord: () => ({ record: this.#record }),
             recordRelease: ({ entries }) => {

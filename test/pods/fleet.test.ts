@@ -10,6 +10,7 @@ import { createLab, type Lab } from '../../lab/machines/lab.ts'
 import { DISK_PATH, SHARED_PATH } from '../../lab/machines/lab-machine.ts'
 import { fileIn } from '../../lab/machines/real-program.ts'
 import { eventually, outputOf, TIMEOUT_MS } from '../../lab/recovery/site.ts'
+import { S3_CREDENTIALS, S3_REGION } from '../../lab/s3/bucket.ts'
 import { cachedProgram } from '../e2e/cluster.ts'
 import { describeNeeds, testedK3s } from '../k3s/tested-program.ts'
 import { leaveOut } from '../left-out.ts'
@@ -18,6 +19,10 @@ const NAME = 'with the real k3s and Helm,'
 const HELM = fileIn(process.env, 'HELM_BIN') ?? ''
 const APPLY = `sites apply ${SHARED_PATH} --yes --timeout 3m`
 const env = { HOME: DISK_PATH, PATH: `${dirname(HELM)}:/usr/bin`, KUBECONFIG: '/etc/rancher/k3s/k3s.yaml' }
+const RECEIVER = `require('node:http').createServer((request, response) => {
+  require('node:fs').appendFileSync('${DISK_PATH}/events', request.url)
+  response.end()
+}).listen(8080)`
 
 let lab: Lab
 let server: LabHost
@@ -132,6 +137,24 @@ else
       await muster(APPLY)
       expect(await uid()).toBe(before)
       expect(await muster('app list')).not.toMatch(/^till /m)
+    })
+
+    it('the folder sets the bucket under the site’s own prefix, and the webhook, once', async () => {
+      server.spawn([process.execPath, join(import.meta.dirname, '../../lab/s3/main.ts'), 'backups', '9000'])
+      server.spawn([process.execPath, '-e', RECEIVER])
+      const listening = () => outputOf(server.exec(['ss', '-Hltn', 'sport = 9000 or sport = 8080']))
+      await eventually('both servers listen', async () => (await listening()).includes('\n'))
+      const url = `http://${server.address}:9000/backups`
+      const bucket = { url, region: S3_REGION, credentials: lab.share('s3-keys', S3_CREDENTIALS) }
+      const webhook = {
+        url_file: lab.share('webhook-url', `http://${server.address}:8080/private-topic\n`),
+        key_file: lab.share('webhook-key', 'signing-Key-4hJ8sWp6dF\n'),
+      }
+      writeFolder({}, { bucket, webhook })
+      expect(await muster(APPLY)).not.toMatch(/private-topic|signing-Key|secret\+key/)
+      expect(await muster('snapshot bucket show')).toContain(`${url}/shop`)
+      expect(await outputOf(server.exec(['cat', `${DISK_PATH}/events`]))).toContain('/private-topic')
+      expect(await muster(APPLY)).toContain('nothing to change')
     })
 
     it('a CronJob that fails during the soak fails every run, until the folder repairs it', async () => {

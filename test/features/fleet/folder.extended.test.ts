@@ -84,6 +84,13 @@ sites:
   ])
 })
 
+it('a hint from `app apply` names the key of fleet.yaml instead of the flag', async () => {
+  const { write, apply } = await setUp()
+  write('till.yaml', APP.replace('name: till', 'name: till, namespace: cafe'))
+  write('fleet.yaml', FLEET.replace('till.yaml', 'till.yaml, namespace: shop'))
+  expect(await apply()).toEqual(exits(2, 'does not match `namespace: shop`\n  hint: omit `namespace`, or'))
+})
+
 it('inline values keep their spelling and their quotes, also through aliases and merge keys', () => {
   const text = "base: &base {tag: 1.10, on: yes, zip: '012'}\nvalues:\n  <<: *base\n  text: a, b\n  empty:\n"
   expect(new WrittenYaml(text).textAt(['values'])).toBe(

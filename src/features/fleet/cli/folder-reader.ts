@@ -50,9 +50,12 @@ export class FolderReader {
   }
 }
 
-/** Adapts a message that is shared with `muster app apply`, whose flag is a key in fleet.yaml. */
+/** Matches a whole suggested command, or a flag of a single-site command that is a key in fleet.yaml, with its value. */
+const COMMAND_OR_FLAG = /`(?:muster|helm|kubectl) [^`]*`|`?--(namespace|signature)\b( [a-z0-9-]+(?=`|$))?`?/g
+
+/** Adapts a message that is shared with `muster app apply` or `muster upgrade`. */
 export const withKeyNames = (text: string): string =>
-  text.replace(
-    /(?<=^|[ (])`?--namespace( [a-z0-9-]+(?=`|$))?`?/g,
-    (_, name = '') => `\`namespace${name && `:${name}`}\``,
-  )
+  text.replace(COMMAND_OR_FLAG, (match, key?: string, value?: string) => {
+    if (key === undefined) return match
+    return value === undefined ? `\`${key}\`` : `\`${key}:${value}\``
+  })

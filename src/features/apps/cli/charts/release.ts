@@ -50,7 +50,7 @@ export async function installableRelease(
   if (release.isNameTaken)
     throw new UsageError(
       `the HelmChart kube-system/${name} exists, and does not belong to this app`,
-      'choose a different app name with --name, or with `name` in a configuration file',
+      'choose a different name for the app',
     )
   if (release.isPolicyOverridden)
     throw new CliError(
