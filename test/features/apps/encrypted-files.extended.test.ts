@@ -15,6 +15,7 @@ import { type CliRunOptions, run } from '../../cli/run.ts'
 import { errorsOf, read, TOKEN } from '../../config/config-files.ts'
 import { putFile } from '../../directories.ts'
 import { leaveOut } from '../../left-out.ts'
+import { FLEET, setUp } from '../fleet/fake-fleet.ts'
 
 const TOOLS = process.env.APP_TOOLS ?? ''
 const PASSWORD = 'olives-4711'
@@ -210,6 +211,24 @@ function encryptedFiles(): void {
     const { code, stderr } = await muster(['config', 'apply', settings, '--yes'])
     expect([code, stderr]).toEqual([2, expect.stringContaining('muster.address')])
     expect(stderr).not.toContain(PASSWORD)
+  })
+
+  it('`sites apply` decrypts apps and settings, hides them in its preview, and changes nothing without the key', async () => {
+    const fleet = await setUp()
+    const env = { PATH: TOOLS, HOME: path('home'), SOPS_AGE_KEY_FILE: path('key.txt') }
+    const text = `${SECRET}---\n${MAP.replace('lentil', PASSWORD)}`
+    fleet.write('fleet.yaml', `${FLEET}  db: {source: db.yaml}\n`)
+    fleet.write('db.yaml', encrypt('a.yaml', text, ONLY_DATA))
+    fleet.write('common.yaml', encrypt('s.yaml', 'muster: {volume_backups: never, replace_after: 7200s}'))
+    const refused = await fleet.apply('--yes', undefined, { ...env, SOPS_AGE_KEY_FILE: '' })
+    expect([refused.stderr, fleet.a.commands]).toEqual([expect.stringContaining('sops has no key'), []])
+    const preview = await fleet.apply('--dry-run --diff', undefined, env)
+    expect(preview.stdout).toContain('data.soup: [secret]')
+    expect(preview.stdout + preview.stderr).not.toMatch(new RegExp(`${PASSWORD}|7200s`))
+    expect(await fleet.apply('--yes', undefined, env)).toMatchObject({ code: 0 })
+    expect(fleet.b.settings.replaceAfterMs).toBe(7_200_000)
+    const manifest = fleet.b.settings.k3s?.manifests?.find(({ name }) => name === 'db')
+    expect(manifest?.sha256).toBe(sha256Hex(text.replace(/^ {2}/gm, '    ')))
   })
 
   it('a machine starts although an unused encrypted manifest lies in /etc/muster', () => {

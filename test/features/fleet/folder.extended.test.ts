@@ -6,6 +6,7 @@ import { readContexts } from '../../../src/cli/sites/contexts-file.ts'
 import { readFolder } from '../../../src/features/fleet/cli/folder.ts'
 import { WrittenYaml } from '../../../src/features/fleet/cli/written-yaml.ts'
 import { documentOf, Screen } from '../../cli/run.ts'
+import { putFile } from '../../directories.ts'
 import { APP, commandsOf, exits, FLEET, setUp } from './fake-fleet.ts'
 
 const configMap = (name: string): string => APP.replace('till', `'${name}'`)
@@ -137,4 +138,16 @@ it('`sites init` writes a folder whose dry run shows no change, and the output o
     exits(0, 'list the manifests under `apps`'),
     '',
   ])
+})
+
+it('a chart’s name is not taken for a folder, and a site’s own path does not inherit the repository', async () => {
+  const { folder, write, apply } = await setUp()
+  const sign = 'sign: {source: sign, repo: "https://charts.example", version: 1.0.0}'
+  putFile(join(folder, 'sign/map.yaml'), configMap('sign'))
+  write('fleet.yaml', `${FLEET}  ${sign}\n`)
+  expect(await apply('--dry-run', undefined, { PATH: folder })).toEqual(exits(2, 'needs Helm to pull'))
+  write('fleet.yaml', `${FLEET}  ${sign}\nsites:\n  a: &own {apps: {sign: {source: ./sign}}}\n  b: *own\n`)
+  expect((await apply('--dry-run', undefined, { PATH: folder })).stdout).toContain(
+    'sign would be added: 1 object',
+  )
 })
