@@ -13,6 +13,10 @@ export interface ConfigLocation {
 export interface ConfigIssue extends ConfigLocation {
   readonly message: string
   readonly hint: string
+  /** Identifies the errors that code acts on. Releases up to 0.5.0 omit it. */
+  readonly kind?: 'missing-file' | 'unknown-key' | 'other-provider'
+  /** For an unknown key, the key that was probably meant. */
+  readonly meant?: string
 }
 
 export class ConfigError extends Error {

@@ -151,7 +151,7 @@ function keyError(key: string, { distribution }: ClusterSettings): ConfigIssue |
   const above = known.find((each) => key.startsWith(`${each}.`))
   if (!known.includes(key) && below.length === 0 && (above === undefined || !/\.env$/.test(above)))
     return above === undefined
-      ? error('unknown key', suggestion(key.split('.'), known, 'muster'))
+      ? error('unknown key', suggestion(key.split('.'), known, 'muster').hint)
       : error('unknown key', `muster.${above} is a single value: set it as a whole`)
   if (FIXED_KEYS.includes(key))
     return error(

@@ -193,8 +193,7 @@ function checkUnused(inputs: KubernetesInputs, kind: DistributionKind): void {
 
 function warnIgnoredK3sKeys({ kairos, warnings }: KubernetesInputs, kind: DistributionKind): void {
   for (const key of kairos.given.filter(isOfK3s)) {
-    if (kairos.warnings.some(({ message }) => message.startsWith(`${locationText(kairos.place(key))}: `)))
-      continue
+    if (kairos.hasWarning(key)) continue
     warnings.push({
       code: 'config.ignored',
       severity: 'warning',

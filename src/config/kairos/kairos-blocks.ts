@@ -10,7 +10,7 @@ import {
   shown,
 } from '../config-error.ts'
 import type { ConfigDocument } from '../reading/document.ts'
-import { suggestion } from '../reading/suggestion.ts'
+import { type Suggestion, suggestion } from '../reading/suggestion.ts'
 import { numberOf } from '../reading/values.ts'
 import { emptyDraft, isEmptyOrFalse, KAIROS_BLOCKS, KAIROS_SYNONYMS, KAIROS_TABLE } from './kairos.ts'
 import type { KairosDraft } from './types.ts'
@@ -27,6 +27,7 @@ export interface KairosReading {
   readonly given: readonly string[]
   place(key: string): ConfigLocation
   isFaulty(key: string): boolean
+  hasWarning(key: string): boolean
   /** Returns the location of an unknown key that is probably a misspelling of `key`. */
   meant(key: string): ConfigLocation | null
 }
@@ -41,20 +42,22 @@ export function readKairosBlocks(
   errors: ConfigIssue[],
 ): KairosReading {
   const warnings: HostProblem[] = []
+  const warnedPlaces = new Set<string>()
   const warn = (place: ConfigLocation, code: ProblemCode, message: string, hint: string): void => {
+    warnedPlaces.add(locationText(place))
     warnings.push({ code, severity: 'warning', message: `${locationText(place)}: ${message}`, hint })
   }
   const before = errors.length
   const given = new Map<string, LocatedValue>()
-  const unknown: { readonly place: ConfigLocation; readonly hint: string }[] = []
+  const unknown: { readonly place: ConfigLocation; readonly meant: string | undefined }[] = []
   let hasP2p = false
   // Read only cloud-config files, because Kairos blocks in other files have already been reported as errors.
   for (const document of documents.filter(({ isCloudConfig }) => isCloudConfig)) {
     const blocks = document.topKeys().filter((key) => KAIROS_BLOCKS.includes(key))
     for (const block of new Set(blocks)) {
       hasP2p ||= block === 'p2p'
-      const collect = new Collector(document, given, errors, (place, name, hint) => {
-        unknown.push({ place, hint })
+      const collect = new Collector(document, given, errors, (place, name, { hint, meant }) => {
+        unknown.push({ place, meant })
         warn(place, 'config.ignored', `${name} is not a Kairos key and is ignored`, hint)
       })
       collect.section(document.block(block, errors), [block])
@@ -85,14 +88,16 @@ export function readKairosBlocks(
     entry.take(value, draft, (code, text, hint) => warn(place, code, text, hint))
   }
   countMasters(draft, given)
+  const placeOf = (key: string): ConfigLocation => given.get(key)?.place ?? { file: null, line: null, key }
   return {
     draft,
     warnings,
     given: KAIROS_TABLE.map(({ key }) => key).filter((key) => !isEmptyOrFalse(given.get(key)?.value)),
-    place: (key) => given.get(key)?.place ?? { file: null, line: null, key },
+    place: placeOf,
+    hasWarning: (key) => warnedPlaces.has(locationText(placeOf(key))),
     isFaulty: (key) =>
       errors.slice(before).some((error) => error.key !== null && `${key}.`.startsWith(`${error.key}.`)),
-    meant: (key) => unknown.find(({ hint }) => hint === `did you mean ${key}?`)?.place ?? null,
+    meant: (key) => unknown.find(({ meant }) => meant === key)?.place ?? null,
   }
 }
 
@@ -123,7 +128,7 @@ class Collector {
   readonly #document: ConfigDocument
   readonly #given: Map<string, LocatedValue>
   readonly #errors: ConfigIssue[]
-  readonly #unknown: (place: ConfigLocation, name: string, hint: string) => void
+  readonly #unknown: (place: ConfigLocation, name: string, suggestion: Suggestion) => void
   #reported = 0
   passedOver = 0
 
@@ -131,7 +136,7 @@ class Collector {
     document: ConfigDocument,
     given: Map<string, LocatedValue>,
     errors: ConfigIssue[],
-    unknown: (place: ConfigLocation, name: string, hint: string) => void,
+    unknown: (place: ConfigLocation, name: string, suggestion: Suggestion) => void,
   ) {
     this.#document = document
     this.#given = given

@@ -79,8 +79,8 @@ export const textOr = <First extends z.ZodType, Second extends z.ZodType>(ifText
 export const UNREAD = 'nothing reads this key'
 
 export function meantFor(key: string, known: readonly string[]): string | null {
-  const hint = suggestion([key], known, '')
-  return hint.startsWith('did you mean') ? hint : null
+  const { hint, meant } = suggestion([key], known, '')
+  return meant === undefined ? null : hint
 }
 
 export type Refuse = (path: readonly PropertyKey[], message: string, hint: string) => void

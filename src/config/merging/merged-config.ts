@@ -45,9 +45,7 @@ export function mergeBlocks(
     blocks.some(({ faulty }) =>
       faulty.some((path) => path === '' || path === key || key.startsWith(`${path}.`)),
     )
-  // A key counts as misspelled if an earlier error has a "did you mean" hint that suggests this key.
-  const isMistyped = (key: string): boolean =>
-    errors.some(({ hint }) => hint === `did you mean muster.${key}?`)
+  const isMistyped = (key: string): boolean => errors.some(({ meant }) => meant === `muster.${key}`)
   return {
     values: blocks.reduce<MusterKeys>((under, { values }) => overlay(under, values), {}),
     place: (key) => last(key)?.place(key) ?? NOWHERE,

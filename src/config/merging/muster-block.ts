@@ -92,13 +92,12 @@ function errorsOf(issue: z.core.$ZodIssue, document: ConfigDocument): ConfigIssu
   if (issue.code === 'unrecognized_keys') {
     const known = musterKeys()
     const isInList = issue.path.some((part) => typeof part === 'number')
-    const reported = issue.keys.slice(0, REPORTED_KEYS_MAX).map((key) => {
+    const reported = issue.keys.slice(0, REPORTED_KEYS_MAX).map((key): ConfigIssue => {
       const path = [...issue.path.map(String), key]
-      return {
-        ...document.place(['muster', ...path]),
-        message: isInList ? issue.message : 'unknown key',
-        hint: isInList ? 'correct the key’s name, or remove the key' : suggestion(path, known, 'muster'),
-      }
+      const place = document.place(['muster', ...path])
+      if (isInList)
+        return { ...place, message: issue.message, hint: 'correct the key’s name, or remove the key' }
+      return { ...place, kind: 'unknown-key', message: 'unknown key', ...suggestion(path, known, 'muster') }
     })
     const next = issue.keys[REPORTED_KEYS_MAX]
     if (next === undefined) return reported

@@ -66,7 +66,8 @@ export function forOtherProvider(document: ConfigDocument, root: string): Config
   if (!document.isCloudConfig) return null
   for (const key of document.topKeys()) {
     const other = otherProvider(root, { [key]: document.block(key, []) })
-    if (other !== null) return { ...document.place([key]), ...otherProviderProblem(other) }
+    if (other !== null)
+      return { ...document.place([key]), ...otherProviderProblem(other), kind: 'other-provider' }
   }
   return null
 }

@@ -93,14 +93,12 @@ export function isKairos(root: string): boolean {
   return existsSync(join(root, 'etc/kairos-release')) || existsSync(join(root, 'run/cos'))
 }
 
-const ABSENT = 'does not exist'
-
 /**
  * Whether the error only says that a file named in the configuration does not exist. That is acceptable if the
  * configuration is meant for other machines. Returns false for token and checksum files, which are always required.
  */
-export const isAbsence = ({ key, message }: ConfigIssue): boolean =>
-  key !== null && !/(token_file|checksum)$/i.test(key) && message.endsWith(` ${ABSENT}`)
+export const isAbsence = ({ key, kind }: ConfigIssue): boolean =>
+  key !== null && !/(token_file|checksum)$/i.test(key) && kind === 'missing-file'
 
 /**
  * Reads a configuration file as text. `place` is the setting that refers to the file, and is used in error messages.
@@ -149,7 +147,10 @@ export function readBytes(
     // Without O_NONBLOCK, opening a named pipe would block for ever.
     fd = openSync(file, constants.O_RDONLY | constants.O_NONBLOCK)
   } catch (error) {
-    return refuse(...unreadable(error))
+    if (!['ENOENT', 'ENOTDIR'].includes(errorCode(error) ?? '')) return refuse(...unreadable(error))
+    const issue = errorOf(file, place, 'does not exist', 'correct the name, or create the file')
+    errors.push({ ...issue, kind: 'missing-file' })
+    return null
   }
   try {
     const stat = fstatSync(fd)
@@ -185,9 +186,6 @@ export const otherEncoding = (line: number): readonly [message: string, hint: st
 function unreadable(error: unknown): readonly [message: string, hint: string] {
   const code = errorCode(error)
   switch (code) {
-    case 'ENOENT':
-    case 'ENOTDIR':
-      return [ABSENT, 'correct the name, or create the file']
     case 'EACCES':
     case 'EPERM':
       return ['cannot be read by this user', 'run muster as root, or give this user permission to read it']

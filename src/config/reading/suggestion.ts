@@ -7,15 +7,27 @@ const IN_TOKEN = 'the token contains the name of the network: leave this out'
 const ELSEWHERE: ReadonlyMap<string, string> = new Map([
   ...['name', 'hostname', 'node_name'].map((key) => [key, HOST_NAME] as const),
   ...['network', 'network_id', 'cluster'].map((key) => [key, IN_TOKEN] as const),
-  ...['k3s', 'k0s', 'etcd', 'kubernetes'].map((key) => [key, 'did you mean muster.distribution?'] as const),
 ])
+const DISTRIBUTION_WORDS = ['k3s', 'k0s', 'etcd', 'kubernetes']
+
+export interface Suggestion {
+  readonly hint: string
+  /** The full path of the key that was probably meant. */
+  readonly meant?: string
+}
 
 /** Returns a hint for an unknown key. @param block the parent key of the known keys, or an empty string */
-export function suggestion(path: readonly string[], known: readonly string[], block: string): string {
+export function suggestion(path: readonly string[], known: readonly string[], block: string): Suggestion {
   const name = path.at(-1) ?? ''
-  const hint = block === 'muster' && path.length === 1 ? ELSEWHERE.get(name) : undefined
-  if (hint !== undefined) return hint
-  const meant = (key: string): string => `did you mean ${block === '' ? key : `${block}.${key}`}?`
+  const meant = (key: string): Suggestion => {
+    const full = block === '' ? key : `${block}.${key}`
+    return { hint: `did you mean ${full}?`, meant: full }
+  }
+  if (block === 'muster' && path.length === 1) {
+    const hint = ELSEWHERE.get(name)
+    if (hint !== undefined) return { hint }
+    if (DISTRIBUTION_WORDS.includes(name)) return meant('distribution')
+  }
   const prefix = path.length > 1 ? `${path.slice(0, -1).join('.')}.` : ''
   const elsewhere = known.find((key) => key.split('.').at(-1) === name)
   if (elsewhere !== undefined) return meant(elsewhere)
@@ -39,5 +51,7 @@ export function suggestion(path: readonly string[], known: readonly string[], bl
   if (sibling !== null) return meant(`${prefix}${sibling}`)
   const distant = nearest(known.map((key) => key.split('.').at(-1) ?? ''))
   const whole = known.find((key) => key.split('.').at(-1) === distant)
-  return distant === null || whole === undefined ? `known keys here: ${siblings.join(', ')}` : meant(whole)
+  return distant === null || whole === undefined
+    ? { hint: `known keys here: ${siblings.join(', ')}` }
+    : meant(whole)
 }

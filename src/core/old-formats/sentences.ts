@@ -47,3 +47,9 @@ export const isOldHistoryTextOf = (text: string, name: string): boolean => text.
 /** Returns the words of a firewall or mesh problem, which include the names of the machines that it concerns. */
 export const namesInOldProblem = (code: string, message: string): string[] =>
   /^(firewall|mesh)\./.test(code) ? message.split(/[\s,:]+/) : []
+
+/** Classifies an error in the output of `muster config check --json`. */
+export function kindOfOldConfigError(message: string): 'unknown-key' | 'other-provider' | undefined {
+  if (message === 'unknown key') return 'unknown-key'
+  return message.includes('another provider of Kairos') ? 'other-provider' : undefined
+}

@@ -7,10 +7,12 @@
  * conflicting Kairos provider. Other configuration errors can be false alarms. For example, a referenced file may exist
  * only after the boot, or a setting may be invalid only for forming a new cluster.
  */
+
 import { mkdir } from 'node:fs/promises'
 import * as z from 'zod'
 import { errorText } from '../../../core/base/error-text.ts'
 import { FIRST_LEVEL, levelOf } from '../../../core/base/levels.ts'
+import { kindOfOldConfigError } from '../../../core/old-formats/sentences.ts'
 import { jsonOrNull } from '../../base/files/json.ts'
 import type { WriteLog } from '../../base/log/log.ts'
 import { namesInUki } from '../images/uki.ts'
@@ -184,20 +186,26 @@ const isError = (word: string): word is Finding => Object.hasOwn(MESSAGES, word)
 
 const checkSchema = z.object({
   faults: z
-    .array(z.object({ key: z.string().nullable(), message: z.string(), hint: z.string() }))
+    .array(
+      z.object({
+        key: z.string().nullable(),
+        kind: z.string().optional(),
+        message: z.string(),
+        hint: z.string(),
+      }),
+    )
     .default([]),
 })
 
-/**
- * Finds the errors in the output of `muster config check --json` that disqualify a new OS image. They are recognised by
- * their message text, which is the same in all muster releases.
- */
+/** Finds the errors in the output of `muster config check --json` that disqualify a new OS image. */
 function errorsOf(text: string): readonly (readonly [Finding, string])[] {
   // If `muster config check` printed no JSON, assume that the configuration is valid. An invalid configuration is still
   // detected later, when muster starts in the new OS image.
   const { faults } = text.startsWith('{') ? checkSchema.parse(JSON.parse(text)) : { faults: [] }
-  const unknown = faults.find(({ message }) => message === 'unknown key')
-  const beside = faults.find(({ message }) => message.includes('another provider of Kairos'))
+  const ofKind = (wanted: string) =>
+    faults.find(({ kind, message }) => (kind ?? kindOfOldConfigError(message)) === wanted)
+  const unknown = ofKind('unknown-key')
+  const beside = ofKind('other-provider')
   return [
     ...(unknown === undefined ? [] : [['refuses', `\`${unknown.key}\``] as const]),
     ...(beside === undefined ? [] : [['beside', `${beside.message}: ${beside.hint}`] as const]),
