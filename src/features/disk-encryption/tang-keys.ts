@@ -61,9 +61,10 @@ export class TangKeys {
   async #completeKeyOf(owner: string): Promise<string | null> {
     for (const file of this.#files().filter((each) => ownerOf(each) === owner)) {
       const key = file.split('.', 2).join('.')
-      const texts = await Promise.all(
-        PARTS.map((part) => readFile(this.#path(key, part), 'utf8').catch(() => '')),
-      )
+      // A file that exists but cannot be read is an error, because the key pair must not be replaced.
+      const paths = PARTS.map((part) => this.#path(key, part))
+      if (!paths.every((path) => existsSync(path))) continue
+      const texts = await Promise.all(paths.map((path) => readFile(path, 'utf8')))
       if (texts.every((text) => jsonOrNull(text) !== null)) return key
     }
     return null
