@@ -3,6 +3,7 @@
 import * as z from 'zod'
 import { isRecord } from '../../host/base/files/json.ts'
 import { KubernetesApiError } from '../../host/distribution/kubernetes/api.ts'
+import { hasStatus } from '../../host/distribution/kubernetes/api-error.ts'
 import { listObjects, type Requests, readObject } from '../../host/distribution/kubernetes/objects.ts'
 import { metadataSchema } from '../../host/distribution/kubernetes/schemas.ts'
 import { objectText, type ServedKind } from './app-report.ts'
@@ -103,8 +104,11 @@ export class ClusterObjects {
   async anyLabelled(label: string): Promise<string | null> {
     const groups = (await readObject(this.#api, '/apis', groupsSchema))?.groups ?? []
     for (const apiVersion of ['v1', ...groups.map(({ preferredVersion }) => preferredVersion.groupVersion)]) {
-      // Tolerate discovery errors, because an aggregated API, such as the metrics server, may be down.
-      const resources = await this.#resourcesOf(apiVersion).catch(() => [])
+      const resources = await this.#resourcesOf(apiVersion).catch((error: unknown) => {
+        // An aggregated API, such as the metrics server, may be down. Any other error could hide an object.
+        if (apiVersion !== 'v1' && hasStatus(error, 503)) return []
+        throw error
+      })
       for (const { name, kind, verbs } of resources) {
         if (!verbs?.includes('delete') || !verbs.includes('list') || COPIES.includes(kind)) continue
         const path = `${pathOf(apiVersion)}/${name}`

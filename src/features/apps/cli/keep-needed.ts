@@ -15,7 +15,7 @@ export function keepNeeded({ name, old }: Present, target: Target): Target {
   const notOwned = [...straysOf(old, 'taken'), ...straysOf(old, 'deleted')]
   const dropped = without(old?.objects ?? [], [...target.objects, ...notOwned])
   if (dropped.length === 0) return target
-  const wanted = [...definitionsIn(target.text), ...definitionsIn(target.chart?.rendered ?? '')]
+  const wanted = [...definitionsIn(target.text), ...releaseDefinitions(target)]
   const needs = neededObjects(dropped, wanted)
   if (needs.length === 0) return target
   // The manifest of a chart app has a fixed form, so it cannot take a Namespace.
@@ -38,6 +38,12 @@ const definitionsIn = (text: string) =>
     const object = objectOf(value)
     return object === null ? [] : { ...appObjectOf(object), value }
   })
+
+function releaseDefinitions({ chart }: Target): ReturnType<typeof definitionsIn> {
+  if (chart === undefined) return []
+  const objects = definitionsIn(chart.rendered ?? '')
+  return objects.map((object) => ({ ...object, namespace: object.namespace ?? chart.release.namespace }))
+}
 
 const namespaceManifest = ({ name }: AppObject): string =>
   `# Kept by muster, because the app has objects in it.\napiVersion: v1\nkind: Namespace\nmetadata: {name: ${JSON.stringify(name)}}\n`
