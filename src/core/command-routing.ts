@@ -117,13 +117,15 @@ const COMMAND_SHOWN = 160
 const shortened = (text: string): string =>
   text.length <= COMMAND_SHOWN ? text : `${text.slice(0, COMMAND_SHOWN - 1)}…`
 
+export const manifestAction = (name: string, isSet: boolean): string => `${isSet ? 'set' : 'removed'} ${name}`
+
 function historyReason(command: Command, why: string | null): string | null {
   const changed = command.verb === 'config' ? Object.keys(command.settings) : []
   // The CLI may already have listed the changed settings in the text for the cluster history. Do not list them twice.
   const isListed = why?.startsWith('changed: ') === true
   const unlisted = isListed ? [] : changed.filter((key) => why?.includes(key) !== true)
   const run = command.verb === 'run-all' ? shortened(shownCommand(command.words)) : []
-  const manifest = command.verb === 'manifest' ? `${command.file ? 'set' : 'removed'} ${command.name}` : []
+  const manifest = command.verb === 'manifest' ? manifestAction(command.name, command.file !== null) : []
   const content = [
     unlisted.length === 0 ? [] : `changed: ${unlisted.join(', ')}`,
     run,

@@ -40,6 +40,8 @@ export const SINCE = {
   'plan.act.reset': 16,
   'plan.departed.reset': 16,
   'plan.history.version': 16,
+  'plan.history.app': 17,
+  'plan.history.changesApps': 17,
   'plan.secrets.copies': 17,
   'plan.labels': 17,
 

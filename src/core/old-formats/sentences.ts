@@ -53,3 +53,11 @@ export function kindOfOldConfigError(message: string): 'unknown-key' | 'other-pr
   if (message === 'unknown key') return 'unknown-key'
   return message.includes('another provider of Kairos') ? 'other-provider' : undefined
 }
+
+/** Returns the app that a `manifest` command has applied, from the reason in the cluster history. */
+export const appInOldReason = (why: string | null | undefined): string | undefined =>
+  /^set ([^;]+)/.exec(why ?? '')?.[1]
+
+/** Whether the reason of a `config` command in the cluster history lists the manifests as changed. */
+export const changesAppsInOldReason = (why: string | null | undefined): boolean =>
+  why?.includes('distribution.manifests') === true

@@ -3,6 +3,7 @@
 import type { Crypto } from '../base/crypto.ts'
 import { assertNever } from '../base/ids.ts'
 import { has, levelNeeded, levelOf } from '../base/levels.ts'
+import { manifestsOf, sameManifests } from '../kubernetes/settings.ts'
 import { type Cause, isValidResult, type LockResult } from './causes.ts'
 import { admit } from './changes/admission.ts'
 import { commandOfRolloutStep, endGuardedCommand } from './changes/command-rollout.ts'
@@ -43,7 +44,10 @@ export function change(crypto: Crypto, plan: Plan, cause: Cause): Plan | Command
       // Omit `errand` (the `muster run --all` rollout) if there is none. A plan with an undefined value cannot be
       // hashed.
       ...(errand !== undefined && { errand }),
-      history: [...changed.history, { ...line, ...newVersion(plan, changed) }].slice(-HISTORY_MAX),
+      history: [
+        ...changed.history,
+        { ...line, ...newVersion(plan, changed), ...changedApps(plan, changed, what) },
+      ].slice(-HISTORY_MAX),
     }
   }
   switch (what.kind) {
@@ -121,6 +125,20 @@ function newVersion(plan: Plan, { settings }: Plan): { readonly version?: string
   const version = settings.k3s?.version ?? null
   const isNew = version !== null && version !== plan.settings.k3s?.version
   return isNew && has(plan, 'plan.history.version') ? { version } : {}
+}
+
+function changedApps(
+  plan: Plan,
+  changed: Plan,
+  what: Cause['what'],
+): Pick<Plan['history'][number], 'app' | 'changesApps'> {
+  if (what.kind !== 'command' || !has(plan, 'plan.history.app')) return {}
+  const { command } = what.ordered
+  if (command.verb === 'manifest') return command.file === null ? {} : { app: command.name }
+  if (command.verb !== 'config') return {}
+  return sameManifests(manifestsOf(plan.settings.k3s), manifestsOf(changed.settings.k3s))
+    ? {}
+    : { changesApps: true }
 }
 
 function endWith(plan: Plan, result: LockResult, next: NextPlan): Plan | null {

@@ -130,6 +130,10 @@ export const historySchema = z.strictObject({
     .nullable(),
   /** The new version of k3s or k0s, if this entry changed the version. */
   version: z.string().max(64).optional(),
+  /** The app that a `manifest` command has applied, even if its manifest is unchanged. */
+  app: z.string().max(253).optional(),
+  /** Set if a `config` command has changed the list of manifests. */
+  changesApps: z.literal(true).optional(),
 })
 
 export const planSchema = z.strictObject({

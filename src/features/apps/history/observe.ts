@@ -1,7 +1,10 @@
 /** Reads the apps of the current plan, and finds the uploaded images that each of them names. */
+
 import { readFile } from 'node:fs/promises'
 import { chartManifest, chartOfManifest } from '../../../config/manifest/chart-manifest.ts'
+import { manifestAction } from '../../../core/command-routing.ts'
 import { manifestsOf } from '../../../core/kubernetes/settings.ts'
+import { appInOldReason, changesAppsInOldReason } from '../../../core/old-formats/sentences.ts'
 import type { Plan } from '../../../core/plan/plan.ts'
 import { sha256Hex } from '../../../host/base/files/checksum.ts'
 import type { Requests } from '../../../host/distribution/kubernetes/objects.ts'
@@ -45,17 +48,23 @@ function lastChange(
   history: Plan['history'],
   name: string,
 ): Pick<CurrentApp, 'index' | 'at' | 'who' | 'why'> {
-  const entry = history.findLast(({ cause, by }) =>
-    cause === 'manifest'
-      ? by?.why?.split('; ')[0] === `set ${name}`
-      : cause === 'restore' || (cause === 'configured' && by?.why?.includes('distribution.manifests')),
-  )
+  const entry = history.findLast((line) => hasApplied(line, name))
+  const isOwn = entry?.cause === 'manifest'
+  const why = entry?.by?.why ?? ''
+  // The cluster history puts a description of the command before the user's reason.
+  const usersReason = isOwn ? why.slice(`${manifestAction(name, true)}; `.length) : why
   return {
-    index: entry?.cause === 'manifest' ? entry.index : 0,
+    index: isOwn ? entry.index : 0,
     at: entry?.at ?? null,
     who: entry?.by?.who ?? null,
-    why: entry?.by?.why?.replace(/^set [^;]+(; )?/, '') || null,
+    why: usersReason || null,
   }
+}
+
+function hasApplied({ cause, app, changesApps, by }: Plan['history'][number], name: string): boolean {
+  if (cause === 'manifest') return (app ?? appInOldReason(by?.why)) === name
+  if (cause === 'configured') return changesApps ?? changesAppsInOldReason(by?.why)
+  return cause === 'restore'
 }
 
 async function readApp(
