@@ -240,7 +240,10 @@ class Scanner {
   #blockScalar(column: number): void {
     const header = this.#peek(BLOCK_SCALAR_HEADER)
     const indicators = VALID_HEADER.exec(header)?.[1]
-    if (indicators === undefined) return this.#take(header)
+    if (indicators === undefined) {
+      this.#take(header)
+      return
+    }
     const start = this.#at + header.length + 1
     const step = Number(/\d/.exec(indicators)?.[0] ?? 0)
     const leadingBlanks = this.#peek(SPACES, start).split('\n')

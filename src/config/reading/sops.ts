@@ -35,7 +35,7 @@ export const encryptedWith = ({ name, hint }: EncryptionTool): Undecrypted => ({
   hint,
 })
 
-export const SOPS_NOT_HERE: Undecrypted = {
+const SOPS_NOT_HERE: Undecrypted = {
   message: 'is encrypted with SOPS, and a machine’s configuration or image cannot contain encrypted files',
   hint: 'once the cluster runs, pass the file to `muster app apply` or `muster config apply`, which decrypt it with your keys',
 }
