@@ -163,9 +163,6 @@ export function proxyAndCa({ io: { env } }: Context): Parameters<typeof fetchTex
 export function downloaderEnvironment(context: Context): Variables {
   const { env } = proxyAndCa(context)
   // Go falls back to a lower-case variable, which may hold a value that muster has replaced or turned off.
-  const others = Object.entries(context.io.env).filter(([name]) => !OUTBOUND_NAMES.includes(name))
-  return {
-    ...Object.fromEntries(others),
-    ...goVariables({ ...env, ORIGIN_CA_BUNDLE: temporaryCaBundle(env) }),
-  }
+  const unset = Object.fromEntries(OUTBOUND_NAMES.map((name) => [name, undefined]))
+  return { ...context.io.env, ...unset, ...goVariables({ ...env, ORIGIN_CA_BUNDLE: temporaryCaBundle(env) }) }
 }

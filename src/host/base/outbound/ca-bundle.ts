@@ -1,8 +1,10 @@
 /** Writes all CAs that muster trusts to one file, for programs that read only one: containerd, restic and Helm. */
-import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
+import { randomUUID } from 'node:crypto'
+import { openSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { errorCode, errorText } from '../../../core/base/error-text.ts'
+import { MEMORY } from '../files/anonymous-file.ts'
 import { writeDurablySync } from '../files/durable-file.ts'
 import { readTextOrNull } from '../files/read.ts'
 import { TemporaryDirectoryError } from '../files/temporary-directory.ts'
@@ -30,19 +32,27 @@ export function maintainCaBundle(env: Variables & { ORIGIN_CA_BUNDLE: string }, 
 /** The temporary bundles of this process, by their content. */
 const temporary = new Map<string, string>()
 
-/** Returns the path of a bundle that is deleted when the process exits. */
+/** Returns the path of a bundle that exists as long as this process. */
 export function temporaryCaBundle(env: Variables): string {
   const pem = trustedPem(env)
-  const known = temporary.get(pem)
-  if (known !== undefined) return known
-  try {
-    const directory = mkdtempSync(join(tmpdir(), 'muster-ca-'))
-    process.once('exit', () => rmSync(directory, { recursive: true, force: true }))
-    const path = join(directory, 'ca-bundle.pem')
-    writeFileSync(path, pem)
-    temporary.set(pem, path)
-    return path
-  } catch (error) {
-    throw new TemporaryDirectoryError(errorCode(error))
+  const path = temporary.get(pem) ?? writeTemporary(pem)
+  temporary.set(pem, path)
+  return path
+}
+
+/** The file is unlinked, so that not even a killed process leaves it behind. */
+function writeTemporary(pem: string): string {
+  let failure: unknown
+  for (const directory of [MEMORY, tmpdir()]) {
+    try {
+      const path = join(directory, `muster-${randomUUID()}`)
+      const descriptor = openSync(path, 'wx', 0o600)
+      rmSync(path)
+      writeFileSync(descriptor, pem)
+      return `/proc/${process.pid}/fd/${descriptor}`
+    } catch (error) {
+      failure = error
+    }
   }
+  throw new TemporaryDirectoryError(errorCode(failure))
 }
