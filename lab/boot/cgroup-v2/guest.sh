@@ -4,6 +4,8 @@ set -u
 exec >/dev/console 2>&1
 cd /mnt || exit
 export PATH="$PWD/node_modules/.bin:$PATH" HOME=/root NO_COLOR=1 MUSTER_LAB_PROGRAM=dist/muster.mjs
+# Debian's installer would write this file.
+echo '127.0.0.1 localhost' >/etc/hosts
 
 modules() { cut -d ' ' -f 1 /proc/modules | xargs; }
 

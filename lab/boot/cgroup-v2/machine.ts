@@ -11,8 +11,7 @@ import { packagesFor } from '../../machines/packages.ts'
 
 const ROOT = join(import.meta.dirname, '../../..')
 const SYSTEM = ['linux-image-cloud-amd64', 'systemd-sysv', 'procps', 'libatomic1']
-const START =
-  'modprobe -a virtio_pci virtio_blk && mount /dev/vda /mnt && exec sh /mnt/lab/boot/cgroup-v2/guest.sh'
+const START = 'modprobe virtio_blk && mount /dev/vda /mnt && exec sh /mnt/lab/boot/cgroup-v2/guest.sh'
 const KERNEL_ARGUMENTS = [
   // The kernel has NVMe and ext4 built in, so it needs no initramfs.
   'root=/dev/nvme0n1 rootwait rw console=ttyS0 quiet panic=-1 mitigations=off',
