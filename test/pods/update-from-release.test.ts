@@ -26,7 +26,7 @@ import {
   tillVolume,
   untilAnswering,
 } from '../../lab/recovery/steps.ts'
-import { LEVEL } from '../../src/core/base/levels.ts'
+import { RELEASES } from '../../sim/engine/releases.ts'
 import { cachedProgram, statusOf } from '../e2e/cluster.ts'
 import { describeNeeds } from '../k3s/tested-program.ts'
 import { listedOn, SOON } from '../k3s/volume-checks.ts'
@@ -102,7 +102,7 @@ else
         await eventually('the new daemon answers', () => host.status())
         await muster(site, 'status --wait ready', host)
       }
-      expect((await statusOf(first(site))).cluster.level).toBe(LEVEL)
+      expect((await statusOf(first(site))).cluster.level).toBe(RELEASES.previous.level)
       await expectNoneRefused(site.servers)
     })
 

@@ -1,5 +1,6 @@
 import { describe, expect, test } from 'vitest'
 import { LEVEL } from '../../../src/core/base/levels.ts'
+import { OLDEST } from '../../../src/core/gossip/release-compatibility.ts'
 import { atLeast, defined } from '../../defined.ts'
 import { type Actor, formed, leaderOf, planIn, statusIn } from '../harness.ts'
 
@@ -34,24 +35,21 @@ describe('in a cluster with mixed muster releases, a server', () => {
   )
 
   test.each([
-    ['two lower', -2, 'release.too-old', 'there'],
-    ['one lower', -1, 'release.below-level', 'there'],
-    ['two higher', 2, 'release.too-new', 'here'],
-  ])(
-    'does not count towards the quorum if its format level is %s than that of the other servers',
-    async (_level, step, code, where) => {
-      const { world, one, others } = await withServerAtLevel(LEVEL + step)
-      const [a, b] = atLeast(2, others)
-      expect(leaderOf(world).id).not.toBe(one.id)
-      expect(statusIn(world, a).problems).toContainEqual(
-        expect.objectContaining({ code, hint: expect.stringContaining(`update muster ${where}`) }),
-      )
-      // The remaining compatible server has no majority, however the incompatible server votes.
-      world.switchOff(a)
-      const { index } = planIn(b)
-      world.pass(60_000)
-      expect(b.state.replication.role).not.toBe('leader')
-      expect(planIn(b).index).toBe(index)
-    },
-  )
+    ['below the oldest supported one', OLDEST - 1, 'release.too-old', 'there'],
+    ['one lower than that of the other servers', LEVEL - 1, 'release.below-level', 'there'],
+    ['two higher than that of the other servers', LEVEL + 2, 'release.too-new', 'here'],
+  ])('does not count towards the quorum if its format level is %s', async (_, level, code, where) => {
+    const { world, one, others } = await withServerAtLevel(level)
+    const [a, b] = atLeast(2, others)
+    expect(leaderOf(world).id).not.toBe(one.id)
+    expect(statusIn(world, a).problems).toContainEqual(
+      expect.objectContaining({ code, hint: expect.stringContaining(`update muster ${where}`) }),
+    )
+    // The remaining compatible server has no majority, however the incompatible server votes.
+    world.switchOff(a)
+    const { index } = planIn(b)
+    world.pass(60_000)
+    expect(b.state.replication.role).not.toBe('leader')
+    expect(planIn(b).index).toBe(index)
+  })
 })

@@ -140,7 +140,7 @@ describe('a test alert', () => {
     expect(await test('json')).toMatchObject({
       ok: false,
       message: expect.stringContaining('answers with 400: no_text'),
-      hint: expect.stringContaining('`format`'),
+      hint: expect.stringContaining('its format'),
     })
     receiver = () => [404, 'no_service\nand much more']
     expect((await test('slack')).message).toMatch(/answers with 404: no_service$/)
