@@ -4,6 +4,7 @@ import { join } from 'node:path'
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { HELP_GROUPS } from '../../src/cli/framework/help-groups.ts'
+import { LEVEL } from '../../src/core/base/levels.ts'
 import { documentOf, run, Screen, VERSION } from './run.ts'
 
 describe('the CLI, when given an unknown command,', () => {
@@ -189,7 +190,7 @@ describe('muster version', () => {
       version: VERSION,
       commit: null,
       node: process.versions.node,
-      level: 16,
+      level: LEVEL,
     }
     expect(documentOf(await run(['version', '--json']))).toEqual(document)
   })
