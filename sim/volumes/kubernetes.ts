@@ -1,4 +1,4 @@
-/** A minimal Kubernetes API server: resource versions, merge patches, preconditions and the volume finalizer. */
+/** A minimal Kubernetes API server: resource versions, merge patches, preconditions and finalizers. */
 import { KubernetesApiError } from '../../src/host/distribution/kubernetes/api-error.ts'
 
 export interface StoredObject {
@@ -55,7 +55,12 @@ export class FakeKubernetes {
     if (expected && expected !== current.metadata.resourceVersion) throw refusal(409)
     const patch = method === 'DELETE' ? { metadata: { deletionTimestamp: 'now' } } : request
     const next = this.put(plural, merged(current, patch) as StoredObject)
-    const isProtected = plural === 'persistentvolumes' && next.metadata.finalizers !== null
+    const { finalizers } = next.metadata
+    // Kubernetes gives every PersistentVolume a finalizer of its own.
+    const isProtected =
+      plural === 'persistentvolumes'
+        ? finalizers !== null
+        : Array.isArray(finalizers) && finalizers.length > 0
     if (next.metadata.deletionTimestamp && !isProtected) this.objects.delete(key)
     return next
   }

@@ -1,17 +1,14 @@
 /**
- * Runs one seed and checks rules 18 to 21. A run has faults and commands, then usually a fault-free phase, and finally
+ * Runs one seed and checks rules 18 to 21, and 25. A run has faults and commands, then usually a fault-free phase, and finally
  * the loss of all machines.
  */
 import { errorText } from '../../src/core/base/error-text.ts'
 import { placeOrder } from '../../src/features/volumes/backup-server/place-order.ts'
-import {
-  listed,
-  type Planned,
-  requestSchema,
-  type VolumeRequest,
-} from '../../src/features/volumes/core/listing.ts'
+import { listed, requestSchema, type VolumeRequest } from '../../src/features/volumes/core/listing.ts'
 import { recordName } from '../../src/features/volumes/kubernetes/records.ts'
 import { randomFrom } from '../engine/random.ts'
+import { ClaimDeletion } from './claim-deletion.ts'
+import { NEW_CLAIM_MS, RestoreChoice } from './restore-choice.ts'
 import { SimulatedServer } from './server.ts'
 import {
   BUCKET,
@@ -37,6 +34,8 @@ export const FAULTS = [
   'wipe',
   'reinstall',
   'old-release',
+  'delete',
+  'replace',
 ] as const
 export type Fault = (typeof FAULTS)[number]
 
@@ -49,8 +48,9 @@ const { signal } = new AbortController()
 export class Scenario {
   readonly world: World
   readonly faults: readonly Fault[]
-  /** The events that occurred in this run, which show what a campaign has covered. */
-  readonly events = new Set<string>()
+  readonly #events = new Set<string>()
+  readonly #choice: RestoreChoice
+  readonly #deletion: ClaimDeletion
   readonly #servers = new Map<Host, SimulatedServer>()
   readonly #orders = new Map<string, { readonly kind: string; readonly at: number }>()
   /** The backup that the status last reported as off site with its app. */
@@ -59,6 +59,13 @@ export class Scenario {
   constructor(seed: number, faults?: readonly Fault[]) {
     this.world = new World(randomFrom(seed, 'volumes'))
     this.faults = faults ?? FAULTS.filter(() => this.world.random.perMille(300))
+    this.#choice = new RestoreChoice(this.world)
+    this.#deletion = new ClaimDeletion(this.world, this.#servers)
+  }
+
+  /** The events that occurred in this run, which show what a campaign has covered. */
+  get events(): string[] {
+    return [...this.#events, ...this.#choice.events, ...this.#deletion.events]
   }
 
   /** Returns the first violation of a rule, or null. */
@@ -70,6 +77,8 @@ export class Scenario {
     this.#form('abcd')
     world.install(random.pick(world.hosts), FULL_BYTES)
     world.every(1_000, () => world.runApp())
+    world.every(1_000, () => this.#deletion.runKubernetes())
+    world.every(5_000, () => void this.#deletion.checkServers())
     world.every(2_000, () => this.#checkOrders())
     world.every(5_000, () => this.#checkStatus())
     for (const fault of [...this.faults, ...this.faults])
@@ -83,7 +92,11 @@ export class Scenario {
     for (let at = MINUTE; at < FAULT_PHASE_MS; at += MINUTE)
       world.after(at, () => void this.#command('restore', true))
     await world.run(FAULT_PHASE_MS)
-    if (random.perMille(700)) await this.#calm()
+    if (random.perMille(700)) {
+      await this.#calm()
+      const isRecreated = world.installedAt.size > 1 && world.isInstalled
+      if (isRecreated && !this.#choice.established.has(world.volume)) await this.#restoreMuchLater()
+    }
     await this.#disaster()
     return world.violation
   }
@@ -94,7 +107,7 @@ export class Scenario {
 
   /** Whether all machines run and reach each other throughout the run. */
   get #isStable(): boolean {
-    return !this.#has('crash', 'freeze', 'partition')
+    return !this.#has('crash', 'freeze', 'partition', 'replace')
   }
 
   #form(names: string): void {
@@ -114,6 +127,31 @@ export class Scenario {
     this.#servers.delete(host)
   }
 
+  /** Crashes a server, and takes it out of the cluster as muster does after `replace_after`. It returns after `ms`. */
+  #replace(host: Host, ms: number): void {
+    const { world } = this
+    if (!host.isServer || !host.isUp) return
+    this.#crash(host)
+    host.isReplaced = true
+    // Kubernetes deletes the pods of a deleted Node.
+    if (world.podHost === host) world.kubernetes.objects.delete('pods/till')
+    world.after(ms, () => {
+      host.isReplaced = false
+      this.#boot(host)
+    })
+  }
+
+  /** Deletes the claim, often together with a fault that hits its final backup. The app may be installed again. */
+  #deleteClaim(next: Host): void {
+    const { world } = this
+    const { random } = world
+    void this.#deletion.begin()
+    for (const fault of ['bucket', 'replace'] as const)
+      if (this.#has(fault) && random.perMille(500)) this.#inject(fault, world.boundTo ?? next)
+    const ms = random.between(MINUTE, 5 * MINUTE)
+    if (world.now + ms < FAULT_PHASE_MS) world.after(ms, () => world.claim ?? this.#inject('reinstall', next))
+  }
+
   #inject(fault: Fault, host: Host): void {
     const { world } = this
     const { random, record } = world
@@ -124,6 +162,19 @@ export class Scenario {
     }
     const backupServer = world.host(record?.keeper) ?? host
     const [other, offset] = [random.pick(world.hosts), random.pick([-365, 365, 365]) * 1_440 * MINUTE]
+    const hidesHost = (place: string, from: Host): boolean => place === host.name || from === host
+    const hidden: Partial<Record<Fault, typeof hidesHost>> = {
+      crash: hidesHost,
+      freeze: hidesHost,
+      replace: hidesHost,
+      partition: (place, from) =>
+        (from === host && place === other.name) || (from === other && place === host.name),
+      bucket: (place) => place === BUCKET,
+    }
+    const hides = hidden[fault]
+    if (hides !== undefined) world.outages.push({ from: world.now, until: world.now + ms, hides })
+    this.#choice.hasLostHistory ||= fault === 'old-release'
+    this.#choice.hadWrongClock ||= fault === 'skew' || fault === 'jump'
     const faults: Record<Fault, () => unknown> = {
       crash: () => host.isUp && during((isOn) => (isOn ? this.#crash(host) : this.#boot(host))),
       freeze: () => Object.assign(host, { frozenUntil: world.now + ms }),
@@ -134,7 +185,12 @@ export class Scenario {
       bucket: () => during((isOn) => Object.assign(world, { isBucketUp: !isOn })),
       wipe: () =>
         world.podHost?.directories.set(world.path, { writtenAt: world.lastWrite, bytes: EMPTY_BYTES }),
-      reinstall: () => !record?.order && world.install(host, random.pick([EMPTY_BYTES, FULL_BYTES])),
+      reinstall: () =>
+        !record?.order &&
+        !this.#deletion.isUnderWay &&
+        world.install(host, random.pick([EMPTY_BYTES, FULL_BYTES])),
+      delete: () => this.#deleteClaim(host),
+      replace: () => this.#replace(host, ms),
       'old-release': () =>
         record &&
         world.kubernetes.put('configmaps', {
@@ -153,14 +209,13 @@ export class Scenario {
   async #command(kind: VolumeRequest['kind'], dryRun: boolean): Promise<void> {
     const { world } = this
     if (this.#servers.size === 0) return
-    const { server } = world.random.pick([...this.#servers.values()])
-    const existing = [...world.repositories.values()].flat()
-    const { volume } = world
+    const [host, { server }] = world.random.pick([...this.#servers])
+    const checkChoice = this.#choice.begin(host)
     try {
       const planned = await placeOrder(server, requestSchema.parse({ kind, claim: CLAIM, dryRun }), signal)
       if (kind === 'cancel') this.#orders.delete(planned.id)
       else if (!dryRun) this.#orders.set(planned.id, { kind, at: world.now })
-      if (kind === 'restore') this.#checkChoice(planned, existing, volume)
+      if (kind === 'restore') checkChoice(planned)
     } catch (error) {
       const text = errorText(error)
       world.log(`${kind} is refused: ${text}`)
@@ -170,32 +225,16 @@ export class Scenario {
     }
   }
 
-  #checkChoice({ backup, warnings }: Planned, existing: readonly StoredSnapshot[], volume: string): void {
-    const chosen = this.world.snapshots.find(({ id }) => id === backup?.id)
-    // A restore may announce that it takes a deleted claim's backup. It must then take the best of those.
-    const isOfDeletedClaim =
-      chosen?.volume !== volume && warnings.some((text) => text.includes('backup is of the deleted claim'))
-    const candidates = isOfDeletedClaim ? existing.filter((one) => one.volume !== volume) : existing
-    const isBest = !candidates.some(
-      (one) => chosen && hasData(one) && (isNewer(one, chosen) || !hasData(chosen)),
-    )
-    // A wrong choice with a warning is acceptable only if a fault or an old release may have hidden the best backup.
-    const isExempt = warnings.length > 0 && (!this.#isStable || this.#has('old-release'))
-    this.world.require(
-      19,
-      isBest || isExempt,
-      `a restore passes over the newest sound backup, and takes that of ${chosen?.storedAt} ms`,
-    )
-  }
-
   #checkOrders(): void {
     const { world } = this
     const { order, outcome } = world.record ?? {}
-    world.require(20, order || world.boundTo || world.cluster !== 'first', 'the PersistentVolume is lost')
+    const needsVolume = world.claim !== undefined && world.cluster === 'first'
+    world.require(20, order || world.boundTo || !needsVolume, 'the PersistentVolume is lost')
     const ended = this.#orders.get(outcome?.id ?? '')
-    if (ended) this.events.add(`${ended.kind} ${outcome?.ok ? 'succeeded' : 'failed'}`)
+    if (ended && outcome?.ok) this.#choice.established.add(world.volume)
+    if (ended) this.#events.add(`${ended.kind} ${outcome?.ok ? 'succeeded' : 'failed'}`)
     if (ended && outcome?.message.includes('by a restore'))
-      this.events.add(`${ended.kind} gave way to a restore`)
+      this.#events.add(`${ended.kind} gave way to a restore`)
     if (!this.#isStable || world.cluster !== 'first') return
     const failure = ended && !outcome?.ok ? (outcome?.message ?? '') : ''
     world.require(21, !failure.includes('interrupted'), 'the order of a healthy server is taken over')
@@ -222,6 +261,7 @@ export class Scenario {
   #checkStatus(): void {
     const { world } = this
     if (world.isBucketUp) for (const backup of world.datastoreBackups) backup.isInBucket = true
+    if (!world.isInstalled) return
     for (const at of this.#reported().filter((at) => at !== undefined)) {
       const reported = world.snapshots.find((one) => one.at === at)
       // Pruning may already have replaced the reported backup with a newer one.
@@ -245,6 +285,8 @@ export class Scenario {
     await world.run(MINUTE)
     const newest = world.snapshots.findLast(({ at }) => at === world.record?.backup?.at)
     await world.run(7 * MINUTE)
+    this.#deletion.checkSettled()
+    if (!world.isInstalled) return
     world.require(
       21,
       !world.record?.order && world.podHost,
@@ -259,10 +301,27 @@ export class Scenario {
     )
   }
 
+  /** Plans a restore once a recreated claim is no longer new. Its machine may have been down, without backups. */
+  async #restoreMuchLater(): Promise<void> {
+    const { world } = this
+    const down = world.random.perMille(700) ? world.boundTo : undefined
+    if (down !== undefined) {
+      this.#crash(down)
+      world.outages.push({
+        from: world.now,
+        until: Number.POSITIVE_INFINITY,
+        hides: (place) => place === down.name,
+      })
+    }
+    await world.run(NEW_CLAIM_MS)
+    void this.#command('restore', true)
+    await world.run(MINUTE)
+  }
+
   async #disaster(): Promise<void> {
     const { world } = this
     const promised = this.#promised
-    if (promised?.volume !== world.volume || world.violation !== null) return
+    if (promised?.volume !== world.volume || !world.isInstalled || world.violation !== null) return
     world.log('DISASTER')
     for (const host of world.hosts) {
       this.#crash(host)
@@ -286,6 +345,6 @@ export class Scenario {
       world.podHost && restored && !isNewer(promised, restored),
       'the reported backup does not come back after a disaster',
     )
-    this.events.add('recovered')
+    this.#events.add('recovered')
   }
 }

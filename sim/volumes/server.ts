@@ -2,6 +2,7 @@
 import { AppBackups } from '../../src/features/volumes/backup-server/app-backups.ts'
 import type { BackupServer } from '../../src/features/volumes/backup-server/backup-server.ts'
 import { backupsHere } from '../../src/features/volumes/backup-server/find-backups.ts'
+import { HeldClaims } from '../../src/features/volumes/backup-server/held-claims.ts'
 import { IDLE_MS, Scheduler } from '../../src/features/volumes/backup-server/scheduler.ts'
 import type { Store } from '../../src/features/volumes/backup-server/stores.ts'
 import { type Call, type CallHandlers, Unanswered } from '../../src/features/volumes/calls.ts'
@@ -83,6 +84,7 @@ export class SimulatedServer {
     })
     void this.#scheduleJobs()
     void this.#backUpApps()
+    void this.#releaseClaims()
   }
 
   async #scheduleJobs(): Promise<void> {
@@ -102,9 +104,19 @@ export class SimulatedServer {
     }
   }
 
+  async #releaseClaims(): Promise<void> {
+    const held = new HeldClaims()
+    const { signal } = new AbortController()
+    for (;;) {
+      await this.#clock.sleep(IDLE_MS)
+      await held.pass(this.server, signal).catch((error: unknown) => this.#world.log(String(error)))
+    }
+  }
+
   #view(): ClusterView {
     const { hosts, cluster, everyMs } = this.#world
-    const machines = hosts.map((host) => {
+    const members = hosts.filter(({ isReplaced }) => !isReplaced)
+    const machines = members.map((host) => {
       const { name, isServer } = host
       return {
         id: name,
@@ -122,6 +134,7 @@ export class SimulatedServer {
       self,
       isLeader,
       machines,
+      removed: [],
       everyMs,
       now: this.#clock.now(),
       external: [BUCKET],

@@ -5,7 +5,7 @@ import type { Snapshot } from '../../src/features/volumes/core/snapshots.ts'
 import { recordName } from '../../src/features/volumes/kubernetes/records.ts'
 import { createQueue } from '../engine/queue.ts'
 import type { Random } from '../engine/random.ts'
-import { FakeKubernetes, type Objects } from './kubernetes.ts'
+import { FakeKubernetes, type Objects, type StoredObject } from './kubernetes.ts'
 
 export const CLAIM = 'shop/till'
 export const BUCKET = 'bucket'
@@ -26,10 +26,19 @@ export interface StoredSnapshot extends Snapshot {
   readonly storedAt: number
 }
 
+/** A period in which the backups in some places cannot be listed. */
+interface Outage {
+  readonly from: number
+  readonly until: number
+  hides(place: string, from: Host): boolean
+}
+
 export class Host {
   readonly name: string
   readonly isServer: boolean
   isUp = true
+  /** True while muster has replaced this server, which is then not a member of the cluster. */
+  isReplaced = false
   /** Counts crashes. Timers of an earlier boot never fire. */
   boot = 0
   frozenUntil = 0
@@ -55,6 +64,9 @@ export class World {
   hasRsync = true
   /** The name of the claim's current PersistentVolume. */
   volume = ''
+  /** When each PersistentVolume was created. */
+  readonly installedAt = new Map<string, number>()
+  readonly outages: Outage[] = []
   lastWrite = 0
   violation: string | null = null
   /** Lets faults hit critical moments: a write to a PersistentVolume, a swap, or an upload to the bucket. */
@@ -109,6 +121,20 @@ export class World {
     return to.isUp && to.frozenUntil <= this.now && !from.cutFrom.has(to) && !to.cutFrom.has(from)
   }
 
+  /** Whether a fault kept a server from listing a place at any time in a period. */
+  wasHidden(place: string, server: Host, from: number, until = this.now): boolean {
+    return this.outages.some((each) => each.from <= until && each.until >= from && each.hides(place, server))
+  }
+
+  get claim(): StoredObject | undefined {
+    return this.kubernetes.objects.get('persistentvolumeclaims/till')
+  }
+
+  /** Whether the claim exists, and is not being deleted. */
+  get isInstalled(): boolean {
+    return this.claim !== undefined && !this.claim.metadata.deletionTimestamp
+  }
+
   get path(): string {
     return `/storage/${this.volume}`
   }
@@ -135,6 +161,7 @@ export class World {
     kubernetes.objects.delete(`persistentvolumes/${this.volume}`)
     kubernetes.objects.delete('pods/till')
     this.volume = `pvc-${this.now}`
+    this.installedAt.set(this.volume, this.now)
     this.lastWrite = this.now
     const metadata = { name: 'till', namespace: 'shop', uid: this.volume }
     const matchExpressions = [{ key: 'kubernetes.io/hostname', operator: 'In', values: [host.name] }]
@@ -145,7 +172,8 @@ export class World {
       nodeAffinity: { required: { nodeSelectorTerms: [{ matchExpressions }] } },
     }
     kubernetes.put('deployments', { metadata, spec: { template: { spec: POD } } })
-    kubernetes.put('persistentvolumeclaims', { metadata })
+    const uid = `00000000-0000-4000-8000-${String(this.now).padStart(12, '0')}`
+    kubernetes.put('persistentvolumeclaims', { metadata: { ...metadata, uid } })
     kubernetes.put('persistentvolumes', { metadata: { name: this.volume }, spec })
     host.directories.set(this.path, { writtenAt: this.now, bytes })
   }
@@ -153,7 +181,7 @@ export class World {
   /** Starts the app's pod if its volume is bound, and lets a running pod write. */
   runApp(): void {
     const metadata = { name: 'till', namespace: 'shop', ownerReferences: [{ kind: 'ReplicaSet' }] }
-    if (this.podHost === undefined && this.boundTo?.isUp)
+    if (this.podHost === undefined && this.isInstalled && this.boundTo?.isUp)
       this.kubernetes.put('pods', { metadata, spec: { ...POD, nodeName: this.boundTo.name } })
     const host = this.podHost
     if (!host?.isUp) return

@@ -76,6 +76,7 @@ const TESTED_ELSEWHERE: Readonly<Record<string, readonly ProblemRow[]>> = {
   'test/e2e/volume-commands.test.ts': ['volume.set-aside.NAME'],
   'test/pods/app-undo.test.ts': ['app.history-trimmed'],
   'test/k3s/claim-deletion.test.ts': ['volume.not-deleted.NAME'],
+  'test/pods/deleted-claim.test.ts': ['volume.last-not-copied.NAME'],
   'test/pods/app-images.test.ts': ['app.no-image.NAME'],
   'test/k3s/volumes.test.ts': [
     'volume.annotation.NAME',

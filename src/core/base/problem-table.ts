@@ -315,6 +315,8 @@ export const PROBLEMS = {
   'volume.damaged.NAME': 'Backups of the volume NAME cannot be read back.',
   'volume.failed.NAME': 'The last attempt to back up the volume NAME failed.',
   'volume.fills-disk.NAME': 'The volume NAME takes a large part of a nearly full disk.',
+  'volume.last-not-copied.NAME':
+    'The last backup of the deleted claim NAME is missing from the folder or bucket.',
   'volume.late.NAME': 'A backup of the volume NAME is overdue.',
   'volume.longhorn-unsynced': 'Longhorn’s replicas on this machine may lose confirmed writes in a power cut.',
   'volume.not-copied.NAME': 'The newest backup of the volume NAME is missing from the folder or bucket.',

@@ -1,14 +1,19 @@
-/** Keeps a machine in the cluster while a volume move or restore needs its disk (rule 20 of docs/protocol.md). */
+/**
+ * Keeps a machine in the cluster while a volume move or restore, or the last backup of a deleted claim, needs its disk
+ * (rules 20 and 25 of docs/protocol.md).
+ */
 import * as z from 'zod'
 import { isKubernetes } from '../../core/base/settings.ts'
 import type { Disruption, Veto } from '../../core/membership/vetoes.ts'
+import { isThereDatastore } from '../../core/plan/plan.ts'
 import type { FeatureContext } from '../../host/daemon/feature.ts'
 import { handleCall, type PeerCallHandler, peerCall } from '../../host/net/rpc/call.ts'
 import { itemsFromAnyServer } from '../../host/net/rpc/collect.ts'
+import { backupsNeedingDisk } from './core/deleted-volumes.ts'
 import { jobsNeedingDisk } from './core/jobs.ts'
-import { reasonSchema } from './core/record.ts'
+import { type ClusterView, type Reason, reasonSchema } from './core/record.ts'
 import { forwardError } from './errors.ts'
-import { readInventory } from './kubernetes/inventory.ts'
+import { type Inventory, readInventory } from './kubernetes/inventory.ts'
 import type { Volumes } from './volumes.ts'
 
 const NEEDS_DISK = peerCall({
@@ -17,31 +22,48 @@ const NEEDS_DISK = peerCall({
   item: reasonSchema,
 })
 
+function reasonsToStay(
+  node: string,
+  { volumes, deleted }: Omit<Inventory, 'unsaved'>,
+  view: ClusterView,
+): Reason[] {
+  const backups = backupsNeedingDisk(node, deleted, view)
+  return [...jobsNeedingDisk(node, volumes, view), ...(backups === null ? [] : [backups])]
+}
+
 export const departureHandler = (volumes: Volumes): PeerCallHandler =>
   handleCall(NEEDS_DISK, ({ node }) =>
     volumes
-      .withServer(async ({ api, view }) => jobsNeedingDisk(node, (await readInventory(api)).volumes, view()))
+      .withServer(async ({ api, view }) => reasonsToStay(node, await readInventory(api), view()))
       .catch(forwardError),
   )
 
 export async function departureVeto(
   context: FeatureContext,
-  volumes: Volumes,
+  volumes: Pick<Volumes, 'lastSeen' | 'hadNoVolumes'>,
   { kind, node }: Disruption,
   signal: AbortSignal,
 ): Promise<Veto | null> {
   // A reboot only interrupts a job, which the servers then finish or undo.
   if (kind === 'reboot' || !isKubernetes(context.settings().distribution)) return null
-  const jobs = await itemsFromAnyServer(context, NEEDS_DISK, { node }, signal)
-  if (jobs !== null) return jobs[0] ?? null
-  // No job can begin while Kubernetes is down, and removing a machine may be what repairs it. So only a job that this
-  // server has already seen prevents the removal.
+  const reasons = await itemsFromAnyServer(context, NEEDS_DISK, { node }, signal)
+  if (reasons !== null) return reasons[0] ?? null
   const seen = volumes.lastSeen
-  const [job] = seen === null ? [] : jobsNeedingDisk(node, seen.volumes, seen.view)
-  if (job === undefined) return null
+  const [known] = seen === null ? [] : reasonsToStay(node, seen, seen.view)
+  if (known !== undefined)
+    return {
+      ...known,
+      isUnknown: true,
+      message: `Kubernetes does not respond; its last known state is that ${known.message}`,
+    }
+  // `muster reset` deletes nothing, and is the way out of a cluster whose Kubernetes cannot be repaired.
+  if (kind === 'reset' || volumes.hadNoVolumes) return null
+  const plan = context.driver.plan()
+  if (plan === null || !isThereDatastore(plan)) return null
   return {
-    ...job,
     isUnknown: true,
-    message: `Kubernetes does not respond; its last known state is that ${job.message}`,
+    message:
+      'Kubernetes does not respond, so muster cannot tell whether a volume or its last backup needs this machine',
+    hint: 'try again when `muster status` shows a ready server',
   }
 }

@@ -28,6 +28,7 @@ export function volumesFeature(
     bucket: backups.bucket,
     datastore: { ...backups, settings: () => savedSettings(context) },
     rules: () => context.settings().k3s?.rules ?? [],
+    departed: () => context.driver.plan()?.departed ?? [],
     everyMs: () => context.settings().volumeBackupsMs ?? null,
   })
   const { ask } = context

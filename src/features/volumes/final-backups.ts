@@ -12,24 +12,14 @@ import { listObjects } from '../../host/distribution/kubernetes/objects.ts'
 import { metadataSchema, section, text } from '../../host/distribution/kubernetes/schemas.ts'
 import { peerCall } from '../../host/net/rpc/call.ts'
 import { itemsFromAnyServer } from '../../host/net/rpc/collect.ts'
-import { type BackupServer, wakeServers } from './backup-server/backup-server.ts'
+import { failureOf, HeldClaims } from './backup-server/held-claims.ts'
 import { BUSY_MS, IDLE_MS } from './backup-server/scheduler.ts'
-import {
-  awaitsFinalBackup,
-  type ClaimState,
-  claimStateSchema,
-  claimsDeletedWith,
-  type DeletedObject,
-  heldClaimHint,
-} from './core/claims.ts'
-import { backupServerOf } from './core/jobs.ts'
+import { type ClaimState, claimStateSchema, claimsDeletedWith, type DeletedObject } from './core/claims.ts'
 import { policyOf } from './core/policy.ts'
-import type { LocalVolume, Order } from './core/record.ts'
 import { errorOf } from './errors.ts'
 import { parentsOf, readAncestors, readClaims, setHeld } from './kubernetes/claims.ts'
 import { readInventory } from './kubernetes/inventory.ts'
 import { placedPodNames, podsUsing } from './kubernetes/pods.ts'
-import { changeRecord } from './kubernetes/records.ts'
 import type { Volumes } from './volumes.ts'
 
 export const CLAIMS_CALL = peerCall({
@@ -45,37 +35,33 @@ export const CLAIMS_CALL = peerCall({
 const ASK_AGAIN_MS = 1_500
 /** How long a server polls quickly after it has put a finalizer on a claim. */
 const EXPECT_DELETION_MS = 5 * 60_000
-/** How long a deleted claim may wait for its pods before that is a problem. */
-const PODS_END_MS = 2 * 60_000
 
 const objectSchema = z.object({
   metadata: metadataSchema,
   spec: section({ persistentVolumeReclaimPolicy: text }),
 })
 
-const failureOf = (volume: LocalVolume | undefined, uid: string): string | null => {
-  const outcome = volume?.record?.outcome
-  return outcome?.id === uid && !outcome.ok ? outcome.message : null
-}
-
 export class FinalBackups {
   readonly #context: FeatureContext
   readonly #volumes: Volumes
   readonly #loop: ControllerLoop
   #heldAt = Number.NEGATIVE_INFINITY
-  /** When each terminating claim was first seen, by UID. */
-  #deletedAt = new Map<string, number>()
-  problems: readonly HostProblem[] = []
+  readonly #held = new HeldClaims()
 
   constructor(context: FeatureContext, volumes: Volumes) {
     this.#context = context
     this.#volumes = volumes
     this.#loop = new ControllerLoop({
       reconcile: async () => {
-        if (runsControlPlane(context) && context.status().restore === undefined)
-          return await volumes.withServer((server) => this.#pass(server))
-        this.problems = []
-        return IDLE_MS
+        if (!runsControlPlane(context) || context.status().restore !== undefined) {
+          this.#held.problems = []
+          return IDLE_MS
+        }
+        return await volumes.withServer(async (server) => {
+          await this.#held.pass(server, this.#loop.stopped)
+          const expectsDeletion = server.clock.monotonic() - this.#heldAt < EXPECT_DELETION_MS
+          return expectsDeletion && this.problems.length === 0 ? BUSY_MS : IDLE_MS
+        })
       },
       onError: (error) => {
         context.log('debug', 'volume.not-looked', { message: errorOf(error).message })
@@ -83,6 +69,10 @@ export class FinalBackups {
       },
       isCoalesced: true,
     })
+  }
+
+  get problems(): readonly HostProblem[] {
+    return this.#held.problems
   }
 
   stop(): void {
@@ -141,71 +131,4 @@ export class FinalBackups {
     const claims = claimsDeletedWith(deleted, all)
     if (claims.length > 0) await this.hold(claims, true)
   }
-
-  async #pass(server: BackupServer): Promise<number> {
-    const { api, clock } = server
-    const held = (await readClaims(api)).filter(({ isHeld, isDeleted }) => isHeld && isDeleted)
-    const volumes = held.length === 0 ? [] : (await readInventory(api)).volumes
-    const problems: HostProblem[] = []
-    const now = clock.monotonic()
-    this.#deletedAt = new Map(held.map(({ metadata: { uid } }) => [uid, this.#deletedAt.get(uid) ?? now]))
-    for (const stored of held) {
-      const {
-        claim,
-        metadata: { uid },
-      } = stored
-      const volume = volumes.find((each) => each.claim === claim)
-      if (volume === undefined || !awaitsFinalBackup(volume, uid, server.view())) {
-        await setHeld(api, stored, false)
-        continue
-      }
-      const [pod] = placedPodNames(await podsUsing(api, claim))
-      const isOverdue = pod !== undefined && now - (this.#deletedAt.get(uid) ?? now) >= PODS_END_MS
-      const failure = isOverdue ? `the pod ${pod} still uses it` : failureOf(volume, uid)
-      if (failure !== null)
-        problems.push({
-          code: `volume.not-deleted.${claim}`,
-          severity: 'warning',
-          message: `the deleted claim ${claim} has no final backup: ${failure}`,
-          hint: isOverdue
-            ? 'delete that pod. If it is already terminating, check its machine with `muster status`'
-            : heldClaimHint(claim),
-        })
-      // Kubernetes starts no new pod with a terminating claim, so the volume cannot change after this check.
-      if (!volume.record?.order && pod === undefined)
-        await orderFinalBackup(server, volume, uid, this.#loop.stopped)
-    }
-    this.problems = problems
-    return problems.length === 0 && clock.monotonic() - this.#heldAt < EXPECT_DELETION_MS ? BUSY_MS : IDLE_MS
-  }
-}
-
-async function orderFinalBackup(
-  server: BackupServer,
-  volume: LocalVolume,
-  id: string,
-  signal: AbortSignal,
-): Promise<void> {
-  const view = server.view()
-  // Retry on this server, because 0.4.0 ignores `isFinal` and would run a dump command without a pod.
-  const by = (failureOf(volume, id) === null && backupServerOf(volume, view)?.id) || view.self
-  for (const peer of view.machines.filter((each) => each.id === by))
-    await server.call(peer, 'wake', null, signal)
-  const order: Order = {
-    id,
-    kind: 'save',
-    isFinal: true,
-    step: 'ordered',
-    by,
-    at: view.now,
-    cluster: view.cluster,
-    to: volume.machine,
-    snapshot: null,
-    object: volume.object,
-    progress: 'beginning',
-  }
-  await changeRecord(server, volume, (record) =>
-    record.order === null && awaitsFinalBackup({ ...volume, record }, id, view) ? { order } : {},
-  )
-  wakeServers(server)
 }

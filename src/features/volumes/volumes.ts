@@ -12,6 +12,7 @@ import { backOffMs } from '../../core/base/back-off.ts'
 import type { HostProblem } from '../../core/base/problem.ts'
 import { isKubernetes } from '../../core/base/settings.ts'
 import { type K3sRule, matchesRule } from '../../core/kubernetes/settings.ts'
+import type { DepartedMember } from '../../core/plan/plan.ts'
 import type { VolumeAge } from '../../core/status/apps/volumes.ts'
 import { cgroupRoot } from '../../host/base/cgroups.ts'
 import { ControllerLoop } from '../../host/base/controller-loop.ts'
@@ -35,15 +36,24 @@ import { placeOrder } from './backup-server/place-order.ts'
 import { BUSY_MS, IDLE_MS, Scheduler } from './backup-server/scheduler.ts'
 import { bucketStore, directoryStore } from './backup-server/stores.ts'
 import { volumeCaller, volumeCallHandler } from './calls.ts'
-import { type FoundBackups, type Listing, listed, type Planned, type VolumeRequest } from './core/listing.ts'
+import { removedMachines } from './core/claims.ts'
+import { deletedVolumeProblems } from './core/deleted-volumes.ts'
+import {
+  type FoundBackups,
+  type Listing,
+  listed,
+  listedNotCopied,
+  type Planned,
+  type VolumeRequest,
+} from './core/listing.ts'
 import { isLate, volumeProblems } from './core/problems.ts'
 import { offSiteOf, otherServerOf } from './core/protection.ts'
-import type { ClusterView, LocalVolume } from './core/record.ts'
+import type { ClusterView } from './core/record.ts'
 import { awaitsRecovery } from './core/record.ts'
 import { diskUsageHandler, diskUsageProblems } from './disk-usage.ts'
 import { errorOf, VolumeError } from './errors.ts'
 import { execInContainer } from './kubernetes/exec.ts'
-import { readInventory } from './kubernetes/inventory.ts'
+import { type Inventory, readInventory } from './kubernetes/inventory.ts'
 import { hostPaths } from './kubernetes/pods.ts'
 import { clusterKey } from './kubernetes/records.ts'
 import { VolumeMachine } from './machine/volume-machine.ts'
@@ -60,6 +70,7 @@ export interface VolumesOptions
   readonly datastore: DatastoreBackups
   readonly log: WriteLog
   everyMs(): number | null
+  departed(): readonly DepartedMember[]
   rules(): readonly K3sRule[]
 }
 
@@ -71,7 +82,9 @@ export class Volumes {
   readonly #stores: () => Pick<BackupServer, 'own' | 'external'>
   readonly #keyReads = new SerialQueue()
   readonly #scheduler: Scheduler
-  #seen: { readonly volumes: readonly LocalVolume[]; readonly view: ClusterView } | null = null
+  #seen: (Omit<Inventory, 'unsaved'> & { readonly view: ClusterView }) | null = null
+  /** True if this server has read the volumes from Kubernetes, and last found neither a volume nor a record of one. */
+  hadNoVolumes = false
   readonly #apps: AppBackups
   #diskProblems: readonly HostProblem[] = []
 
@@ -137,13 +150,15 @@ export class Volumes {
   /** Lists the volumes. `isBrief` omits hostPath volumes, because finding them requires reading all pods. */
   list(isBrief: boolean): Promise<Listing> {
     return this.withServer(async ({ api }) => {
-      const { volumes, unsaved } = await readInventory(api)
+      const { volumes, unsaved, deleted } = await readInventory(api)
       const view = this.#view()
       this.#scheduler.volumes = volumes
+      this.#scheduler.deleted = deleted
       this.#remember()
       return {
         volumes: volumes.map((volume) => listed(volume, view)),
         unsaved: [...unsaved, ...(isBrief ? [] : await hostPaths(api))],
+        notCopied: listedNotCopied(deleted, view),
       }
     })
   }
@@ -190,6 +205,7 @@ export class Volumes {
           ...this.#diskProblems,
           ...this.#scheduler.stalledJobs,
           ...volumeProblems(this.#seen.volumes, this.#seen.view),
+          ...deletedVolumeProblems(this.#seen.deleted, this.#seen.view),
         ]
   }
 
@@ -219,8 +235,9 @@ export class Volumes {
    * reading the status there would recurse.
    */
   #remember(): void {
-    const { volumes } = this.#scheduler
-    this.#seen = volumes?.length ? { volumes, view: this.#view() } : null
+    const { volumes, deleted } = this.#scheduler
+    if (volumes !== null) this.hadNoVolumes = volumes.length + deleted.length === 0
+    this.#seen = volumes === null || this.hadNoVolumes ? null : { volumes, deleted, view: this.#view() }
   }
 
   async #checkDisks(): Promise<number> {
@@ -260,6 +277,7 @@ export class Volumes {
         isServer: role === 'server',
         isTainted: role === 'server' && tainting.some((rule) => matchesRule(rule, name, role)),
       })),
+      removed: removedMachines(this.#options.departed(), this.#options.members()),
       external: this.#options.datastore.isDrill() ? [] : external,
       placesWithApp: (volume) => this.#apps.placesWithApp(volume)?.filter(isInUse) ?? null,
       everyMs: this.#options.everyMs(),

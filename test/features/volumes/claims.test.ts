@@ -64,7 +64,7 @@ it.for([
   },
 )
 
-it('a PVC that is being deleted is kept until its final backup has succeeded, even while its machine is unreachable', () => {
+it('a PVC that is being deleted is kept until its final backup has succeeded, unless an operator has removed its machine', () => {
   const view: ClusterView = {
     cluster: 'c',
     self: '',
@@ -72,6 +72,7 @@ it('a PVC that is being deleted is kept until its final backup has succeeded, ev
     everyMs: 1,
     now: 0,
     external: [],
+    removed: [],
     placesWithApp: () => null,
     machines: [{ id: '', name: 'rack-1', address: '', isServer: false, alive: false, isReady: false }],
   }
@@ -82,9 +83,12 @@ it('a PVC that is being deleted is kept until its final backup has succeeded, ev
     true,
     false,
   ])
+  const without = { ...view, machines: [] }
+  expect(awaitsFinalBackup(volumeWith(null), 'uid', without)).toBe(true)
+  expect(awaitsFinalBackup(volumeWith(null), 'uid', { ...without, removed: ['rack-1'] })).toBe(false)
 })
 
-it('a volume restore ignores the automatic backups of a re-created PVC until those backups span more than an hour', () => {
+it('a volume restore ignores the automatic backups of a re-created PVC for an hour, or until a requested job has succeeded', () => {
   const backup = (volume: string, minute: number): Snapshot => ({
     id: '',
     at: minute * 60_000,
@@ -95,10 +99,14 @@ it('a volume restore ignores the automatic backups of a re-created PVC until tho
     cluster: 'c',
   })
   const all = [backup('deleted', 0), backup('new', 5)]
-  expect(backupsOfFreshVolume(all, volumeWith(null))).toEqual([backup('new', 5)])
-  expect(backupsOfFreshVolume(all.slice(1), volumeWith(null))).toEqual([])
-  expect(backupsOfFreshVolume([...all, backup('new', 66)], volumeWith(null))).toEqual([])
-  expect(backupsOfFreshVolume(all, volumeWith({ id: 'save', ok: true }))).toEqual([])
+  const now = 10 * 60_000
+  expect(backupsOfFreshVolume(all, volumeWith(null), now)).toEqual([backup('new', 5)])
+  expect(backupsOfFreshVolume(all.slice(1), volumeWith(null), now)).toEqual([])
+  expect(backupsOfFreshVolume([...all, backup('new', 66)], volumeWith(null), now)).toEqual([])
+  expect(backupsOfFreshVolume(all, volumeWith(null), 66 * 60_000)).toEqual([])
+  expect(backupsOfFreshVolume(all, volumeWith({ id: 'save', ok: true }), now)).toEqual([])
+  const record = recordSchema.parse({ ...volumeWith({ id: 'later', ok: false }).record, isEstablished: true })
+  expect(backupsOfFreshVolume(all, { name: 'new', record }, now)).toEqual([])
 })
 
 it('if a pod has blocked the deletion of a PVC for two minutes, the status reports a problem that names the pod’s machine', async () => {
@@ -114,7 +122,7 @@ it('if a pod has blocked the deletion of a PVC for two minutes, the status repor
   const server = {
     api,
     clock: { monotonic: Date.now },
-    view: () => ({ everyMs: 1, machines: [{ name: 'rack-2' }] }),
+    view: () => ({ everyMs: 1, removed: [], machines: [{ name: 'rack-2' }] }),
   }
   const status = () => ({ self: { role: 'server', stage: 'ready' }, distribution: { healthy: true } })
   const backups = new FinalBackups(

@@ -33,6 +33,7 @@ const view = (self: string, unreachable = '', more: Partial<ClusterView> = {}): 
     isReady: true,
     alive: !unreachable.includes(id),
   })),
+  removed: [],
   everyMs: HOUR,
   now: NOW,
   external: [],

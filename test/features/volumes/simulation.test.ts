@@ -3,19 +3,22 @@ import { expect, it } from 'vitest'
 import { volumeMutants } from '../../../sim/mutants/volumes.ts'
 import { FAULTS, Scenario } from '../../../sim/volumes/scenario.ts'
 
+const DELETION_FAULTS = ['delete', 'bucket', 'replace', 'reinstall'] as const
+
 it.each([
-  [2, ['skew', 'full', 'bucket']],
-  [4, FAULTS],
-  // Seed 53 covers a restore soon after the claim was recreated, which takes the deleted claim's backup.
-  [53, undefined],
-  // Seed 104 covers a restore after a clock jump, where muster 0.3.0 has dropped the backup's sequence number.
-  [104, undefined],
+  [2, ['skew', 'full', 'bucket'], 'recovered'],
+  [4, FAULTS, 'restore failed'],
+  [4, ['reinstall'], 'restore chose the deleted claim'],
+  [1, ['jump', 'old-release'], 'recovered'],
+  // In seed 2, the best backup is on a replaced server. In seed 13, a restore begins just after the claim is gone.
+  [2, DELETION_FAULTS, 'restore could not list the best backup'],
+  [13, DELETION_FAULTS, 'claim deleted before its backup was off site'],
 ] as const)(
-  'simulated volume backups, restores and disaster recovery violate no data safety invariant under injected faults (random seed %d)',
-  async (seed, faults) => {
+  'simulated volume backups, restores and disaster recovery violate no data safety invariant under injected faults (random seed %d, faults %s)',
+  async (seed, faults, event) => {
     const scenario = new Scenario(seed, faults)
     expect(await scenario.run()).toBeNull()
-    expect([...scenario.events]).toContain('recovered')
+    expect(scenario.events).toContain(event)
   },
 )
 

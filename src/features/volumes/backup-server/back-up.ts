@@ -4,7 +4,7 @@ import { inMebibytes } from '../../../host/base/files/free-space.ts'
 import { backupServerOf } from '../core/jobs.ts'
 import type { Method } from '../core/policy.ts'
 import { copiedTimes } from '../core/protection.ts'
-import type { Copy, LocalVolume, Machine } from '../core/record.ts'
+import type { Copy, LocalVolume, Machine, RecordedVolume } from '../core/record.ts'
 import type { Snapshot } from '../core/snapshots.ts'
 import { hasShrunk, newestFirst, serialOf } from '../core/snapshots.ts'
 import { errorOf, VolumeError } from '../errors.ts'
@@ -54,6 +54,7 @@ export async function backUp(
     fault: null,
     copies: [own, ...troubled],
     copiedAt: copiedTimes(current),
+    ...(current.order?.isFinal && { hasFinalBackup: true }),
   }))
   const checked = await maintain(server, server.own, repository, own, work)
   await copyOffSite(server, { ...volume, record }, [checked, ...before], work)
@@ -73,7 +74,7 @@ const copyIn = (store: Store, copies: readonly Copy[]): Copy => ({
  */
 export async function copyOffSite(
   server: BackupServer,
-  volume: LocalVolume,
+  volume: RecordedVolume,
   before: readonly Copy[],
   work: Work,
 ): Promise<void> {

@@ -4,7 +4,7 @@
  */
 import { once } from 'node:events'
 import { durationText } from '../../../core/base/setting-keys.ts'
-import type { LocalVolume } from '../core/record.ts'
+import type { RecordedVolume } from '../core/record.ts'
 import { VolumeError } from '../errors.ts'
 import type { BackupServer } from './backup-server.ts'
 import type { Store } from './stores.ts'
@@ -16,7 +16,7 @@ export const PROBE_MS = 20_000
 const HINT = 'check the disks and the network connections that the backup uses'
 
 /** The deadline for transferring a volume: six hours, plus the time that its last backup would take at 1 Mbit/s. */
-export const transferMs = ({ record }: LocalVolume): number =>
+export const transferMs = ({ record }: RecordedVolume): number =>
   3_600_000 * Math.round(6 + (record?.backup?.bytes ?? 0) / 450e6)
 
 /** Runs `task` and the watchdog `watch` concurrently. If the watchdog ends first, its error aborts the task. */

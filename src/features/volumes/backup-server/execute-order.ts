@@ -321,6 +321,7 @@ export class OrderRun {
   ): Promise<void> {
     await this.#change((record, { id }) => ({
       ...more?.(record),
+      ...(ok && { isEstablished: true }),
       order: null,
       outcome: { id, ok, ...result },
     }))

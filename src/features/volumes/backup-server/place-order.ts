@@ -3,6 +3,7 @@
 import { randomUUID } from 'node:crypto'
 import { joinNames } from '../../../core/base/join-names.ts'
 import { backupsOfFreshVolume } from '../core/claims.ts'
+import type { DeletedVolume } from '../core/deleted-volumes.ts'
 import { backupServerOf, homeFor } from '../core/jobs.ts'
 import type { FoundBackups, Planned, VolumeRequest } from '../core/listing.ts'
 import { HOW } from '../core/policy.ts'
@@ -15,8 +16,9 @@ import {
   type LocalVolume,
   machineCalled,
   type Order,
+  type VolumeRecord,
 } from '../core/record.ts'
-import { alternativesTo, chooseSnapshot } from '../core/snapshots.ts'
+import { alternativesTo, chooseSnapshot, hasShrunk, type Snapshot } from '../core/snapshots.ts'
 import { VolumeError } from '../errors.ts'
 import { readInventory } from '../kubernetes/inventory.ts'
 import { podsUsing } from '../kubernetes/pods.ts'
@@ -35,7 +37,7 @@ export async function placeOrder(
   isAutomatic = false,
 ): Promise<Planned> {
   const { kind, claim } = request
-  const { volumes, unsaved } = await readInventory(server.api)
+  const { volumes, unsaved, deleted } = await readInventory(server.api)
   const volume = volumes.find((one) => one.claim === claim)
   if (volume === undefined) {
     const other = unsaved.find(({ name }) => name === claim)
@@ -56,7 +58,7 @@ export async function placeOrder(
   const to = kind === 'save' ? volume.machine : await targetOf(server, request, volume, volumes)
   const { backup, warnings } =
     kind === 'restore'
-      ? await backupFor(server, request, volume, signal, isAutomatic)
+      ? await backupFor(server, request, volume, deleted, signal, isAutomatic)
       : { backup: null, warnings: [] as string[] }
   const pods = kind === 'save' ? [] : await podsUsing(server.api, claim)
   const bare = pods.find(({ isBare, machine }) => isBare && machine !== null && isAlive(view, machine))
@@ -237,6 +239,7 @@ async function backupFor(
   server: BackupServer,
   request: VolumeRequest,
   { claim, name, record }: LocalVolume,
+  deleted: readonly DeletedVolume[],
   signal: AbortSignal,
   isAutomatic: boolean,
 ) {
@@ -248,7 +251,7 @@ async function backupFor(
   const listed =
     local !== null && choose(local)?.at === request.at ? local : await findBackups(server, claim, signal)
   const fresh =
-    request.at === null && !isAutomatic ? backupsOfFreshVolume(listed.backups, { name, record }) : []
+    request.at === null && !isAutomatic ? backupsOfFreshVolume(listed.backups, { name, record }, now) : []
   const found = { ...listed, backups: listed.backups.filter((each) => !fresh.includes(each)) }
   const { backups, silent } = found
   const backup = choose(found)
@@ -274,7 +277,23 @@ async function backupFor(
     warnings.push(
       `${claim} was recently recreated, so this backup is of the deleted claim. To restore the new volume instead, pass --at with a time from \`muster volume list ${claim}\``,
     )
+  if (request.at === null) {
+    const earlier = deleted.filter((each) => each.claim === claim).map((each) => each.record)
+    for (const each of [record, ...earlier]) warnings.push(...missingBackupWarning(each, listed.backups))
+    if (hasShrunk(backup))
+      warnings.push('this backup is almost empty compared with the volume’s earlier backups')
+  }
   if (choose(found, true) !== backup)
     warnings.push('there is a newer live copy, which you can select with --live')
   return { backup, warnings: [...warnings, ...doubts, ...notes] }
+}
+
+/** Warns if a record's newest backup was not found, for example because its server has left the cluster. */
+function missingBackupWarning(record: VolumeRecord | null, found: readonly Snapshot[]): string[] {
+  const at = record?.backup?.at
+  if (at === undefined || found.some((backup) => backup.at === at)) return []
+  const place = record?.copies[0]?.place ?? 'a server'
+  return [
+    `the backup of ${new Date(at).toISOString().slice(0, 19)}Z, which was stored on ${place}, was not found`,
+  ]
 }

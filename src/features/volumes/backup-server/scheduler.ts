@@ -1,20 +1,35 @@
 /** Starts and aborts the volume jobs of one server. */
 
 import type { HostProblem } from '../../../core/base/problem.ts'
-import { type Job, nextJob } from '../core/jobs.ts'
+import { type DeletedVolume, mayDropRecord, needsCopy } from '../core/deleted-volumes.ts'
+import { COPY_RETRY_MS, type Job, nextJob } from '../core/jobs.ts'
 import { stalledJobProblems } from '../core/problems.ts'
-import { awaitsRecovery, epochOf, type LocalVolume } from '../core/record.ts'
+import { awaitsRecovery, epochOf, type LocalVolume, type RecordedVolume } from '../core/record.ts'
 import { errorOf } from '../errors.ts'
 import { readInventory } from '../kubernetes/inventory.ts'
 import { dropRecord } from '../kubernetes/records.ts'
+import { copyOffSite } from './back-up.ts'
 import type { BackupServer } from './backup-server.ts'
 import { runJob } from './run-job.ts'
 
 export const IDLE_MS = 30_000
 /** The polling interval of the job scheduler while an app waits for its volume. */
 export const BUSY_MS = 3_000
+
+interface RunningJob {
+  /** `copy deleted` copies the last backup of a deleted claim off site. */
+  readonly job: Job | 'copy deleted'
+  readonly volume: RecordedVolume
+  readonly ending: AbortController
+}
+
 /** Concurrency limits. With two backups at a time, one slow upload does not delay all other volumes. */
-const AT_ONCE: Partial<Record<Job, number>> = { 'back up': 2, copy: 2, recover: 1 }
+const AT_ONCE: Partial<Record<RunningJob['job'], number>> = {
+  'back up': 2,
+  copy: 2,
+  'copy deleted': 1,
+  recover: 1,
+}
 /** Limits concurrent automatic restores, each of which runs restic on two machines. */
 const RECOVERIES_MAX = 4
 
@@ -30,13 +45,21 @@ const renewalOf = ({ record }: LocalVolume): string =>
 const progressOf = ({ record }: LocalVolume): string =>
   `${record?.order?.id} ${record?.order?.step} ${record?.order?.progress}`
 
+/** Whether a background job must give way, because an operator has requested or cancelled a job for its claim. */
+function mustGiveWay(running: RunningJob, { record }: LocalVolume): boolean {
+  if (running.job === 'copy deleted') return Boolean(record?.order)
+  const isScheduled = running.job === 'back up' || running.job === 'copy'
+  return isScheduled && epochOf(record) !== epochOf(running.volume.record)
+}
+
 export class Scheduler {
   stalledJobs: readonly HostProblem[] = []
   /** The volumes as they were last read from Kubernetes, or null if they are unknown. */
   volumes: readonly LocalVolume[] | null = null
+  deleted: readonly DeletedVolume[] = []
   readonly #options: SchedulerOptions
   /** The running jobs by PersistentVolumeClaim. Only one job at a time may use a claim's restic repository. */
-  readonly #running = new Map<string, { job: Job; volume: LocalVolume; ending: AbortController }>()
+  readonly #running = new Map<string, RunningJob>()
   /**
    * When each job's latest lease renewal was first seen, by this server's monotonic clock. Used to
    * detect expired leases.
@@ -44,6 +67,7 @@ export class Scheduler {
   #renewals = new Map<string, number>()
   /** When each job's current progress text was first seen, by the same clock. */
   #progress = new Map<string, number>()
+  /** When the last job of each PersistentVolume ended, by the same clock. */
   readonly #jobEndedAt = new Map<string, number>()
   #announcedAt = Number.NEGATIVE_INFINITY
 
@@ -67,11 +91,12 @@ export class Scheduler {
 
   /** Starts the jobs that are due, and returns the time until the next pass. */
   async pass(server: BackupServer, woken: AbortSignal): Promise<number> {
-    const { volumes, gone } = await readInventory(server.api)
+    const { volumes, deleted } = await readInventory(server.api)
     // Start over if a change was signalled while the volumes were being listed, because the list may be stale.
     if (woken.aborted) return 0
     const view = server.view()
     this.volumes = volumes
+    this.deleted = deleted
     const now = server.clock.monotonic()
     this.#renewals = new Map(volumes.map(renewalOf).map((key) => [key, this.#renewals.get(key) ?? now]))
     this.#progress = new Map(volumes.map(progressOf).map((key) => [key, this.#progress.get(key) ?? now]))
@@ -81,25 +106,56 @@ export class Scheduler {
     const orders = volumes.filter(({ record }) => record?.order).length
     for (const volume of volumes.toSorted((a, b) => (a.record?.triedAt ?? 0) - (b.record?.triedAt ?? 0))) {
       const running = this.#running.get(volume.claim)
-      const isScheduled = running?.job === 'back up' || running?.job === 'copy'
-      if (isScheduled && epochOf(volume.record) !== epochOf(running.volume.record))
+      if (running !== undefined && mustGiveWay(running, volume))
         running.ending.abort(new Error('an operator’s command has cancelled the scheduled backup'))
       if (running !== undefined) continue
       const job = nextJob(volume, view, {
         sinceRenewal: now - (this.#renewals.get(renewalOf(volume)) ?? now),
         sinceAnnouncement: now - this.#announcedAt,
-        sinceJob: now - (this.#jobEndedAt.get(volume.claim) ?? Number.NEGATIVE_INFINITY),
+        sinceJob: this.#sinceJob(volume),
       })
-      if (job !== null && (job !== 'recover' || orders < RECOVERIES_MAX)) this.#start(job, volume)
+      if (job !== null && (job !== 'recover' || orders < RECOVERIES_MAX))
+        this.#start(job, volume, (own, signal) => runJob(own, job, volume, signal))
     }
+    this.#copyLastBackups(
+      deleted.filter((volume) => needsCopy(volume, view)),
+      volumes,
+    )
     if (orders > 0) return BUSY_MS
     // Read the backup encryption key for its side effect, which saves a copy of the key on this server's disk.
     if (volumes.some(({ record }) => record !== null)) await server.key()
-    if (view.isLeader) for (const name of gone) await dropRecord(server.api, name)
+    for (const { name, record, isRetained } of deleted)
+      if (!isRetained && mayDropRecord(record, view))
+        await dropRecord(server.api, name, (current) => mayDropRecord(current, view))
     return volumes.some((volume) => awaitsRecovery(volume, view)) ? BUSY_MS : IDLE_MS
   }
 
-  #start(job: Job, volume: LocalVolume): void {
+  #copyLastBackups(deleted: readonly DeletedVolume[], volumes: readonly LocalVolume[]): void {
+    // The volume that has waited longest goes first, so that one failing copy cannot hold up the others.
+    for (const volume of deleted.toSorted((a, b) => this.#sinceJob(b) - this.#sinceJob(a))) {
+      // A recreated claim shares its repository with the deleted claim.
+      const hasOrder = volumes.some(({ claim, record }) => claim === volume.claim && record?.order)
+      if (hasOrder || this.#running.has(volume.claim) || this.#sinceJob(volume) < COPY_RETRY_MS) continue
+      this.#start('copy deleted', volume, (server, signal) =>
+        copyOffSite(server, volume, volume.record.copies, {
+          signal,
+          isUrgent: false,
+          report: () => undefined,
+        }),
+      )
+    }
+  }
+
+  #sinceJob({ name }: RecordedVolume): number {
+    const endedAt = this.#jobEndedAt.get(name)
+    return endedAt === undefined ? Number.MAX_SAFE_INTEGER : this.#options.clock.monotonic() - endedAt
+  }
+
+  #start(
+    job: RunningJob['job'],
+    volume: RecordedVolume,
+    run: (server: BackupServer, signal: AbortSignal) => Promise<void>,
+  ): void {
     const { withServer, wake, log, clock } = this.#options
     if ([...this.#running.values()].filter((other) => other.job === job).length === AT_ONCE[job]) return
     const { claim } = volume
@@ -107,10 +163,10 @@ export class Scheduler {
     this.#running.set(claim, { job, volume, ending })
     const end = (wakes: boolean): void => {
       this.#running.delete(claim)
-      this.#jobEndedAt.set(claim, clock.monotonic())
+      this.#jobEndedAt.set(volume.name, clock.monotonic())
       if (wakes) wake()
     }
-    withServer((server) => runJob(server, job, volume, ending.signal)).then(
+    withServer((server) => run(server, ending.signal)).then(
       () => end(true),
       (error: unknown) => {
         if (!ending.signal.aborted)

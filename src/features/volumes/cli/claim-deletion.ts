@@ -160,13 +160,26 @@ export async function untilClaimsDeleted(
     if (left.some(({ isDeleted, isInUse }) => polls <= CASCADE_POLLS || (isDeleted && !isInUse))) continue
     for (const { claim } of left.filter(({ isInUse }) => isInUse))
       context.printNote(`A pod still uses ${claim}. When that pod ends, the claim is backed up and deleted.`)
-    return
+    return await warnIfNotCopied(claims, options, context)
   }
   throw new CliError(
     'MUSTER_E_NOT_REACHED',
     `the final backup of ${joinNames(claims)} has not finished${pod === undefined ? '' : `: it waits for the pod ${pod} to end`}`,
     'the servers delete each claim after its backup: see `muster volume list`',
   )
+}
+
+async function warnIfNotCopied(claims: readonly string[], options: Options, context: Context): Promise<void> {
+  const reply = await askDaemon(() =>
+    context.connect(options).routes(VOLUME_ROUTES).localVolumes({ brief: '1' }),
+  )
+  const notCopied = reply.kind === 'answered' && reply.value.ok ? reply.value.notCopied : undefined
+  if (notCopied === undefined)
+    return context.printNote(
+      'muster cannot tell whether the final backup is off site: see `muster volume list --deleted`.',
+    )
+  for (const { message, hint } of notCopied.filter(({ claim }) => claims.includes(claim)))
+    context.printNote(`warning: ${message}\n  hint: ${hint}`)
 }
 
 /** Names the backups of earlier claims that had the same names as these new claims. */

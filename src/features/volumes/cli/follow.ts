@@ -17,6 +17,8 @@ const PATIENCE_MS = 120_000
 /** The minimum interval between progress lines that differ only in their byte count. */
 const REPEAT_MS = 5_000
 
+const withoutNumbers = (text: string): string => text.replaceAll(/[\d.,]+/g, '')
+
 export function accepted<T extends { ok: true }>(
   answer: T | { ok: false; message: string; hint: string },
 ): T {
@@ -50,7 +52,7 @@ export async function followOrder(
       return { message: outcome.message, volume }
     }
     if (order?.id !== id) break
-    const isSameStep = order.progress.split(': ')[0] === shown.text.split(': ')[0]
+    const isSameStep = withoutNumbers(order.progress) === withoutNumbers(shown.text)
     if (order.progress === shown.text || (isSameStep && heardAt - shown.at < REPEAT_MS)) continue
     shown = { text: order.progress, at: heardAt }
     printNote(`${claim}: ${order.progress}`)

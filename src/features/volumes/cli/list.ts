@@ -78,7 +78,7 @@ async function list(word: string | undefined, options: Options, context: Context
 
 const gapLine = ({ name, why }: NamedWhy): string => `warning: the list from ${name} is incomplete: ${why}`
 
-function volumeLines({ volumes, unsaved }: Listing, now: number): string[] {
+function volumeLines({ volumes, unsaved, notCopied = [] }: Listing, now: number): string[] {
   const row = ({
     claim,
     machine,
@@ -98,6 +98,7 @@ function volumeLines({ volumes, unsaved }: Listing, now: number): string[] {
     offSite ? agoText(now - offSite.at) : offSite === null ? 'no' : '',
     order?.progress ?? '',
   ]
+  const warnings = [...volumes.flatMap(({ problems }) => problems), ...notCopied]
   return [
     ...(volumes.length === 0
       ? ['no claim has a local volume']
@@ -106,9 +107,7 @@ function volumeLines({ volumes, unsaved }: Listing, now: number): string[] {
           volumes.map(row),
         )),
     ...unsaved.map(({ name, why }) => `not saved: ${name}: ${why}`),
-    ...volumes.flatMap(({ problems }) =>
-      problems.flatMap(({ message, hint }) => [`warning: ${message}`, `  hint: ${hint}`]),
-    ),
+    ...warnings.flatMap(({ message, hint }) => [`warning: ${message}`, `  hint: ${hint}`]),
   ]
 }
 

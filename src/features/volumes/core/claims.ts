@@ -1,8 +1,9 @@
 /** Decides which PersistentVolumeClaims a deletion destroys, and when a deleted claim may go. */
 
 import * as z from 'zod'
+import type { DepartedMember } from '../../../core/plan/plan.ts'
 import { HOW } from './policy.ts'
-import { awaitsRecovery, type ClusterView, claimSchema, type LocalVolume, machineCalled } from './record.ts'
+import { awaitsRecovery, type ClusterView, claimSchema, type LocalVolume } from './record.ts'
 import type { Snapshot } from './snapshots.ts'
 
 export const claimStateSchema = z.object({
@@ -49,6 +50,19 @@ export function claimsDeletedWith(
 }
 
 /**
+ * Names the former machines that an operator has removed. A name can be reused, so its latest use counts.
+ * @param departed the former members, oldest first
+ */
+export function removedMachines(
+  departed: readonly Pick<DepartedMember, 'name' | 'why'>[],
+  members: readonly { readonly name: string }[],
+): string[] {
+  const reasons = new Map(departed.map(({ name, why }) => [name, why]))
+  for (const { name } of members) reasons.delete(name)
+  return [...reasons].flatMap(([name, why]) => (why === 'dead' ? [] : name))
+}
+
+/**
  * Whether a terminating claim must stay for its final backup. That backup's order has the claim's UID as its ID, so
  * every server recognises its result.
  */
@@ -56,7 +70,7 @@ export function awaitsFinalBackup(volume: LocalVolume, uid: string, view: Cluste
   const { policy, record, machine } = volume
   if (!view.everyMs || policy.method === null) return false
   if (record?.order) return true
-  const hasData = !awaitsRecovery(volume, view) && machineCalled(view, machine) !== null
+  const hasData = !awaitsRecovery(volume, view) && !view.removed.includes(machine)
   return hasData && !(record?.outcome?.id === uid && record.outcome.ok)
 }
 
@@ -69,16 +83,19 @@ const NEW_VOLUME_MS = 3_600_000
 
 /**
  * Returns the backups that a restore passes over by default. A recreated claim starts empty and is backed up at once, so
- * the scheduled backups of its first hour must not hide the last backup of the deleted claim.
+ * the scheduled backups of its first hour must not hide the last backup of the deleted claim. A wrong clock can end that
+ * hour early, but cannot extend it while backups continue.
  */
 export function backupsOfFreshVolume<T extends Snapshot>(
   all: readonly T[],
   { name, record }: Pick<LocalVolume, 'name' | 'record'>,
+  now: number,
 ): T[] {
   const own = all.filter(({ volume }) => volume === name)
-  const times = own.map(({ at }) => at)
+  const times = [now, ...own.map(({ at }) => at)]
   const isRecreated = all.some(({ volume, cluster }) => volume !== name && cluster === record?.cluster)
-  return isRecreated && !record?.outcome?.ok && Math.max(...times) - Math.min(...times) < NEW_VOLUME_MS
-    ? own
-    : []
+  // Releases up to 0.5.0 record only the outcome of the last job.
+  const isEstablished = record?.isEstablished === true || record?.outcome?.ok === true
+  const isNew = Math.max(...times) - Math.min(...times) < NEW_VOLUME_MS
+  return isRecreated && isNew && !isEstablished ? own : []
 }

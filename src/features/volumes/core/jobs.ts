@@ -29,7 +29,7 @@ export interface Elapsed {
 
 /** The lease duration of a volume operation. If the lease is not renewed in time, another server takes over. */
 const LEASE_MS = 120_000
-const COPY_RETRY_MS = 60_000
+export const COPY_RETRY_MS = 60_000
 /** The delay before a failed backup is retried. It is long, because each attempt may pause the app. */
 const RETRY_MS = 5 * 60_000
 /** The delay before another server repeats a backup that was stored on the volume's own machine. */

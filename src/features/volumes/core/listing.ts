@@ -2,6 +2,7 @@
 
 import * as z from 'zod'
 import type { Inferred } from '../../../core/base/inferred.ts'
+import { type DeletedVolume, deletedVolumeProblems } from './deleted-volumes.ts'
 import { problemsOf } from './problems.ts'
 import { offSiteOf, otherServerOf } from './protection.ts'
 import {
@@ -44,7 +45,12 @@ export type ListedVolume = Inferred<typeof listedSchema>
 export const namedWhySchema = z.object({ name: z.string(), why: z.string() })
 export type NamedWhy = Inferred<typeof namedWhySchema>
 
-export const listingSchema = z.object({ volumes: z.array(listedSchema), unsaved: z.array(namedWhySchema) })
+export const listingSchema = z.object({
+  volumes: z.array(listedSchema),
+  unsaved: z.array(namedWhySchema),
+  /** The deleted claims whose last backup is missing from an off-site location. Absent up to muster 0.5.0. */
+  notCopied: z.array(z.object({ claim: z.string(), message: z.string(), hint: z.string() })).optional(),
+})
 export type Listing = Inferred<typeof listingSchema>
 
 export const backupsSchema = z.object({
@@ -87,6 +93,15 @@ export const volumePreviewSchema = z.object({
   notes: z.array(z.string()),
 })
 export type VolumePreview = z.infer<typeof volumePreviewSchema>
+
+export const listedNotCopied = (deleted: readonly DeletedVolume[], view: ClusterView): Listing['notCopied'] =>
+  deleted.flatMap((volume) =>
+    deletedVolumeProblems([volume], view).map(({ message, hint }) => ({
+      claim: volume.claim,
+      message,
+      hint,
+    })),
+  )
 
 export function listed(volume: LocalVolume, view: ClusterView): ListedVolume {
   const { claim, machine, path, policy, record } = volume

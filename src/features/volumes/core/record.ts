@@ -112,6 +112,10 @@ export const recordSchema = z.object({
   order: orderSchema.nullable().default(null),
   /** Changing this value cancels the volume's running scheduled backup. */
   cancellation: z.string().optional(),
+  /** True once the volume has been backed up because its claim was deleted. */
+  hasFinalBackup: z.boolean().optional(),
+  /** True once a requested backup, restore or move has succeeded, which shows that the volume's data is wanted. */
+  isEstablished: z.boolean().optional(),
   /** The result of the last requested backup, restore or move. */
   outcome: outcomeSchema.nullable().default(null),
 })
@@ -129,6 +133,9 @@ export interface LocalVolume {
   /** The volume's stored backup state, or null until a server has run a job for the volume. */
   readonly record: VolumeRecord | null
 }
+
+/** The part of a volume that remains known after its claim is deleted. */
+export type RecordedVolume = Pick<LocalVolume, 'name' | 'claim' | 'record'>
 
 export interface Machine {
   readonly id: string
@@ -149,6 +156,11 @@ export interface ClusterView {
   readonly self: string
   readonly isLeader: boolean
   readonly machines: readonly Machine[]
+  /**
+   * The names of the former machines that an operator has removed. A server that muster replaced by itself is not
+   * listed, because it can return with its disk.
+   */
+  readonly removed: readonly string[]
   /**
    * The interval between volume backups. 0 disables them. Null if the cluster predates the `volume_backups` setting.
    */

@@ -4,16 +4,16 @@ import { compareText } from '../../../core/base/ids.ts'
 import { listObjects, type Requests } from '../../../host/distribution/kubernetes/objects.ts'
 import { metadataSchema } from '../../../host/distribution/kubernetes/schemas.ts'
 import { persistentVolumeSchema } from '../../../host/observe/health/workload-schemas.ts'
+import type { DeletedVolume } from '../core/deleted-volumes.ts'
 import type { NamedWhy } from '../core/listing.ts'
 import { policyOf } from '../core/policy.ts'
 import { type LocalVolume, wholeObjectSchema } from '../core/record.ts'
-import { readRecords } from './records.ts'
+import { readRecords, recordName } from './records.ts'
 
 export interface Inventory {
   readonly volumes: readonly LocalVolume[]
   readonly unsaved: readonly NamedWhy[]
-  /** The names of deleted PersistentVolumes for which muster still stores a backup record. */
-  readonly gone: readonly string[]
+  readonly deleted: readonly DeletedVolume[]
 }
 
 const detailsSchema = z.object({
@@ -62,11 +62,16 @@ export async function readInventory(api: Requests): Promise<Inventory> {
         record: record?.claim === claim ? record : null,
       })
   }
-  return {
-    volumes: volumes.sort((a, b) => compareText(a.claim, b.claim)),
-    unsaved,
-    gone: [...records.keys()].filter((name) => !objects.has(name)),
-  }
+  // A volume whose job has outlived its claim is in both lists.
+  for (const { name, claim } of volumes) if (annotations.has(claim)) records.delete(name)
+  const deleted = [...records].map(([name, record]) => ({
+    name,
+    claim: record.claim,
+    record,
+    configMap: recordName(name),
+    isRetained: objects.has(name),
+  }))
+  return { volumes: volumes.sort((a, b) => compareText(a.claim, b.claim)), unsaved, deleted }
 }
 
 function whyUnsaved({ metadata, spec }: z.infer<typeof detailsSchema>): string | null {

@@ -20,7 +20,7 @@ import { metadataSchema } from '../../../host/distribution/kubernetes/schemas.ts
 import {
   type ClusterView,
   epochOf,
-  type LocalVolume,
+  type RecordedVolume,
   recordSchema,
   type VolumeRecord,
 } from '../core/record.ts'
@@ -61,7 +61,7 @@ const isBusy = (error: unknown): boolean =>
  */
 export async function changeRecord(
   { api, view, clock }: { readonly api: Requests; readonly clock: Clock; view(): ClusterView },
-  { name, claim }: LocalVolume,
+  { name, claim }: RecordedVolume,
   change: (record: VolumeRecord) => Partial<VolumeRecord>,
 ): Promise<VolumeRecord> {
   for (let tries = 1; ; tries++) {
@@ -98,10 +98,17 @@ export const changeIfCurrent: typeof changeRecord = (server, volume, change) =>
     return change(record)
   })
 
-/** Deletes a volume's record if its PersistentVolume is gone and no operation is in progress. */
-export async function dropRecord(api: Requests, volume: string): Promise<void> {
+/**
+ * Deletes a volume's record if its PersistentVolume is gone and no operation is in progress.
+ * @param mayDrop judges the record as it is now, because a final backup may have changed it since it was listed
+ */
+export async function dropRecord(
+  api: Requests,
+  volume: string,
+  mayDrop: (record: VolumeRecord) => boolean,
+): Promise<void> {
   const stored = await readObject(api, recordPath(volume), storedSchema)
-  if (stored === null || stored.record?.order) return
+  if (!stored?.record || stored.record.order || !mayDrop(stored.record)) return
   if (
     (await readObject(api, `/api/v1/persistentvolumes/${encodeURIComponent(volume)}`, z.object({}))) !== null
   )

@@ -1,0 +1,100 @@
+/** Backs up the deleted claims that muster's finalizer holds, and then releases them (rule 25 of docs/protocol.md). */
+import type { HostProblem } from '../../../core/base/problem.ts'
+import { awaitsFinalBackup, heldClaimHint } from '../core/claims.ts'
+import { backupServerOf } from '../core/jobs.ts'
+import type { LocalVolume, Order } from '../core/record.ts'
+import { readClaims, setHeld } from '../kubernetes/claims.ts'
+import { readInventory } from '../kubernetes/inventory.ts'
+import { placedPodNames, podsUsing } from '../kubernetes/pods.ts'
+import { changeRecord } from '../kubernetes/records.ts'
+import { type BackupServer, wakeServers } from './backup-server.ts'
+
+/** How long a deleted claim may wait for its pods before that is a problem. */
+const PODS_END_MS = 2 * 60_000
+
+/** Returns why the final backup of the claim with this UID has failed, or null. */
+export const failureOf = (volume: LocalVolume | undefined, uid: string): string | null => {
+  const outcome = volume?.record?.outcome
+  return outcome?.id === uid && !outcome.ok ? outcome.message : null
+}
+
+export class HeldClaims {
+  problems: readonly HostProblem[] = []
+  /** When each terminating claim was first seen, by UID. */
+  #deletedAt = new Map<string, number>()
+
+  async pass(server: BackupServer, signal: AbortSignal): Promise<void> {
+    const { api, clock } = server
+    const held = (await readClaims(api)).filter(({ isHeld, isDeleted }) => isHeld && isDeleted)
+    const volumes = await volumesOf(
+      server,
+      held.map(({ claim }) => claim),
+    )
+    const problems: HostProblem[] = []
+    const now = clock.monotonic()
+    this.#deletedAt = new Map(held.map(({ metadata: { uid } }) => [uid, this.#deletedAt.get(uid) ?? now]))
+    for (const stored of held) {
+      const { claim } = stored
+      const { uid } = stored.metadata
+      const volume = volumes.find((each) => each.claim === claim)
+      if (volume === undefined || !awaitsFinalBackup(volume, uid, server.view())) {
+        await setHeld(api, stored, false)
+        continue
+      }
+      const [pod] = placedPodNames(await podsUsing(api, claim))
+      const isOverdue = pod !== undefined && now - (this.#deletedAt.get(uid) ?? now) >= PODS_END_MS
+      const failure = isOverdue ? `the pod ${pod} still uses it` : failureOf(volume, uid)
+      if (failure !== null)
+        problems.push({
+          code: `volume.not-deleted.${claim}`,
+          severity: 'warning',
+          message: `the deleted claim ${claim} has no final backup: ${failure}`,
+          hint: isOverdue
+            ? 'delete that pod. If it is already terminating, check its machine with `muster status`'
+            : heldClaimHint(claim),
+        })
+      // Kubernetes starts no new pod with a terminating claim, so the volume cannot change after this check.
+      if (!volume.record?.order && pod === undefined) await orderFinalBackup(server, volume, uid, signal)
+    }
+    this.problems = problems
+  }
+}
+
+/** Lists the volumes. If one of the claims has none, it looks again, because that claim is about to be released. */
+async function volumesOf({ api }: BackupServer, claims: readonly string[]): Promise<readonly LocalVolume[]> {
+  if (claims.length === 0) return []
+  const { volumes } = await readInventory(api)
+  if (claims.every((claim) => volumes.some((volume) => volume.claim === claim))) return volumes
+  // A restore or move can withdraw a PersistentVolume between the requests that make up one inventory.
+  return (await readInventory(api)).volumes
+}
+
+async function orderFinalBackup(
+  server: BackupServer,
+  volume: LocalVolume,
+  id: string,
+  signal: AbortSignal,
+): Promise<void> {
+  const view = server.view()
+  // Retry on this server, because 0.4.0 ignores `isFinal` and would run a dump command without a pod.
+  const by = (failureOf(volume, id) === null && backupServerOf(volume, view)?.id) || view.self
+  for (const peer of view.machines.filter((each) => each.id === by))
+    await server.call(peer, 'wake', null, signal)
+  const order: Order = {
+    id,
+    kind: 'save',
+    isFinal: true,
+    step: 'ordered',
+    by,
+    at: view.now,
+    cluster: view.cluster,
+    to: volume.machine,
+    snapshot: null,
+    object: volume.object,
+    progress: 'beginning',
+  }
+  await changeRecord(server, volume, (record) =>
+    record.order === null && awaitsFinalBackup({ ...volume, record }, id, view) ? { order } : {},
+  )
+  wakeServers(server)
+}

@@ -1,0 +1,136 @@
+/**
+ * Follows the last backup of a deleted claim until every off-site location has it (rule 25 of docs/protocol.md). The
+ * volume's record outlives the volume for as long as that backup depends on one server.
+ */
+
+import { joinNames } from '../../../core/base/join-names.ts'
+import type { HostProblem } from '../../../core/base/problem.ts'
+import {
+  type ClusterView,
+  type Copy,
+  type Machine,
+  machineCalled,
+  type Reason,
+  type VolumeRecord,
+} from './record.ts'
+
+/** The record of a volume that no longer has a claim. */
+export interface DeletedVolume {
+  readonly name: string
+  readonly claim: string
+  readonly record: VolumeRecord
+  /** The name of the ConfigMap that stores the record. */
+  readonly configMap: string
+  /** True if the PersistentVolume still exists, as it does with the reclaim policy `Retain`. */
+  readonly isRetained: boolean
+}
+
+/** The maximum number of volumes in the status, or in one refusal. */
+const LISTED_MAX = 16
+
+const isSound = ({ fault, damage }: Copy): boolean => fault === null && damage === null
+
+/** Names the server that stored the last backup. Null if there is none, or if an operator has removed that server. */
+function backupServerName({ cluster, copies: [own] }: VolumeRecord, view: ClusterView): string | null {
+  if (own === undefined || cluster !== view.cluster || view.removed.includes(own.place)) return null
+  return own.place
+}
+
+function backupServer(record: VolumeRecord, view: ClusterView): Machine | null {
+  const name = backupServerName(record, view)
+  return name === null ? null : machineCalled(view, name)
+}
+
+/** Returns the off-site locations that lack the last backup. */
+function lackingPlaces(record: VolumeRecord, view: ClusterView): string[] {
+  if (backupServerName(record, view) === null) return []
+  const offSite = record.copies.slice(1)
+  const failed = offSite.filter((copy) => !isSound(copy)).map(({ place }) => place)
+  // Servers can have different locations. Those of the backup server count, once it has recorded them.
+  if (offSite.length > 0 && backupServer(record, view)?.id !== view.self) return failed
+  const untried = view.external.filter((name) => !offSite.some(({ place }) => place === name))
+  return [...failed, ...untried]
+}
+
+/** Whether the last backup still has to be copied, or is a final backup in a cluster without off-site locations. */
+function dependsOnServer(record: VolumeRecord, view: ClusterView): boolean {
+  if (backupServerName(record, view) === null) return false
+  const isOnlyCopy = record.hasFinalBackup === true && record.copies.length === 1
+  return isOnlyCopy || lackingPlaces(record, view).length > 0
+}
+
+/** Whether this server should copy the last backup off site. */
+export const needsCopy = ({ record }: DeletedVolume, view: ClusterView): boolean =>
+  backupServer(record, view)?.id === view.self && lackingPlaces(record, view).length > 0
+
+/** Whether this server should delete the record of a PersistentVolume that no longer exists. */
+export function mayDropRecord(record: VolumeRecord, view: ClusterView): boolean {
+  if (dependsOnServer(record, view)) return false
+  const server = backupServer(record, view)
+  return server?.isServer && server.alive ? server.id === view.self : view.isLeader
+}
+
+const giveUpHint = (volumes: readonly DeletedVolume[]): string =>
+  `If you no longer need the data, run \`muster kubectl -n kube-system delete configmap ${volumes.map(({ configMap }) => configMap).join(' ')}\` (on a server, plain kubectl)`
+
+function whyNotCopied(record: VolumeRecord, view: ClusterView): Reason {
+  const name = backupServerName(record, view)
+  const server = backupServer(record, view)
+  if (!server?.alive) return { message: `it is on ${name}, which is unreachable`, hint: `bring ${name} back` }
+  if (!server.isServer)
+    return {
+      message: `it is on ${name}, which is no longer a server`,
+      hint: `run \`muster node promote ${name}\``,
+    }
+  const failed = record.copies.slice(1).find((copy) => !isSound(copy))
+  if (failed?.fault) return failed.fault
+  if (failed?.damage)
+    return {
+      message: failed.damage,
+      hint: 'move the damaged repository aside (docs/volumes.md gives its path)',
+    }
+  return {
+    message: `${name} has not copied it yet`,
+    hint: `check that ${name} is configured for that location`,
+  }
+}
+
+export function deletedVolumeProblems(deleted: readonly DeletedVolume[], view: ClusterView): HostProblem[] {
+  // A claim can be recreated and deleted again, but a problem's code must be unique.
+  const byClaim = new Map<string, HostProblem>()
+  for (const volume of deleted) {
+    const { claim, record } = volume
+    const places = lackingPlaces(record, view)
+    if (places.length === 0) continue
+    const { message, hint } = whyNotCopied(record, view)
+    byClaim.set(claim, {
+      code: `volume.last-not-copied.${claim}`,
+      severity: 'warning',
+      message: `the last backup of the deleted claim ${claim} is missing from ${joinNames(places)}: ${message}`,
+      hint: `${hint}; muster then copies the backup automatically. ${giveUpHint([volume])}`,
+    })
+  }
+  return [...byClaim.values()].slice(0, LISTED_MAX)
+}
+
+/** Returns why the machine with the ID `node` must stay for the last backups of deleted claims, or null. */
+export function backupsNeedingDisk(
+  node: string,
+  deleted: readonly DeletedVolume[],
+  view: ClusterView,
+): Reason | null {
+  const stored = deleted
+    .filter(({ record }) => backupServer(record, view)?.id === node && dependsOnServer(record, view))
+    .slice(0, LISTED_MAX)
+  const [first] = stored
+  if (first === undefined) return null
+  const others = stored.length > 1 ? `, and ${stored.length - 1} more such backups` : ''
+  const places = lackingPlaces(first.record, view)
+  const missing = places.length > 0 ? `is missing from ${joinNames(places)}` : 'has no other copy'
+  const fix =
+    places.length > 0 ? whyNotCopied(first.record, view).hint : 'configure an off-site folder or bucket'
+  return {
+    message: `${backupServerName(first.record, view)} stores the last backup of the deleted claim ${first.claim}, which ${missing}${others}`,
+    hint: `${fix.slice(0, 1_000)}, and wait until muster has copied the backup. ${giveUpHint(stored)}`,
+  }
+}

@@ -1,0 +1,119 @@
+/** Runs the real scheduler and jobs in the simulated world of sim/volumes, in fixed scenarios. */
+import { describe, expect, it } from 'vitest'
+import { randomFrom } from '../../../sim/engine/random.ts'
+import { ClaimDeletion } from '../../../sim/volumes/claim-deletion.ts'
+import { SimulatedServer } from '../../../sim/volumes/server.ts'
+import { BUCKET, FULL_BYTES, Host, MINUTE, World } from '../../../sim/volumes/world.ts'
+import { removedMachines } from '../../../src/features/volumes/core/claims.ts'
+import {
+  backupsNeedingDisk,
+  deletedVolumeProblems,
+} from '../../../src/features/volumes/core/deleted-volumes.ts'
+import type { ClusterView } from '../../../src/features/volumes/core/record.ts'
+import { departureVeto } from '../../../src/features/volumes/departure-veto.ts'
+import { defined } from '../../defined.ts'
+
+/** Forms a cluster of the servers a, b and c and the agent d. The app has written on `machine` since its last backup. */
+async function clusterWithApp(machine: string, view: Partial<ClusterView> = {}) {
+  const world = new World(randomFrom(1, 'volumes'))
+  const servers = new Map<Host, SimulatedServer>()
+  const deletion = new ClaimDeletion(world, servers)
+  world.everyMs = 60 * MINUTE
+  world.hosts = [...'abcd'].map((name, i) => new Host(name, i < 3))
+  for (const host of world.hosts.slice(0, 3)) {
+    const simulated = new SimulatedServer(world, host, servers)
+    const own = simulated.server.view
+    simulated.server.view = () => ({ ...own(), ...view })
+    servers.set(host, simulated)
+  }
+  world.install(defined(world.host(machine)), FULL_BYTES)
+  world.every(1_000, () => world.runApp())
+  world.every(1_000, () => deletion.runKubernetes())
+  await world.run(2 * MINUTE)
+  const { server, scheduler } = defined(servers.get(defined(world.host('b'))))
+  return {
+    world,
+    async deleteClaim(): Promise<void> {
+      await deletion.begin()
+      await world.run(4 * MINUTE)
+    },
+    placesWithLastWrite: () =>
+      [...world.repositories].flatMap(([place, all]) =>
+        all.some(({ data }) => data.writtenAt === world.lastWrite) ? place : [],
+      ),
+    problems: () => deletedVolumeProblems(scheduler.deleted, server.view()),
+    protectedMachines: () =>
+      [...'abcd'].filter((id) => backupsNeedingDisk(id, scheduler.deleted, server.view())),
+  }
+}
+
+describe('the final backup of a deleted claim', () => {
+  it('is copied after a bucket outage, and until then is reported and keeps its server in the cluster', async () => {
+    const { world, deleteClaim, placesWithLastWrite, problems, protectedMachines } = await clusterWithApp('d')
+    world.isBucketUp = false
+    await deleteClaim()
+    expect([world.claim, placesWithLastWrite(), protectedMachines()]).toEqual([undefined, ['a'], ['a']])
+    expect(problems()).toMatchObject([{ code: 'volume.last-not-copied.shop/till' }])
+    world.isBucketUp = true
+    await world.run(3 * MINUTE)
+    expect([placesWithLastWrite(), problems(), protectedMachines()]).toEqual([['a', BUCKET], [], []])
+  })
+
+  it('keeps its server in the cluster if there is no off-site location', async () => {
+    const { deleteClaim, problems, protectedMachines } = await clusterWithApp('d', { external: [] })
+    await deleteClaim()
+    expect([problems(), protectedMachines()]).toEqual([[], ['a']])
+  })
+
+  it('waits for the volume’s server, even if muster has replaced that server', async () => {
+    const { world, deleteClaim, placesWithLastWrite } = await clusterWithApp('c')
+    const machine = Object.assign(defined(world.host('c')), { isUp: false, isReplaced: true })
+    world.kubernetes.objects.delete('pods/till')
+    await deleteClaim()
+    expect(world.claim).toBeDefined()
+    Object.assign(machine, { isUp: true, isReplaced: false })
+    await world.run(2 * MINUTE)
+    expect([world.claim, placesWithLastWrite()]).toEqual([undefined, expect.arrayContaining([BUCKET])])
+  })
+
+  it('does not count as copied if the bucket accepts it, but does not list it', async () => {
+    const { world, deleteClaim, problems } = await clusterWithApp('d')
+    const store = world.repositories.set.bind(world.repositories)
+    world.repositories.set = (place, backups) =>
+      place === BUCKET ? world.repositories : store(place, backups)
+    await deleteClaim()
+    expect(problems()).toMatchObject([{ message: expect.stringContaining('a recovery would not find it') }])
+  })
+})
+
+it('a machine counts as removed only if an operator removed it, and no machine has had its name since', () => {
+  const departed = [
+    { name: 'removed', why: 'removed' },
+    { name: 'revoked', why: 'revoked' },
+    { name: 'failed', why: 'dead' },
+    { name: 'reused', why: 'replaced' },
+    { name: 'reused, and failed', why: 'removed' },
+    { name: 'reused, and failed', why: 'dead' },
+  ] as const
+  expect(removedMachines(departed, [{ name: 'reused' }])).toEqual(['removed', 'revoked'])
+})
+
+it.each([
+  ['`node remove` needs --allow-unchecked', 'remove', false, { isUnknown: true }],
+  ['`node remove` continues if the cluster had no volumes', 'remove', true, null],
+  ['`muster reset` continues', 'reset', false, null],
+] as const)('if no server can read the volumes, %s', async (_, kind, hadNoVolumes, expected) => {
+  const context = {
+    settings: () => ({ distribution: 'k3s' }),
+    status: () => ({ self: { id: 'a' }, nodes: [] }),
+    driver: { plan: () => ({ settings: { distribution: 'k3s' }, datastore: { clusterId: '1' } }) },
+  }
+  const { signal } = new AbortController()
+  const veto = await departureVeto(
+    context as never,
+    { lastSeen: null, hadNoVolumes },
+    { kind, node: 'b' as never },
+    signal,
+  )
+  expect(veto && { isUnknown: veto.isUnknown }).toEqual(expected)
+})
