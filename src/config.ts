@@ -38,6 +38,7 @@ import { deriveKeys } from './core/base/token.ts'
 import { KAIROS_CLOUD_CONFIG } from './host/os/kairos/cloud-config.ts'
 
 export { ConfigError, type ConfigIssue } from './config/config-error.ts'
+export { machineEnvironment } from './config/local/environment-files.ts'
 export { originOptionsOf } from './config/local/host-settings.ts'
 export { encryptionOf, updateUnencryptedCopy } from './config/machine/at-boot.ts'
 export {

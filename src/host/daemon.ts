@@ -5,8 +5,7 @@
  *     configuration ─▶ disk, keys ─▶ mesh, files, datastore, system ─▶ core ─▶ features ─▶ API ─▶ network
  */
 
-import { machineEnvironment } from '../config/local/environment-files.ts'
-import { type ConfigInputs, isKairos, originOptionsOf, readConfig } from '../config.ts'
+import { type ConfigInputs, isKairos, machineEnvironment, originOptionsOf, readConfig } from '../config.ts'
 import { startFeatures } from '../features/daemon.ts'
 import { createLog, logOptions } from './base/log/log.ts'
 import { maintainCaBundle } from './base/outbound/ca-bundle.ts'
