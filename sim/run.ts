@@ -124,8 +124,8 @@ function* seededSchedules(from: number, count: number, isMixed: boolean) {
 }
 
 function* corpusSchedules() {
-  for (const { name, schedule } of readCorpus()) {
-    yield { schedule, replay: `npm run sim -- --schedule sim/corpus/${name}.json` }
+  for (const { name, schedule, exemptions } of readCorpus()) {
+    yield { schedule, exemptions, replay: `npm run sim -- --schedule sim/corpus/${name}.json` }
   }
 }
 

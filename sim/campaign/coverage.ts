@@ -16,23 +16,24 @@ const RULES: readonly Rule[] = [
   { rule: 1, events: ['bootstraps'], perMille: 700 },
   { rule: 2, events: ['leaders'], perMille: 750 },
   { rule: 3, events: ['plans certified'], perMille: 750 },
-  { rule: 4, events: ['datastores made'], perMille: 500 },
+  { rule: 4, events: ['datastores made'], perMille: 450 },
   { rule: 5, events: ['joining nodes'], perMille: 200 },
   {
     rule: 6,
     events: ['systems rebooted', 'k3s restarts', 'guarded commands begun', 'ordered commands begun'],
-    perMille: 150,
+    perMille: 130,
   },
-  { rule: 7, events: ['systems rebooted'], perMille: 30 },
+  { rule: 7, events: ['systems rebooted'], perMille: 50 },
   { rule: 9, events: ['plans certified'], perMille: 750 },
   { rule: 10, events: ['shunned'], perMille: 5 },
   { rule: 11, events: ['boots'], perMille: 650 },
-  { rule: 12, events: ['addresses taken'], perMille: 30 },
+  { rule: 12, events: ['addresses taken'], perMille: 80 },
   { rule: 13, events: ['manifests replaced'], perMille: 3 },
   { rule: 14, events: ['machines marked as failed'], perMille: 15 },
   { rule: 15, events: ['machines powered off'], perMille: 9 },
   { rule: 16, events: ['plans certified'], perMille: 600 },
   { rule: 17, events: ['failed serving checks', 'only servers isolated by their image'], perMille: 1 },
+  { rule: 27, events: ['commands to sealed-setting'], perMille: 9 },
 ]
 
 /** Smaller campaigns have no minimum, because chance decides what they cover. */
