@@ -5,8 +5,9 @@
  *     configuration ─▶ disk, keys ─▶ mesh, files, datastore, system ─▶ core ─▶ features ─▶ API ─▶ network
  */
 
-import { type ConfigInputs, isKairos, machineEnvironment, originOptionsOf, readConfig } from '../config.ts'
+import { type ConfigInputs, isKairos, originOptionsOf, readConfig } from '../config.ts'
 import { startFeatures } from '../features/daemon.ts'
+import { machineEnvironment } from './base/environment/machine-environment.ts'
 import { createLog, logOptions } from './base/log/log.ts'
 import { maintainCaBundle } from './base/outbound/ca-bundle.ts'
 import { openApi, viewOf } from './daemon/api.ts'

@@ -1,7 +1,7 @@
 import { mkdirSync, writeFileSync } from 'node:fs'
 import { expect, it } from 'vitest'
-import { machineEnvironment } from '../../src/config/local/environment-files.ts'
 import { type NodeConfig, readConfig } from '../../src/config.ts'
+import { machineEnvironment } from '../../src/host/base/environment/machine-environment.ts'
 import { proxyFor } from '../../src/host/base/outbound/proxies.ts'
 import { testDirectory } from '../directories.ts'
 import { TOKEN } from './config-files.ts'

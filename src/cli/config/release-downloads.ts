@@ -4,13 +4,13 @@
  */
 
 import type { SettingEdit } from '../../config/cluster/cluster-edits.ts'
-import { machineEnvironment } from '../../config/local/environment-files.ts'
 import { fileNameOf } from '../../config/reading/checksums.ts'
 import { defaultFiles } from '../../config/reading/config-files.ts'
 import { originOptionsOf, readConfig } from '../../config.ts'
 import { errorText } from '../../core/base/error-text.ts'
 import type { ClusterSettings } from '../../core/base/settings.ts'
 import { type KubernetesSettings, k3sVersion } from '../../core/kubernetes/settings.ts'
+import { machineEnvironment } from '../../host/base/environment/machine-environment.ts'
 import { checksumIn } from '../../host/base/files/checksum-list.ts'
 import { temporaryCaBundle } from '../../host/base/outbound/ca-bundle.ts'
 import { goVariables, isCausedByProxy, PROXY_HINT } from '../../host/base/outbound/proxies.ts'

@@ -2,10 +2,10 @@
 
 import type { Command } from 'commander'
 import type { LocalManifest } from '../../config/cluster/manifests.ts'
-import { machineEnvironment } from '../../config/local/environment-files.ts'
 import type { ClusterSettings } from '../../core/base/settings.ts'
 import type { DaemonClient } from '../../host/api/client.ts'
 import type { StatusClient } from '../../host/api/status-client.ts'
+import { machineEnvironment } from '../../host/base/environment/machine-environment.ts'
 import type { OperatorKey } from '../operator/operator-key.ts'
 import type { RemoteCluster } from '../sites/remote-cluster.ts'
 import type { Io } from '../terminal/io.ts'

@@ -1,8 +1,8 @@
 /** Reads the k3s download mirror and the default k3s release from environment variables. */
 import { OFFICIAL_K3S, type ReleaseSource } from '../../core/kubernetes/k3s-release.ts'
 import { k3sVersion } from '../../core/kubernetes/settings.ts'
+import type { MachineEnvironment } from '../../host/base/environment/machine-environment.ts'
 import { type ConfigIssue, type ConfigLocation, NOWHERE } from '../config-error.ts'
-import type { MachineEnvironment } from './environment-files.ts'
 
 type Variables = Readonly<Record<string, string | undefined>>
 

@@ -1,6 +1,6 @@
 /**
  * The install script's reader of /etc/environment and /etc/default/muster. muster is not installed yet when it runs, so
- * it repeats the rules of local/environment-lines.ts in Perl, which every Debian system has.
+ * it repeats the rules of host/base/environment/intended-settings.ts in Perl, which Debian always has.
  */
 
 /** Takes the two files as arguments, and prints NAME=VALUE entries that end with NUL. It has no single quotes. */

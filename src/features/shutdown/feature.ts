@@ -1,7 +1,7 @@
 /** Powers off the whole cluster in a safe order, and brings its apps back after the next boot. */
 
-import { machineEnvironment } from '../../config.ts'
 import { type BoundRoute, bindRoutes, errorResponse, jsonLines } from '../../host/api/routing.ts'
+import { machineEnvironment } from '../../host/base/environment/machine-environment.ts'
 import type { Feature, FeatureContext } from '../../host/daemon/feature.ts'
 import { withOwnApi } from '../../host/distribution/control-plane.ts'
 import { keepShutdown, uptimeNow } from '../../host/state/shutdown-file.ts'

@@ -1,10 +1,9 @@
 /**
  * Reads what each line of an environment file is meant to say, even where PAM or systemd would read something else.
- * user-data/proxy-settings-script.ts follows the same rules, and a test compares the two.
+ * config/user-data/proxy-settings-script.ts follows the same rules, and a test compares the two.
  */
-import { OUTBOUND_NAMES } from '../../host/base/outbound/settings.ts'
-import { lookalike } from '../reading/pasted-text.ts'
-import { type Assignments, parseAsPam, parseAsSystemd } from './environment-syntax.ts'
+import { OUTBOUND_NAMES } from '../outbound/settings.ts'
+import { type Assignments, parseAsPam, parseAsSystemd } from './file-syntax.ts'
 
 export interface FileFormat {
   readonly path: string
@@ -94,10 +93,12 @@ function readValue(name: string, written: string, format: FileFormat): Pick<Sett
   // systemd would keep a comment after the value, and PAM a closing quote that is followed by a space.
   const code = written.replace(/[ \t]+(#.*)?$/gm, '')
   const value = format.parse(`VALUE=${code}`).get('VALUE')?.trim() ?? ''
-  const mistyped = lookalike(value)
-  if (mistyped !== null) return { value, flaw: { message: `${name} has a wrong character`, hint: mistyped } }
-  return withoutReferences(name, value)
+  if (!PASTED.test(value)) return withoutReferences(name, value)
+  const message = `${name} contains a typographic quotation mark or dash, or an invisible character`
+  return { value, flaw: { message, hint: 'type the line again in a plain text editor' } }
 }
+
+const PASTED = /[\u00AB\u00AD\u00BB\u200B-\u201F\u2060]/
 
 /** A `$` in a password is usually just a character. */
 const REFERENCE = /\$[{(]|\$\w[^@]*$|[/:]\$[A-Z_]+[:@]/

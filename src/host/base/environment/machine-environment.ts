@@ -6,12 +6,12 @@
  */
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { errorCode } from '../../core/base/error-text.ts'
-import type { HostProblem } from '../../core/base/problem.ts'
-import { decodeText } from '../../host/base/files/text-encoding.ts'
-import { OUTBOUND_NAMES, outboundVariables, type Variables } from '../../host/base/outbound/settings.ts'
-import { type FileFormat, type Flaw, LOGIN_FILE, SERVICE_FILE, settingsIn } from './environment-lines.ts'
-import type { Assignments } from './environment-syntax.ts'
+import { errorCode } from '../../../core/base/error-text.ts'
+import type { HostProblem } from '../../../core/base/problem.ts'
+import { decodeText } from '../files/text-encoding.ts'
+import { OUTBOUND_NAMES, outboundVariables, type Variables } from '../outbound/settings.ts'
+import type { Assignments } from './file-syntax.ts'
+import { type FileFormat, type Flaw, LOGIN_FILE, SERVICE_FILE, settingsIn } from './intended-settings.ts'
 
 interface Place {
   readonly file: string
