@@ -35,6 +35,7 @@ describe('the CLI, when given an unknown command,', () => {
     [['token', 'pinn'], 'unknown command token pinn', 'did you mean pin?'],
     [['token', 'create'], 'unknown command token create', 'did you mean new?'],
     [['snapshot', 'create'], 'unknown command snapshot create', 'did you mean save?'],
+    [['snapshot', 'bucket', 'sett'], 'unknown command snapshot bucket sett', 'did you mean set?'],
     [['node', 'delete'], 'unknown command node delete', 'did you mean remove?'],
     [['config', 'show'], 'unknown command config show', 'did you mean print?'],
     [['node', 'aprove'], 'unknown command node aprove', 'did you mean approve?'],

@@ -3,7 +3,7 @@
  * needs SeaweedFS, and runs on the fake k3s too, because the test writes the volume's file itself. The tests build on
  * each other.
  */
-import { afterAll, beforeAll, expect, it } from 'vitest'
+import { afterAll, beforeAll, expect, it, vi } from 'vitest'
 import { configuration, newToken } from '../../lab/machines/configuration.ts'
 import type { ExecOptions, LabHost } from '../../lab/machines/host.ts'
 import { STATE_PATH } from '../../lab/machines/lab.ts'
@@ -124,9 +124,8 @@ else
       ]
       await install('shop', cluster.lab.hosts.slice(0, 4), cluster.token)
       await addContext('viewer', machines, 'viewer')
-      await expect
-        .poll(() => weed('s3.bucket.create -name backups\ns3.bucket.list'), SOON)
-        .toMatch(/backups\s+size/)
+      const createBucket = () => weed('s3.bucket.create -name backups\ns3.bucket.list')
+      await vi.waitFor(async () => expect(await createBucket()).toMatch(/backups\s+size/), SOON)
       await addKey('first', FIRST_KEY)
     }, 2 * TIMEOUT_MS)
     afterAll(() => cluster?.lab.destroy())

@@ -2,6 +2,7 @@
 
 import { type Command, CommanderError, type Option } from 'commander'
 import { fromSubcommandOn } from './argv.ts'
+import { pathOf } from './command-path.ts'
 import { UsageError } from './errors.ts'
 import { HELP_GROUPS } from './help-groups.ts'
 import { nearest } from './nearest.ts'
@@ -105,7 +106,7 @@ function subcommandOf(group: Command, word: string): Command {
 }
 
 function unknownCommand(group: Command, word: string): UsageError {
-  const path = group.parent === null ? '' : `${group.name()} `
+  const path = group.parent === null ? '' : `${pathOf(group)} `
   const inGroup = group.commands.find(({ commands }) => commands.some((command) => command.name() === word))
   const meant = inGroup === undefined ? SYNONYMS.get(word) : `${inGroup.name()} ${word}`
   const shown = group

@@ -2,9 +2,11 @@
  * Selects the cluster that a command addresses. The order of precedence is `--cluster` or `--socket`, MUSTER_CLUSTER,
  * MUSTER_SOCKET, `muster context use`, and finally the local daemon.
  */
+
 import { existsSync } from 'node:fs'
 import type { Command } from 'commander'
 import { shellWord } from '../../core/base/shell-quoted.ts'
+import { pathOf } from '../framework/command-path.ts'
 import type { Context, SocketOption } from '../framework/context.ts'
 import { CliError, UsageError } from '../framework/errors.ts'
 import { nearest } from '../framework/nearest.ts'
@@ -96,9 +98,4 @@ export async function chooseCluster(
   }
   const { remoteClusterOf } = await import('./remote-cluster.ts')
   context.useRemoteCluster(remoteClusterOf(name, site, file, context.printNote, context.io.env))
-}
-
-function pathOf(command: Command): string {
-  const above = command.parent
-  return above === null || above.parent === null ? command.name() : `${pathOf(above)} ${command.name()}`
 }

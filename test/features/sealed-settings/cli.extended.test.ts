@@ -234,6 +234,12 @@ describe('`muster events webhook`', () => {
     expect(server.webhook.current()?.key?.reveal()).toBe('a key of sixteen characters')
   })
 
+  it('refuses the URL as an argument, without repeating it', async () => {
+    const { code, stderr } = await muster(`events webhook set http://127.0.0.1:1/${TOPIC}`)
+    expect([code, stderr]).toEqual([2, expect.stringContaining('--url-file')])
+    expect(stderr).not.toContain(TOPIC)
+  })
+
   it('gives an agent an encrypted copy, which it can use after a restart without asking a server', async () => {
     const { startAgent } = await startCluster()
     const { set } = await receiver()

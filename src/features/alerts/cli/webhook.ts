@@ -63,7 +63,13 @@ export function addEventsWebhook(events: Command, context: Context): void {
       ),
     )
     .addHelpText('after', SET_HELP)
+    .allowExcessArguments()
     .action(async (_: unknown, command: Command) => {
+      if (command.args.length > 0)
+        throw new UsageError(
+          'the webhook’s URL cannot be an argument, because other users can see arguments',
+          'run the command without the URL, and paste it when asked. In a script, use --url-file or MUSTER_WEBHOOK_URL',
+        )
       const options: CommandOptions & GivenWebhook = command.optsWithGlobals()
       const { stdin, env } = context.io
       const isAsked = options.urlFile === undefined && !env.MUSTER_WEBHOOK_URL && stdin.isTTY === true
