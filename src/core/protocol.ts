@@ -26,7 +26,7 @@ import { generationSchema } from './generations/generation.ts'
 import { basisSchema } from './plan/basis.ts'
 import { causeSchema, declineSchema, outcomeSchema, ranSchema } from './plan/causes.ts'
 import { orderedCommandSchema } from './plan/commands.ts'
-import { acceptanceSchema, certifiedGenesisSchema, genesisSchema } from './plan/genesis.ts'
+import { acceptanceSchema, certifiedGenesisSchema, genesisSchema, ROUNDS_MAX } from './plan/genesis.ts'
 import { osFactsSchema } from './plan/os.ts'
 import { planPatchSchema } from './plan/patch.ts'
 import { certifiedPlanSchema, ownLockKindSchema, planSignatureSchema } from './plan/plan.ts'
@@ -53,8 +53,6 @@ export const layerSchema = z.strictObject({
   signature: signatureSchema,
 })
 export type ProposalLayer = z.infer<typeof layerSchema>
-
-export const ROUNDS_MAX = 32
 
 /**
  * A proposed initial cluster state, with the signed promises of each Paxos round (`layers`). The promises prove that

@@ -14,8 +14,9 @@ import {
   type Genesis,
   genesisIdOf,
   genesisWithoutSecrets,
+  ROUNDS_MAX,
 } from '../plan/genesis.ts'
-import { type BootstrapPromise, type Proposal, type ProposalLayer, ROUNDS_MAX } from '../protocol.ts'
+import type { BootstrapPromise, Proposal, ProposalLayer } from '../protocol.ts'
 
 /** Whether the proposal has no room for another Paxos round. A node could neither send nor read a longer proposal. */
 export const isExhausted = (proposal: Proposal | null): boolean =>

@@ -157,3 +157,6 @@ export function verifyCertifiedGenesis(
   }
   return signers.size >= bootstrapQuorum(genesis.expect) ? digest(id) : null
 }
+
+/** The most Paxos rounds in which one genesis can be proposed. A proposal carries the promises of each round. */
+export const ROUNDS_MAX = 32

@@ -1,7 +1,7 @@
 /** A proposal has room for a limited number of Paxos rounds, which bootstrap must not exceed. */
 import { expect, test } from 'vitest'
 import { DISCOVERY_MS } from '../../../src/core/base/timing.ts'
-import { ROUNDS_MAX } from '../../../src/core/protocol.ts'
+import { ROUNDS_MAX } from '../../../src/core/plan/genesis.ts'
 import { durableSchema } from '../../../src/core/state.ts'
 import { type Actor, createWorld, isFormed, statusIn, type TestWorld } from '../harness.ts'
 
