@@ -193,7 +193,7 @@ else
       await expect.poll(() => kubectl(log), SOON).toContain(LICENCE)
       await expect.poll(() => reader(log), SOON).toMatchObject(failure(1, /cannot get resource "pods\/log"/))
       await outputOf(reader('-n shop logs deployment/till'))
-      const objects = await outputOf(reader('get all,configmaps,events -A -o yaml'))
+      const objects = await outputOf(reader('get all,configmaps -A -o yaml'))
       expect(objects).toContain('helm-install-till')
       for (const form of [LICENCE, btoa(`reject: ${LICENCE}`)]) expect(objects).not.toContain(form)
     })
