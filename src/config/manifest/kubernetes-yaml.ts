@@ -132,7 +132,17 @@ function parse(original: string) {
   return { document, ...respelling }
 }
 
-function readDocument(text: string, firstLine: number, file: string) {
+type Reading =
+  | {
+      readonly value: unknown
+      readonly line: number
+      readonly warnings: readonly ManifestIssue[]
+      /** The warnings that also apply if the document is JSON. */
+      readonly keyWarnings: readonly ManifestIssue[]
+    }
+  | { readonly error: ManifestIssue }
+
+function readDocument(text: string, firstLine: number, file: string): Reading {
   try {
     return parsedDocument(text, firstLine, file)
   } catch (error) {
@@ -141,7 +151,7 @@ function readDocument(text: string, firstLine: number, file: string) {
   }
 }
 
-function parsedDocument(text: string, firstLine: number, file: string) {
+function parsedDocument(text: string, firstLine: number, file: string): Reading {
   const lineAt = (offset: number): number => firstLine + text.slice(0, offset).split('\n').length - 1
   const { document, originalOffset, mistakes } = parse(text)
   const lineOf = (offset: number): number => lineAt(originalOffset(offset))
