@@ -148,6 +148,7 @@ export class FakeSite {
                 versions: [{ ...version, who: 'anna', why: 'hot fix' }],
               }
             },
+            markRollback: () => ({}),
             appManifest: ({ app }) => ({ text: this.manifestOf(app) }),
             drift: () => ({ drift: this.drift, unread: [] }),
             releaseRecord: () => ({ record: this.#record }),

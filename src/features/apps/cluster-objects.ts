@@ -74,7 +74,7 @@ export class ClusterObjects {
   /** Like `stored`, but returns all fields of the object. */
   async live(object: ObjectName): Promise<Record<string, unknown> | null> {
     const place = await this.#placeOf(object)
-    return 'error' in place ? null : await readObject(this.#api, place.object, z.looseObject({}))
+    return 'reason' in place ? null : await readObject(this.#api, place.object, z.looseObject({}))
   }
 
   /**

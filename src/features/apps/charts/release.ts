@@ -111,7 +111,9 @@ export async function releaseObjects(api: Requests, release: ObjectName): Promis
     ({ status }, index) => index === 0 || status === 'deployed',
   )
   const yaml = revisions.map((revision) => revision.content().manifest).join('\n---\n')
-  const { objects } = await contentOf(Buffer.from(yaml), manifestObjects)
+  const { objects, parseError } = await contentOf(Buffer.from(yaml), manifestObjects)
+  // An empty list would hide the release's claims. The parser's error is left out, because it can quote a Secret.
+  if (parseError !== null) throw new Error(`muster cannot parse the manifest of the release ${release.name}`)
   const cluster = new ClusterObjects(api, release.namespace)
   const distinct = new Map<string, WantedObject>()
   for (const object of objects.toReversed()) {
