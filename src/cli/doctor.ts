@@ -196,9 +196,10 @@ const PATH_DESCRIPTIONS: Readonly<Record<StatusDocument['nodes'][number]['path']
 
 /** Prints a chain of commands one per line, because wrapped commands cannot be pasted. */
 function hintLines(hint: string, { width }: Terminal): string[] {
-  const commands = /^run `([^`]+ && [^`]+)`$/.exec(hint)?.[1]?.split(' && ')
-  if (commands === undefined) return wrapped('      hint: ', hint, width)
-  return ['      hint: run these commands as root:', ...commands.map((command) => `        ${command}`)]
+  const [, introduction, chain] = /^([^`]*)`([^`]+ && [^`]+)`$/.exec(hint) ?? []
+  if (chain === undefined) return wrapped('      hint: ', hint, width)
+  const commands = chain.split(' && ').map((command) => `        ${command}`)
+  return [...wrapped('      hint: ', `${introduction}these commands as root:`, width), ...commands]
 }
 
 function linesOf({ name, about, problems, untested }: CheckResult, terminal: Terminal): string[] {

@@ -18,6 +18,7 @@ import { releasesWith } from './kubernetes/releases.ts'
 import { olderMembersError, olderSlotsError, raiseError } from './membership/level-checks.ts'
 import { rotatedSecrets, sealServerSecret } from './membership/secrets.ts'
 import { isCaughtUp, promotionError, removalObstacle } from './membership/server-replacement.ts'
+import { listsSettingsInReason } from './old-formats/sentences.ts'
 import { type Basis, basisError } from './plan/basis.ts'
 import type { CommandCause } from './plan/causes.ts'
 import { levelRefusal } from './plan/changes/level.ts'
@@ -122,8 +123,7 @@ export const manifestAction = (name: string, isSet: boolean): string => `${isSet
 function historyReason(command: Command, why: string | null): string | null {
   const changed = command.verb === 'config' ? Object.keys(command.settings) : []
   // The CLI may already have listed the changed settings in the text for the cluster history. Do not list them twice.
-  const isListed = why?.startsWith('changed: ') === true
-  const unlisted = isListed ? [] : changed.filter((key) => why?.includes(key) !== true)
+  const unlisted = listsSettingsInReason(why) ? [] : changed.filter((key) => why?.includes(key) !== true)
   const run = command.verb === 'run-all' ? shortened(shownCommand(command.words)) : []
   const manifest = command.verb === 'manifest' ? manifestAction(command.name, command.file !== null) : []
   const content = [

@@ -1,8 +1,9 @@
 /** Renders the output of `muster rollout status`. Callers must sanitize the status document first. */
 
 import { joinNames } from '../../core/base/join-names.ts'
+import { checkInRolloutReason } from '../../core/old-formats/sentences.ts'
 import { lockWord } from '../../core/plan/vocabulary.ts'
-import { CHECKS, failurePrefix, SKIP_ANNOTATION } from '../../core/serving/verdict.ts'
+import { CHECKS, SKIP_ANNOTATION } from '../../core/serving/verdict.ts'
 import { countDone, rolloutKind, type StatusDocument, type StatusRollout } from '../../core/status/status.ts'
 import { durationText } from '../../host/api/status-text.ts'
 import { table } from '../terminal/table.ts'
@@ -68,7 +69,7 @@ function checkNotes({ nodes, rollout }: StatusDocument, { width }: Terminal): st
           width,
         ),
   )
-  const check = CHECKS.find((each) => rollout?.reason?.includes(failurePrefix(each)))
+  const check = CHECKS.find((each) => each === checkInRolloutReason(rollout?.reason ?? null))
   if (check === undefined) return notes
   const command = `kubectl annotate --overwrite node --all ${SKIP_ANNOTATION}=${check}`
   return [

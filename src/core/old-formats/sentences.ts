@@ -61,3 +61,17 @@ export const appInOldReason = (why: string | null | undefined): string | undefin
 /** Whether the reason of a `config` command in the cluster history lists the manifests as changed. */
 export const changesAppsInOldReason = (why: string | null | undefined): boolean =>
   why?.includes('distribution.manifests') === true
+
+// The signed plan and signed commands carry the next three facts only in text, at every format level so far. Their
+// writers must keep this wording.
+
+/** Whether the reason of a `config` command already lists the changed settings. */
+export const listsSettingsInReason = (why: string | null): boolean => why?.startsWith('changed: ') === true
+
+/** Returns why a rollout has stopped at this machine, or null if the plan's reason is about another machine. */
+export const causeInRolloutReason = (reason: string | null, name: string): string | null =>
+  reason?.startsWith(`${name}: `) ? reason.slice(`${name}: `.length) : null
+
+/** Returns the serving check that has halted a rollout. */
+export const checkInRolloutReason = (reason: string | null): string | undefined =>
+  /\bthe ([a-z-]+) check fails/.exec(reason ?? '')?.[1]

@@ -1,7 +1,9 @@
 /** Describes a machine's progress in an OS image rollout. */
+
 import type { NodeId } from '../base/ids.ts'
 import type { StateAt } from '../base/step.ts'
 import { isAlive } from '../consensus/heartbeats.ts'
+import { causeInRolloutReason } from '../old-formats/sentences.ts'
 import { isLeftover } from '../os/os-phase.ts'
 import { osTargetText } from '../os/os-problems.ts'
 import { bootsWantedImage, type OsRollout, osRolloutStepOf } from '../plan/os.ts'
@@ -21,8 +23,8 @@ export function imageStepText(view: StateAt, plan: Plan, os: OsRollout, id: Node
   if (seen.trial !== null)
     return `${osTargetText(os)} is on trial, ${stageWord(stage, unready)}: it has to stay healthy, or falls back ${deadline}`
   if (bootsWantedImage(os, seen)) return `runs ${osTargetText(os)}, ${stageWord(stage, unready)}`
-  const prefix = `${nameOf(plan, id)}: `
-  if (os.state === 'halted' && os.reason?.startsWith(prefix)) return os.reason.slice(prefix.length)
+  const cause = causeInRolloutReason(os.reason, nameOf(plan, id))
+  if (os.state === 'halted' && cause !== null) return cause
   const { window } = os.policy
   if (!seen.open && window !== null)
     return `missed its maintenance window, ${window}, and postpones its rollout step`

@@ -5,6 +5,7 @@ import type { NodeId } from '../base/ids.ts'
 import type { StateAt } from '../base/step.ts'
 import { isAlive, isSlotless } from '../consensus/heartbeats.ts'
 import { awaitsReboot } from '../guarded-commands/awaited-reboot.ts'
+import { causeInRolloutReason } from '../old-formats/sentences.ts'
 import { imageRolloutCommandText, osTargetText } from '../os/os-problems.ts'
 import { shownCommand } from '../plan/command-rollout.ts'
 import { nameOf, type Plan } from '../plan/plan.ts'
@@ -66,8 +67,9 @@ function machineIn(view: StateAt, plan: Plan, strategy: RolloutStrategy, id: Nod
   if (holder === id || under.some(({ node }) => node === id))
     return { state: 'changing', detail: rolloutStepText(view, plan, kind, id) }
   // Strip the machine's name from the reason, because the status line already begins with it.
-  const failure = failed.findLast(({ node }) => node === id)?.reason.replace(`${nameOf(plan, id)}: `, '')
-  if (failure !== undefined) return { state: 'failed', detail: failure }
+  const failure = failed.findLast(({ node }) => node === id)?.reason
+  if (failure !== undefined)
+    return { state: 'failed', detail: causeInRolloutReason(failure, nameOf(plan, id)) ?? failure }
   if (!left.includes(id)) return { state: 'done', detail: null }
   if (kind === 'image' && isSlotless(view.state, id))
     return { state: 'skipped', detail: 'has no A/B slots that muster knows: it stays as it is' }

@@ -99,7 +99,6 @@ export const resetCaller =
       })
       .catch((error: unknown): ResetResponse => {
         if (error instanceof PeerCallError) return { ok: false, message: error.message, hint: error.hint }
-        const hint =
-          'bring the machine back online. If that is not possible, run `muster node remove NAME`, and select the reset entry in its boot menu'
+        const hint = `bring the machine back online. If that is not possible, run \`muster node remove ${name}\`, and select the reset entry in its boot menu`
         return { ok: false, message: `${name} does not answer, so it cannot be reset remotely`, hint }
       })

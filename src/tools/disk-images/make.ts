@@ -212,10 +212,7 @@ async function fillPartitions(
   }
 }
 
-/**
- * Converts an error of the OS upgrade code, which image builds reuse, to a DiskError. Removes "the installed OS is unchanged"
- * from the hint, because that phrase makes sense only during an upgrade.
- */
+/** Converts an error of the OS upgrade code, which image builds reuse, to a DiskError. */
 function toDiskError({ code, message, hint, cause }: SlotError): DiskError {
   if (/Operation not permitted|cannot create symlink/i.test(message))
     return new DiskError('MUSTER_E_DISK_FILE', message, OUTPUT_LOCATION_HINT, { cause })
@@ -224,5 +221,5 @@ function toDiskError({ code, message, hint, cause }: SlotError): DiskError {
       cause,
     })
   const kind = code === 'MUSTER_E_SLOT_SPACE' ? 'MUSTER_E_DISK_SPACE' : 'MUSTER_E_DISK_SYSTEM'
-  return new DiskError(kind, message, hint.replace(/; the installed OS is unchanged$/, ''), { cause })
+  return new DiskError(kind, message, hint, { cause })
 }

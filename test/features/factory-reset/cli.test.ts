@@ -55,7 +55,7 @@ describe('muster node reset', () => {
     lab().daemon.prepareResetOf = async () => ({
       ok: false,
       message: 'it cannot',
-      hint: 'run `muster node remove NAME`',
+      hint: 'run `muster node remove rack-2`',
     })
     const expected = 'run `muster node remove rack-2`'
     expect(await reset(['rack-2', '--yes'])).toMatchObject({

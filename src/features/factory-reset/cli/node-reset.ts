@@ -117,12 +117,11 @@ function memberNamed(word: string, { nodes }: StatusDocument): StatusNode {
 }
 
 async function prepare(
-  { id, name }: StatusNode,
+  { id }: StatusNode,
   mark: string | null,
   client: DaemonClient,
 ): Promise<{ readonly way: string }> {
   const answer = await client.routes(FACTORY_RESET_ROUTES).prepareReset({ node: id, mark })
   if (answer.ok) return answer
-  const hint = answer.hint.replace('remove NAME', () => `remove ${name}`)
-  throw new CliError('MUSTER_E_REFUSED', `${answer.message}; nothing was changed`, hint)
+  throw new CliError('MUSTER_E_REFUSED', `${answer.message}; nothing was changed`, answer.hint)
 }

@@ -95,5 +95,5 @@ const badArchive = (name: string, why: string): SlotError =>
   new SlotError(
     'MUSTER_E_SLOT_IMAGE',
     `${name} contains no container image: ${why}`,
-    'create the archive with `docker save` or `skopeo copy … oci-archive:FILE`; the installed OS is unchanged',
+    'create the archive with `docker save` or `skopeo copy … oci-archive:FILE`',
   )

@@ -78,5 +78,5 @@ const cannotOpen = (image: string, why: string): SlotError =>
   new SlotError(
     'MUSTER_E_SLOT_IMAGE',
     `debugfs cannot open ${image}: ${why.slice(0, 200)}`,
-    'e2fsprogs must be installed; the installed OS is unchanged',
+    'e2fsprogs must be installed',
   )

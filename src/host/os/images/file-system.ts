@@ -50,7 +50,7 @@ export async function makeFileSystem(tree: string, path: string, signal?: AbortS
   throw new SlotError(
     'MUSTER_E_SLOT_IMAGE',
     `mke2fs cannot create a file system from ${tree}: ${result.why.slice(0, 500)}`,
-    'e2fsprogs must be installed, and the disk must have enough free space; the installed OS is unchanged',
+    'e2fsprogs must be installed, and the disk must have enough free space',
   )
 }
 
@@ -60,7 +60,7 @@ export async function checkRoom(directory: string, needed: number): Promise<void
   throw new SlotError(
     'MUSTER_E_SLOT_SPACE',
     `${directory} has ${inMebibytes(free)} free, but the image needs ${inMebibytes(needed)}`,
-    'free some space on that file system; the installed OS is unchanged',
+    'free some space on that file system',
   )
 }
 

@@ -19,7 +19,7 @@ export async function inspectImage(path: string, arch: string = process.arch): P
     throw new SlotError(
       'MUSTER_E_SLOT_IMAGE',
       `${path} is not an ext2, ext3 or ext4 file system`,
-      'use an uncompressed root file system image without a partition table; the installed OS is unchanged',
+      'use an uncompressed root file system image without a partition table',
     )
   }
   const kernel = await resolve(path, KERNEL)
@@ -29,12 +29,12 @@ export async function inspectImage(path: string, arch: string = process.arch): P
     throw new SlotError(
       'MUSTER_E_SLOT_KERNEL',
       `the image has no ${missing}`,
-      'rebuild the image with a kernel and an initrd; the installed OS is unchanged',
+      'rebuild the image with a kernel and an initrd',
     )
   }
   const found = kernelArchitecture(await headOf(path, kernel))
   if (found !== arch) {
-    const hint = 'build the image for this machine’s architecture; the installed OS is unchanged'
+    const hint = 'build the image for this machine’s architecture'
     throw found === null
       ? new SlotError('MUSTER_E_SLOT_KERNEL', `${KERNEL} in the image is not a Linux kernel`, hint)
       : new SlotError(
@@ -48,7 +48,7 @@ export async function inspectImage(path: string, arch: string = process.arch): P
     throw new SlotError(
       'MUSTER_E_SLOT_IMAGE',
       `the image has no directory ${point}, which is needed as a mount point at boot`,
-      'the root file system is read-only, so create the directory with `mkdir` when you build the image; the installed OS is unchanged',
+      'the root file system is read-only, so create the directory with `mkdir` when you build the image',
     )
   }
   return { version: await versionOf(path) }

@@ -107,7 +107,7 @@ export async function extractLayer(
     new SlotError(
       'MUSTER_E_SLOT_IMAGE',
       `a layer of ${name} cannot be extracted: ${errorText(error)}`,
-      'build the image again; the installed OS is unchanged',
+      'build the image again',
       { cause: error },
     )
   let preparation: LayerPlan
@@ -233,7 +233,7 @@ async function untar(
     throw new SlotError(
       'MUSTER_E_SLOT_SPACE',
       `${tree} does not have enough free space to extract the image`,
-      'free some space on that file system; the installed OS is unchanged',
+      'free some space on that file system',
     )
   }
   throw new Error(result.why.slice(0, 500))

@@ -119,11 +119,7 @@ function verifyDigest(
 }
 
 const refused = (what: string, hint: string): SlotError =>
-  new SlotError(
-    'MUSTER_E_SLOT_SIGNATURE',
-    `the image’s signature ${what}`,
-    `${hint}; the installed OS is unchanged`,
-  )
+  new SlotError('MUSTER_E_SLOT_SIGNATURE', `the image’s signature ${what}`, hint)
 
 const lines = (text: string): string[] =>
   text

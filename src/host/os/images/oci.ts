@@ -84,7 +84,7 @@ export function chooseManifest(
   throw new SlotError(
     'MUSTER_E_SLOT_ARCHITECTURE',
     `${what} has no image for linux/${architecture}, only for ${offered.join(', ') || 'unnamed platforms'}`,
-    'build the image for this architecture too, or use a different image; the installed OS is unchanged',
+    'build the image for this architecture too, or use a different image',
   )
 }
 
@@ -106,8 +106,4 @@ function parseJson(bytes: Uint8Array, what: string): unknown {
 }
 
 const unreadable = (what: string, why: string): SlotError =>
-  new SlotError(
-    'MUSTER_E_SLOT_IMAGE',
-    `${what} is not a container image: ${why}`,
-    'check the image source; the installed OS is unchanged',
-  )
+  new SlotError('MUSTER_E_SLOT_IMAGE', `${what} is not a container image: ${why}`, 'check the image source')

@@ -72,7 +72,7 @@ export async function prepareImage(wanted: PrepareRequest, options: PrepareOptio
 function refuseUnsigned({ signature }: PrepareRequest, source: ImageSource, { keys }: PrepareOptions): void {
   if (keys.length === 0) return
   const refuse = (what: string, hint: string): SlotError =>
-    new SlotError('MUSTER_E_SLOT_SIGNATURE', what, `${hint}; the installed OS is unchanged`)
+    new SlotError('MUSTER_E_SLOT_SIGNATURE', what, hint)
   if (source.kind === 'directory') {
     throw refuse(
       'os.keys requires a signature, and a directory cannot be signed',
@@ -131,7 +131,7 @@ async function checkImage(
     throw new SlotError(
       'MUSTER_E_SLOT_DIGEST',
       `${path} has digest ${digest}, not ${wanted.digest}`,
-      'the image is corrupt or is not the expected image: download it again; the installed OS is unchanged',
+      'the image is corrupt or is not the expected image: download it again',
     )
   }
   await checkSignature(path, wanted, options)
@@ -160,7 +160,7 @@ async function container(
       throw new SlotError(
         'MUSTER_E_SLOT_IMAGE',
         `the image ${blobs.name} is malformed: it has ${manifest.layers.length} layers, but ${diffIds.length} diff IDs`,
-        'build the image again; the installed OS is unchanged',
+        'build the image again',
       )
     }
     await clearLayers(options.directory, manifest)
@@ -223,7 +223,7 @@ async function rootOf(
     throw new SlotError(
       'MUSTER_E_SLOT_DIGEST',
       `the manifest of ${blobs.name} has digest ${digest}, not ${wanted.digest}`,
-      'check that the digest is the image’s manifest digest, and that the tag has not moved to another image; the installed OS is unchanged',
+      'check that the digest is the image’s manifest digest, and that the tag has not moved to another image',
     )
   }
   const signed = join(work, 'manifest')
@@ -239,7 +239,7 @@ async function rootOf(
   throw new SlotError(
     'MUSTER_E_SLOT_IMAGE',
     `${blobs.name} is a nested image index, which muster does not support`,
-    'specify an image from the index by its digest; the installed OS is unchanged',
+    'specify an image from the index by its digest',
   )
 }
 

@@ -54,7 +54,7 @@ export function requireSmall(descriptor: OciDescriptor, name: string): OciDescri
   throw new SlotError(
     'MUSTER_E_SLOT_IMAGE',
     `the manifest or configuration of ${name} is too large (${descriptor.size} bytes)`,
-    'check the image source; the installed OS is unchanged',
+    'check the image source',
   )
 }
 
@@ -68,7 +68,7 @@ export const damaged = (where: string, digest: string): SlotError =>
   new SlotError(
     'MUSTER_E_SLOT_DIGEST',
     `${where} does not match its digest ${digest}`,
-    'the image is damaged or was changed: fetch it again; the installed OS is unchanged',
+    'the image is damaged or was changed: fetch it again',
   )
 
 async function reading<T>(what: Promise<T>, name: string): Promise<T> {
