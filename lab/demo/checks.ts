@@ -108,6 +108,7 @@ async function sameConfiguration(hosts: readonly LabHost[]): Promise<string> {
 }
 
 async function pingAll(hosts: readonly LabHost[], view: LabView): Promise<string> {
+  if (view.size < hosts.length) throw new Error('not every host has reported its mesh address')
   const lost: string[] = []
   let pings = 0
   for (const host of hosts) {
