@@ -38,7 +38,7 @@ const RECEIVER = `require('node:http').createServer(async (request, response) =>
   if (request.url === '/${TOPIC}') require('node:fs').appendFileSync('${DISK_PATH}/events', body + '\\n')
   else response.statusCode = 404
   response.end()
-}).listen(8080)`
+}).listen(8070)`
 
 if (WEED === null) leaveOut(NAME, 'WEED_BIN')
 else
@@ -142,7 +142,7 @@ else
       const setWebhook = (topic: string) =>
         tryMuster('--cluster shop events webhook set --url-file - --yes', {
           env: { MUSTER_WEBHOOK_KEY: SIGNING_KEY },
-          input: `http://${laptop.address}:8080/${topic}\n`,
+          input: `http://${laptop.address}:8070/${topic}\n`,
         })
       await succeeds(setWebhook(TOPIC))
       expect(await setWebhook('mistyped')).toMatchObject({
