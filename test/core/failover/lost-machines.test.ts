@@ -83,7 +83,8 @@ describe('an unreachable machine', () => {
     expect(node.effects).toEqual([])
     expect(node.after(100)).toBe(1)
     node.after(2_000)
-    expect(node.orders()).toHaveLength(5)
+    // The order is repeated twice a second, and once more when the probe's time is up.
+    expect(node.orders()).toHaveLength(6)
     node.unanswered.clear()
     expect(node.after(500)).toBe(0)
     expect(node.effects.filter(({ kind }) => kind === 'log')).toMatchObject([{ event: 'failover.begun' }])
