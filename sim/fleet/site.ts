@@ -88,7 +88,7 @@ export class Site {
 
   /** Someone visits the site, and replaces the version that has cut its uplink. */
   repairUplink(folder: Folder): void {
-    this.#finishRollout()
+    if (this.harmedSince('uplink') === null) return
     for (const [part, version] of folder)
       if (this.runs.get(part)?.harm === 'uplink') this.#install(part, version)
   }

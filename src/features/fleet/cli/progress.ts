@@ -38,8 +38,11 @@ export class Progress {
     this.#sites.set(name, site)
     const isQuiet =
       phase === 'current' || phase === 'differs' || (phase === 'passed' && before?.phase === 'current')
+    // The text of a scheduled rollout has the machine's local time, which is not news every minute.
+    const isStillScheduled = site.rollout?.state === 'scheduled' && before?.rollout?.state === 'scheduled'
     const isNew =
-      phase !== before?.phase || (phase !== 'offline' && problem?.reason !== before.problem?.reason)
+      phase !== before?.phase ||
+      (phase !== 'offline' && !isStillScheduled && problem?.reason !== before.problem?.reason)
     if (this.#wave === null || isQuiet || !isNew) this.#write('')
     else this.note(name, problem === null ? phase : `${phase}: ${problem.reason}`)
   }
