@@ -13,7 +13,6 @@ export interface WaitOptions extends SocketOption {
   readonly wait?: true
   /** In milliseconds. */
   readonly timeout?: number
-  readonly pollMs?: number
   readonly signal?: AbortSignal
 }
 
@@ -34,12 +33,12 @@ export async function untilDone(
   options: WaitOptions,
   context: Context,
 ): Promise<StatusDocument> {
-  const { timeout = ROLLOUT_TIMEOUT_MS, pollMs = 1_000, signal } = options
+  const { timeout = ROLLOUT_TIMEOUT_MS, signal } = options
   const client = context.connect(options)
   const printed = new Set<string>()
   let progressAt = performance.now()
   let wasScheduled = false
-  for await (const reply of pollDaemon(() => client.status(), { intervalMs: pollMs, until: signal })) {
+  for await (const reply of pollDaemon(() => client.status(), { intervalMs: 1_000, until: signal })) {
     if (reply.kind === 'too-old') throw tooOldError('report its status')
     if (reply.kind === 'cannot-tell' && performance.now() - progressAt > timeout) throw reply.error
     const { state, text } = reply.kind === 'answered' ? outcomeOf(reply.value) : NO_ANSWER

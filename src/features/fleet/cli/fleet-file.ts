@@ -7,11 +7,11 @@ import { EVENT_FORMATS } from '../../../config/local/event-keys.ts'
 import { EXACT_VERSION } from '../../../config/manifest/chart-manifest.ts'
 import { readConfigFile } from '../../../config/reading/config-files.ts'
 import { ConfigDocument } from '../../../config/reading/document.ts'
+import { WrittenYaml } from '../../../config/reading/written-yaml.ts'
 import { durationMs } from '../../../core/base/duration.ts'
 import { nodeId } from '../../../core/base/ids.ts'
 import { windowSchema } from '../../../core/plan/os-schema.ts'
 import type { Allowance } from '../core/wave.ts'
-import { WrittenYaml } from './written-yaml.ts'
 
 const HINT = 'see the example in docs/fleet.md'
 

@@ -3,6 +3,7 @@ import type { ConfigLocation } from '../../../config/config-error.ts'
 import { chartManifest } from '../../../config/manifest/chart-manifest.ts'
 import { valuesIn } from '../../../config/manifest/ciphertext.ts'
 import { markDecrypted } from '../../../config/manifest/helm-values.ts'
+import type { KeyPath } from '../../../config/reading/written-yaml.ts'
 import { withoutUndefined } from '../../../core/base/without-undefined.ts'
 import { sha256Hex } from '../../../host/base/files/checksum.ts'
 import type { AppObject } from '../../apps/app-report.ts'
@@ -15,7 +16,6 @@ import { readApp } from '../../apps/cli/read-app.ts'
 import type { AppEntry } from './fleet-file.ts'
 import type { FolderReader } from './folder-reader.ts'
 import type { PlacedSite } from './layout.ts'
-import type { KeyPath } from './written-yaml.ts'
 
 export interface WantedApp {
   readonly name: string

@@ -3,10 +3,10 @@ import { existsSync } from 'node:fs'
 import { dirname, isAbsolute, join } from 'node:path'
 import type { Context } from '../../../cli/framework/context.ts'
 import type { ConfigError } from '../../../config/config-error.ts'
+import type { KeyPath } from '../../../config/reading/written-yaml.ts'
 import { HintedError } from '../../../core/base/hinted-error.ts'
 import type { FleetFile } from './fleet-file.ts'
 import { mistakeAt } from './layout.ts'
-import type { KeyPath } from './written-yaml.ts'
 
 export class FolderReader {
   readonly file: FleetFile

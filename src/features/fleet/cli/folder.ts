@@ -7,6 +7,7 @@ import { ARCHITECTURE, type FileToSend, filesToSend, readSignatures } from '../.
 import type { ClusterContexts } from '../../../cli/sites/contexts-file.ts'
 import { ConfigError, keyText } from '../../../config/config-error.ts'
 import { decrypting } from '../../../config/reading/decrypting.ts'
+import type { KeyPath } from '../../../config/reading/written-yaml.ts'
 import { type ClusterFiles, readClusterFiles } from '../../../config.ts'
 import type { NodeId } from '../../../core/base/ids.ts'
 import { imageOf, type OsRelease } from '../../../core/plan/os.ts'
@@ -19,7 +20,6 @@ import { appsOf, type WantedApps } from './folder-apps.ts'
 import { FolderReader } from './folder-reader.ts'
 import { type Layer, type Layout, layoutOf, type PlacedSite } from './layout.ts'
 import type { Wave } from './waves.ts'
-import type { KeyPath } from './written-yaml.ts'
 
 export interface WantedSite extends Pick<PlacedSite, 'name' | 'saved'>, WantedApps {
   readonly network: string

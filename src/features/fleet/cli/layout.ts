@@ -2,10 +2,10 @@
 import { nearest } from '../../../cli/framework/nearest.ts'
 import type { ClusterContext, ClusterContexts } from '../../../cli/sites/contexts-file.ts'
 import { ConfigError } from '../../../config/config-error.ts'
+import type { KeyPath } from '../../../config/reading/written-yaml.ts'
 import { type Groups, isPattern, selects, sitesByWave } from '../core/selection.ts'
 import type { FleetFile, SiteEntry } from './fleet-file.ts'
 import type { Wave } from './waves.ts'
-import type { KeyPath } from './written-yaml.ts'
 
 /** The top level of fleet.yaml, or one entry under `sites`. */
 export interface Layer {

@@ -1,12 +1,7 @@
 /** Connects a command to many sites at once. */
-import type { Context } from '../../../cli/framework/context.ts'
-import type { ClusterContext } from '../../../cli/sites/contexts-file.ts'
-import {
-  keyReader,
-  type LearntContext,
-  remoteClusterOf,
-  saveLearnt,
-} from '../../../cli/sites/remote-cluster.ts'
+import type { Context } from '../framework/context.ts'
+import type { ClusterContext } from './contexts-file.ts'
+import { keyReader, type LearntContext, remoteClusterOf, saveLearnt } from './remote-cluster.ts'
 
 export class Connections {
   readonly #context: Context
