@@ -4,7 +4,8 @@ import { expect, it } from 'vitest'
 import { Scenario } from '../../../sim/fleet/scenario.ts'
 import { fleetMutants } from '../../../sim/mutants/fleet.ts'
 
-it.for([1, 2, 3])(
+// In seed 74, the repair of a halted image waits for the maintenance window of the pilots.
+it.for([1, 2, 74])(
   'among 200 simulated sites, no bad release reaches a later wave, and each good release reaches all healthy sites (seed %i)',
   async (seed) => {
     expect(await new Scenario(seed).run()).toBeNull()

@@ -182,7 +182,16 @@ function afterSilence(site: SiteState, absence: Unreachable, elapsedMs: number, 
   return afterObservation(silent, { kind: 'unknown', why: absence.why }, elapsedMs, rules)
 }
 
-function sortedByAge({ baseline, failedImage }: SiteState, { faults, apps }: Health) {
+/** Says why the site's image waits for a maintenance window, its own or that of an earlier wave. Otherwise returns null. */
+function windowWaitOf({ rollout, withheld }: SiteState): string | null {
+  if (withheld?.problem.cause === 'window') return withheld.problem.reason
+  return rollout?.state === 'scheduled' ? rollout.why : null
+}
+
+function sortedByAge({ baseline, failedImage, withheld }: SiteState, { faults: all, apps }: Health) {
+  // The withheld image will replace a halted rollout, so that rollout says nothing about this release.
+  const isImageWithheld = withheld?.problem.cause === 'window'
+  const faults = all.filter(({ part }) => part !== 'image' || !isImageWithheld)
   const oldIds = baseline?.oldFaults ?? []
   const isKubernetesDown = faults.some(({ id }) => id === KUBERNETES_FAULT && oldIds.includes(id))
   const isOld = ({ id, kind, part }: Fault): boolean =>
@@ -251,8 +260,9 @@ function afterObservation(
   if (seen.kind === 'unknown' && hasSoaked(site) && site.soak.verdict === 'passed') return site
   const soak = soakAfter(site.soak, seen, elapsedMs, rules)
   const soaking = { ...site, soak }
-  if (soak.verdict === 'failed' && site.rollout?.state === 'scheduled') {
-    const problem = { reason: `${soak.why}; ${site.rollout.why}`, hint: null, cause: 'needs-image' } as const
+  const imageWait = windowWaitOf(site)
+  if (soak.verdict === 'failed' && imageWait !== null) {
+    const problem = { reason: `${soak.why}; ${imageWait}`, hint: null, cause: 'needs-image' } as const
     return { ...soaking, phase: 'scheduled', problem }
   }
   if (soak.verdict === 'failed') return failed(soaking, releaseProblem(site, soak.why))
