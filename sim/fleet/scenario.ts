@@ -125,7 +125,9 @@ export class Scenario {
     let outcome = await this.#apply(DAY, random.perMille(500))
     if (outcome?.kind === 'scheduled') {
       this.events.add('apps overtake an image')
-      this.#requireDelivered(reachable, ['settings', 'app.till', 'app.sign'], outcome)
+      // A site that still runs a bad image can test the apps only after its reboot, so the later waves wait.
+      const awaitsRepair = online.some((site) => site.runs.get('image')?.harm != null)
+      if (!awaitsRepair) this.#requireDelivered(reachable, ['settings', 'app.till', 'app.sign'], outcome)
       this.#clock.skip(30 * MINUTE)
       outcome = await this.#apply(DAY)
     }
