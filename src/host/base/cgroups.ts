@@ -2,6 +2,7 @@
 import { existsSync } from 'node:fs'
 import { readdir } from 'node:fs/promises'
 import { join } from 'node:path'
+import { errorCode } from '../../core/base/error-text.ts'
 import { readTextOrNull } from './files/read.ts'
 
 /** Returns the root of the hierarchy that has a controller, which is given by its name in cgroup v1. */
@@ -17,8 +18,12 @@ const DEPTH_MAX = 5
 
 export const podUidOf = (group: string): string | undefined => POD.exec(group)?.[1]?.replaceAll('_', '-')
 
+/** A removed cgroup has no children. Any other error is thrown, because it could hide a pod that writes to a volume. */
 export async function childCgroups(group: string): Promise<string[]> {
-  const entries = await readdir(group, { withFileTypes: true }).catch(() => [])
+  const entries = await readdir(group, { withFileTypes: true }).catch((error: unknown) => {
+    if (errorCode(error) === 'ENOENT' || errorCode(error) === 'ENODEV') return []
+    throw error
+  })
   return entries.filter((entry) => entry.isDirectory()).map(({ name }) => join(group, name))
 }
 

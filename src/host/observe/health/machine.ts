@@ -15,7 +15,7 @@ export async function machineHealth(directory: string): Promise<MachineHealth> {
   const points = disksOf(mounts, directory)
   const disks = await Promise.all(points.map(async (path) => ({ path, used: await usedOf(path) })))
   const usage = { load: (loadavg()[0] ?? 0) / availableParallelism(), memory: await memoryInUse() }
-  const heavyPods = await findHeavyPods(usage)
+  const heavyPods = await findHeavyPods(usage).catch(() => ({}))
   return {
     ...usage,
     ...(Object.keys(heavyPods).length > 0 && { heavyPods }),
