@@ -381,6 +381,7 @@ test.each([
       'message.lead.view.apps',
       'message.lead.view.excused',
       'message.lead.view.nodes.serving',
+      'message.trouble.problem.isSpaceAlarm',
     ],
   ],
 ] as const)(

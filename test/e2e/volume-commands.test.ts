@@ -90,11 +90,12 @@ async function startServers(
     const context = {
       ...peers,
       self: self.id,
-      config: { stateDirectory: `${lab().directory}/${self.id}`, backups: { folder: null, s3 } },
+      config: { stateDirectory: `${lab().directory}/${self.id}`, backups: { folder: null } },
       origin: { caFile: null, env: {} },
       clock: SYSTEM_CLOCK,
       log: () => undefined,
       settings: () => ({ volumeBackupsMs: 0 }),
+      driver: { plan: () => null },
       members: () => members,
       status: () => ({ ...readyStatus(), self, cluster: { ...readyStatus().cluster, leader: 'a' } }),
       distribution: () => ({ kind }),
@@ -102,7 +103,7 @@ async function startServers(
     }
     const feature = volumesFeature(
       context as never,
-      { destinations: () => [], isDrill: () => s3 !== null } as never,
+      { destinations: () => [], isDrill: () => s3 !== null, bucket: () => s3 } as never,
     )
     onTestFinished(async () => {
       await feature.stop?.()
