@@ -191,6 +191,8 @@ else
         /key of the backup\s+bucket/,
       )
       await expect.poll(async () => (await serversOf(cluster, machines)).length, SOON).toBe(3)
+      // The context still lists its only address as that of an agent.
+      await addContext('promoted', [agent])
       const { backup } = await json('--cluster promoted snapshot save after-theft')
       expect(backup).toMatchObject({
         node: agent.name,
