@@ -77,6 +77,7 @@ export class Scenario {
     this.#form('abcd')
     world.install(random.pick(world.hosts), FULL_BYTES)
     world.every(1_000, () => world.runApp())
+    world.every(1_000, () => world.releaseStaleVolumes())
     world.every(1_000, () => this.#deletion.runKubernetes())
     world.every(5_000, () => void this.#deletion.checkServers())
     world.every(2_000, () => this.#checkOrders())

@@ -178,6 +178,15 @@ export class World {
     host.directories.set(this.path, { writtenAt: this.now, bytes })
   }
 
+  /** Like Kubernetes, releases a PersistentVolume that a job has recreated after its claim was replaced. */
+  releaseStaleVolumes(): void {
+    for (const [key, object] of this.kubernetes.objects) {
+      const isStale = key.startsWith('persistentvolumes/') && object.metadata.name !== this.volume
+      if (isStale && object.status === undefined)
+        this.kubernetes.put('persistentvolumes', { ...object, status: { phase: 'Released' } })
+    }
+  }
+
   /** Starts the app's pod if its volume is bound, and lets a running pod write. */
   runApp(): void {
     const metadata = { name: 'till', namespace: 'shop', ownerReferences: [{ kind: 'ReplicaSet' }] }

@@ -10,9 +10,11 @@ it.each([
   [4, FAULTS, 'restore failed'],
   [4, ['reinstall'], 'restore chose the deleted claim'],
   [1, ['jump', 'old-release'], 'recovered'],
-  // In seed 2, the best backup is on a replaced server. In seed 13, a restore begins just after the claim is gone.
-  [2, DELETION_FAULTS, 'restore could not list the best backup'],
+  // In seed 3, the best backup is on a replaced server. In seed 13, a restore begins just after the claim is gone.
+  [3, DELETION_FAULTS, 'restore could not list the best backup'],
   [13, DELETION_FAULTS, 'claim deleted before its backup was off site'],
+  // In seed 79, the claim is replaced while a restore searches for its backups.
+  [79, undefined, 'recovered'],
 ] as const)(
   'simulated volume backups, restores and disaster recovery violate no data safety invariant under injected faults (random seed %d, faults %s)',
   async (seed, faults, event) => {

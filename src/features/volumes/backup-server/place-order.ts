@@ -91,6 +91,7 @@ export async function placeOrder(
     warnings,
   }
   if (request.dryRun) return planned
+  if (kind === 'restore') await requireUnreplaced(server, volume)
   const by = backup?.server ?? backupServerOf(volume, view)?.id ?? view.self
   // Notify the executing server first, because it discards a stored request as stale unless it was just notified. The
   // call also fails early if that server's muster version is too old.
@@ -296,4 +297,14 @@ function missingBackupWarning(record: VolumeRecord | null, found: readonly Snaps
   return [
     `the backup of ${new Date(at).toISOString().slice(0, 19)}Z, which was stored on ${place}, was not found`,
   ]
+}
+
+/** The search for a backup can take a minute. A restore would recreate a volume that was deleted in the meantime. */
+async function requireUnreplaced(server: BackupServer, { name, claim }: LocalVolume): Promise<void> {
+  const { volumes } = await readInventory(server.api)
+  if (volumes.some((volume) => volume.name === name)) return
+  throw new VolumeError(
+    `the volume of ${claim} was deleted while this command was being prepared`,
+    'see `muster volume list`, and try again',
+  )
 }
