@@ -4,7 +4,7 @@ import { KubernetesApiError } from '../../src/host/distribution/kubernetes/api-e
 export interface StoredObject {
   readonly metadata: Readonly<Record<string, unknown>> & { readonly name: string }
   readonly spec?: Readonly<Record<string, unknown>>
-  readonly status?: { readonly phase: string }
+  readonly status?: Readonly<Record<string, unknown>>
   readonly data?: Readonly<Record<string, string>>
 }
 /** Objects by `plural/name`. Namespaces are ignored. Objects are immutable, so a copy of the map is a backup. */
