@@ -11,9 +11,11 @@ import {
   section,
 } from '../../host/distribution/kubernetes/schemas.ts'
 
-const any = z.unknown().optional()
+const opaque = z.unknown().optional()
 const podTemplate = section({
-  spec: section({ containers: listOf(z.object({ image: any, command: any, args: any, env: any })) }),
+  spec: section({
+    containers: listOf(z.object({ image: opaque, command: opaque, args: opaque, env: opaque })),
+  }),
 })
 const cronJobSchema = z.object({
   metadata: metadataSchema,
