@@ -294,6 +294,10 @@ it('a user who follows the manual can roll back a change of the k3s arguments wi
   await expectHealthy()
 })
 
+it('a user who follows the manual finds a finished rollout among the events', async () => {
+  await expectOutputSoon(rack1, COMMANDS.events, (output) => expect(output).toContain('rollout'))
+})
+
 itNeeds(
   ['versions'],
   'a user who follows the manual can upgrade k3s from a local file, even if the rollout is paused and resumed',
@@ -403,7 +407,6 @@ it('a user who follows the manual starts the rendezvous service, and finds the r
 it('a user who follows the manual can run the diagnostic commands, and gets a support archive that does not contain the network token', async () => {
   expect(await shop.typeAsRoot(rack4, COMMANDS.doctor)).not.toMatch(/^no /m)
   expect(await shop.typeAsRoot(rack1, COMMANDS.logs, { fill: { NODE: rack4.name } })).toMatch(/\bready\b/)
-  expect(await shop.typeAsRoot(rack1, COMMANDS.events)).toContain('rollout')
   await shop.typeAsRoot(rack1, COMMANDS.support)
   const files = await shop.shell(rack1, `tar -tf ${HOME}/muster-support-*`)
   for (const { name } of members()) expect(files).toContain(name)

@@ -19,7 +19,7 @@ import { postEvent, receiverHost, refusalOfWebhook, type Webhook } from './webho
 import type { EventDocument } from './webhook-payload.ts'
 
 export interface DeliveryTimings {
-  /** The delay before the first check for events. Right after startup, ongoing problems would wrongly look resolved. */
+  /** The delay before a restarted daemon checks for events. Until then, ongoing problems would wrongly look resolved. */
   readonly beginMs: number
   readonly pollMs: number
   /** How long a follower waits for the leader to deliver an event to the webhook before delivering it itself. */
@@ -192,7 +192,9 @@ export function startEventDelivery(options: EventDeliveryOptions): EventDelivery
   }
 
   const run = async (): Promise<void> => {
-    await coalescedSleep(timings.beginMs, ending.signal)
+    // A machine's very first check skips all past events, so a delay would lose the events of its first minute.
+    const isFirstStart = outbox.told === null
+    await coalescedSleep(isFirstStart ? timings.pollMs : timings.beginMs, ending.signal)
     while (!ending.signal.aborted) {
       await checkStatus().catch((error: unknown) => onBug('events.making', error))
       const hook = webhook()

@@ -76,6 +76,7 @@ function start(
     to = url(),
     others = new Set<string>(),
     at = directory,
+    beginMs = 0,
     leaderMs = 0,
     othersMs = 0,
     format = 'json' as EventFormat,
@@ -98,7 +99,7 @@ function start(
     },
     log: () => undefined,
     onBug: (part) => cluster.bugs.push(part),
-    timings: { beginMs: 0, pollMs: 5, leaderMs, othersMs, retryMinMs: 1, retryMaxMs: 5 },
+    timings: { beginMs, pollMs: 5, leaderMs, othersMs, retryMinMs: 1, retryMaxMs: 5 },
   })
   running.push(delivery)
   return delivery
@@ -112,6 +113,12 @@ const untilFirstEvent = (delivery: EventDelivery, cluster: Cluster, name: string
   })
 
 describe('the alert webhook', () => {
+  it('gets the events of a new machine without the delay that follows a restart', async () => {
+    const cluster = new Cluster()
+    await untilFirstEvent(start(cluster, { beginMs: 60 * 60_000 }), cluster, 'rack-1')
+    await eventually(() => expect(messages()[0]).toContain('rack-1 failed with the new settings'))
+  })
+
   it.each([
     'backup.too-old',
     'backup.not-copied.s3://shop',
