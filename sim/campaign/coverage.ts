@@ -33,7 +33,7 @@ const RULES: readonly Rule[] = [
   { rule: 15, events: ['machines powered off'], perMille: 9 },
   { rule: 16, events: ['plans certified'], perMille: 600 },
   { rule: 17, events: ['failed serving checks', 'only servers isolated by their image'], perMille: 1 },
-  { rule: 27, events: ['commands to sealed-setting'], perMille: 9 },
+  { rule: 27, events: ['sealed settings decrypted'], perMille: 9 },
 ]
 
 /** Smaller campaigns have no minimum, because chance decides what they cover. */

@@ -14,6 +14,7 @@ import { manifestMutants } from './manifests.ts'
 import { membershipMutants } from './membership.ts'
 import type { Mutant } from './mutant.ts'
 import { osMutants } from './os.ts'
+import { sealedSettingMutants } from './sealed-settings.ts'
 import { shutdownMutants } from './shutdowns.ts'
 import { statusMutants } from './status.ts'
 
@@ -380,6 +381,7 @@ export const mutants: readonly Mutant[] = [
   ...levelMutants,
   ...shutdownMutants,
   ...manifestMutants,
+  ...sealedSettingMutants,
   ...guardedCommandMutants,
   ...statusMutants,
   ...diskMutants,

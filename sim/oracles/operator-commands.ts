@@ -1,8 +1,9 @@
-/** Records operators' commands for rules 6, 9 and 10. The cluster may carry out only these commands. */
+/** Records operators' commands for rules 6, 9, 10 and 27. The cluster may carry out only these commands. */
 
 import type { NodeId } from '../../src/core/base/ids.ts'
 import type { Command } from '../../src/core/plan/commands.ts'
 import type { Plan } from '../../src/core/plan/plan.ts'
+import type { SealedChange } from '../../src/core/plan/sealed-settings.ts'
 import type { World } from '../engine/world.ts'
 import type { Machine } from '../machine/machine.ts'
 import type { Violate } from './watch.ts'
@@ -14,6 +15,8 @@ export interface CommandLog {
   readonly approvedAsServers: Set<NodeId>
   /** The attacker's unsigned commands. They become valid if their machine is promoted before they arrive. */
   readonly attempts: { readonly from: NodeId; readonly verb: Command['verb']; allow(): void }[]
+  /** The operator's changes of the bucket and the webhook. */
+  readonly sealedChanges: readonly SealedChange[]
   counts(name: string): void
   /** Called when a server's removal starts, either automatically or by a command. */
   removalBegan(before: Plan, target: NodeId, by: NodeId, isDead: boolean): void
@@ -61,6 +64,7 @@ export function createCommandLog(violate: Violate, world: () => World): CommandL
   const given = new Map<string, number>()
   const lines = new Map<string, Set<string>>()
   const attempts: CommandLog['attempts'] = []
+  const sealedChanges: SealedChange[] = []
   let isSnapshotWanted = false
   const heard = new Map<number, Map<NodeId, number[]>>()
 
@@ -76,6 +80,7 @@ export function createCommandLog(violate: Violate, world: () => World): CommandL
       const key = `${how} ${command.verb}`
       given.set(key, (given.get(key) ?? 0) + 1)
       if (command.verb === 'rollout' && command.restoreSnapshot) isSnapshotWanted = true
+      if (command.verb === 'sealed-setting') sealedChanges.push(command)
     },
     get isSnapshotWanted() {
       return isSnapshotWanted
@@ -121,6 +126,7 @@ export function createCommandLog(violate: Violate, world: () => World): CommandL
     approved: new Set(),
     approvedAsServers: new Set(),
     attempts,
+    sealedChanges,
     counts: (name) => world().counters.add(name),
     removalBegan: (before, target, by, isDead) => {
       const leader = world().machines.find(({ keys }) => keys.id === by)
