@@ -235,6 +235,7 @@ export function createMachine(
     const effects = core.step(keys.crypto, of, now, event, isBehind)
     world.stepped(index, event, effects.length)
     oracles.failover.stepped(machine, event, effects)
+    oracles.manifests.stepped(machine, event, effects)
     world.trace?.event(machine, event)
     return effects
   }

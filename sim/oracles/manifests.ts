@@ -5,7 +5,9 @@
  */
 import type { NodeId } from '../../src/core/base/ids.ts'
 import { MANIFEST_LEASE_MS } from '../../src/core/base/timing.ts'
+import type { Effect, Event } from '../../src/core/events.ts'
 import type { ManifestsOrder } from '../../src/core/plan/orders.ts'
+import type { Message } from '../../src/core/protocol.ts'
 import type { Durable, NodeState } from '../../src/core/state.ts'
 import type { World } from '../engine/world.ts'
 import type { Machine } from '../machine/machine.ts'
@@ -14,8 +16,17 @@ import type { Violate } from './watch.ts'
 
 export interface ManifestOracle {
   persisted(id: NodeId, durable: Durable): void
+  /** Called when the daemon has read an event, before its effects run. */
+  stepped(machine: Machine, event: Event, effects: readonly Effect[]): void
   ordered(machine: Machine, order: ManifestsOrder): void
 }
+
+/** The rule assumes that a server reads another server's heartbeat within this time. */
+const HEARTBEAT_DELAY_MS = 1_000
+/** How long a late heartbeat can keep a deposed leader in office, and its followers' leases valid. */
+const LATE_EFFECT_MS = 15_000
+
+const isHeartbeat = ({ kind }: Message): boolean => kind === 'lead' || kind === 'beat'
 
 interface Placed {
   readonly machine: Machine
@@ -41,6 +52,10 @@ export function createManifestOracle(
   const laterWrites = new WeakMap<NodeState, readonly { readonly term: number; readonly at: number }[]>()
   const newest = new Map<string, Placed>()
 
+  const createdAt = new WeakMap<Message, number>()
+  let lateHeartbeatAt = Number.NEGATIVE_INFINITY
+  let isAnyReplaced = false
+
   const compare = (): void => {
     for (const one of world().machines.flatMap(({ state }) => (state && placed.get(state)) ?? [])) {
       const newer = newest.get(one.key)
@@ -53,17 +68,20 @@ export function createManifestOracle(
   }
 
   const place = (state: NodeState, all: readonly Placed[]): void => {
+    const { now, counters } = world()
     placed.set(state, all)
     for (const one of all) {
       const before = newest.get(one.key)
       if (before !== undefined && before.index >= one.index) continue
-      if (before !== undefined && before.sha256 !== one.sha256) world().counters.add('manifests replaced')
+      if (before !== undefined && before.sha256 !== one.sha256) {
+        counters.add('manifests replaced')
+        isAnyReplaced = true
+      }
       newest.set(one.key, one)
     }
-    // The handover has a margin of one second, so the rule does not cover slower heartbeats.
     if (all.length === 0) return
-    if (world().isFast) compare()
-    else world().counters.unchecked(13)
+    if (now - lateHeartbeatAt > LATE_EFFECT_MS) compare()
+    else if (isAnyReplaced) counters.unchecked(13)
   }
 
   return {
@@ -73,6 +91,20 @@ export function createManifestOracle(
       const writes = [...(laterWrites.get(machine.state) ?? []), { term: voting.term, at: machine.clock() }]
       const later = writes.filter(({ term }) => term > certified.term)
       laterWrites.set(machine.state, later)
+    },
+    stepped: ({ disk, keys }, event, effects) => {
+      const { now, isFast } = world()
+      const plan = disk.durable?.certified?.plan
+      // On a fast network, only a freeze or a partition delays heartbeats, and the rule covers both.
+      if (isFast || plan?.settings.k3s == null) return
+      for (const effect of effects)
+        if (effect.kind === 'send' && isHeartbeat(effect.message) && !createdAt.has(effect.message))
+          createdAt.set(effect.message, now)
+      if (event.kind !== 'message' || !isHeartbeat(event.message)) return
+      if (!plan.voters.includes(keys.id) || !plan.voters.includes(event.from)) return
+      // The age of a decoded message is unknown, because it is a new object.
+      const at = createdAt.get(event.message)
+      if (at === undefined || now - at > HEARTBEAT_DELAY_MS) lateHeartbeatAt = now
     },
     ordered: (machine, { planned, due, until }) => {
       const { state, disk } = machine

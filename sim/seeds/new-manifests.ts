@@ -27,7 +27,7 @@ export const withNewManifests: ScheduleExtension = (schedule) => {
   return random.perMille(250) ? withoutDelays(updated) : updated
 }
 
-/** Rule 13 assumes that heartbeats arrive within a second, and few other schedules guarantee that. */
+/** Rule 13 assumes that heartbeats arrive within a second, which this schedule guarantees. */
 function withoutDelays({ network, machines, faults, ...rest }: Schedule): Schedule {
   const { discoverMs, redialMs, noticeMs } = network
   const reliable = { ordered: true, lossPerMille: 0, duplicatePerMille: 0 }
