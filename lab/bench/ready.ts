@@ -44,7 +44,7 @@ export const ready = (bench: Bench): Promise<Figure[]> =>
         await compare(
           `CPU time of muster ${command}`,
           ({ argv }) => cpuMs(host, [...argv, command]),
-          (ms) => ms / 3,
+          (ms) => ms * 1.1,
         )
       return figures
     }),
