@@ -76,7 +76,7 @@ function asStored({ kind, value }: WantedObject): Record<string, unknown> {
   return { ...fields, data: { ...Object(fields.data), ...Object.fromEntries(encoded) } }
 }
 
-async function readRecord(api: Requests): Promise<ReleaseRecord> {
+export async function readRecord(api: Requests): Promise<ReleaseRecord> {
   const stored = await readObject(api, RECORD_PATH, z.object({ data: stringMap }))
   const entries = Object.entries(stored?.data ?? {}).flatMap(([part, text]) => {
     const entry = recordEntrySchema.safeParse(jsonOrNull(text)).data

@@ -1,0 +1,64 @@
+/** Reads the stored formats that are new in release 0.6.0. level-17.test.ts covers the bucket and the webhook. */
+import { cpSync, readFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { expect, it } from 'vitest'
+import { genesisRoot, verifyCertifiedPlan } from '../../../src/core/plan/plan.ts'
+import { readHistory } from '../../../src/features/apps/history/store.ts'
+import { readRecord } from '../../../src/features/apps/release-routes.ts'
+import { readRecords } from '../../../src/features/volumes/kubernetes/records.ts'
+import { createCrypto } from '../../../src/host/state/identity/crypto.ts'
+import { loadOrCreateIdentity } from '../../../src/host/state/identity/identity.ts'
+import { readReachedMembers } from '../../../src/host/state/reached-members-file.ts'
+import { STATE_FORMAT } from '../../../src/host/state/state-format.ts'
+import { openStateStore } from '../../../src/host/state/store.ts'
+import { testDirectory } from '../../directories.ts'
+
+const FIXTURE = join(import.meta.dirname, '../../fixtures/0.6.0')
+const read = (file: string): string => readFileSync(join(FIXTURE, file), 'utf8')
+
+/** Fakes a Kubernetes API that has only the fixture's ConfigMap. */
+const apiWith = (file: string) => ({
+  async request(_method: string, path: string): Promise<string> {
+    expect(path).toBe(`/api/v1/namespaces/kube-system/configmaps/${JSON.parse(read(file)).metadata.name}`)
+    return read(file)
+  },
+})
+
+it('a plan of release 0.6.0 has a valid certificate, and a history that marks the changes of apps', async () => {
+  const directory = testDirectory()
+  cpSync(join(FIXTURE, 'server'), directory, { recursive: true })
+  // Any identity can verify a plan.
+  cpSync(join(FIXTURE, '../level-17/server/identity'), join(directory, 'identity'))
+  const store = await openStateStore(directory, STATE_FORMAT)
+  const loaded = store.load()
+  const crypto = createCrypto(await loadOrCreateIdentity(store))
+  await store.close()
+  const { certified, genesis } = loaded.kind === 'state' ? loaded.value : expect.fail(loaded.kind)
+  if (certified === null || genesis === null) throw new Error('the state has no plan')
+  const { era, history } = certified.plan
+  expect(verifyCertifiedPlan(crypto, genesisRoot(crypto, genesis.genesis, era), certified)).toBe(true)
+  expect(history.slice(-2)).toMatchObject([{ app: 'shop' }, { changesApps: true }])
+})
+
+it('an only server reads the members that release 0.6.0 reached before a trial boot', () => {
+  expect(readReachedMembers(join(FIXTURE, 'server'))).toEqual(JSON.parse(read('server/reached-members.json')))
+})
+
+it('a volume record of release 0.6.0 shows that the volume is established and has a final backup', async () => {
+  const records = await readRecords({ request: async () => `{"items": [${read('volume-record.json')}]}` })
+  expect(records).toMatchObject([{ claim: 'default/till', hasFinalBackup: true, isEstablished: true }])
+})
+
+it('an app history of release 0.6.0 has a version’s outcome and an open rollback', async () => {
+  const { apps } = await readHistory(apiWith('app-history.json'))
+  expect(apps).toMatchObject([
+    { versions: [{ number: 1 }, { number: 2, outcome: 'not-ready' }], rollback: { from: 2, to: 1 } },
+  ])
+})
+
+it('a site’s release record of 0.6.0 has the earlier faults and the digest of a change that has passed', async () => {
+  expect(await readRecord(apiWith('release-record.json'))).toEqual({
+    'app.shop': { faultsBefore: ['machine.node-2'] },
+    settings: { passed: 'b'.repeat(64) },
+  })
+})
