@@ -14,7 +14,15 @@ import type { RecordEntry, RecordUpdate, ReleaseRecord } from '../core/baseline.
 import { awaitsImageReport, isBusy } from '../core/guards.ts'
 import { clusterHealth, type OpenRollout } from '../core/health.ts'
 import { appPart, type Digests, isApp, type Part } from '../core/parts.ts'
-import type { Change, Comparison, Look, Problem, Unreachable } from '../core/site-state.ts'
+import type {
+  Change,
+  ChangeResult,
+  Comparison,
+  Look,
+  Problem,
+  Survey,
+  Unreachable,
+} from '../core/site-state.ts'
 import { compareApp, compareRetired, mayDiffer } from './app-differences.ts'
 import {
   type Compare,
@@ -27,7 +35,7 @@ import {
 } from './differences.ts'
 import { isAway, lastSeenMs, needsRetry, problemOf, relayAnswerIn } from './problems.ts'
 import { readAppHealth } from './site-apps.ts'
-import type { ChangeResult, Failure, SiteAccess } from './waves.ts'
+import type { SiteAccess } from './waves.ts'
 
 const SURVEY_ATTEMPTS = 4
 const RETRY_MS = 3_000
@@ -69,7 +77,7 @@ export class RemoteSite implements SiteAccess {
     this.#comparisons = new Map(isSkipped ? all.slice(0, 1) : all)
   }
 
-  async survey(): Promise<Comparison | Unreachable | Failure> {
+  async survey(): Promise<Survey> {
     try {
       return await this.#surveyWithRetries()
     } catch (error) {
@@ -160,7 +168,7 @@ export class RemoteSite implements SiteAccess {
     return [...differing, ...retired.filter((name) => names.includes(name))].map(appPart)
   }
 
-  async look(): Promise<Look | Failure> {
+  async look(): Promise<Look> {
     try {
       const status = await this.#status()
       if (status.cluster.leader === null) return NO_LEADER

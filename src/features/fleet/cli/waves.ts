@@ -2,7 +2,7 @@
 import { setMaxListeners } from 'node:events'
 import type { Clock } from '../../../host/base/clock.ts'
 import { limitConcurrency } from '../../../host/base/limit-concurrency.ts'
-import { openingOf, type RecordUpdate, type ReleaseRecord } from '../core/baseline.ts'
+import { baselineOf, openingOf, type RecordUpdate, type ReleaseRecord } from '../core/baseline.ts'
 import type { Digests, Part } from '../core/parts.ts'
 import {
   afterChange,
@@ -10,16 +10,13 @@ import {
   afterLook,
   afterSurvey,
   type Change,
-  type Comparison,
-  failed,
+  type ChangeResult,
   hasSoaked,
   type Look,
+  lacking,
   newSite,
-  type Problem,
   type SiteState,
-  type Unreachable,
-  waiting,
-  withBaseline,
+  type Survey,
   withFailedImageJudged,
 } from '../core/site-state.ts'
 import { NEW_SOAK } from '../core/soak.ts'
@@ -40,30 +37,19 @@ const POLL_MS_PER_SITE = 100
 const POLL_MS = 3_000
 const CHANGES_MAX = 16
 
-export interface Failure {
-  readonly kind: 'failed'
-  readonly problem: Problem
-}
-
-export type ChangeResult =
-  | { readonly kind: 'sent' | 'unchanged' | 'declined' }
-  /** The site is busy or unreachable, or another command has changed it meanwhile. */
-  | { readonly kind: 'later'; readonly why: string }
-  | Failure
-
 /** The operations on one site. The simulation replaces them. */
 export interface SiteAccess {
   readonly name: string
   readonly digests: Digests
-  survey(): Promise<Comparison | Unreachable | Failure>
-  look(): Promise<Look | Failure>
+  survey(): Promise<Survey>
+  look(): Promise<Look>
   readRecord(): Promise<ReleaseRecord>
   writeRecord(entries: RecordUpdate): Promise<void>
   /** Compares one part again, and sends the change if `approve` agrees. */
   change(part: Part, approve: (change: Change) => Promise<boolean>): Promise<ChangeResult>
 }
 
-export interface Wave<Site> {
+export interface Wave<Site = SiteAccess> {
   readonly name: string
   readonly soakMs: number
   readonly allowance: Allowance
@@ -87,7 +73,7 @@ export interface RunOptions {
 export type Outcome = { readonly kind: 'passed' | 'scheduled' } | (Halt & { readonly wave: string })
 
 export class WaveRunner {
-  readonly #waves: readonly Wave<SiteAccess>[]
+  readonly #waves: readonly Wave[]
   readonly #options: RunOptions
   readonly #states = new Map<SiteAccess, SiteState>()
   readonly #limitReads = limitConcurrency(READS_MAX)
@@ -96,7 +82,7 @@ export class WaveRunner {
   /** The index of the first wave whose image waits for a maintenance window. */
   #scheduledWave: number | null = null
 
-  constructor(waves: readonly Wave<SiteAccess>[], options: RunOptions) {
+  constructor(waves: readonly Wave[], options: RunOptions) {
     this.#waves = waves
     this.#options = options
   }
@@ -143,9 +129,7 @@ export class WaveRunner {
   /** The first wave has run the release for longest, and is the first that a revert reaches. */
   async #recheckFirstWave(nextIndex: number): Promise<Outcome | null> {
     const [first] = this.#waves
-    const remaining = this.#statesIn(this.#waves.slice(nextIndex))
-    const mayChange = remaining.some(({ pending, withheld }) => pending.length > 0 || withheld !== null)
-    if (first === undefined || !mayChange) return null
+    if (first === undefined || this.#pendingIn(this.#waves.slice(nextIndex)).length === 0) return null
     for (const site of first.sites.filter((each) => hasSoaked(this.stateOf(each))))
       this.#set(site, { ...this.stateOf(site), phase: 'current', problem: null, soak: NEW_SOAK })
     const rules = { ...this.#rulesOf(first, false), soakMs: 0 }
@@ -155,7 +139,7 @@ export class WaveRunner {
   /** Returns null if the wave has passed. */
   async #runWave(
     title: string,
-    wave: Wave<SiteAccess>,
+    wave: Wave,
     stale: readonly SiteAccess[],
     rules: WaveRules,
   ): Promise<Outcome | null> {
@@ -176,7 +160,7 @@ export class WaveRunner {
   }
 
   /** Lets each site advance at its own pace until the wave has a verdict. Sites that have passed stay under observation. */
-  async #followSites(wave: Wave<SiteAccess>, rules: WaveRules): Promise<void> {
+  async #followSites(wave: Wave, rules: WaveRules): Promise<void> {
     const decided = new AbortController()
     setMaxListeners(0, decided.signal)
     const pollMs = pollMsFor(wave, rules)
@@ -204,7 +188,7 @@ export class WaveRunner {
     await Promise.all([watchTime(), ...wave.sites.map(follow)]).finally(() => decided.abort())
   }
 
-  async #advance(site: SiteAccess, wave: Wave<SiteAccess>, rules: WaveRules): Promise<void> {
+  async #advance(site: SiteAccess, wave: Wave, rules: WaveRules): Promise<void> {
     const isOffline = this.stateOf(site).phase === 'offline'
     // Nobody has confirmed a run whose preview showed no change, so it leaves a returning site alone.
     if (isOffline && rules.hasChanges) await this.#survey(site)
@@ -212,13 +196,14 @@ export class WaveRunner {
     await this.#limitReads(() => this.#look(site, rules))
     const { phase, pending } = this.stateOf(site)
     const [part] = pending
-    if (phase === 'applying' && part !== undefined)
-      await this.#limitChanges(() => this.#change(site, part, wave, rules))
+    if (phase !== 'applying' || part === undefined) return
+    const approve = (change: Change): Promise<boolean> => this.#approve(site, change, wave, rules)
+    const result = await this.#limitChanges(() => site.change(part, approve))
+    this.#set(site, afterChange(this.stateOf(site), result, this.#options.clock.monotonic(), rules))
   }
 
   async #previewSite(site: SiteAccess): Promise<void> {
     const found = await this.#limitReads(() => site.survey())
-    if (found.kind === 'failed') return this.#set(site, failed(this.stateOf(site), found.problem))
     const previewed = found.kind === 'compared' ? found.changes.flatMap(({ sensitive }) => sensitive) : []
     this.#set(site, { ...afterSurvey(this.stateOf(site), found), previewed })
   }
@@ -228,7 +213,6 @@ export class WaveRunner {
     // A site that has failed after its change keeps that result.
     if (state.phase === 'failed' && state.baseline !== null) return
     const found = await this.#limitReads(() => site.survey())
-    if (found.kind === 'failed') return this.#set(site, failed(state, found.problem))
     this.#set(site, withFailedImageJudged(afterSurvey(state, found), this.#release))
   }
 
@@ -237,36 +221,22 @@ export class WaveRunner {
     if (!hasSoaked(state)) return
     let found = await this.#limitReads(() => site.survey())
     if (found.kind === 'unreachable') found = await this.#limitReads(() => site.survey())
-    this.#set(site, found.kind === 'failed' ? failed(state, found.problem) : afterFinalSurvey(state, found))
+    this.#set(site, afterFinalSurvey(state, found))
   }
 
   async #look(site: SiteAccess, rules: WaveRules): Promise<void> {
     let state = this.stateOf(site)
     const look = await site.look()
     const now = this.#options.clock.monotonic()
-    if (look.kind === 'failed') return this.#set(site, failed(state, look.problem))
-    if (look.kind === 'seen' && state.baseline === null)
-      state = withBaseline(state, look, await site.readRecord(), rules)
+    if (look.kind === 'seen' && state.baseline === null) {
+      const facts = { ...state, faults: look.faults, record: await site.readRecord() }
+      state = { ...state, baseline: baselineOf(facts, rules.release) }
+    }
     this.#set(site, afterLook(state, look, now, rules))
   }
 
-  async #change(site: SiteAccess, part: Part, wave: Wave<SiteAccess>, rules: WaveRules): Promise<void> {
-    const result = await site.change(part, (change) => this.#approve(site, change, wave, rules))
-    const state = this.stateOf(site)
-    const now = this.#options.clock.monotonic()
-    if (result.kind === 'declined') return
-    if (result.kind === 'failed') return this.#set(site, failed(state, result.problem))
-    if (result.kind === 'later') return this.#set(site, waiting(state, result.why, rules))
-    this.#set(site, afterChange(state, part, result.kind === 'sent', now))
-  }
-
   /** Checks a change just before it is sent, and records which faults the site had before it. */
-  async #approve(
-    site: SiteAccess,
-    change: Change,
-    wave: Wave<SiteAccess>,
-    rules: WaveRules,
-  ): Promise<boolean> {
+  async #approve(site: SiteAccess, change: Change, wave: Wave, rules: WaveRules): Promise<boolean> {
     const state = this.stateOf(site)
     const earlier = this.#statesIn(this.#waves.slice(0, this.#waves.indexOf(wave)))
     const without = objection(state, change, { earlier, neighbours: this.#statesIn([wave]) }, rules)
@@ -295,7 +265,7 @@ export class WaveRunner {
     await Promise.all(writes.map(({ site, entries }) => this.#limitReads(() => site.writeRecord(entries))))
   }
 
-  #rulesOf(wave: Wave<SiteAccess>, waits: boolean): WaveRules {
+  #rulesOf(wave: Wave, waits: boolean): WaveRules {
     const later = this.#waves.slice(this.#waves.indexOf(wave) + 1)
     return {
       soakMs: wave.soakMs,
@@ -312,20 +282,16 @@ export class WaveRunner {
     }
   }
 
-  #verdict(wave: Wave<SiteAccess>, rules: WaveRules): Verdict {
+  #verdict(wave: Wave, rules: WaveRules): Verdict {
     return waveVerdict(this.#statesIn([wave]), this.#options.clock.monotonic(), rules)
   }
 
-  #statesIn(waves: readonly Wave<SiteAccess>[]): SiteState[] {
+  #statesIn(waves: readonly Wave[]): SiteState[] {
     return waves.flatMap(({ sites }) => sites.map((site) => this.stateOf(site)))
   }
 
-  #pendingIn(waves: readonly Wave<SiteAccess>[]): Part[] {
-    const parts = this.#statesIn(waves).flatMap(({ pending, withheld }) => [
-      ...pending,
-      ...(withheld?.parts ?? []),
-    ])
-    return [...new Set(parts)]
+  #pendingIn(waves: readonly Wave[]): Part[] {
+    return [...new Set(this.#statesIn(waves).flatMap(lacking))]
   }
 
   #set(site: SiteAccess, state: SiteState): void {
@@ -335,7 +301,7 @@ export class WaveRunner {
 }
 
 /** A short soak needs several observations, and a large wave must not exhaust the rendezvous. */
-function pollMsFor({ sites }: Wave<SiteAccess>, { soakMs }: WaveRules): number {
+function pollMsFor({ sites }: Wave, { soakMs }: WaveRules): number {
   const forSoak = soakMs === 0 ? POLL_MS : Math.min(POLL_MS, soakMs / 4)
   return Math.max(forSoak, sites.length * POLL_MS_PER_SITE)
 }

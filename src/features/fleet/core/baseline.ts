@@ -42,7 +42,7 @@ function faultsBefore(record: ReleaseRecord, part: Part): readonly string[] | nu
   return entry !== undefined && 'faultsBefore' in entry ? entry.faultsBefore : null
 }
 
-/** @param release the parts that differ at any site */
+/** The record must be read after the faults. `release` lists the parts that differ at any site. */
 export function baselineOf(
   { digests, pending, faults, record }: SiteFacts,
   release: readonly Part[],
@@ -76,19 +76,4 @@ export function openingOf(
   if (!canCauseFault(part) || faultsBefore(baseline.record, part) !== null) return null
   const entries = new Map([[part, { faultsBefore: baseline.oldFaults }]])
   return { entries, baseline: { ...baseline, record: new Map([...baseline.record, ...entries]) } }
-}
-
-/** Returns the entries that mark these parts as passed. A part that has left the folder loses its entry. */
-export function closingEntries(
-  record: ReleaseRecord,
-  digests: Digests,
-  parts: readonly Part[],
-): RecordUpdate {
-  const entries = new Map<Part, RecordEntry | null>()
-  for (const part of parts.filter(canCauseFault)) {
-    const digest = digests.get(part)
-    if (digest === undefined) entries.set(part, null)
-    else if (!hasPassed(record, digests, part)) entries.set(part, { passed: digest })
-  }
-  return entries
 }

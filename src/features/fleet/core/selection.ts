@@ -6,16 +6,9 @@ export type Groups = ReadonlyMap<string, readonly string[]>
 export const isPattern = (selector: string): boolean => selector.includes('*')
 
 function matches(pattern: string, name: string): boolean {
-  const [head = '', ...pieces] = pattern.split('*')
-  const tail = pieces.pop()
-  if (tail === undefined) return name === head
-  let end = head.length
-  for (const piece of pieces) {
-    const start = name.indexOf(piece, end)
-    if (start < 0) return false
-    end = start + piece.length
-  }
-  return name.startsWith(head) && name.slice(end).endsWith(tail)
+  if (!isPattern(pattern)) return name === pattern
+  const literals = pattern.split(/\*+/).map((text) => text.replace(/\W/g, '\\$&'))
+  return new RegExp(`^${literals.join('.*')}$`).test(name)
 }
 
 export const selects = (selector: string, name: string, groups: Groups): boolean =>

@@ -6,7 +6,7 @@
  *
  * Every phase can lead to `failed`.
  */
-import { type Baseline, baselineOf, hasPassed, type ReleaseRecord } from './baseline.ts'
+import { type Baseline, hasPassed, type ReleaseRecord } from './baseline.ts'
 import { type Fault, type Health, KUBERNETES_FAULT, type OpenRollout } from './health.ts'
 import { appPart, canCauseFault, type Digests, isApp, type Part, partText } from './parts.ts'
 import { NEW_SOAK, type Observation, observationOf, type Soak, type SoakRules, soakAfter } from './soak.ts'
@@ -55,7 +55,20 @@ export interface Comparison {
   readonly failedImage: { readonly problem: Problem; readonly record: ReleaseRecord } | null
 }
 
-export type Look = Unreachable | ({ readonly kind: 'seen' } & Health)
+interface Failure {
+  readonly kind: 'failed'
+  readonly problem: Problem
+}
+
+export type Survey = Comparison | Unreachable | Failure
+
+export type Look = ({ readonly kind: 'seen' } & Health) | Unreachable | Failure
+
+export type ChangeResult =
+  | { readonly kind: 'sent' | 'unchanged' | 'declined' }
+  /** The site is busy or unreachable, or another command has changed it meanwhile. */
+  | { readonly kind: 'later'; readonly why: string }
+  | Failure
 
 export interface SiteState {
   readonly name: string
@@ -96,6 +109,9 @@ export const rebootMs = ({ timeoutMs }: SoakRules): number => Math.min(5 * 60_00
 
 export const hasSoaked = ({ phase }: SiteState): boolean => ['passed', 'scheduled', 'blocked'].includes(phase)
 
+/** The parts that still differ at the site. */
+export const lacking = ({ pending, withheld }: SiteState): Part[] => [...pending, ...(withheld?.parts ?? [])]
+
 export const newSite = (name: string, digests: Digests): SiteState => ({
   ...{ name, digests, phase: 'offline', problem: null, absence: null, failedImage: null },
   ...{ pending: [], sent: [], withheld: null, previewed: [], baseline: null, oldFaults: [], untested: [] },
@@ -114,7 +130,8 @@ const inPhase = (site: SiteState, phase: Phase, reason = ''): SiteState => ({
   problem: reason === '' ? null : { reason, hint: null },
 })
 
-export function afterSurvey(site: SiteState, found: Comparison | Unreachable): SiteState {
+export function afterSurvey(site: SiteState, found: Survey): SiteState {
+  if (found.kind === 'failed') return failed({ ...site, failedImage: null }, found.problem)
   if (found.kind === 'unreachable') return { ...inPhase(site, 'offline', found.why), absence: found }
   const { changes, failedImage } = found
   const pending = changes.map(({ part }) => part)
@@ -133,18 +150,9 @@ export function withFailedImageJudged(site: SiteState, release: readonly Part[])
   return isOld ? site : failed(site, { ...problem, canRevert: true, cause: 'failed-image' })
 }
 
-/** Call this once per run, before the site's first change. The record must be read after the faults. */
-export function withBaseline(
-  site: SiteState,
-  { faults }: Health,
-  record: ReleaseRecord,
-  rules: SiteRules,
-): SiteState {
-  return { ...site, baseline: baselineOf({ ...site, faults, record }, rules.release) }
-}
-
 /** Decides whether the site gets its next part now (`applying`), has to wait, or has finished its soak. */
 export function afterLook(before: SiteState, look: Look, now: number, rules: SiteRules): SiteState {
+  if (look.kind === 'failed') return failed(before, look.problem)
   const isFirstLook = before.phase === 'differs' || before.phase === 'current'
   const elapsedMs = isFirstLook ? 0 : now - before.lookedAt
   const progress = isFirstLook ? { at: now, reasons: [] } : before.progress
@@ -240,7 +248,7 @@ function beforeChange(site: SiteState, next: Part, newFaults: readonly Fault[], 
 }
 
 /** Lets the site wait, or fails it if it has made no progress for too long. */
-export function waiting(site: SiteState, reason: string, { timeoutMs }: SoakRules): SiteState {
+function waiting(site: SiteState, reason: string, { timeoutMs }: SoakRules): SiteState {
   const { at, reasons } = site.progress
   if (!reasons.includes(reason))
     return {
@@ -295,28 +303,19 @@ export function withholding(site: SiteState, parts: readonly Part[], problem: Pr
   }
 }
 
-/** Returns why a site does not get a change that the run's preview has not shown, or null. */
-export function unpreviewed({ previewed }: SiteState, { sensitive }: Change): Problem | null {
-  const unseen = sensitive.filter((each) => !previewed.includes(each))
-  if (unseen.length === 0) return null
-  return {
-    reason: `not changed, because the preview did not show ${unseen.join(' or ')}`,
-    hint: 'check the folder with --dry-run, and run the command again',
-  }
+/** Call this with the result of sending the site's next pending part. */
+export function afterChange(site: SiteState, result: ChangeResult, now: number, rules: SiteRules): SiteState {
+  if (result.kind === 'declined') return site
+  if (result.kind === 'failed') return failed(site, result.problem)
+  if (result.kind === 'later') return waiting(site, result.why, rules)
+  const [part, ...pending] = site.pending
+  const sent = result.kind === 'sent' && part !== undefined ? [...site.sent, part] : site.sent
+  return { ...site, pending, sent, progress: { at: now, reasons: [] }, lookedAt: now, soak: NEW_SOAK }
 }
 
-/** @param isSent false if the site turned out to have the part already */
-export const afterChange = (site: SiteState, part: Part, isSent: boolean, now: number): SiteState => ({
-  ...site,
-  pending: site.pending.filter((each) => each !== part),
-  sent: isSent ? [...site.sent, part] : site.sent,
-  progress: { at: now, reasons: [] },
-  lookedAt: now,
-  soak: NEW_SOAK,
-})
-
 /** A soak proves nothing about this folder if another run has replaced the release meanwhile. */
-export function afterFinalSurvey(site: SiteState, found: Comparison | Unreachable): SiteState {
+export function afterFinalSurvey(site: SiteState, found: Survey): SiteState {
+  if (found.kind === 'failed') return failed(site, found.problem)
   if (found.kind === 'unreachable')
     return failed({ ...site, absence: found }, { reason: `went offline: ${found.why}`, hint: LOST_HINT })
   const replaced = found.changes.find(({ part }) => !site.withheld?.parts.includes(part))

@@ -1,15 +1,15 @@
 /** Decides whether a wave has passed, and what the later waves may get (rule 26 of docs/protocol.md). */
-import { closingEntries, type RecordUpdate } from './baseline.ts'
-import { isApp, type Part, partText } from './parts.ts'
+import { hasPassed, type RecordEntry, type RecordUpdate } from './baseline.ts'
+import { canCauseFault, isApp, type Part, partText } from './parts.ts'
 import {
   type Change,
   failed,
   hasSoaked,
+  lacking,
   type Problem,
   rebootMs,
   type SiteRules,
   type SiteState,
-  unpreviewed,
   withholding,
 } from './site-state.ts'
 
@@ -98,11 +98,6 @@ function suspects({ baseline, oldFaults, failedImage }: SiteState, release: read
   return isFaulty ? (baseline?.unproven ?? []).filter((part) => !release.includes(part)) : []
 }
 
-export interface Surroundings {
-  readonly earlier: readonly SiteState[]
-  readonly neighbours: readonly SiteState[]
-}
-
 const IMAGE_WAITS: Problem = {
   reason: 'the image waits for the maintenance window of an earlier wave',
   hint: null,
@@ -115,15 +110,17 @@ export const waitsForWindow = ({ phase, rollout }: SiteState): boolean =>
 /** Returns null if the site may get this change now, and otherwise the site's state without the change. */
 export function objection(
   site: SiteState,
-  change: Change,
-  { earlier, neighbours }: Surroundings,
+  { part, refusal, sensitive }: Change,
+  { earlier, neighbours }: Record<'earlier' | 'neighbours', readonly SiteState[]>,
   rules: WaveRules,
 ): SiteState | null {
-  const { part, refusal } = change
   if (refusal !== null) return failed(site, refusal)
-  const unseen = unpreviewed(site, change)
-  if (unseen !== null) return withholding(site, site.pending, unseen)
-
+  const unseen = sensitive.filter((each) => !site.previewed.includes(each))
+  if (unseen.length > 0) {
+    const reason = `not changed, because the preview did not show ${unseen.join(' or ')}`
+    const hint = 'check the folder with --dry-run, and run the command again'
+    return withholding(site, site.pending, { reason, hint })
+  }
   const suffering = earlier.find((other) => suspects(other, rules.release).includes(part))
   if (suffering !== undefined) {
     const reason = `not changed, because ${partText(part)} may have caused a fault at ${suffering.name}`
@@ -138,24 +135,24 @@ export function objection(
 
 /**
  * Returns what to write into a site's release record after the last wave. A part that may have caused an old fault
- * counts as passed only if a later wave has confirmed that it works.
+ * counts as passed only if a later wave has confirmed that it works. A part that has left the folder loses its entry.
  */
 export function acceptance(
   site: SiteState,
   later: readonly SiteState[],
   release: readonly Part[],
 ): RecordUpdate {
-  const { baseline, digests, sent, pending, withheld } = site
+  const { baseline, digests, sent } = site
   const record = baseline?.record ?? site.failedImage?.record
   if (record === undefined) return new Map()
   const isConfirmed = (part: Part): boolean =>
     later.length === 0 || later.some((other) => other.phase === 'passed' && other.digests.has(part))
   const doubtful = suspects(site, release).filter((part) => !isConfirmed(part))
-  const lacking = [...pending, ...(withheld?.parts ?? []), ...doubtful]
-  const parts = [...digests.keys(), ...(baseline?.unproven ?? []), ...sent]
-  return closingEntries(
-    record,
-    digests,
-    parts.filter((part) => !lacking.includes(part)),
-  )
+  const entries = new Map<Part, RecordEntry | null>()
+  for (const part of [...digests.keys(), ...(baseline?.unproven ?? []), ...sent].filter(canCauseFault)) {
+    if (lacking(site).includes(part) || doubtful.includes(part) || hasPassed(record, digests, part)) continue
+    const digest = digests.get(part)
+    entries.set(part, digest === undefined ? null : { passed: digest })
+  }
+  return entries
 }
