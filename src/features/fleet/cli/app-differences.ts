@@ -115,7 +115,7 @@ export const compareApp =
         refuseVolumeLoss(name, atRisk, deleted === null ? (warnings[0] ?? '') : null, site)
       },
       check: async () => isSameManifest || requireManifestAccepted(name, change.sha256, options, context),
-      send: () => executeChange(change, claims, options, context).then(() => 'done'),
+      send: () => executeChange(change, claims, options, context).then(() => null),
     }
   }
 
@@ -151,7 +151,7 @@ export const compareRetired =
             'change the app that needs them, for example by adding a comment, so that it takes them over',
           )
         await executeRemoval(removal, options, context)
-        return 'done'
+        return null
       },
     }
   }

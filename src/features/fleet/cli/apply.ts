@@ -18,11 +18,10 @@ import { isApp } from '../core/parts.ts'
 import { selects } from '../core/selection.ts'
 import { wasSeenRecently } from '../core/wave.ts'
 import type { FleetOptions } from './differences.ts'
-import { type Folder, readFolder } from './folder.ts'
+import { type Folder, readFolder, type WantedSite } from './folder.ts'
 import { Progress } from './progress.ts'
 import { haltError, inState, previewLines, refusalError, resultLines, type SiteReport } from './report.ts'
 import { RemoteSite } from './site.ts'
-import { readDrift } from './site-apps.ts'
 import { type Outcome, READS_MAX, type Wave, WaveRunner } from './waves.ts'
 
 const REVOKE_ATTEMPTS = 4
@@ -68,11 +67,9 @@ class FleetRun {
   /** The waves with all their sites, and with only the selected ones. */
   readonly #waves: readonly Wave<RemoteSite>[]
   readonly #selected: readonly Wave<RemoteSite>[]
-  readonly #skipped: readonly RemoteSite[]
+  readonly #sites: readonly RemoteSite[]
   readonly #runner: WaveRunner
   readonly #limit = limitConcurrency(READS_MAX)
-  /** What only the preview finds out about a site. */
-  readonly #findings = new Map<RemoteSite, { readonly drift: string[]; readonly notes: string[] }>()
   /** The sites at which a revoked key may still work. `failed` sites have answered, but kept the key. */
   readonly #unrevoked = new Map<RemoteSite, 'offline' | 'failed'>()
 
@@ -82,17 +79,14 @@ class FleetRun {
     this.#options = options
     this.#context = context
     this.#unplaced = folder.unplaced
-    this.#waves = folder.waves.map((wave) => ({
-      ...wave,
-      sites: wave.sites.map((site) => {
-        const own = connections.contextOf(site.name, site.saved, (text) => progress.note(site.name, text))
-        return new RemoteSite(
-          { ...site, context: own, options: { ...options, yes: true } },
-          !isSelected(site.name),
-        )
-      }),
-    }))
-    this.#skipped = sitesOf(this.#waves).filter(({ name }) => !isSelected(name))
+    const connect = (wanted: WantedSite): RemoteSite => {
+      const { name, saved } = wanted
+      const own = connections.contextOf(name, saved, (text) => progress.note(name, text))
+      const site = { ...wanted, context: own, options: { ...options, yes: true as const } }
+      return new RemoteSite(site, !isSelected(name))
+    }
+    this.#waves = folder.waves.map((wave) => ({ ...wave, sites: wave.sites.map(connect) }))
+    this.#sites = this.#waves.flatMap(({ sites }) => sites)
     this.#selected = this.#waves
       .map((wave) => ({ ...wave, sites: wave.sites.filter(({ name }) => isSelected(name)) }))
       .filter(({ sites }) => sites.length > 0)
@@ -104,18 +98,14 @@ class FleetRun {
   }
 
   hasChanged(): boolean {
-    return sitesOf(this.#waves).some(({ isChanged }) => isChanged)
+    return this.#sites.some(({ isChanged }) => isChanged)
   }
 
   async preview(): Promise<void> {
     const { io } = this.#context
-    const withRevocations = this.#skipped.filter(({ site }) => site.revoked.length > 0)
     await this.#runner.preview()
-    await Promise.all(withRevocations.map((site) => this.#limit(() => site.survey())))
-    await Promise.all(sitesOf(this.#selected).map((site) => this.#limit(() => this.#inspect(site))))
-    const mistakes = new Map(
-      sitesOf(this.#waves).flatMap((site) => site.mistakes.map((each) => [each.message, each])),
-    )
+    await Promise.all(this.#sites.map((site) => this.#limit(() => this.#inspect(site))))
+    const mistakes = new Map(this.#sites.flatMap((site) => site.mistakes.map((each) => [each.message, each])))
     if (mistakes.size > 0) throw new ConfigError([...mistakes.values()].slice(0, REPORTED_KEYS_MAX))
     const output = this.#options.json ? io.stderr : io.stdout
     output.write(`${previewLines(this.#reports(), this.#unplaced).map(shown).join('\n')}\n`)
@@ -124,23 +114,12 @@ class FleetRun {
   /** A real run looks for drift only where it updates an app, and finds the faults later. */
   async #inspect(site: RemoteSite): Promise<void> {
     const state = this.#runner.stateOf(site)
-    const { dryRun } = this.#options
-    if (state.phase === 'offline') {
-      const isPilot = this.#selected.length > 1 && this.#selected[0]?.sites.includes(site)
-      const notes =
-        isPilot && wasSeenRecently(state) ? ['the later waves wait until it returns or is skipped'] : []
-      return void this.#findings.set(site, { drift: [], notes })
-    }
-    const { drift, unknown } =
-      dryRun || state.pending.some(isApp) ? await readDrift(site.site) : { drift: [], unknown: [] }
-    const look = dryRun ? await site.look() : null
-    const faults = look?.kind === 'seen' ? look.faults.map(({ why }) => why) : []
-    const others =
-      site.otherApps.length === 0 ? [] : [`apps that the folder does not name: ${site.otherApps.join(', ')}`]
-    const notes = [...new Set(faults), ...others, ...unknown].filter(
-      (note) => !site.differences.includes(note),
-    )
-    this.#findings.set(site, { drift, notes })
+    const isPilot = this.#selected.length > 1 && this.#selected[0]?.sites.includes(site)
+    if (isPilot && wasSeenRecently(state))
+      site.notes.add('the later waves wait until it returns or is skipped')
+    if (site.isSkipped && site.site.revoked.length > 0) await site.survey()
+    if (site.isSkipped || state.phase === 'offline') return
+    if (this.#options.dryRun || state.pending.some(isApp)) await site.inspect()
   }
 
   finishDryRun(): void {
@@ -148,7 +127,7 @@ class FleetRun {
     if (inState(sites, 'failed').length > 0) throw refusalError(sites)
     const [first] = this.#selected
     if (first?.sites.every((site) => this.#runner.stateOf(site).phase === 'offline'))
-      throw haltError({ kind: 'unreachable', wave: first.name }, sites, false)
+      throw haltError({ kind: 'unreachable', wave: first.name }, sites)
     const differs = sites.some(({ differences }) => differences.length > 0)
     if (differs) this.#context.end(EXIT.drift)
     this.#printResult(sites, differs)
@@ -156,8 +135,9 @@ class FleetRun {
 
   async apply(): Promise<void> {
     const { io } = this.#context
-    const hasPending = sitesOf(this.#selected).some((site) => this.#runner.stateOf(site).pending.length > 0)
-    const hasChanges = hasPending || this.#skipped.some(({ differences }) => differences.length > 0)
+    const hasChanges = this.#sites.some((site) =>
+      site.isSkipped ? site.differences.length > 0 : this.#runner.stateOf(site).pending.length > 0,
+    )
     if (hasChanges && !this.#options.yes) {
       requireTerminalOrYes(io)
       await confirm('The folder is applied wave by wave, also to offline sites that return in time.', io)
@@ -165,20 +145,17 @@ class FleetRun {
     await this.#revokeEverywhere(hasChanges)
     const outcome = await this.#runner.run()
     // A site may have come online in a wave that the run never reached, or only to refuse the folder.
-    const missed = [...this.#unrevoked].flatMap(([site, cause]) =>
-      cause === 'offline' && hasChanges ? [site] : [],
-    )
+    const missed = this.#sites.filter((site) => hasChanges && this.#unrevoked.get(site) === 'offline')
     await Promise.all(missed.map((site) => this.#limit(() => this.#revoke(site, true, 1))))
     this.#finish(outcome)
   }
 
   async #revokeEverywhere(isConfirmed: boolean): Promise<void> {
     const revocations: Promise<void>[] = []
-    for (const site of sitesOf(this.#waves).filter((each) => each.site.revoked.length > 0)) {
+    for (const site of this.#sites.filter((each) => each.site.revoked.length > 0)) {
       const { phase, pending } = this.#runner.stateOf(site)
-      const isSkipped = this.#skipped.includes(site)
-      if (!isSkipped && phase === 'offline') this.#unrevoked.set(site, 'offline')
-      else if (isSkipped || phase === 'failed' || pending.includes('revoked'))
+      if (!site.isSkipped && phase === 'offline') this.#unrevoked.set(site, 'offline')
+      else if (site.isSkipped || phase === 'failed' || pending.includes('revoked'))
         revocations.push(this.#limit(() => this.#revoke(site, isConfirmed, REVOKE_ATTEMPTS)))
     }
     await Promise.all(revocations)
@@ -200,7 +177,7 @@ class FleetRun {
 
   #finish(outcome: Outcome): void {
     const sites = this.#reports()
-    const states = sitesOf(this.#selected).map((site) => this.#runner.stateOf(site))
+    const states = this.#sites.map((site) => this.#runner.stateOf(site))
     for (const { name, oldFaults, failedImage, phase } of states) {
       const image = phase !== 'failed' && failedImage !== null ? [failedImage.problem.reason] : []
       for (const why of new Set([...oldFaults.map((fault) => fault.why), ...image]))
@@ -211,12 +188,7 @@ class FleetRun {
     const unrevoked = [...this.#unrevoked]
     const warning = `a revoked key may still work at ${unrevoked.map(([{ name }]) => name).join(', ')}`
     if (unrevoked.length > 0) this.#context.printNote(`warning: ${warning}`)
-    if ('wave' in outcome)
-      throw haltError(
-        outcome,
-        sites,
-        states.some(({ problem }) => problem?.canRevert),
-      )
+    if ('wave' in outcome) throw haltError(outcome, sites)
     if (unrevoked.some(([, cause]) => cause === 'failed'))
       throw new CliError('MUSTER_E_REFUSED', warning, 'fix the errors above, and run the command again', {
         sites,
@@ -236,17 +208,14 @@ class FleetRun {
 
   #reportOf(site: RemoteSite, wave: string): SiteReport {
     const { name, phase, problem, oldFaults } = this.#runner.stateOf(site)
-    const { drift = [], notes = [] } = this.#findings.get(site) ?? {}
-    const differences = [...site.differences, ...drift]
+    const { differences, notes } = site
     const state = phase === 'current' && differences.length > 0 ? 'differs' : phase
     return {
       ...{ name, wave, differences, changed: site.isChanged },
-      state: this.#skipped.includes(site) ? 'skipped' : state,
+      state: site.isSkipped ? 'skipped' : state,
       notes: [...new Set([...notes, ...oldFaults.map(({ why }) => why)])],
       reason: problem?.reason ?? null,
       hint: problem?.hint ? withClusterOption(problem.hint, name) : null,
     }
   }
 }
-
-const sitesOf = (waves: readonly Wave<RemoteSite>[]): RemoteSite[] => waves.flatMap(({ sites }) => sites)

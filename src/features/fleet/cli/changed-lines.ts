@@ -19,21 +19,11 @@ export async function replacementLines(app: WantedApp, change: AppChange, site: 
       `it replaces version ${version.number} by ${version.who}${version.why ? `: ${version.why}` : ''}`,
     )
 
-  const wantedValues = 'text' in app.source ? [] : app.source.values
-  const isSecret =
-    'text' in app.source
-      ? app.source.isDecrypted
-      : [...wantedValues, ...(target.chart?.release.values ?? [])].some(isDecrypted)
+  const wanted = 'text' in app.source ? [] : app.source.values
+  const deployed = target.chart?.release.values ?? []
+  const isSecret = 'text' in app.source ? app.source.isDecrypted : [...wanted, ...deployed].some(isDecrypted)
   const isAdoption = old === undefined && target.chart?.release.rendered != null
-  if (isAdoption)
-    lines.push(
-      ...discardedValues(
-        target.chart?.release.values ?? [],
-        wantedValues,
-        isSecret,
-        site.options.diff === true,
-      ),
-    )
+  if (isAdoption) lines.push(...discardedValues(deployed, wanted, isSecret, site.options.diff === true))
   if (!site.options.diff) return lines
 
   const readBefore = async (): Promise<string | null> => {

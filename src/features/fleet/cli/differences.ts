@@ -22,6 +22,7 @@ import { osRolloutOf, type StatusDocument } from '../../../core/status/status.ts
 import { compareWebhook } from '../../alerts/cli/webhook.ts'
 import { compareBucket } from '../../backups/cli/bucket.ts'
 import { imageState, needsDowntime } from '../core/guards.ts'
+import type { OpenRollout } from '../core/health.ts'
 import type { Part } from '../core/parts.ts'
 import type { WantedSite } from './folder.ts'
 
@@ -51,8 +52,8 @@ export interface Difference {
   guard?(): unknown
   /** Asks the site's leader for a dry run. */
   check?(): Promise<unknown>
-  /** Returns `started` if the change may have started a rollout. */
-  send(): Promise<'started' | 'done'>
+  /** Returns the rollout that the change may have started. */
+  send(): Promise<OpenRollout['part'] | null>
 }
 
 /** Changes nothing. Returns null if the site matches the folder in this part. */
@@ -80,7 +81,7 @@ export const compareRevoked: Compare = async ({ revoked, options: given, context
   return {
     lines: present.map((key) => `the key ${key} would be revoked`),
     guard: () => refuseLockout(current.operators, wanted.operators, options, context),
-    send: () => sendSettings(current, wanted, options, context).then(() => 'done'),
+    send: () => sendSettings(current, wanted, options, context).then(() => null),
   }
 }
 
@@ -119,7 +120,7 @@ export const compareSettings: Compare = async (site, status) => {
     },
     check: async () =>
       requireAccepted(await settingsCommand(current, wanted, options, context), options, context),
-    send: () => sendSettings(current, wanted, options, context).then(() => 'started'),
+    send: () => sendSettings(current, wanted, options, context).then(() => 'settings'),
   }
 }
 
@@ -130,15 +131,11 @@ export const compareSealed =
     if (part === 'bucket' && bucket !== undefined) found = await compareBucket(bucket, options, context)
     if (part === 'webhook' && webhook !== undefined) found = await compareWebhook(webhook, options, context)
     if (found === null) return null
-    const { lines, check, send } = found
-    return {
-      lines,
-      check,
-      async send() {
-        for (const note of await send()) context.printNote(note)
-        return 'done'
-      },
+    const send = async (): Promise<null> => {
+      for (const note of await found.send()) context.printNote(note)
+      return null
     }
+    return { ...found, send }
   }
 
 /** Throws an error with `needsRetry` in its data if the image has already failed at the site. */
@@ -161,13 +158,9 @@ export const compareImage: Compare = async ({ image, window, options: given, con
     check: () => dryRun(planned, options, context),
     async send() {
       const { images } = await resolveTarget(planned, options, context)
-      const { changed } = await startUpgrade(
-        { ...planned, target: { ...target, images } },
-        null,
-        options,
-        context,
-      )
-      return changed ? 'started' : 'done'
+      const resolved = { ...planned, target: { ...target, images } }
+      const { changed } = await startUpgrade(resolved, null, options, context)
+      return changed ? 'image' : null
     },
   }
 }

@@ -38,7 +38,7 @@ export const previewLines = (sites: readonly SiteReport[], unplaced: readonly st
   ...(unplaced.length === 0 ? [] : [`in no wave: ${unplaced.join(', ')}`]),
 ]
 
-export function problemLine({ name, reason, hint }: SiteReport): string {
+function problemLine({ name, reason, hint }: SiteReport): string {
   return withClusterOption(`${name}: ${reason}${hint === null ? '' : ` (${hint})`}`, name)
 }
 
@@ -61,12 +61,7 @@ export const refusalError = (sites: readonly SiteReport[]): CliError =>
 
 const CONTINUE_HINT = 'leave it out with --skip NAME, or allow failures with `max_failed`'
 
-/** @param canRevert whether a revert can help at one of the wave's failed sites */
-export function haltError(
-  halt: Halt & { wave: string },
-  sites: readonly SiteReport[],
-  canRevert: boolean,
-): Error {
+export function haltError(halt: Halt & { wave: string }, sites: readonly SiteReport[]): Error {
   const members = sites.filter(({ wave }) => wave === halt.wave)
   const halted = (lines: readonly string[], hint: string): CliError => {
     const message = [`the wave ${halt.wave} does not pass, so the run halts`, ...lines].join('\n')
@@ -94,7 +89,7 @@ export function haltError(
     case 'failed':
       return halted(
         inState(members, 'failed').map(problemLine),
-        canRevert
+        halt.canRevert
           ? `to go back, revert the folder, list any app that the release added under \`retire\`, and run the command again. If the site is the cause, ${CONTINUE_HINT}`
           : `fix the cause at each site, ${CONTINUE_HINT}`,
       )

@@ -8,21 +8,13 @@ import { errorText } from '../../../core/base/error-text.ts'
 import { hasKubernetes, type StatusDocument } from '../../../core/status/status.ts'
 import { sha256Hex } from '../../../host/base/files/checksum.ts'
 import { APP_ROUTES } from '../../apps/api.ts'
-import { ALL_APPS, type AppReport } from '../../apps/app-report.ts'
+import { ALL_APPS } from '../../apps/app-report.ts'
 import { RELEASE_ROUTES } from '../../apps/release-api.ts'
 import type { RecordEntry, RecordUpdate, ReleaseRecord } from '../core/baseline.ts'
 import { awaitsImageReport, isBusy } from '../core/guards.ts'
-import { clusterHealth, type OpenRollout } from '../core/health.ts'
+import { clusterHealth, isKubernetesDown, type OpenRollout } from '../core/health.ts'
 import { appPart, type Digests, isApp, type Part } from '../core/parts.ts'
-import type {
-  Change,
-  ChangeResult,
-  Comparison,
-  Look,
-  Problem,
-  Survey,
-  Unreachable,
-} from '../core/site-state.ts'
+import type { Change, ChangeResult, Comparison, Look, Survey, Unreachable } from '../core/site-state.ts'
 import { compareApp, compareRetired, mayDiffer } from './app-differences.ts'
 import {
   type Compare,
@@ -34,7 +26,7 @@ import {
   type Site,
 } from './differences.ts'
 import { isAway, lastSeenMs, needsRetry, problemOf, relayAnswerIn } from './problems.ts'
-import { readAppHealth } from './site-apps.ts'
+import { readAppHealth, readDrift } from './site-apps.ts'
 import type { SiteAccess } from './waves.ts'
 
 const SURVEY_ATTEMPTS = 4
@@ -46,10 +38,12 @@ export class RemoteSite implements SiteAccess {
   readonly name: string
   readonly digests: Digests
   readonly site: Site
+  /** A skipped site gets nothing except the revocation of keys. */
+  readonly isSkipped: boolean
   /** The lines that describe how the site differs, from the preview and from the changes that followed. */
   differences: readonly string[] = []
-  /** The site's apps that the folder does not name. */
-  otherApps: readonly string[] = []
+  /** What the preview has found that a run neither changes nor fails for. */
+  readonly notes = new Set<string>()
   /** The mistakes in the folder that only this site could reveal. */
   readonly mistakes: ConfigIssue[] = []
   /** Whether this run has begun to send a change. */
@@ -60,10 +54,10 @@ export class RemoteSite implements SiteAccess {
   #started: { readonly part: OpenRollout['part']; readonly planIndex: number } | null = null
   #hasPreview = false
 
-  /** @param isSkipped leaves out everything except the revoked keys */
   constructor(site: Site, isSkipped: boolean) {
     this.name = site.name
-    this.site = isSkipped ? { ...site, apps: [], retired: [] } : site
+    this.site = site
+    this.isSkipped = isSkipped
     this.digests = digestsOf(site)
     const all: [Part, Compare][] = [
       ['revoked', compareRevoked],
@@ -108,10 +102,10 @@ export class RemoteSite implements SiteAccess {
   }
 
   async #compareAll(status: StatusDocument): Promise<Comparison> {
-    const appParts = await this.#appsToCompare(status)
+    const appParts = this.isSkipped ? [] : await this.#appsToCompare(status)
     const changes: Change[] = []
     const lines: string[] = []
-    let failedImage: Problem | null = null
+    let failedImage: Comparison['failedImage'] = null
     for (const [part, compare] of this.#comparisons) {
       if (isApp(part) && !appParts.includes(part)) continue
       // A Kubernetes that is down must not block the settings or the image that repair it.
@@ -123,7 +117,8 @@ export class RemoteSite implements SiteAccess {
       const { difference, error } = await this.#compareAndCheck(compare, status)
       if (error instanceof ConfigError) this.mistakes.push(...error.faults)
       const refusal = error === null ? null : problemOf(error, this.site)
-      if (needsRetry(error)) failedImage = refusal
+      if (refusal !== null && needsRetry(error))
+        failedImage = { problem: refusal, record: await this.readRecord() }
       else if (difference !== null || refusal !== null) {
         changes.push({ part: difference?.part ?? part, sensitive: difference?.sensitive ?? [], refusal })
         lines.push(...(difference?.lines ?? []))
@@ -132,12 +127,7 @@ export class RemoteSite implements SiteAccess {
     const { rollout, faults } = clusterHealth(status)
     const unfinished = [rollout ?? [], faults.filter(({ part }) => part !== null)].flat()
     if (!this.#hasPreview) this.differences = [...lines, ...new Set(unfinished.map(({ why }) => why))]
-    if (failedImage === null) return { kind: 'compared', changes, failedImage }
-    return {
-      kind: 'compared',
-      changes,
-      failedImage: { problem: failedImage, record: await this.readRecord() },
-    }
+    return { kind: 'compared', changes, failedImage }
   }
 
   /** Returns the difference also if it is refused, so that the preview can show it. */
@@ -159,13 +149,22 @@ export class RemoteSite implements SiteAccess {
   async #appsToCompare(status: StatusDocument): Promise<Part[]> {
     const { apps, retired, context } = this.site
     const routes = context.connect({}).routes(APP_ROUTES)
-    let present: readonly AppReport[] = []
-    if (hasKubernetes(status) && this.#comparisons.has('settings'))
-      present = await routes.apps(isKubernetesDown(status) ? {} : { objects: '1', check: ALL_APPS })
+    const query = isKubernetesDown(status) ? {} : ({ objects: '1', check: ALL_APPS } as const)
+    const present = hasKubernetes(status) ? await routes.apps(query) : []
     const names = present.map(({ name }) => name)
-    this.otherApps = names.filter((name) => !this.#comparisons.has(appPart(name)))
+    const others = names.filter((name) => !this.#comparisons.has(appPart(name)))
+    if (others.length > 0) this.notes.add(`apps that the folder does not name: ${others.join(', ')}`)
     const differing = apps.filter((app) => mayDiffer(app, present, this.site)).map(({ name }) => name)
     return [...differing, ...retired.filter((name) => names.includes(name))].map(appPart)
+  }
+
+  /** Adds the changes that were made with kubectl to the preview, and in a dry run also the site's faults. */
+  async inspect(): Promise<void> {
+    const { drift, unknown } = await readDrift(this.site)
+    const look = this.site.options.dryRun ? await this.look() : null
+    const faults = look?.kind === 'seen' ? look.faults.map(({ why }) => why) : []
+    for (const note of [...faults, ...unknown]) if (!this.differences.includes(note)) this.notes.add(note)
+    this.differences = [...this.differences, ...drift]
   }
 
   async look(): Promise<Look> {
@@ -222,11 +221,8 @@ export class RemoteSite implements SiteAccess {
 
       wasBusy = isBusy(status)
       isSending = this.isChanged = true
-      if ((await difference.send()) === 'started')
-        this.#started = {
-          part: part === 'image' ? part : 'settings',
-          planIndex: (status.cluster.planIndex ?? 0) + 1,
-        }
+      const rollout = await difference.send()
+      if (rollout !== null) this.#started = { part: rollout, planIndex: (status.cluster.planIndex ?? 0) + 1 }
       return { kind: 'sent' }
     } catch (error) {
       if (isAway(error)) return { kind: 'later', why: NO_ANSWER }
@@ -257,16 +253,10 @@ export class RemoteSite implements SiteAccess {
   }
 }
 
-const isKubernetesDown = (status: StatusDocument): boolean =>
-  hasKubernetes(status) && !status.distribution.healthy
-
 function digestsOf({ settings, image, apps }: Site): Digests {
   const digests = new Map<Part, string>(apps.map(({ name, sha256 }) => [appPart(name), sha256]))
-  if (settings !== null)
-    digests.set(
-      'settings',
-      sha256Hex(JSON.stringify({ ...settings.cluster, operators: undefined, readers: undefined })),
-    )
+  const withoutKeys = { ...settings?.cluster, operators: undefined, readers: undefined }
+  if (settings !== null) digests.set('settings', sha256Hex(JSON.stringify(withoutKeys)))
   if (image !== null) digests.set('image', sha256Hex(image.release.images.map(({ digest }) => digest).join()))
   return digests
 }

@@ -50,6 +50,9 @@ export interface Health {
 
 export const KUBERNETES_FAULT = 'kubernetes'
 
+export const isKubernetesDown = (status: StatusDocument): boolean =>
+  hasKubernetes(status) && !status.distribution.healthy
+
 /** Returns the state of a site's rollouts and machines. The site must have a leader. */
 export function clusterHealth(status: StatusDocument): Pick<Health, 'rollout' | 'faults'> {
   const down = status.nodes.filter(({ role, alive }) => role !== 'pending' && !alive).map(({ name }) => name)
@@ -59,7 +62,7 @@ export function clusterHealth(status: StatusDocument): Pick<Health, 'rollout' | 
     why: `the machine ${name} is down`,
     part: null,
   }))
-  if (hasKubernetes(status) && !status.distribution.healthy)
+  if (isKubernetesDown(status))
     faults.push({ id: KUBERNETES_FAULT, kind: 'latent', why: 'Kubernetes is not healthy', part: null })
 
   const open: OpenRollout[] = []

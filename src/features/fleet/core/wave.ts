@@ -31,7 +31,8 @@ export interface WaveRules extends SiteRules {
 }
 
 export type Halt =
-  | { readonly kind: 'failed' | 'unreachable' }
+  | { readonly kind: 'failed'; readonly canRevert: boolean }
+  | { readonly kind: 'unreachable' }
   | { readonly kind: 'lost'; readonly sites: readonly string[] }
   | { readonly kind: 'untested'; readonly part: Part }
 
@@ -59,13 +60,14 @@ export function waveVerdict(sites: readonly SiteState[], now: number, rules: Wav
   // A failed site must not keep a release or a revert from its neighbours.
   if (reachable.some(({ pending }) => pending.length > 0)) return { kind: 'running' }
   const allowed = allowedFailures(rules.allowance, sites.length)
-  if (failures.length > allowed) return { kind: 'failed' }
+  const failure: Halt = { kind: 'failed', canRevert: failures.some(({ problem }) => problem?.canRevert) }
+  if (failures.length > allowed) return failure
   if (!reachable.every(hasSoaked)) return { kind: 'running' }
   if (failures.length + reachable.filter(needsImage).length > allowed) return { kind: 'scheduled' }
   if (sites.some((site) => mayBeRebooting(site, now, rules))) return { kind: 'running' }
   if (!rules.isFirst) return { kind: 'passed' }
 
-  if (reachable.length === 0) return { kind: failures.length > 0 ? 'failed' : 'unreachable' }
+  if (reachable.length === 0) return failures.length > 0 ? failure : { kind: 'unreachable' }
   const lost = sites.filter(wasSeenRecently).map(({ name }) => name)
   if (lost.length > 0 && !rules.isLast) return { kind: 'lost', sites: lost }
   const part = rules.laterParts.find((each) => isUntested(each, sites))
