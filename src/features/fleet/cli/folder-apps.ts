@@ -101,10 +101,8 @@ async function appOf(name: string, layers: readonly AppLayer[], reader: FolderRe
   const app = { name, namespace, location: reader.file.document.place(lastPath) }
   if ('text' in given) {
     const input = [origin, options, namespace]
-    return {
-      ...app,
-      ...(await reader.load(placeOf('source'), input, () => placedManifest(given, namespace))),
-    }
+    const placed = await reader.load(placeOf('source'), input, () => placedManifest(given, namespace))
+    return { ...app, ...placed }
   }
   // Without any values, a chart would keep its previous ones, and reverting the folder would not reset them.
   const source = { ...given, values: values.length > 0 ? values : ['{}'] }

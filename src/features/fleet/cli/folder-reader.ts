@@ -2,11 +2,10 @@
 import { existsSync } from 'node:fs'
 import { dirname, isAbsolute, join } from 'node:path'
 import type { Context } from '../../../cli/framework/context.ts'
-import type { ConfigError } from '../../../config/config-error.ts'
+import { ConfigError } from '../../../config/config-error.ts'
 import type { KeyPath } from '../../../config/reading/written-yaml.ts'
 import { HintedError } from '../../../core/base/hinted-error.ts'
 import type { FleetFile } from './fleet-file.ts'
-import { mistakeAt } from './layout.ts'
 
 export class FolderReader {
   readonly file: FleetFile
@@ -46,7 +45,8 @@ export class FolderReader {
   }
 
   mistake(place: KeyPath, message: string, hint: string): ConfigError {
-    return mistakeAt(this.file, place, withKeyNames(message), withKeyNames(hint))
+    const location = this.file.document.place(place)
+    return new ConfigError([{ ...location, message: withKeyNames(message), hint: withKeyNames(hint) }])
   }
 }
 

@@ -43,7 +43,7 @@ export async function readFolder(path: string, contexts: ClusterContexts, contex
   const { env } = context.io
   const file = decrypting(env, () => readFleetFile(/\.ya?ml$/.test(path) ? path : join(path, 'fleet.yaml')))
   const reader = new FolderReader(file.result, file.secrets, context)
-  const layout = layoutOf(file.result, contexts)
+  const layout = layoutOf(reader, contexts)
   const placed = layout.waves.flatMap(({ sites }) => sites)
   const settings = decrypting(env, () => new Map(placed.map((site) => [site, settingsOf(site, reader)])))
   warnAboutSettings([...new Set(settings.result.values())], context)

@@ -112,12 +112,8 @@ async function snapshotOf(name: string, files: Files, context: Context): Promise
   const hasSecrets = settings.k3s !== null && [settings.k3s.server, settings.k3s.agent].some(holdsSecrets)
   if (!hasSecrets)
     return { name, network, apps, settings: { ...others, distribution: kept }, secretSettings: null }
-  const secretSettings = files.add(
-    'settings/secret',
-    name,
-    '.yaml',
-    stringify({ muster: { distribution: kept } }),
-  )
+  const text = stringify({ muster: { distribution: kept } })
+  const secretSettings = files.add('settings/secret', name, '.yaml', text)
   return { name, network, apps, settings: others, secretSettings }
 }
 

@@ -1,10 +1,10 @@
 /** Determines which sites fleet.yaml means, their waves, and which of its entries apply to each site. */
 import { nearest } from '../../../cli/framework/nearest.ts'
 import type { ClusterContext, ClusterContexts } from '../../../cli/sites/contexts-file.ts'
-import { ConfigError } from '../../../config/config-error.ts'
 import type { KeyPath } from '../../../config/reading/written-yaml.ts'
 import { type Groups, isPattern, selects, sitesByWave } from '../core/selection.ts'
-import type { FleetFile, SiteEntry } from './fleet-file.ts'
+import type { SiteEntry } from './fleet-file.ts'
+import type { FolderReader } from './folder-reader.ts'
 import type { Wave } from './waves.ts'
 
 /** The top level of fleet.yaml, or one entry under `sites`. */
@@ -27,15 +27,8 @@ export interface Layout {
   readonly unplaced: readonly string[]
 }
 
-export const mistakeAt = (
-  { document }: FleetFile,
-  path: KeyPath,
-  message: string,
-  hint: string,
-): ConfigError => new ConfigError([{ ...document.place(path), message, hint }])
-
-export function layoutOf(file: FleetFile, { all, faulty }: ClusterContexts): Layout {
-  const { fleet, written } = file
+export function layoutOf(reader: FolderReader, { all, faulty }: ClusterContexts): Layout {
+  const { fleet, written } = reader.file
   const contexts = [...all.keys(), ...faulty.keys()]
   const groups = new Map(Object.entries(fleet.groups))
   const requireKnown = (selector: string, path: KeyPath): void => {
@@ -43,14 +36,14 @@ export function layoutOf(file: FleetFile, { all, faulty }: ClusterContexts): Lay
     const message = isPattern(selector)
       ? `no context matches ${selector}`
       : `no context is called ${selector}`
-    throw mistakeAt(file, path, message, 'correct the name, or run `muster context add`')
+    throw reader.mistake(path, message, 'correct the name, or run `muster context add`')
   }
   for (const [group, members] of groups) {
     if (contexts.includes(group) || isPattern(group))
-      throw mistakeAt(file, ['groups', group], 'is also a context or a pattern', 'rename the group')
+      throw reader.mistake(['groups', group], 'is also a context or a pattern', 'rename the group')
     for (const [at, member] of members.entries()) {
       const path = written.itemPath(['groups', group], at)
-      if (groups.has(member)) throw mistakeAt(file, path, 'a group cannot contain a group', 'list its sites')
+      if (groups.has(member)) throw reader.mistake(path, 'a group cannot contain a group', 'list its sites')
       requireKnown(member, path)
     }
   }
@@ -65,7 +58,7 @@ export function layoutOf(file: FleetFile, { all, faulty }: ClusterContexts): Lay
   for (const key of entries)
     if (!groups.has(key) && !placed.some((name) => selects(key, name, groups))) {
       const hint = contexts.includes(key) ? 'add the site to a wave' : nearest(key, placed, 'sites')
-      throw mistakeAt(file, ['sites', key], 'is in no wave', hint)
+      throw reader.mistake(['sites', key], 'is in no wave', hint)
     }
 
   const siteOf = (name: string): PlacedSite => {
