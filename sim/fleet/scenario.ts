@@ -188,13 +188,13 @@ export class Scenario {
       this.#violate(BAD_RELEASE_SPREAD, `${name} gets ${part} ${version.number}`)
   }
 
-  /** Counts a wave's victims that this run must notice. Outside the first wave, it skips sites that were already offline. */
+  /** Counts a wave's victims that this run must notice. Only a pilot's record tells which sites an earlier run has cut off. */
   #visibleVictims(wave: number, part: Part, version: Version): number {
+    const hasRecord = this.#waveOf(0).some(({ traits, outage }) => traits.keepsRecord && outage === null)
     const isVisible = (site: Site): boolean => {
       const since = site.offlineSince()
-      return (
-        since === null || wave === 0 || (version.harm === 'uplink' && since > this.#runStartedAt + 2 * MINUTE)
-      )
+      if (since === null || wave === 0 || hasRecord) return true
+      return version.harm === 'uplink' && since > this.#runStartedAt + 2 * MINUTE
     }
     const victims = this.#waveOf(wave).filter((site) => this.#victims.has(site) && isVisible(site))
     return victims.filter((site) => site.versionOf(part)?.harm === version.harm).length

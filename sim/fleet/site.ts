@@ -1,6 +1,6 @@
 /** A model of one site: what it runs, what is broken there, and what it reports. */
 import type { SiteAccess } from '../../src/features/fleet/cli/waves.ts'
-import type { RecordEntry } from '../../src/features/fleet/core/baseline.ts'
+import type { RecordEntry, RecordKey } from '../../src/features/fleet/core/baseline.ts'
 import { appHealth, type Fault, type Health } from '../../src/features/fleet/core/health.ts'
 import type { Part } from '../../src/features/fleet/core/parts.ts'
 import type { Change, Unreachable } from '../../src/features/fleet/core/site-state.ts'
@@ -41,7 +41,7 @@ export class Site {
   readonly traits: SiteTraits
   readonly runs: Map<Part, Version>
   readonly #clock: VirtualClock
-  readonly #record = new Map<Part, RecordEntry>()
+  readonly #record = new Map<RecordKey, RecordEntry>()
   readonly #arrivedAt = new Map<Part, number>()
   #rollout: { readonly number: number; readonly version: Version; readonly startsAt: number } | null = null
   #rollouts = 0

@@ -31,6 +31,20 @@ export const fleetMutants: readonly FleetMutant[] = [
     to: 'false',
   },
   {
+    name: 'fleet: a repeated run skips the sites of a later wave that the release has cut off',
+    effect: 'spreads',
+    file: `${CORE}/wave.ts`,
+    from: 'failures.length + cutOff.length <= allowed',
+    to: 'true',
+  },
+  {
+    name: 'fleet: a closed shop counts as cut off by the release',
+    effect: 'stuck',
+    file: `${CORE}/wave.ts`,
+    from: ' && unconfirmed.includes(siteKey(site))',
+    to: '',
+  },
+  {
     name: 'fleet: the image goes to later waves while the pilots wait for their window',
     effect: 'spreads',
     file: `${CORE}/wave.ts`,

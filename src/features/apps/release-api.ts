@@ -6,13 +6,17 @@ import { appObjectSchema } from './app-report.ts'
 const driftSchema = z.object({ app: z.string(), object: appObjectSchema, fields: z.array(z.string()) })
 export type Drift = z.infer<typeof driftSchema>
 
-/** Either the faults that the site had before it got a change, or the digest of a change that has passed its waves. */
+/**
+ * The faults that the site had before it got a change, the digest of a change that has passed its waves, or the mark of
+ * another site that has not passed its soak since it was changed.
+ */
 export const recordEntrySchema = z.union([
   z.object({ faultsBefore: z.array(boundedText(600)).max(1_024) }),
   z.object({ passed: boundedText(64) }),
+  z.object({ unconfirmed: z.literal(true) }),
 ])
 
-/** Names a part of a fleet folder, such as `image` or `app.till`. */
+/** Names a part of a fleet folder, such as `image` or `app.till`, or another site, such as `site.shop-4`. */
 const partSchema = boundedText(253).regex(/^[a-z][\w.-]*$/)
 const recordSchema = z.record(partSchema, recordEntrySchema)
 export type ReleaseRecord = z.infer<typeof recordSchema>

@@ -10,6 +10,7 @@ import { APP, commandsOf, exits, FLEET, setUp, V1, V2 } from './fake-fleet.ts'
 
 const NEW_APP = `${APP}data: {}\n`
 const TWO_PILOTS = FLEET.replace('[a]', '[a, c]')
+const THREE_WAVES = FLEET.replace('soak:', '  - {name: last, sites: [c]}\nsoak:')
 const FAILED_JOB = { blockers: [{ reason: 'Job x has failed', isFinal: true }] }
 const waiting = (name: string, detail = 'waits'): StatusRollout['nodes'][number] => ({
   ...{ name, detail },
@@ -44,6 +45,32 @@ it('`sites apply` halts the later waves while a pilot that was seen in the last 
   write('contexts.yaml', contexts.replace(/20\d\d-\d\d-\d\dT/g, '2001-01-01T'))
   write('till.yaml', APP)
   expect([await apply(), commandsOf(b)]).toEqual([exits(0), 'manifest,manifest'])
+})
+
+it('a site of the second wave that the release has cut off halts every run, until one run skips it', async () => {
+  const { b, c, write, apply } = await setUp()
+  write('fleet.yaml', THREE_WAVES)
+  write('till.yaml', NEW_APP)
+  b.readiness = () => {
+    if (b.commands.length > 0) void b.api.close()
+    return { steadyMs: 0 }
+  }
+  expect(await apply('--yes --timeout 1s')).toEqual(
+    exits(1, 'check whether the release has cut the site off'),
+  )
+  expect([await apply('--yes --timeout 1s'), commandsOf(c)]).toEqual([exits(1, 'add --skip b'), ''])
+  expect([await apply('--yes --skip b'), commandsOf(c)]).toEqual([exits(0), 'manifest'])
+  write('till.yaml', APP)
+  expect([await apply('--yes --timeout 1s'), commandsOf(c)]).toEqual([exits(0), 'manifest,manifest'])
+})
+
+it('a site of the second wave that goes offline after it has passed its soak does not halt the next run', async () => {
+  const { b, c, write, apply } = await setUp()
+  write('fleet.yaml', THREE_WAVES)
+  write('till.yaml', NEW_APP)
+  expect(await apply('--yes --only a,b')).toEqual(exits(0))
+  await b.api.close()
+  expect([await apply('--yes --timeout 1s'), commandsOf(c)]).toEqual([exits(0), 'manifest'])
 })
 
 it('`sites apply` prints the changes of a site that comes online during the run, and makes no reset or key addition that the preview did not show', async () => {

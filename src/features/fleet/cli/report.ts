@@ -60,6 +60,10 @@ export const refusalError = (sites: readonly SiteReport[]): CliError =>
   )
 
 const CONTINUE_HINT = 'leave it out with --skip NAME, or allow failures with `max_failed`'
+const OFFLINE_REASONS = {
+  lost: 'may have been online in the last 24 hours',
+  'cut-off': 'has not passed its soak since a run began to change it',
+}
 
 export function haltError(halt: Halt & { wave: string }, sites: readonly SiteReport[]): Error {
   const members = sites.filter(({ wave }) => wave === halt.wave)
@@ -74,8 +78,12 @@ export function haltError(halt: Halt & { wave: string }, sites: readonly SiteRep
         'check that an earlier run has not taken the sites offline. Then try again later, or move a reachable site into that wave',
       )
     case 'lost':
+    case 'cut-off':
       return halted(
-        halt.sites.map((name) => `${name} is offline, and may have been online in the last 24 hours`),
+        [
+          ...halt.sites.map((name) => `${name} is offline, and ${OFFLINE_REASONS[halt.kind]}`),
+          ...inState(members, 'failed').map(problemLine),
+        ],
         `check whether the release has cut the site off. If it has not, add --skip ${halt.sites.join()}`,
       )
     case 'untested':

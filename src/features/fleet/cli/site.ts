@@ -10,7 +10,7 @@ import { sha256Hex } from '../../../host/base/files/checksum.ts'
 import { APP_ROUTES } from '../../apps/api.ts'
 import { ALL_APPS } from '../../apps/app-report.ts'
 import { RELEASE_ROUTES } from '../../apps/release-api.ts'
-import type { RecordEntry, RecordUpdate, ReleaseRecord } from '../core/baseline.ts'
+import type { RecordEntry, RecordKey, RecordUpdate, ReleaseRecord } from '../core/baseline.ts'
 import { awaitsImageReport, isBusy } from '../core/guards.ts'
 import { clusterHealth, isKubernetesDown, type OpenRollout } from '../core/health.ts'
 import { appPart, type Digests, isApp, type Part } from '../core/parts.ts'
@@ -196,10 +196,10 @@ export class RemoteSite implements SiteAccess {
   async readRecord(): Promise<ReleaseRecord> {
     const reply = await askDaemon(() => this.site.context.connect({}).routes(RELEASE_ROUTES).releaseRecord())
     if (reply.kind === 'too-old' || reply.kind === 'cannot-tell') return new Map()
-    return new Map(Object.entries(reply.value.record) as [Part, RecordEntry][])
+    return new Map(Object.entries(reply.value.record) as [RecordKey, RecordEntry][])
   }
 
-  /** A failed write is safe, because a missing or outdated entry only makes a later run stricter. */
+  /** Ignores a failure: a missing entry for a part only makes a later run stricter, and all pilots get the same marks. */
   async writeRecord(update: RecordUpdate): Promise<void> {
     if (update.size === 0) return
     const routes = this.site.context.connect({}).routes(RELEASE_ROUTES)

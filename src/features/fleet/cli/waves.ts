@@ -2,7 +2,15 @@
 import { setMaxListeners } from 'node:events'
 import type { Clock } from '../../../host/base/clock.ts'
 import { limitConcurrency } from '../../../host/base/limit-concurrency.ts'
-import { baselineOf, openingOf, type RecordUpdate, type ReleaseRecord } from '../core/baseline.ts'
+import {
+  baselineOf,
+  isPart,
+  openingOf,
+  type RecordKey,
+  type RecordUpdate,
+  type ReleaseRecord,
+  siteKey,
+} from '../core/baseline.ts'
 import type { Digests, Part } from '../core/parts.ts'
 import {
   afterChange,
@@ -24,6 +32,8 @@ import {
   type Allowance,
   acceptance,
   type Halt,
+  losesMark,
+  needsMark,
   objection,
   type Verdict,
   type WaveRules,
@@ -78,6 +88,8 @@ export class WaveRunner {
   readonly #states = new Map<SiteAccess, SiteState>()
   readonly #limitReads = limitConcurrency(READS_MAX)
   readonly #limitChanges = limitConcurrency(CHANGES_MAX)
+  /** The sites that the records of the first wave mark as unconfirmed. */
+  readonly #marks = new Set<RecordKey>()
   #release: readonly Part[] = []
   /** The index of the first wave whose image waits for a maintenance window. */
   #scheduledWave: number | null = null
@@ -115,6 +127,7 @@ export class WaveRunner {
       const pilotHalt = index > 1 ? await this.#recheckFirstWave(index) : null
       if (pilotHalt !== null) return pilotHalt
 
+      if (index > 0) await this.#readMarks()
       const rules = this.#rulesOf(wave, waits)
       // The earlier waves may have taken hours.
       const isStale = waits || (rules.hasChanges && index > 0)
@@ -145,13 +158,15 @@ export class WaveRunner {
   ): Promise<Outcome | null> {
     const names = wave.sites.map(({ name }) => name)
     this.#options.progress.begin(title, names, rules.soakMs)
-    await Promise.all(stale.map((site) => this.#survey(site)))
+    await this.#prepare(stale, rules)
     while (this.#verdict(wave, rules).kind === 'running') await this.#followSites(wave, rules)
     let verdict = this.#verdict(wave, rules)
     if (verdict.kind === 'passed' && rules.hasChanges) {
       await Promise.all(wave.sites.map((site) => this.#verify(site)))
       verdict = this.#verdict(wave, rules)
     }
+    const confirmed = this.#statesIn([wave]).filter((site) => losesMark(site, rules))
+    await this.#removeMarks(confirmed.map(siteKey))
     this.#options.progress.end()
     if (this.#statesIn([wave]).some(waitsForWindow)) this.#scheduledWave ??= this.#waves.indexOf(wave)
     if (verdict.kind === 'running') return await this.#runWave(title, wave, [], rules)
@@ -191,7 +206,7 @@ export class WaveRunner {
   async #advance(site: SiteAccess, wave: Wave, rules: WaveRules): Promise<void> {
     const isOffline = this.stateOf(site).phase === 'offline'
     // Nobody has confirmed a run whose preview showed no change, so it leaves a returning site alone.
-    if (isOffline && rules.hasChanges) await this.#survey(site)
+    if (isOffline && rules.hasChanges) await this.#prepare([site], rules)
     if (isOffline) return
     await this.#limitReads(() => this.#look(site, rules))
     const { phase, pending } = this.stateOf(site)
@@ -206,6 +221,13 @@ export class WaveRunner {
     const found = await this.#limitReads(() => site.survey())
     const previewed = found.kind === 'compared' ? found.changes.flatMap(({ sensitive }) => sensitive) : []
     this.#set(site, { ...afterSurvey(this.stateOf(site), found), previewed })
+  }
+
+  /** Compares sites again, and marks those that are about to be changed. */
+  async #prepare(sites: readonly SiteAccess[], { isFirst }: WaveRules): Promise<void> {
+    await Promise.all(sites.map((site) => this.#survey(site)))
+    const changing = sites.filter((site) => !isFirst && needsMark(this.stateOf(site)))
+    await this.#addMarks(changing.map(siteKey))
   }
 
   async #survey(site: SiteAccess): Promise<void> {
@@ -255,6 +277,7 @@ export class WaveRunner {
   /** Tells the sites that the release has gone through all waves, so that later faults are not blamed on it. */
   async #recordAcceptance(hasLastWavePassed: boolean): Promise<void> {
     if (!this.#options.isComplete || this.#scheduledWave !== null) return
+    await this.#removeMarks([...this.#marks])
     const writes = this.#waves.flatMap((wave, index) => {
       const later = this.#statesIn(this.#waves.slice(index + 1))
       const hasWavePassed = later.length > 0 || hasLastWavePassed
@@ -263,6 +286,28 @@ export class WaveRunner {
         .map((site) => ({ site, entries: acceptance(this.stateOf(site), later, this.#release) }))
     })
     await Promise.all(writes.map(({ site, entries }) => this.#limitReads(() => site.writeRecord(entries))))
+  }
+
+  async #readMarks(): Promise<void> {
+    for (const record of await this.#askPilots((pilot) => pilot.readRecord()))
+      for (const key of record.keys()) if (!isPart(key)) this.#marks.add(key)
+  }
+
+  async #addMarks(keys: readonly RecordKey[]): Promise<void> {
+    for (const key of keys) this.#marks.add(key)
+    const entries: RecordUpdate = new Map(keys.map((key) => [key, { unconfirmed: true }]))
+    if (entries.size > 0) await this.#askPilots((pilot) => pilot.writeRecord(entries))
+  }
+
+  async #removeMarks(keys: readonly RecordKey[]): Promise<void> {
+    const entries = new Map<RecordKey, null>()
+    for (const key of keys) if (this.#marks.delete(key)) entries.set(key, null)
+    if (entries.size > 0) await this.#askPilots((pilot) => pilot.writeRecord(entries))
+  }
+
+  #askPilots<T>(ask: (pilot: SiteAccess) => Promise<T>): Promise<T[]> {
+    const pilots = this.#waves[0]?.sites.filter((site) => this.stateOf(site).baseline !== null) ?? []
+    return Promise.all(pilots.map((pilot) => this.#limitReads(() => ask(pilot))))
   }
 
   #rulesOf(wave: Wave, waits: boolean): WaveRules {
@@ -278,6 +323,7 @@ export class WaveRunner {
       isLast: later.length === 0,
       laterParts: this.#pendingIn(later),
       holdsImage: this.#scheduledWave !== null,
+      unconfirmed: [...this.#marks],
       startedAt: this.#options.clock.monotonic(),
     }
   }

@@ -2,17 +2,29 @@
  * Decides which faults of a site are older than the release (rule 26 of docs/protocol.md). No clock is involved. Before
  * a run changes a part, it writes the site's faults into the site's release record. When the part has passed all waves,
  * its digest replaces that list. So a repeated run blames the release for the same faults as the first run.
+ *
+ * A site that the release has cut off cannot show its record. So the records of the first wave also mark each site of a
+ * later wave as unconfirmed, from just before its change until it has passed its soak.
  */
 import type { Fault } from './health.ts'
 import { canCauseFault, type Digests, type Part } from './parts.ts'
 
-export type RecordEntry = { readonly faultsBefore: readonly string[] } | { readonly passed: string }
+export type RecordEntry =
+  | { readonly faultsBefore: readonly string[] }
+  | { readonly passed: string }
+  | { readonly unconfirmed: true }
+
+export type RecordKey = Part | `site.${string}`
+
+export const siteKey = ({ name }: { readonly name: string }): RecordKey => `site.${name}`
+
+export const isPart = (key: RecordKey): key is Part => !key.startsWith('site.')
 
 /** The record is empty for a site that cannot keep one. */
-export type ReleaseRecord = ReadonlyMap<Part, RecordEntry>
+export type ReleaseRecord = ReadonlyMap<RecordKey, RecordEntry>
 
 /** New entries for a release record. Null deletes an entry. */
-export type RecordUpdate = ReadonlyMap<Part, RecordEntry | null>
+export type RecordUpdate = ReadonlyMap<RecordKey, RecordEntry | null>
 
 export interface Baseline {
   /** The IDs of the faults that are older than the release. */
@@ -47,7 +59,7 @@ export function baselineOf(
   { digests, pending, faults, record }: SiteFacts,
   release: readonly Part[],
 ): Baseline {
-  const recorded = [...record.keys()].filter((part) => faultsBefore(record, part) !== null)
+  const recorded = [...record.keys()].filter(isPart).filter((part) => faultsBefore(record, part) !== null)
   // These parts reached the site by hand or without a record, so any fault may be newer than they are.
   const unrecorded = [...digests.keys()].filter(
     (part) => !pending.includes(part) && !recorded.includes(part) && !hasPassed(record, digests, part),

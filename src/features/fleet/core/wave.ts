@@ -1,5 +1,5 @@
 /** Decides whether a wave has passed, and what the later waves may get (rule 26 of docs/protocol.md). */
-import { hasPassed, type RecordEntry, type RecordUpdate } from './baseline.ts'
+import { hasPassed, type RecordEntry, type RecordKey, type RecordUpdate, siteKey } from './baseline.ts'
 import { canCauseFault, isApp, type Part, partText } from './parts.ts'
 import {
   type Change,
@@ -27,13 +27,15 @@ export interface WaveRules extends SiteRules {
   readonly laterParts: readonly Part[]
   /** Set while an earlier wave has not run the image yet, because it waits for a maintenance window. */
   readonly holdsImage: boolean
+  /** The sites that were marked as unconfirmed before the wave began. */
+  readonly unconfirmed: readonly RecordKey[]
   readonly startedAt: number
 }
 
 export type Halt =
   | { readonly kind: 'failed'; readonly canRevert: boolean }
   | { readonly kind: 'unreachable' }
-  | { readonly kind: 'lost'; readonly sites: readonly string[] }
+  | { readonly kind: 'lost' | 'cut-off'; readonly sites: readonly string[] }
   | { readonly kind: 'untested'; readonly part: Part }
 
 /** A `scheduled` wave can be judged only after its maintenance window. */
@@ -54,6 +56,16 @@ export const wasSeenRecently = ({ absence }: SiteState): boolean =>
 
 const needsImage = ({ problem }: SiteState): boolean => problem?.cause === 'needs-image'
 
+const mayBeCutOff = (site: SiteState, { unconfirmed }: WaveRules): boolean =>
+  site.phase === 'offline' && unconfirmed.includes(siteKey(site))
+
+export const needsMark = ({ phase, pending }: SiteState): boolean =>
+  phase === 'differs' && pending.some(canCauseFault)
+
+/** Whether the site has survived its changes, or went offline before it got any. A reboot may still cut a site off. */
+export const losesMark = (site: SiteState, rules: WaveRules): boolean =>
+  site.phase === 'offline' ? !mayBeCutOff(site, rules) : hasSoaked(site) && site.rollout === null
+
 export function waveVerdict(sites: readonly SiteState[], now: number, rules: WaveRules): Verdict {
   const failures = sites.filter(({ phase }) => phase === 'failed')
   const reachable = sites.filter(({ phase }) => phase !== 'failed' && phase !== 'offline')
@@ -65,7 +77,11 @@ export function waveVerdict(sites: readonly SiteState[], now: number, rules: Wav
   if (!reachable.every(hasSoaked)) return { kind: 'running' }
   if (failures.length + reachable.filter(needsImage).length > allowed) return { kind: 'scheduled' }
   if (sites.some((site) => mayBeRebooting(site, now, rules))) return { kind: 'running' }
-  if (!rules.isFirst) return { kind: 'passed' }
+  if (!rules.isFirst) {
+    const cutOff = sites.filter((site) => mayBeCutOff(site, rules)).map(({ name }) => name)
+    const isAllowed = rules.isLast || failures.length + cutOff.length <= allowed
+    return isAllowed ? { kind: 'passed' } : { kind: 'cut-off', sites: cutOff }
+  }
 
   if (reachable.length === 0) return failures.length > 0 ? failure : { kind: 'unreachable' }
   const lost = sites.filter(wasSeenRecently).map(({ name }) => name)
