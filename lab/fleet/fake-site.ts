@@ -30,6 +30,7 @@ export class FakeSite {
   readonly #texts = new Map<string, string>()
   readonly #record: ReleaseRecord = {}
   statusRequests = 0
+  canListApps = true
   /** Further servers of the site, by name, and whether each is running. */
   otherServers: Readonly<Record<string, boolean>> = {}
   drift: Drift[] = []
@@ -135,7 +136,10 @@ export class FakeSite {
             finishRollback: WORKLOAD_ROUTES.finishRollback,
           },
           {
-            apps: () => ({ apiVersion, apps: [...this.#apps.values()] }),
+            apps: () => {
+              if (!this.canListApps) throw new Error('Kubernetes does not answer')
+              return { apiVersion, apps: [...this.#apps.values()] }
+            },
             finishRollback: ({ name, keepCurrent }) => {
               this.unblocked.push({ name, keepCurrent })
               return { isRestarted: false, pods: [`${name}-0`] }

@@ -193,6 +193,7 @@ it.for([
   ['a misspelt inline setting', 'common.yaml', '{adress: 10.0.0.1}', ':5: settings.adress: '],
   ['an app that is also retired', 'soak:', 'retire: till\nsoak:', 'apps.till: is also listed under `retire`'],
   ['two apps that share an object', 'apps:', 'apps:\n  pos: {source: till.yaml}', 'add `retire: [OLD-NAME]`'],
+  ['an app that is set to false', '{source: till.yaml}', 'false', 'or the word `none`'],
   ['an empty bucket', 'soak:', 'bucket:\nsoak:', ':4: bucket: must be a map'],
   [
     'site-specific settings for an undefined app',

@@ -179,6 +179,36 @@ it('`sites apply` removes a revoked key from all sites before the first wave, al
   expect([a, b, c].map(commandsOf)).toEqual(['config,manifest', 'config', 'config'])
 })
 
+it('`sites apply --yes` revokes a key at a site whose apps cannot be listed, and warns about contexts in no wave', async () => {
+  const { b, key, write, apply } = await setUp()
+  const leaver = newKey(b)
+  b.settings = { ...b.settings, operators: [key.id, leaver] }
+  b.canListApps = false
+  write('fleet.yaml', `${FLEET.replace('[b]', '[b], max_failed: 1')}revoked: [${leaver}]`)
+  expect(await apply()).toEqual(exits(0, 'no key is revoked at contexts in no wave: c'))
+  expect(b.settings.operators).toEqual([key.id])
+  expect((await apply()).stdout).toMatch(/1 passed, 1 failed\n$/)
+})
+
+it('--skip leaves out a site whose key file is missing, but does not hide that a revoked key may still work there', async () => {
+  const { a, b, write, apply } = await setUp()
+  write('contexts.yaml', JSON.stringify({ contexts: { a: a.context, b: { ...b.context, key: 'lost.pem' } } }))
+  write('till.yaml', NEW_APP)
+  expect(await apply()).toEqual(exits(1, 'lost.pem cannot be read'))
+  expect([await apply('--yes --skip b'), commandsOf(a)]).toEqual([exits(0), 'manifest'])
+  write('fleet.yaml', `${FLEET}revoked: [${newKey(a)}]`)
+  expect(await apply('--yes --skip b')).toEqual(exits(1, 'a revoked key may still work at b'))
+})
+
+it('an allowed failure in an earlier wave does not cause a hint to revert when a later site refuses the folder', async () => {
+  const { b, c, write, apply } = await setUp()
+  write('fleet.yaml', THREE_WAVES.replace('[b]', '[b], max_failed: 1'))
+  write('till.yaml', NEW_APP)
+  b.readiness = () => (b.commands.length > 0 ? FAILED_JOB : {})
+  c.network = 'other'
+  expect(await apply()).toEqual(exits(1, 'hint: fix the cause at each site'))
+})
+
 it('an app reaches all waves while the pilot’s image waits for its window, and a run with --exit-if-scheduled exits with 5', async () => {
   const { a, b, write, apply } = await setUp()
   a.nextRollout = {

@@ -52,7 +52,10 @@ function selectionOf(
   const names = waves.flatMap(({ sites }) => sites.map(({ name }) => name))
   for (const selector of [...(only ?? []), ...skip])
     if (!names.some((name) => selects(selector, name, groups)))
-      throw new UsageError(`${selector} matches no site of the folder`, nearest(selector, names, 'sites'))
+      throw new UsageError(
+        `${selector || 'an empty name'} matches no site in the folder’s waves`,
+        nearest(selector, names, 'sites'),
+      )
   const matchesAny = (selectors: readonly string[], name: string): boolean =>
     selectors.some((selector) => selects(selector, name, groups))
   const isSelected = (name: string): boolean => matchesAny(only ?? ['*'], name) && !matchesAny(skip, name)
@@ -81,9 +84,21 @@ class FleetRun {
     this.#unplaced = folder.unplaced
     const connect = (wanted: WantedSite): RemoteSite => {
       const { name, saved } = wanted
-      const own = connections.contextOf(name, saved, (text) => progress.note(name, text))
-      const site = { ...wanted, context: own, options: { ...options, yes: true as const } }
-      return new RemoteSite(site, !isSelected(name))
+      const note = (text: string): void => progress.note(name, text)
+      const site = { ...wanted, options: { ...options, yes: true as const } }
+      try {
+        return new RemoteSite(
+          { ...site, context: connections.contextOf(name, saved, note) },
+          !isSelected(name),
+        )
+      } catch (error) {
+        // An unreadable key of a skipped site matters only if the run has keys to revoke there.
+        if (isSelected(name)) throw error
+        const refuse = (): never => {
+          throw error
+        }
+        return new RemoteSite({ ...site, context: { ...context, printNote: note, connect: refuse } }, true)
+      }
     }
     this.#waves = folder.waves.map((wave) => ({ ...wave, sites: wave.sites.map(connect) }))
     this.#sites = this.#waves.flatMap(({ sites }) => sites)
@@ -142,7 +157,8 @@ class FleetRun {
       requireTerminalOrYes(io)
       await confirm('The folder is applied wave by wave, also to offline sites that return in time.', io)
     }
-    await this.#revokeEverywhere(hasChanges)
+    const isConfirmed = hasChanges || this.#options.yes === true
+    await this.#revokeEverywhere(isConfirmed)
     const outcome = await this.#runner.run()
     // A site may have come online in a wave that the run never reached, or only to refuse the folder.
     const missed = this.#sites.filter((site) => hasChanges && this.#unrevoked.get(site) === 'offline')
@@ -188,6 +204,10 @@ class FleetRun {
     const unrevoked = [...this.#unrevoked]
     const warning = `a revoked key may still work at ${unrevoked.map(([{ name }]) => name).join(', ')}`
     if (unrevoked.length > 0) this.#context.printNote(`warning: ${warning}`)
+    if (this.#unplaced.length > 0 && this.#sites.some(({ site }) => site.revoked.length > 0))
+      this.#context.printNote(
+        `warning: no key is revoked at contexts in no wave: ${this.#unplaced.join(', ')}`,
+      )
     if ('wave' in outcome) throw haltError(outcome, sites)
     if (unrevoked.some(([, cause]) => cause === 'failed'))
       throw new CliError('MUSTER_E_REFUSED', warning, 'fix the errors above, and run the command again', {

@@ -37,19 +37,22 @@ const allowance = text
   )
 
 /** For an unknown key, the message is the suggestion that `issuesOf` shows as the hint. */
-function mapOf<Shape extends z.ZodRawShape>(shape: Shape) {
+function mapOf<Shape extends z.ZodRawShape>(shape: Shape, alternative = '') {
   const known = Object.keys(shape)
   return z.strictObject(shape, {
     error: (issue) =>
       issue.code === 'unrecognized_keys'
         ? nearest(issue.keys[0] ?? '', known, 'keys here')
-        : `must be a map with the keys ${known.join(', ')}`,
+        : `must be a map with the keys ${known.join(', ')}${alternative}`,
   })
 }
 
 /** Accepts a map, or the word `none`, which becomes null. An empty value is a mistake, and must not remove anything. */
 const mapOrNone = <Shape extends z.ZodRawShape>(shape: Shape) =>
-  z.preprocess((value) => (value === 'none' ? null : (value ?? '')), mapOf(shape).nullable())
+  z.preprocess(
+    (value) => (value === 'none' ? null : (value ?? '')),
+    mapOf(shape, ', or the word `none`').nullable(),
+  )
 
 const appSchema = mapOrNone({
   source: text.optional(),

@@ -44,9 +44,10 @@ function problemLine({ name, reason, hint }: SiteReport): string {
 
 export function resultLines(sites: readonly SiteReport[], isChanged: boolean): string[] {
   const remaining = inState(sites, 'offline', 'scheduled').map(({ name }) => name)
+  const unfinished = inState(sites, 'failed', 'blocked', 'scheduled')
   return [
-    ...inState(sites, 'failed', 'blocked', 'scheduled').map(problemLine),
-    `${statesText(sites)}${isChanged ? '' : '; nothing to change'}`,
+    ...unfinished.map(problemLine),
+    `${statesText(sites)}${isChanged || unfinished.length > 0 ? '' : '; nothing to change'}`,
     ...(remaining.length === 0 ? [] : [`Run the command again later for ${joinNames(remaining)}.`]),
   ]
 }
