@@ -42,6 +42,9 @@ function fresh(): Oracles {
     get now() {
       return now
     },
+    get oracles() {
+      return oracles
+    },
     machines,
     machineOf: (id: string) => machines.find(({ keys }) => keys.id === id),
     network: { peersOf: (index: number) => [...machines.keys()].filter((i) => i !== index) },
