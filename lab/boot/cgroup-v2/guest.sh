@@ -3,7 +3,7 @@
 set -u
 exec >/dev/console 2>&1
 cd /mnt || exit
-export PATH="$PWD/node_modules/.bin:$PATH" HOME=/root NO_COLOR=1 MUSTER_LAB_PROGRAM=dist/muster.mjs
+export PATH="$PWD/node_modules/.bin:$PATH" HOME=/root CI=true NO_COLOR=1 MUSTER_LAB_PROGRAM=dist/muster.mjs
 # Debian's installer would write this file.
 echo '127.0.0.1 localhost' >/etc/hosts
 
@@ -13,10 +13,14 @@ echo "kernel: $(uname -r)"
 echo "cgroup file system: $(stat --file-system --format=%T /sys/fs/cgroup)"
 echo "modules at boot: $(modules)"
 
+# The demo must have its mesh on a kernel without nftables.
+mkdir -p /run/modprobe.d
+echo 'install nf_tables /bin/false' >/run/modprobe.d/demo.conf
 node lab/demo.ts --json >/run/demo.json
 echo "demo exit code: $?"
 echo "demo report: $(tr -d '\n' </run/demo.json)"
 echo "modules after the demo: $(modules)"
+rm /run/modprobe.d/demo.conf
 
 MUSTER_SUITE=quick MUSTER_TEST_REPORT=/run/smoke.json vitest run --project machine
 echo "smoke test exit code: $?"
