@@ -100,7 +100,8 @@ process.exitCode = await runCommand(USAGE, async (args) => {
     }
     tallies.push(...(await tallyInParallel({ from: first, count, rerunEvery: RERUN_EVERY })))
   }
-  const summary = summaryOf(tallies, (performance.now() - started) / 1000, required, generated)
+  const scope = values.corpus ? 'corpus' : generated
+  const summary = summaryOf(tallies, (performance.now() - started) / 1000, required, scope)
   if (values.json) console.log(JSON.stringify(summary))
   else print(summary)
   const failing = tallies.flatMap(({ failures }) => failures).find((failure) => failure.schedule !== null)

@@ -3,7 +3,7 @@ import { isDeepStrictEqual } from 'node:util'
 import { ENOUGH_SEEDS } from '../engine/counters.ts'
 import type { Schedule } from '../engine/schedule.ts'
 import { type Result, runSchedule } from '../engine/world.ts'
-import { type Coverage, coverageCounters, coverageOf, isCoverageCounter } from './coverage.ts'
+import { type Coverage, coverageCounters, coverageOf, isCoverageCounter, type Scope } from './coverage.ts'
 
 export interface ReplayableSchedule {
   readonly schedule: Schedule
@@ -98,13 +98,12 @@ export async function tallyOf(
 /**
  * Merges the tallies. The campaign fails if a required counter is still zero, or if too few schedules checked a rule in
  * full.
- * @param seeds the number of generated schedules to which the rules' minimums apply
  */
 export function summaryOf(
   tallies: readonly Tally[],
   seconds: number,
   required: readonly string[],
-  seeds = 0,
+  scope: Scope = 0,
 ): Summary {
   const totals = new Map<string, number>()
   for (const { counts } of tallies) {
@@ -118,7 +117,7 @@ export function summaryOf(
       if ((totals.get(name) ?? 0) === 0) violations.push(`nothing proven: no ${name} in ${count} seeds`)
     }
   }
-  const coverage = coverageOf(totals, seeds)
+  const coverage = coverageOf(totals, scope)
   for (const { rule, inFull, minimum } of coverage) {
     if (inFull < minimum)
       violations.push(

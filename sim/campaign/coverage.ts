@@ -63,11 +63,19 @@ export function coverageCounters(counts: Counts): string[] {
   })
 }
 
-/** @param seeds the number of generated schedules to which the minimums apply */
-export const coverageOf = (totals: Counts, seeds: number): Coverage[] =>
+/** What a campaign ran: the corpus alone, or this number of generated schedules. */
+export type Scope = 'corpus' | number
+
+/** A small campaign can miss a rare rule by chance, so the corpus must check every rule. */
+function minimumOf(perMille: number, scope: Scope): number {
+  if (scope === 'corpus') return 1
+  return scope < SCHEDULES_MIN ? 0 : Math.floor((perMille * scope) / 1_000)
+}
+
+export const coverageOf = (totals: Counts, scope: Scope): Coverage[] =>
   RULES.map(({ rule, perMille }) => ({
     rule,
     exercised: totals.get(exercisedCounter(rule)) ?? 0,
     inFull: totals.get(inFullCounter(rule)) ?? 0,
-    minimum: seeds < SCHEDULES_MIN ? 0 : Math.floor((perMille * seeds) / 1_000),
+    minimum: minimumOf(perMille, scope),
   }))

@@ -26,3 +26,9 @@ test('an exempt schedule does not count as a full check, and a campaign fails be
   expect(violations).toContainEqual(expect.stringContaining('1 schedules checked rule 11 in full'))
   expect(summaryOf(tallies, 1, [], 2).violations).toEqual([])
 })
+
+test('the corpus fails if none of its schedules checks a rule in full', async () => {
+  const { violations } = summaryOf([await tallyFor(HEALTHY, [])], 1, [], 'corpus')
+  expect(violations).toContainEqual(expect.stringContaining('0 schedules checked rule 27 in full'))
+  expect(violations).not.toContainEqual(expect.stringContaining('rule 11 '))
+})
