@@ -17,8 +17,15 @@ import { leaveOut } from '../left-out.ts'
 
 const NAME = 'with the real k3s and Helm,'
 const HELM = fileIn(process.env, 'HELM_BIN') ?? ''
+const TOOLS = process.env.APP_TOOLS ?? ''
+const AGE_KEY = `${DISK_PATH}/age.txt`
 const APPLY = `sites apply ${SHARED_PATH} --yes --timeout 3m`
-const env = { HOME: DISK_PATH, PATH: `${dirname(HELM)}:/usr/bin`, KUBECONFIG: '/etc/rancher/k3s/k3s.yaml' }
+const env = {
+  HOME: DISK_PATH,
+  PATH: `${dirname(HELM)}:${TOOLS || '/bin'}:/usr/bin`,
+  SOPS_AGE_KEY_FILE: AGE_KEY,
+  KUBECONFIG: '/etc/rancher/k3s/k3s.yaml',
+}
 const RECEIVER = `require('node:http').createServer((request, response) => {
   require('node:fs').appendFileSync('${DISK_PATH}/events', request.url)
   response.end()
@@ -156,6 +163,32 @@ else
       expect(await outputOf(server.exec(['cat', `${DISK_PATH}/events`]))).toContain('/private-topic')
       expect(await muster(APPLY)).toContain('nothing to change')
     })
+
+    if (TOOLS === '') leaveOut('an encrypted Secret', 'APP_TOOLS')
+    else
+      it('an encrypted Secret reaches Kubernetes as plain text, and the live password stays while the key is missing', async () => {
+        const run = (line: string) => outputOf(server.exec(line.split(' '), { env }))
+        const password = async () => atob(await kubectl('get secret/db -o jsonpath={.data.password}'))
+        await kubectl('create secret generic db --from-literal=password=by-hand')
+        await run(`${TOOLS}/age-keygen -o ${AGE_KEY}.away`)
+        const recipient = await run(`${TOOLS}/age-keygen -y ${AGE_KEY}.away`)
+        const secret = {
+          apiVersion: 'v1',
+          kind: 'Secret',
+          metadata: { name: 'db' },
+          stringData: { password: 'from-git' },
+        }
+        const plain = lab.share('plain.yaml', stringify(secret))
+        const encrypted = await run(
+          `${TOOLS}/sops --encrypt --age=${recipient} --encrypted-regex=^stringData$ ${plain}`,
+        )
+        writeFolder({ db: { source: lab.share('db.yaml', encrypted) } })
+        expect(await muster(APPLY, 2)).toContain('db.yaml')
+        expect(await password()).toBe('by-hand')
+        await run(`mv ${AGE_KEY}.away ${AGE_KEY}`)
+        expect(await muster(`${APPLY} --diff`)).not.toContain('from-git')
+        expect(await password()).toBe('from-git')
+      })
 
     it('a CronJob that fails during the soak fails every run, until the folder repairs it', async () => {
       writeFolder({ report: { source: cronJob('exit 1') } }, { soak: '2m' })
