@@ -130,7 +130,8 @@ export function createFailoverOracle(
       if (event.kind !== 'message') return
       const { from, message } = event
       read.set(machine, from, now)
-      if (message.kind !== 'probe' || !isMember(planOf(machine), from)) return
+      // A request that names machines is not a ping. Its answer follows only after they have been probed.
+      if (message.kind !== 'probe' || message.nodes.length > 0 || !isMember(planOf(machine), from)) return
       if (!effects.some((effect) => effect.kind === 'send' && effect.to === from))
         ignored.set(machine, from, now)
     },
