@@ -8,32 +8,35 @@ interface Rule {
   readonly rule: number
   /** A schedule exercises the rule if one of these events occurs. */
   readonly events: readonly string[]
-  /** The minimum number of schedules per thousand that exercise the rule, and in which no oracle skips a check of it. */
+  /**
+   * How many schedules per thousand exercise the rule without a skipped check, as measured with
+   * `npm run sim -- --seeds 3000 --from 101414816338`.
+   */
   readonly perMille: number
 }
 
 const RULES: readonly Rule[] = [
-  { rule: 1, events: ['bootstraps'], perMille: 700 },
-  { rule: 2, events: ['leaders'], perMille: 750 },
-  { rule: 3, events: ['plans certified'], perMille: 750 },
-  { rule: 4, events: ['datastores made'], perMille: 450 },
-  { rule: 5, events: ['joining nodes'], perMille: 200 },
+  { rule: 1, events: ['bootstraps'], perMille: 884 },
+  { rule: 2, events: ['leaders'], perMille: 914 },
+  { rule: 3, events: ['plans certified'], perMille: 960 },
+  { rule: 4, events: ['datastores made'], perMille: 729 },
+  { rule: 5, events: ['joining nodes'], perMille: 403 },
   {
     rule: 6,
     events: ['systems rebooted', 'k3s restarts', 'guarded commands begun', 'ordered commands begun'],
-    perMille: 130,
+    perMille: 299,
   },
-  { rule: 7, events: ['systems rebooted'], perMille: 50 },
-  { rule: 9, events: ['plans certified'], perMille: 750 },
-  { rule: 10, events: ['shunned'], perMille: 5 },
-  { rule: 11, events: ['boots'], perMille: 650 },
-  { rule: 12, events: ['addresses taken'], perMille: 80 },
-  { rule: 13, events: ['manifests replaced'], perMille: 3 },
-  { rule: 14, events: ['machines marked as failed'], perMille: 15 },
-  { rule: 15, events: ['machines powered off'], perMille: 9 },
-  { rule: 16, events: ['plans certified'], perMille: 600 },
-  { rule: 17, events: ['failed serving checks', 'only servers isolated by their image'], perMille: 1 },
-  { rule: 27, events: ['sealed settings decrypted'], perMille: 9 },
+  { rule: 7, events: ['systems rebooted'], perMille: 121 },
+  { rule: 9, events: ['plans certified'], perMille: 960 },
+  { rule: 10, events: ['shunned'], perMille: 22 },
+  { rule: 11, events: ['boots'], perMille: 868 },
+  { rule: 12, events: ['addresses taken'], perMille: 188 },
+  { rule: 13, events: ['manifests replaced'], perMille: 61 },
+  { rule: 14, events: ['machines marked as failed'], perMille: 43 },
+  { rule: 15, events: ['machines powered off'], perMille: 49 },
+  { rule: 16, events: ['plans certified'], perMille: 960 },
+  { rule: 17, events: ['failed serving checks', 'only servers isolated by their image'], perMille: 11 },
+  { rule: 27, events: ['sealed settings decrypted'], perMille: 148 },
 ]
 
 /** Smaller campaigns have no minimum, because chance decides what they cover. */
@@ -66,10 +69,14 @@ export function coverageCounters(counts: Counts): string[] {
 /** What a campaign ran: the corpus alone, or this number of generated schedules. */
 export type Scope = 'corpus' | number
 
-/** A small campaign can miss a rare rule by chance, so the corpus must check every rule. */
+/** Allows a campaign four standard deviations below the measured rate, but no less than a third of that rate. */
 function minimumOf(perMille: number, scope: Scope): number {
+  // A small campaign can miss a rare rule by chance, so the corpus must check every rule.
   if (scope === 'corpus') return 1
-  return scope < SCHEDULES_MIN ? 0 : Math.floor((perMille * scope) / 1_000)
+  if (scope < SCHEDULES_MIN) return 0
+  const expected = (perMille * scope) / 1_000
+  const deviation = Math.sqrt(expected * (1 - perMille / 1_000))
+  return Math.floor(Math.max(expected - 4 * deviation, expected / 3))
 }
 
 export const coverageOf = (totals: Counts, scope: Scope): Coverage[] =>
