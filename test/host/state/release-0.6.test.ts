@@ -56,9 +56,10 @@ it('an app history of release 0.6.0 has a version’s outcome and an open rollba
   ])
 })
 
-it('a site’s release record of 0.6.0 has the earlier faults and the digest of a change that has passed', async () => {
+it('a site’s release record of 0.6.0 has earlier faults, an unconfirmed site, and the digest of a change that has passed', async () => {
   expect(await readRecord(apiWith('release-record.json'))).toEqual({
     'app.shop': { faultsBefore: ['machine.node-2'] },
+    'site.shop-4': { unconfirmed: true },
     settings: { passed: 'b'.repeat(64) },
   })
 })
