@@ -48,3 +48,10 @@ export function unreclaimableBytes(group: string): number {
   const stat = memoryStat(group)
   return stat('anon') + stat('shmem') || stat('total_rss') + stat('total_shmem')
 }
+
+/** Returns the memory that a v2 cgroup uses apart from caches. Like `MemAvailable`, it counts kernel caches as free. */
+export function uncachedBytes(group: string): number {
+  const stat = memoryStat(group)
+  const used = cgroupCounter(group, 'memory.current', /(\d+)/)
+  return used - stat('active_file') - stat('inactive_file') - stat('slab_reclaimable')
+}

@@ -4,23 +4,17 @@
  */
 import { writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
-import { cgroupCounter, childCgroups, memoryStat } from '../../base/cgroups.ts'
+import { cgroupCounter, childCgroups, memoryStat, uncachedBytes } from '../../base/cgroups.ts'
 
 /** The most page cache that counts as a service's code. k3s and containerd together map about 200 MiB. */
 const CODE_MAX_BYTES = 320 * 2 ** 20
 /** Lets a service grow, or read more of its code, between two adjustments. */
-const HEADROOM_BYTES = 48 * 2 ** 20
+const HEADROOM_BYTES = 24 * 2 ** 20
 
 const systemSlice = (root: string): string => join(root, 'sys/fs/cgroup/system.slice')
 const protectedBytes = (group: string): number => cgroupCounter(group, 'memory.min', /(\d+)/) || 0
 const usedBytes = (group: string): number => cgroupCounter(group, 'memory.current', /(\d+)/)
 const sum = (amounts: readonly number[]): number => amounts.reduce((total, amount) => total + amount, 0)
-
-/** Returns the memory that a cgroup uses apart from caches. Like `MemAvailable`, it counts kernel caches as free. */
-function uncachedBytes(group: string): number {
-  const stat = memoryStat(group)
-  return usedBytes(group) - stat('active_file') - stat('inactive_file') - stat('slab_reclaimable')
-}
 
 function neededBytes(group: string): number {
   const code = Math.min(memoryStat(group)('file_mapped'), CODE_MAX_BYTES)
@@ -29,26 +23,25 @@ function neededBytes(group: string): number {
 
 /**
  * Must run periodically, because the needs change and systemd resets the protection when it reloads.
- * @param memoryMins returns each unit's `MemoryMin` in bytes, which is the upper limit of its protection
+ * @param memoryMin returns a unit's `MemoryMin` in bytes, which is the upper limit of its protection
  */
 export async function adjustMemoryProtection(
   root: string,
   services: readonly string[],
-  memoryMins: (units: readonly string[]) => Promise<readonly number[]>,
+  memoryMin: (unit: string) => number,
 ): Promise<void> {
   const slice = systemSlice(root)
   if (Number.isNaN(usedBytes(slice))) return
-  const [sliceLimit, ...limits] = await memoryMins(['system.slice', ...services])
-  for (const [at, service] of services.entries()) {
+  for (const service of services) {
     const group = join(slice, service)
-    await protect(group, neededBytes(group), limits[at])
+    await protect(group, neededBytes(group), memoryMin(service))
   }
   // The slice must cover all its services, including the user's. Otherwise the kernel scales down their protection.
   const children = await childCgroups(slice)
-  await protect(slice, sum(children.map(protectedBytes)), sliceLimit)
+  await protect(slice, sum(children.map(protectedBytes)), memoryMin('system.slice'))
 }
 
-async function protect(group: string, needed: number, limit = Number.NaN): Promise<void> {
+async function protect(group: string, needed: number, limit: number): Promise<void> {
   const bytes = Math.min(needed, limit)
   if (Number.isNaN(bytes)) return
   // The write fails if the service has just stopped, or if a container's cgroups are read-only.

@@ -1,20 +1,41 @@
 /**
- * Emulates `MemoryMin` of system.slice on cgroup v1, which ignores that setting, with a memory limit on all pods
- * together. The kernel then kills a leaking pod before it pages out the code of k3s and muster.
+ * Limits the memory of all pods together, so that the kernel kills a leaking pod before the whole machine runs out of
+ * memory. On a full machine, every allocation of k3s waits for that kill, which `MemoryMin` cannot prevent.
  */
 import { existsSync } from 'node:fs'
 import { writeFile } from 'node:fs/promises'
 import { freemem, totalmem } from 'node:os'
-import { dirname, join } from 'node:path'
-import { unreclaimableBytes } from '../../base/cgroups.ts'
+import { join } from 'node:path'
+import { cgroupRoot, uncachedBytes, unreclaimableBytes } from '../../base/cgroups.ts'
+import { protectedCacheBytes } from './memory-protection.ts'
 
-/** The page cache that the code of k3s, containerd and muster needs on a server. */
+/** The page cache that the code of k3s, containerd and muster needs on a server. cgroup v1 cannot protect it. */
 const CODE_BYTES = 320 * 2 ** 20
+/** Stays available for the services' next allocations, and for the code of systemd and journald. */
+const SPARE_BYTES = 96 * 2 ** 20
+
+const V1 = {
+  limitFile: 'memory.limit_in_bytes',
+  usedBytes: unreclaimableBytes,
+  withheldBytes: async (): Promise<number> => CODE_BYTES,
+}
+const V2 = {
+  limitFile: 'memory.max',
+  usedBytes: uncachedBytes,
+  withheldBytes: async (root: string): Promise<number> => (await protectedCacheBytes(root)) + SPARE_BYTES,
+}
+
+const podsSlice = (root: string): string => join(cgroupRoot('memory', root), 'kubepods.slice')
+/** Returns undefined if the kubelet does not use systemd's cgroups, or has not started yet. */
+const versionOf = (root: string): typeof V2 | undefined =>
+  [V1, V2].find(({ limitFile }) => existsSync(join(podsSlice(root), limitFile)))
 
 /** Amounts of memory in bytes. */
 export interface MachineMemory {
   readonly total: number
   readonly available: number
+  /** The part of the available memory that the system keeps. */
+  readonly withheld: number
   readonly usedByPods: number
   readonly memoryMin: number
 }
@@ -23,37 +44,34 @@ export interface MachineMemory {
  * Reserves only what the system uses now, so that pods keep the rest. Returns null if an amount is unknown, or if the
  * pods already use more than the limit.
  */
-export function podMemoryLimit({ total, available, usedByPods, memoryMin }: MachineMemory): number | null {
+export function podMemoryLimit(machine: MachineMemory): number | null {
+  const { total, available, withheld, usedByPods, memoryMin } = machine
   const usedBySystem = total - available - usedByPods
-  const limit = total - Math.min(usedBySystem, memoryMin) - Math.min(CODE_BYTES, memoryMin / 2)
+  const limit = total - Math.min(usedBySystem, memoryMin) - Math.min(withheld, memoryMin / 2)
   return limit > usedByPods ? Math.floor(limit) : null
 }
 
-const limitFile = (root: string): string =>
-  join(root, 'sys/fs/cgroup/memory/kubepods.slice/memory.limit_in_bytes')
-
-/** Returns the page cache that the limit keeps from pods, which is 0 without cgroup v1 and systemd. */
-export const withheldCacheBytes = (root: string): number => (existsSync(limitFile(root)) ? CODE_BYTES : 0)
+/** Returns the memory that the kernel reports as available, although pods cannot get it. */
+export const withheldCacheBytes = (root: string): Promise<number> =>
+  versionOf(root)?.withheldBytes(root) ?? protectedCacheBytes(root)
 
 /**
- * Must run periodically, because the kubelet and systemd reset the limit. `showBytes` reads properties of systemd
- * units. A lower limit from the kubelet's reservations or from the user stays in force.
+ * Must run periodically, because the system's needs change, and the kubelet and systemd reset the limit.
+ * @param memoryMin the `MemoryMin` of system.slice
+ * @param configured the limit from the kubelet's reservations or from the user, which stays in force if it is lower
  */
-export async function limitPodMemory(
-  root: string,
-  showBytes: (units: readonly string[], properties: string) => Promise<readonly number[]>,
-): Promise<void> {
-  const file = limitFile(root)
-  if (!existsSync(file)) return
-  const configured = Math.min(...(await showBytes(['kubepods.slice'], 'MemoryLimit,MemoryMax')))
-  const [memoryMin = Number.NaN] = await showBytes(['system.slice'], 'MemoryMin')
+export async function limitPodMemory(root: string, memoryMin: number, configured: number): Promise<void> {
+  const version = versionOf(root)
+  if (version === undefined) return
   const limit = podMemoryLimit({
     memoryMin,
+    withheld: await version.withheldBytes(root),
     total: totalmem(),
     available: freemem(),
-    usedByPods: unreclaimableBytes(dirname(file)),
+    usedByPods: version.usedBytes(podsSlice(root)),
   })
   if (limit === null || Number.isNaN(configured)) return
-  // The kernel refuses the limit if the pods have just outgrown it. The previous limit then stays.
+  const file = join(podsSlice(root), version.limitFile)
+  // cgroup v1 refuses the limit if the pods have just outgrown it. The previous limit then stays.
   await writeFile(file, String(Math.min(limit, configured))).catch(() => undefined)
 }

@@ -26,18 +26,30 @@ const SLICE_DROP_IN = 'system.slice.d/00-muster.conf'
 
 const shell = new ResidentShell()
 
-async function show(units: readonly string[], properties: string, ...flags: string[]): Promise<string> {
-  const args = ['show', ...units, `--property=${properties}`, ...flags]
+async function show(units: readonly string[], properties: string): Promise<string> {
+  const args = ['show', ...units, `--property=${properties}`]
   return (await shell.run('systemctl', args, { ...process.env }, TOOL_MS)).stdout
 }
 
-const showBytes = async (units: readonly string[], properties: string): Promise<number[]> =>
-  parseBytes(await show(units, properties, '--value'))
+/** A unit's memory protection and limit in bytes. They are NaN if systemd did not report them. */
+export interface MemorySettings {
+  readonly min: number
+  readonly max: number
+}
 
-/** Parses the amounts that `systemctl show --value` prints. If it printed none, the result is one NaN. */
-export function parseBytes(text: string): number[] {
-  const values = text.trim().split(/\n+/)
-  return values.map((value) => Number.parseFloat(value.replace('infinity', 'Infinity')))
+/** `MemoryLimit` is the name of `MemoryMax` on cgroup v1. */
+const MEMORY_PROPERTIES = 'Id,MemoryMin,MemoryMax,MemoryLimit'
+
+/** Finds a unit in the output of `systemctl show`, which has one paragraph for each unit. */
+export function memorySettingsIn(shown: string, unit: string): MemorySettings {
+  const units = shown.split('\n\n').map(propertiesIn)
+  const properties = units.find((each) => each.get('Id') === unit)
+  const bytes = (value = ''): number => Number.parseFloat(value.replace('infinity', 'Infinity'))
+  const oldLimit = bytes(properties?.get('MemoryLimit') ?? 'infinity')
+  return {
+    min: bytes(properties?.get('MemoryMin')),
+    max: Math.min(bytes(properties?.get('MemoryMax')), oldLimit),
+  }
 }
 
 export function systemd(paths: KubernetesPaths, root: string): InitSystem {
@@ -86,10 +98,11 @@ export function systemd(paths: KubernetesPaths, root: string): InitSystem {
     output: (role) => journal(role, LINES),
     endedRun: async (role) => endedRunIn(await journal(role, LINES_SEARCHED), unit(role)),
     async maintain(role) {
-      await adjustMemoryProtection(root, ['muster.service', unit(role)], (units) =>
-        showBytes(units, 'MemoryMin'),
-      )
-      await limitPodMemory(root, showBytes)
+      const services = ['muster.service', unit(role)]
+      const shown = await show([...services, 'system.slice', 'kubepods.slice'], MEMORY_PROPERTIES)
+      const settings = (name: string): MemorySettings => memorySettingsIn(shown, name)
+      await adjustMemoryProtection(root, services, (name) => settings(name).min)
+      await limitPodMemory(root, settings('system.slice').min, settings('kubepods.slice').max)
     },
   }
 }
@@ -136,13 +149,17 @@ async function systemctl(kind: KubernetesKind, action: string, ...args: string[]
     throw serviceFailed(kind, `systemctl ${action} ${args.join(' ')}`, result.why)
 }
 
-export function parseShow(text: string): ServiceStatus {
-  const values = new Map(
+function propertiesIn(text: string): Map<string, string> {
+  return new Map(
     text.split('\n').flatMap((line) => {
       const at = line.indexOf('=')
       return at < 1 ? [] : [[line.slice(0, at), line.slice(at + 1)] as const]
     }),
   )
+}
+
+export function parseShow(text: string): ServiceStatus {
+  const values = propertiesIn(text)
   const number = (name: string): number => Number(values.get(name) ?? '0') || 0
   const pid = number('MainPID')
   return {

@@ -3,7 +3,6 @@ import { readFile, statfs } from 'node:fs/promises'
 import { availableParallelism, freemem, loadavg, totalmem } from 'node:os'
 import type { DiskHealth, MachineHealth } from '../../../core/status/health.ts'
 import { type Mount, mountOf, parseMountInfo } from '../../base/files/mounts.ts'
-import { protectedCacheBytes } from '../../distribution/service/memory-protection.ts'
 import { withheldCacheBytes } from '../../distribution/service/pod-memory-limit.ts'
 import { findHeavyPods } from './heavy-pods.ts'
 
@@ -25,7 +24,7 @@ export async function machineHealth(directory: string): Promise<MachineHealth> {
 
 /** Returns the fraction of the memory that pods cannot get. It includes the cache that is reserved for the system. */
 async function memoryInUse(): Promise<number> {
-  const reserved = (await protectedCacheBytes('/')) + withheldCacheBytes('/')
+  const reserved = await withheldCacheBytes('/')
   const available = Math.max(0, freemem() - reserved)
   return 1 - available / totalmem()
 }

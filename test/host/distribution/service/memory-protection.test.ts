@@ -5,7 +5,8 @@ import {
   adjustMemoryProtection,
   protectedCacheBytes,
 } from '../../../../src/host/distribution/service/memory-protection.ts'
-import { parseBytes } from '../../../../src/host/distribution/service/systemd.ts'
+import { withheldCacheBytes } from '../../../../src/host/distribution/service/pod-memory-limit.ts'
+import { memorySettingsIn } from '../../../../src/host/distribution/service/systemd.ts'
 import { putFile, useEmptyDirectory } from '../../../directories.ts'
 
 const MIB = 2 ** 20
@@ -37,22 +38,25 @@ function putServer(): void {
 
 /** `shown` is the `MemoryMin` in MiB of the slice, muster and k3s, which is passed as systemctl prints it. */
 function adjust(...shown: (number | 'infinity')[]): Promise<void> {
-  const text = shown.map((value) => (value === 'infinity' ? value : value * MIB)).join('\n\n')
-  return adjustMemoryProtection(root, ['muster.service', 'k3s.service'], async () => parseBytes(text))
+  const units = ['system.slice', 'muster.service', 'k3s.service']
+  const text = shown
+    .map((value, at) => `MemoryMin=${value === 'infinity' ? value : value * MIB}\nId=${units[at]}`)
+    .join('\n\n')
+  return adjustMemoryProtection(root, units.slice(1), (unit) => memorySettingsIn(text, unit).min)
 }
 
 describe('the memory protection of system services on cgroup v2', () => {
-  it('covers each service’s data and code plus 48 MiB, but not its other cached files', async () => {
+  it('covers each service’s data and code plus 24 MiB, but not its other cached files', async () => {
     putServer()
     await adjust(1_664, 384, 1_280)
-    expect(['muster.service', 'k3s.service', ''].map(protectedMib)).toEqual([198, 698, 896])
+    expect(['muster.service', 'k3s.service', ''].map(protectedMib)).toEqual([174, 674, 848])
   })
 
   it('counts at most 320 MiB of mapped files as code', async () => {
     putServer()
     putCgroup('k3s.service', { data: 500, cache: 1_000, mapped: 900 })
     await adjust('infinity', 384, 'infinity')
-    expect(protectedMib('k3s.service')).toBe(868)
+    expect(protectedMib('k3s.service')).toBe(844)
   })
 
   it('never exceeds the MemoryMin that the user has set', async () => {
@@ -65,7 +69,7 @@ describe('the memory protection of system services on cgroup v2', () => {
     putServer()
     putCgroup('postgresql.service', { data: 300, min: 1_000 })
     await adjust(4_000, 384, 1_280)
-    expect(['postgresql.service', ''].map(protectedMib)).toEqual([1_000, 1_896])
+    expect(['postgresql.service', ''].map(protectedMib)).toEqual([1_000, 1_848])
   })
 
   it('is not changed if systemd does not answer', async () => {
@@ -79,7 +83,7 @@ describe('the memory protection of system services on cgroup v2', () => {
     putCgroup('muster.service', { data: 100 })
     await adjust(1_664, 384, 1_280)
     expect(existsSync(fileOf('k3s.service', ''))).toBe(false)
-    expect(protectedMib('')).toBe(148)
+    expect(protectedMib('')).toBe(124)
   })
 
   it('is reported as cache that pods cannot use', async () => {
@@ -87,6 +91,14 @@ describe('the memory protection of system services on cgroup v2', () => {
     putServer()
     expect((await protectedCacheBytes(root)) / MIB).toBe(1_064)
     await adjust(1_664, 384, 1_280)
-    expect((await protectedCacheBytes(root)) / MIB).toBe(296)
+    expect((await protectedCacheBytes(root)) / MIB).toBe(248)
+  })
+
+  it('is withheld from pods with another 96 MiB, once the pods have a slice that can be limited', async () => {
+    putServer()
+    await adjust(1_664, 384, 1_280)
+    expect((await withheldCacheBytes(root)) / MIB).toBe(248)
+    putFile(join(root, 'sys/fs/cgroup/kubepods.slice/memory.max'), 'max\n')
+    expect((await withheldCacheBytes(root)) / MIB).toBe(344)
   })
 })
