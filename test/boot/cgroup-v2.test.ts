@@ -34,6 +34,14 @@ it('the demo loads the kernel’s WireGuard module on demand, and does not need 
   expect(printed('modules after the demo').split(' ')).not.toContain('nf_tables')
 })
 
+it('the preflight checks tell a module that is not loaded yet from one that the kernel lacks', () => {
+  expect(JSON.parse(printed('module checks'))).toEqual({
+    lacksWireguard: false,
+    lacksZfs: true,
+    problems: [],
+  })
+})
+
 it('the smoke test passes on cgroup v2 without skipping a test', () => {
   expect(printed('smoke test exit code'), output).toBe('0')
   expect(JSON.parse(printed('smoke test report')), output).toMatchObject({

@@ -22,6 +22,14 @@ echo "demo report: $(tr -d '\n' </run/demo.json)"
 echo "modules after the demo: $(modules)"
 rm /run/modprobe.d/demo.conf
 
+modprobe --remove wireguard && node --input-type=module --eval "
+  const checks = await import('./src/host/observe/preflight/kernel-module.ts')
+  console.log('module checks:', JSON.stringify({
+    lacksWireguard: await checks.lacksKernelWireguard(),
+    lacksZfs: await checks.lacksKernelModule('zfs'),
+    problems: await checks.kubernetesModuleProblems('/'),
+  }))"
+
 MUSTER_SUITE=quick MUSTER_TEST_REPORT=/run/smoke.json vitest run --project machine
 echo "smoke test exit code: $?"
 echo "smoke test report: $(cat /run/smoke.json)"
