@@ -3,7 +3,7 @@ import { readFileSync, statSync } from 'node:fs'
 import { join } from 'node:path'
 import { gunzipSync } from 'node:zlib'
 import { unpackTar } from 'modern-tar'
-import { expect, it } from 'vitest'
+import { expect, it, onTestFinished, vi } from 'vitest'
 import { putFile } from '../directories.ts'
 import { useDaemon } from './daemon.ts'
 import { run } from './run.ts'
@@ -59,6 +59,17 @@ it('`muster support` leaves a machine out of the support archive if the machine 
   expect((await run(['support', file, '--socket', lab().socket])).stdout).toContain('0 machines, 4 missing')
 })
 
+/** Replaces journalctl with a program that prints this log as that of k3s, newest line first. */
+function fakeK3sJournal(directory: string, log: string): void {
+  const entries = log
+    .split('\n')
+    .map((line, at) => JSON.stringify({ MESSAGE: line, __REALTIME_TIMESTAMP: `${at}`, __CURSOR: `${at}` }))
+  const file = putFile(join(directory, 'entries'), entries.toReversed().join('\n'))
+  putFile(join(directory, 'journalctl'), `#!/bin/sh\ncase "$*" in *k3s*) cat '${file}' ;; esac\n`, 0o755)
+  vi.stubEnv('PATH', `${directory}:${process.env.PATH}`)
+  onTestFinished(() => void vi.unstubAllEnvs())
+}
+
 it('`muster support` without a daemon archives the local files with all secrets redacted', async () => {
   const at = (...path: string[]): string => join(lab().directory, ...path)
   const write = (path: string, text: string): string => putFile(at(path), text, 0o600)
@@ -101,6 +112,8 @@ it('`muster support` without a daemon archives the local files with all secrets 
     'the last line',
   ]
   write('state/k3s/k3s.log', `${logLines.join('\n')}\n`)
+  // If this computer runs systemd, muster reads the journal instead of that file.
+  fakeK3sJournal(at('journal'), logLines.join('\n'))
   const file = at('archive.tar.gz')
   const env = { MUSTER_SOCKET: at('nobody.sock') }
   const ran = await run(['support', file, '--config', at('muster.yaml')], { env })
