@@ -3,6 +3,7 @@ import { commonLeader } from '../../lab/machines/view.ts'
 import {
   expectServes,
   genesisOf,
+  logged,
   startAll,
   TIMEOUT_MS,
   untilReady,
@@ -65,5 +66,19 @@ describe('a formed cluster', () => {
     await third.startDaemon()
     expectSame(await untilReady(hosts))
     await expectServes(hosts, await viewOf(hosts), 'all again')
+  })
+})
+
+describe('a cluster that loses power right after its last server has joined', () => {
+  const cluster = formedCluster()
+
+  it('serves datastore requests again without the server that started the datastore', async () => {
+    const { lab, hosts, formed } = cluster()
+    await Promise.all(hosts.map((host) => lab.powerOff(host)))
+    const joiners = hosts.filter((host) => logged(host, 'datastore.promoted').length > 0)
+    expect(joiners).toHaveLength(2)
+    await Promise.all(joiners.map((host) => lab.powerOn(host)))
+    await startAll(joiners)
+    await expectServes(joiners, formed, 'two of three')
   })
 })

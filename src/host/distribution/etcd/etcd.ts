@@ -35,7 +35,14 @@ import { dataDirectory, etcdDirectory, markerPath, readData } from './data.ts'
 import { restoreSnapshot, snapshotStatus } from './etcdutl.ts'
 import { exitProblem, exitReason } from './exit-problem.ts'
 import { FORCE_NEW_CLUSTER, forceNewCluster } from './force-new-cluster.ts'
-import { addAsLearner, healthyMember, type JoiningMember, OrphanedMembers, promote } from './membership.ts'
+import {
+  addAsLearner,
+  flushCommitIndex,
+  healthyMember,
+  type JoiningMember,
+  OrphanedMembers,
+  promote,
+} from './membership.ts'
 import { nodeOfMember, observeMembers } from './observe.ts'
 import { ETCD_ENVIRONMENT, etcdVersion, findEtcd, whyUnusable } from './process.ts'
 import type { EtcdRelease } from './release.ts'
@@ -228,7 +235,9 @@ export class EtcdBackend implements DatastoreBackend<EtcdOrder, EtcdMemberConfig
   async promote(order: EtcdOrder, _config: EtcdMemberConfig, observed: ClusterObservation): Promise<boolean> {
     const etcd = await this.#connect(order)
     const { url } = await healthyMember(etcd, this.#joining(order))
-    return promote(etcd, url, observed)
+    const isPromoted = await promote(etcd, url, observed)
+    if (isPromoted) await flushCommitIndex(etcd, url)
+    return isPromoted
   }
 
   async whyEnd(order: EtcdOrder, _config: EtcdMemberConfig, observed: ClusterObservation): Promise<null> {
@@ -259,6 +268,7 @@ export class EtcdBackend implements DatastoreBackend<EtcdOrder, EtcdMemberConfig
     const now = performance.now()
     const removed = await this.#orphans.remove(observed, plan, delays, { client, url }, now)
     for (const { event, name } of removed) this.#reconciler.note(event, { member: name })
+    if (removed.length > 0) await flushCommitIndex(client, url)
     return evict.length > 0 && observed.members.some(({ isLearner }) => isLearner)
   }
 

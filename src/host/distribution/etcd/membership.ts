@@ -68,6 +68,22 @@ export async function promote(
   return own !== undefined && changed('promote this learner', () => etcd.promote(url, own.id))
 }
 
+/** Deleting the keys with this prefix adds a Raft entry, but changes neither a key nor the revision. */
+const UNUSED_PREFIX = '\0muster/unused/'
+
+/**
+ * Makes a membership change survive a power cut. etcd syncs its commit index only with the next Raft entry, so idle
+ * members would restart with the previous set of voters. Kubernetes does not need this, because it writes constantly.
+ */
+export async function flushCommitIndex(etcd: Pick<EtcdClient, 'deleteAll'>, url: string): Promise<void> {
+  try {
+    await etcd.deleteAll(url, UNUSED_PREFIX)
+  } catch (error) {
+    // The change itself has succeeded, and the kernel writes the commit index to disk within about 30 seconds.
+    if (!(error instanceof EtcdError)) throw error
+  }
+}
+
 type Plan = Pick<MemberOrder, 'gone' | 'evict'> & { readonly known: readonly DatastoreMember[] }
 
 export interface RemovalDelays {
