@@ -4,7 +4,7 @@
  *
  *     15   0.2.0, and each plan that names no level
  *     16   0.3.0 to 0.5.0
- *     17   the cluster-wide bucket and webhook, and key labels
+ *     17   0.6.0
  */
 
 /** The highest format level that this release supports. */
