@@ -22,10 +22,13 @@ export const idle = (bench: Bench, parts: RealParts): Promise<Figure[]> =>
       await shop.apply('shop', EXAMPLE_APP)
       await shop.apply('single', onePod('single'))
       await shop.untilWell()
-      const before = await measure(shop, bench, 'previous release')
-      await shop.restartDaemons(installRelease(shop.lab, bench))
       // In its first minutes, a daemon spends a fifth of its CPU time on compiling and on shrinking its heap.
-      const now = await measure(shop, bench, 'this release', SETTLE_MS + 2_000 * bench.idleSeconds)
+      // Both releases are therefore measured equally long after a restart.
+      const warmUpMs = SETTLE_MS + 2_000 * bench.idleSeconds
+      await shop.restartDaemons(null)
+      const before = await measure(shop, bench, 'previous release', warmUpMs)
+      await shop.restartDaemons(installRelease(shop.lab, bench))
+      const now = await measure(shop, bench, 'this release', warmUpMs)
       await addApps(shop, 2, 10)
       const ten = await measure(shop, bench, '10 apps')
       await addApps(shop, 10, 100)
@@ -34,10 +37,18 @@ export const idle = (bench: Bench, parts: RealParts): Promise<Figure[]> =>
       return [
         ...figuresOf('idle, previous release', before),
         ...figuresOf('idle', now, { ratio: 0.1, memory: 120 }),
+        figureOf('idle: CPU over the previous release', '×', [relativeCost('muster', now, before)], 1.1),
+        figureOf('idle: memory over the previous release', '×', [relativeCost('memory', now, before)], 1.1),
         figureOf('idle: CPU with 100 apps over 10 apps', '×', growth, 2),
       ]
     }),
   )
+
+/** Compares the sums of all servers, because a restart can move the leader's work to another server. */
+function relativeCost(key: keyof Cost, now: readonly Cost[], before: readonly Cost[]): number {
+  const total = (costs: readonly Cost[]): number => costs.reduce((sum, cost) => sum + cost[key], 0)
+  return total(now) / total(before)
+}
 
 function figuresOf(
   name: string,
