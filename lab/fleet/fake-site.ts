@@ -31,6 +31,7 @@ export class FakeSite {
   readonly #record: ReleaseRecord = {}
   statusRequests = 0
   canListApps = true
+  canAccessRecord = true
   /** Further servers of the site, by name, and whether each is running. */
   otherServers: Readonly<Record<string, boolean>> = {}
   drift: Drift[] = []
@@ -155,8 +156,12 @@ export class FakeSite {
             markRollback: () => ({}),
             appManifest: ({ app }) => ({ text: this.manifestOf(app) }),
             drift: () => ({ drift: this.drift, unread: [] }),
-            releaseRecord: () => ({ record: this.#record }),
+            releaseRecord: () => {
+              if (!this.canAccessRecord) throw new Error('Kubernetes does not answer')
+              return { record: this.#record }
+            },
             recordRelease: ({ entries }) => {
+              if (!this.canAccessRecord) throw new Error('Kubernetes does not answer')
               for (const [part, entry] of Object.entries(entries))
                 if (entry === null) delete this.#record[part]
                 else this.#record[part] = entry

@@ -12,7 +12,8 @@ const WAVE_SIZES = [4, 16, 40, 140]
 const RELEASES = 4
 const HOUR = 60 * MINUTE
 const DAY = 24 * HOUR
-const PROGRESS = { begin: () => undefined, update: () => undefined, end: () => undefined }
+const ignore = (): void => undefined
+const PROGRESS = { begin: ignore, update: ignore, warn: ignore, end: ignore }
 
 const HARMS: Readonly<Record<(typeof PARTS)[number], readonly Version['harm'][]>> = {
   settings: ['till', 'kiosk', 'uplink'],

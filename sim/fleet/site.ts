@@ -188,12 +188,13 @@ export class Site {
         return this.#absence() ?? { kind: 'compared', changes, failedImage }
       },
       look: async () => this.#absence() ?? { kind: 'seen', ...this.#health() },
-      readRecord: async () => record(),
+      readRecord: async () => (this.traits.keepsRecord ? record() : null),
       writeRecord: async (entries) => {
-        if (!this.traits.keepsRecord || this.#absence() !== null) return
+        if (!this.traits.keepsRecord || this.#absence() !== null) return false
         for (const [part, entry] of entries)
           if (entry === null) this.#record.delete(part)
           else this.#record.set(part, entry)
+        return true
       },
       change: async (part, approve) => {
         await this.#clock.sleep(1_000)

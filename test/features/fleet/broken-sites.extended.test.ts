@@ -64,6 +64,21 @@ it('a site of the second wave that the release has cut off halts every run, unti
   expect([await apply('--yes --timeout 1s'), commandsOf(c)]).toEqual([exits(0), 'manifest,manifest'])
 })
 
+it('`sites apply` warns that it cannot guard against cut-off sites only if no pilot can write or read its release record', async () => {
+  const { a, b, write, apply } = await setUp()
+  write('fleet.yaml', THREE_WAVES)
+  expect((await apply()).stderr).not.toContain('release record')
+  a.canAccessRecord = false
+  write('till.yaml', NEW_APP)
+  expect(await apply()).toEqual(
+    exits(0, 'warning: a later run will not halt for sites that this wave cuts off'),
+  )
+  await b.api.close()
+  expect(await apply()).toEqual(exits(0, 'warning: cannot tell whether an earlier run has cut off b,'))
+  a.canAccessRecord = true
+  expect((await apply()).stderr).not.toContain('release record')
+})
+
 it('a site of the second wave that goes offline after it has passed its soak does not halt the next run', async () => {
   const { b, c, write, apply } = await setUp()
   write('fleet.yaml', THREE_WAVES)

@@ -53,6 +53,10 @@ export class Progress {
     this.#write(`  ${site}: ${withClusterOption(plain(text), site)}\n`)
   }
 
+  warn(text: string): void {
+    this.#write(`warning: ${plain(text)}\n`)
+  }
+
   #summary(): string {
     if (this.#wave === null) return ''
     const { title, names, soakMs } = this.#wave

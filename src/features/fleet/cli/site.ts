@@ -10,7 +10,13 @@ import { sha256Hex } from '../../../host/base/files/checksum.ts'
 import { APP_ROUTES } from '../../apps/api.ts'
 import { ALL_APPS } from '../../apps/app-report.ts'
 import { RELEASE_ROUTES } from '../../apps/release-api.ts'
-import type { RecordEntry, RecordKey, RecordUpdate, ReleaseRecord } from '../core/baseline.ts'
+import {
+  NO_RECORD,
+  type RecordEntry,
+  type RecordKey,
+  type RecordUpdate,
+  type ReleaseRecord,
+} from '../core/baseline.ts'
 import { awaitsImageReport, isBusy } from '../core/guards.ts'
 import { clusterHealth, isKubernetesDown, type OpenRollout } from '../core/health.ts'
 import { appPart, type Digests, isApp, type Part } from '../core/parts.ts'
@@ -118,7 +124,7 @@ export class RemoteSite implements SiteAccess {
       if (error instanceof ConfigError) this.mistakes.push(...error.faults)
       const refusal = error === null ? null : problemOf(error, this.site)
       if (refusal !== null && needsRetry(error))
-        failedImage = { problem: refusal, record: await this.readRecord() }
+        failedImage = { problem: refusal, record: (await this.readRecord()) ?? NO_RECORD }
       else if (difference !== null || refusal !== null) {
         changes.push({ part: difference?.part ?? part, sensitive: difference?.sensitive ?? [], refusal })
         lines.push(...(difference?.lines ?? []))
@@ -192,18 +198,17 @@ export class RemoteSite implements SiteAccess {
     return { part, state: 'running', why: 'the rollout has ended, but not all machines report this image' }
   }
 
-  /** Without a record, no earlier fault is excused at a site that already has some of the release. */
-  async readRecord(): Promise<ReleaseRecord> {
+  async readRecord(): Promise<ReleaseRecord | null> {
     const reply = await askDaemon(() => this.site.context.connect({}).routes(RELEASE_ROUTES).releaseRecord())
-    if (reply.kind === 'too-old' || reply.kind === 'cannot-tell') return new Map()
+    if (reply.kind === 'too-old' || reply.kind === 'cannot-tell') return null
     return new Map(Object.entries(reply.value.record) as [RecordKey, RecordEntry][])
   }
 
-  /** Ignores a failure: a missing entry for a part only makes a later run stricter, and all pilots get the same marks. */
-  async writeRecord(update: RecordUpdate): Promise<void> {
-    if (update.size === 0) return
+  async writeRecord(update: RecordUpdate): Promise<boolean> {
+    if (update.size === 0) return true
     const routes = this.site.context.connect({}).routes(RELEASE_ROUTES)
-    await askDaemon(() => routes.recordRelease({ entries: Object.fromEntries(update) }))
+    const reply = await askDaemon(() => routes.recordRelease({ entries: Object.fromEntries(update) }))
+    return reply.kind === 'answered'
   }
 
   async change(part: Part, approve: (change: Change) => Promise<boolean>): Promise<ChangeResult> {

@@ -5,6 +5,7 @@ import { limitConcurrency } from '../../../host/base/limit-concurrency.ts'
 import {
   baselineOf,
   isPart,
+  NO_RECORD,
   openingOf,
   type RecordKey,
   type RecordUpdate,
@@ -53,8 +54,10 @@ export interface SiteAccess {
   readonly digests: Digests
   survey(): Promise<Survey>
   look(): Promise<Look>
-  readRecord(): Promise<ReleaseRecord>
-  writeRecord(entries: RecordUpdate): Promise<void>
+  /** Returns null if the site keeps no record, or cannot read it now. */
+  readRecord(): Promise<ReleaseRecord | null>
+  /** Returns whether the site has stored the entries. */
+  writeRecord(entries: RecordUpdate): Promise<boolean>
   /** Compares one part again, and sends the change if `approve` agrees. */
   change(part: Part, approve: (change: Change) => Promise<boolean>): Promise<ChangeResult>
 }
@@ -76,6 +79,7 @@ export interface RunOptions {
   readonly progress: {
     begin(title: string, sites: readonly string[], soakMs: number): void
     update(site: SiteState): void
+    warn(text: string): void
     end(): void
   }
 }
@@ -127,7 +131,7 @@ export class WaveRunner {
       const pilotHalt = index > 1 ? await this.#recheckFirstWave(index) : null
       if (pilotHalt !== null) return pilotHalt
 
-      if (index > 0) await this.#readMarks()
+      const knowsMarks = index === 0 || (await this.#readMarks())
       const rules = this.#rulesOf(wave, waits)
       // The earlier waves may have taken hours.
       const isStale = waits || (rules.hasChanges && index > 0)
@@ -135,8 +139,18 @@ export class WaveRunner {
       const halt = await this.#runWave(title, wave, isStale ? wave.sites : [], rules)
       if (rules.isLast) await this.#recordAcceptance(halt === null)
       if (halt !== null) return halt
+      if (!knowsMarks && !rules.isLast) this.#warnAboutOfflineSites(wave)
     }
     return { kind: 'passed' }
+  }
+
+  #warnAboutOfflineSites(wave: Wave): void {
+    const offline = this.#statesIn([wave]).filter(({ phase }) => phase === 'offline')
+    if (offline.length === 0) return
+    const names = offline.map(({ name }) => name).join(', ')
+    this.#options.progress.warn(
+      `cannot tell whether an earlier run has cut off ${names}, because no site of the first wave can read its release record`,
+    )
   }
 
   /** The first wave has run the release for longest, and is the first that a revert reaches. */
@@ -224,10 +238,15 @@ export class WaveRunner {
   }
 
   /** Compares sites again, and marks those that are about to be changed. */
-  async #prepare(sites: readonly SiteAccess[], { isFirst }: WaveRules): Promise<void> {
+  async #prepare(sites: readonly SiteAccess[], { isFirst, isLast }: WaveRules): Promise<void> {
     await Promise.all(sites.map((site) => this.#survey(site)))
     const changing = sites.filter((site) => !isFirst && needsMark(this.stateOf(site)))
-    await this.#addMarks(changing.map(siteKey))
+    if (changing.length === 0) return
+    const isStored = await this.#addMarks(changing.map(siteKey))
+    if (!isStored && !isLast)
+      this.#options.progress.warn(
+        'a later run will not halt for sites that this wave cuts off, because no site of the first wave can write its release record',
+      )
   }
 
   async #survey(site: SiteAccess): Promise<void> {
@@ -251,7 +270,7 @@ export class WaveRunner {
     const look = await site.look()
     const now = this.#options.clock.monotonic()
     if (look.kind === 'seen' && state.baseline === null) {
-      const facts = { ...state, faults: look.faults, record: await site.readRecord() }
+      const facts = { ...state, faults: look.faults, record: (await site.readRecord()) ?? NO_RECORD }
       state = { ...state, baseline: baselineOf(facts, rules.release) }
     }
     this.#set(site, afterLook(state, look, now, rules))
@@ -268,6 +287,7 @@ export class WaveRunner {
     }
     const opening = state.baseline && openingOf(state.baseline, change.part)
     if (opening !== null) {
+      // The write may fail, because a missing entry only makes a later run stricter.
       await site.writeRecord(opening.entries)
       this.#set(site, { ...state, baseline: opening.baseline })
     }
@@ -288,15 +308,20 @@ export class WaveRunner {
     await Promise.all(writes.map(({ site, entries }) => this.#limitReads(() => site.writeRecord(entries))))
   }
 
-  async #readMarks(): Promise<void> {
-    for (const record of await this.#askPilots((pilot) => pilot.readRecord()))
-      for (const key of record.keys()) if (!isPart(key)) this.#marks.add(key)
+  /** Returns whether any pilot has answered. */
+  async #readMarks(): Promise<boolean> {
+    const answers = await this.#askPilots((pilot) => pilot.readRecord())
+    const records = answers.filter((record) => record !== null)
+    for (const record of records) for (const key of record.keys()) if (!isPart(key)) this.#marks.add(key)
+    return records.length > 0
   }
 
-  async #addMarks(keys: readonly RecordKey[]): Promise<void> {
+  /** Returns whether any pilot has stored the marks. */
+  async #addMarks(keys: readonly RecordKey[]): Promise<boolean> {
     for (const key of keys) this.#marks.add(key)
     const entries: RecordUpdate = new Map(keys.map((key) => [key, { unconfirmed: true }]))
-    if (entries.size > 0) await this.#askPilots((pilot) => pilot.writeRecord(entries))
+    const stored = await this.#askPilots((pilot) => pilot.writeRecord(entries))
+    return stored.includes(true)
   }
 
   async #removeMarks(keys: readonly RecordKey[]): Promise<void> {

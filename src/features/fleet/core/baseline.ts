@@ -20,8 +20,10 @@ export const siteKey = ({ name }: { readonly name: string }): RecordKey => `site
 
 export const isPart = (key: RecordKey): key is Part => !key.startsWith('site.')
 
-/** The record is empty for a site that cannot keep one. */
 export type ReleaseRecord = ReadonlyMap<RecordKey, RecordEntry>
+
+/** Replaces a record that cannot be read. It excuses no earlier fault at a site that already has some of the release. */
+export const NO_RECORD: ReleaseRecord = new Map()
 
 /** New entries for a release record. Null deletes an entry. */
 export type RecordUpdate = ReadonlyMap<RecordKey, RecordEntry | null>
