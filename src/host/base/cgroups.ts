@@ -49,9 +49,11 @@ export function unreclaimableBytes(group: string): number {
   return stat('anon') + stat('shmem') || stat('total_rss') + stat('total_shmem')
 }
 
+/** Returns the memory that a v2 cgroup uses, including caches. */
+export const usedBytes = (group: string): number => cgroupCounter(group, 'memory.current', /(\d+)/)
+
 /** Returns the memory that a v2 cgroup uses apart from caches. Like `MemAvailable`, it counts kernel caches as free. */
 export function uncachedBytes(group: string): number {
   const stat = memoryStat(group)
-  const used = cgroupCounter(group, 'memory.current', /(\d+)/)
-  return used - stat('active_file') - stat('inactive_file') - stat('slab_reclaimable')
+  return usedBytes(group) - stat('active_file') - stat('inactive_file') - stat('slab_reclaimable')
 }

@@ -4,7 +4,7 @@
  */
 import { writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
-import { cgroupCounter, childCgroups, memoryStat, uncachedBytes } from '../../base/cgroups.ts'
+import { cgroupCounter, childCgroups, memoryStat, uncachedBytes, usedBytes } from '../../base/cgroups.ts'
 
 /** The most page cache that counts as a service's code. k3s and containerd together map about 200 MiB. */
 const CODE_MAX_BYTES = 320 * 2 ** 20
@@ -13,7 +13,6 @@ const HEADROOM_BYTES = 24 * 2 ** 20
 
 const systemSlice = (root: string): string => join(root, 'sys/fs/cgroup/system.slice')
 const protectedBytes = (group: string): number => cgroupCounter(group, 'memory.min', /(\d+)/) || 0
-const usedBytes = (group: string): number => cgroupCounter(group, 'memory.current', /(\d+)/)
 const sum = (amounts: readonly number[]): number => amounts.reduce((total, amount) => total + amount, 0)
 
 function neededBytes(group: string): number {

@@ -39,6 +39,8 @@ export interface MemorySettings {
 
 /** `MemoryLimit` is the name of `MemoryMax` on cgroup v1. */
 const MEMORY_PROPERTIES = 'Id,MemoryMin,MemoryMax,MemoryLimit'
+/** How long systemd's memory settings are cached. They rarely change, and asking for them costs more than applying them. */
+const MEMORY_SETTINGS_MS = 60_000
 
 /** Finds a unit in the output of `systemctl show`, which has one paragraph for each unit. */
 export function memorySettingsIn(shown: string, unit: string): MemorySettings {
@@ -72,6 +74,13 @@ export function systemd(paths: KubernetesPaths, root: string): InitSystem {
     const { stdout } = await runProgram('journalctl', [...which, ...form], { timeoutMs: TOOL_MS })
     return stdout.split('\n').reverse().join('\n')
   }
+  let memory: { readonly shown: string; readonly expiresAt: number } | null = null
+  const showMemory = async (services: readonly string[]): Promise<string> => {
+    if (memory !== null && performance.now() < memory.expiresAt) return memory.shown
+    const shown = await show([...services, 'system.slice', 'kubepods.slice'], MEMORY_PROPERTIES)
+    if (shown !== '') memory = { shown, expiresAt: performance.now() + MEMORY_SETTINGS_MS }
+    return shown
+  }
   return {
     program,
     unitPath: (role) => join(directory, unit(role)),
@@ -87,6 +96,7 @@ export function systemd(paths: KubernetesPaths, root: string): InitSystem {
     // Use --no-block, because systemd would otherwise wait until the server is ready.
     start(role) {
       sinceS = nowS()
+      memory = null
       return systemctl(kind, 'start', '--no-block', unit(role))
     },
     stop: (role) => systemctl(kind, 'stop', unit(role)),
@@ -99,7 +109,7 @@ export function systemd(paths: KubernetesPaths, root: string): InitSystem {
     endedRun: async (role) => endedRunIn(await journal(role, LINES_SEARCHED), unit(role)),
     async maintain(role) {
       const services = ['muster.service', unit(role)]
-      const shown = await show([...services, 'system.slice', 'kubepods.slice'], MEMORY_PROPERTIES)
+      const shown = await showMemory(services)
       const settings = (name: string): MemorySettings => memorySettingsIn(shown, name)
       await adjustMemoryProtection(root, services, (name) => settings(name).min)
       await limitPodMemory(root, settings('system.slice').min, settings('kubepods.slice').max)
