@@ -22,6 +22,7 @@ import { leaveOut } from '../left-out.ts'
 const NAME = 'with the real k3s and Helm,'
 const HELM = fileIn(process.env, 'HELM_BIN') ?? ''
 const BACKUPS = `${DISK_PATH}/backups`
+const TILL = `${SHARED_PATH}/till`
 const LICENCE = 'k7Qz-licence-of-the-shop'
 const SOON = { timeout: 360_000, interval: 1_000 }
 const MENU = {
@@ -77,7 +78,7 @@ async function publish(
   await execa(HELM, ['package', shared(name), '--destination', shared()])
 }
 
-async function setUp(): Promise<void> {
+async function createMachines(): Promise<void> {
   const program = await cachedProgram()
   const token = await newToken(program, 1)
   const args = [...WITH_ADD_ONS, '--disable=traefik']
@@ -118,6 +119,10 @@ async function setUp(): Promise<void> {
   ])
   lab.share('first.yaml', configWith([{ file: 'menu-1.0.0.tgz', namespace: 'shop', values: 'dish: soup' }]))
   lab.share('second.yaml', configWith([]))
+}
+
+async function setUp(): Promise<void> {
+  await createMachines()
   await start('first.yaml')
   for (const [name, flag] of [
     ['shop', ''],
@@ -131,10 +136,40 @@ async function setUp(): Promise<void> {
   }
 }
 
+// 0.3.0 must form this cluster, because it cannot run at the format level of a new cluster.
+if (HELM !== '')
+  describeNeeds(['containerd', 'images'], `${NAME} at format level 16,`, () => {
+    beforeAll(createMachines)
+    afterAll(() => lab?.destroy())
+
+    it('a chart stays installed, but cannot be changed, after a downgrade to muster 0.3.0', async () => {
+      const released = await release(LEVEL_16_RELEASE)
+      onTestFinished(() => rmSync(released.directory, { recursive: true }))
+      const current = server.program
+      const previous = installRelease(lab, released)
+      server.install(previous)
+      await start('second.yaml')
+
+      await server.stop()
+      server.install(current)
+      await start('second.yaml')
+      await outputOf(muster(`app apply ${TILL}-1.0.0.tgz --namespace shop --wait`))
+      await expect.poll(page, SOON).toMatch(/^1\.0\.0 \w{20} [\w-]{36}$/)
+      const pageBefore = await page()
+
+      await server.stop()
+      server.install(previous)
+      await start('second.yaml')
+      server.install(current)
+      await expect.poll(() => outputOf(muster('app list')), SOON).toMatch(/till +applied/)
+      expect(await muster(`app apply ${TILL}-1.2.0.tgz --yes`)).toMatchObject(failure(1, /0\.4\.0/))
+      await expect.poll(page, SOON).toBe(pageBefore)
+    })
+  })
+
 if (HELM === '') leaveOut(NAME, 'HELM_BIN')
 else
   describeNeeds(['containerd', 'images'], NAME, () => {
-    const TILL = `${SHARED_PATH}/till`
     beforeAll(setUp)
     afterAll(() => lab?.destroy())
 
@@ -303,20 +338,6 @@ else
         expect(await muster('app remove seed --yes')).toMatchObject(failure(1, /could not uninstall/))
       await helm('uninstall seed --no-hooks')
       expect(await outputOf(muster('app remove seed --yes'))).toBe('seed is removed')
-    })
-
-    it('a chart stays installed, but cannot be changed, after a downgrade to muster 0.3.0', async () => {
-      const previous = await release(LEVEL_16_RELEASE)
-      onTestFinished(() => rmSync(previous.directory, { recursive: true }))
-      await server.stop()
-      server.install(installRelease(lab, previous))
-      await start('second.yaml')
-      server.install(await cachedProgram())
-      await expect.poll(() => outputOf(muster('app list')), SOON).toMatch(/till +applied/)
-      expect(await muster(`app apply ${TILL}-1.2.0.tgz --yes`)).toMatchObject(failure(1, /0\.4\.0/))
-      await expectVersion('1.4.0')
-      await server.stop()
-      await start('second.yaml')
     })
 
     it('a chart is uninstalled only after a confirmation that names the PersistentVolumeClaim that will be deleted', async () => {
