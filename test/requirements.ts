@@ -23,7 +23,7 @@ const PROGRAMS: Readonly<Record<string, string>> = {
   'wireguard-tools': 'wg',
 }
 
-/** Root in a container without a TUN device does not count, because it cannot create the lab's machines. */
+/** Root in a default container does not count, because it cannot create the lab's machines. */
 export const IS_PRIVILEGED: boolean = whyNoNamespaces() === null
 
 const isQuick = process.env.MUSTER_SUITE === 'quick'
@@ -46,7 +46,7 @@ const tag = (name: string, description: string, isMet: boolean): TestTagDefiniti
 export const REQUIREMENTS: readonly TestTagDefinition[] = [
   missing.length > 0
     ? tag('root', `the Debian packages ${missing.join(', ')}`, false)
-    : tag('root', 'root and /dev/net/tun', IS_PRIVILEGED),
+    : tag('root', 'root with permission to create namespaces, and /dev/net/tun', IS_PRIVILEGED),
   tag('network', 'a network interface with an IPv4 address', hasNetwork),
   ...Object.entries(PROGRAMS).map(([name, program]) =>
     tag(name, `${program} on the PATH (package ${name})`, (IS_PRIVILEGED && !isQuick) || isOnPath(program)),

@@ -47,11 +47,10 @@ async function takenUdpPort(): Promise<number> {
 
 describe('a machine’s preflight checks report', () => {
   it('missing WireGuard if there is neither kernel support nor wireguard-go', {
-    tags: ['iproute2'],
-  }, async ({ skip }) => {
-    const add = ['--map-root-user', '--net', 'ip', 'link', 'add', 'dev', 'w', 'type', 'wireguard']
+    tags: ['root', 'iproute2'],
+  }, async () => {
+    const add = ['--net', 'ip', 'link', 'add', 'dev', 'w', 'type', 'wireguard']
     const tried = await execa('unshare', add, { reject: false })
-    skip(tried.failed && !tried.stderr.includes('Unknown device type'), 'no namespaces here')
     const bin = mkdtempSync(join(tmpdir(), 'muster-checks-'))
     cleanups.push(() => rmSync(bin, { recursive: true }), vi.unstubAllEnvs)
     for (const tool of ['ip', 'unshare'])
