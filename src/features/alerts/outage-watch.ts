@@ -1,7 +1,13 @@
 /** Tracks app outages on the servers. The leader polls the apps, and the other servers copy its results. */
 
 import * as z from 'zod'
-import { type RiskState, watchRisks } from '../../core/status/apps/lasting-risks.ts'
+import { hasKubernetes } from '../../core/status/status.ts'
+import { ControllerLoop } from '../../host/base/controller-loop.ts'
+import type { FeatureContext } from '../../host/daemon/feature.ts'
+import { peerCall } from '../../host/net/rpc/call.ts'
+import { firstResponse, itemsFrom, liveServers } from '../../host/net/rpc/collect.ts'
+import { APPS_CALL, APPS_MAX } from '../../host/observe/health/health-poller.ts'
+import { type RiskState, watchRisks } from './core/lasting-risks.ts'
 import {
   mergeOutages,
   OUTAGES_MAX,
@@ -9,13 +15,7 @@ import {
   outageSchema,
   outageStateOf,
   watchApps,
-} from '../../core/status/apps/outages.ts'
-import { hasKubernetes } from '../../core/status/status.ts'
-import { ControllerLoop } from '../../host/base/controller-loop.ts'
-import type { FeatureContext } from '../../host/daemon/feature.ts'
-import { peerCall } from '../../host/net/rpc/call.ts'
-import { firstResponse, itemsFrom, liveServers } from '../../host/net/rpc/collect.ts'
-import { APPS_CALL, APPS_MAX } from '../../host/observe/health/health-poller.ts'
+} from './core/outages.ts'
 
 export interface OutageWatchOptions
   extends Pick<FeatureContext, 'status' | 'members' | 'ask' | 'clock' | 'onBug'> {

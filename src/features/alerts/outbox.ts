@@ -1,7 +1,6 @@
 /** Stores events and their delivery state on disk, so that both survive a restart or a power cut. */
 import { join } from 'node:path'
 import * as z from 'zod'
-import { type Outage, outageSchema } from '../../core/status/apps/outages.ts'
 import {
   type ClusterEventUpdate,
   clusterEventSchema,
@@ -11,6 +10,7 @@ import {
 } from '../../core/status/cluster-events.ts'
 import { writeDurably } from '../../host/base/files/durable-file.ts'
 import { readJsonFile } from '../../host/base/files/json.ts'
+import { type Outage, outageSchema } from './core/outages.ts'
 
 const FILE = 'events.json'
 /**

@@ -4,8 +4,8 @@ import type { GuardedCommandOrder } from '../../../src/core/plan/command-rollout
 import type { Command } from '../../../src/core/plan/commands.ts'
 import { durableSchema } from '../../../src/core/state.ts'
 import { clusterEventsOf } from '../../../src/core/status/cluster-events.ts'
-import { publicHistory, publicStatus } from '../../../src/core/status/public-view.ts'
 import { historyOf } from '../../../src/core/status/report.ts'
+import { publicHistory, publicStatus } from '../../../src/features/dashboard/core/public-view.ts'
 import { atLeast, defined } from '../../defined.ts'
 import {
   type Actor,

@@ -2,7 +2,7 @@ import { expect, test } from 'vitest'
 import { machines, scheduleOf } from '../../../sim/engine/scenario.ts'
 import { runSchedule } from '../../../sim/engine/world.ts'
 import { DEFAULT_POLICY } from '../../../src/core/plan/os.ts'
-import { publicStatus } from '../../../src/core/status/public-view.ts'
+import { publicStatus } from '../../../src/features/dashboard/core/public-view.ts'
 import { type Actor, leaderOf, planIn, sendCommand, statusIn, type TestWorld } from '../harness.ts'
 import { agentsOf, configure, orderOf, reconcileUntil, running, serversOf } from '../k3s-harness.ts'
 

@@ -2,12 +2,17 @@
  * Raises an event when all pods of an app stay on one machine. The event is stored in the servers' shared list of
  * outages, so that a new leader does not send it again.
  */
-import { joinNames } from '../../base/join-names.ts'
-import { type ClusterEvent, endOf, MESSAGE_MAX, machinesInMaintenance } from '../cluster-events.ts'
-import type { AppHealth } from '../health.ts'
-import type { StatusDocument } from '../status.ts'
+import { joinNames } from '../../../core/base/join-names.ts'
+import { fullName, groupBy, keyOf } from '../../../core/status/apps/workloads.ts'
+import {
+  type ClusterEvent,
+  endOf,
+  MESSAGE_MAX,
+  machinesInMaintenance,
+} from '../../../core/status/cluster-events.ts'
+import type { AppHealth } from '../../../core/status/health.ts'
+import type { StatusDocument } from '../../../core/status/status.ts'
 import { nameIn, OUTAGES_MAX, type Outage, subjectOf, TOGETHER_MAX } from './outages.ts'
-import { fullName, groupBy, keyOf } from './workloads.ts'
 
 /** The delay before warning that all pods of an app are on one machine. It gives muster time to spread them. */
 const RISK_DELAY_MS = 10 * 60_000

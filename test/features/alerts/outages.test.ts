@@ -1,14 +1,14 @@
 import { expect, it } from 'vitest'
-import { type RiskState, watchRisks } from '../../../src/core/status/apps/lasting-risks.ts'
+import { type ClusterEvent, endOf } from '../../../src/core/status/cluster-events.ts'
+import type { AppHealth } from '../../../src/core/status/health.ts'
+import type { StatusDocument } from '../../../src/core/status/status.ts'
+import { type RiskState, watchRisks } from '../../../src/features/alerts/core/lasting-risks.ts'
 import {
   newClusterEventsOf,
   outageSchema,
   outageStateOf,
   watchApps,
-} from '../../../src/core/status/apps/outages.ts'
-import { type ClusterEvent, endOf } from '../../../src/core/status/cluster-events.ts'
-import type { AppHealth } from '../../../src/core/status/health.ts'
-import type { StatusDocument } from '../../../src/core/status/status.ts'
+} from '../../../src/features/alerts/core/outages.ts'
 import { readyStatus } from '../../host/api/fixtures.ts'
 import { STOCK, TILL_DOWN } from '../../host/observe/health/fixtures.ts'
 

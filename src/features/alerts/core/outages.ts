@@ -5,18 +5,18 @@
  *     up ──down──▶ suspect ──for a minute; for ten while it starts──▶ outage ──up for a minute──▶ ended
  */
 import * as z from 'zod'
-import { joinNames } from '../../base/join-names.ts'
+import { joinNames } from '../../../core/base/join-names.ts'
+import { START_MS } from '../../../core/status/apps/judge.ts'
+import { fullName, keyOf } from '../../../core/status/apps/workloads.ts'
 import {
   type ClusterEvent,
   clusterEventSchema,
   endOf,
   MESSAGE_MAX,
   machinesInMaintenance,
-} from '../cluster-events.ts'
-import { type AppHealth, isDown } from '../health.ts'
-import type { StatusDocument } from '../status.ts'
-import { START_MS } from './judge.ts'
-import { fullName, keyOf } from './workloads.ts'
+} from '../../../core/status/cluster-events.ts'
+import { type AppHealth, isDown } from '../../../core/status/health.ts'
+import type { StatusDocument } from '../../../core/status/status.ts'
 
 /** How long an app must be down to count as an outage. This is longer than a failover or a pod restart. */
 export const DOWN_PATIENCE_MS = 60_000

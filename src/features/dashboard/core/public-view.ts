@@ -2,8 +2,13 @@
  * Redacts the status and history for the unauthenticated dashboard, which every pod can reach. The command line and
  * output of `muster run --all` are removed completely, because they may contain passwords in any format.
  */
-import { mapTexts } from '../base/redact.ts'
-import type { HistoryEntry, StatusDocument, StatusProblem, StatusRollout } from './status.ts'
+import { mapTexts } from '../../../core/base/redact.ts'
+import type {
+  HistoryEntry,
+  StatusDocument,
+  StatusProblem,
+  StatusRollout,
+} from '../../../core/status/status.ts'
 
 const A_COMMAND = 'a command'
 
