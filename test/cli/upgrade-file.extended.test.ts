@@ -5,7 +5,7 @@ import { mkdirSync, mkdtempSync, readdirSync, readFileSync, truncateSync, writeF
 import { join } from 'node:path'
 import { gzipSync, zstdCompressSync } from 'node:zlib'
 import { afterEach, beforeAll, beforeEach, describe, expect, it } from 'vitest'
-import { uploadedBytes, withRefusal } from '../../src/host/api/daemon-requests.ts'
+import { offeredImage, uploadedBytes, withRefusal } from '../../src/host/api/daemon-requests.ts'
 import { errorResponse } from '../../src/host/api/routing.ts'
 import { noDrainer } from '../../src/host/distribution/node-drainer.ts'
 import { type Content, startContent } from '../../src/host/downloads/content.ts'
@@ -102,7 +102,8 @@ beforeEach(async () => {
   onPiece = async () => undefined
   await startDaemon()
   member = await startMember()
-  member.daemon.image = (wanted) => withRefusal(slots.offer(wanted, new AbortController().signal))
+  member.daemon.image = (wanted) =>
+    offeredImage(slots.offer(wanted, new AbortController().signal), wanted.source, content)
   member.daemon.uploads = {
     upload: (wanted) => uploadedBytes(slots.beginUpload(wanted, async () => false)),
     async uploadPiece({ body, ...piece }) {
@@ -225,6 +226,18 @@ describe('upgrading a remote cluster from a local file', () => {
     }
     expect(offsets).toEqual([])
   })
+
+  it.each(['this release', '0.6.0'])(
+    'names the user’s file if a daemon of %s rejects its copy',
+    async (release) => {
+      if (release === '0.6.0')
+        member.daemon.image = (wanted) => withRefusal(slots.offer(wanted, new AbortController().signal))
+      const archive = written('root.tar', tarOf(at('root')))
+      expect((await upgrade(archive, '--yes')).stderr).toContain(
+        `the archive ${archive} contains no container image`,
+      )
+    },
+  )
 
   it('rejects an OS image without a kernel, even in a dry run', async () => {
     execFileSync('mke2fs', ['-q', '-F', join(work, 'bare.img'), '1M'])

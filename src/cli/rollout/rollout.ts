@@ -28,7 +28,13 @@ import { plainly } from '../terminal/plain.ts'
 import { addRunOutput } from './output.ts'
 import { DOWNTIME_HELP, OS_HELP, ROLLOUT_COMMANDS } from './rollout-commands.ts'
 import { rolloutText } from './rollout-text.ts'
-import { DEADLINE_HELP, MAX_UNAVAILABLE_HELP, outOfRange, parseWholeNumber, WINDOW_HELP } from './upgrade.ts'
+import {
+  DEADLINE_HELP,
+  MAX_UNAVAILABLE_HELP,
+  outOfRange,
+  parseWholeNumber,
+  WINDOW_HELP,
+} from './upgrade-options.ts'
 
 interface StatusOptions extends JsonOption, SocketOption {
   readonly watch?: true

@@ -38,6 +38,10 @@ export const isOldSpaceAlarm = (message: string): boolean =>
 /** The hint of an upload that was refused for lack of a signature. */
 export const isOldSignatureHint = (hint: string): boolean => hint.includes('minisign')
 
+/** Returns the path of the daemon's copy of an upload. 0.6.0 also lacks the typed field. @until 17 */
+export const uploadPathInOldMessage = (message: string): string | undefined =>
+  /\S*\/content\/[0-9a-f]{64}/.exec(message)?.[0]
+
 /** Why a server is missing from the list of backups on an agent. */
 export const isOldOnlyServersReason = (why: string): boolean => why === 'only servers are told: ask there'
 

@@ -3,14 +3,17 @@
 import * as z from 'zod'
 import { type Artefact, artefactSchema } from '../../core/file-sources.ts'
 import { type Command, type CommandAnswer, no, yes } from '../../core/plan/commands.ts'
+import type { OsRelease } from '../../core/plan/os.ts'
 import type { StatusDocument } from '../../core/status/status.ts'
 import { DatastoreError } from '../distribution/datastore-problems.ts'
 import type { Distribution } from '../distribution/reconciler/reconciler.ts'
+import type { Content } from '../downloads/content.ts'
 import { ContentError } from '../downloads/errors.ts'
 import { peerCall } from '../net/rpc/call.ts'
 import { itemFrom } from '../net/rpc/collect.ts'
 import type { AskPeer } from '../net/rpc/peers.ts'
 import { SlotError } from '../os/slot-engine.ts'
+import { uploadIn } from '../os/sources/upload-requests.ts'
 import type { CommandIssuer, CoreDriver } from '../state/core-driver.ts'
 import { resetDirectory } from '../state/reset.ts'
 import type { AnswerOf } from './routes.ts'
@@ -45,6 +48,17 @@ export async function uploadedBytes(bytes: Promise<number>): Promise<AnswerOf<'u
     if (!(error instanceof SlotError || error instanceof ContentError)) throw error
     return { ok: false, code: error.code, message: error.message, hint: error.hint }
   }
+}
+
+export async function offeredImage(
+  offer: Promise<OsRelease>,
+  source: string,
+  content: Pick<Content, 'find'>,
+): Promise<AnswerOf<'image'>> {
+  const answer = await withRefusal(offer)
+  const sha256 = uploadIn(source)
+  if (answer.ok || sha256 === undefined) return answer
+  return { ...answer, uploadPath: (await content.find(sha256)) ?? undefined }
 }
 
 /** The RPC that asks a member whether it has the file with a given checksum. An empty response means no. */

@@ -123,7 +123,16 @@ export const ROUTES = {
       architectures: z.array(boundedText(32)).max(8).default([]),
       signature: z.string().max(1_024).nullable().default(null),
     }),
-    answer: outcomeOf(osReleaseSchema),
+    answer: z.discriminatedUnion('ok', [
+      osReleaseSchema.extend({ ok: z.literal(true) }),
+      // `uploadPath` is where the daemon has stored an uploaded image. The message may name that path.
+      z.object({
+        ok: z.literal(false),
+        message: z.string(),
+        hint: z.string(),
+        uploadPath: z.string().optional(),
+      }),
+    ]),
     timeoutMs: IMAGE_MS,
   }),
   /** Starts or resumes the upload of an OS or app image, and returns how many bytes have already arrived. */

@@ -6,6 +6,7 @@ import {
   adoptDisk,
   isOnAnotherMember,
   kubeconfigOf,
+  offeredImage,
   resetMachine,
   storedFile,
   uploadedBytes,
@@ -92,7 +93,8 @@ export function viewOf(base: DaemonContext, parts: Parts, ask: AskPeer): DaemonV
       (await refusalToLeave(features, departure, allowUnchecked)) ??
       yes('the safety checks allow this machine to leave the cluster'),
     pastUpgrades: () => pastUpgrades(driver, ask),
-    image: async (wanted, signal) => withRefusal((await parts.slots).offer(wanted, signal)),
+    image: async (wanted, signal) =>
+      offeredImage((await parts.slots).offer(wanted, signal), wanted.source, content),
     upload: async (wanted) => {
       const isOnPeer = () => isOnAnotherMember(wanted.sha256, driver.status(), ask)
       return await uploadedBytes((await parts.slots).beginUpload(wanted, isOnPeer))

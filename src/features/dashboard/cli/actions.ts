@@ -8,19 +8,18 @@ import type { Context } from '../../../cli/framework/context.ts'
 import { basisIn } from '../../../cli/framework/outdated.ts'
 import { LOCK_BREAK_DESCRIPTION, lockBreakCommand } from '../../../cli/lock.ts'
 import { NODE_COMMANDS } from '../../../cli/node/node-commands.ts'
+import { planUpgrade } from '../../../cli/rollout/plan-upgrade.ts'
+import { resolveTarget } from '../../../cli/rollout/resolve-target.ts'
 import { DOWNTIME_HELP, ROLLOUT_COMMANDS } from '../../../cli/rollout/rollout-commands.ts'
 import { ROLLBACK, settingsToRollBack } from '../../../cli/rollout/settings-rollback.ts'
+import { dryRun, startUpgrade } from '../../../cli/rollout/start-upgrade.ts'
 import {
-  dryRun,
-  planUpgrade,
   RETRY_HELP,
-  resolveTarget,
   SNAPSHOT_HELP,
-  startUpgrade,
   type UpgradeOptions,
-  upgradeOrderLines,
   WINDOW_HELP,
-} from '../../../cli/rollout/upgrade.ts'
+} from '../../../cli/rollout/upgrade-options.ts'
+import { upgradeOrderLines } from '../../../cli/rollout/upgrade-order.ts'
 import { DEFAULT_POLICY } from '../../../core/plan/os.ts'
 import type { StatusDocument } from '../../../core/status/status.ts'
 import { saveBackup, savedText } from '../../backups/cli/save.ts'

@@ -3,7 +3,12 @@ import { basename, join } from 'node:path'
 import { warningAdvice } from '../../../cli/config/change-settings.ts'
 import type { Context } from '../../../cli/framework/context.ts'
 import { UsageError } from '../../../cli/framework/errors.ts'
-import { ARCHITECTURE, type FileToSend, filesToSend, readSignatures } from '../../../cli/rollout/upgrade.ts'
+import {
+  ARCHITECTURE,
+  type FileToSend,
+  filesToSend,
+  readSignatures,
+} from '../../../cli/rollout/image-arguments.ts'
 import type { ClusterContexts } from '../../../cli/sites/contexts-file.ts'
 import { ConfigError, keyText } from '../../../config/config-error.ts'
 import { decrypting } from '../../../config/reading/decrypting.ts'

@@ -19,7 +19,7 @@ import { SlotError } from '../slot-engine.ts'
 import type { SlotKind } from '../slot-settings.ts'
 import { parseSource } from './image-source.ts'
 import { checkNativeReference, nameOfNativeReference, nativeReference } from './native-reference.ts'
-import type { UploadRequest } from './upload-requests.ts'
+import { type UploadRequest, uploadIn } from './upload-requests.ts'
 
 export interface OfferRequest {
   /** Where the OS image comes from, such as a URL, `oci:REFERENCE`, `ref:VERSION`, `bundle:NAME` or `upload:SHA256`. */
@@ -63,7 +63,7 @@ export async function offerImage(wanted: OfferRequest, options: OfferOptions): P
   if (ref !== null) return await offerNative(ref, wanted, options)
   const name = /^bundle:(.+)$/.exec(wanted.source)?.[1]
   if (name !== undefined) return await offerBundled(name, wanted, options)
-  const sha256 = /^upload:([0-9a-f]{64})$/.exec(wanted.source)?.[1]
+  const sha256 = uploadIn(wanted.source)
   if (sha256 !== undefined && options.uploaded !== undefined) {
     const { path, size } = await options.uploaded(sha256)
     const isContainer = (await imageFormAt(path)) === 'container'

@@ -45,3 +45,6 @@ export const comparedSchema = z.object({
   lacks: z.string().nullable(),
 })
 export type Compared = z.infer<typeof comparedSchema>
+
+/** Returns the checksum in an image source of the form `upload:SHA256`. */
+export const uploadIn = (source: string): string | undefined => /^upload:([0-9a-f]{64})$/.exec(source)?.[1]

@@ -1,0 +1,128 @@
+/** Starts an OS upgrade or its dry run, and waits for the rollout. */
+
+import { answerToRepeat } from '../../core/os/repeated-upgrade.ts'
+import { isImageOf, type OsRelease } from '../../core/plan/os.ts'
+import { rolloutOutcome, runsImage } from '../../core/status/rollout-outcome.ts'
+import { countDone, osRolloutOf } from '../../core/status/status.ts'
+import { askDaemon } from '../framework/ask-daemon.ts'
+import { confirmAndSend, sendCommand } from '../framework/cluster-command.ts'
+import type { Context } from '../framework/context.ts'
+import { isOutdated, refusedError } from '../framework/outdated.ts'
+import type { PlannedUpgrade } from './plan-upgrade.ts'
+import type { StartOptions } from './upgrade-options.ts'
+import { untilDone, type WaitOptions } from './wait.ts'
+
+interface UpgradeResult {
+  readonly message: string
+  readonly changed: boolean
+}
+
+/** Starts the rollout of a resolved target, unless it is already under way or done. */
+export async function startUpgrade(
+  planned: PlannedUpgrade,
+  question: string | null,
+  options: StartOptions,
+  context: Context,
+): Promise<UpgradeResult> {
+  const { target, policy, latest } = planned
+  const basis = { osRollout: latest?.number ?? 0 }
+  try {
+    return (
+      (await checkRepeat(planned, options, context)) ?? {
+        message: await confirmAndSend(
+          { verb: 'upgrade', target, policy },
+          question,
+          { ...options, basis },
+          context,
+        ),
+        changed: true,
+      }
+    )
+  } catch (error) {
+    // Somebody else may have just started the same upgrade.
+    const repeat = isOutdated(error) ? await checkRepeat(planned, options, context) : null
+    if (repeat === null) throw error
+    return repeat
+  }
+}
+
+/** Returns a result if this upgrade is already under way or done, and throws if its image has failed before. */
+async function checkRepeat(
+  planned: PlannedUpgrade,
+  options: StartOptions,
+  context: Context,
+): Promise<UpgradeResult | null> {
+  if (runsImage(await context.connect(options).status(), planned.target))
+    return { message: 'the machines run this image already: nothing to change', changed: false }
+  const past = await askDaemon(() => context.connect(options).pastUpgrades())
+  if (past.kind === 'cannot-tell') throw past.error
+  if (past.kind === 'too-old') {
+    if (planned.latest !== null)
+      context.printNote('The daemon is too old to tell whether this image has failed before.')
+    return null
+  }
+  const answer = answerToRepeat(past.value, planned, options.retry === true)
+  const { order, target } = planned
+  if (answer?.ok === false) throw refusedError(answer, { order, target, needsRetry: answer.needsRetry })
+  return answer && { message: answer.message, changed: false }
+}
+
+/** A placeholder for a dry run of an upgrade whose image is not built yet. The dry run does not inspect the image. */
+const PLACEHOLDER_IMAGE: OsRelease = {
+  version: null,
+  images: [{ digest: 'to be made', arch: null, size: null, source: null, signature: null }],
+}
+
+/** Asks the leader for a dry run of the upgrade. Returns the leader's message, or throws if the upgrade is rejected. */
+export async function dryRun(
+  planned: PlannedUpgrade,
+  options: StartOptions,
+  context: Context,
+): Promise<UpgradeResult> {
+  const { order, target, policy, latest } = planned
+  const isResolved = target.images.length > 0
+  const underWay = isResolved ? await checkRepeat(planned, options, context) : null
+  if (underWay !== null) return underWay
+  const asked = {
+    verb: 'upgrade',
+    target: isResolved ? target : PLACEHOLDER_IMAGE,
+    policy,
+    dryRun: true,
+  } as const
+  const answer = await sendCommand(asked, options, context)
+  if (answer.ok) return { message: answer.message, changed: true }
+  // Only the image's digest tells whether the rollout in the way is this same upgrade.
+  if (!isResolved && answer.later && latest?.nodes.some(({ state }) => state === 'changing'))
+    return { message: `the rollout of ${latest.target} is under way`, changed: false }
+  throw refusedError(answer, { order, target })
+}
+
+export async function untilUpgraded(
+  { target, latest }: PlannedUpgrade,
+  hasStarted: boolean,
+  options: WaitOptions,
+  context: Context,
+): Promise<void> {
+  await untilDone(
+    (status) => {
+      const rollout = osRolloutOf(status)
+      if (hasStarted && (rollout?.number ?? 0) <= (latest?.number ?? 0))
+        return { state: 'running', text: 'the rollout has not reached this member' }
+      if (runsImage(status, target)) return { state: 'done', text: '' }
+      const outcome = rolloutOutcome(status, 'os')
+      // A machine that has just booted may not have reported its image yet.
+      const isPending =
+        rollout?.isBack === false &&
+        countDone(rollout).all > 0 &&
+        (rollout.digests?.every((digest) => isImageOf(target, digest)) ?? true)
+      return outcome.state === 'done'
+        ? {
+            state: isPending ? 'running' : 'stopped',
+            text: 'the rollout has ended, but not all machines report this image',
+          }
+        : outcome
+    },
+    options,
+    context,
+  )
+}
