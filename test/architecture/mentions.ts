@@ -36,14 +36,14 @@ export function readKnown(root: string, sources: readonly SourceFile[]): KnownRe
   const files = ['*', '{src,test,sim,lab,scripts,docs,config,.ci,.github}/**/*'].flatMap((at) =>
     globSync(at, { cwd: root }),
   )
-  const rows = readFileSync(join(root, PROTOCOL_DOC), 'utf8').matchAll(/^\| (\d+) \|/gm)
+  const rules = readFileSync(join(root, PROTOCOL_DOC), 'utf8').matchAll(/^### Rule (\d+):/gm)
   const headings = readPages(root).flatMap(({ path, text }) =>
     [...text.matchAll(HEADING)].map(([, heading = '']) => `${path}#${anchorOf(heading)}`),
   )
   return {
     files,
     headings: new Set(headings),
-    rules: new Set([...rows].map(([, number]) => Number(number))),
+    rules: new Set([...rules].map(([, number]) => Number(number))),
     // Skip the architecture tests, whose fixtures contain nonexistent names.
     names: new Set(
       sources.flatMap(({ path, text }) =>
