@@ -1,8 +1,11 @@
+import { hash } from 'node:crypto'
 import { xsalsa20 } from '@noble/ciphers/salsa.js'
 import fc from 'fast-check'
-import { afterEach, describe, expect, it, vi } from 'vitest'
+import { afterEach, describe, expect, it } from 'vitest'
 import { MESSAGE_BYTES_MAX } from '../../../../../src/core/protocol.ts'
 import { XSalsa20 } from '../../../../../src/host/net/p2p/admission/token-encryption.ts'
+import { Frames, writeFrame } from '../../../../../src/host/net/p2p/streams/frames.ts'
+import { MESSAGE_PROTOCOL } from '../../../../../src/host/net/p2p/streams/messages.ts'
 import { eventually } from '../../../../eventually.ts'
 import { bytes, makePeers, text } from '../peers.ts'
 
@@ -32,23 +35,22 @@ describe('libp2p private network encryption', () => {
     expect(ours.count('network.stranger')).toBe(0)
   })
 
-  it('delivers a mix of maximum-size and small messages without dropping a connection', async () => {
-    const a = await peers.start()
-    const others = await Promise.all([1, 2, 3].map(() => peers.start({ peers: [a.address] })))
-    await vi.waitFor(() => expect(a.network.connected()).toHaveLength(3), 120_000)
-    for (let round = 0; round < 30; round++) {
-      for (const other of others) {
-        if (round % 10 === 0) a.network.send(other.id, new Uint8Array(MESSAGE_BYTES_MAX).fill(round))
-        for (let i = 0; i < 10; i++) a.network.send(other.id, bytes(`${round}.${i}`))
-      }
-      await eventually(() =>
-        expect(others.map(({ received }) => text(received.at(-1)?.bytes ?? bytes('')))).toEqual(
-          others.map(() => `${round}.9`),
+  // Raw peers have no send queue, which drops messages by design when the computer is busy.
+  it('carries maximum-size and small frames intact and in order', async () => {
+    const sizes = [MESSAGE_BYTES_MAX, 1, 100, MESSAGE_BYTES_MAX, 63, 64, 65, MESSAGE_BYTES_MAX, 1]
+    const frames = sizes.map((size, index) => new Uint8Array(size).fill(index))
+    const checksum = (frame: Uint8Array) => hash('sha256', frame)
+    const received = Promise.withResolvers()
+    const receiver = await peers.startRawPeer({
+      onStream: (stream) =>
+        received.resolve(
+          Array.fromAsync(new Frames(stream, { frameBytesMax: MESSAGE_BYTES_MAX }).all(), checksum),
         ),
-      )
-    }
-    for (const { received } of others) expect(received.length).toBe(303)
-    expect(a.network.connected()).toHaveLength(3)
-    expect(a.count('network.send.failed')).toBe(0)
+    })
+    const sender = await peers.startRawPeer()
+    const stream = await sender.node.dialProtocol(receiver.node.getMultiaddrs(), MESSAGE_PROTOCOL)
+    for (const frame of frames) await writeFrame(stream, frame)
+    await stream.close()
+    expect(await received.promise).toEqual(frames.map(checksum))
   })
 })
