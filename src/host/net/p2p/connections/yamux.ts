@@ -26,18 +26,13 @@ interface StreamWindow {
   readonly recvWindowCapacity: number
 }
 
-const { sendWindowUpdate: update, sendResume: resume } = YamuxStream.prototype
+const { sendWindowUpdate: update } = YamuxStream.prototype
 
 /** Creates the yamux muxer. Changes go on the YamuxStream prototype, because the muxer cannot be given a subclass. */
 export function createYamux(): ReturnType<typeof yamux> {
   YamuxStream.prototype.sendWindowUpdate = function (this: YamuxStream): void {
     const { state, recvWindow, recvWindowCapacity } = this as unknown as StreamWindow
     if (UNBATCHED_STATES.has(state) || recvWindowCapacity < recvWindow / 2) update.call(this)
-  }
-  // Resuming a stream first delivers its buffered data, which can make the reader pause the stream again. In that case,
-  // do not tell the peer to resume sending. Otherwise up to 4 MiB of unread data would accumulate.
-  YamuxStream.prototype.sendResume = function (this: YamuxStream): void {
-    if (this.readStatus !== 'paused') resume.call(this)
   }
   // yamux keepalives are off because liveness.ts detects dead connections.
   return yamux({ enableKeepAlive: false, streamOptions: { maxStreamWindowSize: WINDOW_BYTES_MAX } })

@@ -7,9 +7,9 @@ export class UnreachablePeerError extends Error {
 }
 
 /**
- * Waits until a stream is writable. libp2p's `stream.onDrain()` is not used, because every call after the first
- * resolves at once. Writability is checked a microtask after each `drain` event, because that event concerns the whole
- * connection and this stream's send window may still be full.
+ * Waits until a stream is writable, and fails if the peer reads nothing for `stallMs`. Writability is checked a
+ * microtask after each `drain` event, because that event concerns the whole connection and this stream's send window
+ * may still be full. libp2p's `stream.onDrain()` does not check that.
  */
 export function drained(stream: Stream, stallMs: number): Promise<void> {
   if (!stream.writableNeedsDrain) return Promise.resolve()

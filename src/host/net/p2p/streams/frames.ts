@@ -42,12 +42,6 @@ export class Frames {
       maxDataLength: limits.frameBytesMax,
       maxLengthLength: LENGTH_BYTES_MAX,
       maxBufferSize: this.#highWaterMark + WINDOW_BYTES_MAX,
-      lengthDecoder: (bytes) => {
-        // Reject an overlong length prefix explicitly. lpStream treats the varint decoder's RangeError as "need more
-        // bytes", and would keep reading for ever.
-        if (bytes.byteLength > LENGTH_BYTES_MAX) throw new FrameError('malformed')
-        return varint.decode(bytes.subarray())[0]
-      },
     })
     stream.addEventListener('message', this.#onMessage)
   }
