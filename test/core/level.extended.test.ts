@@ -112,7 +112,7 @@ describe('after a power cut between bootstrap and the first Raft log entry,', ()
     return world
   }
 
-  test.each(['present', 'previous', '0.4.0', '0.3.0'] as const)(
+  test.each(['present', 'previous', '0.5.0', '0.4.0', '0.3.0'] as const)(
     'the cluster still gets its initial format level and settings while a member that runs the %s release of muster stays powered off',
     async (release) => {
       const world = await cutPower([CURRENT_CORE, CURRENT_CORE, coreOf(release)])
@@ -171,11 +171,24 @@ test.each([
   expect(codesAfterLossOf(1).sort()).toEqual(isNamed ? ['datastore-lost', 'leader.none'] : [])
 })
 
+test.each(['previous', '0.5.0', 'oldest'] as const)(
+  'an updated server forms a quorum with a server that still runs the %s release of muster',
+  async (release) => {
+    const world = await formed({ count: 3, core: () => coreOf(release) })
+    install(world, [world.actor(0), world.actor(1)])
+    world.switchOff(world.actor(1))
+    world.pass(30_000)
+    expect(resultOf(world, { verb: 'config', settings: { maxNodes: 9 }, acceptDowntime: false })).toBe('ok')
+    install(world, [world.actor(1), world.actor(2)])
+    expect(resultOf(world, RAISE)).toBe('ok')
+  },
+)
+
 describe('a cluster formed by muster 0.2.0', () => {
   test('refuses to raise its format level until every machine reports a new enough muster release', async () => {
     const world = await formed({ count: 3, core: (i) => (i === 2 ? OLDEST : CURRENT_CORE) })
     const [first, old] = [world.actor(0), world.actor(2)]
-    expect(resultOf(world, RAISE, null, first)).toMatch(/on host-2 is too old .* 17$/)
+    expect(resultOf(world, RAISE, null, first)).toContain(`on host-2 is too old for format level ${LEVEL}`)
     install(world, world.actors)
     expect(resultOf(world, { verb: 'config', settings: LEVEL_16_SETTINGS, acceptDowntime: false })).toContain(
       'needs format level 16',

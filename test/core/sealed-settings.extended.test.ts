@@ -96,7 +96,7 @@ describe('the cluster’s bucket', () => {
 })
 
 test('a cluster with muster 0.5.0 gets a bucket and lasting key labels only after its format level is raised', async () => {
-  const previous = coreOf('previous')
+  const previous = coreOf('0.5.0')
   const world = await formed({ count: 3, core: (i) => (i === 2 ? previous : CURRENT_CORE) })
   const [anna, ben] = [nodeId('key-of-anna'), nodeId('key-of-ben')]
   const change = { verb: 'config', acceptDowntime: false } as const

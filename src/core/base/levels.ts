@@ -5,10 +5,11 @@
  *     15   0.2.0, and each plan that names no level
  *     16   0.3.0 to 0.5.0
  *     17   0.6.0
+ *     18   0.7.0
  */
 
 /** The highest format level that this release supports. */
-export const LEVEL = 17
+export const LEVEL = 18
 /**
  * The format level of every cluster's initial state (genesis). It never changes, so that every release can recognise an
  * existing cluster instead of forming a second one (rule 1 of docs/protocol.md).
@@ -30,6 +31,8 @@ export const SINCE = {
   'command.archives': 16,
   'command.sealed-setting': 17,
   'command.config.labels': 17,
+  'command.config.revoke': 18,
+  'command.config.reinstate': 18,
 
   'cause.promote.sealed.copies': 17,
   'cause.command.sealed.copies': 17,
@@ -44,6 +47,7 @@ export const SINCE = {
   'plan.history.changesApps': 17,
   'plan.secrets.copies': 17,
   'plan.labels': 17,
+  'plan.revokedKeys': 18,
 
   'message.trouble.inRecovery': 16,
   'message.beat.facts.datastore.damaged': 16,

@@ -1,13 +1,14 @@
 /**
- * Chooses the format level that a node advertises in its record. muster 0.2.0 ignores peers above level 16, so a node
- * advertises only that level while it has to work with 0.2.0. @until 15
+ * Chooses the format level that a node advertises in its record. Each release ignores peers that are two or more levels
+ * above its own, so a node advertises a lower level while it has to work with such a release.
  */
 import type { NodeId } from '../base/ids.ts'
-import { FIRST_LEVEL, LEVEL, levelOf } from '../base/levels.ts'
+import { LEVEL, levelOf } from '../base/levels.ts'
 import type { NodeRecord } from '../base/record.ts'
 import { memberOf, type Plan } from '../plan/plan.ts'
 
-const HIGHEST_FOR_OLDEST = FIRST_LEVEL + 1
+/** Whether a release with this format level ignores a peer that advertises {@link LEVEL}. */
+export const isFarBehind = (level: number): boolean => level + 1 < LEVEL
 
 interface Peer {
   readonly record: NodeRecord
@@ -15,12 +16,15 @@ interface Peer {
 }
 
 export function advertisedLevel(self: NodeId, plan: Plan | undefined, peers: () => readonly Peer[]): number {
-  if (levelOf(plan) > FIRST_LEVEL) return LEVEL
+  if (!isFarBehind(levelOf(plan))) return LEVEL
   const isMember = (id: NodeId): boolean => plan !== undefined && memberOf(plan, id) !== undefined
-  const all = peers()
-  const oldest = all.filter(({ record }) => record.rules <= FIRST_LEVEL)
-  if (isMember(self)) return oldest.some(({ record }) => isMember(record.id)) ? HIGHEST_FOR_OLDEST : LEVEL
+  const others = peers().filter(({ record }) => record.id !== self && record.rules >= levelOf(plan))
+  const ofMembers = others.filter(({ record }) => isMember(record.id)).map(({ record }) => record.rules)
+  if (isMember(self)) return highestAcceptedBy(ofMembers)
   // A joining node knows only the genesis, which always has the lowest level. It therefore follows the members.
-  const hasMovedOn = all.some(({ record }) => isMember(record.id) && record.rules > HIGHEST_FOR_OLDEST)
-  return !hasMovedOn && oldest.some(({ isPresent }) => isPresent) ? HIGHEST_FOR_OLDEST : LEVEL
+  const ofPresent = others.filter(({ isPresent }) => isPresent).map(({ record }) => record.rules)
+  return Math.min(LEVEL, Math.max(highestAcceptedBy(ofPresent), ...ofMembers))
 }
+
+const highestAcceptedBy = (levels: readonly number[]): number =>
+  Math.min(LEVEL, ...levels.map((level) => level + 1))

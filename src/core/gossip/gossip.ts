@@ -3,7 +3,6 @@
 import { setBounded } from '../base/bounded-map.ts'
 import { sameItems, sortedBy } from '../base/codec.ts'
 import { compareText, type Millis, millis, type NodeId, term } from '../base/ids.ts'
-import { FIRST_LEVEL } from '../base/levels.ts'
 import { type NodeRecord, type SignedRecord, signRecord, verifyRecord } from '../base/record.ts'
 import { after, type Deadline, jitter, log, persist, refuse, type Step, send, sendAll } from '../base/step.ts'
 import {
@@ -30,7 +29,7 @@ import { rankOf } from '../plan/genesis.ts'
 import { memberOf } from '../plan/plan.ts'
 import type { MessageOf } from '../protocol.ts'
 import type { NodeState } from '../state.ts'
-import { advertisedLevel } from './advertised-level.ts'
+import { advertisedLevel, isFarBehind } from './advertised-level.ts'
 import { clonedBlock, watchOtherRun } from './clones.ts'
 import { addToBucket, bucketDigest, bucketOf, inventoryOf, recordsDigest, seqsIn } from './record-store.ts'
 import type { GossipState, KnownRecord } from './state.ts'
@@ -291,9 +290,9 @@ function storeRecord(step: Step, signed: SignedRecord): boolean {
   const plan = durable.certified?.plan
   if (hasMoved && plan !== undefined && memberOf(plan, id) !== undefined) gossip.moves += 1
   addToBucket(gossip, rank, signed)
-  // A peer that starts or stops running 0.2.0 can change the level that this node advertises. @until 15
-  const concernsOldest = signed.record.rules === FIRST_LEVEL || known?.rules === FIRST_LEVEL
-  if (concernsOldest && ownLevel(step) !== recordOf(step.state, step.state.id)?.rules)
+  // A peer that starts or stops running a much older release can change the level that this node advertises.
+  const concernsOldRelease = [signed.record, known].some((record) => record && isFarBehind(record.rules))
+  if (concernsOldRelease && ownLevel(step) !== recordOf(step.state, step.state.id)?.rules)
     gossip.renewAt = step.now
   if (known !== undefined && isNewRun) checkForClone(step, id)
   return true

@@ -16,7 +16,7 @@ import type { NodeState } from '../state.ts'
 /** Rejects a format level if any member is known to run a release that is too old for it. */
 export function olderMembersError(state: NodeState, plan: Plan, level: number): CommandAnswer | null {
   const supported = ({ id }: Member): number => recordOf(state, id)?.rules ?? level
-  // Name only the oldest members, because the others advertise a lower level while a member runs 0.2.0.
+  // Name only the oldest members, because the others advertise a lower level while they work with them.
   const lowest = Math.min(...plan.members.map(supported))
   const older = plan.members.filter((member) => lowest < level && supported(member) === lowest)
   if (older.length === 0) return null

@@ -21,6 +21,7 @@ import { keyLabelsSchema } from './key-labels.ts'
 import { limitsSchema } from './os.ts'
 import { osReleaseSchema, policySchema } from './os-schema.ts'
 import { resetMarkSchema } from './plan.ts'
+import { revokedKeysSchema } from './revoked-keys.ts'
 import { sealedChangeSchema } from './sealed-settings.ts'
 
 /**
@@ -98,6 +99,10 @@ export const commandSchema = z.discriminatedUnion('verb', [
     allowDowngrade: z.literal(true).optional(),
     /** New labels for authorized keys. The other keys keep their labels. */
     labels: keyLabelsSchema.optional(),
+    /** Keys that no later settings may authorize. The new settings must not list them. */
+    revoke: revokedKeysSchema.optional(),
+    /** The key whose revocation is lifted. */
+    reinstate: nodeIdSchema.optional(),
     dryRun: dryRunSchema,
   }),
   /** Sets or removes the cluster's bucket or webhook. */

@@ -24,6 +24,7 @@ import { everyVoter, type JointConfig, voteOutcome } from './joint-config.ts'
 import { keyLabelsSchema } from './key-labels.ts'
 import { osSchema } from './os-schema.ts'
 import type { QuorumMember } from './quorum.ts'
+import { revokedKeysSchema } from './revoked-keys.ts'
 import { serverSecretsSchema } from './sealed-settings.ts'
 import { settingsRolloutSchema } from './settings-rollout.ts'
 
@@ -168,6 +169,7 @@ export const planSchema = z.strictObject({
   errand: commandRolloutSchema.optional(),
   archives: appArchivesSchema.optional(),
   labels: keyLabelsSchema.optional(),
+  revokedKeys: revokedKeysSchema.optional(),
   commands: z.array(z.strictObject({ id: digestSchema, index: countSchema })).max(COMMANDS_MAX),
   history: z.array(historySchema).max(HISTORY_MAX),
 })

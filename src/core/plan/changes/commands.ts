@@ -58,6 +58,7 @@ import { changeManifest, changeManifests } from './manifests.ts'
 import { beginRemoval, isCounted, promote, removeMember, replaceMember, SERVERS_MAX } from './membership.ts'
 import { beginOs, upgradeError } from './os.ts'
 import { type CommandRefusal, isRefusal, refusal } from './refusal.ts'
+import { changeRevokedKeys } from './revoked-keys.ts'
 import { breakRolloutStep, haltedWithoutLock } from './rollout.ts'
 import { changeSealedSetting, hasCurrentCopies } from './sealed-settings.ts'
 import { changeKubernetes, rotateK3s } from './settings-rollout.ts'
@@ -443,10 +444,8 @@ function configureAtOnce(plan: Plan, command: ConfigCommand, seen: number): Comm
   return configure({ ...plan, settings: { ...settings, k3s: shared } }, command)
 }
 
-function configure(
-  plan: Plan,
-  { settings: changed, acceptDowntime, labels: given = [] }: ConfigCommand,
-): CommandEffect | CommandRefusal {
+function configure(plan: Plan, command: ConfigCommand): CommandEffect | CommandRefusal {
+  const { settings: changed, acceptDowntime, labels: given = [] } = command
   const fixed = FIXED.filter((key) => changed[key] !== undefined && changed[key] !== plan.settings[key])
   if (fixed.length > 0)
     return refusal(
@@ -476,11 +475,13 @@ function configure(
       'cannot admit nodes without approval: a revoked node still has the token, and could rejoin with a new identity',
       'run `muster token rotate` first; until then, approve new nodes one by one',
     )
+  const revoked = changeRevokedKeys(plan, settings, command)
+  if (isRefusal(revoked)) return revoked
   const rolled = rollOut(plan, settings.k3s, acceptDowntime)
   if (isRefusal(rolled)) return rolled
   const known = [...(plan.labels ?? []), ...given]
   const labels = known.length === 0 ? {} : { labels: labelsOfKeys(settings, known) }
-  return { changes: { ...rolled, ...labels, settings }, node: null, name: 'configured' }
+  return { changes: { ...rolled, ...labels, ...revoked, settings }, node: null, name: 'configured' }
 }
 
 function rollOut(
