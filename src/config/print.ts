@@ -51,14 +51,16 @@ export function printableConfig(config: NodeConfig): string {
       accept_downtime: config.os.acceptDowntime,
       only_muster_reboots: config.os.onlyMusterReboots,
       kubernetes: config.os.kubernetes,
-      registries: [...config.os.registries].map(([host, { mirror, username, password, caFile }]) =>
-        orNothing({
-          host,
-          mirror,
-          username,
-          password_file: password === null ? null : String(password),
-          ca_file: caFile,
-        }),
+      registries: [...config.os.registries].map(
+        ([host, { mirror, username, password, caFile, isPlainHttp }]) =>
+          orNothing({
+            host,
+            mirror,
+            plain_http: isPlainHttp ?? null,
+            username,
+            password_file: password === null ? null : String(password),
+            ca_file: caFile,
+          }),
       ),
     },
     origin: orNothing({ ca_file: config.origin.caFile }),

@@ -12,9 +12,11 @@ import { type Content, startContent } from '../../src/host/downloads/content.ts'
 import { makeFileSystem } from '../../src/host/os/images/file-system.ts'
 import { addMountPoints } from '../../src/host/os/images/mount-points.ts'
 import { type OsUpdater, startOsUpdater } from '../../src/host/os/os-updater.ts'
+import type { ImagePeers } from '../../src/host/os/sources/image-peers.ts'
 import { UPLOAD_PIECE_BYTES } from '../../src/host/os/sources/upload-requests.ts'
 import { putFile, useSharedDirectory } from '../directories.ts'
 import { containerOf, rootTree, tarOf, writeDockerArchive } from '../host/os/images/containers.ts'
+import { NO_IMAGES, NO_PEERS } from '../host/os/sources/no-peers.ts'
 import { laptop, type RemoteMember, startMember } from './remote-member.ts'
 import { Screen } from './run.ts'
 
@@ -57,6 +59,7 @@ let member: RemoteMember
 let computer: ReturnType<typeof laptop>
 let content: Content
 let slots: OsUpdater
+let peers: ImagePeers
 let offsets: number[]
 /** Runs before the member accepts an upload chunk. */
 let onPiece: (offset: number) => Promise<void>
@@ -86,6 +89,7 @@ async function startDaemon(): Promise<void> {
     notes: join(work, 'notes'),
     drainer: noDrainer('a test', log),
     content,
+    peers,
     onFacts: log,
     log,
   })
@@ -98,6 +102,7 @@ async function stopDaemon(): Promise<void> {
 
 beforeEach(async () => {
   work = mkdtempSync(at('work-'))
+  peers = { ...NO_PEERS, fetch: (sha256) => content.find(sha256) }
   offsets = []
   onPiece = async () => undefined
   await startDaemon()
@@ -161,6 +166,30 @@ describe('upgrading a remote cluster from a local file', () => {
     const digest = targets()[0]?.images[0]?.digest ?? ''
     expect(digest).not.toBe(sumOf(readFileSync(archive)))
     expect(await content.find(digest)).not.toBeNull()
+  })
+
+  it('converts an archive only once, and after a failure and the loss of its image only with --retry', async () => {
+    const archive = writeDockerArchive(
+      join(work, 'docker'),
+      join(work, 'os.tar'),
+      containerOf([tarOf(at('root'))]),
+    )
+    await upgrade(archive, '--yes')
+    await stopDaemon()
+    await startDaemon()
+    await upgrade(archive, '--yes')
+    const digests = () => targets().map(({ images }) => images[0]?.digest)
+    const [digest = ''] = digests()
+    expect(digests()).toEqual([digest, digest])
+
+    peers.fetch = NO_PEERS.fetch
+    peers.images = async () => ({ ...NO_IMAGES, failed: [{ digest, reason: 'shop-1: it did not boot' }] })
+    expect(await upgrade(archive, '--yes')).toMatchObject({
+      code: 1,
+      stderr: expect.stringMatching(/already failed.*shop-1.*--retry/s),
+    })
+    expect((await upgrade(archive, '--yes', '--retry')).code).toBe(0)
+    expect(digests()).toEqual([digest, digest, expect.not.stringContaining(digest)])
   })
 
   it('resumes an interrupted upload, even after a daemon restart', async () => {

@@ -5,6 +5,7 @@ import { uploadPathInOldMessage } from '../../core/old-formats/sentences.ts'
 import type { OsRelease } from '../../core/plan/os.ts'
 import { VERSION_MAX } from '../../core/plan/os-schema.ts'
 import type { DaemonClient } from '../../host/api/client.ts'
+import type { ImageAnswer, ImageRequest } from '../../host/api/view.ts'
 import type { Context } from '../framework/context.ts'
 import { CliError } from '../framework/errors.ts'
 import type { FileToSend } from './image-arguments.ts'
@@ -19,14 +20,14 @@ export async function resolveTarget(
 ): Promise<OsRelease> {
   const client = context.connect(options)
   const made: OsRelease[] = []
-  for (const file of files) made.push(await uploadImage(file, client, context))
+  for (const file of files) made.push(await uploadImage(file, client, options, context))
   if (made[0] !== undefined)
     return { version: options.named ?? made[0].version, images: made.flatMap(({ images }) => images) }
   if (source === null) return target
   if (!source.startsWith('ref:'))
     context.printNote(`resolving ${source} and building the image, which can take several minutes`)
   const wanted = { source, architectures: options.arch ?? [], signature }
-  const answer = await client.image(wanted)
+  const answer = await requestImage(wanted, client, options)
   if (!answer.ok) throw new CliError('MUSTER_E_REFUSED', answer.message, answer.hint)
   return { version: options.named ?? answer.version, images: answer.images }
 }
@@ -34,17 +35,29 @@ export async function resolveTarget(
 async function uploadImage(
   { file, measured, ...wanted }: FileToSend,
   client: DaemonClient,
+  options: StartOptions,
   context: Context,
 ): Promise<OsRelease> {
   const sent = await sendFile(file, wanted.signature !== null, client, context, measured)
   context.printNote(
     file.form === 'container' ? 'building the image, which can take several minutes' : 'checking the image',
   )
-  const answer = await client.image({ ...wanted, source: sent })
+  const answer = await requestImage({ ...wanted, source: sent }, client, options)
   if (answer.ok)
     return { version: answer.version ?? basename(file.name).slice(0, VERSION_MAX), images: answer.images }
   // The daemon's error names its own copy of the uploaded image. Show the user's file name instead.
   const copy = answer.uploadPath ?? uploadPathInOldMessage(answer.message)
   const message = copy === undefined ? answer.message : answer.message.replaceAll(copy, () => file.name)
   throw new CliError('MUSTER_E_REFUSED', message, answer.hint)
+}
+
+async function requestImage(
+  wanted: ImageRequest,
+  client: DaemonClient,
+  { retry }: StartOptions,
+): Promise<ImageAnswer> {
+  const answer = await client.image(wanted)
+  if (answer.ok || !answer.needsRetry) return answer
+  if (retry) return await client.image({ ...wanted, retry })
+  throw new CliError('MUSTER_E_REFUSED', answer.message, answer.hint, { needsRetry: true })
 }

@@ -25,6 +25,7 @@ export function osKeys() {
   const registry = item({
     host,
     mirror,
+    plain_http: trueOrFalse,
     username: text('a name'),
     password_file: text('a path'),
     ca_file: absolutePath,

@@ -96,8 +96,8 @@ function readRegistries(inputs: SectionInputs): ReadonlyMap<string, RegistrySett
   const { muster, errors } = inputs
   const place = muster.place('os.registries')
   const read = new Map<string, RegistrySettings>()
-  for (const { host, mirror, username, password_file: file, ca_file: caFile } of muster.values.os
-    ?.registries ?? []) {
+  for (const entry of muster.values.os?.registries ?? []) {
+    const { host, mirror, username, password_file: file, ca_file: caFile } = entry
     const name = host === undefined ? null : (parseReference(`${host}/any/image`)?.registry ?? null)
     const addError = (message: string, hint: string): void => void errors.push({ ...place, message, hint })
     if (name === null) addError('has an entry without a host', 'add a host key with the registry’s host name')
@@ -113,6 +113,7 @@ function readRegistries(inputs: SectionInputs): ReadonlyMap<string, RegistrySett
     if (name === null) continue
     read.set(name, {
       mirror: mirror ?? null,
+      ...(entry.plain_http && { isPlainHttp: true }),
       username: username ?? null,
       password,
       caFile: caFile === undefined ? null : readCaCertificates(caFile, place, errors),

@@ -76,9 +76,11 @@ export function failedImageError(
   howToRetry: string,
 ): CommandAnswer | null {
   const failure = failed.find(({ digest }) => isImageOf(target, digest))
-  if (failure === undefined) return null
-  return no(
-    `this image has already failed in this cluster, on ${failure.reason}`,
-    `use a corrected image. If the image was not the cause, ${howToRetry}`,
-  )
+  return failure === undefined ? null : no(failedImageText(failure), retryHint(howToRetry))
 }
+
+export const failedImageText = ({ reason }: FailedImage): string =>
+  `this image has already failed in this cluster, on ${reason}`
+
+export const retryHint = (howToRetry: string): string =>
+  `use a corrected image. If the image was not the cause, ${howToRetry}`

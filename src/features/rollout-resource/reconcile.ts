@@ -7,6 +7,7 @@
  */
 import * as z from 'zod'
 import { assertNever } from '../../core/base/ids.ts'
+import { retryHint } from '../../core/os/repeated-upgrade.ts'
 import type { Command, CommandAnswer, IdempotencyKey } from '../../core/plan/commands.ts'
 import { imageOf, type OsRelease } from '../../core/plan/os.ts'
 import { policySchema } from '../../core/plan/os-schema.ts'
@@ -95,8 +96,12 @@ export function reconcileRollout(
     )
   const command = commandOf(action, spec, known.image)
   if ('refused' in command) return refuse(command.refused)
+  const isRetry = action === 'upgrade' && spec.resume > (status.resume ?? 0)
   if ('source' in command)
-    return { status: wait(`preparing ${command.source}`), next: { kind: 'image', wanted: command } }
+    return {
+      status: wait(`preparing ${command.source}`),
+      next: { kind: 'image', wanted: isRetry ? { ...command, retry: true } : command },
+    }
   if (noted === null) {
     const busy = busyText(action, seen)
     if (busy !== null) return { status: wait(busy), next: null }
@@ -104,7 +109,6 @@ export function reconcileRollout(
   }
   const once = { name: `${uid} ${generation}`, index: noted.index }
   const message = answer === null ? 'about to start' : textOf(answer)
-  const isRetry = action === 'upgrade' && spec.resume > (status.resume ?? 0)
   return {
     status: wait(message),
     next: { kind: 'order', command, once, why: spec.why ?? null, ...(isRetry && { isRetry }) },
@@ -242,6 +246,7 @@ function targetOf(spec: RolloutSpec, image: ImageAnswer | null): OsRelease | Ima
         'an image with docker: or ref: must be the only one; for several architectures, set `architectures`',
     }
   if (image === null) return { source, architectures, signature: signatures[0] ?? null }
+  if (!image.ok && image.needsRetry) return { refused: `${image.message}: ${retryHint('raise `resume`')}` }
   if (!image.ok) return { refused: `${textOf(image)}; then raise \`resume\`` }
   return { version: version ?? image.version, images: image.images }
 }

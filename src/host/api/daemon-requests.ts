@@ -1,18 +1,12 @@
-/** Implements the API requests that need more than a single call to a daemon component. */
-
-import * as z from 'zod'
-import { type Artefact, artefactSchema } from '../../core/file-sources.ts'
+import type { Artefact } from '../../core/file-sources.ts'
 import { type Command, type CommandAnswer, no, yes } from '../../core/plan/commands.ts'
 import type { OsRelease } from '../../core/plan/os.ts'
-import type { StatusDocument } from '../../core/status/status.ts'
 import { DatastoreError } from '../distribution/datastore-problems.ts'
 import type { Distribution } from '../distribution/reconciler/reconciler.ts'
 import type { Content } from '../downloads/content.ts'
 import { ContentError } from '../downloads/errors.ts'
-import { peerCall } from '../net/rpc/call.ts'
-import { itemFrom } from '../net/rpc/collect.ts'
-import type { AskPeer } from '../net/rpc/peers.ts'
 import { SlotError } from '../os/slot-engine.ts'
+import { FailedImageError } from '../os/sources/conversions.ts'
 import { uploadIn } from '../os/sources/upload-requests.ts'
 import type { CommandIssuer, CoreDriver } from '../state/core-driver.ts'
 import { resetDirectory } from '../state/reset.ts'
@@ -55,39 +49,17 @@ export async function offeredImage(
   source: string,
   content: Pick<Content, 'find'>,
 ): Promise<AnswerOf<'image'>> {
-  const answer = await withRefusal(offer)
-  const sha256 = uploadIn(source)
-  if (answer.ok || sha256 === undefined) return answer
-  return { ...answer, uploadPath: (await content.find(sha256)) ?? undefined }
+  try {
+    return { ...(await offer), ok: true }
+  } catch (error) {
+    if (!(error instanceof SlotError || error instanceof ContentError)) throw error
+    const refusal = { ok: false, message: error.message, hint: error.hint } as const
+    if (error instanceof FailedImageError) return { ...refusal, needsRetry: true }
+    const sha256 = uploadIn(source)
+    const uploadPath = sha256 === undefined ? null : await content.find(sha256)
+    return uploadPath === null ? refusal : { ...refusal, uploadPath }
+  }
 }
-
-/** The RPC that asks a member whether it has the file with a given checksum. An empty response means no. */
-export const FILE_CALL = peerCall({
-  about: 'file',
-  request: z.object({ sha256: artefactSchema.shape.sha256 }),
-  item: z.string(),
-  timeoutMs: 15_000,
-})
-
-/**
- * Whether another member already has the file with this checksum. A member that does not respond counts as lacking it.
- */
-export async function isOnAnotherMember(
-  sha256: string,
-  { self, nodes }: StatusDocument,
-  ask: AskPeer,
-): Promise<boolean> {
-  const others = nodes.filter(({ id, alive, role }) => alive && id !== self.id && role !== 'pending')
-  // Ask only a few members for the file. Put servers first, because remote clients usually upload to a server.
-  const likely = others.toSorted((a, b) => Number(b.role === 'server') - Number(a.role === 'server'))
-  const answers = likely.slice(0, MEMBERS_ASKED).map(async ({ id }) => {
-    if (await itemFrom(ask, id, FILE_CALL, { sha256 })) return true
-    throw new Error('it lacks the file')
-  })
-  return await Promise.any(answers).catch(() => false)
-}
-
-const MEMBERS_ASKED = 16
 
 export async function withRefusal<Fields extends object>(
   work: Promise<Fields>,

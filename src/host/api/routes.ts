@@ -122,6 +122,8 @@ export const ROUTES = {
       source: boundedText(1_024),
       architectures: z.array(boundedText(32)).max(8).default([]),
       signature: z.string().max(1_024).nullable().default(null),
+      // Converts a container image that has failed before. Send it only after `needsRetry`, because 0.6.0 rejects it.
+      retry: z.literal(true).optional(),
     }),
     answer: z.discriminatedUnion('ok', [
       osReleaseSchema.extend({ ok: z.literal(true) }),
@@ -131,6 +133,7 @@ export const ROUTES = {
         message: z.string(),
         hint: z.string(),
         uploadPath: z.string().optional(),
+        needsRetry: z.literal(true).optional(),
       }),
     ]),
     timeoutMs: IMAGE_MS,

@@ -4,7 +4,6 @@ import { printablePlan } from '../../config.ts'
 import { yes } from '../../core/plan/commands.ts'
 import {
   adoptDisk,
-  isOnAnotherMember,
   kubeconfigOf,
   offeredImage,
   resetMachine,
@@ -21,6 +20,7 @@ import { type LocalApiServer, startLocalApi } from '../api/server.ts'
 import { spreadManifest } from '../api/spread-manifests.ts'
 import { stackOf } from '../base/as-error.ts'
 import { UPLOAD_KEPT_MS } from '../downloads/content.ts'
+import { isOnAnotherMember } from '../downloads/file-call.ts'
 import type { AskPeer } from '../net/rpc/peers.ts'
 import { startHealthPoller } from '../observe/health/health-poller.ts'
 import { Redactor } from '../observe/journal/redactor.ts'

@@ -31,6 +31,7 @@ import {
   watchObservedAddress,
 } from '../net/mesh/nat-traversal/observed-address.ts'
 import { ServersElsewhere } from '../net/p2p/addresses/other-sites.ts'
+import type { AskPeer } from '../net/rpc/peers.ts'
 import { type SharedAddress, startSharedAddress } from '../net/shared-address/shared-address.ts'
 import { distributionPaths } from '../observe/left-running.ts'
 import { type GuardedCommandDrain, startGuardedCommandDrain } from '../os/guarded-commands/drain.ts'
@@ -41,6 +42,7 @@ import { type OsUpdater, startOsUpdater } from '../os/os-updater.ts'
 import { type RebooterWatch, watchRebooters } from '../os/rebooters/rebooters.ts'
 import { startHealthChecks } from '../os/rollout-step/health-checks.ts'
 import { systemShell } from '../os/shell.ts'
+import { imagePeers } from '../os/sources/image-peers.ts'
 import { type Serving, startServing } from '../serving/serving.ts'
 import type { CoreDriver } from '../state/core-driver.ts'
 import type { DaemonContext } from './context.ts'
@@ -152,7 +154,7 @@ export function startDatastore(base: DaemonContext, { content }: FileParts): Dis
         origin: originOptionsOf(config),
         queryVersions: k3sVersionQuerier({
           status: () => core.driver.status(),
-          ask: (...call) => members.ask?.(...call) ?? Promise.reject(new Error('the daemon is starting')),
+          ask: askOnceStarted(members),
         }),
         bundled: () => base.features.flatMap((each) => each.bundledK3s?.() ?? []),
       },
@@ -199,7 +201,7 @@ export function startServingPart(base: DaemonContext, distribution: Distribution
     stateDirectory: config.stateDirectory,
     dataDirectory: config.k3s.dataDirectory,
     settings: () => core.settings(),
-    ask: (...call) => members.ask?.(...call) ?? Promise.reject(new Error('the daemon is starting')),
+    ask: askOnceStarted(members),
     uncordon: () => distribution.drainer.uncordon(),
     withoutSecrets: (text) => redactor.text(text),
     report: core.report,
@@ -220,7 +222,19 @@ export interface SystemParts {
 }
 
 export function startSystemParts(
-  { config, report, core, durable, damaged, redactor, opened, problems, features, identity }: DaemonContext,
+  {
+    config,
+    report,
+    core,
+    durable,
+    damaged,
+    redactor,
+    opened,
+    problems,
+    features,
+    identity,
+    members,
+  }: DaemonContext,
   { content }: FileParts,
   distribution: Distribution,
   serving: Serving,
@@ -262,6 +276,11 @@ export function startSystemParts(
     notes,
     drainer,
     content,
+    peers: imagePeers(
+      { plan: () => core.driver.plan(), status: () => core.driver.status() },
+      askOnceStarted(members),
+      content,
+    ),
     bundled: async (name) =>
       (await Promise.all(features.map((each) => each.bundledSystem?.(name)))).find(Boolean) ?? null,
     isBroken: serving.wasBroken,
@@ -324,3 +343,8 @@ export function startControllers(base: DaemonContext, { distribution, rebooters,
   )
   opened.defer(() => forgetting.stop())
 }
+
+const askOnceStarted =
+  (members: DaemonContext['members']): AskPeer =>
+  (...call) =>
+    members.ask?.(...call) ?? Promise.reject(new Error('the daemon is starting'))

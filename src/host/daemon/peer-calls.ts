@@ -6,11 +6,11 @@ import type { NodeId } from '../../core/base/ids.ts'
 import { isServer } from '../../core/plan/plan.ts'
 import { DATA_AT_RISK } from '../../core/status/cluster-events.ts'
 import { type AppHealth, BACKUP_PROBLEMS_MAX } from '../../core/status/health.ts'
-import { FILE_CALL } from '../api/daemon-requests.ts'
 import { STORE_CALL } from '../api/spread-manifests.ts'
 import { stackOf } from '../base/as-error.ts'
 import { PROGRAM_CALL } from '../distribution/kubernetes/program/from-servers.ts'
 import { K3S_VERSION_CALL } from '../distribution/kubernetes/program/version-query.ts'
+import { FILE_CALL } from '../downloads/file-call.ts'
 import type { PeerCallHandler } from '../net/rpc/call.ts'
 import { handleCall } from '../net/rpc/call.ts'
 import { type Peers, startPeers } from '../net/rpc/peers.ts'
@@ -34,6 +34,7 @@ import { type CheckResult, checkEnvironment } from '../observe/preflight/environ
 import { supportFiles } from '../observe/support/support-files.ts'
 import { FAILED_IMAGES_CALL, trackFailedImages } from '../os/failed-images.ts'
 import { guardedCommandDirectory, readGuardedCommandOutput } from '../os/guarded-commands/output.ts'
+import { CONVERSIONS_CALL } from '../os/sources/image-peers.ts'
 import type { DaemonContext } from './context.ts'
 import { replicatedVolumesOf } from './feature.ts'
 import type { Parts } from './parts.ts'
@@ -62,6 +63,7 @@ export function startPeerCalls(base: DaemonContext, parts: Parts): Peers {
     }),
     handleCall(FILE_CALL, async (file) => ((await content.isShared(file.sha256)) ? [file.sha256] : [])),
     handleCall(FAILED_IMAGES_CALL, failedImages.known),
+    handleCall(CONVERSIONS_CALL, async () => (await parts.slots).conversions()),
   ]
   const peers = startPeers({
     self: base.identity.id,

@@ -2,6 +2,7 @@
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
 import type { Artefact } from '../../core/file-sources.ts'
+import type { Conversion } from '../../core/os/conversions.ts'
 import type { OsFacts, OsOrder } from '../../core/plan/os.ts'
 import { makeDirectoryDurably } from '../base/files/durable-file.ts'
 import type { WriteLog } from '../base/log/log.ts'
@@ -24,6 +25,7 @@ import { SlotController } from './slot-controller.ts'
 import type { SlotError } from './slot-engine.ts'
 import { trackSlotLevels } from './slot-levels.ts'
 import type { HealthSettings, SlotKind, SlotsSettings } from './slot-settings.ts'
+import { Conversions } from './sources/conversions.ts'
 import { fetchForSystem, fetchImage } from './sources/fetch-image.ts'
 import {
   type ImageOffer,
@@ -32,7 +34,9 @@ import {
   offerImage,
   validateUpload,
 } from './sources/image-offer.ts'
+import type { ImagePeers } from './sources/image-peers.ts'
 import { KeptImages } from './sources/kept-images.ts'
+import { LayerCache } from './sources/layer-cache.ts'
 import { delayMissingImage } from './sources/missing-image.ts'
 import type { UploadPiece, UploadRequest } from './sources/upload-requests.ts'
 import { Uploads } from './sources/uploads.ts'
@@ -53,6 +57,7 @@ export interface OsUpdaterOptions {
   readonly drainer: NodeDrainer
   readonly isBroken?: () => boolean
   readonly content: Pick<Content, 'ensure' | 'adoptLocal' | 'adoptPart' | 'find' | 'keep'>
+  readonly peers: ImagePeers
   readonly bundled?: OfferOptions['bundled']
   /** Receives the OS status, or null if this machine has no supported A/B update mechanism. */
   onFacts(facts: OsFacts | null): void
@@ -68,6 +73,7 @@ export interface OsUpdater {
   /** Requests the next action of an OS upgrade on this machine. The action waits until the slot status can be read. */
   apply(order: OsOrder): void
   offer(wanted: OfferRequest, signal: AbortSignal): Promise<ImageOffer>
+  conversions(): readonly Conversion[]
   /** Starts or resumes a file upload. Like `addToUpload`, returns the number of bytes received so far. */
   beginUpload(wanted: UploadRequest, isOnPeer: () => Promise<boolean>): Promise<number>
   addToUpload(piece: UploadPiece, packed: Uint8Array): Promise<number>
@@ -80,19 +86,27 @@ const BY_COMMIT: ReadonlySet<SlotKind> = new Set(['ostree', 'rpm-ostree', 'atomi
 
 export async function startOsUpdater(options: OsUpdaterOptions): Promise<OsUpdater> {
   noteStarted(options.root)
-  const { directory, env, os, content, log } = options
+  const { directory, env, os, content, peers, log } = options
   const shell = systemShell({ env: { ...process.env, ...env }, notes: options.notes, root: options.root })
   // Sync the new directory, so that a power cut cannot lose it together with the upgrade state inside.
   await makeDirectoryDurably(directory)
-  const needed: Partial<Record<'images' | 'uploads', readonly string[]>> = {}
-  const keep = (what: keyof typeof needed, sha256s: readonly string[]): void => {
+  const needed: Partial<Record<'images' | 'uploads' | 'layers', readonly string[]>> = {}
+  const keep = async (what: keyof typeof needed, sha256s: readonly string[]): Promise<void> => {
     needed[what] = sha256s
-    if (needed.images === undefined || needed.uploads === undefined) return
-    content.keep([...needed.images, ...needed.uploads], 'os').catch((error: unknown) => {
+    if (needed.images === undefined || needed.uploads === undefined || needed.layers === undefined) return
+    await content.keep(Object.values(needed).flat(), 'os').catch((error: unknown) => {
       log('warn', 'slots.not-cleared', { message: String(error) })
     })
   }
-  const kept = new KeptImages(join(directory, 'kept.json'), (sha256s) => keep('images', sha256s))
+  const conversions = new Conversions(join(directory, 'conversions.json'), peers)
+  const layerCache = new LayerCache({
+    path: join(directory, 'layers.json'),
+    content,
+    fetch: peers.fetch,
+    keep: (sha256s) => keep('layers', sha256s),
+    log,
+  })
+  const kept = new KeptImages(join(directory, 'kept.json'), (sha256s) => void keep('images', sha256s))
   // Opens the directory for uploaded images. A failure, such as a full disk, is retried later instead of stopping the
   // updater, because the updater must still run the health checks of a newly booted OS image.
   const openUploads = () =>
@@ -100,7 +114,7 @@ export async function startOsUpdater(options: OsUpdaterOptions): Promise<OsUpdat
       directory,
       content,
       similar: () => slotFiles(options.root),
-      keep: (sha256s) => keep('uploads', sha256s),
+      keep: (sha256s) => void keep('uploads', sha256s),
     })
   let opening = openUploads()
   await opening.catch(() => keep('uploads', []))
@@ -130,7 +144,7 @@ export async function startOsUpdater(options: OsUpdaterOptions): Promise<OsUpdat
       if (!stopping.signal.aborted) options.onFacts(null)
     } else {
       kind = found.kind
-      slots = slotsOf(found, shell, options)
+      slots = slotsOf(found, shell, conversions, options)
       if (ordered !== null) slots.apply(ordered)
     }
     detected.resolve()
@@ -147,6 +161,8 @@ export async function startOsUpdater(options: OsUpdaterOptions): Promise<OsUpdat
       env,
       registries,
       content,
+      conversions,
+      layerCache,
       signal,
       ...(options.bundled === undefined ? {} : { bundled: options.bundled }),
       uploaded: async (sha256) => (await uploads()).whole(sha256, signal),
@@ -170,6 +186,7 @@ export async function startOsUpdater(options: OsUpdaterOptions): Promise<OsUpdat
       const until = AbortSignal.any([signal, stopping.signal])
       return offers.run(() => offer(wanted, until))
     },
+    conversions: () => conversions.known,
     beginUpload: async (wanted, isOnPeer) => {
       if (wanted.form !== 'app') {
         await detected.promise
@@ -193,7 +210,12 @@ export async function startOsUpdater(options: OsUpdaterOptions): Promise<OsUpdat
   }
 }
 
-function slotsOf({ engine, kind }: FoundEngine, shell: Shell, options: OsUpdaterOptions): SlotController {
+function slotsOf(
+  { engine, kind }: FoundEngine,
+  shell: Shell,
+  conversions: Conversions,
+  options: OsUpdaterOptions,
+): SlotController {
   const { directory, root, env, os, drainer, content, onFacts, log } = options
   log('info', 'slots.found', { engine: kind })
   const ensure = (artefact: Artefact, how: EnsureOptions) =>
@@ -210,7 +232,10 @@ function slotsOf({ engine, kind }: FoundEngine, shell: Shell, options: OsUpdater
     prepare: async (target, signal, onProgress) => {
       using delayed = delayMissingImage(onProgress)
       const fetching = { ...fetch, signal, progress: delayed.onProgress }
-      return await (kind === 'kairos' ? fetchImage(target, fetching) : fetchForSystem(target, kind, fetching))
+      if (kind !== 'kairos') return await fetchForSystem(target, kind, fetching)
+      const image = await fetchImage(target, fetching)
+      await conversions.copyRecordsOf(target.images.map(({ digest }) => digest))
+      return image
     },
     reboot: () => rebootMachine(engine, shell, root),
     stagedImageError: () =>

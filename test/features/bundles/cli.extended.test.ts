@@ -23,6 +23,7 @@ import {
   startRegistry,
   tarOf,
 } from '../../host/os/images/containers.ts'
+import { noConversions } from '../../host/os/sources/no-peers.ts'
 
 const ARCH = ownArchitecture() ?? 'amd64'
 const TOKEN = 'muster1w8Rdw1A9rNxeHS4mwaSeb7RCZf5ipwReNMvciXQdS9yQecYkQNpWb4AWNuPhmXK'
@@ -262,6 +263,7 @@ describe('muster bundle make', () => {
       {
         kind: 'kairos',
         directory: join(lab().directory, 'os'),
+        conversions: noConversions(),
         keys: [],
         registries: new Map(),
         env: {},

@@ -154,6 +154,20 @@ describe('the Rollout controller, given a new Rollout resource,', () => {
     })
   })
 
+  it('converts a container image that has failed before only after `resume` is raised', () => {
+    const world = new Fixture({ images: ['docker://registry.example/os:v3'] })
+    world.known = {
+      ...NOTHING,
+      image: { ok: false, message: 'it has failed', hint: 'add --retry', needsRetry: true },
+    }
+    expect(world.settle().status).toMatchObject({
+      phase: 'Refused',
+      message: expect.stringMatching(/not the cause, raise `resume`$/),
+    })
+    world.change({ resume: 1 })
+    expect(world.settle().next).toMatchObject({ kind: 'image', wanted: { retry: true } })
+  })
+
   it('resolves a `ref:` entry in spec.images, which names an image for the OS’s own update tool, before it starts the upgrade', () => {
     const world = new Fixture({ images: ['ref:dup'] })
     const wanted = { source: 'ref:dup', architectures: [], signature: null }

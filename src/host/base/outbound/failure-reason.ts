@@ -14,7 +14,6 @@ const REASONS: Readonly<Record<string, string>> = {
   EAI_AGAIN: 'the name server does not answer',
   ETIMEDOUT: 'no answer',
   ABORT_ERR: 'no answer',
-  ERR_SSL_WRONG_VERSION_NUMBER: 'the port does not use TLS, so its URL must begin with http://',
   DEPTH_ZERO_SELF_SIGNED_CERT: UNTRUSTED,
   SELF_SIGNED_CERT_IN_CHAIN: UNTRUSTED,
   UNABLE_TO_GET_ISSUER_CERT: UNTRUSTED,
@@ -22,7 +21,14 @@ const REASONS: Readonly<Record<string, string>> = {
   UNABLE_TO_VERIFY_LEAF_SIGNATURE: UNTRUSTED,
 }
 
+/** Whether a server answered a TLS handshake in plain text. During a write, Node gives OpenSSL's reason only as text. */
+export const isWithoutTls = (error: unknown): boolean =>
+  errorCode(error) === 'ERR_SSL_WRONG_VERSION_NUMBER' ||
+  (errorCode(error) === 'EPROTO' &&
+    /wrong version number|packet length too long/.test(asError(error).message))
+
 export function reasonOf(error: Error): string {
   const cause = error instanceof AggregateError ? asError(error.errors[0]) : error
+  if (isWithoutTls(cause)) return 'the port does not use TLS, so its URL must begin with http://'
   return REASONS[errorCode(cause) ?? ''] ?? cause.message.slice(0, 240)
 }

@@ -21,6 +21,11 @@ const descriptorSchema = z.object({
 })
 export type OciDescriptor = z.infer<typeof descriptorSchema>
 
+export const hexDigestOf = ({ digest }: OciDescriptor): string => digest.slice('sha256:'.length)
+
+export const bytesOf = (layers: readonly OciDescriptor[]): number =>
+  layers.reduce((sum, { size }) => sum + size, 0)
+
 /** The maximum number of layers in an image, or of manifests in an index. Real images have fewer. */
 const ENTRIES_MAX = 512
 

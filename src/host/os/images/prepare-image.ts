@@ -6,10 +6,13 @@
 import { mkdir, mkdtemp, readdir, rename, rm, stat, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import type { Artefact } from '../../../core/file-sources.ts'
+import type { ContainerIdentity } from '../../../core/os/conversions.ts'
 import { sha256Hex, sha256Of } from '../../base/files/checksum.ts'
 import { syncDirectory } from '../../base/files/durable-file.ts'
+import { freeBytes } from '../../base/files/free-space.ts'
 import { type PreparedImage, SlotError } from '../slot-engine.ts'
 import { type ImageSource, parseSource } from '../sources/image-source.ts'
+import type { LayerCache } from '../sources/layer-cache.ts'
 import { archiveBlobs } from './archive.ts'
 import { checkRoom, makeFileSystem } from './file-system.ts'
 import { inspectImage } from './inspect-image.ts'
@@ -17,7 +20,9 @@ import { extractLayer } from './layers.ts'
 import { type MinisignKey, parseSignature, verifySignature } from './minisign.ts'
 import { addMountPoints } from './mount-points.ts'
 import {
+  bytesOf,
   chooseManifest,
+  hexDigestOf,
   type OciManifest,
   parseConfig,
   parseDocument,
@@ -42,6 +47,15 @@ export interface PrepareOptions extends ResolveOptions {
   readonly keys: readonly MinisignKey[]
   ensure(artefact: Artefact): Promise<string>
   readonly arch?: string
+  readonly layerCache?: LayerCache
+}
+
+export type ContainerSource = Extract<ImageSource, { kind: 'registry' | 'archive' | 'layout' }>
+
+/** A container image whose manifest and configuration have been read. */
+export interface Container extends ContainerIdentity {
+  /** Downloads the layers, and builds the file system image. */
+  convert(): Promise<PreparedImage>
 }
 
 /** The subdirectory that caches layers pulled from a registry until the image is built. */
@@ -64,7 +78,7 @@ export async function prepareImage(wanted: PrepareRequest, options: PrepareOptio
     case 'registry':
     case 'archive':
     case 'layout':
-      return await container(source, wanted, options)
+      return await withContainer(source, wanted, options, ({ convert }) => convert())
   }
 }
 
@@ -140,11 +154,13 @@ async function checkImage(
   return { path, digest, size, version: wanted.version ?? found.version, ref: null }
 }
 
-async function container(
-  source: Extract<ImageSource, { kind: 'registry' | 'archive' | 'layout' }>,
+export async function withContainer<Result>(
+  source: ContainerSource,
   wanted: PrepareRequest,
   options: PrepareOptions,
-): Promise<PreparedImage> {
+  use: (container: Container) => Promise<Result>,
+): Promise<Result> {
+  await mkdir(options.directory, { recursive: true, mode: 0o700 })
   // Delete temporary directories left by a killed daemon, which can take up gigabytes.
   for (const name of await readdir(options.directory)) {
     if (name.startsWith(WORK)) await rm(join(options.directory, name), { recursive: true })
@@ -152,7 +168,7 @@ async function container(
   const work = await mkdtemp(join(options.directory, WORK))
   try {
     const blobs = await blobsOf(source, work, options)
-    const manifest = await rootOf(blobs, wanted, work, options)
+    const { rootDigest, manifest } = await rootOf(blobs, wanted, work, options)
     const config = parseConfig(await blobs.document(manifest.config), `the configuration of ${blobs.name}`)
     chooseManifest([{ ...manifest.config, platform: config }], blobs.name, architectureOf(options))
     const { diff_ids: diffIds } = config.rootfs
@@ -163,27 +179,43 @@ async function container(
         'build the image again',
       )
     }
-    await clearLayers(options.directory, manifest)
-    // The compressed layers, the extracted tree and the file system image all need disk space at the same time.
-    await checkRoom(options.directory, 3 * manifest.layers.reduce((sum, { size }) => sum + size, 0))
-    const tree = join(work, 'root')
-    await mkdir(tree)
-    for (const [i, layer] of manifest.layers.entries()) {
-      options.signal.throwIfAborted()
-      await extractLayer(await blobs.file(layer), diffIds[i] ?? '', tree, blobs.name, options.signal)
+    const architecture = architectureOf(options)
+    const convert = async (): Promise<PreparedImage> => {
+      const downloads = join(options.directory, LAYERS)
+      const cache = source.kind === 'registry' ? options.layerCache : undefined
+      await makeRoom(manifest, options)
+      await cache?.restore(manifest.layers, downloads, options.signal)
+      const tree = join(work, 'root')
+      await mkdir(tree)
+      for (const [i, layer] of manifest.layers.entries()) {
+        options.signal.throwIfAborted()
+        await extractLayer(await blobs.file(layer), diffIds[i] ?? '', tree, blobs.name, options.signal)
+      }
+      const make = (path: string): Promise<void> => makeFileSystem(tree, path, options.signal)
+      const image = await build(options, make, wanted.version ?? versionIn(config))
+      await rm(tree, { recursive: true })
+      await cache?.save(manifest.layers, downloads, architecture)
+      await rm(downloads, { recursive: true, force: true })
+      return image
     }
-    const make = (path: string): Promise<void> => makeFileSystem(tree, path, options.signal)
-    const image = await build(options, make, wanted.version ?? versionIn(config))
-    await rm(join(options.directory, LAYERS), { recursive: true, force: true })
-    return image
+    const id = sha256Hex(JSON.stringify([architecture, versionIn(config), diffIds]))
+    return await use({ id, rootDigest, architecture, convert })
   } finally {
     await rm(work, { recursive: true, force: true })
   }
 }
 
+async function makeRoom(manifest: OciManifest, { directory, layerCache }: PrepareOptions): Promise<void> {
+  await clearLayers(directory, manifest)
+  // The compressed layers, the extracted tree and the file system image all need disk space at the same time.
+  const needed = 3 * bytesOf(manifest.layers)
+  if ((await freeBytes(directory)) < needed) await layerCache?.clear()
+  await checkRoom(directory, needed)
+}
+
 /** Frees disk space by deleting the cached layers that do not belong to this image. */
 async function clearLayers(directory: string, { layers }: OciManifest): Promise<void> {
-  const own = new Set(layers.map(({ digest }) => digest.slice('sha256:'.length)))
+  const own = new Set(layers.map(hexDigestOf))
   for (const name of await readdir(join(directory, LAYERS)).catch(() => [])) {
     if (!own.has(name.replace(/\.part$/, ''))) await rm(join(directory, LAYERS, name))
   }
@@ -192,7 +224,7 @@ async function clearLayers(directory: string, { layers }: OciManifest): Promise<
 const architectureOf = ({ arch }: PrepareOptions): string => platformArchitecture(arch ?? process.arch)
 
 async function blobsOf(
-  source: Extract<ImageSource, { kind: 'registry' | 'archive' | 'layout' }>,
+  source: ContainerSource,
   work: string,
   { directory, registries, env, signal, backoffMs }: PrepareOptions,
 ): Promise<ImageBlobs> {
@@ -216,7 +248,7 @@ async function rootOf(
   wanted: PrepareRequest,
   work: string,
   options: PrepareOptions,
-): Promise<OciManifest> {
+): Promise<{ readonly rootDigest: string; readonly manifest: OciManifest }> {
   const root = await blobs.root()
   const digest = sha256Hex(root)
   if (wanted.digest !== null && wanted.digest !== digest) {
@@ -235,7 +267,7 @@ async function rootOf(
     const chosen = chooseManifest(document.manifests, blobs.name, architectureOf(options))
     document = parseDocument(await blobs.document(chosen), blobs.name)
   }
-  if (document.kind === 'manifest') return document.manifest
+  if (document.kind === 'manifest') return { rootDigest: digest, manifest: document.manifest }
   throw new SlotError(
     'MUSTER_E_SLOT_IMAGE',
     `${blobs.name} is a nested image index, which muster does not support`,

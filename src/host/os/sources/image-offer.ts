@@ -7,16 +7,22 @@ import { rm } from 'node:fs/promises'
 import { join } from 'node:path'
 import { ARTEFACT_BYTES_MAX } from '../../../core/file-sources.ts'
 import type { OsRelease as OsTarget } from '../../../core/plan/os.ts'
-import type { Content } from '../../downloads/content.ts'
+import { type Content, UPLOAD_KEPT_MS } from '../../downloads/content.ts'
 import { tooLarge } from '../../downloads/errors.ts'
 import { imageFormAt } from '../images/image-form.ts'
 import { type MinisignKey, parseSignature, verifyReference } from '../images/minisign.ts'
 import { platformArchitecture } from '../images/oci.ts'
-import { type PrepareOptions, prepareImage } from '../images/prepare-image.ts'
+import {
+  type PrepareOptions,
+  type PrepareRequest,
+  prepareImage,
+  withContainer,
+} from '../images/prepare-image.ts'
 import { DOCKER_HUB, type ImageReference, parseReference } from '../images/registry/reference.ts'
 import { resolveContainer } from '../images/registry/resolve.ts'
 import { SlotError } from '../slot-engine.ts'
 import type { SlotKind } from '../slot-settings.ts'
+import type { Conversions, ConvertedImage } from './conversions.ts'
 import { parseSource } from './image-source.ts'
 import { checkNativeReference, nameOfNativeReference, nativeReference } from './native-reference.ts'
 import { type UploadRequest, uploadIn } from './upload-requests.ts'
@@ -27,6 +33,8 @@ export interface OfferRequest {
   /** The OCI names of the requested architectures. If empty, an image is built for this machine's architecture. */
   readonly architectures: readonly string[]
   readonly signature: string | null
+  /** Converts a container image again although it has failed in this cluster. */
+  readonly retry?: true | undefined
 }
 
 export type ImageOffer = Pick<OsTarget, 'version' | 'images'>
@@ -35,6 +43,7 @@ export interface OfferOptions extends Omit<PrepareOptions, 'ensure'> {
   /** This machine's update mechanism. All other machines are assumed to use the same mechanism. */
   readonly kind: SlotKind
   readonly content: Pick<Content, 'adoptLocal'>
+  readonly conversions: Conversions
   bundled?(name: string): Promise<{
     readonly file: OfferedFile & { readonly what: string }
     readonly path: string
@@ -255,23 +264,26 @@ function checkSigned(
  * Handles an upgrade that lacks a required signature: builds the OS image, and returns an error that asks the user to
  * sign that file. The file is kept, because a second build would differ and would not match the signature.
  */
-async function unsigned({ source, architectures }: OfferRequest, options: OfferOptions): Promise<SlotError> {
-  const { registries, env, signal, arch, backoffMs } = options
-  const [architecture = platformArchitecture(arch)] = architectures
-  const { path } = await prepareImage(
-    { source, digest: null, signature: null, version: null },
+async function unsigned(
+  { source, architectures, retry }: OfferRequest,
+  options: OfferOptions,
+): Promise<SlotError> {
+  const [architecture = platformArchitecture(options.arch)] = architectures
+  const { path } = await convertOnce(
+    { source, digest: null, signature: null, version: null, retry },
     {
+      ...options,
       directory: join(options.directory, 'to-sign'),
       keys: [],
-      registries,
-      env,
-      signal,
       arch: nodeArchitecture(architecture),
-      ensure: () =>
-        Promise.reject(new RangeError('an image cannot be fetched from peers while it is being prepared')),
-      ...(backoffMs === undefined ? {} : { backoffMs }),
     },
   )
+  if (path === null)
+    return new SlotError(
+      'MUSTER_E_SLOT_SIGNATURE',
+      `os.keys requires a signature, but the machines already run ${source}`,
+      'there is nothing to sign or change',
+    )
   return new SlotError(
     'MUSTER_E_SLOT_SIGNATURE',
     `os.keys requires a signature: muster built an image from ${source} for you to sign, and saved it as ${path} on this machine`,
@@ -280,42 +292,55 @@ async function unsigned({ source, architectures }: OfferRequest, options: OfferO
 }
 
 async function offerPrepared(
-  { source, architectures, signature }: OfferRequest,
+  { source, architectures, signature, retry }: OfferRequest,
   reference: ImageReference | null,
   options: OfferOptions,
 ): Promise<ImageOffer> {
-  const { content, keys, registries, env, signal, arch, backoffMs } = options
+  const { content, arch } = options
   const directory = join(options.directory, 'offered')
   // Resolve the container tag to a digest once, so that the images for all CPU architectures have the same release.
   const root = reference === null ? null : (await resolveContainer(reference, options)).digest
   const pinned = reference === null || root === null ? null : sourceOf(reference, root)
-  const prepare: Omit<PrepareOptions, 'arch'> = {
-    directory,
-    keys,
-    registries,
-    env,
-    signal,
-    ensure: () =>
-      Promise.reject(new RangeError('an image cannot be fetched from peers while it is being prepared')),
-    ...(backoffMs === undefined ? {} : { backoffMs }),
-  }
   const images: ImageOffer['images'] = []
   let version: string | null = null
   const kinds = architectures.length > 0 ? architectures : [platformArchitecture(arch)]
   for (const architecture of kinds.slice(0, IMAGES_MAX)) {
-    const made = await prepareImage(
-      { source: pinned ?? source, digest: root, signature, version: null },
-      { ...prepare, arch: nodeArchitecture(architecture) },
+    const made = await convertOnce(
+      { source: pinned ?? source, digest: root, signature, version: null, retry },
+      { ...options, directory, arch: nodeArchitecture(architecture) },
     )
-    if (made.size > ARTEFACT_BYTES_MAX) throw tooLarge(source, made.size)
-    const { sha256, size } = await content.adoptLocal(made.path)
-    if (reference !== null || made.path.startsWith(`${directory}/`)) await rm(made.path, { force: true })
+    const { path, digest, size } = made
+    if (size > ARTEFACT_BYTES_MAX) throw tooLarge(source, size)
+    if (path !== null) await content.adoptLocal(path, UPLOAD_KEPT_MS)
+    if (path?.startsWith(`${directory}/`)) await rm(path, { force: true })
     version ??= made.version
     // Label the image with its CPU architecture only if the user listed architectures. Null matches every machine.
     const arch = architectures.length === 0 ? null : architecture
-    images.push({ digest: sha256, arch, size, source: pinned, signature })
+    images.push({ digest, arch, size, source: pinned, signature })
   }
   return { version, images }
+}
+
+/** Prepares a file system image. For a container image, reuses the result of an earlier conversion in the cluster. */
+async function convertOnce(
+  wanted: PrepareRequest & Pick<OfferRequest, 'retry'>,
+  { conversions, ...options }: OfferOptions,
+): Promise<ConvertedImage> {
+  const prepare: PrepareOptions = {
+    ...options,
+    ensure: () =>
+      Promise.reject(new RangeError('an image cannot be fetched from peers while it is being prepared')),
+  }
+  const source = parseSource(wanted.source)
+  if (source.kind !== 'registry' && source.kind !== 'archive' && source.kind !== 'layout')
+    return await prepareImage(wanted, prepare)
+  return await withContainer(source, wanted, prepare, async (container) => {
+    const earlier = await conversions.find(container, wanted.retry === true, options.signal)
+    if (earlier !== null) return earlier
+    const { path, digest, size, version } = await container.convert()
+    conversions.remember([{ container: container.id, digest, size, version }])
+    return { path, digest, size, version }
+  })
 }
 
 /** Formats a reference that is pinned to a digest. The tag is kept for readability. */

@@ -6,6 +6,7 @@ import { type OsUpdater, startOsUpdater } from '../../../../src/host/os/os-updat
 import type { SlotsSettings } from '../../../../src/host/os/slot-settings.ts'
 import { putFile, testDirectory } from '../../../directories.ts'
 import { eventually } from '../../../eventually.ts'
+import { NO_PEERS } from '../sources/no-peers.ts'
 
 let directory: string
 let updater: OsUpdater
@@ -34,6 +35,7 @@ async function start(settings: SlotsSettings): Promise<void> {
       find: async () => null,
       keep: async () => [],
     },
+    peers: NO_PEERS,
     againMs: 20,
     onFacts: (reported) => void facts.push(reported),
     log: (_, event) => void logged.push(event),

@@ -26,6 +26,7 @@ import {
   tarOf,
 } from '../images/containers.ts'
 import { newSigner } from '../images/signer.ts'
+import { noConversions } from './no-peers.ts'
 
 const SIGNER = newSigner()
 
@@ -57,6 +58,7 @@ const options = (more: Partial<OfferOptions> = {}): OfferOptions => ({
   keys: [],
   registries: new Map([[registry.host, { ...PLAIN_REGISTRY, caFile: registry.caFile }]]),
   env: {},
+  conversions: noConversions(),
   content: {
     adoptLocal: async (path) => {
       const bytes = await readFile(path)

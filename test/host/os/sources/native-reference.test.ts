@@ -12,12 +12,14 @@ import type { FakeOs } from '../engines/fake.ts'
 import { K3osFake, KairosAgentFake, RosFake, SnapFake, SnapperFake, TalosFake } from '../engines/fakes.ts'
 import { FlatcarFake } from '../engines/flatcar-fake.ts'
 import { newSigner } from '../images/signer.ts'
+import { noConversions } from './no-peers.ts'
 
 const offer = (source: string, kind: SlotKind, more: Partial<OfferOptions> = {}) =>
   offerImage(
     { source, architectures: [], signature: null },
     {
       ...{ kind, directory: '/nowhere', keys: [], registries: new Map(), env: {} },
+      conversions: noConversions(),
       content: { adoptLocal: () => Promise.reject(new Error('no file was made')) },
       signal: new AbortController().signal,
       ...more,

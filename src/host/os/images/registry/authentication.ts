@@ -5,7 +5,7 @@
 import type { IncomingMessage } from 'node:http'
 import * as z from 'zod'
 import { jsonOrNull } from '../../../base/files/json.ts'
-import { reasonOf } from '../../../base/outbound/failure-reason.ts'
+import { isWithoutTls, reasonOf } from '../../../base/outbound/failure-reason.ts'
 import { sendRequest } from '../../../base/outbound/http-request.ts'
 import { readLimited } from '../../../base/read-limited.ts'
 import { FINAL_STATUS, redactedUrl } from '../../../downloads/origin.ts'
@@ -54,8 +54,9 @@ export type RegistryRequest = (
 ) => Promise<IncomingMessage>
 
 export function authenticatedRequests({ registries, caFile, env, signal }: LoginOptions): RegistryRequest {
-  const accesses = new Map([...registries].map(([host, access]) => [hostOf(host), access]))
-  const accessTo = (host: string): RegistrySettings => accesses.get(host) ?? PLAIN_REGISTRY
+  const accessTo = (host: string): RegistrySettings => settingsOf(registries, host)
+  const isAllowed = ({ protocol, host }: URL): boolean =>
+    protocol === 'https:' || (protocol === 'http:' && accessTo(host).isPlainHttp === true)
   const authorizations = new Map<string, string>()
 
   const send: RegistryRequest = async (url, headers, scope) => {
@@ -85,7 +86,7 @@ export function authenticatedRequests({ registries, caFile, env, signal }: Login
     const challenges = parseChallenges(offered)
     const bearer = challenges.find(({ scheme }) => scheme === 'bearer')?.parameters
     const realm = bearer?.get('realm') ?? ''
-    if (bearer !== undefined && realm.startsWith('https://') && URL.canParse(realm)) {
+    if (bearer !== undefined && URL.canParse(realm) && isAllowed(new URL(realm))) {
       const url = new URL(realm)
       const service = bearer.get('service')
       if (service !== undefined) url.searchParams.set('service', service)
@@ -99,7 +100,7 @@ export function authenticatedRequests({ registries, caFile, env, signal }: Login
     throw new RegistryError(
       bearer === undefined
         ? `the registry does not support password authentication (${offers.slice(0, 100)})`
-        : `the registry’s token endpoint ${redactedUrl(realm)} is not an https URL`,
+        : `the registry’s token endpoint ${redactedUrl(realm)} is not an https URL, and its host lacks plain_http`,
       true,
     )
   }
@@ -134,6 +135,7 @@ export function authenticatedRequests({ registries, caFile, env, signal }: Login
       const own = { ...headers, ...(authorization === undefined ? {} : { authorization }) }
       const outbound = { caFile: accessTo(at.host).caFile ?? caFile, env }
       const response = await sendRequest(at, { headers: own, signal }, outbound).catch((cause: Error) => {
+        if (isWithoutTls(cause.cause)) throw withoutTls(at.host)
         throw new RegistryError(cause.message, false, { cause })
       })
       const { statusCode = 0, headers: given } = response
@@ -141,8 +143,11 @@ export function authenticatedRequests({ registries, caFile, env, signal }: Login
         return { response, host: at.host }
       response.destroy()
       const next = URL.canParse(given.location, at.href) ? new URL(given.location, at) : null
-      if (next?.protocol !== 'https:')
-        throw new RegistryError('the registry redirects to a URL that is not https', true)
+      if (next === null || !isAllowed(next))
+        throw new RegistryError(
+          'the registry redirects to a URL that is not https, and whose host lacks plain_http',
+          true,
+        )
       at = next
     }
     throw new RegistryError(`the registry redirects more than ${REDIRECTS_MAX} times`, true)
@@ -151,8 +156,20 @@ export function authenticatedRequests({ registries, caFile, env, signal }: Login
   return send
 }
 
-/** Normalises a host as URLs do: `Registry.example.org:443` becomes `registry.example.org`. */
-const hostOf = (domain: string): string => new URL(`https://${domain}`).host
+/** Finds a host's settings. As in URLs, the case and a default port do not matter. */
+export function settingsOf(registries: LoginOptions['registries'], host: string): RegistrySettings {
+  for (const [configured, settings] of registries) {
+    const scheme = settings.isPlainHttp ? 'http' : 'https'
+    if (new URL(`${scheme}://${configured}`).host === new URL(`${scheme}://${host}`).host) return settings
+  }
+  return PLAIN_REGISTRY
+}
+
+const withoutTls = (host: string): RegistryError =>
+  new RegistryError(
+    `the registry does not use TLS. To allow that, set \`plain_http: true\` for ${host} in os.registries`,
+    true,
+  )
 
 const loginRequired = (host: string): RegistryError =>
   new RegistryError(`the registry requires credentials, and os.registries has none for ${host}`, true)

@@ -22,6 +22,8 @@ export interface RegistrySettings {
   readonly password: Secret<string> | null
   /** A PEM file with CAs to trust in addition to the system's CAs. */
   readonly caFile: string | null
+  /** Whether to use HTTP without TLS for this host. */
+  readonly isPlainHttp?: true
 }
 
 export const PLAIN_REGISTRY: RegistrySettings = { mirror: null, username: null, password: null, caFile: null }

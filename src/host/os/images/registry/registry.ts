@@ -1,6 +1,6 @@
 /**
- * Pulls container images from a registry (opencontainers/distribution-spec), over HTTPS only. Interrupted
- * downloads resume, even after a daemon restart.
+ * Pulls container images from a registry (opencontainers/distribution-spec). Interrupted downloads resume,
+ * even after a daemon restart.
  */
 import { existsSync } from 'node:fs'
 import { mkdir, open, rename, rm, stat } from 'node:fs/promises'
@@ -12,8 +12,8 @@ import { errorCode, errorText } from '../../../../core/base/error-text.ts'
 import { sha256Hex } from '../../../base/files/checksum.ts'
 import { reasonOf } from '../../../base/outbound/failure-reason.ts'
 import { SlotError } from '../../slot-engine.ts'
-import type { OciDescriptor } from '../oci.ts'
-import { authenticatedRequests, RegistryError, readBounded } from './authentication.ts'
+import { hexDigestOf, type OciDescriptor } from '../oci.ts'
+import { authenticatedRequests, RegistryError, readBounded, settingsOf } from './authentication.ts'
 import { checkFile, damaged, type ImageBlobs, requireSmall } from './blobs.ts'
 import { DOCKER_HUB, type ImageReference, PLAIN_REGISTRY, type RegistrySettings } from './reference.ts'
 
@@ -70,9 +70,10 @@ export function registryBlobs(options: RegistryOptions): ImageBlobs {
     for (const host of hosts) {
       try {
         // A mirror may serve images under a path prefix, as Harbor's proxy projects do.
-        const [domain, ...below] = host.split('/')
+        const [domain = '', ...below] = host.split('/')
         const name = [...below, repository].join('/')
-        const url = `https://${domain}/v2/${name}/${path}${host === registry ? '' : original}`
+        const scheme = settingsOf(registries, domain).isPlainHttp ? 'http' : 'https'
+        const url = `${scheme}://${domain}/v2/${name}/${path}${host === registry ? '' : original}`
         return await send(url, headers, `repository:${name}:pull`)
       } catch (error) {
         if (!(error instanceof RegistryError)) throw error
@@ -111,7 +112,7 @@ export function registryBlobs(options: RegistryOptions): ImageBlobs {
     withRetries(name, async () => readBounded(await get(path, headers)))
 
   const file = async (descriptor: OciDescriptor): Promise<string> => {
-    const hex = descriptor.digest.slice('sha256:'.length)
+    const hex = hexDigestOf(descriptor)
     const path = join(work, hex)
     if (existsSync(path)) {
       // Verify the cached layer again, because a power cut may have truncated it.

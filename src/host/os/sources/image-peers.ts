@@ -1,0 +1,70 @@
+/** Asks the other members for the results and layers of container images that they have converted. */
+import * as z from 'zod'
+import {
+  type ClusterImages,
+  CONVERSIONS_MAX,
+  type Conversion,
+  conversionSchema,
+} from '../../../core/os/conversions.ts'
+import type { Content } from '../../downloads/content.ts'
+import { isOnAnotherMember } from '../../downloads/file-call.ts'
+import { peerCall } from '../../net/rpc/call.ts'
+import { itemsFrom, liveServers } from '../../net/rpc/collect.ts'
+import type { AskPeer } from '../../net/rpc/peers.ts'
+import type { CoreDriver } from '../../state/core-driver.ts'
+import { pastUpgrades } from '../failed-images.ts'
+import { platformArchitecture } from '../images/oci.ts'
+
+export const CONVERSIONS_CALL = peerCall({
+  about: 'conversions',
+  request: z.object({}),
+  item: conversionSchema,
+  itemsMax: CONVERSIONS_MAX,
+  isRoutine: true,
+})
+
+export interface ImagePeers {
+  /** Returns the records of the other servers. Agents are not asked, because a record selects the OS to install. */
+  conversions(): Promise<Conversion[]>
+  images(): Promise<ClusterImages>
+  /** Returns the path of a stored file, after downloading it from a member if necessary. Null if no member has it. */
+  fetch(sha256: string, size: number, signal: AbortSignal): Promise<string | null>
+}
+
+export function imagePeers(
+  cluster: Pick<CoreDriver, 'plan' | 'status'>,
+  ask: AskPeer,
+  content: Pick<Content, 'find' | 'ensure'>,
+): ImagePeers {
+  return {
+    async conversions() {
+      const { self, nodes } = cluster.status()
+      const servers = liveServers(nodes, { except: self.id })
+      const lists = await Promise.all(servers.map((id) => itemsFrom(ask, id, CONVERSIONS_CALL, {})))
+      return lists.flatMap((list) => list ?? [])
+    },
+    images: async () => ({
+      target: cluster.plan()?.os?.target ?? null,
+      ownArchitecture: platformArchitecture(),
+      booted: cluster.status().nodes.flatMap(({ os }) => os.digest ?? []),
+      failed: (await pastUpgrades(cluster, ask)).failed,
+    }),
+    async fetch(sha256, size, signal) {
+      const local = await content.find(sha256)
+      if (local !== null || !(await isOnAnotherMember(sha256, cluster.status(), ask))) return local
+      const failed = new AbortController()
+      try {
+        return await content.ensure(
+          { sha256, size, url: null, name: 'a part of the OS image' },
+          {
+            signal: AbortSignal.any([signal, failed.signal]),
+            progress: ({ problem }) => problem && failed.abort(),
+          },
+        )
+      } catch (error) {
+        if (failed.signal.aborted) return null
+        throw error
+      }
+    },
+  }
+}
