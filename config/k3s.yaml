@@ -25,6 +25,7 @@ muster:
     args: ["--disable=traefik", "--cluster-cidr=10.52.0.0/16", "--service-cidr=10.53.0.0/16"]
     agent:
       env: {GOGC: "50"}
+    # Before k3s v1.36.5, this lets anyone who reaches port 6443 pull the cached images.
     registry: true
     kubevip: {eip: 192.0.2.10, interface: eth0}
     rules:

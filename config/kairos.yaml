@@ -13,6 +13,7 @@ users:
   - {name: kairos, groups: [admin]}
 # Settings for servers. `k3s-agent:` configures agents, and applies only with `enabled: true`.
 k3s:
+  # Before k3s v1.36.5, this lets anyone who reaches port 6443 pull the cached images.
   embedded_registry: true
   args: ["--disable=traefik"]
 # A virtual IP address that fails over between the servers. muster implements it without kube-vip.

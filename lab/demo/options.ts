@@ -26,7 +26,7 @@ export const USAGE = `usage: npm run demo -- [--nodes N] [--json] [--chaos] [--r
   --keep       leaves everything running and says how to enter a host
   --loopback   on addresses of the loopback network, as without root: no mesh, no cuts
   --clean      ends what --keep left running
-  --distribution KIND   etcd (default), or k3s: downloads the release that muster was tested with
+  --distribution KIND   etcd (default), or k3s: downloads muster’s default release
   --k3s-bin PATH        runs this binary instead. Without it, and without internet, a fake takes its place
 
 K3S_NODES=1 in the environment: a real k3s runs its kubelets, too. Few machines can hold containers in namespaces.`

@@ -2,7 +2,7 @@ import { readFileSync } from 'node:fs'
 import { expect, it } from 'vitest'
 import type { ConfigIssue } from '../../src/config/config-error.ts'
 import { readReleaseSource } from '../../src/config/local/k3s-release.ts'
-import { OFFICIAL_K3S, releaseUrl } from '../../src/core/kubernetes/k3s-release.ts'
+import { OFFICIAL_K3S, pinnedChecksum, releaseUrl } from '../../src/core/kubernetes/k3s-release.ts'
 
 function read(env: Record<string, string>) {
   const errors: ConfigIssue[] = []
@@ -34,4 +34,11 @@ it.each([
   ['MUSTER_K3S_TESTED contains a malformed checksum', 'MUSTER_K3S_TESTED', 'v1.36.3+k3s1 amd64=abc'],
 ])('reading the k3s download settings from the environment fails if %s', (_label, name, value) => {
   expect(read({ [name]: value }).refused).toEqual([name])
+})
+
+it('the default k3s release of muster 0.6.0 keeps its built-in checksums, also with a mirror', () => {
+  const source = read({ MUSTER_K3S_MIRROR: 'https://mirror.example' })
+  expect(pinnedChecksum(source, 'v1.36.3+k3s1', 'amd64')).toMatch(/^2f98a9f8/)
+  expect(pinnedChecksum(source, 'v1.36.3+k3s1', 'arm64')).toMatch(/^c9a20910/)
+  expect(pinnedChecksum(source, 'v1.36.4+k3s1', 'amd64')).toBeNull()
 })

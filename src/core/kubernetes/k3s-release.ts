@@ -6,21 +6,31 @@ export type ReleaseArchitecture = KubernetesSettings['artefacts'][number]['arch'
 export interface ReleaseSource {
   /** The URL from which k3s releases are downloaded, as `URL/VERSION/FILE`. Null if the user has disabled downloads. */
   readonly address: string | null
+  /** The default release for new clusters. The name matches MUSTER_K3S_TESTED, which overrides it. */
   readonly tested: {
     readonly version: string
-    readonly sha256: Readonly<Partial<Record<ReleaseArchitecture, string>>>
+    readonly sha256: Checksums
   }
 }
 
-/** The default k3s release. Its checksums come from the published `sha256sum-amd64.txt` and `sha256sum-arm64.txt`. */
+type Checksums = Readonly<Partial<Record<ReleaseArchitecture, string>>>
+
 export const OFFICIAL_K3S: ReleaseSource = {
   address: 'https://github.com/k3s-io/k3s/releases/download',
   tested: {
-    version: 'v1.36.3+k3s1',
+    version: 'v1.36.5+k3s1',
     sha256: {
-      amd64: '2f98a9f8fe5782479ee2d54e70a1b10a7f6fd4cae8d38ed3098452dc6eed76b5',
-      arm64: 'c9a209103f480f163b7c6a56f00862b4481927b284dc29a3716bb70d886691a8',
+      amd64: 'd73847bcd3c5fccef0115b372e2f9a91f3032dc84bbf71518a4617565294d313',
+      arm64: '135e34cb9e8a1cfae3cb55577789e93501efe7edc080a8b2630458a85b07721e',
     },
+  },
+}
+
+/** The defaults of earlier muster releases. Existing clusters still download them for their new machines. */
+const FORMER_DEFAULTS: Readonly<Record<string, Checksums>> = {
+  'v1.36.3+k3s1': {
+    amd64: '2f98a9f8fe5782479ee2d54e70a1b10a7f6fd4cae8d38ed3098452dc6eed76b5',
+    arm64: 'c9a209103f480f163b7c6a56f00862b4481927b284dc29a3716bb70d886691a8',
   },
 }
 
@@ -34,8 +44,14 @@ export const K3S_FILES: Readonly<Record<ReleaseArchitecture, string>> = {
 export const releaseUrl = ({ address }: ReleaseSource, version: string, file: string): string | null =>
   address === null ? null : `${address}/${encodeURIComponent(version)}/${file}`
 
-export const pinnedChecksum = (
+/** Returns the checksum that muster knows without asking the download server, if any. */
+export function pinnedChecksum(
   { tested }: ReleaseSource,
   version: string,
   arch: ReleaseArchitecture,
-): string | null => (version === tested.version ? (tested.sha256[arch] ?? null) : null)
+): string | null {
+  if (version === tested.version) return tested.sha256[arch] ?? null
+  // An owner who overrides the default may serve their own builds under the official version numbers.
+  if (tested.version !== OFFICIAL_K3S.tested.version) return null
+  return FORMER_DEFAULTS[version]?.[arch] ?? null
+}

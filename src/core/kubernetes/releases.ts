@@ -16,6 +16,8 @@ const SINCE = {
   'etcd-arguments': { kind: 'k3s', minors: { 21: 7, 22: 4 } },
   /** The k3s releases whose `--embedded-registry` flag can mirror every registry (`"*"`). */
   registry: { kind: 'k3s', minors: { 26: 15, 27: 12, 28: 8, 29: 3 } },
+  /** The k3s releases whose embedded registry refuses anonymous clients. Backports to 1.35 and older are not listed. */
+  'registry-authentication': { kind: 'k3s', minors: { 36: 5, 37: 1 } },
   /** The oldest k0s release that muster supports. Older ones lack `nodeLocalLoadBalancing` or etcd arguments. */
   settings: { kind: 'k0s', minors: { 26: 0 } },
   /** The k0s releases that let muster configure kube-router to send pod traffic over the mesh instead of the LAN. */
@@ -70,13 +72,16 @@ function ownEtcd({ kind, minor, patch, release }: K3sVersion): 'old' | 'fixed' |
   return since !== undefined && isFrom(patch, release, since) ? 'fixed' : 'old'
 }
 
-/**
- * Rejects a direct upgrade from etcd before 3.5.26 to etcd 3.6, which reads its members from a different store. That
- * store may still list removed members, or voters as learners, so the datastore could lose its quorum.
- */
+/** Rejects an upgrade of k3s or k0s that would skip a required release of the bundled etcd. */
 export function etcdError(before: string, wanted: string): string | null {
   const [from, to] = [k3sVersion(before), k3sVersion(wanted)]
-  if (from === null || to === null || ownEtcd(from) !== 'old' || ownEtcd(to) !== 'newer') return null
-  const { between } = OWN_ETCD[to.kind]
-  return `${wanted} has etcd 3.6, which may bring back datastore members that were removed under ${before}: upgrade every server to ${between} first`
+  if (from === null || to === null) return null
+  // etcd 3.6 reads its members from a different store. Before 3.5.26, that store may still list removed members, or
+  // voters as learners, so the datastore could lose its quorum.
+  if (ownEtcd(from) === 'old' && ownEtcd(to) === 'newer')
+    return `${wanted} has etcd 3.6, which may bring back datastore members that were removed under ${before}: upgrade every server to ${OWN_ETCD[to.kind].between} first`
+  // Every release of k0s 1.36 has etcd 3.6.12 or later.
+  if (to.kind === 'k3s' && to.minor >= 37 && !isFrom(from.minor, from.patch, [36, 2]))
+    return `${wanted} has etcd 3.7, which requires etcd 3.6.11 or later on all servers: upgrade every server to v1.36.2+k3s1 or a later v1.36 first`
+  return null
 }

@@ -49,9 +49,17 @@ describe('the check that a Kubernetes upgrade can safely move to etcd 3.6', () =
     ['v1.32.11+k3s3', 'v1.33.13+k3s1'],
     ['v1.33.8+k0s.1', 'v1.34.1+k0s.0'],
     ['v1.34.1+k3s1', 'v1.35.0+k3s1'],
+    ['v1.36.2+k3s1', 'v1.37.1+k3s1'],
+    ['v1.36.0+k3s1', 'v1.36.5+k3s1'],
+    ['v1.37.0+k3s1', 'v1.37.1+k3s1'],
+    ['v1.36.1+k0s.0', 'v1.37.1+k0s.0'],
     ['v1.30.0+k3s1', 'v1.31.2+k3s1'],
     ['a build of my own', 'v1.34.1+k3s1'],
   ])('raises no objection if the installed version string is %j and the target is %j', (before, wanted) => {
     expect(etcdError(before, wanted)).toBeNull()
   })
+})
+
+it.each(['v1.36.0+k3s1', 'v1.36.1+k3s1'])('the step from %s to etcd 3.7 requires v1.36.2 first', (before) => {
+  expect(etcdError(before, 'v1.37.0+k3s1')).toContain('v1.36.2+k3s1')
 })

@@ -30,7 +30,7 @@ const HELP = `
 Pass the cluster's configuration file. The bundle contains the downloads that the file refers to: k3s or k0s
 (distribution.version and distribution.download) or etcd (distribution.download), and container image archives
 (distribution.images). If no download is configured, --k3s adds the official k3s release: distribution.version if set,
-and otherwise the version that this muster was tested with.
+and otherwise muster’s default version.
 
 The bundle also contains muster itself. The command uses the packages next to the configuration file or in a --from
 directory, and otherwise the muster that is installed on this computer.

@@ -35,6 +35,12 @@ function versionWarnings(isRegistryWanted: boolean, version: string): HostProble
     const cannot = 'has no embedded registry, which muster.distribution.registry needs'
     return [tooOld('k3s', version, cannot, registry, 'warning')]
   }
+  const authentication = isRegistryWanted ? releasesWith('registry-authentication', version) : null
+  if (authentication !== null) {
+    const risk =
+      'may let anyone who reaches port 6443 pull cached images, including private ones, because muster.distribution.registry is enabled'
+    return [tooOld('k3s', version, risk, authentication, 'warning')]
+  }
   if (rotation === null) return []
   return [tooOld('k3s', version, 'cannot rotate its tokens (`muster token rotate`)', rotation, 'info')]
 }

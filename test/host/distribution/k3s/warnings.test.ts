@@ -15,7 +15,7 @@ import { putFile, useEmptyDirectory } from '../../../directories.ts'
 import { k3sOrder, MACHINE, pathsIn } from './fixtures.ts'
 
 const OLD = 'v1.21.3+k3s1'
-const NEW = 'v1.33.10+k3s1'
+const NEW = 'v1.36.5+k3s1'
 const SHARING = k3sOrder({ settings: { ...plainKubernetes(), registry: true } })
 
 const root = useEmptyDirectory()
@@ -140,3 +140,18 @@ describe('the log scan of a running k3s', () => {
     expect(await errors.read(waits, LOG_SCAN_DELAY_MS)).toBeNull()
   })
 })
+
+it.each(['v1.33.10+k3s1', 'v1.36.3+k3s1', 'v1.36.4+k3s1'])(
+  'k3s %s gets a warning about anonymous image pulls only if its embedded registry is enabled',
+  async (version) => {
+    await write(SHARING, version)
+    expect(await k3sWarnings(SHARING, paths, version)).toMatchObject([
+      {
+        severity: 'warning',
+        message: expect.stringContaining('port 6443'),
+        hint: expect.stringContaining('v1.36.5'),
+      },
+    ])
+    expect(await k3sWarnings(k3sOrder(), paths, version)).toEqual([])
+  },
+)

@@ -2,7 +2,7 @@
  * Obtains k3s for a machine that lacks it, if the settings specify no download.
  *
  * The version comes from the first of: the settings, this machine's last run, the datastore members, any server, and
- * muster's tested release. The binary comes from an earlier download, a server, or else the official release.
+ * muster's default release. The binary comes from an earlier download, a server, or else the official release.
  *
  * Only servers are trusted. A version that was chosen before the datastore existed is chosen again afterwards, so that
  * machines with different muster versions still agree on one k3s version.
@@ -196,13 +196,11 @@ export class K3sSupply {
       return running ?? (isMember(order.self.id) ? unpinned : null)
     }
     if (!isBootstrapping) return firstReported(servers, 'has') ?? firstReported(servers, 'chose')
-    return firstReported(servers, 'has') ?? unpinned ?? this.#testedVersion(others, search)
+    return firstReported(servers, 'has') ?? unpinned ?? this.#builtInVersion(others, search)
   }
 
-  /**
-   * Falls back to the k3s version that muster was tested with, for a new cluster whose servers have no k3s installed.
-   */
-  #testedVersion(others: readonly VersionResponse[], search: Search): string | null {
+  /** Falls back to muster's default k3s version, for a new cluster whose servers have no k3s installed. */
+  #builtInVersion(others: readonly VersionResponse[], search: Search): string | null {
     const { version } = this.#options.source.tested
     // Fail instead of using muster's default k3s version if an agent has another version installed. The operator
     // probably wants the agent's version, and a cluster that starts on a newer k3s cannot be downgraded to it.
