@@ -58,7 +58,9 @@ function helpOf(path: string): string {
 
 /** Converts a help text to roff and preserves its line breaks. A heading such as `Options:` starts a section. */
 export function pageOf(name: string, about: string, help: string): string {
-  const [usage = '', ...lines] = help.trimEnd().split('\n')
+  const all = help.trimEnd().split('\n')
+  const usage = all.find((line) => line.startsWith('Usage: ')) ?? ''
+  const lines = all.filter((line) => line !== usage)
   let section = 'DESCRIPTION'
   const body = lines.map((line) => {
     const heading = /^([A-Z][a-z]+|[A-Z][a-z ]+ commands):$/.exec(line)?.[1]?.toUpperCase()

@@ -48,7 +48,7 @@ Examples:
 export function addRecover(program: CliCommand, context: Context): void {
   withSocket(withJson(program.command('recover')))
     .helpGroup(HELP_GROUPS.repair)
-    .summary('recover a cluster that has permanently lost quorum')
+    .summary('regain a lost quorum from the surviving servers, without a backup')
     .description(
       'Recovers a cluster that has permanently lost most of its servers, using the servers that remain.',
     )

@@ -53,7 +53,7 @@ Examples:
 export function addReset(program: Command, context: Context): void {
   withSocket(withConfig(withJson(program.command('reset'))))
     .helpGroup(HELP_GROUPS.repair)
-    .summary('reset this machine’s identity and state, without deleting data')
+    .summary('reset this machine’s identity and keep its data; `node reset` erases the data')
     .description(
       'Moves this machine’s identity and state into a backup directory, so that the machine starts as a new node.',
     )

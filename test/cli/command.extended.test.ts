@@ -7,6 +7,12 @@ import { HELP_GROUPS } from '../../src/cli/framework/help-groups.ts'
 import { LEVEL } from '../../src/core/base/levels.ts'
 import { documentOf, run, Screen, VERSION } from './run.ts'
 
+it('`muster --help` starts with the three commands that form a cluster', async () => {
+  expect((await run(['--help'])).stdout).toMatch(
+    /^.*\n +muster token new .*\n +muster up .*\n +muster status /,
+  )
+})
+
 describe('the CLI, when given an unknown command,', () => {
   it.each([
     ['statsu', 'did you mean status?'],
@@ -14,6 +20,9 @@ describe('the CLI, when given an unknown command,', () => {
     ['reste', 'did you mean reset?'],
     ['install', 'did you mean `muster up`?'],
     ['uninstall', 'did you mean `muster reset`?'],
+    ['backup', 'did you mean `muster snapshot` or `muster volume`?'],
+    ['alerts', 'did you mean `muster events`?'],
+    ['fleet', 'did you mean `muster sites`?'],
     ['approve', 'did you mean `muster node approve`?'],
     ['describe', 'the commands are up, status'],
     [

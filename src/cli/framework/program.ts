@@ -17,6 +17,12 @@ import { EXIT } from './errors.ts'
 import { groupItems } from './help-groups.ts'
 import { addHelp, misplacedOption, mistypedCommand } from './unknown-commands.ts'
 
+const FIRST_STEPS = `To form a cluster:
+  muster token new --expect 3 --network shop-12   once, anywhere
+  muster up                                       on every machine (same token)
+  muster status                                   on any machine
+`
+
 const HELP = `
 To manage a remote cluster, register it with \`muster context add\`, then run \`muster --cluster NAME COMMAND\`. These
 commands only work locally: up, doctor, boot, disk, adopt, reset, image, bundle, and run without --all.
@@ -42,12 +48,7 @@ Environment variables: MUSTER_TOKEN_FILE, MUSTER_CONFIG, MUSTER_STATE, MUSTER_SO
 MUSTER_KEY_FILE, MUSTER_LOG, MUSTER_K3S_MIRROR, MUSTER_POWEROFF, NO_COLOR.
 
 All machines use the same configuration file, /etc/muster/muster.yaml. Only the token is required:
-  muster: {token: muster1…}
-
-Examples:
-  muster token new --expect 3 --network shop-12     once, anywhere
-  muster up                                         on every machine, with the same configuration
-  muster status                                     on any machine`
+  muster: {token: muster1…}`
 
 interface ClusterOption {
   readonly cluster?: string
@@ -122,6 +123,7 @@ export async function programOf(
     .helpOption('-h, --help', 'show this help')
     .configureHelp({ groupItems })
     .helpCommand(false)
+    .addHelpText('before', FIRST_STEPS)
     .addHelpText('after', HELP)
     .hook('preAction', (whole, command) =>
       chooseCluster(command, whole.opts<ClusterOption>().cluster, context),

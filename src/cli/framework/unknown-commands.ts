@@ -83,12 +83,27 @@ function withoutOption(argv: readonly string[], program: Command): UsageError | 
 const optionOf = (command: Command, word: string): Option | undefined =>
   command.options.find(({ long }) => long === word.split('=')[0])
 
-const SYNONYMS: ReadonlyMap<string, string> = new Map([
-  ...['start', 'init', 'join', 'install', 'bootstrap'].map((word) => [word, 'up'] as const),
-  ...['leave', 'uninstall', 'destroy'].map((word) => [word, 'reset'] as const),
-  ['update', 'upgrade'],
-  ['nodes', 'node list'],
-])
+/** The words that people try instead of each command. */
+const SYNONYMS: Readonly<Record<string, readonly string[]>> = {
+  up: ['start', 'init', 'join', 'install', 'bootstrap'],
+  reset: ['leave', 'uninstall', 'destroy'],
+  upgrade: ['update'],
+  'node list': ['nodes'],
+  'node reset': ['factory-reset'],
+  snapshot: ['backup', 'backups', 'restore'],
+  volume: ['backup', 'backups', 'restore'],
+  'snapshot recover': ['disaster', 'disaster-recovery'],
+  events: ['alert', 'alerts'],
+  sites: ['fleet', 'fleets', 'clusters'],
+}
+
+/** Finds the commands that an unknown first word may mean: by a synonym, or as a subcommand without its group. */
+function commandsMeantBy(word: string, program: Command): string[] {
+  const bySynonym = Object.keys(SYNONYMS).filter((command) => SYNONYMS[command]?.includes(word))
+  if (bySynonym.length > 0) return bySynonym
+  const group = program.commands.find(({ commands }) => commands.some((command) => command.name() === word))
+  return group === undefined ? [] : [`${group.name()} ${word}`]
+}
 
 /** Groups of synonyms for "did you mean" hints, so that the unknown subcommand `delete` suggests `remove`. */
 const ALIASES_IN_GROUPS: readonly (readonly string[])[] = [
@@ -107,16 +122,16 @@ function subcommandOf(group: Command, word: string): Command {
 
 function unknownCommand(group: Command, word: string): UsageError {
   const path = group.parent === null ? '' : `${pathOf(group)} `
-  const inGroup = group.commands.find(({ commands }) => commands.some((command) => command.name() === word))
-  const meant = inGroup === undefined ? SYNONYMS.get(word) : `${inGroup.name()} ${word}`
+  const meant = group.parent === null ? commandsMeantBy(word, group) : []
+  const suggestions = meant.map((command) => `\`muster ${command}\``).join(' or ')
   const shown = group
     .createHelp()
     .visibleCommands(group)
     .map((command) => command.name())
   return new UsageError(
     `unknown command ${path}${word}`,
-    meant === undefined || group.parent !== null
+    meant.length === 0
       ? nearest(aliasOf(word, shown), shown, 'commands')
-      : `did you mean \`muster ${meant}\`? \`muster help\` lists all commands`,
+      : `did you mean ${suggestions}? \`muster help\` lists all commands`,
   )
 }

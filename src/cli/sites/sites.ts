@@ -54,8 +54,8 @@ const PAUSE_MS = 5_000
 
 export function addSites(program: Command, context: Context): void {
   withJson(program.command('sites'))
-    .helpGroup(HELP_GROUPS.monitoring)
-    .summary('show the state of all your clusters')
+    .helpGroup(HELP_GROUPS.cluster)
+    .summary('show your fleet of clusters, and change them all from one folder')
     .description('Shows the state of all registered clusters (see `muster context list`) in one table.')
     .option('--watch', 'refresh the table every few seconds, until Ctrl-C')
     .addHelpText('after', HELP)

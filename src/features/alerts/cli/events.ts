@@ -45,7 +45,7 @@ export function addEvents(program: Command, context: Context): void {
   const command = withSocket(withJson(program.command('events')))
   command
     .helpGroup(HELP_GROUPS.monitoring)
-    .summary('show important cluster events')
+    .summary('show important cluster events, and send them as alerts')
     .description('Shows important cluster events, oldest first.')
     .option('--node <node>', 'show the events that another machine recorded')
     .option('--all', 'show the events of all machines, without duplicates')

@@ -22,7 +22,7 @@ export function addSnapshot(program: Command, context: Context): Command {
     .usage('<command> [options]')
     .helpCommand(false)
     .helpGroup(HELP_GROUPS.apps)
-    .summary('back up and restore the datastore')
+    .summary('back up and restore the datastore; `snapshot recover` is for disaster recovery')
     .description('Manages backups of the datastore, which holds all Kubernetes objects.')
     .addHelpText('after', HELP)
   addSnapshotSave(snapshot, context)

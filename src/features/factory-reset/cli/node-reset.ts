@@ -39,7 +39,7 @@ Example:
 
 export function addNodeReset(node: CliCommand, context: Context): void {
   withYesOption(withCommandOptions(node.command('reset')))
-    .summary('factory-reset a machine, which then rejoins as a new node')
+    .summary('erase a machine’s data (factory reset); it then rejoins as a new node')
     .description(
       'Performs a factory reset: the machine leaves the cluster, erases its data, and joins as a new node.',
     )

@@ -63,7 +63,7 @@ export function addSnapshotRecover(snapshot: Command, context: Context): void {
       '[backup]',
       'a name, a file or s3://BUCKET/…/NAME (default: the newest backup of the lost cluster)',
     )
-    .summary('rebuild a lost cluster with its apps, data and settings')
+    .summary('rebuild a lost cluster from its backups, with apps, data and settings')
     .description('Restores everything that a backup contains, and waits until the cluster works.')
     .option('--token-file <file>', 'the token of the lost cluster, if it differs from the current token')
     .option('--keep-settings', 'keep the settings and the shared address of this cluster')
