@@ -4,7 +4,6 @@
  */
 
 import { basename } from 'node:path'
-import { setTimeout as sleep } from 'node:timers/promises'
 import type { Command as CliCommand } from 'commander'
 import { guardedCommandSchema } from '../core/plan/command-rollout.ts'
 import type { CommandAnswer } from '../core/plan/commands.ts'
@@ -12,7 +11,7 @@ import type { StatusDocument } from '../core/status/status.ts'
 import type { DaemonClient } from '../host/api/client.ts'
 import { durationText } from '../host/api/status-text.ts'
 import { type GatedProcess, startGatedProcess } from '../host/os/guarded-commands/gated-process.ts'
-import { pollDaemon } from './framework/ask-daemon.ts'
+import { askDaemon, pollDaemon, tooOldError } from './framework/ask-daemon.ts'
 import {
   type CommandOptions,
   confirmSendPrint,
@@ -166,6 +165,7 @@ async function run(words: readonly string[], options: Options, context: Context)
       timeoutMs,
       stop: stop.signal,
       lastReason: '',
+      held: null,
     }
     const attempt = await waitForPermission(request, gated, reboots)
     hasStarted = true
@@ -217,6 +217,8 @@ interface LockRequest {
   readonly stop: AbortSignal
   /** The last printed explanation of why the command is waiting. It is stored so that it is not printed twice. */
   lastReason: string
+  /** The ID of the disruption lock, once this node holds it. */
+  held: number | null
 }
 
 async function waitForPermission(
@@ -224,35 +226,54 @@ async function waitForPermission(
   gated: GatedProcess,
   reboots: boolean,
 ): Promise<number> {
-  const { client, options, context, self } = request
-  const over = context.io.timeout(request.timeoutMs)
-  let held: number | null = null
-  for (;;) {
-    if (over.aborted || request.stop.aborted) {
-      gated.shut()
-      await releaseLock(request, gated, held)
-      if (request.stop.aborted)
-        throw new Interrupted('interrupted before the command started: no lock is held')
-      throw timeoutError(request)
-    }
-    const answer: CommandAnswer | null = await ifDaemonAnswers(async () => {
-      if (held !== null) {
-        const attempt = held
-        const drained = options.drain === true ? await drain(request, attempt) : null
-        if (drained?.ok === false) return drained
-        return await client.beginGuardedCommand({ attempt, process: gated.process, reboots })
-      }
-      const { acceptDowntime = false } = options
-      return await sendCommand({ verb: 'act-run', node: self.id, acceptDowntime }, options, request.context)
-    })
-    if (answer?.ok === true && held !== null) return held
-    if (answer?.ok === true) held = await lockOfThisNode(request, over)
-    else if (answer !== null && held !== null && !answer.later) held = null
-    else if (answer !== null && !answer.later)
-      throw new CliError('MUSTER_E_NOT_RUN', answer.message, answer.hint ?? '')
-    else await explainWait(request, answer, held)
-    if (answer?.ok !== true) await pause(RETRY_MS, over, request.stop)
+  const until = AbortSignal.any([request.context.io.timeout(request.timeoutMs), request.stop])
+  const tryOnce = (): Promise<StartOutcome> => tryToStart(request, gated, reboots, until)
+  for await (const reply of pollDaemon(tryOnce, { intervalMs: RETRY_MS, until })) {
+    if (reply.kind === 'too-old') throw tooOldError('run this command')
+    if (reply.kind === 'cannot-tell') {
+      ignoreAbsence(reply.error)
+      await explainWait(request, null)
+    } else if (reply.value.kind === 'permitted') return reply.value.attempt
+    else if (reply.value.kind === 'blocked') await explainWait(request, reply.value.answer)
   }
+  gated.shut()
+  await releaseLock(request, gated)
+  if (request.stop.aborted) throw new Interrupted('interrupted before the command started: no lock is held')
+  throw timeoutError(request)
+}
+
+type StartOutcome =
+  | { readonly kind: 'permitted'; readonly attempt: number }
+  | { readonly kind: 'blocked'; readonly answer: CommandAnswer }
+  /** The lock has not arrived or was lost, or the wait has ended. */
+  | { readonly kind: 'undecided' }
+
+/** Takes the disruption lock unless it is held already, drains the node if requested, and registers the command. */
+async function tryToStart(
+  request: LockRequest,
+  gated: GatedProcess,
+  reboots: boolean,
+  until: AbortSignal,
+): Promise<StartOutcome> {
+  const { client, options, context, self } = request
+  if (request.held === null) {
+    const { acceptDowntime = false } = options
+    const answer = await sendCommand({ verb: 'act-run', node: self.id, acceptDowntime }, options, context)
+    if (!answer.ok && answer.later) return { kind: 'blocked', answer }
+    if (!answer.ok) throw new CliError('MUSTER_E_NOT_RUN', answer.message, answer.hint ?? '')
+    request.held = await lockOfThisNode(request, until)
+  }
+  const attempt = request.held
+  if (attempt === null || until.aborted) return { kind: 'undecided' }
+  const drained = options.drain === true ? await drain(request, attempt) : null
+  const answer =
+    drained?.ok === false
+      ? drained
+      : await client.beginGuardedCommand({ attempt, process: gated.process, reboots })
+  if (answer.ok) return { kind: 'permitted', attempt }
+  if (answer.later) return { kind: 'blocked', answer }
+  request.held = null
+  return { kind: 'undecided' }
 }
 
 /** Drains the node. If pods cannot be evicted, it releases the disruption lock and throws. */
@@ -265,22 +286,9 @@ async function drain({ client, self }: LockRequest, attempt: number): Promise<Co
   throw new CliError('MUSTER_E_NOT_RUN', answer.message, answer.hint ?? '')
 }
 
-/** Returns null if the daemon is temporarily unavailable, so that the caller can retry. */
-async function ifDaemonAnswers<T>(ask: () => Promise<T>): Promise<T | null> {
-  try {
-    return await ask()
-  } catch (error) {
-    if (!isDaemonAway(error)) throw error
-    return null
-  }
-}
-
 /** Waits until this node holds the disruption lock. Returns the lock's ID, or null on timeout. */
-async function lockOfThisNode(
-  { client, self, stop }: LockRequest,
-  over: AbortSignal,
-): Promise<number | null> {
-  const until = AbortSignal.any([over, stop, AbortSignal.timeout(OWN_LOCK_VISIBLE_MS)])
+async function lockOfThisNode({ client, self }: LockRequest, over: AbortSignal): Promise<number | null> {
+  const until = AbortSignal.any([over, AbortSignal.timeout(OWN_LOCK_VISIBLE_MS)])
   for await (const reply of pollDaemon(() => client.status(), { intervalMs: POLL_MS, until })) {
     if (reply.kind !== 'answered') continue
     const { act } = reply.value
@@ -289,13 +297,12 @@ async function lockOfThisNode(
   return null
 }
 
-async function releaseLock(
-  { client, self }: LockRequest,
-  gated: GatedProcess,
-  held: number | null,
-): Promise<void> {
+async function releaseLock({ client, self, held }: LockRequest, gated: GatedProcess): Promise<void> {
   await gated.ended
-  const act = (await ifDaemonAnswers(() => client.status()))?.act ?? null
+  const status = await askDaemon(() => client.status())
+  if (status.kind === 'cannot-tell') ignoreAbsence(status.error)
+  if (status.kind !== 'answered') return
+  const { act } = status.value
   const isOurs = act?.kind === 'run' && act.node === self.name && (held === null || act.attempt === held)
   if (!isOurs) return
   await client.endGuardedCommand({ process: gated.process, code: EXIT.notRun }).catch(ignoreAbsence)
@@ -310,16 +317,13 @@ function timeoutError({ timeoutMs, lastReason }: LockRequest): CliError {
   )
 }
 
-async function explainWait(
-  request: LockRequest,
-  answer: CommandAnswer | null,
-  held: number | null,
-): Promise<void> {
-  const act = (await ifDaemonAnswers(() => request.client.status()))?.act ?? null
+async function explainWait(request: LockRequest, answer: CommandAnswer | null): Promise<void> {
+  const status = await askDaemon(() => request.client.status())
+  const act = status.kind === 'answered' ? status.value.act : null
   const why = answer?.message ?? 'the daemon does not answer'
   const by =
     act?.by == null ? '' : `, requested by ${act.by.who}${act.by.why === null ? '' : ` (${act.by.why})`}`
-  const isHeld = act !== null && answer !== null && !answer.timedOut && held === null
+  const isHeld = act !== null && answer !== null && !answer.timedOut && request.held === null
   if (why === request.lastReason) return
   request.lastReason = why
   request.context.printNote(`waiting: ${why}${isHeld ? `, for ${durationText(act.ageMs)}${by}` : ''}`)
@@ -352,9 +356,6 @@ async function waitUntilReleased(
   context.printNote(`${self.name} still holds lock ${attempt}, and releases the lock once it is healthy`)
   return { returned: false, failedCheck }
 }
-
-const pause = (ms: number, ...ends: readonly AbortSignal[]): Promise<void> =>
-  sleep(ms, undefined, { signal: AbortSignal.any([...ends]) }).catch(() => undefined)
 
 function ignoreAbsence(error: unknown): void {
   if (!isDaemonAway(error)) throw error

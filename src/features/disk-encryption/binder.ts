@@ -8,6 +8,7 @@ import type { DiskPlaces } from '../../host/os/encrypted-layout/paths.ts'
 import { Clevis, type Offer } from './clevis.ts'
 import type { DiskReport } from './core/lock-out.ts'
 import {
+  type Binding,
   type ClusterView,
   isTang,
   settle,
@@ -35,6 +36,15 @@ export interface BinderOptions {
   readonly log: WriteLog
 }
 
+interface BindResult {
+  /** All bindings of the disk, including the new ones. */
+  readonly bindings: readonly StoredBinding[]
+  /** The tested bindings to the wanted servers. */
+  readonly working: readonly StoredBinding[]
+  /** The first error, or null. */
+  readonly fault: string | null
+}
+
 export class Binder {
   readonly #options: BinderOptions
   readonly #luks: Luks
@@ -51,45 +61,71 @@ export class Binder {
   }
 
   async reconcile(): Promise<DiskReport> {
-    const { clusterView, places, signal, log } = this.#options
-    const header = await this.#luks.read()
-    const { clearKey, recovery } = header
+    const { clusterView, signal } = this.#options
+    const { clearKey, recovery, bindings: stored } = await this.#luks.read()
     const takesRecoveryKey = recovery !== undefined && (await this.#verifyRecoverySlot(recovery.jwe))
     if (clearKey) this.report ??= { hasClearKey: true, takesRecoveryKey, keepers: [], fault: null }
-    const bindings: StoredBinding[] = [...header.bindings]
-    const tang = this.#options.tang() ?? bindings.map(({ keeper }) => keeper).filter(isTang)
-    await Promise.all(bindings.map((binding) => this.#verify(binding)))
-    const best: StoredBinding[] = []
+    const tang = this.#options.tang() ?? stored.map(({ keeper }) => keeper).filter(isTang)
+
+    await Promise.all(stored.map((binding) => this.#verify(binding)))
+    const wanted = wantedUnlockServers({ ...clusterView(), tang }, stored)
+    const { bindings, working, fault } = await this.#bindToAll(wanted, stored)
+    signal.throwIfAborted()
+
+    // Read the member list again, because an unlock server may have left the cluster during the unlock tests above.
+    const disk = { bindings, hasClearKey: clearKey !== undefined }
+    const { hasClearKey, drop } = settle({ ...clusterView(), tang }, disk, working)
+    await this.#changeKeySlots(drop, clearKey?.slot, hasClearKey)
+
+    const kept = bindings.filter((binding) => !drop.includes(binding))
+    this.report = { hasClearKey, takesRecoveryKey, keepers: this.#reportServers(tang, kept), fault }
+    return this.report
+  }
+
+  /** Ensures a tested binding to each server. One server's failure does not stop the others. */
+  async #bindToAll(servers: readonly UnlockServer[], stored: readonly StoredBinding[]): Promise<BindResult> {
+    const bindings = [...stored]
+    const working: StoredBinding[] = []
     let fault: string | null = null
-    for (const server of wantedUnlockServers({ ...clusterView(), tang }, bindings)) {
+    for (const server of servers) {
       try {
         const binding = await this.#bindingTo(server, bindings)
         if (!bindings.includes(binding)) bindings.push(binding)
-        best.push(binding)
+        working.push(binding)
       } catch (error) {
         fault ??= `${server.name}: ${errorText(error)}`.slice(0, 500)
       }
     }
-    signal.throwIfAborted()
-    // Decide which LUKS key slots to keep. Read the member list again, because an unlock server may have left the
-    // cluster during the unlock tests above.
-    const { hasClearKey, drop } = settle(
-      { ...clusterView(), tang },
-      { bindings, hasClearKey: clearKey !== undefined },
-      best,
-    )
-    if (hasClearKey && !clearKey) await this.#luks.addClearKey(places.passphrase)
-    await this.#luks.drop([...drop, ...(clearKey && !hasClearKey ? [clearKey] : [])].map(({ slot }) => slot))
-    for (const { keeper } of drop) log('info', 'disk.unbound', { keeper: keeper.name })
-    if (hasClearKey !== (clearKey !== undefined)) log('info', 'disk.protection', { isOn: !hasClearKey })
-    const keepers = new Map(tang.map(({ id, name }) => [id, { id, name, opens: false }]))
-    for (const {
-      keeper: { id, name },
-      jwe,
-    } of bindings.filter((binding) => !drop.includes(binding)))
-      if (!keepers.get(id)?.opens) keepers.set(id, { id, name, opens: this.#verifiedAt.has(jwe) })
-    this.report = { hasClearKey, takesRecoveryKey, keepers: [...keepers.values()], fault }
-    return this.report
+    return { bindings, working, fault }
+  }
+
+  /** Adds the clear key before it deletes any key slot, so that the disk still unlocks after a power cut. */
+  async #changeKeySlots(
+    obsolete: readonly Binding[],
+    clearKeySlot: number | undefined,
+    needsClearKey: boolean,
+  ): Promise<void> {
+    const { places, log } = this.#options
+    const addsClearKey = needsClearKey && clearKeySlot === undefined
+    const deletesClearKey = !needsClearKey && clearKeySlot !== undefined
+    if (addsClearKey) await this.#luks.addClearKey(places.passphrase)
+
+    const slotsToDelete = obsolete.map(({ slot }) => slot)
+    if (deletesClearKey) slotsToDelete.push(clearKeySlot)
+    await this.#luks.drop(slotsToDelete)
+
+    for (const { keeper } of obsolete) log('info', 'disk.unbound', { keeper: keeper.name })
+    if (addsClearKey || deletesClearKey) log('info', 'disk.protection', { isOn: deletesClearKey })
+  }
+
+  /** Lists each configured or bound unlock server once, and whether any of its bindings has passed its test. */
+  #reportServers(tang: readonly UnlockServer[], bindings: readonly StoredBinding[]): DiskReport['keepers'] {
+    const servers = new Map(tang.map(({ id, name }) => [id, { id, name, opens: false }]))
+    for (const { keeper, jwe } of bindings) {
+      const { id, name } = keeper
+      if (!servers.get(id)?.opens) servers.set(id, { id, name, opens: this.#verifiedAt.has(jwe) })
+    }
+    return [...servers.values()]
   }
 
   #isFresh(jwe: string): boolean {

@@ -3,7 +3,9 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import type { DatastoreMember } from '../../../core/plan/orders.ts'
 import { OTHERS_ANSWER_MS, OWN_ANSWER_MS } from '../timing.ts'
 import { urlOf } from './arguments.ts'
-import { type EtcdClient, EtcdError, type EtcdMember } from './client.ts'
+import { type EtcdClient, EtcdError, type EtcdMember, type MemberStatus } from './client.ts'
+
+type RaftRole = 'voter' | 'learner'
 
 export interface ObservedMember extends EtcdMember {
   /** Whether the member responds and knows a leader. */
@@ -14,7 +16,7 @@ export interface ObservedMember extends EtcdMember {
 
 export interface EtcdObservation {
   /** The local member's Raft role, or `unknown` if etcd does not respond. */
-  readonly memberState: 'voter' | 'learner' | 'unknown'
+  readonly memberState: RaftRole | 'unknown'
   /** Whether the local member takes part in Raft but does not serve clients yet. */
   readonly isEarly: boolean
   /** Whether a linearizable read succeeds on the local member. */
@@ -60,47 +62,80 @@ export interface EtcdAddresses {
  */
 export async function observeMembers(
   etcd: EtcdClient,
-  { own, address, clientPort, others, nodeOf }: EtcdAddresses,
-  early: () => Promise<'voter' | 'learner' | null> = async () => null,
+  addresses: EtcdAddresses,
+  early: () => Promise<RaftRole | null> = async () => null,
 ): Promise<EtcdObservation> {
-  const asked = orNull(etcd.status(own))
-  const before = await early()
-  const status = await (before === null ? asked : within(OWN_ANSWER_MS, asked))
-  const memberState = status === null ? before : status.isLearner ? 'learner' : 'voter'
-  if (memberState === null) return ETCD_UNOBSERVED
-  const list = memberState === 'voter' && status !== null ? await orNull(etcd.members(own)) : null
-  const urls = others.map((other) => urlOf(other, clientPort))
-  const members = list?.members ?? (await firstList(etcd, urls))
-  const hasQuorum =
-    memberState === 'voter' &&
-    (status === null || (status.hasLeader && (await works(etcd.linearizableRead(own)))))
-  const isOwn = ({ id, peerUrls }: EtcdMember): boolean =>
-    status === null ? peerUrls.some((url) => hostOf(url) === address) : id === status.memberId
-  const isPeerHealthy = async ({ name, peerUrls: [url] }: EtcdMember): Promise<boolean> => {
-    if (url === undefined || name === '') return false
-    const answer = orNull(etcd.status(urlOf(hostOf(url), clientPort)))
-    // While the local etcd is starting (`status` is null), wait only briefly for each peer. The peer may be starting
-    // too, and a request to a starting etcd hangs.
-    return (await (status === null ? within(OTHERS_ANSWER_MS, answer) : answer))?.hasLeader ?? false
+  const pendingStatus = orNull(etcd.status(addresses.own))
+  const earlyRole = await early()
+  const status = await (earlyRole === null ? pendingStatus : within(OWN_ANSWER_MS, pendingStatus))
+  if (status !== null) return await observeServing(etcd, addresses, status)
+  if (earlyRole !== null) return await observeStarting(etcd, addresses, earlyRole)
+  return ETCD_UNOBSERVED
+}
+
+async function observeServing(
+  etcd: EtcdClient,
+  addresses: EtcdAddresses,
+  status: MemberStatus,
+): Promise<EtcdObservation> {
+  const { own, clientPort, nodeOf } = addresses
+  const isVoter = !status.isLearner
+  const ownList = isVoter ? await orNull(etcd.members(own)) : null
+  const members = ownList?.members ?? (await listFromOthers(etcd, addresses))
+  const hasQuorum = isVoter && status.hasLeader && (await works(etcd.linearizableRead(own)))
+  const observe = async (member: EtcdMember): Promise<ObservedMember> => {
+    const isOwn = member.id === status.memberId
+    const isHealthy = isOwn ? hasQuorum : await knowsLeader(etcd, member, clientPort)
+    return { ...member, isOwn, node: nodeOf(member), isHealthy }
   }
   return {
-    clusterId: status?.clusterId ?? null,
-    version: status?.version ?? null,
-    memberState,
-    isEarly: status === null,
+    clusterId: status.clusterId,
+    version: status.version,
+    memberState: isVoter ? 'voter' : 'learner',
+    isEarly: false,
     hasQuorum,
-    isLeaderless: status?.hasLeader === false,
-    isFull: status?.isFull ?? false,
-    logIndex: hasQuorum ? null : (status?.logIndex ?? null),
-    members: await Promise.all(
-      members.map(async (member) => ({
-        ...member,
-        isOwn: isOwn(member),
-        node: nodeOf(member),
-        isHealthy: isOwn(member) ? hasQuorum : await isPeerHealthy(member),
-      })),
-    ),
+    isLeaderless: !status.hasLeader,
+    isFull: status.isFull,
+    logIndex: hasQuorum ? null : status.logIndex,
+    members: await Promise.all(members.map(observe)),
   }
+}
+
+/** Observes a local member that takes part in Raft, but does not serve clients yet. */
+async function observeStarting(
+  etcd: EtcdClient,
+  addresses: EtcdAddresses,
+  memberState: RaftRole,
+): Promise<EtcdObservation> {
+  const { address, clientPort, nodeOf } = addresses
+  const members = await listFromOthers(etcd, addresses)
+  const hasQuorum = memberState === 'voter'
+  const observe = async (member: EtcdMember): Promise<ObservedMember> => {
+    const isOwn = member.peerUrls.some((url) => hostOf(url) === address)
+    // Wait only briefly for a peer. It may be starting too, and a request to a starting etcd hangs.
+    const isHealthy = isOwn
+      ? hasQuorum
+      : await within(OTHERS_ANSWER_MS, knowsLeader(etcd, member, clientPort))
+    return { ...member, isOwn, node: nodeOf(member), isHealthy: isHealthy ?? false }
+  }
+  return {
+    ...ETCD_UNOBSERVED,
+    memberState,
+    isEarly: true,
+    hasQuorum,
+    members: await Promise.all(members.map(observe)),
+  }
+}
+
+async function knowsLeader(
+  etcd: EtcdClient,
+  { name, peerUrls: [url] }: EtcdMember,
+  clientPort: number,
+): Promise<boolean> {
+  const hasStarted = url !== undefined && name !== ''
+  if (!hasStarted) return false
+  const status = await orNull(etcd.status(urlOf(hostOf(url), clientPort)))
+  return status?.hasLeader ?? false
 }
 
 /**
@@ -121,8 +156,14 @@ export function nodeOfMember(
 
 export const hostOf = (url: string): string => new URL(url).hostname.replace(/^\[|\]$/g, '')
 
-const firstList = (etcd: EtcdClient, urls: readonly string[]): Promise<readonly EtcdMember[]> =>
-  Promise.any(urls.map(async (url) => (await etcd.members(url)).members)).catch(() => [])
+/** Returns the member list of the first other member that answers. */
+function listFromOthers(
+  etcd: EtcdClient,
+  { others, clientPort }: EtcdAddresses,
+): Promise<readonly EtcdMember[]> {
+  const lists = others.map(async (other) => (await etcd.members(urlOf(other, clientPort))).members)
+  return Promise.any(lists).catch(() => [])
+}
 
 /** Returns etcd's answer, or null if it takes more than `ms`. Requests hang while etcd does not serve clients yet. */
 const within = <T>(ms: number, answer: Promise<T | null>): Promise<T | null> =>
