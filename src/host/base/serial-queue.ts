@@ -1,19 +1,16 @@
+import PQueue from 'p-queue'
+
 /** Runs jobs one at a time in FIFO order. A failed job does not block the next. */
 export class SerialQueue {
-  #last: Promise<void> = Promise.resolve()
+  readonly #queue = new PQueue({ concurrency: 1 })
 
-  /** Queues a job. The job never starts synchronously, even if the queue is empty. */
+  /** Queues a job. Unlike in p-queue, the job never starts synchronously, even if the queue is empty. */
   run<T>(job: () => T | Promise<T>): Promise<T> {
-    const result = this.#last.then(() => job())
-    this.#last = result.then(
-      () => undefined,
-      () => undefined,
-    )
-    return result
+    return this.#queue.add(() => Promise.resolve().then(job))
   }
 
-  /** Resolves when all jobs that are queued now have ended, even if they failed. */
+  /** Resolves when all jobs that are queued now have ended. p-queue's `onIdle` would also wait for later jobs. */
   idle(): Promise<void> {
-    return this.#last
+    return this.run(() => undefined)
   }
 }
