@@ -1,5 +1,5 @@
 /** Both relayed machines are behind symmetric NATs. */
-import { afterAll, beforeAll, describe, expect, it } from 'vitest'
+import { afterAll, beforeAll, describe, it } from 'vitest'
 import type { LabHost } from '../../lab/machines/host.ts'
 import { succeeded } from '../../lab/machines/host.ts'
 import { createSites, type LabSites } from '../../lab/machines/sites.ts'
@@ -23,11 +23,6 @@ const STRICT = `table inet strict {
   chain out { type filter hook output priority 0; policy drop; ct state established,related accept; oif lo accept;
     oifname muster0 accept; tcp dport 7946 accept; udp dport { 7946, 51871 } accept; }
 }`
-
-/** nftables tables that a killed daemon of an older release leaves behind. They block the next daemon's UDP port. */
-const STALE_TABLES = ['muster-relay-7946', 'muster-muster0'].map(
-  (name) => `table ip ${name} { chain in { type filter hook input priority 0; udp dport 7946 drop; }; }`,
-)
 
 describe('a member that relays mesh traffic for other machines', () => {
   let sites: LabSites
@@ -63,12 +58,10 @@ describe('a member that relays mesh traffic for other machines', () => {
 
   it('relays UDP on an IP address that was added after its daemon started', async () => {
     const relay = cluster.host(RELAY)
-    await run(relay, ['nft', '-f', '-'], STALE_TABLES.join('\n'))
     await relay.startDaemon()
     await run(relay, ['ip', 'address', 'add', `${LATE_ADDRESS}/24`, 'dev', 'eth0'])
     await startAll([cluster.host(ONE), cluster.host(OTHER)])
     await untilRelayed()
-    expect(await run(relay, ['nft', 'list', 'tables'])).not.toContain('muster')
     await untilFull(cluster.host(ONE), cluster.host(OTHER))
   })
 

@@ -2,7 +2,6 @@
 
 import { originOptionsOf } from '../../config.ts'
 import { leaderRecordError, newestLeaderRecord } from '../../core/consensus/leader-record.ts'
-import { removeNftablesRules } from '../net/mesh/nat-traversal/nftables-leftovers.ts'
 import { keepPeersFile, readRememberedPeers } from '../net/p2p/discovery/remembered-peers.ts'
 import { startNetwork } from '../net/p2p/network.ts'
 import { startRendezvousIfConfigured } from '../net/rendezvous/start-if-configured.ts'
@@ -18,7 +17,6 @@ export async function openNetwork(
   const { config, identity, crypto, report, token, isInside, opened } = base
   const { mesh, observed } = parts
   const privateKey = identity.privateKeyProtobuf.reveal()
-  await removeNftablesRules(config.interfaceName)
   const network = await startNetwork({
     ...report,
     ...config.discovery,

@@ -50,8 +50,7 @@ export function parseDump(text: string): WireguardDump | null {
     const [publicKey, , endpoint, allowedIps, handshake, received, sent, keepalive] = fields
     if (fields.length !== 8 || publicKey === undefined) return null
     peers.set(publicKey, {
-      // Treat ::1 as 127.0.0.1. An older muster (commit b34da5e0) may have left peers with IPv6 loopback endpoints.
-      endpoint: textOrNull(endpoint)?.replace(/^\[::1\]:/, '127.0.0.1:') ?? null,
+      endpoint: textOrNull(endpoint),
       allowedIps: textOrNull(allowedIps)?.split(',') ?? [],
       handshakeS: count(handshake) || null,
       keepaliveS: count(keepalive),
