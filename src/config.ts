@@ -77,7 +77,7 @@ export interface ConfigInputs {
   readonly inImage?: ReadonlyMap<string, Uint8Array>
 }
 
-export interface ClusterFiles extends Pick<NodeConfig, 'unsaid' | 'manifests' | 'advice' | 'ignored'> {
+export interface ClusterFiles extends Pick<NodeConfig, 'omittedKeys' | 'manifests' | 'advice' | 'ignored'> {
   readonly cluster: ClusterSettings
   /** The network token, or null if the configuration files contain none. */
   readonly token: Pick<NodeConfig, 'token' | 'formerTokens'> | null
@@ -93,8 +93,8 @@ export function readClusterFiles(
   const cluster = config.token === null ? config.cluster : config.settings.cluster
   const advice = [...config.advice, ...decryptedSettingsAdvice(cluster)]
   if (config.token === null) return { ...config, advice }
-  const { token, formerTokens, unsaid, manifests, ignored } = config
-  return { cluster, token: { token, formerTokens }, unsaid, manifests, advice, ignored }
+  const { token, formerTokens, omittedKeys, manifests, ignored } = config
+  return { cluster, token: { token, formerTokens }, omittedKeys, manifests, advice, ignored }
 }
 
 export const readConfig = (inputs: ConfigInputs): NodeConfig => read(inputs, true)
@@ -168,7 +168,7 @@ function read(inputs: ConfigInputs, needsToken: boolean): NodeConfig | WithoutTo
     return {
       cluster,
       token: null,
-      unsaid: unsetSettings(muster, kairos),
+      omittedKeys: unsetSettings(muster, kairos),
       manifests: localManifests,
       advice,
       ignored,
@@ -190,7 +190,7 @@ function read(inputs: ConfigInputs, needsToken: boolean): NodeConfig | WithoutTo
     manifests: localManifests,
     // The settings that the configuration files leave unset are not compared with the cluster's settings. Treat the
     // manifest list as unset if a manifest failed to load, or muster would report a false difference.
-    unsaid: [
+    omittedKeys: [
       ...unsetSettings(muster, kairos),
       ...(bootstrapErrors.some(isManifestError) ? ['k3s.manifests'] : []),
     ],

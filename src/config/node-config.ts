@@ -28,7 +28,7 @@ export interface NodeConfig extends HostSettings {
   /** The local manifests that this machine serves to the other machines. */
   readonly manifests: readonly LocalManifest[]
   /** The cluster-wide settings that no file sets, such as `admission` or `k3s.flannel`. */
-  readonly unsaid: readonly string[]
+  readonly omittedKeys: readonly string[]
   /** The paths of the configuration files, in merge order. */
   readonly sources: readonly string[]
 }

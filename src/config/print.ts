@@ -1,7 +1,7 @@
 /** Renders the effective configuration and the cluster's settings as YAML, with secrets redacted. */
 
 import { stringify } from 'yaml'
-import { durationText } from '../core/base/setting-keys.ts'
+import { exactDurationText } from '../core/base/setting-keys.ts'
 import type { ClusterSettings } from '../core/base/settings.ts'
 import { hostPortText } from '../host/base/host-port.ts'
 import {
@@ -46,8 +46,8 @@ export function printableConfig(config: NodeConfig): string {
       slots: config.os.slots,
       keys: [...config.os.keys],
       health: [...config.os.health.commands],
-      health_timeout: durationText(config.os.health.timeoutMs),
-      drain_timeout: durationText(config.os.drainTimeoutMs),
+      health_timeout: exactDurationText(config.os.health.timeoutMs),
+      drain_timeout: exactDurationText(config.os.drainTimeoutMs),
       accept_downtime: config.os.acceptDowntime,
       only_muster_reboots: config.os.onlyMusterReboots,
       kubernetes: config.os.kubernetes,
@@ -93,7 +93,7 @@ export function printableConfig(config: NodeConfig): string {
       ? { role: 'agent' }
       : { role: 'auto', server_preference: settings.serverPreference }),
     allow_ephemeral: settings.allowEphemeral,
-    settle: durationText(settings.settleMs),
+    settle: exactDurationText(settings.settleMs),
     listen: [...config.listen],
     state: config.stateDirectory,
     socket: config.socketPath,
@@ -154,4 +154,4 @@ function localKeys({ k3s: { bin, binDirectory, dataDirectory, hooks, externalDb 
  * Formats a duration in minutes if possible, because the configuration parser limits the number of digits and would
  * reject a month written in seconds.
  */
-const minutesText = (ms: number): string => (ms % 60_000 === 0 ? `${ms / 60_000}m` : durationText(ms))
+const minutesText = (ms: number): string => (ms % 60_000 === 0 ? `${ms / 60_000}m` : exactDurationText(ms))

@@ -35,7 +35,7 @@ export function isAboutRecovery(step: Step, from: NodeId, message: Message): boo
 /** Tells the peers if this machine runs its recovery OS, so that they treat it as down. Returns whether it does. */
 export function announceRecovery({ state, now }: Step): boolean {
   if (!isRecovery(state)) return false
-  state.sharedProblems.tellAt = now
+  state.sharedProblems.resendAt = now
   state.problemsAt = now
   return true
 }

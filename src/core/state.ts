@@ -354,5 +354,5 @@ export interface SharedProblemsState {
   >
   /** The problem last sent to the peers, as JSON. Empty if there was no problem. */
   told: string
-  tellAt: Millis
+  resendAt: Millis
 }

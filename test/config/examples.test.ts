@@ -95,7 +95,7 @@ describe('the example configurations', () => {
 
 describe('the example configuration reference.yaml', () => {
   const settingsOf = (name: string): unknown => {
-    const { warnings: _warnings, sources: _sources, unsaid: _unsaid, ...config } = read([path(name)])
+    const { warnings: _warnings, sources: _sources, omittedKeys: _omitted, ...config } = read([path(name)])
     return config
   }
 

@@ -435,7 +435,7 @@ describe('the effective configuration that muster prints', () => {
     const printed = printableConfig(original)
     expect(printed).not.toContain(TOKEN)
     const again = read([files.write('again.yaml', printed.replace('"[secret]"', TOKEN))])
-    const same = { sources: [], unsaid: [] }
+    const same = { sources: [], omittedKeys: [] }
     expect({ ...again, ...same }).toEqual({ ...original, ...same })
   })
 

@@ -76,12 +76,12 @@ interface ApplyOptions extends ChangeOptions, WaitOptions {
 }
 
 async function apply(files: ClusterFiles, options: ApplyOptions, context: Context): Promise<void> {
-  const { token, unsaid, manifests, advice } = files
+  const { token, omittedKeys, manifests, advice } = files
   if (token !== null) await refuseForeignToken(token, options, context)
   const { settings: current } = await context.connect(options).settings()
   const { kept, wanted } = settingsFromFiles(current, files, options)
   warningAdvice(advice, context)
-  if (!options.keep && unsaid.includes('k3s.version') && wanted.k3s?.version != null)
+  if (!options.keep && omittedKeys.includes('k3s.version') && wanted.k3s?.version != null)
     context.printNote(`No file sets distribution.version: it stays ${wanted.k3s.version}.`)
   const changes = changesBetween(current, wanted, options.secrets)
   const fromFile = changesBetween(current, kept, options.secrets)
@@ -89,7 +89,7 @@ async function apply(files: ClusterFiles, options: ApplyOptions, context: Contex
   if (resets.length === 0 || options.yes === true || options.dryRun === true) {
     const about = (change: SettingChange): string =>
       resets.some(({ key }) => key === change.key) ? RESET_NOTE : ''
-    const more = { changes: plannedChanges(current, wanted, unsaid, options.secrets) }
+    const more = { changes: plannedChanges(current, wanted, omittedKeys, options.secrets) }
     await changeSettings(current, wanted, options, context, { about, more, manifests })
     if (resets.length > 0 && options.dryRun !== true)
       context.printNote(
@@ -128,15 +128,15 @@ async function apply(files: ClusterFiles, options: ApplyOptions, context: Contex
 /** Returns the settings to apply (`wanted`), and the alternative in which all omitted keys keep their values (`kept`). */
 export function settingsFromFiles(
   current: ClusterSettings,
-  { cluster, unsaid }: ClusterFiles,
+  { cluster, omittedKeys }: ClusterFiles,
   options: ApplyOptions,
 ): Record<'kept' | 'wanted', ClusterSettings> {
   const stays: readonly string[] = settingsWhere(
     ({ leftOut }) => leftOut === 'stays' || (leftOut === 'program' && !options.allowDowngrade),
   )
   // If the file sets a different Kubernetes version, do not keep the download URLs of the current version.
-  const isOtherVersion = !unsaid.includes('k3s.version') && cluster.k3s?.version !== current.k3s?.version
-  const keepable = unsaid.filter((setting) => setting !== 'k3s.artefacts' || !isOtherVersion)
+  const isOtherVersion = !omittedKeys.includes('k3s.version') && cluster.k3s?.version !== current.k3s?.version
+  const keepable = omittedKeys.filter((setting) => setting !== 'k3s.artefacts' || !isOtherVersion)
   const kept = keepingCurrent(current, cluster, keepable)
   const wanted = options.keep
     ? kept
@@ -200,7 +200,7 @@ function withSetting(into: unknown, from: unknown, [name = '', ...rest]: readonl
 function plannedChanges(
   from: ClusterSettings,
   to: ClusterSettings,
-  unsaid: readonly string[],
+  omittedKeys: readonly string[],
   secrets: readonly string[] = [],
 ): object[] {
   const differing = (before: object, after: object, prefix: string): object[] =>
@@ -210,7 +210,12 @@ function plannedChanges(
       if (isDeepStrictEqual(was, now)) return []
       if (prefix === '' && isRecord(was) && isRecord(now)) return differing(was, now, `${key}.`)
       return [
-        { key, from: showable(was, secrets), to: showable(now, secrets), isDefault: unsaid.includes(key) },
+        {
+          key,
+          from: showable(was, secrets),
+          to: showable(now, secrets),
+          isDefault: omittedKeys.includes(key),
+        },
       ]
     })
   // Convert the settings to the JSON layout of earlier releases, which scripts may rely on: read-only keys are listed

@@ -39,8 +39,9 @@ interface SettingRow {
   readonly ofNewCluster?: (cluster: ClusterSettings) => unknown
 }
 
-export const durationText = (ms: number): string => (ms % 1_000 === 0 ? `${ms / 1_000}s` : `${ms}ms`)
-const durationOrNever = (ms: number): string => (ms === 0 ? 'never' : durationText(ms))
+/** Formats a duration without rounding, in the syntax of the configuration. */
+export const exactDurationText = (ms: number): string => (ms % 1_000 === 0 ? `${ms / 1_000}s` : `${ms}ms`)
+const durationOrNever = (ms: number): string => (ms === 0 ? 'never' : exactDurationText(ms))
 
 const roleRow = (under: string): SettingRow => ({
   keys: [`${under}.args`, `${under}.env`, `${under}.replace_args`, `${under}.replace_env`],

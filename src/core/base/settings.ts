@@ -74,7 +74,7 @@ export interface Settings {
   readonly allowEphemeral: boolean
   readonly cluster: ClusterSettings
   /** The paths of the cluster settings that the local configuration does not set, such as `k3s.server.args`. */
-  readonly unsaid?: readonly string[]
+  readonly omittedKeys?: readonly string[]
 }
 
 export const isKubernetes = (kind: DistributionKind): kind is KubernetesKind =>

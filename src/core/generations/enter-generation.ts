@@ -99,7 +99,7 @@ export function giveConsent(step: Step, era: ClusterGeneration): void {
   const { state } = step
   becomeIdle(step, 'leaves the era')
   becomeLeaderless(step, state.replication.leaderTerm)
-  state.eras.tellAt = step.now
+  state.eras.resendConsentAt = step.now
   log(step, 'warn', 'era.left', { era: generationOf(state) })
 }
 
@@ -162,11 +162,11 @@ export function tickGenerations(step: Step): void {
   const { others } = state.eras
   for (const [id, { at }] of others)
     if (now - at >= GENERATION_SHOWN_MS && !state.links.has(id)) others.delete(id)
-  if (consent === null || now < state.eras.tellAt) return
-  state.eras.tellAt = after(step, GENERATION_RETRY_MS)
+  if (consent === null || now < state.eras.resendConsentAt) return
+  state.eras.resendConsentAt = after(step, GENERATION_RETRY_MS)
   for (const id of consent.start.survivors)
     if (state.links.has(id)) send(step, id, { kind: 'era.share', era: consent })
 }
 
 export const generationDeadlines = ({ durable, eras }: NodeState): Deadline[] =>
-  durable.consent === null ? [] : [{ at: eras.tellAt, why: 'waiting for other survivors' }]
+  durable.consent === null ? [] : [{ at: eras.resendConsentAt, why: 'waiting for other survivors' }]

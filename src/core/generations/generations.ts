@@ -18,8 +18,8 @@ import type { GenerationsState } from './state.ts'
 export const startGenerations = (now: Millis): GenerationsState => ({
   next: new Map(),
   others: new Map(),
-  talkAt: new Map(),
-  tellAt: now,
+  nextContactAt: new Map(),
+  resendConsentAt: now,
 })
 
 export function rootOnDisk(crypto: Crypto, { genesis, eras }: Durable): GenerationRoot | null {
@@ -37,15 +37,15 @@ export function seeGeneration(step: Step, from: NodeId, shown: Digest): void {
   const { state, now } = step
   const own = generationOf(state)
   if (own === null) return
-  const { others, talkAt } = state.eras
+  const { others, nextContactAt } = state.eras
   if (shown === own) {
     others.delete(from)
     return
   }
   const isBehind = isOwnOrEarlierGeneration(state, shown)
   others.set(from, { era: shown, since: others.get(from)?.since ?? now, at: now })
-  if (now < (talkAt.get(from) ?? now) || state.eras.next.has(shown)) return
-  talkAt.set(from, after(step, GENERATION_RETRY_MS))
+  if (now < (nextContactAt.get(from) ?? now) || state.eras.next.has(shown)) return
+  nextContactAt.set(from, after(step, GENERATION_RETRY_MS))
   if (isBehind) shareAfter(step, from, shown)
   else send(step, from, { kind: 'era.pull', era: own })
 }

@@ -15,9 +15,10 @@ export interface GenerationsState {
   readonly next: Map<Digest, NextGeneration>
   /** The peers in other cluster generations, with the times when each was first and last seen there. */
   readonly others: Map<NodeId, { readonly era: Digest; readonly since: Millis; readonly at: Millis }>
-  readonly talkAt: Map<NodeId, Millis>
+  /** When each peer in another cluster generation may next be contacted about the difference. */
+  readonly nextContactAt: Map<NodeId, Millis>
   /** When to tell the other surviving servers again that `muster recover` was confirmed on this server. */
-  tellAt: Millis
+  resendConsentAt: Millis
 }
 
 export type SurveyAnswer = Omit<MessageOf<'survey.word'>, 'kind' | 'era'>

@@ -44,9 +44,9 @@ export const startGossip = (now: Millis, seq: number): GossipState => ({
   digest: null,
   parts: null,
   moves: 0,
-  outbid: null,
+  suspectedCloneSession: null,
   newcomerAt: now,
-  ranAnew: new Map(),
+  restartSeenAt: new Map(),
 })
 
 export const recordOf = (state: NodeState, id: NodeId): NodeRecord | undefined =>
@@ -251,11 +251,11 @@ function handleOwnRecord(step: Step, record: NodeRecord): void {
     state.clones.earlier ??= { addresses: elsewhere, at: step.now }
   }
   if (record.seq < gossip.seq) return
-  if (gossip.outbid === record.session && state.blocked === null) {
+  if (gossip.suspectedCloneSession === record.session && state.blocked === null) {
     state.blocked = clonedBlock(`another machine runs with this node’s identity (${state.id})`)
     log(step, 'warn', 'node.cloned')
   }
-  gossip.outbid = record.session
+  gossip.suspectedCloneSession = record.session
   gossip.seq = record.seq
   renewRecord(step)
 }
@@ -308,8 +308,8 @@ function checkForClone(step: Step, id: NodeId): void {
   // A peer that seems to have restarted may really be a second machine with a copy of its disk. To limit traffic, each
   // node decides at random whether to check for that, so that only a few nodes do.
   if (state.genesisId === null || !links.has(id) || jitter(state, links.size / SHARED_WORK_FROM) > 0) return
-  const isAsked = step.now - (gossip.ranAnew.get(id) ?? -RECORDS_ASK_MS) < RECORDS_ASK_MS
-  setBounded(gossip.ranAnew, id, step.now, RESTARTS_ASKED_MAX)
+  const isAsked = step.now - (gossip.restartSeenAt.get(id) ?? -RECORDS_ASK_MS) < RECORDS_ASK_MS
+  setBounded(gossip.restartSeenAt, id, step.now, RESTARTS_ASKED_MAX)
   gossip.roundAt = millis(Math.min(gossip.roundAt, step.now + GOSSIP_FORMED_MS))
   if (!isAsked) sendDigest(step, id, true)
 }
@@ -348,12 +348,12 @@ export function tickGossip(step: Step): void {
   if (now >= gossip.renewAt) renewRecord(step)
   if (now < gossip.roundAt) return
   const isBootstrapping = state.genesisId === null
-  const { ranAnew } = gossip
-  for (const [id, at] of ranAnew) if (now - at >= RESTART_ASKED_MS) ranAnew.delete(id)
-  const formed = ranAnew.size > 0 || gossip.parts !== null ? GOSSIP_FORMED_MS : GOSSIP_IDLE_MS
+  const { restartSeenAt } = gossip
+  for (const [id, at] of restartSeenAt) if (now - at >= RESTART_ASKED_MS) restartSeenAt.delete(id)
+  const formed = restartSeenAt.size > 0 || gossip.parts !== null ? GOSSIP_FORMED_MS : GOSSIP_IDLE_MS
   const period = isBootstrapping ? GOSSIP_BOOTSTRAP_MS : formed
   gossip.roundAt = millis(now + period + jitter(state, period / 4))
-  const restarted = [...ranAnew.keys()].filter((id) => state.links.has(id))
+  const restarted = [...restartSeenAt.keys()].filter((id) => state.links.has(id))
   const peers = new Set([...restarted, ...somePeers(state, isBootstrapping ? GOSSIP_FANOUT : 1)])
   for (const peer of peers) sendDigest(step, peer, true)
 }

@@ -53,9 +53,9 @@ export interface GossipState extends RecordStore {
    * The ID of another daemon process that has gossiped with this node's key. A single message may date from before a
    * restart, but a second update from that process proves that this machine was cloned.
    */
-  outbid: string | null
+  suspectedCloneSession: string | null
   /** When a new node was last discovered. Bootstrap waits `settleMs` from this time for further nodes. */
   newcomerAt: Millis
   /** Recently restarted nodes, with the time when this node learned of each restart. */
-  readonly ranAnew: Map<NodeId, Millis>
+  readonly restartSeenAt: Map<NodeId, Millis>
 }

@@ -7,15 +7,17 @@ import { k3sDifferences } from '../kubernetes/settings.ts'
 import { settingsOf } from '../old-formats/plan.ts'
 import type { Plan } from '../plan/plan.ts'
 
-export function configDiffers({ cluster, unsaid = [] }: Settings, plan: Plan): HostProblem[] {
+export function configDiffers({ cluster, omittedKeys = [] }: Settings, plan: Plan): HostProblem[] {
   const inPlan = settingsOf(plan)
   const keyOf = (setting: string): string | null => {
     const name = settingsWhere(() => true).find((known) => known === setting)
-    return name === undefined || unsaid.includes(name) ? null : SETTINGS[name].keys[0]
+    return name === undefined || omittedKeys.includes(name) ? null : SETTINGS[name].keys[0]
   }
   const list = PLAIN_SETTINGS
     // Compare operator keys only if the configuration file lists any. Otherwise `muster operator` manages the keys.
-    .filter((name) => !unsaid.includes(name) && (name !== 'operators' || writtenKeys(cluster).length > 0))
+    .filter(
+      (name) => !omittedKeys.includes(name) && (name !== 'operators' || writtenKeys(cluster).length > 0),
+    )
     // Skip the `readers` setting (read-only API keys), because its keys are compared as part of `operators`.
     .filter((name) => name !== 'readers')
     .flatMap((name) => {

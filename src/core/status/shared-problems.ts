@@ -19,7 +19,7 @@ import { excusedByShutdown } from './after-shutdown.ts'
 export const startSharedProblems = (now: Millis): SharedProblemsState => ({
   others: new Map(),
   told: '',
-  tellAt: now,
+  resendAt: now,
 })
 
 /** The maximum number of peers whose problems are stored and shown in the status. */
@@ -55,10 +55,10 @@ export function tickSharedProblems(step: Step): void {
   const problem = problemToShare(state, now)
   const text = problem === null ? '' : JSON.stringify(problem)
   if (isLeader(state)) notifyOutdatedPeers(step)
-  const isDue = text !== '' && now >= sharedProblems.tellAt
+  const isDue = text !== '' && now >= sharedProblems.resendAt
   if (text === sharedProblems.told && !isDue) return
   sharedProblems.told = text
-  sharedProblems.tellAt = after(step, SHARED_PROBLEM_REPEAT_MS)
+  sharedProblems.resendAt = after(step, SHARED_PROBLEM_REPEAT_MS)
   const inRecovery = state.standIn?.code === 'boot.recovery'
   sendAll(step, state.links.keys(), { kind: 'trouble', problem, ...(inRecovery && { inRecovery }) })
 }

@@ -64,7 +64,7 @@ export async function prepareRecovery(
       : mergeSettings({
           saved,
           current,
-          unset: context.config.unsaid,
+          unset: context.config.omittedKeys,
           isInPlace: about.cluster === cluster.id,
           mayBeOutdated: isRepeated || newer !== undefined,
           obstacles: await obstaclesTo(context, saved, opened, request),

@@ -58,7 +58,7 @@ export function startCore(base: DaemonContext, parts: OrderedParts, { prospect, 
   const { stateDirectory, settings } = config
   const start: NodeStart = {
     id: identity.id,
-    settings: { ...settings, cluster: withDefaults(settings.cluster), unsaid: config.unsaid },
+    settings: { ...settings, cluster: withDefaults(settings.cluster), omittedKeys: config.omittedKeys },
     claim: machineClaim(identity, settings),
     version: base.version,
     fingerprint: machineFingerprint(),

@@ -17,7 +17,7 @@ const configOf = (keys: string) =>
 
 function mismatches(keys: string, settings: ClusterSettings): string[] {
   const own = configOf(keys)
-  return configDiffers({ ...own.settings, unsaid: own.unsaid }, { ...plan, settings }).flatMap(
+  return configDiffers({ ...own.settings, omittedKeys: own.omittedKeys }, { ...plan, settings }).flatMap(
     ({ message }) => message.replace(/^.*?: /, '').split('; '),
   )
 }

@@ -107,9 +107,13 @@ function settingsOf({ layers }: PlacedSite, reader: FolderReader): ClusterFiles 
 
 /** The output of `muster config print` lists the site's manifests, which would replace its apps. */
 function withoutManifests(files: ClusterFiles): ClusterFiles {
-  if (files.unsaid.includes('k3s.manifests')) return files
+  if (files.omittedKeys.includes('k3s.manifests')) return files
   const warning = 'distribution.manifests in the settings is ignored: list the manifests under `apps`'
-  return { ...files, unsaid: [...files.unsaid, 'k3s.manifests'], ignored: [...files.ignored, warning] }
+  return {
+    ...files,
+    omittedKeys: [...files.omittedKeys, 'k3s.manifests'],
+    ignored: [...files.ignored, warning],
+  }
 }
 
 function warnAboutSettings(all: readonly (ClusterFiles | null)[], context: Context): void {

@@ -3,7 +3,7 @@
  * docs/protocol.md).
  */
 import { once } from 'node:events'
-import { durationText } from '../../../core/base/setting-keys.ts'
+import { exactDurationText } from '../../../core/base/setting-keys.ts'
 import type { RecordedVolume } from '../core/record.ts'
 import { VolumeError } from '../errors.ts'
 import type { BackupServer } from './backup-server.ts'
@@ -33,7 +33,7 @@ export function withDeadline<T>(
   signal: AbortSignal,
   task: Task<T>,
 ): Promise<T> {
-  const timeout = () => new VolumeError(`the volume operation timed out after ${durationText(ms)}`, HINT)
+  const timeout = () => new VolumeError(`the volume operation timed out after ${exactDurationText(ms)}`, HINT)
   return withWatchdog(signal, (ended) => clock.sleep(ms, ended).then(timeout), task)
 }
 

@@ -5,7 +5,7 @@
 import { existsSync } from 'node:fs'
 import { readFile, rm, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
-import { durationText } from '../../../core/base/setting-keys.ts'
+import { exactDurationText } from '../../../core/base/setting-keys.ts'
 import type { Clock } from '../../../host/base/clock.ts'
 import { startProgram } from '../../../host/base/start-program.ts'
 import { InconsistentCopy } from '../errors.ts'
@@ -57,7 +57,9 @@ export async function whilePaused(
     stdio: ['pipe', 'ignore', 'ignore'],
   })
   const began = clock.monotonic()
-  const late = new InconsistentCopy(`its changes could not be copied in a pause of ${durationText(limitMs)}`)
+  const late = new InconsistentCopy(
+    `its changes could not be copied in a pause of ${exactDurationText(limitMs)}`,
+  )
   const over = new AbortController()
   const ended = guard.ended.then(() => over.abort(late))
   try {
