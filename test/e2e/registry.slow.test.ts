@@ -1,12 +1,16 @@
 /** Uses the real Distribution registry and skopeo. */
-import { execFileSync, spawn } from 'node:child_process'
+import { execFileSync } from 'node:child_process'
 import { createHash } from 'node:crypto'
-import { chmodSync, closeSync, mkdirSync, openSync, readFileSync, writeFileSync } from 'node:fs'
+import { chmodSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { afterAll, beforeAll, expect, it } from 'vitest'
-import { stringify } from 'yaml'
-import { createAuthority, sign } from '../../lab/kubernetes/pki.ts'
-import { freePort } from '../../lab/machines/free-port.ts'
+import {
+  CREDENTIALS,
+  type LocalRegistry,
+  PASSWORD,
+  startLocalRegistry,
+  USERNAME,
+} from '../../lab/machines/container-registry.ts'
 import { until } from '../../lab/machines/until.ts'
 import { Secret } from '../../src/core/base/secret.ts'
 import { archiveContainer } from '../../src/features/bundles/build/container-archive.ts'
@@ -22,8 +26,6 @@ import { useSharedDirectory } from '../directories.ts'
 import { by } from '../host/os/engines/fake.ts'
 import { bootableTree, containerOf, indexOf, tarOf, writeLayout } from '../host/os/images/containers.ts'
 
-/** An htpasswd file with the password `sesame`. The registry accepts only bcrypt hashes. */
-const PASSWORDS = 'robot:$2b$04$lnyJxHhHWqrC6y7PEv6mKOs25kcO9UoNH7SXmSzrh7eN0LTJICdna\n'
 const { signal } = new AbortController()
 
 const work = useSharedDirectory()
@@ -34,37 +36,13 @@ const skopeo = (...args: string[]): string => {
 }
 let host: string
 let access: RegistrySettings
-let end: () => void
+let registry: LocalRegistry
 
 beforeAll(async () => {
-  const authority = await createAuthority('registry')
-  const { crt, key } = await sign(authority, {
-    commonName: 'registry',
-    hosts: ['127.0.0.1'],
-    uses: ['server'],
-  })
   chmodSync(work, 0o755)
-  mkdirSync(place('trusted'))
-  const files = { 'trusted/ca.crt': authority.crt, crt, key, passwords: PASSWORDS }
-  for (const [name, text] of Object.entries(files)) writeFileSync(place(name), text)
-  host = `127.0.0.1:${await freePort()}`
-  writeFileSync(
-    place('config.yml'),
-    stringify({
-      version: 0.1,
-      log: { accesslog: { disabled: false } },
-      storage: { filesystem: { rootdirectory: place('storage') } },
-      auth: { htpasswd: { realm: 'lab', path: place('passwords') } },
-      http: { addr: host, tls: { certificate: place('crt'), key: place('key') } },
-    }),
-  )
-  const log = openSync(place('log'), 'w')
-  const registry = spawn('docker-registry', ['serve', place('config.yml')], { stdio: ['ignore', log, log] })
-  closeSync(log)
-  end = () => void registry.kill()
-  await until('the registry listens', () => readFileSync(place('log'), 'utf8').includes('listening on'))
-  const caFile = place('trusted/ca.crt')
-  access = { mirror: null, username: 'robot', password: new Secret('sesame'), caFile }
+  registry = await startLocalRegistry(work)
+  host = registry.host
+  access = { mirror: null, username: USERNAME, password: new Secret(PASSWORD), caFile: registry.caFile }
 
   const tar = tarOf(bootableTree(place('root')))
   const images = ['amd64', 'arm64'].map((architecture) => ({
@@ -78,11 +56,10 @@ beforeAll(async () => {
   const mediaType = 'application/vnd.oci.image.index.v1+json'
   const manifests = [{ mediaType, digest: `sha256:${root}`, size: index.length }]
   writeFileSync(place('layout/index.json'), JSON.stringify({ schemaVersion: 2, manifests }))
-  const there = ['--dest-creds', 'robot:sesame', '--dest-cert-dir', place('trusted')]
-  skopeo('copy', '--all', ...there, `oci:${place('layout')}`, `docker://${host}/os/test:v1`)
+  skopeo('copy', '--all', ...registry.pushOptions, `oci:${place('layout')}`, `docker://${host}/os/test:v1`)
 })
 afterAll(() => {
-  end?.()
+  registry?.[Symbol.dispose]()
 })
 
 const reference = () => defined(parseReference(`${host}/os/test:v1`))
@@ -109,7 +86,7 @@ it('muster converts a multi-architecture container image from a real registry in
   const { images, digest } = await resolveContainer(reference(), options)
   expect(images.map(({ architecture }) => architecture)).toEqual(['amd64', 'arm64'])
   const output = skopeo(
-    ...['inspect', '--raw', '--creds', 'robot:sesame', '--cert-dir', place('trusted')],
+    ...['inspect', '--raw', '--creds', CREDENTIALS, '--cert-dir', place('trusted')],
     `docker://${host}/os/test:v1`,
   )
   expect(createHash('sha256').update(output).digest('hex')).toBe(digest)
@@ -126,7 +103,7 @@ it('an interrupted download of an image layer from a real container registry res
   mkdirSync(place('broken'))
   writeFileSync(place(`broken/${layer.digest.slice(7)}.part`), bytes.subarray(0, 100))
   expect(readFileSync(await blobsIn('broken').file(layer))).toEqual(bytes)
-  await until('the registry logs the download', () => / 206 /.test(readFileSync(place('log'), 'utf8')))
+  await until('the registry logs the download', () => / 206 /.test(registry.log()))
 })
 
 it('skopeo reads muster’s image archives, and muster reads skopeo’s', async () => {
