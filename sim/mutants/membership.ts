@@ -156,6 +156,12 @@ export const membershipMutants: readonly Mutant[] = [
     to: '  const settings = { ...plan.settings }\n',
   },
   {
+    name: 'membership: admissions delay the replacement of a server',
+    file: 'membership/server-replacement.ts',
+    from: "line?.cause === 'readmitted'",
+    to: "line?.cause.endsWith('admitted') === true",
+  },
+  {
     name: 'departed: the address of a removed node is reused',
     schedule: 'secrets-a-secret-known-to-a-revoked-node-counts-as-rotated',
     file: 'plan/changes/membership.ts',

@@ -4,7 +4,6 @@
  */
 
 import type { NodeId } from '../../src/core/base/ids.ts'
-import { replaceDelayMs } from '../../src/core/membership/server-replacement.ts'
 import { type DisruptionLock, memberOf, type Plan } from '../../src/core/plan/plan.ts'
 import { asksForDowntime } from '../../src/core/plan/revisions.ts'
 import { type RolloutKind, rolloutOf } from '../../src/core/plan/rollout.ts'
@@ -103,6 +102,8 @@ export function statusSummary({ state, clock, core }: Machine): string {
 
 /** A dead server with a longer grace period than this need not be replaced before the run ends. */
 const GRACE_PERIOD_MAX_MS = 5 * 60_000
+/** By docs/machines.md, the grace period quadruples each time that replaced servers come back. */
+const GRACE_FACTOR = 4
 
 /** Describes outstanding work, such as a dead server that a spare should replace, or returns null. */
 export function outstandingWork(world: World): string | null {
@@ -143,7 +144,8 @@ export function outstandingWork(world: World): string | null {
   const isFormed = plan.settings.distribution === 'none' || plan.datastore.clusterId !== null
   if (dead.length > 0) {
     const isRequired = dead.length * 2 < length && replaceAfterMs > 0 && spares.length > 0 && isFormed
-    if (isRequired && replaceDelayMs(plan) > GRACE_PERIOD_MAX_MS) {
+    const graceMs = replaceAfterMs * GRACE_FACTOR ** world.oracles.plans.returns()
+    if (isRequired && graceMs > GRACE_PERIOD_MAX_MS) {
       world.excuse('flapping servers have a longer grace period')
       return null
     }

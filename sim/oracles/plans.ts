@@ -31,6 +31,8 @@ export interface PlanOracle extends Oracle {
   done(): ReadonlySet<string>
   highestIndex(): number
   wereServers(): ReadonlySet<NodeId>
+  /** Counts how often a machine has become a member again after it had left. */
+  returns(): number
   newest(): CertifiedPlan | null
   /** Returns the term of the plan on which this cluster generation builds. */
   beganInTerm(era: string): number | null
@@ -53,6 +55,8 @@ export function createPlanOracle(
   const done = new Map<string, Set<string>>()
   const seen = new Set<string>()
   const served = new Set<NodeId>()
+  const absent = new Set<NodeId>()
+  let returns = 0
   let highest = 0
   let newest: CertifiedPlan | null = null
 
@@ -232,6 +236,13 @@ export function createPlanOracle(
       )
   }
 
+  const advance = (certified: CertifiedPlan): void => {
+    const members = new Set(certified.plan.members.map(({ id }) => id))
+    for (const id of members) if (absent.delete(id)) returns += 1
+    for (const { id } of newest?.plan.members ?? []) if (!members.has(id)) absent.add(id)
+    newest = certified
+  }
+
   const note = (id: NodeId, certified: CertifiedPlan, founders: Genesis): void => {
     const content = contentOf(certified.plan)
     const key = `${certified.plan.era} ${certified.term}.${certified.index} ${content}`
@@ -240,7 +251,7 @@ export function createPlanOracle(
     const era = generationOf(certified, founders)
     const { index, term } = certified
     const isLater = newest === null || index > newest.index || follows(certified, newest)
-    if (isLater && (newest === null || !follows(newest, certified))) newest = certified
+    if (isLater && (newest === null || !follows(newest, certified))) advance(certified)
     highest = newest?.index ?? 0
     const known = era.plans.get(index)
     if (known !== undefined && contentOf(known.plan) !== content) {
@@ -280,6 +291,7 @@ export function createPlanOracle(
   return {
     done: () => new Set([...done.values()].flatMap((ids) => [...ids])),
     highestIndex: () => highest,
+    returns: () => returns,
     newest: () => newest,
     wereServers: () => served,
     beganInTerm: (era) => {
