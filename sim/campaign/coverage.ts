@@ -37,6 +37,7 @@ const RULES: readonly Rule[] = [
   { rule: 16, events: ['plans certified'], perMille: 960 },
   { rule: 17, events: ['failed serving checks', 'only servers isolated by their image'], perMille: 11 },
   { rule: 27, events: ['sealed settings decrypted'], perMille: 148 },
+  { rule: 28, events: ['ready pods evicted'], perMille: 20 },
 ]
 
 /** Smaller campaigns have no minimum, because chance decides what they cover. */

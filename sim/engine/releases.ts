@@ -5,7 +5,7 @@ import { createRequire } from 'node:module'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { LEVEL } from '../../src/core/base/levels.ts'
-import type { Effect } from '../../src/core/events.ts'
+import type { Effect, Event } from '../../src/core/events.ts'
 import type { SavedDowntime } from '../../src/core/membership/state.ts'
 import { nextDeadline, start, step } from '../../src/core/node.ts'
 import { settingsAt } from '../../src/core/old-formats/settings.ts'
@@ -50,6 +50,13 @@ type EarlierEffect = Effect | { readonly kind: 'silence'; readonly silence: Save
 const currentEffect = (effect: EarlierEffect): Effect =>
   effect.kind === 'silence' ? { kind: 'downtime', downtime: effect.silence } : effect
 
+/** Adds the fields under which earlier cores expect an event's values. */
+function earlierEvent(event: Event): Event & { readonly silent?: unknown; readonly short?: unknown } {
+  if (event.kind === 'probed') return { ...event, silent: event.unanswered }
+  if (event.kind !== 'apps') return event
+  return { ...event, short: event.lacking.state === 'known' ? event.lacking.value.short : null }
+}
+
 function load(release: Release): Core {
   const { commit, level } = RELEASES[release]
   const root = join(import.meta.dirname, '../..')
@@ -77,8 +84,7 @@ function load(release: Release): Core {
         return { state, effects: effects.map(currentEffect) }
       },
       step: (crypto, state, now, event, isBehind) => {
-        const earlier = event.kind === 'probed' ? { ...event, silent: event.unanswered } : event
-        return core.step(crypto, state, now, earlier, isBehind).map(currentEffect)
+        return core.step(crypto, state, now, earlierEvent(event), isBehind).map(currentEffect)
       },
     }
   } finally {

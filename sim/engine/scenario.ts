@@ -32,6 +32,7 @@ export interface Scenario {
   readonly operator?: boolean
   readonly hasSlots?: boolean
   readonly hasGuardedCommands?: boolean
+  readonly apps?: Schedule['apps']
   readonly settleMs?: number
   readonly byzantine?: ByzantinePlan
   readonly calmAt?: number
@@ -79,6 +80,7 @@ export function scheduleOf(scenario: Scenario): Schedule {
     ...(scenario.operator === true ? { operator: true } : {}),
     ...(scenario.hasSlots === true ? { hasSlots: true } : {}),
     ...(scenario.hasGuardedCommands === true ? { hasGuardedCommands: true } : {}),
+    ...(scenario.apps && { apps: scenario.apps }),
     crypto: 'symbolic',
     encoded: false,
     calmAt: scenario.calmAt ?? 1_000,

@@ -6,7 +6,9 @@
 import type { ClusterSettings, ServerTarget } from '../../src/core/base/settings.ts'
 import type { ByzantinePlan } from '../actors/byzantine-node.ts'
 import type { Fault } from '../faults/list.ts'
+import type { AppPlan } from '../machine/pods.ts'
 import type { NetworkPlan } from '../network/network.ts'
+import { withApps } from '../seeds/apps.ts'
 import { withCommandsForAll } from '../seeds/commands-for-all.ts'
 import { type OwnFile, withDifferingFiles } from '../seeds/differing-files.ts'
 import { withFailoverSetting } from '../seeds/failovers.ts'
@@ -57,6 +59,7 @@ export interface Schedule {
   readonly hasSlots?: boolean
   /** Operators run guarded commands, and machines have boot IDs. */
   readonly hasGuardedCommands?: boolean
+  readonly apps?: readonly AppPlan[]
   readonly crypto: 'symbolic' | 'real'
   /** Messages and disks pass through the real encoding and schemas. */
   readonly encoded: boolean
@@ -88,6 +91,7 @@ const EXTENSIONS: readonly ScheduleExtension[] = [
   withNewManifests,
   withShutdowns,
   withSealedSettings,
+  withApps,
 ]
 
 export function drawSchedule(seed: number): Schedule {

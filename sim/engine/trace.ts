@@ -91,6 +91,7 @@ function eventText(event: Event, nameOf: (id: string) => string): string | null 
     case 'probed':
       return `cannot reach the kubelet of ${event.unanswered.map(nameOf).join(', ') || 'nobody'}`
     case 'apps':
+    case 'serving.drain':
     case 'errand.wanted':
       return null
     case 'address.leave':

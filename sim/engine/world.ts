@@ -8,6 +8,7 @@ import { createOperator, type Operator } from '../actors/operator.ts'
 import { inject } from '../faults/list.ts'
 import type { Datastore } from '../machine/datastore.ts'
 import { createMachine, type Machine } from '../machine/machine.ts'
+import { Pods } from '../machine/pods.ts'
 import { createDht, type Dht } from '../network/dht.ts'
 import { createNetwork, LARGE_FROM, type Network } from '../network/network.ts'
 import { runningMachines } from '../oracles/agreement.ts'
@@ -51,6 +52,8 @@ export interface World {
   readonly meshes: { changes: number; cutAt: number; readonly changedAt: number[] }
   readonly network: Network
   readonly dht: Dht
+  /** Null if the schedule has no apps. */
+  readonly pods: Pods | null
   readonly operator: Operator
   readonly datastores: Datastore[]
   readonly counters: Counters
@@ -188,6 +191,9 @@ export async function runSchedule(
     get network() {
       return network
     },
+    get pods() {
+      return pods
+    },
     get dht() {
       return dht
     },
@@ -215,6 +221,7 @@ export async function runSchedule(
   }
   trace?.attach(world)
   const network = createNetwork(world, schedule.network, schedule.encoded, plans.length)
+  const pods = schedule.apps === undefined ? null : new Pods(world, schedule.apps)
   const dht = createDht(world)
   const operator = createOperator(world, operatorKeys)
 

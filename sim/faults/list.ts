@@ -1,6 +1,7 @@
 /** Every kind of fault. sim/README.md says how to add one. */
 
 import type { World } from '../engine/world.ts'
+import { apiStall } from './api-stall.ts'
 import { bootstrapPowerCut } from './bootstrap-power-cut.ts'
 import { breakLink } from './break.ts'
 import { clockJump } from './clock-jump.ts'
@@ -92,6 +93,7 @@ const KINDS = {
   raise,
   'sealed-setting': sealedSetting,
   'switch-failure': switchFailure,
+  'api-stall': apiStall,
 }
 
 type Kinds = typeof KINDS

@@ -17,8 +17,8 @@ export const runAll: FaultType<RunAll> = {
       verb: 'run-all',
       words: [how, String(ms), end],
       reboots: how === 'reboots',
-      drains: false,
-      timeoutMs: 120_000,
+      drains: world.pods !== null,
+      timeoutMs: world.pods === null ? 120_000 : 600_000,
       acceptDowntime,
     })),
 }

@@ -9,6 +9,7 @@ import type { GuardedCommandOrder } from '../../src/core/plan/command-rollout.ts
 import { REBOOT_MS } from '../engine/defaults.ts'
 import { randomFrom } from '../engine/random.ts'
 import type { World } from '../engine/world.ts'
+import { createDrain } from './drain.ts'
 import type { Machine } from './machine.ts'
 
 export interface GuardedCommandRunnerPart {
@@ -40,6 +41,7 @@ export function createGuardedCommandRunnerPart(world: World, machine: Machine): 
   const reported = new Set<number>()
   let current: RolloutStep | null = null
   let asked = 0
+  const drain = createDrain(world, machine)
 
   const later = (ms: number, step: RolloutStep, run: () => void): void =>
     world.at(world.now + ms, () => {
@@ -48,6 +50,10 @@ export function createGuardedCommandRunnerPart(world: World, machine: Machine): 
 
   const ask = (step: RolloutStep): void => {
     if (step.isRunning || step.isCancelled) return
+    if (step.order.drains && !drain(step.order.attempt)) {
+      later(RETRY_MS, step, () => ask(step))
+      return
+    }
     if (machine.state !== null && !machine.paused) {
       asked += 1
       const request = `order ${machine.index} ${asked}`

@@ -24,6 +24,7 @@ import { createDatastorePart, type DatastoreCopy, type DatastorePart } from './d
 import { type CrashPoint, createDisk, type Disk, type Trap } from './disk.ts'
 import { probeKubelets } from './kubelets.ts'
 import { createMeshPart, type MeshPart } from './parts.ts'
+import { lackingApps } from './pods.ts'
 import { ShutdownPart } from './shutdown.ts'
 import { createOsPart, type OsPart } from './slots.ts'
 
@@ -184,6 +185,7 @@ export function createMachine(
     reportAddresses()
     mesh.started()
     datastore.started()
+    world.pods?.setPower(machine, true)
     os?.started()
   }
 
@@ -202,6 +204,7 @@ export function createMachine(
     datastore.stopped(power)
     address.stopped(power)
     shutdown.stopped(power)
+    if (power) world.pods?.setPower(machine, false)
     os?.stopped(power)
     guarded?.stopped(power)
     world.network.left(index, power)
@@ -350,8 +353,9 @@ export function createMachine(
         probeKubelets(world, machine, effect)
         return
       case 'ask-apps':
-        // The simulator has no pods, so it immediately reports that no app lacks replicas.
-        world.at(world.now, () => handle({ kind: 'apps', at: effect.at, short: [] }))
+        world.at(world.now, () =>
+          handle({ kind: 'apps', at: effect.at, lacking: lackingApps(world, machine) }),
+        )
         return
       case 'serving':
         os?.orderServing(effect.order)

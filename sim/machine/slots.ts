@@ -15,6 +15,7 @@ import { randomFrom } from '../engine/random.ts'
 import { CURRENT_CORE } from '../engine/releases.ts'
 import { isOnlyVoter } from '../engine/voters.ts'
 import type { World } from '../engine/world.ts'
+import { createDrain } from './drain.ts'
 import type { Machine } from './machine.ts'
 
 export interface OsPart {
@@ -78,6 +79,7 @@ export function createOsPart(world: World, machine: Machine): OsPart | null {
   if (!world.hasSlots) return null
   const random = randomFrom(world.seed, `os ${machine.index}`)
   const { counters, oracles } = world
+  const drain = createDrain(world, machine)
   let disk = blank()
   let booted = FIRST_IMAGE
   let bootedAt = 0
@@ -284,15 +286,16 @@ export function createOsPart(world: World, machine: Machine): OsPart | null {
         disk = { ...disk, staged: { number, digest }, former: null }
         break
       case 'drain': {
+        const isDrained = (): boolean => drain(step.attempt) && takes(`drain ${step.attempt}`, drainMs)
         if (target === null) {
-          if (leaving === step.attempt || !isReversible() || !takes(`drain ${step.attempt}`, drainMs)) break
+          if (leaving === step.attempt || !isReversible() || !isDrained()) break
           leaving = step.attempt
           disk = { ...disk, good: disk.former ?? disk.good, former: null }
           break
         }
         const image = stagedImage()
         if (disk.armed?.attempt === step.attempt || image === null) break
-        if (!takes(`drain ${step.attempt}`, drainMs)) break
+        if (!isDrained()) break
         disk = {
           ...disk,
           armed: { attempt: step.attempt, digest: image.digest, isTried: false },

@@ -5,6 +5,7 @@
 
 import { addressMutants } from './address.ts'
 import { diskMutants } from './disks.ts'
+import { drainMutants } from './drains.ts'
 import { failoverMutants } from './failover.ts'
 import { generationMutants } from './generations.ts'
 import { guardedCommandMutants } from './guarded-commands.ts'
@@ -378,6 +379,7 @@ export const mutants: readonly Mutant[] = [
   ...osMutants,
   ...addressMutants,
   ...failoverMutants,
+  ...drainMutants,
   ...levelMutants,
   ...shutdownMutants,
   ...manifestMutants,

@@ -34,6 +34,7 @@ import type { Lacking } from './rollouts/state.ts'
 import type { ServingEvent, ServingOrder } from './serving/types.ts'
 import type { ShutdownHold } from './shutdown/order.ts'
 import type { Durable, StandIn } from './state.ts'
+import type { Observation } from './status/apps/workloads.ts'
 
 export interface NodeStart {
   readonly id: NodeId
@@ -96,7 +97,7 @@ export type Event =
   /** The result of probing kubelet ports. `unanswered` lists the nodes that did not respond within PROBE_MS. */
   | { readonly kind: 'probed'; readonly at: Millis; readonly unanswered: readonly NodeId[] }
   /** The result of an `ask-apps` effect, which lists the apps that lack replicas. */
-  | ({ readonly kind: 'apps'; readonly at: Millis } & Lacking)
+  | { readonly kind: 'apps'; readonly at: Millis; readonly lacking: Observation<Lacking> }
   /** The state of the OS slots. `facts` is null if this machine has no A/B slots. */
   | { readonly kind: 'os'; readonly facts: OsFacts | null }
   /** The codes of the problems that the preflight checks found on this machine. */

@@ -288,6 +288,7 @@ function handleEvent(step: Step, event: Event): void {
       takeOsFacts(step, event.facts)
       return
     case 'serving.baseline':
+    case 'serving.drain':
     case 'serving.result':
     case 'serving.entry-point':
       takeServingEvent(state, event)

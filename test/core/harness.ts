@@ -92,6 +92,7 @@ export interface TestWorld {
   drop: (from: Actor, to: Actor, message: Message) => boolean
   /** The apps that Kubernetes reports as lacking replicas. With `silent`, the host never responds. */
   shortApps: readonly string[] | null | 'silent'
+  startingApps: readonly string[]
   rebuilding: readonly string[]
   actor(index: number): Actor
   dispatch(actor: Actor, event: Event): void
@@ -183,8 +184,17 @@ export async function createWorld(options: WorldOptions): Promise<TestWorld> {
             world.dispatch(actor, {
               kind: 'apps',
               at: effect.at,
-              short: world.shortApps,
-              rebuilding: world.rebuilding,
+              lacking:
+                world.shortApps === null
+                  ? { state: 'unknown', reason: 'timeout' }
+                  : {
+                      state: 'known',
+                      value: {
+                        short: world.shortApps,
+                        starting: world.startingApps,
+                        rebuilding: world.rebuilding,
+                      },
+                    },
             })
           break
         case 'bug':
@@ -229,6 +239,7 @@ export async function createWorld(options: WorldOptions): Promise<TestWorld> {
     now: millis(0),
     drop: () => false,
     shortApps: [],
+    startingApps: [],
     rebuilding: [],
     actor: (index) => {
       const actor = actors[index]

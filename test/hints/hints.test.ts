@@ -127,7 +127,7 @@ const TESTED_ELSEWHERE: Readonly<Record<string, readonly ProblemRow[]>> = {
     'firewall.udp',
     'firewall.udp-here',
   ],
-  'test/core/rollouts/apps-wait.extended.test.ts': ['rollout.apps'],
+  'test/core/rollouts/apps-wait.extended.test.ts': ['rollout.apps', 'rollout.stopped-waiting'],
   'test/pods/bad-images.test.ts': ['ingress.unreachable'],
   'test/e2e/offline.slow.test.ts': ['datastore.not-fetched'],
   'test/e2e/rollout.slow.test.ts': ['os.fell-back', 'os.halted'],

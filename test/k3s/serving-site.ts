@@ -38,7 +38,7 @@ spec:
         - {name: c, image: "busybox:1.37.0", command: [busybox, sleep, 1d], volumeMounts: [{name: v, mountPath: /v}]}
       volumes: [{name: v, hostPath: {path: ${path}, type: Directory}}]
 `
-const APPS = [EXAMPLE_APP, TILL_APP, daemonSet('driver', DRIVER_PATH), daemonSet('always-broken', '/missing')]
+const APPS = [TILL_APP, daemonSet('driver', DRIVER_PATH), daemonSet('always-broken', '/missing')]
 
 /** Configures the point-to-point plugin of Debian's containernetworking-plugins. */
 const INSTALL_CNI = `mkdir -p /etc/cni/net.d
@@ -81,7 +81,11 @@ export async function untilServing(traefiks = 1): Promise<void> {
   requests = []
 }
 
-export function useSite(servers: number, spare: number, { hasOwnCni = false } = {}): void {
+export function useSite(
+  servers: number,
+  spare: number,
+  { hasOwnCni = false, shop = EXAMPLE_APP } = {},
+): void {
   beforeAll(async () => {
     const cluster = await createCluster({
       name: `k3s-bad-${servers}`,
@@ -102,7 +106,7 @@ export function useSite(servers: number, spare: number, { hasOwnCni = false } = 
     if (hasOwnCni)
       expect(await cluster.host(1).exec(['sh', '-ec', INSTALL_CNI])).toMatchObject({ exitCode: 0 })
     await site.start(cluster.lab.hosts.slice(0, servers))
-    await kubectl('apply -f -', APPS.join('---\n'))
+    await kubectl('apply -f -', [shop, ...APPS].join('---\n'))
     const client = await cluster.lab.addHost()
     cluster.lab.boostCpu(client)
     await site.useRouter(client)

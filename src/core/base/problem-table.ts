@@ -283,6 +283,7 @@ export const PROBLEMS = {
   'rollout.halted': 'The rollout of new settings or a new version is halted.',
   'rollout.paused': 'The rollout of new settings or a new version is paused.',
 
+  'rollout.stopped-waiting': 'A rollout goes on although apps lack replicas, or their state is unknown.',
   'secrets.exposed': 'A revoked server may have copied the cluster’s secrets.',
 
   'server.no-spare': 'A server is unreachable, and no machine is eligible to replace it.',

@@ -175,14 +175,20 @@ export const FAILOVER_END_MS = 8 * 60_000
 export const FAILOVER_FORGET_MS = 10 * 60_000
 
 /** The polling interval for the apps that a rollout waits for. */
-export const APPS_POLL_MS = 2_000
+export const APPS_POLL_MS = 5_000
 /** How long a rollout waits for the result of an app readiness query. This exceeds the query's own timeouts. */
 export const APPS_ANSWER_MS = 30_000
 /**
- * How long a rollout waits for apps to become ready before it warns the operator. It then keeps waiting, except in an
- * OS rollback, or if the leader does not know which apps were ready before the rollout.
+ * How long a rollout waits for apps to become ready before it warns the operator or goes on (rollouts/apps-wait.ts), and
+ * how long a drain spares an app's last ready replica.
  */
 export const APPS_OVERDUE_MS = 5 * 60_000
+/** How long a rollout waits for the leader's Kubernetes API. It then goes on, because it may be the repair. */
+export const APPS_UNKNOWN_MS = 2 * 60_000
+/** How long after asking a drain may act on the answer which pods must stay. */
+export const DRAIN_ANSWER_MS = 15_000
+/** How long a drain gives other drains, the scheduler and the owner to react to its cordon or its warning. */
+export const DRAIN_NOTICE_MS = 2 * DRAIN_ANSWER_MS
 
 export const REPLICATION_RETRY_MS = 400
 

@@ -24,6 +24,7 @@ export function tickServingOrder({ state, effects }: Step): void {
   const order = forImage(state, plan) ?? forCommand(state, plan) ?? forSettings(state, plan)
   if (isSameOrder(order, serving.order)) return
   serving.order = order
+  serving.drainNote = null
   if (order !== null) serving.result = null
   effects.push({ kind: 'serving', order })
 }

@@ -2,13 +2,15 @@
 import type { Millis, NodeId } from '../base/ids.ts'
 
 export interface Lacking {
-  /** The apps and volumes that lack replicas, or null if the Kubernetes API did not answer. */
-  readonly short: readonly string[] | null
+  /** The apps and volumes that lack replicas. */
+  readonly short: readonly string[]
+  /** The apps in `short` that have a ready replica, and another one that is starting. */
+  readonly starting: readonly string[]
   /**
    * The volume replicas that are being rebuilt. A rollout waits for them without a timeout, because copying can take
    * hours. An operator can skip the wait by pausing and resuming the rollout between two machines.
    */
-  readonly rebuilding?: readonly string[]
+  readonly rebuilding: readonly string[]
 }
 
 /** The leader's record of which apps one rollout is waiting for. */
@@ -19,6 +21,10 @@ export interface AppsWait {
    * that they have not been queried yet, and null that the list was lost when the leader changed.
    */
   excused: readonly string[] | 'next' | null
+  /** The apps that the rollout stopped waiting for after a timeout. */
+  abandoned: readonly string[]
+  /** Whether the rollout stopped waiting for the Kubernetes API, which has not answered since. */
+  isApiAbandoned: boolean
   /** Set while a running rollout is between two machines, where it waits for the apps to become ready again. */
   gap: {
     readonly moved: number
@@ -26,6 +32,8 @@ export interface AppsWait {
     /** When the pending query for unready apps was sent, or null if no query is pending. */
     askedAt: Millis | null
     askAt: Millis
+    /** When Kubernetes last answered, or `since` if it has not answered yet. */
+    answeredAt: Millis
     /** The apps and volumes that still lack replicas, or null until the first query is answered. */
     short: readonly string[] | null
     /**

@@ -17,6 +17,7 @@ export const startServing = (isEnabled: boolean): ServingState => ({
   order: null,
   baseline: null,
   result: null,
+  drainNote: null,
   entryPointFailure: null,
 })
 
@@ -25,6 +26,7 @@ export const isSameOrder = (a: ServingOrder | null, b: ServingOrder | null): boo
 
 export function takeServingEvent({ serving }: NodeState, event: ServingEvent): void {
   if (event.kind === 'serving.baseline') serving.baseline = event.change
+  else if (event.kind === 'serving.drain') serving.drainNote = serving.order === null ? null : event.note
   else if (event.kind === 'serving.entry-point') serving.entryPointFailure = event.failure
   else if (isSameOrder(event.order, serving.order)) serving.result = event.result
 }
@@ -52,8 +54,10 @@ export const overdueServingFailure = (state: NodeState): string | null =>
 export const TAKING_BASELINE = 'the serving checks are recording what works before the change'
 
 export function servingReport(state: NodeState): ServingReport | undefined {
-  const { result, entryPointFailure } = state.serving
-  const waiting = awaitsBaseline(state) ? (result?.failure ?? TAKING_BASELINE) : servingFailure(state)
+  const { result, drainNote, entryPointFailure } = state.serving
+  const waiting = awaitsBaseline(state)
+    ? (result?.failure ?? TAKING_BASELINE)
+    : (servingFailure(state) ?? drainNote)
   const skipped = result?.skipped ?? null
   const failed = result?.isOverdue === true ? result.failure : null
   if (waiting === null && failed === null && skipped === null && entryPointFailure === null) return undefined

@@ -31,6 +31,7 @@ export interface ServingResult {
 
 export type ServingEvent =
   | { readonly kind: 'serving.baseline'; readonly change: string }
+  | { readonly kind: 'serving.drain'; readonly note: string | null }
   | { readonly kind: 'serving.result'; readonly order: ServingOrder; readonly result: ServingResult }
   /**
    * The result of periodically probing the Ingress on this server. `failure` is the error, or null if there is none.
@@ -44,6 +45,8 @@ export interface ServingState {
   baseline: string | null
   /** The latest result of checking that this machine can run and expose pods. */
   result: ServingResult | null
+  /** What this machine's drain waits for or warns about. */
+  drainNote: string | null
   entryPointFailure: string | null
 }
 

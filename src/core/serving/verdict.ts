@@ -1,5 +1,6 @@
 /** Compares a machine's pod and network checks before and after a change. Only what worked before has to work again. */
 import * as z from 'zod'
+import type { AppPod } from '../status/apps/workloads.ts'
 import type { ServingResult } from './types.ts'
 
 /**
@@ -151,6 +152,16 @@ export const workloadPodSchema = z.object({
   reason: z.string().max(300),
 })
 export type WorkloadPod = z.infer<typeof workloadPodSchema>
+
+export function asWorkloadPod(pod: AppPod): WorkloadPod {
+  const { isReady, container, startupMs } = pod
+  const error = pod.sandboxError ?? pod.containerError?.reason ?? pod.failure
+  const waiting =
+    container === null ? (pod.mountError ?? 'it has not started') : 'its readiness probe has not passed'
+  const owner = `${pod.namespace}/${pod.parent ?? pod.name}`
+  const reason = (error ?? waiting).slice(0, 300)
+  return { owner, isScheduled: pod.machine !== null, isReady, container, startupMs, reason }
+}
 
 /**
  * Marks a pod as not ready if its container is not running, because Kubernetes reports outdated readiness after a boot.

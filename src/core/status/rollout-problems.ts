@@ -7,7 +7,7 @@ import { awaitsReboot, rebootHint } from '../guarded-commands/awaited-reboot.ts'
 import { imageRolloutCommandText, lostText, osTargetText, savedText } from '../os/os-problems.ts'
 import { nameOf, type Plan } from '../plan/plan.ts'
 import { ROLLOUT_KINDS, type Rollout, type RolloutKind, rolloutOf } from '../plan/rollout.ts'
-import { appsAwaited, isAwaitedLong } from '../rollouts/apps-wait.ts'
+import { appsAbandoned, appsAwaited, isAwaitedLong } from '../rollouts/apps-wait.ts'
 
 export const rolloutProblems = (view: StateAt, plan: Plan): HostProblem[] =>
   ROLLOUT_KINDS.flatMap((kind) => {
@@ -16,6 +16,8 @@ export const rolloutProblems = (view: StateAt, plan: Plan): HostProblem[] =>
     if (rollout?.state === 'halted') return [halted(view, plan, rollout, left.length)]
     const apps = isAwaitedLong(view.state, kind, view.now) ? appsAwaited(view.state, kind) : null
     if (apps !== null) return [awaitsApps(plan, kind, apps)]
+    const abandoned = rollout?.state === 'running' ? appsAbandoned(view.state, kind) : null
+    if (abandoned !== null) return [stoppedWaiting(plan, kind, abandoned)]
     return rollout?.state === 'paused' && left.length > 0 ? [paused(plan, rollout, left.length)] : []
   })
 
@@ -51,6 +53,13 @@ const awaitsApps = (plan: Plan, kind: RolloutKind, apps: string): HostProblem =>
   severity: 'warning',
   message: `the rollout of ${contentText(plan, kind)} is blocked while it waits for ${apps}`,
   hint: `fix the problems that \`muster status\` shows for these apps. To continue without waiting for them, run \`muster rollout pause\`, then ${resumeHint(plan, kind)}`,
+})
+
+const stoppedWaiting = (plan: Plan, kind: RolloutKind, what: string): HostProblem => ({
+  code: 'rollout.stopped-waiting',
+  severity: 'warning',
+  message: `the rollout of ${contentText(plan, kind)} has stopped waiting for ${what}`,
+  hint: 'the rollout goes on, because it may be the repair. If it is not, run `muster rollout pause`',
 })
 
 const resumeHint = (plan: Plan, kind: RolloutKind): string =>

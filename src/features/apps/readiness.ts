@@ -9,22 +9,19 @@ import { endpointsOf } from '../../core/status/apps/endpoints.ts'
 import { ingressGroupsOf } from '../../core/status/apps/ingress.ts'
 import { judgeApps } from '../../core/status/apps/judge.ts'
 import { traefikInstallation } from '../../core/status/apps/unanswered.ts'
-import { fullName, WorkloadIndex } from '../../core/status/apps/workloads.ts'
+import { type AppPod, fullName, WorkloadIndex } from '../../core/status/apps/workloads.ts'
 import type { StatusDocument } from '../../core/status/status.ts'
 import { listObjects, type Requests } from '../../host/distribution/kubernetes/objects.ts'
-import { claimsOf, listPods } from '../../host/distribution/kubernetes/pods.ts'
 import {
   conditionOf,
   conditions,
   eventSchema,
   metadataSchema,
-  type Pod,
   section,
   stringMap,
   text,
 } from '../../host/distribution/kubernetes/schemas.ts'
 import { readWorkloads } from '../../host/observe/health/read-workloads.ts'
-import { toAppPod } from '../../host/observe/health/workload-schemas.ts'
 import { type Readiness, workloadKindSchema } from './api.ts'
 import { type AppObject, isCustomResource, objectText } from './app-report.ts'
 import { placeOf } from './charts/helm-job.ts'
@@ -46,23 +43,14 @@ const COLLECTIONS = {
   HelmChart: '/apis/helm.cattle.io/v1/helmcharts',
 }
 
-const count = z.number().default(0)
 const liveSchema = z.object({
-  metadata: metadataSchema.extend({ generation: count }),
+  metadata: metadataSchema,
   spec: section({
     targetNamespace: text,
     template: section({ metadata: section({ annotations: stringMap }) }),
     suspend: z.boolean().nullish(),
-    updateStrategy: section({ type: text, rollingUpdate: section({ partition: count }) }),
   }),
-  status: section({
-    phase: text,
-    conditions,
-    observedGeneration: count,
-    replicas: count,
-    updatedReplicas: count,
-    updatedNumberScheduled: count,
-  }),
+  status: section({ phase: text, conditions }),
 })
 type LiveObject = z.infer<typeof liveSchema> & { readonly kind: string; readonly key: string }
 
@@ -89,6 +77,7 @@ export async function readCluster(server: Requests, { nodes, cluster }: StatusDo
   const events = await listObjects(api, '/api/v1/events', eventSchema, {
     fieldSelector: 'involvedObject.kind=PersistentVolumeClaim',
   })
+  const pods = index.read.placement?.pods.filter((pod) => !pod.isLeaving) ?? []
   return {
     index,
     objects,
@@ -96,10 +85,8 @@ export async function readCluster(server: Requests, { nodes, cluster }: StatusDo
     uncheckable: await uncheckableCharts(api, objects),
     undeployed: await undeployedCharts(api, objects),
     events: events.sort((a, b) => (a.lastTimestamp ?? 0) - (b.lastTimestamp ?? 0)),
-    pods: Map.groupBy(
-      (await listPods(api, {})).filter((pod) => !pod.isTerminating),
-      ownerKeyOf,
-    ),
+    pods: Map.groupBy(pods, ({ owner }) => owner),
+    workloads: new Map(index.read.workloads.map((app) => [keyOf(app.kind, app), app])),
     health: new Map(judgeApps(index, wallMs).map((app) => [keyOf(app.kind, app), app])),
     endpoints: endpointsOf(index, cluster.address?.address),
   }
@@ -149,9 +136,6 @@ async function uncheckableCharts(
   return found
 }
 
-const ownerKeyOf = (pod: Pod): string =>
-  toAppPod(pod).owner ?? keyOf(pod.controller?.kind ?? 'Pod', { ...pod.metadata, ...pod.controller })
-
 export function readinessOf(
   manifest: readonly AppObject[],
   cluster: ClusterState,
@@ -160,13 +144,17 @@ export function readinessOf(
   const own = objectsOf(manifest, cluster.objects)
   const pods = own.flatMap(({ key }) => cluster.pods.get(key) ?? [])
   // Also check the PersistentVolumeClaims that the pods mount, because a StatefulSet's claims are not in the manifest.
-  const mounted = new Set(pods.flatMap(claimsOf).map((claim) => `${claim} PersistentVolumeClaim`))
+  const mounted = new Set(
+    pods.flatMap(({ namespace, claims }) =>
+      claims.map((name) => keyOf('PersistentVolumeClaim', { namespace, name })),
+    ),
+  )
   const blockers = [...new Set([...own, ...cluster.objects.filter(({ key }) => mounted.has(key))])].flatMap(
     (object) => {
       const reason = whyNotReady(object, cluster)
       if (reason === null) return []
       const candidates = (cluster.pods.get(object.key) ?? []).filter(
-        (pod) => !pod.isFinished || !cluster.health.has(object.key),
+        (pod) => !pod.isOver || !cluster.health.has(object.key),
       )
       const place = ['Job', 'Pod'].includes(object.kind) ? placeOf(candidates) : ''
       const [cause = { reason: reason + place }] = candidates.flatMap(podBlockers)
@@ -197,7 +185,7 @@ export function readinessOf(
     failingCronJobs: failingCronJobs(own, cluster),
     steadyMs: Math.min(
       planAgeMs,
-      ...pods.filter((pod) => !pod.isFinished).map((pod) => steadyMsOf(pod, cluster)),
+      ...pods.filter((pod) => !pod.isOver).map((pod) => steadyMsOf(pod, cluster)),
     ),
     urls: [...new Set(own.flatMap(({ key }) => cluster.endpoints.get(key) ?? []))],
     restarts: pods.reduce((sum, { restarts }) => sum + restarts, 0),
@@ -214,14 +202,9 @@ function failingCronJobs(own: readonly LiveObject[], cluster: ClusterState): Rea
 }
 
 /** Returns how long a pod has been ready without a restart. The kubelet's lease supplies the time by the same clock. */
-function steadyMsOf(pod: Pod, { index }: ClusterState): number {
-  const { machine, changedAt } = toAppPod(pod)
+function steadyMsOf({ machine, isReady, changedAt, startedAt }: AppPod, { index }: ClusterState): number {
   const now = index.nodes.get(machine ?? '')?.renewedAt ?? 0
-  const sidecars = pod.status.initContainerStatuses.filter(({ state }) => state.running != null)
-  const starts = [...pod.status.containerStatuses, ...sidecars].map(
-    ({ state }) => Date.parse(state.running?.startedAt ?? '') || now,
-  )
-  return pod.isReady ? Math.max(0, now - Math.max(changedAt, ...starts)) : 0
+  return isReady ? Math.max(0, now - Math.max(changedAt, startedAt ?? now)) : 0
 }
 
 /** Selects the objects of a manifest, and for each HelmChart in it the installation Job and the release's objects. */
@@ -250,7 +233,8 @@ function objectsOf(manifest: readonly AppObject[], all: readonly LiveObject[]): 
   )
 }
 
-function whyNotReady(object: LiveObject, { index, health, events, undeployed }: ClusterState): string | null {
+function whyNotReady(object: LiveObject, cluster: ClusterState): string | null {
+  const { index, workloads, health, events, undeployed } = cluster
   const { kind, key, metadata, spec, status } = object
   const isThis = (other: { namespace: string; name: string }): boolean =>
     fullName(other) === fullName(metadata)
@@ -294,52 +278,16 @@ function whyNotReady(object: LiveObject, { index, health, events, undeployed }: 
         : null
     }
     default: {
-      const workload = health.get(key)
-      if (workload === undefined) return null
-      return (
-        workload.why ??
-        (isUpdating(object, workload.wanted)
-          ? (condition('ReplicaFailure')?.message ?? 'its updated pods are not ready')
-          : null)
-      )
+      // Ready pods of the previous version must not count as success.
+      const workload = workloads.get(key)
+      const updating = workload?.isUpdating ? (workload.failure ?? 'its updated pods are not ready') : null
+      return health.get(key)?.why ?? updating
     }
   }
 }
 
-/** Whether a workload still has pods to replace. Ready pods of the previous version must not count as success. */
-function isUpdating({ metadata, spec: { updateStrategy }, status }: LiveObject, wanted: number): boolean {
-  if (status.observedGeneration < metadata.generation) return true
-  const updated =
-    status.updatedReplicas + status.updatedNumberScheduled + updateStrategy.rollingUpdate.partition
-  return updateStrategy.type !== 'OnDelete' && updated < Math.max(wanted, status.replicas)
-}
-
-function podBlockers(pod: Pod): Blocker[] {
-  const { metadata, status } = pod
-  if (pod.isReady || status.phase === 'Succeeded') return []
-  const containers = [...status.initContainerStatuses, ...status.containerStatuses].filter(
-    ({ ready }) => !ready,
-  )
-  const blockers = containers.flatMap(({ name, image, state, lastState }): Blocker[] => {
-    if (state.waiting?.reason.includes('Image'))
-      return [
-        {
-          reason: `cannot pull the image ${image}: ${state.waiting.message.replace(/^Back-off .*?ErrImagePull: /, '')}`,
-        },
-      ]
-    const exit = state.terminated ?? lastState.terminated
-    // Do not report a container as crashed if a reboot stopped it. The kubelet gives such an exit the reason `Unknown`.
-    if (exit == null || exit.reason === 'Unknown') return []
-    if (exit.exitCode === 0 && pod.spec.restartPolicy !== 'Always') return []
-    const crashed = {
-      namespace: metadata.namespace,
-      pod: metadata.name,
-      container: name,
-      previous: state.running != null,
-    }
-    const detail = exit.reason === 'StartError' ? exit.message : exit.reason
-    return [{ reason: `the container ${name} exited with code ${exit.exitCode} (${detail})`, crashed }]
-  })
-  const { failure } = toAppPod(pod)
-  return failure === null ? blockers : [...blockers, { reason: failure }]
+function podBlockers({ isReady, sandboxError, containerError, failure }: AppPod): Blocker[] {
+  if (containerError !== null) return [containerError]
+  const reason = sandboxError ?? failure
+  return isReady || reason === null ? [] : [{ reason }]
 }

@@ -5,13 +5,10 @@
  */
 import * as z from 'zod'
 import type { KubernetesApi, KubernetesNode } from '../../host/distribution/kubernetes/api.ts'
-import { CORDONED } from '../../host/distribution/kubernetes/nodes/drain.ts'
+import { CORDONED, SHUT_DOWN } from '../../host/distribution/kubernetes/nodes/drain.ts'
 import { listObjects, type Requests } from '../../host/distribution/kubernetes/objects.ts'
 import { claimsOf, deletePod, isDrainable, mapPods } from '../../host/distribution/kubernetes/pods.ts'
 import { readVolumes } from '../../host/observe/health/read-workloads.ts'
-
-/** Marks a Node that a shutdown cordoned. The value is `on` if the machine took part, and `absent` otherwise. */
-export const SHUT_DOWN = 'muster.dev/shutdown'
 
 const WEBHOOKS = '/apis/admissionregistration.k8s.io/v1'
 const webhooksSchema = z.object({

@@ -1,7 +1,8 @@
 /** Uncordons the Nodes after a shutdown. Every server does this, including a server that missed the shutdown. */
 
 import { hasKubernetes } from '../../core/status/status.ts'
-import { markedNodes, SHUT_DOWN, startApps } from './apps.ts'
+import { SHUT_DOWN } from '../../host/distribution/kubernetes/nodes/drain.ts'
+import { markedNodes, startApps } from './apps.ts'
 import { mayStartApps } from './core/return.ts'
 import { isServing, otherMembers } from './going-down.ts'
 import type { ShutdownMachine } from './machine.ts'

@@ -112,7 +112,9 @@ export function viewOf(base: DaemonContext, parts: Parts, ask: AskPeer): DaemonV
     beginGuardedCommand: driver.beginGuardedCommand,
     async drainForGuardedCommand({ attempt }) {
       driver.handle({ kind: 'errand.wanted', attempt })
-      return parts.guardedCommandDrain.ask(attempt)
+      const answer = parts.guardedCommandDrain.ask(attempt)
+      const waiting = driver.status().nodes.find(({ id }) => id === base.identity.id)?.serving?.waiting
+      return answer.later && waiting !== undefined ? { ...answer, message: waiting } : answer
     },
     cancelGuardedCommand: (attempt) => driver.handle({ kind: 'errand.cancel', attempt }),
     endGuardedCommand: commandWatch.ended,

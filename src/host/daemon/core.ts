@@ -9,8 +9,9 @@ import { guarded } from '../../core/status/guard.ts'
 import { stackOf } from '../base/as-error.ts'
 import type { Failover } from '../distribution/failover/failover.ts'
 import { isKubeletUnreachable } from '../distribution/failover/kubelet-probe.ts'
-import { shortApps } from '../distribution/kubernetes/short-apps.ts'
 import type { Distribution } from '../distribution/reconciler/reconciler.ts'
+import { observe } from '../observe/health/read-workloads.ts'
+import { lackingIn } from '../observe/health/short-apps.ts'
 import { ownSecrets } from '../observe/journal/own-secrets.ts'
 import { runChecks } from '../observe/preflight/checks.ts'
 import { type Preflight, startPreflight } from '../observe/preflight/preflight.ts'
@@ -125,7 +126,10 @@ function coreHostOf(base: DaemonContext, parts: OrderedParts): CoreHost {
     orderAddress: sharedAddress.apply,
     orderFailover: parts.failover.apply,
     isKubeletUnreachable,
-    shortApps: () => shortApps(controlPlaneOf(base, distribution), replicatedVolumesOf(base.features)),
+    shortApps: () =>
+      observe(controlPlaneOf(base, distribution), ({ api }) =>
+        lackingIn(api, base.core.driver.status().nodes, replicatedVolumesOf(base.features)),
+      ),
     orderOs: (order) => void slots.then((part) => part.apply(order)),
     orderServing: parts.serving.apply,
     orderGuardedCommand: guardedCommandOrders.apply,

@@ -31,6 +31,7 @@ import {
   watchObservedAddress,
 } from '../net/mesh/nat-traversal/observed-address.ts'
 import { ServersElsewhere } from '../net/p2p/addresses/other-sites.ts'
+import type { ClusterCaller } from '../net/rpc/collect.ts'
 import type { AskPeer } from '../net/rpc/peers.ts'
 import { type SharedAddress, startSharedAddress } from '../net/shared-address/shared-address.ts'
 import { distributionPaths } from '../observe/left-running.ts'
@@ -43,6 +44,7 @@ import { type RebooterWatch, watchRebooters } from '../os/rebooters/rebooters.ts
 import { startHealthChecks } from '../os/rollout-step/health-checks.ts'
 import { systemShell } from '../os/shell.ts'
 import { imagePeers } from '../os/sources/image-peers.ts'
+import { askDrainHolds } from '../serving/drain-holds.ts'
 import { type Serving, startServing } from '../serving/serving.ts'
 import type { CoreDriver } from '../state/core-driver.ts'
 import type { DaemonContext } from './context.ts'
@@ -134,6 +136,7 @@ export function startDatastore(base: DaemonContext, { content }: FileParts): Dis
   const { config, report, core, network, members, redactor } = base
   const { kubernetes, ...places } = distributionPaths(config)
   const elsewhere = new ServersElsewhere()
+  const cluster: ClusterCaller = { status: () => core.driver.status(), ask: askOnceStarted(members) }
   const distribution = startDistribution({
     ...report,
     ...places,
@@ -144,6 +147,10 @@ export function startDatastore(base: DaemonContext, { content }: FileParts): Dis
       ...kubernetes,
       content,
       drainTimeoutMs: config.os.drainTimeoutMs,
+      drainGuard: {
+        holds: (signal) => askDrainHolds(cluster, signal),
+        show: (note) => core.report({ kind: 'serving.drain', note }),
+      },
       clusterName: config.settings.network,
       isStandIn: base.standIn !== null,
       ask: async (request, signal) =>
@@ -152,10 +159,7 @@ export function startDatastore(base: DaemonContext, { content }: FileParts): Dis
       releases: {
         source: config.origin.k3s.reveal(),
         origin: originOptionsOf(config),
-        queryVersions: k3sVersionQuerier({
-          status: () => core.driver.status(),
-          ask: askOnceStarted(members),
-        }),
+        queryVersions: k3sVersionQuerier(cluster),
         bundled: () => base.features.flatMap((each) => each.bundledK3s?.() ?? []),
       },
       memberAddresses: () => core.driver.advertisedAddresses(base.identity.id),

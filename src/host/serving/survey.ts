@@ -2,14 +2,14 @@
 
 import { isIP } from 'node:net'
 import * as z from 'zod'
-import { SKIP_ANNOTATION, workloadPodSchema } from '../../core/serving/verdict.ts'
+import { asWorkloadPod, SKIP_ANNOTATION, workloadPodSchema } from '../../core/serving/verdict.ts'
 import type { KubernetesApi, KubernetesNode } from '../distribution/kubernetes/api.ts'
 import { CORDONED } from '../distribution/kubernetes/nodes/drain.ts'
 import { listObjects, type Requests, readObject } from '../distribution/kubernetes/objects.ts'
 import { listPods } from '../distribution/kubernetes/pods.ts'
 import { type Pod, stringMap } from '../distribution/kubernetes/schemas.ts'
-import { readVolumes } from '../observe/health/read-workloads.ts'
-import { asWorkloadPod } from './pods.ts'
+import { readVolumes, withStartErrors } from '../observe/health/read-workloads.ts'
+import { toAppPod } from '../observe/health/workload-schemas.ts'
 import { reconcileTestPod, type TestPodRequest, testPodSchema } from './test-pod.ts'
 
 const PEERS_MAX = 6
@@ -90,6 +90,9 @@ export async function surveyNode(
       const port = spec.containers.flatMap(({ ports }) => ports).find(({ protocol }) => protocol === 'TCP')
       return port === undefined ? [] : [{ host: status.podIP, port: port.containerPort }]
     })
+  const pods = [...local, ...unscheduled.filter(({ spec }) => spec.nodeName === '')]
+    .filter((pod) => pod.spec.restartPolicy === 'Always' && !pod.isFinished)
+    .map(toAppPod)
   return {
     skipAnnotation: (node.annotations[SKIP_ANNOTATION] ?? '').slice(0, 256),
     testPod,
@@ -100,9 +103,7 @@ export async function surveyNode(
     volumes: volumes
       .flatMap(({ machine, claim, path }) => (machine === name && claim && path) || [])
       .slice(0, VOLUMES_MAX),
-    pods: [...local, ...unscheduled.filter(({ spec }) => spec.nodeName === '')]
-      .filter((pod) => pod.spec.restartPolicy === 'Always' && !pod.isFinished)
-      .map(asWorkloadPod),
+    pods: (await withStartErrors(api, pods)).map(asWorkloadPod),
   }
 }
 

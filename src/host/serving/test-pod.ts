@@ -3,18 +3,19 @@
  * has, and meets the restricted Pod Security Standard.
  */
 import * as z from 'zod'
+import { asWorkloadPod } from '../../core/serving/verdict.ts'
 import { KubernetesApiError } from '../distribution/kubernetes/api.ts'
 import { nullOnStatus } from '../distribution/kubernetes/api-error.ts'
 import { listObjects, type Requests } from '../distribution/kubernetes/objects.ts'
 import { deletePod, listPods } from '../distribution/kubernetes/pods.ts'
 import { eventSchema, type Pod } from '../distribution/kubernetes/schemas.ts'
-import { asWorkloadPod } from './pods.ts'
+import { rootCauseOf } from '../observe/health/read-workloads.ts'
+import { toAppPod } from '../observe/health/workload-schemas.ts'
 
 const LABEL = 'muster.dev/serving-check'
 const NAMESPACE = '/api/v1/namespaces/kube-system'
 const POLICIES = '/apis/networking.k8s.io/v1/namespaces/kube-system/networkpolicies'
 const ACCOUNT = 'muster-check'
-const REASON_MAX = 260
 /** The kubelet keeps ConfigMaps on its disk, and Secrets and tokens in a tmpfs. The test pod needs both to work. */
 const VOLUMES = [
   { name: 'disk', emptyDir: {} },
@@ -69,18 +70,14 @@ export async function testPodAddress(api: Requests, node: string): Promise<strin
 }
 
 async function stateOf(api: Requests, pod: Pod): Promise<TestPod> {
-  const { container, reason } = asWorkloadPod(pod)
+  const { container, reason } = asWorkloadPod(toAppPod(pod))
   if (container !== null) return { state: 'running', container, reason: '' }
   if (pod.isFinished) return { state: pod.status.reason.startsWith('OutOf') ? 'full' : 'failing', reason }
-  // Read the pod's events, because its status omits sandbox errors. The root cause is at the end of the message.
+  // Any warning counts as a failure of the test pod, which depends on nothing but its machine.
   const fieldSelector = `involvedObject.uid=${pod.metadata.uid},type=Warning`
   const events = await listObjects(api, `${NAMESPACE}/events`, eventSchema, { fieldSelector })
-  const message = events.at(-1)?.message.replace(/rpc error: code = \w+ desc = |"?[0-9a-f]{64}"?/g, '')
-  if (message === undefined) return STARTING
-  return {
-    state: 'failing',
-    reason: message.length > REASON_MAX ? message.slice(-REASON_MAX).replace(/^.*?: /, '') : message,
-  }
+  const message = events.at(-1)?.message
+  return message === undefined ? STARTING : { state: 'failing', reason: rootCauseOf(message) }
 }
 
 async function create(

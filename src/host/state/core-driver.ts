@@ -54,6 +54,7 @@ import { decodeMessage, encodeMessage, type Message, ProtocolError } from '../..
 import type { Lacking } from '../../core/rollouts/state.ts'
 import type { ServingOrder } from '../../core/serving/types.ts'
 import type { Durable, NodeState } from '../../core/state.ts'
+import type { Observation } from '../../core/status/apps/workloads.ts'
 import { guarded } from '../../core/status/guard.ts'
 import {
   type ClusterMember,
@@ -87,7 +88,7 @@ export interface CoreHost {
   /** Resolves to true if the kubelet at this address does not respond within PROBE_MS. */
   isKubeletUnreachable(address: string): Promise<boolean>
   /** Asks Kubernetes which apps lack replicas. The list is null if Kubernetes does not answer. */
-  shortApps(): Promise<Lacking>
+  shortApps(): Promise<Observation<Lacking>>
   orderOs(order: OsOrder): void
   orderServing(order: ServingOrder | null): void
   /**
@@ -383,7 +384,7 @@ export function startCoreDriver(crypto: Crypto, machine: CoreHost, given: NodeSt
         void probe(effect)
         return
       case 'ask-apps':
-        void machine.shortApps().then((lacking) => handle({ kind: 'apps', at: effect.at, ...lacking }))
+        void machine.shortApps().then((lacking) => handle({ kind: 'apps', at: effect.at, lacking }))
         return
       case 'serving':
         machine.orderServing(effect.order)

@@ -115,3 +115,55 @@ describe('a rollout', () => {
     },
   )
 })
+
+describe('a rollout that reboots machines', () => {
+  const hasBegun = (world: TestWorld): boolean => planIn(leaderOf(world)).plan.act !== null
+  const stoppedWaiting = (world: TestWorld): string | undefined =>
+    statusIn(world, leaderOf(world)).problems.find(({ code }) => code === 'rollout.stopped-waiting')?.message
+
+  /** Starts the rollout while a replica is starting, as it is straight after another rollout. */
+  async function rebooting(): Promise<TestWorld> {
+    const world = await running({ count: 3 })
+    world.shortApps = ['default/shop']
+    world.startingApps = ['default/shop']
+    runCommand(world, {
+      verb: 'run-all',
+      words: ['reboot'],
+      reboots: true,
+      drains: false,
+      timeoutMs: 600_000,
+      acceptDowntime: false,
+    })
+    return world
+  }
+
+  test('waits for a starting replica through an API stall and a resume', async () => {
+    const world = await rebooting()
+    for (const answer of [null, 'silent', ['default/shop']] as const) {
+      world.shortApps = answer
+      workFor(world, 40_000)
+      runCommand(world, { verb: 'rollout', to: 'pause' })
+      runCommand(world, { verb: 'rollout', to: 'resume' })
+      expect(hasBegun(world)).toBe(false)
+    }
+    world.shortApps = []
+    workFor(world, 10_000)
+    expect(hasBegun(world)).toBe(true)
+    expect(stoppedWaiting(world)).toBeUndefined()
+  })
+
+  test.each([
+    [5, 'the replica does not become ready', ['default/shop']],
+    [2, 'the Kubernetes API stays down', null],
+  ])('goes on after %i minutes if %s, and names the app until it is paused', async (minutes, _, answer) => {
+    const world = await rebooting()
+    world.shortApps = answer
+    workFor(world, minutes * 60_000 - 10_000)
+    expect(hasBegun(world)).toBe(false)
+    workFor(world, 20_000)
+    expect(hasBegun(world)).toBe(true)
+    expect(stoppedWaiting(world)).toContain('stopped waiting for all replicas of default/shop')
+    runCommand(world, { verb: 'rollout', to: 'pause' })
+    expect(stoppedWaiting(world)).toBeUndefined()
+  })
+})

@@ -11,6 +11,7 @@ import {
   type Lists,
   named,
   pod,
+  sandboxFailure,
   service,
   specWithClaim,
   waiting,
@@ -37,6 +38,13 @@ async function reasons(lists: Lists, kind = 'Deployment'): Promise<string> {
 describe('the readiness check of an app', () => {
   it('ignores the workloads of other apps', async () => {
     expect(await reasons({ deployments: [TILL, workload('other')] })).toBe('')
+  })
+
+  it('names the sandbox error of an updated pod while the previous pod still serves', async () => {
+    const deployments = [{ ...TILL, status: { replicas: 2, updatedReplicas: 1 } }]
+    const pods = [RUNNING, pod('till', 'rack-2', { status: waiting('ContainerCreating') })]
+    const events = [sandboxFailure('till-rack-2')]
+    expect(await reasons({ deployments, pods, events })).toContain('sandbox cannot be created on rack-2')
   })
 
   it('measures how long the app has been ready since the last container restart or plan change, whichever is later', async () => {

@@ -10,7 +10,7 @@ import { volumesToDetach } from '../../../src/features/shutdown/apps.ts'
 import { markAsFailed } from '../../../src/host/distribution/failover/mark-failed.ts'
 import { UNREACHABLE } from '../../../src/host/distribution/failover/movable-pods.ts'
 import { KubernetesApiError } from '../../../src/host/distribution/kubernetes/api.ts'
-import { lackingIn } from '../../../src/host/distribution/kubernetes/short-apps.ts'
+import { lackingIn } from '../../../src/host/observe/health/short-apps.ts'
 
 const metadata = (name: string) => ({ name, namespace: 'shop', resourceVersion: '1', uid: name })
 const STATES = { good: { healthyAt: 'then' }, failed: { healthyAt: 'then', failedAt: 'now' }, rebuilding: {} }
@@ -51,9 +51,14 @@ function kubernetes(objects: Record<string, object>) {
 
 it('a rollout waits for a degraded Longhorn volume that is in use, but not for a healthy or detached volume', async () => {
   expect(
-    await lackingIn(kubernetes(longhorn('degraded', ['good', 'failed', 'rebuilding'])), readLonghornVolumes),
+    await lackingIn(
+      kubernetes(longhorn('degraded', ['good', 'failed', 'rebuilding'])),
+      [],
+      readLonghornVolumes,
+    ),
   ).toEqual({
     short: ['the volume shop/till', 'the volume shop/till on rack-2'],
+    starting: [],
     rebuilding: ['the volume shop/till (rebuilding on rack-3)'],
   })
   for (const objects of [
@@ -61,7 +66,11 @@ it('a rollout waits for a degraded Longhorn volume that is in use, but not for a
     longhorn('healthy', ['good', 'good']),
     longhorn('unknown', ['good', 'failed'], ''),
   ])
-    expect(await lackingIn(kubernetes(objects), readLonghornVolumes)).toEqual({ short: [], rebuilding: [] })
+    expect(await lackingIn(kubernetes(objects), [], readLonghornVolumes)).toEqual({
+      short: [],
+      starting: [],
+      rebuilding: [],
+    })
 })
 
 it.each([

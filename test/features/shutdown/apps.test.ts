@@ -1,8 +1,8 @@
 import { describe, expect, it } from 'vitest'
-import { SHUT_DOWN, startApps, stopApps } from '../../../src/features/shutdown/apps.ts'
+import { startApps, stopApps } from '../../../src/features/shutdown/apps.ts'
 import { APPS_WAIT_MS, mayStartApps } from '../../../src/features/shutdown/core/return.ts'
 import type { KubernetesApi, KubernetesNode } from '../../../src/host/distribution/kubernetes/api.ts'
-import { CORDONED } from '../../../src/host/distribution/kubernetes/nodes/drain.ts'
+import { CORDONED, SHUT_DOWN } from '../../../src/host/distribution/kubernetes/nodes/drain.ts'
 import { type Pod, podSchema } from '../../../src/host/distribution/kubernetes/schemas.ts'
 import { node, readyStatus } from '../../host/api/fixtures.ts'
 

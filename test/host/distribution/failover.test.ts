@@ -15,7 +15,7 @@ import { resolveReleasedPods } from '../../../src/host/distribution/failover/rel
 import { shortenConntrackTimeout } from '../../../src/host/distribution/failover/unanswered-connections.ts'
 import { KubernetesApiError } from '../../../src/host/distribution/kubernetes/api.ts'
 import { podSchema } from '../../../src/host/distribution/kubernetes/schemas.ts'
-import { degradedAppsIn } from '../../../src/host/distribution/kubernetes/short-apps.ts'
+
 import { putFile, testDirectory } from '../../directories.ts'
 
 const noVolumes = async () => []
@@ -368,46 +368,4 @@ it.each([
   await asked.promise
   await loop.stop()
   expect(readFileSync(sysctlFile, 'utf8')).toBe(after)
-})
-
-it('the list of apps that a rollout waits for contains exactly the Deployments, StatefulSets and DaemonSets with fewer ready pods than desired', async () => {
-  const workload = (name: string, spec: object, status: object) => ({
-    metadata: metadata(name),
-    spec,
-    status: { observedGeneration: 1, ...status },
-  })
-  const api = kubernetes({
-    deployments: {
-      items: [
-        workload('whole', { replicas: 2 }, { readyReplicas: 2 }),
-        workload('short', { replicas: 2 }, { readyReplicas: 1 }),
-        workload('off', { replicas: 0 }, {}),
-      ],
-    },
-    statefulsets: { items: [workload('database', { replicas: 1 }, {})] },
-    daemonsets: {
-      items: [
-        workload('logs', {}, { desiredNumberScheduled: 3, numberReady: 2 }),
-        workload('nowhere', {}, { desiredNumberScheduled: 0, numberReady: 0 }),
-      ],
-    },
-  })
-  expect(await degradedAppsIn(api)).toEqual(['default/short', 'default/database', 'default/logs'])
-})
-
-it('a rollout waits for an app whose PodDisruptionBudget reports too few healthy pods', async () => {
-  const budget = (name: string, currentHealthy: number, expectedPods: number) => ({
-    metadata: metadata(name),
-    status: { desiredHealthy: 1, currentHealthy, expectedPods },
-  })
-  const items = [
-    budget('whole', 2, 2),
-    budget('primary', 1, 1),
-    budget('catching-up', 1, 2),
-    budget('evicted', 0, 0),
-  ]
-  expect(await degradedAppsIn(kubernetes({ poddisruptionbudgets: { items } }))).toEqual([
-    'default/catching-up',
-    'default/evicted',
-  ])
 })

@@ -94,7 +94,7 @@ class RecordingHost implements CoreHost {
   orderFailover = (): void => undefined
   isKubeletUnreachable = async () => false
   orderServing = (): void => undefined
-  shortApps = async () => ({ short: null })
+  shortApps = async () => ({ state: 'unknown', reason: 'no Kubernetes' }) as const
   orderGuardedCommand = (): void => undefined
   watchGuardedCommand = (): void => undefined
   keepSigns = (): void => undefined

@@ -1,6 +1,6 @@
 /** Explains why all ready pods of an app run on one machine, and whether muster can spread them. */
 import { acceptsPod, isTemporary } from '../../kubernetes/tolerations.ts'
-import type { AppNode, NotSpread, Workload, WorkloadIndex } from './workloads.ts'
+import type { AppNode, AppPod, NotSpread, Workload, WorkloadIndex } from './workloads.ts'
 
 export interface Crowding {
   readonly machine: string
@@ -32,10 +32,20 @@ function causeOf(app: Workload, machine: string, index: WorkloadIndex): Crowding
 }
 
 /** Whether the node's taints and labels allow the workload. Affinities and free resources are not checked. */
-export const hasPlace = (node: AppNode, { nodeSelector, tolerations }: Workload): boolean =>
-  !node.taints.some(isTemporary) &&
-  acceptsPod(node, tolerations) &&
-  Object.entries(nodeSelector).every(([key, value]) => node.labels[key] === value)
+export const hasPlace = (node: AppNode, app: Workload): boolean =>
+  !node.taints.some(isTemporary) && acceptsPod(node, app.tolerations) && isSelected(node, app)
+
+const isSelected = ({ labels }: AppNode, { nodeSelector }: Workload): boolean =>
+  Object.entries(nodeSelector).every(([key, value]) => labels[key] === value)
+
+/** Returns a machine to uncordon, if an owner has cordoned all machines that the pod's volume or nodeSelector allows. */
+export function cordonedHomeOf(pod: AppPod, app: Workload, index: WorkloadIndex): string | null {
+  const volume = index.localVolumeOf(pod)
+  const homes = index.working.filter((node) =>
+    volume ? node.name === volume.machine : isSelected(node, app),
+  )
+  return homes.every(({ cordon }) => cordon === 'owner') ? (homes[0]?.name ?? null) : null
+}
 
 export const CROWDING_HINTS: Readonly<Record<Crowding['cause'], string>> = {
   volume: 'its volume is on that machine’s disk: back up the volume, or use a replicated database',

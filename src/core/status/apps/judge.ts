@@ -1,6 +1,7 @@
 /** Determines whether each app is up from its clients' point of view, and if not, why. */
 import { joinNames } from '../../base/join-names.ts'
 import { type AppHealth, isDown, isUp } from '../health.ts'
+import { cordonedHomeOf } from './crowding.ts'
 import { type Entrance, ingressGroupsOf } from './ingress.ts'
 import { pressureText } from './pressure.ts'
 import { riskOf } from './risks.ts'
@@ -102,7 +103,8 @@ const withRestarts = (text: string, { name, restarts }: AppPod): string =>
 /** Matches the kubelet's errors for a missing directory of a `local` or `hostPath` volume. */
 const NO_DIRECTORY = /path "([^"]+)" does not exist|hostPath type check failed: (\S+) is not a directory/
 
-function reasonOf(pod: AppPod, { kind }: Workload, index: WorkloadIndex, wallMs: number): Reason | null {
+function reasonOf(pod: AppPod, workload: Workload, index: WorkloadIndex, wallMs: number): Reason | null {
+  const { kind } = workload
   const crash = crashLoopOf(pod, index)
   if (crash !== null) return { cause: 'stuck', text: withRestarts(crash, pod) }
   if (index.isServing(pod)) return null
@@ -130,19 +132,25 @@ function reasonOf(pod: AppPod, { kind }: Workload, index: WorkloadIndex, wallMs:
   const pressure = pod.machine === null ? pressureText(index.nodes.get(volumeMachine ?? '')) : null
   if (pressure !== null)
     return { cause: 'stuck', text: `its volume is on ${volumeMachine}, which ${pressure}` }
-  if (pod.failure !== null) return { cause: 'stuck', text: withRestarts(pod.failure, pod) }
+  const cordoned = pod.machine === null ? cordonedHomeOf(pod, workload, index) : null
+  if (cordoned !== null)
+    return {
+      cause: 'stuck',
+      text: `it needs ${cordoned}, which is cordoned: run \`kubectl uncordon ${cordoned}\``,
+    }
   const isYoung = wallMs - pod.createdAt < START_MS
+  if (pod.sandboxError !== undefined) return { cause: isYoung ? 'starting' : 'stuck', text: pod.sandboxError }
+  if (pod.failure !== null) return { cause: 'stuck', text: withRestarts(pod.failure, pod) }
   if (pod.isRunning)
     return {
       cause: isYoung && pod.restarts === 0 ? 'starting' : 'stuck',
       text: withRestarts(`it is running${place}, but not ready`, pod),
     }
-  const mount = index.read.placement?.failedMounts.get(pod.uid)
-  const [, local, hostPath] = NO_DIRECTORY.exec(mount ?? '') ?? []
+  const [, local, hostPath] = NO_DIRECTORY.exec(pod.mountError ?? '') ?? []
   const gone = local ?? hostPath
   if (gone !== undefined)
     return { cause: 'lost', text: `the directory of its volume is gone from ${pod.machine}: ${gone}` }
-  return { cause: isYoung ? 'starting' : 'stuck', text: mount ?? `it is starting${place}` }
+  return { cause: isYoung ? 'starting' : 'stuck', text: pod.mountError ?? `it is starting${place}` }
 }
 
 /** Returns a phrase such as "is unreachable" for a machine that cannot run pods, or null if the machine works. */

@@ -9,6 +9,10 @@ import type { Volume } from './volumes.ts'
 
 type MemberLiveness = Pick<StatusNode, 'name' | 'role' | 'alive' | 'lastSeenMs' | 'serving'>
 
+/** The result of reading from Kubernetes. An unknown result says nothing about the apps, and never counts as healthy. */
+export type Observation<T> =
+  { readonly state: 'known'; readonly value: T } | { readonly state: 'unknown'; readonly reason: string }
+
 export type Labels = Readonly<Record<string, string>>
 
 export interface Workload extends Pick<AppHealth, 'kind' | 'namespace' | 'name' | 'ready' | 'wanted'> {
@@ -20,6 +24,10 @@ export interface Workload extends Pick<AppHealth, 'kind' | 'namespace' | 'name' 
   readonly tolerations: readonly Toleration[]
   /** Why the workload's controller cannot create pods, such as an exceeded quota. */
   readonly failure: string | null
+  /** False until the workload's controller has seen it for the first time. */
+  readonly isProcessed: boolean
+  /** Whether the workload still has pods of a previous version to replace. */
+  readonly isUpdating: boolean
 }
 
 export const NOT_SPREAD = ['came-back', 'refused'] as const
@@ -41,12 +49,21 @@ export interface Crash {
   readonly text: string
 }
 
+/** A container that is not ready, because it lacks its image or has exited. */
+export interface ContainerError {
+  readonly reason: string
+  /** Where to find the log of the run that exited. */
+  readonly crashed?: { namespace: string; pod: string; container: string; previous: boolean }
+}
+
 export interface AppPod {
   readonly uid: string
   readonly name: string
   readonly namespace: string
-  /** The key ({@link keyOf}) of the workload that owns the pod. */
-  readonly owner: string | null
+  /** The key ({@link keyOf}) of the workload or Job that owns the pod, or of the pod itself if it has no controller. */
+  readonly owner: string
+  /** The name of the pod's direct owner, such as a ReplicaSet. A static pod has none. */
+  readonly parent: string | null
   readonly machine: string | null
   readonly createdAt: number
   readonly isReady: boolean
@@ -61,13 +78,27 @@ export interface AppPod {
   readonly notSpread: NotSpread | null
   /** The pod has terminated, and only its API object remains. */
   readonly isOver: boolean
+  /** Whether a container has yet to start for the first time. */
+  readonly isPending: boolean
   readonly isRunning: boolean
+  /** The ID of a running container. */
+  readonly container: string | null
+  /** When the last container started, by its machine's clock. Null unless all containers are running. */
+  readonly startedAt: number | null
+  /** How long the pod took to become ready after its first container had started. */
+  readonly startupMs: number
   readonly restarts: number
   readonly crashes: readonly Crash[]
   /** When the OOM killer ended the current or previous run of each container, by its machine's clock. */
   readonly oomKills: readonly number[]
   /** A human-readable reason why the pod cannot run. */
   readonly failure: string | null
+  readonly containerError: ContainerError | null
+  /** Whether the pod has a machine, but no sandbox yet. */
+  readonly awaitsSandbox: boolean
+  /** The kubelet's latest errors, which the pod's own status omits. */
+  readonly sandboxError?: string | undefined
+  readonly mountError?: string | undefined
   readonly images: readonly PodImage[]
   readonly pullSecrets: readonly string[]
   readonly claims: readonly string[]
@@ -88,6 +119,8 @@ export interface AppNode {
   readonly images: readonly (readonly string[])[]
   readonly taints: readonly Taint[]
   readonly pressures: readonly Pressure[]
+  /** Who has cordoned the Node. muster removes only its own cordon. */
+  readonly cordon: 'drain' | 'shutdown' | 'owner' | null
   /** When the Node's kubelet last renewed its lease, by that machine's clock. */
   readonly renewedAt: number | null
   /** The taint by which Kubernetes evicts the pods of a node that is not ready. */
@@ -139,8 +172,6 @@ export interface Placement {
   readonly pods: readonly AppPod[]
   readonly nodes: readonly AppNode[]
   readonly volumes: readonly Volume[]
-  /** The kubelet's latest volume mount error, by pod UID. */
-  readonly failedMounts: ReadonlyMap<string, string>
   /** The pods that kubelets have evicted within the last hour. They are read only while a machine is under pressure. */
   readonly evictions: readonly Pick<AppPod, 'namespace' | 'name' | 'machine'>[]
 }
@@ -154,8 +185,11 @@ export interface Workloads {
   readonly placement: Placement | null
 }
 
-export const keyOf = ({ kind, namespace, name }: Pick<Workload, 'kind' | 'namespace' | 'name'>): string =>
-  `${namespace}/${name} ${kind}`
+export const keyOf = ({
+  kind,
+  namespace,
+  name,
+}: Readonly<Record<'kind' | 'namespace' | 'name', string>>): string => `${namespace}/${name} ${kind}`
 
 export const fullName = ({ namespace, name }: Pick<Workload, 'namespace' | 'name'>): string =>
   `${namespace}/${name}`
@@ -217,7 +251,7 @@ export class WorkloadIndex {
     const takesApps = (node: AppNode): boolean =>
       acceptsPod(node, []) || apps.some(({ tolerations }) => acceptsPod(node, tolerations))
     this.hasSecondMachine = this.working.values().filter(takesApps).take(2).toArray().length === 2
-    this.#pods = groupBy(pods, ({ owner }) => (owner === null ? [] : [owner]))
+    this.#pods = groupBy(pods, ({ owner }) => [owner])
     this.#volumes = new Map(volumes.map((volume) => [volume.claim, volume]))
     this.#labelled = groupBy(read.workloads, ({ namespace, labels }) => labelKeys(namespace, labels))
   }

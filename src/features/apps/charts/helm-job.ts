@@ -4,9 +4,9 @@
  */
 import * as z from 'zod'
 import { STATIC_CHARTS } from '../../../config/manifest/chart-manifest.ts'
+import type { AppPod } from '../../../core/status/apps/workloads.ts'
 import { nullOnStatus } from '../../../host/distribution/kubernetes/api-error.ts'
 import {
-  listObjects,
   patchObject,
   pathOf,
   type Requests,
@@ -16,11 +16,10 @@ import {
   conditionOf,
   conditions,
   metadataSchema,
-  type Pod,
-  podSchema,
   section,
   stringMap,
 } from '../../../host/distribution/kubernetes/schemas.ts'
+import { readPods } from '../../../host/observe/health/read-workloads.ts'
 import type { ManifestCheck } from '../applier.ts'
 import {
   CONFIG_HASH,
@@ -119,30 +118,29 @@ async function paceRetries(job: Job, isFailing: boolean, { api, stalledMs }: Che
   if (isDue) await nullOnStatus(409, patchObject(api, jobPath(metadata.name), job, patch))
 }
 
-const podsOf = (api: Requests, { metadata }: Job): Promise<Pod[]> =>
-  listObjects(api, '/api/v1/namespaces/kube-system/pods', podSchema, {
+const podsOf = (api: Requests, { metadata }: Job): Promise<readonly AppPod[]> =>
+  readPods(api, {
+    namespace: 'kube-system',
     labelSelector: `batch.kubernetes.io/controller-uid=${metadata.uid}`,
   })
 
 /** Names the first unfinished pod and its machine as a suffix for a message. It is empty if there is no such pod. */
-export function placeOf(pods: readonly Pod[]): string {
-  const pod = pods.find(({ isFinished, spec }) => !isFinished && spec.nodeName !== '')
-  return pod === undefined ? '' : ` (pod ${pod.metadata.name} on ${pod.spec.nodeName})`
+export function placeOf(pods: readonly AppPod[]): string {
+  const pod = pods.find(({ isOver, machine }) => !isOver && machine !== null)
+  return pod === undefined ? '' : ` (pod ${pod.name} on ${pod.machine})`
 }
 
 /** Finds what keeps the Job's pod from starting, or an error that creates no revision, such as a template error. */
 async function podProgress(api: Requests, job: Job, isDeploying: boolean): Promise<ChartProgress> {
   const pods = await podsOf(api, job)
-  for (const { metadata, status } of pods) {
-    if (status.phase === 'Pending') {
-      const why =
-        conditionOf(status.conditions, 'PodScheduled', 'False')?.message ??
-        status.containerStatuses[0]?.state.waiting?.message
+  for (const pod of pods) {
+    if (pod.isPending) {
+      const why = pod.sandboxError ?? pod.containerError?.reason ?? pod.failure
       if (why) return { kind: 'pending', reason: `the Helm job cannot start${placeOf(pods)}: ${why}` }
       continue
     }
     const log = await api
-      .request('GET', `${pathOf('/api/v1', 'pods', metadata)}/log?tailLines=200`)
+      .request('GET', `${pathOf('/api/v1', 'pods', pod)}/log?tailLines=200`)
       .catch(() => '')
     // The log is a shell trace, in which each command starts with a plus sign.
     const message = log
@@ -155,12 +153,6 @@ async function podProgress(api: Requests, job: Job, isDeploying: boolean): Promi
       return { kind: 'failed', message: message.trim() }
   }
   // The container of a pod on a dead machine keeps the state "running".
-  const isRunning =
-    isDeploying &&
-    pods.some(
-      ({ status }) =>
-        status.containerStatuses[0]?.state.running != null &&
-        !conditionOf(status.conditions, 'Ready', 'False'),
-    )
+  const isRunning = isDeploying && pods.some(({ container, isReady }) => container !== null && isReady)
   return { kind: 'pending', reason: `the Helm job has not finished${placeOf(pods)}`, isRunning }
 }

@@ -36,7 +36,7 @@ export function nextPull(
   now: number,
 ): { readonly tried: TriedPulls; readonly action: PullAction } {
   const tried = new Map([...before].filter(([, at]) => now - at < RETRY_MS))
-  const pod = index.read.placement?.pods.find(({ name, owner }) => name === PULL_POD && owner === null)
+  const pod = index.read.placement?.pods.find(({ name, parent }) => name === PULL_POD && parent === null)
   if (pod !== undefined) {
     const isAway = index.working.every(({ name }) => name !== pod.machine)
     const isOver = !mayPull || isAway || pod.isOver || pod.failure !== null

@@ -14,7 +14,7 @@ import { keptClusterIdWarning } from '../etcd/kept-cluster-id.ts'
 import { RestartHeartbeat } from '../failover/restart-heartbeat.ts'
 import { clearManifests } from '../manifests/files.ts'
 import type { DataState } from '../marker.ts'
-import type { NodeDrainer } from '../node-drainer.ts'
+import type { DrainGuard, NodeDrainer } from '../node-drainer.ts'
 import type { DatastoreSnapshot, OpenedBackup } from '../opened-backup.ts'
 import type { DatastoreBackend, ReconcilerHandle } from '../reconciler/backend.ts'
 import type { ClusterObservation } from '../reconciler/observation.ts'
@@ -70,6 +70,7 @@ export interface KubernetesOptions {
   readonly content: ArtefactStore | null
   readonly serviceManager: ServiceManager | null
   readonly drainTimeoutMs: number
+  readonly drainGuard?: DrainGuard
   readonly clusterName: string
   /** Whether the machine has unexpectedly fallen back to an earlier OS image. */
   readonly isStandIn?: boolean

@@ -8,7 +8,7 @@ export type PodReference = ObjectName & { readonly uid: string }
 
 export const podPath = (pod: ObjectName): string => pathOf('/api/v1', 'pods', pod)
 
-type PodListOptions = ListOptions & { readonly namespace?: string }
+export type PodListOptions = ListOptions & { readonly namespace?: string }
 
 function listAs<T>(
   api: Requests,

@@ -1,6 +1,5 @@
 /** Computes the health of this machine and of the cluster's apps, in response to peer RPCs. */
 
-import { errorText } from '../../../core/base/error-text.ts'
 import type { KubernetesSettings } from '../../../core/kubernetes/settings.ts'
 import { endpointsOf } from '../../../core/status/apps/endpoints.ts'
 import { judgeApps } from '../../../core/status/apps/judge.ts'
@@ -15,18 +14,12 @@ import {
   type Workloads,
 } from '../../../core/status/apps/workloads.ts'
 import type { AppHealth, AppWarnings } from '../../../core/status/health.ts'
-import {
-  type LocalControlPlane,
-  type OwnClient,
-  ownClient,
-  runsControlPlane,
-} from '../../distribution/control-plane.ts'
-import { KubernetesApiError } from '../../distribution/kubernetes/api.ts'
+import { type LocalControlPlane, type OwnClient, runsControlPlane } from '../../distribution/control-plane.ts'
 import type { ReadReplicatedVolumes } from '../../distribution/kubernetes/replicated-volumes.ts'
 import { PeerCallError } from '../../net/rpc/protocol.ts'
 import { APPS_MAX, type MachineHealthReport } from './health-poller.ts'
 import { machineHealth } from './machine.ts'
-import { readVolumes, readWorkloads } from './read-workloads.ts'
+import { observe, readVolumes, readWorkloads } from './read-workloads.ts'
 
 /**
  * Reads the health of this machine, and of the cluster's apps and volumes. All methods except `machine` need a working
@@ -65,7 +58,7 @@ export function localHealth({
 
   const areAllReachable = (): boolean => !own.status().nodes.some(isUnreachableMember)
   const readNow = (isBrief: boolean): Promise<Workloads> =>
-    withApi(own, ({ api, watchedList }) =>
+    readForPeer(own, ({ api, watchedList }) =>
       readWorkloads(api, isBrief, areAllReachable() ? watchedList : undefined),
     )
 
@@ -110,7 +103,7 @@ export function localHealth({
       }
     },
     async volumes() {
-      const [volumes, replicated, ages] = await withApi(own, ({ api }) =>
+      const [volumes, replicated, ages] = await readForPeer(own, ({ api }) =>
         Promise.all([readVolumes(api), replicatedVolumes(api), volumeAges?.()]),
       )
       const saved = new Map(ages?.map(({ claim, at }) => [claim, at]))
@@ -127,13 +120,15 @@ export function localHealth({
   }
 }
 
-async function withApi<T>(own: LocalControlPlane, read: (client: OwnClient) => Promise<T>): Promise<T> {
+/** Reads from Kubernetes to answer a peer RPC. If the result is unknown, it throws, and the peer asks the next server. */
+export async function readForPeer<T>(
+  own: LocalControlPlane,
+  read: (client: OwnClient) => Promise<T>,
+): Promise<T> {
   if (!runsControlPlane(own)) throw noKubernetes('the machine does not run the Kubernetes API')
-  return await ownClient(own)
-    .then(read)
-    .catch((error: unknown) => {
-      throw error instanceof KubernetesApiError ? noKubernetes(errorText(error)) : error
-    })
+  const observed = await observe(own, read)
+  if (observed.state === 'unknown') throw noKubernetes(observed.reason)
+  return observed.value
 }
 
 const noKubernetes = (message: string): PeerCallError =>

@@ -1,9 +1,15 @@
-/** Reads workloads from the Kubernetes API. The number of list calls does not depend on the number of apps. */
+/**
+ * Reads how workloads are doing, for the status, `--wait`, rollouts, drains and serving checks. The number of list calls
+ * does not depend on the number of apps.
+ */
 
 import type * as z from 'zod'
+import { errorText } from '../../../core/base/error-text.ts'
 import type { Volume } from '../../../core/status/apps/volumes.ts'
-import type { Placement, Workloads } from '../../../core/status/apps/workloads.ts'
+import type { AppPod, Observation, Placement, Workloads } from '../../../core/status/apps/workloads.ts'
+import { type LocalControlPlane, type OwnClient, ownClient } from '../../distribution/control-plane.ts'
 import { listObjects, type Requests } from '../../distribution/kubernetes/objects.ts'
+import { mapPods, type PodListOptions } from '../../distribution/kubernetes/pods.ts'
 import { eventSchema, leaseSchema, podSchema } from '../../distribution/kubernetes/schemas.ts'
 import type { ListCollection } from '../../distribution/kubernetes/watched-lists.ts'
 import {
@@ -21,6 +27,19 @@ const statefulSetSchema = workloadSchema('StatefulSet')
 const daemonSetSchema = workloadSchema('DaemonSet')
 const appPodSchema = podSchema.transform(toAppPod)
 const VOLUMES = '/api/v1/persistentvolumes'
+const CAUSE_MAX = 240
+
+/** Reads from this server's Kubernetes API. After any failure, the whole result is unknown. */
+export async function observe<T>(
+  own: Pick<LocalControlPlane, 'kubeconfig'>,
+  read: (client: OwnClient) => Promise<T>,
+): Promise<Observation<T>> {
+  try {
+    return { state: 'known', value: await read(await ownClient(own)) }
+  } catch (error) {
+    return { state: 'unknown', reason: errorText(error) }
+  }
+}
 
 /**
  * @param isBrief skips listing pods and nodes, unless some workload has no ready replica
@@ -53,6 +72,9 @@ export async function readWorkloads(
   }
 }
 
+export const readPods = async (api: Requests, options: PodListOptions): Promise<readonly AppPod[]> =>
+  await withStartErrors(api, await mapPods(api, options, toAppPod))
+
 export const readVolumes = (api: Requests): Promise<Volume[]> =>
   listObjects(api, VOLUMES, persistentVolumeSchema)
 
@@ -64,12 +86,10 @@ async function readPlacement(api: Requests, list: ListCollection): Promise<Place
     list(VOLUMES, persistentVolumeSchema),
   ])
   const renewed = new Map(leases.map(({ metadata, spec }) => [metadata.name, spec.renewTime]))
-  const isWaiting = pods.some(({ machine, isRunning }) => machine !== null && !isRunning)
   return {
-    pods,
+    pods: await withStartErrors(api, pods),
     nodes: nodes.map((node) => ({ ...node, renewedAt: renewed.get(node.name) ?? null })),
     volumes,
-    failedMounts: isWaiting ? await readFailedMounts(api) : new Map(),
     evictions: nodes.some(({ pressures }) => pressures.length > 0) ? await readEvictions(api) : [],
   }
 }
@@ -90,13 +110,25 @@ const readEvictions = async (api: Requests): Promise<Placement['evictions']> =>
     .filter(({ message }) => message.startsWith('The node was low on resource'))
     .map(({ involvedObject: { namespace, name }, source }) => ({ namespace, name, machine: source.host }))
 
-/** Reads mount errors from events, because a pod that cannot mount a volume only reports `ContainerCreating`. */
-async function readFailedMounts(api: Requests): Promise<Map<string, string>> {
-  const events = await readEvents(api, 'FailedMount')
-  return new Map(
-    events
-      // Keep only MountVolume errors, which name the cause. Older kubelets follow them with generic timeout events.
-      .filter(({ message }) => message.startsWith('MountVolume'))
-      .map(({ involvedObject, message }) => [involvedObject.uid, message]),
+/** Adds sandbox and mount errors from events, because the status of such a pod only says `ContainerCreating`. */
+export async function withStartErrors(api: Requests, pods: readonly AppPod[]): Promise<readonly AppPod[]> {
+  if (!pods.some((pod) => pod.awaitsSandbox || (pod.machine !== null && !pod.isRunning))) return pods
+  const byPod = (events: readonly z.infer<typeof eventSchema>[]): Map<string, string> =>
+    new Map(events.map(({ involvedObject, message }) => [involvedObject.uid, message]))
+  const sandboxes = byPod(await readEvents(api, 'FailedCreatePodSandBox'))
+  // Keep only MountVolume errors, which name the cause. Older kubelets follow them with generic timeout events.
+  const mounts = byPod(
+    (await readEvents(api, 'FailedMount')).filter(({ message }) => message.startsWith('MountVolume')),
   )
+  return pods.map((pod) => {
+    const sandbox = pod.awaitsSandbox ? sandboxes.get(pod.uid) : undefined
+    const sandboxError = sandbox && `its sandbox cannot be created on ${pod.machine}: ${rootCauseOf(sandbox)}`
+    return { ...pod, sandboxError, mountError: mounts.get(pod.uid) }
+  })
+}
+
+/** Shortens a kubelet's chain of errors from the front, because the root cause is at the end. */
+export function rootCauseOf(message: string): string {
+  const text = message.replace(/rpc error: code = \w+ desc = |"?[0-9a-f]{64}"?/g, '')
+  return text.length > CAUSE_MAX ? text.slice(-CAUSE_MAX).replace(/^.*?: /, '') : text
 }

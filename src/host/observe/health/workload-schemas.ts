@@ -4,8 +4,10 @@ import { tolerationsSchema } from '../../../core/kubernetes/tolerations.ts'
 import type { Volume } from '../../../core/status/apps/volumes.ts'
 import {
   type AppIngress,
+  type AppNode,
   type AppPod,
   type AppService,
+  type ContainerError,
   type Crash,
   fullName,
   type IngressClass,
@@ -15,6 +17,7 @@ import {
   type Workload,
 } from '../../../core/status/apps/workloads.ts'
 import { mayRunElsewhere } from '../../distribution/failover/movable-pods.ts'
+import { CORDONED, SHUT_DOWN } from '../../distribution/kubernetes/nodes/drain.ts'
 import {
   type Conditions,
   conditionOf,
@@ -33,6 +36,7 @@ export const NOT_SPREAD_NOTE = 'muster.dev/not-spread'
 
 const text = z.string().nullish()
 const count = z.number().int().min(0).nullish()
+const tally = count.transform((value) => value ?? 0)
 const readinessChange = (all: Conditions): number | null =>
   time.parse(conditionOf(all, 'Ready')?.lastTransitionTime)
 
@@ -45,9 +49,10 @@ const identityOf = ({ name, namespace, creationTimestamp }: Metadata) => ({
 export const workloadSchema = (kind: Workload['kind']): z.ZodType<Workload> =>
   z
     .object({
-      metadata: metadataSchema,
+      metadata: metadataSchema.extend({ generation: tally }),
       spec: section({
         replicas: count,
+        updateStrategy: section({ type: text, rollingUpdate: section({ partition: tally }) }),
         template: section({
           metadata: section({ labels: stringMap }),
           spec: section({
@@ -58,28 +63,41 @@ export const workloadSchema = (kind: Workload['kind']): z.ZodType<Workload> =>
         }),
       }),
       status: section({
-        readyReplicas: count,
-        numberReady: count,
-        desiredNumberScheduled: count,
+        observedGeneration: tally,
+        replicas: tally,
+        readyReplicas: tally,
+        updatedReplicas: tally,
+        numberReady: tally,
+        desiredNumberScheduled: tally,
+        updatedNumberScheduled: tally,
         conditions,
       }),
     })
-    .transform(({ metadata, spec, status }) => ({
-      kind,
-      ...identityOf(metadata),
-      ready: (kind === 'DaemonSet' ? status.numberReady : status.readyReplicas) ?? 0,
-      wanted: (kind === 'DaemonSet' ? status.desiredNumberScheduled : (spec.replicas ?? 1)) ?? 0,
-      labels: spec.template.metadata.labels,
-      images: spec.template.spec.containers.flatMap(({ image }) => image ?? []),
-      nodeSelector: spec.template.spec.nodeSelector,
-      tolerations: spec.template.spec.tolerations,
-      failure: conditionOf(status.conditions, 'ReplicaFailure', 'True')?.message ?? null,
-    }))
+    .transform(({ metadata, spec, status }) => {
+      const { type, rollingUpdate } = spec.updateStrategy
+      const wanted = kind === 'DaemonSet' ? status.desiredNumberScheduled : (spec.replicas ?? 1)
+      const updated = status.updatedReplicas + status.updatedNumberScheduled + rollingUpdate.partition
+      const hasOldPods = type !== 'OnDelete' && updated < Math.max(wanted, status.replicas)
+      return {
+        kind,
+        ...identityOf(metadata),
+        ready: kind === 'DaemonSet' ? status.numberReady : status.readyReplicas,
+        wanted,
+        isProcessed: status.observedGeneration > 0,
+        isUpdating: status.observedGeneration < metadata.generation || hasOldPods,
+        labels: spec.template.metadata.labels,
+        images: spec.template.spec.containers.flatMap(({ image }) => image ?? []),
+        nodeSelector: spec.template.spec.nodeSelector,
+        tolerations: spec.template.spec.tolerations,
+        failure: conditionOf(status.conditions, 'ReplicaFailure', 'True')?.message ?? null,
+      }
+    })
 
 export const toAppPod = ({ metadata, spec, status, ...pod }: Pod): AppPod => ({
   ...identityOf(metadata),
   uid: metadata.uid,
-  owner: pod.controller && workloadKeyOf(metadata.namespace, pod.controller),
+  owner: ownerKeyOf(metadata.namespace, pod.controller ?? { kind: 'Pod', name: metadata.name }),
+  parent: metadata.ownerReferences.find(({ kind }) => kind !== 'Node')?.name ?? null,
   machine: spec.nodeName || null,
   isReady: pod.isReady,
   changedAt: readinessChange(status.conditions) ?? metadata.creationTimestamp ?? 0,
@@ -88,13 +106,21 @@ export const toAppPod = ({ metadata, spec, status, ...pod }: Pod): AppPod => ({
   isLeaving: pod.isTerminating,
   ...(metadata.deletionTimestamp != null && { graceEndsAt: Date.parse(metadata.deletionTimestamp) }),
   isOver: pod.isFinished,
+  isPending: status.phase === 'Pending',
   isRunning: status.containerStatuses.some(({ state }) => state.waiting == null),
+  ...containerStartOf(status),
   restarts: pod.restarts,
   crashes: status.containerStatuses.flatMap((container) => lastCrashOf(container) ?? []),
   oomKills: [...status.initContainerStatuses, ...status.containerStatuses]
     .flatMap(({ state, lastState }) => [state.terminated, lastState.terminated])
     .flatMap((exit) => (exit?.reason === 'OOMKilled' ? Date.parse(exit.finishedAt) : [])),
   failure: podError(status),
+  containerError: pod.isReady ? null : containerErrorOf({ metadata, spec, status }),
+  awaitsSandbox:
+    spec.nodeName !== '' &&
+    !pod.isReady &&
+    !pod.isFinished &&
+    conditionOf(status.conditions, 'PodReadyToStartContainers', 'True') === undefined,
   images: [...spec.initContainers, ...spec.containers].map(({ image, imagePullPolicy }) => ({
     name: image,
     policy: imagePullPolicy || 'IfNotPresent',
@@ -106,18 +132,56 @@ export const toAppPod = ({ metadata, spec, status, ...pod }: Pod): AppPod => ({
     .map(({ key, tolerationSeconds }) => ({ key, seconds: tolerationSeconds ?? null })),
 })
 
-function workloadKeyOf(namespace: string, { kind, name }: NonNullable<Pod['controller']>): string | null {
-  // A ReplicaSet is named DEPLOYMENT-HASH, so the owning Deployment is known without reading the ReplicaSet.
-  if (kind === 'ReplicaSet')
-    return keyOf({ kind: 'Deployment', namespace, name: name.replace(/-[^-]+$/, '') })
-  return kind === 'StatefulSet' || kind === 'DaemonSet' ? keyOf({ kind, namespace, name }) : null
+/** A ReplicaSet is named DEPLOYMENT-HASH, so the owning Deployment is known without reading the ReplicaSet. */
+const ownerKeyOf = (namespace: string, { kind, name }: NonNullable<Pod['controller']>): string =>
+  kind === 'ReplicaSet'
+    ? keyOf({ kind: 'Deployment', namespace, name: name.replace(/-[^-]+$/, '') })
+    : keyOf({ kind, namespace, name })
+
+function containerStartOf(status: Pod['status']): Pick<AppPod, 'container' | 'startedAt' | 'startupMs'> {
+  const startOf = (each?: ContainerStatus): number => Date.parse(each?.state.running?.startedAt ?? '')
+  const running = status.containerStatuses.find(({ state }) => state.running)
+  const sidecars = status.initContainerStatuses.filter(({ state }) => state.running)
+  const readyAt = Date.parse(conditionOf(status.conditions, 'ContainersReady')?.lastTransitionTime ?? '')
+  return {
+    container: running?.containerID.replace(/^.*\/\//, '') ?? null,
+    startedAt: Math.max(0, ...[...status.containerStatuses, ...sidecars].map(startOf)) || null,
+    startupMs: readyAt - startOf(running) || 0,
+  }
+}
+
+function containerErrorOf({
+  metadata,
+  spec,
+  status,
+}: Pick<Pod, 'metadata' | 'spec' | 'status'>): ContainerError | null {
+  if (status.phase === 'Succeeded') return null
+  const unready = [...status.initContainerStatuses, ...status.containerStatuses].filter(({ ready }) => !ready)
+  for (const { name, image, state, lastState } of unready) {
+    if (state.waiting?.reason.includes('Image')) {
+      const cause = state.waiting.message.replace(/^Back-off .*?ErrImagePull: /, '')
+      return { reason: `cannot pull the image ${image}: ${cause}` }
+    }
+    const exit = state.terminated ?? lastState.terminated
+    // A container that a reboot has stopped has not crashed. The kubelet gives such an exit the reason `Unknown`.
+    if (exit == null || exit.reason === 'Unknown') continue
+    if (exit.exitCode === 0 && spec.restartPolicy !== 'Always') continue
+    // Only the message of a StartError comes from the container runtime. Other messages are output of the app.
+    const detail = exit.reason === 'StartError' ? exit.message : exit.reason
+    const previous = state.running != null
+    return {
+      reason: `the container ${name} exited with code ${exit.exitCode} (${detail})`,
+      crashed: { namespace: metadata.namespace, pod: metadata.name, container: name, previous },
+    }
+  }
+  return null
 }
 
 function podError(status: Pod['status']): string | null {
   const unplaced = conditionOf(status.conditions, 'PodScheduled', 'False')
   if (unplaced !== undefined) return `no machine can run it: ${unplaced.message ?? 'no reason given'}`
   const containers = [...status.initContainerStatuses, ...status.containerStatuses]
-  const [stuck] = containers.flatMap((container) => containerError(container) ?? [])
+  const [stuck] = containers.flatMap((container) => waitingReason(container) ?? [])
   return stuck ?? (status.reason === '' ? null : [status.reason, status.message || []].flat().join(': '))
 }
 
@@ -125,7 +189,7 @@ type ContainerStatus = Pod['status']['containerStatuses'][0]
 
 const STARTING = ['ContainerCreating', 'PodInitializing']
 
-function containerError({ image, state, lastState }: ContainerStatus): string | null {
+function waitingReason({ image, state, lastState }: ContainerStatus): string | null {
   // The kubelet reports the reason `Unknown` after a reboot, until it has recreated the pod's sandbox.
   if (state.terminated?.reason === 'Unknown') return 'it has not started since its machine booted'
   const { reason, message } = state.waiting ?? {}
@@ -158,20 +222,28 @@ function crashText(last: NonNullable<ContainerStatus['state']['terminated']>): s
 
 const EVICTING = ['node.kubernetes.io/unreachable', 'node.kubernetes.io/not-ready']
 
-export const appNodeSchema = nodeSchema.transform(({ metadata, spec, status }) => {
-  const taint = spec.taints.find(({ key, effect }) => effect === 'NoExecute' && EVICTING.includes(key))
-  const addedAt = time.parse(taint?.timeAdded)
-  return {
-    name: metadata.name,
-    isReady: conditionOf(status.conditions, 'Ready', 'True') !== undefined,
-    changedAt: readinessChange(status.conditions) ?? 0,
-    labels: metadata.labels,
-    images: status.images.map(({ names }) => names),
-    taints: spec.taints,
-    pressures: PRESSURES.filter((type) => conditionOf(status.conditions, type, 'True')),
-    taint: taint === undefined || addedAt === null ? null : { key: taint.key, addedAt },
-  }
-})
+function cordonOf({ annotations }: Metadata): AppNode['cordon'] {
+  if (CORDONED in annotations) return 'drain'
+  return SHUT_DOWN in annotations ? 'shutdown' : 'owner'
+}
+
+export const appNodeSchema = nodeSchema.transform(
+  ({ metadata, spec, status }): Omit<AppNode, 'renewedAt'> => {
+    const taint = spec.taints.find(({ key, effect }) => effect === 'NoExecute' && EVICTING.includes(key))
+    const addedAt = time.parse(taint?.timeAdded)
+    return {
+      name: metadata.name,
+      isReady: conditionOf(status.conditions, 'Ready', 'True') !== undefined,
+      changedAt: readinessChange(status.conditions) ?? 0,
+      labels: metadata.labels,
+      images: status.images.map(({ names }) => names),
+      taints: spec.taints,
+      cordon: spec.unschedulable ? cordonOf(metadata) : null,
+      pressures: PRESSURES.filter((type) => conditionOf(status.conditions, type, 'True')),
+      taint: taint === undefined || addedAt === null ? null : { key: taint.key, addedAt },
+    }
+  },
+)
 
 /** Parses the status of a Service or Ingress into the IPs or host names that its load balancer has assigned. */
 const assignedAddresses = section({

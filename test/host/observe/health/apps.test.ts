@@ -20,6 +20,7 @@ import {
   members,
   named,
   pod,
+  sandboxFailure,
   service,
   specWithClaim,
   UNREACHABLE,
@@ -431,4 +432,21 @@ it('if the k3s Job that installs Traefik fails, the status reports that Job inst
   expect(unansweredOf(index, readyStatus(), null, Date.now())).toEqual([
     expect.stringMatching(/installing Traefik.* on rack-2: cannot get its image/),
   ])
+})
+
+it.each([
+  [
+    'is reported with its root cause',
+    'False',
+    /^its sandbox cannot be created on rack-1: .*429 Too Many Requests$/,
+  ],
+  ['is no longer reported once the sandbox exists', 'True', /^it is starting on rack-1$/],
+])('a failure to create a pod’s sandbox %s', async (_, hasSandbox, why) => {
+  const conditions = [{ type: 'PodReadyToStartContainers', status: hasSandbox }]
+  const [app] = await appsOf({
+    deployments: [workload('till')],
+    pods: [pod('till', 'rack-1', { status: { ...waiting('ContainerCreating'), conditions } })],
+    events: [sandboxFailure('till-rack-1')],
+  })
+  expect(app?.why).toMatch(why)
 })

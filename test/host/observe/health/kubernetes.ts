@@ -130,3 +130,9 @@ export const indexOf = async (lists: Lists, ...unreachable: string[]): Promise<W
 
 export const appsOf = async (lists: Lists, ...unreachable: string[]) =>
   judgeApps(await indexOf(lists, ...unreachable), Date.now())
+
+export const sandboxFailure = (uid: string) => ({
+  involvedObject: { uid },
+  reason: 'FailedCreatePodSandBox',
+  message: `Failed to create pod sandbox: rpc error: code = Unknown desc = ${'failed to pull image "rancher/mirrored-pause:3.6": '.repeat(6)}429 Too Many Requests`,
+})

@@ -8,24 +8,21 @@
 
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { DistributionOrder, KubernetesOrder } from '../../../../core/plan/orders.ts'
-import type { WriteLog } from '../../../base/log/log.ts'
-import { DrainError, type NodeDrainer, PodsRemainError } from '../../node-drainer.ts'
+import { DrainError, type DrainGuard, type NodeDrainer } from '../../node-drainer.ts'
 import { type KubernetesApi, KubernetesApiError, type KubernetesNode, versionPrecondition } from '../api.ts'
 import type { Distro } from '../distro.ts'
-import { isDrainable } from '../pods.ts'
-import type { Pod } from '../schemas.ts'
+import { type EvictionOptions, Evictions } from './evictions.ts'
 
 export const CORDONED = 'muster.dev/cordoned'
+/** Marks a Node that a shutdown cordoned. The value is `on` if the machine took part, and `absent` otherwise. */
+export const SHUT_DOWN = 'muster.dev/shutdown'
 
-export interface DrainOptions {
+export interface DrainOptions extends EvictionOptions {
   connect(): Promise<KubernetesApi | null>
   /** Returns this machine's Node name, or null if it has no Node. Throws KubernetesApiError while that is unknown. */
   name(): string | null
-  /** How long to wait for evicted pods to terminate. With 0, the Node is only cordoned. */
-  readonly timeoutMs: number
   /** Whether this is the only Node. Eviction is then skipped, because a disruption budget could block it forever. */
   isAlone?(): boolean
-  readonly log: WriteLog
   readonly pauseMs?: number
 }
 
@@ -35,12 +32,15 @@ const REFUSED_MS = 5_000
 const LEAVING_MS = 1_000
 /** The minimum time for which a drain keeps trying to reach the API server, even with a drain timeout of 0. */
 const REACH_MS = 60_000
-const SHOWN = 4
 
 export function localDrainer(
   { kubeletApi, hasNode }: Pick<Distro, 'kubeletApi' | 'hasNode'>,
   { order: orderOf, isAlone }: { order(): DistributionOrder | null; isAlone(): boolean },
-  { drainTimeoutMs, log }: { readonly drainTimeoutMs: number; log: DrainOptions['log'] },
+  {
+    drainTimeoutMs,
+    drainGuard,
+    log,
+  }: { readonly drainTimeoutMs: number; readonly drainGuard?: DrainGuard; log: DrainOptions['log'] },
 ): NodeDrainer {
   const order = (): KubernetesOrder | null => {
     const latest = orderOf()
@@ -61,6 +61,7 @@ export function localDrainer(
     name: () => order()?.self.name ?? null,
     timeoutMs: drainTimeoutMs,
     isAlone,
+    guard: drainGuard,
     log,
   })
 }
@@ -85,9 +86,8 @@ export function nodeDrainer(options: DrainOptions): NodeDrainer {
 
   return {
     drain: async (signal) => {
-      const deadline = performance.now() + Math.max(options.timeoutMs, REACH_MS)
-      const leaveBy = performance.now() + options.timeoutMs
-      const refusals = new Map<string, string>()
+      const evictions = new Evictions(options)
+      let reachedAt = performance.now()
       let lastError = ''
       for (;;) {
         signal.throwIfAborted()
@@ -95,24 +95,25 @@ export function nodeDrainer(options: DrainOptions): NodeDrainer {
           const left = await withNode(async (api, node) => {
             await cordon(api, node, log)
             return options.timeoutMs === 0 || options.isAlone?.()
-              ? []
-              : await evictAll(api, node.name, refusals)
+              ? 0
+              : await evictions.pass(api, node.name, signal)
           })
           if (left === null) {
             log('info', 'drain.nothing', { why: 'this machine has no Kubernetes Node' })
             return false
           }
           lastError = ''
-          if (left.length === 0) return true
-          if (performance.now() >= leaveBy) throw podsRemainError(left, refusals, options.timeoutMs)
-          log('debug', 'drain.waiting', { pods: left.length })
+          reachedAt = performance.now()
+          if (left === 0) return true
+          log('debug', 'drain.waiting', { pods: left })
         } catch (error) {
           if (!(error instanceof KubernetesApiError)) throw error
           lastError = error.message
         }
-        if (lastError !== '' && performance.now() >= deadline) throw unreachable(lastError)
+        if (performance.now() - reachedAt >= Math.max(options.timeoutMs, REACH_MS))
+          throw unreachable(lastError)
         await sleep(
-          options.pauseMs ?? (refusals.size > 0 || lastError !== '' ? REFUSED_MS : LEAVING_MS),
+          options.pauseMs ?? (evictions.isBlocked || lastError !== '' ? REFUSED_MS : LEAVING_MS),
           undefined,
           { signal },
         )
@@ -138,36 +139,6 @@ async function cordon(api: KubernetesApi, node: KubernetesNode, log: DrainOption
     spec: { unschedulable: true },
   })
   log('info', 'drain.cordoned', { node: node.name })
-}
-
-async function evictAll(
-  api: KubernetesApi,
-  node: string,
-  refusals: Map<string, string>,
-): Promise<readonly Pod[]> {
-  const left = (await api.pods(node)).filter(isDrainable)
-  refusals.clear()
-  for (const pod of left) {
-    if (pod.isTerminating) continue
-    const refusal = await api.evict(pod.metadata)
-    if (refusal !== null) refusals.set(pod.metadata.uid, refusal)
-  }
-  return left
-}
-
-function podsRemainError(
-  left: readonly Pod[],
-  refusals: ReadonlyMap<string, string>,
-  timeoutMs: number,
-): DrainError {
-  const names = left.slice(0, SHOWN).map(({ metadata: { namespace, name } }) => `${namespace}/${name}`)
-  const more = left.length > SHOWN ? ` and ${left.length - SHOWN} more` : ''
-  const why =
-    left.flatMap((pod) => refusals.get(pod.metadata.uid) ?? [])[0] ?? 'they need more time to terminate'
-  return new PodsRemainError(
-    `${names.join(', ')}${more} could not be evicted within ${Math.round(timeoutMs / 1_000)} s: ${why}`,
-    'run replicas on other machines, correct the pods’ PodDisruptionBudget, or increase os.drain_timeout',
-  )
 }
 
 const unreachable = (lastError: string): DrainError =>

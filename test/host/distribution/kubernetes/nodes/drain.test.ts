@@ -12,7 +12,11 @@ import {
 } from '../../../../../src/host/distribution/kubernetes/nodes/drain.ts'
 import { isDrainable, type PodReference } from '../../../../../src/host/distribution/kubernetes/pods.ts'
 import { type Pod, podSchema } from '../../../../../src/host/distribution/kubernetes/schemas.ts'
-import { DrainError, type NodeDrainer } from '../../../../../src/host/distribution/node-drainer.ts'
+import {
+  DrainError,
+  type DrainGuard,
+  type NodeDrainer,
+} from '../../../../../src/host/distribution/node-drainer.ts'
 import { plainNode } from '../../k3s/fixtures.ts'
 
 const signal = new AbortController().signal
@@ -147,6 +151,26 @@ describe('draining a Node', () => {
     const draining = drainer({ timeoutMs: 5 }).drain(signal)
     await expect(draining).rejects.toThrow(DrainError)
     await expect(draining).rejects.toThrow(/default\/d and 1 more could not be evicted .*violate the budget/)
+  })
+
+  test('keeps a last replica through an unanswered query, shows why, and evicts it once it is no longer needed', async () => {
+    cluster.pods = [pod('web', { isReady: true }), pod('other', { isReady: true })]
+    const answers: Awaited<ReturnType<DrainGuard['holds']>>[] = [
+      { state: 'known', value: [{ uid: 'web', app: 'default/web', cause: 'last-replica' }] },
+      { state: 'unknown', reason: 'timeout' },
+    ]
+    const guard: DrainGuard = {
+      holds: async () => answers.shift() ?? { state: 'known', value: [] },
+      show: (note) => note !== null && cluster.calls.push(note),
+    }
+    await drainer({ guard }).drain(signal)
+    expect(cluster.calls).toEqual([
+      'cordon',
+      'the drain waits up to 5 min for another ready replica of default/web',
+      'evict other',
+      'the drain waits up to 5 min for Kubernetes to report the status of the apps',
+      'evict web',
+    ])
   })
 
   test('cordons the Node but evicts no pods if the drain timeout is zero', async () => {

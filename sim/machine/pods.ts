@@ -1,0 +1,181 @@
+/**
+ * Simulates apps without disruption budgets, Kubernetes' scheduler and its API. Pods go to random machines, so all
+ * replicas of an app can be on one machine.
+ */
+
+import type { Lacking } from '../../src/core/rollouts/state.ts'
+import { shortWorkloads } from '../../src/core/status/apps/disruption.ts'
+import { type Observation, WorkloadIndex } from '../../src/core/status/apps/workloads.ts'
+import { CORDONED } from '../../src/host/distribution/kubernetes/nodes/drain.ts'
+import { podSchema } from '../../src/host/distribution/kubernetes/schemas.ts'
+import { appNodeSchema, toAppPod, workloadSchema } from '../../src/host/observe/health/workload-schemas.ts'
+import { type Random, randomFrom } from '../engine/random.ts'
+import type { World } from '../engine/world.ts'
+import type { Machine } from './machine.ts'
+
+export interface AppPlan {
+  readonly name: string
+  readonly replicas: number
+  /** How long a replacement or a restarted pod takes to become ready. The first pods are ready at once. */
+  readonly startMs: number
+  /** The machines of the first pods. The default is random. */
+  readonly on?: readonly number[]
+}
+
+export interface SimulatedPod {
+  readonly uid: string
+  readonly app: AppPlan
+  readonly createdAt: number
+  readonly origin: 'deployment' | 'eviction' | 'failover'
+  machine: Machine | null
+  readyAt: number
+  /** When the pod last had no machine, or a machine without power. */
+  placelessAt: number
+}
+
+const NEVER = Number.POSITIVE_INFINITY
+const TICK_MS = 1_000
+/** How long a machine is off before its pods are replaced. */
+const FAILOVER_MS = 60_000
+const deploymentSchema = workloadSchema('Deployment')
+
+export class Pods {
+  all: readonly SimulatedPod[] = []
+  readonly cordoned = new Set<Machine>()
+  /** The servers whose API does not answer, although they appear healthy. */
+  readonly stalled = new Set<Machine>()
+  readonly #world: World
+  readonly #apps: readonly AppPlan[]
+  readonly #random: Random
+  readonly #powered = new Set<Machine>()
+  #created = 0
+
+  constructor(world: World, apps: readonly AppPlan[]) {
+    this.#world = world
+    this.#apps = apps
+    this.#random = randomFrom(world.seed, 'pods')
+    world.at(TICK_MS, () => this.#tick())
+  }
+
+  isReady(pod: SimulatedPod): boolean {
+    return this.#world.now >= pod.readyAt
+  }
+
+  #nodes(): Machine[] {
+    const members = this.#world.oracles.plans.newest()?.plan.members ?? []
+    return [...this.#powered].filter(({ keys }) => members.some(({ id }) => id === keys.id))
+  }
+
+  setPower(machine: Machine, isOn: boolean): void {
+    if (isOn === this.#powered.has(machine)) return
+    if (isOn) this.#powered.add(machine)
+    else this.#powered.delete(machine)
+    const { now } = this.#world
+    for (const pod of this.all.filter((each) => each.machine === machine)) {
+      pod.readyAt = isOn ? now + pod.app.startMs : NEVER
+      pod.placelessAt = now
+    }
+  }
+
+  replace(pod: SimulatedPod, origin: SimulatedPod['origin']): void {
+    this.all = this.all.filter((each) => each !== pod)
+    this.#create(pod.app, origin)
+  }
+
+  /** Applies one of muster's policies to what the API of these servers reports. */
+  observe<T>(servers: readonly Machine[], policy: (index: WorkloadIndex) => T): Observation<T> {
+    if (!servers.some((server) => server.datastore.isReady() && !this.stalled.has(server)))
+      return { state: 'unknown', reason: 'the API does not answer' }
+    const { now } = this.#world
+    const workloads = this.#apps.map(({ name, replicas }) =>
+      deploymentSchema.parse({
+        metadata: { namespace: 'sim', name },
+        spec: { replicas },
+        status: { observedGeneration: 1 },
+      }),
+    )
+    const pods = this.all.map((pod) => toAppPod(podSchema.parse(this.#podObject(pod))))
+    const nodes = this.#world.machines.map((node) => ({
+      ...appNodeSchema.parse(this.#nodeObject(node)),
+      renewedAt: null,
+    }))
+    const placement = { pods, nodes, volumes: [], evictions: [] }
+    const read = { readAt: now, workloads, services: [], ingresses: [], classes: [], placement }
+    return { state: 'known', value: policy(new WorkloadIndex(read, [], now)) }
+  }
+
+  #podObject(pod: SimulatedPod): object {
+    const { uid, app, machine, createdAt } = pod
+    const ownerReferences = [{ kind: 'ReplicaSet', name: `${app.name}-1`, controller: true }]
+    const creationTimestamp = new Date(createdAt).toISOString()
+    return {
+      metadata: { namespace: 'sim', name: uid, uid, creationTimestamp, ownerReferences },
+      spec: { nodeName: machine?.name },
+      status: {
+        conditions: [condition('Ready', this.isReady(pod)), condition('PodScheduled', machine !== null)],
+      },
+    }
+  }
+
+  #nodeObject(machine: Machine): object {
+    return {
+      metadata: { name: machine.name, annotations: { [CORDONED]: '' } },
+      spec: { unschedulable: this.cordoned.has(machine) },
+      status: { conditions: [condition('Ready', this.#powered.has(machine))] },
+    }
+  }
+
+  #create(app: AppPlan, origin: SimulatedPod['origin'], wanted?: number): void {
+    this.#created += 1
+    const uid = `${app.name}-${this.#created}`
+    const pod: SimulatedPod = {
+      uid,
+      app,
+      origin,
+      createdAt: this.#world.now,
+      machine: null,
+      readyAt: NEVER,
+      placelessAt: 0,
+    }
+    this.all = [...this.all, pod]
+    this.#schedule(pod, wanted)
+  }
+
+  #schedule(pod: SimulatedPod, wanted?: number): void {
+    const { now } = this.#world
+    const open = this.#nodes().filter((node) => !this.cordoned.has(node))
+    if (open.length === 0) {
+      pod.placelessAt = now
+      return
+    }
+    pod.machine = open.find(({ index }) => index === wanted) ?? this.#random.pick(open)
+    pod.readyAt = pod.origin === 'deployment' ? now : now + pod.app.startMs
+  }
+
+  #tick(): void {
+    const { now } = this.#world
+    if (this.all.length === 0 && this.#nodes().some(({ datastore }) => datastore.isReady()))
+      for (const app of this.#apps)
+        for (let i = 0; i < app.replicas; i++) this.#create(app, 'deployment', app.on?.[i])
+    for (const machine of this.cordoned) if (hasEndedStep(machine)) this.cordoned.delete(machine)
+    for (const pod of this.all) {
+      if (pod.machine === null) this.#schedule(pod)
+      else if (pod.readyAt === NEVER && now - pod.placelessAt >= FAILOVER_MS) this.replace(pod, 'failover')
+    }
+    this.#world.at(now + TICK_MS, () => this.#tick())
+  }
+}
+
+export function lackingApps({ pods }: World, leader: Machine): Observation<Lacking> {
+  if (pods === null) return { state: 'known', value: { short: [], starting: [], rebuilding: [] } }
+  return pods.observe([leader], (index) => ({ ...shortWorkloads(index), rebuilding: [] }))
+}
+
+const condition = (type: string, isTrue: boolean): object => ({ type, status: isTrue ? 'True' : 'False' })
+
+function hasEndedStep({ state, keys }: Machine): boolean {
+  const plan = state?.durable.certified?.plan
+  return (
+    plan !== undefined && plan.act?.node !== keys.id && !plan.os?.under.some(({ node }) => node === keys.id)
+  )
+}

@@ -1,0 +1,73 @@
+/**
+ * Decides which pods a drain evicts now (rule 28 of docs/protocol.md). The machine first cordons its Node, and then asks
+ * a server before each pass which pods must stay. No answer is stored, so a new leader or rollout cannot lose one.
+ *
+ * Two drains cannot each rely on the other's replica. The machine that cordons second sees both cordons, and waits for
+ * `DRAIN_NOTICE_MS`. By then, the other machine has used its earlier answer, or that answer has expired.
+ */
+import * as z from 'zod'
+import { joinNames } from '../base/join-names.ts'
+import { APPS_OVERDUE_MS, DRAIN_NOTICE_MS } from '../base/timing.ts'
+import type { Observation } from '../status/apps/workloads.ts'
+import { APPS_STATUS } from './apps-wait.ts'
+
+/** A reason not to evict a ready pod yet. */
+export const holdSchema = z.object({
+  uid: z.string().max(128),
+  app: z.string().max(640),
+  /**
+   * - `last-replica`: the app would have no ready replica.
+   * - `no-place`: the same, but its other replicas cannot be scheduled, so a long wait would not help.
+   * - `other-drain`: the replica that stays is on another machine that is being drained.
+   * - `cordon`: an owner's cordon will keep the pod from returning.
+   */
+  cause: z.enum(['last-replica', 'no-place', 'other-drain', 'cordon']),
+})
+export type Hold = z.infer<typeof holdSchema>
+
+export interface DrainProgress {
+  readonly machine: string
+  /** The time from the cordon until the server was asked. */
+  readonly waitedMs: number
+  /** The drain timeout, which extends the wait for a replica if it is longer than the default. */
+  readonly timeoutMs: number
+}
+
+export interface DrainPass {
+  readonly mayEvict: (uid: string) => boolean
+  readonly waiting: string | null
+  /** Names the apps that this pass or a later one takes down. */
+  readonly warnings: readonly string[]
+}
+
+export function drainPass(
+  holds: Observation<readonly Hold[]>,
+  { machine, waitedMs, timeoutMs }: DrainProgress,
+): DrainPass {
+  const limitMs = Math.max(APPS_OVERDUE_MS, timeoutMs)
+  const waits = `waits up to ${Math.round(limitMs / 60_000)} min for`
+  if (holds.state === 'unknown')
+    return waitedMs < limitMs
+      ? { mayEvict: () => false, waiting: `${waits} ${APPS_STATUS}`, warnings: [] }
+      : { mayEvict: () => true, waiting: null, warnings: [`stopped waiting for ${APPS_STATUS}`] }
+
+  const isActive = ({ cause }: Hold): boolean =>
+    waitedMs < (cause === 'last-replica' ? limitMs : DRAIN_NOTICE_MS)
+  const active = holds.value.filter(isActive)
+  const expired = holds.value.filter((hold) => !isActive(hold))
+  const awaited = appsIn(active, ['last-replica', 'no-place', 'other-drain'])
+  const abandoned = appsIn(expired, ['last-replica', 'no-place'])
+  const stranded = appsIn(holds.value, ['cordon'])
+  const warnings: string[] = []
+  if (abandoned !== '') warnings.push(`stopped waiting for another ready replica of ${abandoned}`)
+  if (stranded !== '')
+    warnings.push(`evicts ${stranded}, which cannot return until you run \`kubectl uncordon ${machine}\``)
+  return {
+    mayEvict: (uid) => !active.some((hold) => hold.uid === uid),
+    waiting: awaited === '' ? null : `${waits} another ready replica of ${awaited}`,
+    warnings,
+  }
+}
+
+const appsIn = (holds: readonly Hold[], causes: readonly Hold['cause'][]): string =>
+  joinNames([...new Set(holds.filter(({ cause }) => causes.includes(cause)).map(({ app }) => app))])

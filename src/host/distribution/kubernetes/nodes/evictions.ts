@@ -1,0 +1,84 @@
+/** Evicts the pods of a cordoned Node in repeated passes, as core/rollouts/drain-pass.ts decides. */
+import { DRAIN_ANSWER_MS } from '../../../../core/base/timing.ts'
+import { type DrainPass, drainPass } from '../../../../core/rollouts/drain-pass.ts'
+import type { WriteLog } from '../../../base/log/log.ts'
+import { type DrainGuard, PodsRemainError } from '../../node-drainer.ts'
+import type { KubernetesApi } from '../api.ts'
+import { isDrainable } from '../pods.ts'
+import type { Pod } from '../schemas.ts'
+
+export interface EvictionOptions {
+  /** How long a pod may take to leave, once muster no longer holds it back. With 0, the Node is only cordoned. */
+  readonly timeoutMs: number
+  readonly guard?: DrainGuard | undefined
+  readonly log: WriteLog
+}
+
+const SHOWN = 4
+const NO_HOLDS = { state: 'known', value: [] } as const
+
+export class Evictions {
+  /** Whether the last pass left a pod running, because it was held back or its eviction was refused. */
+  isBlocked = false
+  readonly #options: EvictionOptions
+  /** When each pod was first due to leave, and why its last eviction was refused. */
+  readonly #due = new Map<string, { readonly since: number; readonly refusal: string | null }>()
+  readonly #warnings = new Set<string>()
+  #cordonedAt: number | null = null
+
+  constructor(options: EvictionOptions) {
+    this.#options = options
+  }
+
+  /** Returns the number of pods that are still on the Node. @throws PodsRemainError */
+  async pass(api: KubernetesApi, machine: string, signal: AbortSignal): Promise<number> {
+    const { guard, timeoutMs } = this.#options
+    const pods = (await api.pods(machine)).filter(isDrainable)
+    const askedAt = performance.now()
+    this.#cordonedAt ??= askedAt
+    this.#throwIfOverdue(pods, askedAt)
+    const isServing = (pod: Pod): boolean => pod.isReady && !pod.isTerminating
+    const holds = guard && pods.some(isServing) ? await guard.holds(signal) : NO_HOLDS
+    signal.throwIfAborted()
+    const decision = drainPass(holds, { machine, waitedMs: askedAt - this.#cordonedAt, timeoutMs })
+    this.#report(decision)
+    this.isBlocked = false
+    for (const pod of pods) {
+      const { uid } = pod.metadata
+      const isExpired = holds.state === 'known' && performance.now() - askedAt > DRAIN_ANSWER_MS
+      if (!pod.isTerminating && (isExpired || !decision.mayEvict(uid))) {
+        this.isBlocked = true
+        continue
+      }
+      const refusal = pod.isTerminating ? null : await api.evict(pod.metadata)
+      this.#due.set(uid, { since: this.#due.get(uid)?.since ?? askedAt, refusal })
+      if (refusal !== null) this.isBlocked = true
+    }
+    return pods.length
+  }
+
+  #report({ waiting, warnings }: DrainPass): void {
+    for (const message of warnings) {
+      if (!this.#warnings.has(message)) this.#options.log('warn', 'drain.app-at-risk', { message })
+      this.#warnings.add(message)
+    }
+    const notes = waiting === null ? [...this.#warnings] : [waiting, ...this.#warnings]
+    this.#options.guard?.show(notes.length === 0 ? null : `the drain ${notes.join(', and ')}`)
+  }
+
+  #throwIfOverdue(pods: readonly Pod[], now: number): void {
+    const { timeoutMs } = this.#options
+    const left = pods.filter(({ metadata }) => now - (this.#due.get(metadata.uid)?.since ?? now) >= timeoutMs)
+    if (left.length === 0) return
+    const names = left.slice(0, SHOWN).map(({ metadata: { namespace, name } }) => `${namespace}/${name}`)
+    const more = left.length > SHOWN ? ` and ${left.length - SHOWN} more` : ''
+    const [why = 'they need more time to terminate'] = left.flatMap(
+      ({ metadata }) => this.#due.get(metadata.uid)?.refusal ?? [],
+    )
+    this.#options.guard?.show(null)
+    throw new PodsRemainError(
+      `${names.join(', ')}${more} could not be evicted within ${Math.round(timeoutMs / 1_000)} s: ${why}`,
+      'run replicas on other machines, correct the pods’ PodDisruptionBudget, or increase os.drain_timeout',
+    )
+  }
+}

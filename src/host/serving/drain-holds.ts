@@ -1,0 +1,55 @@
+/** The peer RPC by which a draining machine asks a server which of its pods must stay (core/rollouts/drain-pass.ts). */
+import * as z from 'zod'
+import { DRAIN_ANSWER_MS } from '../../core/base/timing.ts'
+import { type Hold, holdSchema } from '../../core/rollouts/drain-pass.ts'
+import { holdsOn } from '../../core/status/apps/disruption.ts'
+import { type Observation, WorkloadIndex } from '../../core/status/apps/workloads.ts'
+import { machinesInMaintenance } from '../../core/status/cluster-events.ts'
+import type { LocalControlPlane } from '../distribution/control-plane.ts'
+import { handleCall, type PeerCallHandler, peerCall } from '../net/rpc/call.ts'
+import { type ClusterCaller, itemsFromAnyServer, liveServers } from '../net/rpc/collect.ts'
+import type { AskPeer } from '../net/rpc/peers.ts'
+import { PeerCallError } from '../net/rpc/protocol.ts'
+import { readForPeer } from '../observe/health/local-health.ts'
+import { readWorkloads } from '../observe/health/read-workloads.ts'
+
+const HOLDS_CALL = peerCall({
+  about: 'drain-holds',
+  request: z.object({}),
+  item: holdSchema,
+  itemsMax: 4_000,
+  isRoutine: true,
+})
+/** The time for asking all servers. The rest of an answer's lifetime is left for the evictions. */
+const ASK_MS = DRAIN_ANSWER_MS - 3_000
+
+export const answerDrainHolds = (own: LocalControlPlane): PeerCallHandler =>
+  handleCall(HOLDS_CALL, async (_request, _signal, from) => {
+    const read = await readForPeer(own, ({ api }) => readWorkloads(api, false))
+    const status = own.status()
+    const caller = status.nodes.find(({ id }) => id === from)
+    if (caller === undefined) throw new Error('the caller is not a member')
+    return holdsOn(
+      caller.name,
+      new WorkloadIndex(read, status.nodes, Date.now()),
+      machinesInMaintenance(status),
+    )
+  })
+
+export async function askDrainHolds(
+  { status, ask }: ClusterCaller,
+  signal: AbortSignal,
+): Promise<Observation<readonly Hold[]>> {
+  let older = 0
+  const counting: AskPeer = (...call) =>
+    ask(...call).catch((error: unknown) => {
+      if (error instanceof PeerCallError && error.code === 'MUSTER_E_OLDER') older += 1
+      throw error
+    })
+  const ending = AbortSignal.any([signal, AbortSignal.timeout(ASK_MS)])
+  const holds = await itemsFromAnyServer({ status, ask: counting }, HOLDS_CALL, {}, ending)
+  if (holds !== null) return { state: 'known', value: holds }
+  // @until 17: servers with muster 0.6.0 lack this RPC, so waiting would only delay the upgrade that adds it.
+  if (older > 0 && older === liveServers(status().nodes, {}).length) return { state: 'known', value: [] }
+  return { state: 'unknown', reason: 'no server has answered' }
+}

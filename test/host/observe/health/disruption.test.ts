@@ -1,0 +1,160 @@
+import { describe, expect, it } from 'vitest'
+import { drainPass } from '../../../../src/core/rollouts/drain-pass.ts'
+import { holdsOn } from '../../../../src/core/status/apps/disruption.ts'
+import { CORDONED } from '../../../../src/host/distribution/kubernetes/nodes/drain.ts'
+import { lackingIn } from '../../../../src/host/observe/health/short-apps.ts'
+import {
+  apiOf,
+  appsOf,
+  indexOf,
+  kubernetesNode,
+  type Lists,
+  localVolume,
+  members,
+  named,
+  pod,
+  specWithClaim,
+  UNREADY,
+  waiting,
+  workload,
+} from './kubernetes.ts'
+
+const UNSCHEDULABLE = { conditions: [{ type: 'PodScheduled', status: 'False' }] }
+
+const cordoned = (name: string, by: 'muster' | 'owner') => ({
+  ...kubernetesNode(name),
+  metadata: { name, annotations: by === 'muster' ? { [CORDONED]: 'for a reboot' } : {} },
+  spec: { unschedulable: true },
+})
+
+describe('between two machines, a rollout', () => {
+  const lacking = (lists: Lists) => lackingIn(apiOf(lists), members(), async () => [])
+  const app = (name: string, count: number) => ({
+    ...workload(name, count),
+    status: { observedGeneration: 1, desiredNumberScheduled: count },
+  })
+
+  it('finds the workloads that lack ready pods, and those whose missing pod is starting', async () => {
+    const found = await lacking({
+      deployments: [app('whole', 1), app('slow', 2), app('broken', 2), app('off', 0), workload('new')],
+      statefulsets: [app('database', 1)],
+      daemonsets: [app('logs', 3), app('nowhere', 0)],
+      pods: [
+        ...['whole', 'slow', 'broken'].map((name) => pod(name, 'rack-1')),
+        pod('slow', 'rack-2', { status: UNREADY }),
+        pod('broken', 'rack-2', { status: waiting('ErrImagePull') }),
+      ],
+    })
+    expect(found.short).toEqual(['shop/slow', 'shop/broken', 'shop/database', 'shop/logs'])
+    expect(found.starting).toEqual(['shop/slow'])
+  })
+
+  it('waits for an app whose PodDisruptionBudget reports too few healthy pods', async () => {
+    const budget = (name: string, currentHealthy: number, expectedPods: number) => ({
+      metadata: named(name),
+      status: { desiredHealthy: 1, currentHealthy, expectedPods },
+    })
+    const poddisruptionbudgets = [
+      budget('whole', 2, 2),
+      budget('primary', 1, 1),
+      budget('catching-up', 1, 2),
+      budget('evicted', 0, 0),
+    ]
+    expect((await lacking({ poddisruptionbudgets })).short).toEqual(['shop/catching-up', 'shop/evicted'])
+  })
+})
+
+describe('the drain of rack-1', () => {
+  const HERE = pod('till', 'rack-1')
+  const STARTING = pod('till', 'rack-2', { status: UNREADY })
+  const YOUNGER = pod('till', 'rack-2', { age: 60 })
+  const drained = [cordoned('rack-2', 'muster')]
+
+  async function passAfter(seconds: number, lists: Lists, inMaintenance: string[] = []) {
+    const index = await indexOf({ deployments: [workload('till', 2)], ...lists })
+    const value = holdsOn('rack-1', index, inMaintenance)
+    return drainPass(
+      { state: 'known', value },
+      { machine: 'rack-1', waitedMs: 1_000 * seconds, timeoutMs: 1 },
+    )
+  }
+
+  it.each<[number, string, Lists, string[]?]>([
+    [0, 'another machine has a ready replica', { pods: [HERE, YOUNGER] }],
+    [0, 'the app wants only one replica', { pods: [HERE], deployments: [workload('till')] }],
+    [
+      0,
+      'the other replica is on a machine that an owner cordoned',
+      { pods: [HERE, YOUNGER], nodes: [kubernetesNode('rack-1'), cordoned('rack-2', 'owner')] },
+    ],
+    [
+      300,
+      'an owner cordoned the other replica’s machine, and muster drains it',
+      { pods: [HERE, YOUNGER], nodes: [cordoned('rack-2', 'owner')] },
+      ['rack-2'],
+    ],
+    [300, 'the other replica is starting', { pods: [HERE, STARTING] }],
+    [300, 'the other replica has not been created yet', { pods: [HERE] }],
+    [300, 'a younger replica is on another drained machine', { pods: [HERE, YOUNGER], nodes: drained }],
+    [
+      30,
+      'an older replica is on another drained machine',
+      { pods: [HERE, pod('till', 'rack-2', { age: 9_000 })], nodes: drained },
+    ],
+    [
+      30,
+      'the other replica cannot be scheduled',
+      { pods: [HERE, pod('till', null, { status: UNSCHEDULABLE })] },
+    ],
+    [
+      300,
+      'the other replica cannot be scheduled during another drain',
+      { pods: [HERE, pod('till', null, { status: UNSCHEDULABLE })], nodes: drained },
+    ],
+  ])('evicts a ready pod after %i s if %s', async (seconds, _, lists, inMaintenance) => {
+    for (const waited of [0, 29, 30, 299, 300])
+      expect((await passAfter(waited, lists, inMaintenance)).mayEvict('till-rack-1')).toBe(waited >= seconds)
+  })
+
+  it('evicts only one of two replicas that are both on the machine', async () => {
+    const pods = [HERE, pod('till', 'rack-1', { age: 60, metadata: { uid: 'second' } })]
+    expect(['till-rack-1', 'second'].filter((await passAfter(0, { pods })).mayEvict)).toEqual(['second'])
+  })
+
+  it('names the app while it waits, and when it stops waiting', async () => {
+    const pods = [HERE, STARTING]
+    expect((await passAfter(0, { pods })).waiting).toBe(
+      'waits up to 5 min for another ready replica of shop/till',
+    )
+    expect((await passAfter(300, { pods })).warnings).toEqual([
+      'stopped waiting for another ready replica of shop/till',
+    ])
+  })
+
+  it('evicts nothing while the apps’ state is unknown, until a longer drain timeout has passed', () => {
+    const passAt = (waitedMs: number) =>
+      drainPass({ state: 'unknown', reason: '' }, { machine: 'rack-1', waitedMs, timeoutMs: 600_000 })
+    expect([599_000, 600_000].map((ms) => passAt(ms).mayEvict('any'))).toEqual([false, true])
+    expect(passAt(600_000).warnings).toEqual([
+      'stopped waiting for Kubernetes to report the status of the apps',
+    ])
+  })
+
+  it('warns before it evicts a pod that an owner’s cordon keeps from its volume, and the status then names the fix', async () => {
+    const spec = specWithClaim('data')
+    const lists = {
+      deployments: [workload('till')],
+      pods: [pod('till', 'rack-1', { spec })],
+      persistentvolumes: [localVolume('data', 'rack-1')],
+      nodes: [cordoned('rack-1', 'owner'), kubernetesNode('rack-2')],
+    }
+    const { warnings, mayEvict } = await passAfter(0, lists)
+    expect(warnings).toEqual([
+      'evicts shop/till, which cannot return until you run `kubectl uncordon rack-1`',
+    ])
+    expect(mayEvict('till-rack-1')).toBe(false)
+    expect((await passAfter(0, { ...lists, nodes: [cordoned('rack-1', 'muster')] })).warnings).toEqual([])
+    const [app] = await appsOf({ ...lists, pods: [pod('till', null, { spec, status: UNSCHEDULABLE })] })
+    expect(app?.why).toBe('it needs rack-1, which is cordoned: run `kubectl uncordon rack-1`')
+  })
+})
