@@ -3,11 +3,8 @@
 #
 #     docker build --pull --no-cache -f config/debian/Dockerfile -t registry.example.org/shop/os:v1 dist
 #
-# Without --pull and --no-cache, Docker reuses outdated packages from its cache. Use `muster image make` to create a
-# disk image for the first installation, and `muster upgrade` to roll out later versions.
-#
-# To extend the image, start with `FROM registry.example.org/shop/os:v1`. Install programs in /usr, for example with
-# `ADD --chmod=755 https://… /usr/bin/k3s`, because the machine's data partition hides /usr/local.
+# Without --pull and --no-cache, Docker reuses outdated packages from its cache. docs/dockerfile.md shows how to
+# extend and install the image.
 ARG BASE=debian:trixie-slim
 FROM ${BASE}
 # install.sh documents these arguments.

@@ -114,6 +114,7 @@ export class FakeSite {
       status: () => this.#status(),
       settings: () => ({ index: this.commands.length, settings: this.settings }),
       health: async () => ({ apiVersion, machines: [], apps: [], backup: null }),
+      imageWarnings: () => ({ warnings: [] }),
       pastUpgrades: () => ({ underWay: null, failed: this.failedImages }),
       subscribe: () => () => undefined,
       takeManifest: async ({ text }) => {

@@ -82,9 +82,9 @@ export function block(page: string, beginning: string): DocCommand[] {
   return commandsIn(page).filter((each) => each.place === 'block' && each.line === line)
 }
 
-/** Returns the page's first YAML block that contains the text. Throws if there is none. */
-export function shownFile(page: string, words: string): string {
-  const found = blocksIn(read(page)).find(({ language, text }) => language === 'yaml' && text.includes(words))
+/** Returns the page's first block in that language that contains the text. Throws if there is none. */
+export function shownFile(page: string, words: string, kind = 'yaml'): string {
+  const found = blocksIn(read(page)).find(({ language, text }) => language === kind && text.includes(words))
   if (found === undefined) throw new Error(`${page} shows no file with "${words}", and a test wants one`)
   return found.text
 }

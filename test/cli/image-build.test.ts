@@ -108,6 +108,9 @@ describe('the cloud-config for an image build', () => {
     mkdirSync(join(directory, 'ours'))
     const text = `packages: [htop, g++]\nimage: {files: ours, arch: arm64, mirror: "http://mirror/debian/"}\n`
     expect(readSystemRecipe(saved(`${text}${MUSTER}`))).toEqual({
+      from: null,
+      boot: { persistent: [], kernelArguments: [] },
+      warnings: [],
       packages: ['htop', 'g++'],
       files: join(directory, 'ours'),
       arch: 'arm64',
@@ -116,7 +119,57 @@ describe('the cloud-config for an image build', () => {
     })
   })
 
+  it('can add persistent directories and kernel arguments with muster’s and Kairos’ keys', () => {
+    const text = `image: {persistent: [/data/], kernel_args: quiet nomodeset}
+install: {device: auto, bind_mounts: [/var/lib/till], grub_options: {extra_cmdline: "console=ttyS1,9600"}}
+grub_options: {extra_active_cmdline: iommu=pt}\n`
+    expect(readSystemRecipe(saved(`${text}${MUSTER}`))).toMatchObject({
+      boot: {
+        persistent: ['/data', '/var/lib/till'],
+        kernelArguments: ['quiet', 'nomodeset', 'console=ttyS1,9600', 'iommu=pt'],
+      },
+      warnings: [{ key: 'install.device' }],
+    })
+  })
+
+  it.each(['docker://', 'oci:', ''])('can name a registry image with the prefix %j', (prefix) => {
+    const { from } = readSystemRecipe(saved(`image:\n  from: ${prefix}example.org/os:v1\n${MUSTER}`))
+    expect(from).toBe('docker://example.org/os:v1')
+  })
+
+  it('brings a registry’s certificate and only its own password from Docker’s config.json to /oem', () => {
+    const auths = { 'a.example': { auth: btoa('robot:sesame') }, 'b.example': { auth: btoa('me:other') } }
+    putFile(join(directory, '.docker/config.json'), JSON.stringify({ auths }), 0o600)
+    putFile(join(directory, 'ca.pem'), '-----BEGIN CERTIFICATE-----')
+    const entry = '{host: a.example, username: robot, password_file: ".docker/config.json", ca_file: ca.pem}'
+    const disk = readDiskConfig(
+      saved(`${MUSTER}  os: {registries: [{host: c.example}, ${entry}]}\n`),
+      false,
+      {},
+    )
+    expect(Object.fromEntries(disk.oemFiles)).toEqual({
+      'registries/2.password': 'sesame',
+      'registries/2.pem': '-----BEGIN CERTIFICATE-----',
+    })
+    expect(disk.text).toContain('password_file: /oem/registries/2.password, ca_file: /oem/registries/2.pem}')
+    expect(disk.files).toEqual([])
+  })
+
   it.each([
+    ['image.from is a mistyped path', 'image: {from: out/os.tar}', /image\.from: .*no archive/],
+    [
+      'image.from is combined with packages',
+      'image: {from: os.tar}\npackages: [jq]',
+      /packages: cannot be combined/,
+    ],
+    [
+      'a persistent directory has `..`',
+      'image: {persistent: [/data/../usr]}',
+      /persistent\.0: must be an absolute/,
+    ],
+    ['/etc is to be persistent', 'install: {bind_mounts: [/etc]}', /bind_mounts\.0: cannot be persistent/],
+    ['a kernel argument disables the fallback', 'image: {kernel_args: [panic=0]}', /cannot contain panic=0/],
+    ['a kernel argument has a quote', `image: {kernel_args: ['a="b']}`, /kernel_args\.0: .*without quotes/],
     ['`packages` is not a list', 'packages: htop', /shop\.yaml:2: packages: must be a list/],
     [
       'a package name contains a shell command',

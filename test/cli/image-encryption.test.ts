@@ -108,9 +108,9 @@ describe('validating a cloud-config’s disk encryption settings', () => {
     })
   })
 
-  it('`image make` rejects disk_encryption for an OS image that muster did not build', async () => {
+  it('`image make` rejects disk_encryption, and points to `image build`', async () => {
     expect((await run(['image', 'make', 'os.tar', saved(ON)])).stderr).toContain(
-      'only in images that muster builds itself',
+      'name the system in `image.from`',
     )
     expect((await run(['image', 'build', saved(''), '--recovery-key', files.path('key')])).stderr).toContain(
       'does not enable encryption',

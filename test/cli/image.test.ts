@@ -39,14 +39,13 @@ it.each([
     /replace token_file with the token itself/,
   ],
   [
-    'a registry password_file that exists only on the build host',
+    'a registry password_file that does not exist',
     () => {
-      writeFileSync(join(directory, 'password'), 'secret', { mode: 0o600 })
       const registry = '{host: registry.example.org, username: shop, password_file: password}'
       return `#cloud-config\nmuster:\n  token: ${tokenFor(3)}\n  os:\n    registries:\n      - ${registry}\n`
     },
     /shop\.yaml:6: muster\.os\.registries.*password_file: this key refers to a local file that is not copied into the disk image/,
-    /into the operating system/,
+    /check that the file exists/,
   ],
   [
     'a token for a single-machine cluster, if --one-machine is not given',

@@ -109,6 +109,7 @@ beforeEach(async () => {
   member = await startMember()
   member.daemon.image = (wanted) =>
     offeredImage(slots.offer(wanted, new AbortController().signal), wanted.source, content)
+  member.daemon.imageWarnings = async (offered) => ({ warnings: await slots.warnings(offered) })
   member.daemon.uploads = {
     upload: (wanted) => uploadedBytes(slots.beginUpload(wanted, async () => false)),
     async uploadPiece({ body, ...piece }) {
@@ -365,4 +366,11 @@ describe('muster upgrade --with-config', () => {
     expect((await upgrade(await image(), '--with-config', '--yes')).stderr).toContain(words)
     expect([offsets, targets()]).toEqual([[], []])
   })
+})
+
+it('`muster upgrade --dry-run` warns that the new image drops a persistent directory of the running one', async () => {
+  putFile(join(work, 'etc/initramfs-tools/scripts/slots'), '')
+  putFile(join(work, 'etc/cos/persistent'), '/data\n')
+  const { stderr } = await computer.type(['--cluster', 'shop-12', 'upgrade', at('shop-12.img'), '--dry-run'])
+  expect(stderr).toContain('warning: /data is not persistent in the new image')
 })

@@ -13,6 +13,8 @@ export const NOT_RUN: Readonly<Record<string, readonly string[]>> = {
     'restic ',
   ],
   'test/cloud/cluster.test.ts runs these rules': ['ufw '],
+  'test/boot/dockerfile.test.ts runs it': ['scripts/muster ', 'truncate ', 'docker load ', 'docker build '],
+  'it needs Docker: test/boot/dracut.test.ts saves an image': ['docker save '],
   '.ci/run types it': ['npm test'],
   'lab/compose/walkthrough.ts runs it': [
     'docker compose ',
@@ -52,7 +54,6 @@ export const NOT_RUN: Readonly<Record<string, readonly string[]>> = {
     'muster app apply ./paperless/',
     'muster app apply ./notes/',
   ],
-  'it needs machines that boot images: test/boot/from-blank.test.ts': ['muster image make'],
   'it needs a machine in its recovery system: test/boot/recovery.test.ts': ['muster boot restore'],
   'it needs an encrypted disk: test/e2e/encrypted-disks.test.ts, test/e2e/disk-bindings.test.ts': [
     'muster disk ',
@@ -91,9 +92,7 @@ export const NOT_RUN: Readonly<Record<string, readonly string[]>> = {
     'apt install e2fsprogs',
     'npm run build',
   ],
-  'it needs a registry and the internet; test/boot/from-zero.test.ts runs the steps of that Dockerfile': [
-    'docker ',
-  ],
+  'it needs KVM; test/boot/dockerfile.test.ts boots the same disk under emulation': ['qemu-system-x86_64 '],
   'it binds a volume to another machine, which the fakes do not do': [
     'kubectl patch pv',
     'kubectl get pv',

@@ -1,9 +1,9 @@
 getent group muster >/dev/null || groupadd --system muster
-mkdir -p /etc/muster
+mkdir -p /etc/muster /home /opt /root /srv
 systemctl enable muster systemd-networkd systemd-resolved systemd-timesyncd
 # Package maintenance timers are useless on a read-only system.
 systemctl mask apt-daily.timer apt-daily-upgrade.timer dpkg-db-backup.timer e2scrub_all.timer e2scrub_reap.service
 # smartctl is for manual use. The smartd daemon fails on disks without SMART, and cannot send mail.
-systemctl disable smartmontools
+disable_if_installed smartmontools.service
 # containerd loads its own AppArmor profile. Debian's profiles are for desktops, and would be recompiled at each boot.
-systemctl disable apparmor
+disable_if_installed apparmor.service

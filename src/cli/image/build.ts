@@ -1,26 +1,25 @@
-/** Implements `muster image build`, which builds a Debian disk image. */
+/** Implements `muster image build`, which builds a disk image from Debian or from the owner's container image. */
 
+import { existsSync } from 'node:fs'
 import { rm } from 'node:fs/promises'
 import { dirname, resolve } from 'node:path'
 import type { Command } from 'commander'
 import { ConfigError, type ConfigIssue, errorLine } from '../../config/config-error.ts'
 import { readDiskConfig } from '../../config/image/disk-config.ts'
-import { RECIPE_KEYS, readSystemRecipe } from '../../config/image/system-recipe.ts'
+import { RECIPE_KEYS, readSystemRecipe, type SystemRecipe } from '../../config/image/system-recipe.ts'
 import { readReleaseSource } from '../../config/local/k3s-release.ts'
-import { judge } from '../../config/machine/judges.ts'
+import { hasValidator, judge } from '../../config/machine/judges.ts'
 import { DiskError } from '../../tools/disk-images/errors.ts'
 import { needDiskTools } from '../../tools/disk-images/make.ts'
 import { refuseAllButDisk, workBeside } from '../../tools/disk-images/output.ts'
+import type { UnpackedSystem } from '../../tools/disk-images/system-source.ts'
 import { CPU_ARCHITECTURES, ownDebianArchitecture } from '../../tools/system/architectures.ts'
-import {
-  buildTools,
-  missingBuildDependencies,
-  type SystemOptions,
-  withSystem,
-} from '../../tools/system/build.ts'
+import { buildTools, missingEmulator, missingKeyring, withSystem } from '../../tools/system/build.ts'
+import { type CompleteOptions, completeSystem } from '../../tools/system/complete.ts'
+import { EXPORTED_NAME, writeOciArchive } from '../../tools/system/oci-archive.ts'
 import type { Context } from '../framework/context.ts'
 import { UsageError } from '../framework/errors.ts'
-import { personOf } from '../sites/person.ts'
+import { giveTo, personOf } from '../sites/person.ts'
 import { sizeText } from '../terminal/size.ts'
 import { admit, lockedOut, namesOperators } from './access.ts'
 import { type DiskOptions, DiskRun, withDiskOptions } from './disk-run.ts'
@@ -38,6 +37,11 @@ with two cloud-config keys:
     arch: arm64               the architecture; --arch overrides it
     virtual: true             for virtual machines: a smaller kernel, and no firmware
     mirror: http://…/debian   security updates come from http://…/debian-security
+    persistent: [/data]       more directories that survive a reboot
+    kernel_args: [iommu=pt]   more kernel arguments
+    from: docker://…          your own system instead of Debian
+
+image.from also accepts the path of an archive, or of a disk image whose system is reused. See docs/dockerfile.md.
 
 If the cloud-config lists no operators, muster generates an operator key next to your contexts.yaml and authorizes it in
 the image. Later builds reuse that key. Under sudo, the key and the disk image are owned by you instead of root.
@@ -57,6 +61,7 @@ Examples:
 
 interface BuildOptions extends DiskOptions {
   readonly recoveryKey?: string
+  readonly oci?: string
 }
 
 export function addImageBuild(image: Command, context: Context): void {
@@ -67,6 +72,10 @@ export function addImageBuild(image: Command, context: Context): void {
     .option(
       '--recovery-key <file>',
       'for disk_encryption: read the recovery key from this file, or create the file with a new key',
+    )
+    .option(
+      '--oci <file>',
+      `also export the system, without the token, as an OCI archive of ${EXPORTED_NAME}`,
     )
     .addHelpText('after', HELP)
     .action((file: string, options: BuildOptions) => build(file, options, context))
@@ -87,10 +96,15 @@ async function build(file: string, options: BuildOptions, context: Context): Pro
       'add `disk_encryption: true` to that file',
     )
   const run = new DiskRun(disk, options, context)
+  for (const note of recipe.warnings) run.warn(errorLine(note))
+  const archive = options.oci === undefined ? null : await archivePath(options.oci, recipe, run.output)
   const arch = run.arch ?? recipe.arch ?? ownDebianArchitecture()
 
   // Check all prerequisites first, because the build takes minutes.
-  needDiskTools(CPU_ARCHITECTURES[arch].node, buildTools(arch), missingBuildDependencies(arch))
+  const { node } = CPU_ARCHITECTURES[arch]
+  if (recipe.from === null)
+    needDiskTools(node, buildTools(arch), [...missingKeyring(), ...missingEmulator(arch)])
+  else needDiskTools(node, { unshare: 'util-linux' }, missingEmulator(arch))
   refuseWithoutRoot(context)
   await refuseAllButDisk(run.output)
   await rm(await workBeside(run.output), { recursive: true })
@@ -110,8 +124,9 @@ async function build(file: string, options: BuildOptions, context: Context): Pro
   const proxies = config.origin.proxies.reveal()
   const origin = { caFile: null, env: proxies }
   const kubernetes = { cluster: config.settings.cluster, releases, origin, folder: dirname(resolve(file)) }
-  const system: SystemOptions = {
+  const system: CompleteOptions = {
     ...recipe,
+    isEncrypted: disk.isEncrypted,
     arch,
     proxies,
     program: process.argv[1] ?? '',
@@ -123,23 +138,50 @@ async function build(file: string, options: BuildOptions, context: Context): Pro
     onBytes: (bytes, size) =>
       run.progress(`${sizeText(bytes)}${size === null ? '' : ` of ${sizeText(size)}`}`),
   }
-  const wanted = { text: admitted?.text ?? disk.text, arch, replaces: true, recovery }
+  const customize = async (unpacked: UnpackedSystem): Promise<void> => {
+    await completeSystem(unpacked, system)
+    if (!hasValidator(unpacked.root)) return
+    run.step('letting netplan and cloud-init check the cloud-config')
+    const judged = await judge(disk.review, unpacked.root)
+    if (judged.faults.length > 0) throw new ConfigError(judged.faults)
+    for (const note of judged.warnings) run.warn(errorLine(note))
+  }
+  const wanted = { text: admitted?.text ?? disk.text, arch, replaces: true, recovery, customize }
+  const { from } = recipe
+  if (from !== null) return await run.toItsEnd(() => run.makeDisk(from, wanted))
   await run.toItsEnd(() =>
     withSystem(system, async (root) => {
-      run.step('letting netplan and cloud-init check the cloud-config')
-      const judged = await judge(disk.review, root)
-      if (judged.faults.length > 0) throw new ConfigError(judged.faults)
-      for (const note of judged.warnings) run.warn(errorLine(note))
-      return await run.makeDisk(root, wanted)
+      const made = await run.makeDisk(root, wanted)
+      if (archive === null) return made
+      run.step(`exporting ${EXPORTED_NAME} to ${archive}`)
+      await writeOciArchive(root, archive, arch, run.signal)
+      giveTo(person, archive)
+      return made
     }),
   )
+}
+
+/** Checks the value of --oci, and returns its absolute path. */
+async function archivePath(file: string, { from }: SystemRecipe, disk: string): Promise<string> {
+  const path = resolve(file)
+  if (from !== null)
+    throw new UsageError(
+      '--oci exports muster’s Debian system, but image.from names another',
+      'omit one of them',
+    )
+  if (path === disk)
+    throw new UsageError('--oci names the disk image', 'choose another file, such as base.tar')
+  if (existsSync(path))
+    throw new UsageError(`${path} already exists`, 'remove the file, or pass another to --oci')
+  await rm(await workBeside(path), { recursive: true })
+  return path
 }
 
 function refuseWithoutRoot({ io }: Context): void {
   if (process.getuid?.() === 0 && io.env.FAKEROOTKEY === undefined) return
   throw new DiskError(
     'MUSTER_E_DISK_TOOLS',
-    'only root can build an operating system image, because packages are installed in a chroot',
+    'only root can build an operating system image, because its programs run in a chroot',
     'run the command with `sudo`',
   )
 }

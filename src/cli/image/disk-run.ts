@@ -10,6 +10,7 @@ import type { NodeConfig } from '../../config.ts'
 import { shellWord } from '../../core/base/shell-quoted.ts'
 import { encryptionFiles } from '../../host/os/encrypted-layout/paths.ts'
 import { type MadeDisk, makeDisk } from '../../tools/disk-images/make.ts'
+import type { SourceOptions } from '../../tools/disk-images/system-source.ts'
 import { CPU_ARCHITECTURES } from '../../tools/system/architectures.ts'
 import { type Context, type JsonOption, withJson } from '../framework/context.ts'
 import { EXIT, UsageError } from '../framework/errors.ts'
@@ -39,7 +40,7 @@ export const withDiskOptions = (command: Command, defaultArch: string): Command 
 
 type DiskConfig = ReturnType<typeof readDiskConfig>
 
-interface Wanted {
+interface Wanted extends Pick<SourceOptions, 'customize'> {
   /** The cloud-config text that is written to the image. */
   readonly text: string
   readonly arch: SystemArchitecture | null
@@ -100,11 +101,12 @@ export class DiskRun {
     this.step(text)
   }
 
-  async makeDisk(system: string, { text, arch, replaces, recovery }: Wanted): Promise<MadeDisk> {
+  async makeDisk(system: string, { text, arch, replaces, recovery, customize }: Wanted): Promise<MadeDisk> {
     const { config, blocks, others, files, oemFiles, manifests, checkManifests } = this.#disk
     const made = await makeDisk(system, {
       output: this.output,
       replaces,
+      customize,
       arch: arch === null ? null : CPU_ARCHITECTURES[arch].node,
       cloudConfig: text,
       oemFiles: new Map([...oemFiles, ...(recovery === undefined ? [] : encryptionFiles(recovery))]),
@@ -158,11 +160,12 @@ export class DiskRun {
       printNote(
         'Each machine encrypts its disk at its first boot. This file and any USB stick made from it contain all secrets in clear text.',
       )
-    else if (this.#disk.oemFiles.size + this.#disk.manifests.length > 0)
+    else if (this.#disk.config.manifests.length + this.#disk.manifests.length > 0)
       printNote(
         'The image’s manifests are in clear text on every machine. Keep Secrets out of these manifests, and apply them later with `muster app apply`.',
       )
     if (
+      [...this.#disk.config.os.registries.values()].some(({ password }) => password !== null) ||
       /passw|PRIVATE KEY/i.test(
         JSON.stringify(this.#disk.review.written).replaceAll(/lock.passwd|NOPASSWD/g, ''),
       )

@@ -5,6 +5,7 @@ import type { Context } from '../framework/context.ts'
 import { HELP_GROUPS } from '../framework/help-groups.ts'
 import { addImageBuild } from './build.ts'
 import { addImageExtract } from './extract.ts'
+import { addImageFinish } from './finish.ts'
 import { addImageMake } from './make.ts'
 import { addImageServe } from './serve.ts'
 import { addImageStick } from './stick.ts'
@@ -24,5 +25,6 @@ export function addImage(program: Command, context: Context): Command {
   addImageServe(image, context)
   addImageStick(image, context)
   addImageExtract(image, context)
+  addImageFinish(image)
   return image
 }

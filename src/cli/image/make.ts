@@ -10,11 +10,11 @@ import { type DiskOptions, DiskRun, withDiskOptions } from './disk-run.ts'
 const HELP = `
 SYSTEM is docker://REGISTRY/NAME:TAG or a path. The path can be an archive from \`docker save\` or \`skopeo copy\`, an
 OCI layout, a root file system directory, or a file system image. The system must contain a kernel, an initrd that
-mounts A/B slots, and muster. Use a Kairos image or config/debian/Dockerfile as the base, or use \`muster image build\`,
-which needs no base image.
+mounts A/B slots, and muster. It is used unchanged, which suits Kairos images. To add k3s, an operator key or encryption,
+name the system in image.from, and use \`muster image build\`.
 
-Manifests that the cloud-config references by relative path are copied into the disk image. Files with absolute paths
-must already exist in the system.
+Manifests and registry files that the cloud-config references by relative path are copied into the disk image. Files with
+absolute paths must already exist in the system.
 
 All machines use the same disk image. Only its owner can read the file, because it contains the token and the manifests,
 including their Secrets. On first boot, the last partition grows to fill the disk.
@@ -43,8 +43,8 @@ async function make(system: string, file: string, options: DiskOptions, context:
   const disk = readDiskConfig(file, options.oneMachine === true, context.io.env)
   if (disk.isEncrypted || disk.machineErrors.some(({ key }) => key?.startsWith('disk_encryption')))
     throw new UsageError(
-      '`disk_encryption` works only in images that muster builds itself',
-      'build the image with `muster image build`, or remove `disk_encryption` from the cloud-config',
+      '`disk_encryption` works only with `muster image build`',
+      'name the system in `image.from` and run `muster image build`, or remove `disk_encryption` from the cloud-config',
     )
   const run = new DiskRun(disk, options, context)
   // Do not warn that nobody can log in if muster merely failed to parse the cloud-config's `users`. A Kairos image

@@ -6,14 +6,33 @@ import type { OsRelease } from '../../core/plan/os.ts'
 import { VERSION_MAX } from '../../core/plan/os-schema.ts'
 import type { DaemonClient } from '../../host/api/client.ts'
 import type { ImageAnswer, ImageRequest } from '../../host/api/view.ts'
+import { askDaemon } from '../framework/ask-daemon.ts'
 import type { Context } from '../framework/context.ts'
 import { CliError } from '../framework/errors.ts'
+import { plain } from '../terminal/plain.ts'
 import type { FileToSend } from './image-arguments.ts'
 import type { PlannedUpgrade } from './plan-upgrade.ts'
 import { sendFile } from './send-file.ts'
 import type { StartOptions } from './upgrade-options.ts'
 
+/** Also prints what the machines would lose with these images, such as a persistent directory. */
 export async function resolveTarget(
+  planned: PlannedUpgrade,
+  options: StartOptions,
+  context: Context,
+): Promise<OsRelease> {
+  const target = await prepareTarget(planned, options, context)
+  // An image without a size has not been downloaded yet.
+  if (target.images.every(({ size }) => size === null)) return target
+  const reply = await askDaemon(() => context.connect(options).imageWarnings(target))
+  if (reply.kind === 'cannot-tell') throw reply.error
+  if (reply.kind === 'too-old')
+    context.printNote('The daemon is too old to compare this image with the running one.')
+  else for (const warning of reply.value.warnings) context.printNote(plain(`warning: ${warning}`))
+  return target
+}
+
+async function prepareTarget(
   { target, source, signature, files }: PlannedUpgrade,
   options: StartOptions,
   context: Context,

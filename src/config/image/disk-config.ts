@@ -12,6 +12,7 @@ import { readConfigFile } from '../reading/config-files.ts'
 import { ConfigDocument } from '../reading/document.ts'
 import { takeManifests } from './disk-manifests.ts'
 import { type NamedFile, plainPasswordErrors, takeSecretFiles } from './encrypted-files.ts'
+import { isRegistryFile, takeRegistryFiles } from './registry-files.ts'
 
 interface DiskConfig {
   readonly config: NodeConfig
@@ -31,7 +32,7 @@ interface DiskConfig {
   readonly manifests: readonly string[]
   /** Validates the manifests read from the OS image. Throws on errors, and returns new warnings. */
   checkManifests(inImage: ReadonlyMap<string, Uint8Array>): NodeConfig['advice']
-  /** Local manifests (and, with disk encryption, other local files) to copy into /oem, by relative path. */
+  /** The manifests, registry files and, with disk encryption, other local files for /oem, by relative path. */
   readonly oemFiles: ReadonlyMap<string, string>
 }
 
@@ -64,24 +65,26 @@ export function readDiskConfig(
   }
   const review = reviewMachineConfig(document)
   const isEncrypted = review.config.disk_encryption !== undefined
-  const { text, files: manifestFiles, taken } = takeManifests(source.text, config.manifests)
-  const left = named.filter(({ at }) => !isManifest(at) || !taken.some((index) => index === at[3]))
+  const ofRegistries = takeRegistryFiles(source.text, named, [...config.os.registries.values()])
+  const { text, files: manifestFiles, taken } = takeManifests(ofRegistries.text, config.manifests)
+  const left = named
+    .filter((one) => !ofRegistries.taken.includes(one))
+    .filter(({ at }) => !isManifest(at) || !taken.some((index) => index === at[3]))
   const secret = left.filter(({ at }) => isEncrypted && !isTokenFile(at))
-  const oemFiles = new Map([...manifestFiles, ...takeSecretFiles(secret, review, errors)])
+  const oemFiles = new Map([
+    ...manifestFiles,
+    ...ofRegistries.files,
+    ...takeSecretFiles(secret, review, errors),
+  ])
   if (isEncrypted) errors.push(...plainPasswordErrors(review))
   const others = left.filter((one) => !secret.includes(one) || isAbsolute(one.file))
   for (const { at, file } of others) {
-    const isToken = isTokenFile(at)
-    if (!isToken && isAbsolute(file)) continue
+    if (!isTokenFile(at) && isAbsolute(file)) continue
     errors.push({
       ...document.place(at),
       message:
         'this key refers to a local file that is not copied into the disk image, so the machines cannot read it',
-      hint: isToken
-        ? 'replace token_file with the token itself: `token: muster1…`'
-        : isManifest(at)
-          ? 'write the entry out in the list itself, without a YAML alias'
-          : 'put the file into the operating system, and write its absolute path there, such as /etc/muster/password',
+      hint: hintForLocalFile(at),
     })
   }
   if (config.settings.expect === 1 && config.token.pin === null && !isAlone) {
@@ -114,6 +117,14 @@ export function readDiskConfig(
         config.advice.every((known) => known.message !== message),
       ),
   }
+}
+
+function hintForLocalFile(at: readonly PropertyKey[]): string {
+  if (isTokenFile(at)) return 'replace token_file with the token itself: `token: muster1…`'
+  if (isManifest(at)) return 'write the entry out in the list itself, without a YAML alias'
+  if (isRegistryFile(at))
+    return 'check that the file exists and has the password or certificate, and write its path without a YAML alias'
+  return 'put the file into the operating system, and write its absolute path there, such as /etc/muster/password'
 }
 
 const isTokenFile = (at: readonly PropertyKey[]): boolean => at.at(-1) === 'token_file'

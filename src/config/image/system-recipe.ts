@@ -2,21 +2,31 @@
  * Reads the options for `muster image build` from a cloud-config. They are stored in the file instead of passed as
  * flags, so that every rebuild uses the same options.
  */
-import { statSync } from 'node:fs'
+import { existsSync, statSync } from 'node:fs'
 import { dirname, relative, resolve } from 'node:path'
 import * as z from 'zod'
+import {
+  type BootSettings,
+  kernelArgumentsSchema,
+  persistentDirectorySchema,
+} from '../../host/os/images/boot-settings.ts'
+import { parseReference } from '../../host/os/images/registry/reference.ts'
 import { ConfigError, type ConfigIssue } from '../config-error.ts'
 import { readConfigFile } from '../reading/config-files.ts'
 import { ConfigDocument } from '../reading/document.ts'
 
-/** The top-level cloud-config keys that hold build options. */
-export const RECIPE_KEYS: readonly string[] = ['packages', 'image']
+/** The top-level cloud-config keys that hold build options. The last two are Kairos' keys. */
+export const RECIPE_KEYS: readonly string[] = ['packages', 'image', 'install', 'grub_options']
 
 /** The supported CPU architectures, by their Debian names. */
 export const SYSTEM_ARCHITECTURES = ['amd64', 'arm64'] as const
 export type SystemArchitecture = (typeof SYSTEM_ARCHITECTURES)[number]
 
 export interface SystemRecipe {
+  /** The owner's system, as a `docker://` reference or an absolute path. If null, muster builds Debian. */
+  readonly from: string | null
+  readonly boot: BootSettings
+  readonly warnings: readonly ConfigIssue[]
   readonly packages: readonly string[]
   /** The absolute path of a directory that is copied over the image's root file system. */
   readonly files: string | null
@@ -32,6 +42,8 @@ const DEBIAN = 'http://deb.debian.org/debian'
 /** A valid package name, as defined in Debian Policy 5.6.1. */
 const packageName = z.string().regex(/^[a-z0-9][a-z0-9+.-]{1,99}$/)
 
+const directories = z.array(persistentDirectorySchema).max(100).nullish()
+
 const image = z.strictObject({
   files: z.string().min(1).optional(),
   arch: z.enum(SYSTEM_ARCHITECTURES).optional(),
@@ -40,9 +52,26 @@ const image = z.strictObject({
     .string()
     .regex(/^https?:\/\/[^\s?#]+$/)
     .optional(),
+  from: z.string().min(1).optional(),
+  persistent: directories,
+  kernel_args: z
+    .preprocess((given) => (typeof given === 'string' ? [given] : given), z.array(kernelArgumentsSchema))
+    .nullish(),
 })
 
-const schema = z.object({ packages: z.array(packageName).nullish(), image: image.nullish() })
+const grubOptions = z.looseObject({
+  extra_cmdline: kernelArgumentsSchema.nullish(),
+  extra_active_cmdline: kernelArgumentsSchema.nullish(),
+})
+const install = z.looseObject({ bind_mounts: directories, grub_options: grubOptions.nullish() })
+
+const schema = z.object({
+  packages: z.array(packageName).nullish(),
+  image: image.nullish(),
+  install: install.nullish(),
+  grub_options: grubOptions.nullish(),
+})
+type Written = z.output<typeof schema>
 
 /** The expected type and an example of each key, for error messages. */
 const EXPECTED_TYPES: Readonly<Record<string, readonly [string, string]>> = {
@@ -52,6 +81,14 @@ const EXPECTED_TYPES: Readonly<Record<string, readonly [string, string]>> = {
   arch: [SYSTEM_ARCHITECTURES.join(' or '), 'arch: arm64'],
   virtual: ['true or false', 'virtual: true'],
   mirror: ['the http or https URL of a Debian mirror', `mirror: ${DEBIAN}`],
+  from: ['a registry reference or the path of an archive', 'from: docker://registry.example.org/shop/os:v1'],
+  persistent: ['a list of at most 100 directories', 'persistent: [/var/lib/vnstat]'],
+  kernel_args: ['a list of kernel arguments', 'kernel_args: [iommu=pt]'],
+  install: ['a map', 'install: {bind_mounts: [/var/lib/vnstat]}'],
+  bind_mounts: ['a list of at most 100 directories', 'bind_mounts: [/var/lib/vnstat]'],
+  grub_options: ['a map', 'grub_options: {extra_cmdline: iommu=pt}'],
+  extra_cmdline: ['text', 'extra_cmdline: iommu=pt'],
+  extra_active_cmdline: ['text', 'extra_active_cmdline: iommu=pt'],
 }
 
 /** Reads the image build options from a cloud-config. Throws a ConfigError if they are invalid. */
@@ -67,14 +104,73 @@ export function readSystemRecipe(path: string): SystemRecipe {
   const named = data?.image?.files
   const files = named === undefined ? null : resolve(dirname(path), named)
   if (files !== null) errors.push(...folderErrors(files, resolve(path), document))
+  const from = data === undefined ? null : readFrom(data, document, errors)
   if (data === undefined || errors.length > 0) throw new ConfigError(errors)
   return {
+    from,
+    boot: bootSettingsOf(data),
+    warnings: ignoredKeys(data, document),
     packages: data.packages ?? [],
     files,
     arch: data.image?.arch ?? null,
     isVirtual: data.image?.virtual ?? false,
     mirror: data.image?.mirror?.replace(/\/+$/, '') ?? DEBIAN,
   }
+}
+
+function readFrom(
+  { image, packages }: Written,
+  document: ConfigDocument,
+  errors: ConfigIssue[],
+): string | null {
+  if (image?.from === undefined) return null
+  const refuse = (at: readonly string[], message: string, hint: string): void =>
+    void errors.push({ ...document.place(at), message, hint })
+  const conflict = 'cannot be combined with image.from'
+  if (packages?.length) refuse(['packages'], conflict, 'install the packages in the Dockerfile')
+  for (const key of ['files', 'virtual', 'mirror'] as const)
+    if (image[key] !== undefined)
+      refuse(['image', key], conflict, 'remove this key, because the Dockerfile defines the system')
+  const path = resolve(dirname(document.file), image.from)
+  if (existsSync(isFolder(path) ? resolve(path, 'oci-layout') : path)) return path
+  const bare = image.from.replace(/^(docker|oci):(\/\/)?/, '')
+  // Without a prefix, a reference needs a registry and a tag, so that a mistyped path is never pulled from Docker Hub.
+  const isReference = bare !== image.from || /^(\w[^/]*[.:][^/]+|localhost)\/.+:/.test(bare)
+  if (isReference && parseReference(bare) !== null) return `docker://${bare}`
+  refuse(
+    ['image', 'from'],
+    `is not a registry reference, and there is no archive or disk image at ${path}`,
+    'write docker://REGISTRY/NAME:TAG, or the path of an archive from `docker save`',
+  )
+  return null
+}
+
+function bootSettingsOf({ image, install, grub_options: top }: Written): BootSettings {
+  const ofKairos = [install?.grub_options, top].flatMap((each) => [
+    each?.extra_cmdline,
+    each?.extra_active_cmdline,
+  ])
+  return {
+    persistent: [...(image?.persistent ?? []), ...(install?.bind_mounts ?? [])],
+    kernelArguments: [...(image?.kernel_args ?? []), ...ofKairos].flatMap((words) => words ?? []),
+  }
+}
+
+function ignoredKeys(written: Written, document: ConfigDocument): ConfigIssue[] {
+  const maps = [
+    [['install'], written.install, install],
+    [['install', 'grub_options'], written.install?.grub_options, grubOptions],
+    [['grub_options'], written.grub_options, grubOptions],
+  ] as const
+  return maps.flatMap(([at, given, { shape }]) =>
+    Object.keys(given ?? {})
+      .filter((key) => !Object.hasOwn(shape, key))
+      .map((key) => ({
+        ...document.place([...at, key]),
+        message: 'has no effect in muster’s image',
+        hint: `muster reads only ${Object.keys(shape).join(' and ')} here`,
+      })),
+  )
 }
 
 function errorsOf(issue: z.core.$ZodIssue, document: ConfigDocument): ConfigIssue[] {
@@ -84,7 +180,8 @@ function errorsOf(issue: z.core.$ZodIssue, document: ConfigDocument): ConfigIssu
   }
   const [form, example] =
     EXPECTED_TYPES[String(issue.path.findLast((part) => typeof part === 'string'))] ?? []
-  return [{ ...document.place(issue.path), message: `must be ${form}`, hint: `for example: \`${example}\`` }]
+  const message = issue.code === 'custom' ? issue.message : `must be ${form}`
+  return [{ ...document.place(issue.path), message, hint: `for example: \`${example}\`` }]
 }
 
 /** Directories of the image that are hidden by mounts on a running machine. */

@@ -28,7 +28,7 @@ export function osKeys() {
     plain_http: trueOrFalse,
     username: text('a name'),
     password_file: text('a path'),
-    ca_file: absolutePath,
+    ca_file: text('a path'),
   })
 
   return {

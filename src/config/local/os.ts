@@ -116,7 +116,7 @@ function readRegistries(inputs: SectionInputs): ReadonlyMap<string, RegistrySett
       ...(entry.plain_http && { isPlainHttp: true }),
       username: username ?? null,
       password,
-      caFile: caFile === undefined ? null : readCaCertificates(caFile, place, errors),
+      caFile: caFile === undefined ? null : readCaCertificates(besideFile(place.file, caFile), place, errors),
     })
   }
   return read

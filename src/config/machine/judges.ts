@@ -1,4 +1,7 @@
 /** Validates a cloud-config with the image's own netplan and cloud-init, and maps their errors to source lines. */
+
+import { existsSync } from 'node:fs'
+import { join } from 'node:path'
 import { isPair, isSeq, LineCounter, parseDocument, visit } from 'yaml'
 import * as z from 'zod'
 import { jsonOrNull } from '../../host/base/files/json.ts'
@@ -10,6 +13,8 @@ import { entriesOf, type Network, namesOn } from './network.ts'
 import { cloudInitOf, type NetworkInterface, netplanOf } from './one-machine.ts'
 
 const VALIDATOR = '/usr/lib/muster/judge'
+
+export const hasValidator = (root: string): boolean => existsSync(join(root, VALIDATOR))
 
 /** The `unshare` flags that isolate the validator from the host's network, mounts and processes. */
 const UNSHARE_FLAGS = ['--mount', '--net', '--uts', '--pid', '--fork', '--kill-child']

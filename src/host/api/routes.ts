@@ -138,6 +138,12 @@ export const ROUTES = {
     ]),
     timeoutMs: IMAGE_MS,
   }),
+  /** Lists what is wrong with prepared OS images, and what this machine would lose by upgrading to them. */
+  imageWarnings: post('/v1/images/warnings', 'prepare', {
+    request: osReleaseSchema,
+    answer: z.object({ warnings: z.array(z.string()) }),
+    timeoutMs: IMAGE_MS,
+  }),
   /** Starts or resumes the upload of an OS or app image, and returns how many bytes have already arrived. */
   upload: post('/v1/uploads', 'prepare', {
     request: uploadRequestSchema,

@@ -13,6 +13,8 @@ import type { Content, EnsureOptions } from '../downloads/content.ts'
 import { type FoundEngine, searchEngine, unreadable } from './engines/find-engine.ts'
 import { KAIROS_PATHS, layoutOf } from './engines/kairos/layout.ts'
 import { pinBranch } from './engines/ostree.ts'
+import { upgradeWarnings } from './images/content-checks.ts'
+import { filesInImage, filesInRoot } from './images/image-files.ts'
 import { type MinisignKey, parseSigningKey } from './images/minisign.ts'
 import type { RegistrySettings } from './images/registry/reference.ts'
 import type { CarriedConfig } from './rollout-step/actions.ts'
@@ -73,6 +75,7 @@ export interface OsUpdater {
   /** Requests the next action of an OS upgrade on this machine. The action waits until the slot status can be read. */
   apply(order: OsOrder): void
   offer(wanted: OfferRequest, signal: AbortSignal): Promise<ImageOffer>
+  warnings(offered: ImageOffer): Promise<string[]>
   conversions(): readonly Conversion[]
   /** Starts or resumes a file upload. Like `addToUpload`, returns the number of bytes received so far. */
   beginUpload(wanted: UploadRequest, isOnPeer: () => Promise<boolean>): Promise<number>
@@ -150,6 +153,15 @@ export async function startOsUpdater(options: OsUpdaterOptions): Promise<OsUpdat
     detected.resolve()
   }
   const searching = search()
+  const warnings = async ({ images }: ImageOffer): Promise<string[]> => {
+    const found: string[] = []
+    for (const { digest } of kind === 'kairos' || kind === 'none' ? images : []) {
+      // A prepared image is missing from the store only if the machines run it already.
+      const path = await content.find(digest)
+      if (path !== null) found.push(...(await upgradeWarnings(filesInRoot(options.root), filesInImage(path))))
+    }
+    return [...new Set(found)]
+  }
   const offers = new SerialQueue()
   const offer = async (wanted: OfferRequest, signal: AbortSignal): Promise<ImageOffer> => {
     await detected.promise
@@ -171,9 +183,11 @@ export async function startOsUpdater(options: OsUpdaterOptions): Promise<OsUpdat
     })
     await kept.offer(offered.images.map(({ digest }) => digest))
     log('info', 'slots.offered', { source: wanted.source, images: offered.images.length })
+    for (const message of await warnings(offered)) log('warn', 'slots.image-warning', { message })
     return offered
   }
   return {
+    warnings,
     apply: (order) => {
       ordered = order
       slots?.apply(order)

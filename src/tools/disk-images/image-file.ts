@@ -19,6 +19,7 @@ import { decompressZstdFrames } from '../../host/os/images/zstd.ts'
 import type { UploadRequest } from '../../host/os/sources/upload-requests.ts'
 import { type DiskImage, readDiskImage } from '../pxe/disk-image.ts'
 import { DiskError } from './errors.ts'
+import { restoreUuid } from './reproducible.ts'
 
 export interface ImageFile {
   readonly name: string
@@ -103,7 +104,8 @@ async function systemInDisk(path: string): Promise<ImageFile['read']> {
     const debugfs = streamProgram('debugfs', ['-R', `cat ${SYSTEM_IN_STATE}`, state])
     let bytes = 0
     try {
-      for await (const chunk of debugfs.output) {
+      for await (const chunk of piecesOf(debugfs.output, READ_BYTES)) {
+        if (bytes === 0) restoreUuid(chunk)
         bytes += chunk.length
         yield chunk
       }

@@ -1,17 +1,15 @@
-/** Implements `muster image make`, which builds a bootable disk image from a container image and a cloud-config. */
+/** Builds a bootable disk image from an operating system and a cloud-config, for `image build` and `image make`. */
 
-import { constants, existsSync } from 'node:fs'
-import { copyFile, mkdir, rename, rm, stat, writeFile } from 'node:fs/promises'
-import { dirname, join, resolve } from 'node:path'
+import { constants } from 'node:fs'
+import { copyFile, mkdir, rename, rm, writeFile } from 'node:fs/promises'
+import { dirname, join } from 'node:path'
 import { moveDurably } from '../../host/base/files/durable-file.ts'
 import { LABELS, layoutOf } from '../../host/os/engines/kairos/layout.ts'
 import { EMPTY_RECORD, formatRecord } from '../../host/os/engines/kairos/record.ts'
 import { seal } from '../../host/os/engines/kairos/slot-disk.ts'
-import { readSuperblock, uuidOfDigest } from '../../host/os/engines/kairos/superblock.ts'
+import { uuidOfDigest } from '../../host/os/engines/kairos/superblock.ts'
 import { findInode, headOf } from '../../host/os/images/debugfs.ts'
 import { checkRoom } from '../../host/os/images/file-system.ts'
-import { prepareImage } from '../../host/os/images/prepare-image.ts'
-import type { RegistrySettings } from '../../host/os/images/registry/reference.ts'
 import { type PreparedImage, SlotError } from '../../host/os/slot-engine.ts'
 import { ARCHITECTURES, bootProgramsOf, NEEDS_SECURE_BOOT_OFF } from './boot-programs.ts'
 import { DiskError } from './errors.ts'
@@ -24,8 +22,10 @@ import {
   type PartitionTrees,
   writeDiskImage,
 } from './partitions.ts'
+import { sealActive } from './reproducible.ts'
 import { architectureOf } from './system-architecture.ts'
 import { checkSystemRequirements, type SystemRequirements } from './system-requirements.ts'
+import { type SourceOptions, slotImageOf, sourceOf } from './system-source.ts'
 import { type Lack, needTools } from './tools.ts'
 
 const MIB = 1024 * 1024
@@ -37,7 +37,7 @@ const OEM_MIB = 64
 /** The initial size of the data partition, which grows to fill the machine's disk at boot. */
 const PERSISTENT_MIB = 256
 
-export interface MakeDiskOptions {
+export interface MakeDiskOptions extends SourceOptions {
   readonly output: string
   /** Whether to replace an existing disk image at `output` once the new image is complete. */
   readonly replaces: boolean
@@ -57,9 +57,6 @@ export interface MakeDiskOptions {
   checkSystem(read: (path: string, bytesMax: number) => Promise<Uint8Array>): Promise<void>
   /** The size of each OS slot, or null for 1.5 times the size of the OS image. */
   readonly slotBytes: number | null
-  readonly registries: ReadonlyMap<string, RegistrySettings>
-  readonly env: Readonly<Record<string, string | undefined>>
-  readonly signal: AbortSignal
   onStep(text: string): void
   onWarning(text: string): void
 }
@@ -73,20 +70,21 @@ export interface MadeDisk {
 
 /**
  * Builds a bootable disk image from an OS image.
- * @param system docker://REGISTRY/NAME:TAG, or the path of an archive, OCI layout, root directory or file system image
+ * @param system docker://REGISTRY/NAME:TAG, or the path of an archive, OCI layout, root directory, file system image
+ * or disk image
  */
 export async function makeDisk(system: string, options: MakeDiskOptions): Promise<MadeDisk> {
   const { output, signal, onStep } = options
   const refuseTaken = options.replaces ? refuseAllButDisk : refuseExisting
   await refuseTaken(output)
   refuseWithoutRoot()
-  const source = await sourceOf(system)
-  const arch = options.arch ?? (await architectureOf(source)) ?? process.arch
-  needDiskTools(arch)
   const work = await workBeside(output)
   try {
+    const source = await sourceOf(system, work)
+    const arch = options.arch ?? (await architectureOf(source)) ?? process.arch
+    needDiskTools(arch)
     onStep(source.startsWith('dir:') ? 'making the file system' : 'unpacking the operating system')
-    const image = await prepared(source, join(work, 'system'), { ...options, arch })
+    const image = await slotImageOf(source, arch, join(work, 'system'), options)
     for (const warning of await checkSystemRequirements(image.path, options.wanted, arch))
       options.onWarning(warning)
     await options.checkSystem(async (path, bytesMax) =>
@@ -140,33 +138,6 @@ function refuseWithoutRoot(): void {
   )
 }
 
-async function sourceOf(system: string): Promise<string> {
-  if (/^(docker|oci):/.test(system)) return system
-  const path = resolve(system)
-  const found = await stat(path).catch(() => null)
-  if (found === null)
-    throw new DiskError(
-      'MUSTER_E_DISK_SYSTEM',
-      `${path} does not exist`,
-      'specify an archive created by `docker save`, or an image in a registry: docker://REGISTRY/NAME:TAG',
-    )
-  if (found.isDirectory()) return existsSync(join(path, 'oci-layout')) ? `ocidir:${path}` : `dir:${path}`
-  return (await readSuperblock(path)) === null ? `ocifile:${path}` : `file:${path}`
-}
-
-async function prepared(
-  source: string,
-  directory: string,
-  options: MakeDiskOptions & { readonly arch: string },
-): Promise<PreparedImage> {
-  const { registries, env, signal, arch } = options
-  const wanted = { source, digest: null, signature: null, version: null }
-  const ensure = (): never => {
-    throw new Error('a disk image can be built only from a container image or a local file')
-  }
-  return prepareImage(wanted, { directory, keys: [], registries, env, signal, ensure, arch })
-}
-
 function sizesFor(bytes: number, { slotBytes, oemFiles }: MakeDiskOptions): PartitionSizes {
   if (slotBytes !== null && slotBytes < bytes)
     throw new DiskError(
@@ -192,7 +163,7 @@ async function fillPartitions(
   const layout = layoutOf(trees)
   const uuid = uuidOfDigest(digest)
   await (isOurs ? rename(path, layout.active) : copyFile(path, layout.active, constants.COPYFILE_FICLONE))
-  await seal(layout.active, { label: LABELS.active, uuid })
+  await sealActive(layout.active, uuid)
   await copyFile(layout.active, layout.recovery.image, constants.COPYFILE_FICLONE)
   await seal(layout.recovery.image, { label: LABELS.recovery, uuid })
   await mkdir(dirname(layout.record), { recursive: true })

@@ -1,12 +1,12 @@
 /** Detects the CPU architecture of an OS image or root directory from its kernel. */
-import { open, readlink } from 'node:fs/promises'
-import { join, posix } from 'node:path'
+import { join } from 'node:path'
+import { readRange } from '../../host/base/files/file-part.ts'
 import { findInode, headOf } from '../../host/os/images/debugfs.ts'
+import { filesInRoot } from '../../host/os/images/image-files.ts'
 import { kernelArchitecture } from '../../host/os/images/inspect-image.ts'
 
 const KERNEL = '/boot/vmlinuz'
 const HEAD_BYTES = 4_096
-const LINKS_MAX = 8
 
 /**
  * Detects an OS image's CPU architecture from its kernel, as a `process.arch` value. Returns null if the source is a
@@ -24,15 +24,7 @@ async function inImage(image: string): Promise<Uint8Array | null> {
   return found === null ? null : headOf(image, found.path)
 }
 
-async function inDirectory(root: string): Promise<Uint8Array> {
-  let kernel = KERNEL
-  // Resolve absolute symlinks against the image's root, not the host's root.
-  for (let links = 0; links < LINKS_MAX; links++) {
-    const target = await readlink(join(root, kernel)).catch(() => null)
-    if (target === null) break
-    kernel = posix.resolve(posix.dirname(kernel), target)
-  }
-  await using file = await open(join(root, kernel))
-  const { buffer, bytesRead } = await file.read(Buffer.alloc(HEAD_BYTES))
-  return buffer.subarray(0, bytesRead)
+async function inDirectory(root: string): Promise<Uint8Array | null> {
+  const found = await filesInRoot(root).resolve(KERNEL)
+  return found === null ? null : readRange(join(root, found), 0, HEAD_BYTES)
 }

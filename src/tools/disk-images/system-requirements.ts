@@ -1,6 +1,9 @@
 /** Checks that machines can boot an operating system from a new disk, and run muster. */
 
+import { SLOTS_SCRIPT } from '../../host/os/images/boot-settings.ts'
+import { contentFindings, FINISH_HINT, findingText, sharedKeys } from '../../host/os/images/content-checks.ts'
 import { findInode, hasName, headOf, namesIn } from '../../host/os/images/debugfs.ts'
+import { filesInImage, PROGRAM_DIRECTORIES } from '../../host/os/images/image-files.ts'
 import { programArchitecture } from '../../host/os/images/inspect-image.ts'
 import {
   type CloudConfig,
@@ -27,14 +30,6 @@ export interface SystemRequirements {
 const EXAMPLE = 'config/debian/Dockerfile'
 /** The mount point of a machine's data partition. The mount hides any files that the OS image has there. */
 const PERSISTENT_MOUNT = '/usr/local/'
-const PROGRAM_DIRECTORIES = ['/usr/bin', '/usr/sbin', '/opt/bin']
-/** Per-machine keys that an image must not contain, because all machines would share them. */
-const PER_MACHINE_KEYS = {
-  '/var/lib/muster/identity': 'muster’s keys',
-  '/etc/ssh/ssh_host_rsa_key': 'SSH keys',
-  '/etc/ssh/ssh_host_ecdsa_key': 'SSH keys',
-  '/etc/ssh/ssh_host_ed25519_key': 'SSH keys',
-} as const
 
 /**
  * Checks that machines can boot the OS image and run muster in it. Throws if not, and returns any warnings.
@@ -47,17 +42,10 @@ export async function checkSystemRequirements(
 ): Promise<readonly string[]> {
   const has = async (path: string): Promise<boolean> => (await findInode(image, path)) !== null
   const isKairos = await has('/etc/kairos-release')
-  // Reject an image that contains keys that must be unique to each machine. Kairos images are exempt, because Kairos
-  // regenerates these keys on each machine.
-  for (const [path, what] of isKairos ? [] : Object.entries(PER_MACHINE_KEYS)) {
-    if (await has(path))
-      throw unusableImage(
-        `it has ${what} in ${path}, which all machines would share`,
-        `remove those files when you build the image`,
-      )
-  }
-  if (!isKairos && !(await has('/etc/initramfs-tools/scripts/slots'))) {
-    const how = `use ${EXAMPLE} as a template, or build from a Kairos image`
+  const keys = await sharedKeys(filesInImage(image))
+  if (keys !== null) throw unusableImage(keys.message, keys.hint)
+  if (!isKairos && !(await has(SLOTS_SCRIPT))) {
+    const how = `${FINISH_HINT}, use ${EXAMPLE} as a template, or build from a Kairos image`
     throw unusableImage(
       'its initrd lacks muster’s script for mounting A/B slots, and would not find the root file system',
       how,
@@ -92,15 +80,10 @@ export async function checkSystemRequirements(
       `put the file into the image, but not into ${PERSISTENT_MOUNT}, because the machine’s data partition is mounted over that directory`,
     )
   }
-  // An iSCSI initiator name in the image would be the same on all machines. This is only a warning, because it is
-  // harmless unless the machines use iSCSI.
-  if (!isKairos && (await namesInitiator(image)))
-    warnings.push(
-      `all machines would share the iSCSI initiator name in ${INITIATOR}: remove that file when you build the image`,
-    )
+  warnings.push(...(await contentFindings(filesInImage(image))).map(findingText))
   if (others.length === 0 || isKairos) return warnings
   if (await has('/usr/lib/muster/cloud-config')) {
-    const unread = others.filter((key) => key === 'packages' || key === 'image')
+    const unread = others.filter((key) => ['packages', 'image', 'install', 'grub_options'].includes(key))
     return [
       ...warnings,
       ...machineErrors,
@@ -111,17 +94,6 @@ export async function checkSystemRequirements(
     ? 'the image’s cloud-init does not read /oem, so put these settings into /var/lib/cloud/seed/nocloud in the image'
     : 'build accounts and settings into the image'
   return [...warnings, `nothing in this system reads ${others.join(', ')} from the cloud-config: ${how}`]
-}
-
-const INITIATOR = '/etc/iscsi/initiatorname.iscsi'
-
-/**
- * Whether the image has a fixed iSCSI initiator name. The existence of the name file is not enough, because on Debian
- * the file may contain only `GenerateName=yes`.
- */
-async function namesInitiator(image: string): Promise<boolean> {
-  const found = await findInode(image, INITIATOR)
-  return found !== null && /^InitiatorName=/m.test(Buffer.from(await headOf(image, found.path)).toString())
 }
 
 /** Rejects an image in which another Kairos provider acts on the cloud-config, because muster would not start. */

@@ -12,7 +12,7 @@ const TOOLS = {
   'grub-mkimage': 'grub-common',
 } as const
 export const INSTALLER_TOOLS = { cpio: 'cpio', xz: 'xz-utils' } as const
-type Tool = keyof typeof TOOLS | keyof typeof INSTALLER_TOOLS | 'mmd' | 'mcopy' | 'debugfs'
+type Tool = keyof typeof TOOLS | keyof typeof INSTALLER_TOOLS | 'mmd' | 'mcopy' | 'debugfs' | 'find'
 
 export const GRUB_MODULES = '/usr/lib/grub'
 const GRUB_PACKAGES: Readonly<Record<string, string>> = {

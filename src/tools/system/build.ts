@@ -6,6 +6,7 @@ import { errorText } from '../../core/base/error-text.ts'
 import { freeBytes, inMebibytes } from '../../host/base/files/free-space.ts'
 import { DiskError } from '../disk-images/errors.ts'
 import type { Lack } from '../disk-images/tools.ts'
+import { newFileIn } from './add-boot-settings.ts'
 import { CPU_ARCHITECTURES, type DebianArchitecture, ownDebianArchitecture } from './architectures.ts'
 import { checkKubernetes, type KubernetesSource, kubernetesFor } from './kubernetes.ts'
 import { type DebianOptions, KEYRING, makeDebian } from './mmdebstrap.ts'
@@ -32,25 +33,23 @@ export const buildTools = (arch: DebianArchitecture): Readonly<Record<string, st
   ...(!hasNodeFor(arch) && { npm: 'npm' }),
 })
 
-/** Lists the missing build prerequisites other than programs: the Debian keyring and a CPU emulator. */
-export function missingBuildDependencies(arch: DebianArchitecture): Lack[] {
+export const missingKeyring = (): Lack[] =>
+  existsSync(KEYRING) ? [] : [{ what: 'Debian’s keys', package: 'debian-archive-keyring' }]
+
+export function missingEmulator(arch: DebianArchitecture): Lack[] {
   const { qemu } = CPU_ARCHITECTURES[arch]
   const handler = `/proc/sys/fs/binfmt_misc/qemu-${qemu}`
   // With the binfmt_misc flag F, the kernel keeps the emulator open, so it need not exist in the chroot.
   const isEmulated = existsSync(handler) && /^enabled$.*^flags: \w*F/ms.test(readFileSync(handler, 'utf8'))
-  return [
-    ...(existsSync(KEYRING) ? [] : [{ what: 'Debian’s keys', package: 'debian-archive-keyring' }]),
-    ...(arch === ownDebianArchitecture() || isEmulated
-      ? []
-      : [{ what: `an emulator for ${arch} in binfmt_misc`, package: 'qemu-user-static' }]),
-  ]
+  return arch === ownDebianArchitecture() || isEmulated
+    ? []
+    : [{ what: `an emulator for ${arch} in binfmt_misc`, package: 'qemu-user-static' }]
 }
 
 /** Builds a root file system, passes its path to `use`, and deletes it afterwards. */
-export async function withSystem<T>(options: SystemOptions, use: (root: string) => Promise<T>): Promise<T> {
+export function withSystem<T>(options: SystemOptions, use: (root: string) => Promise<T>): Promise<T> {
   const { arch, kubernetes, signal, onStep } = options
-  const work = await workIn(options.temporary)
-  try {
+  return withWork(options.temporary, WORK_BYTES, async (work) => {
     const added = join(work, 'added')
     // Download Kubernetes before the slow Debian build, so that a failed download is reported without a long wait.
     const program = kubernetes && (await kubernetesFor(arch, kubernetes, { ...options, work }))
@@ -63,13 +62,32 @@ export async function withSystem<T>(options: SystemOptions, use: (root: string) 
     if (program) await checkKubernetes(root, kubernetes.cluster.distribution, signal)
     await rm(added, { recursive: true })
     return await use(root)
+  })
+}
+
+/** Adds k3s or k0s to a system that muster did not build. */
+export function addKubernetes(root: string, source: KubernetesSource, options: SystemOptions): Promise<void> {
+  const { distribution } = source.cluster
+  // The download checks its own space.
+  return withWork(options.temporary, 0, async (work) => {
+    const program = await kubernetesFor(options.arch, source, { ...options, work })
+    if (program === null) return
+    await placeProgram(program, await newFileIn(root, `/usr/bin/${distribution}`))
+    await checkKubernetes(root, distribution, options.signal)
+  })
+}
+
+async function withWork<T>(folder: string, bytes: number, use: (work: string) => Promise<T>): Promise<T> {
+  const work = await workIn(folder, bytes)
+  try {
+    return await use(work)
   } finally {
     // Retry the deletion, because after Ctrl-C some build processes may still be writing to the directory.
     await rm(work, { recursive: true, force: true, maxRetries: 5 })
   }
 }
 
-async function workIn(folder: string): Promise<string> {
+async function workIn(folder: string, bytes: number): Promise<string> {
   const hint = 'choose another directory with `sudo TMPDIR=FOLDER …`'
   const unusable = (error: unknown): never => {
     throw new DiskError(
@@ -79,10 +97,10 @@ async function workIn(folder: string): Promise<string> {
     )
   }
   const free = await freeBytes(folder).catch(unusable)
-  if (free < WORK_BYTES)
+  if (free < bytes)
     throw new DiskError(
       'MUSTER_E_DISK_SPACE',
-      `${folder} has ${inMebibytes(free)} free, but the build needs ${inMebibytes(WORK_BYTES)}`,
+      `${folder} has ${inMebibytes(free)} free, but the build needs ${inMebibytes(bytes)}`,
       `free up disk space in that directory, or ${hint}`,
     )
   const work = await mkdtemp(join(folder, 'muster-system-')).catch(unusable)

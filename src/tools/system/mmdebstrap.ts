@@ -26,8 +26,10 @@ const HOOKS = [
   'if [ -n "$OWN" ]; then cp -RH --preserve=mode "$OWN" "$1/tmp/files"; fi',
   'env -u APT_CONFIG -u TMPDIR chroot "$1" sh /usr/share/muster/debian/install.sh $PACKAGES',
   'chroot "$1" muster --version',
-  // Remove the files copied from the build host, and the mirror URL, which may contain a password.
-  'cd "$1" && rm -rf etc/hostname etc/resolv.conf etc/apt/sources.list tmp/files run/*',
+  // Remove the files copied from the build host.
+  'cd "$1" && rm -rf etc/hostname etc/resolv.conf tmp/files run/*',
+  // A derived container image installs packages from the same mirror, but must not get its password.
+  `sed -i -E 's|://[^/ ]*@|://|' "$1/etc/apt/sources.list"`,
 ]
 
 export interface DebianOptions extends BuildProgress {

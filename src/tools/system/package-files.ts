@@ -39,7 +39,7 @@ const PAGES = [
   'config/{,examples/,kubernetes/,prometheus/}*.{yaml,cfg,json}',
   'config/examples/fleet/**/*.yaml',
   'config/kairos/*',
-  'config/debian/{Dockerfile,packages/firmware.txt}',
+  'config/debian/{Dockerfile,packages/*.txt}',
 ]
 
 export const LICENCES_PLACE = 'share/doc/muster/THIRD-PARTY-LICENCES.txt'

@@ -147,9 +147,7 @@ export const logEvent = (event: string, fields: LogEvent['fields'] = {}): LogEve
 })
 
 type GuardedCommandReport =
-  | GuardedCommandBegin
-  | { readonly cancelled: number }
-  | { readonly process: string; readonly code: number }
+  GuardedCommandBegin | { readonly cancelled: number } | { readonly process: string; readonly code: number }
 
 type FeatureHandlers = Handlers<typeof VOLUME_ROUTES & typeof APP_ROUTES & typeof BUNDLE_ROUTES>
 
@@ -354,6 +352,7 @@ export class FakeDaemon implements DaemonView {
     text: 'muster: {}',
   })
 
+  imageWarnings: DaemonView['imageWarnings'] = () => ({ warnings: [] })
   pastUpgrades: DaemonView['pastUpgrades'] = () => ({ underWay: null, failed: [] })
 
   image(wanted: ImageRequest): Promise<ImageAnswer> {

@@ -2,7 +2,9 @@
 import { constants, gunzipSync } from 'node:zlib'
 import { readSuperblock } from '../engines/kairos/superblock.ts'
 import { SlotError } from '../slot-engine.ts'
+import { FINISH_HINT, staleInitrd } from './content-checks.ts'
 import { debugfs, findInode, headOf } from './debugfs.ts'
+import { filesInImage } from './image-files.ts'
 import { missingMountPoint } from './mount-points.ts'
 
 const KERNEL = '/boot/vmlinuz'
@@ -29,7 +31,7 @@ export async function inspectImage(path: string, arch: string = process.arch): P
     throw new SlotError(
       'MUSTER_E_SLOT_KERNEL',
       `the image has no ${missing}`,
-      'rebuild the image with a kernel and an initrd',
+      `rebuild the image with a kernel and an initrd; unless it is based on Kairos, ${FINISH_HINT}`,
     )
   }
   const found = kernelArchitecture(await headOf(path, kernel))
@@ -43,6 +45,8 @@ export async function inspectImage(path: string, arch: string = process.arch): P
           hint,
         )
   }
+  const stale = await staleInitrd(filesInImage(path))
+  if (stale !== null) throw new SlotError('MUSTER_E_SLOT_KERNEL', stale.message, stale.hint)
   const point = await missingMountPoint(path)
   if (point !== null) {
     throw new SlotError(

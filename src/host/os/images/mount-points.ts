@@ -4,7 +4,7 @@
  */
 import { changeImage, findInode, hasName } from './debugfs.ts'
 
-const MOUNT_POINTS: Readonly<Record<string, number>> = {
+export const MOUNT_POINTS: Readonly<Record<string, number>> = {
   '/run': 0o755,
   '/dev': 0o755,
   '/boot': 0o755,

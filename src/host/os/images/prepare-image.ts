@@ -47,6 +47,8 @@ export interface PrepareOptions extends ResolveOptions {
   readonly keys: readonly MinisignKey[]
   ensure(artefact: Artefact): Promise<string>
   readonly arch?: string
+  /** May change the files of a container image before they are converted. */
+  onUnpacked?(tree: string): Promise<void>
   readonly layerCache?: LayerCache
 }
 
@@ -191,6 +193,7 @@ export async function withContainer<Result>(
         options.signal.throwIfAborted()
         await extractLayer(await blobs.file(layer), diffIds[i] ?? '', tree, blobs.name, options.signal)
       }
+      await options.onUnpacked?.(tree)
       const make = (path: string): Promise<void> => makeFileSystem(tree, path, options.signal)
       const image = await build(options, make, wanted.version ?? versionIn(config))
       await rm(tree, { recursive: true })

@@ -7,7 +7,8 @@ import { existsSync, globSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { SerialQueue } from '../../../base/serial-queue.ts'
 import { diskPlaces, isEncrypted } from '../../encrypted-layout/paths.ts'
-import { hasName } from '../../images/debugfs.ts'
+import { BOOT_ARGS, BOOT_ARGS_HEADER } from '../../images/boot-settings.ts'
+import { filesInImage } from '../../images/image-files.ts'
 import { SlotError } from '../../slot-engine.ts'
 import { readBooted } from './booted-slot.ts'
 import type { KairosEngineOptions } from './engine.ts'
@@ -50,16 +51,16 @@ function isEncryptedMount(root: string, point: string): boolean {
   return /^\/dev\/(mapper\/|dm-)/.test(source)
 }
 
-const BOOT_ARGS = '/etc/cos/bootargs.cfg'
-
 /** Throws if this machine's GRUB reads the kernel command line from a file that the image lacks. */
 async function checkBootArgs(state: string, image: string): Promise<void> {
   const configs = globSync(['grub.cfg', '{grub,grub2,boot/grub,boot/grub2}/grub.cfg'], { cwd: state })
   const isAsked = configs.some((config) => readFileSync(join(state, config), 'utf8').includes(BOOT_ARGS))
-  if (!isAsked || (await hasName(image, BOOT_ARGS))) return
+  if (!isAsked) return
+  const script = await filesInImage(image).text(BOOT_ARGS)
+  if (script !== '' && !script.startsWith(BOOT_ARGS_HEADER)) return
   throw new SlotError(
     'MUSTER_E_SLOT_IMAGE',
-    `the image has no ${BOOT_ARGS}, which this machine’s GRUB needs for the kernel command line`,
+    `the image has no ${BOOT_ARGS} from Kairos, which this machine’s GRUB needs for the kernel command line`,
     'build the image from a Kairos image (kairos-init writes that file); the installed OS is unchanged',
   )
 }

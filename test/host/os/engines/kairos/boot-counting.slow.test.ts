@@ -10,6 +10,7 @@ import { GrubMachine, RELEASED_GRUB, systemOf } from './real-grub.ts'
 
 const v1 = await systemOf('v1', true)
 const v2 = await systemOf('v2', true)
+const tuned = await systemOf('tuned', true, ['iommu=pt', 'a=b;c'])
 const old = await systemOf('old', false)
 
 const upgraded = () => GrubMachine.installed({ active: v2, passive: v1, recovery: v2 })
@@ -208,4 +209,15 @@ describe('for compatibility with muster 0.1.0,', () => {
     expect(await machine.powerOn()).toBe('passive')
     expect((await machine.engine().status()).slots[0]?.state).toBe('bad')
   })
+})
+
+it.each([
+  ['0.1.0', RELEASED_GRUB],
+  ['current', GRUB_CONFIG],
+])('the %s grub.cfg passes an image’s kernel arguments only to its own slot', async (_, config) => {
+  await using machine = await GrubMachine.installed({ active: tuned, passive: v1, recovery: v1, config })
+  await machine.grub()
+  expect(machine.commandLine).toContain(' iommu=pt a=b;c')
+  expect(await machine.grub('fallback')).toBe('passive')
+  expect(machine.commandLine).not.toContain('iommu')
 })

@@ -17,6 +17,7 @@ import type { KairosSlot } from '../../../../../src/host/os/engines/kairos/layou
 import { seal } from '../../../../../src/host/os/engines/kairos/slot-disk.ts'
 import type { PreparedImage } from '../../../../../src/host/os/slot-engine.ts'
 import { GRUB_CONFIG } from '../../../../../src/tools/disk-images/grub-config.ts'
+import { addBootSettings } from '../../../../../src/tools/system/add-boot-settings.ts'
 import { SCRATCH } from '../../scratch.ts'
 import { KairosTestMachine } from './machines.ts'
 
@@ -26,7 +27,11 @@ export const RELEASED_GRUB = readFileSync(
 )
 
 /** @param isCounted false for an image of release 0.1.0 or Kairos, which never marks a boot as successful */
-export async function systemOf(name: string, isCounted: boolean): Promise<PreparedImage> {
+export async function systemOf(
+  name: string,
+  isCounted: boolean,
+  kernelArguments: readonly string[] = [],
+): Promise<PreparedImage> {
   const directory = mkdtempSync(join(SCRATCH, 'muster-system-'))
   afterAll(() => rmSync(directory, { recursive: true, force: true }))
   const [root, path] = [join(directory, 'root'), join(directory, 'image')]
@@ -34,7 +39,8 @@ export async function systemOf(name: string, isCounted: boolean): Promise<Prepar
   writeFileSync(join(root, 'version'), `${name} healthy\n`)
   for (const file of ['vmlinuz', 'initrd', ...(isCounted ? ['counted'] : [])])
     writeFileSync(join(root, 'boot', file), name)
-  await execa('mke2fs', ['-q', '-t', 'ext2', '-d', root, path, '128k'])
+  await addBootSettings(root, { persistent: [], kernelArguments })
+  await execa('mke2fs', ['-q', '-t', 'ext2', '-N', '32', '-d', root, path, '128k'])
   const bytes = readFileSync(path)
   const digest = createHash('sha256').update(bytes).digest('hex')
   return { path, digest, size: bytes.length, version: name, ref: null }

@@ -1,0 +1,45 @@
+/** Moves the passwords and certificates of registries to /oem, so that they need not be in the OS image. */
+import { readFileSync } from 'node:fs'
+import { isAbsolute } from 'node:path'
+import { isScalar, parseDocument } from 'yaml'
+import type { RegistrySettings } from '../../host/os/images/registry/reference.ts'
+import type { NamedFile } from './encrypted-files.ts'
+
+interface WithRegistryFiles {
+  readonly text: string
+  /** The contents of the files, by path relative to /oem. */
+  readonly files: ReadonlyMap<string, string>
+  readonly taken: readonly NamedFile[]
+}
+
+/**
+ * Rewrites the relative paths in `os.registries` to point into /oem. Of Docker's config.json, only the one password is
+ * copied.
+ * @param registries the settings in the order of that list
+ */
+export function takeRegistryFiles(
+  written: string,
+  named: readonly NamedFile[],
+  registries: readonly RegistrySettings[],
+): WithRegistryFiles {
+  const files = new Map<string, string>()
+  const taken: NamedFile[] = []
+  let text = written
+  for (const one of named.filter(({ at, file }) => isRegistryFile(at) && !isAbsolute(file))) {
+    const index = Number(one.at[3])
+    const { password, caFile } = registries[index] ?? {}
+    const isPassword = one.at[4] === 'password_file'
+    const content = isPassword ? password?.reveal() : caFile && readFileSync(caFile, 'utf8')
+    const node = parseDocument(text, { uniqueKeys: false }).getIn(one.at, true)
+    if (content == null || !isScalar(node) || node.range == null) continue
+    const name = `registries/${index + 1}.${isPassword ? 'password' : 'pem'}`
+    const [start, end] = node.range
+    text = `${text.slice(0, start)}/oem/${name}${text.slice(start + text.slice(start, end).trimEnd().length)}`
+    files.set(name, content)
+    taken.push(one)
+  }
+  return { text, files, taken }
+}
+
+export const isRegistryFile = (at: readonly PropertyKey[]): boolean =>
+  at[1] === 'os' && at[2] === 'registries'

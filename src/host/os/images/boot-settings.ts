@@ -1,0 +1,86 @@
+/**
+ * Defines the persistent directories and kernel arguments that an owner adds. They are files in the OS image, so they
+ * roll back with the slot. The GRUB configuration of every release reads the file with the kernel arguments.
+ */
+import * as z from 'zod'
+import type { ImageFiles } from './image-files.ts'
+
+export interface BootSettings {
+  readonly persistent: readonly string[]
+  readonly kernelArguments: readonly string[]
+}
+
+export const SLOTS_SCRIPT = '/etc/initramfs-tools/scripts/slots'
+export const PERSISTENT_LIST = '/etc/cos/persistent'
+export const BOOT_ARGS = '/etc/cos/bootargs.cfg'
+/** Begins a file that muster has created. Unlike Kairos' file, it does not tell GRUB where the kernel is. */
+export const BOOT_ARGS_HEADER = '# Additional kernel arguments for the GRUB configuration of muster.\n'
+
+/** The directories that the slots script always keeps. A test compares the two lists. */
+export const ALWAYS_PERSISTENT: readonly string[] = [
+  ...['/usr/local', '/oem', '/home', '/opt', '/root', '/srv', '/var/cache/muster', '/var/log'],
+  ...['cni', 'iscsi', 'k0s', 'kubernetes', 'rancher', 'ssh'].map((name) => `/etc/${name}`),
+  ...['cni', 'containerd', 'etcd', 'k0s', 'kubelet', 'rancher'].map((name) => `/var/lib/${name}`),
+  ...['calico', 'longhorn', 'osd', 'rook', 'systemd/timesync'].map((name) => `/var/lib/${name}`),
+]
+
+/** The directories that must come from the image or start empty at each boot. */
+const NEVER_PERSISTENT = [
+  ...['/bin', '/boot', '/dev', '/lib', '/lib64', '/proc', '/run', '/sbin', '/sys', '/tmp', '/usr'],
+  ...['/etc/authorized-keys', '/etc/cloud', '/etc/cos', '/etc/initramfs-tools', '/etc/systemd/system'],
+  '/var/lib/cloud',
+]
+
+const isWithin = (path: string, directory: string): boolean => `${path}/`.startsWith(`${directory}/`)
+
+export const isPersistent = (path: string, added: readonly string[]): boolean =>
+  [...ALWAYS_PERSISTENT, ...added].some((directory) => isWithin(path, directory))
+
+function mayPersist(path: string): boolean {
+  if (isPersistent(path, [])) return true
+  if (NEVER_PERSISTENT.some((directory) => isWithin(path, directory))) return false
+  return ![...ALWAYS_PERSISTENT, ...NEVER_PERSISTENT].some((directory) => isWithin(directory, path))
+}
+
+export const persistentDirectorySchema = z
+  .string()
+  .max(200)
+  .refine(
+    (path) => /^(\/\.?[\w@+-][\w.@+-]*)+\/?$/.test(path),
+    'must be an absolute path without spaces or special characters',
+  )
+  .transform((path) => path.replace(/\/$/, ''))
+  .refine(mayPersist, 'cannot be persistent, because it overlaps a directory of the operating system')
+
+/** The arguments that select the slot, or make a failed boot fall back. */
+const RESERVED_ARGUMENT =
+  /^(root|boot|break|rdinit|panic|cos-img\/filename|upgrade_failure|muster\.\w+|rd\.(break|emergency|shell)|systemd\.crash_reboot|--)(=|$)/
+
+/** Parses kernel arguments that are separated by spaces. */
+export const kernelArgumentsSchema = z
+  .string()
+  .refine(
+    (text) => !/[^\s!-~]|["'$\\]/.test(text),
+    'must be ASCII without quotes, backslashes or dollar signs',
+  )
+  .transform((text): string[] => text.match(/\S+/g) ?? [])
+  .superRefine((words, context) => {
+    for (const word of words.filter((each) => RESERVED_ARGUMENT.test(each)))
+      context.addIssue(`cannot contain ${word}, which would break the fallback to the other slot`)
+  })
+
+export const kernelArgumentLine = (word: string): string => `set kernelcmd="$kernelcmd ${word}"\n`
+
+export async function readBootSettings(files: ImageFiles): Promise<BootSettings> {
+  return {
+    persistent: (await files.text(PERSISTENT_LIST)).match(/\S+/g) ?? [],
+    kernelArguments:
+      (await files.text(BOOT_ARGS)).match(/(?<=^set kernelcmd="\$kernelcmd )\S+(?="$)/gm) ?? [],
+  }
+}
+
+/** Returns the wanted settings that an image does not have. */
+export const missingSettings = (wanted: BootSettings, present: BootSettings): BootSettings => ({
+  persistent: wanted.persistent.filter((path) => !isPersistent(path, present.persistent)),
+  kernelArguments: wanted.kernelArguments.filter((word) => !present.kernelArguments.includes(word)),
+})

@@ -1,0 +1,72 @@
+/** Reads the files of an OS image, which is either a file system image or a root directory. */
+import { readdir, readlink } from 'node:fs/promises'
+import { join } from 'node:path'
+import { errorCode } from '../../../core/base/error-text.ts'
+import { readRange } from '../../base/files/file-part.ts'
+import { findInode, headOf, namesIn } from './debugfs.ts'
+
+const TEXT_BYTES_MAX = 64 * 1024
+const LINKS_MAX = 40
+
+export interface ImageFiles {
+  /** Follows symlinks. Returns null if the file does not exist. */
+  resolve(path: string): Promise<string | null>
+  names(directory: string): Promise<readonly string[]>
+  /** Reads a small file. A missing file is empty. */
+  text(path: string): Promise<string>
+}
+
+export function filesInImage(image: string): ImageFiles {
+  const resolve = async (path: string): Promise<string | null> => (await findInode(image, path))?.path ?? null
+  return {
+    resolve,
+    names: async (directory) => (await namesIn(image, directory)).filter((name) => !/^\.{0,2}$/.test(name)),
+    async text(path) {
+      const found = await resolve(path)
+      return found === null ? '' : Buffer.from(await headOf(image, found, TEXT_BYTES_MAX)).toString()
+    },
+  }
+}
+
+export const filesInRoot = (root: string): ImageFiles => ({
+  resolve: (path) => resolveIn(root, path),
+  async names(directory) {
+    const found = await resolveIn(root, directory)
+    return found === null ? [] : await readdir(join(root, found))
+  },
+  async text(path) {
+    const found = await resolveIn(root, path)
+    return found === null ? '' : (await readRange(join(root, found), 0, TEXT_BYTES_MAX)).toString()
+  },
+})
+
+/** Follows symlinks as if `root` were the root directory, so that they never lead to this computer's files. */
+async function resolveIn(root: string, path: string): Promise<string | null> {
+  const ahead = path.split('/')
+  let at = '/'
+  for (let links = 0; links <= LINKS_MAX; ) {
+    const name = ahead.shift()
+    if (name === undefined) return at
+    try {
+      const target = await readlink(join(root, join(at, name)))
+      if (target.startsWith('/')) at = '/'
+      ahead.unshift(...target.split('/'))
+      links += 1
+    } catch (error) {
+      // EINVAL means that the file exists, and is not a symlink.
+      if (errorCode(error) !== 'EINVAL') return null
+      at = join(at, name)
+    }
+  }
+  return null
+}
+
+export const hasFile = async (files: ImageFiles, path: string): Promise<boolean> =>
+  (await files.resolve(path)) !== null
+
+export const PROGRAM_DIRECTORIES = ['/usr/bin', '/usr/sbin', '/opt/bin']
+
+export async function findProgram(files: ImageFiles, name: string): Promise<string | null> {
+  const found = await Promise.all(PROGRAM_DIRECTORIES.map((at) => files.resolve(`${at}/${name}`)))
+  return found.find((path) => path !== null) ?? null
+}

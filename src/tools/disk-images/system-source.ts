@@ -1,0 +1,81 @@
+/** Converts the operating system for a new disk to a slot image, whichever form it has. */
+import { createWriteStream, existsSync } from 'node:fs'
+import { mkdir, rm, stat } from 'node:fs/promises'
+import { join, resolve } from 'node:path'
+import { pipeline } from 'node:stream/promises'
+import { sha256Of } from '../../host/base/files/checksum.ts'
+import { debugfs } from '../../host/os/images/debugfs.ts'
+import { checkRoom } from '../../host/os/images/file-system.ts'
+import { imageFormAt } from '../../host/os/images/image-form.ts'
+import { type PrepareOptions, prepareImage } from '../../host/os/images/prepare-image.ts'
+import type { PreparedImage } from '../../host/os/slot-engine.ts'
+import { DiskError } from './errors.ts'
+import { openImageFile } from './image-file.ts'
+import { clearTimesSince, makeReproducible } from './reproducible.ts'
+
+export interface UnpackedSystem {
+  readonly root: string
+  /** If true, the source is a finished slot image, and `root` is a copy for inspection. */
+  readonly isFinal: boolean
+}
+
+export interface SourceOptions extends Pick<PrepareOptions, 'registries' | 'env' | 'signal'> {
+  /** Checks and completes the system's files before they become a slot image. */
+  readonly customize?: ((system: UnpackedSystem) => Promise<void>) | undefined
+}
+
+/** Returns the system in the notation of upgrade sources. A disk image or compressed file is unpacked into `work`. */
+export async function sourceOf(system: string, work: string): Promise<string> {
+  if (/^(docker|oci):/.test(system)) return system
+  let path = resolve(system)
+  const found = await stat(path).catch(() => null)
+  if (found === null)
+    throw new DiskError(
+      'MUSTER_E_DISK_SYSTEM',
+      `${path} does not exist`,
+      'specify an archive created by `docker save`, or an image in a registry: docker://REGISTRY/NAME:TAG',
+    )
+  if (found.isDirectory()) return existsSync(join(path, 'oci-layout')) ? `ocidir:${path}` : `dir:${path}`
+  if (['disk', 'gzip', 'zstd'].includes(await imageFormAt(path))) {
+    const { read } = await openImageFile(path)
+    path = join(work, 'source')
+    await pipeline(read(), createWriteStream(path))
+  }
+  return (await imageFormAt(path)) === 'file-system' ? `file:${path}` : `ocifile:${path}`
+}
+
+/** @param arch the machines' architecture, as Node.js names it */
+export async function slotImageOf(
+  source: string,
+  arch: string,
+  directory: string,
+  { registries, env, signal, customize }: SourceOptions,
+): Promise<PreparedImage> {
+  await mkdir(directory)
+  const { mtimeMs: begunMs } = await stat(directory)
+  const onUnpacked = async (root: string): Promise<void> => {
+    await customize?.({ root, isFinal: false })
+    await clearTimesSince(root, begunMs)
+  }
+  const ensure = (): never => {
+    throw new Error('a disk image can be built only from a container image or a local file')
+  }
+  if (source.startsWith('dir:')) await customize?.({ root: source.slice('dir:'.length), isFinal: false })
+  const image = await prepareImage(
+    { source, digest: null, signature: null, version: null },
+    { directory, keys: [], registries, env, signal, ensure, arch, onUnpacked },
+  )
+  if (!source.startsWith('file:')) {
+    await makeReproducible(image.path)
+    return { ...image, digest: await sha256Of(image.path) }
+  }
+  if (customize !== undefined) {
+    const root = join(directory, 'copy')
+    await mkdir(root)
+    await checkRoom(root, image.size)
+    await debugfs(image.path, `rdump / "${root}"`)
+    await customize({ root, isFinal: true })
+    await rm(root, { recursive: true })
+  }
+  return image
+}

@@ -1,0 +1,26 @@
+/** Lists the programs that muster's boot scripts and services need from the base of an OS image. */
+import { findProgram, hasFile, type ImageFiles } from '../../host/os/images/image-files.ts'
+
+/** Each entry is a program or an absolute path. ` or ` separates alternatives. */
+export const BASE_PROGRAMS: readonly string[] = [
+  ...['/lib/modules', 'mkinitramfs or dracut', 'busybox', 'modprobe', 'udevadm', 'systemctl', 'init'],
+  ...['networkd', 'resolved', 'timesyncd'].map((name) => `/usr/lib/systemd/systemd-${name}`),
+  ...['blkid', 'mount', 'partx', 'sfdisk', 'unshare'],
+  ...['debugfs', 'e2fsck', 'e2label', 'mke2fs', 'resize2fs', 'tune2fs'],
+  ...['cmp', 'find', 'grep', 'groupadd', 'sed', 'tar', 'ip', 'wg'],
+  ...['cloud-init', '/usr/libexec/netplan/generate', 'sshd', 'ssh-keygen', '/etc/ssh/sshd_config', 'sudo'],
+]
+
+export const ENCRYPTION_PROGRAMS: readonly string[] = [
+  ...['/usr/lib/muster/disk', '/usr/libexec/tangd'],
+  ...['clevis', 'cryptsetup', 'curl', 'dmsetup', 'jose'],
+]
+
+export async function missingPrograms(files: ImageFiles, wanted: readonly string[]): Promise<string[]> {
+  const has = async (name: string): Promise<boolean> =>
+    name.startsWith('/') ? await hasFile(files, name) : (await findProgram(files, name)) !== null
+  const missing: string[] = []
+  for (const entry of wanted)
+    if (!(await Promise.all(entry.split(' or ').map(has))).includes(true)) missing.push(entry)
+  return missing
+}

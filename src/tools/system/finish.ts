@@ -1,0 +1,68 @@
+/** Makes the container image in which muster runs bootable, for `muster image finish`. */
+import { existsSync } from 'node:fs'
+import { readlink } from 'node:fs/promises'
+import { join } from 'node:path'
+import { runProgram } from '../../host/base/run-program.ts'
+import type { BootSettings } from '../../host/os/images/boot-settings.ts'
+import { contentFindings } from '../../host/os/images/content-checks.ts'
+import { filesInRoot } from '../../host/os/images/image-files.ts'
+import { DiskError } from '../disk-images/errors.ts'
+import { addBootSettings } from './add-boot-settings.ts'
+import { BASE_PROGRAMS, missingPrograms } from './base-programs.ts'
+
+const SCRIPT = '/usr/share/muster/debian/finish.sh'
+/** The PID namespace of all processes outside containers (Linux: PROC_PID_INIT_INO). */
+const HOST_NAMESPACE = 'pid:[4026531836]'
+const SERVICE_MANAGERS = ['run/systemd/system', 'run/openrc/softlevel']
+
+/** @param version the image's version, or null to use the time */
+export async function finishImage(version: string | null, settings: BootSettings): Promise<void> {
+  await checkBase('/')
+  const { ok } = await runProgram('/bin/sh', [SCRIPT, version ?? ''], {
+    // Leave out the tools that muster's tarball brings, which cannot run in an initrd.
+    env: { PATH: '/usr/sbin:/usr/bin:/sbin:/bin' },
+    isEnvWhole: true,
+    stdio: 'inherit',
+  })
+  if (!ok)
+    throw new DiskError(
+      'MUSTER_E_DISK_BUILD',
+      'the image cannot be finished',
+      'fix the error that is shown above',
+    )
+  await addBootSettings('/', settings)
+  // Every finding is an error here, because Docker hides the output of a successful step.
+  const [finding] = await contentFindings(filesInRoot('/'))
+  if (finding !== undefined) throw new DiskError('MUSTER_E_DISK_SYSTEM', finding.message, finding.hint)
+}
+
+/** Throws unless the root is a container build that has everything for a bootable image. Changes nothing. */
+export async function checkBase(root: string): Promise<void> {
+  const has = (path: string): boolean => existsSync(join(root, path))
+  const namespace = await readlink(join(root, 'proc/self/ns/pid')).catch(() => null)
+  if (namespace === null || namespace === HOST_NAMESPACE || SERVICE_MANAGERS.some(has))
+    throw new DiskError(
+      'MUSTER_E_DISK_SYSTEM',
+      'this command runs only in a container build, because it replaces the initrd and deletes the SSH host keys',
+      'write `RUN muster image finish` in a Dockerfile',
+    )
+  if (has('etc/kairos-release'))
+    throw new DiskError(
+      'MUSTER_E_DISK_SYSTEM',
+      'this is a Kairos image, which has its own initrd',
+      'remove this command, and follow config/kairos/Dockerfile',
+    )
+  if (!has(SCRIPT))
+    throw new DiskError(
+      'MUSTER_E_DISK_SYSTEM',
+      'muster is not installed in /usr, and the machines’ data partition hides /usr/local',
+      'unpack the tarball with `tar -C /usr --strip-components=1 -xzf FILE`',
+    )
+  const missing = await missingPrograms(filesInRoot(root), BASE_PROGRAMS)
+  if (missing.length > 0)
+    throw new DiskError(
+      'MUSTER_E_DISK_TOOLS',
+      `the base image lacks ${missing.join(', ')}`,
+      'install a kernel and the packages with these files earlier in the Dockerfile',
+    )
+}

@@ -1,0 +1,71 @@
+/** Exports a root file system as a container image, in an archive that both OCI tools and `docker load` read. */
+import { mkdir, rename, rm, stat, writeFile } from 'node:fs/promises'
+import { join } from 'node:path'
+import { sha256Of } from '../../host/base/files/checksum.ts'
+import { moveDurably } from '../../host/base/files/durable-file.ts'
+import { CONTAINERD_NAME, REF_NAME } from '../../host/base/files/image-archive.ts'
+import type { OciDescriptor } from '../../host/os/images/oci.ts'
+import { workBeside } from '../disk-images/output.ts'
+import { runDiskTool } from '../disk-images/tools.ts'
+import type { DebianArchitecture } from './architectures.ts'
+
+/** The name begins with localhost, so that `FROM` never pulls a stranger's image of that name. */
+export const EXPORTED_NAME = 'localhost/muster-os:latest'
+const MEDIA = 'application/vnd.oci.image'
+
+const pathOf = ({ digest }: OciDescriptor): string => `blobs/${digest.replace(':', '/')}`
+
+export async function writeOciArchive(
+  root: string,
+  output: string,
+  architecture: DebianArchitecture,
+  signal: AbortSignal,
+): Promise<void> {
+  const work = await workBeside(output)
+  const next = join(work, 'next')
+  const addBlob = async (type: string, write: Promise<void>): Promise<OciDescriptor> => {
+    await write
+    const { size } = await stat(next)
+    const blob = { mediaType: `${MEDIA}.${type}`, digest: `sha256:${await sha256Of(next)}`, size }
+    await rename(next, join(work, pathOf(blob)))
+    return blob
+  }
+  const addDocument = (type: string, document: object): Promise<OciDescriptor> =>
+    addBlob(`${type}.v1+json`, writeFile(next, JSON.stringify(document)))
+  try {
+    await mkdir(join(work, 'blobs/sha256'), { recursive: true })
+    const options = [
+      '--numeric-owner',
+      '--xattrs',
+      '--xattrs-include=security.capability',
+      '--exclude=./dev/*',
+    ]
+    const packing = runDiskTool('tar', ['-cf', next, ...options, '-C', root, '.'], { signal })
+    const layer = await addBlob('layer.v1.tar', packing)
+    // There is no version label, because derived images would inherit it, and it overrides their own version.
+    const config = await addDocument('config', {
+      created: new Date().toISOString(),
+      architecture,
+      os: 'linux',
+      config: { Cmd: ['/bin/sh'] },
+      rootfs: { type: 'layers', diff_ids: [layer.digest] },
+      history: [{ created: new Date().toISOString(), created_by: 'muster image build' }],
+    })
+    const mediaType = `${MEDIA}.manifest.v1+json`
+    const manifest = await addDocument('manifest', { schemaVersion: 2, mediaType, config, layers: [layer] })
+    const annotations = { [REF_NAME]: 'latest', [CONTAINERD_NAME]: EXPORTED_NAME }
+    const documents = {
+      'oci-layout': { imageLayoutVersion: '1.0.0' },
+      'index.json': { schemaVersion: 2, manifests: [{ ...manifest, annotations }] },
+      'manifest.json': [{ Config: pathOf(config), RepoTags: [EXPORTED_NAME], Layers: [pathOf(layer)] }],
+    }
+    for (const [name, document] of Object.entries(documents))
+      await writeFile(join(work, name), JSON.stringify(document))
+    // Only the owner may read the archive, because `image.files` may include private files.
+    await writeFile(next, '', { mode: 0o600 })
+    await runDiskTool('tar', ['-cf', next, '-C', work, ...Object.keys(documents), 'blobs'], { signal })
+    await moveDurably(next, output)
+  } finally {
+    await rm(work, { recursive: true, force: true })
+  }
+}

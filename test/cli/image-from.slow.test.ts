@@ -1,0 +1,98 @@
+/** Runs `muster image build` with `image.from` on a small container image, and inspects the real disk images. */
+import { readFileSync, rmSync, symlinkSync } from 'node:fs'
+import { join } from 'node:path'
+import { execa } from 'execa'
+import { beforeEach, expect, it } from 'vitest'
+import { stringify } from 'yaml'
+import { sha256Hex } from '../../src/host/base/files/checksum.ts'
+import { readBootSettings, SLOTS_SCRIPT } from '../../src/host/os/images/boot-settings.ts'
+import { filesInImage } from '../../src/host/os/images/image-files.ts'
+import { measure, openImageFile } from '../../src/tools/disk-images/image-file.ts'
+import { readDiskImage } from '../../src/tools/pxe/disk-image.ts'
+import { writeOciArchive } from '../../src/tools/system/oci-archive.ts'
+import { TOKEN } from '../config/config-files.ts'
+import { putFile, useEmptyDirectory } from '../directories.ts'
+import { machineTree } from '../host/os/images/containers.ts'
+import { run } from './run.ts'
+
+const K3S = '#!/usr/bin/busybox sh\necho "k3s version v1.36.3+k3s1"\n'
+const SLOTS = join(import.meta.dirname, '../../config/debian/initramfs-tools/scripts/slots')
+const SETTINGS = { persistent: ['/data'], kernel_args: ['iommu=pt'] }
+
+const directory = useEmptyDirectory()
+const at = (path: string): string => join(directory, path)
+const pack = () => writeOciArchive(at('root'), at('os.tar'), 'amd64', new AbortController().signal)
+
+beforeEach(async () => {
+  machineTree(at('root'))
+  putFile(at(`root${SLOTS_SCRIPT}`), readFileSync(SLOTS, 'utf8'))
+  await execa('cp', ['/bin/busybox', at('root/usr/bin')])
+  putFile(at('k3s'), K3S)
+  await pack()
+})
+
+function build(name: string, top: object, ...more: readonly string[]) {
+  const distribution = {
+    version: 'v1.36.3+k3s1',
+    download: { amd64: { checksum: sha256Hex(Buffer.from(K3S)) } },
+  }
+  const text = stringify({ ...top, muster: { token: TOKEN, distribution } })
+  const file = putFile(at(`${name}.yaml`), `#cloud-config\n${text}`, 0o600)
+  const env = { MUSTER_CONTEXTS: at('contexts.yaml') }
+  return run(['image', 'build', file, '--output', at(`${name}.img`), ...more], { env })
+}
+
+async function textOn(name: string, partition: string, path: string): Promise<string> {
+  const disk = await readDiskImage(at(`${name}.img`))
+  return await filesInImage(`${disk.path}?offset=${disk.begins.get(partition)}`).text(path)
+}
+
+it('`image.from` adds k3s, an operator key, persistent directories and kernel arguments to an archive', async () => {
+  const { code, stderr } = await build('shop', { image: { from: 'os.tar', ...SETTINGS } })
+  expect(code, stderr).toBe(0)
+  await run(['image', 'extract', at('shop.img'), at('system')])
+  await execa('e2fsck', ['-fn', at('system')])
+  const files = filesInImage(at('system'))
+  expect(await files.text('/usr/bin/k3s')).toBe(K3S)
+  expect(await readBootSettings(files)).toEqual({ persistent: ['/data'], kernelArguments: ['iommu=pt'] })
+  expect(await textOn('shop', 'oem', '/90_custom.yaml')).toContain('operators:')
+})
+
+it('disks from one archive or one disk image report the digest that a fleet measures for each of them', async () => {
+  await execa('gzip', ['--keep', at('os.tar')])
+  const digests = new Set<string>()
+  for (const [name, from] of Object.entries({ one: 'os.tar', two: 'one.img', three: 'os.tar.gz' })) {
+    const { code, stderr } = await build(name, { hostname: name, image: { from, ...SETTINGS } })
+    expect(code, stderr).toBe(0)
+    digests.add(JSON.parse(await textOn(name, 'state', '/muster/slots.json')).images[0].digest)
+    digests.add((await measure(await openImageFile(at(`${name}.img`)))).sha256)
+  }
+  expect([...digests]).toHaveLength(1)
+  const changed = await build('four', { image: { from: 'one.img', persistent: ['/other'] } })
+  expect(changed).toMatchObject({ code: 1, stderr: expect.stringContaining('cannot add /other') })
+})
+
+it('the build refuses an image whose initrd is for another kernel', async () => {
+  putFile(at('root/boot/initrd.img-5.10'), 'initrd')
+  rmSync(at('root/boot/initrd'))
+  symlinkSync('initrd.img-5.10', at('root/boot/initrd'))
+  await pack()
+  expect(await build('shop', { image: { from: 'os.tar' } })).toMatchObject({
+    code: 1,
+    stderr: expect.stringMatching(/kernel is 6\.1, but its initrd is for 5\.10\n.*muster image finish/),
+  })
+})
+
+it('the build refuses to encrypt an image that lacks the programs for it', async () => {
+  const top = { image: { from: 'os.tar' }, disk_encryption: true }
+  expect(await build('shop', top, '--recovery-key', at('key'))).toMatchObject({
+    code: 1,
+    stderr: expect.stringMatching(/cannot encrypt its disk.*cryptsetup/),
+  })
+})
+
+it('skopeo verifies and copies an exported archive', async () => {
+  await execa('skopeo', ['--insecure-policy', 'copy', `oci-archive:${at('os.tar')}`, `oci:${at('copy')}:v1`])
+  const { stdout } = await execa('skopeo', ['inspect', `oci:${at('copy')}:v1`])
+  expect(JSON.parse(stdout)).toMatchObject({ Architecture: 'amd64', Os: 'linux' })
+})

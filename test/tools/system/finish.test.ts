@@ -1,0 +1,96 @@
+/** Tests the parts of `muster image finish` on directories. test/boot/dracut.test.ts runs the whole command. */
+import { mkdirSync, readdirSync, readFileSync, symlinkSync } from 'node:fs'
+import { join } from 'node:path'
+import { describe, expect, it } from 'vitest'
+import {
+  ALWAYS_PERSISTENT,
+  readBootSettings,
+  SLOTS_SCRIPT,
+} from '../../../src/host/os/images/boot-settings.ts'
+import { upgradeWarnings } from '../../../src/host/os/images/content-checks.ts'
+import { filesInRoot } from '../../../src/host/os/images/image-files.ts'
+import { addBootSettings } from '../../../src/tools/system/add-boot-settings.ts'
+import { checkBase } from '../../../src/tools/system/finish.ts'
+import { putFile, useEmptyDirectory } from '../../directories.ts'
+
+const SLOTS = readFileSync(
+  join(import.meta.dirname, '../../../config/debian/initramfs-tools/scripts/slots'),
+  'utf8',
+)
+const directory = useEmptyDirectory()
+
+function rootWith(name: string, ...files: readonly string[]): string {
+  const root = join(directory, name)
+  putFile(join(root, SLOTS_SCRIPT), SLOTS)
+  for (const file of files) putFile(join(root, file), '')
+  return root
+}
+
+const persist = (root: string, ...persistent: string[]) =>
+  addBootSettings(root, { persistent, kernelArguments: [] })
+
+it.each([
+  ['a computer’s own root', 'pid:[4026531836]', [], 'only in a container build'],
+  ['a root without /proc', null, [], 'only in a container build'],
+  ['a container that runs systemd', 'pid:[7]', ['run/systemd/system/x'], 'only in a container build'],
+  ['a Kairos image', 'pid:[7]', ['etc/kairos-release'], 'has its own initrd'],
+  ['muster in /usr/local', 'pid:[7]', ['usr/local/bin/muster'], 'not installed in /usr'],
+  [
+    'a base that lacks programs, and lists them',
+    'pid:[7]',
+    ['usr/share/muster/debian/finish.sh', 'usr/bin/dracut', 'usr/sbin/modprobe'],
+    'lacks /lib/modules, busybox, udevadm',
+  ],
+])('`image finish` refuses %s', async (_, namespace, files, message) => {
+  const root = rootWith('root', 'proc/self/ns/net', ...files)
+  if (namespace !== null) symlinkSync(namespace, join(root, 'proc/self/ns/pid'))
+  await expect(checkBase(root)).rejects.toThrow(message)
+})
+
+describe('persistent directories and kernel arguments', () => {
+  it('accumulate over derived images, without duplicates or nested mounts', async () => {
+    const root = rootWith('root')
+    await addBootSettings(root, {
+      persistent: ['/data/a', '/var/log/x', '/database'],
+      kernelArguments: ['quiet'],
+    })
+    await addBootSettings(root, { persistent: ['/data'], kernelArguments: ['quiet', 'iommu=pt'] })
+    expect(await readBootSettings(filesInRoot(root))).toEqual({
+      persistent: ['/data', '/database'],
+      kernelArguments: ['quiet', 'iommu=pt'],
+    })
+  })
+
+  it('are not created through a symlink that leads out of the image', async () => {
+    const [root, outside] = [rootWith('root'), join(directory, 'outside')]
+    mkdirSync(outside)
+    symlinkSync(outside, join(root, 'data'))
+    await expect(persist(root, '/data/a')).rejects.toThrow('symbolic link')
+    expect(readdirSync(outside)).toEqual([])
+  })
+
+  it('are refused if the image’s boot scripts would ignore the directories', async () => {
+    const root = rootWith('root')
+    putFile(join(root, SLOTS_SCRIPT), '# of an earlier release')
+    await expect(persist(root, '/data')).rejects.toThrow('cannot make /data persistent')
+  })
+})
+
+it('muster and its boot script agree on the directories that are always persistent', () => {
+  const lists = [...SLOTS.matchAll(/^slots_(?:settings|data)='([^']+)'/gm)]
+  const paths = lists.flatMap(([, list = '']) => list.split(/\s+/)).map((path) => `/${path}`)
+  expect(ALWAYS_PERSISTENT.toSorted()).toEqual([...paths, '/oem', '/usr/local'].sort())
+})
+
+it('an upgrade warns about hidden programs, and about dropping a directory, a kernel argument or k3s', async () => {
+  const [running, next] = [rootWith('running', 'usr/bin/k3s'), rootWith('next', 'usr/local/bin/till')]
+  await addBootSettings(running, { persistent: ['/data/a', '/var/lib/till'], kernelArguments: ['quiet'] })
+  await persist(next, '/data')
+  expect(await upgradeWarnings(filesInRoot(running), filesInRoot(running))).toEqual([])
+  expect(await upgradeWarnings(filesInRoot(running), filesInRoot(next))).toEqual([
+    expect.stringContaining('would not see /usr/local/bin/till'),
+    expect.stringContaining('its data stays in /usr/local/.state/var/lib/till'),
+    expect.stringContaining('kernel arguments: quiet'),
+    expect.stringContaining('contains k3s, but the new image does not'),
+  ])
+})
