@@ -1,18 +1,20 @@
 /**
- * `npm run demo` forms a cluster from N identically configured machines and shows the progress. As root on a
+ * `npm run demo` forms a cluster from identically configured machines, kills its leader, and upgrades it. As root on a
  * Debian-like host, it installs what it needs. Elsewhere it runs with fewer features.
  */
 
 import { runCommand } from '../sim/campaign/flags.ts'
 import { errorText } from '../src/core/base/error-text.ts'
 import type { StatusDocument } from '../src/core/status/status.ts'
-import { chaos } from './demo/chaos.ts'
+import { chaos, killLeader } from './demo/chaos.ts'
 import { type Check, finalChecks, leaderStatus } from './demo/checks.ts'
+import { printClosing } from './demo/closing.ts'
 import { type DemoEnvironment, loopback, namespaces } from './demo/environment.ts'
 import { withBinary } from './demo/k3s-release.ts'
 import { Narrator } from './demo/narrator.ts'
-import { type DemoOptions, parseOptions, USAGE } from './demo/options.ts'
+import { type DemoOptions, NO_LOOPBACK_ROLLOUT, parseOptions, USAGE } from './demo/options.ts'
 import { rollout } from './demo/rollout.ts'
+import { simulatedUpgrade } from './demo/simulated-upgrade.ts'
 import { clusterTable } from './demo/table.ts'
 import { installMissing } from './machines/packages.ts'
 import { whyNoNamespaces } from './machines/privileges.ts'
@@ -46,13 +48,14 @@ async function main(args: readonly string[]): Promise<number> {
   const options = parseOptions(args)
   const narrator = new Narrator(options.json ? process.stderr : process.stdout)
   const removed = cleanStale('demo', { alsoKept: options.clean })
-  if (removed.length > 0) narrator.print(`took away what was left of ${removed.length} earlier run(s)`)
+  if (removed.length > 0) narrator.print(`cleaned up after ${removed.length} earlier run(s)`)
   if (options.clean) return 0
 
   const environment = await prepare(options, narrator)
   try {
     const report = await runScenario(environment, options, narrator)
     if (options.json) process.stdout.write(`${JSON.stringify(report, null, 2)}\n`)
+    if (options.isPlain) printClosing(environment, narrator)
     if (options.keep) keep(environment, narrator)
     return report.checks.every((item) => item.ok) ? 0 : 1
   } finally {
@@ -63,7 +66,7 @@ async function main(args: readonly string[]): Promise<number> {
 /** Creates the machines in namespaces if possible. Otherwise, prints the reason and uses loopback addresses. */
 async function prepare(options: DemoOptions, narrator: Narrator): Promise<DemoEnvironment> {
   const { nodes, rollout } = options
-  let reason = options.loopback ? 'asked for' : whyNoNamespaces()
+  let reason = options.loopback ? '--loopback was given' : whyNoNamespaces()
   const k3s = reason === null && options.k3s !== null ? await withBinary(options.k3s, narrator) : options.k3s
   try {
     const say = (line: string): void => narrator.print(line)
@@ -75,7 +78,7 @@ async function prepare(options: DemoOptions, narrator: Narrator): Promise<DemoEn
   const program = await findProgram()
   try {
     if (reason === null) {
-      const environment = await namespaces(program, nodes, k3s, rollout !== null)
+      const environment = await namespaces(program, nodes, k3s, options.isPlain || rollout !== null)
       narrator.print(`${nodes} machines in namespaces, on one switch, with the same configuration`)
       return environment
     }
@@ -83,8 +86,8 @@ async function prepare(options: DemoOptions, narrator: Narrator): Promise<DemoEn
     reason = inOneLine(error)
   }
   if (k3s !== null) throw new Error(`k3s needs machines of its own: ${reason}`)
-  if (rollout !== null) throw new Error(`a rollout needs machines of its own: ${reason}`)
-  narrator.print(`${nodes} daemons on loopback addresses, without a mesh (${reason})`)
+  if (rollout !== null) throw new Error(`${NO_LOOPBACK_ROLLOUT}: ${reason}`)
+  narrator.print(`${nodes} daemons on loopback addresses, without a WireGuard mesh: ${reason}`)
   return loopback(program, nodes)
 }
 
@@ -111,7 +114,7 @@ async function runScenario(
     if (environment.kind === 'namespaces' && isMeshed(view, nodes)) timings.meshMs ??= atMs
     if (environment.distribution !== 'none' && isDistributed(view, nodes)) timings.distributionMs ??= atMs
   })
-  narrator.heading('Formation')
+  narrator.heading('The machines form a cluster')
   watch.start()
   try {
     for (const host of environment.hosts) await environment.start(host)
@@ -128,23 +131,12 @@ async function runScenario(
       })
     const { keys } = environment
     const formed = await finalChecks(environment, watch.view, keys)
-    narrator.heading('The cluster')
+    narrator.heading('The cluster (* marks the leader)')
     narrator.print(clusterTable(environment.hosts, watch.view))
     checks.push(...formed)
-    if (options.chaos && formed.every((item) => item.ok)) {
-      checks.push(...(await chaos(environment, watch, keys, narrator)))
-      narrator.heading('The cluster afterwards')
-      narrator.print(clusterTable(environment.hosts, watch.view))
-    } else if (options.chaos) {
-      checks.push({ name: 'chaos', ok: false, seen: 'skipped because the cluster was unhealthy' })
-    }
-    if (options.rollout !== null && environment.slots !== null) {
-      const isHealthy = checks.every((item) => item.ok)
-      checks.push(
-        ...(isHealthy
-          ? await rollout(environment, environment.slots, watch, options.rollout === 'bad', narrator)
-          : [{ name: 'rollout', ok: false, seen: 'skipped because the cluster was unhealthy' }]),
-      )
+    for (const [name, run] of scenariosOf(environment, options, watch, narrator)) {
+      if (checks.every((item) => item.ok)) checks.push(...(await run()))
+      else checks.push({ name, ok: false, seen: 'skipped because the cluster was unhealthy' })
     }
   } finally {
     watch.stop()
@@ -160,18 +152,38 @@ async function runScenario(
   return report
 }
 
+type Scenario = readonly [name: string, run: () => Promise<Check[]>]
+
+/** Lists the scenarios that follow the cluster's formation. */
+function scenariosOf(
+  environment: DemoEnvironment,
+  options: DemoOptions,
+  watch: StatusWatch,
+  narrator: Narrator,
+): Scenario[] {
+  const { slots } = environment
+  const scenarios: Scenario[] = []
+  if (options.isPlain) scenarios.push(['chaos', () => killLeader(environment, watch, narrator)])
+  if (options.chaos) scenarios.push(['chaos', () => chaos(environment, watch, narrator)])
+  if (slots !== null) scenarios.push(['rollout', () => rollout(environment, slots, watch, options, narrator)])
+  else if (options.isPlain) scenarios.push(['simulator', () => simulatedUpgrade(options.nodes, narrator)])
+  return scenarios
+}
+
 function summarise({ timings, checks, notChecked }: Report, narrator: Narrator): void {
   narrator.heading('Checks')
   for (const { name, ok, seen } of checks) {
+    // The names in the JSON report use the protocol's term.
+    const text = name.replace('genesis', 'cluster ID')
     narrator.print(
-      `${ok ? narrator.good('ok    ') : narrator.bad('FAILED')}  ${name}${seen === undefined ? '' : ` (${seen})`}`,
+      `${ok ? narrator.good('ok    ') : narrator.bad('FAILED')}  ${text}${seen === undefined ? '' : ` (${seen})`}`,
     )
   }
   for (const name of notChecked) narrator.print(`${narrator.warn('not checked')}  ${name}`)
-  narrator.heading('From the first start')
+  narrator.heading('Time from the first start')
   const times = [
     ['first contact', timings.firstContactMs],
-    ['founded', timings.formedMs],
+    ['formed', timings.formedMs],
     ['mesh', timings.meshMs],
     ['datastore', timings.distributionMs],
   ] as const

@@ -1,9 +1,5 @@
-/**
- * Kills and restarts the leader, then partitions another host and heals the partition. Shows that the cluster keeps
- * serving, and that both machines return with their identities.
- */
+/** Two scenarios in which a machine fails. They show that the cluster keeps serving, and that the machine returns. */
 import type { LabHost } from '../machines/host.ts'
-import type { KeyValueClient } from '../machines/key-value.ts'
 import { until } from '../machines/until.ts'
 import {
   commonLeader,
@@ -18,16 +14,31 @@ import type { StatusWatch } from '../machines/watch.ts'
 import { type Check, check, servers } from './checks.ts'
 import type { DemoEnvironment } from './environment.ts'
 import type { Narrator } from './narrator.ts'
+import { clusterTable } from './table.ts'
 
 export async function chaos(
   environment: DemoEnvironment,
   watch: StatusWatch,
-  keys: KeyValueClient,
   narrator: Narrator,
 ): Promise<Check[]> {
-  const checks: Check[] = []
   const genesis = geneses(watch.view).join()
-  const isReal = environment.kind === 'namespaces'
+  const checks = [
+    ...(await killLeader(environment, watch, narrator)),
+    ...(await disconnectFollower(environment, watch, narrator, genesis)),
+  ]
+  narrator.heading('The cluster afterwards')
+  narrator.print(clusterTable(environment.hosts, watch.view))
+  return checks
+}
+
+interface CheckRunner {
+  readonly checks: Check[]
+  /** Runs a check, prints its result, and adds it to `checks`. */
+  run(name: string, poll: () => Promise<string>): Promise<void>
+}
+
+function checkRunner(watch: StatusWatch, narrator: Narrator): CheckRunner {
+  const checks: Check[] = []
   const run = async (name: string, poll: () => Promise<string>): Promise<void> => {
     const result = await check(`chaos: ${name}`, poll)
     const mark = result.ok ? narrator.good('ok') : narrator.bad('FAILED')
@@ -38,13 +49,20 @@ export async function chaos(
     )
     checks.push(result)
   }
+  return { checks, run }
+}
 
+export async function killLeader(
+  environment: DemoEnvironment,
+  watch: StatusWatch,
+  narrator: Narrator,
+): Promise<Check[]> {
+  const { checks, run } = checkRunner(watch, narrator)
+  const isReal = environment.kind === 'namespaces'
   const leader = hostAt(environment, leaderHost(watch.view))
   const before = watch.view.get(leader.index)?.self
   const others = environment.hosts.filter((host) => host !== leader)
-  narrator.heading(
-    `Chaos: ${leader.name}, the leader, ${isReal ? 'loses power' : 'is killed with all that it started'}`,
-  )
+  narrator.heading(`${leader.name}, the leader, ${isReal ? 'loses power' : 'is killed'}`)
   const killedAt = performance.now()
   await environment.kill(leader)
   await run('the remaining hosts agree on a new leader', async () => {
@@ -60,22 +78,31 @@ export async function chaos(
   })
   if (environment.distribution !== 'none') {
     await run(`${environment.distribution} is available without the old leader`, () =>
-      serves(environment, others, watch.view, keys, 'without-leader'),
+      serves(environment, others, watch.view, 'without-leader'),
     )
   }
   narrator.heading(`${leader.name} ${isReal ? 'gets power' : 'is started'} again`)
   await environment.revive(leader)
-  await leader.startDaemon()
   await run('the old leader rejoins with the same identity', async () => {
     await waitForAll(environment, watch)
     const after = watch.view.get(leader.index)?.self
     if (after?.id !== before?.id || after?.address !== before?.address) throw new Error('as someone else')
     return `${leader.name}, ${after?.address ?? 'no address'}`
   })
+  return checks
+}
 
+async function disconnectFollower(
+  environment: DemoEnvironment,
+  watch: StatusWatch,
+  narrator: Narrator,
+  genesis: string,
+): Promise<Check[]> {
+  const { checks, run } = checkRunner(watch, narrator)
+  const isReal = environment.kind === 'namespaces'
   const alone = hostAt(
     environment,
-    others.find((host) => host.index !== leaderHost(watch.view))?.index ?? null,
+    environment.hosts.find((host) => host.index !== leaderHost(watch.view))?.index ?? null,
   )
   const rest = environment.hosts.filter((host) => host !== alone)
   narrator.heading(`${alone.name} is ${isReal ? 'cut off' : 'frozen (loopback cannot be cut)'}`)
@@ -95,7 +122,7 @@ export async function chaos(
   })
   if (environment.distribution !== 'none') {
     await run(`${environment.distribution} is available without the disconnected host`, () =>
-      serves(environment, rest, watch.view, keys, 'without-host'),
+      serves(environment, rest, watch.view, 'without-host'),
     )
   }
   narrator.heading(`${alone.name} ${isReal ? 'is connected' : 'goes on'} again`)
@@ -126,7 +153,6 @@ async function serves(
   environment: DemoEnvironment,
   among: readonly LabHost[],
   view: LabView,
-  keys: KeyValueClient,
   value: string,
 ): Promise<string> {
   const left = servers(environment, view).filter(({ host }) => among.includes(host))
@@ -137,13 +163,13 @@ async function serves(
   await until(
     'a key written',
     async () => {
-      await keys.put(first.host, [first.address], 'muster/chaos', value)
+      await environment.keys.put(first.host, [first.address], 'muster/chaos', value)
       return true
     },
     { timeoutMs: environment.timeoutMs },
   )
   const served = secondsSince(at)
-  const read = await keys.get(last.host, [last.address], 'muster/chaos')
+  const read = await environment.keys.get(last.host, [last.address], 'muster/chaos')
   if (read !== value) throw new Error(`read ${JSON.stringify(read)}`)
   return `after ${served}, written on ${first.host.name}, read on ${last.host.name}`
 }

@@ -31,7 +31,7 @@ export interface DemoEnvironment {
   start(host: LabHost): Promise<void>
   /** Kills everything on the machine. */
   kill(host: LabHost): Promise<void>
-  /** Powers the machine on after `kill`, without starting the daemon. */
+  /** Powers the machine on after `kill`, and starts its daemon. */
   revive(host: LabHost): Promise<void>
   cutOff(host: LabHost): Promise<void>
   heal(host: LabHost): Promise<void>
@@ -69,8 +69,13 @@ export async function namespaces(
       ...(lab.losesUnsynced ? [] : ['the loss of unsynced writes in a power cut (no loop devices)']),
     ],
     keys: k3s === null ? keyValue(() => '/run/muster.run/etcd') : configMaps,
-    kill: (host) => lab.powerOff(host),
-    revive: (host) => lab.powerOn(host),
+    kill: (host) => (slots === null ? lab.powerOff(host) : slots.machines.cutPower(host)),
+    revive: async (host) => {
+      // Only a daemon that was booted from a slot has the lab's fake `reboot`.
+      if (slots !== null) return await slots.machines.restorePower(host)
+      await lab.powerOn(host)
+      await host.startDaemon()
+    },
     cutOff: (host) =>
       lab.cut(
         [host],
@@ -132,7 +137,7 @@ export async function loopback(program: MusterProgram, nodes: number): Promise<D
     ],
     keys: keyValue((host) => host.access.socket().replace(/\.sock$/, '.run/etcd')),
     kill: (host) => lab.killAll(host),
-    revive: async () => undefined,
+    revive: (host) => host.startDaemon(),
     cutOff: async (host) => host.pause(),
     heal: async (host) => host.resume(),
     enter: (host) => lab.enter(host),

@@ -16,12 +16,22 @@ const HOST_STYLES: readonly Style[] = [
   'magentaBright',
 ]
 
+/** Explains the stages whose names are not self-explanatory. */
+const STAGE_TEXTS: Readonly<Partial<Record<StatusDocument['self']['stage'], string>>> = {
+  discovering: 'looks for other machines',
+  founding: 'votes on forming a cluster',
+  meshing: 'connects to the others',
+  distributing: 'waits for the cluster’s database',
+}
+
 /** Longer lists of names are shown as a count. */
 const NAMES_MAX = 4
 /** States that last less than this are transient, and are not printed. */
 const LASTING_MS = 2_500
 
 export class Narrator {
+  /** Whether status changes are printed. A scenario that describes its own steps can turn this off. */
+  isDetailed = true
   readonly #stream: NodeJS.WritableStream
   /** Host names by node ID. Node names are not used, because loopback daemons all share one host name. */
   readonly #names = new Map<string, string>()
@@ -61,6 +71,7 @@ export class Narrator {
 
   /** Must be called on every poll, even without a change, to measure how long states last. */
   reportChange({ host, before, after, atMs }: StatusChange): void {
+    if (!this.isDetailed) return
     if (after === null) {
       this.event(atMs, host, this.warn('does not answer'))
       this.#forget(host.index)
@@ -70,11 +81,10 @@ export class Narrator {
     const last = this.#last.get(host.index) ?? null
     this.#last.set(host.index, after)
     const changes = this.#ownChanges(last, after)
-    if (before === null)
-      changes.unshift(last === null ? `is up as ${shortId(after.self.id)}` : 'answers again')
-    const stage = last?.self.stage === after.self.stage ? null : after.self.stage
-    const arrow = stage === null ? '' : `${changes.length === 0 ? '' : ' '}→ ${this.#stageText(stage)}`
-    if (changes.length > 0 || arrow !== '') this.event(atMs, host, `${changes.join(', ')}${arrow}`)
+    if (before === null) changes.unshift(last === null ? 'has started' : 'answers again')
+    const { stage } = after.self
+    if (stage !== last?.self.stage) changes.push(this.#stageText(stage))
+    if (changes.length > 0) this.event(atMs, host, changes.join(', '))
     this.#printLeader(after, atMs)
     this.#printProblems(host, after, atMs)
     this.#printWaiting(host, after, atMs)
@@ -91,10 +101,10 @@ export class Narrator {
       changes.push(`finds ${found.length > NAMES_MAX ? `${found.length} others` : found.join(', ')}`)
     }
     if (cluster.id !== null && cluster.id !== before?.cluster.id) {
-      changes.push(`holds genesis ${cluster.id.slice(0, 12)}`)
+      changes.push(`joins cluster ${cluster.id.slice(0, 12)}`)
     }
     if (self.address !== null && self.address !== before?.self.address) {
-      changes.push(`is ${self.role} ${self.address}`)
+      changes.push(`becomes ${self.role} at ${self.address}`)
     }
     const describe = [describePaths, describeMember]
     for (const text of describe) {
@@ -115,8 +125,9 @@ export class Narrator {
   }
 
   #stageText(stage: StatusDocument['self']['stage']): string {
-    if (stage === 'ready') return this.good(stage)
-    return stage === 'blocked' ? this.bad(stage) : stage
+    const text = STAGE_TEXTS[stage] ?? `is ${stage}`
+    if (stage === 'ready') return this.good(text)
+    return stage === 'blocked' ? this.bad(text) : text
   }
 
   /** Prints the first thing that a host is waiting for, once the wait has lasted for `LASTING_MS`. */
@@ -133,7 +144,7 @@ export class Narrator {
     const key = `${cluster.term} ${leader?.id}`
     if (leader === undefined || this.#leader === key) return
     this.#leader = key
-    this.event(atMs, null, this.strong(`the leader is ${this.#nameOf(leader)} (term ${cluster.term})`))
+    this.event(atMs, null, this.strong(`the leader is ${this.#nameOf(leader)}`))
   }
 
   /** Prints a problem once it has lasted on any host, and again when it has cleared on all hosts. */
@@ -182,21 +193,19 @@ export class Narrator {
   }
 }
 
-export const shortId = (id: string): string => `…${id.slice(-8)}`
-
 /** Returns null while paths are missing, to avoid printing a line on every poll. */
 function describePaths({ self, nodes }: StatusDocument): string | null {
   const peers = nodes.filter((node) => node.id !== self.id && node.address !== null)
   if (self.address === null || peers.length === 0) return null
   if (peers.some((node) => node.path === 'none')) return null
   const relayed = peers.filter((node) => node.path === 'relayed').length
-  const others = peers.length === 1 ? 'the other' : `all ${peers.length} others`
-  return `has a path to ${others}${relayed > 0 ? `, ${relayed} relayed` : ''}`
+  const others = peers.length === 1 ? 'the other' : `the other ${peers.length}`
+  return `reaches ${others} over WireGuard${relayed > 0 ? `, ${relayed} relayed` : ''}`
 }
 
 function describeMember({ self, distribution }: StatusDocument): string | null {
   const own = distribution.members.find((member) => member.name === self.name)
   if (self.role !== 'server' || own === undefined) return null
-  const state = own.voter ? 'voter' : 'learner'
-  return `is ${distribution.kind} ${state}${own.healthy ? '' : ', not healthy yet'}`
+  if (!own.voter) return `copies the data of ${distribution.kind}`
+  return own.healthy ? `runs ${distribution.kind}` : `runs ${distribution.kind}, which is not healthy yet`
 }

@@ -3,6 +3,8 @@ import { flagsOf, UsageError, wholeNumber } from '../../sim/campaign/flags.ts'
 import { DISTRIBUTION_FLAGS, type K3s, k3sOf } from '../machines/distribution.ts'
 
 export interface DemoOptions {
+  /** Without options, the demo also kills the leader and shows an upgrade. */
+  readonly isPlain: boolean
   /** The k3s to run, or null to run etcd. */
   readonly k3s: K3s | null
   readonly nodes: number
@@ -18,18 +20,25 @@ export interface DemoOptions {
 export const USAGE = `usage: npm run demo -- [--nodes N] [--json] [--chaos] [--rollout|--rollout-bad] [--keep] [--loopback] [--clean]
                            [--distribution etcd|k3s] [--k3s-bin PATH]
 
-  --nodes N    machines, 1 to 30 (default 3)
-  --json       one JSON document on standard output at the end; everything else on standard error
-  --chaos      then kills the leader, cuts a host off, brings both back (3 nodes or more)
-  --rollout    then every machine boots another operating system, while a client writes (3 nodes or more)
-  --rollout-bad  the same with one that does not start on one of the machines: it halts, and says why
-  --keep       leaves everything running and says how to enter a host
-  --loopback   on addresses of the loopback network, as without root: no mesh, no cuts
-  --clean      ends what --keep left running
-  --distribution KIND   etcd (default), or k3s: downloads muster’s default release
-  --k3s-bin PATH        runs this binary instead. Without it, and without internet, a fake takes its place
+Without options, the demo forms a cluster, kills the leader, and shows an A/B upgrade.
+With options, it forms a cluster, and then runs only the scenarios that you name.
 
-K3S_NODES=1 in the environment: a real k3s runs its kubelets, too. Few machines can hold containers in namespaces.`
+  --nodes N            the number of machines, 1 to 30 (default 3)
+  --json               print one JSON document on standard output, and the progress on standard error
+  --chaos              kill the leader, disconnect a machine, and bring both back (3 nodes or more)
+  --rollout            upgrade every machine's operating system while a client writes (root, 3 nodes or more)
+  --rollout-bad        the same with an image that fails to boot on one machine, which falls back
+  --keep               leave the cluster running, and print how to enter each machine
+  --loopback           run the daemons on loopback addresses without a mesh, as without root
+  --clean              stop what --keep left running
+  --distribution KIND  etcd (default), or k3s, which downloads muster's default release
+  --k3s-bin PATH       run this k3s binary. Without it, a fake k3s is used if the download fails
+
+With K3S_NODES=1 in the environment, a real k3s also runs its kubelets.`
+
+/** Loopback daemons see this computer's systemd, so a rollout would run the real `systemctl reboot`. */
+export const NO_LOOPBACK_ROLLOUT =
+  'a rollout needs machines of its own, because daemons on loopback would reboot this computer'
 
 /** @throws UsageError */
 export function parseOptions(args: readonly string[]): DemoOptions {
@@ -48,14 +57,14 @@ export function parseOptions(args: readonly string[]): DemoOptions {
   const nodes = wholeNumber('nodes', values.nodes, 1, 30)
   const k3s = k3sOf(values)
   if (chaos && nodes < 3)
-    throw new UsageError('--chaos needs 3 nodes or more: without a third, nobody can elect another leader')
+    throw new UsageError('--chaos needs 3 nodes or more: a majority must remain to elect a new leader')
   if (k3s !== null && loopback) throw new UsageError('k3s needs machines of its own: leave out --loopback')
   const rollout = rolloutOf(values)
   if (rollout !== null && nodes < 3)
-    throw new UsageError('--rollout needs 3 nodes or more: one server goes, and two must agree')
-  if (rollout !== null && (loopback || k3s !== null))
-    throw new UsageError('--rollout needs machines of its own, with etcd')
-  return { nodes, k3s, rollout, json, chaos, keep, clean, loopback }
+    throw new UsageError('--rollout needs 3 nodes or more: a majority must remain while one server reboots')
+  if (rollout !== null && loopback) throw new UsageError(NO_LOOPBACK_ROLLOUT)
+  if (rollout !== null && k3s !== null) throw new UsageError('--rollout works only with etcd')
+  return { isPlain: args.length === 0, nodes, k3s, rollout, json, chaos, keep, clean, loopback }
 }
 
 function rolloutOf(given: { rollout: boolean; 'rollout-bad': boolean }): DemoOptions['rollout'] {

@@ -16,6 +16,7 @@ import { makeSystem, type SystemImage } from '../slots/system-image.ts'
 import { type Check, check, leaderStatus, servers } from './checks.ts'
 import type { DemoEnvironment } from './environment.ts'
 import type { Narrator } from './narrator.ts'
+import type { DemoOptions } from './options.ts'
 
 /** The additional parts of a demo whose machines boot from slots. */
 export interface SlotSetup {
@@ -50,9 +51,11 @@ export async function rollout(
   environment: DemoEnvironment,
   slots: SlotSetup,
   watch: StatusWatch,
-  isBad: boolean,
+  options: DemoOptions,
   narrator: Narrator,
 ): Promise<Check[]> {
+  const isBad = options.rollout === 'bad'
+  narrator.isDetailed = !options.isPlain
   const { hosts } = environment
   const { machines } = slots
   const keys: EtcdKeys = keyValue(() => '/run/muster.run/etcd')
@@ -65,8 +68,8 @@ export async function rollout(
 
   narrator.heading(
     victim === undefined
-      ? 'Rollout: another operating system, one machine after another'
-      : `Rollout of an operating system that does not start on ${victim.name}`,
+      ? 'An A/B upgrade of the operating system, one machine at a time, while a client writes to etcd'
+      : `An A/B upgrade to an operating system that does not start on ${victim.name}`,
   )
   const image = slots.make('v2', victim === undefined ? [] : [victim.name])
   const { url } = await slots.origin.publish(image.path, 'v2.img')
@@ -77,11 +80,17 @@ export async function rollout(
     onReboot: (host) => {
       order.push(host)
       downs.wentDown(host)
-      narrator.event(watch.elapsedMs(), host, narrator.warn('reboots'))
+      narrator.event(watch.elapsedMs(), host, narrator.warn('reboots into its other boot slot'))
     },
     onBoot: (host, version) => {
       downs.booted(host)
-      narrator.event(watch.elapsedMs(), host, `boots ${version}`)
+      narrator.event(
+        watch.elapsedMs(),
+        host,
+        version === image.version
+          ? `boots ${version} on trial, and must stay healthy to keep it`
+          : `boots ${version}`,
+      )
     },
   }
   watch.onChange((change) => downs.observe(change))
@@ -109,7 +118,8 @@ export async function rollout(
   const wanted = isBad ? 'halted' : 'done'
   await run(isBad ? 'the upgrade halts' : 'the upgrade reaches every machine', async () => {
     const at = performance.now()
-    await watch.until(`the rollout is ${wanted}`, () => stateOf(watch) === wanted, TIMEOUT_MS)
+    await watch.until('the rollout ends', () => ['halted', 'done'].includes(stateOf(watch) ?? ''), TIMEOUT_MS)
+    if (stateOf(watch) !== wanted) throw new Error(`the rollout is ${stateOf(watch)}`)
     await watch.until('everyone is ready', (view) => isHealthy(view, hosts.length), TIMEOUT_MS)
     return `after ${((performance.now() - at) / 1_000).toFixed(0)} s`
   })
@@ -176,6 +186,7 @@ function progressPrinter(
     const rollout = after?.rollout
     if (rollout?.kind !== 'os' || after?.cluster.leader !== after?.self.id) return
     for (const { name, state, detail } of rollout.nodes) {
+      if (!narrator.isDetailed && state !== 'done' && state !== 'failed') continue
       const text = detail === null ? state : `${state}: ${detail}`
       const summary = withoutFractions(text)
       if (printed.get(name) === summary) continue

@@ -2,11 +2,10 @@
 import type { StatusDocument } from '../../src/core/status/status.ts'
 import type { LabHost } from '../machines/host.ts'
 import type { LabView } from '../machines/view.ts'
-import { shortId } from './narrator.ts'
 
 /** Formats one row per host from that host's own status. An asterisk marks the leader. */
 export function clusterTable(hosts: readonly LabHost[], view: LabView): string {
-  const header = ['node', 'id', 'role', 'address', 'stage', 'paths', 'datastore']
+  const header = ['node', 'id', 'role', 'address', 'stage', 'tunnels', 'datastore']
   const rows = hosts.map((host) => row(host, view.get(host.index)))
   const lines = [header, ...rows]
   const widths = header.map((_, column) => Math.max(...lines.map((cells) => cells[column]?.length ?? 0)))
@@ -33,7 +32,7 @@ function row(host: LabHost, status: StatusDocument | undefined): string[] {
       : `${distribution.kind} ${member.voter ? 'voter' : 'learner'}${member.healthy ? '' : ', not healthy'}`
   return [
     `${host.name}${cluster.leader === self.id ? ' *' : ''}`,
-    shortId(self.id),
+    `…${self.id.slice(-8)}`,
     self.role,
     self.address ?? '-',
     self.stage,

@@ -2,7 +2,15 @@
  * Manages lab directories. Each has a lab.json that records its processes, so that a later run can clean up a crashed
  * or kept lab without affecting running labs.
  */
-import { mkdtempSync, readdirSync, readFileSync, realpathSync, rmSync, writeFileSync } from 'node:fs'
+import {
+  lstatSync,
+  mkdtempSync,
+  readdirSync,
+  readFileSync,
+  realpathSync,
+  rmSync,
+  writeFileSync,
+} from 'node:fs'
 import { join } from 'node:path'
 import { unmountDisksIn } from './disk.ts'
 import { signal } from './lab-machine.ts'
@@ -73,6 +81,7 @@ export function cleanStale(name = '', { alsoKept = false } = {}): string[] {
   for (const entry of readdirSync(PARENT)) {
     if (!entry.startsWith(`${PREFIX}${name}`)) continue
     const directory = join(PARENT, entry)
+    if (!isOwnDirectory(directory)) continue
     const note = readNote(directory)
     if (note === null || (note.kept ? !alsoKept : runs(note.owner))) continue
     for (const mark of note.processes) {
@@ -83,6 +92,12 @@ export function cleanStale(name = '', { alsoKept = false } = {}): string[] {
     removed.push(directory)
   }
   return removed
+}
+
+/** Any user can create a directory with a lab's name, and its lab.json could list any process. */
+function isOwnDirectory(path: string): boolean {
+  const stats = lstatSync(path, { throwIfNoEntry: false })
+  return stats?.isDirectory() === true && stats.uid === process.geteuid?.()
 }
 
 /** Unmounts the lab's disks and deletes its directory. It retries, because a dying process may still be writing. */

@@ -63,3 +63,10 @@ it('every flag of `npm run demo` that docs/compose.md lists has a test', () => {
   // --k3s-bin needs a real k3s, so test/k3s/demo.test.ts tests it.
   expect([...named].sort()).toEqual([...tested, '--json', '--keep', '--k3s-bin'].sort())
 })
+
+it('the plain `npm run demo` forms a cluster, kills the leader, and then upgrades every machine', async () => {
+  const demo = start()
+  const output = await demo.stdout
+  expect(await demo.ended, output).toBe(0)
+  expect(output).toMatch(/in namespaces.*agree on a new leader.*every machine boots v2.*What to try next/s)
+})

@@ -4,7 +4,7 @@ import { readdirSync, readFileSync } from 'node:fs'
 import { text } from 'node:stream/consumers'
 import { expect } from 'vitest'
 
-const DEMO = `${import.meta.dirname}/../../lab/demo.ts`
+export const DEMO = `${import.meta.dirname}/../../lab/demo.ts`
 const LABS = '/var/tmp'
 
 /** The documented modes, each with a check that is specific to it. */

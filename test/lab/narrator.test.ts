@@ -51,8 +51,8 @@ it('the demo’s progress log prints no new line for a machine whose status has 
   const lines = narrate(...initialPolls, [one, status('id-one')])
   expect(lines).toHaveLength(2)
   expect(lines[1]).toBe(
-    '   1.00 s  node-1    is up as …id-one, finds node-2, holds genesis cccccccccccc, is server 10.0.0.1,' +
-      ' has a path to the other → ready',
+    '   1.00 s  node-1    has started, finds node-2, joins cluster cccccccccccc, becomes server at 10.0.0.1,' +
+      ' reaches the other over WireGuard, is ready',
   )
 })
 
@@ -93,6 +93,6 @@ it('the demo’s progress log prints "answers again" and the changed status fiel
   const moved = status('id-one', { self: { ...status('id-one').self, stage: 'meshing' } })
   expect(narrate(...initialPolls, [one, null], [one, moved]).slice(2)).toEqual([
     '   2.00 s  node-1    does not answer',
-    '   3.00 s  node-1    answers again → meshing',
+    '   3.00 s  node-1    answers again, connects to the others',
   ])
 })
