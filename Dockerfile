@@ -1,23 +1,22 @@
-# One image for every node of a cluster: no role, no name and no address is in it.
+# The container image for every machine of a cluster. It contains no role, name or address.
 #
 #     docker build --tag muster .
 #
-# lab/compose.yaml makes a cluster of it with etcd. compose.yaml takes the stage `compose`, which also runs pods.
+# lab/compose.yaml runs an etcd cluster from this image. compose.yaml uses the stage `compose`, which can also run pods.
 #
-# It runs as root, with no more than it is given: without NET_ADMIN nobody makes a WireGuard interface, and ip(8)
-# lets go of that capability under any other user. What needs no mesh needs no root either:
-# `docker run --user nobody muster token new …`.
+# The daemon needs NET_ADMIN to create its WireGuard interface. It runs as root, because ip(8) drops that capability for
+# other users. Commands that need no mesh work as any user: `docker run --user nobody muster token new …`.
 
 FROM node:24-bookworm-slim AS build
 WORKDIR /muster
 COPY package.json package-lock.json .npmrc ./
 COPY scripts/setup.mjs scripts/
-RUN npm ci --no-json
+RUN node scripts/setup.mjs
 COPY . .
 RUN npm run bundle && cp --dereference node_modules/.bin/node dist/
 
 FROM debian:bookworm-slim AS base
-# flock is in the base image; etcd is needed by the servers, wireguard-go where the kernel has no WireGuard.
+# The servers need etcd. wireguard-go is used if the kernel lacks WireGuard.
 RUN apt-get update \
  && apt-get install -y --no-install-recommends etcd-server iproute2 wireguard-go wireguard-tools \
  && rm -rf /var/lib/apt/lists/* /var/cache/apt/* \
@@ -36,7 +35,7 @@ RUN apt-get update \
 # for /usr/bin/curl denies access to muster's socket, which the health check needs.
 RUN mv /usr/bin/curl /usr/local/bin/
 COPY config/compose config/examples/shop.yaml /opt/compose/
-# A clone on Windows has other line ends.
+# A clone on Windows may have CRLF line endings.
 RUN sed -i 's/\r$//' /opt/compose/*
 
 FROM base

@@ -1,11 +1,11 @@
-# Three machines with k3s and an example shop, on any computer with Docker. docs/compose.md has what to try with them.
+# Three machines with k3s and an example shop, on any computer with Docker. docs/compose.md describes what to try.
 #
 #     docker compose up --wait        # then open http://localhost:8080
 name: muster
 
 x-image: &image
   image: muster-compose
-  # It is built here, once, with the service `laptop`. No registry has it.
+  # The service `laptop` builds this image locally. It is not in any registry.
   pull_policy: never
   init: true
 
@@ -13,7 +13,7 @@ x-node: &node
   <<: *image
   command: [sh, /opt/compose/node.sh]
   depends_on: [laptop]
-  # The page says what each of these rights is for.
+  # docs/compose.md explains each of these privileges.
   cap_add: [NET_ADMIN, SYS_ADMIN, SYS_PTRACE]
   security_opt: [seccomp=unconfined, apparmor=unconfined, label=disable]
   devices: [/dev/net/tun]
@@ -21,7 +21,7 @@ x-node: &node
   environment: { MUSTER_LOG: text }
   tmpfs: ["/run:exec,mode=755"]
   healthcheck:
-    # Takes a fraction of the processor time of `muster status`.
+    # curl needs much less CPU time than `muster status`.
     test: curl --silent --unix-socket /run/muster.sock http://muster/v1/status | jq -r .self.stage | grep -x ready
     interval: 5s
     # The first start downloads k3s.
@@ -36,7 +36,7 @@ services:
   node-4: { <<: *node, hostname: node-4, volumes: ["node-4:/var/lib", "token:/mnt/token:ro"], deploy: { replicas: 0 } }
   node-5: { <<: *node, hostname: node-5, volumes: ["node-5:/var/lib", "token:/mnt/token:ro"], deploy: { replicas: 0 } }
 
-  # The operator's computer, outside of the cluster. It makes the token, and passes the ports on to a machine that is on.
+  # The operator's computer, outside of the cluster. It creates the token, and forwards the ports to a running machine.
   laptop:
     <<: *image
     build: { context: ., target: compose }
@@ -52,7 +52,7 @@ services:
     volumes: ["laptop:/root", "token:/mnt/token"]
     # Otherwise Docker would ask your network for the name of a machine that is off.
     dns: [127.0.0.1]
-    # Older engines then do not answer at all.
+    # Older Docker engines never answer such a query, so keep the timeout short.
     dns_opt: ["timeout:1", "attempts:1"]
     cap_drop: [ALL]
     tmpfs: [/run]

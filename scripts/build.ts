@@ -1,14 +1,16 @@
 /**
- * `npm run build`: the bundle, and two packages of it that need neither Node nor npm on the machine. A tarball, which
- * unpacks below a prefix such as /usr/local, and where dpkg-deb is, a Debian package (debian.ts), whose prefix is /usr:
+ * `npm run build` creates the bundle and two packages that include Node: a tarball to unpack below a prefix such as
+ * /usr/local, and, if dpkg-deb is installed, a Debian package with the prefix /usr (debian.ts).
  *
  *     bin/muster            the launcher, next to agent-provider-muster for kairos-agent
- *     lib/muster/           the bundles and the Node that they were tested with
- *     lib/muster/carried/   in the tarball: what systems with another C library, or few tools, lack (carried.ts)
- *     lib/systemd/          the units and their preset, where systemd looks below either prefix
- *     share/muster/         the OpenRC service, and the steps that make a system of Debian (config/debian)
- *     share/man/man1/       a page for each command; beside it what shells need to complete command lines (manual.ts)
- *     share/doc/muster/     README and docs, example configurations in config, licences
+ *     lib/muster/           the bundles and the pinned Node
+ *     lib/muster/carried/   glibc and tools for systems that lack them, only in the tarball (carried.ts)
+ *     lib/systemd/          the units and their preset, which systemd finds below either prefix
+ *     share/muster/         the OpenRC service, and the scripts that build an OS image
+ *     share/man/man1/       a man page for each command; shell completions are also below share (manual.ts)
+ *     share/doc/muster/     the README, the manual, example configurations and licences
+ *
+ * The tarball gets the tools if this computer has them. `--tools` requires them, and `--no-tools` leaves them out.
  */
 import { chmodSync, copyFileSync, mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -25,17 +27,14 @@ import { manualFiles } from './manual.ts'
 
 const name = `muster-${packageJson.version}-${process.platform}-${process.arch}`
 
-const { tools } = parseArgs({
-  options: { tools: { type: 'boolean', default: true } },
-  allowNegative: true,
-}).values
-const obstacle = tools ? whyNoTools() : null
+const { tools } = parseArgs({ options: { tools: { type: 'boolean' } }, allowNegative: true }).values
+const obstacle = tools === false ? null : whyNoTools()
 if (obstacle !== null) {
-  process.stderr.write(`build: ${obstacle}
-build: "npm run build -- --no-tools" builds the same Debian package, and a tarball that does not run on Kairos or Alpine.
-`)
-  process.exit(1)
+  process.stderr.write(`build: ${obstacle}\n`)
+  if (tools === true) process.exit(1)
+  process.stderr.write('build: continuing without them, which does not affect the Debian package.\n')
 }
+const hasTools = tools !== false && obstacle === null
 
 await bundle()
 const work = mkdtempSync(join(tmpdir(), 'muster-build-'))
@@ -48,7 +47,7 @@ try {
 
 function tarball(directory: string): string {
   const files = assemble(directory, '/usr/local')
-  if (tools) files.push(...carry(directory, join(directory, LICENCES_PLACE)))
+  if (hasTools) files.push(...carry(directory, join(directory, LICENCES_PLACE)))
   // Only files: an entry for a directory would change owner and mode of /usr/local/bin and the like.
   const paths = files.map((file) => `${name}/${file}`)
   const owner = ['--owner=root:0', '--group=root:0']

@@ -35,7 +35,7 @@ const isCached = (file: string): boolean => file.endsWith('.cjs')
 /** Licences of all packages in the bundles. */
 const LICENCES = inDist('THIRD-PARTY-LICENCES.txt')
 
-/** Which bundle has these files of src. The others load it from beside themselves. */
+/** Maps source files to the bundle that contains them. The other bundles load that bundle from the same directory. */
 const PLACES: Readonly<Record<string, string>> = {
   'src/cli/daemon.ts': DAEMON_BUNDLE,
   'src/cli/run-daemon.ts': DAEMON_BUNDLE,
@@ -146,7 +146,7 @@ async function makeBundle(file: string): Promise<Metafile['inputs']> {
     // Names are kept for stack traces.
     minifyWhitespace: true,
     minifySyntax: true,
-    // So that a stack trace still says where.
+    // Short lines keep the positions in stack traces useful.
     lineLimit: 200,
     define: {
       ...(isCached(file) && { 'import.meta.dirname': '__dirname' }),
@@ -165,7 +165,7 @@ async function makeBundle(file: string): Promise<Metafile['inputs']> {
   return metafile.inputs
 }
 
-/** A reader of `path` sees the old file or the new one, never half: labs copy it while others build. */
+/** Replaces a file atomically, because a lab may copy it during another build. */
 export function replaceFile(path: string, write: (file: string) => void): void {
   mkdirSync(dirname(path), { recursive: true })
   const next = `${path}.${process.pid}`

@@ -47,7 +47,7 @@ if [ -e /lib/ld-musl-${MUSL[process.arch]}.so.1 ] || ! "$node" --version >/dev/n
   lacks=yes
 fi
 for tool in ip tar; do
-  # busybox has tools of these names, which can do less.
+  # BusyBox's versions of these tools lack options that muster needs.
   case $(command -p readlink -f -- "$(command -v $tool)" 2>/dev/null) in *box) lacks=yes ;; esac
 done
 if [ $lacks = yes ]; then PATH=$home/carried/tools:$PATH; else PATH=$PATH:$home/carried/tools; fi
@@ -70,10 +70,10 @@ const locate = (tool: string, directories: readonly string[]): string | undefine
 export function whyNoTools(directories: readonly string[] = SYSTEM_DIRECTORIES): string | null {
   const isMissing = (tool: string): boolean => locate(tool, directories) === undefined
   if (isMissing('dpkg-query'))
-    return 'the tarball includes programs from Debian packages. Build it on Debian or Ubuntu.'
+    return 'to run on Kairos or Alpine, the tarball needs programs from Debian packages. Build it on Debian or Ubuntu.'
   const missing = Object.entries(TOOLS).flatMap(([name, tools]) => (tools.some(isMissing) ? name : []))
   if (missing.length === 0) return null
-  return `the tarball includes programs that this computer lacks. Run: sudo apt install ${missing.join(' ')}`
+  return `to run on Kairos or Alpine, the tarball needs programs that this computer lacks. Run: sudo apt install ${missing.join(' ')}`
 }
 
 /**

@@ -70,9 +70,7 @@ export function debianPackage(
   const architecture = ARCHITECTURES[process.arch]
   const { failed } = execaSync('dpkg-deb', ['--version'], { reject: false })
   if (failed || architecture === undefined) {
-    process.stderr.write(
-      'muster: no Debian package is made: dpkg-deb is missing, or Debian has no such processor\n',
-    )
+    process.stderr.write('muster: skipping the Debian package, which needs dpkg-deb on amd64 or arm64\n')
     return null
   }
   assemble(join(directory, 'usr'), '/usr')

@@ -16,7 +16,7 @@ export function licencesOf(root: string, inputs: readonly string[]): string {
 function licenceOf(directory: string): string {
   const { name, version, license } = JSON.parse(readFileSync(join(directory, 'package.json'), 'utf8'))
   if (typeof license !== 'string')
-    throw new Error(`${name} does not say its licence: look before bundling it`)
+    throw new Error(`${name} declares no licence: check its terms before bundling it`)
   const words = readdirSync(directory)
     .filter((file) => /^(licen[cs]e|notice|copying)/i.test(file))
     .sort()

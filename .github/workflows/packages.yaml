@@ -32,7 +32,7 @@ jobs:
         if: github.ref_type == 'tag'
         run: test "$GITHUB_REF_NAME" = "v$(node -p 'require("./package.json").version')"
       - run: apt-get update && apt-get install -y --no-install-recommends e2fsprogs fdisk iproute2 iputils-arping restic rsync wireguard-go wireguard-tools
-      - run: npm run build
+      - run: npm run build -- --tools
         env:
           DEBFULLNAME: ${{ vars.DEBFULLNAME }}
           DEBEMAIL: ${{ vars.DEBEMAIL }}

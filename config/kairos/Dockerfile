@@ -1,4 +1,4 @@
-# Adds muster and k3s to a Kairos image. Run `npm run build`, and then run this in the repository:
+# Adds muster and k3s to a Kairos image. Run `npm run build -- --tools`, and then run this in the repository:
 #
 #     sudo docker build -f config/kairos/Dockerfile -t registry.example.org/shop/os:v1 \
 #       --build-arg BASE=quay.io/kairos/… \
@@ -18,7 +18,7 @@ RUN arch=$(uname -m | sed 's/x86_64/x64/; s/aarch64/arm64/') \
  && rm /tmp/muster-* \
  && chmod 755 /usr/bin/k3s \
  && { [ -e /usr/lib/muster/carried/tools/restic ] \
-      || { echo 'The tarball lacks glibc, restic and other tools. Run "npm run build" without --no-tools.' >&2; exit 1; }; } \
+      || { echo 'The tarball lacks glibc, restic and other tools. Run "npm run build -- --tools".' >&2; exit 1; }; } \
  && muster version
 # With systemd, Kairos does not start its agent in recovery mode. Start muster directly, so that it reports its status.
 RUN mkdir -p /system/oem && printf '%s\n' 'stages:' '  boot:' \

@@ -90,7 +90,7 @@ export const NOT_RUN: Readonly<Record<string, readonly string[]>> = {
   'test/pods/app-tasks.test.ts runs it': ['kubectl create secret '],
   'the package lists install these, and the package tests run this build': [
     'apt install e2fsprogs',
-    'npm run build',
+    'npm run build -- --tools',
   ],
   'it needs KVM; test/boot/dockerfile.test.ts boots the same disk under emulation': ['qemu-system-x86_64 '],
   'it binds a volume to another machine, which the fakes do not do': [
