@@ -44,13 +44,14 @@ const passed = results.filter((result) => result.status === 'passed').length
 const failed = results.filter((result) => result.status === 'failed').length
 // A test that did not run counts as one that failed, unless it says what it needs (test/left-out.ts).
 const leftOut = results.filter((result) => result.status !== 'passed' && result.title.includes('[left out: needs '))
-// Only the run as an ordinary user may skip a test for a tag of test/requirements.ts.
-const maySkip = ({ meta, tags }) => meta.isNotApplicable || (command === '.ci/as-user' && tags.length > 0)
+// Only the restricted runs may skip a test for a tag of test/requirements.ts. Root then runs the skipped tests.
+const isRestricted = ['.ci/as-user', '.ci/stock-debian'].includes(command)
+const maySkip = ({ meta, tags }) => meta.isNotApplicable || (isRestricted && tags.length > 0)
 const skipped = results.filter((result) => result.status === 'skipped' && !leftOut.includes(result) && maySkip(result))
 const lost = results.length - passed - failed - leftOut.length - skipped.length
 notes.unshift(...leftOut.map((result) => result.fullName))
 writeFileSync(counts, JSON.stringify({ passed, failed: failed + lost, notes }))
-// .ci/as-user runs in another clone, so the paths are made relative to the repository.
+// The restricted runs use a copy of the sources, so the paths are made relative to the repository.
 const incomplete = files.filter((file) => file.assertionResults.some((result) => skipped.includes(result)))
 writeFileSync(`${counts}.skipped`, incomplete.map((file) => `${file.name.replace(/^.*\/test\//, 'test/')}\n`).join(''))
 console.log(`tests: ${passed} passed, ${failed} failed, ${leftOut.length + skipped.length} skipped, ${lost} did not run`)

@@ -1,5 +1,5 @@
 /**
- * What a test can require beyond Node, git and the base system. Each requirement is a Vitest tag. A test whose
+ * What a test can require beyond Node and the base system. Each requirement is a Vitest tag. A test whose
  * requirement is not met is skipped, and the summary counts it.
  */
 import { existsSync } from 'node:fs'
@@ -15,6 +15,7 @@ const PROGRAMS: Readonly<Record<string, string>> = {
   curl: 'curl',
   dpkg: 'dpkg',
   e2fsprogs: 'mke2fs',
+  git: 'git',
   iproute2: 'ip',
   python3: 'python3',
   restic: 'restic',
@@ -31,9 +32,9 @@ if (IS_PRIVILEGED && isQuick)
   await installMissing('quick', console.error).catch((error: Error) => console.error(error.message))
 const missing = IS_PRIVILEGED && isQuick ? missingPackages('quick').map(({ name }) => name) : []
 
-const hasNetwork = Object.values(networkInterfaces())
-  .flat()
-  .some((info) => info?.family === 'IPv4' && !info.internal)
+const addresses = Object.values(networkInterfaces()).flat()
+const hasNetwork = addresses.some((info) => info?.family === 'IPv4' && !info.internal)
+const hasIpv6 = addresses.some((info) => info?.address === '::1')
 
 const isOnPath = (program: string): boolean =>
   (process.env.PATH ?? '').split(delimiter).some((directory) => existsSync(join(directory, program)))
@@ -48,6 +49,7 @@ export const REQUIREMENTS: readonly TestTagDefinition[] = [
     ? tag('root', `the Debian packages ${missing.join(', ')}`, false)
     : tag('root', 'root with permission to create namespaces, and /dev/net/tun', IS_PRIVILEGED),
   tag('network', 'a network interface with an IPv4 address', hasNetwork),
+  tag('ipv6', 'IPv6 on the loopback interface', hasIpv6),
   ...Object.entries(PROGRAMS).map(([name, program]) =>
     tag(name, `${program} on the PATH (package ${name})`, (IS_PRIVILEGED && !isQuick) || isOnPath(program)),
   ),

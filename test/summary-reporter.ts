@@ -34,7 +34,9 @@ export class SummaryReporter extends DefaultReporter {
     const groups = [...Map.groupBy(skipped, skipReason)].toSorted(([, a], [, b]) => b.length - a.length)
     for (const [reason, { length }] of groups) this.log(`${String(length).padStart(5)} skipped: ${reason}`)
     if (skipped.some((test) => unmetRequirement(test) !== undefined)) {
-      this.log('\nTo run the tests that need root or a program, run the same command as root on Debian 12.')
+      this.log(
+        '\nTo run the tests that need root or a program, run the same command as root on Debian, outside a container.',
+      )
       this.log('It installs the missing packages with apt-get.')
     }
     for (const line of this.#footer) this.log(line)

@@ -1,3 +1,4 @@
+// @module-tag git
 import { mkdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { execaSync } from 'execa'

@@ -198,7 +198,9 @@ describe('the remote API server', () => {
     expect(opened.filter(({ closed }) => closed)).toEqual([])
   })
 
-  it('also listens on the cluster’s shared address if the address is on the same network interface as a configured listen address', async () => {
+  it('also listens on the cluster’s shared address if the address is on the same network interface as a configured listen address', {
+    tags: ['ipv6'],
+  }, async () => {
     const { daemon: view } = await startMember()
     const planned = defined(view.planSettings)
     const [{ credentials }, port] = [await newKey(), await freePort()]
