@@ -164,4 +164,28 @@ export const volumeMutants: readonly VolumeMutant[] = [
     from: 'if (dependsOnServer(record, view)) return false',
     to: '',
   },
+  {
+    name: 'volumes: a deleted PVC is released although its final backup is known to be damaged',
+    rule: 25,
+    faults: ['delete', 'damage'],
+    file: `${CORE}/record.ts`,
+    from: 'damaged === undefined || copies.some(isSound)',
+    to: 'true',
+  },
+  {
+    name: 'volumes: only a sample of a final backup is read, which misses damaged data',
+    rule: 25,
+    faults: ['delete', 'damage'],
+    file: `${JOBS}/repositories.ts`,
+    from: 'isDamaged || isLastCopy',
+    to: 'isDamaged',
+  },
+  {
+    name: 'volumes: the automatic restore ignores an unreachable store',
+    rule: 19,
+    faults: ['bucket'],
+    file: `${JOBS}/place-order.ts`,
+    from: '=> !isMissing',
+    to: '=> isMissing === false',
+  },
 ]

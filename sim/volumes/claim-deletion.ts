@@ -4,7 +4,7 @@ import { readClaims, setHeld } from '../../src/features/volumes/kubernetes/claim
 import { readInventory } from '../../src/features/volumes/kubernetes/inventory.ts'
 import type { Requests } from '../../src/host/distribution/kubernetes/objects.ts'
 import type { SimulatedServer } from './server.ts'
-import { BUCKET, type Host, MINUTE, type World } from './world.ts'
+import { BUCKET, type Host, MINUTE, type StoredSnapshot, type World } from './world.ts'
 
 /** A volume whose claim is gone. */
 interface Released {
@@ -61,6 +61,15 @@ export class ClaimDeletion {
     const places = this.#placesWithLastWrite(released)
     world.log(`the claim is gone, and its last write is on: ${places.join(', ')}`)
     world.require(25, places.length > 0, 'a claim is released before its last write is backed up')
+    const isReadable = places.some((place) =>
+      this.#lastBackupsIn(place, released).some((backup) => world.isReadable(place, backup)),
+    )
+    world.require(
+      25,
+      isReadable,
+      'a claim is released although only damaged repositories have its last write',
+    )
+    if (places.some((place) => world.damagedAt.has(place))) this.events.add('final backup met damage')
     this.events.add(
       places.includes(BUCKET) ? 'claim deleted' : 'claim deleted before its backup was off site',
     )
@@ -106,15 +115,21 @@ export class ClaimDeletion {
         this.#placesWithLastWrite(released).includes(BUCKET),
         'a last backup never reaches the bucket',
       )
+    if (world.damagedAt.has(BUCKET)) return
     for (const { server, scheduler } of this.#servers.values()) {
       const problems = deletedVolumeProblems(scheduler.deleted, server.view())
       world.require(25, problems.length === 0, 'a problem remains although the bucket has every last backup')
     }
   }
 
-  #placesWithLastWrite({ volume, lastWrites }: Released): string[] {
-    return [...this.#world.repositories].flatMap(([place, all]) =>
-      all.some((one) => one.volume === volume && lastWrites.includes(one.data.writtenAt)) ? place : [],
+  #placesWithLastWrite(released: Released): string[] {
+    return [...this.#world.repositories.keys()].filter(
+      (place) => this.#lastBackupsIn(place, released).length > 0,
     )
+  }
+
+  #lastBackupsIn(place: string, { volume, lastWrites }: Released): StoredSnapshot[] {
+    const all = this.#world.repositories.get(place) ?? []
+    return all.filter((one) => one.volume === volume && lastWrites.includes(one.data.writtenAt))
   }
 }

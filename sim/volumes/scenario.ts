@@ -36,6 +36,7 @@ export const FAULTS = [
   'old-release',
   'delete',
   'replace',
+  'damage',
 ] as const
 export type Fault = (typeof FAULTS)[number]
 
@@ -147,10 +148,16 @@ export class Scenario {
     const { world } = this
     const { random } = world
     void this.#deletion.begin()
-    for (const fault of ['bucket', 'replace'] as const)
+    for (const fault of ['bucket', 'replace', 'damage'] as const)
       if (this.#has(fault) && random.perMille(500)) this.#inject(fault, world.boundTo ?? next)
     const ms = random.between(MINUTE, 5 * MINUTE)
     if (world.now + ms < FAULT_PHASE_MS) world.after(ms, () => world.claim ?? this.#inject('reinstall', next))
+  }
+
+  /** Damages a repository for the rest of the run. At most two are damaged, so that one server's stays sound. */
+  #damage(place: string): void {
+    const { damagedAt, now } = this.world
+    if (damagedAt.size < 2 && !damagedAt.has(place)) damagedAt.set(place, now)
   }
 
   #inject(fault: Fault, host: Host): void {
@@ -192,6 +199,7 @@ export class Scenario {
         world.install(host, random.pick([EMPTY_BYTES, FULL_BYTES])),
       delete: () => this.#deleteClaim(host),
       replace: () => this.#replace(host, ms),
+      damage: () => this.#damage(random.pick([backupServer.name, BUCKET])),
       'old-release': () =>
         record &&
         world.kubernetes.put('configmaps', {
@@ -293,7 +301,7 @@ export class Scenario {
       !world.record?.order && world.podHost,
       'the app is still down after the faults have ended',
     )
-    if (!world.snapshots.every(hasData)) return
+    if (!world.snapshots.every(hasData) || world.damagedAt.has(BUCKET)) return
     const isCurrent = this.#promised && !(newest && isNewer(newest, this.#promised))
     world.require(
       18,
@@ -319,10 +327,28 @@ export class Scenario {
     await world.run(MINUTE)
   }
 
+  /** Makes the bucket or a new server unreachable for a while. The automatic restore must wait for it. */
+  async #hideStore(): Promise<void> {
+    const { world } = this
+    const down = this.#has('bucket') ? undefined : world.host('y')
+    // A reused server still has an old backup, which the restore could take instead.
+    world.repositories.set('x', world.repositories.get(BUCKET)?.slice(0, 1) ?? [])
+    if (down === undefined) world.isBucketUp = false
+    else this.#crash(down)
+    for (let seconds = 0; seconds < 90; seconds++) {
+      await world.run(1_000)
+      world.require(19, !world.podHost, 'the automatic restore does not wait for an unreachable store')
+    }
+    if (down === undefined) world.isBucketUp = true
+    else this.#boot(down)
+    this.#events.add('recovery waited for a store')
+  }
+
   async #disaster(): Promise<void> {
     const { world } = this
     const promised = this.#promised
     if (promised?.volume !== world.volume || !world.isInstalled || world.violation !== null) return
+    if (world.damagedAt.has(BUCKET)) return
     world.log('DISASTER')
     for (const host of world.hosts) {
       this.#crash(host)
@@ -334,6 +360,7 @@ export class Scenario {
     Object.assign(world, { cluster: 'second', isBucketUp: true, atCriticalStep: () => undefined })
     world.datastoreBackups.length = 0
     this.#form('wxyz')
+    if (this.#has('bucket', 'crash') && world.random.perMille(500)) await this.#hideStore()
     let restored: StoredSnapshot | undefined
     for (let seconds = 0; seconds < 180 && world.podHost === undefined; seconds++) {
       await world.run(1_000)

@@ -7,6 +7,7 @@ import { IDLE_MS, Scheduler } from '../../src/features/volumes/backup-server/sch
 import type { Store } from '../../src/features/volumes/backup-server/stores.ts'
 import { type Call, type CallHandlers, Unanswered } from '../../src/features/volumes/calls.ts'
 import type { ClusterView } from '../../src/features/volumes/core/record.ts'
+import { DamagedRepository } from '../../src/features/volumes/restic.ts'
 import { NoRoom } from '../../src/features/volumes/room.ts'
 import type { Clock } from '../../src/host/base/clock.ts'
 import { KubernetesApiError } from '../../src/host/distribution/kubernetes/api-error.ts'
@@ -197,11 +198,9 @@ export class SimulatedServer {
       },
       fetch: async ({ repository, snapshot, order }, signal) => {
         await this.#transfer(signal)
-        return receive(
-          host,
-          order,
-          world.repositories.get(repository.address)?.find(({ id }) => id === snapshot)?.data,
-        )
+        const stored = world.repositories.get(repository.address)?.find(({ id }) => id === snapshot)
+        if (stored && !world.isReadable(repository.address, stored)) throw new Error('the backup is damaged')
+        return receive(host, order, stored?.data)
       },
       async receive() {
         if (!world.hasRsync) throw new Error('rsync is not installed')
@@ -279,7 +278,12 @@ export class SimulatedServer {
       readTemplate: () => Promise.reject(new Error('a simulated repository has no files')),
       withinRoom: (_directory, _purpose, signal, job) => requireRoom().then(() => job(signal)),
       listSnapshots: async ({ address }) => [...snapshotsIn(address)],
-      readBack: ({ address }, _, { signal }) => this.#transfer(signal, address).then(() => ''),
+      readBack: async ({ address }, percent, { signal }) => {
+        await this.#transfer(signal, address)
+        if (world.damagedAt.has(address) && world.random.perMille(10 * percent))
+          throw new DamagedRepository('repository contains errors')
+        return ''
+      },
       copySnapshots: async (from, to, ids, { signal }) => {
         const wanted = snapshotsIn(from.address).filter(({ id }) => ids.length === 0 || ids.includes(id))
         world.atCriticalStep(this.#host, true)

@@ -74,6 +74,8 @@ export class World {
   readonly kubernetes = new FakeKubernetes()
   /** The snapshots of each repository, by server name or BUCKET. */
   readonly repositories = new Map<string, StoredSnapshot[]>()
+  /** When each damaged repository became damaged. */
+  readonly damagedAt = new Map<string, number>()
   readonly snapshots: StoredSnapshot[] = []
   readonly datastoreBackups: { readonly id: string; readonly objects: Objects; isInBucket: boolean }[] = []
   readonly random: Random
@@ -124,6 +126,11 @@ export class World {
   /** Whether a fault kept a server from listing a place at any time in a period. */
   wasHidden(place: string, server: Host, from: number, until = this.now): boolean {
     return this.outages.some((each) => each.from <= until && each.until >= from && each.hides(place, server))
+  }
+
+  /** As with restic, a backup into a damaged repository succeeds, but reuses the damaged data. */
+  isReadable(place: string, { storedAt }: StoredSnapshot): boolean {
+    return storedAt < (this.damagedAt.get(place) ?? Number.POSITIVE_INFINITY)
   }
 
   get claim(): StoredObject | undefined {

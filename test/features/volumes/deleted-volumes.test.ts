@@ -9,6 +9,7 @@ import {
   backupsNeedingDisk,
   deletedVolumeProblems,
 } from '../../../src/features/volumes/core/deleted-volumes.ts'
+import { volumeProblems } from '../../../src/features/volumes/core/problems.ts'
 import type { ClusterView } from '../../../src/features/volumes/core/record.ts'
 import { departureVeto } from '../../../src/features/volumes/departure-veto.ts'
 import { defined } from '../../defined.ts'
@@ -41,7 +42,10 @@ async function clusterWithApp(machine: string, view: Partial<ClusterView> = {}) 
       [...world.repositories].flatMap(([place, all]) =>
         all.some(({ data }) => data.writtenAt === world.lastWrite) ? place : [],
       ),
-    problems: () => deletedVolumeProblems(scheduler.deleted, server.view()),
+    problems: () => [
+      ...volumeProblems(scheduler.volumes ?? [], server.view()),
+      ...deletedVolumeProblems(scheduler.deleted, server.view()),
+    ],
     protectedMachines: () =>
       [...'abcd'].filter((id) => backupsNeedingDisk(id, scheduler.deleted, server.view())),
   }
@@ -74,6 +78,31 @@ describe('the final backup of a deleted claim', () => {
     Object.assign(machine, { isUp: true, isReplaced: false })
     await world.run(2 * MINUTE)
     expect([world.claim, placesWithLastWrite()]).toEqual([undefined, expect.arrayContaining([BUCKET])])
+  })
+
+  it('is repeated on another server if only a damaged repository has it', async () => {
+    const { world, deleteClaim, placesWithLastWrite } = await clusterWithApp('d', { external: [] })
+    world.damagedAt.set('a', world.now)
+    await deleteClaim()
+    expect([world.claim, placesWithLastWrite()]).toEqual([undefined, ['a', expect.stringMatching(/^[bc]$/)]])
+  })
+
+  it('releases the claim if the servers’ repositories are damaged, but the bucket’s is sound', async () => {
+    const { world, deleteClaim, placesWithLastWrite } = await clusterWithApp('d')
+    for (const place of 'abc') world.damagedAt.set(place, world.now)
+    await deleteClaim()
+    expect([world.claim, placesWithLastWrite()]).toEqual([undefined, ['a', BUCKET]])
+  })
+
+  it('keeps the claim and the warning while all repositories are damaged', async () => {
+    const { world, deleteClaim, problems } = await clusterWithApp('d')
+    for (const place of [...'abc', BUCKET]) world.damagedAt.set(place, world.now)
+    await deleteClaim()
+    expect(world.claim).toBeDefined()
+    expect(problems()).toMatchObject([{ code: 'volume.damaged.shop/till' }])
+    world.damagedAt.clear()
+    await world.run(5 * MINUTE)
+    expect(world.claim).toBeUndefined()
   })
 
   it('does not count as copied if the bucket accepts it, but does not list it', async () => {

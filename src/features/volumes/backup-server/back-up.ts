@@ -4,7 +4,15 @@ import { inMebibytes } from '../../../host/base/files/free-space.ts'
 import { backupServerOf } from '../core/jobs.ts'
 import type { Method } from '../core/policy.ts'
 import { copiedTimes } from '../core/protection.ts'
-import type { Copy, LocalVolume, Machine, RecordedVolume } from '../core/record.ts'
+import {
+  type Copy,
+  damageOf,
+  isSound,
+  type LocalVolume,
+  type Machine,
+  type RecordedVolume,
+  type VolumeRecord,
+} from '../core/record.ts'
 import type { Snapshot } from '../core/snapshots.ts'
 import { hasShrunk, newestFirst, serialOf } from '../core/snapshots.ts'
 import { errorOf, VolumeError } from '../errors.ts'
@@ -19,7 +27,7 @@ import type { Store } from './stores.ts'
 
 /**
  * Backs up a volume. Errors of off-site copies and of integrity checks are saved in the volume's record, not thrown.
- * @throws if this server did not get the backup
+ * @throws if this server did not get the backup, or if no repository can read a deleted claim's final backup back
  */
 export async function backUp(
   server: BackupServer,
@@ -56,8 +64,12 @@ export async function backUp(
     copiedAt: copiedTimes(current),
     ...(current.order?.isFinal && { hasFinalBackup: true }),
   }))
-  const checked = await maintain(server, server.own, repository, own, work)
-  await copyOffSite(server, { ...volume, record }, [checked, ...before], work)
+  const isFinal = record.order?.isFinal === true
+  const checked = await maintain(server, server.own, repository, own, work, isFinal)
+  const copied = await copyOffSite(server, { ...volume, record }, [checked, ...before], work)
+  const damage = damageOf(copied)
+  if (isFinal && damage !== null)
+    throw new VolumeError(damage, 'move the damaged repository aside (docs/volumes.md gives its path)')
 }
 
 const copyIn = (store: Store, copies: readonly Copy[]): Copy => ({
@@ -77,7 +89,7 @@ export async function copyOffSite(
   volume: RecordedVolume,
   before: readonly Copy[],
   work: Work,
-): Promise<void> {
+): Promise<VolumeRecord> {
   const { claim, record } = volume
   const { tools } = server
   const key = await server.key()
@@ -88,6 +100,7 @@ export async function copyOffSite(
     const snapshots = await tools.listSnapshots(repository, pace).catch(readableOf)
     return snapshots.some(({ at }) => at === record?.backup?.at) ? repository : null
   }
+  const copies = [copyIn(server.own, before)]
   const copyTo = async (store: Store, signal: AbortSignal): Promise<Copy> => {
     const limited = { ...work, signal }
     const from = await findNewest(server.own, limited)
@@ -106,9 +119,9 @@ export async function copyOffSite(
         'the backup was copied, but is not listed there, so a recovery would not find it',
         'check that the folder or bucket keeps and lists all files under `volumes/`',
       )
-    return await maintain(server, store, to, copyIn(store, before), limited)
+    const isLastCopy = record?.order?.isFinal === true && !copies.some(isSound)
+    return await maintain(server, store, to, copyIn(store, before), limited, isLastCopy)
   }
-  const copies = [copyIn(server.own, before)]
   for (const store of server.external.filter(({ place }) => server.view().external.includes(place()))) {
     work.report(`copying it to ${store.place()}`)
     const copying = withDeadline(server, transferMs(volume), work.signal, (limited) =>
@@ -119,7 +132,7 @@ export async function copyOffSite(
     )
     work.signal.throwIfAborted()
   }
-  await changeIfCurrent(server, volume, () => ({ copies }))
+  return await changeIfCurrent(server, volume, () => ({ copies }))
 }
 
 /** Returns the machine to back up a volume from. Throws if the volume's directory is missing or has been replaced. */

@@ -11,6 +11,8 @@ import { type BackupServer, wakeServers } from './backup-server.ts'
 
 /** How long a deleted claim may wait for its pods before that is a problem. */
 const PODS_END_MS = 2 * 60_000
+/** How often a server retries a final backup after damage was found, because each attempt reads a whole repository. */
+const DAMAGED_RETRY_MS = 5 * 60_000
 
 /** Returns why the final backup of the claim with this UID has failed, or null. */
 export const failureOf = (volume: LocalVolume | undefined, uid: string): string | null => {
@@ -54,10 +56,19 @@ export class HeldClaims {
             : heldClaimHint(claim),
         })
       // Kubernetes starts no new pod with a terminating claim, so the volume cannot change after this check.
-      if (!volume.record?.order && pod === undefined) await orderFinalBackup(server, volume, uid, signal)
+      if (volume.record?.order || pod !== undefined) continue
+      if (failure !== null && hasJustFoundDamage(server, volume)) continue
+      await orderFinalBackup(server, volume, uid, signal)
     }
     this.problems = problems
   }
+}
+
+/** Whether this server's repository has just failed its check. The next attempt is then left to the other servers. */
+function hasJustFoundDamage({ own, clock }: BackupServer, { record }: LocalVolume): boolean {
+  const copy = record?.copies.find(({ place }) => place === own.place())
+  if (copy?.damage == null || copy.checkedAt === null) return false
+  return Math.abs(clock.now() - copy.checkedAt) < DAMAGED_RETRY_MS
 }
 
 /** Lists the volumes. If one of the claims has none, it looks again, because that claim is about to be released. */

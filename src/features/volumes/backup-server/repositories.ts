@@ -106,21 +106,25 @@ async function prune(server: BackupServer, store: Store, repository: Repository,
   }
 }
 
-/** Checks and prunes a restic repository once a day. `muster volume save` rechecks a damaged repository at once. */
+/**
+ * Checks and prunes a restic repository once a day. `muster volume save` rechecks a damaged repository at once.
+ * @param isLastCopy true if the volume is about to be deleted, so that all data must be read back now
+ */
 export async function maintain(
   server: BackupServer,
   store: Store,
   repository: Repository,
   copy: Copy,
   work: Work,
+  isLastCopy = false,
 ): Promise<Copy> {
   const checkedAt = server.clock.now()
   const isDamaged = copy.damage !== null
-  if (!isCheckDue(server, copy) && !(isDamaged && work.isUrgent)) return copy
+  if (!isLastCopy && !isCheckDue(server, copy) && !(isDamaged && work.isUrgent)) return copy
   work.report(`reading it back from ${store.place()}`)
   try {
     // If the repository is known to be damaged, read all its data, because a random sample could miss the damage.
-    await server.tools.readBack(repository, isDamaged ? 100 : READ_BACK_PERCENT, work)
+    await server.tools.readBack(repository, isDamaged || isLastCopy ? 100 : READ_BACK_PERCENT, work)
   } catch (error) {
     work.signal.throwIfAborted()
     const { message, hint } = errorOf(error)

@@ -30,7 +30,8 @@ export async function runJob(
         if (!(error instanceof NoRoom) || (await passOver(server, volume)) === null) throw error
       })
     case 'copy':
-      return await copyOffSite(server, volume, record?.copies ?? [], work)
+      await copyOffSite(server, volume, record?.copies ?? [], work)
+      return
     case 'retire':
       return await retire(server, volume, signal)
     case 'recover':

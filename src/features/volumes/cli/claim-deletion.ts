@@ -118,7 +118,8 @@ export async function withClaimBackups(
     context.printNote(`Backing up ${claim}.`)
     try {
       const { id } = accepted(await client.routes(VOLUME_ROUTES).orderVolume({ kind: 'save', claim }))
-      await followOrder(client, claim, id, context)
+      const { volume } = await followOrder(client, claim, id, context)
+      if (volume.damage) throw new Error(volume.damage)
     } catch (error) {
       throw noBackup(claim, error)
     }

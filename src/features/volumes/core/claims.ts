@@ -3,7 +3,7 @@
 import * as z from 'zod'
 import type { DepartedMember } from '../../../core/plan/plan.ts'
 import { HOW } from './policy.ts'
-import { awaitsRecovery, type ClusterView, claimSchema, type LocalVolume } from './record.ts'
+import { awaitsRecovery, type ClusterView, claimSchema, damageOf, type LocalVolume } from './record.ts'
 import type { Snapshot } from './snapshots.ts'
 
 export const claimStateSchema = z.object({
@@ -71,7 +71,9 @@ export function awaitsFinalBackup(volume: LocalVolume, uid: string, view: Cluste
   if (!view.everyMs || policy.method === null) return false
   if (record?.order) return true
   const hasData = !awaitsRecovery(volume, view) && !view.removed.includes(machine)
-  return hasData && !(record?.outcome?.id === uid && record.outcome.ok)
+  const isSaved = record?.outcome?.id === uid && record.outcome.ok
+  // Releases up to 0.6.0 report a backup into a damaged repository as a success.
+  return hasData && (!isSaved || damageOf(record) !== null)
 }
 
 export function heldClaimHint(claim: string): string {

@@ -7,7 +7,7 @@ import { joinNames } from '../../../core/base/join-names.ts'
 import type { HostProblem } from '../../../core/base/problem.ts'
 import {
   type ClusterView,
-  type Copy,
+  isSound,
   type Machine,
   machineCalled,
   type Reason,
@@ -27,8 +27,6 @@ export interface DeletedVolume {
 
 /** The maximum number of volumes in the status, or in one refusal. */
 const LISTED_MAX = 16
-
-const isSound = ({ fault, damage }: Copy): boolean => fault === null && damage === null
 
 /** Names the server that stored the last backup. Null if there is none, or if an operator has removed that server. */
 function backupServerName({ cluster, copies: [own] }: VolumeRecord, view: ClusterView): string | null {

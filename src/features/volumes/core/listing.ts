@@ -9,6 +9,7 @@ import {
   awaitsRecovery,
   type ClusterView,
   claimSchema,
+  damageOf,
   isAlive,
   type LocalVolume,
   outcomeSchema,
@@ -28,6 +29,8 @@ const listedSchema = z.object({
   backup: recordSchema.shape.backup,
   /** The names of the locations that have the newest backup: the backup server, backup directory and S3 bucket. */
   places: z.array(z.string()),
+  /** Set if only damaged repositories have the newest backup. Absent up to muster 0.6.0. */
+  damage: z.string().nullish(),
   /** The server that stores the volume's newest backup. Null unless that backup is usable and on another machine. */
   otherServer: z.string().nullish(),
   /** The volume's newest usable off-site backup that is stored together with its app's Kubernetes objects, or null. */
@@ -114,6 +117,7 @@ export function listed(volume: LocalVolume, view: ClusterView): ListedVolume {
     isScheduled: policy.method !== null && Boolean(view.everyMs),
     backup: record?.backup ?? null,
     places: isAwaitingRestore ? [] : placesOf(record),
+    damage: damageOf(record),
     otherServer: otherServerOf(volume, view),
     offSite: offSiteOf(volume, view),
     isAwaitingRestore,

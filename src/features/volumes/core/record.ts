@@ -187,6 +187,17 @@ export const awaitsRecovery = ({ record }: LocalVolume, { cluster }: ClusterView
 export const placesOf = (record: VolumeRecord | null): string[] =>
   record?.copies.flatMap(({ place, fault }) => (fault === null ? place : [])) ?? []
 
+/** Whether a location has the newest backup, and no check has found its repository damaged. */
+export const isSound = ({ fault, damage }: Copy): boolean => fault === null && damage === null
+
+/** Describes the damage if only damaged repositories have the newest backup. Returns null otherwise. */
+export function damageOf(record: VolumeRecord | null): string | null {
+  const copies = record?.copies ?? []
+  const damaged = copies.find(({ damage }) => damage !== null)
+  if (damaged === undefined || copies.some(isSound)) return null
+  return `the repository on ${damaged.place} is damaged, and no undamaged one has the backup: ${damaged.damage}`
+}
+
 /** Returns a fencing token that changes whenever a volume operation is requested, taken over or cancelled. */
 export const epochOf = (record: VolumeRecord | null): string =>
   record?.order ? `${record.order.id} ${record.order.by}` : `${record?.outcome?.id} ${record?.cancellation}`
