@@ -3,6 +3,7 @@ import { setImmediate } from 'node:timers/promises'
 import { describe, expect, it } from 'vitest'
 import type { AppArchive } from '../../../src/core/kubernetes/app-archives.ts'
 import {
+  ageTrimReports,
   type History,
   NO_HISTORY,
   type Observation,
@@ -59,6 +60,9 @@ const contentsOf = (history: History): string =>
     .map(({ content }) => content)
     .join('')
 const sumsOf = (history: History) => versionsOf(history).map(({ archives }) => archives[0]?.sha256)
+const MINUTE = 60_000
+const DAY = 1_440 * MINUTE
+const WEEK = 7 * DAY
 const UPLOADS = [...'abcdef'].map((image) => upload(image))
 const SIX = recorded(...[...'abcdef'].map((image, i) => plan(i, image, UPLOADS.slice(0, i + 1))))
 const NOW = plan(5, 'f', UPLOADS)
@@ -103,8 +107,11 @@ it('muster trims an app’s version history oldest first, but keeps the last two
   expect(trimOldest(SIX, NOW, [...'bcde'], ['shop'])).toBe(SIX)
 })
 
-/** Applies the images a, b, c and so on. Each has the given outcome while it is current. */
-function withOutcomes(outcomes: readonly (Outcome | null)[]): { history: History; seen: Observation } {
+/** Applies the images a, b, c and so on. Each has the given outcome while it is current, or stays ready for that time. */
+function withOutcomes(outcomes: readonly (Outcome | number | null)[]): {
+  history: History
+  seen: Observation
+} {
   let [history, seen] = [NO_HISTORY, NOW]
   const uploads: AppArchive[] = []
   for (const [index, outcome] of outcomes.entries()) {
@@ -112,8 +119,17 @@ function withOutcomes(outcomes: readonly (Outcome | null)[]): { history: History
     uploads.push(upload(image))
     seen = plan(index, image, [...uploads])
     history = recordVersions(history, seen)
-    if (outcome !== null)
-      history = recordOutcome(history, { name: 'shop', number: index + 1, sha256: sha256Hex(image), outcome })
+    if (outcome === null) continue
+    const observed =
+      typeof outcome === 'number'
+        ? { outcome: 'steady' as const, steadyMs: outcome }
+        : { outcome, steadyMs: WEEK }
+    history = recordOutcome(history, {
+      name: 'shop',
+      number: index + 1,
+      sha256: sha256Hex(image),
+      ...observed,
+    })
   }
   return { history, seen }
 }
@@ -135,11 +151,15 @@ describe('the last version of an app that worked', () => {
   })
 
   it('keeps its outcome during a later outage, unless it was only briefly ready', () => {
-    const afterOutage = (first: Outcome) => {
+    const afterOutage = (first: Outcome | number) => {
       const outage = { name: 'shop', number: 1, sha256: sha256Hex('a'), outcome: 'not-ready' } as const
       return versionsOf(recordOutcome(withOutcomes([first]).history, outage))[0]?.outcome
     }
-    expect([afterOutage('steady'), afterOutage('ready')]).toEqual(['steady', 'not-ready'])
+    expect([afterOutage('steady'), afterOutage('ready'), afterOutage(MINUTE)]).toEqual([
+      'steady',
+      'not-ready',
+      'not-ready',
+    ])
   })
 
   it('does not lend its outcome to a version that replaced it during the observation', () => {
@@ -150,7 +170,41 @@ describe('the last version of an app that worked', () => {
   })
 })
 
-it.for<[(Outcome | null)[], number | undefined]>([
+describe.for([
+  [WEEK, MINUTE / 2],
+  [WEEK, 20 * MINUTE],
+  [2 * MINUTE, MINUTE / 2],
+])('a version that was ready for %i ms, followed by one that was ready for %i ms,', (times) => {
+  it('stays in the history after five failed updates', () => {
+    expect(contentsOf(withOutcomes([...times, ...Array<Outcome>(5).fill('refused')]).history)).toBe('abefg')
+  })
+
+  it('is not trimmed from a full disk', () => {
+    const { history, seen } = withOutcomes(times)
+    expect(contentsOf(trimOldest(history, seen, [], ['shop']))).toBe('ab')
+  })
+})
+
+it('on a full disk, the app that was removed last keeps a version until another app is removed', () => {
+  const trim = (before: History): History => trimOldest(before, plan(9, null, UPLOADS), [], [])
+  const removed = trim(trim(recordVersions(withOutcomes([WEEK, WEEK]).history, plan(6, null, UPLOADS))))
+  expect(contentsOf(removed)).toBe('b')
+  const later = [plan(7, 'x', UPLOADS, { name: 'till' }), plan(8, null, UPLOADS)].reduce(
+    recordVersions,
+    removed,
+  )
+  expect(contentsOf(trim(later))).toBe('')
+})
+
+it('trimmed versions are reported for a day by one server’s clock, whatever another server’s clock says', () => {
+  const seen = ageTrimReports(ageTrimReports(trimOldest(SIX, NOW, [], []), 'a', 0), 'b', WEEK)
+  const isReportedAt = (now: number) => ageTrimReports(seen, 'a', now).apps[0]?.isTrimmed
+  expect([isReportedAt(DAY - 1), isReportedAt(DAY)]).toEqual([true, false])
+})
+
+it.for<[(Outcome | number | null)[], number | undefined]>([
+  [[WEEK, MINUTE / 2, 'refused'], 1],
+  [[WEEK, 20 * MINUTE, 'refused'], 2],
   [['steady', 'steady', 'steady'], 2],
   [['steady', 'refused', 'refused'], 1],
   [['steady', 'not-ready', 'steady'], 1],

@@ -24,6 +24,7 @@ const manifestOf = (price: string): string =>
 
 const texts = new Map<string, string>()
 let history: History
+let restarts: number
 let canMark: boolean
 let namespaces: string[]
 
@@ -53,6 +54,7 @@ beforeEach(async () => {
   const { daemon } = lab()
   history = NO_HISTORY
   canMark = true
+  restarts = 0
   namespaces = []
   daemon.planSettings = {
     index: 4,
@@ -63,6 +65,24 @@ beforeEach(async () => {
     if (sent !== undefined) record(sent.text, 'ready')
   }
   const routes = [
+    ...bindRoutes(
+      { readiness: WORKLOAD_ROUTES.readiness },
+      {
+        readiness: () => ({
+          apps: [
+            {
+              name: 'till',
+              sha256: versions().at(-1)?.sha256 ?? '',
+              blockers: [],
+              urls: [],
+              isUnknown: false,
+              restarts,
+              steadyMs: 20_000,
+            },
+          ],
+        }),
+      },
+    ),
     ...daemon.featureRoutes(),
     ...bindRoutes(
       { ...HISTORY_ROUTES, createNamespace: WORKLOAD_ROUTES.createNamespace },
@@ -99,6 +119,15 @@ describe('muster app rollback', () => {
     expect((await app('history', 'till')).stdout).toMatch(/^1 +ready .*\n3 +refused /m)
     const { code, stderr } = await app('rollback', 'till')
     expect([code, stderr]).toEqual([0, expect.stringContaining('Skipping version 5, which was refused')])
+    expect(currentPrice()).toBe('good')
+  })
+
+  it('skips a version with the content that is crashing now, although both are recorded as ready', async () => {
+    for (const price of ['good', 'crashing']) record(manifestOf(price), 'steady')
+    record(manifestOf('typo'), 'refused')
+    record(manifestOf('crashing'), 'steady')
+    restarts = 2
+    expect((await app('rollback', 'till')).stderr).toContain('Skipping version 2, which is the same as')
     expect(currentPrice()).toBe('good')
   })
 

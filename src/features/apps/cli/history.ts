@@ -25,7 +25,7 @@ export const NAME_HELP = 'the name of a current or removed app'
 const EXIT_CODES = 'Exit codes: 0 success, 1 failure, 2 usage error, 3 daemon unreachable.'
 const HISTORY_HELP = `
 OUTCOME is ready, not-ready, refused, or applied if muster cannot check the app's readiness. A version that has stayed
-ready for 30 seconds keeps that outcome.
+ready for five minutes keeps that outcome.
 
 JSON output: {"name", "versions": [{"version", "current", "outcome", "sha256", "at", "who", "why", "images"}]}, oldest
 first. "outcome", "at", "who" and "why" are null if unknown.

@@ -6,9 +6,17 @@ import type { Context } from '../../../cli/framework/context.ts'
 import { CliError } from '../../../cli/framework/errors.ts'
 import { chartOfManifest } from '../../../config/manifest/chart-manifest.ts'
 import { readManifest } from '../../../config/manifest/read-manifest.ts'
-import { HISTORY_ROUTES } from '../api.ts'
+import type { DaemonClient } from '../../../host/api/client.ts'
+import { HISTORY_ROUTES, WORKLOAD_ROUTES } from '../api.ts'
 import type { Version } from '../core/history.ts'
-import { hasFailed, isResultOf, type OpenRollback, rollbackTarget } from '../core/outcomes.ts'
+import {
+  hasWorked,
+  isFailing,
+  isResultOf,
+  isSameContent,
+  type OpenRollback,
+  rollbackTarget,
+} from '../core/outcomes.ts'
 import { withAppOptions } from './app-options.ts'
 import { deploy } from './change-workflow.ts'
 import { identified } from './charts/chart-source.ts'
@@ -19,7 +27,8 @@ import { appObjectOf } from './manifest-source.ts'
 import type { DeployOptions } from './types.ts'
 
 const HELP = `
-Without --to, the command skips versions that were refused or never became ready. The rollback becomes the app's newest
+Without --to, the command skips versions that were refused or did not stay ready. If the app is failing, it also skips
+versions with the same content, and prefers one that was ready for five minutes. The rollback becomes the app's newest
 version, so a second rollback undoes the first. After an error, the command continues the same rollback instead.
 
 A rollback does not change the data on volumes. If it recreates a deleted claim, it prints the command that restores the
@@ -52,7 +61,7 @@ async function rollBack(name: string, options: RollbackOptions, context: Context
   const apps = await presentApps(options, context)
   // With --to, the current version need not be recorded. It never is if no server can download its manifest.
   const history = await historyOf(name, options.to === undefined ? apps : [], client)
-  const { number, storedAs } = chooseVersion(name, history, options, context)
+  const { number, storedAs } = await chooseVersion(name, history, options, context)
   const { text, archives } = await storedVersion(name, history.versions, storedAs, client)
   const reading = readManifest(Buffer.from(text), `version ${number} of ${name}`)
   if (reading.kind === 'error')
@@ -103,12 +112,13 @@ interface Choice {
   readonly storedAs: number
 }
 
-function chooseVersion(
+async function chooseVersion(
   name: string,
   { versions, current, rollback }: KeptVersions,
-  { to }: RollbackOptions,
+  options: RollbackOptions,
   context: Context,
-): Choice {
+): Promise<Choice> {
+  const { to } = options
   const newest = versions.at(-1)
   if (rollback && newest && isResultOf(rollback, newest) && (to === undefined || to === rollback.to)) {
     context.printNote(`Continuing the unfinished rollback of ${name}. To choose another version, pass --to.`)
@@ -116,22 +126,31 @@ function chooseVersion(
     return { number: rollback.to, storedAs: isKept ? rollback.to : newest.number }
   }
   if (to !== undefined) return { number: to, storedAs: to }
-  const target = rollbackTarget(versions, current)
+  const isFailingNow = current !== undefined && (await isSeenFailing(name, context.connect(options)))
+  const target = rollbackTarget(versions, current, isFailingNow)
   if (target === undefined) throw noTarget(name, versions.length > 1 || current === undefined)
   const skipped = versions.filter((version) => version !== current && version.number > target.number)
   for (const version of skipped)
-    context.printNote(`Skipping version ${version.number}, which ${whySkipped(version)}.`)
+    context.printNote(`Skipping version ${version.number}, which ${whySkipped(version, current)}.`)
   return { number: target.number, storedAs: target.number }
 }
 
-function whySkipped(version: Version): string {
-  if (!hasFailed(version)) return 'is not known to have worked'
-  return version.outcome === 'refused' ? 'was refused' : 'never became ready'
+/** If no server can tell, the recorded outcomes decide alone, because a rollback may be what repairs the cluster. */
+async function isSeenFailing(name: string, client: DaemonClient): Promise<boolean> {
+  const reply = await askDaemon(() => client.routes(WORKLOAD_ROUTES).readiness({ app: name }))
+  return reply.kind === 'answered' && reply.value.apps.some(isFailing)
+}
+
+function whySkipped(version: Version, current: Version | undefined): string {
+  if (version.outcome === 'refused') return 'was refused'
+  if (current !== undefined && isSameContent(version, current)) return 'is the same as the current version'
+  if (hasWorked(version) || version.readyMs) return 'was ready only briefly'
+  return version.outcome === 'not-ready' ? 'never became ready' : 'is not known to have worked'
 }
 
 const noTarget = (name: string, hasRefused: boolean): CliError =>
   new CliError(
     'MUSTER_E_REFUSED',
-    `${name} has no earlier version${hasRefused ? ' that Kubernetes accepted' : ''}`,
+    `${name} has no earlier version${hasRefused ? ' that Kubernetes accepted and that differs from the failing one' : ''}`,
     `\`muster app history ${name}\` lists the kept versions${hasRefused ? ', and --to selects one anyway' : ''}`,
   )

@@ -11,15 +11,20 @@ import {
   fallbacksIn,
   hasFailed,
   hasWorked,
-  isFinal,
+  isProven,
+  longestReady,
   type OpenRollback,
   type Outcome,
   openRollbackSchema,
   outcomeSchema,
+  rollbackTarget,
+  withOutcome,
 } from './outcomes.ts'
 
 export const VERSIONS_MAX = 5
 const REMOVED_APPS_MAX = 32
+/** How long the status reports deleted versions. */
+const TRIM_REPORT_MS = 24 * 3_600_000
 
 export const versionSchema = z.object({
   number: z.int(),
@@ -36,6 +41,8 @@ export const versionSchema = z.object({
   archives: z.array(z.object(archiveSchema.shape)),
   /** Absent if unknown. Releases up to 0.5.0 record none. */
   outcome: outcomeSchema.optional().catch(undefined),
+  /** The longest time for which the version has stayed ready, up to an hour. Releases up to 0.6.0 record none. */
+  readyMs: z.number().optional(),
 })
 export type Version = z.infer<typeof versionSchema>
 
@@ -44,10 +51,14 @@ const appHistorySchema = z.object({
   /** The kept versions, oldest first. */
   versions: z.array(versionSchema),
   isRemoved: z.boolean(),
+  /** Orders the app's last removal like a version's `sequence`. Releases up to 0.6.0 record none. */
+  removalSequence: z.int().optional(),
   /** The archives that the app had at its last change. Only these may be deleted: a newer upload awaits its manifest. */
   deletable: z.array(z.string()),
   /** True if versions were recently deleted to free space. */
   isTrimmed: z.boolean(),
+  /** When each server first saw that deletion, by server ID and by that server's own clock. */
+  trimSeenAt: z.record(z.string(), z.number()).optional(),
   rollback: openRollbackSchema.optional(),
 })
 type AppHistory = z.infer<typeof appHistorySchema>
@@ -109,7 +120,7 @@ function recordApp(name: string, history: History, seen: Observation): AppHistor
   const current = seen.apps.find((each) => each.name === name)
   if (current === undefined) {
     if (app.isRemoved || seen.unread.includes(name)) return app
-    return { ...app, isRemoved: true, deletable: ownSums }
+    return { ...app, isRemoved: true, removalSequence: nextSequence(history), deletable: ownSums }
   }
   const last = app.versions.at(-1)
   const continued = last && continuedVersion(last, current, history, seen)
@@ -156,8 +167,11 @@ function makeRoom(versions: readonly Version[]): Version[] {
   return versions.filter((version) => !dropped.includes(version))
 }
 
+/** Orders apps by their last version or removal. */
+const sequenceOf = ({ versions, removalSequence = 0 }: AppHistory): number =>
+  Math.max(removalSequence, versions.at(-1)?.sequence ?? 0)
+
 function expireRemovedApps(apps: readonly AppHistory[]): AppHistory[] {
-  const sequenceOf = ({ versions }: AppHistory): number => versions.at(-1)?.sequence ?? 0
   const removed = apps.filter(({ isRemoved }) => isRemoved)
   const newestFirst = removed.toSorted((a, b) => sequenceOf(b) - sequenceOf(a))
   const expired = newestFirst.slice(REMOVED_APPS_MAX)
@@ -167,10 +181,7 @@ function expireRemovedApps(apps: readonly AppHistory[]): AppHistory[] {
 const isWorthListing = ({ versions, deletable, isTrimmed }: AppHistory): boolean =>
   versions.length > 0 || deletable.length > 0 || isTrimmed
 
-function nextSequence({ apps }: History): number {
-  const versions = apps.flatMap((app) => app.versions)
-  return 1 + Math.max(0, ...versions.map(({ sequence }) => sequence))
-}
+const nextSequence = ({ apps }: History): number => 1 + Math.max(0, ...apps.map(sequenceOf))
 
 const ownArchives = (name: string, seen: Observation): AppArchive[] =>
   seen.archives.filter(({ app }) => app === name)
@@ -187,24 +198,28 @@ function archivesOfApp({ name, images }: CurrentApp, seen: Observation): Archive
 export interface ObservedOutcome extends Pick<Version, 'number' | 'sha256'> {
   readonly name: string
   readonly outcome: Outcome
+  /** How long the app has been ready without interruption. */
+  readonly steadyMs?: number | undefined
 }
 
-/** Lists the current versions whose outcome can still change. */
+/** Lists the current versions whose outcome or time of readiness can still change. */
 export function undecidedVersions({ apps }: History): Omit<ObservedOutcome, 'outcome'>[] {
   return apps.flatMap(({ name, versions, isRemoved }) => {
     const current = versions.at(-1)
-    if (isRemoved || current === undefined || isFinal(current)) return []
+    if (isRemoved || current === undefined || isProven(current)) return []
     return { name, number: current.number, sha256: current.sha256 }
   })
 }
 
 /** Records an outcome. It changes nothing if the app was changed during the observation. */
-export function recordOutcome(history: History, { name, number, sha256, outcome }: ObservedOutcome): History {
+export function recordOutcome(
+  history: History,
+  { name, number, sha256, outcome, steadyMs = 0 }: ObservedOutcome,
+): History {
   return changeApp(history, name, (app) => {
     const current = app.versions.at(-1)
-    if (app.isRemoved || current?.number !== number || current.sha256 !== sha256 || isFinal(current))
-      return app
-    return { ...app, versions: app.versions.with(-1, { ...current, outcome }) }
+    if (app.isRemoved || current?.number !== number || current.sha256 !== sha256) return app
+    return { ...app, versions: app.versions.with(-1, withOutcome(current, outcome, steadyMs)) }
   })
 }
 
@@ -265,7 +280,9 @@ export function trimOldest(
   podImages: readonly string[],
   ready: readonly string[],
 ): History {
-  const trimmable = history.apps.flatMap((app) => trimmableVersions(app, ready.includes(app.name)))
+  const trimmable = history.apps.flatMap((app) =>
+    app.isRemoved ? trimmableOfRemoved(app, history) : trimmableVersions(app, ready.includes(app.name)),
+  )
   const oldestFirst = trimmable.toSorted((a, b) => a.sequence - b.sequence)
   const fullyTrimmed = withoutVersions(history, trimmable, trimmable)
   const freeable = sumsOf(unusedArchives(fullyTrimmed, seen, podImages))
@@ -278,12 +295,22 @@ export function trimOldest(
   return withoutVersions(history, users, trimmable)
 }
 
-/** An app keeps its current version and the last that worked. If it may need a rollback, it keeps more. */
-function trimmableVersions({ versions, isRemoved }: AppHistory, isReady: boolean): Version[] {
+/** The app that was removed last keeps the version to which a rollback returns. */
+function trimmableOfRemoved(app: AppHistory, { apps }: History): Version[] {
+  const isLast = !apps.some((other) => other.isRemoved && sequenceOf(other) > sequenceOf(app))
+  const kept = isLast ? [rollbackTarget(app.versions, undefined), longestReady(app.versions)] : []
+  return app.versions.filter((version) => !kept.includes(version))
+}
+
+/**
+ * An app keeps its current version, the last that worked, and the one that was ready for longest. If it may need a
+ * rollback, it keeps more.
+ */
+function trimmableVersions({ versions }: AppHistory, isReady: boolean): Version[] {
   const current = versions.at(-1)
-  if (isRemoved || current === undefined) return versions
+  if (current === undefined) return []
   const earlier = versions.slice(0, -1)
-  const kept = [versions.findLast(hasWorked)]
+  const kept = [versions.findLast(hasWorked), longestReady(versions)]
   const isOnProbation = current.outcome === 'ready'
   if (!isReady || hasFailed(current) || isOnProbation) kept.push(earlier.at(-1), ...fallbacksIn(earlier))
   return earlier.filter((version) => !kept.includes(version))
@@ -301,7 +328,18 @@ function withoutVersions(
     const versions = app.versions.filter(
       (version, index) => index > newestDropped || !trimmable.includes(version),
     )
-    return { ...app, versions, isTrimmed: true }
+    return { ...app, versions, isTrimmed: true, trimSeenAt: {} }
+  })
+  return { ...history, apps }
+}
+
+/** Ends the report of deleted versions a day after this server first saw it, even if the server was off in between. */
+export function ageTrimReports(history: History, server: string, now: number): History {
+  const apps = history.apps.map((app) => {
+    if (!app.isTrimmed) return app
+    const seenAt = app.trimSeenAt?.[server] ?? now
+    if (Math.abs(now - seenAt) >= TRIM_REPORT_MS) return { ...app, isTrimmed: false, trimSeenAt: {} }
+    return { ...app, trimSeenAt: { ...app.trimSeenAt, [server]: seenAt } }
   })
   return { ...history, apps }
 }

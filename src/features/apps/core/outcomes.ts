@@ -3,7 +3,7 @@ import * as z from 'zod'
 
 /**
  * How a version has fared. `steady` has stayed ready, and `applied` is applied but its readiness cannot be checked.
- * Those two are final, so that a later outage does not discredit a version. The others follow each new observation.
+ * Those two become final after TRIAL_MS, so that a later outage does not discredit a version.
  */
 export const outcomeSchema = z.enum(['refused', 'not-ready', 'ready', 'steady', 'applied'])
 export type Outcome = z.infer<typeof outcomeSchema>
@@ -11,13 +11,24 @@ export type Outcome = z.infer<typeof outcomeSchema>
 /** A version. It has no outcome while it is pending, or if no server observed it while it was current. */
 interface Judged {
   readonly outcome?: Outcome | undefined
+  readonly readyMs?: number | undefined
 }
 
-export const isFinal = ({ outcome }: Judged): boolean => outcome === 'steady' || outcome === 'applied'
-export const hasWorked = (version: Judged): boolean => version.outcome === 'ready' || isFinal(version)
+/** How long an app must stay ready before its outcome is final. */
+const TRIAL_MS = 5 * 60_000
+/** How long an app must stay ready to count as much as a version that ran for weeks. */
+const PROVEN_MS = 60 * 60_000
+
+const isSteady = ({ outcome }: Judged): boolean => outcome === 'steady' || outcome === 'applied'
+/** Releases up to 0.6.0 record no time, and a version that they found steady may have run for weeks. */
+const readyMsOf = (version: Judged): number => version.readyMs ?? (isSteady(version) ? PROVEN_MS : 0)
+const isFinal = (version: Judged): boolean => readyMsOf(version) >= TRIAL_MS
+
+export const isProven = (version: Judged): boolean => readyMsOf(version) >= PROVEN_MS
+export const hasWorked = (version: Judged): boolean => version.outcome === 'ready' || isSteady(version)
 export const hasFailed = ({ outcome }: Judged): boolean => outcome === 'refused' || outcome === 'not-ready'
 
-/** How long an app must stay ready before its outcome is final. */
+/** How long an app must stay ready to count as steady. */
 const STEADY_MS = 30_000
 /** A crashing container without a readiness probe is briefly ready after each restart. */
 const AFTER_RESTART_MS = 6_000
@@ -51,29 +62,66 @@ export function outcomeOf(
   return 'ready'
 }
 
-/** Returns the versions to which a failed app could return: the last that worked, and the last that has not failed. */
-export function fallbacksIn<V extends Judged>(versions: readonly V[]): V[] {
-  const worked = versions.findLast(hasWorked)
-  const notFailed = versions.findLast((version) => !hasFailed(version))
-  return versions.filter((version) => version === worked || version === notFailed)
+/** Adds an observation to a version. The time is rounded down, so that few observations change the stored history. */
+export function withOutcome<V extends Judged>(version: V, outcome: Outcome, steadyMs: number): V {
+  const observedMs = isSteady({ outcome }) ? steadyMs - (steadyMs % STEADY_MS) : 0
+  const readyMs = Math.min(PROVEN_MS, Math.max(readyMsOf(version), observedMs))
+  return isFinal(version) ? { ...version, readyMs } : { ...version, outcome, readyMs }
 }
 
+/** Whether an app is not ready, or is ready only since a recent restart of a container. */
+export const isFailing = ({ blockers, restarts, steadyMs = 0 }: ReadinessState): boolean =>
+  blockers.length > 0 || (restarts > 0 && steadyMs < TRIAL_MS)
+
+/** Returns the version that has stayed ready for longest. Among equals, it returns the newest. */
+export function longestReady<V extends Judged>(versions: readonly V[]): V | undefined {
+  const longestMs = Math.max(0, ...versions.map(readyMsOf))
+  return longestMs === 0 ? undefined : versions.findLast((version) => readyMsOf(version) === longestMs)
+}
+
+/** Returns the versions to which a failed app could return. */
+export function fallbacksIn<V extends Judged>(versions: readonly V[]): V[] {
+  const notFailed = versions.findLast((version) => !hasFailed(version))
+  const fallbacks = [
+    longestReady(versions),
+    versions.findLast(isFinal),
+    versions.findLast(hasWorked),
+    notFailed,
+  ]
+  return versions.filter((version) => fallbacks.includes(version))
+}
+
+interface Candidate extends Judged {
+  readonly content: string
+  readonly archives: readonly { readonly sha256: string }[]
+}
+
+const contentKey = ({ content, archives }: Candidate): string =>
+  [content, ...archives.map(({ sha256 }) => sha256).sort()].join()
+
+/** Whether two versions have the same manifest and the same builds of their uploaded images. */
+export const isSameContent = (a: Candidate, b: Candidate): boolean => contentKey(a) === contentKey(b)
+
 /**
- * Chooses the version for a rollback without --to. It never chooses one that Kubernetes refused.
+ * Chooses the version for a rollback without --to. It never chooses one that Kubernetes refused, or one with the
+ * content that is failing now.
  * @param current undefined for a removed app
+ * @param isFailingNow whether the app's pods fail now, whatever outcome was recorded
  */
-export function rollbackTarget<V extends Judged>(
+export function rollbackTarget<V extends Candidate>(
   versions: readonly V[],
   current: V | undefined,
+  isFailingNow = false,
 ): V | undefined {
   const earlier = versions.filter((version) => version !== current)
-  const worked = earlier.findLast(hasWorked)
-  const needsRepair = current !== undefined && !hasWorked(current)
-  if (needsRepair && worked !== undefined) return worked
-  const notFailed = earlier.findLast((version) => !hasFailed(version))
-  if (notFailed !== undefined) return notFailed
-  return earlier.findLast(({ outcome }) => outcome !== 'refused')
+  if (current === undefined || (hasWorked(current) && !isFailingNow)) return lastUsable(earlier)
+  const different = earlier.filter((version) => !isSameContent(version, current))
+  return different.findLast(isFinal) ?? different.findLast(hasWorked) ?? lastUsable(different)
 }
+
+const lastUsable = <V extends Judged>(versions: readonly V[]): V | undefined =>
+  versions.findLast((version) => !hasFailed(version)) ??
+  versions.findLast(({ outcome }) => outcome !== 'refused')
 
 /** A rollback that a command has begun but not finished. */
 export const openRollbackSchema = z.object({

@@ -20,6 +20,7 @@ import { mapPods } from '../../../host/distribution/kubernetes/pods.ts'
 import type { Readiness } from '../api.ts'
 import type { AppState } from '../app-report.ts'
 import {
+  ageTrimReports,
   type History,
   missingArchives,
   NO_HISTORY,
@@ -45,8 +46,6 @@ const RECHECK_MS = 60_000
 /** How often the leader observes a new version, and for how long. Later it does so at each recheck. */
 const OBSERVE_MS = 5_000
 const NEW_VERSION_MS = 2 * 60_000
-/** How long the status reports deleted versions. */
-const REPORT_MS = 24 * 3_600_000
 
 const appsKeyOf = (plan: Plan | null): string =>
   JSON.stringify([
@@ -170,7 +169,8 @@ export class HistoryRecorder {
 
   async #record(api: Requests, plan: Plan): Promise<Observation> {
     const seen = await this.#observe(api, plan)
-    await this.#change(api, (history) => recordVersions(history, seen))
+    const { self, clock } = this.#context
+    await this.#change(api, (history) => ageTrimReports(recordVersions(history, seen), self, clock.now()))
     return seen
   }
 
@@ -187,8 +187,9 @@ export class HistoryRecorder {
       const isThis = ({ name, sha256 }: Pick<AppState, 'name' | 'sha256'>): boolean =>
         name === version.name && sha256 === version.sha256
       const state = states.find(isThis)
-      const outcome = state && outcomeOf(state, readiness.find(isThis))
-      return outcome ? { ...version, outcome } : []
+      const own = readiness.find(isThis)
+      const outcome = state && outcomeOf(state, own)
+      return outcome ? { ...version, outcome, steadyMs: own?.steadyMs } : []
     })
     await this.#change(api, (history) => observed.reduce(recordOutcome, history))
   }
@@ -223,11 +224,6 @@ export class HistoryRecorder {
   async #prune(api: Requests, plan: Plan, seen: Observation): Promise<void> {
     const { clock, driver } = this.#context
     const sinceTrim = clock.monotonic() - this.#trimmedAt
-    if (sinceTrim >= REPORT_MS && this.#history.apps.some(({ isTrimmed }) => isTrimmed))
-      await this.#change(api, (history) => ({
-        ...history,
-        apps: history.apps.map((app) => ({ ...app, isTrimmed: false })),
-      }))
     const hasUnused = unusedArchives(this.#history, seen, []).length > 0
     const canTrim =
       trimOldest(
