@@ -7,11 +7,12 @@ import { type Manifest, manifestsOf, sameManifests } from '../../core/kubernetes
 import { type Command, type CommandAnswer, no, yes } from '../../core/plan/commands.ts'
 import type { Feature, FeatureContext } from '../../host/daemon/feature.ts'
 import { type DeletedObject, mayOwnClaims } from '../volumes/core/claims.ts'
-import { type AppObject, objectText } from './app-report.ts'
+import type { AppObject } from './app-report.ts'
 import type { Apps } from './apps.ts'
 import type { HistoryRecorder } from './history/recorder.ts'
 import { contentOf, type WantedObject, wholeApp } from './manifest-content.ts'
 import { explainNeeds, neededObjects } from './needed-objects.ts'
+import { objectKey, without } from './object-identity.ts'
 
 export interface ClaimProtection {
   /** Keeps the claims that these deletions destroy until their volumes are backed up. Throws if it cannot. */
@@ -136,8 +137,8 @@ async function refusalOfBreakage(
     if (suspected.length === 0) continue
     // The change deletes no object that is already gone, or that another app has taken over.
     const report = (await apps.list(false, name)).find((app) => app.name === name)
-    const strays = new Set(report?.strays?.map(({ object }) => objectText(object)))
-    const needs = suspected.filter(({ object }) => !strays.has(objectText(object)))
+    const strays = new Set(report?.strays?.map(({ object }) => objectKey(object)))
+    const needs = suspected.filter(({ object }) => !strays.has(objectKey(object)))
     if (needs.length === 0) continue
     const { message, hint } = explainNeeds(name, needs)
     return no(message, hint)
@@ -174,8 +175,5 @@ async function deletedBy(
     const hasLeftovers = await apps.hasLeftovers(name)
     return hasLeftovers === false ? [] : wholeApp(name)
   }
-  const keyOf = (object: AppObject): string =>
-    `${object.group} ${objectText({ ...object, namespace: object.namespace ?? 'default' })}`
-  const staying = new Set(after.map(keyOf))
-  return before.filter((object) => !staying.has(keyOf(object)))
+  return without(before, after)
 }

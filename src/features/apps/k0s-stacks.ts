@@ -2,11 +2,13 @@
  * Checks whether k0s has applied a manifest (k0s source: pkg/applier). k0s emits no events and gives up after ten
  * attempts, so muster finds the error with a dry run and then makes k0s retry.
  */
+import { isDeepStrictEqual } from 'node:util'
 import { isRecord, jsonOrNull } from '../../host/base/files/json.ts'
 import type { Requests } from '../../host/distribution/kubernetes/objects.ts'
 import { DRY_RUNS_MAX, type ManifestCheck } from './applier.ts'
 import { ClusterObjects, type StoredObject } from './cluster-objects.ts'
 import type { WantedObject } from './manifest-content.ts'
+import { objectKey } from './object-identity.ts'
 import type { Verdict } from './refusals.ts'
 
 export const STACK = 'k0s.k0sproject.io/stack'
@@ -28,12 +30,11 @@ export async function readStack(check: ManifestCheck): Promise<Verdict> {
   }
   const missing: { readonly object: WantedObject; readonly last: unknown }[] = []
   // If the manifest lists an object twice, the last definition wins.
-  const distinct = new Map(
-    objects.map((each) => [[each.group, each.kind, each.namespace, each.name].join(), each]),
-  )
+  const distinct = new Map(objects.map((each) => [objectKey(each), each]))
   for (const object of distinct.values()) {
     const last = lastApplied(await cluster.stored(object))
-    if (!isSame(withoutNamespace(last), withoutNamespace(object.value))) missing.push({ object, last })
+    if (!isDeepStrictEqual(withoutNamespace(last), withoutNamespace(object.value)))
+      missing.push({ object, last })
   }
   if (missing.length === 0) return { kind: 'applied' }
   if (check.stalledMs(String(missing.length)) < STALL_MS) return { kind: 'missing', reason: null }
@@ -56,27 +57,3 @@ const withoutNamespace = (object: unknown): unknown =>
   isRecord(object) && isRecord(object.metadata)
     ? { ...object, metadata: { ...object.metadata, namespace: null } }
     : object
-
-/** Compares values, allowing for Go's YAML 1.1: 0644 is octal, 1_000 is a number, and the key `on` is `true`. */
-function isSame(applied: unknown, wanted: unknown): boolean {
-  if (Array.isArray(wanted))
-    return (
-      Array.isArray(applied) &&
-      applied.length === wanted.length &&
-      wanted.every((item, i) => isSame(applied[i], item))
-    )
-  if (isRecord(wanted))
-    return (
-      isRecord(applied) &&
-      Object.keys(applied).length === Object.keys(wanted).length &&
-      Object.entries(wanted).every(([key, value]) =>
-        isSame(applied[key in applied ? key : goKey(key)], value),
-      )
-    )
-  if (typeof applied !== 'number' || applied === wanted) return applied === wanted
-  return (
-    applied === Number.parseInt(String(wanted), 8) || applied === Number(String(wanted).replaceAll('_', ''))
-  )
-}
-
-const goKey = (key: string): string => String(/^(y|yes|on)$/i.test(key))

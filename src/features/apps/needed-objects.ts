@@ -3,9 +3,9 @@ import { at } from '../../config/manifest/object-checks.ts'
 import { joinNames } from '../../core/base/join-names.ts'
 import type { Explanation } from '../../core/base/problem.ts'
 import { type AppObject, isCustomResource, objectText } from './app-report.ts'
+import { objectKey } from './object-identity.ts'
 
-type DefinedObject = AppObject & { readonly value: unknown }
-type Reference = Omit<AppObject, 'group'>
+export type DefinedObject = AppObject & { readonly value: unknown }
 
 export interface Need {
   /** The object that would be deleted. */
@@ -15,16 +15,16 @@ export interface Need {
 
 /** @param dropped the objects that the change deletes. Any that `wanted` still defines are ignored. */
 export function neededObjects(dropped: readonly AppObject[], wanted: readonly DefinedObject[]): Need[] {
-  const defined = new Set(wanted.map(keyOf))
+  const defined = new Set(wanted.map(objectKey))
   const users = new Map<string, AppObject>()
-  for (const user of wanted) for (const reference of referencesOf(user)) users.set(keyOf(reference), user)
+  for (const user of wanted) for (const reference of referencesOf(user)) users.set(objectKey(reference), user)
   // An operator or a chart may take over a Secret or ConfigMap, as when a SealedSecret replaces a Secret.
   const hasGenerator = wanted.some((object) => isCustomResource(object) || object.kind === 'HelmChart')
   const needs: Need[] = []
   for (const object of dropped) {
-    const neededBy = users.get(keyOf(object))
+    const neededBy = users.get(objectKey(object))
     const mayBeGenerated = hasGenerator && GENERATED_KINDS.includes(object.kind)
-    if (neededBy !== undefined && !defined.has(keyOf(object)) && !mayBeGenerated)
+    if (neededBy !== undefined && !defined.has(objectKey(object)) && !mayBeGenerated)
       needs.push({ object, neededBy })
   }
   return needs
@@ -39,20 +39,17 @@ export function explainNeeds(app: string, needs: readonly Need[]): Explanation {
 }
 
 const GENERATED_KINDS = ['Secret', 'ConfigMap', 'ServiceAccount']
-const CLUSTER_SCOPED_KINDS = ['Namespace', 'CustomResourceDefinition', 'PersistentVolume']
 
-const keyOf = ({ kind, namespace, name }: Reference): string =>
-  CLUSTER_SCOPED_KINDS.includes(kind) ? `${kind} ${name}` : `${kind} ${namespace ?? 'default'}/${name}`
-
-function referencesOf({ group, kind, namespace, value }: DefinedObject): Reference[] {
-  const references: Reference[] = []
-  const add = (target: string, name: unknown): void => {
-    if (typeof name === 'string') references.push({ kind: target, namespace, name })
+function referencesOf({ group, kind, namespace, value }: DefinedObject): AppObject[] {
+  const references: AppObject[] = []
+  const add = (target: string, name: unknown, targetGroup = ''): void => {
+    if (typeof name === 'string') references.push({ group: targetGroup, kind: target, namespace, name })
   }
   add('Namespace', namespace)
   if (kind === 'HelmChart') add('Namespace', at(value, 'spec', 'targetNamespace'))
   if (kind === 'PersistentVolumeClaim') add('PersistentVolume', at(value, 'spec', 'volumeName'))
-  for (const plural of pluralsOf(kind)) add('CustomResourceDefinition', `${plural}.${group}`)
+  for (const plural of pluralsOf(kind))
+    add('CustomResourceDefinition', `${plural}.${group}`, 'apiextensions.k8s.io')
   for (const path of POD_SPECS) {
     const spec = at(value, ...path)
     const account = at(spec, 'serviceAccountName')

@@ -1,9 +1,13 @@
+import { writeFileSync } from 'node:fs'
+import { join } from 'node:path'
 import { beforeEach, describe, expect, it } from 'vitest'
 import { CLUSTER } from '../../../sim/engine/defaults.ts'
+import { valuesOf } from '../../../src/config/manifest/read-manifest.ts'
 import { plainKubernetes } from '../../../src/core/kubernetes/settings.ts'
 import { LEADER_TIMEOUT, yes } from '../../../src/core/plan/commands.ts'
 import { HISTORY_ROUTES, WORKLOAD_ROUTES } from '../../../src/features/apps/api.ts'
 import { noApiHere } from '../../../src/features/apps/apps.ts'
+import { definitionsIn } from '../../../src/features/apps/cli/manifest-source.ts'
 import {
   type History,
   NO_HISTORY,
@@ -16,6 +20,7 @@ import { bindRoutes } from '../../../src/host/api/routing.ts'
 import { sha256Hex } from '../../../src/host/base/files/checksum.ts'
 import { useDaemon } from '../../cli/daemon.ts'
 import { run } from '../../cli/run.ts'
+import { testDirectory } from '../../directories.ts'
 
 const lab = useDaemon()
 const app = (...words: string[]) => run(['app', ...words, '--socket', lab().socket])
@@ -47,7 +52,8 @@ function record(text: string, outcome: Outcome): void {
   }
   history = recordVersions(history, { era: '', index, apps: [current], unread: [], archives: [] })
   history = recordOutcome(history, { name: 'till', number: versions().at(-1)?.number ?? 0, sha256, outcome })
-  lab().daemon.appsNow = [{ name: 'till', sha256, state: 'applied', reason: null, objects: [] }]
+  const objects = definitionsIn(text).map(({ value: _, ...object }) => object)
+  lab().daemon.appsNow = [{ name: 'till', sha256, state: 'applied', reason: null, objects }]
 }
 
 beforeEach(async () => {
@@ -110,6 +116,21 @@ beforeEach(async () => {
     },
   })
   await lab().start()
+})
+
+it('`muster app apply` keeps the labels and annotations of a Namespace that the new manifest lacks but needs', async () => {
+  const metadata = {
+    name: 'cafe',
+    labels: { 'pod-security.kubernetes.io/enforce': 'restricted' },
+    annotations: { open: 'yes' },
+  }
+  const namespace = { apiVersion: 'v1', kind: 'Namespace', metadata }
+  record(`${manifestOf('old')}---\n${JSON.stringify(namespace)}\n`, 'steady')
+  const file = join(testDirectory(), 'till.yaml')
+  writeFileSync(file, manifestOf('new'))
+  expect((await app('apply', file)).code).toBe(0)
+  expect(valuesOf(lab().daemon.receivedManifests[0]?.text ?? '')[0]).toEqual(namespace)
+  expect((await app('apply', file, '--dry-run')).stdout).toContain('is unchanged')
 })
 
 describe('muster app rollback', () => {

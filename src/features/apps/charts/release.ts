@@ -18,6 +18,7 @@ import { listOf, metadataSchema, section, text } from '../../../host/distributio
 import type { AppObject } from '../app-report.ts'
 import { ClusterObjects } from '../cluster-objects.ts'
 import { contentOf, type WantedObject } from '../manifest-content.ts'
+import { objectKey } from '../object-identity.ts'
 
 /**
  * The key under which k3s stores the hash of a Helm job's configuration. It is an annotation on the job's pod, and a
@@ -117,8 +118,8 @@ export async function releaseObjects(api: Requests, release: ObjectName): Promis
   const cluster = new ClusterObjects(api, release.namespace)
   const distinct = new Map<string, WantedObject>()
   for (const object of objects.toReversed()) {
-    const namespace = await cluster.namespaceOf(object)
-    distinct.set([object.group, object.kind, namespace, object.name].join(), { ...object, namespace })
+    const placed = { ...object, namespace: await cluster.namespaceOf(object) }
+    distinct.set(objectKey(placed), placed)
   }
   return [...distinct.values()]
 }

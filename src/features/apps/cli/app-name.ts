@@ -5,7 +5,8 @@ import { manifestName } from '../../../config/cluster/manifests.ts'
 import { omissionInOldReason } from '../../../core/old-formats/sentences.ts'
 import { sha256Hex } from '../../../host/base/files/checksum.ts'
 import { type AppObject, type AppReport, objectText } from '../app-report.ts'
-import { inBoth, objectsText, unknownDeletions, without } from './deletions.ts'
+import { inBoth, without } from '../object-identity.ts'
+import { objectsText, unknownDeletions } from './deletions.ts'
 import type { Present, Target } from './types.ts'
 
 const VERSION = /[-_.]v?\d+(\.\d+)+([-+.][\w.+-]*)?$/i

@@ -20,6 +20,7 @@ import { chartTarget } from './charts/target.ts'
 import { type AppChange, computeChange } from './compute-change.ts'
 import { objectsText } from './deletions.ts'
 import { executeChange } from './execute-change.ts'
+import { currentManifest } from './history.ts'
 import { keepNeeded } from './keep-needed.ts'
 import { checked, readArchives, readLeftovers, requireManifestAccepted } from './manifest-requests.ts'
 import { appObjectOf, type GivenManifest } from './manifest-source.ts'
@@ -112,7 +113,10 @@ export async function readChange(
       ? manifestTarget(source, options, kinds)
       : await chartTarget(source, present, kinds, options, context)
   if (isNameDerived) refuseMistakenName(present, given)
-  const target = keepNeeded(present, given)
+  // A rollback also undoes the labels that the newer version has given a Namespace.
+  const readCurrent = async () =>
+    old === undefined || options.isRollback ? '' : await currentManifest(old, client)
+  const target = await keepNeeded(present, given, readCurrent)
   const rendered = target.chart ? target.chart.rendered : target.text
   const uploads = await archivesFor(options.image ?? [], rendered, old !== undefined, options, context)
   return computeChange(present, target, { uploads, stored })

@@ -3,8 +3,9 @@ import { type Archive, archivesInUse } from '../../../core/kubernetes/app-archiv
 import { sha256Hex } from '../../../host/base/files/checksum.ts'
 import type { AppObject } from '../app-report.ts'
 import { wholeApp } from '../manifest-content.ts'
+import { without } from '../object-identity.ts'
 import { sharedWith } from './app-name.ts'
-import { fateOf, lacksHeading, leftoverDeletions, straysOf, unknownDeletions, without } from './deletions.ts'
+import { fateOf, lacksHeading, leftoverDeletions, straysOf, unknownDeletions } from './deletions.ts'
 import type { GivenArchive } from './image-archive.ts'
 import type { Present, Target } from './types.ts'
 
@@ -57,6 +58,7 @@ export function computeChange(present: Present, target: Target, images: Images):
     warnings: [
       ...deletions.lines,
       ...(isSameManifest ? [] : sharingWarnings(present, target)),
+      ...(isSameManifest ? [] : (target.warnings ?? [])),
       ...chartWarnings(present, target),
       ...lostImageWarnings(present, images.stored),
     ],

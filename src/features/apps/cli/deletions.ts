@@ -3,18 +3,7 @@
 import { plain } from '../../../cli/terminal/plain.ts'
 import { joinNames } from '../../../core/base/join-names.ts'
 import { type AppObject, type AppReport, objectText, type Stray } from '../app-report.ts'
-
-/** Returns an object's identity. A missing namespace counts as `default`, which is where k3s puts such objects. */
-const keyOf = ({ group, kind, namespace, name }: AppObject): string =>
-  [group, kind, namespace ?? 'default', name].join('/')
-
-export function without(objects: readonly AppObject[], others: readonly AppObject[]): AppObject[] {
-  const keys = new Set(others.map(keyOf))
-  return objects.filter((object) => !keys.has(keyOf(object)))
-}
-
-export const inBoth = (objects: readonly AppObject[], others: readonly AppObject[]): AppObject[] =>
-  without(objects, without(objects, others))
+import { inBoth, without } from '../object-identity.ts'
 
 export const straysOf = (app: Pick<AppReport, 'strays'> | undefined, fate: Stray['fate']): AppObject[] =>
   (app?.strays ?? []).flatMap((stray) => (stray.fate === fate ? [stray.object] : []))

@@ -116,6 +116,22 @@ export async function storedVersion(
   )
 }
 
+/** Returns the manifest that an app has now, or null if the daemon cannot provide it. */
+export async function currentManifest(
+  { name, sha256 }: AppReport,
+  client: DaemonClient,
+): Promise<string | null> {
+  const routes = client.routes(HISTORY_ROUTES)
+  const reply = await askDaemon(async () => {
+    const { versions } = await routes.appHistory({ app: name })
+    const version = versions.findLast((each) => each.sha256 === sha256)
+    return version === undefined
+      ? null
+      : (await routes.appManifest({ app: name, number: version.number })).text
+  })
+  return reply.kind === 'answered' ? reply.value : null
+}
+
 const outcomeWord = (outcome: Outcome | undefined): string | null =>
   outcome === 'steady' ? 'ready' : (outcome ?? null)
 

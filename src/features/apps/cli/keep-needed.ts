@@ -1,17 +1,23 @@
 /** Prevents a change from deleting objects that its own result needs. */
 import { CliError } from '../../../cli/framework/errors.ts'
-import { objectOf, valuesOf } from '../../../config/manifest/read-manifest.ts'
+import { at } from '../../../config/manifest/object-checks.ts'
 import type { AppObject } from '../app-report.ts'
-import { explainNeeds, neededObjects } from '../needed-objects.ts'
-import { objectsText, straysOf, without } from './deletions.ts'
-import { appObjectOf } from './manifest-source.ts'
+import { type DefinedObject, explainNeeds, neededObjects } from '../needed-objects.ts'
+import { objectKey, without } from '../object-identity.ts'
+import { objectsText, straysOf } from './deletions.ts'
+import { definitionsIn } from './manifest-source.ts'
 import type { Present, Target } from './types.ts'
 
 /**
  * Adds the Namespaces that the app has and still needs to the new manifest.
+ * @param readCurrent returns the manifest from which they keep their labels and annotations, or null if it is unknown
  * @throws CliError if the change would delete any other object that it needs
  */
-export function keepNeeded({ name, old }: Present, target: Target): Target {
+export async function keepNeeded(
+  { name, old }: Present,
+  target: Target,
+  readCurrent: () => Promise<string | null>,
+): Promise<Target> {
   const notOwned = [...straysOf(old, 'taken'), ...straysOf(old, 'deleted')]
   const dropped = without(old?.objects ?? [], [...target.objects, ...notOwned])
   if (dropped.length === 0) return target
@@ -25,25 +31,32 @@ export function keepNeeded({ name, old }: Present, target: Target): Target {
     throw new CliError('MUSTER_E_REFUSED', message, hint)
   }
   const namespaces = needs.map(({ object }) => object)
+  const current = await readCurrent()
+  const definitions = new Map(definitionsIn(current ?? '').map((each) => [objectKey(each), each.value]))
+  const manifests = namespaces.map((each) => namespaceManifest(each, definitions.get(objectKey(each))))
   return {
     ...target,
-    text: [...namespaces.map(namespaceManifest), target.text].join('---\n'),
+    text: [...manifests, target.text].join('---\n'),
+    warnings: current === null ? [unknownLabels(name, namespaces)] : [],
     objects: [...namespaces, ...target.objects],
     summary: `${target.summary}, keeping ${objectsText(namespaces)} for them`,
   }
 }
 
-const definitionsIn = (text: string) =>
-  valuesOf(text).flatMap((value) => {
-    const object = objectOf(value)
-    return object === null ? [] : { ...appObjectOf(object), value }
-  })
-
-function releaseDefinitions({ chart }: Target): ReturnType<typeof definitionsIn> {
+function releaseDefinitions({ chart }: Target): DefinedObject[] {
   if (chart === undefined) return []
   const objects = definitionsIn(chart.rendered ?? '')
   return objects.map((object) => ({ ...object, namespace: object.namespace ?? chart.release.namespace }))
 }
 
-const namespaceManifest = ({ name }: AppObject): string =>
-  `# Kept by muster, because the app has objects in it.\napiVersion: v1\nkind: Namespace\nmetadata: {name: ${JSON.stringify(name)}}\n`
+const unknownLabels = (app: string, namespaces: readonly AppObject[]): string =>
+  `muster cannot read the current manifest of ${app} here, so the labels and annotations that it gave ${objectsText(namespaces)} are removed. To keep them, define the Namespace in the new manifest.`
+
+function namespaceManifest({ name }: AppObject, definition: unknown): string {
+  const fields = [`name: ${JSON.stringify(name)}`]
+  for (const key of ['labels', 'annotations']) {
+    const value = at(definition, 'metadata', key)
+    if (value != null) fields.push(`${key}: ${JSON.stringify(value)}`)
+  }
+  return `# Kept by muster, because the app has objects in it.\napiVersion: v1\nkind: Namespace\nmetadata: {${fields.join(', ')}}\n`
+}

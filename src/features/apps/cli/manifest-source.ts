@@ -8,11 +8,14 @@ import type { ManifestObject } from '../../../config/manifest/read-manifest.ts'
 import {
   exposureWarnings,
   MANIFEST_BYTES_MAX,
+  objectOf,
   readManifest,
   TOO_LARGE,
+  valuesOf,
 } from '../../../config/manifest/read-manifest.ts'
 import { decodeYaml } from '../../../host/base/files/text-encoding.ts'
 import { type AppObject, groupOf } from '../app-report.ts'
+import type { DefinedObject } from '../needed-objects.ts'
 import { type ManifestSource, optionName, type SourceOptions } from './app-source.ts'
 import { expand, type ManifestPart } from './folders.ts'
 import { renderKustomization } from './kustomize.ts'
@@ -85,3 +88,9 @@ export const appObjectOf = ({
   group: groupOf(apiVersion),
   ...rest,
 })
+
+export const definitionsIn = (text: string): DefinedObject[] =>
+  valuesOf(text).flatMap((value) => {
+    const object = objectOf(value)
+    return object === null ? [] : { ...appObjectOf(object), value }
+  })

@@ -13,17 +13,10 @@ import { backupLines, claimsToBackUp, withClaimBackups } from '../../volumes/cli
 import { APP_ROUTES } from '../api.ts'
 import { ALL_APPS, type AppObject, type AppReport } from '../app-report.ts'
 import { wholeApp } from '../manifest-content.ts'
+import { inBoth, without } from '../object-identity.ts'
 import { unknownPreview } from './charts/preview.ts'
 import { installableRelease } from './charts/release.ts'
-import {
-  deletionLines,
-  fateOf,
-  inBoth,
-  lacksHeading,
-  leftoverDeletions,
-  unknownDeletions,
-  without,
-} from './deletions.ts'
+import { deletionLines, fateOf, lacksHeading, leftoverDeletions, unknownDeletions } from './deletions.ts'
 import { readLeftovers } from './manifest-requests.ts'
 import { appObjectOf } from './manifest-source.ts'
 import { scoped, servedKinds } from './namespace.ts'

@@ -7,10 +7,7 @@ import { type ManifestObject, objectOf, valuesOf } from '../../../config/manifes
 import type { DaemonClient } from '../../../host/api/client.ts'
 import { WORKLOAD_ROUTES } from '../api.ts'
 import { type AppObject, type AppReport, groupOf, objectText, type ServedKind } from '../app-report.ts'
-
-/** Common cluster-scoped kinds as GROUP/KIND. They are used only for kinds that the cluster has not reported. */
-const CLUSTER_SCOPED =
-  /^(.*\.k8s\.io)?\/(Namespace|Node|PersistentVolume|ClusterRole(Binding)?|CustomResourceDefinition|APIService|CSIDriver|\w+Class|\w+WebhookConfiguration|\w+AdmissionPolicy(Binding)?)$/
+import { isKnownClusterScoped } from '../object-identity.ts'
 
 /** Returns the kinds that the cluster serves, or none if it cannot tell. */
 export async function servedKinds(client: DaemonClient): Promise<readonly ServedKind[]> {
@@ -22,7 +19,7 @@ export async function servedKinds(client: DaemonClient): Promise<readonly Served
 
 const hasNamespace = (group: string, kind: string, kinds: readonly ServedKind[]): boolean =>
   kinds.find((each) => each.kind === kind && groupOf(each.apiVersion) === group)?.namespaced ??
-  !CLUSTER_SCOPED.test(`${group}/${kind}`)
+  !isKnownClusterScoped(group, kind)
 
 /** Removes the namespace of a cluster-scoped object, which Kubernetes ignores. */
 export const scoped = (object: AppObject, kinds: readonly ServedKind[]): AppObject =>

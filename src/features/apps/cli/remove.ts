@@ -17,10 +17,11 @@ import {
 } from '../../volumes/cli/claim-deletion.ts'
 import type { AppObject, AppReport } from '../app-report.ts'
 import { NO_OBJECTS, NO_OBJECTS_SHA256, wholeApp } from '../manifest-content.ts'
+import { without } from '../object-identity.ts'
 import { dropAbandonedImages } from './app-images.ts'
 import { type AppOptions, shown, warnAndAsk, withAppOptions } from './app-options.ts'
 import { isChartApp, releaseOf } from './charts/release.ts'
-import { fateOf, without } from './deletions.ts'
+import { fateOf } from './deletions.ts'
 import { checked, presentApps, requireManifestAccepted, sendManifest } from './manifest-requests.ts'
 import { settled } from './wait-applied.ts'
 

@@ -20,6 +20,8 @@ export interface Target {
   readonly objects: readonly AppObject[]
   /** Describes the content for the result, such as "3 objects". */
   readonly summary: string
+  /** What the user must confirm if the manifest changes. */
+  readonly warnings?: readonly string[]
   /** The namespace to create if it is missing. */
   readonly namespace?: string | undefined
   readonly chart?: ChartPreview & { readonly name: string; readonly release: ReleaseReport }

@@ -3,6 +3,7 @@ import { askDaemon } from '../../../cli/framework/ask-daemon.ts'
 import { isDecrypted } from '../../../config/manifest/helm-values.ts'
 import { HISTORY_ROUTES } from '../../apps/api.ts'
 import type { AppChange } from '../../apps/cli/compute-change.ts'
+import { currentManifest } from '../../apps/cli/history.ts'
 import { changedLines, discardedValues } from '../../apps/cli/manifest-diff.ts'
 import type { Site } from './differences.ts'
 import type { WantedApp } from './folder-apps.ts'
@@ -28,10 +29,7 @@ export async function replacementLines(app: WantedApp, change: AppChange, site: 
 
   const readBefore = async (): Promise<string | null> => {
     if (target.chart) return target.chart.release.rendered ?? ''
-    if (old === undefined) return ''
-    const reply =
-      version && (await askDaemon(() => routes.appManifest({ app: name, number: version.number })))
-    return reply?.kind === 'answered' ? reply.value.text : null
+    return old === undefined ? '' : await currentManifest(old, site.context.connect({}))
   }
   const [before, after] = [await readBefore(), target.chart ? target.chart.rendered : target.text]
   if (before === null || after === null) return [...lines, 'muster cannot show the changed lines of this app']

@@ -3,7 +3,8 @@
 import { at } from '../../../../config/manifest/object-checks.ts'
 import { objectOf, valuesOf } from '../../../../config/manifest/read-manifest.ts'
 import type { AppObject, ReleaseReport, ServedKind } from '../../app-report.ts'
-import { deletionLines, objectsText, without } from '../deletions.ts'
+import { without } from '../../object-identity.ts'
+import { deletionLines, objectsText } from '../deletions.ts'
 import { appObjectOf } from '../manifest-source.ts'
 import { scoped } from '../namespace.ts'
 

@@ -8,7 +8,7 @@ import { withoutDecrypted } from '../../../../config/manifest/helm-values.ts'
 import type { DaemonClient } from '../../../../host/api/client.ts'
 import { CHART_ROUTES } from '../../api.ts'
 import type { AppObject, AppReport, ReleaseReport, ReleaseRequest } from '../../app-report.ts'
-import { without } from '../deletions.ts'
+import { without } from '../../object-identity.ts'
 
 /** Returns the two objects that muster generates for a chart app: the Secret with the values, and the HelmChart. */
 export const wrapperObjects = (name: string): AppObject[] => [

@@ -1,0 +1,55 @@
+import { expect, it } from 'vitest'
+import { changedLines, discardedValues } from '../../../src/features/apps/cli/manifest-diff.ts'
+
+const manifest = (spec: unknown, apiVersion = 'example.com/v1'): string =>
+  `# A test object\n${JSON.stringify({ apiVersion, kind: 'Till', metadata: { name: 'till' }, spec })}\n`
+const diffOf = (from: unknown, to: unknown): string[] =>
+  changedLines(manifest(from), manifest(to), false)
+    .slice(1)
+    .map((line) => line.trim())
+const [A, B] = [{ name: 'a' }, { name: 'b' }]
+
+it.for<[string, unknown, unknown, string[]]>([
+  ['an added empty object', { a: 1 }, { a: 1, ingress: [{}] }, ['+ spec.ingress.0: {}']],
+  ['a removed empty object', { a: 1, emptyDir: {} }, { a: 1 }, ['- spec.emptyDir: {}']],
+  ['a number that becomes a string', 80, '80', ['- spec: 80', '+ spec: "80"']],
+  ['a dotted key that becomes nested', { 'a.b': 1 }, { a: { b: 1 } }, ['- spec.a.b: 1', '+ spec.a.b: 1']],
+  ['reordered items', [A, B], [B, A], ['- spec.(order): ["a","b"]', '+ spec.(order): ["b","a"]']],
+  ['an inserted item alone', [B], [A, B], ['+ spec.a.name: a']],
+  ['a repeated line', 'a\nb', 'a\nb\na', ['+ spec: a']],
+  ['reordered lines', 'deny\nallow', 'allow\ndeny', ['- spec: deny', '+ spec: deny']],
+  [
+    'a changed line beside a changed password',
+    'password=a\nport=1',
+    'password=b\nport=2',
+    ['- spec: [secret]', '- spec: port=1', '+ spec: [secret]', '+ spec: port=2'],
+  ],
+])('--diff shows %s', ([, from, to, expected]) => {
+  expect(diffOf(from, to)).toEqual(expected)
+})
+
+it.for<[unknown]>([
+  ['- name: DB_PASSWORD\n  value: hunter2'],
+  ['value: hunter2\nkey: DB_PASS'],
+  ['password: |\n  hunter2'],
+  ['password: first\n  hunter2'],
+  ['TOKEN="first\nhunter2"'],
+  ['login --password \\\nhunter2'],
+  ['<password>\r\nhunter2\r\n</password>'],
+  ['-----BEGIN PRIVATE KEY-----\nhunter2\n-----END PRIVATE KEY-----'],
+  ['port=1\nurl=postgres://till:hunter2@db'],
+  [[A, A, { name: 'DB_PASSWORD', value: 'hunter2' }]],
+])('--diff reports a change of the secret in %j without showing it', ([from]) => {
+  const text = diffOf(from, JSON.parse(JSON.stringify(from).replace('hunter2', 'hunter3'))).join('\n')
+  expect(text).toContain('[secret]')
+  expect(text).not.toContain('hunter')
+})
+
+it('--diff tells objects apart that differ only in their API group', () => {
+  const other = manifest(1, 'example.org/v1')
+  expect(changedLines(`${manifest(1)}---\n${other}`, other, false)).toEqual(['- Till till'])
+})
+
+it('an empty map in a Helm release’s values does not count as a discarded value', () => {
+  expect(discardedValues(['resources: {}'], ['replicas: 2'], false, true)).toEqual([])
+})
