@@ -39,7 +39,6 @@ export interface ReadingServer {
   readonly isLeader: boolean
 }
 
-const HELM_FAILED = 'Helm failed: operators can see its error with `muster app list`'
 const APPLIERS: Readonly<Record<KubernetesKind, ReadApplier>> = { k3s: readAddon, k0s: readStack }
 /** How often a manifest is checked, by state. Unapplied manifests are checked often, because a user may be waiting. */
 const CHECK_MS = { pending: 900, refused: 4_000, applied: 60_000 } as const
@@ -57,8 +56,18 @@ const PENDING_MAX_MS = 10 * 60_000
  */
 const TOUCH_MS = 60_000
 
+type AppVerdict = Pick<AppState, 'state' | 'reason' | 'isStalled' | 'isHelmFailed' | 'omission'>
+
+const PENDING: AppVerdict = { state: 'pending', reason: null }
+const APPLIED: AppVerdict = { state: 'applied', reason: null }
+const HELM_FAILED: AppVerdict = {
+  state: 'refused',
+  reason: 'Helm failed: operators can see its error with `muster app list`',
+  isHelmFailed: true,
+}
+
 interface Tracked extends PlannedManifest {
-  verdict: Pick<AppState, 'state' | 'reason' | 'isStalled' | 'isHelmFailed' | 'omission'>
+  verdict: AppVerdict
   dueAt: number
   /** When the manifest file was first seen in the manifest directory without having been applied. */
   missingSince: number | null
@@ -71,6 +80,53 @@ interface Tracked extends PlannedManifest {
   isWantedAgain: boolean
   /** Helm's last error for this version of a chart app. It may quote secret values, so the public status omits it. */
   helmError: string | null
+}
+
+const startTracking = ({ name, sha256 }: PlannedManifest): Tracked => ({
+  name,
+  sha256,
+  verdict: PENDING,
+  dueAt: Number.NEGATIVE_INFINITY,
+  missingSince: null,
+  stalled: null,
+  touchedAt: Number.NEGATIVE_INFINITY,
+  content: null,
+  objects: null,
+  isWantedAgain: false,
+  helmError: null,
+})
+
+function resetTimeouts(app: Tracked): void {
+  app.missingSince = null
+  app.stalled = null
+}
+
+function markApplied(app: Tracked): void {
+  app.verdict = APPLIED
+  app.content = null
+  resetTimeouts(app)
+}
+
+/** Judges a chart whose release is not deployed. */
+const verdictOfChart = (progress: AppVerdict, isOverdue: boolean): AppVerdict =>
+  isOverdue && progress.state === 'pending' ? { ...progress, state: 'refused', isStalled: true } : progress
+
+/** Judges a manifest for which Kubernetes has reported an error. */
+function verdictOfError(
+  reason: string,
+  omission: AppVerdict['omission'],
+  content: ManifestContent,
+  isOverdue: boolean,
+): AppVerdict {
+  const state = mayPass(reason, content) && !isOverdue ? 'pending' : 'refused'
+  return { state, reason: shownReason(reason, content), ...(omission && { omission }) }
+}
+
+/** Judges a manifest that is not applied, although no error is reported now. An earlier error stays visible. */
+function verdictWithoutError(previous: AppVerdict, kind: KubernetesKind, isOverdue: boolean): AppVerdict {
+  if (!isOverdue) return previous.state === 'applied' ? PENDING : previous
+  const reason = `${kind} has not applied the manifest, and has reported no error`
+  return { state: 'refused', reason, isStalled: true }
 }
 
 export class ReadBack {
@@ -91,22 +147,7 @@ export class ReadBack {
       ...this.#gone,
       ...this.#tracked.filter(({ verdict }) => verdict.state === 'applied'),
     ].filter(isGone)
-    this.#tracked = manifests.map(
-      ({ name, sha256 }) =>
-        this.#tracked.find((each) => each.name === name && each.sha256 === sha256) ?? {
-          name,
-          sha256,
-          verdict: { state: 'pending', reason: null },
-          dueAt: Number.NEGATIVE_INFINITY,
-          missingSince: null,
-          stalled: null,
-          touchedAt: Number.NEGATIVE_INFINITY,
-          content: null,
-          objects: null,
-          isWantedAgain: false,
-          helmError: null,
-        },
-    )
+    this.#tracked = manifests.map((manifest) => this.#find(manifest) ?? startTracking(manifest))
     return (
       this.#gone.length > 0 || this.#tracked.some(({ dueAt }) => dueAt <= this.#options.clock.monotonic())
     )
@@ -133,12 +174,16 @@ export class ReadBack {
   }
 
   /** Requests that an app's manifest is applied again. The app is pending until the new attempt has a result. */
-  applyAgain({ name, sha256 }: PlannedManifest): void {
-    const app = this.#tracked.find((each) => each.name === name && each.sha256 === sha256)
+  applyAgain(manifest: PlannedManifest): void {
+    const app = this.#find(manifest)
     if (app === undefined) return
-    app.verdict = { state: 'pending', reason: null }
+    app.verdict = PENDING
     app.isWantedAgain = true
     app.dueAt = app.touchedAt = Number.NEGATIVE_INFINITY
+  }
+
+  #find({ name, sha256 }: PlannedManifest): Tracked | undefined {
+    return this.#tracked.find((each) => each.name === name && each.sha256 === sha256)
   }
 
   async #knownObjects(name: string): Promise<readonly KnownObject[] | null> {
@@ -169,96 +214,100 @@ export class ReadBack {
     if (errors.length > 0) throw errors[0]
   }
 
-  async #checkApp(app: Tracked, { kind, ...server }: ReadingServer): Promise<void> {
-    const { clock, placeOf } = this.#options
+  async #checkApp(app: Tracked, server: ReadingServer): Promise<void> {
+    const { kind } = server
     // Applied manifests are not rechecked on k0s, because that takes one request per object.
     if (kind === 'k0s' && app.verdict.state === 'applied') return
-    const { path, owner } = placeOf(kind, app.name)
-    const { sha256 } = app
-    const isInPlace = async (): Promise<boolean> => (await this.#checksums.sha256(path)) === sha256
     // Read the manifest from muster's content store, because the copy in the k3s or k0s directory can
     // vanish at any time.
-    const stored = (await isInPlace()) ? await this.#options.find(sha256) : null
-    if (stored === null) {
-      app.missingSince = app.stalled = null
-      return
-    }
-    const content = (): Promise<ManifestContent> => {
-      app.content ??= this.#read(stored)
-      return app.content.catch((error: unknown) => {
-        app.content = null
-        throw error
-      })
-    }
-    const touch = async (): Promise<void> => {
-      if (clock.monotonic() - app.touchedAt < TOUCH_MS || !(await isInPlace())) return
-      app.touchedAt = clock.monotonic()
-      await lutimes(path, new Date(clock.now()), new Date(clock.now()))
-    }
-    if (app.isWantedAgain) {
-      if (kind === 'k3s') await forgetAddon(server.api, owner, sha256)
-      await touch()
-      app.isWantedAgain = false
-      app.missingSince = app.stalled = null
-    }
-    const check: ManifestCheck = {
-      ...server,
-      owner,
-      sha256,
-      content,
-      writtenAt: (await stat(path)).mtimeMs,
-      stalledMs: (stage) => {
-        if (app.stalled?.stage !== stage) app.stalled = { stage, since: clock.monotonic() }
-        return clock.monotonic() - app.stalled.since
-      },
-      touch,
-    }
+    const stored = (await this.#isInPlace(app, kind)) ? await this.#options.find(app.sha256) : null
+    if (stored === null) return resetTimeouts(app)
+    if (app.isWantedAgain) await this.#triggerApply(app, server)
+    await this.#updateVerdict(app, kind, await this.#manifestCheck(app, stored, server))
+  }
+
+  async #updateVerdict(app: Tracked, kind: KubernetesKind, check: ManifestCheck): Promise<void> {
+    const { clock } = this.#options
     const found = await APPLIERS[kind](check)
     const ofChart = kind === 'k3s' && found.kind === 'applied' ? await this.#checkChart(app, check) : null
     // If a user asked to reapply the manifest while its state was being read, discard that state as outdated.
     if (app.isWantedAgain) return
-    if (found.kind === 'applied' && ofChart === null) {
-      app.verdict = { state: 'applied', reason: null }
-      app.missingSince = app.stalled = app.content = null
-      return
-    }
+    if (found.kind === 'applied' && ofChart === null) return markApplied(app)
     app.missingSince ??= clock.monotonic()
     const isOverdue = clock.monotonic() - app.missingSince >= PENDING_MAX_MS
-    if (ofChart !== null)
-      app.verdict =
-        isOverdue && ofChart.state === 'pending' ? { ...ofChart, state: 'refused', isStalled: true } : ofChart
-    else if (found.kind === 'missing' && found.reason !== null) {
-      const text = await content()
-      const state = mayPass(found.reason, text) && !isOverdue ? 'pending' : 'refused'
-      app.verdict = {
-        state,
-        reason: shownReason(found.reason, text),
-        ...(found.omission && { omission: found.omission }),
-      }
-    } else if (isOverdue)
-      app.verdict = {
-        state: 'refused',
-        reason: `${kind} has not applied the manifest, and has reported no error`,
-        isStalled: true,
-      }
-    else if (app.verdict.state === 'applied') app.verdict = { state: 'pending', reason: null }
+    if (ofChart !== null) app.verdict = verdictOfChart(ofChart, isOverdue)
+    else if (found.kind === 'missing' && found.reason !== null)
+      app.verdict = verdictOfError(found.reason, found.omission, await check.content(), isOverdue)
+    else app.verdict = verdictWithoutError(app.verdict, kind, isOverdue)
+  }
+
+  /** Whether the directory of k3s or k0s has this version of the manifest. */
+  async #isInPlace({ name, sha256 }: Tracked, kind: KubernetesKind): Promise<boolean> {
+    return (await this.#checksums.sha256(this.#options.placeOf(kind, name).path)) === sha256
+  }
+
+  async #triggerApply(app: Tracked, { kind, api }: ReadingServer): Promise<void> {
+    if (kind === 'k3s') await forgetAddon(api, this.#options.placeOf(kind, app.name).owner, app.sha256)
+    await this.#touch(app, kind)
+    app.isWantedAgain = false
+    resetTimeouts(app)
+  }
+
+  async #touch(app: Tracked, kind: KubernetesKind): Promise<void> {
+    const { clock, placeOf } = this.#options
+    if (clock.monotonic() - app.touchedAt < TOUCH_MS || !(await this.#isInPlace(app, kind))) return
+    app.touchedAt = clock.monotonic()
+    await lutimes(placeOf(kind, app.name).path, new Date(clock.now()), new Date(clock.now()))
+  }
+
+  async #manifestCheck(
+    app: Tracked,
+    stored: string,
+    { kind, ...server }: ReadingServer,
+  ): Promise<ManifestCheck> {
+    const { path, owner } = this.#options.placeOf(kind, app.name)
+    return {
+      ...server,
+      owner,
+      sha256: app.sha256,
+      writtenAt: (await stat(path)).mtimeMs,
+      content: () => this.#cachedContent(app, stored),
+      stalledMs: (stage) => this.#stalledMs(app, stage),
+      touch: () => this.#touch(app, kind),
+    }
+  }
+
+  #cachedContent(app: Tracked, path: string): Promise<ManifestContent> {
+    app.content ??= this.#read(path)
+    return app.content.catch((error: unknown) => {
+      app.content = null
+      throw error
+    })
+  }
+
+  #stalledMs(app: Tracked, stage: string): number {
+    const now = this.#options.clock.monotonic()
+    if (app.stalled?.stage !== stage) app.stalled = { stage, since: now }
+    return now - app.stalled.since
   }
 
   /** Returns the state and reason of a chart app whose release is not deployed. Returns null for any other app. */
-  async #checkChart(app: Tracked, check: ManifestCheck): Promise<Tracked['verdict'] | null> {
+  async #checkChart(app: Tracked, check: ManifestCheck): Promise<AppVerdict | null> {
     const chart = await readHelmChart(check.api, app.name)
     if (chart?.digest === undefined) return null
     const noArchive = chart.download && this.#options.supplyChart(chart.download)
     const progress = await chartProgress(chart, check)
-    // A hook may run for longer than PENDING_MAX_MS, so that timeout does not apply while Helm is running.
-    if (progress.kind === 'pending' && progress.isRunning) app.missingSince = null
-    const state = progress.kind === 'deployed' ? 'applied' : 'refused'
-    if (progress.kind !== 'pending') {
-      if (app.verdict.state !== state) await dataObjects(check.api, chart, true)
-      app.helmError = progress.kind === 'failed' ? progress.message : null
-    } else if (app.helmError === null)
+    if (progress.kind === 'pending') {
+      // A hook may run for longer than PENDING_MAX_MS, so that timeout does not apply while Helm is running.
+      if (progress.isRunning) app.missingSince = null
+      if (app.helmError !== null) return HELM_FAILED
       return { state: 'pending', reason: printableText(noArchive ?? progress.reason) }
-    return state === 'applied' ? null : { state, reason: HELM_FAILED, isHelmFailed: true }
+    }
+    const hasFailed = progress.kind === 'failed'
+    const isNewResult = app.verdict.state !== (hasFailed ? 'refused' : 'applied')
+    if (isNewResult) await dataObjects(check.api, chart, true)
+    app.helmError = hasFailed ? progress.message : null
+    return hasFailed ? HELM_FAILED : null
   }
 
   async #read(path: string): Promise<ManifestContent> {

@@ -30,60 +30,97 @@ export async function executeChange(
   options: DeployOptions,
   context: Context,
 ): Promise<readonly AppObject[]> {
-  const { name, sha256, old, target, isSameManifest, uploads, reinstated, missing, added } = change
-  const { chart } = target
-  const seen = old?.sha256 ?? null
-  const basis = { app: { name, sha256: seen } }
-  const timeoutMs = parseDuration(options.timeout)
-  await bringImages(change, { ...options, basis }, context)
-  for (const namespace of namespacesToCreate(target, options))
-    await createNamespace(namespace, options, context)
-  if (chart && !isSameManifest)
-    await releaseOf({ name, namespace: chart.release.namespace, protect: true }, context.connect(options))
-  // An unchanged manifest is sent too if it comes with images, because the servers then record a new version.
-  if (isSameManifest && uploads.length + reinstated.length === 0)
-    await requireCurrent(basis, options, context)
-  else
-    await withClaimBackups(claims, options, context, () =>
-      sendManifest(name, target.text, seen, options, context),
-    )
-  const doing = chart
-    ? `Helm to ${chart.release.rendered === null ? 'install' : 'upgrade'}`
-    : 'Kubernetes to apply'
-  if (!isSameManifest) context.printNote(`Waiting for ${doing} ${name}.`)
-  else if (old && !chart) await applyAgain(old, options, context)
-  const explain = async (): Promise<void> =>
-    chart && options.wait ? explainFailure(name, options, context) : undefined
-  const marginMs = chart && timeoutMs >= HELM_TIMEOUT_MS ? HELM_MARGIN_MS : 0
-  const app = await settled({ name, sha256, seen }, `applied ${name}`, options, context, marginMs).catch(
-    async (error: unknown) => {
-      await explain()
-      throw error
-    },
-  )
-  if (app.state === 'refused') await explain()
-  const objects = chart ? await deployedObjects(app, chart, options, context) : target.objects
-  const hasNewClaim = (added ?? []).some(({ kind }) => kind === 'PersistentVolumeClaim')
-  await requireWhole(app, hasNewClaim || (!chart && missing.length > 0), options, context)
-  if (options.isRollback)
-    await finishRollback(
-      objects,
-      reinstated.flatMap(({ images }) => images),
-      options,
-      context,
-    )
+  const { chart } = change.target
+  await prepare(change, options, context)
+  await send(change, claims, options, context)
+  const objects = chart
+    ? await untilChartDeployed(change, chart, options, context)
+    : await untilManifestApplied(change, options, context)
+  if (options.isRollback) await finishRollback(change, objects, options, context)
   await requireImagesKept(change, options, context)
-  await untilClaimsDeleted(claims, timeoutMs, options, context)
+  await untilClaimsDeleted(claims, parseDuration(options.timeout), options, context)
   return objects
 }
 
-/** `images` are the tags that have returned to an earlier build. */
+/** The checksum of the version that the user has seen, which the change must still find. */
+const seenBy = ({ old }: AppChange): string | null => old?.sha256 ?? null
+const basisOf = (change: AppChange) => ({ app: { name: change.name, sha256: seenBy(change) } })
+
+const addsClaim = ({ added }: AppChange): boolean =>
+  (added ?? []).some(({ kind }) => kind === 'PersistentVolumeClaim')
+
+/** Provides the images and namespaces that the new version needs, and protects a Helm release's data. */
+async function prepare(change: AppChange, options: DeployOptions, context: Context): Promise<void> {
+  const { name, target, isSameManifest } = change
+  await bringImages(change, { ...options, basis: basisOf(change) }, context)
+  for (const namespace of namespacesToCreate(target, options))
+    await createNamespace(namespace, options, context)
+  if (target.chart && !isSameManifest)
+    await releaseOf(
+      { name, namespace: target.chart.release.namespace, protect: true },
+      context.connect(options),
+    )
+}
+
+async function send(
+  change: AppChange,
+  claims: readonly string[],
+  options: DeployOptions,
+  context: Context,
+): Promise<void> {
+  const { name, target, isSameManifest, uploads, reinstated } = change
+  // An unchanged manifest is sent too if it comes with images, because the servers then record a new version.
+  const hasImages = uploads.length + reinstated.length > 0
+  if (isSameManifest && !hasImages) return await requireCurrent(basisOf(change), options, context)
+  await withClaimBackups(claims, options, context, () =>
+    sendManifest(name, target.text, seenBy(change), options, context),
+  )
+}
+
+async function untilManifestApplied(
+  change: AppChange,
+  options: DeployOptions,
+  context: Context,
+): Promise<readonly AppObject[]> {
+  const { name, sha256, old, target, isSameManifest, missing } = change
+  if (!isSameManifest) context.printNote(`Waiting for Kubernetes to apply ${name}.`)
+  else if (old) await applyAgain(old, options, context)
+  const app = await settled({ name, sha256, seen: seenBy(change) }, `applied ${name}`, options, context)
+  await requireWhole(app, addsClaim(change) || missing.length > 0, options, context)
+  return target.objects
+}
+
+async function untilChartDeployed(
+  change: AppChange,
+  chart: Required<Target>['chart'],
+  options: DeployOptions,
+  context: Context,
+): Promise<readonly AppObject[]> {
+  const { name, sha256, isSameManifest } = change
+  const action = chart.release.rendered === null ? 'install' : 'upgrade'
+  if (!isSameManifest) context.printNote(`Waiting for Helm to ${action} ${name}.`)
+  const marginMs = parseDuration(options.timeout) >= HELM_TIMEOUT_MS ? HELM_MARGIN_MS : 0
+  const sent = { name, sha256, seen: seenBy(change) }
+  const app = await settled(sent, `applied ${name}`, options, context, marginMs).catch(
+    async (error: unknown) => {
+      if (options.wait) await explainFailure(name, options, context)
+      throw error
+    },
+  )
+  if (options.wait && app.state === 'refused') await explainFailure(name, options, context)
+  const objects = await deployedObjects(app, chart, options, context)
+  await requireWhole(app, addsClaim(change), options, context)
+  return objects
+}
+
+/** Replaces stuck StatefulSet pods, and restarts the workloads whose image tags have returned to an earlier build. */
 async function finishRollback(
+  { reinstated }: AppChange,
   objects: readonly AppObject[],
-  images: string[],
   options: AppOptions,
   context: Context,
 ): Promise<void> {
+  const images = reinstated.flatMap((archive) => archive.images)
   const routes = context.connect(options).routes(WORKLOAD_ROUTES)
   for (const { group, namespace, name, ...object } of objects) {
     const kind = workloadKindSchema.safeParse(object.kind).data

@@ -37,16 +37,20 @@ const RETRY_MS = 20_000
 /** How often to check that the uploaded app images are still in containerd, in case a user has deleted one. */
 const AGAIN_MS = 10 * 60_000
 
+const sumsOf = (archives: readonly AppArchive[]): string[] => archives.map(({ sha256 }) => sha256)
+
 export class AppImages {
   readonly #options: AppImagesOptions
   readonly #loop: ControllerLoop
   /** The image archive downloads in progress, keyed by the archive's checksum. */
   readonly #fetches = new Map<string, AbortController>()
   readonly #errors = new Map<string, string>()
-  #ready: { of: string; sums: string[] } = { of: '', sums: [] }
+  /** The checksums of the archives that the last pass found in the plan, and of those that were ready. */
+  #result: { planned: string[]; ready: string[] } = { planned: [], ready: [] }
   /** When containerd was last seen, or when the daemon started. */
   #containerdAt: number
-  #done = { of: '', until: 0 }
+  /** The last pass is repeated when its inputs change, or at `dueAt`. Null makes a pass due now. */
+  #lastPass: { readonly inputs: string; dueAt: number } | null = null
 
   constructor(options: AppImagesOptions) {
     this.#options = options
@@ -62,17 +66,13 @@ export class AppImages {
   }
 
   report(): ImageReport {
+    const { architecture, driver } = this.#options
+    const { planned, ready } = this.#result
+    // An archive that was added again takes its tags back, so a result for another list of archives is outdated.
+    const isCurrent = planned.join() === sumsOf(driver.plan()?.archives ?? []).join()
     return {
-      architecture: this.#options.architecture,
-      // An archive that was added again takes its tags back, so a result for another list of archives is outdated.
-      ready:
-        this.#ready.of ===
-        this.#options.driver
-          .plan()
-          ?.archives?.map(({ sha256 }) => sha256)
-          .join()
-          ? this.#ready.sums
-          : [],
+      architecture,
+      ready: isCurrent ? ready : [],
       faults: Object.fromEntries(this.#errors),
     }
   }
@@ -98,48 +98,82 @@ export class AppImages {
   }
 
   async #reconcile(): Promise<void> {
-    const { driver, content, clock, architecture } = this.#options
+    const { driver, clock, architecture } = this.#options
     const planned = driver.plan()
     if (planned === null) return
     const { archives = [] } = planned
     // Do not contact containerd if no app image was ever uploaded to the cluster: there is nothing to import or delete.
     const containerd = planned.archives === undefined ? null : this.#options.containerd(this.#loop.stopped)
     if (containerd !== null) this.#containerdAt = clock.monotonic()
-    const sums = archives.map(({ sha256 }) => sha256)
-    const of = [containerd !== null, ...sums].join()
-    if (of === this.#done.of && clock.monotonic() < this.#done.until) return
-    const done = { of, until: clock.monotonic() + RETRY_MS }
-    this.#done = done
+    const sums = sumsOf(archives)
+    const inputs = [containerd !== null, ...sums].join()
+    if (inputs === this.#lastPass?.inputs && clock.monotonic() < this.#lastPass.dueAt) return
+    const pass = { inputs, dueAt: clock.monotonic() + RETRY_MS }
+    this.#lastPass = pass
+
+    await this.#keepOnly(sums)
+    const sources = sourcesOfImages(archives, architecture)
+    const areAllReady = await this.#provideAll(archives, sources, containerd)
+    const isTidy = containerd === null || (await this.#removeOthers(containerd, new Set(sources.keys())))
+    if (areAllReady && isTidy) pass.dueAt += AGAIN_MS
+  }
+
+  /** Drops the downloads, errors and files of all other archives. */
+  async #keepOnly(sums: readonly string[]): Promise<void> {
     for (const [sha256, fetch] of this.#fetches) if (!sums.includes(sha256)) fetch.abort()
     for (const sha256 of this.#errors.keys()) if (!sums.includes(sha256)) this.#errors.delete(sha256)
-    await content.keep(sums, 'apps')
+    await this.#options.content.keep(sums, 'apps')
+  }
 
-    const sources = sourcesOfImages(archives, architecture)
+  /** Provides each image from its archive in `sources`, and records the result. Returns whether all are ready. */
+  async #provideAll(
+    archives: readonly AppArchive[],
+    sources: ReadonlyMap<string, AppArchive>,
+    containerd: Containerd | null,
+  ): Promise<boolean> {
     const ready: string[] = []
     for (const archive of archives) {
       const names = archive.images.filter((name) => sources.get(name)?.sha256 === archive.sha256)
-      if (names.length === 0 || (await this.#provide(archive, names, containerd))) ready.push(archive.sha256)
-      // Also store an archive whose tags a newer archive has taken, because a rollback may need it.
-      const isSuperseded = names.length === 0 && archive.architectures.includes(architecture)
-      if (isSuperseded && (await content.find(archive.sha256)) === null) this.#fetch(archive)
+      const isUnused = names.length === 0
+      if (isUnused) await this.#storeForRollback(archive)
+      if (isUnused || (await this.#provide(archive, names, containerd))) ready.push(archive.sha256)
     }
-    this.#ready = { of: sums.join(), sums: ready }
+    this.#result = { planned: sumsOf(archives), ready }
     for (const sha256 of ready) this.#errors.delete(sha256)
-    const isTidy = containerd === null || (await this.#removeOthers(containerd, new Set(sources.keys())))
-    if (isTidy && ready.length === sums.length) done.until += AGAIN_MS
+    return ready.length === archives.length
   }
 
+  /** Downloads an archive whose tags a newer archive has taken. */
+  async #storeForRollback(archive: AppArchive): Promise<void> {
+    const { architecture, content } = this.#options
+    if (!archive.architectures.includes(architecture)) return
+    if ((await content.find(archive.sha256)) === null) this.#fetch(archive)
+  }
+
+  /** Downloads or imports an archive. Returns whether it is ready. */
   async #provide(
     archive: AppArchive,
     names: readonly string[],
     containerd: Containerd | null,
   ): Promise<boolean> {
+    const path = await this.#options.content.find(archive.sha256)
+    if (path === null) {
+      this.#fetch(archive)
+      return false
+    }
+    if (containerd !== null) return await this.#import(archive, path, names, containerd)
+    if (!this.#options.runsPods()) return true
+    this.#setError(archive.sha256, NO_CONTAINERD)
+    return false
+  }
+
+  async #import(
+    archive: AppArchive,
+    path: string,
+    names: readonly string[],
+    containerd: Containerd,
+  ): Promise<boolean> {
     const { sha256, app } = archive
-    const path = await this.#options.content.find(sha256)
-    if (path === null) this.#fetch(archive)
-    else if (containerd === null && !this.#options.runsPods()) return true
-    else if (containerd === null) this.#setError(sha256, NO_CONTAINERD)
-    if (path === null || containerd === null) return false
     const stored = await containerd.images()
     if (names.every((name) => stored.some((one) => one.name === name && one.archive === sha256))) return true
     try {
@@ -167,7 +201,7 @@ export class AppImages {
       )
       .then(
         () => {
-          this.#done = { of: '', until: 0 }
+          this.#lastPass = null
           this.#loop.wake()
         },
         (error: unknown) => this.#setError(sha256, fetch.signal.aborted ? null : errorText(error)),
@@ -188,10 +222,11 @@ export class AppImages {
     const used = await containerd.used()
     const aliases = ({ digest }: StoredImage) => stored.filter((one) => one.digest === digest)
     const free = left.filter((image) => aliases(image).every(({ name }) => !used.has(name)))
-    const ids = stored.filter(
-      (id) =>
-        isId(id) && aliases(id).length > 1 && aliases(id).every((one) => one === id || free.includes(one)),
-    )
+    const losesAllNames = (id: StoredImage): boolean => {
+      const named = aliases(id).filter((image) => image !== id)
+      return named.length > 0 && named.every((image) => free.includes(image))
+    }
+    const ids = stored.filter(isId).filter(losesAllNames)
     if (free.length > 0) await containerd.remove([...ids, ...free].map(({ name }) => name))
     for (const { name } of free) this.#options.log('info', 'app.image-removed', { name })
     return free.length === left.length
