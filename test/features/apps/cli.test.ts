@@ -169,7 +169,9 @@ describe('muster app apply', () => {
     const { daemon } = lab()
     daemon.appsNow = [appWith('shop', [hours, space])]
     const words = ['apply', fileWith('shop.yaml', HOURS), '--json']
-    expect(JSON.parse((await app(words)).stdout)).toMatchObject({
+    // This daemon keeps no manifests, so the possible loss of labels needs confirmation.
+    expect(await app(words)).toMatchObject({ code: 2, stderr: expect.stringContaining('labels') })
+    expect(JSON.parse((await app([...words, '--yes'])).stdout)).toMatchObject({
       deleted: [],
       message: expect.stringContaining('keeping Namespace shop'),
     })

@@ -154,6 +154,20 @@ describe('when muster checks whether k0s has applied an app’s manifest,', () =
     expect(await serverWith('k0s', `${MAP}mode: 0600\non: 1_000\n`, stored).at(0)).toEqual(['pending', null])
   })
 
+  it.for([
+    [8, 10],
+    [1, 18],
+    [8, '"8"'],
+  ])('the app is pending while k0s has applied %s replicas instead of %s', async ([replicas, wanted]) => {
+    const metadata = { name: 'hours', namespace: 'shop' }
+    const last = JSON.stringify({ apiVersion: 'v1', kind: 'ConfigMap', metadata, replicas })
+    const annotations = { 'k0s.k0sproject.io/last-applied-configuration': last }
+    const stored = {
+      'GET /api/v1/namespaces/shop/configmaps/hours': { metadata: { ...metadata, annotations } },
+    }
+    expect(await serverWith('k0s', `${MAP}replicas: ${wanted}\n`, stored).at(0)).toEqual(['pending', null])
+  })
+
   it('muster reports the app as refused if a ConfigMap in the manifest has no namespace', async () => {
     const server = serverWith('k0s', MAP.replace(', namespace: shop', ''), {})
     await server.at(0)

@@ -154,7 +154,7 @@ export class Scheduler {
   #start(
     job: RunningJob['job'],
     volume: RecordedVolume,
-    run: (server: BackupServer, signal: AbortSignal) => Promise<void>,
+    run: (server: BackupServer, signal: AbortSignal) => Promise<unknown>,
   ): void {
     const { withServer, wake, log, clock } = this.#options
     if ([...this.#running.values()].filter((other) => other.job === job).length === AT_ONCE[job]) return
