@@ -342,6 +342,7 @@ function agentStepsOf(state: NodeState, plan: Plan, now: Millis): StatusDocument
 }
 
 const TEXTS: Readonly<Record<string, string>> = {
+  founded: 'has formed',
   lead: 'leads',
   admitted: 'was admitted',
   readmitted: 'is back, as an agent',
@@ -408,6 +409,8 @@ const TEXTS: Readonly<Record<string, string>> = {
   resumed: 'resumed the rollout',
 }
 
+export const causeText = (cause: string): string => TEXTS[cause] ?? cause
+
 const byText = ({ who, why }: NonNullable<Plan['history'][number]['by']>): string =>
   `, by ${who}${why === null ? '' : `: ${why}`}`
 
@@ -437,7 +440,7 @@ export function historyOf(state: NodeState, onBug = rethrow): HistoryEntry[] {
     const { index, term, at, cause, node, by: given } = line
     const by = given === null ? null : redactedAuthor(given)
     if (cause === 'configured' || cause === 'rotated') version = line.version ?? null
-    const plain = TEXTS[cause] ?? cause
+    const plain = causeText(cause)
     const text =
       version === null
         ? plain

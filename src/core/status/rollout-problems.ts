@@ -76,7 +76,7 @@ function cancelHint(plan: Plan, kind: RolloutKind): string {
 }
 
 function contentText({ settings, rollout, os }: Plan, kind: RolloutKind): string {
-  // Omit the command line, which may contain secrets, because this text appears on the unauthenticated dashboard.
+  // Omit the command line, which may contain secrets, because this text also appears in logs and alerts.
   if (kind === 'command') return 'the command'
   if (kind === 'image') return os === null ? '' : osTargetText(os)
   return `${settings.k3s?.version ?? `${settings.distribution}’ settings`} (revision ${rollout?.number ?? 0})`

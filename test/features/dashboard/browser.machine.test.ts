@@ -10,7 +10,7 @@ import { serveDashboard } from '../../cli/dashboard-client.ts'
 import { laptop, startMember } from '../../cli/remote-member.ts'
 import { FakeDaemon, readyStatus } from '../../host/api/fixtures.ts'
 import { startBrowser } from './browser.ts'
-import { busyStatus } from './busy.ts'
+import { busyStatus, MARKUP } from './busy.ts'
 
 const closing: (() => unknown)[] = []
 afterEach(async () => {
@@ -40,7 +40,10 @@ async function serve(daemon: FakeDaemon): Promise<number> {
 
 describe('in a real browser, the dashboard', () => {
   it('shows the cluster’s name and state in the page title, and displays user-supplied HTML as plain text', async () => {
-    const port = await serve(new FakeDaemon(busyStatus()))
+    const status = busyStatus()
+    const port = await serve(
+      new FakeDaemon({ ...status, distribution: { ...status.distribution, version: MARKUP } }),
+    )
     const shown = await domAfter(port, 500)
     expect(shown).toContain('<title>shop-12 (degraded)</title>')
     expect(shown).toContain('&lt;img src=x')

@@ -2,6 +2,7 @@ import { once } from 'node:events'
 import { createServer, request } from 'node:http'
 import { afterEach, describe, expect, it, onTestFinished, vi } from 'vitest'
 import { freePort, listenOnLoopback } from '../../../lab/machines/free-port.ts'
+import { statusSchema } from '../../../src/core/status/status.ts'
 import { startDashboardServer } from '../../../src/features/dashboard/server.ts'
 import { eventually } from '../../eventually.ts'
 import { FakeDaemon } from '../../host/api/fixtures.ts'
@@ -51,39 +52,48 @@ describe('the unauthenticated dashboard that the daemon serves', () => {
     await opened('127.0.0.1', port)
   })
 
-  it('omits a rollout’s command line, error details of apps and volumes, and network tokens from its responses', async () => {
+  it('shows no command, output, reason or unknown field, and describes each problem by its code', async () => {
     const [port, view] = [await freePort(), new FakeDaemon()]
-    const rollout = {
-      kind: 'os',
-      number: 9,
-      state: 'running',
-      reason: null,
-      isBack: false,
-      nodes: [],
-    } as const
-    const message = `it printed muster1${'abc'.repeat(20)}\u202e`
+    const text = 'after the command, a health check fails: enrol hunter2'
+    const more = { addedLater: text }
+    const by = { who: 'ada', where: 'rack-1', why: text, ...more }
+    const lock = { kind: 'run', node: 'rack-1', attempt: 1, ageMs: 1, by, ...more }
+    const nodes = [{ name: 'rack-1', role: 'server', state: 'failed', detail: text, ...more }] as const
+    const rollout = { kind: 'os', number: 9, state: 'halted', reason: text, isBack: false, nodes } as const
+    const codes = ['os.unhealthy', 'k3s.keeps-failing', 'volume.failed.shop/till.v2', 'added.later']
+    const serving = { waiting: text, failed: text, skipped: text }
     view.current = {
       ...view.current,
-      rollout: { ...rollout, command: 'enrol hunter2', target: 'enrol hunter2' },
-      problems: [
-        { code: 'k3s.keeps-failing', severity: 'error', since: '', message, hint: '' },
-        { code: 'app.refused.shop', severity: 'error', since: '', message: 'invalid: hunter2', hint: '' },
-        {
-          code: 'volume.failed.shop/till',
-          severity: 'warning',
-          since: '',
-          message: 'hunter2',
-          hint: 'hunter2',
-        },
-      ],
+      ...more,
+      nodes: view.current.nodes.map((node) => ({ ...node, serving, ...more })),
+      act: lock,
+      turns: [lock],
+      rollout: { ...rollout, command: text, target: text },
+      beside: { ...rollout, target: '2.0', ...more },
+      waitingFor: [text],
+      problems: codes.map((code) => ({
+        code,
+        severity: 'error',
+        since: '',
+        message: text,
+        hint: text,
+        ...more,
+      })),
     }
+    view.history = () => [{ index: 1, term: 1, at: null, cause: 'run', node: null, text, by, ...more }]
+    const app = { kind: 'Deployment', namespace: 'hunter2', name: 'hunter2', ready: 0, wanted: 1 } as const
+    view.healthNow = { ...view.healthNow, apps: [{ ...app, why: text }] }
     open(port, ['127.0.0.1'], view)
     await opened('127.0.0.1', port)
-    for (const path of ['/', '/v1/status']) {
-      const text = await (await get('127.0.0.1', port, path)).text()
-      expect(text).toContain('it printed [secret]')
-      expect(text).not.toMatch(/hunter2|muster1|\u202e/)
-    }
+    for (const path of ['/', '/v1/status', '/v1/history'])
+      expect(await (await get('127.0.0.1', port, path)).text()).not.toContain('hunter2')
+    const { problems } = statusSchema.parse(await (await get('127.0.0.1', port, '/v1/status')).json())
+    expect(problems.map(({ message }) => message)).toEqual([
+      'A check in `muster.os.health` fails.',
+      expect.stringContaining('keeps exiting'),
+      'The last attempt to back up the volume shop/till.v2 failed.',
+      'Something needs attention.',
+    ])
   })
 
   it('serves the status and history, but returns HTTP 404 for the token, kubeconfig and command endpoints', async () => {

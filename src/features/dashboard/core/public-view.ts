@@ -1,51 +1,94 @@
 /**
- * Redacts the status and history for the unauthenticated dashboard, which every pod can reach. The command line and
- * output of `muster run --all` are removed completely, because they may contain passwords in any format.
+ * Builds the status and history of the unauthenticated dashboard, which every pod can reach, from lists of allowed
+ * fields. No message or reason is allowed, because it can quote a command, its output, a manifest or a file name.
  */
-import { mapTexts } from '../../../core/base/redact.ts'
+import { PROBLEMS } from '../../../core/base/problem-table.ts'
+import { causeText } from '../../../core/status/report.ts'
 import type {
   HistoryEntry,
   StatusDocument,
+  StatusLock,
+  StatusNode,
   StatusProblem,
   StatusRollout,
 } from '../../../core/status/status.ts'
 
 const A_COMMAND = 'a command'
+const SEE_STATUS = '`muster status` shows the details'
 
-/** Matches the error of a failed `muster run` command, so that the command output at its end can be redacted. */
-const OUTPUT = /(the command exited with code \d+|something killed the command): .*/s
+const pick = <T, Key extends keyof T>(value: T, keys: readonly Key[]): Pick<T, Key> =>
+  Object.fromEntries(keys.map((key) => [key, value[key]])) as Pick<T, Key>
 
-/** Matches the error of a failed pod or workload health check, so that its details about apps can be redacted. */
-const CHECK_CAUSE = /(the (?:pod|workloads) check fails): .*/s
+export const publicStatus = (status: StatusDocument): StatusDocument => ({
+  apiVersion: status.apiVersion,
+  self: pick(status.self, ['id', 'name', 'stage', 'unready', 'address', 'role']),
+  cluster: {
+    ...pick(status.cluster, ['id', 'network', 'networkId', 'state', 'expect', 'address']),
+    ...pick(status.cluster, ['era', 'term', 'leader', 'planIndex', 'level']),
+  },
+  nodes: status.nodes.map(publicNode),
+  distribution: pick(status.distribution, ['kind', 'version', 'healthy', 'members', 'silent']),
+  act: status.act && publicLock(status.act),
+  turns: status.turns.map(publicLock),
+  rollout: status.rollout && publicRollout(status.rollout),
+  beside: status.beside && publicRollout(status.beside),
+  restore: status.restore && pick(status.restore, ['waitsFor']),
+  waitingFor: [],
+  problems: status.problems.map(publicProblem),
+})
 
-export function publicStatus(status: StatusDocument): StatusDocument {
-  const problems = status.problems.map(withoutManifest).map(withoutFiles)
-  const shown = { ...status, problems, rollout: withoutCommandLine(status.rollout) }
-  return mapTexts(shown, (text) => text.replace(OUTPUT, '$1').replace(CHECK_CAUSE, '$1'))
+const publicNode = (node: StatusNode): StatusNode => ({
+  ...pick(node, ['id', 'name', 'address', 'role', 'version', 'level', 'stage', 'unready']),
+  ...pick(node, ['alive', 'inRecovery', 'lastSeenMs', 'path', 'rttMs', 'relay']),
+  os: pick(node.os, ['slot', 'version', 'digest', 'levels']),
+  serving: node.serving && {
+    isEntryPointDown: node.serving.isEntryPointDown,
+    waiting: node.serving.waiting && SEE_STATUS,
+    failed: node.serving.failed && SEE_STATUS,
+    skipped: node.serving.skipped && SEE_STATUS,
+  },
+})
+
+const publicLock = (lock: StatusLock): StatusLock => ({
+  ...pick(lock, ['kind', 'node', 'attempt', 'ageMs']),
+  by: lock.by && { who: lock.by.who, why: null },
+})
+
+const publicRollout = (rollout: StatusRollout): StatusRollout => ({
+  ...pick(rollout, ['kind', 'number', 'state', 'digests', 'isBack']),
+  ...(rollout.command === undefined ? { target: rollout.target } : { target: A_COMMAND, command: A_COMMAND }),
+  reason: null,
+  nodes: rollout.nodes.map((node) => ({
+    ...pick(node, ['name', 'role', 'state', 'isScheduled']),
+    detail: null,
+  })),
+})
+
+/** The code can name a manifest, a claim or a bucket. It stays, because users' alerting rules match on it. */
+const publicProblem = (problem: StatusProblem): StatusProblem => ({
+  ...pick(problem, ['code', 'severity', 'since', 'machines', 'isSpaceAlarm']),
+  message: descriptionOf(problem.code),
+  hint: SEE_STATUS,
+})
+
+const DESCRIPTIONS: ReadonlyMap<string, string> = new Map(Object.entries(PROBLEMS))
+
+/** Returns the fixed text that the problem table has for a code. */
+function descriptionOf(code: string): string {
+  const [area, topic, ...name] = code.split('.')
+  const rows = [code, `${area}.${topic}.NAME`, `${area}.${topic}`, `${area}.PART`]
+  if (area === 'k3s' || area === 'k0s') rows.push(`KIND.${topic}`)
+  const [description = 'Something needs attention.'] = rows.flatMap((row) => DESCRIPTIONS.get(row) ?? [])
+  return description.replace('NAME', () => name.join('.'))
 }
 
-/** Hides why a manifest was rejected: Kubernetes quotes the rejected values, which may come from Secrets. */
-const withoutManifest = (problem: StatusProblem): StatusProblem =>
-  problem.code.startsWith('app.refused.')
-    ? { ...problem, message: 'Kubernetes rejected a manifest: `muster status` shows the cause' }
-    : problem
+export const publicHistory = (history: readonly HistoryEntry[]): HistoryEntry[] => history.map(publicEntry)
 
-/**
- * Hides the message and hint of volume problems, which can contain an app's file names. The code keeps the name of the
- * PersistentVolumeClaim, because users' alerting rules match on it.
- */
-const withoutFiles = (problem: StatusProblem): StatusProblem =>
-  /^volume\.[\w-]+\./.test(problem.code)
-    ? { ...problem, message: 'a volume needs attention: `muster status` shows the details', hint: '' }
-    : problem
-
-const withoutCommandLine = (rollout: StatusRollout | null): StatusRollout | null =>
-  rollout?.command === undefined ? rollout : { ...rollout, command: A_COMMAND, target: A_COMMAND }
-
-/** Removes the command line of `muster run --all`, which a history entry stores as its reason. */
-export const publicHistory = (history: readonly HistoryEntry[]): HistoryEntry[] =>
-  history.map((entry) => {
-    const { cause, text, by } = entry
-    if (cause !== 'run-all' || by?.why == null) return entry
-    return { ...entry, text: text.replace(`: ${by.why}`, ''), by: { ...by, why: null } }
-  })
+function publicEntry(entry: HistoryEntry): HistoryEntry {
+  const { name = 'the cluster', cause, by } = entry
+  return {
+    ...pick(entry, ['index', 'term', 'at', 'cause', 'node', 'name']),
+    text: `${name} ${causeText(cause)}${by === null ? '' : `, by ${by.who}`}`,
+    by: by && { who: by.who, where: by.where, why: null },
+  }
+}
