@@ -195,11 +195,9 @@ const PATH_DESCRIPTIONS: Readonly<Record<StatusDocument['nodes'][number]['path']
 }
 
 /** Prints a chain of commands one per line, because wrapped commands cannot be pasted. */
-function hintLines(hint: string, { width }: Terminal): string[] {
-  const [, introduction, chain] = /^([^`]*)`([^`]+ && [^`]+)`$/.exec(hint) ?? []
-  if (chain === undefined) return wrapped('      hint: ', hint, width)
-  const commands = chain.split(' && ').map((command) => `        ${command}`)
-  return [...wrapped('      hint: ', `${introduction}these commands as root:`, width), ...commands]
+function hintLines({ hint, commands }: ReportedProblem, { width }: Terminal): string[] {
+  if (commands === undefined) return hint === '' ? [] : wrapped('      hint: ', hint, width)
+  return ['      hint: run these commands as root:', ...commands.map((command) => `        ${command}`)]
 }
 
 function linesOf({ name, about, problems, untested }: CheckResult, terminal: Terminal): string[] {
@@ -208,11 +206,12 @@ function linesOf({ name, about, problems, untested }: CheckResult, terminal: Ter
   const head = `${isOk ? withoutErrors : terminal.bad('no')}  ${name}`
   return [
     about === '' ? head : `${head}: ${about}`,
-    ...problems.flatMap(({ severity, message, hint }) => {
+    ...problems.flatMap((problem) => {
+      const { severity, message } = problem
       const paint = { error: terminal.bad, warning: terminal.warn, info: terminal.strong }[severity]
       return [
         ...wrapped(`    ${paint(`${severity}:`)} `, message, terminal.width),
-        ...(hint === '' ? [] : hintLines(hint, terminal)),
+        ...hintLines(problem, terminal),
       ]
     }),
   ]

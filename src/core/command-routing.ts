@@ -18,7 +18,7 @@ import { releasesWith } from './kubernetes/releases.ts'
 import { olderMembersError, olderSlotsError, raiseError } from './membership/level-checks.ts'
 import { rotatedSecrets, sealServerSecret } from './membership/secrets.ts'
 import { isCaughtUp, promotionError, removalObstacle } from './membership/server-replacement.ts'
-import { listsSettingsInReason } from './old-formats/sentences.ts'
+import { listsSettingsInOldReason } from './old-formats/sentences.ts'
 import { type Basis, basisError } from './plan/basis.ts'
 import type { CommandCause } from './plan/causes.ts'
 import { levelRefusal } from './plan/changes/level.ts'
@@ -88,7 +88,7 @@ function sendCommand(step: Step, given: CommandEvent): CommandAnswer | null {
     origin: state.id,
     index,
     who: redactedText(given.who).slice(0, 64),
-    why: historyReason(command, given.why === null ? null : redactedText(given.why)),
+    why: historyReason(command, given),
     operator,
   }
   const unauthorized = authorityError(step.crypto, certified.plan, ordered)
@@ -120,10 +120,10 @@ const shortened = (text: string): string =>
 
 export const manifestAction = (name: string, isSet: boolean): string => `${isSet ? 'set' : 'removed'} ${name}`
 
-function historyReason(command: Command, why: string | null): string | null {
-  const changed = command.verb === 'config' ? Object.keys(command.settings) : []
-  // The CLI may already have listed the changed settings in the text for the cluster history. Do not list them twice.
-  const unlisted = listsSettingsInReason(why) ? [] : changed.filter((key) => why?.includes(key) !== true)
+function historyReason(command: Command, given: CommandEvent): string | null {
+  const why = given.why === null ? null : redactedText(given.why)
+  const listsSettings = given.listsSettings ?? listsSettingsInOldReason(why)
+  const unlisted = command.verb === 'config' && !listsSettings ? Object.keys(command.settings) : []
   const run = command.verb === 'run-all' ? shortened(shownCommand(command.words)) : []
   const manifest = command.verb === 'manifest' ? manifestAction(command.name, command.file !== null) : []
   const content = [

@@ -114,6 +114,8 @@ export type Event =
       readonly operator: SignedCommand | null
       readonly once?: IdempotencyKey
       readonly basis?: Basis | undefined
+      /** True if `why` already names the changed settings, so that the history need not list them. */
+      readonly listsSettings?: boolean | undefined
     }
   /** A `muster run` command asks for permission to start. Its process stays paused until the request is answered. */
   | CommandStartRequest

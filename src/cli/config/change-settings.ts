@@ -222,17 +222,20 @@ export async function sendSettings(
 ): Promise<string> {
   // The reverse change adds the settings that were absent.
   const basis = { settings: { ...current, ...settingsChange(wanted, current) } }
-  const why = reasonFor(changesBetween(current, wanted, options.secrets), options.why)
+  const reason = reasonFor(changesBetween(current, wanted, options.secrets), options.why)
   return await confirmAndSend(
     await settingsCommand(current, wanted, options, context),
     null,
-    { ...options, why, basis },
+    { ...options, ...reason, basis },
     context,
   )
 }
 
 /** Builds the history entry's text from the changed keys and --why. If both do not fit, only --why is used. */
-function reasonFor(changes: readonly SettingChange[], why: string | undefined): string {
+function reasonFor(
+  changes: readonly SettingChange[],
+  why: string | undefined,
+): { why: string; listsSettings: boolean } {
   const keys = new Set(
     changes.map(({ key, to }) =>
       key === 'distribution.version' && typeof to === 'string'
@@ -241,9 +244,9 @@ function reasonFor(changes: readonly SettingChange[], why: string | undefined): 
     ),
   )
   const changed = `changed: ${[...keys].join(', ')}`
-  if (why === undefined) return changed.slice(0, WHY_MAX)
+  if (why === undefined) return { why: changed.slice(0, WHY_MAX), listsSettings: true }
   const both = `${changed}; ${why}`
-  return both.length > WHY_MAX ? why : both
+  return both.length > WHY_MAX ? { why, listsSettings: false } : { why: both, listsSettings: true }
 }
 
 export function refuseFixedKeys(changes: readonly SettingChange[]): void {

@@ -32,6 +32,8 @@ export interface CommandOptions extends JsonOption, KeyOption, SocketOption {
   readonly skipVolumeBackup?: true
   /** The values that the command was computed from. The leader refuses the command if they have changed. */
   readonly basis?: Basis | undefined
+  /** True if `why` already names the changed settings, so that the history need not list them. */
+  readonly listsSettings?: boolean | undefined
 }
 
 /** The maximum length of --why, which is the limit for a reason in the cluster history. */
@@ -98,13 +100,13 @@ export async function sendCommand(
 ): Promise<CommandAnswer> {
   const client = context.connect(options)
   const { why, key } = reasonAndKeyOf(options, context)
-  const { basis } = options
+  const { basis, listsSettings } = options
   const allowUnchecked = options.allowUnchecked ?? options.skipVolumeBackup
   // A leader that runs 0.4.0 or older ignores the basis, so check it here too. @until 16
   const outdated =
     (basis?.settings || basis?.app) && settingsBasisError((await client.settings()).settings, basis)
   if (outdated) return outdated
-  const by = { who: whoAmI(), why, basis, allowUnchecked }
+  const by = { who: whoAmI(), why, basis, listsSettings, allowUnchecked }
   if (key === null) return await client.order(command, { ...by, operator: null })
   const { cluster, nodes } = await client.status()
   const { era, planIndex } = cluster

@@ -1,7 +1,7 @@
 /** Renders the output of `muster rollout status`. Callers must sanitize the status document first. */
 
 import { joinNames } from '../../core/base/join-names.ts'
-import { checkInRolloutReason } from '../../core/old-formats/sentences.ts'
+import { checkInRolloutReason } from '../../core/plan/rollout-reason.ts'
 import { lockWord } from '../../core/plan/vocabulary.ts'
 import { CHECKS, SKIP_ANNOTATION } from '../../core/serving/verdict.ts'
 import { countDone, rolloutKind, type StatusDocument, type StatusRollout } from '../../core/status/status.ts'

@@ -31,6 +31,8 @@ export interface ReportedProblem {
   readonly message: string
   /** How to fix the problem. Hints are redacted less strictly, so they must not quote program output. */
   readonly hint: string
+  /** The commands of a hint that consists only of commands to run as root. `muster doctor` prints one per line. */
+  readonly commands?: readonly string[] | undefined
   /** The other machines that a firewall or mesh problem concerns. Releases up to 0.5.0 omit it. */
   readonly machines?: readonly string[] | undefined
   /** Set if the problem is etcd's NOSPACE alarm. A full disk has the same code. */

@@ -1,6 +1,7 @@
 /**
- * Reads the sentences of releases up to 0.5.0, which lack typed fields for these facts. No other code may match
- * muster's own text. The strings are copies, so that current messages can be reworded. @until 16
+ * Reads the sentences of releases up to 0.5.0, which lack typed fields for these facts. Apart from
+ * plan/rollout-reason.ts, no other code may match muster's own text.
+ * The strings are copies, so that current messages can be reworded. @until 16
  */
 
 /** The remote API reported an unknown route as forbidden. */
@@ -66,16 +67,5 @@ export const appInOldReason = (why: string | null | undefined): string | undefin
 export const changesAppsInOldReason = (why: string | null | undefined): boolean =>
   why?.includes('distribution.manifests') === true
 
-// The signed plan and signed commands carry the next three facts only in text, at every format level so far. Their
-// writers must keep this wording.
-
-/** Whether the reason of a `config` command already lists the changed settings. */
-export const listsSettingsInReason = (why: string | null): boolean => why?.startsWith('changed: ') === true
-
-/** Returns why a rollout has stopped at this machine, or null if the plan's reason is about another machine. */
-export const causeInRolloutReason = (reason: string | null, name: string): string | null =>
-  reason?.startsWith(`${name}: `) ? reason.slice(`${name}: `.length) : null
-
-/** Returns the serving check that has halted a rollout. */
-export const checkInRolloutReason = (reason: string | null): string | undefined =>
-  /\bthe ([a-z-]+) check fails/.exec(reason ?? '')?.[1]
+/** Whether the reason of a `config` command from a CLI up to 0.6.0 already lists the changed settings. @until 17 */
+export const listsSettingsInOldReason = (why: string | null): boolean => why?.startsWith('changed: ') === true

@@ -3,11 +3,11 @@
 import type { NodeId } from '../base/ids.ts'
 import type { StateAt } from '../base/step.ts'
 import { isAlive } from '../consensus/heartbeats.ts'
-import { causeInRolloutReason } from '../old-formats/sentences.ts'
 import { isLeftover } from '../os/os-phase.ts'
 import { osTargetText } from '../os/os-problems.ts'
 import { bootsWantedImage, type OsRollout, osRolloutStepOf } from '../plan/os.ts'
 import { nameOf, type Plan } from '../plan/plan.ts'
+import { causeInRolloutReason } from '../plan/rollout-reason.ts'
 import { stageWord } from '../plan/vocabulary.ts'
 import { nodeReport } from '../rollouts/node-reports.ts'
 

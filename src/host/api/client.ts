@@ -40,10 +40,13 @@ export function clientOver(transport: DaemonTransport) {
     },
     recover: (era: Digest, operator: ClusterGeneration['operator']) =>
       methods.recover({ era, operator: inJson(operator) }),
-    order({ verb, ...rest }: Command, { who, why, operator, once, basis, allowUnchecked }: ApiIssuer) {
+    order(
+      { verb, ...rest }: Command,
+      { who, why, operator, once, basis, listsSettings, allowUnchecked }: ApiIssuer,
+    ) {
       const route = orderRoute(verb)
       const body = { ...rest, who, why, operator: inJson(operator), once: once ?? null }
-      return withNewerFields({ basis, allowUnchecked }, (fields) =>
+      return withNewerFields({ listsSettings, basis, allowUnchecked }, (fields) =>
         exchange(transport, requestOf(route, { ...body, ...fields }), route.answer),
       )
     },
@@ -53,7 +56,8 @@ export function clientOver(transport: DaemonTransport) {
 
 /**
  * Sends a request with optional fields, listed newest first. While an older daemon rejects the request, it is sent again
- * with one field less. Releases up to 0.4.0 reject `basis`, and releases up to 0.3.0 also `allowUnchecked`.
+ * with one field less. Releases up to 0.6.0 reject `listsSettings`, up to 0.4.0 also `basis`, and up to 0.3.0
+ * also `allowUnchecked`.
  */
 async function withNewerFields<T>(fields: object, send: (fields: object) => Promise<T>): Promise<T> {
   const given = Object.entries(fields).filter(([, value]) => value)

@@ -39,6 +39,7 @@ const orderSchema = z.looseObject({
   ...issuerSchema.shape,
   ...overrideSchema.shape,
   basis: basisSchema.optional(),
+  listsSettings: z.boolean().optional(),
   operator: signedSchema.nullable().default(null),
   /** An idempotency key, so that a retried command runs only once. `index` is the plan version at the first try. */
   once: z
@@ -49,21 +50,25 @@ const orderSchema = z.looseObject({
 
 /** Builds the schema of a cluster command's request body: its arguments plus metadata, such as who sent it and why. */
 export const orderSchemaOf = (verb: Command['verb']) =>
-  orderSchema.transform(({ who, why, operator, once, basis, allowUnchecked, ...rest }, context) => {
-    const command = commandSchema.safeParse({ ...rest, verb })
-    if (command.success)
-      return {
-        command: command.data,
-        who,
-        why,
-        operator,
-        ...(basis && { basis }),
-        ...(once && { once }),
-        ...(allowUnchecked && { allowUnchecked }),
-      }
-    for (const { path, message } of command.error.issues) context.addIssue({ code: 'custom', path, message })
-    return z.NEVER
-  })
+  orderSchema.transform(
+    ({ who, why, operator, once, basis, listsSettings, allowUnchecked, ...rest }, context) => {
+      const command = commandSchema.safeParse({ ...rest, verb })
+      if (command.success)
+        return {
+          command: command.data,
+          who,
+          why,
+          operator,
+          ...(basis && { basis }),
+          ...(listsSettings && { listsSettings }),
+          ...(once && { once }),
+          ...(allowUnchecked && { allowUnchecked }),
+        }
+      for (const { path, message } of command.error.issues)
+        context.addIssue({ code: 'custom', path, message })
+      return z.NEVER
+    },
+  )
 
 const number = (max: number) => z.coerce.number<number>().int().min(0).max(max)
 const YEAR_MS = 366 * 24 * 3_600_000

@@ -166,6 +166,8 @@ export interface CommandIssuer {
   /** An idempotency key, which ensures that the command runs only once even if the client submits it again. */
   readonly once?: IdempotencyKey
   readonly basis?: Basis | undefined
+  /** True if `why` already names the changed settings, so that the history need not list them. */
+  readonly listsSettings?: boolean | undefined
 }
 
 /** Describes a `muster run` command that is ready to start under the disruption lock. */

@@ -116,12 +116,14 @@ function problemsOf(
     return { text, isCertain: isEssential && !isPartlyOpen, commands: rule.fix(traffic) }
   })
   if (blocked.length === 0) return []
+  const commands = [...new Set(blocked.flatMap((each) => each.commands)), ...reload]
   return [
     {
       code: 'firewall.blocks',
       severity: blocked.some(({ isCertain }) => isCertain) ? 'error' : 'warning',
       message: `${name} blocks ${[...new Set(blocked.map(({ text }) => text))].join(', ')}`,
-      hint: `run \`${[...new Set(blocked.flatMap(({ commands }) => commands)), ...reload].join(' && ')}\``,
+      hint: `run \`${commands.join(' && ')}\``,
+      commands,
     },
   ]
 }
