@@ -274,9 +274,9 @@ export class Scenario {
     for (const at of this.#reported().filter((at) => at !== undefined)) {
       const reported = world.snapshots.find((one) => one.at === at)
       // Pruning may already have replaced the reported backup with a newer one.
-      this.#promised = world.repositories
-        .get(BUCKET)
-        ?.find((one) => reported && (one.at === at || (hasData(one) && isNewer(one, reported))))
+      const replaces = (one: StoredSnapshot): boolean =>
+        reported !== undefined && isNewer(one, reported) && (hasData(one) || !hasData(reported))
+      this.#promised = world.repositories.get(BUCKET)?.find((one) => one.at === at || replaces(one))
       const app = world.datastoreBackups
         .findLast(({ isInBucket }) => isInBucket)
         ?.objects.get('deployments/till')
