@@ -2,7 +2,7 @@
 import { join } from 'node:path'
 import { describe, expect } from 'vitest'
 import { succeeded } from '../../lab/machines/host.ts'
-import { DISK_PATH } from '../../lab/machines/lab-machine.ts'
+import { DISK_PATH, SHARED_PATH } from '../../lab/machines/lab-machine.ts'
 import { OriginServer } from '../../lab/machines/origin.ts'
 import { until } from '../../lab/machines/until.ts'
 import { SLOTS_SETTINGS, slotMachines } from '../../lab/slots/slot-machines.ts'
@@ -87,3 +87,49 @@ describe('three servers whose OS images contain k3s', () => {
     },
   )
 })
+
+itNeeds(
+  ['real'],
+  'one server with compressed snapshots gets its earlier data back after `rollout rollback --restore-snapshot`',
+  async ({ onTestFinished }) => {
+    const cluster = await createK3sCluster({
+      name: 'k3s-zip',
+      hosts: 1,
+      expect: 1,
+      settings: { args: ['--etcd-snapshot-compress'] },
+      more: { os: SLOTS_SETTINGS },
+    })
+    const { lab } = cluster
+    const host = cluster.host(1)
+    onTestFinished(() => lab.destroy())
+    const make = (version: string) =>
+      makeSystem(join(lab.directory, `shared/${version}.img`), { version, diesOn: [] })
+    const machines = slotMachines({ lab, system: make('v1') })
+    onTestFinished(() => machines.stop())
+    const call = async (method: 'GET' | 'POST', path: string, body?: object) => {
+      const [server] = await serversOf(cluster, [host])
+      return (await server?.call(method, path, body))?.status
+    }
+    const rollOut = async (number: number, line: string): Promise<void> => {
+      await succeeded(host.muster(line.split(' '), { timeoutMs: TIMEOUT_MS }))
+      await host.untilStatus(
+        `rollout ${number} is done`,
+        ({ rollout }) => rollout?.number === number && rollout.state === 'done',
+        2 * TIMEOUT_MS,
+      )
+    }
+
+    await machines.start(host)
+    expect(await call('POST', CONFIG_MAPS, { metadata: { name: 'before' } })).toBe(201)
+    make('v2')
+    await rollOut(1, `upgrade ${SHARED_PATH}/v2.img --named v2 --snapshot --accept-downtime --yes`)
+    expect(await call('POST', CONFIG_MAPS, { metadata: { name: 'after' } })).toBe(201)
+    expect(
+      (await host.exec(['find', `${DISK_PATH}/`, '/var/lib/rancher/', '-name', 'muster-*.zip'])).stdout,
+    ).toContain('snapshots')
+    await rollOut(2, 'rollout rollback --restore-snapshot --accept-downtime')
+    expect([await call('GET', `${CONFIG_MAPS}/before`), await call('GET', `${CONFIG_MAPS}/after`)]).toEqual([
+      200, 404,
+    ])
+  },
+)

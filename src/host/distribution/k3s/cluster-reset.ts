@@ -56,7 +56,8 @@ export async function resetDatastore(
   const binary = await install()
   loop.throwIfSuperseded(order)
   await rm(join(server, 'db/reset-flag'), { force: true })
-  const how = snapshot === null ? [] : [`--cluster-reset-restore-path=${snapshot}`]
+  // With a user's --etcd-s3, k3s would look for this local path in its bucket.
+  const how = snapshot === null ? [] : [`--cluster-reset-restore-path=${snapshot}`, '--etcd-s3=false']
   // Pass --alsologtostderr even if the user logs to a file, because muster reads stderr to see if the reset succeeded.
   const flags = ['--cluster-reset', '--alsologtostderr', ...how]
   const result = await runProgram(binary, k3sArguments(order, paths, flags), {

@@ -1,9 +1,14 @@
 /** Takes an etcd snapshot with `k3s etcd-snapshot` before a rollout, under the name that the plan specifies. */
-import { mkdir, readdir } from 'node:fs/promises'
+import { createReadStream, createWriteStream } from 'node:fs'
+import { mkdir, readdir, rm } from 'node:fs/promises'
 import { join } from 'node:path'
+import { buffer } from 'node:stream/consumers'
+import { pipeline } from 'node:stream/promises'
+import { createInflateRaw } from 'node:zlib'
+import { errorText } from '../../../core/base/error-text.ts'
 import { runProgram } from '../../base/run-program.ts'
 import type { KubernetesPaths } from '../kubernetes/paths.ts'
-import { snapshotFailed, snapshotMissing } from '../kubernetes/problems/restore-problems.ts'
+import { resetFailed, snapshotFailed, snapshotMissing } from '../kubernetes/problems/restore-problems.ts'
 import { readSnapshot, writeSnapshot } from '../kubernetes/start/last-start.ts'
 import { SNAPSHOT_MS } from '../timing.ts'
 
@@ -34,10 +39,37 @@ export async function ensureSnapshot(
   await writeSnapshot(paths.state, name, file)
 }
 
+/** Returns the path of a snapshot that k3s can restore. */
 export async function findSnapshot(name: string, paths: KubernetesPaths): Promise<string> {
   const file = await newestOf(name, paths)
   if (file === null) throw snapshotMissing('k3s', name, directoryOf(paths))
-  return file
+  return file.endsWith(ZIP) ? await unzip(file) : file
+}
+
+const ZIP = '.zip'
+/** The fixed part of a zip entry's header, and where it has the lengths of the two fields that follow it. */
+const ZIP_HEADER = { bytes: 30, nameLengthAt: 26, extraLengthAt: 28 }
+
+/**
+ * Unpacks a snapshot of `--etcd-snapshot-compress` beside its archive, as k3s would. k3s before v1.36.5 looks for the
+ * archive at a wrong path (k3s-io/k3s#14526). The archive has one deflated entry, whose checksum etcd verifies.
+ */
+async function unzip(archive: string): Promise<string> {
+  const { bytes, nameLengthAt, extraLengthAt } = ZIP_HEADER
+  const path = archive.slice(0, -ZIP.length)
+  try {
+    const header = await buffer(createReadStream(archive, { end: bytes - 1 }))
+    const start = bytes + header.readUInt16LE(nameLengthAt) + header.readUInt16LE(extraLengthAt)
+    await pipeline(
+      createReadStream(archive, { start }),
+      createInflateRaw(),
+      createWriteStream(path, { mode: 0o600 }),
+    )
+    return path
+  } catch (error) {
+    await rm(path, { force: true })
+    throw resetFailed('k3s', `cannot unpack ${archive}: ${errorText(error)}`)
+  }
 }
 
 const directoryOf = ({ server }: KubernetesPaths): string => join(server, 'db/snapshots')
