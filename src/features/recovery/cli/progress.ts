@@ -5,7 +5,7 @@ import { pollDaemon, tooOldError } from '../../../cli/framework/ask-daemon.ts'
 import type { Context } from '../../../cli/framework/context.ts'
 import { CliError } from '../../../cli/framework/errors.ts'
 import { plain } from '../../../cli/terminal/plain.ts'
-import { hasKubernetes } from '../../../core/status/status.ts'
+import { hasKubernetes, type StatusDocument, type StatusNode } from '../../../core/status/status.ts'
 import type { DaemonClient } from '../../../host/api/client.ts'
 import { VOLUME_ROUTES } from '../../volumes/api.ts'
 import { RECOVERY_ROUTES } from '../api.ts'
@@ -28,6 +28,30 @@ export const missingLines = (missing: readonly Missing[]): string[] =>
 interface Pending extends Missing {
   /** True while a volume's data is being transferred. That can take hours, so --timeout does not apply to it. */
   readonly isBusy?: boolean
+}
+
+/** Lists this machine and the reachable members, unless they are ready. */
+const unreadyMachines = ({ nodes }: StatusDocument): StatusNode[] =>
+  nodes.filter(
+    ({ alive, stage, role, path }) => stage !== 'ready' && (path === 'self' || (alive && role !== 'pending')),
+  )
+
+function errorOfMachine({ name, path }: StatusNode, { problems }: StatusDocument): string | undefined {
+  const problem =
+    path === 'self'
+      ? problems.find(({ severity }) => severity === 'error')
+      : problems.find(({ code }) => code === `node.stopped.${name}`)
+  return problem && `${problem.message}; ${problem.hint}`
+}
+
+/**
+ * Whether a machine's k3s or k0s may start only with the backup's settings. This server is awaited until a server
+ * reports an error, because the preview compares its running version with the backup's.
+ */
+function mayNeedSettings({ stage, path }: StatusNode, status: StatusDocument): boolean {
+  if (stage !== 'distributing') return false
+  if (path !== 'self') return true
+  return status.nodes.some((node) => node.role === 'server' && errorOfMachine(node, status) !== undefined)
 }
 
 export class Progress {
@@ -55,12 +79,25 @@ export class Progress {
     )
   }
 
-  /** Waits until the new cluster can begin a restore, or has begun one. */
+  /** Waits until the new cluster can take the backup's settings, or has begun a restore. */
   async untilFormed(): Promise<void> {
     // Fail at once if no daemon runs.
     await this.#client.status()
+    await this.#untilSettled((status) =>
+      unreadyMachines(status).filter((node) => !mayNeedSettings(node, status)),
+    )
+  }
+
+  /** Waits until the new cluster can begin a restore, or has begun one. */
+  untilReady(): Promise<void> {
+    return this.#untilSettled(unreadyMachines)
+  }
+
+  /** Waits until no rollout runs, and no machine is awaited. */
+  async #untilSettled(awaited: (status: StatusDocument) => StatusNode[]): Promise<void> {
     await this.#require(async () => {
-      const { nodes, rollout, restore } = await this.#client.status()
+      const status = await this.#client.status()
+      const { rollout, restore } = status
       if (restore !== undefined) return []
       if (rollout?.kind === 'distribution' && rollout.state === 'halted')
         throw new CliError(
@@ -75,12 +112,10 @@ export class Progress {
             state === 'done' ? [] : { what: `the rollout on ${name}`, why: state },
           ),
         ]
-      return nodes
-        .filter(
-          ({ alive, stage, role, path }) =>
-            stage !== 'ready' && (path === 'self' || (alive && role !== 'pending')),
-        )
-        .map(({ name }) => ({ what: `the machine ${name}`, why: 'it is not ready' }))
+      return awaited(status).map((node) => ({
+        what: `the machine ${node.name}`,
+        why: errorOfMachine(node, status) ?? 'it is not ready',
+      }))
     })
   }
 

@@ -18,7 +18,6 @@ import { parseDuration } from '../../../cli/terminal/duration.ts'
 import { plain } from '../../../cli/terminal/plain.ts'
 import { tokenOfFile } from '../../../cli/token/read-token.ts'
 import { encodeToken } from '../../../core/base/token.ts'
-import { needsRollout } from '../../../core/kubernetes/settings.ts'
 import { durationText } from '../../../host/api/status-text.ts'
 import { manifestsText } from '../../backups/cli/manifests-text.ts'
 import {
@@ -136,9 +135,7 @@ async function showAndAsk(
   const client = context.connect(options)
   const status = await client.status()
   const { distribution, cluster, nodes } = status
-  const step = versionStep(backup.version, distribution.version)
-  if (step !== null)
-    throw new CliError('MUSTER_E_REFUSED', step, 'nothing was changed; see `muster help k3s upgrade`')
+  requireReadable(backup.version, distribution.version, 'nothing was changed')
   refuseLockout(current.operators, wanted.operators, options, context)
   const section = (title: string, lines: readonly string[]): string[] =>
     lines.length === 0 ? [] : [title, ...lines]
@@ -161,6 +158,12 @@ async function showAndAsk(
   ].join('\n')
   if (options.yes || options.dryRun) context.io.stderr.write(`${text}\n`)
   else await confirm(text, context.io)
+}
+
+function requireReadable(saved: string | null, running: string | null, result: string): void {
+  const step = versionStep(saved, running)
+  if (step !== null)
+    throw new CliError('MUSTER_E_REFUSED', step, `${result}; see \`muster help k3s upgrade\``)
 }
 
 function volumeLines(volumes: RecoveryPreview['volumes'], lostCluster: string, now: Date): string[] {
@@ -193,12 +196,14 @@ async function begin(
   if (changesBetween(current, wanted).length > 0)
     await progress.commit(() => sendSettings(current, wanted, { ...options, acceptDowntime: true }, context))
   for (const command of commands) await progress.commit(() => confirmAndSend(command, null, options, context))
-  if (needsRollout(current.k3s, wanted.k3s)) await progress.untilFormed()
+  await progress.untilReady()
   for (const { app, ...add } of archives)
     await progress.commit(() =>
       confirmAndSend({ verb: 'archives', app, add, drop: [] }, null, options, context),
     )
-  const { self } = await context.connect(options).status()
+  const { self, distribution } = await context.connect(options).status()
+  // A server that needed the backup's settings may have reported no version for the preview.
+  requireReadable(backup.version, distribution.version, 'the datastore was not restored')
   const command = restoreCommand(self.id, backup, takeover ?? undefined, false)
   await progress.commit(() => confirmAndSend(command, null, options, context, sendWhenPossible))
   context.printNote('The restore has begun. It continues even if this command is interrupted.')
