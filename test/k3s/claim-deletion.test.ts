@@ -1,6 +1,8 @@
 /** Tests the backups that precede the deletion of a claim, with a complete daemon and the real restic. */
+import { globSync, readFileSync, renameSync, statSync, writeFileSync } from 'node:fs'
 import { afterAll, beforeAll, expect, it } from 'vitest'
 import type { LabHost } from '../../lab/machines/host.ts'
+import { defined } from '../defined.ts'
 import { type Cluster, startAll, statusOf } from '../e2e/cluster.ts'
 import { localVolume } from '../host/observe/health/kubernetes.ts'
 import { map, sha256Of } from './app-checks.ts'
@@ -59,6 +61,30 @@ describeNeeds(['node'], 'an app’s PersistentVolumeClaim', () => {
     expect((await callApi(server, 'GET', `${CLAIMS}/stock`)).text).toMatch(/^(?!.*deletionTimestamp).*"uid"/s)
     await muster('app remove stock --yes --skip-volume-backup')
     await expect.poll(() => exists('stock'), SOON).toBe(false)
+  })
+
+  /** Backs up a volume, and then overwrites bytes in the middle of its stored data. Returns the repository's path. */
+  async function installDamaged(name: string): Promise<string> {
+    await install(name, true)
+    const { path } = localVolume(name, server.name, 'default').spec.local
+    await succeeds(server.exec(['dd', 'if=/dev/urandom', `of=${path}/books/data`, 'bs=100k', 'count=1']))
+    await muster(`volume save default/${name}`)
+    const repository = defined(globSync(`${server.access.stateDirectory}/volumes/*/default/${name}`)[0])
+    for (const pack of globSync(`${repository}/data/*/*`).filter((file) => statSync(file).size > 100_000))
+      writeFileSync(pack, readFileSync(pack).fill(0, 1_000, 1_016))
+    return repository
+  }
+
+  it('is kept by `app remove` while its only repository is damaged, and is deleted once that is moved aside', async () => {
+    const repository = await installDamaged('prices')
+    expect(await tryMuster('app remove prices --yes')).toMatchObject({
+      exitCode: 1,
+      stderr: expect.stringContaining('is damaged'),
+    })
+    expect(await exists('prices')).toBe(true)
+    renameSync(repository, `${server.access.stateDirectory}/damaged`)
+    await muster('volume save default/prices')
+    await expect.poll(() => exists('prices'), SOON).toBe(false)
   })
 
   it('is kept after removal from the manifest if the volume cannot be backed up, and is deleted once annotated with muster.dev/backup=none', async () => {

@@ -43,34 +43,51 @@ itNeeds(
   },
 )
 
+/** Starts the daemons, and returns the server once all machines are members. Their k3s need not work. */
+async function form(hosts: readonly LabHost[]): Promise<LabHost> {
+  await startAll(hosts)
+  let server: LabHost | undefined
+  for (const host of hosts) {
+    const { self } = await host.untilStatus(
+      'it is a member',
+      (status) => status.self.role !== 'pending',
+      TIMEOUT_MS,
+    )
+    if (self.role === 'server') server = host
+  }
+  return server ?? expect.fail('there is no server')
+}
+
 for (const [role, settings, key] of [
   ['an agent', { agent: { args: ['--no-such-flag'] } }, 'distribution.agent.args'],
   ['a server', { args: ['--no-such-flag'] }, 'distribution.args'],
 ] as const)
   itNeeds(
-    ['node', 'rotation'],
+    ['node', 'rotation', 'night'],
     `\`snapshot recover\` does not wait for ${role} whose k3s starts only with the backup’s settings`,
     async ({ onTestFinished }) => {
-      const cluster = await createK3sCluster({ name: 'k3s-needs-settings', hosts: 3, expect: 1, settings })
+      const cluster = await createK3sCluster({
+        name: 'k3s-needs-settings',
+        hosts: 4,
+        expect: 2,
+        settings,
+        more: { servers: 1 },
+      })
       const { lab } = cluster
       onTestFinished(() => lab.destroy())
-      const [lost, server, agent] = [cluster.host(1), cluster.host(2), cluster.host(3)]
-      await startAll([lost])
-      await lost.untilStatus('it leads', (status) => status.cluster.leader !== null, TIMEOUT_MS)
+      const before = [cluster.host(1), cluster.host(2)]
+      const lost = await form(before)
       await muster(lost, `config remove ${key} --no-such-flag --accept-downtime --yes`)
       await lost.untilStatus('no rollout runs', ({ rollout }) => rollout?.state !== 'running', TIMEOUT_MS)
-      await serversOf(cluster, [lost])
+      await serversOf(cluster, before)
       await muster(lost, 'snapshot save last')
       copyFileSync(
         join(lost.access.stateDirectory, 'backups/last.backup'),
         join(lab.directory, 'shared/last.backup'),
       )
-      await lab.powerOff(lost)
+      for (const host of before) await lab.powerOff(host)
 
-      for (const host of [server, agent]) {
-        await startAll([host])
-        await host.untilStatus('it is a member', ({ self }) => self.role !== 'pending', TIMEOUT_MS)
-      }
+      const server = await form([cluster.host(3), cluster.host(4)])
       expect(
         await muster(server, `snapshot recover ${SHARED_PATH}/last.backup --yes --timeout 2m`),
       ).toContain('Everything in the backup came back')
