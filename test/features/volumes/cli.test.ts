@@ -1,6 +1,8 @@
-import { beforeEach, expect, it } from 'vitest'
+import { beforeEach, expect, it, vi } from 'vitest'
+import { withClaimBackups } from '../../../src/features/volumes/cli/claim-deletion.ts'
 import { parseTime } from '../../../src/features/volumes/cli/text.ts'
 import type { ListedVolume, VolumeRequest } from '../../../src/features/volumes/core/listing.ts'
+import { connectTo } from '../../../src/host/api/client.ts'
 import { useDaemon } from '../../cli/daemon.ts'
 import { run } from '../../cli/run.ts'
 
@@ -103,4 +105,12 @@ it('`volume list` labels a backup "earlier claim" if it is from a deleted PVC of
   expect((await muster('volume list till')).stdout).toMatch(
     /\(shrunk\).* m +p\n.*41 MB +live.* m \(earlier claim\) +p/,
   )
+})
+
+it('a command that deletes a claim sends nothing if the claim’s only repository is known to be damaged', async () => {
+  till = { ...till, damage: 'the repository on rack-3 is damaged' }
+  const context = { connect: () => connectTo(lab().socket), printNote: () => undefined }
+  const send = vi.fn()
+  await expect(withClaimBackups(['shop/till'], {}, context as never, send)).rejects.toThrow('is damaged')
+  expect(send).not.toHaveBeenCalled()
 })
