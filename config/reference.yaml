@@ -164,7 +164,7 @@ muster:
     # backups. The default is daily, except in clusters formed by older releases. One server creates each backup, and
     # the other servers copy it. Backups are encrypted with the network token.
     # every: 24h
-    # The time of the backup in UTC. `every` must divide a day evenly, or be a whole number of days.
+    # The time of the backup in UTC. `every` then defaults to 24h, and must divide a day evenly or be whole days.
     # at: 03:00
     # How many scheduled backups to keep, and how many manual backups. Up to 3 backups taken before changes are also
     # kept.

@@ -4,17 +4,29 @@ import { readManifest } from '../../src/config/manifest/read-manifest.ts'
 import type { NodeId } from '../../src/core/base/ids.ts'
 import { LEVEL } from '../../src/core/base/levels.ts'
 import type { ClusterSettings } from '../../src/core/base/settings.ts'
-import { plainKubernetes } from '../../src/core/kubernetes/settings.ts'
+import { plainKubernetes, withManifests } from '../../src/core/kubernetes/settings.ts'
+import { fromOldChange } from '../../src/core/old-formats/settings.ts'
 import type { FailedImage } from '../../src/core/os/repeated-upgrade.ts'
 import { settingsBasisError } from '../../src/core/plan/basis.ts'
-import { type Command, changedSettings, yes } from '../../src/core/plan/commands.ts'
+import { isRefusal } from '../../src/core/plan/changes/refusal.ts'
+import { changeRevokedKeys } from '../../src/core/plan/changes/revoked-keys.ts'
+import {
+  type Command,
+  type CommandAnswer,
+  changedSettings,
+  levelOfCommand,
+  no,
+  yes,
+} from '../../src/core/plan/commands.ts'
+import { labelsOfKeys } from '../../src/core/plan/key-labels.ts'
+import type { Plan } from '../../src/core/plan/plan.ts'
 import type { StatusDocument, StatusRollout } from '../../src/core/status/status.ts'
 import { APP_ROUTES, HISTORY_ROUTES, type Readiness, WORKLOAD_ROUTES } from '../../src/features/apps/api.ts'
 import type { AppReport } from '../../src/features/apps/app-report.ts'
 import { appObjectOf } from '../../src/features/apps/cli/manifest-source.ts'
 import { type Drift, RELEASE_ROUTES, type ReleaseRecord } from '../../src/features/apps/release-api.ts'
 import type { DaemonView } from '../../src/host/api/handlers.ts'
-import { bindRoutes } from '../../src/host/api/routing.ts'
+import { type BoundRoute, bindRoutes } from '../../src/host/api/routing.ts'
 import { sha256Hex } from '../../src/host/base/files/checksum.ts'
 import { peerIdOf } from '../../src/host/state/identity/peer-id.ts'
 
@@ -29,6 +41,12 @@ export class FakeSite {
   readonly #apps = new Map<string, AppReport>()
   readonly #texts = new Map<string, string>()
   readonly #record: ReleaseRecord = {}
+  #keys: Pick<Plan, 'labels' | 'revokedKeys'> = {}
+  level: number = LEVEL
+  /** The highest format level of the site's muster. */
+  supportedLevel: number = LEVEL
+  /** Further routes to serve, and a listener for the commands that belong to them. */
+  extension: { readonly routes: readonly BoundRoute[]; apply(command: Command): void } | null = null
   statusRequests = 0
   canListApps = true
   canAccessRecord = true
@@ -63,12 +81,36 @@ export class FakeSite {
 
   #listApps(): void {
     const manifests = [...this.#apps.values()].map(({ name, sha256 }) => ({ name, sha256, url: null }))
-    this.settings = { ...this.settings, k3s: { ...(this.settings.k3s ?? plainKubernetes()), manifests } }
+    this.settings = {
+      ...this.settings,
+      k3s: withManifests(this.settings.k3s ?? plainKubernetes(), manifests),
+    }
+  }
+
+  /** Returns a refusal, or null after it has applied the command. */
+  #order(command: Command): CommandAnswer | null {
+    if (levelOfCommand(command) > this.level) return no('the format level is too low', 'raise it')
+    if (command.verb === 'raise' && command.level > this.supportedLevel)
+      return no('muster on till is too old', 'update it')
+    if ('dryRun' in command) return null
+    if (command.verb === 'config') {
+      const settings = changedSettings(this.settings, fromOldChange(command.settings))
+      const revoked = changeRevokedKeys(this.#keys, settings, command)
+      if (isRefusal(revoked)) return no(revoked.refused, revoked.hint)
+      this.#keys = {
+        ...revoked,
+        labels: labelsOfKeys(settings, [...(this.#keys.labels ?? []), ...(command.labels ?? [])]),
+      }
+      this.settings = settings
+    }
+    this.#apply(command)
+    return null
   }
 
   #apply(command: Command): void {
     const number = this.commands.push(command)
-    if (command.verb === 'config') this.settings = changedSettings(this.settings, command.settings)
+    this.extension?.apply(command)
+    if (command.verb === 'raise') this.level = command.level
     if (command.verb === 'manifest' && command.file !== null)
       this.setApp(command.name, this.#texts.get(command.file.sha256) ?? '')
     if (command.verb === 'manifest' && command.file === null) {
@@ -94,12 +136,12 @@ export class FakeSite {
     this.statusRequests += 1
     const { id, network, digest, rollout } = this
     const self = { id, name: 'till', stage: 'ready', address: null, role: 'server' } as const
-    const plan = { era: sha256Hex(id), planIndex: this.commands.length, level: LEVEL }
+    const plan = { era: sha256Hex(id), planIndex: this.commands.length, level: this.level }
     return {
       ...{ apiVersion, self, rollout, act: null, turns: [], beside: null, waitingFor: [], problems: [] },
       cluster: { id, network, state: 'formed', expect: 1, term: 1, leader: id, ...plan },
       nodes: Object.entries({ till: true, ...this.otherServers }).map(([name, alive]) => ({
-        ...{ ...self, name, alive, lastSeenMs: 0, path: 'self' },
+        ...{ ...self, name, alive, lastSeenMs: 0, path: 'self', level: this.supportedLevel },
         os: { slot: 'a', version: null, digest },
       })),
       distribution: { kind: 'k3s', version: 'v1.36.3+k3s1', healthy: true, members: [] },
@@ -113,6 +155,11 @@ export class FakeSite {
     const view: Partial<DaemonView> = {
       status: () => this.#status(),
       settings: () => ({ index: this.commands.length, settings: this.settings }),
+      redactedSettings: async () => {
+        const { operators, readers = [] } = this.settings
+        return { operators, readers, labels: this.#keys.labels, revoked: this.#keys.revokedKeys, text: '' }
+      },
+      history: () => [],
       health: async () => ({ apiVersion, machines: [], apps: [], backup: null }),
       imageWarnings: () => ({ warnings: [] }),
       pastUpgrades: () => ({ underWay: null, failed: this.failedImages }),
@@ -121,13 +168,11 @@ export class FakeSite {
         this.#texts.set(sha256Hex(text), text)
         return { ok: true, sha256: sha256Hex(text) }
       },
-      order: async (command, { basis }) => {
-        const refusal = settingsBasisError(this.settings, basis ?? {})
-        if (refusal === null && !('dryRun' in command)) this.#apply(command)
-        return refusal ?? yes('done')
-      },
-      featureRoutes: () =>
-        bindRoutes(
+      order: async (command, { basis }) =>
+        settingsBasisError(this.settings, basis ?? {}) ?? this.#order(command) ?? yes('done'),
+      featureRoutes: () => [
+        ...(this.extension?.routes ?? []),
+        ...bindRoutes(
           {
             apps,
             appImages,
@@ -179,6 +224,7 @@ export class FakeSite {
             }),
           },
         ),
+      ],
     }
     return view as DaemonView
   }

@@ -4,6 +4,7 @@ import type { Feature, FeatureContext } from '../host/daemon/feature.ts'
 import { accessFeature } from './access/feature.ts'
 import { ClusterWebhook } from './alerts/cluster-webhook.ts'
 import { alertsFeature } from './alerts/feature.ts'
+import { heartbeatFeature } from './alerts/heartbeat.ts'
 import { appsFeature } from './apps/feature.ts'
 import { backupsFeature } from './backups/feature.ts'
 import { bundlesFeature } from './bundles/feature.ts'
@@ -21,10 +22,14 @@ import { readVolumeIndex } from './volumes/recovery-preview.ts'
 
 export function startFeatures(context: FeatureContext): Feature[] {
   const webhook = new ClusterWebhook(context)
+  const heartbeat = heartbeatFeature(context)
   const backups = backupsFeature(
     context,
     () => readVolumeIndex(context),
-    () => webhook.setting.value(),
+    () => ({
+      webhook: webhook.setting.value() ?? undefined,
+      heartbeat: heartbeat.setting.value() ?? undefined,
+    }),
   )
   const shutdown = shutdownFeature(context, backups)
   const volumes = volumesFeature(context, backups)
@@ -37,11 +42,16 @@ export function startFeatures(context: FeatureContext): Feature[] {
     appsFeature(context, volumes),
     placementFeature(context, shutdown),
     volumes,
-    recoveryFeature(context, { ...backups, previewVolumes: volumes.previewVolumes }, webhook.setting),
+    recoveryFeature(
+      context,
+      { ...backups, previewVolumes: volumes.previewVolumes },
+      { webhook: webhook.setting, heartbeat: heartbeat.setting },
+    ),
     longhornFeature(context),
     accessFeature(context),
     rolloutResourceFeature(context),
     alertsFeature(context, webhook, shutdown),
+    heartbeat,
     dashboardFeature(context),
     remoteRelayFeature(context),
   ]

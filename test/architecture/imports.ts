@@ -197,7 +197,7 @@ const DEPENDENCIES: Readonly<Record<string, readonly string[]>> = {
   apps: ['volumes'],
   backups: ['sealed-settings'],
   dashboard: ['backups', 'volumes'],
-  fleet: ['alerts', 'apps', 'backups', 'volumes'],
+  fleet: ['alerts', 'apps', 'backups', 'sealed-settings', 'volumes'],
   placement: ['shutdown'],
   recovery: ['alerts', 'backups', 'sealed-settings', 'volumes'],
   shutdown: ['backups'],

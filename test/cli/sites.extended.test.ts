@@ -55,8 +55,8 @@ describe('muster sites', () => {
     expect(ran.code).toBe(0)
     const rows = rowsOf(ran)
     expect(rows[0]).toMatch(/^site-2 +unreachable +\? of 1 .* ago .*refuses connections/)
-    expect(rows[1]).toMatch(/^site-1 +degraded +1 of 1 +now +no quorum/)
-    expect(rows[2]).toMatch(/^site-0 +formed +1 of 1 +now$/)
+    expect(rows[1]).toMatch(/^site-1 +degraded +1 of 1 +15 +now +no quorum/)
+    expect(rows[2]).toMatch(/^site-0 +formed +1 of 1 +15 +now$/)
     const { sites } = documentOf(await type(['sites', '--json'])) as {
       sites: { name: string; answers: boolean }[]
     }

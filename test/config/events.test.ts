@@ -59,3 +59,8 @@ it('a webhook URL that is too long is rejected with an error that names the leng
     'has more than 2048 characters',
   ])
 })
+
+it('a Discord URL as copied gets /slack appended', () => {
+  const url = 'https://discord.com/api/webhooks/1/x'
+  expect(read([writeConfig(`webhook: "${url}"`)]).events?.url.reveal()).toBe(`${url}/slack`)
+})

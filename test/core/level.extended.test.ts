@@ -407,9 +407,10 @@ test.each([
       )
     const before = new Set(known(earlier))
     const added = [...new Set(known(CURRENT_CORE))].filter((path) => !before.has(path))
-    const topmost = added.filter((path) => !added.some((other) => path.startsWith(`${other}.`)))
+    const isTopmost = (path: string): boolean => !added.some((other) => path.startsWith(`${other}.`))
+    const topmost = added.filter(isTopmost)
     const rows = Object.entries(SINCE).filter(
-      ([path, level]) => level > earlier.level && !path.startsWith('backup.'),
+      ([path, level]) => level > earlier.level && !path.startsWith('backup.') && isTopmost(path),
     )
     expect(topmost.sort()).toEqual([...rows.map(([path]) => path), ...unlisted].sort())
   },

@@ -125,3 +125,25 @@ test('a cluster with muster 0.5.0 gets a bucket and lasting key labels only afte
   resultOf(world, { ...change, settings: { operators: [ben] } })
   expect(planOf(world).labels).toEqual(labels)
 })
+
+test('a cluster with muster 0.6.0 refuses revocations and a heartbeat, and once raised refuses a revoked key until it is reinstated', async () => {
+  const world = await formed({ count: 1, expect: 1, core: () => coreOf('previous') })
+  world.switchOff(world.actor(0))
+  world.actor(0).core = CURRENT_CORE
+  world.switchOn(world.actor(0))
+  world.pass(20_000)
+  const stolen = nodeId('stolen')
+  const change = { verb: 'config', settings: {}, acceptDowntime: false } as const
+  const heartbeat = { verb: 'sealed-setting', name: 'heartbeat', replaces: null, value: null } as const
+  for (const command of [heartbeat, { ...change, revoke: [stolen] }])
+    expect(resultOf(world, command)).toContain('needs format level 18')
+  resultOf(world, { verb: 'raise', level: LEVEL })
+  expect(resultOf(world, { ...change, revoke: [stolen] })).toBe('ok')
+  for (const settings of [
+    { operators: [stolen] },
+    { readers: [stolen] },
+    { operators: [nodeId('reader:stolen')] },
+  ])
+    expect(resultOf(world, { ...change, settings })).toContain('has been revoked')
+  expect(resultOf(world, { ...change, settings: { operators: [stolen] }, reinstate: stolen })).toBe('ok')
+})

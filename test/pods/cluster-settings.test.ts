@@ -188,7 +188,7 @@ else
       machines = machines.filter((host) => host !== stolen)
       await addContext('promoted', [agent])
       expect(await muster(`--cluster promoted node revoke ${stolen.name} --yes`)).toMatch(
-        /key of the backup\s+bucket/,
+        /key\s+of\s+the\s+backup\s+bucket/,
       )
       await expect.poll(async () => (await serversOf(cluster, machines)).length, SOON).toBe(3)
       // The context still lists its only address as that of an agent.

@@ -41,6 +41,8 @@ export interface ChangeOptions extends OwnKeyOptions, VolumeBackupOption {
   readonly isRollback?: true
   /** The values that were decrypted from the settings files. */
   readonly secrets?: readonly string[]
+  /** The labels and revocations to send with the settings. */
+  readonly keyChanges?: Pick<Extract<Command, { verb: 'config' }>, 'labels' | 'revoke'>
 }
 
 export const CHANGE_HELP = `
@@ -222,7 +224,7 @@ export async function sendSettings(
 ): Promise<string> {
   // The reverse change adds the settings that were absent.
   const basis = { settings: { ...current, ...settingsChange(wanted, current) } }
-  const reason = reasonFor(changesBetween(current, wanted, options.secrets), options.why)
+  const reason = reasonFor(changesBetween(current, wanted, options.secrets), options)
   return await confirmAndSend(
     await settingsCommand(current, wanted, options, context),
     null,
@@ -234,7 +236,7 @@ export async function sendSettings(
 /** Builds the history entry's text from the changed keys and --why. If both do not fit, only --why is used. */
 function reasonFor(
   changes: readonly SettingChange[],
-  why: string | undefined,
+  { why, keyChanges }: ChangeOptions,
 ): { why: string; listsSettings: boolean } {
   const keys = new Set(
     changes.map(({ key, to }) =>
@@ -243,6 +245,7 @@ function reasonFor(
         : key.split('.').slice(0, 2).join('.'),
     ),
   )
+  if (keyChanges !== undefined) keys.add('operators')
   const changed = `changed: ${[...keys].join(', ')}`
   if (why === undefined) return { why: changed.slice(0, WHY_MAX), listsSettings: true }
   const both = `${changed}; ${why}`
@@ -276,6 +279,7 @@ export async function settingsCommand(
   return {
     verb: 'config',
     settings,
+    ...options.keyChanges,
     acceptDowntime: options.acceptDowntime === true,
     ...(options.allowDowngrade === true && { allowDowngrade: true }),
   }

@@ -9,6 +9,8 @@ import { type AuthorizedKeys, KEYS_MAX, LABEL_MAX, writtenKeys } from '../../cor
 import { labelsInHistory } from '../../core/old-formats/key-labels.ts'
 import type { Basis } from '../../core/plan/basis.ts'
 import { type KeyLabels, labelsOfKeys } from '../../core/plan/key-labels.ts'
+import type { StatusDocument } from '../../core/status/status.ts'
+import type { DaemonClient } from '../../host/api/client.ts'
 import { readableSettings } from '../config/readable-settings.ts'
 import {
   COMMAND_HELP,
@@ -49,6 +51,7 @@ const HELP = `
 An operator can manage the cluster from any member with --key FILE, or remotely with \`muster --cluster NAME\`. A key
 added with --read-only can only view the status, history, logs and events remotely, and gets the Kubernetes role view.
 The --why of \`muster operator add\` becomes the key's label. To change a label, add the key again.
+Adding a key also lifts its revocation by a fleet folder.
 
 If a file contains \`operators\`, \`muster config apply\` replaces the authorized keys with that list. Therefore, also
 remove a lost key from your configuration files.
@@ -61,7 +64,7 @@ Examples:
 const LIST_HELP = `
 Each key is shown with its label, which is the --why of \`muster operator add\`. Below format level 17, a label lasts
 only as long as \`muster history\` has that entry.
-JSON output: {"apiVersion", "operators": […], "readers": […], "labels": [{"key", "label"}]}.
+JSON output: {"apiVersion", "operators": […], "readers": […], "labels": [{"key", "label"}], "revoked": […]}.
 
 Exit codes: 0 success, 1 failure, 2 usage error, 3 daemon unreachable.`
 
@@ -131,7 +134,10 @@ async function add(key: NodeId, options: AddOptions, context: Context): Promise<
   refuseLockout(operators, after.operators, options, context)
   const what = readOnly ? 'view the whole cluster, but not change it' : 'manage the whole cluster'
   const question = `Whoever has the key ${key} may ${what}.`
-  await change({ before, after, labels }, question, 'added', key, options, context)
+  const { revoked } = await keyRecords(context.connect(options))
+  const reinstate = revoked.find((each) => each === key)
+  if (reinstate) context.printNote('warning: this key was revoked, and adding it lifts the revocation')
+  await change({ before, after, labels, reinstate }, question, 'added', key, options, context)
   if (options.why !== undefined && labels === undefined && !(await keepsLabels(options, context)))
     context.printNote(
       'The key loses its label after 64 changes to the cluster, unless you run `muster level raise`.',
@@ -140,6 +146,16 @@ async function add(key: NodeId, options: AddOptions, context: Context): Promise<
 
 const keepsLabels = async (options: SocketOption, context: Context): Promise<boolean> =>
   has((await context.connect(options).status()).cluster, 'plan.labels')
+
+/** Returns the labels and the revocations in a cluster's plan. Lower format levels have none. */
+export async function keyRecords(
+  client: DaemonClient,
+  status?: StatusDocument,
+): Promise<{ labels: KeyLabels; revoked: readonly NodeId[] }> {
+  const { cluster } = status ?? (await client.status())
+  const { labels = [], revoked = [] } = has(cluster, 'plan.labels') ? await client.redactedSettings() : {}
+  return { labels, revoked }
+}
 
 /** Returns the label that --why gives to a key, or undefined if there is no new label for the plan. */
 async function newLabels(key: NodeId, options: AddOptions, context: Context): Promise<KeyLabels | undefined> {
@@ -201,10 +217,11 @@ interface Keys {
   readonly before: AuthorizedKeys
   readonly after: AuthorizedKeys
   readonly labels?: KeyLabels | undefined
+  readonly reinstate?: NodeId | undefined
 }
 
 async function change(
-  { before, after, labels }: Keys,
+  { before, after, labels, reinstate }: Keys,
   question: string | null,
   done: string,
   key: NodeId,
@@ -214,7 +231,13 @@ async function change(
   const why = `…${key.slice(-8)} ${done}${reasonIn(options)}`
   const settings = { operators: writtenKeys(after) }
   await confirmSendPrint(
-    { verb: 'config', settings, acceptDowntime: false, ...(labels && { labels }) },
+    {
+      verb: 'config',
+      settings,
+      acceptDowntime: false,
+      ...(labels && { labels }),
+      ...(reinstate && { reinstate }),
+    },
     question,
     { ...options, why, basis: basisOf(before) },
     context,
@@ -251,10 +274,10 @@ async function list(options: JsonOption & SocketOption, context: Context): Promi
   const keys = { operators: settings.operators.map(nodeId), readers: settings.readers.map(nodeId) }
   const { operators, readers } = keys
   const inHistory = labelsInHistory([...operators, ...readers], await client.history())
-  const inPlan = (await keepsLabels(options, context)) ? (await client.redactedSettings()).labels : []
-  const labels = labelsOfKeys(keys, [...inHistory, ...(inPlan ?? [])])
-  if (options.json) return context.printJson({ apiVersion: 'muster/v1', operators, readers, labels })
-  if (operators.length + readers.length === 0)
+  const { labels: inPlan, revoked } = await keyRecords(client)
+  const labels = labelsOfKeys(keys, [...inHistory, ...inPlan])
+  if (options.json) return context.printJson({ apiVersion: 'muster/v1', operators, readers, labels, revoked })
+  if (operators.length + readers.length + revoked.length === 0)
     return context.print('no keys are authorized, so only root on the servers can manage the cluster')
   const own = context.keyFor({})?.operator
   const mark = (key: string): string => {
@@ -264,6 +287,8 @@ async function list(options: JsonOption & SocketOption, context: Context): Promi
   const rows = [
     ...operators.map((key) => [key, 'read-write', mark(key)]),
     ...readers.map((key) => [key, 'read-only', mark(key)]),
+    // Scripts search this table for a key to learn whether it is authorized.
+    ...revoked.map((key) => [`…${key.slice(-8)}`, 'revoked', '']),
   ]
   context.print(tableText(['key', 'access', ''], rows, context.terminal))
 }

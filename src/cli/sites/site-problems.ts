@@ -36,3 +36,7 @@ export function siteProblems(
     (a, b) => Number(b.severity === 'error') - Number(a.severity === 'error'),
   )
 }
+
+/** Whether an error code means that the key or the context is at fault, and not the site or the network. */
+export const isNoAccess = (code: string): boolean =>
+  /^MUSTER_E_(API_KEY|API_RIGHT|OPERATOR_KEY|CONTEXTS)$/.test(code)

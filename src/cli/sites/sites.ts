@@ -2,6 +2,7 @@
 
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { Command } from 'commander'
+import { levelOf } from '../../core/base/levels.ts'
 import { appsBy, type ClusterHealth, isUp } from '../../core/status/health.ts'
 import {
   countDone,
@@ -10,24 +11,25 @@ import {
   type StatusRollout,
 } from '../../core/status/status.ts'
 import { RelayError } from '../../host/api/remote/relay-client.ts'
-import { ageText } from '../../host/api/status-text.ts'
+import { ageText, durationText } from '../../host/api/status-text.ts'
 import type { Variables } from '../../host/base/outbound/settings.ts'
-
 import { type Context, type JsonOption, withJson } from '../framework/context.ts'
-import { UsageError } from '../framework/errors.ts'
+import { CliError, UsageError } from '../framework/errors.ts'
 import { failureOf } from '../framework/failure.ts'
 import { HELP_GROUPS } from '../framework/help-groups.ts'
 import { redrawing } from '../status/watch.ts'
+import { parseDuration } from '../terminal/duration.ts'
 import { plain, plainly } from '../terminal/plain.ts'
 import { tableText } from '../terminal/table.ts'
 import type { Terminal } from '../terminal/terminal.ts'
 import { type ClusterContext, readContexts } from './contexts-file.ts'
 import { existingContextsPath } from './contexts-path.ts'
 import { keyReader, type LearntContext, remoteClusterOf, saveLearnt } from './remote-cluster.ts'
-import { type SiteProblem, siteProblems } from './site-problems.ts'
+import { isNoAccess, type SiteProblem, siteProblems } from './site-problems.ts'
 
 interface Options extends JsonOption {
   readonly watch?: true
+  readonly maxOffline?: number
 }
 
 const HELP = `
@@ -36,12 +38,16 @@ with the time when it last responded. Apps that are down and overdue backups cou
 \`muster --cluster NAME status\`.
 
 JSON output: {"apiVersion", "sites": [{"name", "answers", "network", "state", "alive", "machines", "rollout", "problem",
-"problems", "seenAt", "fault", "errorCode", "offlineMs",
+"problems", "seenAt", "fault", "errorCode", "offlineMs", "level",
 "apps": {"up", "all"}, "versions": {"system", "kubernetes", "muster"}, "rollouts"}]}.
 Each version is a list, because machines can differ; "kubernetes" is that of the machine that answers. "rollouts" lists
 the latest rollouts as in \`muster rollout status --json\`, with the "digests" of an image. Null means unknown.
 
-Exit codes: 0 success, even if some clusters are unreachable, 2 usage error or invalid contexts.yaml.
+With --max-offline, a cluster that does not answer passes only if a rendezvous or this computer has seen it within that
+time. The JSON error also has "sites".
+
+Exit codes: 0 success, even if some clusters are unreachable, 1 --max-offline is exceeded, 2 usage error or invalid
+contexts.yaml.
 
 Examples:
   muster sites
@@ -58,6 +64,7 @@ export function addSites(program: Command, context: Context): void {
     .summary('show your fleet of clusters, and change them all from one folder')
     .description('Shows the state of all registered clusters (see `muster context list`) in one table.')
     .option('--watch', 'refresh the table every few seconds, until Ctrl-C')
+    .option('--max-offline <duration>', 'fail if a cluster has been offline for this long', parseDuration)
     .addHelpText('after', HELP)
     .action((options: Options) => sites(options, context))
 }
@@ -78,24 +85,43 @@ export interface SiteSummary {
   readonly errorCode?: string | undefined
   /** How long the rendezvous has not seen the cluster, if it knows. */
   readonly offlineMs?: number | undefined
+  /** The cluster's format level. */
+  readonly level: number | null
   readonly apps: { readonly up: number; readonly all: number } | null
   readonly versions: Readonly<Record<'system' | 'kubernetes' | 'muster', readonly string[]>> | null
   readonly rollouts: readonly StatusRollout[] | null
 }
 
-async function sites({ json, watch }: Options, context: Context): Promise<void> {
-  if (watch && json)
-    throw new UsageError('--json cannot be combined with --watch', 'specify only one of these options')
+async function sites({ json, watch, maxOffline }: Options, context: Context): Promise<void> {
+  if (watch && (json || maxOffline !== undefined))
+    throw new UsageError(
+      `${json ? '--json' : '--max-offline'} cannot be combined with --watch`,
+      'specify only one of these options',
+    )
   const { io, print, printJson, terminal } = context
   const leaving = io.leaving()
   const show = watch && io.stdout.isTTY === true ? redrawing(context) : print
   do {
     const seen = await summarizeSites(existingContextsPath(io), leaving, context.printNote, context.io.env)
     if (leaving.aborted) return
-    if (json) return printJson({ apiVersion: 'muster/v1', sites: seen })
-    show(textOf(seen, io.now(), terminal))
+    if (!json) show(textOf(seen, io.now(), terminal))
+    if (maxOffline !== undefined) requireSeenWithin(maxOffline, seen, io.now())
+    if (json) printJson({ apiVersion: 'muster/v1', sites: seen })
     if (watch) await sleep(PAUSE_MS, undefined, { signal: leaving }).catch(() => undefined)
   } while (watch && !leaving.aborted)
+}
+
+function requireSeenWithin(limitMs: number, sites: readonly SiteSummary[], now: Date): void {
+  const wasSeen = ({ answers, offlineMs = Number.POSITIVE_INFINITY, seenAt }: SiteSummary): boolean =>
+    answers || offlineMs < limitMs || (seenAt !== null && now.getTime() - Date.parse(seenAt) < limitMs)
+  const missing = sites.filter((site) => !wasSeen(site)).map((site) => `${site.name} (${noAnswerText(site)})`)
+  if (missing.length === 0) return
+  throw new CliError(
+    'MUSTER_E_NOT_REACHED',
+    `these clusters have not been seen in the last ${durationText(limitMs)}: ${missing.join(', ')}`,
+    '`muster --cluster NAME status` shows the reason. For a site that has closed, run `muster context remove NAME`',
+    { sites },
+  )
 }
 
 /** Queries all clusters, and returns their summaries with the worst state first. */
@@ -176,6 +202,7 @@ function ofStatus(
     problems: problems.length,
     seenAt,
     fault: null,
+    level: cluster.era === null ? null : levelOf(cluster),
     apps: apps ? { up: apps.filter(isUp).length, all: apps.length } : null,
     versions: {
       system: distinct(members.map(({ os }) => os.version ?? os.digest?.slice(0, 12))),
@@ -210,6 +237,7 @@ const unreachable = (
   problems: 0,
   seenAt: seen,
   fault,
+  level: null,
   apps: null,
   versions: null,
   rollouts: null,
@@ -217,13 +245,13 @@ const unreachable = (
 
 /** Describes a cluster that gave no status. The cause may be the key or the context instead of the network. */
 export const noAnswerText = ({ errorCode = '' }: SiteSummary): string =>
-  /^MUSTER_E_(API_KEY|OPERATOR_KEY|CONTEXTS)$/.test(errorCode) ? 'no access' : 'unreachable'
+  isNoAccess(errorCode) ? 'no access' : 'unreachable'
 
 function textOf(seen: readonly SiteSummary[], now: Date, terminal: Terminal): string {
   if (seen.length === 0) return 'no clusters yet: add one with `muster context add NAME ADDRESS --key FILE`'
   const rows = seen.map((site) => row(plainly(site), now, terminal))
   return tableText(
-    ['cluster', 'state', 'alive', 'apps', 'versions', 'rollout', 'seen', 'worst problem'],
+    ['cluster', 'state', 'alive', 'apps', 'versions', 'level', 'rollout', 'seen', 'worst problem'],
     rows,
     terminal,
   )
@@ -237,6 +265,7 @@ function row(site: SiteSummary, now: Date, terminal: Terminal): string[] {
       name,
       terminal.bad(noAnswerText(site)),
       `? of ${machines ?? '?'}`,
+      '',
       '',
       '',
       '',
@@ -257,6 +286,7 @@ function row(site: SiteSummary, now: Date, terminal: Terminal): string[] {
     Object.values(site.versions ?? {})
       .flatMap((each) => each.map((version) => version.replace(/\+.*/, '')).join('/') || [])
       .join(', '),
+    String(site.level ?? ''),
     rollout ?? '',
     'now',
     worst,

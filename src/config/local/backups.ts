@@ -40,7 +40,7 @@ export function readBackups({ muster, errors, warnings }: SectionInputs): Backup
     s3_region,
     s3_credentials_file,
   } = muster.values.backups ?? {}
-  const every = given ?? 0
+  const every = given ?? (at === undefined ? 0 : DAY_MS)
   const addError = (key: string, message: string, hint: string): void => {
     errors.push({ ...muster.place(`backups.${key}`), message, hint })
   }
@@ -73,7 +73,7 @@ export function readBackups({ muster, errors, warnings }: SectionInputs): Backup
   if (credentialsFile !== undefined) warnings.push(...keysWarnings(credentialsFile))
   return {
     schedule: every === 0 ? null : { everyMs: every, atMs: at ?? 0 },
-    usesDefault: given === undefined,
+    usesDefault: given === undefined && at === undefined,
     keep: keep ?? DEFAULT_KEEP,
     isDrill: drill ?? false,
     folder: folder ?? null,

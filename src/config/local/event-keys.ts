@@ -18,5 +18,5 @@ export function webhookError(value: string): string | null {
     return 'must be a URL that begins with https:// or http://'
   return url.username === '' && url.password === ''
     ? null
-    : 'must not contain a user name or password: events are signed with a key instead'
+    : 'must not contain a user name or password. ntfy expects them in ?auth=, into which `muster events webhook set --format ntfy` converts them'
 }

@@ -42,25 +42,52 @@ export function readEvents(inputs: SectionInputs): EventSettings | null {
     errors.push({
       ...muster.place('events.webhook'),
       message: 'needs key_file too',
-      hint: 'JSON webhooks are signed: generate a key with `openssl rand -hex 32`, and set key_file to its path. No key is needed if you set format to ntfy or slack',
+      hint:
+        unsupportedAt(webhook) ??
+        'JSON webhooks are signed: generate a key with `openssl rand -hex 32`, and set key_file to its path. No key is needed if you set format to ntfy or slack',
     })
     return null
   }
   const key = named === undefined ? null : readKey(named, inputs)
-  return named !== undefined && key === null ? null : { url: new Secret(webhook), key, format }
+  return named !== undefined && key === null
+    ? null
+    : { url: new Secret(endpointAt(webhook, format)), key, format }
 }
 
 export const lacksTopic = (webhook: string, format: EventFormat): boolean =>
   format === 'ntfy' && new URL(webhook).pathname === '/'
 
+const DISCORD = /^(?:[a-z]+\.)?discord(?:app)?\.com$/
+
 /** Infers the payload format from the webhook URL, because chat services accept only their own format. */
 export function formatAt(webhook: string, hasKey: boolean): EventFormat {
-  const { hostname, pathname } = new URL(webhook)
-  const isChat =
-    ['hooks.slack.com', 'hooks.slack-gov.com', 'chat.googleapis.com'].includes(hostname) ||
-    (/^(?:[a-z]+\.)?discord(?:app)?\.com$/.test(hostname) && /\/slack\/?$/.test(pathname))
-  if (isChat) return 'slack'
+  const { hostname } = new URL(webhook)
+  const isChat = ['hooks.slack.com', 'hooks.slack-gov.com', 'chat.googleapis.com'].includes(hostname)
+  if (isChat || DISCORD.test(hostname)) return 'slack'
   return hostname === 'ntfy.sh' && !hasKey ? 'ntfy' : 'json'
+}
+
+/** Returns the URL to post to. Discord accepts Slack's format only below the URL that its users copy. */
+export function endpointAt(webhook: string, format: EventFormat): string {
+  const url = new URL(webhook)
+  if (format !== 'slack' || !DISCORD.test(url.hostname) || /\/slack\/?$/.test(url.pathname)) return webhook
+  url.pathname = url.pathname.replace(/\/?$/, '/slack')
+  return url.href
+}
+
+const UNSUPPORTED: Readonly<Record<string, RegExp>> = {
+  'Microsoft Teams workflows': /\.(?:logic\.azure|powerplatform)\.com$/,
+  Telegram: /^api\.telegram\.org$/,
+  PagerDuty: /\.pagerduty\.com$/,
+  Pushover: /^api\.pushover\.net$/,
+}
+
+/** Returns advice if the URL belongs to a service that expects a format of its own, and otherwise null. */
+export function unsupportedAt(webhook: string): string | null {
+  const { hostname } = new URL(webhook)
+  const [service] = Object.entries(UNSUPPORTED).find(([, hosts]) => hosts.test(hostname)) ?? []
+  if (service === undefined) return null
+  return `muster has no message format for ${service}, so alerts can be lost even if a test succeeds. Use ntfy, a Slack-compatible receiver, or a program that converts the events`
 }
 
 function readKey(named: string, { muster, errors, warnings }: SectionInputs): Secret<string> | null {

@@ -19,7 +19,7 @@ import { plainContent } from './decrypting.ts'
 import { stray } from './pasted-text.ts'
 
 /** The size limit of a configuration file. A cloud-config may embed several hundred kilobytes of scripts. */
-const CONFIG_BYTES_MAX = 1_048_576
+export const CONFIG_BYTES_MAX = 1_048_576
 /** The size limit of a token file. The longest tokens have about a thousand characters. */
 export const TOKEN_BYTES_MAX = 16_384
 

@@ -25,7 +25,7 @@ const HEADER_LINES = 10
 /**
  * The maximum number of YAML aliases, which prevents "billion laughs" attacks. It is enough for the largest cluster.
  */
-const ALIASES_MAX = 10_000
+export const ALIASES_MAX = 10_000
 
 export class ConfigDocument {
   readonly file: string

@@ -36,6 +36,8 @@ export const SINCE = {
 
   'cause.promote.sealed.copies': 17,
   'cause.command.sealed.copies': 17,
+  'cause.promote.sealed.copies.heartbeat': 18,
+  'cause.command.sealed.copies.heartbeat': 18,
 
   'plan.level': 16,
   'plan.raisedFrom': 16,
@@ -48,6 +50,7 @@ export const SINCE = {
   'plan.secrets.copies': 17,
   'plan.labels': 17,
   'plan.revokedKeys': 18,
+  'plan.secrets.copies.heartbeat': 18,
 
   'message.trouble.inRecovery': 16,
   'message.beat.facts.datastore.damaged': 16,

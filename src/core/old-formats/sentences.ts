@@ -8,6 +8,9 @@
 export const isOldUnknownRouteMessage = (message: string): boolean =>
   message.startsWith('this concerns only one machine')
 
+/** A webhook's receiver has rate-limited the test event. 0.6.0 also lacks a field for this. @until 17 */
+export const isOldRateLimitMessage = (message: string): boolean => / answers with 429\b/.test(message)
+
 /** Returns the StatefulSet that a reason in an app's readiness report is about. */
 export function statefulSetInOldReason(reason: string): { namespace: string; name: string } | null {
   const [, namespace, name] = /^StatefulSet ([\w.-]+)\/([\w.-]+):/.exec(reason) ?? []

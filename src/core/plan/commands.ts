@@ -22,7 +22,7 @@ import { limitsSchema } from './os.ts'
 import { osReleaseSchema, policySchema } from './os-schema.ts'
 import { resetMarkSchema } from './plan.ts'
 import { revokedKeysSchema } from './revoked-keys.ts'
-import { sealedChangeSchema } from './sealed-settings.ts'
+import { levelOfSealed, sealedChangeSchema } from './sealed-settings.ts'
 
 /**
  * A command expires after this many commits. That leaves time for a slow operator, and limits how many command IDs must
@@ -105,7 +105,7 @@ export const commandSchema = z.discriminatedUnion('verb', [
     reinstate: nodeIdSchema.optional(),
     dryRun: dryRunSchema,
   }),
-  /** Sets or removes the cluster's bucket or webhook. */
+  /** Sets or removes the cluster's bucket, webhook or heartbeat URL. */
   sealedChangeSchema.extend({ verb: z.literal('sealed-setting'), dryRun: dryRunSchema }),
   /** Sets one manifest, or removes it if `file` is null. A file without a URL must already be stored on a member. */
   z.strictObject({
@@ -156,7 +156,9 @@ export type Command = z.infer<typeof commandSchema>
 
 export const levelOfCommand = (command: Command): number =>
   Math.max(
-    levelNeeded(`command.${command.verb}`, command),
+    command.verb === 'sealed-setting'
+      ? levelOfSealed(command.name)
+      : levelNeeded(`command.${command.verb}`, command),
     levelNeeded('settings', command.verb === 'config' ? command.settings : {}),
   )
 

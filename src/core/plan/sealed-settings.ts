@@ -1,18 +1,23 @@
 /**
- * Defines the cluster settings that are secret: the backup bucket and the webhook (rule 27 of docs/protocol.md). Each
- * server has its own encrypted copy in the plan, beside its copy of the servers' secret. A server therefore gets the
- * settings with its promotion, and loses them with its demotion or removal.
+ * Defines the cluster settings that are secret: the backup bucket, the webhook and the heartbeat URL (rule 27 of
+ * docs/protocol.md). Each server has its own encrypted copy in the plan, beside its copy of the servers' secret. A server
+ * therefore gets the settings with its promotion, and loses them with its demotion or removal.
  *
  * The settings are not encrypted with the servers' secret, because a demoted server may still have that secret in its
  * genesis, and keeps receiving the plan.
  */
 import * as z from 'zod'
 import type { Digest } from '../base/ids.ts'
+import { SINCE } from '../base/levels.ts'
 import { bytesSchema, digestSchema, nodeIdSchema } from '../base/record.ts'
 import { sealedSecretSchema } from './genesis.ts'
 
-export const SEALED_NAMES = ['bucket', 'webhook'] as const
+export const SEALED_NAMES = ['bucket', 'webhook', 'heartbeat'] as const
 export type SealedName = (typeof SEALED_NAMES)[number]
+
+/** Returns the format level that a setting needs. */
+export const levelOfSealed = (name: SealedName): number =>
+  SINCE[name === 'heartbeat' ? 'plan.secrets.copies.heartbeat' : 'plan.secrets.copies']
 
 /** The size limit of a setting's value. The copies for seven servers must fit into one API request. */
 export const SEALED_VALUE_MAX = 4_000
@@ -23,7 +28,10 @@ const COPY_BYTES_MAX = SEALED_VALUE_MAX + 48
 const copySchema = z.strictObject({ id: digestSchema, sealed: bytesSchema(COPY_BYTES_MAX) })
 
 export const serverSecretsSchema = sealedSecretSchema.extend({
-  copies: z.strictObject({ bucket: copySchema.optional(), webhook: copySchema.optional() }).optional(),
+  copies: z
+    .strictObject({ bucket: copySchema, webhook: copySchema, heartbeat: copySchema })
+    .partial()
+    .optional(),
 })
 export type ServerSecrets = z.infer<typeof serverSecretsSchema>
 

@@ -404,6 +404,8 @@ const TEXTS: Readonly<Record<string, string>> = {
   'bucket-removed': 'no longer has a bucket',
   'webhook-set': 'has a new webhook setting',
   'webhook-removed': 'no longer has a webhook',
+  'heartbeat-set': 'has a new heartbeat URL',
+  'heartbeat-removed': 'no longer has a heartbeat URL',
   raised: 'has a higher format level',
   paused: 'paused the rollout',
   resumed: 'resumed the rollout',

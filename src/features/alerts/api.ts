@@ -7,12 +7,17 @@ import { clusterEventSchema } from '../../core/status/cluster-events.ts'
 import { followQuerySchema } from '../../host/api/request-schemas.ts'
 import { get, post, type RouteTable } from '../../host/api/route.ts'
 
+const urlSchema = z.string().superRefine((url, context) => {
+  const message = webhookError(url)
+  if (message !== null) context.addIssue({ code: 'custom', message })
+})
+
+export const heartbeatSchema = z.object({ url: urlSchema })
+export type HeartbeatSetting = z.infer<typeof heartbeatSchema>
+
 /** The cluster's webhook. Without a key, events are sent unsigned. */
 export const webhookSchema = z.object({
-  url: z.string().superRefine((url, context) => {
-    const message = webhookError(url)
-    if (message !== null) context.addIssue({ code: 'custom', message })
-  }),
+  url: urlSchema,
   key: z.string().min(KEY_MIN).nullable(),
   format: z.enum(EVENT_FORMATS),
 })

@@ -7,15 +7,17 @@
 import { backOffMs } from '../../core/base/back-off.ts'
 import { errorText } from '../../core/base/error-text.ts'
 import type { HostProblem } from '../../core/base/problem.ts'
-import { type CommandAnswer, no, yes } from '../../core/plan/commands.ts'
 import { type ClusterEvent, clusterEventsOf, endOf, idsOfSame } from '../../core/status/cluster-events.ts'
 import { type OnBug, rethrow } from '../../core/status/guard.ts'
 import type { HistoryEntry } from '../../core/status/status.ts'
 import { coalescedSleep } from '../../host/base/shared-timer.ts'
 import type { FeatureContext } from '../../host/daemon/feature.ts'
+import { TestError } from '../sealed-settings/serve.ts'
+import { openAlerts } from './core/open-alerts.ts'
 import { newClusterEventsOf, type Outage } from './core/outages.ts'
 import { type OutboxEntry, openClusterEventOutbox } from './outbox.ts'
-import { postEvent, receiverHost, refusalOfWebhook, type Webhook } from './webhook.ts'
+import { refusalIn, testResult } from './receiver.ts'
+import { postEvent, receiverHost, receiverId, type Webhook } from './webhook.ts'
 import type { EventDocument } from './webhook-payload.ts'
 
 export interface DeliveryTimings {
@@ -73,8 +75,8 @@ export interface EventDelivery {
   recent(): readonly ClusterEvent[]
   follow(listener: (notice: ClusterEvent) => void): () => void
   delivered(ids: readonly string[]): string[]
-  /** Sends a test event to this webhook, or by default to the one in effect. */
-  test(hook?: Webhook): Promise<CommandAnswer>
+  /** Sends a test event to this webhook, or by default to the one in effect. Returns the answer, or throws. */
+  test(hook?: Webhook): Promise<string>
   problems(): HostProblem[]
   stop(): Promise<void>
 }
@@ -98,14 +100,18 @@ export function startEventDelivery(options: EventDeliveryOptions): EventDelivery
   // Each member adds a random delay, so that the members do not all send the same event to the webhook at once.
   const jitterMs = Math.random() * timings.othersMs
 
+  const recent = (): ClusterEvent[] => outbox.entries.map(({ notice }) => notice)
+
   const checkStatus = async (): Promise<void> => {
     if (options.isQuiet?.() === true) return
-    const news = clusterEventsOf(outbox.told, status(), history(), clock.now())
+    const [current, hook] = [status(), webhook()]
+    const news = clusterEventsOf(outbox.told, current, history(), clock.now())
     const outages = options.outages()
     const recorded = new Set(outbox.entries.map(({ notice }) => notice.id))
     const ofApps = newClusterEventsOf(outbox.outages, outages).filter(({ id }) => !recorded.has(id))
     const events = [...news.events, ...ofApps]
-    await outbox.add({ ...news, events }, outages, webhook() !== null)
+    await outbox.add({ ...news, events }, outages, hook !== null)
+    await outbox.useReceiver(hook && receiverId(hook), openAlerts(recent(), news.told, outages, current))
     for (const notice of events) {
       log('info', 'event.noticed', { event: notice.event, message: notice.message })
       for (const listener of listeners) listener(notice)
@@ -134,16 +140,18 @@ export function startEventDelivery(options: EventDeliveryOptions): EventDelivery
 
   const send = async (hook: Webhook, { number, notice }: OutboxEntry): Promise<boolean> => {
     const { isShared: _, ...event } = notice
+    let askedMs = 0
     try {
       let answer = await postEvent(hook, documentOf(event), clock.now(), ending.signal)
       if (failures >= SHORT_AFTER && CONTENT_ERRORS.includes(answer.status))
         answer = await postEvent(hook, documentOf({ ...event, ...SHORT }), clock.now(), ending.signal)
-      const refusal = refusalOfWebhook(answer)
+      askedMs = Math.min(answer.retryAfterMs ?? 0, timings.retryMaxMs)
+      const refusal = refusalIn(answer)
       if (refusal !== null) throw new Error(refusal)
     } catch (error) {
       failures += 1
       const pauseMs = backOffMs(failures, timings.retryMinMs, timings.retryMaxMs)
-      retryAt = clock.monotonic() + pauseMs * (0.75 + Math.random() / 2)
+      retryAt = clock.monotonic() + Math.max(askedMs, pauseMs * (0.75 + Math.random() / 2))
       why = errorText(error)
       if (!ending.signal.aborted) log('warn', 'event.untold', { event: notice.event, why, failures })
       return false
@@ -154,7 +162,13 @@ export function startEventDelivery(options: EventDeliveryOptions): EventDelivery
     return true
   }
 
-  const wasSentByOthers = async ({ id }: ClusterEvent, isDue: boolean, now: number): Promise<boolean> => {
+  const wasSentByOthers = async (
+    { notice: { id }, isRequeued }: OutboxEntry,
+    isDue: boolean,
+    now: number,
+  ): Promise<boolean> => {
+    // A member that has not noticed the new webhook yet would answer for the previous one.
+    if (isRequeued && status().cluster.leader === status().self.id) return false
     if (!isDue && now < waiting.askAt) return false
     waiting.askAt = now + timings.othersMs
     const ids = idsOfSame(id)
@@ -175,6 +189,7 @@ export function startEventDelivery(options: EventDeliveryOptions): EventDelivery
       tried = hook
       failures = 0
       retryAt = 0
+      waiting.id = ''
     }
     while (!ending.signal.aborted && hook === webhook() && clock.monotonic() >= retryAt) {
       const next = outbox.entries.find(({ sentBy }) => sentBy === null)
@@ -184,7 +199,7 @@ export function startEventDelivery(options: EventDeliveryOptions): EventDelivery
       if (waiting.id !== notice.id) waiting = { id: notice.id, since: now, askAt: now + jitterMs }
       const isDue = shouldSend(next, now)
       const isPast = isOver(notice)
-      if (notice.isShared && (await wasSentByOthers(notice, isDue || isPast, now)))
+      if (notice.isShared && (await wasSentByOthers(next, isDue || isPast, now)))
         await outbox.sent(number, 'another')
       else if (isPast) await outbox.sent(number, 'nobody')
       else if (!isDue || !(await send(hook, next))) return
@@ -206,7 +221,7 @@ export function startEventDelivery(options: EventDeliveryOptions): EventDelivery
 
   return {
     storedOutages: outbox.outages,
-    recent: () => outbox.entries.map(({ notice }) => notice),
+    recent,
     follow(listener) {
       listeners.add(listener)
       return () => listeners.delete(listener)
@@ -220,7 +235,7 @@ export function startEventDelivery(options: EventDeliveryOptions): EventDelivery
     async test(given) {
       const hook = given ?? webhook()
       if (hook === null)
-        return no(
+        throw new TestError(
           'no event webhook is configured on this machine',
           'set a webhook for the whole cluster with `muster events webhook set`',
         )
@@ -234,14 +249,7 @@ export function startEventDelivery(options: EventDeliveryOptions): EventDelivery
         hint: '',
         message: `this is a test: ${name} can send you its events`,
       })
-      const receiver = receiverHost(hook)
-      try {
-        const answer = await postEvent(hook, event, clock.now(), ending.signal)
-        const message = `${receiver} answers with ${answer.status}${answer.text === '' ? '' : `: ${answer.text}`}`
-        return refusalOfWebhook(answer) === null ? yes(message) : no(message, REFUSED)
-      } catch (error) {
-        return no(`cannot send the test event to ${receiver}: ${errorText(error)}`, REFUSED)
-      }
+      return await testResult(receiverHost(hook), postEvent(hook, event, clock.now(), ending.signal), REFUSED)
     },
     problems: () =>
       tried === null || tried !== webhook() || failures < FAILURES_SHOWN

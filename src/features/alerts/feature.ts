@@ -3,15 +3,14 @@
 import { addAbortListener } from 'node:events'
 import { Readable } from 'node:stream'
 import * as z from 'zod'
-import { HintedError } from '../../core/base/hinted-error.ts'
-import { type CommandAnswer, no } from '../../core/plan/commands.ts'
+import { type CommandAnswer, no, yes } from '../../core/plan/commands.ts'
 import type { ClusterEvent } from '../../core/status/cluster-events.ts'
 import { type BoundRoute, bindRoutes, jsonLines } from '../../host/api/routing.ts'
 import type { Feature, FeatureContext } from '../../host/daemon/feature.ts'
 import { handleCall, peerCall } from '../../host/net/rpc/call.ts'
 import type { AskPeer } from '../../host/net/rpc/peers.ts'
 import { remindOnRevoke } from '../sealed-settings/revocation.ts'
-import { serveSetting } from '../sealed-settings/serve.ts'
+import { serveSetting, TestError } from '../sealed-settings/serve.ts'
 import type { Shutdown } from '../shutdown/shutdown.ts'
 import { EVENT_ROUTES } from './api.ts'
 import { type ClusterWebhook, summaryOfWebhook } from './cluster-webhook.ts'
@@ -19,22 +18,13 @@ import type { Outage } from './core/outages.ts'
 import { DELIVERED_CALL, deliveredByOthers } from './delivered-events.ts'
 import { type EventDelivery, startEventDelivery } from './delivery.ts'
 import { OUTAGES_CALL, startOutageWatch } from './outage-watch.ts'
-import { withoutUrl } from './webhook.ts'
+import { refuseInDrill } from './receiver.ts'
 
 const EVENTS_CALL = peerCall({
   about: 'events',
   request: z.object({ follow: z.boolean(), apps: z.boolean().optional() }),
   item: z.unknown(),
 })
-
-class WebhookError extends HintedError {
-  override readonly name = 'WebhookError'
-}
-
-const MUTED = no(
-  'this machine sends no alerts, because `backups.drill` marks its cluster as a copy for testing restores',
-  'run the command on the production cluster instead',
-)
 
 const REVOKED =
   'The revoked machine knows the webhook’s URL and key: replace them, and run `muster events webhook set`'
@@ -59,20 +49,19 @@ export function alertsFeature(
     stored: delivery.storedOutages,
     isQuiet: () => shutdown.isQuiet('apps'),
   })
-  const test = config.backups.isDrill ? async () => MUTED : delivery.test
+  const test: EventDelivery['test'] = async (hook) => {
+    refuseInDrill(config.backups)
+    return await delivery.test(hook)
+  }
   const served = serveSetting(context, {
     setting: webhook.setting,
     ownKey: 'events.webhook',
     isForAgents: true,
     summaryOf: (value) => summaryOfWebhook(webhook.webhookOf(value)),
     inEffect: () => webhook.inEffect(),
-    async test(value) {
-      const { ok, message, hint } = await test(webhook.webhookOf(value))
-      if (!ok) throw new WebhookError('MUSTER_E_REFUSED', withoutUrl(message, value.url), hint ?? '')
-      return [`${new URL(value.url).host} has accepted a test event.`]
-    },
+    test: async (value) => [await test(webhook.webhookOf(value))],
   })
-  const withReminder = remindOnRevoke(context, () => (webhook.setting.id() === null ? null : REVOKED))
+  const withReminder = remindOnRevoke(() => (webhook.setting.id() === null ? null : REVOKED))
   return {
     async stop() {
       await webhook.stop()
@@ -82,7 +71,7 @@ export function alertsFeature(
     problems: () => [...delivery.problems(), ...webhook.problems()],
     secrets: () => webhook.secrets(),
     aroundCommand: (command, _, send) => withReminder(command, send),
-    routes: [...eventRoutes(context.ask, test), ...served.routes],
+    routes: [...eventRoutes(context.ask, () => test().then(yes, failedTest)), ...served.routes],
     peerCalls: [
       ...served.peerCalls,
       webhook.peerCall,
@@ -103,6 +92,11 @@ export function alertsFeature(
     },
     recentEvents: () => delivery.recent(),
   }
+}
+
+function failedTest(error: unknown): CommandAnswer {
+  if (error instanceof TestError) return no(error.message, error.hint)
+  throw error
 }
 
 export const eventRoutes = (ask: AskPeer, test: () => Promise<CommandAnswer>): BoundRoute[] =>

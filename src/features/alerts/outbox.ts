@@ -26,6 +26,8 @@ const entrySchema = z.object({
    * skipped, because it was obsolete or no webhook is configured.
    */
   sentBy: z.enum(['here', 'another', 'nobody']).nullable(),
+  /** Set if the event was queued again for a new webhook. */
+  isRequeued: z.literal(true).optional(),
 })
 export type OutboxEntry = z.infer<typeof entrySchema>
 
@@ -36,6 +38,8 @@ const outboxSchema = z.object({
   entries: z.array(entrySchema),
   /** The number of undelivered events that were dropped since the last delivery. */
   lost: z.number().int().min(0),
+  /** Identifies the webhook that `sentBy` refers to, or is null for none. Absent in files of 0.6.0 or older. */
+  receiver: z.string().nullable().optional(),
 })
 type Content = z.infer<typeof outboxSchema>
 
@@ -49,6 +53,8 @@ export interface ClusterEventOutbox {
    * "resolved" event is kept.
    */
   add(news: ClusterEventUpdate, outages: readonly Outage[], isToBeSent: boolean): Promise<void>
+  /** Records the webhook in effect. If it is a new one, the alerts with these IDs are queued again. */
+  useReceiver(receiver: string | null, open: readonly string[]): Promise<void>
   sent(number: number, by: Exclude<OutboxEntry['sentBy'], null>): Promise<void>
 }
 
@@ -89,11 +95,23 @@ export function openClusterEventOutbox(directory: string): ClusterEventOutbox {
       ]
       const dropped = entries.slice(0, -ENTRIES_MAX).filter(({ sentBy }) => sentBy === null)
       await save({
+        ...content,
         told,
         outages: [...outages],
         entries: entries.slice(-ENTRIES_MAX),
         lost: content.lost + dropped.length,
       })
+    },
+    async useReceiver(receiver, open) {
+      if (receiver === content.receiver) return
+      // An update of muster must not repeat the alerts that the older release has delivered.
+      const isMissed = ({ sentBy }: OutboxEntry): boolean =>
+        sentBy === 'nobody' || (sentBy !== null && content.receiver !== undefined)
+      const entries = content.entries.map((entry): OutboxEntry => {
+        const isDue = receiver !== null && open.includes(entry.notice.id) && isMissed(entry)
+        return isDue ? { ...entry, sentBy: null, isRequeued: true } : entry
+      })
+      await save({ ...content, entries, receiver })
     },
     async sent(number, by) {
       const entries = content.entries.map((entry) =>

@@ -2,14 +2,15 @@
 import type { BackupSettings } from '../../config/local/backups.ts'
 import type { HostProblem } from '../../core/base/problem.ts'
 import { Secret } from '../../core/base/secret.ts'
+import { isTemporary, keyIdEnd } from '../../host/base/s3/s3-keys.ts'
 import type { FeatureContext } from '../../host/daemon/feature.ts'
-import type { InEffect } from '../sealed-settings/api.ts'
+import type { InEffect, Summary } from '../sealed-settings/api.ts'
 import { SealedSetting } from '../sealed-settings/sealed-setting.ts'
 import type { ServedSetting } from '../sealed-settings/serve.ts'
 import { type Bucket, bucketSchema } from './api.ts'
 import { BackupError } from './backup-errors.ts'
 import { S3Destination } from './s3-destination.ts'
-import type { S3Target } from './s3-target.ts'
+import { keysOf, type S3Target } from './s3-target.ts'
 
 /** The time limit of a bucket's test, which is half of the API client's timeout. */
 const TEST_MS = 60_000
@@ -27,6 +28,16 @@ const targetOf = ({ url, region, keys }: Bucket): S3Target => ({
   region,
   keys: new Secret(keys),
 })
+
+function summaryOfTarget(target: S3Target): Summary {
+  const place = { url: target.address, region: target.region }
+  try {
+    const keys = keysOf(target)
+    return { ...place, key: keyIdEnd(keys), ...(isTemporary(keys) && { credentials: 'temporary' }) }
+  } catch {
+    return { ...place, key: 'unreadable' }
+  }
+}
 
 export class ClusterBucket implements ServedSetting<Bucket> {
   readonly setting: SealedSetting<Bucket>
@@ -51,13 +62,12 @@ export class ClusterBucket implements ServedSetting<Bucket> {
     return target
   }
 
-  summaryOf = ({ url, region }: Bucket) => ({ url, region })
+  summaryOf = (bucket: Bucket): Summary => summaryOfTarget(targetOf(bucket))
 
   inEffect(): InEffect {
     const target = this.target()
     if (target === null) return { source: 'none', value: null }
-    const value = { url: target.address, region: target.region }
-    return { source: target === this.#own ? 'machine' : 'cluster', value }
+    return { source: target === this.#own ? 'machine' : 'cluster', value: summaryOfTarget(target) }
   }
 
   async test(bucket: Bucket, cancelled: AbortSignal): Promise<string[]> {
@@ -94,12 +104,12 @@ export class ClusterBucket implements ServedSetting<Bucket> {
     return Object.values(this.setting.value()?.keys ?? {}).filter((key) => key !== null)
   }
 
-  revocationReminder = (wasServer: boolean): string | null => {
-    if (!wasServer || (this.#own === null && this.setting.id() === null)) return null
+  revocationReminder = (): string | null => {
+    if (this.#own === null && this.setting.id() === null) return null
     const where =
       this.#own === null
         ? 'run `muster snapshot bucket set`'
         : `put it in ${this.#own.credentialsFile} on each server`
-    return `The revoked server knows the key of the backup bucket: create a new key, ${where}, and delete the old key at your S3 provider`
+    return `If the revoked machine was ever a server, it may know the key of the backup bucket: create a new key, ${where}, and delete the old key at your S3 provider`
   }
 }

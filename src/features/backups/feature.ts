@@ -11,18 +11,18 @@ import { type Backups, startBackups } from './backups.ts'
 import { ClusterBucket } from './cluster-bucket.ts'
 import { lastRestore } from './core/last-restore.ts'
 import { prepareRestore } from './node-backups.ts'
-import { setupOf, type VolumeIndex } from './saved-settings.ts'
+import { type OtherSettings, setupOf, type VolumeIndex } from './saved-settings.ts'
 import type { BackupCluster, BackupOptions } from './types.ts'
 
 export function backupsFeature(
   context: FeatureContext,
   volumeIndex: () => Promise<VolumeIndex | undefined>,
-  webhook: () => object | null,
+  alerts: () => Pick<OtherSettings, 'webhook' | 'heartbeat'>,
 ): Feature & Omit<Backups, 'join'> & Pick<BackupOptions, 'bucket'> {
   const { config, driver } = context
   const bucket = new ClusterBucket(context)
   const served = serveSetting(context, bucket)
-  const withReminder = remindOnRevoke(context, bucket.revocationReminder)
+  const withReminder = remindOnRevoke(bucket.revocationReminder)
   const backups = startBackups({
     ...context,
     volumeIndex,
@@ -30,7 +30,8 @@ export function backupsFeature(
     otherSettings: () => ({
       labels: driver.plan()?.labels,
       bucketUrl: bucket.setting.value()?.url,
-      webhook: webhook() ?? undefined,
+      revokedKeys: driver.plan()?.revokedKeys,
+      ...alerts(),
     }),
     directory: join(config.stateDirectory, 'backups'),
     settings: config.backups,

@@ -21,6 +21,9 @@ import type { BucketClient, BucketObject, BucketPage } from './s3-client.ts'
 import { isArchived, isRefusal, statusOf, toBackupError } from './s3-errors.ts'
 import { keysOf, type S3Target } from './s3-target.ts'
 
+const RETENTION_HINT =
+  'remove any retention rule that forbids deletion, such as a bucket lock of Cloudflare R2'
+
 export type S3Options = S3Target & { readonly origin: OriginOptions; readonly signal: AbortSignal }
 
 /** The maximum number of pages in a bucket listing, at 1,000 objects each. Backups alone never fill that many. */
@@ -186,7 +189,10 @@ export class S3Destination implements BackupDestination {
     const attempt = <T>(verb: string, job: (bucket: BucketClient) => Promise<T>): Promise<T> =>
       this.#withBucket(job).catch((error: unknown) => {
         const { message, hint } = asBackupError(error)
-        throw new BackupError(`cannot ${verb} a test object: ${message}`, hint)
+        throw new BackupError(
+          `cannot ${verb} a test object: ${message}`,
+          verb === 'delete' ? `${RETENTION_HINT}. Otherwise, ${hint}` : hint,
+        )
       })
     const remove = (): Promise<void> => attempt('delete', (bucket) => bucket.remove(key()))
     await attempt('write', (bucket) => bucket.write(key(), Buffer.from(name)))

@@ -66,6 +66,10 @@ function hintOf({ name, Region, Endpoint }: Refusal, { bucket, target }: Asked):
   }
 }
 
+/** The SDK cannot parse a web page as XML. MinIO's console recognises S3 requests, and names the mistake. */
+const isFromWebPage = ({ message }: Refusal, status: number): boolean =>
+  status < 500 && /Deserialization error|must be made to API port/.test(message)
+
 export function toBackupError(error: unknown, asked: Asked): BackupError {
   if (error instanceof BackupError) return error
   if (error instanceof ProxyError) return new BackupError(error.message, PROXY_HINT)
@@ -81,6 +85,12 @@ export function toBackupError(error: unknown, asked: Asked): BackupError {
     )
   }
   const refusal = error as Refusal
+  if (isFromWebPage(refusal, status))
+    return new BackupError(
+      `${asked.host} returned HTTP status ${status}, but does not answer like an S3 API`,
+      `check the scheme, host and port in ${settingNames(asked.target).url}. Use the S3 endpoint, not the web console: with MinIO, that is usually port 9000 instead of 9001`,
+      { cause: error },
+    )
   const texts = [refusal.name, errorText(refusal)].filter((part) => part !== '' && part !== 'UnknownError')
   return new BackupError(
     `${asked.host} returned HTTP status ${status}, ${withoutKeys([...new Set(texts)].join(': '), asked.target)}`,

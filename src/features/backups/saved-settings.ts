@@ -8,6 +8,7 @@ import { withDefaults } from '../../core/base/setting-keys.ts'
 import { BOOTSTRAP_FLAGS, bootstrapValue } from '../../core/kubernetes/bootstrap-flags.ts'
 import { MANIFESTS_MAX, manifestListSchema } from '../../core/kubernetes/settings.ts'
 import { keyLabelsSchema } from '../../core/plan/key-labels.ts'
+import { revokedKeysSchema } from '../../core/plan/revoked-keys.ts'
 import type { FeatureContext } from '../../host/daemon/feature.ts'
 import { type Setup, setupSchema } from './core/setup.ts'
 
@@ -26,6 +27,8 @@ const otherSettingsSchema = z.object({
   bucketUrl: z.string().optional(),
   /** The webhook's URL, key and format, which a recovery validates. */
   webhook: z.unknown().optional(),
+  heartbeat: z.unknown().optional(),
+  revokedKeys: revokedKeysSchema.optional(),
 })
 export type OtherSettings = z.infer<typeof otherSettingsSchema>
 

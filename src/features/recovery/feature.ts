@@ -32,7 +32,7 @@ const DRILL: HostProblem = {
 export function recoveryFeature(
   context: FeatureContext,
   backups: RecoveryBackups & VolumePreviewer,
-  webhook: NewCluster['webhook'],
+  alerts: Pick<NewCluster, 'webhook' | 'heartbeat'>,
 ): Feature {
   const { isDrill, folder } = context.config.backups
   const notRecovered = new NotRecovered(context.config.stateDirectory)
@@ -73,7 +73,7 @@ export function recoveryFeature(
         try {
           return {
             ok: true as const,
-            ...(await prepareRecovery(context, { ...backups, webhook }, notRecovered, request, signal)),
+            ...(await prepareRecovery(context, { ...backups, ...alerts }, notRecovered, request, signal)),
           }
         } catch (error) {
           const refusal = refusalOf(error)

@@ -1,16 +1,20 @@
-/** Decides how a recovery restores what a backup has besides the cluster settings: webhook, bucket and key labels. */
+/** Decides how a recovery restores what a backup has besides the cluster settings, such as the webhook. */
 import { isDeepStrictEqual } from 'node:util'
-import { has } from '../../core/base/levels.ts'
+import { has, levelOf } from '../../core/base/levels.ts'
 import type { Command } from '../../core/plan/commands.ts'
 import type { Plan } from '../../core/plan/plan.ts'
-import type { WebhookSetting } from '../alerts/api.ts'
+import { levelOfSealed } from '../../core/plan/sealed-settings.ts'
+import type { HeartbeatSetting, WebhookSetting } from '../alerts/api.ts'
 import type { OtherSettings } from '../backups/saved-settings.ts'
 import type { SealedSetting } from '../sealed-settings/sealed-setting.ts'
 import type { Missing } from './core/merge-settings.ts'
 
+type Restorable<Value> = Pick<SealedSetting<Value>, 'name' | 'schema' | 'value' | 'changeTo'>
+
 export interface NewCluster {
-  readonly plan: Pick<Plan, 'level' | 'labels'>
-  readonly webhook: Pick<SealedSetting<WebhookSetting>, 'schema' | 'value' | 'changeTo'>
+  readonly plan: Pick<Plan, 'level' | 'labels' | 'revokedKeys'>
+  readonly webhook: Restorable<WebhookSetting>
+  readonly heartbeat: Restorable<HeartbeatSetting>
   readonly hasBucket: boolean
   readonly isDrill: boolean
   readonly keepsSettings: boolean
@@ -22,7 +26,13 @@ interface Restored {
 }
 
 export function restoreOtherSettings(saved: OtherSettings, cluster: NewCluster): Restored {
-  const parts = [restoreLabels(saved, cluster), restoreWebhook(saved, cluster), checkBucket(saved, cluster)]
+  const parts = [
+    restoreLabels(saved, cluster),
+    restoreRevocations(saved, cluster),
+    restoreReceiver(saved.webhook, cluster.webhook, cluster),
+    restoreReceiver(saved.heartbeat, cluster.heartbeat, cluster),
+    checkBucket(saved, cluster),
+  ]
   return {
     commands: parts.filter((part) => part !== null && 'verb' in part),
     missing: parts.filter((part) => part !== null && 'why' in part),
@@ -40,17 +50,36 @@ function restoreLabels({ labels = [] }: OtherSettings, { plan }: NewCluster): Co
   }
 }
 
-function restoreWebhook(saved: OtherSettings, cluster: NewCluster): Command | Missing | null {
-  const { webhook } = cluster
-  if (saved.webhook === undefined || isDeepStrictEqual(saved.webhook, webhook.value())) return null
-  const missing = (why: string): Missing => ({ what: 'the webhook', why })
+function restoreRevocations(
+  { revokedKeys = [] }: OtherSettings,
+  { plan }: NewCluster,
+): Command | Missing | null {
+  const revoke = revokedKeys.filter((key) => !plan.revokedKeys?.includes(key))
+  if (revoke.length === 0) return null
+  if (has(plan, 'plan.revokedKeys')) return { verb: 'config', settings: {}, acceptDowntime: false, revoke }
+  return {
+    what: 'the list of revoked keys',
+    why: 'the format level is too low; run `muster level raise`, and apply the fleet folder again',
+  }
+}
+
+function restoreReceiver<Value>(
+  saved: unknown,
+  setting: Restorable<Value>,
+  cluster: NewCluster,
+): Command | Missing | null {
+  const { name } = setting
+  if (saved === undefined || isDeepStrictEqual(saved, setting.value())) return null
+  const missing = (why: string): Missing => ({ what: `the ${name}`, why })
   if (cluster.isDrill) return missing('a drill sends no alerts')
   if (cluster.keepsSettings) return missing('--keep-settings was given')
-  if (webhook.value() !== null) return missing('this cluster has a different webhook, which takes precedence')
-  const value = webhook.schema.safeParse(saved.webhook).data
-  if (value === undefined || !has(cluster.plan, 'command.sealed-setting'))
-    return missing('this cluster’s format level is too low for it; run `muster events webhook set`')
-  return { verb: 'sealed-setting', ...webhook.changeTo(value) }
+  if (setting.value() !== null) return missing(`this cluster has a different ${name}, which takes precedence`)
+  const value = setting.schema.safeParse(saved).data
+  if (value === undefined || levelOf(cluster.plan) < levelOfSealed(name))
+    return missing(
+      'this cluster’s format level is too low for it; run `muster level raise`, and set it again',
+    )
+  return { verb: 'sealed-setting', ...setting.changeTo(value) }
 }
 
 /** A backup has no credentials for the bucket, because the network token decrypts it, and agents know that token. */

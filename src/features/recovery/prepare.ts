@@ -3,6 +3,7 @@ import { errorText } from '../../core/base/error-text.ts'
 import { joinNames } from '../../core/base/join-names.ts'
 import { isKubernetes, writtenKeys } from '../../core/base/settings.ts'
 import { parseToken } from '../../core/base/token.ts'
+import { withoutKeys } from '../../core/plan/revoked-keys.ts'
 import type { FeatureContext } from '../../host/daemon/feature.ts'
 import { peerCall } from '../../host/net/rpc/call.ts'
 import { itemFrom } from '../../host/net/rpc/collect.ts'
@@ -33,7 +34,7 @@ const NO_SETUP: Missing = {
 
 export async function prepareRecovery(
   context: FeatureContext,
-  backups: RecoveryBackups & VolumePreviewer & Pick<NewCluster, 'webhook'>,
+  backups: RecoveryBackups & VolumePreviewer & Pick<NewCluster, 'webhook' | 'heartbeat'>,
   notRecovered: NotRecovered,
   request: RecoveryRequest,
   signal: AbortSignal,
@@ -58,7 +59,7 @@ export async function prepareRecovery(
   const newer = listing.backups.find(
     (other) => other.about.cluster === about.cluster && other.about.at > about.at,
   )
-  const { wanted, missing } =
+  const { wanted: merged, missing } =
     saved === null
       ? { wanted: current.settings, missing: [NO_SETUP] }
       : mergeSettings({
@@ -74,9 +75,15 @@ export async function prepareRecovery(
       what: `the image ${name}`,
       why: `${why}; upload it with \`muster app apply FILE --image ARCHIVE\``,
     })
-  const other = restoreOtherSettings(opened.other, {
-    plan: context.driver.plan() ?? {},
+  const plan: NewCluster['plan'] = context.driver.plan() ?? {}
+  // The cluster that made the backup may have lifted a revocation since.
+  const revokedKeys = about.cluster === cluster.id ? [] : (opened.other.revokedKeys ?? [])
+  const wanted = withoutKeys(merged, [...revokedKeys, ...(plan.revokedKeys ?? [])])
+  const savedOther = { ...opened.other, revokedKeys }
+  const other = restoreOtherSettings(savedOther, {
+    plan,
     webhook: backups.webhook,
+    heartbeat: backups.heartbeat,
     hasBucket: backups.bucket() !== null,
     isDrill: context.config.backups.isDrill,
     keepsSettings: request.keepsSettings,

@@ -1,4 +1,4 @@
-/** Declares the API routes that the bucket and the webhook each have. No response contains a secret in clear text. */
+/** Declares the API routes that each sealed setting has. No response contains a secret in clear text. */
 import * as z from 'zod'
 import type { Inferred } from '../../core/base/inferred.ts'
 import { type SealedName, sealedChangeSchema } from '../../core/plan/sealed-settings.ts'
@@ -29,6 +29,17 @@ const preparedSchema = z.object({
 })
 export type Prepared = z.infer<typeof preparedSchema>
 
+/** How long to wait for a busy receiver that names no time. */
+export const DEFAULT_RETRY_MS = 5_000
+
+/** The test has failed only because the receiver is busy. */
+const busySchema = z.object({
+  ok: z.literal(false),
+  message: z.string(),
+  hint: z.string(),
+  retryAfterMs: z.number().min(0),
+})
+
 export const sealedRoutes = (name: SealedName) => ({
   /** Returns the cluster's setting, and the value in effect on each machine that uses the setting. */
   show: get(`/v1/settings/${name}`, 'read', {
@@ -47,7 +58,7 @@ export const sealedRoutes = (name: SealedName) => ({
    */
   prepare: post(`/v1/settings/${name}`, 'prepare', {
     request: z.strictObject({ value: objectSchema.nullable(), test: z.boolean() }),
-    answer: outcomeOf(preparedSchema),
+    answer: z.union([busySchema, outcomeOf(preparedSchema)]),
     needsServer: true,
   }),
 })

@@ -1,4 +1,4 @@
-/** Decrypts this server's copy of the bucket or the webhook, and encrypts a new value for all servers. */
+/** Decrypts this server's copy of a sealed setting, and encrypts a new value for all servers. */
 import { randomBytes } from 'node:crypto'
 import type * as z from 'zod'
 import { type Digest, digest } from '../../core/base/ids.ts'

@@ -1,4 +1,4 @@
-/** Serves the routes with which operators see, test and change the bucket or the webhook. */
+/** Serves the routes with which operators see, test and change a sealed setting. */
 import { isDeepStrictEqual } from 'node:util'
 import * as z from 'zod'
 import { HintedError } from '../../core/base/hinted-error.ts'
@@ -15,7 +15,7 @@ import type { SealedSetting } from './sealed-setting.ts'
 export interface ServedSetting<Value> {
   readonly setting: SealedSetting<Value>
   /** The key with which a machine's own configuration overrides the cluster's value. */
-  readonly ownKey: string
+  readonly ownKey?: string
   readonly isForAgents: boolean
   summaryOf(value: Value): Summary
   inEffect(): InEffect
@@ -26,6 +26,17 @@ export interface ServedSetting<Value> {
   test(value: Value, signal: AbortSignal): Promise<string[]>
   /** Returns notes on what replacing or removing a value leaves behind. */
   leftBehind?(before: Value, after: Value | null): string[]
+}
+
+export class TestError extends HintedError {
+  override readonly name = 'TestError'
+  /** Set if the receiver is only busy, so that a later test may succeed. */
+  readonly retryAfterMs: number | undefined
+
+  constructor(message: string, hint: string, retryAfterMs?: number) {
+    super('MUSTER_E_REFUSED', message, hint)
+    this.retryAfterMs = retryAfterMs
+  }
 }
 
 const UNKNOWN: InEffect = { source: 'unknown', value: null }
@@ -97,7 +108,11 @@ export function serveSetting<Value>(
         if (error !== null) return refused(error)
         return await prepare(parsed.data, test, signal).catch((failure: unknown) => {
           if (!(failure instanceof HintedError)) throw failure
-          return refused({ message: `the ${name} was not changed: ${failure.message}`, hint: failure.hint })
+          const refusal = refused({
+            message: `the ${name} was not changed: ${failure.message}`,
+            hint: failure.hint,
+          })
+          return failure instanceof TestError ? { ...refusal, retryAfterMs: failure.retryAfterMs } : refusal
         })
       },
     }),

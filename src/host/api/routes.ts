@@ -10,6 +10,7 @@ import { pastUpgradesSchema } from '../../core/os/repeated-upgrade.ts'
 import { type Command, commandAnswerSchema } from '../../core/plan/commands.ts'
 import { keyLabelsSchema } from '../../core/plan/key-labels.ts'
 import { osReleaseSchema } from '../../core/plan/os-schema.ts'
+import { revokedKeysSchema } from '../../core/plan/revoked-keys.ts'
 import { volumeSchema } from '../../core/status/apps/volumes.ts'
 import { historyEntrySchema } from '../../core/status/status.ts'
 import { logEventSchema } from '../base/log/log-event.ts'
@@ -111,6 +112,8 @@ export const ROUTES = {
       readers: z.array(z.string()).readonly(),
       /** Absent in releases up to 0.5.0. */
       labels: keyLabelsSchema.optional(),
+      /** Absent in releases up to 0.6.0. */
+      revoked: revokedKeysSchema.optional(),
       text: z.string(),
     }),
   }),

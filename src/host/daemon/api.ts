@@ -79,8 +79,8 @@ export function viewOf(base: DaemonContext, parts: Parts, ask: AskPeer): DaemonV
     async redactedSettings() {
       const settings = base.core.settings()
       const text = new Redactor(await knownSecrets(base)).redact(printablePlan(settings))
-      const labels = driver.plan()?.labels ?? []
-      return { operators: settings.operators, readers: settings.readers ?? [], labels, text }
+      const { labels = [], revokedKeys: revoked = [] } = driver.plan() ?? {}
+      return { operators: settings.operators, readers: settings.readers ?? [], labels, revoked, text }
     },
     networkToken: () => token.shown(),
     kubeconfig: ({ address }) => kubeconfigOf(distribution, address),

@@ -55,6 +55,7 @@ const url = (): string => {
 class Cluster {
   readonly history = historyOfThree()
   polls = 0
+  hasWebhook = true
   readonly bugs: string[] = []
   /** The number of queries to other members. */
   peerQueries = 0
@@ -92,7 +93,7 @@ function start(
       cluster.polls += 1
       return cluster.history
     },
-    webhook: () => webhook,
+    webhook: () => (cluster.hasWebhook ? webhook : null),
     deliveredByOthers: async () => {
       cluster.peerQueries += 1
       return others
@@ -135,6 +136,37 @@ describe('the alert webhook', () => {
     )
     cluster.status = status
     await eventually(() => expect(last()).toMatchObject({ event: 'problem.gone' }))
+  })
+
+  it('gets the problems that were open before it was set or replaced, but no past event, and nothing again after a restart', async () => {
+    const cluster = Object.assign(new Cluster(), { hasWebhook: false })
+    const since = new Date(Date.now() - 3_600_000).toISOString()
+    const first = start(cluster)
+    await untilFirstEvent(first, cluster, 'rack-1')
+    const problem = {
+      code: 'backup.too-old',
+      severity: 'warning',
+      since,
+      message: 'overdue',
+      hint: '',
+    } as const
+    cluster.status = { ...cluster.status, problems: [problem] }
+    await eventually(() => expect(first.recent().at(-1)?.message).toBe('overdue'))
+    const ids = first.recent().map(({ id }) => id)
+    const stopAfterDelivery = async (delivery: EventDelivery, expected: string[]): Promise<void> => {
+      await eventually(() => expect([messages(), delivery.delivered(ids).length]).toEqual([expected, 1]))
+      await delivery.stop()
+    }
+    cluster.hasWebhook = true
+    await stopAfterDelivery(first, ['overdue'])
+    const to = `${url()}-new`
+    await stopAfterDelivery(start(cluster, { to, others: new Set(ids) }), ['overdue', 'overdue'])
+    cluster.halt('rack-2')
+    await stopAfterDelivery(start(cluster, { to }), [
+      'overdue',
+      'overdue',
+      'rack-2 failed with the new settings',
+    ])
   })
 
   it('still receives later events after muster hit an exception while it created one event', async () => {

@@ -8,8 +8,10 @@ import { createServer, type IncomingMessage, type Server } from 'node:http'
 import { afterEach, beforeEach, describe, expect, it } from 'vitest'
 import type { EventFormat } from '../../../src/config/local/events.ts'
 import { Secret } from '../../../src/core/base/secret.ts'
+import { no, yes } from '../../../src/core/plan/commands.ts'
 import { startEventDelivery } from '../../../src/features/alerts/delivery.ts'
 import { type EventDocument, webhookPayload } from '../../../src/features/alerts/webhook-payload.ts'
+import type { TestError } from '../../../src/features/sealed-settings/serve.ts'
 import { SYSTEM_CLOCK } from '../../../src/host/base/clock.ts'
 import { testDirectory } from '../../directories.ts'
 import { historyOfThree, readyStatus } from '../../host/api/fixtures.ts'
@@ -91,7 +93,7 @@ async function test(format: EventFormat, path = '/shop'): Promise<{ ok: boolean;
     deliveredByOthers: async () => new Set<string>(),
     log: () => undefined,
   })
-  const answer = await delivery.test()
+  const answer = await delivery.test().then(yes, ({ message, hint }: TestError) => no(message, hint))
   await delivery.stop()
   return answer
 }

@@ -177,7 +177,6 @@ it.for([
   ['a misspelt key', 'soak:', 'saok:', ':4: saok: unknown key'],
   ['a duration without a unit', '400ms', '5', ':4: soak: must be a duration'],
   ['a duplicate site', '[b]', '[a]', ':3: waves.1.sites.0: a is listed twice'],
-  ['a site for which no context exists', '[b]', '[012]', ':3: waves.1.sites.0: no context is called 012'],
   ['a path to a missing manifest', 'till.yaml', 'til.yaml', ':8: apps.till.source: '],
   ['a chart without a version', 'till.yaml', 'oci://registry.example/till', 'needs a version'],
   [
@@ -187,13 +186,19 @@ it.for([
     'only a Helm chart has values',
   ],
   ['an OS image without a digest', 'https', 'docker', ':6: image: the digest of this image is unknown'],
-  ['an unknown pattern', '[b]', '[shop-*]', ':3: waves.1.sites.0: no context matches shop-*'],
   ['a share above 100%', '[b]', '[b], max_failed: 101%', ':3: waves.1.max_failed: must be a number of sites'],
   ['a mistyped revoked key', 'soak:', 'revoked: [12D3KooWabc]\nsoak:', ':4: revoked.0: must be a public key'],
   ['a misspelt inline setting', 'common.yaml', '{adress: 10.0.0.1}', ':5: settings.adress: '],
   ['an app that is also retired', 'soak:', 'retire: till\nsoak:', 'apps.till: is also listed under `retire`'],
   ['two apps that share an object', 'apps:', 'apps:\n  pos: {source: till.yaml}', 'add `retire: [OLD-NAME]`'],
   ['an app that is set to false', '{source: till.yaml}', 'false', 'or the word `none`'],
+  [
+    'a label for a mistyped key',
+    'soak:',
+    'labels: {anna: laptop}\nsoak:',
+    ':4: labels.anna: must be a map from public keys',
+  ],
+  ['an entry for a site in no wave', 'soak:', 'sites: {bb: {}}\nsoak:', ':4: sites.bb: is in no wave'],
   ['an empty bucket', 'soak:', 'bucket:\nsoak:', ':4: bucket: must be a map'],
   [
     'site-specific settings for an undefined app',

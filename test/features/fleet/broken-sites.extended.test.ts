@@ -2,22 +2,18 @@
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, it } from 'vitest'
-import { FakeSite } from '../../../lab/fleet/fake-site.ts'
 import type { StatusRollout } from '../../../src/core/status/status.ts'
 import { documentOf, Screen } from '../../cli/run.ts'
 import { eventually } from '../../eventually.ts'
-import { APP, commandsOf, exits, FLEET, setUp, V1, V2 } from './fake-fleet.ts'
+import { APP, commandsOf, exits, FLEET, NEW_APP, newKey, setUp, THREE_WAVES, V1, V2 } from './fake-fleet.ts'
 
-const NEW_APP = `${APP}data: {}\n`
 const TWO_PILOTS = FLEET.replace('[a]', '[a, c]')
-const THREE_WAVES = FLEET.replace('soak:', '  - {name: last, sites: [c]}\nsoak:')
 const FAILED_JOB = { blockers: [{ reason: 'Job x has failed', isFinal: true }] }
 const waiting = (name: string, detail = 'waits'): StatusRollout['nodes'][number] => ({
   ...{ name, detail },
   role: 'server',
   state: 'waiting',
 })
-const newKey = ({ id, settings }: FakeSite) => new FakeSite('key', id, settings).id
 
 it('`sites apply --accept-downtime` keeps the quorum check at a site with three servers, whose dead machine does not fail the wave', async () => {
   const { a, b, c, write, apply } = await setUp()
@@ -205,11 +201,11 @@ it('`sites apply --yes` revokes a key at a site whose apps cannot be listed, and
   expect((await apply()).stdout).toMatch(/1 passed, 1 failed\n$/)
 })
 
-it('--skip leaves out a site whose key file is missing, but does not hide that a revoked key may still work there', async () => {
+it('`sites apply` leaves out a site whose key file is missing, but does not hide that a revoked key may still work there', async () => {
   const { a, b, write, apply } = await setUp()
   write('contexts.yaml', JSON.stringify({ contexts: { a: a.context, b: { ...b.context, key: 'lost.pem' } } }))
   write('till.yaml', NEW_APP)
-  expect(await apply()).toEqual(exits(1, 'lost.pem cannot be read'))
+  expect(await apply()).toMatchObject({ code: 0, stdout: expect.stringContaining('lost.pem cannot be read') })
   expect([await apply('--yes --skip b'), commandsOf(a)]).toEqual([exits(0), 'manifest'])
   write('fleet.yaml', `${FLEET}revoked: [${newKey(a)}]`)
   expect(await apply('--yes --skip b')).toEqual(exits(1, 'a revoked key may still work at b'))

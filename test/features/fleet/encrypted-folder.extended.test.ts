@@ -5,7 +5,7 @@ import { join } from 'node:path'
 import { expect, it } from 'vitest'
 import { Screen } from '../../cli/run.ts'
 import { leaveOut } from '../../left-out.ts'
-import { APP, commandsOf, exits, FLEET, setUp } from './fake-fleet.ts'
+import { APP, commandsOf, exits, FLEET, newKey, setUp } from './fake-fleet.ts'
 
 const TOOLS = process.env.APP_TOOLS ?? ''
 const tool = (name: string, ...args: string[]): string =>
@@ -13,7 +13,7 @@ const tool = (name: string, ...args: string[]): string =>
 
 if (TOOLS === '') leaveOut('an encrypted fleet folder', 'APP_TOOLS')
 else
-  it('`sites apply` decrypts fleet.yaml, settings and manifests without showing their values, and changes nothing without the key', async () => {
+  it('`sites apply` decrypts fleet.yaml, settings and manifests without showing their values, and only revokes keys without the age key', async () => {
     const { a, folder, write, apply } = await setUp()
     const keyFile = join(folder, 'age.txt')
     tool('age-keygen', '-o', keyFile)
@@ -48,4 +48,10 @@ else
     expect(JSON.stringify(result)).not.toContain('4711')
     expect(a.settings.k3s?.server.env).toEqual({ CODE: 'file-4711', PIN: 'inline-4711' })
     expect(a.manifestOf('till')).toContain('manifest-4711')
+
+    const stolen = newKey(a)
+    a.settings = { ...a.settings, operators: [...a.settings.operators, stolen] }
+    write('fleet.yaml', `${readFileSync(join(folder, 'fleet.yaml'), 'utf8')}revoked: [${stolen}]\n`)
+    expect(await apply('--yes', new Screen(), env)).toEqual(exits(2, 'a: the revoked keys are removed'))
+    expect(a.settings.operators).not.toContain(stolen)
   })

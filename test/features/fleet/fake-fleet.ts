@@ -22,14 +22,16 @@ image: https://files.example.org/os.img@sha256:${V1}
 apps:
   till: {source: till.yaml}
 `
+export const NEW_APP = `${APP}data: {}\n`
+export const THREE_WAVES = FLEET.replace('soak:', '  - {name: last, sites: [c]}\nsoak:')
 
 /** Starts the sites a and b, which already match the fleet folder, and the site c, which fleet.yaml does not list. */
 export async function setUp() {
   const folder = testDirectory()
   const write = (name: string, text: string | Buffer): void =>
     writeFileSync(join(folder, name), text, { mode: 0o600 })
-  const { type, newKey } = laptop(folder)
-  const key = await newKey('me.pem')
+  const { type, newKey: newKeyFile } = laptop(folder)
+  const key = await newKeyFile('me.pem')
   write('fleet.yaml', FLEET)
   write('till.yaml', APP)
   write('common.yaml', 'muster: {volume_backups: never}')
@@ -61,3 +63,14 @@ export const exits = (code: number, text = '') => ({
   stderr: expect.stringContaining(text),
 })
 export const commandsOf = ({ commands }: FakeSite): string => commands.map(({ verb }) => verb).join()
+export const prints = (code: number, text: string) => ({
+  ...exits(code),
+  stdout: expect.stringContaining(text),
+})
+export const newKey = ({ id, settings }: FakeSite) => new FakeSite('key', id, settings).id
+
+/** Makes the site's apps fail as soon as it runs NEW_APP. */
+export function failOnNewApp(site: FakeSite): void {
+  const blockers = [{ reason: 'Job x has failed', isFinal: true }]
+  site.readiness = () => (site.manifestOf('till') === NEW_APP ? { blockers } : {})
+}

@@ -2,6 +2,7 @@
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, it } from 'vitest'
+import { parse } from 'yaml'
 import { readContexts } from '../../../src/cli/sites/contexts-file.ts'
 import { WrittenYaml } from '../../../src/config/reading/written-yaml.ts'
 import { readFolder } from '../../../src/features/fleet/cli/folder.ts'
@@ -116,16 +117,23 @@ it('a shared bucket gets a prefix for each site, and two sites cannot have the s
 })
 
 it('`sites init` writes a folder whose dry run shows no change, and the output of `config print` works as a settings file', async () => {
-  const { a, b, c, folder, type, write, apply } = await setUp()
+  const { a, b, c, key, folder, type, write, apply } = await setUp()
+  for (const site of [a, b]) site.settings = { ...site.settings, maxNodes: 20 }
   b.settings = { ...b.settings, address: '192.168.3.50', admission: 'approve' }
   b.setApp('till', `${APP}data: {}\n`)
   b.setApp('kiosk', configMap('kiosk'))
   c.network = 'depot'
   const first = join(folder, 'first')
   expect(await type(['sites', 'init', first])).toEqual(exits(0, 'SOPS'))
-  expect(readFileSync(join(first, 'fleet.yaml'), 'utf8')).toMatch(
-    /^ {2}b: \{settings: \{.*address: 192.168.3.50/m,
-  )
+  const { settings, sites } = parse(readFileSync(join(first, 'fleet.yaml'), 'utf8'))
+  expect(settings).toEqual({ operators: [key.id], max_nodes: 20, volume_backups: 'never' })
+  expect(sites).toEqual({
+    b: {
+      settings: { address: '192.168.3.50', admission: 'approve' },
+      apps: { till: expect.anything(), kiosk: expect.anything() },
+    },
+    c: { network: 'depot', settings: { max_nodes: c.settings.maxNodes } },
+  })
   expect(await type(['sites', 'apply', first, '--dry-run'])).toEqual({
     code: 0,
     stdout: 'wave pilot: 1 current\nwave rest: 2 current\n3 current; nothing to change\n',

@@ -1,7 +1,7 @@
 import { expect, it } from 'vitest'
 import { digest, nodeId } from '../../../src/core/base/ids.ts'
 import { LEVEL } from '../../../src/core/base/levels.ts'
-import { webhookSchema } from '../../../src/features/alerts/api.ts'
+import { heartbeatSchema, webhookSchema } from '../../../src/features/alerts/api.ts'
 import { type NewCluster, restoreOtherSettings } from '../../../src/features/recovery/other-settings.ts'
 
 const WEBHOOK = { url: 'https://ntfy.sh/shop-12', key: null, format: 'ntfy' } as const
@@ -11,6 +11,7 @@ const SAVED = {
   webhook: WEBHOOK,
 }
 const webhook: NewCluster['webhook'] = {
+  name: 'webhook',
   schema: webhookSchema,
   value: () => null,
   changeTo: () => ({ name: 'webhook', replaces: null, value: { id: digest('1'.repeat(64)), copies: [] } }),
@@ -18,6 +19,12 @@ const webhook: NewCluster['webhook'] = {
 const NEW: NewCluster = {
   plan: { level: LEVEL },
   webhook,
+  heartbeat: {
+    name: 'heartbeat',
+    schema: heartbeatSchema,
+    value: () => null,
+    changeTo: () => ({ ...webhook.changeTo(WEBHOOK), name: 'heartbeat' }),
+  },
   hasBucket: true,
   isDrill: false,
   keepsSettings: false,
@@ -44,4 +51,16 @@ it.each<[string, Partial<NewCluster>, string[], string[]]>([
 ])('a recovery %s', (_, differences, verbs, lost) => {
   const { commands, missing } = restoreOtherSettings(SAVED, { ...NEW, ...differences })
   expect([commands.map(({ verb }) => verb), missing.map(({ what }) => what)]).toEqual([verbs, lost])
+})
+
+it('a recovery restores the revoked keys and the heartbeat, or names them if the format level is 17', () => {
+  const saved = { revokedKeys: [nodeId('stolen')], heartbeat: { url: 'https://ping.example.org/shop-12' } }
+  expect(restoreOtherSettings(saved, NEW).commands).toMatchObject([
+    { revoke: ['stolen'] },
+    { name: 'heartbeat' },
+  ])
+  expect(restoreOtherSettings(saved, { ...NEW, plan: { level: 17 } })).toMatchObject({
+    commands: [],
+    missing: [{ what: 'the list of revoked keys' }, { what: 'the heartbeat' }],
+  })
 })

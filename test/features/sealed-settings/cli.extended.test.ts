@@ -1,92 +1,39 @@
-/** Runs the commands for the bucket and the webhook against the real routes, a fake S3 server and a real receiver. */
+/** Runs the commands for the sealed settings against the real routes, a fake S3 server and a real receiver. */
 import { readFileSync } from 'node:fs'
-import { createServer } from 'node:http'
 import { join } from 'node:path'
-import { describe, expect, it, onTestFinished } from 'vitest'
-import { listenOnLoopback } from '../../../lab/machines/free-port.ts'
+import { describe, expect, it } from 'vitest'
 import { S3_CREDENTIALS, S3_REGION } from '../../../lab/s3/bucket.ts'
 import { LEVEL } from '../../../src/core/base/levels.ts'
-import { isRefusal } from '../../../src/core/plan/changes/refusal.ts'
-import { changeSealedSetting } from '../../../src/core/plan/changes/sealed-settings.ts'
-import { yes } from '../../../src/core/plan/commands.ts'
-import type { Plan } from '../../../src/core/plan/plan.ts'
-import { ClusterWebhook } from '../../../src/features/alerts/cluster-webhook.ts'
-import { alertsFeature } from '../../../src/features/alerts/feature.ts'
-import { ClusterBucket } from '../../../src/features/backups/cluster-bucket.ts'
 import { keysOf } from '../../../src/features/backups/s3-target.ts'
-import { remindOnRevoke } from '../../../src/features/sealed-settings/revocation.ts'
-import { serveSetting } from '../../../src/features/sealed-settings/serve.ts'
-import { SYSTEM_CLOCK } from '../../../src/host/base/clock.ts'
-import type { FeatureContext } from '../../../src/host/daemon/feature.ts'
-import type { PeerCallHandler } from '../../../src/host/net/rpc/call.ts'
-import { findHandler } from '../../../src/host/net/rpc/server.ts'
-import { createCrypto } from '../../../src/host/state/identity/crypto.ts'
-import { loadOrCreateIdentity } from '../../../src/host/state/identity/identity.ts'
-import { STATE_FORMAT } from '../../../src/host/state/state-format.ts'
-import { openStateStore } from '../../../src/host/state/store.ts'
 import { useDaemon } from '../../cli/daemon.ts'
 import { type CliRunOptions, run } from '../../cli/run.ts'
-import { putFile, testDirectory } from '../../directories.ts'
+import { putFile } from '../../directories.ts'
+import { eventually } from '../../eventually.ts'
 import { bucketAt } from '../backups/served-bucket.ts'
+import { sealedCluster, startReceiver } from './sealed-cluster.ts'
 
 const lab = useDaemon()
 const muster = (line: string, options?: CliRunOptions) =>
   run([...line.split(' '), '--socket', lab().socket], options)
 
-async function newMachine(name: string, role: 'server' | 'agent') {
-  const stateDirectory = testDirectory()
-  const store = await openStateStore(stateDirectory, STATE_FORMAT)
-  const identity = await loadOrCreateIdentity(store)
-  await store.close()
-  const member = { id: identity.id, name, role, alive: true, sealKey: identity.sealKey.publicKey }
-  return { member, stateDirectory, crypto: createCrypto(identity), calls: [] as PeerCallHandler[] }
-}
-
-/** Starts a server and an agent that share one plan. The CLI talks to the server. */
-async function startCluster(own: { s3?: object; isDrill?: boolean } = {}) {
+/** The CLI talks to the cluster's server. */
+async function startCluster(own: Parameters<typeof sealedCluster>[1] = {}) {
   const { daemon } = lab()
-  const machines = [await newMachine('rack-1', 'server'), await newMachine('rack-2', 'agent')] as const
-  const members = machines.map(({ member }) => member)
-  const secrets = [{ node: machines[0].member.id, sealed: new Uint8Array() }]
-  let plan = { members, secrets, departed: [] } as unknown as Plan
-  const contextOf = ({ member, stateDirectory, crypto }: (typeof machines)[number]) =>
-    ({
-      self: member.id,
-      crypto,
-      clock: SYSTEM_CLOCK,
-      config: { stateDirectory, events: null, backups: { s3: null, isDrill: false, ...own } },
-      origin: { caFile: null, env: {} },
-      driver: { plan: () => plan, history: () => [], targetsOf: ({ node }: { node: string }) => [node] },
-      members: () => members,
-      status: () => daemon.current,
-      log: () => undefined,
-      async ask(id: string, { about }: { about: string }, asked: object, signal: AbortSignal) {
-        const calls = machines.find((each) => each.member.id === id)?.calls ?? []
-        const { handler, request } = findHandler(calls, { about, ...asked })
-        return await handler.run(request as never, signal, member.id)
-      },
-    }) as unknown as FeatureContext
-  const startOn = (machine: (typeof machines)[number]) => {
-    const context = contextOf(machine)
-    const [bucket, webhook] = [new ClusterBucket(context), new ClusterWebhook(context)]
-    const alerts = alertsFeature(context, webhook, { isQuiet: () => true })
-    const served = serveSetting(context, bucket)
-    machine.calls = [...served.peerCalls, ...(alerts.peerCalls ?? [])]
-    onTestFinished(async () => void (await alerts.stop?.()))
-    return { context, bucket, webhook, routes: [...served.routes, ...(alerts.routes ?? [])] }
-  }
-  const server = startOn(machines[0])
   const { self, cluster } = daemon.current
   daemon.current = { ...daemon.current, cluster: { ...cluster, level: LEVEL, leader: self.id } }
-  daemon.featureRoutes = () => server.routes
-  daemon.onOrder = () => {
-    const { command } = daemon.orders.at(-1) ?? expect.fail()
-    const changes = command.verb === 'sealed-setting' ? changeSealedSetting(plan, command) : {}
-    plan = { ...plan, ...(isRefusal(changes) ? expect.fail(changes.refused) : changes) }
-  }
+  const statusReads = { count: 0 }
+  const started = await sealedCluster(() => {
+    statusReads.count += 1
+    return daemon.current
+  }, own)
+  daemon.featureRoutes = () => started.server.routes
+  daemon.onOrder = () => started.apply(daemon.orders.at(-1)?.command ?? expect.fail())
   await lab().start()
-  return { server, startAgent: () => startOn(machines[1]), members }
+  return { ...started, statusReads }
 }
+
+const textOf = ({ stdout, stderr }: { stdout: string; stderr: string }): string =>
+  `${stdout} ${stderr}`.replace(/\s+/g, ' ')
 
 async function s3() {
   const { bucket, port, keys } = await bucketAt()
@@ -107,7 +54,7 @@ describe('`muster snapshot bucket`', () => {
     expect(keysOf(server.bucket.target() ?? expect.fail())).toMatchObject({ secret: 'lab/secret+key' })
     expect(startAgent().bucket.target()).toBeNull()
     const shown = await muster('snapshot bucket show --json')
-    const value = { url, region: S3_REGION }
+    const value = { url, region: S3_REGION, key: '…-key' }
     expect(JSON.parse(shown.stdout)).toEqual({
       cluster: value,
       machines: [{ name: 'rack-1', source: 'cluster', value }],
@@ -158,7 +105,7 @@ describe('`muster snapshot bucket`', () => {
     const own = {
       address: 'https://s3.example.org/own',
       region: 'eu-1',
-      credentialsFile: '/etc/muster/s3-keys',
+      credentialsFile: join(lab().directory, 'missing'),
     }
     const { server } = await startCluster({ s3: own })
     expect((await (await s3()).set()).stdout).toContain('no effect on rack-1, where `backups.s3`')
@@ -175,15 +122,83 @@ describe('`muster snapshot bucket`', () => {
     expect(bucket.requests.filter((each) => !each.startsWith('GET'))).toEqual([])
   })
 
-  it('makes the revocation of a server, but not of an agent, remind the operator of the key', async () => {
-    const { server, members } = await startCluster()
-    await (await s3()).set()
-    const revoke = remindOnRevoke(server.context, server.bucket.revocationReminder)
-    const answers = members.map(({ id }) => revoke({ verb: 'revoke', node: id }, async () => yes('revoked')))
-    expect((await Promise.all(answers)).map(({ message }) => message)).toEqual([
-      expect.stringContaining('`muster snapshot bucket set`'),
-      'revoked',
+  it('uses the profile that AWS_PROFILE names, and says which key it has sent', async () => {
+    await startCluster()
+    const { url, set } = await s3()
+    const stdin = `[default]\naws_access_key_id = admin\naws_secret_access_key = x\n[backup]\n${S3_CREDENTIALS.replace('[default]', '')}`
+    const result = await set(url, `--credentials - --region ${S3_REGION}`, {
+      stdin,
+      env: { AWS_PROFILE: 'backup' },
+    })
+    expect(textOf(result)).toContain('the key …-key comes from the profile backup of the standard input')
+    expect((await muster('snapshot bucket show')).stdout).toContain('key …-key')
+  })
+
+  it('warns about temporary credentials, and needs a flag only if they replace permanent ones', async () => {
+    await startCluster()
+    const { url, set } = await s3()
+    const setTemporary = (token: string, flag = '') =>
+      set(url, `--credentials - --region ${S3_REGION}${flag}`, {
+        stdin: `${S3_CREDENTIALS}\naws_session_token = ${token}`,
+      })
+    await set()
+    expect(await setTemporary('one')).toMatchObject({
+      code: 1,
+      stderr: expect.stringContaining('--allow-temporary-credentials'),
+    })
+    expect(await setTemporary('one', ' --allow-temporary-credentials')).toMatchObject({ code: 0 })
+    expect(await setTemporary('two')).toMatchObject({
+      code: 0,
+      stderr: expect.stringContaining('are temporary'),
+    })
+  })
+
+  it('names the fix for https:// on a plain-HTTP port, and for the URL of a web console', async () => {
+    await startCluster()
+    const { url, set } = await s3()
+    expect(textOf(await set(url.replace('http:', 'https:')))).toContain('must begin with http://')
+    const { host } = await startReceiver(() => [
+      200,
+      '<!doctype html><html><head><meta charset="utf-8"></head></html>',
     ])
+    expect(textOf(await set(`http://${host}/browser/backups`))).toContain('not the web console')
+  })
+})
+
+describe('`muster events heartbeat`', () => {
+  const set = (url: string) => muster('events heartbeat set --yes', { env: { MUSTER_HEARTBEAT_URL: url } })
+
+  it('makes the leader ping the URL, but not a server without a leader', async () => {
+    const { statusReads } = await startCluster()
+    const { host, requests } = await startReceiver()
+    const results = [
+      await set(`http://${host}/api/push/k7Qw9x?status=up`),
+      await muster('events heartbeat show'),
+    ]
+    expect(results.map(textOf).join()).toMatch(/answers with 200: OK.*heartbeat: 127.0.0.1/)
+    expect(JSON.stringify([results, lab().daemon.orders])).not.toContain('k7Qw9x')
+    await eventually(() => expect(requests[2]).toBe('GET /api/push/k7Qw9x?status=up'))
+
+    const { daemon } = lab()
+    daemon.current = { ...daemon.current, cluster: { ...daemon.current.cluster, leader: null } }
+    const pingsAfterTwoPasses = async (): Promise<number> => {
+      const { count } = statusReads
+      await eventually(() => expect(statusReads.count).toBeGreaterThan(count + 1))
+      return requests.length
+    }
+    expect(await pingsAfterTwoPasses()).toBe(await pingsAfterTwoPasses())
+  })
+
+  it('refuses a check that Healthchecks does not know, although the status is 200', async () => {
+    await startCluster()
+    const { host } = await startReceiver(() => [200, 'OK (not found)'])
+    expect([(await set(`http://${host}/mistyped`)).code, lab().daemon.orders]).toEqual([1, []])
+  })
+
+  it('sends no ping from a drill', async () => {
+    await startCluster({ isDrill: true })
+    const { host, requests } = await startReceiver()
+    expect([(await set(`http://${host}/check`)).code, requests]).toEqual([1, []])
   })
 })
 
@@ -192,28 +207,24 @@ describe('`muster events webhook`', () => {
 
   /** Starts a receiver that quotes the path of a request that it refuses. */
   async function receiver() {
-    const received: string[] = []
-    const server = createServer(({ url = '' }, response) => {
-      if (url === `/${TOPIC}`) received.push(url)
-      else response.statusCode = 404
-      response.end(`no route ${url}`)
-    })
-    const host = `127.0.0.1:${await listenOnLoopback(server)}`
-    onTestFinished(() => void server.close())
+    const { host, requests } = await startReceiver((path) => [
+      path === `/${TOPIC}` ? 200 : 404,
+      `no route ${path}`,
+    ])
     const set = (path: string, more = '--format slack') =>
       muster(`events webhook set ${more} --yes`, { env: { MUSTER_WEBHOOK_URL: `http://${host}/${path}` } })
-    return { received, host, set }
+    return { requests, host, set }
   }
 
   it('sends a test event, keeps the previous webhook if that fails, and never prints the URL', async () => {
     const { server } = await startCluster()
-    const { received, host, set } = await receiver()
+    const { requests, host, set } = await receiver()
     const results = [await set(TOPIC), await set(`${TOPIC}-typo`), await muster('events webhook show')]
     expect(results.map(({ code }) => code)).toEqual([0, 1, 0])
     expect(results[1]?.stderr).toContain('404')
     expect(results[2]?.stdout).toContain(`${host} (format slack)`)
     expect(JSON.stringify([results, lab().daemon.orders])).not.toContain(TOPIC)
-    expect([received.length, server.webhook.current()?.url.reveal()]).toEqual([1, `http://${host}/${TOPIC}`])
+    expect([requests.length, server.webhook.current()?.url.reveal()]).toEqual([2, `http://${host}/${TOPIC}`])
     await muster('events webhook remove --yes')
     expect(server.webhook.current()).toBeNull()
   })
@@ -232,6 +243,16 @@ describe('`muster events webhook`', () => {
     const keyFile = putFile(join(lab().directory, 'key'), 'a key of sixteen characters\n')
     expect(await set('ignored', `--url-file ${urlFile} --key-file ${keyFile}`)).toMatchObject({ code: 0 })
     expect(server.webhook.current()?.key?.reveal()).toBe('a key of sixteen characters')
+  })
+
+  it('repeats a test that gets 429, and shows the text of the answer', async () => {
+    await startCluster()
+    const statuses = [429, 429]
+    const { host } = await startReceiver(() => [statuses.pop() ?? 200, 'delivery failed'])
+    const env = { MUSTER_WEBHOOK_URL: `http://${host}/${TOPIC}` }
+    expect((await muster('events webhook set --format slack --yes', { env })).stdout).toContain(
+      'answers with 200: delivery failed',
+    )
   })
 
   it('refuses the URL as an argument, without repeating it', async () => {

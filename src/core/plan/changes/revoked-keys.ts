@@ -7,7 +7,7 @@ import { type CommandRefusal, refusal } from './refusal.ts'
 
 /** @param settings the cluster settings after the command */
 export function changeRevokedKeys(
-  plan: Plan,
+  plan: Pick<Plan, 'revokedKeys'>,
   settings: ClusterSettings,
   { revoke = [], reinstate }: Extract<Command, { verb: 'config' }>,
 ): Pick<Plan, 'revokedKeys'> | CommandRefusal {

@@ -16,6 +16,7 @@ import { type ClusterEvent, idsOfSame } from '../../../core/status/cluster-event
 import type { DaemonClient } from '../../../host/api/client.ts'
 import { DaemonApiError, NoDaemonError } from '../../../host/api/errors.ts'
 import { EVENT_ROUTES } from '../api.ts'
+import { addEventsHeartbeat } from './heartbeat.ts'
 import { addEventsWebhook } from './webhook.ts'
 
 const HELP = `
@@ -54,6 +55,7 @@ export function addEvents(program: Command, context: Context): void {
     .action((options: Options) => events(options, context))
   addTest(command, context)
   addEventsWebhook(command, context)
+  addEventsHeartbeat(command, context)
 }
 
 const TEST_HELP = `

@@ -6,21 +6,26 @@ import {
   withYesOption,
 } from '../../../cli/framework/cluster-command.ts'
 import { type Context, withJson, withSocket } from '../../../cli/framework/context.ts'
-import { UsageError } from '../../../cli/framework/errors.ts'
+import { CliError, UsageError } from '../../../cli/framework/errors.ts'
 import { bucketUrlError, regionOf } from '../../../config/local/backup-keys.ts'
 import { errorText } from '../../../core/base/error-text.ts'
-import { parseKeys, type S3Keys } from '../../../host/base/s3/s3-keys.ts'
-import {
-  CHANGE_HELP,
-  changeSetting,
-  compareSetting,
-  type SettingDifference,
-} from '../../sealed-settings/cli/change.ts'
+import { isTemporary, keyIdEnd, parseKeys } from '../../../host/base/s3/s3-keys.ts'
+import { changeHelp, changeSetting, type Wanted } from '../../sealed-settings/cli/change.ts'
 import { readSecretFile } from '../../sealed-settings/cli/secret-file.ts'
 import { SHOW_HELP, showSetting } from '../../sealed-settings/cli/show.ts'
 import type { Bucket } from '../api.ts'
 
-export type { Bucket }
+export interface SourcedBucket extends Bucket {
+  /** The file, profile or variable from which the credentials were read. */
+  readonly source: string
+}
+
+export interface TemporaryOption {
+  readonly allowTemporaryCredentials?: true
+}
+
+export const withTemporaryOption = (command: Command): Command =>
+  command.option('--allow-temporary-credentials', 'let S3 credentials that expire replace permanent ones')
 
 interface GivenBucket {
   readonly url: string
@@ -34,8 +39,8 @@ A server first writes, lists, reads and deletes a test object. If that fails, th
 restarts, and nothing is deleted in a previous bucket. Only servers receive the credentials.
 
 The credentials file has the lines \`aws_access_key_id = …\` and \`aws_secret_access_key = …\`. The files that AWS' tools
-write also work, and so do files encrypted with SOPS.
-${CHANGE_HELP}
+write also work, and so do files encrypted with SOPS. $AWS_PROFILE selects one of the file's profiles.
+${changeHelp('bucket')}
 
 Examples:
   muster snapshot bucket set https://s3.eu-central-1.amazonaws.com/backups/shop-12 --credentials s3-keys
@@ -48,7 +53,7 @@ export function addSnapshotBucket(snapshot: Command, context: Context): void {
     .helpCommand(false)
     .summary('set the S3 bucket for off-site backups')
     .description('Manages the S3 bucket to which the cluster copies its datastore and volume backups.')
-  withYesOption(withCommandOptions(bucket.command('set')))
+  withTemporaryOption(withYesOption(withCommandOptions(bucket.command('set'))))
     .argument('<url>', 'https://HOST/BUCKET/PREFIX, with a separate prefix for each cluster')
     .summary('test a bucket, and use it for the whole cluster')
     .description('Sets or changes the cluster’s bucket and its credentials.')
@@ -58,9 +63,9 @@ export function addSnapshotBucket(snapshot: Command, context: Context): void {
     )
     .option('--region <name>', 'the bucket’s region (default: the region in an AWS URL, else us-east-1)')
     .addHelpText('after', SET_HELP)
-    .action(async (url: string, options: CommandOptions & Omit<GivenBucket, 'url'>) => {
+    .action(async (url: string, options: CommandOptions & TemporaryOption & Omit<GivenBucket, 'url'>) => {
       const value = await readBucket({ ...options, url }, context)
-      await changeSetting({ name: 'bucket', value }, options, context)
+      await changeSetting(wantedBucket(value, options), options, context)
     })
   withSocket(withJson(bucket.command('show')))
     .summary('show the bucket that each server uses')
@@ -74,14 +79,14 @@ export function addSnapshotBucket(snapshot: Command, context: Context): void {
     .description(
       'Removes the cluster’s bucket and its credentials from all servers. The backups in the bucket remain.',
     )
-    .addHelpText('after', CHANGE_HELP)
+    .addHelpText('after', changeHelp('bucket'))
     .action((options: CommandOptions) => changeSetting({ name: 'bucket', value: null }, options, context))
 }
 
 export async function readBucket(
   { url, region, credentials }: GivenBucket,
   context: Context,
-): Promise<Bucket> {
+): Promise<SourcedBucket> {
   const error = bucketUrlError(url)
   // The URL is not quoted, because a wrong one may contain credentials.
   if (error !== null)
@@ -89,35 +94,59 @@ export async function readBucket(
       `the bucket’s URL ${error}`,
       'write a URL such as https://s3.eu-central-1.amazonaws.com/backups/shop-12',
     )
-  const keys = credentials === undefined ? keysInEnvironment(context) : await keysInFile(credentials, context)
-  return { url: url.replace(/\/+$/, ''), region: region ?? regionOf(url), keys }
+  const { keys, source } =
+    credentials === undefined ? keysInEnvironment(context) : await keysInFile(credentials, context)
+  if (isTemporary(keys))
+    context.printNote(
+      `warning: the credentials in ${source} are temporary, and off-site backups stop when they expire`,
+    )
+  return { url: url.replace(/\/+$/, ''), region: region ?? regionOf(url), keys, source }
 }
 
-export const compareBucket = (
-  value: Bucket | null,
-  options: CommandOptions,
-  context: Context,
-): Promise<SettingDifference | null> => compareSetting({ name: 'bucket', value }, options, context)
+export function wantedBucket(bucket: SourcedBucket | null, options: TemporaryOption): Wanted {
+  if (bucket === null) return { name: 'bucket', value: null }
+  const { source, ...value } = bucket
+  return {
+    name: 'bucket',
+    value,
+    origin: `the key ${keyIdEnd(value.keys)} comes from ${source}`,
+    guard(before) {
+      // 0.6.0 does not say whether its credentials are temporary, so they count as permanent.
+      const mayBePermanent = before !== null && before.credentials !== 'temporary'
+      if (mayBePermanent && isTemporary(value.keys) && !options.allowTemporaryCredentials)
+        throw new CliError(
+          'MUSTER_E_REFUSED',
+          `the temporary credentials in ${source} would replace the bucket’s key`,
+          'name a file with a permanent key, or add --allow-temporary-credentials',
+        )
+    },
+  }
+}
 
-function keysInEnvironment({ io: { env } }: Context): S3Keys {
+type SourcedKeys = Pick<SourcedBucket, 'keys' | 'source'>
+
+function keysInEnvironment({ io: { env } }: Context): SourcedKeys {
   const [id, secret] = [env.AWS_ACCESS_KEY_ID?.trim(), env.AWS_SECRET_ACCESS_KEY?.trim()]
-  if (id && secret) return { id, secret, sessionToken: env.AWS_SESSION_TOKEN?.trim() || null }
+  const sessionToken = env.AWS_SESSION_TOKEN?.trim() || null
+  if (id && secret)
+    return { keys: { id, secret, sessionToken }, source: 'the environment (AWS_ACCESS_KEY_ID)' }
   throw new UsageError(
     `the bucket has no credentials: no file is given, and ${id ? 'AWS_SECRET_ACCESS_KEY' : 'AWS_ACCESS_KEY_ID'} is not set`,
     'name a credentials file, or set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY. sudo does not pass these variables on',
   )
 }
 
-async function keysInFile(file: string, context: Context): Promise<S3Keys> {
+async function keysInFile(file: string, context: Context): Promise<SourcedKeys> {
   const { label, text } = await readSecretFile(file, 'the bucket’s credentials', context)
   try {
-    const { keys, warning } = parseKeys(text, label)
+    const { AWS_PROFILE, AWS_DEFAULT_PROFILE } = context.io.env
+    const { keys, profile, warning } = parseKeys(text, label, AWS_PROFILE || AWS_DEFAULT_PROFILE || 'default')
     if (warning !== null) context.printNote(`warning: ${warning}`)
-    return keys
+    return { keys, source: profile === null ? label : `the profile ${profile} of ${label}` }
   } catch (error) {
     throw new UsageError(
       errorText(error),
-      'write the lines aws_access_key_id = … and aws_secret_access_key = …',
+      'write the lines aws_access_key_id = … and aws_secret_access_key = …, or set AWS_PROFILE to a profile that has them',
     )
   }
 }

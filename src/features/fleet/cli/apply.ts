@@ -1,5 +1,6 @@
-/** Implements `muster sites apply`: read the folder, preview, confirm, revoke keys, run the waves, and report. */
-import { setTimeout as sleep } from 'node:timers/promises'
+/** Implements `muster sites apply`: read the folder, preview, confirm, make urgent changes, run the waves, and report. */
+
+import { pollDaemon } from '../../../cli/framework/ask-daemon.ts'
 import { validateReason } from '../../../cli/framework/cluster-command.ts'
 import { withClusterOption } from '../../../cli/framework/cluster-hints.ts'
 import type { Context } from '../../../cli/framework/context.ts'
@@ -14,26 +15,44 @@ import { ConfigError, REPORTED_KEYS_MAX } from '../../../config/config-error.ts'
 import { SYSTEM_CLOCK } from '../../../host/base/clock.ts'
 import { limitConcurrency } from '../../../host/base/limit-concurrency.ts'
 import { shown } from '../../apps/cli/app-options.ts'
-import { isApp } from '../core/parts.ts'
+import { isApp, type Part } from '../core/parts.ts'
 import { selects } from '../core/selection.ts'
+import { type ChangeResult, withOmissions } from '../core/site-state.ts'
 import { wasSeenRecently } from '../core/wave.ts'
 import type { FleetOptions } from './differences.ts'
-import { type Folder, readFolder, type WantedSite } from './folder.ts'
+import { type Folder, readFolder, readRevocations, type WantedSite } from './folder.ts'
 import { Progress } from './progress.ts'
-import { haltError, inState, previewLines, refusalError, resultLines, type SiteReport } from './report.ts'
+import {
+  groupedLines,
+  haltError,
+  inState,
+  previewLines,
+  refusalError,
+  resultLines,
+  type SiteReport,
+} from './report.ts'
 import { RemoteSite } from './site.ts'
 import { type Outcome, READS_MAX, type Wave, WaveRunner } from './waves.ts'
 
-const REVOKE_ATTEMPTS = 4
-const REVOKE_RETRY_MS = 2_000
+const URGENT_ATTEMPTS = 4
+const URGENT_RETRY_MS = 2_000
 
 export async function applyFolder(path: string, options: FleetOptions, context: Context): Promise<void> {
   if (options.why !== undefined) validateReason(options.why)
   const contextsPath = existingContextsPath(context.io)
-  const folder = await readFolder(path, readContexts(contextsPath), context)
+  const contexts = readContexts(contextsPath)
   const connections = new Connections(context)
-  const run = new FleetRun(folder, connections, options, context)
-  await run.preview()
+  let run: FleetRun
+  try {
+    const folder = await readFolder(path, contexts, context)
+    run = new FleetRun(folder, selectionOf(folder, options), connections, options, context)
+    await run.preview()
+  } catch (error) {
+    // A stolen key must not stay valid until the folder is repaired or can be decrypted.
+    const folder = error instanceof ConfigError ? await readRevocations(path, contexts, context) : null
+    if (folder !== null) await new FleetRun(folder, () => false, connections, options, context).revokeOnly()
+    throw error
+  }
   await connections.save(contextsPath)
   if (options.dryRun) return run.finishDryRun()
   try {
@@ -63,21 +82,44 @@ function selectionOf(
   throw new UsageError('no site is selected', 'check the waves, --only and --skip')
 }
 
+/** Sends a change that does not wait for the site's wave, and repeats it while the site is busy. */
+async function changeIfUrgent(
+  site: RemoteSite,
+  part: Part,
+  isConfirmed: boolean,
+  attempts: number,
+): Promise<ChangeResult> {
+  const change = (): Promise<ChangeResult> =>
+    site.change(part, async ({ isUrgent = false }) => isConfirmed && isUrgent)
+  let result: ChangeResult = { kind: 'later', why: 'the cluster does not answer' }
+  let count = 0
+  for await (const reply of pollDaemon(change, { intervalMs: URGENT_RETRY_MS })) {
+    count += 1
+    if (reply.kind === 'answered') result = reply.value
+    if (result.kind !== 'later' || count === attempts) break
+  }
+  return result
+}
+
 class FleetRun {
   readonly #options: FleetOptions
   readonly #context: Context
   readonly #unplaced: readonly string[]
-  /** The waves with all their sites, and with only the selected ones. */
+  /** The folder's waves, including the sites that are not selected. */
   readonly #waves: readonly Wave<RemoteSite>[]
-  readonly #selected: readonly Wave<RemoteSite>[]
   readonly #sites: readonly RemoteSite[]
   readonly #runner: WaveRunner
   readonly #limit = limitConcurrency(READS_MAX)
   /** The sites at which a revoked key may still work. `failed` sites have answered, but kept the key. */
-  readonly #unrevoked = new Map<RemoteSite, 'offline' | 'failed'>()
+  readonly #unrevoked = new Map<RemoteSite, 'offline' | 'no-context' | 'failed'>()
 
-  constructor(folder: Folder, connections: Connections, options: FleetOptions, context: Context) {
-    const isSelected = selectionOf(folder, options)
+  constructor(
+    folder: Folder,
+    isSelected: (name: string) => boolean,
+    connections: Connections,
+    options: FleetOptions,
+    context: Context,
+  ) {
     const progress = new Progress(context)
     this.#options = options
     this.#context = context
@@ -87,25 +129,29 @@ class FleetRun {
       const note = (text: string): void => progress.note(name, text)
       const site = { ...wanted, options: { ...options, yes: true as const } }
       try {
+        if (saved instanceof Error) throw saved
         return new RemoteSite(
           { ...site, context: connections.contextOf(name, saved, note) },
           !isSelected(name),
         )
       } catch (error) {
-        // An unreadable key of a skipped site matters only if the run has keys to revoke there.
-        if (isSelected(name)) throw error
+        // A missing context or an unreadable key concerns only this site.
         const refuse = (): never => {
           throw error
         }
-        return new RemoteSite({ ...site, context: { ...context, printNote: note, connect: refuse } }, true)
+        return new RemoteSite(
+          { ...site, context: { ...context, printNote: note, connect: refuse } },
+          !isSelected(name),
+        )
       }
     }
     this.#waves = folder.waves.map((wave) => ({ ...wave, sites: wave.sites.map(connect) }))
     this.#sites = this.#waves.flatMap(({ sites }) => sites)
-    this.#selected = this.#waves
-      .map((wave) => ({ ...wave, sites: wave.sites.filter(({ name }) => isSelected(name)) }))
-      .filter(({ sites }) => sites.length > 0)
-    this.#runner = new WaveRunner(this.#selected, {
+    const selected = this.#waves.map((wave) => ({
+      ...wave,
+      sites: wave.sites.filter(({ name }) => isSelected(name)),
+    }))
+    this.#runner = new WaveRunner(selected, {
       ...{ progress, clock: SYSTEM_CLOCK, timeoutMs: options.timeout ?? ROLLOUT_TIMEOUT_MS },
       exitsIfScheduled: options.exitIfScheduled === true,
       isComplete: options.only === undefined,
@@ -129,19 +175,20 @@ class FleetRun {
   /** A real run looks for drift only where it updates an app, and finds the faults later. */
   async #inspect(site: RemoteSite): Promise<void> {
     const state = this.#runner.stateOf(site)
-    const isPilot = this.#selected.length > 1 && this.#selected[0]?.sites.includes(site)
+    const { waves } = this.#runner
+    const isPilot = waves.length > 1 && waves[0]?.sites.includes(site)
     if (isPilot && wasSeenRecently(state))
       site.notes.add('the later waves wait until it returns or is skipped')
     if (site.isSkipped && site.site.revoked.length > 0) await site.survey()
-    if (site.isSkipped || state.phase === 'offline') return
+    if (!this.#isInRun(site) || state.phase === 'offline') return
     if (this.#options.dryRun || state.pending.some(isApp)) await site.inspect()
   }
 
   finishDryRun(): void {
     const sites = this.#reports()
-    if (inState(sites, 'failed').length > 0) throw refusalError(sites)
-    const [first] = this.#selected
-    if (first?.sites.every((site) => this.#runner.stateOf(site).phase === 'offline'))
+    const [first] = this.#runner.waves
+    if (first === undefined || inState(sites, 'failed').length > 0) throw refusalError(sites)
+    if (first.sites.every((site) => this.#runner.stateOf(site).phase === 'offline'))
       throw haltError({ kind: 'unreachable', wave: first.name }, sites)
     const differs = sites.some(({ differences }) => differences.length > 0)
     if (differs) this.#context.end(EXIT.drift)
@@ -159,20 +206,63 @@ class FleetRun {
     }
     const isConfirmed = hasChanges || this.#options.yes === true
     await this.#revokeEverywhere(isConfirmed)
+    if (isConfirmed) await this.#replaceBucketKeys()
     const outcome = await this.#runner.run()
     // A site may have come online in a wave that the run never reached, or only to refuse the folder.
     const missed = this.#sites.filter((site) => hasChanges && this.#unrevoked.get(site) === 'offline')
     await Promise.all(missed.map((site) => this.#limit(() => this.#revoke(site, true, 1))))
+    // The sites share their receivers, so they take turns, and stop if a receiver stays busy.
+    for (const site of this.#sites) if (!(await site.sendPostponed())) break
     this.#finish(outcome)
+  }
+
+  /** Replaces `preview` and `apply` for a folder of which only the revocations can be used. */
+  async revokeOnly(): Promise<void> {
+    const { io } = this.#context
+    await Promise.all(this.#sites.map((site) => this.#limit(() => site.survey())))
+    const lines = groupedLines(this.#sites, ({ differences, notes }) => [...differences, ...notes])
+    const hasChanges = this.#sites.some(({ differences }) => differences.length > 0)
+    if (hasChanges)
+      io.stderr.write(
+        `${['The folder has an error, so only its revocations apply:', ...lines].map(shown).join('\n')}\n`,
+      )
+    if (this.#options.dryRun) return
+    if (hasChanges && !this.#options.yes) {
+      requireTerminalOrYes(io)
+      await confirm('These keys are revoked at all reachable sites.', io)
+    }
+    await this.#revokeEverywhere(hasChanges || this.#options.yes === true)
+    this.#warnAboutUnrevoked()
+  }
+
+  #isInRun(site: RemoteSite): boolean {
+    return this.#runner.waves.some(({ sites }) => sites.includes(site))
+  }
+
+  /** A site that does not get its new key here gets it, or fails, in its wave. */
+  async #replaceBucketKeys(): Promise<void> {
+    const replace = async (site: RemoteSite): Promise<void> => {
+      const { phase, pending } = this.#runner.stateOf(site)
+      if (!this.#isInRun(site) || !site.site.bucket || (phase !== 'failed' && !pending.includes('bucket')))
+        return
+      const result = await changeIfUrgent(site, 'bucket', true, URGENT_ATTEMPTS)
+      const { printNote } = site.site.context
+      if (result.kind === 'sent') printNote('the bucket has its new key')
+      if (result.kind === 'later') printNote(`the bucket is not changed yet: ${result.why}`)
+      if (result.kind === 'failed') printNote(result.problem.reason)
+    }
+    await Promise.all(this.#sites.map((site) => this.#limit(() => replace(site))))
   }
 
   async #revokeEverywhere(isConfirmed: boolean): Promise<void> {
     const revocations: Promise<void>[] = []
     for (const site of this.#sites.filter((each) => each.site.revoked.length > 0)) {
       const { phase, pending } = this.#runner.stateOf(site)
-      if (!site.isSkipped && phase === 'offline') this.#unrevoked.set(site, 'offline')
+      const hasContext = !(site.site.saved instanceof Error)
+      if (!hasContext) this.#unrevoked.set(site, 'no-context')
+      else if (!site.isSkipped && phase === 'offline') this.#unrevoked.set(site, 'offline')
       else if (site.isSkipped || phase === 'failed' || pending.includes('revoked'))
-        revocations.push(this.#limit(() => this.#revoke(site, isConfirmed, REVOKE_ATTEMPTS)))
+        revocations.push(this.#limit(() => this.#revoke(site, isConfirmed, URGENT_ATTEMPTS)))
     }
     await Promise.all(revocations)
   }
@@ -180,11 +270,7 @@ class FleetRun {
   /** Unless the run is confirmed, this only finds out whether a revoked key may still work at the site. */
   async #revoke(site: RemoteSite, isConfirmed: boolean, attempts: number): Promise<void> {
     const { printNote } = site.site.context
-    const result = await site.change('revoked', async () => isConfirmed)
-    if (result.kind === 'later' && attempts > 1) {
-      await sleep(REVOKE_RETRY_MS)
-      return await this.#revoke(site, isConfirmed, attempts - 1)
-    }
+    const result = await changeIfUrgent(site, 'revoked', isConfirmed, attempts)
     if (result.kind === 'sent') printNote('the revoked keys are removed')
     if (result.kind === 'failed') printNote(`cannot revoke keys: ${result.problem.reason}`)
     if (result.kind === 'sent' || result.kind === 'unchanged') this.#unrevoked.delete(site)
@@ -201,20 +287,31 @@ class FleetRun {
           withClusterOption(`${name} has a fault that is older than the release: ${why}`, name),
         )
     }
-    const unrevoked = [...this.#unrevoked]
-    const warning = `a revoked key may still work at ${unrevoked.map(([{ name }]) => name).join(', ')}`
-    if (unrevoked.length > 0) this.#context.printNote(`warning: ${warning}`)
-    if (this.#unplaced.length > 0 && this.#sites.some(({ site }) => site.revoked.length > 0))
-      this.#context.printNote(
-        `warning: no key is revoked at contexts in no wave: ${this.#unplaced.join(', ')}`,
-      )
+    this.#warnAboutUnrevoked()
+    if (this.#runner.waves.length === 0) throw refusalError(sites)
     if ('wave' in outcome) throw haltError(outcome, sites)
-    if (unrevoked.some(([, cause]) => cause === 'failed'))
-      throw new CliError('MUSTER_E_REFUSED', warning, 'fix the errors above, and run the command again', {
-        sites,
-      })
+    if ([...this.#unrevoked.values()].includes('failed'))
+      throw new CliError(
+        'MUSTER_E_REFUSED',
+        this.#unrevokedText(),
+        'fix the errors above, and run the command again',
+        {
+          sites,
+        },
+      )
     if (outcome.kind === 'scheduled') this.#context.end(EXIT.scheduled)
     this.#printResult(sites, this.hasChanged())
+  }
+
+  #unrevokedText(): string {
+    return `a revoked key may still work at ${[...this.#unrevoked.keys()].map(({ name }) => name).join(', ')}`
+  }
+
+  #warnAboutUnrevoked(): void {
+    const { printNote } = this.#context
+    if (this.#unrevoked.size > 0) printNote(`warning: ${this.#unrevokedText()}`)
+    if (this.#unplaced.length > 0 && this.#sites.some(({ site }) => site.revoked.length > 0))
+      printNote(`warning: no key is revoked at contexts in no wave: ${this.#unplaced.join(', ')}`)
   }
 
   #printResult(sites: readonly SiteReport[], changed: boolean): void {
@@ -227,12 +324,14 @@ class FleetRun {
   }
 
   #reportOf(site: RemoteSite, wave: string): SiteReport {
-    const { name, phase, problem, oldFaults } = this.#runner.stateOf(site)
+    const { name, phase, problem, oldFaults } = withOmissions(this.#runner.stateOf(site), [
+      ...site.omitted.values(),
+    ])
     const { differences, notes } = site
     const state = phase === 'current' && differences.length > 0 ? 'differs' : phase
     return {
       ...{ name, wave, differences, changed: site.isChanged },
-      state: site.isSkipped ? 'skipped' : state,
+      state: this.#isInRun(site) ? state : 'skipped',
       notes: [...new Set([...notes, ...oldFaults.map(({ why }) => why)])],
       reason: problem?.reason ?? null,
       hint: problem?.hint ? withClusterOption(problem.hint, name) : null,

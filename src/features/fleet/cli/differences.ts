@@ -1,4 +1,4 @@
-/** Compares a site's keys, settings and image with the folder, using the code and the guards of the single-site commands. */
+/** Compares a site's settings and image with the folder, using the code and the guards of the single-site commands. */
 import { isDeepStrictEqual } from 'node:util'
 import { RESET_NOTE, refuseForeignToken, settingsFromFiles } from '../../../cli/config/apply.ts'
 import {
@@ -12,23 +12,28 @@ import { changesBetween, settingChangeLines } from '../../../cli/config/settings
 import { requireAccepted } from '../../../cli/framework/cluster-command.ts'
 import type { Context } from '../../../cli/framework/context.ts'
 import { CliError } from '../../../cli/framework/errors.ts'
-import { refuseLockout } from '../../../cli/operator/allowed-keys.ts'
+import { keyRecords, refuseLockout } from '../../../cli/operator/allowed-keys.ts'
 import type { PlannedUpgrade } from '../../../cli/rollout/plan-upgrade.ts'
 import { resolveTarget } from '../../../cli/rollout/resolve-target.ts'
 import { dryRun, startUpgrade } from '../../../cli/rollout/start-upgrade.ts'
-import type { NodeId } from '../../../core/base/ids.ts'
-import { type ClusterSettings, readKeys, writtenKeys } from '../../../core/base/settings.ts'
+import { levelNeeded, levelOf } from '../../../core/base/levels.ts'
+import { PLAIN_SETTINGS, SETTINGS } from '../../../core/base/setting-keys.ts'
+import { type ClusterSettings, writtenKeys } from '../../../core/base/settings.ts'
+import { changedSettings } from '../../../core/plan/commands.ts'
 import { DEFAULT_POLICY } from '../../../core/plan/os.ts'
+import { authorizedAmong, withoutKeys } from '../../../core/plan/revoked-keys.ts'
+import { levelOfSealed, type SealedName } from '../../../core/plan/sealed-settings.ts'
 import { rolloutOutcome } from '../../../core/status/rollout-outcome.ts'
 import { osRolloutOf, type StatusDocument } from '../../../core/status/status.ts'
-import { compareWebhook } from '../../alerts/cli/webhook.ts'
-import { compareBucket } from '../../backups/cli/bucket.ts'
+import { type TemporaryOption, wantedBucket } from '../../backups/cli/bucket.ts'
+import { compareSetting } from '../../sealed-settings/cli/change.ts'
 import { imageState, needsDowntime } from '../core/guards.ts'
 import type { OpenRollout } from '../core/health.ts'
 import type { Part } from '../core/parts.ts'
+import type { Problem } from '../core/site-state.ts'
 import type { WantedSite } from './folder.ts'
 
-export interface FleetOptions extends ChangeOptions {
+export interface FleetOptions extends ChangeOptions, TemporaryOption {
   readonly timeout?: number
   readonly retry?: true
   readonly deleteVolumes?: true
@@ -42,6 +47,10 @@ export interface Site extends WantedSite {
   /** Addresses this site, like `--cluster`. */
   readonly context: Context
   readonly options: FleetOptions
+  /** Reports something that a run neither changes nor fails for. */
+  note(text: string): void
+  /** Reports a difference that the site cannot get. The site still gets the other parts. */
+  omit(part: Part, problem: Problem): void
 }
 
 export interface Difference {
@@ -50,6 +59,8 @@ export interface Difference {
   readonly sensitive?: readonly string[]
   /** Replaces the part under which the difference was compared. */
   readonly part?: Part
+  /** Set if the change does not wait for the site's wave. */
+  readonly isUrgent?: boolean
   /** Throws if the change must not be made. */
   guard?(): unknown
   /** Asks the site's leader for a dry run. */
@@ -61,30 +72,46 @@ export interface Difference {
 /** Changes nothing. Returns null if the site matches the folder in this part. */
 export type Compare = (site: Site, status: StatusDocument) => Promise<Difference | null>
 
-const optionsAt = ({ acceptDowntime, ...others }: FleetOptions, status: StatusDocument): FleetOptions => ({
+export const optionsAt = (
+  { acceptDowntime, ...others }: FleetOptions,
+  status: StatusDocument,
+): FleetOptions => ({
   ...others,
   ...(acceptDowntime && needsDowntime(status) && { acceptDowntime }),
 })
 
-function withoutKeys(settings: ClusterSettings, revoked: readonly NodeId[]): ClusterSettings {
-  const { operators, readers = [], ...others } = settings
-  const isValid = (key: NodeId): boolean => !revoked.includes(key)
-  const valid = { operators: operators.filter(isValid), readers: readers.filter(isValid) }
-  return { ...others, ...readKeys(writtenKeys(valid)) }
-}
+export const levelProblem = (key: string, level: number): Problem => ({
+  reason: `\`${key}\` is left out, because it needs format level ${level}`,
+  hint: 'update muster at the site, and run `muster sites raise-level`',
+})
 
-export const compareRevoked: Compare = async ({ revoked, options: given, context }, status) => {
-  if (revoked.length === 0) return null
-  const options = optionsAt(given, status)
-  const { settings: current } = await context.connect(options).settings()
-  const present = [...current.operators, ...(current.readers ?? [])].filter((key) => revoked.includes(key))
-  if (present.length === 0) return null
-  const wanted = withoutKeys(current, revoked)
-  return {
-    lines: present.map((key) => `the key ${key} would be revoked`),
-    guard: () => refuseLockout(current.operators, wanted.operators, options, context),
-    send: () => sendSettings(current, wanted, options, context).then(() => null),
+/**
+ * Returns the settings that stay as they are, although the folder sets them: those above the site's format level, and
+ * all keys if the folder lists a revoked one. Such a folder would also remove the key's replacement.
+ */
+async function omittedSettings(
+  site: Site,
+  status: StatusDocument,
+  current: ClusterSettings,
+  wanted: ClusterSettings,
+): Promise<(keyof ClusterSettings)[]> {
+  if (changesBetween(current, wanted).length === 0) return []
+  const { options, context } = site
+  const omitted: (keyof ClusterSettings)[] = []
+  const { settings: change } = await settingsCommand(current, wanted, options, context)
+  for (const name of PLAIN_SETTINGS.filter((each) => each in change)) {
+    const level = levelNeeded('settings', { [name]: change[name] })
+    if (level <= levelOf(status.cluster)) continue
+    site.omit('settings', levelProblem(SETTINGS[name].keys[0], level))
+    omitted.push(name)
   }
+  const [revoked] = authorizedAmong(wanted, (await keyRecords(context.connect(options), status)).revoked)
+  if (revoked === undefined) return omitted
+  site.omit('keys', {
+    reason: `no keys are changed, because the folder lists the revoked key ${revoked}`,
+    hint: 'remove the key from `operators`. If it is safe, `muster operator add KEY` lifts the revocation',
+  })
+  return [...omitted, 'operators', 'readers']
 }
 
 export const compareSettings: Compare = async (site, status) => {
@@ -96,7 +123,12 @@ export const compareSettings: Compare = async (site, status) => {
   // --allow-downgrade only permits a version that the folder names. It does not reset an omitted one.
   const fromFiles = settingsFromFiles(current, files, {})
   const before = withoutKeys(current, revoked)
-  const wanted = withoutKeys(fromFiles.wanted, revoked)
+  const listed = withoutKeys(fromFiles.wanted, revoked)
+  const omitted = await omittedSettings(site, status, before, listed)
+  const wanted = changedSettings(
+    listed,
+    Object.fromEntries(omitted.map((name) => [name, before[name] ?? null])),
+  )
   const changes = changesBetween(before, wanted, secrets)
   if (changes.length === 0) return null
 
@@ -127,17 +159,24 @@ export const compareSettings: Compare = async (site, status) => {
 }
 
 export const compareSealed =
-  (part: 'bucket' | 'webhook'): Compare =>
-  async ({ bucket, webhook, options, context }) => {
-    let found: Awaited<ReturnType<typeof compareBucket>> = null
-    if (part === 'bucket' && bucket !== undefined) found = await compareBucket(bucket, options, context)
-    if (part === 'webhook' && webhook !== undefined) found = await compareWebhook(webhook, options, context)
+  (name: SealedName): Compare =>
+  async (site, { cluster }) => {
+    const { bucket = null, options, context } = site
+    const value = site[name]
+    if (value === undefined) return null
+    if (levelOf(cluster) < levelOfSealed(name)) {
+      if (value !== null) site.omit(name, levelProblem(name, levelOfSealed(name)))
+      return null
+    }
+    const wanted = name === 'bucket' ? wantedBucket(bucket, options) : { name, value }
+    const found = await compareSetting(wanted, options, context)
     if (found === null) return null
     const send = async (): Promise<null> => {
       for (const note of await found.send()) context.printNote(note)
       return null
     }
-    return { ...found, send }
+    // The bucket's old key may have leaked, and cannot be disabled until all sites have the new one.
+    return { ...found, send, isUrgent: name === 'bucket' && found.before?.url === found.after?.url }
   }
 
 /** Throws an error with `needsRetry` in its data if the image has already failed at the site. */

@@ -5,11 +5,12 @@ import { manifestName } from '../../../config/cluster/manifests.ts'
 import { ConfigError, type ConfigIssue, REPORTED_KEYS_MAX } from '../../../config/config-error.ts'
 import { EVENT_FORMATS } from '../../../config/local/event-keys.ts'
 import { EXACT_VERSION } from '../../../config/manifest/chart-manifest.ts'
-import { readConfigFile } from '../../../config/reading/config-files.ts'
+import { type ConfigFile, readConfigFile } from '../../../config/reading/config-files.ts'
 import { ConfigDocument } from '../../../config/reading/document.ts'
 import { WrittenYaml } from '../../../config/reading/written-yaml.ts'
 import { durationMs } from '../../../core/base/duration.ts'
 import { nodeId } from '../../../core/base/ids.ts'
+import { LABEL_MAX } from '../../../core/base/settings.ts'
 import { windowSchema } from '../../../core/plan/os-schema.ts'
 import type { Allowance } from '../core/wave.ts'
 
@@ -82,6 +83,7 @@ const shared = {
     key_file: text.optional(),
     format: z.enum(EVENT_FORMATS, `must be one of ${EVENT_FORMATS.join(', ')}`).optional(),
   }).optional(),
+  heartbeat: mapOrNone({ url_file: text.optional() }).optional(),
 }
 
 const siteSchema = mapOf({ ...shared, network: text.optional() })
@@ -101,6 +103,13 @@ const fleetSchema = mapOf({
   soak: duration.prefault('5m'),
   groups: z.record(z.string(), texts, 'must be a map with the groups’ names as keys').default({}),
   revoked: listOf(publicKey).default([]),
+  labels: z
+    .record(
+      publicKey,
+      text.max(LABEL_MAX, `must have at most ${LABEL_MAX} characters`),
+      'must be a map from public keys to labels',
+    )
+    .default({}),
   ...shared,
   sites: z.record(z.string(), siteSchema, 'must be a map with the sites’ names as keys').default({}),
 })
@@ -112,17 +121,23 @@ export interface FleetFile {
 }
 
 /** The keys that may be left without a value, for example because all their entries are commented out. */
-const MAY_BE_EMPTY: readonly string[] = ['sites', 'apps', 'groups', 'retire', 'revoked']
+const MAY_BE_EMPTY: readonly string[] = ['sites', 'apps', 'groups', 'retire', 'revoked', 'labels']
 
 export function readFleetFile(path: string): FleetFile {
   const errors: ConfigIssue[] = []
   const source = readConfigFile(path, false, errors)
-  const document = source && ConfigDocument.parse(source, [], errors, HINT)
+  if (source === null) throw new ConfigError(errors)
+  return parseFleetFile(source)
+}
+
+export function parseFleetFile(source: ConfigFile): FleetFile {
+  const errors: ConfigIssue[] = []
+  const document = ConfigDocument.parse(source, [], errors, HINT)
   // Read numbers as text, so that the site 012 and the version 1.10 keep their spelling.
   const entries = [...new Set(document?.topKeys())]
     .slice(0, REPORTED_KEYS_MAX)
     .map((key) => [key, document?.texts(key, errors)] as const)
-  if (source === null || document === null || errors.length > 0) throw new ConfigError(errors)
+  if (document === null || errors.length > 0) throw new ConfigError(errors)
   const given = entries.filter(([key, value]) => value !== null || !MAY_BE_EMPTY.includes(key))
   const { data: fleet, error } = fleetSchema.safeParse(Object.fromEntries(given), { reportInput: true })
   const issues = fleet === undefined ? issuesOf(error, document) : nameIssues(fleet, document)

@@ -14,27 +14,32 @@ import { ConfigError, keyText } from '../../../config/config-error.ts'
 import { decrypting } from '../../../config/reading/decrypting.ts'
 import type { KeyPath } from '../../../config/reading/written-yaml.ts'
 import { type ClusterFiles, readClusterFiles } from '../../../config.ts'
-import type { NodeId } from '../../../core/base/ids.ts'
+import { type NodeId, nodeId } from '../../../core/base/ids.ts'
+import type { KeyLabels } from '../../../core/plan/key-labels.ts'
 import { imageOf, type OsRelease } from '../../../core/plan/os.ts'
 import { measure } from '../../../tools/disk-images/image-file.ts'
+import { type HeartbeatSetting, readHeartbeat } from '../../alerts/cli/heartbeat.ts'
 import { readWebhook, type WebhookSetting } from '../../alerts/cli/webhook.ts'
-import { type Bucket, readBucket } from '../../backups/cli/bucket.ts'
+import { readBucket, type SourcedBucket } from '../../backups/cli/bucket.ts'
 import { releaseOf } from '../core/guards.ts'
 import { readFleetFile, type SiteEntry } from './fleet-file.ts'
 import { appsOf, type WantedApps } from './folder-apps.ts'
 import { FolderReader } from './folder-reader.ts'
-import { type Layer, type Layout, layoutOf, type PlacedSite } from './layout.ts'
+import { checkLayout, type Layer, type Layout, layoutOf, type PlacedSite } from './layout.ts'
+import { readRevocationsFile } from './revocations-file.ts'
 import type { Wave } from './waves.ts'
 
 export interface WantedSite extends Pick<PlacedSite, 'name' | 'saved'>, WantedApps {
   readonly network: string
   readonly revoked: readonly NodeId[]
+  readonly labels: KeyLabels
   readonly settings: ClusterFiles | null
   /** The values that were decrypted from fleet.yaml and the settings files. */
   readonly secrets: readonly string[]
-  /** Null removes the site's bucket or webhook, and undefined keeps it. */
-  readonly bucket: Bucket | null | undefined
+  /** Null removes the site's bucket, webhook or heartbeat, and undefined keeps it. */
+  readonly bucket: SourcedBucket | null | undefined
   readonly webhook: WebhookSetting | null | undefined
+  readonly heartbeat: HeartbeatSetting | null | undefined
   readonly image: { readonly release: OsRelease; readonly files: readonly FileToSend[] } | null
   readonly window: string | null
   readonly unchecked: readonly string[]
@@ -44,19 +49,46 @@ export interface Folder extends Omit<Layout, 'waves'> {
   readonly waves: readonly Wave<WantedSite>[]
 }
 
+const fleetFileIn = (path: string): string => (/\.ya?ml$/.test(path) ? path : join(path, 'fleet.yaml'))
+
 export async function readFolder(path: string, contexts: ClusterContexts, context: Context): Promise<Folder> {
-  const { env } = context.io
-  const file = decrypting(env, () => readFleetFile(/\.ya?ml$/.test(path) ? path : join(path, 'fleet.yaml')))
+  const file = decrypting(context.io.env, () => readFleetFile(fleetFileIn(path)))
   const reader = new FolderReader(file.result, file.secrets, context)
   const layout = layoutOf(reader, contexts)
+  checkLayout(layout, reader, contexts)
+  return await folderOf(layout, reader)
+}
+
+/** Reads only the revocations of a folder for which `readFolder` fails. Returns null if there are none. */
+export async function readRevocations(
+  path: string,
+  contexts: ClusterContexts,
+  context: Context,
+): Promise<Folder | null> {
+  const file = readRevocationsFile(fleetFileIn(path), context.io.env)
+  if (file === 'unreadable')
+    context.printNote(
+      'warning: no key is revoked, because `revoked`, `waves` or `groups` is invalid or encrypted. You can apply a plain file that has only these keys',
+    )
+  if (file === 'unreadable' || file === null || file.fleet.revoked.length === 0) return null
+  const reader = new FolderReader(file, [], context)
+  return await folderOf(layoutOf(reader, contexts), reader)
+}
+
+async function folderOf(layout: Layout, reader: FolderReader): Promise<Folder> {
+  const { context } = reader
+  const { env } = context.io
   const placed = layout.waves.flatMap(({ sites }) => sites)
   const settings = decrypting(env, () => new Map(placed.map((site) => [site, settingsOf(site, reader)])))
   warnAboutSettings([...new Set(settings.result.values())], context)
 
-  const secrets = [...file.secrets, ...settings.secrets]
+  const secrets = [...reader.secrets, ...settings.secrets]
+  const { revoked } = reader.file.fleet
+  const labels = Object.entries(reader.file.fleet.labels).map(([key, label]) => ({ key: nodeId(key), label }))
+  const heartbeatUsers = new Map<string, string>()
   const bucketUsers = new Map<string, string>()
   const wantedSite = async (site: PlacedSite): Promise<WantedSite> => ({
-    ...{ name: site.name, saved: site.saved, revoked: file.result.fleet.revoked, secrets },
+    ...{ name: site.name, saved: site.saved, revoked, labels, secrets },
     ...(await appsOf(site, reader)),
     network: lastWith(site.layers, 'network')?.entry.network ?? site.name,
     window: lastWith(site.layers, 'window')?.entry.window ?? null,
@@ -64,6 +96,7 @@ export async function readFolder(path: string, contexts: ClusterContexts, contex
     settings: settings.result.get(site) ?? null,
     bucket: await bucketOf(site, reader, bucketUsers),
     webhook: await webhookOf(site, reader),
+    heartbeat: await heartbeatOf(site, reader, heartbeatUsers),
     image: await systemImageOf(site, reader),
   })
   const waves: Wave<WantedSite>[] = []
@@ -163,6 +196,29 @@ async function webhookOf({ layers }: PlacedSite, reader: FolderReader): Promise<
   return await reader.load(path, keys, () =>
     readWebhook({ urlFile, keyFile, format: keys.format }, reader.context),
   )
+}
+
+/** A shared URL would hide an offline site behind the pings of the others. `users` maps each URL so far to its site. */
+async function heartbeatOf(
+  { name, layers }: PlacedSite,
+  reader: FolderReader,
+  users: Map<string, string>,
+): Promise<WantedSite['heartbeat']> {
+  const keys = merged(layers.map(({ entry }) => entry.heartbeat))
+  if (keys === null || keys === undefined) return keys
+  const path = [...(lastWith(layers, 'heartbeat')?.path ?? []), 'heartbeat']
+  const urlFile = keys.url_file && reader.path([...path, 'url_file'], keys.url_file)
+  const template = await reader.load(path, keys, () => readHeartbeat(urlFile, reader.context))
+  const url = template.url.replaceAll('{site}', name)
+  const other = users.get(url)
+  if (other !== undefined)
+    throw reader.mistake(
+      path,
+      `${name} and ${other} have the same URL`,
+      'write {site} in the URL for the site’s name, or give each site its own url_file',
+    )
+  users.set(url, name)
+  return { url }
 }
 
 async function systemImageOf({ layers }: PlacedSite, reader: FolderReader): Promise<WantedSite['image']> {

@@ -1,7 +1,6 @@
 /** Implements `muster sites init`, which writes a folder that describes the sites as they are. */
 import { existsSync, mkdirSync, readdirSync, writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
-import { isDeepStrictEqual } from 'node:util'
 import { Document, isCollection, stringify, visit } from 'yaml'
 import type { Context, JsonOption } from '../../../cli/framework/context.ts'
 import { CliError, UsageError } from '../../../cli/framework/errors.ts'
@@ -12,15 +11,16 @@ import { existingContextsPath } from '../../../cli/sites/contexts-path.ts'
 import { clusterKeys } from '../../../config/cluster/cluster-keys.ts'
 import { chartOfManifest } from '../../../config/manifest/chart-manifest.ts'
 import { holdsSecrets } from '../../../config/reading/secrecy.ts'
+import { readClusterFiles } from '../../../config.ts'
 import { errorText } from '../../../core/base/error-text.ts'
+import { withDefaults } from '../../../core/base/setting-keys.ts'
 import { manifestsOf } from '../../../core/kubernetes/settings.ts'
 import { NoDaemonError } from '../../../host/api/errors.ts'
 import { sha256Hex } from '../../../host/base/files/checksum.ts'
 import { limitConcurrency } from '../../../host/base/limit-concurrency.ts'
 import { HISTORY_ROUTES } from '../../apps/api.ts'
+import { type Keys, ownApps, ownSettings, sharedApps, sharedSettings } from './shared-keys.ts'
 import { READS_MAX } from './waves.ts'
-
-type Keys = Readonly<Record<string, unknown>>
 
 interface Snapshot {
   readonly name: string
@@ -131,31 +131,23 @@ function appEntry(app: string, text: string, site: string, files: Files): Keys |
   }
 }
 
-/** Returns the keys that have the same value in all maps. */
-const commonKeys = ([first = {}, ...others]: readonly Keys[]): Keys =>
-  Object.fromEntries(
-    Object.entries(first).filter(([key, value]) =>
-      others.every((other) => isDeepStrictEqual(other[key], value)),
-    ),
-  )
-
-/** Returns undefined if no key remains. */
-function ownKeys(keys: Keys, common: Keys): Keys | undefined {
-  const own = Object.entries(keys).filter(([key]) => !Object.hasOwn(common, key))
-  return own.length === 0 ? undefined : Object.fromEntries(own)
+function defaultSettings(): Keys {
+  const { cluster } = readClusterFiles(['defaults'], {}, new Map([['defaults', 'muster: {}']]))
+  return clusterKeys(withDefaults(cluster), (given) => given)
 }
 
 function fleetText(sites: readonly Snapshot[]): string {
-  const settings = commonKeys(sites.map((site) => site.settings))
-  const apps = commonKeys(sites.map((site) => site.apps))
-  const entries = sites.map(({ name, network, secretSettings, ...site }) => {
-    const inline = ownKeys(site.settings, settings)
+  const defaults = defaultSettings()
+  const settings = sharedSettings(sites.map((site) => site.settings)) ?? {}
+  const apps = sharedApps(sites.map((site) => site.apps)) ?? {}
+  const entries = sites.flatMap(({ name, network, secretSettings, ...site }) => {
+    const inline = ownSettings(site.settings, settings, defaults)
     const entry = {
       network: network === name ? undefined : network,
       settings: secretSettings === null ? inline : [inline ?? [], secretSettings].flat(),
-      apps: ownKeys(site.apps, apps),
+      apps: ownApps(site.apps, apps),
     }
-    return [name, entry] as const
+    return Object.values(entry).some(Boolean) ? [[name, entry] as const] : []
   })
   const [pilot, ...rest] = sites.map(({ name }) => name)
   const waves = [
@@ -163,7 +155,7 @@ function fleetText(sites: readonly Snapshot[]): string {
     ...(rest.length === 0 ? [] : [{ name: 'rest', sites: rest }]),
   ]
   const document = new Document(
-    { waves, settings, apps, sites: new Map(entries) },
+    { waves, settings: ownSettings(settings, {}, defaults), apps, sites: new Map(entries) },
     { aliasDuplicateObjects: false },
   )
   // Write each wave, app and site on one line.

@@ -1,4 +1,6 @@
 /** Determines which sites fleet.yaml means, their waves, and which of its entries apply to each site. */
+
+import { CliError } from '../../../cli/framework/errors.ts'
 import { nearest } from '../../../cli/framework/nearest.ts'
 import type { ClusterContext, ClusterContexts } from '../../../cli/sites/contexts-file.ts'
 import type { KeyPath } from '../../../config/reading/written-yaml.ts'
@@ -15,7 +17,8 @@ export interface Layer {
 
 export interface PlacedSite {
   readonly name: string
-  readonly saved: ClusterContext
+  /** The site's context, or the reason why it has none. */
+  readonly saved: ClusterContext | Error
   /** The top level, then the matching groups and patterns in the file's order, and last the site's own entry. */
   readonly layers: readonly Layer[]
 }
@@ -31,39 +34,17 @@ export function layoutOf(reader: FolderReader, { all, faulty }: ClusterContexts)
   const { fleet, written } = reader.file
   const contexts = [...all.keys(), ...faulty.keys()]
   const groups = new Map(Object.entries(fleet.groups))
-  const requireKnown = (selector: string, path: KeyPath): void => {
-    if (contexts.some((name) => selects(selector, name, groups))) return
-    const message = isPattern(selector)
-      ? `no context matches ${selector}`
-      : `no context is called ${selector}`
-    throw reader.mistake(path, message, 'correct the name, or run `muster context add`')
-  }
-  for (const [group, members] of groups) {
-    if (contexts.includes(group) || isPattern(group))
-      throw reader.mistake(['groups', group], 'is also a context or a pattern', 'rename the group')
-    for (const [at, member] of members.entries()) {
-      const path = written.itemPath(['groups', group], at)
-      if (groups.has(member)) throw reader.mistake(path, 'a group cannot contain a group', 'list its sites')
-      requireKnown(member, path)
-    }
-  }
-  for (const [index, { sites }] of fleet.waves.entries())
-    for (const [at, selector] of sites.entries())
-      if (groups.get(selector)?.length !== 0) requireKnown(selector, ['waves', index, 'sites', at])
-
   const selectors = fleet.waves.map(({ sites }) => sites)
-  const names = sitesByWave(selectors, contexts, groups)
-  const placed = names.flat()
   const entries = written.keysAt(['sites'])
-  for (const key of entries)
-    if (!groups.has(key) && !placed.some((name) => selects(key, name, groups))) {
-      const hint = contexts.includes(key) ? 'add the site to a wave' : nearest(key, placed, 'sites')
-      throw reader.mistake(['sites', key], 'is in no wave', hint)
-    }
+  // The folder can name a site before it has a context, or after its context was removed.
+  const named = [...selectors, ...groups.values(), entries]
+    .flat()
+    .filter((word) => !isPattern(word) && !groups.has(word))
+  const names = sitesByWave(selectors, [...new Set([...contexts, ...named])], groups)
+  const placed = names.flat()
 
   const siteOf = (name: string): PlacedSite => {
-    const saved = all.get(name)
-    if (saved === undefined) throw faulty.get(name)
+    const saved = all.get(name) ?? noContextError(name, faulty.get(name))
     const shared = entries.filter((key) => key !== name && selects(key, name, groups))
     const keys = entries.includes(name) ? [...shared, name] : shared
     const own = keys.flatMap((key) =>
@@ -76,4 +57,44 @@ export function layoutOf(reader: FolderReader, { all, faulty }: ClusterContexts)
     sites: (names[index] ?? []).map(siteOf),
   }))
   return { waves, groups, unplaced: contexts.filter((name) => !placed.includes(name)) }
+}
+
+const noContextError = (name: string, invalid: Error | undefined): CliError =>
+  new CliError(
+    'MUSTER_E_CONTEXTS',
+    invalid?.message ?? `no context is called ${name}`,
+    invalid
+      ? 'correct the contexts file'
+      : 'run `muster context add`, or correct or remove the name in fleet.yaml',
+  )
+
+/** Throws for a mistake in the names, and warns about a pattern that matches no site. */
+export function checkLayout(
+  { waves, groups, unplaced }: Layout,
+  reader: FolderReader,
+  contexts: ClusterContexts,
+): void {
+  const { fleet, written } = reader.file
+  for (const [group, members] of groups) {
+    if (contexts.all.has(group) || contexts.faulty.has(group) || isPattern(group))
+      throw reader.mistake(['groups', group], 'is also a context or a pattern', 'rename the group')
+    const nested = members.findIndex((member) => groups.has(member))
+    if (nested >= 0)
+      throw reader.mistake(
+        written.itemPath(['groups', group], nested),
+        'a group cannot contain a group',
+        'list its sites',
+      )
+  }
+  const placed = waves.flatMap(({ sites }) => sites.map(({ name }) => name))
+  const matches = (selector: string, names: readonly string[]): boolean =>
+    groups.has(selector) || names.some((name) => selects(selector, name, groups))
+  const selectors = new Set([...fleet.waves.map(({ sites }) => sites), ...groups.values()].flat())
+  const unmatched = [...selectors].filter((selector) => !matches(selector, [...placed, ...unplaced]))
+  for (const selector of unmatched) reader.context.printNote(`warning: no context matches ${selector}`)
+  for (const key of written.keysAt(['sites'])) {
+    if (matches(key, placed) || unmatched.includes(key)) continue
+    const hint = unplaced.includes(key) ? 'add the site to a wave' : nearest(key, placed, 'sites')
+    throw reader.mistake(['sites', key], 'is in no wave', hint)
+  }
 }

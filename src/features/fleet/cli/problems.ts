@@ -1,20 +1,21 @@
 /** Turns the errors of one site into values, so that the run can continue with the other sites. */
 import { EXIT } from '../../../cli/framework/errors.ts'
 import { failureOf } from '../../../cli/framework/failure.ts'
+import { isNoAccess } from '../../../cli/sites/site-problems.ts'
 import { RelayError } from '../../../host/api/remote/relay-client.ts'
 import type { Problem } from '../core/site-state.ts'
 import type { Site } from './differences.ts'
 import { withKeyNames } from './folder-reader.ts'
 
 /** Rethrows an unexpected error. */
-export function problemOf(error: unknown, { options }: Site): Problem {
+export function problemOf(error: unknown, { options }: Pick<Site, 'options'>): Problem {
   const failure = failureOf(error)
   if (failure === null) throw error
-  const isKeyGone = options.removeOwnKey && failure.code === 'MUSTER_E_API_KEY'
-  return {
-    reason: withKeyNames(failure.explanations[0]?.message ?? failure.message),
-    hint: isKeyGone ? 'continue with a key that the folder lists' : withKeyNames(failure.hint),
-  }
+  const reason = withKeyNames(failure.explanations[0]?.message ?? failure.message)
+  // An earlier run of this release may have removed the key, and the site's soak is then unknown.
+  if (options.removeOwnKey && failure.code === 'MUSTER_E_API_KEY')
+    return { reason, hint: 'continue with a key that the folder lists' }
+  return { reason, hint: withKeyNames(failure.hint), ...(isNoAccess(failure.code) && { cause: 'no-access' }) }
 }
 
 export const isAway = (error: unknown): boolean => failureOf(error)?.exitCode === EXIT.noDaemon
@@ -28,7 +29,8 @@ export const relayAnswerIn = (error: unknown): RelayError['answer'] =>
 export function lastSeenMs(error: unknown, { saved, context }: Site): number | null {
   const answer = relayAnswerIn(error)
   if (answer !== null && answer.kind !== 'offline') return 0
-  const savedMs = context.io.now().getTime() - (Date.parse(saved.seen ?? '') || 0)
+  const seen = saved instanceof Error ? null : saved.seen
+  const savedMs = context.io.now().getTime() - (Date.parse(seen ?? '') || 0)
   if (answer?.forMs != null) return Math.min(answer.forMs, savedMs)
   // muster does not update a shared contexts file, so an old time in that file proves nothing.
   return context.io.env.MUSTER_KEY_FILE ? null : savedMs

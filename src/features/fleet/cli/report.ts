@@ -25,15 +25,35 @@ export interface SiteReport {
 export const inState = (sites: readonly SiteReport[], ...states: SiteReport['state'][]): SiteReport[] =>
   sites.filter(({ state }) => states.includes(state))
 
+/** The sites that a run has skipped, although they were selected. */
+const inaccessible = (sites: readonly SiteReport[]): SiteReport[] =>
+  inState(sites, 'skipped').filter(({ reason }) => reason !== null)
+
 const statesText = (sites: readonly SiteReport[]): string => countsText(sites.map(({ state }) => state))
+
+/** Prints the lines of sites only once if they are the same, apart from the site's name at the end of a bucket's URL. */
+export function groupedLines<Site extends { readonly name: string }>(
+  sites: readonly Site[],
+  linesOf: (site: Site) => readonly string[],
+): string[] {
+  const textOf = (site: Site): string => linesOf(site).join('\n').replaceAll(`/${site.name} (`, '/SITE (')
+  return [...Map.groupBy(sites, textOf)].flatMap(([text, group]) => {
+    if (text === '' || group.length === 1)
+      return group.flatMap((site) => linesOf(site).map((line) => `  ${site.name}: ${line}`))
+    return [
+      `  ${group.map(({ name }) => name).join(', ')}:`,
+      ...text.split('\n').map((line) => `    ${line}`),
+    ]
+  })
+}
 
 export const previewLines = (sites: readonly SiteReport[], unplaced: readonly string[]): string[] => [
   ...[...Map.groupBy(sites, ({ wave }) => wave)].flatMap(([wave, members]) => [
     `wave ${wave}: ${statesText(members)}`,
-    ...members.flatMap(({ name, state, reason, differences, notes }) => {
-      const lines = [...differences, ...notes, ...(reason === null ? [] : [`${state}: ${reason}`])]
-      return lines.map((line) => `  ${name}: ${line}`)
-    }),
+    ...groupedLines(members, ({ differences }) => differences),
+    ...groupedLines(members, ({ state, reason, notes }) =>
+      reason === null ? notes : [...notes, `${state}: ${reason}`],
+    ),
   ]),
   ...(unplaced.length === 0 ? [] : [`in no wave: ${unplaced.join(', ')}`]),
 ]
@@ -44,7 +64,7 @@ function problemLine({ name, reason, hint }: SiteReport): string {
 
 export function resultLines(sites: readonly SiteReport[], isChanged: boolean): string[] {
   const remaining = inState(sites, 'offline', 'scheduled').map(({ name }) => name)
-  const unfinished = inState(sites, 'failed', 'blocked', 'scheduled')
+  const unfinished = [...inState(sites, 'failed', 'blocked', 'scheduled'), ...inaccessible(sites)]
   return [
     ...unfinished.map(problemLine),
     `${statesText(sites)}${isChanged || unfinished.length > 0 ? '' : '; nothing to change'}`,
@@ -55,8 +75,11 @@ export function resultLines(sites: readonly SiteReport[], isChanged: boolean): s
 export const refusalError = (sites: readonly SiteReport[]): CliError =>
   new CliError(
     'MUSTER_E_REFUSED',
-    ['the folder cannot be applied to these sites', ...inState(sites, 'failed').map(problemLine)].join('\n'),
-    'correct the folder, the flags or the sites; nothing was changed',
+    [
+      'the folder cannot be applied to these sites',
+      ...[...inState(sites, 'failed'), ...inaccessible(sites)].map(problemLine),
+    ].join('\n'),
+    `correct the folder, the flags or the sites${sites.some(({ changed }) => changed) ? '' : '; nothing was changed'}`,
     { sites },
   )
 
@@ -76,7 +99,7 @@ export function haltError(halt: Halt & { wave: string }, sites: readonly SiteRep
     case 'unreachable':
       return new NoDaemonError(
         `no site of the first wave (${halt.wave}) is reachable, so no wave was changed`,
-        'check that an earlier run has not taken the sites offline. Then try again later, or move a reachable site into that wave',
+        'check that an earlier run has not taken the sites offline. Then try again later, or leave them out with --skip, so that another site goes first',
       )
     case 'lost':
     case 'cut-off':

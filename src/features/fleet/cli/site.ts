@@ -1,6 +1,5 @@
 /** Surveys, observes and changes one site. Each step reads the site again, so any run can continue the work of another. */
-import { setTimeout as sleep } from 'node:timers/promises'
-import { askDaemon } from '../../../cli/framework/ask-daemon.ts'
+import { askDaemon, pollDaemon, tooOldError } from '../../../cli/framework/ask-daemon.ts'
 import { CliError } from '../../../cli/framework/errors.ts'
 import { isOutdated } from '../../../cli/framework/outdated.ts'
 import { ConfigError, type ConfigIssue } from '../../../config/config-error.ts'
@@ -10,6 +9,7 @@ import { sha256Hex } from '../../../host/base/files/checksum.ts'
 import { APP_ROUTES } from '../../apps/api.ts'
 import { ALL_APPS } from '../../apps/app-report.ts'
 import { RELEASE_ROUTES } from '../../apps/release-api.ts'
+import { retryAfterOf, retryIfBusy } from '../../sealed-settings/cli/busy-receiver.ts'
 import {
   NO_RECORD,
   type RecordEntry,
@@ -20,23 +20,31 @@ import {
 import { awaitsImageReport, isBusy } from '../core/guards.ts'
 import { clusterHealth, isKubernetesDown, type OpenRollout } from '../core/health.ts'
 import { appPart, type Digests, isApp, type Part } from '../core/parts.ts'
-import type { Change, ChangeResult, Comparison, Look, Survey, Unreachable } from '../core/site-state.ts'
+import type {
+  Change,
+  ChangeResult,
+  Comparison,
+  Look,
+  Problem,
+  Survey,
+  Unreachable,
+} from '../core/site-state.ts'
 import { compareApp, compareRetired, mayDiffer } from './app-differences.ts'
 import {
   type Compare,
   compareImage,
-  compareRevoked,
   compareSealed,
   compareSettings,
   type Difference,
   type Site,
 } from './differences.ts'
+import { compareLabels, compareRevoked } from './key-differences.ts'
 import { isAway, lastSeenMs, needsRetry, problemOf, relayAnswerIn } from './problems.ts'
 import { readAppHealth, readDrift } from './site-apps.ts'
 import type { SiteAccess } from './waves.ts'
 
 const SURVEY_ATTEMPTS = 4
-const RETRY_MS = 3_000
+const RETRY_MS = 6_000
 const NO_ANSWER = 'the cluster does not answer'
 const NO_LEADER: Unreachable = { kind: 'unreachable', why: 'the cluster has no leader', lastSeenMs: 0 }
 
@@ -50,6 +58,10 @@ export class RemoteSite implements SiteAccess {
   differences: readonly string[] = []
   /** What the preview has found that a run neither changes nor fails for. */
   readonly notes = new Set<string>()
+  /** The differences that the site cannot get now, and that do not hold up its other parts. */
+  readonly omitted = new Map<Part, Problem>()
+  /** The changes whose receiver was busy. They wait until the waves have ended. */
+  readonly #postponed = new Map<Part, Difference>()
   /** The mistakes in the folder that only this site could reveal. */
   readonly mistakes: ConfigIssue[] = []
   /** Whether this run has begun to send a change. */
@@ -60,19 +72,28 @@ export class RemoteSite implements SiteAccess {
   #started: { readonly part: OpenRollout['part']; readonly planIndex: number } | null = null
   #hasPreview = false
 
-  constructor(site: Site, isSkipped: boolean) {
+  constructor(site: Omit<Site, 'note' | 'omit'>, isSkipped: boolean) {
     this.name = site.name
-    this.site = site
+    this.site = {
+      ...site,
+      note: (text) => this.notes.add(text),
+      omit: (part, problem) => this.omitted.set(part, problem),
+    }
     this.isSkipped = isSkipped
-    this.digests = digestsOf(site)
+    this.digests = digestsOf(this.site)
+    const bucket: [Part, Compare] = ['bucket', compareSealed('bucket')]
     const all: [Part, Compare][] = [
       ['revoked', compareRevoked],
-      ['bucket', compareSealed('bucket')],
+      ...(site.bucket === null ? [] : [bucket]),
       ['webhook', compareSealed('webhook')],
+      ['heartbeat', compareSealed('heartbeat')],
       ['settings', compareSettings],
+      ['labels', compareLabels],
       ['image', compareImage],
       ...site.apps.map((app): [Part, Compare] => [appPart(app.name), compareApp(app)]),
       ...site.retired.map((name): [Part, Compare] => [appPart(name), compareRetired(name)]),
+      // The bucket is removed last, so that it receives the final backups of the apps' volumes.
+      ...(site.bucket === null ? [bucket] : []),
     ]
     this.#comparisons = new Map(isSkipped ? all.slice(0, 1) : all)
   }
@@ -90,29 +111,35 @@ export class RemoteSite implements SiteAccess {
   /** A site that has answered once counts as offline only while a rollout reboots it. */
   async #surveyWithRetries(): Promise<Comparison | Unreachable> {
     let status: StatusDocument | null = null
-    for (let attempt = 1; ; attempt += 1) {
-      try {
-        status = await this.#status()
-        // A member without a leader may report old values.
-        return status.cluster.leader === null ? NO_LEADER : await this.#compareAll(status)
-      } catch (error) {
-        if (!isAway(error)) throw error
-        const why = errorText(error)
-        if (status === null && relayAnswerIn(error)?.kind !== 'limit')
-          return { kind: 'unreachable', why, lastSeenMs: this.isChanged ? 0 : lastSeenMs(error, this.site) }
-        if (status !== null && clusterHealth(status).rollout !== null) return { ...NO_LEADER, why }
-        if (attempt === SURVEY_ATTEMPTS) throw error
-        await sleep(RETRY_MS * attempt)
-      }
+    let attempts = 0
+    const compare = async (): Promise<Comparison | Unreachable> => {
+      attempts += 1
+      status = await this.#status()
+      // A member without a leader may report old values.
+      return status.cluster.leader === null ? NO_LEADER : await this.#compareAll(status)
     }
+    for await (const reply of pollDaemon(compare, { intervalMs: RETRY_MS })) {
+      if (reply.kind === 'answered') return reply.value
+      if (reply.kind === 'too-old') break
+      const { error } = reply
+      if (!isAway(error)) throw error
+      const why = errorText(error)
+      if (status === null && relayAnswerIn(error)?.kind !== 'limit')
+        return { kind: 'unreachable', why, lastSeenMs: this.isChanged ? 0 : lastSeenMs(error, this.site) }
+      if (status !== null && clusterHealth(status).rollout !== null) return { ...NO_LEADER, why }
+      if (attempts === SURVEY_ATTEMPTS) throw error
+    }
+    throw tooOldError('be compared with a folder')
   }
 
   async #compareAll(status: StatusDocument): Promise<Comparison> {
     const appParts = this.isSkipped ? [] : await this.#appsToCompare(status)
+    for (const part of this.omitted.keys()) if (!this.#postponed.has(part)) this.omitted.delete(part)
     const changes: Change[] = []
     const lines: string[] = []
     let failedImage: Comparison['failedImage'] = null
     for (const [part, compare] of this.#comparisons) {
+      if (this.#postponed.has(part)) continue
       if (isApp(part) && !appParts.includes(part)) continue
       // A Kubernetes that is down must not block the settings or the image that repair it.
       if (isApp(part) && isKubernetesDown(status)) {
@@ -130,6 +157,7 @@ export class RemoteSite implements SiteAccess {
         lines.push(...(difference?.lines ?? []))
       }
     }
+    for (const { reason } of this.omitted.values()) lines.push(reason)
     const { rollout, faults } = clusterHealth(status)
     const unfinished = [rollout ?? [], faults.filter(({ part }) => part !== null)].flat()
     if (!this.#hasPreview) this.differences = [...lines, ...new Set(unfinished.map(({ why }) => why))]
@@ -147,7 +175,8 @@ export class RemoteSite implements SiteAccess {
       })
       return { difference, error: null }
     } catch (error) {
-      if (isAway(error)) throw error
+      // A guard may have wrapped the request's error, which the survey's retries need.
+      if (isAway(error)) throw error instanceof CliError ? error.cause : error
       return { difference, error }
     }
   }
@@ -221,12 +250,15 @@ export class RemoteSite implements SiteAccess {
       if (!difference) return { kind: 'unchanged' }
       this.#show(difference.lines)
       await difference.guard?.()
-      const change = { part: difference.part ?? part, sensitive: difference.sensitive ?? [], refusal: null }
+      const { sensitive = [], isUrgent = false } = difference
+      const change = { part: difference.part ?? part, sensitive, isUrgent, refusal: null }
       if (!(await approve(change))) return { kind: 'declined' }
 
       wasBusy = isBusy(status)
       isSending = this.isChanged = true
-      const rollout = await difference.send()
+      const rollout = await difference
+        .send()
+        .catch((error: unknown) => this.#postponeIfBusy(part, difference, error))
       if (rollout !== null) this.#started = { part: rollout, planIndex: (status.cluster.planIndex ?? 0) + 1 }
       return { kind: 'sent' }
     } catch (error) {
@@ -237,6 +269,28 @@ export class RemoteSite implements SiteAccess {
       if (mayPass) return { kind: 'later', why: problem.reason }
       return { kind: 'failed', problem: { ...problem, canRevert: isSending && isApp(part) } }
     }
+  }
+
+  #postponeIfBusy(part: Part, difference: Difference, error: unknown): null {
+    if (retryAfterOf(error) === null) throw error
+    this.#postponed.set(part, difference)
+    this.omitted.set(part, problemOf(error, this.site))
+    this.site.context.printNote(`the ${part} is tested again after the waves, because its receiver is busy`)
+    return null
+  }
+
+  /** Returns false if a receiver is still busy. */
+  async sendPostponed(): Promise<boolean> {
+    for (const [part, { send }] of this.#postponed) {
+      try {
+        await retryIfBusy(this.site.context, send)
+        this.omitted.delete(part)
+      } catch (error) {
+        this.omitted.set(part, problemOf(error, this.site))
+        if (retryAfterOf(error) !== null) return false
+      }
+    }
+    return true
   }
 
   /** Prints the lines of a change that the preview has not shown. */

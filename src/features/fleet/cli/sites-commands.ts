@@ -1,4 +1,4 @@
-/** Declares `muster sites apply` and `muster sites init`. */
+/** Declares the subcommands of `muster sites`. */
 import type { Command } from 'commander'
 import { withDowngradeOption } from '../../../cli/config/change-settings.ts'
 import { withYesOption } from '../../../cli/framework/cluster-command.ts'
@@ -6,15 +6,17 @@ import { type Context, withJson } from '../../../cli/framework/context.ts'
 import { withVolumeBackupOption } from '../../../cli/framework/feature.ts'
 import { withOwnKeyOption } from '../../../cli/operator/allowed-keys.ts'
 import { parseDuration } from '../../../cli/terminal/duration.ts'
+import { withTemporaryOption } from '../../backups/cli/bucket.ts'
 import { applyFolder } from './apply.ts'
 import { initFolder } from './init.ts'
+import { raiseLevels } from './raise-level.ts'
 
 const APPLY_HELP = `
 The folder's fleet.yaml lists the waves, the settings, the system image and the apps (docs/fleet.md). A wave has passed
 when its rollouts have ended, and its apps have stayed ready without restarts for the soak time. A failure halts all
 later waves. Offline sites are skipped, and faults that are older than the release are only reported.
 
-The command keeps no state. After an interruption, run it again from any computer.
+The command keeps no local state. After an interruption, run it again from any computer.
 
 JSON output: {"ok", "changed", "sites": [{"name", "wave", "state", "differences", "notes", "changed", "reason",
 "hint"}], "unplaced"}. The error of a failed wave also has "sites".
@@ -28,11 +30,19 @@ Examples:
 
 const INIT_HELP = `
 The folder describes the settings and apps that each reachable site has now, so its dry run shows no change. It names no
-system image, bucket or webhook. The files of apps may contain Secrets: encrypt them with SOPS before you commit them.
+system image, bucket, webhook or heartbeat. The files of apps may contain Secrets: encrypt them with SOPS before you commit them.
 
 JSON output: {"ok", "sites": […], "warnings": […]}.
 
 Exit codes: 0 success, 1 failure, 2 usage error, 3 no site is reachable.`
+
+const RAISE_HELP = `
+Each site gets the highest level that all its machines support, after the checks of \`muster level raise\`. The other
+sites are listed with the reason. Raising a level cannot be undone.
+
+JSON output: {"ok", "sites": [{"name", "state", "reason"}]}. "state" is raised, current, refused or offline.
+
+Exit codes: 0 success, even if some sites were not raised, 1 cancelled, 2 usage error.`
 
 const collectNames = (value: string, names: readonly string[] = []): string[] => [
   ...names,
@@ -62,7 +72,7 @@ export function addSitesCommands(sites: Command, context: Context): void {
     .option('--accept-downtime', 'allow reboots and restarts at sites with fewer than three servers')
     .option('--retry', 'roll out the image even where it has already failed')
     .option('--delete-volumes', 'allow changes to an app that may delete its volumes')
-  withDowngradeOption(withOwnKeyOption(withVolumeBackupOption(apply)))
+  withDowngradeOption(withOwnKeyOption(withVolumeBackupOption(withTemporaryOption(apply))))
     .addHelpText('after', APPLY_HELP)
     // `muster sites` has --json too, and commander gives the option to that parent.
     .action((folder: string) => applyFolder(folder, apply.optsWithGlobals(), context))
@@ -74,4 +84,11 @@ export function addSitesCommands(sites: Command, context: Context): void {
     .argument('<folder>', 'a new or empty folder')
     .addHelpText('after', INIT_HELP)
     .action((folder: string) => initFolder(folder, init.optsWithGlobals(), context))
+  const raise = withYesOption(withJson(sites.command('raise-level')))
+    .summary('raise the format level of many clusters permanently')
+    .description('Raises the format level of each registered cluster that is ready for it.')
+    .argument('[site...]', 'names or patterns (default: all sites)')
+    .option('--why <text>', 'a reason to record in each site’s history')
+    .addHelpText('after', RAISE_HELP)
+    .action((patterns: string[]) => raiseLevels(patterns, raise.optsWithGlobals(), context))
 }

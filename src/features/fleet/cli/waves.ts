@@ -36,6 +36,7 @@ import {
   losesMark,
   needsMark,
   objection,
+  substitutePilot,
   type Verdict,
   type WaveRules,
   waitsForWindow,
@@ -87,7 +88,8 @@ export interface RunOptions {
 export type Outcome = { readonly kind: 'passed' | 'scheduled' } | (Halt & { readonly wave: string })
 
 export class WaveRunner {
-  readonly #waves: readonly Wave[]
+  #waves: readonly Wave[]
+  #hasSubstitute = false
   readonly #options: RunOptions
   readonly #states = new Map<SiteAccess, SiteState>()
   readonly #limitReads = limitConcurrency(READS_MAX)
@@ -103,6 +105,11 @@ export class WaveRunner {
     this.#options = options
   }
 
+  /** After `preview`, these are the waves that the run goes through. */
+  get waves(): readonly Wave[] {
+    return this.#waves
+  }
+
   stateOf(site: SiteAccess): SiteState {
     return this.#states.get(site) ?? newSite(site.name, site.digests)
   }
@@ -113,6 +120,30 @@ export class WaveRunner {
     await Promise.all(sites.map((site) => this.#previewSite(site)))
     this.#release = this.#pendingIn(this.#waves)
     for (const site of sites) this.#set(site, withFailedImageJudged(this.stateOf(site), this.#release))
+    // A site that was inaccessible before the run says nothing about the release.
+    this.#keepSites((site) => this.stateOf(site).problem?.cause !== 'no-access')
+    this.#ensurePilot()
+    this.#waves = this.#waves.filter((wave) => wave.sites.length > 0)
+  }
+
+  #keepSites(isKept: (site: SiteAccess) => boolean): void {
+    this.#waves = this.#waves.map((wave) => ({ ...wave, sites: wave.sites.filter(isKept) }))
+  }
+
+  #ensurePilot(): void {
+    const [first] = this.#waves
+    if (first === undefined || first.sites.length > 0 || this.#release.length === 0) return
+    const pilot = substitutePilot(this.#statesIn(this.#waves), this.#release)
+    const isPilot = ({ name }: SiteAccess): boolean => name === pilot?.name
+    const own = this.#waves.find(({ sites }) => sites.some(isPilot))
+    if (pilot === undefined || own === undefined) return
+    this.#keepSites((site) => !isPilot(site))
+    const soakMs = Math.max(first.soakMs, own.soakMs)
+    this.#waves = [{ ...own, soakMs, sites: own.sites.filter(isPilot) }, ...this.#waves]
+    this.#hasSubstitute = true
+    this.#options.progress.warn(
+      `no site of the first wave (${first.name}) takes part in this run, so ${pilot.name} goes first as the pilot`,
+    )
   }
 
   /** Call this after `preview`. The first pass lets apps overtake images, and the second waits for the windows. */
@@ -346,6 +377,7 @@ export class WaveRunner {
       waitsForWindow: waits,
       isFirst: wave === this.#waves[0],
       isLast: later.length === 0,
+      followsSubstitute: this.#hasSubstitute && wave === this.#waves[1],
       laterParts: this.#pendingIn(later),
       holdsImage: this.#scheduledWave !== null,
       unconfirmed: [...this.#marks],

@@ -1,7 +1,8 @@
 /** Names the parts of a folder. A site gets each part with a change of its own, and a release is a set of parts. */
+import type { SealedName } from '../../../core/plan/sealed-settings.ts'
 
 /** `keys` stands for a change of the settings that affects only the authorized keys. */
-export type Part = 'revoked' | 'keys' | 'settings' | 'bucket' | 'webhook' | 'image' | `app.${string}`
+export type Part = 'revoked' | 'keys' | 'labels' | 'settings' | SealedName | 'image' | `app.${string}`
 
 /** The digest of what the folder wants at one site, for each part that can cause a fault. */
 export type Digests = ReadonlyMap<Part, string>

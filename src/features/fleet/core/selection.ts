@@ -5,7 +5,7 @@ export type Groups = ReadonlyMap<string, readonly string[]>
 /** In a pattern, `*` stands for any text. The name of a context cannot contain that character. */
 export const isPattern = (selector: string): boolean => selector.includes('*')
 
-function matches(pattern: string, name: string): boolean {
+export function matches(pattern: string, name: string): boolean {
   if (!isPattern(pattern)) return name === pattern
   const literals = pattern.split(/\*+/).map((text) => text.replace(/\W/g, '\\$&'))
   return new RegExp(`^${literals.join('.*')}$`).test(name)

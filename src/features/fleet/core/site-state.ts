@@ -29,8 +29,11 @@ export interface Problem {
   readonly hint: string | null
   /** Set if the release may have caused the problem, and a revert can reach the site. */
   readonly canRevert?: boolean
-  /** `needs-image` marks a fault that the image may repair, once it no longer waits for its window. */
-  readonly cause?: 'failed-image' | 'window' | 'needs-image'
+  /**
+   * `needs-image` marks a fault that the image may repair, once it no longer waits for its window. `no-access` means
+   * that this computer has no context or no authorized key for the site.
+   */
+  readonly cause?: 'failed-image' | 'window' | 'needs-image' | 'no-access'
 }
 
 export interface Change {
@@ -39,6 +42,8 @@ export interface Change {
   readonly sensitive: readonly string[]
   /** Why a guard or the site's leader refuses the change. */
   readonly refusal: Problem | null
+  /** Set if the change does not wait for the site's wave. */
+  readonly isUrgent?: boolean
 }
 
 export interface Unreachable {
@@ -322,4 +327,12 @@ export function afterFinalSurvey(site: SiteState, found: Survey): SiteState {
   if (replaced === undefined) return site
   const reason = `no longer matches the folder in ${partText(replaced.part)}`
   return failed(site, { reason, hint: '`muster history` shows who changed the site' })
+}
+
+/** For the report: a site that has passed its soak is `blocked` if it could not get all that the folder wants. */
+export function withOmissions(site: SiteState, omitted: readonly Problem[]): SiteState {
+  if (site.phase !== 'passed' || omitted.length === 0) return site
+  const reason = omitted.map((each) => each.reason).join('; ')
+  const hint = [...new Set(omitted.map((each) => each.hint))].join('; ')
+  return { ...site, phase: 'blocked', problem: { reason, hint } }
 }

@@ -152,7 +152,7 @@ async function showAndAsk(
       'Images that come back:',
       archives.map(({ app, images }) => `  ${images.join(', ')} (${app})`),
     ),
-    ...(commands.some(({ verb }) => verb === 'sealed-setting') ? ['The webhook comes back.'] : []),
+    ...commands.filter((each) => each.verb === 'sealed-setting').map(({ name }) => `The ${name} comes back.`),
     ...section('Will not come back:', missingLines(missing)),
     ...warnings.map((warning) => plain(`warning: ${warning}`)),
   ].join('\n')

@@ -1,4 +1,4 @@
-/** Compares, tests and changes the cluster's bucket or webhook. */
+/** Compares, tests and changes a sealed setting. */
 import {
   type CommandOptions,
   confirmAndSend,
@@ -10,13 +10,14 @@ import type { Context } from '../../../cli/framework/context.ts'
 import { CliError } from '../../../cli/framework/errors.ts'
 import { requireTerminalOrYes } from '../../../cli/terminal/confirm.ts'
 import { plain } from '../../../cli/terminal/plain.ts'
-import { has } from '../../../core/base/levels.ts'
-import type { SealedName } from '../../../core/plan/sealed-settings.ts'
-import { type Prepared, sealedRoutes } from '../api.ts'
+import { isOldRateLimitMessage } from '../../../core/old-formats/sentences.ts'
+import { levelOfSealed, type SealedName } from '../../../core/plan/sealed-settings.ts'
+import { DEFAULT_RETRY_MS, type Prepared, type Summary, sealedRoutes } from '../api.ts'
+import { retryIfBusy } from './busy-receiver.ts'
 import { answerOf, summaryText } from './show.ts'
 
-export const CHANGE_HELP = `
-Run this command on a server, or with --cluster. It needs format level 17.
+export const changeHelp = (name: SealedName): string => `
+Run this command on a server, or with --cluster. It needs format level ${levelOfSealed(name)}.
 
 Exit codes: 0 success, 1 failed, rejected or cancelled, 2 usage error, 3 daemon unreachable. JSON output: {"ok": true,
 "message", "changed", "notes": […]}.`
@@ -25,10 +26,15 @@ Exit codes: 0 success, 1 failed, rejected or cancelled, 2 usage error, 3 daemon 
 export interface Wanted {
   readonly name: SealedName
   readonly value: object | null
+  /** A line for previews that says where the secret came from. */
+  readonly origin?: string
+  /** Throws if the value must not replace the cluster's. */
+  guard?(before: Summary | null): void
 }
 
-export interface SettingDifference {
+interface SettingDifference extends Pick<Prepared, 'before' | 'after'> {
   readonly lines: readonly string[]
+  guard(): void
   /** Asks the leader for a dry run. The value is not tested, because a test writes to the bucket or sends a message. */
   check(): Promise<void>
   /** Tests the value, and sets it. Returns notes for the operator. */
@@ -43,7 +49,8 @@ export async function changeSetting(
 ): Promise<void> {
   reasonAndKeyOf(options, context)
   if (!options.yes) requireTerminalOrYes(context.io)
-  const result = await testAndSend(wanted, options, context)
+  const result = await retryIfBusy(context, () => testAndSend(wanted, options, context))
+  if (options.yes && wanted.origin !== undefined) context.printNote(wanted.origin)
   if (options.json) context.printJson({ ok: true, ...result })
   else context.print([result.message, ...result.notes].map(plain).join('\n'))
 }
@@ -54,19 +61,13 @@ export async function compareSetting(
   options: CommandOptions,
   context: Context,
 ): Promise<SettingDifference | null> {
-  const { cluster } = await context.connect(options).status()
-  if (!has(cluster, 'command.sealed-setting')) {
-    if (wanted.value === null) return null
-    throw new CliError(
-      'MUSTER_E_REFUSED',
-      `the cluster’s format level is too low for a cluster-wide ${wanted.name}`,
-      'update muster on all of its machines, and run `muster level raise`',
-    )
-  }
   const prepared = await prepare(wanted, false, options, context)
   if (prepared.isSame) return null
   return {
-    lines: [changeLine(prepared)],
+    before: prepared.before,
+    after: prepared.after,
+    lines: changeLines(wanted, prepared),
+    guard: () => wanted.guard?.(prepared.before),
     check: () => requireAccepted({ verb: 'sealed-setting', ...prepared.change }, options, context),
     send: async () => (await testAndSend(wanted, { ...options, yes: true }, context)).notes,
   }
@@ -81,8 +82,9 @@ async function testAndSend(wanted: Wanted, options: CommandOptions, context: Con
     const message = value === null ? `the cluster has no ${name}` : `the cluster already has this ${name}`
     return { message, changed: false, notes }
   }
+  wanted.guard?.(prepared.before)
   const command = { verb: 'sealed-setting', ...change } as const
-  const message = await confirmAndSend(command, changeLine(prepared), options, context)
+  const message = await confirmAndSend(command, changeLines(wanted, prepared).join('\n'), options, context)
   return { message, changed: true, notes }
 }
 
@@ -94,11 +96,14 @@ async function prepare(
 ): Promise<Prepared> {
   const routes = context.connect(options).routes(sealedRoutes(name))
   const answer = await answerOf(name, () => routes.prepare({ value, test }))
-  if (!answer.ok) throw new CliError('MUSTER_E_REFUSED', answer.message, answer.hint)
-  return answer
+  if (answer.ok) return answer
+  const assumedMs = isOldRateLimitMessage(answer.message) ? DEFAULT_RETRY_MS : undefined
+  const retryAfterMs = 'retryAfterMs' in answer ? answer.retryAfterMs : assumedMs
+  throw new CliError('MUSTER_E_REFUSED', answer.message, answer.hint, { retryAfterMs })
 }
 
-function changeLine({ before, after, change: { name } }: Prepared): string {
+function changeLines({ name, origin }: Wanted, { before, after }: Prepared): string[] {
   const [from, to] = [summaryText(before), summaryText(after)]
-  return from === to ? `${name}: ${to}, with a new secret` : `${name}: ${from} → ${to}`
+  const line = from === to ? `${name}: ${to}, with a new secret` : `${name}: ${from} → ${to}`
+  return origin === undefined ? [line] : [line, origin]
 }

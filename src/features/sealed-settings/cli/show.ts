@@ -1,4 +1,4 @@
-/** Shows the cluster's bucket or webhook, and where the value in effect on each machine comes from. */
+/** Shows a sealed setting, and where the value in effect on each machine comes from. */
 import { askDaemon, tooOldError } from '../../../cli/framework/ask-daemon.ts'
 import type { Context, JsonOption, SocketOption } from '../../../cli/framework/context.ts'
 import { CliError } from '../../../cli/framework/errors.ts'
@@ -40,10 +40,11 @@ export async function showSetting(
 export function summaryText(summary: Summary | null): string {
   if (summary === null) return 'none'
   const [first, ...others] = Object.entries(summary)
-  return plain(`${first?.[1]} (${others.map((entry) => entry.join(' ')).join(', ')})`)
+  const details = others.map((entry) => entry.join(' ')).join(', ')
+  return plain(`${first?.[1]}${details && ` (${details})`}`)
 }
 
-/** Returns the answer of a setting's route. Releases up to 0.5.0 lack these routes. */
+/** Returns the answer of a setting's route. Older releases lack these routes. */
 export async function answerOf<T>(name: SealedName, request: () => Promise<T>): Promise<T> {
   const reply = await askDaemon(request)
   if (reply.kind === 'too-old') throw tooOldError(`keep a ${name} for the whole cluster`)

@@ -25,7 +25,7 @@ export interface OutboundOptions {
   readonly env: Variables
 }
 
-interface OutboundRequest {
+export interface OutboundRequest {
   readonly method?: string
   readonly headers: OutgoingHttpHeaders
   readonly body?: string

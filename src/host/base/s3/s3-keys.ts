@@ -3,6 +3,7 @@
  * configure export-credentials`, `aws iam create-access-key`), or the CSV of AWS' console.
  */
 import { readFileSync, statSync } from 'node:fs'
+import { parse } from 'csv-parse/sync'
 import { errorText } from '../../../core/base/error-text.ts'
 import { decodeText } from '../files/text-encoding.ts'
 
@@ -26,24 +27,40 @@ export const readKeys = (path: string): S3Keys => parseKeys(textOf(path), path).
 
 export const keysWarning = (path: string): string | null => parseKeys(textOf(path), path).warning
 
-/** Parses a credentials file. There is a warning if a session token is missing or the choice of profile is ambiguous. */
-export function parseKeys(text: string, path: string): { keys: S3Keys; warning: string | null } {
-  const all = parseJson(text) ?? parseCsv(text) ?? parseAssignments(text)
-  const first = firstWithKeys(all, path)
-  return { keys: first.keys, warning: warningOn(all, first, path) }
+/** Only AWS' temporary keys have IDs that begin with ASIA. */
+export const isTemporary = ({ id, sessionToken }: S3Keys): boolean =>
+  sessionToken !== null || id.startsWith('ASIA')
+
+/** Identifies a key by the last four characters of its ID, as `aws configure list` does. */
+export const keyIdEnd = ({ id }: S3Keys): string => `…${id.slice(-4)}`
+
+interface ParsedKeys {
+  readonly keys: S3Keys
+  readonly profile: string | null
+  /** Set if a session token is missing, or if the choice of the profile is a guess. */
+  readonly warning: string | null
 }
 
-function warningOn(
-  all: readonly Profile[],
-  { name, keys }: ReturnType<typeof firstWithKeys>,
-  path: string,
-): string | null {
-  const profiles = all.filter(({ values }) => keysOf(values) !== null)
-  if (keys.id.startsWith('ASIA') && keys.sessionToken === null)
-    return `${path} has a key that AWS accepts only with its aws_session_token, which is missing`
-  return profiles.length < 2 || name === null || name === 'default'
-    ? null
-    : `${path} has the keys of ${profiles.length} profiles, and muster uses the first: ${name}`
+/** @param wanted the profile to use if the file has it. Otherwise the first profile with keys is used. */
+export function parseKeys(text: string, path: string, wanted?: string): ParsedKeys {
+  const all = parseJson(text) ?? parseCsv(text) ?? parseAssignments(text)
+  const withKeys = all.filter(({ values }) => keysOf(values) !== null)
+  const isNamed = wanted !== undefined && wanted !== 'default'
+  // A default profile often has only a region, and must not hide the file's keys.
+  const chosen = (isNamed ? all : withKeys).findLast(({ name }) => name === wanted)
+  if (isNamed && chosen === undefined && withKeys.length > 1)
+    throw new Error(`${path} lacks the profile ${wanted}, which AWS_PROFILE names`)
+  const { name, keys } = chosen
+    ? firstWithKeys([chosen], `the profile ${wanted} of ${path}`)
+    : firstWithKeys(all, path)
+
+  const result = (warning: string | null): ParsedKeys => ({ keys, profile: name, warning })
+  if (isTemporary(keys) && keys.sessionToken === null)
+    return result(`${path} has a key that AWS accepts only with its aws_session_token, which is missing`)
+  if (chosen !== undefined || name === null) return result(null)
+  if (isNamed) return result(`${path} lacks the profile ${wanted}, so muster uses its only key: ${name}`)
+  if (withKeys.length === 1 || name === 'default') return result(null)
+  return result(`${path} has the keys of ${withKeys.length} profiles, and muster uses the first: ${name}`)
 }
 
 function textOf(path: string): string {
@@ -104,26 +121,35 @@ function parseJson(text: string): Profile[] | null {
   }
 }
 
+const SEPARATOR = /[,;\t]/
+
 /** Parses CSV with the header `Access key ID,Secret access key`. Spreadsheets may use semicolons or tabs. */
 function parseCsv(text: string): Profile[] | null {
-  const lines = text.split('\n').filter((line) => line.trim() !== '')
-  for (const [i, header] of lines.entries()) {
-    const separator = /[,;\t]/.exec(header)?.[0] ?? ','
-    const cells = (line = ''): string[] =>
-      line.split(separator).map((cell) => cell.trim().replace(/^"(.*)"$/, '$1'))
-    const names = cells(header).map(normaliseName)
-    if (!names.includes('accesskeyid') || names.length < 2) continue
-    const row = cells(lines[i + 1]).flatMap((value, at) =>
-      value === '' ? [] : [[names[at] ?? '', value] as const],
-    )
-    return [{ name: null, values: new Map(row) }]
-  }
-  return null
+  const lines = text.split(/\r?\n/)
+  const start = lines.findIndex((line) => {
+    const names = line.split(SEPARATOR).map(normaliseName)
+    return names.length > 1 && names.includes('accesskeyid')
+  })
+  const delimiter = SEPARATOR.exec(lines[start] ?? '')?.[0]
+  if (delimiter === undefined) return null
+  const [row = {}] = parse<Record<string, string>>(lines.slice(start).join('\n'), {
+    delimiter,
+    columns: (names: string[]) => names.map(normaliseName),
+    to: 1,
+    trim: true,
+    relax_quotes: true,
+    relax_column_count: true,
+    skip_empty_lines: true,
+    // The parser's errors quote the file's content.
+    skip_records_with_error: true,
+  })
+  return [{ name: null, values: new Map(Object.entries(row).filter(([, value]) => value !== '')) }]
 }
 
 /** Matches `name = value`, `NAME: value`, `export NAME="value"` and the equivalents in Windows shells. */
 const LINE = /^\s*(?:(?:export|set -gx|set)\s+|\$env:)?([\w-]+)(?:\s*[=:]\s*|\s+)(.*)$/i
 
+/** As in a shell, the last assignment of a variable counts, and an empty value or `unset` removes it. */
 function parseAssignments(text: string): Profile[] {
   const profiles: { name: string | null; values: Map<string, string> }[] = [{ name: null, values: new Map() }]
   for (const line of text.split('\n')) {
@@ -132,7 +158,9 @@ function parseAssignments(text: string): Profile[] {
     const [, name = '', rawValue = ''] = section === undefined ? (LINE.exec(line) ?? []) : []
     const value = unquoted(rawValue)
     const { values } = profiles.at(-1) ?? { values: new Map() }
-    if (value !== '' && !values.has(normaliseName(name))) values.set(normaliseName(name), value)
+    if (name === 'unset') for (const each of rawValue.split(/\s+/)) values.delete(normaliseName(each))
+    else if (value === '') values.delete(normaliseName(name))
+    else values.set(normaliseName(name), value)
   }
   return profiles
 }

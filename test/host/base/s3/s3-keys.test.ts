@@ -1,6 +1,6 @@
 import { join } from 'node:path'
 import { describe, expect, it } from 'vitest'
-import { keysWarning, readKeys } from '../../../../src/host/base/s3/s3-keys.ts'
+import { keysWarning, parseKeys, readKeys } from '../../../../src/host/base/s3/s3-keys.ts'
 import { putFile, testDirectory } from '../../../directories.ts'
 
 const file = (text: string | Buffer): string => putFile(join(testDirectory(), 'keys'), text)
@@ -40,6 +40,22 @@ describe('the parser of S3 credentials files', () => {
       `User name,Password,Access key ID,Secret access key,Console login link\nshop,,${ID},${SECRET},`,
       KEYS,
     ],
+    [
+      'is a CSV with quoted commas',
+      `User name,Password,Access key ID,Secret access key\n"Doe, J","a,""b",${ID},${SECRET}`,
+      KEYS,
+    ],
+    [
+      'is a CSV with tabs and an empty cell',
+      `User\tPassword\tAccess key ID\tSecret access key\nshop\t\t${ID}\t${SECRET}`,
+      KEYS,
+    ],
+    [
+      'has a new key appended',
+      `export AWS_ACCESS_KEY_ID=old\nexport AWS_SECRET_ACCESS_KEY=old\n${plain}`,
+      KEYS,
+    ],
+    ['unsets an earlier session token', `AWS_SESSION_TOKEN=old\n${plain}unset AWS_SESSION_TOKEN\n`, KEYS],
     ['is a CSV with semicolons', `sep=;\n"Access key ID";"Secret access key"\n"${ID}";"${SECRET}"\n`, KEYS],
     [
       'is the output of `aws iam create-access-key`',
@@ -73,6 +89,11 @@ describe('the parser of S3 credentials files', () => {
 describe('loading S3 credentials', () => {
   it.each([
     ['lacks the secret key', `aws_access_key_id = ${ID}\n`, /lacks aws_secret_access_key$/],
+    [
+      'is a CSV with an unclosed quote',
+      `Access key ID,Secret access key\n${ID},"${SECRET}`,
+      /lacks aws_\w+ and \w+$/,
+    ],
     ['is empty', '', /lacks aws_access_key_id and aws_secret_access_key$/],
     [
       'has a space in the key ID',
@@ -101,4 +122,13 @@ it('an S3 credentials file causes a warning if it has several profiles or lacks 
   const several = file(`[work]\n${plain}[home]\n${plain}`)
   expect(keysWarning(several)).toMatch(/keys of 2 profiles, and muster uses the first: work$/)
   expect(keysWarning(file(plain.replace('AKIA', 'ASIA')))).toMatch(/aws_session_token, which is missing/)
+})
+
+it('a command uses the named profile or [default] wherever it stands, and refuses to guess among others', () => {
+  const text = `[backup]\n${plain}[default]\n${plain.replace(ID, 'admin')}[sso]\nsso_session = shop`
+  const idOf = (profile: string): string => parseKeys(text, 'keys', profile).keys.id
+  expect(['backup', 'default'].map(idOf)).toEqual([ID, 'admin'])
+  expect(() => idOf('bakup')).toThrow('lacks the profile bakup')
+  expect(() => idOf('sso')).toThrow('configures SSO')
+  expect(parseKeys(plain, 'keys', 'sso')).toEqual({ keys: KEYS, profile: null, warning: null })
 })

@@ -1,0 +1,92 @@
+/** Sends a request to a webhook or a heartbeat URL, and interprets the answer. */
+import type { IncomingMessage } from 'node:http'
+import { errorText } from '../../core/base/error-text.ts'
+import {
+  type OutboundOptions,
+  type OutboundRequest,
+  sendRequest,
+} from '../../host/base/outbound/http-request.ts'
+import { viaProxy } from '../../host/base/outbound/proxies.ts'
+import { Redactor } from '../../host/observe/journal/redactor.ts'
+import { DEFAULT_RETRY_MS } from '../sealed-settings/api.ts'
+import { TestError } from '../sealed-settings/serve.ts'
+
+const ANSWER_MS = 15_000
+const ANSWER_SHOWN = 200
+const BUSY_STATUSES = [429, 502, 503, 504]
+
+export interface ReceiverAnswer {
+  readonly status: number
+  readonly text: string
+  /** Set if the receiver is busy. */
+  readonly retryAfterMs?: number
+}
+
+export async function askReceiver(
+  url: string,
+  request: OutboundRequest,
+  origin: OutboundOptions,
+): Promise<ReceiverAnswer> {
+  const address = new URL(url)
+  const signal = AbortSignal.any([request.signal, AbortSignal.timeout(ANSWER_MS)])
+  const answer = await sendRequest(address, { ...request, signal }, origin).catch((cause: unknown) => {
+    throw signal.aborted ? new Error(`no answer in time${viaProxy(address, origin.env)}`, { cause }) : cause
+  })
+  const status = answer.statusCode ?? 0
+  const beginning = (await firstLine(answer)).slice(0, ANSWER_SHOWN + url.length)
+  const text = withoutUrl(beginning, address).slice(0, ANSWER_SHOWN)
+  if (!BUSY_STATUSES.includes(status)) return { status, text }
+  // Retry-After can also be a date, which is ignored because it depends on the receiver's clock.
+  const seconds = Number(answer.headers['retry-after'])
+  return { status, text, retryAfterMs: seconds >= 0 ? seconds * 1_000 : DEFAULT_RETRY_MS }
+}
+
+/** Returns null if the receiver has accepted the request. Healthchecks answers with 200 even for an unknown check. */
+export function refusalIn({ status, text }: ReceiverAnswer): string | null {
+  if (text === 'OK (not found)') return 'it does not know this URL'
+  if (status >= 200 && status < 300) return null
+  return `it answers with ${status}${status >= 300 && status < 400 ? ', a redirect, which muster does not follow' : ''}`
+}
+
+/**
+ * Returns a sentence with the receiver's answer, because some receivers report a failure only in the text.
+ * @throws TestError unless the receiver accepts the request
+ */
+export async function testResult(
+  host: string,
+  request: Promise<ReceiverAnswer>,
+  hint: string,
+): Promise<string> {
+  const answer = await request.catch((error: unknown) => {
+    throw new TestError(`cannot send the test to ${host}: ${errorText(error)}`, hint)
+  })
+  const { status, text, retryAfterMs } = answer
+  const message = `${host} answers with ${status}${text && `: ${text}`}`
+  if (refusalIn(answer) === null) return message
+  throw new TestError(
+    message,
+    retryAfterMs === undefined ? hint : 'the receiver is busy: try again later',
+    retryAfterMs,
+  )
+}
+
+export function refuseInDrill({ isDrill }: { readonly isDrill: boolean }): void {
+  if (isDrill)
+    throw new TestError(
+      'this machine sends no alerts, because `backups.drill` marks its cluster as a copy for testing restores',
+      'run the command on the production cluster instead',
+    )
+}
+
+/** Redacts the parts of the URL after the host, which a receiver may quote in its response. */
+const withoutUrl = (text: string, { pathname, searchParams }: URL): string =>
+  new Redactor([pathname, ...pathname.split('/'), ...searchParams.values()]).redact(text)
+
+async function firstLine(answer: IncomingMessage): Promise<string> {
+  try {
+    for await (const piece of answer) return String(piece).trim().split(/\r?\n/)[0] ?? ''
+  } catch {
+    // Only the HTTP status matters, so an error in the body is ignored.
+  }
+  return ''
+}

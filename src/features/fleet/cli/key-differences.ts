@@ -1,0 +1,63 @@
+/** Compares a site's revocations and key labels with the folder (rule 29 of docs/protocol.md). */
+import { settingsFromFiles } from '../../../cli/config/apply.ts'
+import { sendSettings } from '../../../cli/config/change-settings.ts'
+import { keyRecords, refuseLockout } from '../../../cli/operator/allowed-keys.ts'
+import { has, SINCE } from '../../../core/base/levels.ts'
+import { labelsOfKeys } from '../../../core/plan/key-labels.ts'
+import { authorizedAmong, REVOKED_KEYS_MAX, withoutKeys } from '../../../core/plan/revoked-keys.ts'
+import { type Compare, levelProblem, optionsAt } from './differences.ts'
+
+/** A site also records the keys that it has never authorized, because an older folder may list them. */
+export const compareRevoked: Compare = async ({ revoked, options: given, context, note }, status) => {
+  if (revoked.length === 0) return null
+  const options = optionsAt(given, status)
+  const client = context.connect(options)
+  const { settings: current } = await client.settings()
+  const present = authorizedAmong(current, revoked)
+  const { revoked: recorded } = await keyRecords(client, status)
+  const unrecorded = [...new Set([...present, ...revoked])].filter((key) => !recorded.includes(key))
+  const canRecord = has(status.cluster, 'plan.revokedKeys')
+  const revoke = canRecord ? unrecorded.slice(0, REVOKED_KEYS_MAX - recorded.length) : []
+  if (!canRecord)
+    note('an older folder can authorize revoked keys again, until you run `muster sites raise-level`')
+  else if (revoke.length < unrecorded.length)
+    note(`the site cannot remember more than ${REVOKED_KEYS_MAX} revoked keys`)
+  if (present.length + revoke.length === 0) return null
+
+  const wanted = withoutKeys(current, revoked)
+  const keyChanges = revoke.length === 0 ? {} : { revoke }
+  return {
+    lines: [...new Set([...present, ...revoke])].map((key) => `the key ${key} would be revoked`),
+    isUrgent: true,
+    guard: () => refuseLockout(current.operators, wanted.operators, options, context),
+    send: () => sendSettings(current, wanted, { ...options, keyChanges }, context).then(() => null),
+  }
+}
+
+/** A site gets its settings first, so the preview includes the labels of the keys that the settings add. */
+export const compareLabels: Compare = async (site, status) => {
+  const { settings: files, context } = site
+  if (site.labels.length === 0) return null
+  const options = optionsAt(site.options, status)
+  if (!has(status.cluster, 'plan.labels')) {
+    site.omit('labels', levelProblem('labels', SINCE['plan.labels']))
+    return null
+  }
+  const client = context.connect(options)
+  const { settings: current } = await client.settings()
+  const known = await keyRecords(client, status)
+  const wanted = withoutKeys(
+    files === null ? current : settingsFromFiles(current, files, {}).wanted,
+    site.revoked,
+  )
+  if (authorizedAmong(wanted, known.revoked).length > 0) return null
+  const labels = labelsOfKeys(wanted, site.labels).filter(
+    ({ key, label }) => !known.labels.some((each) => each.key === key && each.label === label),
+  )
+  if (labels.length === 0) return null
+  return {
+    lines: labels.map(({ key, label }) => `the key ${key} would get the label ${label}`),
+    send: () =>
+      sendSettings(current, current, { ...options, keyChanges: { labels } }, context).then(() => null),
+  }
+}

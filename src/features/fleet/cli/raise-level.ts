@@ -1,0 +1,104 @@
+/** Implements `muster sites raise-level`, which runs `muster level raise` at every site whose leader allows it. */
+import {
+  type CommandOptions,
+  checkRaise,
+  confirmAndSend,
+  validateReason,
+} from '../../../cli/framework/cluster-command.ts'
+import { withClusterOption } from '../../../cli/framework/cluster-hints.ts'
+import type { Context } from '../../../cli/framework/context.ts'
+import { UsageError } from '../../../cli/framework/errors.ts'
+import { nearest } from '../../../cli/framework/nearest.ts'
+import { Connections } from '../../../cli/sites/connections.ts'
+import { readContexts } from '../../../cli/sites/contexts-file.ts'
+import { existingContextsPath } from '../../../cli/sites/contexts-path.ts'
+import { confirm, requireTerminalOrYes } from '../../../cli/terminal/confirm.ts'
+import { plain } from '../../../cli/terminal/plain.ts'
+import { LEVEL, levelOf } from '../../../core/base/levels.ts'
+import { limitConcurrency } from '../../../host/base/limit-concurrency.ts'
+import { matches } from '../core/selection.ts'
+import { isAway, problemOf } from './problems.ts'
+import { countsText } from './progress.ts'
+import { groupedLines } from './report.ts'
+import { READS_MAX } from './waves.ts'
+
+interface SiteLevel {
+  readonly name: string
+  readonly state: 'current' | 'raised' | 'refused' | 'offline'
+  readonly reason: string | null
+}
+
+interface PossibleRaise {
+  readonly name: string
+  readonly warnings: readonly string[]
+  send(): Promise<SiteLevel>
+}
+
+export async function raiseLevels(
+  patterns: readonly string[],
+  options: CommandOptions,
+  context: Context,
+): Promise<void> {
+  const { io } = context
+  if (options.why !== undefined) validateReason(options.why)
+  const { all, faulty } = readContexts(existingContextsPath(io))
+  const connections = new Connections(context)
+  const limit = limitConcurrency(READS_MAX)
+  const check = async (name: string): Promise<SiteLevel | PossibleRaise> => {
+    const saved = all.get(name)
+    if (saved === undefined) throw faulty.get(name)
+    return await checkSite(name, options, connections.contextOf(name, saved, context.printNote))
+  }
+  const names = selected([...all.keys(), ...faulty.keys()], patterns)
+  const checked = await Promise.all(names.map((name) => limit(() => check(name).catch(notRaised(name)))))
+
+  const possible = checked.filter((site) => 'send' in site)
+  const preview = groupedLines(possible, ({ warnings }) => warnings).join('\n')
+  if (possible.length > 0 && options.yes) io.stderr.write(`${preview}\n`)
+  else if (possible.length > 0) {
+    requireTerminalOrYes(io)
+    await confirm(preview, io)
+  }
+  const sites = await Promise.all(checked.map((site) => ('send' in site ? limit(site.send) : site)))
+  if (options.json) return context.printJson({ ok: true, sites })
+  for (const { name, reason } of sites) if (reason !== null) context.print(plain(`${name}: ${reason}`))
+  context.print(countsText(sites.map(({ state }) => state)))
+}
+
+function selected(names: readonly string[], patterns: readonly string[]): string[] {
+  if (names.length === 0) throw new UsageError('there are no sites yet', 'add one with `muster context add`')
+  const unknown = patterns.find((pattern) => !names.some((name) => matches(pattern, name)))
+  if (unknown !== undefined)
+    throw new UsageError(`${unknown} matches no context`, nearest(unknown, names, 'sites'))
+  return names.filter((name) => patterns.length === 0 || patterns.some((pattern) => matches(pattern, name)))
+}
+
+async function checkSite(
+  name: string,
+  options: CommandOptions,
+  context: Context,
+): Promise<SiteLevel | PossibleRaise> {
+  const { cluster, nodes } = await context.connect(options).status()
+  if (levelOf(cluster) >= LEVEL) return { name, state: 'current', reason: null }
+  const supported = Math.min(LEVEL, ...nodes.filter(({ role }) => role !== 'pending').map(levelOf))
+  // If the members support no higher level, the leader's refusal names those that need an update.
+  const level = supported > levelOf(cluster) ? supported : LEVEL
+  const raised: SiteLevel = { name, state: 'raised', reason: null }
+  return {
+    name,
+    warnings: await checkRaise(level, options, context),
+    send: () =>
+      confirmAndSend({ verb: 'raise', level }, null, options, context).then(() => raised, notRaised(name)),
+  }
+}
+
+const notRaised =
+  (name: string) =>
+  (error: unknown): SiteLevel => {
+    const { reason, hint } = problemOf(error, { options: {} })
+    return {
+      name,
+      state: isAway(error) ? 'offline' : 'refused',
+      reason: withClusterOption(`${reason} (${hint})`, name),
+    }
+  }

@@ -1,0 +1,50 @@
+/** Splits the sites' settings and apps into the top level of a new fleet.yaml, and what each site adds to it. */
+import { isDeepStrictEqual } from 'node:util'
+
+export type Keys = Readonly<Record<string, unknown>>
+
+const isMap = (value: unknown): value is Keys =>
+  typeof value === 'object' && value !== null && !Array.isArray(value)
+
+/** Returns the value that more than half of the sites have, or undefined. */
+function majorityOf(values: readonly unknown[]): unknown {
+  const groups = [...Map.groupBy(values, (value) => JSON.stringify(value)).values()]
+  return groups.find(({ length }) => length > values.length / 2)?.[0]
+}
+
+/** Builds a map from the keys of all given maps. Undefined values are left out, and an empty result is undefined. */
+function mapKeys(maps: readonly Keys[], valueAt: (key: string) => unknown): Keys | undefined {
+  const keys = new Set(maps.flatMap((map) => Object.keys(map)))
+  const entries = [...keys].map((key) => [key, valueAt(key)]).filter(([, value]) => value !== undefined)
+  return entries.length === 0 ? undefined : Object.fromEntries(entries)
+}
+
+/** A site's entry can replace a setting, but cannot remove it. So only settings that all sites have are shared. */
+export const sharedSettings = (sites: readonly Keys[]): Keys | undefined =>
+  mapKeys(sites, (key) => {
+    const values = sites.map((site) => site[key])
+    if (values.includes(undefined)) return undefined
+    return values.every(isMap) ? sharedSettings(values) : majorityOf(values)
+  })
+
+/** Returns the settings that differ from the shared ones, or else from the defaults. */
+export const ownSettings = (settings: Keys, shared: Keys, defaults: Keys): Keys | undefined =>
+  mapKeys([settings], (key) => {
+    const value = settings[key]
+    if (isMap(value)) return ownSettings(value, Object(shared[key]), Object(defaults[key]))
+    return isDeepStrictEqual(value, shared[key] ?? defaults[key]) ? undefined : value
+  })
+
+/** A site's entry can leave an app out or replace its source, but its Helm values would add to the shared ones. */
+export const sharedApps = (sites: readonly Keys[]): Keys | undefined =>
+  mapKeys(sites, (name) => {
+    const entries = sites.map((site) => site[name])
+    const usual = majorityOf(entries)
+    const hasVariants = entries.some((entry) => entry !== undefined && !isDeepStrictEqual(entry, usual))
+    return hasVariants && isMap(usual) && 'values' in usual ? undefined : usual
+  })
+
+export const ownApps = (apps: Keys, shared: Keys): Keys | undefined =>
+  mapKeys([apps, shared], (name) =>
+    isDeepStrictEqual(apps[name], shared[name]) ? undefined : (apps[name] ?? 'none'),
+  )

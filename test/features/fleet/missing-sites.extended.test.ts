@@ -1,0 +1,117 @@
+/** A fleet in which sites are skipped, inaccessible, offline or at an old format level. */
+
+import { readFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { expect, it } from 'vitest'
+import { documentOf, Screen } from '../../cli/run.ts'
+import {
+  commandsOf,
+  exits,
+  FLEET,
+  failOnNewApp,
+  NEW_APP,
+  newKey,
+  prints,
+  setUp,
+  THREE_WAVES,
+  V1,
+  V2,
+} from './fake-fleet.ts'
+
+const TWO_OTHERS = FLEET.replace('[b]', '[b, c]')
+
+it.for(['--skip a', '--only b,c'])(
+  'with %s, another site is the pilot, also in a repeated run',
+  async (flag) => {
+    const { b, c, write, apply } = await setUp()
+    write('fleet.yaml', TWO_OTHERS.replace('c]', 'c], max_failed: 1'))
+    write('till.yaml', NEW_APP)
+    failOnNewApp(b)
+    expect(await apply(`--yes ${flag}`)).toEqual(exits(1, 'so b goes first'))
+    expect(await apply(`--yes ${flag}`)).toEqual(exits(1, 'b: the app till is not ready'))
+    await b.api.close()
+    expect([await apply(`--yes --timeout 1ms ${flag}`), commandsOf(c)]).toEqual([exits(3, '--skip'), ''])
+  },
+)
+
+it('the substitute pilot is a site that runs the changed app', async () => {
+  const { write, apply } = await setUp()
+  write('fleet.yaml', `${TWO_OTHERS}sites: {b: {apps: {till: none}}}`)
+  write('till.yaml', NEW_APP)
+  expect(await apply('--dry-run --skip a')).toEqual(exits(4, 'so c goes first'))
+})
+
+it('sites without a context are reported, and the others get the release and the revocation', async () => {
+  const { a, b, write, apply } = await setUp()
+  write(
+    'fleet.yaml',
+    `${FLEET.replace('[b]', '[b, 012, shop-*, depot-*]')}revoked: [${newKey(a)}]\nsites: {shop-201: {}}`,
+  )
+  write('till.yaml', NEW_APP)
+  expect(await apply()).toEqual({
+    code: 0,
+    stdout: expect.stringMatching(
+      /^012: no context is called 012 .*\nshop-201: no context .*\n2 passed, 2 skipped$/m,
+    ),
+    stderr: expect.stringMatching(/no context matches depot-\*.*may still work at 012, shop-201/s),
+  })
+  expect(commandsOf(b)).toBe('config,manifest')
+  expect(await apply('--yes --only shop-201')).toEqual(exits(1, 'no context is called shop-201'))
+})
+
+it.for(['a', 'b'] as const)(
+  'the site %s, which refused the key before the run, does not hold up the last wave',
+  async (name) => {
+    const { [name]: site, c, write, apply } = await setUp()
+    site.settings = { ...site.settings, operators: [newKey(site)] }
+    write('fleet.yaml', THREE_WAVES)
+    write('till.yaml', NEW_APP)
+    expect(documentOf(await apply('--yes --json'))).toMatchObject({
+      sites: expect.arrayContaining([
+        expect.objectContaining({ name, state: 'skipped', reason: expect.stringContaining('key') }),
+      ]),
+    })
+    expect(commandsOf(c)).toBe('manifest')
+  },
+)
+
+it('a site whose format level is too low for the bucket and a setting still gets its other settings, image and app', async () => {
+  const { b, write, apply } = await setUp()
+  b.level = 15
+  const entry = '{bucket: {url: "https://s3.example.org/b"}, settings: {volume_backups: 2h, max_nodes: 9}}'
+  write('fleet.yaml', `${FLEET.replace(V1, V2)}sites: {b: ${entry}}`)
+  write('till.yaml', NEW_APP)
+  const { code, stdout } = await apply('--yes', new Screen(), {
+    AWS_ACCESS_KEY_ID: 'id',
+    AWS_SECRET_ACCESS_KEY: 'x',
+  })
+  expect(stdout).toMatch(/^b: `bucket` is left out.* 17; `volume_backups` is left out.*sites raise-level/m)
+  expect([code, commandsOf(b)]).toEqual([0, 'config,upgrade,manifest'])
+})
+
+it('`sites raise-level` raises each site as far as its machines allow, and `sites` shows the levels', async () => {
+  const { a, b, c, type } = await setUp()
+  for (const [index, site] of [a, b, c].entries())
+    Object.assign(site, { level: 16, supportedLevel: 18 - index })
+  expect(await type(['sites', 'raise-level'])).toEqual(exits(2, '--yes'))
+  expect(await type(['sites', 'raise-level', 'aa', '--yes'])).toEqual(exits(2, 'did you mean a?'))
+  expect(await type(['sites', 'raise-level', '--yes'])).toEqual(
+    prints(0, 'c: muster on till is too old (update it)\n2 raised, 1 refused'),
+  )
+  expect(documentOf(await type(['sites', '--json']))).toMatchObject({
+    sites: [{ level: 18 }, { level: 17 }, { level: 16 }],
+  })
+})
+
+it('`sites --max-offline` fails for a site that was not seen within that time, or never', async () => {
+  const { b, c, folder, type, write } = await setUp()
+  await c.api.close()
+  expect(await type(['sites'])).toEqual(exits(0))
+  expect(await type(['sites', '--max-offline', '1h'])).toEqual(exits(1, 'c (unreachable)'))
+  c.listen()
+  await b.api.close()
+  expect(await type(['sites', '--max-offline', '1h'])).toEqual(exits(0))
+  const contexts = readFileSync(join(folder, 'contexts.yaml'), 'utf8')
+  write('contexts.yaml', contexts.replace(/20\d\d-\d\d-\d\dT/g, '2001-01-01T'))
+  expect(await type(['sites', '--max-offline', '1h'])).toEqual(exits(1, 'b (unreachable)'))
+})
