@@ -25,6 +25,7 @@ import { withSealedSettings } from '../seeds/sealed-settings.ts'
 import { withSharedAddress } from '../seeds/shared-addresses.ts'
 import { withShutdowns } from '../seeds/shutdowns.ts'
 import { drawNetwork, THOUSAND } from '../seeds/speeds.ts'
+import { withStolenKey } from '../seeds/stolen-key.ts'
 import { drawTargetedFaults, type Focus } from '../seeds/targeted-faults.ts'
 import { CLUSTER } from './defaults.ts'
 import { type Random, randomFrom } from './random.ts'
@@ -92,6 +93,7 @@ const EXTENSIONS: readonly ScheduleExtension[] = [
   withShutdowns,
   withSealedSettings,
   withApps,
+  withStolenKey,
 ]
 
 export function drawSchedule(seed: number): Schedule {

@@ -43,6 +43,7 @@ import { shutdown } from './shutdown.ts'
 import { slow } from './slow.ts'
 import { steer } from './steer.ts'
 import { steerOs } from './steer-os.ts'
+import { stolenKey } from './stolen-key.ts'
 import { switchFailure } from './switch-failure.ts'
 import { targeted } from './targeted.ts'
 import { upgrade } from './upgrade.ts'
@@ -92,6 +93,7 @@ const KINDS = {
   install,
   raise,
   'sealed-setting': sealedSetting,
+  'stolen-key': stolenKey,
   'switch-failure': switchFailure,
   'api-stall': apiStall,
 }

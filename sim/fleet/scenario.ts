@@ -26,6 +26,7 @@ export class Scenario {
   readonly trace: string[] = []
   readonly events = new Set<string>()
   readonly #random: Random
+  readonly #surprises: Random
   readonly #clock = new VirtualClock()
   readonly #folder = new Map<Part, Version>()
   readonly #sites: Site[]
@@ -40,6 +41,7 @@ export class Scenario {
   constructor(seed: number) {
     const random = randomFrom(seed, 'fleet')
     this.#random = random
+    this.#surprises = randomFrom(seed, 'fleet surprises')
     for (const part of PARTS) this.#edit(part)
     this.#allowed = WAVE_SIZES.map((size) => (size > 4 && random.perMille(500) ? Math.floor(size / 10) : 0))
     const hasWindow = random.perMille(300)
@@ -55,7 +57,8 @@ export class Scenario {
   async run(): Promise<string | null> {
     for (let count = 0; count < RELEASES && this.#violation === null; count++) {
       this.#letTimePass()
-      if (this.#random.perMille(600)) await this.#shipBadRelease()
+      if (this.#surprises.perMille(250)) await this.#shipWhileShopsClose()
+      else if (this.#random.perMille(600)) await this.#shipBadRelease()
       await this.#shipGoodRelease()
     }
     return this.#violation
@@ -97,6 +100,10 @@ export class Scenario {
     const harm = random.pick(HARMS[part])
     const model = random.perMille(400) ? null : random.below(3)
     this.#victims.clear()
+    if (this.#surprises.perMille(400)) {
+      for (const site of this.#healthyIn(0)) site.surprise = 'unknown readiness'
+      this.events.add('readiness is unknown before a bad release')
+    }
     this.#edit(part, harm, model)
     for (let runs = random.between(2, 4); runs > 0; runs--) {
       this.#reopenSomeSites()
@@ -112,6 +119,17 @@ export class Scenario {
     // A rollout of the bad image may still wait for its window.
     this.#clock.skip(HOUR)
     for (const site of this.#sites) site.repairUplink(this.#folder)
+  }
+
+  /** A run with --only leaves out the last wave. One shop closes just before its change, and another after its soak. */
+  async #shipWhileShopsClose(): Promise<void> {
+    const [early, late] = this.#surprises.shuffled(this.#healthyIn(1))
+    if (early === undefined || late === undefined) return
+    this.#edit('app.sign')
+    early.surprise = 'closes'
+    await this.#apply(DAY, false, WAVE_SIZES.length - 1)
+    late.close()
+    this.events.add('marked sites close')
   }
 
   async #shipGoodRelease(): Promise<void> {
@@ -150,9 +168,13 @@ export class Scenario {
   }
 
   /** Returns null if the run is interrupted after `limitMs`. */
-  async #apply(limitMs: number, exitsIfScheduled = false): Promise<Outcome | null> {
+  async #apply(
+    limitMs: number,
+    exitsIfScheduled = false,
+    waveCount = WAVE_SIZES.length,
+  ): Promise<Outcome | null> {
     const folder: Folder = new Map(this.#folder)
-    const waves = this.#allowed.map((amount, index) => ({
+    const waves = this.#allowed.slice(0, waveCount).map((amount, index) => ({
       name: String(index),
       soakMs: MINUTE,
       allowance: { unit: 'sites', amount } as const,
@@ -160,7 +182,8 @@ export class Scenario {
         site.access(folder, (part, version) => this.#checkDelivery(site, part, version)),
       ),
     }))
-    const options = { timeoutMs: 3 * MINUTE, isComplete: true, clock: this.#clock, progress: PROGRESS }
+    const isComplete = waveCount === WAVE_SIZES.length
+    const options = { timeoutMs: 3 * MINUTE, isComplete, clock: this.#clock, progress: PROGRESS }
     const runner = new WaveRunner(waves, { ...options, exitsIfScheduled })
     this.#runStartedAt = this.#clock.monotonic()
     await runner.preview()
@@ -215,6 +238,12 @@ export class Scenario {
 
   #isCurrent(site: Site): boolean {
     return PARTS.every((part) => site.runs.get(part) === this.#folder.get(part))
+  }
+
+  #healthyIn(wave: number): Site[] {
+    return this.#waveOf(wave).filter(
+      (site) => site.localFault === null && site.outage === null && this.#isCurrent(site),
+    )
   }
 
   #waveOf(wave: number): Site[] {

@@ -3,7 +3,7 @@ import type { SiteAccess } from '../../src/features/fleet/cli/waves.ts'
 import type { RecordEntry, RecordKey } from '../../src/features/fleet/core/baseline.ts'
 import { appHealth, type Fault, type Health } from '../../src/features/fleet/core/health.ts'
 import type { Part } from '../../src/features/fleet/core/parts.ts'
-import type { Change, Unreachable } from '../../src/features/fleet/core/site-state.ts'
+import type { Change, Look, Unreachable } from '../../src/features/fleet/core/site-state.ts'
 import type { VirtualClock } from './clock.ts'
 
 export const MINUTE = 60_000
@@ -46,6 +46,8 @@ export class Site {
   #rollout: { readonly number: number; readonly version: Version; readonly startsAt: number } | null = null
   #rollouts = 0
   localFault: LocalFault | null = null
+  /** What happens when a run next looks at the site's health, which it does just before a change. */
+  surprise: 'unknown readiness' | 'closes' | null = null
   outage: { readonly from: number; readonly until: number } | null = null
 
   constructor(traits: SiteTraits, folder: Folder, clock: VirtualClock) {
@@ -127,7 +129,18 @@ export class Site {
     this.#rollout = { number: this.#rollouts, version, startsAt: this.#now + waitMs }
   }
 
-  #health(): Health {
+  close(): void {
+    this.outage = { from: this.#now, until: Number.POSITIVE_INFINITY }
+  }
+
+  #look(): Look {
+    const { surprise } = this
+    this.surprise = null
+    if (surprise === 'closes') this.close()
+    return this.#absence() ?? { kind: 'seen', ...this.#health(surprise !== 'unknown readiness') }
+  }
+
+  #health(knowsReadiness: boolean): Health {
     const steadyMs = this.#now - Math.max(Number.NEGATIVE_INFINITY, ...this.#arrivedAt.values())
     const readiness = APPS.map((name) => {
       const crashingMs = this.#now - (this.harmedSince(name) ?? this.#now)
@@ -144,7 +157,7 @@ export class Site {
         steadyMs,
       }
     })
-    const { apps, faults } = appHealth(readiness, readiness, [])
+    const { apps, faults } = appHealth(readiness, knowsReadiness ? readiness : [], [])
     return { apps, faults: [...this.#clusterFaults(), ...faults], rollout: this.#openRollout() }
   }
 
@@ -187,7 +200,7 @@ export class Site {
         const failedImage = hasFailed ? { problem: { reason: 'halted', hint: null }, record: record() } : null
         return this.#absence() ?? { kind: 'compared', changes, failedImage }
       },
-      look: async () => this.#absence() ?? { kind: 'seen', ...this.#health() },
+      look: async () => this.#look(),
       readRecord: async () => (this.traits.keepsRecord ? record() : null),
       writeRecord: async (entries) => {
         if (!this.traits.keepsRecord || this.#absence() !== null) return false

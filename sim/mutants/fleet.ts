@@ -52,6 +52,20 @@ export const fleetMutants: readonly FleetMutant[] = [
     to: 'if (false)',
   },
   {
+    name: 'fleet: unknown readiness before the release counts as an old fault',
+    effect: 'spreads',
+    file: `${CORE}/baseline.ts`,
+    from: "faults.filter(({ kind }) => kind !== 'unknown')",
+    to: 'faults',
+  },
+  {
+    name: 'fleet: a shop that closes before its change keeps its mark',
+    effect: 'stuck',
+    file: `${CORE}/wave.ts`,
+    from: "site.phase === 'offline' ? !mayBeCutOff(site, rules) :",
+    to: '!mayBeCutOff(site, rules) &&',
+  },
+  {
     name: 'fleet: a wave passes without a soak',
     effect: 'spreads',
     file: `${CORE}/soak.ts`,

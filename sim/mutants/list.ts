@@ -15,6 +15,7 @@ import { manifestMutants } from './manifests.ts'
 import { membershipMutants } from './membership.ts'
 import type { Mutant } from './mutant.ts'
 import { osMutants } from './os.ts'
+import { revokedKeyMutants } from './revoked-keys.ts'
 import { sealedSettingMutants } from './sealed-settings.ts'
 import { shutdownMutants } from './shutdowns.ts'
 import { statusMutants } from './status.ts'
@@ -384,6 +385,7 @@ export const mutants: readonly Mutant[] = [
   ...shutdownMutants,
   ...manifestMutants,
   ...sealedSettingMutants,
+  ...revokedKeyMutants,
   ...guardedCommandMutants,
   ...statusMutants,
   ...diskMutants,

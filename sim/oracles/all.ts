@@ -21,6 +21,7 @@ import { createQuorums } from './quorums.ts'
 import { createRecordOracle } from './records.ts'
 import { createReplicationOracle, type ReplicationOracle } from './replication.ts'
 import { createRestoreOracle } from './restores.ts'
+import { createRevokedKeyOracle } from './revoked-keys.ts'
 import { createStepOracle } from './rollout-steps.ts'
 import { createRolloutOracle } from './rollouts.ts'
 import { createSealedSettingOracle } from './sealed-settings.ts'
@@ -86,6 +87,7 @@ export function createOracles(
     rollouts,
     os,
     createSealedSettingOracle(violate, world),
+    createRevokedKeyOracle(violate, world),
   ]
   const manifests = createManifestOracle(violate, world, copies, byzantineIds)
   const shutdowns = createShutdownOracle(violate, world, copies)

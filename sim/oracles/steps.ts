@@ -63,9 +63,11 @@ const EFFECTS: Readonly<Record<string, Effect>> = {
   'bucket-removed': { may: ['secrets'] },
   'webhook-set': { may: ['secrets'] },
   'webhook-removed': { may: ['secrets'] },
+  'heartbeat-set': { may: ['secrets'] },
+  'heartbeat-removed': { may: ['secrets'] },
   demote: { must: LOCK },
   'act-broken': { may: ['act', 'rollout', 'os', 'errand', 'datastore'] },
-  configured: { may: ['settings', 'labels', 'rollout', ...LOCK] },
+  configured: { may: ['settings', 'labels', 'revokedKeys', 'rollout', ...LOCK] },
   manifest: { may: ['settings'] },
   rotated: { must: ['agentGeneration'], may: ['secrets', 'rollout'] },
   /** This changes whichever rollout is under way. */

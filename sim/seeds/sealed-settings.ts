@@ -1,4 +1,6 @@
-/** Sets the bucket and the webhook, and changes them around the faults that change the servers or their secrets. */
+/** Sets the sealed settings, and changes them around the faults that change the servers or their secrets. */
+
+import { SEALED_NAMES } from '../../src/core/plan/sealed-settings.ts'
 import { randomFrom } from '../engine/random.ts'
 import type { ScheduleExtension } from '../engine/schedule.ts'
 import type { Fault } from '../faults/list.ts'
@@ -16,7 +18,7 @@ export const withSealedSettings: ScheduleExtension = (schedule) => {
       kind: 'sealed-setting',
       at: Math.min(Math.max(0, at), schedule.calmAt),
       machine: random.below(schedule.machines.length),
-      name: random.pick(['bucket', 'webhook'] as const),
+      name: random.pick(SEALED_NAMES),
       version: i > 0 && random.perMille(150) ? 0 : i + 1,
     }),
   )

@@ -1,0 +1,25 @@
+/** An operator revokes a key, or an old job applies settings that still list it. */
+import { nodeId } from '../../src/core/base/ids.ts'
+import { has } from '../../src/core/base/levels.ts'
+import type { FaultType } from './fault.ts'
+import { commandOnServer } from './operator-command.ts'
+
+export const STOLEN_KEY = nodeId('stolen-key')
+
+export interface StolenKey {
+  readonly kind: 'stolen-key'
+  readonly action: 'authorize' | 'revoke'
+}
+
+export const stolenKey: FaultType<StolenKey> = {
+  counters: ['keys revoked'],
+  inject: ({ world }, { machine, action }) =>
+    commandOnServer(world, machine, (plan) => {
+      if (!has(plan, 'plan.revokedKeys')) return null
+      const others = plan.settings.operators.filter((key) => key !== STOLEN_KEY)
+      const command = { verb: 'config', acceptDowntime: false } as const
+      return action === 'revoke'
+        ? { ...command, settings: { operators: others }, revoke: [STOLEN_KEY] }
+        : { ...command, settings: { operators: [...others, STOLEN_KEY] } }
+    }),
+}
