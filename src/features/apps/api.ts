@@ -102,6 +102,8 @@ export const readinessSchema = appStateSchema.pick({ name: true, sha256: true })
   isUnreadable: z.boolean().optional(),
   /** The time since a pod of the app became ready or restarted, or the plan changed. Releases up to 0.4.0 omit it. */
   steadyMs: z.number().optional(),
+  /** The shortest time for which a pod with restarts has been ready. Absent without such a pod, and up to 0.6.0. */
+  sinceRestartMs: z.number().optional(),
 })
 export type Readiness = z.infer<typeof readinessSchema>
 

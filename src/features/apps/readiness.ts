@@ -176,6 +176,9 @@ export function readinessOf(
       reason: `${objectText(each)}: it does not exist`,
       object: { kind: each.kind, namespace: each.namespace ?? 'default', name: each.name },
     }))
+  const sinceRestarts = pods
+    .filter((pod) => pod.restarts > 0 && !pod.isOver)
+    .map((pod) => steadyMsOf(pod, cluster))
   return {
     isUnknown:
       (pods.length === 0 && manifest.some(isCustomResource)) ||
@@ -187,6 +190,7 @@ export function readinessOf(
       planAgeMs,
       ...pods.filter((pod) => !pod.isOver).map((pod) => steadyMsOf(pod, cluster)),
     ),
+    ...(sinceRestarts.length > 0 && { sinceRestartMs: Math.min(...sinceRestarts) }),
     urls: [...new Set(own.flatMap(({ key }) => cluster.endpoints.get(key) ?? []))],
     restarts: pods.reduce((sum, { restarts }) => sum + restarts, 0),
   }

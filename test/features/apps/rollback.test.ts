@@ -29,7 +29,7 @@ const manifestOf = (price: string): string =>
 
 const texts = new Map<string, string>()
 let history: History
-let restarts: number
+let sinceRestartMs: number
 let canMark: boolean
 let namespaces: string[]
 
@@ -60,7 +60,7 @@ beforeEach(async () => {
   const { daemon } = lab()
   history = NO_HISTORY
   canMark = true
-  restarts = 0
+  sinceRestartMs = 86_400_000
   namespaces = []
   daemon.planSettings = {
     index: 4,
@@ -82,7 +82,8 @@ beforeEach(async () => {
               blockers: [],
               urls: [],
               isUnknown: false,
-              restarts,
+              restarts: 2,
+              sinceRestartMs,
               steadyMs: 20_000,
             },
           ],
@@ -147,7 +148,7 @@ describe('muster app rollback', () => {
     for (const price of ['good', 'crashing']) record(manifestOf(price), 'steady')
     record(manifestOf('typo'), 'refused')
     record(manifestOf('crashing'), 'steady')
-    restarts = 2
+    sinceRestartMs = 20_000
     expect((await app('rollback', 'till')).stderr).toContain('Skipping version 2, which is the same as')
     expect(currentPrice()).toBe('good')
   })

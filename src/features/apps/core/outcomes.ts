@@ -44,6 +44,7 @@ interface ReadinessState {
   readonly isUnknown: boolean
   readonly isUnreadable?: boolean | undefined
   readonly steadyMs?: number | undefined
+  readonly sinceRestartMs?: number | undefined
 }
 
 /** Returns the outcome of an app's current version, or null if this observation does not tell. */
@@ -70,8 +71,8 @@ export function withOutcome<V extends Judged>(version: V, outcome: Outcome, stea
 }
 
 /** Whether an app is not ready, or is ready only since a recent restart of a container. */
-export const isFailing = ({ blockers, restarts, steadyMs = 0 }: ReadinessState): boolean =>
-  blockers.length > 0 || (restarts > 0 && steadyMs < TRIAL_MS)
+export const isFailing = ({ blockers, sinceRestartMs }: ReadinessState): boolean =>
+  blockers.length > 0 || (sinceRestartMs !== undefined && sinceRestartMs < TRIAL_MS)
 
 /** Returns the version that has stayed ready for longest. Among equals, it returns the newest. */
 export function longestReady<V extends Judged>(versions: readonly V[]): V | undefined {
