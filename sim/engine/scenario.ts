@@ -24,6 +24,7 @@ export interface Scenario {
       | 'replaceAfterMs'
       | 'admission'
       | 'maxNodes'
+      | 'vpnCidr'
       | 'failoverAfterMs'
       | 'volumeBackupsMs'
       | 'address'

@@ -7,6 +7,7 @@ import { breakLink } from './break.ts'
 import { clockJump } from './clock-jump.ts'
 import { clone } from './clone.ts'
 import { command } from './command.ts'
+import { commandSeries } from './command-series.ts'
 import {
   datastoreFails,
   datastoreHang,
@@ -96,6 +97,7 @@ const KINDS = {
   'stolen-key': stolenKey,
   'switch-failure': switchFailure,
   'api-stall': apiStall,
+  'command-series': commandSeries,
 }
 
 type Kinds = typeof KINDS

@@ -4,7 +4,7 @@ import type { World } from '../engine/world.ts'
 export interface Answers {
   /** Expects a response. `isRequired` returns whether the machine has been running throughout. */
   expect(request: string, withinMs: number, isRequired: () => boolean): void
-  answered(request: string): void
+  answered(request: string, message: string): void
   clear(): void
 }
 
@@ -18,7 +18,9 @@ export function createAnswers(world: World, name: string): Answers {
           world.oracles.violate(11, `${request} given to ${name} was never answered`)
       })
     },
-    answered: (request) => {
+    answered: (request, message) => {
+      if (message.startsWith('too many commands:'))
+        world.oracles.violate(11, `${request} is refused because of commands that have already finished`)
       if (!awaited.delete(request)) world.oracles.violate(11, `${request} is answered twice`)
     },
     clear: () => awaited.clear(),

@@ -377,7 +377,7 @@ export function createMachine(
         return
       case 'answer':
         counters.add(effect.ok ? 'commands accepted' : 'commands refused')
-        answers.answered(effect.request)
+        answers.answered(effect.request, effect.message)
         guarded?.answered(effect)
         guarded?.runner.answered(effect)
         return

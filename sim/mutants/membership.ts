@@ -3,6 +3,12 @@ import type { Mutant } from './mutant.ts'
 
 export const membershipMutants: readonly Mutant[] = [
   {
+    name: 'commands: a full window never drains',
+    file: 'plan/changes/commands.ts',
+    from: '  if (commands.length < COMMANDS_MAX) return 0\n',
+    to: '  if (commands.length <= COMMANDS_MAX) return 0\n',
+  },
+  {
     name: 'membership: a lock is broken after the datastore removed the member',
     file: 'membership/server-replacement.ts',
     from: '  if (first === undefined) return null\n  const [node, since] = first\n',

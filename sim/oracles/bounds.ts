@@ -24,6 +24,10 @@ const MESSAGE_BYTES_PER_MACHINE_MAX = 2 * 1024
 /** A disk holds a plan, a genesis and an accepted proposal, with all their signatures. */
 const DISK_BYTES_MAX = 16 * 1024
 const DISK_BYTES_PER_MACHINE_MAX = 4 * 1024
+/** A replaced server leaves an entry in the list of former members, and two signed voter changes. */
+const DISK_BYTES_PER_FORMER_ID_MAX = 1_536
+/** Each recovery keeps the plan from which it started. */
+const DISK_BYTES_PER_RECOVERY_MAX = 8 * 1024
 
 /** If `isProvoked` is set, a Byzantine node triggers many replies, so only sizes are checked and not rates. */
 export function createBounds(violate: Violate, world: () => World, isProvoked: boolean): BoundsOracle {
@@ -75,7 +79,12 @@ export function createBounds(violate: Violate, world: () => World, isProvoked: b
       for (const { name, disk } of encoded ? machines : machines.slice(0, 1)) {
         if (disk.durable === null) continue
         const { length } = encode(disk.durable)
-        const limit = DISK_BYTES_MAX + DISK_BYTES_PER_MACHINE_MAX * world().machines.length
+        const formerIds = machines.flatMap((machine) => machine.formerIds).length
+        const limit =
+          DISK_BYTES_MAX +
+          DISK_BYTES_PER_MACHINE_MAX * machines.length +
+          DISK_BYTES_PER_FORMER_ID_MAX * formerIds +
+          DISK_BYTES_PER_RECOVERY_MAX * disk.durable.eras.length
         if (length > limit) violate(11, `${name} has ${length} bytes on its disk`)
       }
     },

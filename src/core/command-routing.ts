@@ -21,6 +21,7 @@ import { isCaughtUp, promotionError, removalObstacle } from './membership/server
 import { listsSettingsInOldReason } from './old-formats/sentences.ts'
 import { type Basis, basisError } from './plan/basis.ts'
 import type { CommandCause } from './plan/causes.ts'
+import { firstIndexForCommand } from './plan/changes/commands.ts'
 import { levelRefusal } from './plan/changes/level.ts'
 import { isCounted, pendingName } from './plan/changes/membership.ts'
 import { isRefusal } from './plan/changes/refusal.ts'
@@ -38,7 +39,7 @@ import {
   type OrderedCommand,
   yes,
 } from './plan/commands.ts'
-import { COMMANDS_MAX, isServer, memberOf, nameOf, type Plan } from './plan/plan.ts'
+import { type CertifiedPlan, COMMANDS_MAX, isServer, memberOf, nameOf, type Plan } from './plan/plan.ts'
 import type { MessageOf } from './protocol.ts'
 import { downgradeError } from './rollouts/downgrade-check.ts'
 import { osOutlook } from './rollouts/os-rollout.ts'
@@ -233,7 +234,7 @@ function execute(step: Step, to: NodeId, ordered: OrderedCommand, basis?: Basis)
   const { proposals } = state
   const certified = certifiedOf(state)
   if (certified === null) return
-  const { plan, index } = certified
+  const { plan } = certified
   const known = proposals.get(ordered.id)
   if (known !== undefined) {
     known.to = to
@@ -267,7 +268,7 @@ function execute(step: Step, to: NodeId, ordered: OrderedCommand, basis?: Basis)
   const rotated = ordered.command.verb === 'rotate' ? (rotatedSecrets(step, plan) ?? []) : []
   const atOnce = ordered.command.verb === 'config' ? ({ manifestsAtOnce: true } as const) : {}
   const what: CommandCause = { kind: 'command', ordered, ...resolved, sealed, rotated, before, ...atOnce }
-  const refused = refusalNow(step, plan, what, index + 1)
+  const refused = refusalNow(step, certified, what)
   if (refused !== null) {
     answer(step, to, ordered.id, refused)
     return
@@ -287,8 +288,10 @@ function execute(step: Step, to: NodeId, ordered: OrderedCommand, basis?: Basis)
   propose(step, what)
 }
 
-function refusalNow(step: Step, plan: Plan, what: CommandCause, index: number): CommandAnswer | null {
+function refusalNow(step: Step, certified: CertifiedPlan, what: CommandCause): CommandAnswer | null {
   const { state, crypto } = step
+  const { plan } = certified
+  const index = Math.max(certified.index + 1, firstIndexForCommand(plan))
   const result = change(crypto, plan, { what, by: state.id, term: state.durable.voting.term, index, at: 0 })
   if (result === null)
     return no(
@@ -314,8 +317,7 @@ function answerProposals(step: Step): void {
       state.proposals.delete(id)
     } else if (!isProposed(state, (queued) => queued.kind === 'command' && queued.ordered.id === id)) {
       state.proposals.delete(id)
-      const refused =
-        basisError(certified.plan, basis) ?? refusalNow(step, certified.plan, what, certified.index + 1)
+      const refused = basisError(certified.plan, basis) ?? refusalNow(step, certified, what)
       answer(
         step,
         to,

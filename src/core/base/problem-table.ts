@@ -88,6 +88,7 @@ export const PROBLEMS = {
   'clock.past': 'This machine’s clock is far in the past.',
   'clock.unset': 'No time server has set this machine’s clock yet.',
 
+  'cluster.limit.NAME': 'The cluster is running out of mesh addresses, revocations or recoveries.',
   'config.address-ipv6': 'The shared address is an IPv6 address, so apps are not reachable at it.',
   'config.backup-keys': 'The credentials file for the backup bucket is unusable, or has several profiles.',
   'config.cut-token': 'The EdgeVPN token in the configuration appears to be truncated.',

@@ -32,6 +32,7 @@ import {
 } from '../base/timing.ts'
 import { basisError } from '../plan/basis.ts'
 import type { Cause } from '../plan/causes.ts'
+import { firstIndexForCommand } from '../plan/changes/commands.ts'
 import { applyCause, applyCauses } from '../plan/changes.ts'
 import { everyVoter, type JointConfig, voteOutcome } from '../plan/joint-config.ts'
 import {
@@ -120,9 +121,10 @@ function appendNext(step: Step): void {
   chooseInitialLevel(step, leadership, certified.plan)
   if (leadership.isFirst) return
   if (voting.accepted === null && (leadership.queue.length === 0 || isBatching(step, leadership))) return
-  const index = Math.max(certified.index, voting.accepted?.index ?? 0, leadership.withdrawnIndex) + 1
+  const unusedIndex = Math.max(certified.index, voting.accepted?.index ?? 0, leadership.withdrawnIndex) + 1
   const causes: Cause[] = [...(voting.accepted?.causes ?? [])]
   let plan = voting.accepted?.plan ?? certified.plan
+  const index = Math.max(unusedIndex, firstIndexForCommand(plan))
   const at = wallNow(step)
   while (leadership.queue.length > 0 && causes.length < CAUSES_MAX) {
     const what = leadership.queue[0]
@@ -131,6 +133,7 @@ function appendNext(step: Step): void {
     const basis = what.kind === 'command' ? state.proposals.get(what.ordered.id)?.basis : undefined
     // A command with a basis is checked against a committed plan, so it waits for earlier changes (rule 23).
     if (basis !== undefined && causes.length > 0) break
+    if (what.kind === 'command' && index < firstIndexForCommand(plan)) break
     const changed = basisError(plan, basis) === null ? applyCause(crypto, plan, cause) : null
     const isVoterChange = changed !== null && !sameItems(changed.voters, plan.voters)
     // Give each change of the voters its own log entry, because two such changes in one entry are unsafe.

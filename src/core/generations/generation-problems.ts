@@ -75,5 +75,5 @@ export const GENERATION_FULL: HostProblem = {
   severity: 'warning',
   message:
     'the servers of this cluster can no longer be added, removed or replaced, because the maximum number of server changes has been reached',
-  hint: 'the cluster otherwise works normally; to reset the limit, run `muster recover` on every server, or once on the leader with an operator’s key',
+  hint: 'the cluster otherwise works normally; to reset the limit, run `muster recover` on every server and then on every agent, or once on the leader with an operator’s key',
 }

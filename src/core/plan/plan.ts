@@ -30,7 +30,7 @@ import { settingsRolloutSchema } from './settings-rollout.ts'
 
 export const HISTORY_MAX = 64
 
-/** The maximum number of recent command IDs stored to detect replays. At this limit, new commands are refused. */
+/** The maximum number of recent command IDs stored to detect replays. */
 export const COMMANDS_MAX = 64
 
 /** The operations that need the disruption lock. `upgrade` applies new settings, and `reset` rebuilds etcd. */

@@ -93,7 +93,7 @@ const HAS_OWN_EVENT: ReadonlySet<string> = new Set([
 
 /** Matches the codes of cluster-wide problems, which every member sees. */
 const CLUSTER_WIDE =
-  /^(?:datastore-lost|backup\.too-old|genesis\.conflict|era\.conflict|node\.(?:cloned|recovery)\..+|app\.refused\..+|disk\.locked-out\..+|volume\.(?:late|damaged|unfit|shrunk|not-copied|not-off-site)\..+)$/
+  /^(?:datastore-lost|backup\.too-old|cluster\.limit\..+|genesis\.conflict|era\.conflict|node\.(?:cloned|recovery)\..+|app\.refused\..+|disk\.locked-out\..+|volume\.(?:late|damaged|unfit|shrunk|not-copied|not-off-site)\..+)$/
 
 /** Matches backup problems. They raise events even at warning severity, because they put data at risk. */
 export const DATA_AT_RISK =

@@ -1,4 +1,5 @@
 /** Collects the problems and pending conditions that a node's status shows, and tracks when each began. */
+
 import { type Millis, millis } from '../base/ids.ts'
 import { olderMusterHint } from '../base/older-muster-hint.ts'
 import type { HostProblem } from '../base/problem.ts'
@@ -43,6 +44,7 @@ import { excusedByShutdown } from './after-shutdown.ts'
 import { configDiffers } from './config-differs.ts'
 import { guarded, type OnBug } from './guard.ts'
 import { bootstrapLatencyProblems, latencyProblems } from './latency-problems.ts'
+import { lifetimeLimitProblems } from './lifetime-limits.ts'
 import { podRangeProblems } from './pod-range.ts'
 import { rolloutProblems, waitingForRollouts } from './rollout-problems.ts'
 import { problemsOfOthers, tickSharedProblems } from './shared-problems.ts'
@@ -64,6 +66,7 @@ const SOURCES: Readonly<Record<string, ProblemSource>> = {
   membership: ofMember(membershipProblems),
   latency: ofMember(latencyProblems),
   'pod-range': ofMember((_state, plan) => podRangeProblems(plan)),
+  limits: lifetimeLimitProblems,
   config: ofMember((state, plan) => configDiffers(state.settings, plan)),
   clones: cloneProblems,
   others: problemsOfOthers,
@@ -354,6 +357,10 @@ export function waitingFor(state: NodeState, now: Millis): { readonly key: strin
   if (state.blocked !== null) return [{ key: 'person', text: 'an operator (see problems)' }]
   if (state.genesisId === null) return [bootstrapWait(state, now)]
   if (plan === null || memberOf(plan, state.id) === undefined) {
+    if (plan !== null && plan.members.length >= plan.settings.maxNodes) {
+      const text = `room in the cluster, which has reached \`max_nodes\` (${plan.settings.maxNodes}): \`muster node remove NAME\` on a server removes a lost or reinstalled machine`
+      return [{ key: 'admission', text }]
+    }
     const pending = plan?.settings.admission === 'approve' || state.admission.answer === 'pending'
     const text = pending
       ? `an operator to approve this node: \`muster node approve ${state.claim.name}\` on a server`

@@ -92,6 +92,15 @@ export function applyCommand(
   return next({ ...done.changes, commands }, done.node, done.name)
 }
 
+/**
+ * Returns the lowest plan index at which the list of recent commands has room for another one. The leader skips ahead
+ * to that index, because commands expire only as the index rises, and a refused command does not raise it.
+ */
+export function firstIndexForCommand({ commands }: Plan): number {
+  if (commands.length < COMMANDS_MAX) return 0
+  return Math.min(...commands.map(({ index }) => index)) + COMMAND_WINDOW + 1
+}
+
 function timeError(plan: Plan, { ordered }: CommandCause, at: number): CommandRefusal | null {
   if (plan.commands.some(({ id }) => id === ordered.id))
     return refusal('this command was already carried out', 'run `muster history` to see the result')
