@@ -40,22 +40,25 @@ export function blockIfForeign(step: Step, given: NodeStart): void {
   } else if (isForeign(state)) {
     state.blocked = {
       code: 'state.other-machine',
-      message: 'the state on this disk belongs to another machine',
-      hint: 'if the disk was moved, run `muster adopt`; if it was copied, run `muster reset`, and this machine becomes a new node',
+      message:
+        'the state on this disk belongs to another machine: the hardware IDs or /etc/machine-id have changed',
+      hint: 'if this is the same machine or the disk was moved, run `muster adopt`; if the disk was copied, run `muster reset`, and this machine becomes a new node',
     }
   } else if (state.durable.consent !== null) {
     state.blocked = leavingBlock(state)
   } else if (isOldCopy(state)) {
     state.blocked = OLD_COPY
   } else {
+    // Keep a stored fingerprint, because a fallback to the previous OS image can bring it back.
     if (known === null && given.fingerprint !== null) persist(step, { fingerprint: given.fingerprint })
     saveHardwareIds(step, renewedHardwareIds(state.knownSigns ?? NO_HARDWARE_IDS, state.signs))
   }
 }
 
 function isForeign({ durable, fingerprint, signs, knownSigns }: NodeState): boolean {
-  const isOther = durable.fingerprint !== null && fingerprint !== null && durable.fingerprint !== fingerprint
-  return isOther || (knownSigns !== null && isOtherMachine(knownSigns, signs))
+  const hasNewFingerprint =
+    durable.fingerprint !== null && fingerprint !== null && durable.fingerprint !== fingerprint
+  return isOtherMachine(knownSigns ?? NO_HARDWARE_IDS, signs, hasNewFingerprint)
 }
 
 function saveHardwareIds({ state, effects }: Step, signs: HardwareIds): void {

@@ -20,10 +20,27 @@ export type HardwareIds = z.infer<typeof hardwareIdsSchema>
 
 export const NO_HARDWARE_IDS: HardwareIds = { board: null, networks: [], disks: [] }
 
-export function isOtherMachine(known: HardwareIds, found: HardwareIds): boolean {
-  if (known.board !== null && found.board !== null) return known.board !== found.board
-  return areDisjoint(known.networks, found.networks) && areDisjoint(known.disks, found.disks)
+/**
+ * Decides whether the state was written on another machine.
+ * @param hasNewFingerprint whether the DMI UUID or the machine ID has changed. An upgrade can change both, so matching
+ *   hardware overrules them.
+ */
+export function isOtherMachine(known: HardwareIds, found: HardwareIds, hasNewFingerprint = false): boolean {
+  const hasOtherDisks = areDisjoint(known.disks, found.disks)
+  const hasOtherParts = hasOtherDisks && areDisjoint(known.networks, found.networks)
+  if (known.board !== null && found.board !== null) {
+    // Some boards of one model share a serial number, so it does not outweigh all other evidence.
+    if (known.board === found.board) return hasNewFingerprint && hasOtherParts
+    // A firmware update can change the board's ID, but leaves every part in place.
+    return !areAllFound(known.networks, found.networks) || !areAllFound(known.disks, found.disks)
+  }
+  if (!hasNewFingerprint) return hasOtherParts
+  // A matching disk alone proves nothing, because hypervisors copy its serial number.
+  return hasOtherDisks || !known.networks.some((id) => found.networks.includes(id))
 }
+
+const areAllFound = (known: readonly Digest[], found: readonly Digest[]): boolean =>
+  known.length > 0 && known.every((id) => found.includes(id))
 
 const areDisjoint = (known: readonly Digest[], found: readonly Digest[]): boolean =>
   known.length > 0 && found.length > 0 && !found.some((id) => known.includes(id))

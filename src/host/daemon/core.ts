@@ -57,14 +57,15 @@ export async function runFirstChecks({
 export function startCore(base: DaemonContext, parts: OrderedParts, { prospect, first }: FirstChecks): Core {
   const { config, core, crypto, durable, identity, log, network, opened, redactor } = base
   const { stateDirectory, settings } = config
+  const knownSigns = durable?.hardware ?? readHardwareIds(stateDirectory)
   const start: NodeStart = {
     id: identity.id,
     settings: { ...settings, cluster: withDefaults(settings.cluster), omittedKeys: config.omittedKeys },
     claim: machineClaim(identity, settings),
     version: base.version,
     fingerprint: machineFingerprint(),
-    signs: machineHardwareIds(),
-    knownSigns: readHardwareIds(stateDirectory),
+    signs: machineHardwareIds('/', knownSigns?.board),
+    knownSigns,
     downtime: readDowntime(stateDirectory),
     bootstrapLevels: readBootstrapLevels(stateDirectory),
     reachedMembers: readReachedMembers(stateDirectory),

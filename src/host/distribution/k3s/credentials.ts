@@ -29,12 +29,22 @@ export const syncCredentials = async (paths: K3sPaths): Promise<void> =>
 /**
  * Creates k3s' node password file and flushes it to disk before k3s starts. Servers accept only the first password that
  * a node presents. k3s does not flush a password that it generates, so a power cut could lock the node out.
+ * The copy in muster's state takes precedence, because an OS upgrade can replace /etc.
  */
-export async function ensureNodePassword({ nodePassword }: K3sPaths): Promise<void> {
-  if (existsSync(nodePassword) && !(await isBlank(nodePassword))) return
+export async function ensureNodePassword({ nodePassword, savedNodePassword }: K3sPaths): Promise<void> {
+  const [saved, current] = [await readPassword(savedNodePassword), await readPassword(nodePassword)]
+  const password = saved ?? current ?? `${randomBytes(16).toString('hex')}\n`
+  if (saved === null) {
+    await makeDirectoryDurably(dirname(savedNodePassword))
+    await writeDurably(savedNodePassword, password)
+  }
+  if (current === password) return
   await makeDirectoryDurably(dirname(nodePassword), 0o755)
-  await writeDurably(nodePassword, `${randomBytes(16).toString('hex')}\n`)
+  await writeDurably(nodePassword, password)
 }
+
+const readPassword = async (path: string): Promise<string | null> =>
+  existsSync(path) && !(await isBlank(path)) ? await readIfExists(path) : null
 
 /** Matches the files that k3s can regenerate if they are corrupt: its credentials and its etcd member `name` file. */
 const CREDENTIAL = /\.(?:crt|key|kubeconfig|json|psk)$|\/(?:passwd|name)$/

@@ -1,4 +1,5 @@
 /** Implements the k3s-specific part of the Kubernetes backend. */
+import { existsSync } from 'node:fs'
 import { join } from 'node:path'
 import type { KubernetesOrder } from '../../../core/plan/orders.ts'
 import { asideOf, moveAside } from '../data-directory.ts'
@@ -31,7 +32,7 @@ import {
 import { K3sClients, kubeletApi } from './clients.ts'
 import { resetDatastore, SERVER_PASSWORD } from './cluster-reset.ts'
 import { writeFiles } from './config-files.ts'
-import { syncCredentials } from './credentials.ts'
+import { ensureNodePassword, syncCredentials } from './credentials.ts'
 import { readData } from './data.ts'
 import { PodNameServers } from './name-servers.ts'
 import { setInternalIp } from './node-address.ts'
@@ -132,6 +133,8 @@ export function k3sDistro(options: K3sOptions): Distro {
     sharedFiles: () => [],
     isReachable: (address) => answersPing(serverUrl(address)),
     async observe(order) {
+      // Save the password of a k3s that an earlier release has started. After a failure, the next poll retries.
+      if (!existsSync(paths.savedNodePassword)) await ensureNodePassword(paths).catch(() => undefined)
       const observed = await clients.observe(order)
       await correctInternalIp(order, observed.self)
       await updateExternalIp(order, observed.self)

@@ -10,6 +10,8 @@ export interface K3sPaths extends KubernetesPaths {
   readonly serverToken: string
   readonly agentToken: string
   readonly nodePassword: string
+  /** muster's copy of the node password. */
+  readonly savedNodePassword: string
 }
 
 export type ServerPaths = Pick<KubernetesPaths, 'server' | 'etcd' | 'marker'>
@@ -45,6 +47,7 @@ export function k3sPaths({
     serverToken: join(directory, 'server-token'),
     agentToken: join(directory, 'agent-token'),
     nodePassword: join(root, 'etc/rancher/node/password'),
+    savedNodePassword: join(directory, 'node-password'),
     binary: join(binDirectory ?? join(directory, 'bin'), 'k3s'),
     log: join(directory, 'k3s.log'),
   }

@@ -35,7 +35,7 @@ export function secretPathsOf(where: DaemonPaths): string[] {
   const k0s = dataDirectory ?? DEFAULT_DATA_DIRECTORY.k0s
   return [
     join(runDirectory, 'etcd'),
-    ...['server-token', 'agent-token'].map((name) => join(directories.k3s, name)),
+    ...['server-token', 'agent-token', 'node-password'].map((name) => join(directories.k3s, name)),
     ...['token', 'agent-token', 'cred', 'tls'].map((name) => join(k3s, 'server', name)),
     ...[
       'client-kubelet.key',

@@ -41,11 +41,21 @@ function dmiUuid(root: string): string | null {
   return /^[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$/.test(uuid) ? uuid : null
 }
 
-export function machineHardwareIds(root = '/'): HardwareIds {
-  const boards = [dmiUuid(root), ...BOARD_FILES.map((file) => readLine(join(root, file)))]
-  const board = boards.find((id) => id != null && isSerial(id))
+/** SMBIOS 2.6 reversed the bytes of a UUID's first three fields, so an update of the firmware or kernel can swap them. */
+const inOtherByteOrder = (uuid: string): string =>
+  uuid
+    .split('-')
+    .map((field, i) => (i < 3 ? Buffer.from(field, 'hex').reverse().toString('hex') : field))
+    .join('-')
+
+/** @param knownBoard the stored board ID, which is preferred if the board has several, as after it has gained DMI */
+export function machineHardwareIds(root = '/', knownBoard: Digest | null = null): HardwareIds {
+  const uuid = dmiUuid(root)
+  const uuids = uuid === null || isDefault(uuid) ? [] : [uuid, inOtherByteOrder(uuid)]
+  const serials = BOARD_FILES.flatMap((file) => readLine(join(root, file)) ?? []).filter(isSerial)
+  const boards = [...uuids, ...serials].map((id) => fingerprintOf('board', id))
   return {
-    board: board == null ? null : fingerprintOf('board', board),
+    board: boards.find((id) => id === knownBoard) ?? boards[0] ?? null,
     networks: hardwareIdsIn(root, 'sys/class/net', ['address'], (name) =>
       existsSync(join(root, 'sys/class/net', name, 'device')),
     ),

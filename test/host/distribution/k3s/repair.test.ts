@@ -1,4 +1,5 @@
 /** The files are laid out as k3s 1.36 leaves them. */
+
 import { spawn } from 'node:child_process'
 import { createHash } from 'node:crypto'
 import { once } from 'node:events'
@@ -18,7 +19,7 @@ import { beforeEach, describe, expect, it } from 'vitest'
 import { createAuthority } from '../../../../lab/kubernetes/pki.ts'
 import { repair } from '../../../../src/host/distribution/k3s/repair.ts'
 import { removeBlankCniState } from '../../../../src/host/distribution/kubernetes/power-cut/torn-files.ts'
-import { useEmptyDirectory } from '../../../directories.ts'
+import { putFile, useEmptyDirectory } from '../../../directories.ts'
 import { pathsIn } from './fixtures.ts'
 
 const [one, other] = await Promise.all([createAuthority('one'), createAuthority('other')])
@@ -92,15 +93,26 @@ describe('the repair of k3s credential files after a power cut', () => {
   })
 })
 
-it('muster generates a node password before k3s starts only if the password file is missing or empty', async () => {
-  const { nodePassword } = pathsIn(root)
-  const password = (): Promise<string> => repairedFiles().then(() => readFileSync(nodePassword, 'utf8'))
-  expect(await password()).toMatch(/^[0-9a-f]{32}\n$/)
-  expect(statSync(nodePassword).mode & 0o777).toBe(0o600)
-  writeFileSync(nodePassword, 'of k3s\n')
-  expect(await password()).toBe('of k3s\n')
-  writeFileSync(nodePassword, '')
-  expect(await password()).toHaveLength(33)
+describe('the node password with which k3s starts', () => {
+  const file = (): string => pathsIn(root).nodePassword
+  const password = (): Promise<string> => repairedFiles().then(() => readFileSync(file(), 'utf8'))
+
+  it('is generated on a new machine, and is readable only by its owner', async () => {
+    expect(await password()).toMatch(/^[0-9a-f]{32}\n$/)
+    for (const path of [file(), pathsIn(root).savedNodePassword])
+      expect(statSync(path).mode & 0o777).toBe(0o600)
+  })
+
+  it.each([
+    ['deleted', () => rmSync(dirname(file()), { recursive: true })],
+    ['emptied', () => writeFileSync(file(), '')],
+    ['replaced', () => writeFileSync(file(), 'of the image\n')],
+  ])('stays the existing one after the file in /etc was %s', async (_, change) => {
+    putFile(file(), 'of k3s\n')
+    expect(await password()).toBe('of k3s\n')
+    change()
+    expect(await password()).toBe('of k3s\n')
+  })
 })
 
 describe('the directory into which k3s extracts its bundled programs', () => {

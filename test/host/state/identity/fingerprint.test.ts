@@ -1,8 +1,13 @@
 import { rmSync } from 'node:fs'
 import { join } from 'node:path'
 import { describe, expect, it } from 'vitest'
+import { millis } from '../../../../src/core/base/ids.ts'
 import { isOtherMachine, renewedHardwareIds } from '../../../../src/core/membership/hardware-ids.ts'
+import { start } from '../../../../src/core/node.ts'
+import type { Durable, NodeState } from '../../../../src/core/state.ts'
 import { machineFingerprint, machineHardwareIds } from '../../../../src/host/state/identity/fingerprint.ts'
+import { FIRST_START, formed } from '../../../core/harness.ts'
+import { defined } from '../../../defined.ts'
 import { putFile, useEmptyDirectory } from '../../../directories.ts'
 
 const UUID = '4c4c4544-0042-3510-8052-b4c04f4b4d32'
@@ -83,9 +88,9 @@ describe('the hardware IDs of a machine without DMI', () => {
   const [A, B] = ['b8:27:eb:12:34:56', 'b8:27:eb:65:43:21']
   const [DISK_ID, OTHER_DISK_ID] = ['035344534c33324780', '1b534d454231515430']
 
-  it('indicate a cloned disk if the CPU serial number has changed', () => {
+  it('indicate a cloned disk if the CPU serial number and the MAC address have changed', () => {
     const known = board({ serial: '100000003d1d1c36', mac: A, card: DISK_ID })
-    expect(isOtherMachine(known, board({ serial: '10000000aabbccdd', mac: A, card: DISK_ID }))).toBe(true)
+    expect(isOtherMachine(known, board({ serial: '10000000aabbccdd', mac: B, card: DISK_ID }))).toBe(true)
     expect(isOtherMachine(known, board({ serial: '100000003d1d1c36', mac: B, card: OTHER_DISK_ID }))).toBe(
       false,
     )
@@ -106,5 +111,63 @@ describe('the hardware IDs of a machine without DMI', () => {
     const found = board(parts)
     expect(isOtherMachine(known, found)).toBe(false)
     expect(renewedHardwareIds(known, found).networks).toHaveLength(1)
+  })
+})
+
+describe('a machine that restarts with its saved state', () => {
+  const root = useEmptyDirectory()
+  const FILES = {
+    uuid: 'sys/class/dmi/id/product_uuid',
+    serial: 'proc/device-tree/serial-number',
+    machineId: 'etc/machine-id',
+    mac: 'sys/class/net/eth0/address',
+    disk: 'sys/block/sda/device/serial',
+  }
+  type Values = Partial<Record<keyof typeof FILES, string>>
+
+  async function blockAfter(before: Values, changes: Values): Promise<string | null> {
+    const { id, keys, settings, claim, disk } = (await formed({ count: 1 })).actor(0)
+    const boot = (values: Readonly<Record<string, string>>, durable: Durable): NodeState => {
+      putFile(join(root, 'sys/class/net/eth0/device/uevent'), '')
+      for (const [name, file] of Object.entries(FILES)) putFile(join(root, file), values[name] ?? '')
+      const hardware = {
+        fingerprint: machineFingerprint(root),
+        signs: machineHardwareIds(root, durable.hardware?.board),
+      }
+      return start(keys.crypto, millis(0), { ...FIRST_START, id, settings, claim, durable, ...hardware })
+        .state
+    }
+    const { durable } = boot(before, { ...defined(disk), fingerprint: null })
+    return boot({ ...before, ...changes }, durable).blocked?.code ?? null
+  }
+
+  const BARE = { machineId: MACHINE_ID }
+  const PARTS = { ...BARE, mac: 'b8:27:eb:12:34:56', disk: 'S4EWNX0N' }
+  const BOARD = { ...BARE, serial: '100000003d1d1c36' }
+  const PC = { ...PARTS, uuid: UUID }
+  const machineId = MACHINE_ID.replace('8d', '9e')
+  const uuid = UUID.replace('4c4c', '5d5d')
+  const [mac, disk] = ['b8:27:eb:65:43:21', 'WD-WCC4N1']
+
+  it.each<[string, Values, Values]>([
+    ['a board with a serial number gets a new machine ID', BOARD, { machineId }],
+    ['a board without a serial number gets a new machine ID', PARTS, { machineId }],
+    ['the firmware starts to report a DMI UUID', BOARD, { uuid }],
+    ['the firmware stops reporting its DMI UUID', PC, { uuid: '' }],
+    ['the firmware reports another UUID for the same parts', PC, { uuid }],
+    ['the UUID changes its byte order', { uuid: UUID }, { uuid: '44454c4c-4200-1035-8052-b4c04f4b4d32' }],
+  ])('continues if %s', async (_, before, changes) => {
+    expect(await blockAfter(before, changes)).toBeNull()
+  })
+
+  it.each<[string, Values, Values]>([
+    ['a virtual machine is cloned with its disk’s serial number', PC, { uuid, mac }],
+    ['a copy runs with the original’s MAC address', PC, { uuid, disk }],
+    ['the UUID is new, and no disk has a serial number', { ...PC, disk: '' }, { uuid }],
+    ['a copy runs on a board without a serial number', PARTS, { mac, disk }],
+    ['only the board’s serial number is unchanged', { ...BOARD, ...PARTS }, { machineId, mac, disk }],
+    ['the machine ID is new, and nothing identifies the hardware', BARE, { machineId }],
+  ])('is blocked if %s', async (_, before, changes) => {
+    expect(await blockAfter(before, changes)).toBe('state.other-machine')
   })
 })
