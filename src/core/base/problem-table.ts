@@ -89,6 +89,7 @@ export const PROBLEMS = {
   'clock.unset': 'No time server has set this machine’s clock yet.',
 
   'cluster.limit.NAME': 'The cluster is running out of mesh addresses, revocations or recoveries.',
+  'cluster.servers-wiped': 'New installations wait for servers that seem to have been wiped.',
   'config.address-ipv6': 'The shared address is an IPv6 address, so apps are not reachable at it.',
   'config.backup-keys': 'The credentials file for the backup bucket is unusable, or has several profiles.',
   'config.cut-token': 'The EdgeVPN token in the configuration appears to be truncated.',
@@ -311,6 +312,7 @@ export const PROBLEMS = {
 
   'token.former': 'The token was rotated, and this machine’s configuration still has the old one.',
   'token.former-there': 'Another machine still has an old token, so this one rejects it.',
+  'token.other-cluster': 'The token and this machine’s state belong to different clusters.',
   'token.refused': 'Other machines reject this one, because it has an old token or was revoked.',
 
   'volume.annotation.NAME': 'A backup annotation on the PersistentVolumeClaim NAME is invalid.',

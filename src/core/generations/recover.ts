@@ -9,6 +9,7 @@ import { redactedAuthor } from '../base/redact.ts'
 import { isKubernetes } from '../base/settings.ts'
 import { after, type Deadline, log, type Step, send, wallNow } from '../base/step.ts'
 import { SURVEY_MS } from '../base/timing.ts'
+import { otherTokenProblem, START_OVER } from '../bootstrap/starting-over.ts'
 import { isRecalling } from '../consensus/recall.ts'
 import { certifiedOf, generationOf, isAfter, isChainFull, jointConfigOf } from '../consensus/voters.ts'
 import type { Event } from '../events.ts'
@@ -294,17 +295,19 @@ function recoverError(
   const { blocked } = state
   if (blocked !== null && !ENDS_WITH_GENERATION.has(blocked.code))
     return { message: blocked.message, hint: blocked.hint }
+  const otherToken = otherTokenProblem(state)
+  if (otherToken?.severity === 'error') return { message: otherToken.message, hint: otherToken.hint }
   if (!maySurvive(plan, state.id)) {
     const names = plan.voters.map((id) => nameOf(plan, id)).join(', ')
     return {
       message: 'cannot recover the cluster from here, because this node is not a server',
-      hint: `run the command on one of these servers that still works: ${names}`,
+      hint: `run the command on one of these servers that still works: ${names}. If all of them were wiped or are permanently lost, ${START_OVER}`,
     }
   }
   if (state.durable.eras.length >= GENERATIONS_MAX)
     return {
       message: `this cluster has already been recovered ${GENERATIONS_MAX} times, which is the maximum`,
-      hint: 'start a new cluster: `muster reset` on all machines',
+      hint: `copy your backups to a safe place, and ${START_OVER}`,
     }
   // Refuse to recover from this node's plan if another server has a newer one, because that server would reject the
   // recovery. Agents are ignored, because the reported version cannot be verified.

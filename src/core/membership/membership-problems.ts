@@ -29,7 +29,11 @@ export function membershipProblems(state: NodeState, plan: Plan, now: Millis): H
 }
 
 /** Returns the nodes that have found this cluster but have never been admitted to it. */
-const newcomers = (state: NodeState, plan: Plan, now: Millis): readonly { id: string; name: string }[] =>
+export const newcomers = (
+  state: NodeState,
+  plan: Plan,
+  now: Millis,
+): readonly { id: string; name: string }[] =>
   presentRecords(state, now)
     .filter(({ id, genesis }) => genesis === state.genesisId && memberOf(plan, id) === undefined)
     .filter(({ id }) => departedOf(plan, id) === undefined)

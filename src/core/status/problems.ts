@@ -17,6 +17,7 @@ import {
 import { eligibleFounders } from '../bootstrap/bootstrap.ts'
 import { isDataSeen, isSeen, visibleGeneses } from '../bootstrap/joining.ts'
 import { isExhausted } from '../bootstrap/proposal.ts'
+import { otherTokenProblem } from '../bootstrap/starting-over.ts'
 import { isAlive, isInRecovery } from '../consensus/heartbeats.ts'
 import { unreachablePeers } from '../consensus/mesh-paths.ts'
 import { isRecalling } from '../consensus/recall.ts'
@@ -42,6 +43,7 @@ import { addressProblems } from '../shared-address/problems.ts'
 import type { NodeState } from '../state.ts'
 import { excusedByShutdown } from './after-shutdown.ts'
 import { configDiffers } from './config-differs.ts'
+import { earlierInstallationProblems, withoutMisleadingHints } from './earlier-installation.ts'
 import { guarded, type OnBug } from './guard.ts'
 import { bootstrapLatencyProblems, latencyProblems } from './latency-problems.ts'
 import { lifetimeLimitProblems } from './lifetime-limits.ts'
@@ -57,6 +59,7 @@ const QUORUMLESS = 'waiting.quorum'
 
 /** The sources of problems, in display order. A bug in one source hides only that source's problems. */
 const SOURCES: Readonly<Record<string, ProblemSource>> = {
+  installation: earlierInstallationProblems,
   own: ownProblems,
   release: releaseProblems,
   level: levelProblems,
@@ -83,9 +86,11 @@ const SOURCES: Readonly<Record<string, ProblemSource>> = {
 }
 
 export const problemsOf = (state: NodeState, now: Millis, onBug: OnBug): HostProblem[] =>
-  Object.entries(SOURCES)
-    .flatMap(([name, source]) => guarded(onBug, `status.problems.${name}`, () => source(state, now), []))
-    .map((problem) => excusedByShutdown(state, problem))
+  withoutMisleadingHints(
+    Object.entries(SOURCES)
+      .flatMap(([name, source]) => guarded(onBug, `status.problems.${name}`, () => source(state, now), []))
+      .map((problem) => excusedByShutdown(state, problem)),
+  )
 
 /** Wraps a function that finds problems, so that it reports nothing unless this node is a cluster member. */
 function ofMember(
@@ -111,13 +116,13 @@ function ownProblems(state: NodeState, now: Millis): HostProblem[] {
     })
   }
   const others = conflictingGeneses(state, now)
-  if (genesisId !== null && others.length > 0) {
+  if (genesisId !== null && others.length > 0 && otherTokenProblem(state) === null) {
     const list = others.map((id) => `${id.slice(0, 12)} (${genesisNodesText(state, id)})`).join(', ')
     problems.push({
       code: 'genesis.conflict',
       severity: 'error',
       message: `there are two clusters with this token: this one is ${genesisId.slice(0, 12)}, the other ${list}`,
-      hint: 'both clusters keep running. To keep this cluster, run `muster reset` on the machines of the other cluster. Then give those machines the token that `muster token pin` prints here',
+      hint: 'both clusters keep running. Keep the one that has your apps and data, and run `muster token pin` there. Give that token to the machines of the unwanted cluster, and run `muster reset` and `systemctl restart muster` on them',
     })
   }
   problems.push(...generationProblems(state, now))
@@ -270,7 +275,7 @@ function longWaitProblem(state: NodeState, now: Millis): HostProblem | null {
         code: 'genesis.pinned-missing',
         severity: 'warning',
         message: `this machine’s token can only join one existing cluster, and the machine is still waiting for ${text}`,
-        hint: 'check that the cluster’s machines are running and reachable, or give this machine the token of the correct cluster. If all its machines are lost, form a new cluster with a new token',
+        hint: 'check that the cluster’s machines are running and reachable, or give this machine the token of the correct cluster. If all its machines are lost, form a new cluster with a new token. If you typed `erase` in the factory reset of every machine, repeat it with `forget`',
       }
     default:
       return null
@@ -310,7 +315,7 @@ function reachabilityProblems(state: NodeState, now: Millis): HostProblem[] {
           : `no leader: ${plan.voters.length === 1 ? 'the only server is' : `${needed} of ${plan.voters.length} servers are`} needed, but ${unreachable.join(', ')} ${unreachable.length === 1 ? 'is' : 'are'} unreachable`,
       hint: isIn
         ? `everything keeps running${unreachable.length === 0 ? '' : reconnectHint}`
-        : `power on or reconnect the unreachable servers: only they can admit this node${olderMusterHint(plan)}`,
+        : `power on or reconnect the unreachable servers: only they can admit this node. If most were wiped or are permanently lost, run \`muster recover\` on a remaining server, and then on the other machines${olderMusterHint(plan)}`,
     })
   } else if (isIn && now - state.startedAt >= UNREACHABLE_AFTER_MS) {
     const unreachable = plan.members.filter(

@@ -307,7 +307,10 @@ function datastore(
 ): StatusDocument['distribution'] {
   const facts = state.distribution
   const isOwn = facts.running && (plan === null || isServer(plan, state.id))
-  const own = isOwn ? facts : state.heartbeats.view.datastore
+  const isReportStale =
+    state.replication.leader === null && problems.some(({ code }) => code === 'datastore-lost')
+  const reported = isReportStale ? null : state.heartbeats.view.datastore
+  const own = isOwn ? facts : reported
   if (kind === 'none') return { kind, version: null, healthy: plan !== null, members: [] }
   const members = own?.members ?? []
   const isFormed = plan !== null && (plan.datastore.clusterId ?? plan.datastore.remains) !== null

@@ -25,7 +25,11 @@ export function factoryResetFeature(context: FeatureContext): Feature {
     resetMark: driver.resetMark,
     configured: context.configuredToken,
     cluster: () => {
-      if (driver.plan() !== null) id ??= driver.status().cluster.id
+      if (id === null && driver.plan() !== null) {
+        const { cluster, problems } = driver.status()
+        // Another cluster's token could join nothing if it were pinned to this cluster.
+        if (!problems.some(({ code }) => code === 'token.other-cluster')) id = cluster.id
+      }
       const token = context.token.newest()
       return id === null || token === null ? null : { id, token }
     },

@@ -1,0 +1,62 @@
+/**
+ * Recognises the leftovers of an earlier installation: a cluster whose servers were wiped, and state that belongs to
+ * another token. Both look like an outage, but the hints for an outage cannot fix them.
+ */
+import type { Millis } from '../base/ids.ts'
+import { joinNames } from '../base/join-names.ts'
+import type { HostProblem, ProblemCode } from '../base/problem.ts'
+import { LEADERLESS_MS } from '../base/timing.ts'
+import { otherTokenProblem, START_OVER } from '../bootstrap/starting-over.ts'
+import { isAlive } from '../consensus/heartbeats.ts'
+import { planOf } from '../consensus/voters.ts'
+import { presentRecords } from '../gossip/gossip.ts'
+import { newcomers } from '../membership/membership-problems.ts'
+import { nameOf } from '../plan/plan.ts'
+import { majorityOf } from '../plan/quorum.ts'
+import type { NodeState } from '../state.ts'
+
+export function earlierInstallationProblems(state: NodeState, now: Millis): HostProblem[] {
+  const problem = otherTokenProblem(state) ?? wipedServersProblem(state, now)
+  return problem === null ? [] : [problem]
+}
+
+/** A wiped server looks like one that is off, so muster only reports its suspicion (rule 1 of docs/protocol.md). */
+function wipedServersProblem(state: NodeState, now: Millis): HostProblem | null {
+  const plan = planOf(state)
+  const { leader, leaderlessSince } = state.replication
+  if (plan === null || leader !== null || state.blocked !== null) return null
+  if (leaderlessSince === null || now - leaderlessSince < LEADERLESS_MS) return null
+  // Recent gossip also reveals a server that only other machines can reach.
+  const present = new Set(presentRecords(state, now).map(({ id }) => id))
+  if (plan.voters.some((id) => isAlive(state, id, now) || present.has(id))) return null
+  const servers = plan.voters.map((id) => nameOf(plan, id)).sort()
+  const waiting = newcomers(state, plan, now)
+    .map(({ name }) => name)
+    .sort()
+  // A wiped machine may get a new host name. The first ones are admitted, but a majority comes too late for that.
+  const isSuspicious =
+    waiting.some((name) => servers.includes(name)) || waiting.length >= majorityOf(servers.length)
+  if (!isSuspicious) return null
+  return {
+    code: 'cluster.servers-wiped',
+    severity: 'error',
+    message: `the servers may have been wiped: none answers (${joinNames(servers)}), and new installations (${joinNames(waiting)}) wait to join their cluster`,
+    hint: `if a server still has its data, power it on or reconnect it. Otherwise ${START_OVER}`,
+  }
+}
+
+const CAUSES: ReadonlySet<ProblemCode> = new Set(['token.other-cluster', 'cluster.servers-wiped'])
+const SYMPTOMS: ReadonlySet<ProblemCode> = new Set([
+  'leader.none',
+  'datastore-lost',
+  'datastore.no-quorum',
+  'distribution.no-server',
+])
+
+/** Replaces the hints that would mislead. The problems themselves stay, because alerts rely on their codes. */
+export function withoutMisleadingHints(problems: HostProblem[]): HostProblem[] {
+  const cause = problems.find(({ code, severity }) => CAUSES.has(code) && severity === 'error')
+  if (cause === undefined) return problems
+  const hint = `first follow the hint of the problem ${cause.code}`
+  return problems.map((problem) => (SYMPTOMS.has(problem.code) ? { ...problem, hint } : problem))
+}

@@ -1,0 +1,134 @@
+import { describe, expect, test } from 'vitest'
+import { screenText } from '../../../src/cli/screen/screen-text.ts'
+import { digest } from '../../../src/core/base/ids.ts'
+import { defined } from '../../defined.ts'
+import { answerTo, problemsIn, proposed, survey } from '../generations/lost-quorum.ts'
+import { type Actor, formed, isFormed, planIn, statusIn, type TestWorld } from '../harness.ts'
+
+const WIPED = 'cluster.servers-wiped'
+
+/** Forms a cluster of three. Machine `i + 3` is machine `i` after a wipe, and machine `i + 6` after a second wipe. */
+const site = (hostName = (i: number): string => `host-${i % 3}`): Promise<TestWorld> =>
+  formed({
+    count: 9,
+    expect: 3,
+    off: (i) => i >= 3,
+    claim: (i) => ({ name: hostName(i) }),
+    cluster: { distribution: 'none' },
+  })
+
+function wipeInTurn(world: TestWorld, count: number): Actor[] {
+  for (let i = 0; i < count; i++) {
+    world.switchOff(world.actor(i))
+    world.switchOn(world.actor(i + 3))
+    world.pass(60_000)
+  }
+  return world.actors.filter(({ isOn }) => isOn)
+}
+
+/** Returns the console text of a machine with four network interfaces, without its line breaks. */
+function consoleOf(world: TestWorld, actor: Actor): string {
+  const links = [0, 1, 2, 3].map((i) => ({
+    name: `eth${i}`,
+    kind: null,
+    address: '',
+    isConnected: true,
+    ips: [],
+  }))
+  const muster = { kind: 'running', status: statusIn(world, actor) } as const
+  return screenText(
+    { name: 'shop', links, muster, cloudConfig: null },
+    new Date(1_700_000_000_000 + world.now),
+  ).replaceAll(/\s+/g, ' ')
+}
+
+describe('after all servers were wiped in turn', () => {
+  test.each([
+    ['their old host names', undefined],
+    ['new host names', (i: number) => `node-${i}`],
+    ['one shared host name', () => 'debian'],
+  ])(
+    'machines with %s form no second cluster, and their consoles show a procedure that works',
+    async (_, hostName) => {
+      const world = await site(hostName)
+      const old = world.actor(0).state.genesisId
+      const machines = wipeInTurn(world, 3)
+      for (const machine of machines) world.switchOff(machine)
+      for (const machine of machines) world.switchOn(machine)
+      world.pass(60_000)
+      for (const machine of machines) {
+        const { cluster, problems } = statusIn(world, machine)
+        expect(cluster.id).toBe(old)
+        expect(problems.map(({ hint }) => hint).join()).not.toContain('muster recover')
+        expect(consoleOf(world, machine)).toContain(
+          'power ALL machines off, then boot each into "factory reset" and type `forget`, which erases its data',
+        )
+      }
+      for (const machine of machines) world.switchOff(machine)
+      for (const erased of world.actors.slice(6)) {
+        world.switchOn(erased)
+        world.pass(60_000)
+      }
+      expect(isFormed(world)).toBe(true)
+      expect(world.actor(6).state.genesisId).not.toBe(old)
+    },
+  )
+
+  test('`muster recover` refuses, and says how to start over', async () => {
+    const world = await site()
+    expect(survey(world, defined(wipeInTurn(world, 3)[0])).refused?.hint).toContain('on ALL machines')
+  })
+})
+
+test('if one server was not wiped, the status suggests `muster recover` instead of starting over, and that admits the wiped machines', async () => {
+  const world = await site()
+  const machines = wipeInTurn(world, 2)
+  for (const machine of machines) {
+    const { problems } = statusIn(world, machine)
+    expect(problems.map(({ code }) => code)).not.toContain(WIPED)
+    expect(problems.find(({ code }) => code === 'leader.none')?.hint).toContain('`muster recover`')
+  }
+  for (const machine of machines) {
+    answerTo(world, machine, proposed(survey(world, machine)).id)
+    world.pass(10_000)
+  }
+  world.until(() => machines.every((machine) => statusIn(world, machine).self.stage === 'ready'))
+  expect(planIn(world.actor(2)).plan.members).toHaveLength(3)
+})
+
+test('an agent does not suggest starting over while the servers are off, even if all machines share a host name', async () => {
+  const world = await site(() => 'debian')
+  world.switchOn(world.actor(3))
+  world.pass(10_000)
+  for (const server of world.actors.slice(0, 3)) world.switchOff(server)
+  world.pass(120_000)
+  expect(problemsIn(world, world.actor(3))).toEqual(['leader.none'])
+})
+
+describe('a server that restarts with another token', () => {
+  const OTHER = digest('f'.repeat(64))
+
+  test('says so on its console, and refuses `muster recover`', async () => {
+    const world = await site()
+    const server = world.actor(0)
+    world.isolate(server)
+    Object.assign(server.settings, { networkId: OTHER })
+    world.restart(server)
+    world.pass(60_000)
+    expect(consoleOf(world, server)).toMatch(/was given another token.* which erases its data/)
+    expect(survey(world, server).refused?.message).toContain('was given another token')
+  })
+
+  test('keeps working with a warning if the token is only pinned to another cluster', async () => {
+    const world = await site()
+    const server = world.actor(0)
+    world.switchOff(server)
+    Object.assign(server.settings, { pin: OTHER })
+    world.switchOn(server)
+    world.pass(60_000)
+    expect(statusIn(world, server)).toMatchObject({
+      self: { stage: 'ready' },
+      problems: [{ code: 'token.other-cluster', severity: 'warning' }],
+    })
+  })
+})
