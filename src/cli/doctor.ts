@@ -21,6 +21,7 @@ import { checkFirewalls } from '../host/observe/preflight/firewall/firewall.ts'
 import { checkKubernetesProgram } from '../host/observe/preflight/kubernetes-program.ts'
 import { checkListenAddresses } from '../host/observe/preflight/listen-addresses.ts'
 import { meshTrafficProblems } from '../host/observe/preflight/mesh-traffic.ts'
+import { missingDiskProblem } from '../host/observe/state-disks.ts'
 import {
   type ConfigOption,
   type Context,
@@ -75,6 +76,7 @@ async function doctor(options: ConfigOption & JsonOption & SocketOption, context
       ? []
       : [
           tokenCheck(config),
+          ...mountCheck(config),
           ...(await machineChecks(
             config,
             status === null && !hasMesh(config) ? CHECK_NAMES : CHECKS_WHILE_RUNNING,
@@ -138,6 +140,11 @@ function changedFilesCheck({ sources, socketPath }: NodeConfig): CheckResult[] {
     hint: 'to apply per-machine settings, run `systemctl restart muster` (Kubernetes keeps running). To apply cluster-wide settings, run `muster config apply FILE`',
   }
   return [{ name: 'daemon', about: '', problems: [problem] }]
+}
+
+function mountCheck(config: NodeConfig): CheckResult[] {
+  const problem = missingDiskProblem(config)
+  return problem === null ? [] : [{ name: 'mounts', about: '', problems: [problem] }]
 }
 
 const isOfToken = (code: string): boolean => code.includes('token')

@@ -7,11 +7,12 @@ import { existsSync } from 'node:fs'
 import { join, resolve } from 'node:path'
 import type { Command } from 'commander'
 import { DEFAULTS } from '../config/merging/schema.ts'
-import { ConfigError, readConfig } from '../config.ts'
+import { ConfigError, type NodeConfig, readConfig } from '../config.ts'
 import type { StatusDocument } from '../core/status/status.ts'
 import type { DaemonClient } from '../host/api/client.ts'
 import { NoDaemonError } from '../host/api/errors.ts'
 import { type DaemonPaths, stopLeftRunning } from '../host/observe/left-running.ts'
+import { requireMountedDisks } from '../host/observe/state-disks.ts'
 import { resetDirectory } from '../host/state/reset.ts'
 import { StoreError } from '../host/state/store-errors.ts'
 import { VOLUMES_UNKNOWN } from './framework/affected-volumes.ts'
@@ -85,10 +86,12 @@ async function resetNode(options: Options, context: Context): Promise<string> {
     throw error
   })
   if (status !== null) return resetByDaemon(client, status, options, context)
-  return resetOffline(configuredPaths(options, context), options, context)
+  const config = configuredPaths(options, context)
+  requireMountedDisks(config)
+  return resetOffline(config, options, context)
 }
 
-function configuredPaths({ config }: Options, { io }: Context): DaemonPaths {
+function configuredPaths({ config }: Options, { io }: Context): NodeConfig {
   try {
     return readConfig({ files: config ?? [], env: io.env, flags: {}, mayBeMember: true })
   } catch (error) {

@@ -42,7 +42,7 @@ export function blockIfForeign(step: Step, given: NodeStart): void {
       code: 'state.other-machine',
       message:
         'the state on this disk belongs to another machine: the hardware IDs or /etc/machine-id have changed',
-      hint: 'if this is the same machine or the disk was moved, run `muster adopt`; if the disk was copied, run `muster reset`, and this machine becomes a new node',
+      hint: 'if this is the same machine, or if the disk was moved, run `muster adopt`; if the disk was copied, run `muster reset`, and this machine becomes a new node',
     }
   } else if (state.durable.consent !== null) {
     state.blocked = leavingBlock(state)

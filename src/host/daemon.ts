@@ -13,7 +13,14 @@ import { maintainCaBundle } from './base/outbound/ca-bundle.ts'
 import { openApi, viewOf } from './daemon/api.ts'
 import { type DaemonOptions, openContext } from './daemon/context.ts'
 import { runFirstChecks, startCore } from './daemon/core.ts'
-import { closeWithin, type Daemon, type DaemonExit, runUntilEnded, STOP_MS } from './daemon/ending.ts'
+import {
+  closeWithin,
+  type Daemon,
+  type DaemonExit,
+  runUntilEnded,
+  STOP_MS,
+  stopsServices,
+} from './daemon/ending.ts'
 import { openNetwork } from './daemon/network.ts'
 import {
   startControllers,
@@ -89,7 +96,7 @@ async function startDaemon(given: DaemonOptions): Promise<Daemon> {
     log.write('info', 'daemon.started', { id: identity.id, stateDirectory, socket: socketPath, tookMs })
     return {
       async stop(ending) {
-        keep.isOn = keep.isOn && ending !== 'interrupted'
+        keep.isOn = keep.isOn && !stopsServices(ending)
         await opened.disposeAsync().finally(api.close)
       },
     }

@@ -121,6 +121,7 @@ const TESTED_ELSEWHERE: Readonly<Record<string, readonly ProblemRow[]>> = {
   'test/e2e/cloned-disks.slow.test.ts': ['node.cloned', 'node.cloned.NAME'],
   'test/sim/ageing.slow.test.ts': ['cluster.limit.NAME'],
   'test/e2e/starting-over.slow.test.ts': ['token.other-cluster', 'cluster.servers-wiped'],
+  'test/e2e/late-disk.slow.test.ts': ['state.not-mounted'],
   'test/e2e/damaged-etcd-log.slow.test.ts': ['datastore.damaged'],
   'test/e2e/faults.slow.test.ts': ['mesh.port-taken', 'store.failed'],
   'test/e2e/firewall.slow.test.ts': [

@@ -305,6 +305,7 @@ export const PROBLEMS = {
   'state.damaged': 'muster’s state on this disk is damaged.',
   'state.ephemeral': 'The state directory does not survive a reboot.',
   'state.no-fingerprint': 'This machine has no unique ID, so a copy of its disk would not be recognised.',
+  'state.not-mounted': 'A disk for the state or the datastore is not mounted.',
   'state.other-machine': 'The state on this disk belongs to another machine.',
   'state.restored': 'The state on this disk is an outdated copy, which lacks this server’s latest votes.',
 

@@ -315,7 +315,7 @@ function reachabilityProblems(state: NodeState, now: Millis): HostProblem[] {
           : `no leader: ${plan.voters.length === 1 ? 'the only server is' : `${needed} of ${plan.voters.length} servers are`} needed, but ${unreachable.join(', ')} ${unreachable.length === 1 ? 'is' : 'are'} unreachable`,
       hint: isIn
         ? `everything keeps running${unreachable.length === 0 ? '' : reconnectHint}`
-        : `power on or reconnect the unreachable servers: only they can admit this node. If most were wiped or are permanently lost, run \`muster recover\` on a remaining server, and then on the other machines${olderMusterHint(plan)}`,
+        : `power on or reconnect the unreachable servers: only they can admit this node. If most were wiped or are permanently lost, run \`muster recover\` on a remaining server, and then on each agent${olderMusterHint(plan)}`,
     })
   } else if (isIn && now - state.startedAt >= UNREACHABLE_AFTER_MS) {
     const unreachable = plan.members.filter(

@@ -2,7 +2,9 @@
  * Finds unused data: backups of deleted PersistentVolumeClaims, and old directories left by restores and moves, which
  * it can also delete.
  */
+
 import * as z from 'zod'
+import { isWithin } from '../../host/base/files/mounts.ts'
 import { handleCall, type PeerCall, type PeerCallHandler, peerCall } from '../../host/net/rpc/call.ts'
 import type { AskPeer } from '../../host/net/rpc/peers.ts'
 import { copyRequestSchema, setAsideSchema } from './api.ts'
@@ -11,7 +13,6 @@ import { type NamedWhy, namedWhySchema } from './core/listing.ts'
 import { claimSchema, type Machine } from './core/record.ts'
 import { errorOf, forwardError, VolumeError } from './errors.ts'
 import { readInventory } from './kubernetes/inventory.ts'
-import { isWithin } from './machine/mounted-disks.ts'
 import { sizeOf } from './tools.ts'
 import type { Volumes } from './volumes.ts'
 

@@ -10,6 +10,7 @@ import type { ShutdownRecord } from '../../core/shutdown/order.ts'
 import type { Durable, StandIn } from '../../core/state.ts'
 import { type Bugs, createBugs } from '../base/bugs.ts'
 import type { Log, WriteLog } from '../base/log/log.ts'
+import { pollEvery } from '../base/shared-timer.ts'
 import { clusterCidrs } from '../distribution/cluster-cidrs.ts'
 import { clusterInternalNow, type IsClusterInternal } from '../net/p2p/addresses/cluster-internal.ts'
 import { TokenHistory } from '../net/p2p/admission/token-history.ts'
@@ -18,6 +19,7 @@ import type { AskPeer } from '../net/rpc/peers.ts'
 import { FactRedactor } from '../observe/journal/fact-redactor.ts'
 import { ownSecrets } from '../observe/journal/own-secrets.ts'
 import type { Metrics } from '../observe/metrics/metrics.ts'
+import { rememberStateDisk, waitForDisks } from '../observe/state-disks.ts'
 import { readStandIn } from '../os/boots/stand-in.ts'
 import { CoreHandle } from '../state/core-handle.ts'
 import { createCrypto, type Identity } from '../state/identity/crypto.ts'
@@ -68,6 +70,8 @@ export interface DaemonContext extends DaemonOptions {
   readonly keep: { isOn: boolean }
 }
 
+const STATE_CHECK_MS = 1_000
+
 const withToken = (config: NodeConfig, token: Token): NodeConfig => ({
   ...config,
   token,
@@ -79,8 +83,16 @@ export async function openContext(given: DaemonOptions): Promise<DaemonContext> 
   const { stateDirectory } = given.config
   const opened = new AsyncDisposableStack()
   try {
+    await waitForDisks(given.config, log.write)
     const store = await openStateStore(stateDirectory, STATE_FORMAT)
     opened.defer(() => store.close())
+    // Restart to load the state that has appeared. An empty directory is no reason, as it would start a new node.
+    opened.defer(
+      pollEvery(STATE_CHECK_MS, () => {
+        if (store.holdsOtherState()) given.end('state-replaced')
+      }),
+    )
+    await rememberStateDisk(given.config, log.write)
     const loaded = store.load()
     const durable = loaded.kind === 'state' ? loaded.value : null
     const rejoin = await rejoinToken(given.config.token, {

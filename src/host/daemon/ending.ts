@@ -7,7 +7,11 @@ import { stackOf } from '../base/as-error.ts'
 import type { Log } from '../base/log/log.ts'
 import { KUBERNETES_END_GRACE_MS } from '../distribution/timing.ts'
 
-export type DaemonExit = 'terminated' | 'interrupted' | 'reset' | 'failed'
+export type DaemonExit = 'terminated' | 'interrupted' | 'reset' | 'failed' | 'state-replaced'
+
+/** Whether the datastore and the mesh stop too. They must not outlive the state with which they were started. */
+export const stopsServices = (ending: DaemonExit): boolean =>
+  ending === 'interrupted' || ending === 'state-replaced'
 
 export interface Daemon {
   stop(ending: DaemonExit): Promise<void>
@@ -15,7 +19,7 @@ export interface Daemon {
 
 /** The daemon's stop timeout. It allows for handing the virtual IP to another server and finishing a disk write. */
 export const STOP_MS = 6_000
-/** The stop timeout after Ctrl-C is longer, because Ctrl-C also stops the datastore. */
+/** The stop timeout is longer if the datastore stops too. */
 const INTERRUPTED_MS = KUBERNETES_END_GRACE_MS + STOP_MS
 
 /**
@@ -34,11 +38,11 @@ export async function runUntilEnded(
   })
   const ending = await Promise.race([ended, started])
   log.write('info', 'daemon.ending', { how: ending })
-  const limitMs = ending === 'interrupted' ? INTERRUPTED_MS : STOP_MS
+  const limitMs = stopsServices(ending) ? INTERRUPTED_MS : STOP_MS
   const isClosed = await closeWithin(limitMs, log, async () => (await starting).stop(ending))
-  // Exit with code 1 if the daemon failed, or if it could not stop cleanly after Ctrl-C. Other exits use code 0 even
+  // Exit with code 1 if the daemon must restart, or did not stop cleanly after Ctrl-C. Other exits use code 0 even
   // after an unclean stop, because systemd would otherwise restart the daemon after `muster reset`.
-  return ending === 'failed' || (ending === 'interrupted' && !isClosed) ? 1 : 0
+  return ending === 'failed' || ending === 'state-replaced' || (ending === 'interrupted' && !isClosed) ? 1 : 0
 }
 
 /** Runs `close` with a timeout, and returns whether it succeeded. Errors are logged instead of thrown. */

@@ -13,7 +13,7 @@ import { HOSTS_FILE, writeHostNames } from '../net/hosts-file.ts'
 import type { WireguardDump } from '../net/mesh/wg.ts'
 import { readDump, removeInterface } from '../net/mesh/wireguard-interface.ts'
 import { removeKeptAddress } from '../net/shared-address/kept-address.ts'
-import { loadOrCreateIdentity } from '../state/identity/identity.ts'
+import { loadIdentity } from '../state/identity/identity.ts'
 import { keyText } from '../state/identity/wireguard-keys.ts'
 
 export interface DaemonPaths {
@@ -91,10 +91,6 @@ export async function stopLeftRunning(paths: DaemonPaths): Promise<string[]> {
 
 /** Identifies muster's WireGuard interface by its public key, because another program may use the same name. */
 async function isOurMesh({ stateDirectory }: DaemonPaths, dump: WireguardDump): Promise<boolean> {
-  const store = {
-    directory: stateDirectory,
-    load: () => ({ kind: 'state', value: null, version: 1 }) as const,
-  }
-  const identity = await loadOrCreateIdentity(store).catch(() => null)
+  const identity = await loadIdentity(stateDirectory).catch(() => null)
   return identity !== null && dump.publicKey === keyText(identity.wireguard.publicKey)
 }

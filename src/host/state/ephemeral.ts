@@ -2,9 +2,9 @@
  * Detects a state directory that a reboot would erase. Such a node would forget its consensus votes, so it must not
  * bootstrap, vote or join (rule 2 of docs/protocol.md).
  */
-import { existsSync, realpathSync } from 'node:fs'
-import { basename, dirname, join, resolve } from 'node:path'
-import { mountOf, parseMountInfo } from '../base/files/mounts.ts'
+import { existsSync } from 'node:fs'
+import { join } from 'node:path'
+import { mountOf, parseMountInfo, withoutLinks } from '../base/files/mounts.ts'
 import { readTextOrNull } from '../base/files/read.ts'
 
 /** The marker files of the Kairos boot modes that have no persistent storage. */
@@ -32,14 +32,4 @@ export function whyEphemeral(directory: string, root = '/'): string | null {
   return upper !== null && upper.point !== '/' && VOLATILE.has(upper.type)
     ? `${mount.point} is an overlay whose changes are kept in a ${upper.type}`
     : null
-}
-
-function withoutLinks(directory: string): string {
-  for (let path = resolve(directory), rest = ''; ; rest = join(basename(path), rest), path = dirname(path)) {
-    try {
-      return join(realpathSync(path), rest)
-    } catch {
-      if (path === '/') return resolve(directory)
-    }
-  }
 }

@@ -13,6 +13,8 @@ export type StoreErrorCode =
   | 'MUSTER_E_STATE_DAMAGED'
   | 'MUSTER_E_STATE_INVALID'
   | 'MUSTER_E_STATE_CLOSED'
+  | 'MUSTER_E_STATE_REPLACED'
+  | 'MUSTER_E_STATE_NOT_MOUNTED'
   | 'MUSTER_E_IDENTITY_DAMAGED'
 
 export class StoreError extends HintedError<StoreErrorCode> {

@@ -4,6 +4,7 @@
  * copy, because the node could then vote twice in the same term. `state` is created before `identity`, so a directory
  * that has only `identity` has lost its state.
  */
+import { existsSync } from 'node:fs'
 import { readdir, readFile, rename, rm, stat } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
 import { decode, encode } from '../../core/base/codec.ts'
@@ -18,6 +19,7 @@ import {
 import { SerialQueue } from '../base/serial-queue.ts'
 import { envelop, FILE_MAX, openEnvelope } from './envelope.ts'
 import { takeLock } from './lock.ts'
+import { type OpenedDirectory, openDirectory } from './opened-directory.ts'
 import { StoreError, storeErrorOf } from './store-errors.ts'
 
 export const STATE_FILE = 'state'
@@ -55,6 +57,9 @@ export interface StateStore<T> {
   load(): LoadedState<T>
   /** Saves the state, in call order. After a StoreError the disk has the old or the new value, so retry the save. */
   save(value: T): Promise<void>
+  saveIdentity(bytes: Uint8Array): Promise<void>
+  /** Whether the path now leads to a node's state other than the one that was opened, as after a late mount. */
+  holdsOtherState(): boolean
   close(): Promise<void>
 }
 
@@ -64,12 +69,17 @@ export async function openStateStore<T>(directory: string, format: StateFormat<T
   } catch (error) {
     throw storeErrorOf(error, `cannot create the state directory ${directory}`)
   }
-  const lock = await takeLock(join(directory, LOCK_FILE))
+  const held = new DisposableStack()
+  let opened: OpenedDirectory
   let loaded: LoadedState<T>
   try {
-    loaded = await readState(directory, format)
+    opened = openDirectory(directory, IDENTITY_FILE)
+    held.defer(opened.close)
+    held.defer((await takeLock(join(directory, LOCK_FILE))).release)
+    loaded = await readState(directory, opened, format)
+    if (opened.isReplaced()) throw replacedError(directory)
   } catch (error) {
-    lock.release()
+    held.dispose()
     throw storeErrorOf(error, `cannot use the state directory ${directory}`)
   }
 
@@ -85,13 +95,22 @@ export async function openStateStore<T>(directory: string, format: StateFormat<T
       const body = encode(value)
       checkReadable(format, body, path)
       const bytes = envelop(MAGIC, format.versionOf?.(value) ?? format.version, body)
-      await writes.run(() => writeState(path, bytes))
+      await writes.run(() => writeFileIn(directory, opened, STATE_FILE, bytes))
+    },
+    saveIdentity: (bytes) => writeFileIn(directory, opened, IDENTITY_FILE, bytes),
+    holdsOtherState() {
+      try {
+        return opened.isReplaced() && existsSync(join(directory, IDENTITY_FILE))
+      } catch {
+        // The next save reports a failing disk.
+        return false
+      }
     },
     async close() {
       if (closed) return
       closed = true
       await writes.idle()
-      lock.release()
+      held.dispose()
     },
   }
 }
@@ -119,36 +138,56 @@ const closedError = (directory: string): StoreError =>
     'start muster again',
   )
 
-async function writeState(path: string, bytes: Uint8Array): Promise<void> {
+const replacedError = (directory: string): StoreError =>
+  new StoreError(
+    'MUSTER_E_STATE_REPLACED',
+    `the state directory ${directory} was unmounted, covered by a mount, deleted or replaced after muster opened it`,
+    'mount the disk that holds this machine’s state, and run `systemctl restart muster`',
+  )
+
+async function writeFileIn(
+  directory: string,
+  opened: OpenedDirectory,
+  name: string,
+  bytes: Uint8Array,
+): Promise<void> {
   try {
-    await writeDurably(path, bytes)
+    if (opened.isReplaced()) throw replacedError(directory)
+    await writeDurably(join(opened.path, name), bytes)
+    // A write must not count if the next start would not find it.
+    if (opened.isReplaced()) throw replacedError(directory)
   } catch (error) {
-    throw storeErrorOf(error, `cannot save the state to ${path}`)
+    throw storeErrorOf(error, `cannot save the ${name} to ${join(directory, name)}`)
   }
 }
 
-async function readState<T>(directory: string, format: StateFormat<T>): Promise<LoadedState<T>> {
+async function readState<T>(
+  directory: string,
+  opened: OpenedDirectory,
+  format: StateFormat<T>,
+): Promise<LoadedState<T>> {
   const path = join(directory, STATE_FILE)
   await rm(temporaryPath(path), { force: true })
   const bytes = await readIfThere(path)
-  if (bytes === null) return await begin(directory, path)
+  if (bytes === null) return await begin(directory, opened)
   if (bytes === 'too-large') return await setAside(path, 'it is too large')
-  const opened = openEnvelope(MAGIC, format.version, bytes)
-  if (opened.kind === 'newer') throw newerError(path, opened.version, format.version)
-  if (opened.kind === 'damaged') return await setAside(path, opened.what)
-  if (opened.body.length === 0) return { kind: 'fresh' }
+  const envelope = openEnvelope(MAGIC, format.version, bytes)
+  if (envelope.kind === 'newer') throw newerError(path, envelope.version, format.version)
+  if (envelope.kind === 'damaged') return await setAside(path, envelope.what)
+  if (envelope.body.length === 0) return { kind: 'fresh' }
   try {
-    return { kind: 'state', value: format.parse(decode(opened.body)), version: opened.version }
+    return { kind: 'state', value: format.parse(decode(envelope.body)), version: envelope.version }
   } catch (error) {
     const reason = errorText(error)
     return await setAside(path, `its checksum is right, but its content is invalid (${reason.slice(0, 300)})`)
   }
 }
 
-async function begin<T>(directory: string, path: string): Promise<LoadedState<T>> {
+async function begin<T>(directory: string, opened: OpenedDirectory): Promise<LoadedState<T>> {
+  const path = join(directory, STATE_FILE)
   const names = await readdir(directory)
   if (!names.includes(IDENTITY_FILE)) {
-    await writeDurably(path, envelop(MAGIC, 1, new Uint8Array()))
+    await writeFileIn(directory, opened, STATE_FILE, envelop(MAGIC, 1, new Uint8Array()))
     return { kind: 'fresh' }
   }
   const kept = names

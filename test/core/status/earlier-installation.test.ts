@@ -88,7 +88,7 @@ test('if one server was not wiped, the status suggests `muster recover` instead 
     expect(problems.map(({ code }) => code)).not.toContain(WIPED)
     expect(problems.find(({ code }) => code === 'leader.none')?.hint).toContain('`muster recover`')
   }
-  for (const machine of machines) {
+  for (const machine of [world.actor(2), world.actor(3)]) {
     answerTo(world, machine, proposed(survey(world, machine)).id)
     world.pass(10_000)
   }

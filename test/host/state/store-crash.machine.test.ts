@@ -2,11 +2,13 @@
  * Uses a real directory and simulates the worst that POSIX allows: unsynced content may be lost or partial, and each
  * rename in an unsynced directory may or may not have happened.
  */
+
 import { copyFileSync, existsSync, readFileSync, renameSync, statSync, truncateSync } from 'node:fs'
 import type * as FsPromises from 'node:fs/promises'
 import { rm } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
 import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest'
+import { withoutLinks } from '../../../src/host/base/files/mounts.ts'
 import { openStateStore } from '../../../src/host/state/store.ts'
 import { testDirectory } from '../../directories.ts'
 
@@ -35,7 +37,8 @@ vi.mock('node:fs/promises', async (importOriginal) => {
   }
   return {
     ...real,
-    open: async (path: string, flags: string, mode?: number) => {
+    open: async (given: string, flags: string, mode?: number) => {
+      const path = withoutLinks(given)
       const handle = await step(
         `open ${flags}`,
         () => real.open(path, flags, mode),
@@ -68,7 +71,8 @@ vi.mock('node:fs/promises', async (importOriginal) => {
         close: () => handle.close(),
       }
     },
-    rename: (from: string, to: string) => {
+    rename: (source: string, target: string) => {
+      const [from, to] = [withoutLinks(source), withoutLinks(target)]
       if (disk.left !== null && disk.left > 0) copyFileSync(to, `${to}.before`)
       return step(
         'rename',

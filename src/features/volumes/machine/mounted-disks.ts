@@ -1,7 +1,13 @@
 /** Checks the file systems that are mounted at or inside a volume. */
 import { readFile, statfs } from 'node:fs/promises'
-import { dirname, join, resolve } from 'node:path'
-import { type Mount, mountOf, parseMountInfo } from '../../../host/base/files/mounts.ts'
+import { dirname } from 'node:path'
+import {
+  fstabMountPoints,
+  isWithin,
+  type Mount,
+  mountOf,
+  parseMountInfo,
+} from '../../../host/base/files/mounts.ts'
 import { nullIfMissing } from '../../../host/base/files/read.ts'
 import { VolumeError } from '../errors.ts'
 import { addPaths, readPaths } from './path-list.ts'
@@ -12,8 +18,6 @@ import { addPaths, readPaths } from './path-list.ts'
  */
 const FOREIGN_MIRROR_SHARE = 0.1
 
-export const isWithin = (path: string, directory: string): boolean =>
-  `${path}/`.startsWith(join(directory, '/'))
 const readMounts = async (): Promise<Mount[]> =>
   parseMountInfo(await readFile('/proc/self/mountinfo', 'utf8'))
 const mountsWithin = async (path: string) => (await readMounts()).filter(({ point }) => isWithin(point, path))
@@ -25,8 +29,7 @@ const mountsWithin = async (path: string) => (await readMounts()).filter(({ poin
 export async function requireDisks(volume: string, file: string, fstab = '/etc/fstab'): Promise<void> {
   const mounted = (await mountsWithin(volume)).map(({ point }) => point)
   const table = (await nullIfMissing(readFile(fstab, 'utf8'))) ?? ''
-  const entries = table.matchAll(/^\s*[^#\s]+\s+(\/\S*)(?!.*noauto)/gm)
-  const configured = [...entries].map(([, point = '']) => resolve(point.replaceAll('\\040', ' ')))
+  const configured = fstabMountPoints(table)
   const missing = [...configured, ...(await readPaths(file))].find(
     (point) => isWithin(point, volume) && !mounted.includes(point),
   )

@@ -1,4 +1,6 @@
-/** Parses the mount table in /proc/self/mountinfo. */
+/** Parses the mount tables /proc/self/mountinfo and /etc/fstab. */
+import { readlinkSync } from 'node:fs'
+import { basename, dirname, join, resolve } from 'node:path'
 
 export interface Mount {
   readonly point: string
@@ -11,12 +13,37 @@ export interface Mount {
   readonly upper: string | null
 }
 
+export const isWithin = (path: string, directory: string): boolean =>
+  `${path}/`.startsWith(join(directory, '/'))
+
+/** Resolves the symbolic links in a path, even if their targets are on a disk that is not mounted yet. */
+export function withoutLinks(given: string, linksLeft = 8): string {
+  const path = resolve(given)
+  if (path === '/' || linksLeft === 0) return path
+  const parent = withoutLinks(dirname(path), linksLeft)
+  const own = join(parent, basename(path))
+  try {
+    return withoutLinks(resolve(parent, readlinkSync(own)), linksLeft - 1)
+  } catch {
+    return own
+  }
+}
+
+/** Returns the mount points that an fstab mounts at boot. */
+export const fstabMountPoints = (text: string): string[] =>
+  text.split('\n').flatMap((line) => {
+    const [source = '', point = '', , options = ''] = line.trim().split(/\s+/)
+    const isMounted =
+      !source.startsWith('#') && point.startsWith('/') && !options.split(',').includes('noauto')
+    return isMounted ? [resolve(unescaped(point))] : []
+  })
+
 /** Finds the mount that contains `path`. If several share a mount point, the last one hides the others. */
 export function mountOf(mounts: readonly Mount[], path: string): Mount | null {
   let found: Mount | null = null
   for (const mount of mounts) {
-    const isAbove = mount.point === '/' || path === mount.point || path.startsWith(`${mount.point}/`)
-    if (isAbove && (found === null || mount.point.length >= found.point.length)) found = mount
+    if (isWithin(path, mount.point) && (found === null || mount.point.length >= found.point.length))
+      found = mount
   }
   return found
 }
@@ -41,6 +68,6 @@ export const parseMountInfo = (text: string): Mount[] =>
     ]
   })
 
-/** Decodes the octal escapes that mountinfo uses for whitespace and backslashes. */
+/** Decodes the octal escapes that both tables use for whitespace and backslashes. */
 const unescaped = (text: string): string =>
   text.replaceAll(/\\([0-7]{3})/g, (_, digits: string) => String.fromCharCode(Number.parseInt(digits, 8)))

@@ -11,7 +11,6 @@ import { decode, encode } from '../../../core/base/codec.ts'
 import { nodeId } from '../../../core/base/ids.ts'
 import { keySchema } from '../../../core/base/record.ts'
 import { Secret } from '../../../core/base/secret.ts'
-import { writeDurably } from '../../base/files/durable-file.ts'
 import { envelop, openEnvelope } from '../envelope.ts'
 import { IDENTITY_FILE, readIfThere, type StateStore } from '../store.ts'
 import { StoreError, storeErrorOf } from '../store-errors.ts'
@@ -28,28 +27,29 @@ const documentSchema = z.strictObject({
 })
 type IdentityDocument = z.infer<typeof documentSchema>
 
-/** Loads the identity, and creates one only if the node has no saved state. A damaged file is left untouched. */
-export async function loadOrCreateIdentity(
-  store: Pick<StateStore<unknown>, 'directory' | 'load'>,
-): Promise<Identity> {
-  const path = join(store.directory, IDENTITY_FILE)
-  let bytes: Uint8Array | 'too-large' | null
-  try {
-    bytes = await readIfThere(path)
-  } catch (error) {
+/** Returns the saved identity, or null if there is none. A damaged file is left untouched. */
+export async function loadIdentity(directory: string): Promise<Identity | null> {
+  const path = join(directory, IDENTITY_FILE)
+  const bytes = await readIfThere(path).catch((error: unknown) => {
     throw storeErrorOf(error, `cannot read the identity ${path}`)
-  }
+  })
   if (bytes === 'too-large') throw damagedIdentity(path, 'it is too large')
-  if (bytes !== null) return identityOf(parseDocument(path, bytes))
-  if (store.load().kind !== 'fresh')
-    throw damagedIdentity(path, 'it is missing, although the node has saved state')
+  return bytes === null ? null : identityOf(parseDocument(path, bytes))
+}
 
+/** Loads the identity, and creates one only if the node has no saved state. */
+export async function loadOrCreateIdentity(
+  store: Pick<StateStore<unknown>, 'directory' | 'load' | 'saveIdentity'>,
+): Promise<Identity> {
+  const saved = await loadIdentity(store.directory)
+  if (saved !== null) return saved
+  if (store.load().kind !== 'fresh')
+    throw damagedIdentity(
+      join(store.directory, IDENTITY_FILE),
+      'it is missing, although the node has saved state',
+    )
   const document = await createDocument()
-  try {
-    await writeDurably(path, envelop(MAGIC, VERSION, encode(document)))
-  } catch (error) {
-    throw storeErrorOf(error, `cannot save the identity to ${path}`)
-  }
+  await store.saveIdentity(envelop(MAGIC, VERSION, encode(document)))
   return identityOf(document)
 }
 

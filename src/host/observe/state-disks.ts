@@ -1,0 +1,125 @@
+/**
+ * Keeps muster from mistaking an empty mount point for a new machine. A disk is known from /etc/fstab, from an enabled
+ * mount unit, or because it has held the state before.
+ */
+
+import { existsSync, globSync } from 'node:fs'
+import { dirname, join } from 'node:path'
+import { setTimeout as sleep } from 'node:timers/promises'
+import { DEFAULTS } from '../../config/merging/schema.ts'
+import { errorText } from '../../core/base/error-text.ts'
+import type { HostProblem } from '../../core/base/problem.ts'
+import { type DistributionKind, isKubernetes } from '../../core/base/settings.ts'
+import { shellWord } from '../../core/base/shell-quoted.ts'
+import { writeDurably } from '../base/files/durable-file.ts'
+import {
+  fstabMountPoints,
+  isWithin,
+  type Mount,
+  mountOf,
+  parseMountInfo,
+  withoutLinks,
+} from '../base/files/mounts.ts'
+import { readTextOrNull } from '../base/files/read.ts'
+import type { WriteLog } from '../base/log/log.ts'
+import { serverPaths } from '../distribution/k3s/paths.ts'
+import { DEFAULT_DATA_DIRECTORY } from '../distribution/kubernetes/paths.ts'
+import { readStandIn } from '../os/boots/stand-in.ts'
+import { whyEphemeral } from '../state/ephemeral.ts'
+import { StoreError } from '../state/store-errors.ts'
+
+/** Names the state's mount point. It lies beside the configuration, which is readable while that disk is missing. */
+const RECORD_FILE = '.muster-state-disk'
+/** After this time the daemon exits, so that the boot finishes or a new OS image falls back. Its service restarts it. */
+const WAIT_MS = 30_000
+const POLL_MS = 500
+
+export interface DiskConfig {
+  readonly stateDirectory: string
+  /** The configuration files. */
+  readonly sources: readonly string[]
+  readonly k3s: { readonly dataDirectory: string | null }
+  readonly settings: { readonly cluster: { readonly distribution: DistributionKind } }
+}
+
+interface KnownDisk {
+  readonly point: string
+  /** How an operator makes muster forget the disk. */
+  readonly removal: string
+}
+
+const textOf = (path: string): string => readTextOrNull(path) ?? ''
+const readMounts = (root: string): Mount[] => parseMountInfo(textOf(join(root, 'proc/self/mountinfo')))
+const recordFiles = ({ sources }: DiskConfig): string[] =>
+  sources.filter((file) => existsSync(file)).map((file) => join(withoutLinks(dirname(file)), RECORD_FILE))
+
+function knownDisks(config: DiskConfig, root: string): KnownDisk[] {
+  const inFstab = fstabMountPoints(textOf(join(root, 'etc/fstab'))).map((point) => ({
+    point,
+    removal: 'delete its line from /etc/fstab',
+  }))
+  const inUnits = globSync(join(root, 'etc/systemd/system/*.{wants,requires}/*.mount')).map((unit) => ({
+    point: /^\s*Where\s*=(.*)/m.exec(textOf(unit))?.[1]?.trim() ?? '',
+    removal: 'disable its mount unit',
+  }))
+  const recorded = recordFiles(config).map((file) => ({
+    point: textOf(file).trim(),
+    removal: `run \`rm ${shellWord(file)}\``,
+  }))
+  return [...inFstab, ...inUnits, ...recorded]
+    .filter(({ point }) => point.startsWith('/') && point !== '/')
+    .map((disk) => ({ ...disk, point: withoutLinks(disk.point) }))
+}
+
+/** Lists where the state and the datastore are. A disk that holds only volumes must not stop the whole machine. */
+function dataPaths({ stateDirectory, settings, k3s }: DiskConfig): string[] {
+  const kind = settings.cluster.distribution
+  if (!isKubernetes(kind)) return [stateDirectory, join(stateDirectory, 'etcd')]
+  const data = k3s.dataDirectory ?? DEFAULT_DATA_DIRECTORY[kind]
+  return [stateDirectory, data, kind === 'k3s' ? serverPaths(data).etcd : join(data, 'etcd')]
+}
+
+export function missingDiskProblem(config: DiskConfig, root = '/'): HostProblem | null {
+  const mounted = new Set(readMounts(root).map(({ point }) => point))
+  const missing = knownDisks(config, root).filter(({ point }) => !mounted.has(point))
+  for (const path of dataPaths(config)) {
+    const disk = missing.find(({ point }) => isWithin(withoutLinks(path), point))
+    if (disk === undefined) continue
+    return {
+      code: 'state.not-mounted',
+      severity: 'error',
+      message: `the disk at ${disk.point} is not mounted, and muster needs it for ${path}`,
+      hint: `mount the disk, and run \`systemctl start muster\`. If you removed the disk on purpose, ${disk.removal}`,
+    }
+  }
+  return null
+}
+
+export function requireMountedDisks(config: DiskConfig): void {
+  const problem = missingDiskProblem(config)
+  if (problem !== null) throw new StoreError('MUSTER_E_STATE_NOT_MOUNTED', problem.message, problem.hint)
+}
+
+export async function waitForDisks(config: DiskConfig, log: WriteLog): Promise<void> {
+  const problem = missingDiskProblem(config)
+  // The recovery system mounts no data, and runs the daemon only to report its status.
+  if (problem === null || readStandIn('/')?.code === 'boot.recovery') return
+  log('warn', 'state.not-mounted', { message: problem.message })
+  const deadline = performance.now() + WAIT_MS
+  while (missingDiskProblem(config) !== null && performance.now() < deadline) await sleep(POLL_MS)
+  requireMountedDisks(config)
+}
+
+/** Records the state's disk if nothing else declares it, as when a script or an operator mounts it. */
+export async function rememberStateDisk(config: DiskConfig, log: WriteLog, root = '/'): Promise<void> {
+  const { stateDirectory } = config
+  // In the Kairos layout, the initrd mounts the default directory before any service starts.
+  if (stateDirectory === DEFAULTS.stateOnKairos || whyEphemeral(stateDirectory, root) !== null) return
+  const point = mountOf(readMounts(root), withoutLinks(stateDirectory))?.point ?? '/'
+  const file = recordFiles(config).find((each) => !isWithin(each, point))
+  if (file === undefined || knownDisks(config, root).some((disk) => disk.point === point)) return
+  // The configuration may be read-only, as in a container.
+  await writeDurably(file, `${point}\n`).catch((error: unknown) =>
+    log('info', 'state.disk-not-recorded', { message: errorText(error) }),
+  )
+}

@@ -1,0 +1,75 @@
+import { readdirSync, symlinkSync } from 'node:fs'
+import { join } from 'node:path'
+import { expect, it } from 'vitest'
+import {
+  type DiskConfig,
+  missingDiskProblem,
+  rememberStateDisk,
+} from '../../../src/host/observe/state-disks.ts'
+import { putFile, useEmptyDirectory } from '../../directories.ts'
+
+const root = useEmptyDirectory()
+const put = (path: string, text: string): string => putFile(join(root, path), text)
+const mount = (...points: string[]): string =>
+  put(
+    'proc/self/mountinfo',
+    ['/', ...points].map((point) => `1 1 8:1 / ${point} rw - ext4 /dev/sda rw\n`).join(''),
+  )
+
+const configWith = (stateDirectory = '/ssd/my state'): DiskConfig => ({
+  stateDirectory,
+  sources: [put('etc/muster/muster.yaml', '')],
+  k3s: { dataDirectory: '/nvme/k3s' },
+  settings: { cluster: { distribution: 'k3s' } },
+})
+
+it.each([
+  ['etc/fstab', 'LABEL=a\t/ssd/\text4\tnofail,noauto_da_alloc\r\n', '/ssd'],
+  ['etc/fstab', 'LABEL=a /ssd/my\\040state ext4', '/ssd/my\\040state'],
+  ['etc/fstab', 'LABEL=a /nvme ext4 nofail', '/nvme'],
+  ['etc/fstab', 'LABEL=a /nvme/k3s/server/db ext4 nofail', '/nvme/k3s/server/db'],
+  ['etc/systemd/system/local-fs.target.wants/ssd.mount', '[Mount]\nWhere=/ssd\n', '/ssd'],
+])('a disk is missing until it is mounted if %s contains %j', (file, text, point) => {
+  put(file, text)
+  mount()
+  expect(missingDiskProblem(configWith(), root)?.code).toBe('state.not-mounted')
+  mount(point)
+  expect(missingDiskProblem(configWith(), root)).toBeNull()
+})
+
+it.each([
+  '#LABEL=a /ssd ext4',
+  'LABEL=a /ssd ext4 noauto',
+  'LABEL=a /ss ext4',
+  'LABEL=a /nvme/k3s/storage ext4',
+  '/swap none swap',
+])('muster does not wait for the fstab line %j', (line) => {
+  put('etc/fstab', line)
+  mount()
+  expect(missingDiskProblem(configWith(), root)).toBeNull()
+})
+
+it('muster waits for the disk to which the state directory is a symbolic link', () => {
+  put('etc/fstab', 'LABEL=a /ssd ext4')
+  mount()
+  symlinkSync('/ssd/muster', join(root, 'link'))
+  expect(missingDiskProblem(configWith(join(root, 'link')), root)?.message).toContain('at /ssd ')
+})
+
+it('muster waits for an unlisted disk that has held the state, until another state directory is configured', async () => {
+  mount('/ssd')
+  await rememberStateDisk(configWith(), () => undefined, root)
+  mount()
+  expect(missingDiskProblem(configWith(), root)?.hint).toContain('.muster-state-disk')
+  expect(missingDiskProblem(configWith('/elsewhere'), root)).toBeNull()
+})
+
+it.each(['/ssd/muster', '/on-root'])(
+  'muster records neither a listed disk nor the root file system (%s)',
+  async (directory) => {
+    put('etc/fstab', 'LABEL=a /ssd ext4')
+    mount('/ssd')
+    await rememberStateDisk(configWith(directory), () => undefined, root)
+    expect(readdirSync(join(root, 'etc/muster'))).toEqual(['muster.yaml'])
+  },
+)
