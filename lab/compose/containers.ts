@@ -5,7 +5,7 @@ import { execa } from 'execa'
 import * as z from 'zod'
 import type { StatusDocument } from '../../src/core/status/status.ts'
 import type { Identity } from '../../src/host/state/identity/crypto.ts'
-import { loadOrCreateIdentity } from '../../src/host/state/identity/identity.ts'
+import { loadIdentity } from '../../src/host/state/identity/identity.ts'
 
 const COMPOSE_FILE = join(import.meta.dirname, '../compose.yaml')
 /** The override file for k3s. */
@@ -107,7 +107,9 @@ export class Project {
     const directory = mkdtempSync(join(this.#options.scratch, 'identity-'))
     try {
       await this.docker('cp', `${container}:${STATE}/identity`, directory)
-      return await loadOrCreateIdentity({ directory, load: () => ({ kind: 'fresh' }) })
+      const identity = await loadIdentity(directory)
+      if (identity === null) throw new Error(`${container} has no identity`)
+      return identity
     } finally {
       rmSync(directory, { recursive: true, force: true })
     }

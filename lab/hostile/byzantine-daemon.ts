@@ -4,7 +4,8 @@
  *
  *     node lab/hostile/byzantine-daemon.ts --token FILE --directory DIR --peers IP,IP…
  */
-import { mkdirSync, readFileSync } from 'node:fs'
+
+import { readFileSync } from 'node:fs'
 import { parseArgs } from 'node:util'
 import { randomFrom } from '../../sim/engine/random.ts'
 import { type NodeId, term } from '../../src/core/base/ids.ts'
@@ -15,6 +16,8 @@ import { startNetwork } from '../../src/host/net/p2p/network.ts'
 import type { Network } from '../../src/host/net/p2p/types.ts'
 import { createCrypto } from '../../src/host/state/identity/crypto.ts'
 import { loadOrCreateIdentity } from '../../src/host/state/identity/identity.ts'
+import { STATE_FORMAT } from '../../src/host/state/state-format.ts'
+import { openStateStore } from '../../src/host/state/store.ts'
 import { answerTo, createForgeries, learn, type ObservedCluster } from './forgeries.ts'
 import { breakFrames } from './frames.ts'
 
@@ -32,8 +35,7 @@ if (tokenFile === undefined || directory === undefined) throw new Error('--token
 
 const token = parseToken(readFileSync(tokenFile, 'utf8'))
 const { psk, mdnsTag, networkId } = deriveKeys(token)
-mkdirSync(directory, { recursive: true })
-const identity = await loadOrCreateIdentity({ directory, load: () => ({ kind: 'fresh' }) })
+const identity = await loadOrCreateIdentity(await openStateStore(directory, STATE_FORMAT))
 const keys = {
   id: identity.id,
   crypto: createCrypto(identity),

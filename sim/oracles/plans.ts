@@ -6,7 +6,6 @@
 import type { NodeId } from '../../src/core/base/ids.ts'
 import type { Genesis } from '../../src/core/plan/genesis.ts'
 import type { CertifiedPlan, Plan } from '../../src/core/plan/plan.ts'
-import { DEPARTED_MAX } from '../../src/core/plan/plan.ts'
 import { isOnlyVoter } from '../engine/voters.ts'
 import { contentOf, short } from './contents.ts'
 import type { Copies } from './copies.ts'
@@ -200,8 +199,7 @@ export function createPlanOracle(
     }
     const ids = new Set([...higher.plan.members, ...higher.plan.departed].map(({ id }) => id))
     const missing = lower.plan.members.find((member) => !ids.has(member.id))
-    const hasRoom = higher.plan.departed.filter(({ why }) => why === 'revoked').length < DEPARTED_MAX
-    if (missing !== undefined && hasRoom) violate(3, `${missing.id} is lost between ${where}`)
+    if (missing !== undefined) violate(3, `${missing.id} is lost between ${where}`)
     if (higher.index === lower.index + 1) checkStep(lower, higher, where, by)
     if (higher.plan.nextAddress < lower.plan.nextAddress)
       violate(5, `the address counter goes back between ${where}`)

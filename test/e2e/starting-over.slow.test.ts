@@ -45,7 +45,7 @@ it('a machine that was given another site’s token says so, and both ways of it
   const [site, moved] = atLeast(2, await systemdSite({ name: 'token', hosts: 2, expect: 1 }))
   await sh(
     moved,
-    `cp ${CONFIG} /root/new; sed -i "s/muster1.*/$(muster token new --expect 1)/" ${CONFIG}; cp ${CONFIG} /root/old`,
+    `cp ${CONFIG} /root/new; token=$(muster token new --expect 1 --network other); sed -i "s/muster1.*/$token/" ${CONFIG}; cp ${CONFIG} /root/old`,
   )
   const [siteId, oldId] = (await startAll([site, moved])).map(({ cluster }) => cluster.id)
   const useToken = (file: string): Promise<string> =>

@@ -78,18 +78,24 @@ test.each([
   },
 )
 
-test('a cluster that has used all its revocations warns, and still removes and admits machines', async () => {
-  const lastAt = FORMED_AT + DEPARTED_MAX * 6_000
-  const run = await simulate(
-    repeated(DEPARTED_MAX + 1, 6_000, (at) => [
-      command(at, at < lastAt ? 'revoke' : 'remove'),
-      wipe(at + 500),
-      command(at + 5_000, 'approve'),
-    ]),
-  )
+const revocations = (rounds: number): Scenario =>
+  repeated(rounds, 6_000, (at) => [command(at, 'revoke'), wipe(at + 500), command(at + 5_000, 'approve')])
+
+test('a cluster warns before its list of revocations is full', async () => {
+  const run = await simulate(revocations(DEPARTED_MAX - 10))
+  expect(problemsOf(run.machine(SERVER))).toEqual(['cluster.limit.revocations'])
+})
+
+test('a token rotation makes room in a full list of revocations', async () => {
+  const { faults = [], ...scenario } = revocations(DEPARTED_MAX + 4)
+  const at = FORMED_AT + DEPARTED_MAX * 6_000 - 500
+  const run = await simulate({
+    ...scenario,
+    faults: [...faults, { at, kind: 'rotate', machine: SERVER, acceptDowntime: true }],
+  })
   expectReady(run)
   expect(run.count('commands refused')).toBe(0)
-  expect(problemsOf(run.machine(SERVER))).toContain('cluster.limit.revocations')
+  expect(problemsOf(run.machine(SERVER))).toEqual([])
 })
 
 test('a cluster warns, and still works, after its last possible recovery', async () => {

@@ -7,7 +7,7 @@ import * as z from 'zod'
 import { hashOf, statement } from '../base/codec.ts'
 import type { Crypto, Statement } from '../base/crypto.ts'
 import { type Digest, type NodeId, term } from '../base/ids.ts'
-import { LEVEL } from '../base/levels.ts'
+import { LEVEL, levelOf } from '../base/levels.ts'
 import {
   countSchema,
   digestSchema,
@@ -70,7 +70,7 @@ export type DisruptionLock = z.infer<typeof lockSchema>
 export type RemoveLock = Extract<DisruptionLock, { kind: 'remove' }>
 export type OwnLock = Exclude<DisruptionLock, RemoveLock>
 
-/** The maximum number of former members in the plan. Revoked nodes are never dropped from the list. */
+/** The maximum number of former members in the plan. */
 export const DEPARTED_MAX = 256
 
 const departedSchema = z.strictObject({
@@ -304,6 +304,17 @@ export const revokedWithSecrets = (plan: Plan): DepartedMember[] =>
       why === 'revoked' &&
       (generation === plan.agentGeneration || (server && plan.settings.distribution === 'etcd')),
   )
+
+/** Earlier releases never drop a revocation, and all voters must compute the same plan. */
+const REVOCATION_EXPIRY_LEVEL = 18
+
+/** Whether a full list of former members may drop this revocation, because a token rotation now excludes the agent. */
+export const isObsoleteRevocation = (plan: Plan, { why, server, generation }: DepartedMember): boolean =>
+  why === 'revoked' &&
+  !server &&
+  generation < plan.agentGeneration &&
+  levelOf(plan) >= REVOCATION_EXPIRY_LEVEL
+
 export const nameOf = (plan: Plan, id: NodeId): string =>
   (memberOf(plan, id) ?? departedOf(plan, id))?.name ?? id
 export const isLeaving = (plan: Plan, id: NodeId): boolean =>

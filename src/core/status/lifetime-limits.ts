@@ -1,9 +1,9 @@
-/** Warns before a cluster uses up what it never gets back: mesh addresses, revocations and recoveries. */
+/** Warns before a cluster uses up its mesh addresses, revocations and recoveries. */
 import type { HostProblem } from '../base/problem.ts'
 import { planOf } from '../consensus/voters.ts'
 import { GENERATIONS_MAX } from '../generations/generation.ts'
 import { addressCapacity } from '../plan/mesh-addresses.ts'
-import { DEPARTED_MAX } from '../plan/plan.ts'
+import { DEPARTED_MAX, isObsoleteRevocation } from '../plan/plan.ts'
 import type { NodeState } from '../state.ts'
 
 /** The warning comes early, because one `muster recover` can use half of the remaining addresses. */
@@ -26,10 +26,11 @@ export function lifetimeLimitProblems(state: NodeState): HostProblem[] {
     },
     {
       name: 'revocations',
-      used: plan.departed.filter(({ why }) => why === 'revoked').length,
+      used: plan.departed.filter((left) => left.why === 'revoked' && !isObsoleteRevocation(plan, left))
+        .length,
       max: DEPARTED_MAX,
       what: 'possible revocations',
-      hint: `retire trusted machines with \`muster node remove\`, which has no limit. To reset the count, ${REBUILD}`,
+      hint: 'run `muster token rotate`. From format level 18 on, the agents that were revoked before a rotation do not count',
     },
     {
       name: 'recoveries',

@@ -11,6 +11,7 @@ import { decode, encode } from '../../core/base/codec.ts'
 import { errorCode, errorText } from '../../core/base/error-text.ts'
 import { compareText } from '../../core/base/ids.ts'
 import {
+  guardDirectory,
   makeDirectoryDurably,
   syncDirectory,
   temporaryPath,
@@ -75,9 +76,11 @@ export async function openStateStore<T>(directory: string, format: StateFormat<T
   try {
     opened = openDirectory(directory, IDENTITY_FILE)
     held.defer(opened.close)
+    // The other components write their files by path.
+    held.defer(guardDirectory(directory, () => requireInPlace(directory, opened)))
     held.defer((await takeLock(join(directory, LOCK_FILE))).release)
     loaded = await readState(directory, opened, format)
-    if (opened.isReplaced()) throw replacedError(directory)
+    requireInPlace(directory, opened)
   } catch (error) {
     held.dispose()
     throw storeErrorOf(error, `cannot use the state directory ${directory}`)
@@ -138,12 +141,14 @@ const closedError = (directory: string): StoreError =>
     'start muster again',
   )
 
-const replacedError = (directory: string): StoreError =>
-  new StoreError(
+function requireInPlace(directory: string, opened: OpenedDirectory): void {
+  if (!opened.isReplaced()) return
+  throw new StoreError(
     'MUSTER_E_STATE_REPLACED',
     `the state directory ${directory} was unmounted, covered by a mount, deleted or replaced after muster opened it`,
     'mount the disk that holds this machine’s state, and run `systemctl restart muster`',
   )
+}
 
 async function writeFileIn(
   directory: string,
@@ -152,10 +157,10 @@ async function writeFileIn(
   bytes: Uint8Array,
 ): Promise<void> {
   try {
-    if (opened.isReplaced()) throw replacedError(directory)
+    requireInPlace(directory, opened)
     await writeDurably(join(opened.path, name), bytes)
     // A write must not count if the next start would not find it.
-    if (opened.isReplaced()) throw replacedError(directory)
+    requireInPlace(directory, opened)
   } catch (error) {
     throw storeErrorOf(error, `cannot save the ${name} to ${join(directory, name)}`)
   }

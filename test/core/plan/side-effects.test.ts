@@ -45,6 +45,9 @@ describe('removing a machine from the plan', () => {
     }
     const member = defined(full.members[0])
     expect(removeMember(full, member, 'revoked', null)).toBeNull()
+    const rotated = { ...full, agentGeneration: full.agentGeneration + 1 }
+    expect(removeMember({ ...rotated, level: 17 }, member, 'revoked', null)).toBeNull()
+    expect(removeMember({ ...rotated, level: 18 }, member, 'revoked', null)?.departed[0]?.id).toBe('gone 1')
   })
 
   test('cannot be advanced or cancelled by a plan change that names a different machine', () => {

@@ -1,6 +1,7 @@
 import { cpSync, mkdirSync, readdirSync, readFileSync, renameSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, it, onTestFinished } from 'vitest'
+import { writeDurably } from '../../../src/host/base/files/durable-file.ts'
 import { loadOrCreateIdentity } from '../../../src/host/state/identity/identity.ts'
 import { openStateStore, type StateStore } from '../../../src/host/state/store.ts'
 import { useEmptyDirectory } from '../../directories.ts'
@@ -41,6 +42,7 @@ it('saves fail while the state directory is an empty mount point, and succeed wh
   mkdirSync(other)
   swap()
   await expect(store.save('vote')).rejects.toMatchObject(REPLACED)
+  await expect(writeDurably(join(own, 'events.json'), '')).rejects.toMatchObject(REPLACED)
   expect(readdirSync(own)).toEqual([])
   expect(store.holdsOtherState()).toBe(false)
   renameSync(hidden, own)

@@ -253,7 +253,7 @@ const lockHeld = (plan: Plan): CommandRefusal => {
 
 const tooManyRevoked = refusal(
   'too many nodes have been revoked',
-  'the revocation list is full, so the only way to lock out more nodes is to create a new cluster with another token',
+  'the revocation list is full: from format level 18 on, `muster token rotate` makes room in it',
 )
 
 function approve(

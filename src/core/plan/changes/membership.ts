@@ -13,6 +13,7 @@ import {
   DEPARTED_MAX,
   type DepartedMember,
   departedOf,
+  isObsoleteRevocation,
   isServer,
   memberOf,
   type NextPlan,
@@ -137,7 +138,7 @@ export function removeMember(
     ...(reset !== undefined && { reset }),
   }
   const all = [...plan.departed, left]
-  const spare = all.filter((one) => one.why !== 'revoked')
+  const spare = all.filter((one) => one.why !== 'revoked' || isObsoleteRevocation(plan, one))
   // If the list of removed machines is full, drop its oldest entry. Try to keep machines that were removed for a
   // factory reset, because they erase their disks only after they see themselves in the list.
   const oldest = spare.find((one) => one.reset === undefined && one !== left) ?? spare[0]

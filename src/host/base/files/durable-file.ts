@@ -5,8 +5,25 @@ import { dirname, join } from 'node:path'
 
 export const temporaryPath = (path: string): string => `${path}.new`
 
+const guards = new Set<{ readonly directory: string; readonly check: () => void }>()
+
+/**
+ * Calls `check`, which throws to refuse, before this module writes or removes a file within `directory`.
+ * @returns a function that removes the guard
+ */
+export function guardDirectory(directory: string, check: () => void): () => void {
+  const guard = { directory, check }
+  guards.add(guard)
+  return () => void guards.delete(guard)
+}
+
+function checkGuards(path: string): void {
+  for (const { directory, check } of guards) if (path.startsWith(`${directory}/`)) check()
+}
+
 /** Replaces a file atomically and fsyncs it. After an error, the file has either its old or its new content. */
 export async function writeDurably(path: string, content: Uint8Array | string, mode = 0o600): Promise<void> {
+  checkGuards(path)
   const temporary = temporaryPath(path)
   try {
     const file = await open(temporary, 'w', mode)
@@ -27,6 +44,7 @@ export async function writeDurably(path: string, content: Uint8Array | string, m
 }
 
 export function writeDurablySync(path: string, content: string, mode = 0o600): void {
+  checkGuards(path)
   const temporary = temporaryPath(path)
   const synced = (what: string, flags: 'r' | 'w', before?: (file: number) => void): void => {
     const file = openSync(what, flags, mode)
@@ -43,6 +61,7 @@ export function writeDurablySync(path: string, content: string, mode = 0o600): v
 }
 
 export async function moveDurably(part: string, path: string): Promise<void> {
+  checkGuards(path)
   const file = await open(part, 'r')
   await file.sync().finally(() => file.close())
   await rename(part, path)
@@ -51,6 +70,7 @@ export async function moveDurably(part: string, path: string): Promise<void> {
 
 /** Removes a file if it exists, and fsyncs its directory. The directory must exist. */
 export async function removeDurably(path: string): Promise<void> {
+  checkGuards(path)
   await rm(path, { force: true })
   await syncDirectory(dirname(path))
 }
