@@ -45,9 +45,10 @@ it('a machine that was given another site’s token says so, and both ways of it
   const [site, moved] = atLeast(2, await systemdSite({ name: 'token', hosts: 2, expect: 1 }))
   await sh(
     moved,
-    `cp ${CONFIG} /root/new; token=$(muster token new --expect 1 --network other); sed -i "s/muster1.*/$token/" ${CONFIG}; cp ${CONFIG} /root/old`,
+    `token=$(muster token new --expect 1 --network other); sed -i "s/muster1.*/$token/" ${CONFIG}; cp ${CONFIG} /root/old`,
   )
   const [siteId, oldId] = (await startAll([site, moved])).map(({ cluster }) => cluster.id)
+  await sh(moved, `sed 's/muster1.*/${await sh(site, 'muster token pin')}/' ${CONFIG} >/root/new`)
   const useToken = (file: string): Promise<string> =>
     sh(moved, `cp /root/${file} ${CONFIG}; systemctl restart muster`)
 

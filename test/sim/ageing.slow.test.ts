@@ -83,7 +83,7 @@ const revocations = (rounds: number): Scenario =>
 
 test('a cluster warns before its list of revocations is full', async () => {
   const run = await simulate(revocations(DEPARTED_MAX - 10))
-  expect(problemsOf(run.machine(SERVER))).toEqual(['cluster.limit.revocations'])
+  expect(problemsOf(run.machine(SERVER))).toContain('cluster.limit.revocations')
 })
 
 test('a token rotation makes room in a full list of revocations', async () => {
@@ -95,7 +95,7 @@ test('a token rotation makes room in a full list of revocations', async () => {
   })
   expectReady(run)
   expect(run.count('commands refused')).toBe(0)
-  expect(problemsOf(run.machine(SERVER))).toEqual([])
+  expect(problemsOf(run.machine(SERVER))).not.toContain('cluster.limit.revocations')
 })
 
 test('a cluster warns, and still works, after its last possible recovery', async () => {

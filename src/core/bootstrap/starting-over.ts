@@ -22,6 +22,6 @@ export function otherTokenProblem({ durable, settings, genesisId }: NodeState): 
     // With a token of the same network, the machine still reaches its cluster.
     severity: isOtherNetwork ? 'error' : 'warning',
     message: `this machine was given another token: its state belongs to a cluster named ${genesis.network}, but the token is for a different cluster named ${settings.network}`,
-    hint: `to stay in the old cluster, restore the old token and restart muster. To use the new token, run ${RESET} and then \`systemctl start muster\` on this machine only. On muster’s OS image, boot it into "factory reset" and type \`erase\`, which erases its data`,
+    hint: `to stay in the old cluster, restore the old token and restart muster. To join the other cluster, use its \`muster token pin\` token, and run ${RESET} and then \`systemctl start muster\` on this machine only. On muster’s OS image, boot it into "factory reset" and type \`erase\`, which erases its data`,
   }
 }

@@ -119,6 +119,19 @@ describe('a server that restarts with another token', () => {
     expect(survey(world, server).refused?.message).toContain('was given another token')
   })
 
+  test('reports no conflict with the healthy site of that token', async () => {
+    const settings = (i: number) => (i === 0 ? { networkId: OTHER } : {})
+    const world = await formed({ count: 2, expect: 1, settings, cluster: { distribution: 'none' } })
+    const [healthy, moved] = [world.actor(0), world.actor(1)]
+    world.switchOff(moved)
+    Object.assign(moved.settings, { networkId: OTHER })
+    world.switchOn(moved)
+    world.pass(60_000)
+    expect(moved.state.joining.proven.size).toBe(1)
+    expect(problemsIn(world, moved)).toEqual(['token.other-cluster'])
+    expect(problemsIn(world, healthy)).toEqual([])
+  })
+
   test('keeps working with a warning if the token is only pinned to another cluster', async () => {
     const world = await site()
     const server = world.actor(0)
