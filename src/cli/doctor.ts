@@ -21,7 +21,7 @@ import { checkFirewalls } from '../host/observe/preflight/firewall/firewall.ts'
 import { checkKubernetesProgram } from '../host/observe/preflight/kubernetes-program.ts'
 import { checkListenAddresses } from '../host/observe/preflight/listen-addresses.ts'
 import { meshTrafficProblems } from '../host/observe/preflight/mesh-traffic.ts'
-import { missingDiskProblem } from '../host/observe/state-disks.ts'
+import { missingDiskProblem } from '../host/observe/preflight/state-disks.ts'
 import {
   type ConfigOption,
   type Context,

@@ -78,6 +78,7 @@ export const COMPONENTS: Readonly<Record<string, Component>> = {
       'observe/preflight/mesh-traffic',
       'observe/preflight/kubernetes-program',
       'observe/preflight/listen-addresses',
+      'observe/preflight/state-disks',
       'os/boots/stand-in',
       'os/engines/kairos/engine',
       'os/engines/kairos/installed',

@@ -1,6 +1,6 @@
 /** Loads the node's state and identity, and builds the context that all daemon components share. */
 
-import { asBootstrapped, ConfigError, type NodeConfig } from '../../config.ts'
+import { asBootstrapped, ConfigError, isKairos, type NodeConfig } from '../../config.ts'
 import type { Crypto } from '../../core/base/crypto.ts'
 import type { HostProblem } from '../../core/base/problem.ts'
 import type { ClusterSettings } from '../../core/base/settings.ts'
@@ -19,7 +19,7 @@ import type { AskPeer } from '../net/rpc/peers.ts'
 import { FactRedactor } from '../observe/journal/fact-redactor.ts'
 import { ownSecrets } from '../observe/journal/own-secrets.ts'
 import type { Metrics } from '../observe/metrics/metrics.ts'
-import { rememberStateDisk, waitForDisks } from '../observe/state-disks.ts'
+import { rememberStateDisk, waitForDisks } from '../observe/preflight/state-disks.ts'
 import { readStandIn } from '../os/boots/stand-in.ts'
 import { CoreHandle } from '../state/core-handle.ts'
 import { createCrypto, type Identity } from '../state/identity/crypto.ts'
@@ -92,7 +92,8 @@ export async function openContext(given: DaemonOptions): Promise<DaemonContext> 
         if (store.holdsOtherState()) given.end('state-replaced')
       }),
     )
-    await rememberStateDisk(given.config, log.write)
+    const isMountedByInitrd = isKairos('/') && stateDirectory.startsWith('/usr/local/')
+    if (!isMountedByInitrd) await rememberStateDisk(given.config, log.write)
     const loaded = store.load()
     const durable = loaded.kind === 'state' ? loaded.value : null
     const rejoin = await rejoinToken(given.config.token, {

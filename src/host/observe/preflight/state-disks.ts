@@ -6,12 +6,11 @@
 import { existsSync, globSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { DEFAULTS } from '../../config/merging/schema.ts'
-import { errorText } from '../../core/base/error-text.ts'
-import type { HostProblem } from '../../core/base/problem.ts'
-import { type DistributionKind, isKubernetes } from '../../core/base/settings.ts'
-import { shellWord } from '../../core/base/shell-quoted.ts'
-import { writeDurably } from '../base/files/durable-file.ts'
+import { errorText } from '../../../core/base/error-text.ts'
+import type { HostProblem } from '../../../core/base/problem.ts'
+import { type DistributionKind, isKubernetes } from '../../../core/base/settings.ts'
+import { shellWord } from '../../../core/base/shell-quoted.ts'
+import { writeDurably } from '../../base/files/durable-file.ts'
 import {
   fstabMountPoints,
   isWithin,
@@ -19,14 +18,14 @@ import {
   mountOf,
   parseMountInfo,
   withoutLinks,
-} from '../base/files/mounts.ts'
-import { readTextOrNull } from '../base/files/read.ts'
-import type { WriteLog } from '../base/log/log.ts'
-import { serverPaths } from '../distribution/k3s/paths.ts'
-import { DEFAULT_DATA_DIRECTORY } from '../distribution/kubernetes/paths.ts'
-import { readStandIn } from '../os/boots/stand-in.ts'
-import { whyEphemeral } from '../state/ephemeral.ts'
-import { StoreError } from '../state/store-errors.ts'
+} from '../../base/files/mounts.ts'
+import { readTextOrNull } from '../../base/files/read.ts'
+import type { WriteLog } from '../../base/log/log.ts'
+import { serverPaths } from '../../distribution/k3s/paths.ts'
+import { DEFAULT_DATA_DIRECTORY } from '../../distribution/kubernetes/paths.ts'
+import { readStandIn } from '../../os/boots/stand-in.ts'
+import { whyEphemeral } from '../../state/ephemeral.ts'
+import { StoreError } from '../../state/store-errors.ts'
 
 /** Names the state's mount point. It lies beside the configuration, which is readable while that disk is missing. */
 const RECORD_FILE = '.muster-state-disk'
@@ -113,8 +112,7 @@ export async function waitForDisks(config: DiskConfig, log: WriteLog): Promise<v
 /** Records the state's disk if nothing else declares it, as when a script or an operator mounts it. */
 export async function rememberStateDisk(config: DiskConfig, log: WriteLog, root = '/'): Promise<void> {
   const { stateDirectory } = config
-  // In the Kairos layout, the initrd mounts the default directory before any service starts.
-  if (stateDirectory === DEFAULTS.stateOnKairos || whyEphemeral(stateDirectory, root) !== null) return
+  if (whyEphemeral(stateDirectory, root) !== null) return
   const point = mountOf(readMounts(root), withoutLinks(stateDirectory))?.point ?? '/'
   const file = recordFiles(config).find((each) => !isWithin(each, point))
   if (file === undefined || knownDisks(config, root).some((disk) => disk.point === point)) return

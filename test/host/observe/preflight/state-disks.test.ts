@@ -5,8 +5,8 @@ import {
   type DiskConfig,
   missingDiskProblem,
   rememberStateDisk,
-} from '../../../src/host/observe/state-disks.ts'
-import { putFile, useEmptyDirectory } from '../../directories.ts'
+} from '../../../../src/host/observe/preflight/state-disks.ts'
+import { putFile, useEmptyDirectory } from '../../../directories.ts'
 
 const root = useEmptyDirectory()
 const put = (path: string, text: string): string => putFile(join(root, path), text)
