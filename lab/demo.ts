@@ -79,7 +79,9 @@ async function prepare(options: DemoOptions, narrator: Narrator): Promise<DemoEn
   try {
     if (reason === null) {
       const environment = await namespaces(program, nodes, k3s, options.isPlain || rollout !== null)
-      narrator.print(`${nodes} machines in namespaces, on one switch, with the same configuration`)
+      narrator.print(
+        `${nodes} machines in namespaces, on one switch, with the same configuration. They connect over WireGuard.`,
+      )
       return environment
     }
   } catch (error) {

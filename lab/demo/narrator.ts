@@ -148,13 +148,14 @@ export class Narrator {
   }
 
   /** Prints a problem once it has lasted on any host, and again when it has cleared on all hosts. */
-  #printProblems(host: LabHost, { problems }: StatusDocument, atMs: number): void {
+  #printProblems(host: LabHost, { problems, nodes }: StatusDocument, atMs: number): void {
     const now = new Map(problems.map((problem) => [problem.code, problem]))
     for (const { code, severity, message } of now.values()) {
       if (severity === 'info' || !this.#lasts(`${host.index} problem ${code}`, code, atMs)) continue
       const reporters = this.#problems.get(code) ?? new Set()
       this.#problems.set(code, reporters.add(host.index))
-      if (reporters.size === 1) this.event(atMs, host, this.warn(`${code}: ${message}`))
+      if (reporters.size === 1)
+        this.event(atMs, host, this.warn(`${code}: ${this.#withHosts(message, nodes)}`))
     }
     const keyPrefix = `${host.index} problem `
     for (const key of this.#lasting.keys()) {
@@ -200,7 +201,7 @@ function describePaths({ self, nodes }: StatusDocument): string | null {
   if (peers.some((node) => node.path === 'none')) return null
   const relayed = peers.filter((node) => node.path === 'relayed').length
   const others = peers.length === 1 ? 'the other' : `the other ${peers.length}`
-  return `reaches ${others} over WireGuard${relayed > 0 ? `, ${relayed} relayed` : ''}`
+  return `reaches ${others}${relayed > 0 ? `, ${relayed} relayed` : ''}`
 }
 
 function describeMember({ self, distribution }: StatusDocument): string | null {

@@ -5,7 +5,7 @@ import type { LabView } from '../machines/view.ts'
 
 /** Formats one row per host from that host's own status. An asterisk marks the leader. */
 export function clusterTable(hosts: readonly LabHost[], view: LabView): string {
-  const header = ['node', 'id', 'role', 'address', 'stage', 'tunnels', 'datastore']
+  const header = ['node', 'id', 'role', 'address', 'stage', 'peers', 'datastore']
   const rows = hosts.map((host) => row(host, view.get(host.index)))
   const lines = [header, ...rows]
   const widths = header.map((_, column) => Math.max(...lines.map((cells) => cells[column]?.length ?? 0)))

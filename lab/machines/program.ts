@@ -22,7 +22,7 @@ export async function findProgram(): Promise<MusterProgram> {
   if (wanted === 'source') return sources
   if (wanted !== '') return bundledProgram(resolve(wanted))
   if (!existsSync(join(ROOT, 'node_modules/esbuild'))) return sources
-  await execa('npm', ['run', '--silent', 'bundle'], { cwd: ROOT })
+  await execa(process.execPath, ['scripts/bundle.ts'], { cwd: ROOT })
   return bundledProgram(join(ROOT, 'dist/muster.mjs'))
 }
 

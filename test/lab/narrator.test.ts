@@ -52,7 +52,7 @@ it('the demo’s progress log prints no new line for a machine whose status has 
   expect(lines).toHaveLength(2)
   expect(lines[1]).toBe(
     '   1.00 s  node-1    has started, finds node-2, joins cluster cccccccccccc, becomes server at 10.0.0.1,' +
-      ' reaches the other over WireGuard, is ready',
+      ' reaches the other, is ready',
   )
 })
 
@@ -69,7 +69,7 @@ it('the demo’s progress log prints the start and end of a lasting problem, but
       [one, status('id-one')],
     ).slice(2),
   ).toEqual([
-    '   5.00 s  node-1    node.silent.vm: vm is silent',
+    '   5.00 s  node-1    node.silent.vm: node-2 is silent',
     '   6.00 s  cluster   node.silent.vm is over',
   ])
 })
