@@ -14,6 +14,7 @@ import { fileURLToPath } from 'node:url'
 const ROOT = fileURLToPath(new URL('..', import.meta.url))
 const NODE_PACKAGE = `node-linux-${process.arch}`
 const PINNED_NODE = join(ROOT, 'node_modules', NODE_PACKAGE, 'bin/node')
+const LINK = join(ROOT, 'node_modules/.bin/node')
 const NODE_VERSION = readJson('package.json').optionalDependencies[NODE_PACKAGE]
 const USE_DOCKER = 'use "docker compose up --wait" instead (docs/compose.md)'
 
@@ -40,8 +41,16 @@ if (NODE_VERSION === undefined)
 if (process.env.npm_config_user_agent?.startsWith('yarn/'))
   fail(`use npm instead of Yarn: npm run ${process.env.npm_lifecycle_event}`)
 
-const reason = whyIncomplete()
-if (reason !== null) install(reason)
+// npm skips optional packages that do not support the Node that runs it, such as Vitest's native modules on Node 18.
+// The second installation, which runs npm on the pinned Node, adds them.
+if (!existsSync(PINNED_NODE)) installIfIncomplete(process.execPath)
+if (existsSync(PINNED_NODE)) {
+  requireWorkingNode()
+  installIfIncomplete(PINNED_NODE)
+}
+// npm ignores a failed download of an optional package.
+const missing = whyIncomplete()
+if (missing !== null) fail(`${missing}, because npm could not download it: check the network, and try again`)
 linkPinnedNode()
 
 /** Returns null if all packages are installed, according to npm's lock file in node_modules. */
@@ -49,16 +58,20 @@ function whyIncomplete() {
   const wanted = readJson('package-lock.json')?.packages
   const installed = readJson('node_modules/.package-lock.json')?.packages
   if (installed === undefined) return 'node_modules is missing'
-  for (const [path, { version, integrity, optional }] of Object.entries(wanted ?? {})) {
-    if (path === '') continue
+  for (const [path, entry] of Object.entries(wanted ?? {})) {
     const found = installed[path]
-    // Binaries for other platforms are never installed.
-    if (found === undefined && optional) continue
-    if (found?.version !== version || found?.integrity !== integrity) {
+    if (path === '' || (found === undefined && !isNeeded(path, entry))) continue
+    if (found?.version !== entry.version || found?.integrity !== entry.integrity) {
       return `${path} is not what package-lock.json says`
     }
   }
   return existsSync(PINNED_NODE) ? null : `${PINNED_NODE} is missing`
+}
+
+/** Of the optional packages, only the binaries for this platform are needed. */
+function isNeeded(path, { optional, os = [], cpu = [] }) {
+  if (!optional) return true
+  return os.includes('linux') && cpu.includes(process.arch) && !path.endsWith('-musl')
 }
 
 function readJson(file) {
@@ -66,20 +79,28 @@ function readJson(file) {
   return existsSync(path) ? JSON.parse(readFileSync(path, 'utf8')) : null
 }
 
-function install(why) {
+/** @param node the Node that runs npm */
+function installIfIncomplete(node) {
+  const why = whyIncomplete()
+  if (why === null) return
   say(`${why}: installing the dependencies and Node ${NODE_VERSION} into node_modules`)
   // The runner may be pnpm, but only npm can install from package-lock.json.
   const runner = process.env.npm_execpath ?? ''
-  const [command, ...first] = basename(runner).startsWith('npm') ? [process.execPath, runner] : ['npm']
+  const [command, ...first] = basename(runner).startsWith('npm') ? [node, runner] : ['npm']
   const { status, error } = spawnSync(command, [...first, 'ci', ...INSTALL_OPTIONS], {
     cwd: ROOT,
+    env: { ...process.env, PATH: `${dirname(PINNED_NODE)}:${process.env.PATH}` },
     stdio: ['ignore', process.stderr.fd, process.stderr.fd],
   })
   if (error?.code === 'ENOENT') fail('this project needs npm: install npm, and use it to run the command')
   if (error !== undefined || status !== 0) fail(`"npm ci" failed: ${error?.message ?? `code ${status}`}`)
-  // npm ignores a failed download of an optional package.
-  if (!existsSync(PINNED_NODE))
-    fail(`npm could not download ${NODE_PACKAGE}: check the network, and try again`)
+}
+
+function requireWorkingNode() {
+  if (spawnSync(PINNED_NODE, ['--version']).status === 0) return
+  // The link would hide the system's Node from the next npm script.
+  rmSync(LINK, { force: true })
+  fail(`Node ${NODE_VERSION} does not run here. It needs glibc 2.28 or later, not musl: ${USE_DOCKER}`)
 }
 
 /**
@@ -87,16 +108,10 @@ function install(why) {
  * discard the package of the other architecture.
  */
 function linkPinnedNode() {
-  const link = join(ROOT, 'node_modules/.bin/node')
-  if (spawnSync(PINNED_NODE, ['--version']).status !== 0) {
-    // The link would hide the system's Node from the next npm script.
-    rmSync(link, { force: true })
-    fail(`Node ${NODE_VERSION} does not run here. It needs glibc 2.28 or later, not musl: ${USE_DOCKER}`)
-  }
-  if (existsSync(link)) return
-  mkdirSync(dirname(link), { recursive: true })
-  rmSync(link, { force: true })
-  symlinkSync(relative(dirname(link), PINNED_NODE), link)
+  if (existsSync(LINK)) return
+  mkdirSync(dirname(LINK), { recursive: true })
+  rmSync(LINK, { force: true })
+  symlinkSync(relative(dirname(LINK), PINNED_NODE), LINK)
 }
 
 function fail(message) {

@@ -9,6 +9,7 @@ import { putFile, useEmptyDirectory } from '../directories.ts'
 const SETUP = join(import.meta.dirname, '../../scripts/setup.mjs')
 const NODE_PACKAGE = `node-linux-${process.arch}`
 const PINNED_NODE = `node_modules/${NODE_PACKAGE}/bin/node`
+const WORKING_NODE = `#!/bin/sh\nIS_PINNED=yes exec "${process.execPath}" "$@"`
 
 const LOCKED = {
   '': { name: 'planted' },
@@ -28,7 +29,7 @@ const INSTALLS = `
   const { cpSync, mkdirSync, writeFileSync } = require('node:fs')
   mkdirSync('${dirname(PINNED_NODE)}', { recursive: true })
   cpSync('package-lock.json', 'node_modules/.package-lock.json')
-  writeFileSync('${PINNED_NODE}', '#!/bin/sh', { mode: 0o755 })
+  writeFileSync('${PINNED_NODE}', ${JSON.stringify(WORKING_NODE)}, { mode: 0o755 })
 `
 
 describe('scripts/setup.mjs', () => {
@@ -76,14 +77,14 @@ describe('scripts/setup.mjs', () => {
     ['lacks a package that the lock file lists', { '': {} }],
   ] as const)('reinstalls the dependencies if node_modules %s', ([, packages]) => {
     writePackages('node_modules/.package-lock.json', packages)
-    writeNode('#!/bin/sh')
+    writeNode(WORKING_NODE)
     expect(setUp().stderr).toContain('node_modules/needed is not what package-lock.json says')
     expect(calls()).toMatch(/^ci /)
   })
 
   it('ignores missing packages for other platforms', () => {
     writePackages('node_modules/.package-lock.json', INSTALLED)
-    writeNode('#!/bin/sh')
+    writeNode(WORKING_NODE)
     expect(setUp()).toMatchObject({ status: 0, stderr: '' })
     expect(calls()).toBe('')
   })
@@ -94,9 +95,21 @@ describe('scripts/setup.mjs', () => {
     expect(calls()).toMatch(/^ci /)
   })
 
+  it('installs again on the pinned Node.js if npm has skipped a native module, as it does on Node.js 18', () => {
+    const native = { version: '1.0.0', optional: true, os: ['linux'], cpu: [process.arch] }
+    writePackages('package-lock.json', { ...LOCKED, 'node_modules/native': native })
+    writePackages('partial.json', INSTALLED)
+    write(
+      'will',
+      `${INSTALLS}; if (!process.env.IS_PINNED) cpSync('partial.json', 'node_modules/.package-lock.json')`,
+    )
+    expect(setUp()).toMatchObject({ status: 0, stderr: expect.stringContaining('node_modules/native') })
+    expect(setUp()).toMatchObject({ status: 0, stderr: '' })
+  })
+
   it('restores the link to the pinned Node.js that npm 9 and 10 delete, without reinstalling', () => {
     writePackages('node_modules/.package-lock.json', INSTALLED)
-    writeNode('#!/bin/sh')
+    writeNode(WORKING_NODE)
     expect(setUp()).toMatchObject({ status: 0, stderr: '' })
     expect(realpathSync(join(root, 'node_modules/.bin/node'))).toBe(realpathSync(join(root, PINNED_NODE)))
   })
