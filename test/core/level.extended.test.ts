@@ -184,6 +184,14 @@ test.each(['previous', '0.5.0', 'oldest'] as const)(
   },
 )
 
+test('a machine with muster 0.5.0 joins an updated cluster that still has format level 16', async () => {
+  const world = await formed({ count: 2, expect: 1, off: (i) => i === 1, core: () => coreOf('0.5.0') })
+  install(world, [world.actor(0)])
+  world.switchOn(world.actor(1))
+  world.pass(120_000)
+  expect(planIn(world.actor(1)).plan.members).toHaveLength(2)
+})
+
 describe('a cluster formed by muster 0.2.0', () => {
   test('refuses to raise its format level until every machine reports a new enough muster release', async () => {
     const world = await formed({ count: 3, core: (i) => (i === 2 ? OLDEST : CURRENT_CORE) })
