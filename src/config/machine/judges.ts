@@ -18,8 +18,11 @@ export const hasValidator = (root: string): boolean => existsSync(join(root, VAL
 
 /** The `unshare` flags that isolate the validator from the host's network, mounts and processes. */
 const UNSHARE_FLAGS = ['--mount', '--net', '--uts', '--pid', '--fork', '--kill-child']
+/** Also provides two devices, because an unpacked container image has none. */
 const OVERLAY_SCRIPT = `cd "$1"; mount -t tmpfs tmpfs tmp; mkdir -m 755 tmp/upper tmp/work tmp/root
 mount -t overlay -o lowerdir=.,upperdir=tmp/upper,workdir=tmp/work overlay tmp/root
+mount -t tmpfs tmpfs tmp/root/dev
+for device in null urandom; do touch tmp/root/dev/$device; mount --bind /dev/$device tmp/root/dev/$device; done
 mount -t proc proc tmp/root/proc; exec chroot tmp/root ${VALIDATOR}`
 
 const answerSchema = z.object({
