@@ -1,6 +1,5 @@
 /** Implements `muster sites apply`: read the folder, preview, confirm, make urgent changes, run the waves, and report. */
 
-import { pollDaemon } from '../../../cli/framework/ask-daemon.ts'
 import { validateReason } from '../../../cli/framework/cluster-command.ts'
 import { withClusterOption } from '../../../cli/framework/cluster-hints.ts'
 import type { Context } from '../../../cli/framework/context.ts'
@@ -15,9 +14,9 @@ import { ConfigError, REPORTED_KEYS_MAX } from '../../../config/config-error.ts'
 import { SYSTEM_CLOCK } from '../../../host/base/clock.ts'
 import { limitConcurrency } from '../../../host/base/limit-concurrency.ts'
 import { shown } from '../../apps/cli/app-options.ts'
-import { isApp, type Part } from '../core/parts.ts'
+import { isApp } from '../core/parts.ts'
 import { selects } from '../core/selection.ts'
-import { type ChangeResult, withOmissions } from '../core/site-state.ts'
+import { withOmissions } from '../core/site-state.ts'
 import { wasSeenRecently } from '../core/wave.ts'
 import type { FleetOptions } from './differences.ts'
 import { type Folder, readFolder, readRevocations, type WantedSite } from './folder.ts'
@@ -32,10 +31,8 @@ import {
   type SiteReport,
 } from './report.ts'
 import { RemoteSite } from './site.ts'
+import { UrgentChanges } from './urgent-changes.ts'
 import { type Outcome, READS_MAX, type Wave, WaveRunner } from './waves.ts'
-
-const URGENT_ATTEMPTS = 4
-const URGENT_RETRY_MS = 2_000
 
 export async function applyFolder(path: string, options: FleetOptions, context: Context): Promise<void> {
   if (options.why !== undefined) validateReason(options.why)
@@ -82,25 +79,6 @@ function selectionOf(
   throw new UsageError('no site is selected', 'check the waves, --only and --skip')
 }
 
-/** Sends a change that does not wait for the site's wave, and repeats it while the site is busy. */
-async function changeIfUrgent(
-  site: RemoteSite,
-  part: Part,
-  isConfirmed: boolean,
-  attempts: number,
-): Promise<ChangeResult> {
-  const change = (): Promise<ChangeResult> =>
-    site.change(part, async ({ isUrgent = false }) => isConfirmed && isUrgent)
-  let result: ChangeResult = { kind: 'later', why: 'the cluster does not answer' }
-  let count = 0
-  for await (const reply of pollDaemon(change, { intervalMs: URGENT_RETRY_MS })) {
-    count += 1
-    if (reply.kind === 'answered') result = reply.value
-    if (result.kind !== 'later' || count === attempts) break
-  }
-  return result
-}
-
 class FleetRun {
   readonly #options: FleetOptions
   readonly #context: Context
@@ -109,9 +87,8 @@ class FleetRun {
   readonly #waves: readonly Wave<RemoteSite>[]
   readonly #sites: readonly RemoteSite[]
   readonly #runner: WaveRunner
+  readonly #urgent: UrgentChanges
   readonly #limit = limitConcurrency(READS_MAX)
-  /** The sites at which a revoked key may still work. `failed` sites have answered, but kept the key. */
-  readonly #unrevoked = new Map<RemoteSite, 'offline' | 'no-context' | 'failed'>()
 
   constructor(
     folder: Folder,
@@ -156,6 +133,7 @@ class FleetRun {
       exitsIfScheduled: options.exitIfScheduled === true,
       isComplete: options.only === undefined,
     })
+    this.#urgent = new UrgentChanges(this.#runner)
   }
 
   hasChanged(): boolean {
@@ -205,12 +183,10 @@ class FleetRun {
       await confirm('The folder is applied wave by wave, also to offline sites that return in time.', io)
     }
     const isConfirmed = hasChanges || this.#options.yes === true
-    await this.#revokeEverywhere(isConfirmed)
-    if (isConfirmed) await this.#replaceBucketKeys()
+    await this.#urgent.revoke(this.#sites, isConfirmed)
+    if (isConfirmed) await this.#urgent.replaceBucketKeys(this.#sites.filter((site) => this.#isInRun(site)))
     const outcome = await this.#runner.run()
-    // A site may have come online in a wave that the run never reached, or only to refuse the folder.
-    const missed = this.#sites.filter((site) => hasChanges && this.#unrevoked.get(site) === 'offline')
-    await Promise.all(missed.map((site) => this.#limit(() => this.#revoke(site, true, 1))))
+    if (hasChanges) await this.#urgent.revokeAtMissedSites()
     // The sites share their receivers, so they take turns, and stop if a receiver stays busy.
     for (const site of this.#sites) if (!(await site.sendPostponed())) break
     this.#finish(outcome)
@@ -222,59 +198,19 @@ class FleetRun {
     await Promise.all(this.#sites.map((site) => this.#limit(() => site.survey())))
     const lines = groupedLines(this.#sites, ({ differences, notes }) => [...differences, ...notes])
     const hasChanges = this.#sites.some(({ differences }) => differences.length > 0)
-    if (hasChanges)
-      io.stderr.write(
-        `${['The folder has an error, so only its revocations apply:', ...lines].map(shown).join('\n')}\n`,
-      )
+    const preview = ['The folder has an error, so only its revocations apply:', ...lines]
+    if (hasChanges) io.stderr.write(`${preview.map(shown).join('\n')}\n`)
     if (this.#options.dryRun) return
     if (hasChanges && !this.#options.yes) {
       requireTerminalOrYes(io)
       await confirm('These keys are revoked at all reachable sites.', io)
     }
-    await this.#revokeEverywhere(hasChanges || this.#options.yes === true)
+    await this.#urgent.revoke(this.#sites, hasChanges || this.#options.yes === true)
     this.#warnAboutUnrevoked()
   }
 
   #isInRun(site: RemoteSite): boolean {
     return this.#runner.waves.some(({ sites }) => sites.includes(site))
-  }
-
-  /** A site that does not get its new key here gets it, or fails, in its wave. */
-  async #replaceBucketKeys(): Promise<void> {
-    const replace = async (site: RemoteSite): Promise<void> => {
-      const { phase, pending } = this.#runner.stateOf(site)
-      if (!this.#isInRun(site) || !site.site.bucket || (phase !== 'failed' && !pending.includes('bucket')))
-        return
-      const result = await changeIfUrgent(site, 'bucket', true, URGENT_ATTEMPTS)
-      const { printNote } = site.site.context
-      if (result.kind === 'sent') printNote('the bucket has its new key')
-      if (result.kind === 'later') printNote(`the bucket is not changed yet: ${result.why}`)
-      if (result.kind === 'failed') printNote(result.problem.reason)
-    }
-    await Promise.all(this.#sites.map((site) => this.#limit(() => replace(site))))
-  }
-
-  async #revokeEverywhere(isConfirmed: boolean): Promise<void> {
-    const revocations: Promise<void>[] = []
-    for (const site of this.#sites.filter((each) => each.site.revoked.length > 0)) {
-      const { phase, pending } = this.#runner.stateOf(site)
-      const hasContext = !(site.site.saved instanceof Error)
-      if (!hasContext) this.#unrevoked.set(site, 'no-context')
-      else if (!site.isSkipped && phase === 'offline') this.#unrevoked.set(site, 'offline')
-      else if (site.isSkipped || phase === 'failed' || pending.includes('revoked'))
-        revocations.push(this.#limit(() => this.#revoke(site, isConfirmed, URGENT_ATTEMPTS)))
-    }
-    await Promise.all(revocations)
-  }
-
-  /** Unless the run is confirmed, this only finds out whether a revoked key may still work at the site. */
-  async #revoke(site: RemoteSite, isConfirmed: boolean, attempts: number): Promise<void> {
-    const { printNote } = site.site.context
-    const result = await changeIfUrgent(site, 'revoked', isConfirmed, attempts)
-    if (result.kind === 'sent') printNote('the revoked keys are removed')
-    if (result.kind === 'failed') printNote(`cannot revoke keys: ${result.problem.reason}`)
-    if (result.kind === 'sent' || result.kind === 'unchanged') this.#unrevoked.delete(site)
-    else this.#unrevoked.set(site, result.kind === 'later' ? 'offline' : 'failed')
   }
 
   #finish(outcome: Outcome): void {
@@ -290,26 +226,17 @@ class FleetRun {
     this.#warnAboutUnrevoked()
     if (this.#runner.waves.length === 0) throw refusalError(sites)
     if ('wave' in outcome) throw haltError(outcome, sites)
-    if ([...this.#unrevoked.values()].includes('failed'))
-      throw new CliError(
-        'MUSTER_E_REFUSED',
-        this.#unrevokedText(),
-        'fix the errors above, and run the command again',
-        {
-          sites,
-        },
-      )
+    const unrevoked = this.#urgent.unrevoked()
+    const hint = 'fix the errors above, and run the command again'
+    if (unrevoked?.hasFailed) throw new CliError('MUSTER_E_REFUSED', unrevoked.text, hint, { sites })
     if (outcome.kind === 'scheduled') this.#context.end(EXIT.scheduled)
     this.#printResult(sites, this.hasChanged())
   }
 
-  #unrevokedText(): string {
-    return `a revoked key may still work at ${[...this.#unrevoked.keys()].map(({ name }) => name).join(', ')}`
-  }
-
   #warnAboutUnrevoked(): void {
     const { printNote } = this.#context
-    if (this.#unrevoked.size > 0) printNote(`warning: ${this.#unrevokedText()}`)
+    const unrevoked = this.#urgent.unrevoked()
+    if (unrevoked !== null) printNote(`warning: ${unrevoked.text}`)
     if (this.#unplaced.length > 0 && this.#sites.some(({ site }) => site.revoked.length > 0))
       printNote(`warning: no key is revoked at contexts in no wave: ${this.#unplaced.join(', ')}`)
   }

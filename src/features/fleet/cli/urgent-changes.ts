@@ -1,0 +1,93 @@
+/** Makes the changes that do not wait for a site's wave: revocations, and a new key for the same bucket. */
+import { pollDaemon } from '../../../cli/framework/ask-daemon.ts'
+import { limitConcurrency } from '../../../host/base/limit-concurrency.ts'
+import type { Part } from '../core/parts.ts'
+import type { ChangeResult } from '../core/site-state.ts'
+import type { RemoteSite } from './site.ts'
+import { READS_MAX, type WaveRunner } from './waves.ts'
+
+const URGENT_ATTEMPTS = 4
+const URGENT_RETRY_MS = 2_000
+
+export class UrgentChanges {
+  readonly #runner: Pick<WaveRunner, 'stateOf'>
+  readonly #limit = limitConcurrency(READS_MAX)
+  /** The sites at which a revoked key may still work. `failed` sites have answered, but kept the key. */
+  readonly #unrevoked = new Map<RemoteSite, 'offline' | 'no-context' | 'failed'>()
+
+  constructor(runner: Pick<WaveRunner, 'stateOf'>) {
+    this.#runner = runner
+  }
+
+  /** A site that does not get its new key here gets it, or fails, in its wave. */
+  async replaceBucketKeys(sites: readonly RemoteSite[]): Promise<void> {
+    const replace = async (site: RemoteSite): Promise<void> => {
+      const { phase, pending } = this.#runner.stateOf(site)
+      if (!site.site.bucket || (phase !== 'failed' && !pending.includes('bucket'))) return
+      const result = await changeIfUrgent(site, 'bucket', true, URGENT_ATTEMPTS)
+      const { printNote } = site.site.context
+      if (result.kind === 'sent') printNote('the bucket has its new key')
+      if (result.kind === 'later') printNote(`the bucket is not changed yet: ${result.why}`)
+      if (result.kind === 'failed') printNote(result.problem.reason)
+    }
+    await Promise.all(sites.map((site) => this.#limit(() => replace(site))))
+  }
+
+  async revoke(sites: readonly RemoteSite[], isConfirmed: boolean): Promise<void> {
+    const revocations: Promise<void>[] = []
+    for (const site of sites.filter((each) => each.site.revoked.length > 0)) {
+      const { phase, pending } = this.#runner.stateOf(site)
+      const hasContext = !(site.site.saved instanceof Error)
+      if (!hasContext) this.#unrevoked.set(site, 'no-context')
+      else if (!site.isSkipped && phase === 'offline') this.#unrevoked.set(site, 'offline')
+      else if (site.isSkipped || phase === 'failed' || pending.includes('revoked'))
+        revocations.push(this.#limit(() => this.#revokeAt(site, isConfirmed, URGENT_ATTEMPTS)))
+    }
+    await Promise.all(revocations)
+  }
+
+  /** Unless the run is confirmed, this only finds out whether a revoked key may still work at the site. */
+  async #revokeAt(site: RemoteSite, isConfirmed: boolean, attempts: number): Promise<void> {
+    const { printNote } = site.site.context
+    const result = await changeIfUrgent(site, 'revoked', isConfirmed, attempts)
+    if (result.kind === 'sent') printNote('the revoked keys are removed')
+    if (result.kind === 'failed') printNote(`cannot revoke keys: ${result.problem.reason}`)
+    if (result.kind === 'sent' || result.kind === 'unchanged') this.#unrevoked.delete(site)
+    else this.#unrevoked.set(site, result.kind === 'later' ? 'offline' : 'failed')
+  }
+
+  /** A site may have come online in a wave that the run never reached, or only to refuse the folder. */
+  async revokeAtMissedSites(): Promise<void> {
+    const missed = [...this.#unrevoked].filter(([, cause]) => cause === 'offline')
+    await Promise.all(missed.map(([site]) => this.#limit(() => this.#revokeAt(site, true, 1))))
+  }
+
+  /** Returns null if no site still has a revoked key. */
+  unrevoked(): { readonly text: string; readonly hasFailed: boolean } | null {
+    if (this.#unrevoked.size === 0) return null
+    const names = [...this.#unrevoked.keys()].map(({ name }) => name)
+    return {
+      text: `a revoked key may still work at ${names.join(', ')}`,
+      hasFailed: [...this.#unrevoked.values()].includes('failed'),
+    }
+  }
+}
+
+/** Sends a change that does not wait for the site's wave, and repeats it while the site is busy. */
+async function changeIfUrgent(
+  site: RemoteSite,
+  part: Part,
+  isConfirmed: boolean,
+  attempts: number,
+): Promise<ChangeResult> {
+  const change = (): Promise<ChangeResult> =>
+    site.change(part, async ({ isUrgent = false }) => isConfirmed && isUrgent)
+  let result: ChangeResult = { kind: 'later', why: 'the cluster does not answer' }
+  let count = 0
+  for await (const reply of pollDaemon(change, { intervalMs: URGENT_RETRY_MS })) {
+    count += 1
+    if (reply.kind === 'answered') result = reply.value
+    if (result.kind !== 'later' || count === attempts) break
+  }
+  return result
+}
