@@ -22,15 +22,24 @@ const NAMES = {
   'etcd/peer-ca': 'etcd-peer-ca',
 } as const
 
-export async function makeAuthorities(): Promise<Authorities> {
+/** Like k3s, keeps the CAs that were put into the directory before the first start. */
+export async function makeAuthorities(directory: string): Promise<Authorities> {
   const pairs = await Promise.all(
-    Object.entries(NAMES).map(async ([file, name]) => [file, await createAuthority(name)] as const),
+    Object.entries(NAMES).map(
+      async ([file, name]) =>
+        [file, readPair(join(directory, 'tls', file)) ?? (await createAuthority(name))] as const,
+    ),
   )
   const all = pairs.flatMap(([file, { crt, key }]) => [
     [`${file}.crt`, crt],
     [`${file}.key`, key],
   ])
   return { ...Object.fromEntries(all), 'service.key': randomBytes(32).toString('hex') }
+}
+
+function readPair(path: string): CertKeyPair | null {
+  if (!existsSync(`${path}.crt`) || !existsSync(`${path}.key`)) return null
+  return { crt: readFileSync(`${path}.crt`, 'utf8'), key: readFileSync(`${path}.key`, 'utf8') }
 }
 
 export function authorityOf(authorities: Authorities, name: keyof typeof NAMES): CertKeyPair {
@@ -63,8 +72,8 @@ export async function ensureCertificate(
   subject: Subject,
 ): Promise<CertKeyPair> {
   checkKey(`${path}.key`)
-  if (existsSync(`${path}.crt`) && existsSync(`${path}.key`)) {
-    const kept = { crt: readFileSync(`${path}.crt`, 'utf8'), key: readFileSync(`${path}.key`, 'utf8') }
+  const kept = readPair(path)
+  if (kept !== null) {
     if (kept.crt === '') throw new Error(`${path}.crt: tls: failed to find any PEM data in certificate input`)
     const old = new X509Certificate(kept.crt)
     const hasNames = (subject.hosts ?? []).every((host) =>

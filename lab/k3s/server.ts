@@ -154,7 +154,7 @@ async function prepared(settings: ServerSettings): Promise<Prepared> {
         }
     }
     if (settings.clusterInit) log('info', 'Managed etcd cluster initializing')
-    return { authorities: saved ?? (await makeAuthorities()), password, joinTarget: null }
+    return { authorities: saved ?? (await makeAuthorities(directory)), password, joinTarget: null }
   } catch (error) {
     throw new Fatal(`starting kubernetes: preparing server: ${goErrorText(error)}`)
   }

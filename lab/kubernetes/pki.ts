@@ -1,6 +1,6 @@
 /** CAs and certificates. All servers of a cluster share the CAs, and each signs its own certificates. */
 import 'reflect-metadata'
-import { webcrypto } from 'node:crypto'
+import { createPrivateKey, webcrypto } from 'node:crypto'
 import { isIP } from 'node:net'
 import * as x509 from '@peculiar/x509'
 
@@ -51,7 +51,7 @@ export async function sign(authority: CertKeyPair, subject: Subject): Promise<Ce
   const issuer = new x509.X509Certificate(authority.crt)
   const signingKey = await engine.subtle.importKey(
     'pkcs8',
-    x509.PemConverter.decodeFirst(authority.key),
+    createPrivateKey(authority.key).export({ type: 'pkcs8', format: 'der' }),
     ALGORITHM,
     false,
     ['sign'],

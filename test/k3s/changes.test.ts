@@ -106,6 +106,19 @@ describe('in a k3s cluster,', () => {
     }
   })
 
+  itNeeds(['node'], 'an agent and a server register again after their Nodes are deleted', async () => {
+    await untilAllRun(first)
+    const agent = defined(hosts.find((host) => servers.every((each) => each.host !== host)))
+    for (const host of [agent, server(2).host]) {
+      const starts = logged(host, 'k3s.ready').length
+      expect((await server(1).call('DELETE', `/api/v1/nodes/${host.name}`)).status).toBe(200)
+      await expect
+        .poll(() => logged(host, 'k3s.ready').length, { timeout: TIMEOUT_MS })
+        .toBeGreaterThan(starts)
+      await expectOneCluster(cluster, hosts, 3)
+    }
+  })
+
   itNeeds(['node'], 'muster restores the pod network if a machine’s mesh interface is deleted', async () => {
     await untilAllRun(first)
     const agent = defined(hosts.find((host) => servers.every((each) => each.host !== host)))

@@ -1,11 +1,11 @@
 /** Failures that an unattended cluster must survive: expired certificates, a hung API server and a stalled disk. */
-import { X509Certificate } from 'node:crypto'
-import { readFileSync } from 'node:fs'
+import { globSync, readFileSync } from 'node:fs'
 import { afterAll, beforeAll, expect } from 'vitest'
-import { expireAll, expiredBase64 } from '../../lab/kubernetes/expire.ts'
+import { redateAll, redatedBase64 } from '../../lab/kubernetes/redate.ts'
 import { type LabHost, pathOn } from '../../lab/machines/host.ts'
 import { signal } from '../../lab/machines/lab-machine.ts'
 import { type PowerButtons, powerButtons } from '../../lab/machines/power-button.ts'
+import { isOutsideValidity } from '../../src/host/distribution/kubernetes/certificates/expiry.ts'
 import { HUNG_MS } from '../../src/host/distribution/kubernetes/hang-watch.ts'
 import { type Cluster, historyOf, logged, statusOf, untilAddressHolder, untilSeen } from '../e2e/cluster.ts'
 import { createK3sCluster, expectOneCluster, machineOf } from './clusters.ts'
@@ -17,6 +17,8 @@ const DATA = '/var/lib/rancher/k3s'
 const MAPS = '/api/v1/namespaces/default/configmaps'
 /** The disk stall lasts longer than the shared address's lease and the election timeouts of muster and etcd. */
 const STALL_S = 15
+const HOUR_MS = 3_600_000
+const LONG_AGO_MS = -400 * 24 * HOUR_MS
 const SWITCHES_SERVER = 'it connects through another server now'
 const KEEPS_EXPIRED = 'it has renewed its certificate, but still serves the expired certificate'
 
@@ -45,18 +47,18 @@ afterAll(async () => {
 
 const caDirectory = (): string => pathOn(first, `${DATA}/server/tls`)
 
-/** Expires the copy of the serving certificate that the real k3s keeps in the datastore. */
-async function expireInDatastore(): Promise<void> {
+/** Redates the copy of the serving certificate that the real k3s keeps in the datastore. */
+async function redateInDatastore(offsetMs: number): Promise<void> {
   if (!testedK3s.has.includes('real')) return
   const path = '/api/v1/namespaces/kube-system/secrets/k3s-serving'
   const server = machineOf(cluster, first)
   const { data } = JSON.parse((await server.call('GET', path)).text)
-  const crt = await expiredBase64(data['tls.crt'], caDirectory())
+  const crt = await redatedBase64(data['tls.crt'], caDirectory(), offsetMs)
   expect((await server.call('PATCH', path, { data: { 'tls.crt': crt } })).status).toBe(200)
 }
 
-async function expireOnDisks(): Promise<string[]> {
-  const all = await Promise.all(hosts.map((host) => expireAll(pathOn(host, DATA), caDirectory())))
+async function redateOnDisks(offsetMs: number): Promise<string[]> {
+  const all = await Promise.all(hosts.map((host) => redateAll(pathOn(host, DATA), caDirectory(), offsetMs)))
   for (const paths of all) expect(paths.length).toBeGreaterThan(0)
   return all.flat()
 }
@@ -74,8 +76,8 @@ async function clientOn(host: LabHost): Promise<(name: string) => Promise<unknow
 }
 
 async function expectRenewed(paths: readonly string[]): Promise<void> {
-  const isExpired = (path: string) => Date.parse(new X509Certificate(readFileSync(path)).validTo) < Date.now()
-  await expect.poll(() => paths.filter(isExpired), { timeout: TIMEOUT_MS, interval: 1_000 }).toEqual([])
+  const isInvalid = (path: string) => isOutsideValidity(readFileSync(path, 'utf8'), Date.now())
+  await expect.poll(() => paths.filter(isInvalid), { timeout: TIMEOUT_MS, interval: 1_000 }).toEqual([])
   await expectOneCluster(cluster, hosts, 3)
 }
 
@@ -87,13 +89,13 @@ itNeeds(
   'a k3s cluster whose certificates all expired while it was off comes back with its data',
   async () => {
     await (await clientOn(first))('before')
-    await expireInDatastore()
+    await redateInDatastore(LONG_AGO_MS)
     const { exitCode, stdout } = await first.muster(['shutdown', '--yes'], { timeoutMs: TIMEOUT_MS })
     expect(exitCode, stdout).toBe(0)
     console.log(stdout)
     await untilSeen(hosts, 'all are off', () => buttons.off.length === hosts.length)
     for (const host of hosts) await cluster.lab.powerOn(host)
-    const paths = await expireOnDisks()
+    const paths = await redateOnDisks(LONG_AGO_MS)
     const since = new Date().toISOString()
     await start()
     await expectRenewed(paths)
@@ -198,11 +200,26 @@ itNeeds(
   [],
   'muster renews certificates that expire while k3s is running, for example after a clock jump',
   async () => {
-    await expireInDatastore()
+    await redateInDatastore(LONG_AGO_MS)
     const since = new Date().toISOString()
-    await expectRenewed(await expireOnDisks())
+    await expectRenewed(await redateOnDisks(LONG_AGO_MS))
     console.log(`all ready after ${Date.now() - Date.parse(since)} ms`)
     expect(k3sStopsSince(since).filter(({ why }) => why !== KEEPS_EXPIRED)).toHaveLength(hosts.length)
     await (await clientOn(first))('after-the-jump')
+  },
+)
+
+itNeeds(
+  [],
+  'a cluster that formed with clocks eight hours ahead works after they are corrected',
+  async () => {
+    const aheadMs = 8 * HOUR_MS
+    const authorities = globSync(`${caDirectory()}/**/*-ca.crt`).map((path) => readFileSync(path, 'utf8'))
+    expect(authorities.filter((pem) => !isOutsideValidity(pem, Date.now() - aheadMs))).toHaveLength(5)
+    await redateInDatastore(aheadMs)
+    const since = Date.now()
+    await expectRenewed(await redateOnDisks(aheadMs))
+    await (await clientOn(first))('after-the-correction')
+    console.log(`all ready after ${Date.now() - since} ms`)
   },
 )

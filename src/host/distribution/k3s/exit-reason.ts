@@ -5,11 +5,14 @@ import {
   DISK_CAUSES,
   type ExitReason,
   findExitReason,
+  shortened,
+  WEBHOOK,
 } from '../service/exit-reason.ts'
 
 /** Log patterns and the exit causes that they indicate, with the most specific first. */
 const CAUSES: CausePatterns = [
   [/flag provided but not defined: -+\S+|unknown (?:shorthand )?flag: /, 'unknown-flag'],
+  [/Unable to register node.*(?:failed calling|admission) webhook/, 'webhook'],
   // k3s renews its serving certificate at startup, but keeps the expired one in memory if a client connects at that
   // moment (dynamiclistener: loadCert). k3s then rejects its own certificate forever, and never starts etcd.
   [
@@ -61,6 +64,10 @@ export function k3sExitReason(output: string): ExitReason {
   const last = output.slice(Math.max(0, output.lastIndexOf('Starting k3s')))
   const began = findExitReason(INCOMPLETE_BOOTSTRAP, last)
   if (began.cause === 'never-began') return began
+  // Check for a webhook first, because its error quotes a network or certificate error that matches other causes.
+  const webhook = fatalLineIn(last)?.match(WEBHOOK)?.[0]
+  if (webhook !== undefined)
+    return { cause: 'webhook', text: shortened(webhook.replaceAll(/\\+(?=")|[\\"]+$/g, '')) }
   const reason = findExitReason(CAUSES, output)
   if (reason.cause === 'other-settings') return { ...reason, text: mismatched(last) ?? reason.text }
   // If the log shows no known cause for the exit, or only a network error, report k3s' fatal message. A disconnected
@@ -73,12 +80,15 @@ const SHUTDOWN = 'Shutdown request received: '
 /** Matches fatal log lines. Losing a leader election also terminates k3s, although it is logged only as an error. */
 const FATAL_LINE = /level=fatal|leaderelection lost|^panic: /i
 
+const fatalLineIn = (output: string): string | undefined =>
+  output.split('\n').find((line) => line.includes(SHUTDOWN) || FATAL_LINE.test(line))
+
 /**
  * Returns the first fatal message in k3s' output. Later errors are only consequences, because releases since November
  * 2025 shut their components down one by one.
  */
 function reasonIn(last: string): string | null {
-  const line = last.split('\n').find((line) => line.includes(SHUTDOWN) || FATAL_LINE.test(line))
+  const line = fatalLineIn(last)
   if (line === undefined) return null
   const { text } = findExitReason([], line)
   if (!line.includes(SHUTDOWN)) return text

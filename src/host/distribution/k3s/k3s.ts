@@ -34,6 +34,7 @@ import { resetDatastore, SERVER_PASSWORD } from './cluster-reset.ts'
 import { writeFiles } from './config-files.ts'
 import { ensureNodePassword, syncCredentials } from './credentials.ts'
 import { readData } from './data.ts'
+import { reissueServingCertificate } from './future-certificates.ts'
 import { PodNameServers } from './name-servers.ts'
 import { setInternalIp } from './node-address.ts'
 import { apiCredentials, etcdCredentials } from './observe.ts'
@@ -50,6 +51,7 @@ import {
 } from './restored-token.ts'
 import { ensureSnapshot } from './snapshot.ts'
 import { checkOrder, checkPorts } from './start-checks.ts'
+import { StrandedPods } from './stranded-pods.ts'
 import { answersPing, deleteNodePassword } from './supervisor-api.ts'
 import { ensureNewToken } from './token-rotation.ts'
 import { passwordOf, serverPassword } from './tokens.ts'
@@ -73,6 +75,7 @@ export function k3sDistro(options: K3sOptions): Distro {
   const configure = (order: KubernetesOrder, context: StartContext): K3sConfig =>
     k3sConfig(order, { ...context, paths, endpoint, isRooted: root !== '/' })
   const podNetwork = new PodNetwork()
+  const strandedPods = new StrandedPods(root)
   const nameServers = new PodNameServers(root, paths.agent)
   let config: K3sConfig | null = null
   const updateExternalIp = async (
@@ -110,6 +113,7 @@ export function k3sDistro(options: K3sOptions): Distro {
     },
     restartFingerprint: (order, context) =>
       restartFingerprint(order, configure(order, context), k3sEnvironment(order, PATH)),
+    createAuthorities: async () => (await import('./authorities.ts')).createAuthorities(paths),
     launch: (order, { isNew, machine }) => ({
       role: order.role,
       args: k3sArguments(order, paths, []),
@@ -129,6 +133,7 @@ export function k3sDistro(options: K3sOptions): Distro {
       return needsManualRestart ? [...warnings, podsCutOff(K3S.services.server)] : warnings
     },
     isPodNetworkLost: () => podNetwork.isLost,
+    restartStrandedPods: () => strandedPods.restart(),
     // Unlike with k0s, muster need not distribute the CA certificate, because joining nodes download it from k3s.
     sharedFiles: () => [],
     isReachable: (address) => answersPing(serverUrl(address)),
@@ -136,6 +141,7 @@ export function k3sDistro(options: K3sOptions): Distro {
       // Save the password of a k3s that an earlier release has started. After a failure, the next poll retries.
       if (!existsSync(paths.savedNodePassword)) await ensureNodePassword(paths).catch(() => undefined)
       const observed = await clients.observe(order)
+      if (order.role === 'server') await reissueServingCertificate(paths)
       await correctInternalIp(order, observed.self)
       await updateExternalIp(order, observed.self)
       const api = observed.self?.ready === true ? (clients.current?.api ?? null) : null

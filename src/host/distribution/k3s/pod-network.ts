@@ -15,6 +15,7 @@ import { interfaceAttribute } from '../../net/p2p/addresses/interfaces.ts'
 import type { PodNetworkState } from '../kubernetes/restore/reset-pod-network.ts'
 import { k3sCidrs } from './cidrs.ts'
 
+export const SUBNET_FILE = '/run/flannel/subnet.env'
 const DEVICE = 'flannel.1'
 /**
  * How long flannel's device or routes may be missing before the pod network counts as lost. This allows for a restart
@@ -53,7 +54,7 @@ export function flannelState(
 ): PodNetworkState {
   const ranges = k3sCidrs(server.args)['cluster-cidr'].flatMap((list) => list.split(','))
   return {
-    rangeFile: '/run/flannel/subnet.env',
+    rangeFile: SUBNET_FILE,
     interfaces: ['cni0', DEVICE, 'flannel-v6.1', 'flannel-wg', 'flannel-wg-v6'],
     routes:
       flannel === 'none' || through === null

@@ -3,9 +3,10 @@ import { join } from 'node:path'
 import { writeSyncDropIn } from '../kubernetes/power-cut/synced-images.ts'
 import { removeTornVersions } from '../kubernetes/program/unpacked-versions.ts'
 import { discardTornCredentials, ensureNodePassword } from './credentials.ts'
+import { removeFutureCertificates } from './future-certificates.ts'
 import type { K3sPaths } from './paths.ts'
 
-/** Repairs k3s' files after a power cut. Returns the discarded paths, which k3s will regenerate. */
+/** Repairs k3s' files after a power cut or a clock change. Returns the discarded paths, which k3s regenerates. */
 export async function repair(paths: K3sPaths): Promise<string[]> {
   const torn = [...(await removeTornVersions(paths.data)), ...(await discardTornCredentials(paths))]
   await ensureNodePassword(paths)
@@ -14,5 +15,5 @@ export async function repair(paths: K3sPaths): Promise<string[]> {
   const containerd = join(paths.agent, 'etc/containerd')
   await writeSyncDropIn(paths.program, join(containerd, 'config-v3.toml.d'), 3)
   await writeSyncDropIn(paths.program, join(containerd, 'config.toml.d'), 2)
-  return torn
+  return [...torn, ...(await removeFutureCertificates(paths))]
 }

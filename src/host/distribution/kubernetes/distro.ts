@@ -65,6 +65,8 @@ export interface Distro {
   writeFiles(order: KubernetesOrder, context: StartContext): Promise<void>
   /** Serialises the settings that require a restart of k3s or k0s when they change. */
   restartFingerprint(order: KubernetesOrder, context: StartContext): string
+  /** Creates the certificate authorities of a new cluster, before its first start. */
+  createAuthorities?(): Promise<void>
   launch(order: KubernetesOrder, start: LaunchContext): Omit<Launch, 'binary'>
   reset(order: KubernetesOrder, context: StartContext, by: ResetContext): Promise<void>
   podNetworkState(order: KubernetesOrder, machine: MachineNetwork): PodNetworkState
@@ -74,6 +76,8 @@ export interface Distro {
   // --- Monitoring and membership ---
   /** Whether the last check found that local pods cannot reach pods on other machines. Restarting k3s repairs that. */
   isPodNetworkLost(): boolean
+  /** Restarts the pods whose addresses are outside of the Node's pod range, and returns their number. */
+  restartStrandedPods?(): Promise<number>
   /** Whether a server responds at the address. This does not check which cluster the server belongs to. */
   isReachable(address: string, role: KubernetesOrder['role']): Promise<boolean>
   /** Polls the cluster's state. On a k0s server it also creates the Secrets that other nodes need to join. */

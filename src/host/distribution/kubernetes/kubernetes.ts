@@ -21,7 +21,7 @@ import type { ClusterObservation } from '../reconciler/observation.ts'
 import { createService } from '../service/create-service.ts'
 import type { ExitReason } from '../service/exit-reason.ts'
 import { type Launch, type Service, type ServiceManager, serviceManager } from '../service/service.ts'
-import { CONTAINER_GRACE_MS, FAILURES_SHOWN } from '../timing.ts'
+import { FAILURES_SHOWN } from '../timing.ts'
 import { connectKubernetes } from './api.ts'
 import { checkClock } from './certificates/expiry.ts'
 import { InvalidCertificateWatch } from './certificates/void-watch.ts'
@@ -31,12 +31,14 @@ import { kubeconfig } from './kubeconfig.ts'
 import { checkCgroups } from './machine/cgroups.ts'
 import { findExistingCluster } from './machine/existing-cluster.ts'
 import { readMachineNetwork } from './machine/machine-network.ts'
+import { isNodeDeleted, mayRestartToRegister } from './nodes/deleted-node.ts'
 import { localDrainer } from './nodes/drain.ts'
 import { type KubernetesPaths, PATH, serverUrl } from './paths.ts'
 import { removeBlankCniState } from './power-cut/torn-files.ts'
 import { beginBootstrap, finishBootstrap, isBootstrapUnfinished } from './power-cut/unfinished-bootstrap.ts'
 import { addressMissing, isBootstrapBroken, notServingYet, wrongCa } from './problems/kubernetes-problems.ts'
 import { isTokenError, OutputErrors, STILL_RUNS } from './problems/output-errors.ts'
+import { nodeDeleted } from './problems/warnings.ts'
 import { artefactsToNote, keptArtefacts } from './program/artefacts.ts'
 import { ownArchitecture } from './program/elf.ts'
 import { type ArtefactStore, ChecksumCache } from './program/fetch.ts'
@@ -335,7 +337,10 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
     const isNew = order.action === 'initialise' && !hasLog && !order.settings.external
     loop.throwIfSuperseded(order)
     const ran = artefactsToNote(order.settings, readStarted(state), this.#supply?.checksumFor(order.settings))
-    if (isNew) await beginBootstrap(this.#paths)
+    if (isNew) {
+      await beginBootstrap(this.#paths)
+      await this.#distro.createAuthorities?.()
+    }
     await makeDirectoryDurably(state)
     const { outbound = {} } = this.#options
     const proxy = runtimeProxyDigest(outbound, order)
@@ -356,6 +361,8 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
   // --- Monitoring and membership ---
 
   async observe(order: KubernetesOrder): Promise<ClusterObservation> {
+    const pods = (await this.#distro.restartStrandedPods?.()) ?? 0
+    if (pods > 0) this.#reconciler.note('pods.readdressed', { pods })
     const observed = await this.#withUnreadyPart(order, await this.#distro.observe(order))
     // Flush keys and certificates before first reporting this member as healthy, because the cluster then relies on it.
     if (!this.#isSynced && isHealthy(order, observed)) {
@@ -396,7 +403,7 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
     observed: ClusterObservation,
   ): Promise<string | null> {
     const isAgent = order.role === 'agent'
-    if (order.action === 'run' && (await this.#certificates.mustRestart(order)))
+    if (order.action !== 'reset' && (await this.#certificates.mustRestart(order)))
       return 'its certificates are not valid by this machine’s clock, and a start renews them'
     if (!isAgent && this.#hang.isHung(observed, performance.now()))
       return 'it hangs: neither its API nor its datastore has answered for minutes'
@@ -409,6 +416,10 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
       this.#firstExit = null
       this.#outputErrors.forget()
       return null
+    }
+    if (this.#distro.hasNode(order) && (await isNodeDeleted(order, observed, this.#distro.currentApi()))) {
+      if (mayRestartToRegister(order)) return 'its Node was deleted, and a start registers the Node again'
+      this.#reconciler.loop.addProblem(nodeDeleted(this.kind))
     }
     const reason = await this.#outputErrors.read(this.service, performance.now())
     if (reason !== null && isTokenError(reason) && isAgent && order.otherAgentSecret !== null) {
@@ -595,7 +606,7 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
     // host's real containers or deletes its network interfaces.
     if (this.#options.root !== '/' || !this.#distro.hasNode(order)) return
     this.#reconciler.loop.throwIfSuperseded(order)
-    const pods = await stopContainers('k8s.io', CONTAINER_GRACE_MS)
+    const pods = await stopContainers()
     await resetPodNetwork(this.#distro.podNetworkState(order, machine))
     this.#reconciler.note('pods.stopped', { pods, epoch: order.epoch })
   }

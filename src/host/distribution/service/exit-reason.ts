@@ -28,6 +28,7 @@ export type ExitCause =
   | 'damaged'
   | 'unwritable'
   | 'removed'
+  | 'webhook'
   | 'unreachable'
   | 'other'
 
@@ -62,6 +63,9 @@ export const DISK_CAUSES: readonly (readonly [RegExp, ExitCause])[] = [
   [/no space left on device|disk quota exceeded/, 'no-space'],
   [UNWRITABLE, 'unwritable'],
 ]
+
+/** Matches the error for a request that an admission webhook has denied or not answered, and captures its name. */
+export const WEBHOOK = /(?:failed calling|admission) webhook \\*"([\w.-]+).*/
 
 export type CausePatterns = readonly (readonly [RegExp, ExitCause])[]
 
@@ -160,4 +164,4 @@ function unquoted(text: string): string {
 
 export const flagIn = (text: string): string => /(-{1,2}[A-Za-z][\w-]*)/.exec(text)?.[1] ?? text
 
-const shortened = (text: string): string => (text.length > 300 ? `${text.slice(0, 299)}…` : text)
+export const shortened = (text: string): string => (text.length > 300 ? `${text.slice(0, 299)}…` : text)

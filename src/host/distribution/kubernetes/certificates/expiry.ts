@@ -10,8 +10,8 @@ import type { KubernetesPaths } from '../paths.ts'
 import { certificatesExpiring } from '../problems/warnings.ts'
 import type { NodeRole } from '../program/program-info.ts'
 
-const HOUR_MS = 60 * 60_000
-const DAY_MS = 24 * HOUR_MS
+const MINUTE_MS = 60_000
+const DAY_MS = 24 * 60 * MINUTE_MS
 /** How long before expiry muster warns. k3s renews certificates only in their last 120 days (older releases: 90). */
 const WARN_BEFORE_MS = 60 * DAY_MS
 
@@ -54,7 +54,7 @@ export async function readCertificate(
 /** Whether the certificate is expired or not yet valid. Returns false if it cannot be parsed, as during a write. */
 export function isOutsideValidity(pem: string, now: number): boolean {
   const end = expiryOf(pem)
-  return end !== null && (end <= now || Date.parse(new X509Certificate(pem).validFrom) - now > HOUR_MS)
+  return end !== null && (end <= now || Date.parse(new X509Certificate(pem).validFrom) - now > MINUTE_MS)
 }
 
 /** Warns if the certificate at `path`, which a restart would renew, has expired or will expire soon. */

@@ -24,6 +24,7 @@ import {
   tokenMismatch,
   tokenRefused,
   unknownFlag,
+  webhookBlocks,
 } from './kubernetes-problems.ts'
 import { formerAddress } from './restore-problems.ts'
 
@@ -86,6 +87,8 @@ export function kubernetesExitProblem(
       return null
     case 'never-began':
       return bootstrapDataMissing(kind, reason, cluster, order?.action ?? 'run')
+    case 'webhook':
+      return webhookBlocks(kind, text)
     case 'unreachable':
       return serverUnreachable(kind, order?.members.map(({ address }) => address) ?? [], text)
     case 'other':

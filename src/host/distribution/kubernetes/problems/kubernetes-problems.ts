@@ -13,7 +13,7 @@ import {
   RESTORE_HINT,
   type ServerAndPeers,
 } from '../../datastore-problems.ts'
-import type { ExitReason } from '../../service/exit-reason.ts'
+import { type ExitReason, WEBHOOK } from '../../service/exit-reason.ts'
 import type { CidrOverlap } from '../machine/cidr-overlap.ts'
 
 // --- Problems with the binary ---
@@ -319,7 +319,14 @@ export const clockSkew = (kind: KubernetesKind, output: string): HostProblem =>
     `a certificate is not valid according to this machine’s clock, which says ${new Date().toISOString()}: ${output}`,
     / is after /.test(output)
       ? `if the clocks are right, the certificates have expired. To renew the certificates, restart ${kind} on one server at a time`
-      : 'set the clocks of this machine and the servers with `timedatectl set-ntp true`; muster keeps trying',
+      : `set the clocks of this machine and the servers with \`timedatectl set-ntp true\`. If they are right, the certificate was issued while a clock was ahead, and ${kind} starts by itself no later than ${/ is before ([\dTZ:-]+)/.exec(output)?.[1] ?? 'the certificate’s start date'}`,
+  ).problem
+
+export const webhookBlocks = (kind: KubernetesKind, output: string): HostProblem =>
+  failure(
+    `${kind}.webhook`,
+    `an admission webhook keeps ${kind} from starting: ${output}`,
+    `repair the webhook ${WEBHOOK.exec(output)?.[1] ?? 'in this error'}, exempt Nodes and CustomResourceDefinitions from it, or delete its configuration: see \`muster kubectl describe validatingwebhookconfigurations,mutatingwebhookconfigurations\`. If no server is up, see "k3s does not start" in the troubleshooting guide`,
   ).problem
 
 export const noCgroups = (kind: KubernetesKind, output: string): HostProblem =>

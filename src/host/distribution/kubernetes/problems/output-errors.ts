@@ -18,6 +18,7 @@ const REPORTED_CAUSES: ReadonlySet<ExitCause> = new Set([
   'unwritable',
   'removed',
   'no-etcd',
+  'webhook',
 ])
 
 export const STILL_RUNS = 'it runs'

@@ -60,5 +60,12 @@ export const podsCutOff = (service: string): HostProblem => ({
   hint: rollingRestartHint(service),
 })
 
+export const nodeDeleted = (kind: KubernetesKind): HostProblem => ({
+  code: `${kind}.node-deleted`,
+  severity: 'warning',
+  message: 'this machine’s Node was deleted from Kubernetes, so the machine runs no apps',
+  hint: 'to register the Node again, run `muster run -- reboot` on this machine. To remove a machine, use `muster node remove`',
+})
+
 const rollingRestartHint = (service: string): string =>
   `restart the service on one machine at a time: \`muster run -- systemctl restart ${service}\`, or reboot`

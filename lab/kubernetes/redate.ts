@@ -1,6 +1,6 @@
 /**
- * Simulates certificate expiry for k3s. The clock of a Go program cannot be faked, so each certificate is re-signed
- * by its CA with past dates.
+ * Simulates a clock jump for k3s. The clock of a Go program cannot be faked, so each certificate is re-signed
+ * by its CA as if it had been issued `offsetMs` from now.
  */
 import 'reflect-metadata'
 import { createPrivateKey } from 'node:crypto'
@@ -8,12 +8,12 @@ import { existsSync, globSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import * as x509 from '@peculiar/x509'
 
-const DAY_MS = 24 * 3_600_000
+const HOUR_MS = 3_600_000
 const CERTIFICATE = /-----BEGIN CERTIFICATE-----[^-]+-----END CERTIFICATE-----/
 const ALGORITHM = { name: 'ECDSA', namedCurve: 'P-256', hash: 'SHA-256' } as const
 
 /** @param authorities the directory of the CAs, whose keys an agent does not have */
-async function expired(pem: string, authorities: string): Promise<string> {
+async function redated(pem: string, authorities: string, offsetMs: number): Promise<string> {
   const old = new x509.X509Certificate(CERTIFICATE.exec(pem)?.[0] ?? '')
   const issuer = globSync(join(authorities, '**/*-ca.crt')).find(
     (path) => new x509.X509Certificate(readFileSync(path, 'utf8')).subject === old.issuer,
@@ -23,8 +23,8 @@ async function expired(pem: string, authorities: string): Promise<string> {
   const made = await x509.X509CertificateGenerator.create({
     subject: old.subjectName,
     issuer: old.issuerName,
-    notBefore: new Date(Date.now() - 400 * DAY_MS),
-    notAfter: new Date(Date.now() - 35 * DAY_MS),
+    notBefore: new Date(Date.now() + offsetMs - HOUR_MS),
+    notAfter: new Date(Date.now() + offsetMs + 365 * 24 * HOUR_MS),
     publicKey: old.publicKey,
     extensions: old.extensions,
     signingAlgorithm: ALGORITHM,
@@ -39,19 +39,21 @@ async function expired(pem: string, authorities: string): Promise<string> {
   return pem.replace(CERTIFICATE, made.toString('pem'))
 }
 
-/** Expires a base64 certificate from the `data` of a Secret. */
-export async function expiredBase64(crt: string, authorities: string): Promise<string> {
-  return Buffer.from(await expired(Buffer.from(crt, 'base64').toString(), authorities)).toString('base64')
+/** Redates a base64 certificate from the `data` of a Secret. */
+export async function redatedBase64(crt: string, authorities: string, offsetMs: number): Promise<string> {
+  return Buffer.from(await redated(Buffer.from(crt, 'base64').toString(), authorities, offsetMs)).toString(
+    'base64',
+  )
 }
 
 /**
- * Expires all certificates of a machine, including the cached serving certificate of port 6443. Returns their paths.
+ * Redates all certificates of a machine, including the cached serving certificate of port 6443. Returns their paths.
  */
-export async function expireAll(data: string, authorities: string): Promise<string[]> {
+export async function redateAll(data: string, authorities: string, offsetMs: number): Promise<string[]> {
   const changed: string[] = []
   for (const path of globSync([join(data, 'server/tls/**/*.crt'), join(data, 'agent/*.crt')])) {
     const before = readFileSync(path, 'utf8')
-    const after = await expired(before, authorities)
+    const after = await redated(before, authorities, offsetMs)
     if (after === before) continue
     writeFileSync(path, after)
     changed.push(path)
@@ -59,7 +61,7 @@ export async function expireAll(data: string, authorities: string): Promise<stri
   const copy = join(data, 'server/tls/dynamic-cert.json')
   if (existsSync(copy)) {
     const secret = JSON.parse(readFileSync(copy, 'utf8')) as { data: Record<string, string> }
-    secret.data['tls.crt'] = await expiredBase64(secret.data['tls.crt'] ?? '', authorities)
+    secret.data['tls.crt'] = await redatedBase64(secret.data['tls.crt'] ?? '', authorities, offsetMs)
     writeFileSync(copy, JSON.stringify(secret))
   }
   return changed

@@ -1,0 +1,25 @@
+/** Detects that this machine's Node was deleted. A kubelet registers its Node only once after each start. */
+import type { KubernetesOrder } from '../../../../core/plan/orders.ts'
+import type { ClusterObservation } from '../../reconciler/observation.ts'
+import type { KubernetesApi } from '../api.ts'
+import { nullOnApiError } from '../observe-etcd.ts'
+import { awaitsRebuild } from '../restore/stale-pods.ts'
+
+/** Whether the API server confirms that the Node, which has been ready since the last start, no longer exists. */
+export async function isNodeDeleted(
+  order: KubernetesOrder,
+  { self, unready }: ClusterObservation,
+  api: KubernetesApi | null,
+): Promise<boolean> {
+  if (self !== null || unready === undefined || api === null) return false
+  if (order.action !== 'run' || awaitsRebuild(order)) return false
+  return (await nullOnApiError(api.node(order.self.name).then((node) => node === null))) === true
+}
+
+/**
+ * Whether muster restarts the program to register the Node again. It restarts no server on which the quorum of other
+ * servers may depend (rule 6 of docs/protocol.md). k3s removes the etcd member of such a server, which then rejoins.
+ * k0s needs a reboot, because its pods would keep their old addresses.
+ */
+export const mayRestartToRegister = ({ kind, role, settings, servers }: KubernetesOrder): boolean =>
+  kind === 'k3s' && (role === 'agent' || settings.external || servers.length === 1)
