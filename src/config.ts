@@ -38,6 +38,7 @@ import { machineEnvironment } from './host/base/environment/machine-environment.
 import { KAIROS_CLOUD_CONFIG } from './host/os/kairos/cloud-config.ts'
 
 export { ConfigError, type ConfigIssue } from './config/config-error.ts'
+export { configuredHosts } from './config/local/configured-hosts.ts'
 export { originOptionsOf } from './config/local/host-settings.ts'
 export { encryptionOf, updateUnencryptedCopy } from './config/machine/at-boot.ts'
 export {

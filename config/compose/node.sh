@@ -38,6 +38,14 @@ check_inotify() {
     'Run this on the Docker host: sudo sysctl fs.inotify.max_user_instances=1024' >&2
 }
 
+# k3s' load balancer uses the legacy iptables unless lsmod lists nf_tables, which it does not if nftables is built in.
+check_iptables() {
+  unshare --net iptables-nft -t nat -S >/dev/null 2>&1 && grep -qs '^nf_tables ' /proc/modules && return
+  unshare --net iptables-legacy -t nat -S >/dev/null 2>&1 && return
+  echo "warning: this kernel has no legacy iptables, so the svclb pods will crash, and apps will not answer at the published port." \
+    "Run 'sudo modprobe -a iptable_nat iptable_filter' on the Docker host, or reach apps with 'kubectl port-forward'." >&2
+}
+
 # The token expects three machines, and five could form two clusters. Additional machines therefore wait for the bootstrap.
 wait_for_bootstrap() {
   case $(uname -n) in node-[123]) return ;; esac
@@ -101,6 +109,7 @@ forward_dns() {
 check_rights
 check_memory
 check_inotify
+check_iptables
 open_network_settings
 shield_kernel
 open_cgroups

@@ -1,12 +1,14 @@
 /** Implements `muster doctor`, which checks this machine and its connections. */
 
 import { existsSync, statSync } from 'node:fs'
+import { hostname } from 'node:os'
 import { join } from 'node:path'
 import type { Command } from 'commander'
 import { locationText } from '../config/config-error.ts'
-import { ConfigError, type NodeConfig, originOptionsOf, readConfig } from '../config.ts'
+import { ConfigError, configuredHosts, type NodeConfig, originOptionsOf, readConfig } from '../config.ts'
 import type { HostProblem, ReportedProblem } from '../core/base/problem.ts'
 import { namesInOldProblem } from '../core/old-formats/sentences.ts'
+import { placeholderNameProblems } from '../core/status/name-problems.ts'
 import type { StatusDocument } from '../core/status/status.ts'
 import { NoDaemonError } from '../host/api/errors.ts'
 import { pathText, stageText } from '../host/api/status-text.ts'
@@ -22,6 +24,7 @@ import { checkKubernetesProgram } from '../host/observe/preflight/kubernetes-pro
 import { checkListenAddresses } from '../host/observe/preflight/listen-addresses.ts'
 import { meshTrafficProblems } from '../host/observe/preflight/mesh-traffic.ts'
 import { missingDiskProblem } from '../host/observe/preflight/state-disks.ts'
+import { nodeName } from '../host/state/identity/claim.ts'
 import {
   type ConfigOption,
   type Context,
@@ -82,7 +85,11 @@ async function doctor(options: ConfigOption & JsonOption & SocketOption, context
             status === null && !hasMesh(config) ? CHECK_NAMES : CHECKS_WHILE_RUNNING,
           )),
           ...(status === null
-            ? [...(await checkKubernetesProgram(config)), await checkListenAddresses(config.listen)]
+            ? [
+                ...(await checkKubernetesProgram(config)),
+                await checkListenAddresses(config.listen),
+                hostNameCheck(),
+              ]
             : []),
           ...(await checkFirewalls({ ...config, cluster: config.settings.cluster })),
           ...(await checkEnvironment({
@@ -147,6 +154,12 @@ function mountCheck(config: NodeConfig): CheckResult[] {
   return problem === null ? [] : [{ name: 'mounts', about: '', problems: [problem] }]
 }
 
+const hostNameCheck = (): CheckResult => ({
+  name: 'host name',
+  about: hostname(),
+  problems: placeholderNameProblems(nodeName(hostname())),
+})
+
 const isOfToken = (code: string): boolean => code.includes('token')
 
 /** Describes the token without revealing its secret. */
@@ -164,7 +177,12 @@ const machineChecks = (config: NodeConfig, names: readonly CheckName[]): Promise
   Promise.all(
     names.map(async (name) => {
       const { cluster, serverPreference } = config.settings
-      const problems = await runCheck(name, { ...config, cluster, mayServe: serverPreference !== 'never' })
+      const problems = await runCheck(name, {
+        ...config,
+        cluster,
+        mayServe: serverPreference !== 'never',
+        hosts: configuredHosts(config),
+      })
       return { name, about: '', problems }
     }),
   )

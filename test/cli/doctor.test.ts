@@ -38,6 +38,7 @@ describe('muster doctor', () => {
       'ports',
       'disk',
       'listening',
+      'host',
       'kernel',
       'clock',
       'watchdog',

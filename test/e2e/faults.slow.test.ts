@@ -326,7 +326,7 @@ it('a machine reports mesh.range-overlap and does not bootstrap if `vpn.cidr` ov
   const upArguments = cluster.upWith('overlap', { vpn: { cidr: '10.77.0.0/16' } })
   await host.startDaemon({ upArguments })
   const problem = await untilProblem(host, 'mesh.range-overlap')
-  expect(problem.message).toContain('10.77.0.0/16 overlaps the local route 10.77.0.0/16 through eth0')
+  expect(problem.message).toContain(`10.77.0.0/16 overlaps the local network ${host.address}/16 through eth0`)
   expect(problem.hint).toContain('vpn.cidr')
   const isHeld = ({ cluster: { id }, waitingFor }: StatusDocument) =>
     id === null && waitingFor.some((text) => text.includes('an operator to fix'))

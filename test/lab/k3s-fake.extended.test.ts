@@ -87,7 +87,7 @@ describe('the fake k3s', () => {
       const members = [{ name: 'ada-0123abcd', peerURLs: ['https://10.77.9.9:2380'] }]
       const { exitCode, stderr } = await tryJoin(version, {
         '/v1-k3s/config': critical,
-        '/v1-k3s/server-bootstrap': await makeAuthorities(),
+        '/v1-k3s/server-bootstrap': await makeAuthorities(root),
         '/db/info': { members },
       })
       expect(k3sExitReason(stderr).cause).toBe('duplicate-name')
@@ -98,7 +98,7 @@ describe('the fake k3s', () => {
 
 it('the fake k3s v1.35.1 exits if its etcd data contains no CA certificates, and muster classifies the exit as an unfinished initialisation', async () => {
   const directory = join(root, 'half')
-  saveAuthorities(join(directory, 'server'), await makeAuthorities())
+  saveAuthorities(join(directory, 'server'), await makeAuthorities(root))
   mkdirSync(join(directory, 'server/db/etcd/member/wal'), { recursive: true })
   const flags = [`--data-dir=${directory}`, `--config=${join(root, 'none')}`, '--token=secret']
   const program = await installK3s(join(directory, 'k3s'), { version: 'v1.35.1+k3s1' })

@@ -24,12 +24,12 @@ webhooks:
     rules: [{apiGroups: [apiextensions.k8s.io], apiVersions: ['*'], operations: ['*'], resources: ['*']}]
 `
 
-const muster = (host: LabHost, words: string, input = '') =>
-  outputOf(host.muster(words.split(' '), { input, timeoutMs: 600_000 }))
+const kubectl = (host: LabHost, words: string, input = '') =>
+  outputOf(host.exec([parts.k3s, 'kubectl', ...words.split(' ')], { input, timeoutMs: 120_000 }))
 
 /** Installs the webhook, restarts the server, and returns the hint that its status then shows. */
 async function hintAfterRestart(lab: Shop['lab'], host: LabHost): Promise<string> {
-  await muster(host, 'kubectl create -f -', WEBHOOK)
+  await kubectl(host, 'create -f -', WEBHOOK)
   await lab.powerOff(host)
   await lab.powerOn(host)
   await host.startDaemon()
@@ -50,7 +50,7 @@ itNeeds(
       const host = shop.serverCalled((await shop.machinesOf('app=till'))[0])
       const other = shop.servers.find((server) => server !== host) ?? host
       const deletedAt = Date.now()
-      await muster(other, `kubectl delete node ${host.name} --wait=false`)
+      await kubectl(other, `delete node ${host.name} --wait=false`)
       await eventually('the server leaves etcd', () => logged(host, 'datastore.moved-aside').length > 0)
       await shop.untilWell()
       await shop.untilQuiet(Date.now(), 15_000)
@@ -61,8 +61,8 @@ itNeeds(
       }
 
       const hint = await hintAfterRestart(shop.lab, host)
-      expect(await muster(other, /`muster (.+?)`/.exec(hint)?.[1] ?? '')).toContain('check.policy.test')
-      await muster(other, 'kubectl delete validatingwebhookconfiguration policy')
+      expect(await kubectl(other, /`kubectl (.+?)`/.exec(hint)?.[1] ?? '')).toContain('check.policy.test')
+      await kubectl(other, 'delete validatingwebhookconfiguration policy')
       await shop.untilWell()
     })
   },
@@ -106,18 +106,19 @@ itNeeds(
     const before = await eventually('the pod answers', answeringAddress)
 
     const deletedAt = Date.now()
-    await muster(server, `kubectl delete node ${agent.name}`)
+    await kubectl(server, `delete node ${agent.name}`)
     await expect
       .poll(async () => (await answeringAddress()) ?? before, { timeout: OUTAGE_MAX_MS, interval: 1_000 })
       .not.toBe(before)
     console.log(`the agent’s pod answers again after ${Date.now() - deletedAt} ms`)
 
     await hintAfterRestart(cluster.lab, server)
-    const withoutWebhooks =
-      '--kube-apiserver-arg=disable-admission-plugins=ValidatingAdmissionWebhook,MutatingAdmissionWebhook'
-    const args = JSON.stringify([...WITH_ADD_ONS, '--disable=traefik', withoutWebhooks])
-    await muster(server, `config set distribution.args ${args} --accept-downtime --yes`)
-    await muster(server, 'status --wait ready --timeout 3m')
-    await muster(server, 'kubectl delete validatingwebhookconfiguration policy')
+    const input =
+      'kube-apiserver-arg+: ["disable-admission-plugins=ValidatingAdmissionWebhook,MutatingAdmissionWebhook"]'
+    const script =
+      'mkdir -p /etc/rancher/k3s/config.yaml.d; cat >/etc/rancher/k3s/config.yaml.d/no-webhooks.yaml'
+    await outputOf(server.exec(['sh', '-ec', script], { input }))
+    await server.untilStatus('k3s stays up', ({ self }) => self.stage === 'ready', 180_000)
+    await kubectl(server, 'delete validatingwebhookconfiguration policy')
   },
 )

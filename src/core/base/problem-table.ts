@@ -113,6 +113,7 @@ export const PROBLEMS = {
   'config.servers': 'The cluster will have a different number of servers than the configuration suggests.',
   'config.template': 'A value contains a Jinja template placeholder, which muster does not expand.',
   'config.token-readable': 'Every user of this machine can read the file with the network token.',
+  'config.unmatched-rule': 'A rule in `distribution.rules` matches no machine.',
   'config.unread': 'A configuration file has changed since the daemon started.',
   'config.vpn': 'Kairos would run a VPN alongside Kubernetes with this setting, but muster runs none.',
   'config.weak-token': 'The token is insecure, because it is too short or comes from an example.',
@@ -210,6 +211,7 @@ export const PROBLEMS = {
   'k3s.pods-cut-off': 'Pods on this machine lost their network when the mesh interface was recreated.',
 
   'kernel.modules-missing': 'The kernel lacks modules that Kubernetes needs.',
+  'kernel.no-legacy-iptables': 'iptables uses the legacy back end, but the kernel has only nftables.',
   'leader.none': 'The servers have no leader, so nothing in the cluster’s plan can change.',
 
   'listen.failed': 'muster cannot listen on one of its addresses.',
@@ -226,10 +228,12 @@ export const PROBLEMS = {
   'mesh.no-wireguard': 'The kernel has no WireGuard, and wireguard-go is missing.',
   'mesh.not-permitted': 'muster is not permitted to change this machine’s network.',
   'mesh.port-taken': 'Another program is using the mesh’s UDP port.',
-  'mesh.range-overlap': 'The mesh’s range overlaps a local network, so the mesh interface is not created.',
+  'mesh.range-overlap': 'The mesh’s range overlaps a network or a server that this machine needs.',
   'mesh.range-taken': 'A local network within the mesh’s range appeared while the mesh was up.',
   'mesh.unreachable': 'This machine has no path through the mesh to another member.',
   'mesh.userspace-failed': 'wireguard-go failed to start, or has exited.',
+
+  'name.placeholder': 'A machine has, or joined with, a host name such as `localhost`.',
 
   'names.unwritten': 'The machines’ names cannot be written into the hosts file.',
 
@@ -266,6 +270,12 @@ export const PROBLEMS = {
 
   'plan.conflict': 'This machine has seen two plans of the cluster that contradict each other.',
 
+  'programs.busybox': 'Volume backups need full versions of programs that come from BusyBox.',
+
+  'range.mesh': 'The mesh range contains an address that this machine uses.',
+  'range.pod': 'The pod range contains an address that this machine uses.',
+  'range.service': 'The Service range contains an address that this machine uses.',
+
   'release.below-level': 'Another machine’s muster is too old for the cluster’s format level.',
   'release.too-new': 'Another machine’s muster is too new to work with this one.',
   'release.too-old': 'Another machine’s muster is too old to work with this one.',
@@ -289,6 +299,8 @@ export const PROBLEMS = {
 
   'rollout.stopped-waiting': 'A rollout goes on although apps lack replicas, or their state is unknown.',
   'secrets.exposed': 'A revoked server may have copied the cluster’s secrets.',
+
+  'selinux.unconfined': 'SELinux is enforcing, but does not separate pods.',
 
   'server.no-spare': 'A server is unreachable, and no machine is eligible to replace it.',
   'server.not-replaced': 'A server is unreachable, and automatic replacement is disabled.',

@@ -47,6 +47,7 @@ import { earlierInstallationProblems, withoutMisleadingHints } from './earlier-i
 import { guarded, type OnBug } from './guard.ts'
 import { bootstrapLatencyProblems, latencyProblems } from './latency-problems.ts'
 import { lifetimeLimitProblems } from './lifetime-limits.ts'
+import { memberNameProblems, placeholderNameProblems, unmatchedRuleProblems } from './name-problems.ts'
 import { podRangeProblems } from './pod-range.ts'
 import { rolloutProblems, waitingForRollouts } from './rollout-problems.ts'
 import { problemsOfOthers, tickSharedProblems } from './shared-problems.ts'
@@ -71,6 +72,15 @@ const SOURCES: Readonly<Record<string, ProblemSource>> = {
   'pod-range': ofMember((_state, plan) => podRangeProblems(plan)),
   limits: lifetimeLimitProblems,
   config: ofMember((state, plan) => configDiffers(state.settings, plan)),
+  names: (state) => {
+    const plan = planOf(state)
+    if (plan === null || memberOf(plan, state.id) === undefined)
+      return placeholderNameProblems(state.claim.name)
+    return memberNameProblems(plan.members, ({ id }) => recordOf(state, id)?.claim.name)
+  },
+  rules: ofMember((_state, { settings, members }) =>
+    unmatchedRuleProblems(settings.k3s?.rules ?? [], members),
+  ),
   clones: cloneProblems,
   others: problemsOfOthers,
   datastore: (state, now) => distributionProblems(state, now, now - sinceOf(state.since, QUORUMLESS, now)),

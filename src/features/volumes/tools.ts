@@ -6,6 +6,8 @@ import {
   runProgram,
   streamProgram,
 } from '../../host/base/run-program.ts'
+import { isFromBusyBox } from '../../host/base/system/busybox.ts'
+import { installHint } from '../../host/base/system/packages.ts'
 import { VolumeError } from './errors.ts'
 
 export interface Pace {
@@ -65,11 +67,11 @@ export async function runTool(tool: string, args: readonly string[], options: To
       : isLive && result.exitCode === PARTIAL_EXIT_CODES[tool] && serious.length === 0
   )
     return result.stdout
-  if (result.exitCode === 127)
-    throw new VolumeError(
-      `${tool} is not installed`,
-      'install restic, GNU coreutils, findutils and util-linux on the affected machine, for example with `apt-get install restic`',
-    )
+  if (result.exitCode === 127 || isFromBusyBox(result)) {
+    const why = isFromBusyBox(result) ? 'does not work with BusyBox’s programs' : 'is not installed'
+    const install = installHint(['restic', 'rsync', 'coreutils', 'findutils', 'util-linux'])
+    throw new VolumeError(`${tool} ${why}`, `on the affected machine, ${install}`)
+  }
   throw new ToolError(tool, serious.slice(0, 4).join('; ') || result.why, result)
 }
 

@@ -1,6 +1,7 @@
 /** Starts the core state machine, and connects its effects to the components that execute them. */
 
 import { randomBytes } from 'node:crypto'
+import { configuredHosts } from '../../config.ts'
 import { withDefaults } from '../../core/base/setting-keys.ts'
 import type { NodeStart } from '../../core/events.ts'
 import { meshNames } from '../../core/mesh-order.ts'
@@ -50,7 +51,7 @@ export async function runFirstChecks({
   identity,
 }: DaemonContext): Promise<FirstChecks> {
   const mayServe = machineClaim(identity, config.settings).serverPreference !== 'never'
-  const prospect = { ...config, cluster, mayServe }
+  const prospect = { ...config, cluster, mayServe, hosts: configuredHosts(config) }
   return { prospect, first: durable?.certified ? { problems: [], routes: '' } : await runChecks(prospect) }
 }
 
@@ -92,6 +93,7 @@ export function startCore(base: DaemonContext, parts: OrderedParts, { prospect, 
     first,
     status: driver.status,
     planned: () => driver.settings()?.settings ?? null,
+    memberAddresses: () => driver.status().nodes.flatMap(({ address }) => address ?? []),
     traffic: () => parts.mesh.traffic(),
     onProblems: (codes) => driver.handle({ kind: 'preflight', codes }),
     log: log.write,

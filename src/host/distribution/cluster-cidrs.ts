@@ -1,14 +1,21 @@
 /** Determines the cluster's pod and service CIDRs. Both lists are empty in a cluster without Kubernetes. */
 import { type ClusterSettings, isKubernetes } from '../../core/base/settings.ts'
-import { k3sCidrs } from './k3s/cidrs.ts'
-import type { CidrOverlap } from './kubernetes/machine/cidr-overlap.ts'
+import type { ClusterRange } from '../net/ranges/conflicts.ts'
+import { type Cidrs, k3sCidrs } from './k3s/cidrs.ts'
 
-export function clusterCidrs({
-  distribution,
-  k3s,
-}: Pick<ClusterSettings, 'distribution' | 'k3s'>): Readonly<Record<CidrOverlap['flag'], readonly string[]>> {
+export function clusterCidrs({ distribution, k3s }: Pick<ClusterSettings, 'distribution' | 'k3s'>): Cidrs {
   if (!isKubernetes(distribution)) return { 'cluster-cidr': [], 'service-cidr': [] }
   return distribution === 'k3s' ? k3sCidrs(k3s?.server.args ?? []) : K0S_CIDRS
+}
+
+export const flagOf = (purpose: ClusterRange['purpose']): keyof Cidrs =>
+  purpose === 'pod' ? 'cluster-cidr' : 'service-cidr'
+
+export function kubernetesRanges(cluster: Pick<ClusterSettings, 'distribution' | 'k3s'>): ClusterRange[] {
+  const cidrs = clusterCidrs(cluster)
+  return (['pod', 'service'] as const).flatMap((purpose) =>
+    cidrs[flagOf(purpose)].map((cidr) => ({ purpose, cidr })),
+  )
 }
 
 /** k0s' default pod and service CIDRs, which muster keeps (k0s: docs/configuration.md, spec.network). */

@@ -4,6 +4,7 @@ import { errorCode, errorText } from '../../core/base/error-text.ts'
 import type { HostProblem, ProblemCode } from '../../core/base/problem.ts'
 import type { KubernetesKind } from '../../core/base/settings.ts'
 import { DATA_DAMAGED } from '../../core/plan/datastore-alarms.ts'
+import { installHint } from '../base/system/packages.ts'
 import type { CredentialPaths } from './etcd/credentials.ts'
 import type { Marker } from './marker.ts'
 
@@ -59,7 +60,7 @@ export const noKubernetes = (endpoint: string, { ca, client }: CredentialPaths):
   failure(
     'datastore.no-kubernetes',
     'this cluster runs only etcd, so there is no kubeconfig',
-    `to connect to etcd, run this on a server: \`ETCDCTL_API=3 etcdctl --endpoints=${endpoint} --cacert=${ca} --cert=${client} --key=${client} endpoint health\` (to install etcdctl: apt install etcd-client)`,
+    `to connect to etcd, run this on a server: \`ETCDCTL_API=3 etcdctl --endpoints=${endpoint} --cacert=${ca} --cert=${client} --key=${client} endpoint health\` (for etcdctl, ${installHint(['etcd-client'])})`,
   )
 
 export const meshOnlyCluster = (): DatastoreError =>
@@ -98,7 +99,7 @@ export const noEtcd = (binary: string): DatastoreError =>
   failure(
     'datastore.no-etcd',
     `the program ${binary} is not installed`,
-    '`apt-get install etcd-server && systemctl disable --now etcd`',
+    `${installHint(['etcd-server'])}, and disable the package’s own service, as with \`systemctl disable --now etcd\``,
   )
 
 export const etcdNotFetched = (cause: Pick<HostProblem, 'message' | 'hint'> | null): DatastoreError =>
@@ -130,7 +131,7 @@ export const brokenEtcd = (binary: string, found: string): DatastoreError =>
   failure(
     'datastore.no-etcd',
     `${binary} is ${found}`,
-    `replace the file with an etcd binary for this machine; if the file came from Debian's package, run \`apt-get install --reinstall etcd-server\``,
+    'replace the file with an etcd binary for this machine, or reinstall the package that the file came from',
   )
 
 export const slowEtcd = (binary: string, seconds: number): DatastoreError =>
@@ -169,7 +170,7 @@ export const noSpace = (what: string): DatastoreError =>
   )
 
 const MAKE_ROOM =
-  'free up space with etcdctl (`apt install etcd-client`), as described in docs/troubleshooting.md under “A full datastore”'
+  'free up space with etcdctl, as described in docs/troubleshooting.md under “A full datastore”'
 
 /** Reports etcd's NOSPACE alarm. Only k3s defragments itself and clears the alarm on restart, so its hint differs. */
 export const spaceAlarm = (kind: 'etcd' | KubernetesKind): HostProblem => ({
@@ -230,7 +231,7 @@ export const noEtcdutl = (): DatastoreError =>
   failure(
     'datastore.no-tool',
     'restoring a snapshot needs etcdutl or etcdctl, and this machine has neither',
-    '`apt-get install etcd-client`',
+    installHint(['etcd-client']),
   )
 
 export const restoreFailed = (output: string): DatastoreError =>

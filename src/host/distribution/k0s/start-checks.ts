@@ -2,7 +2,6 @@
 import { existsSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import type { KubernetesOrder } from '../../../core/plan/orders.ts'
-import { K0S_CIDRS } from '../cluster-cidrs.ts'
 import { namesIn } from '../data-directory.ts'
 import { checkPortFree } from '../free-port.ts'
 import { findCidrOverlap } from '../kubernetes/machine/cidr-overlap.ts'
@@ -13,10 +12,10 @@ import { checkReservedSettings } from '../kubernetes/start/reserved-settings.ts'
 import { JOIN_PORT, KONNECTIVITY_PORT } from './paths.ts'
 
 export function checkOrder(order: KubernetesOrder, machine: MachineNetwork): void {
-  const { role, self, servers, agentSecret } = order
+  const { role, agentSecret } = order
   checkReservedSettings('k0s', order)
   if (role === 'agent' && agentSecret === null) throw noAgentSecret('k0s')
-  const overlap = findCidrOverlap(K0S_CIDRS, machine.ranges, [self, ...servers], order.clusterId !== null)
+  const overlap = findCidrOverlap(order, machine)
   if (overlap !== null)
     throw rangesOverlap(
       'k0s',

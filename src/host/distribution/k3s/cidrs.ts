@@ -1,10 +1,11 @@
 /** Determines k3s' pod and service CIDRs from the user's flags, or else from k3s' defaults. */
 import { POD_RANGE, SERVICE_RANGE } from '../../../core/kubernetes/bootstrap-flags.ts'
-import { type CidrOverlap, findCidrOverlap } from '../kubernetes/machine/cidr-overlap.ts'
 import { flagValues } from './user-flags.ts'
 
-export function k3sCidrs(args: readonly string[]): Readonly<Record<CidrOverlap['flag'], readonly string[]>> {
-  const valuesOf = (flag: CidrOverlap['flag'], standard: string): string[] => {
+export type Cidrs = Readonly<Record<'cluster-cidr' | 'service-cidr', readonly string[]>>
+
+export function k3sCidrs(args: readonly string[]): Cidrs {
+  const valuesOf = (flag: keyof Cidrs, standard: string): string[] => {
     const values = flagValues(args, flag)
     return values.length > 0 ? values : [standard]
   }
@@ -13,10 +14,3 @@ export function k3sCidrs(args: readonly string[]): Readonly<Record<CidrOverlap['
     'service-cidr': valuesOf('service-cidr', SERVICE_RANGE),
   }
 }
-
-type Given = Parameters<typeof findCidrOverlap>
-
-export const k3sCidrOverlap = (
-  args: readonly string[],
-  ...others: [interfaces: Given[1], servers: Given[2], clusterExists?: boolean]
-): CidrOverlap | null => findCidrOverlap(k3sCidrs(args), ...others)

@@ -38,6 +38,7 @@ const CAUSES: CausePatterns = [
     /cannot assign requested address|no such network interface|unable to find .*interface|failed to find interface/i,
     'interface-missing',
   ],
+  [/\(legacy\): can't initialize iptables table .*(?:Table does not exist|iptables who)/, 'legacy-iptables'],
   [/failed to find (?:\w+ )?cgroup|cpuset cgroup|memory cgroup|host using cgroup v1/, 'no-cgroups'],
   [
     /invalid (?:value|argument|flag)|invalid CIDR|must be one of|not supported with|cannot be used/,

@@ -36,8 +36,8 @@ export async function removeFutureCertificates({ server }: K3sPaths): Promise<st
 }
 
 /**
- * Makes a running k3s reissue the certificate of port 6443 if it is not valid yet. The Secret has an annotation for each
- * name in the certificate. Without one for 127.0.0.1, k3s issues a new certificate at the next local connection.
+ * Makes a running k3s reissue the certificate of port 6443 if it is not valid yet. The Secret has an annotation for
+ * each name in the certificate. Without one for 127.0.0.1, k3s issues a new certificate at the next local connection.
  */
 export async function reissueServingCertificate(paths: K3sPaths): Promise<void> {
   if (!needsReissue(join(paths.server, SERVING_COPY), paths.server)) return

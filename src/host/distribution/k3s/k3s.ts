@@ -2,6 +2,7 @@
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
 import type { KubernetesOrder } from '../../../core/plan/orders.ts'
+import { iptablesBackEnds } from '../../base/system/kernel-modules.ts'
 import { asideOf, moveAside } from '../data-directory.ts'
 import { nothingToSave, notSaved } from '../datastore-problems.ts'
 import { urlOf } from '../etcd/arguments.ts'
@@ -118,7 +119,11 @@ export function k3sDistro(options: K3sOptions): Distro {
       role: order.role,
       args: k3sArguments(order, paths, []),
       extra: isNew ? ['--cluster-init'] : [],
-      environment: { ...withNoProxy(k3sEnvironment(order, PATH), order, machine), ...K3S.environment(paths) },
+      environment: {
+        ...iptablesMode(root),
+        ...withNoProxy(k3sEnvironment(order, PATH), order, machine),
+        ...K3S.environment(paths),
+      },
     }),
     reset: (order, context, by) => resetDatastore(order, configure(order, context), context, paths, by),
     podNetworkState: (order, machine) => flannelState(order.settings, machine.interface, paths.data),
@@ -215,4 +220,10 @@ export function k3sDistro(options: K3sOptions): Distro {
       podNetwork.forget()
     },
   }
+}
+
+/** Selects the kernel's only iptables back end. k3s' bundled iptables would guess by the distribution's name. */
+function iptablesMode(root: string): Record<string, string> {
+  const [only, other] = iptablesBackEnds(root)
+  return only !== undefined && other === undefined ? { IPTABLES_MODE: only } : {}
 }

@@ -1,11 +1,12 @@
 /** Checks the settings, address ranges and ports before k3s starts. */
 import type { KubernetesOrder } from '../../../core/plan/orders.ts'
+import { flagOf } from '../cluster-cidrs.ts'
 import { checkPortFree } from '../free-port.ts'
+import { findCidrOverlap } from '../kubernetes/machine/cidr-overlap.ts'
 import type { MachineNetwork } from '../kubernetes/machine/machine-network.ts'
 import { API_PORT, ETCD_CLIENT_PORT, ETCD_PEER_PORT } from '../kubernetes/paths.ts'
 import { noAgentSecret, noEndpoint, rangesOverlap } from '../kubernetes/problems/kubernetes-problems.ts'
 import { checkReservedSettings } from '../kubernetes/start/reserved-settings.ts'
-import { k3sCidrOverlap } from './cidrs.ts'
 import { checkDropIns } from './drop-ins.ts'
 import type { K3sPaths } from './paths.ts'
 
@@ -15,17 +16,17 @@ export async function checkOrder(
   paths: K3sPaths,
   endpoint: string | null,
 ): Promise<void> {
-  const { role, settings, self, servers, agentSecret } = order
+  const { role, settings, agentSecret } = order
   checkReservedSettings('k3s', order)
   await checkDropIns(paths.config)
   if (role === 'agent' && agentSecret === null) throw noAgentSecret('k3s')
   if (role === 'server' && settings.external && endpoint === null) throw noEndpoint('k3s')
   const clusterExists = order.clusterId !== null
-  const overlap = k3sCidrOverlap(settings.server.args, machine.ranges, [self, ...servers], clusterExists)
+  const overlap = findCidrOverlap(order, machine)
   if (overlap !== null) {
     const how = clusterExists
       ? 'change the address range of the conflicting network, because k3s cannot change the pod and service ranges of an existing cluster'
-      : `choose another range, such as \`args: [--${overlap.flag}=172.20.0.0/16]\` under muster.distribution, and apply it with \`muster config apply FILE\``
+      : `choose another range, such as \`args: [--${flagOf(overlap.range.purpose)}=172.20.0.0/16]\` under muster.distribution, and apply it with \`muster config apply FILE\``
     throw rangesOverlap('k3s', overlap, how)
   }
 }

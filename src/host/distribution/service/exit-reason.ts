@@ -19,6 +19,7 @@ export type ExitCause =
   | 'interface-missing'
   | 'former-address'
   | 'no-cgroups'
+  | 'legacy-iptables'
   | 'no-space'
   | 'learner-waits'
   | 'no-etcd'

@@ -2,6 +2,8 @@
 import { errorText } from '../../../core/base/error-text.ts'
 import type { HostProblem, ProblemCode } from '../../../core/base/problem.ts'
 import type { PolicyDenial } from '../../base/security-policy.ts'
+import { installHint } from '../../base/system/packages.ts'
+import { conflictText, type RangeConflict } from '../ranges/conflicts.ts'
 
 export class MeshError extends Error {
   readonly code = 'MUSTER_E_MESH'
@@ -17,34 +19,25 @@ export class MeshError extends Error {
 const failure = (code: ProblemCode, message: string, hint: string): MeshError =>
   new MeshError({ code, severity: 'error', message, hint })
 
-/** Shown in place of the interface name for a route without a single device, such as a multipath route. */
-const SEVERAL = 'several interfaces'
-
-export const rangeOverlap = (
-  cidr: string,
-  { dst, dev = SEVERAL }: { dst: string; dev?: string | undefined },
-): MeshError =>
+export const rangeOverlap = (conflict: RangeConflict): MeshError =>
   failure(
     'mesh.range-overlap',
-    `the mesh range ${cidr} overlaps the local route ${dst} through ${dev}, so muster does not create the mesh interface`,
+    `${conflictText(conflict)}, so muster does not create the mesh interface`,
     'set vpn.cidr to a free range before the cluster is formed, or change the local network',
   )
 
 /** The error for a local network that appeared inside the mesh range after the mesh was already up. */
-export const rangeTaken = (
-  cidr: string,
-  { dst, dev = SEVERAL }: { dst: string; dev?: string | undefined },
-): MeshError =>
+export const rangeTaken = (conflict: RangeConflict): MeshError =>
   failure(
     'mesh.range-taken',
-    `the local route ${dst} through ${dev} lies in the mesh range ${cidr}: this machine cannot reach members in the overlapping range, and has no mesh after a reboot`,
+    `${conflictText(conflict)}: this machine cannot reach members in the overlapping range, and has no mesh after a reboot`,
     'give that network another range, for example in its router’s settings; the mesh range cannot change after the cluster is formed',
   )
 
 export const toolMissing = (tool: string): MeshError =>
   tool === 'wg'
-    ? failure('mesh.no-wg', 'the command wg is not in PATH', '`apt-get install wireguard-tools`')
-    : failure('mesh.no-ip', 'the command ip is not in PATH', '`apt-get install iproute2`')
+    ? failure('mesh.no-wg', 'the command wg is not in PATH', installHint(['wireguard-tools']))
+    : failure('mesh.no-ip', 'the command ip of iproute2 is not in PATH', installHint(['iproute2']))
 
 export const noWireguard = (): MeshError =>
   failure(

@@ -21,6 +21,7 @@ const routeSchema = z.object({
   dev: z.string().optional(),
   gateway: z.string().optional(),
   type: z.string().optional(),
+  table: z.string().optional(),
   nexthops: z.array(z.object({ dev: z.string().optional() })).optional(),
 })
 export type IpRoute = z.infer<typeof routeSchema>
@@ -39,6 +40,10 @@ export async function surveyNetwork(): Promise<NetworkSurvey> {
   if (result === null) throw toolFailed('ip address show', outcome.stderr)
   return result
 }
+
+/** Returns the IPv4 routes of all tables, including those of VPNs. */
+export const routesOfAllTables = async (): Promise<IpRoute[]> =>
+  parseRoutes((await runNetworkTool('ip', ['-json', '-4', 'route', 'show', 'table', 'all'])).stdout)
 
 export function linkNamed({ links }: NetworkSurvey, name: string): IpLink | null {
   return links.find((link) => link.ifname === name) ?? null
@@ -107,39 +112,6 @@ export function linkCommands(
 }
 
 /**
- * Finds a route that overlaps the mesh range. Default routes are ignored because the mesh route is more specific. Wider
- * routes via a gateway, such as 10.0.0.0/8, are ignored because they do not imply that the range is in use.
- */
-export function overlappingRoute(cidr: string, routes: readonly IpRoute[], own: string): IpRoute | null {
-  const range = ipaddr.IPv4.parseCIDR(cidr)
-  const found = routes.find((route) => {
-    if (devicesOf(route).includes(own)) return false
-    const other = prefixOf(route)
-    if (other === null || other[1] === 0) return false
-    if (route.gateway !== undefined && other[1] < range[1]) return false
-    return range[1] <= other[1] ? other[0].match(range) : range[0].match(other)
-  })
-  return found ?? null
-}
-
-/**
- * Finds a route that would divert mesh traffic, or a local address in the mesh range. Wider routes, as from DHCP or a
- * VPN, do not conflict. Pod interfaces are ignored, because kube-proxy may assign members' addresses to one.
- */
-export function conflictingRoute(
-  cidr: string,
-  { links, routes }: NetworkSurvey,
-  own: string,
-): IpRoute | null {
-  const narrow = routes.filter((route) => (prefixOf(route)?.[1] ?? 0) >= prefixLength(cidr))
-  const addresses = links.flatMap(({ ifname, addr_info }) =>
-    addr_info.flatMap(({ local }) => (local === undefined ? [] : [{ dst: local, dev: ifname }])),
-  )
-  const others = [...narrow, ...addresses].filter((route) => !devicesOf(route).some(isPodInterface))
-  return overlappingRoute(cidr, others, own)
-}
-
-/**
  * Computes the mesh MTU: the smallest MTU of the links to the endpoints, minus 60 bytes for IPv4 or 80 for IPv6
  * (WireGuard 32, UDP 8, IP 20 or 40). The result never exceeds the default, because only the first hop is visible and a
  * peer may later be reached over IPv6.
@@ -171,7 +143,7 @@ export function meshMtu(endpoints: readonly string[], { links, routes }: Network
   return Math.max(mtu, MTU_MIN)
 }
 
-const devicesOf = (route: IpRoute): string[] =>
+export const devicesOf = (route: IpRoute): string[] =>
   [route.dev, ...(route.nexthops ?? []).map((hop) => hop.dev)].filter((device) => device !== undefined)
 
 function prefixOf(route: IpRoute): [ipaddr.IPv4, number] | null {

@@ -3,6 +3,7 @@
 import { ResidentShell } from '../../base/resident-shell.ts'
 import { type ProgramOutcome, runProgram } from '../../base/run-program.ts'
 import { likelyDenial } from '../../base/security-policy.ts'
+import { isFromBusyBox } from '../../base/system/busybox.ts'
 import { deniedByPolicy, type MeshError, notPermitted, toolFailed, toolMissing } from './mesh-problems.ts'
 import { TOOL_TIMEOUT_MS } from './mesh-timing.ts'
 
@@ -48,7 +49,7 @@ export async function runNetworkTool(
             killDescendants: true,
           })
         : await runProgram(tool, args, { ...options, input: stdin.text })
-  if (result.errno === 'ENOENT') throw toolMissing(tool)
+  if (result.errno === 'ENOENT' || isFromBusyBox(result)) throw toolMissing(tool)
   if (result.errno === 'EACCES') throw permissionError(tool, tool, result.errno)
   const what = `${tool} ${args.slice(0, 3).join(' ')}`.trim()
   if (result.isTimedOut) throw toolFailed(what, `no answer in ${TOOL_TIMEOUT_MS / 1_000} s`)

@@ -4,26 +4,24 @@
  */
 import type { MeshOrder } from '../../../core/plan/orders.ts'
 import { HOSTS_FILE, writeHostNames } from '../hosts-file.ts'
+import { findConflicts } from '../ranges/conflicts.ts'
+import { localNetworks } from '../ranges/local-networks.ts'
 import { rangeOverlap } from './mesh-problems.ts'
-import {
-  conflictingRoute,
-  hasAddress,
-  linkNamed,
-  type NetworkSurvey,
-  surveyNetwork,
-} from './network-survey.ts'
+import { hasAddress, linkNamed, type NetworkSurvey, surveyNetwork } from './network-survey.ts'
 import { readDump, removeInterface } from './wireguard-interface.ts'
 
 export async function freeMeshRange(order: MeshOrder, name: string, ownKey: string): Promise<NetworkSurvey> {
   const { cidr, address } = order
   const seen = await surveyNetwork()
   const link = linkNamed(seen, name)
-  const route = link !== null && hasAddress(link, address, cidr) ? null : conflictingRoute(cidr, seen, name)
-  if (route === null) return seen
-  if (route.dev === undefined || !(await isOwn(route.dev, ownKey))) throw rangeOverlap(cidr, route)
-  await removeInterface(route.dev)
+  if (link !== null && hasAddress(link, address, cidr)) return seen
+  const [conflict] = findConflicts([{ purpose: 'mesh', cidr }], localNetworks(seen.routes, name), 'formed')
+  if (conflict === undefined) return seen
+  const { device } = conflict.use
+  if (device === undefined || !(await isOwn(device, ownKey))) throw rangeOverlap(conflict)
+  await removeInterface(device)
   // Also remove the host names that muster added to /etc/hosts for the mesh interface that it just deleted.
-  await writeHostNames(HOSTS_FILE, route.dev, []).catch(() => undefined)
+  await writeHostNames(HOSTS_FILE, device, []).catch(() => undefined)
   return await freeMeshRange(order, name, ownKey)
 }
 

@@ -8,47 +8,32 @@ import { existsSync } from 'node:fs'
 import { delimiter, dirname, join } from 'node:path'
 import { errorCode } from '../../../core/base/error-text.ts'
 import type { HostProblem } from '../../../core/base/problem.ts'
-import { type ClusterSettings, isKubernetes } from '../../../core/base/settings.ts'
+import { isKubernetes } from '../../../core/base/settings.ts'
 import { freeBytes } from '../../base/files/free-space.ts'
 import { isExecutable } from '../../base/files/read.ts'
-import { clusterCidrs } from '../../distribution/cluster-cidrs.ts'
+import { isBusyBox } from '../../base/system/busybox.ts'
+import { lacksKernelModule } from '../../base/system/kernel-modules.ts'
 import { DatastoreError } from '../../distribution/datastore-problems.ts'
 import { etcdVersion } from '../../distribution/etcd/process.ts'
 import { checkPortFree } from '../../distribution/free-port.ts'
-import { findCidrOverlap } from '../../distribution/kubernetes/machine/cidr-overlap.ts'
-import { readMachineNetwork } from '../../distribution/kubernetes/machine/machine-network.ts'
 import { API_PORT, ETCD_CLIENT_PORT, ETCD_PEER_PORT } from '../../distribution/kubernetes/paths.ts'
 import { noVxlan } from '../../distribution/kubernetes/problems/kubernetes-problems.ts'
 import { ownArchitecture } from '../../distribution/kubernetes/program/elf.ts'
-import {
-  MeshError,
-  noTun,
-  noWireguard,
-  portTaken,
-  rangeOverlap,
-  rangeTaken,
-  toolMissing,
-} from '../../net/mesh/mesh-problems.ts'
-import {
-  conflictingRoute,
-  linkNamed,
-  overlappingRoute,
-  surveyNetwork,
-} from '../../net/mesh/network-survey.ts'
-import { readKernelRoutes } from '../../net/mesh/pod-routes.ts'
+import { MeshError, noTun, noWireguard, portTaken, toolMissing } from '../../net/mesh/mesh-problems.ts'
 import type { PreflightConfig } from './environment.ts'
-import { lacksKernelModule, lacksKernelWireguard, modulesHint } from './kernel-module.ts'
+import { lacksKernelWireguard, modulesHint } from './kernel-module.ts'
 import { existingKubernetes } from './kubernetes-program.ts'
+import { networkFingerprint, newClusterRangeProblems } from './ranges.ts'
 
 type Check = (config: PreflightConfig) => Promise<readonly HostProblem[]>
 
 const CHECKS = {
   programs: async (config) => [
     ...(await meshPrograms(config)),
-    ...(await podNetwork(config)),
+    ...podNetwork(config),
     ...(await etcdProgram(config)),
   ],
-  ranges: async (config) => [...(await meshRange(config)), ...podRanges(config)],
+  ranges: newClusterRangeProblems,
   ports: async (config) => [...(await meshPort(config)), ...(await datastorePorts(config))],
   disk: diskSpace,
 } satisfies Readonly<Record<string, Check>>
@@ -66,7 +51,7 @@ export interface PreflightResult {
 }
 
 export async function runChecks(config: PreflightConfig): Promise<PreflightResult> {
-  const routes = readKernelRoutes()
+  const routes = networkFingerprint()
   return { routes, problems: (await Promise.all(CHECK_NAMES.map((name) => runCheck(name, config)))).flat() }
 }
 
@@ -84,16 +69,16 @@ async function meshPrograms({ cluster }: PreflightConfig): Promise<HostProblem[]
   if (cluster.vpnMode === 'none') return []
   const missing: HostProblem[] = []
   for (const tool of ['ip', 'wg'] as const)
-    if (!(await isInPath(tool))) missing.push(toolMissing(tool).problem)
+    if (!(await isInPath(tool)) || (await isBusyBox(tool))) missing.push(toolMissing(tool).problem)
   const hasUserspace = await isInPath('wireguard-go')
   if ((!hasUserspace || !existsSync('/dev/net/tun')) && (await lacksKernelWireguard()))
     missing.push((hasUserspace ? noTun('ENOENT') : noWireguard()).problem)
   return missing
 }
 
-async function podNetwork({ cluster: { distribution, k3s } }: PreflightConfig): Promise<HostProblem[]> {
+function podNetwork({ cluster: { distribution, k3s } }: PreflightConfig): HostProblem[] {
   const needsVxlan = distribution === 'k3s' && k3s?.flannel === 'vxlan'
-  return needsVxlan && (await lacksKernelModule('vxlan')) ? [noVxlan(modulesHint())] : []
+  return needsVxlan && lacksKernelModule('vxlan') ? [noVxlan(modulesHint())] : []
 }
 
 async function isInPath(program: string): Promise<boolean> {
@@ -106,45 +91,6 @@ async function etcdProgram({ cluster, etcd, mayServe }: PreflightConfig): Promis
   if (etcd.some(({ arch }) => arch === ownArchitecture())) return []
   if (cluster.distribution === 'etcd' && mayServe) await etcdVersion('/usr/bin/etcd')
   return []
-}
-
-async function meshRange({ cluster, interfaceName }: PreflightConfig): Promise<HostProblem[]> {
-  if (cluster.vpnMode === 'none') return []
-  const route = overlappingRoute(cluster.vpnCidr, (await surveyNetwork()).routes, interfaceName)
-  return route === null ? [] : [rangeOverlap(cluster.vpnCidr, route).problem]
-}
-
-/**
- * Finds routes that conflict with the mesh's IP range. Returns no conflicts while the mesh interface is down.
- */
-export async function meshRangeConflicts(
-  { vpnMode, vpnCidr }: Pick<ClusterSettings, 'vpnMode' | 'vpnCidr'>,
-  interfaceName: string,
-): Promise<readonly HostProblem[]> {
-  if (vpnMode === 'none') return []
-  const seen = await surveyNetwork()
-  const isUp = (linkNamed(seen, interfaceName)?.addr_info.length ?? 0) > 0
-  const route = isUp ? conflictingRoute(vpnCidr, seen, interfaceName) : null
-  return route === null ? [] : [rangeTaken(vpnCidr, route).problem]
-}
-
-function podRanges({ cluster }: PreflightConfig): HostProblem[] {
-  const { distribution: kind, k3s } = cluster
-  if (!isKubernetes(kind) || k3s === null) return []
-  const found = findCidrOverlap(clusterCidrs(cluster), readMachineNetwork('').ranges, [])
-  if (found === null) return []
-  const { flag, range, with: other } = found
-  return [
-    {
-      code: `${kind}.range-overlap`,
-      severity: 'error',
-      message: `the ${flag === 'cluster-cidr' ? 'pod' : 'service'} IP range ${range} overlaps ${other}`,
-      hint:
-        kind === 'k0s'
-          ? 'k0s always uses this range: use k3s, or move this machine to a different subnet'
-          : `for a new cluster, set a different range on every machine, such as \`args: [--${flag}=172.20.0.0/16]\` under muster.distribution, and restart muster. For an existing cluster, renumber the overlapping network instead`,
-    },
-  ]
 }
 
 async function meshPort({ cluster, meshPort: port }: PreflightConfig): Promise<HostProblem[]> {

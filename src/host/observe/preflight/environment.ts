@@ -7,9 +7,13 @@ import type { HostProblem, ReportedProblem } from '../../../core/base/problem.ts
 import { type ClusterSettings, isKubernetes } from '../../../core/base/settings.ts'
 import { readTextOrNull } from '../../base/files/read.ts'
 import type { Variables } from '../../base/outbound/settings.ts'
+import { isBusyBox } from '../../base/system/busybox.ts'
+import { installHint } from '../../base/system/packages.ts'
 import type { EtcdArchives } from '../../distribution/etcd/release.ts'
+import { isFlagSet } from '../../distribution/k3s/user-flags.ts'
 import { noCgroups } from '../../distribution/kubernetes/problems/kubernetes-problems.ts'
 import { parseAddress } from '../../net/p2p/addresses/addresses.ts'
+import type { KnownHost } from '../../net/ranges/known-hosts.ts'
 import { probeTcp } from '../../net/reachability.ts'
 import { kubernetesModuleProblems } from './kernel-module.ts'
 
@@ -41,6 +45,9 @@ export async function checkEnvironment(
     { name: 'kernel', about: release(), problems: [...kernelProblems(cluster, root), ...modules] },
     { name: 'clock', about: new Date(now()).toISOString(), problems: clockProblems(root, now()) },
     ...checkWatchdog(root),
+    ...(isKubernetes(cluster.distribution)
+      ? [...checkSelinux(cluster, root), ...(await checkBusyBox(root))]
+      : []),
     ...(await Promise.all(peers.map(checkPeer))),
   ]
 }
@@ -83,6 +90,42 @@ function clockProblems(root: string, now: number): HostProblem[] {
   if (!existsSync(timesync) || existsSync(join(timesync, 'synchronized'))) return []
   const message = 'no time server has set the clock yet'
   return [{ code: 'clock.unset', severity: 'warning', message, hint }]
+}
+
+function checkSelinux({ distribution: kind, k3s }: ClusterSettings, root: string): CheckResult[] {
+  if (readTextOrNull(join(root, 'sys/fs/selinux/enforce'))?.trim() !== '1') return []
+  const isEnabled = k3s !== null && [k3s.server, k3s.agent].every(({ args }) => isFlagSet(args, 'selinux'))
+  const problem: HostProblem = {
+    code: 'selinux.unconfined',
+    severity: 'warning',
+    message: `SELinux is enforcing, but by default ${kind} does not use it to separate pods from each other and from the host`,
+    hint:
+      kind === 'k3s'
+        ? 'if you need that separation, install k3s as /usr/local/bin/k3s with the policy k3s-selinux, and add `--selinux` to distribution.args and distribution.agent.args'
+        : 'if you need that separation, follow the SELinux page of the k0s documentation',
+  }
+  return [{ name: 'SELinux', about: 'enforcing', problems: isEnabled ? [] : [problem] }]
+}
+
+/** The programs that volume backups need in full, by package. */
+const FULL_PROGRAMS = {
+  coreutils: ['rm', 'du', 'sync'],
+  findutils: ['find', 'xargs'],
+  'util-linux': ['setpriv', 'ionice', 'unshare'],
+}
+
+async function checkBusyBox(root: string): Promise<CheckResult[]> {
+  const packageOf = new Map<string, string>()
+  for (const [name, programs] of Object.entries(FULL_PROGRAMS))
+    for (const program of programs) if (await isBusyBox(program)) packageOf.set(program, name)
+  if (packageOf.size === 0) return []
+  const problem: HostProblem = {
+    code: 'programs.busybox',
+    severity: 'warning',
+    message: `volume backups do not work with BusyBox’s ${[...packageOf.keys()].join(', ')}`,
+    hint: installHint([...new Set(packageOf.values())], root),
+  }
+  return [{ name: 'BusyBox', about: '', problems: [problem] }]
 }
 
 /** Matches devices that are not hardware watchdogs: softdog, and Intel AMT, which only raises an alert. */
@@ -170,5 +213,7 @@ export interface PreflightConfig {
   /** The UDP port of the WireGuard mesh. */
   readonly meshPort: number
   readonly mayServe: boolean
+  /** The hosts that muster's configuration names, which the cluster's IP ranges must not contain. */
+  readonly hosts?: readonly KnownHost[]
   readonly root?: string
 }

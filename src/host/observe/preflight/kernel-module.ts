@@ -1,22 +1,13 @@
 /** Detects missing kernel modules. */
 import { existsSync } from 'node:fs'
-import { readFile } from 'node:fs/promises'
 import { release } from 'node:os'
-import { join } from 'node:path'
 import type { HostProblem } from '../../../core/base/problem.ts'
-import { readTextOrNull } from '../../base/files/read.ts'
 import { runProgram } from '../../base/run-program.ts'
+import { iptablesBackEnds, lacksKernelModule } from '../../base/system/kernel-modules.ts'
+import { distributionIds } from '../../base/system/packages.ts'
+import { legacyIptables } from '../../distribution/kubernetes/problems/kubernetes-problems.ts'
 import { TOOL_TIMEOUT_MS } from '../../net/mesh/mesh-timing.ts'
 import { toolEnvironment } from '../../net/mesh/network-tools.ts'
-
-/** Returns true only if the module is certainly missing. A container usually cannot see the host's module lists. */
-export async function lacksKernelModule(name: string, root = '/'): Promise<boolean> {
-  if (existsSync(join(root, 'sys/module', name))) return false
-  const modules = join(root, 'lib/modules', release())
-  const lists = ['modules.builtin', 'modules.dep'].map((list) => readFile(join(modules, list), 'utf8'))
-  const texts = await Promise.all(lists).catch(() => null)
-  return texts !== null && !texts.some((text) => text.includes(`/${name}.ko`))
-}
 
 /**
  * Tests for kernel WireGuard by creating an interface in a temporary network namespace. Module lists are not enough,
@@ -34,7 +25,7 @@ export async function lacksKernelWireguard(): Promise<boolean> {
   const { ok, stderr } = await runProgram('unshare', [...asRoot, '--net', ...add], options)
   if (ok) return false
   const isUnknown = /Unknown device type|RTNETLINK answers: (?:Operation n|N)ot supported/.test(stderr)
-  return isUnknown || (await lacksKernelModule('wireguard'))
+  return isUnknown || lacksKernelModule('wireguard')
 }
 
 /** The modules for containers, the pod network, and the iptables rules of Services and network policies. */
@@ -44,24 +35,25 @@ const KUBERNETES_MODULES =
   )
 
 export async function kubernetesModuleProblems(root: string): Promise<HostProblem[]> {
-  const missing: string[] = []
-  for (const name of KUBERNETES_MODULES) if (await lacksKernelModule(name, root)) missing.push(name)
-  // iptables needs one of its two back ends.
-  if ((await lacksKernelModule('nft_compat', root)) && (await lacksKernelModule('ip_tables', root)))
-    missing.push('nft_compat')
-  if (missing.length === 0) return []
+  const missing = KUBERNETES_MODULES.filter((name) => lacksKernelModule(name, root))
+  const backEnds = iptablesBackEnds(root)
+  if (backEnds.length === 0) missing.push('nft_compat')
+  if (missing.length === 0) return backEnds.includes('legacy') ? [] : await legacyIptablesProblems(root)
   const message = `this kernel lacks modules that Kubernetes needs: ${missing.join(', ')}`
   // Without ip_set, k3s runs but enforces no network policies.
   const severity = missing.join() === 'ip_set' ? 'warning' : 'error'
   return [{ code: 'kernel.modules-missing', severity, message, hint: modulesHint(root) }]
 }
 
+/** k3s prefers the machine's iptables to its own. */
+async function legacyIptablesProblems(root: string): Promise<HostProblem[]> {
+  const { stdout } = await runProgram('iptables', ['--version'], { timeoutMs: TOOL_TIMEOUT_MS })
+  return stdout.includes('(legacy)') ? [legacyIptables(stdout, root)] : []
+}
+
 /** Names the package that has the running kernel's optional modules. */
 export function modulesHint(root = '/'): string {
-  const ids =
-    readTextOrNull(join(root, 'etc/os-release'))
-      ?.match(/^ID(_LIKE)?=.*/gm)
-      ?.join() ?? ''
+  const ids = distributionIds(root)
   if (/rhel|fedora|centos/.test(ids)) return `run \`dnf install kernel-modules-extra-${release()}\``
   if (ids.includes('ubuntu')) return `run \`apt-get install linux-modules-extra-${release()}\``
   if (ids.includes('debian')) return `run \`apt-get install --reinstall linux-image-${release()}\``

@@ -1,6 +1,6 @@
 /**
  * Checks this machine and its connectivity to peers until the machine is ready, and reports problems that may delay the
- * cluster's bootstrap. After bootstrap, this module watches for new networks that overlap the mesh's IP range.
+ * cluster's bootstrap. After bootstrap, this module watches for new networks that overlap the cluster's IP ranges.
  */
 
 import type { NodeId } from '../../../core/base/ids.ts'
@@ -10,13 +10,12 @@ import type { StatusDocument } from '../../../core/status/status.ts'
 import type { WriteLog } from '../../base/log/log.ts'
 import { coalescedSleep } from '../../base/shared-timer.ts'
 import { ETCD_PEER_PORT } from '../../distribution/kubernetes/paths.ts'
-import { readKernelRoutes } from '../../net/mesh/pod-routes.ts'
 import type { PeerTraffic } from '../../net/mesh/wg.ts'
 import { isOnLocalNetwork } from '../../net/p2p/addresses/addresses.ts'
 import { addressesOn, isVirtualInterface } from '../../net/p2p/addresses/interfaces.ts'
 import type { Network } from '../../net/p2p/types.ts'
 import { answersTcp, isUdpRefused } from '../../net/reachability.ts'
-import { meshRangeConflicts, type PreflightResult, runCheck, runChecks } from './checks.ts'
+import { type PreflightResult, runCheck, runChecks } from './checks.ts'
 import type { PreflightConfig } from './environment.ts'
 import {
   NEIGHBOUR_PROTOCOL,
@@ -27,6 +26,7 @@ import {
   sendReport,
 } from './neighbour-protocol.ts'
 import { Neighbours } from './neighbours.ts'
+import { formedClusterRangeProblems, networkFingerprint } from './ranges.ts'
 
 const ROUND_MS = 10_000
 const EXCHANGE_MS = 5_000
@@ -43,7 +43,8 @@ const PROBLEMS_MAX = 8
 const stableAddresses = (meshInterface: string): string =>
   [...addressesOn((name) => name !== meshInterface && !isVirtualInterface(name))].sort().join()
 
-const isRangeOverlap = ({ code }: Pick<HostProblem, 'code'>): boolean => code.endsWith('.range-overlap')
+const isRangeOverlap = ({ code }: Pick<HostProblem, 'code'>): boolean =>
+  code.endsWith('.range-overlap') || code.startsWith('range.')
 /**
  * The problem code that is reported while changed kernel routes are being checked for overlaps with the cluster's IP
  * ranges. Reporting a problem keeps the cluster from forming before the result is known.
@@ -55,6 +56,7 @@ export interface PreflightOptions {
   readonly first: PreflightResult
   readonly status: () => StatusDocument
   readonly planned: () => ClusterSettings | null
+  readonly memberAddresses: () => readonly string[]
   readonly traffic: () => Promise<readonly PeerTraffic[]>
   readonly onProblems: (codes: readonly string[]) => void
   readonly log: WriteLog
@@ -73,7 +75,7 @@ export interface Preflight {
 }
 
 export function startPreflight(options: PreflightOptions): Preflight {
-  const { prospect, first, status, planned, traffic, onProblems, log, routes = readKernelRoutes } = options
+  const { prospect, first, status, planned, traffic, onProblems, log, routes = networkFingerprint } = options
   const isFormed = (): boolean => planned() !== null
   const { meshPort, interfaceName } = prospect
   const hasMesh = prospect.cluster.vpnMode !== 'none'
@@ -103,14 +105,16 @@ export function startPreflight(options: PreflightOptions): Preflight {
     setProblems(found?.problems ?? [])
     reportProblems()
   }
-  /** Rechecks the IP ranges if the routes changed, as they do after a late DHCP lease or a newly connected cable. */
+  /** Rechecks the IP ranges if the routes or name servers changed, as after a late DHCP lease. */
   const checkNewRoutes = async (): Promise<void> => {
     const routesNew = routes()
     if (routesNew === routesThen) return
     routesThen = routesNew
     const cluster = planned()
     if (cluster !== null) {
-      later = await meshRangeConflicts(cluster, interfaceName).catch(() => later)
+      later = await formedClusterRangeProblems({ ...prospect, cluster }, options.memberAddresses()).catch(
+        () => later,
+      )
       return
     }
     reportProblems([POSSIBLE_OVERLAP])

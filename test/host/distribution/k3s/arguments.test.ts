@@ -12,7 +12,6 @@ import {
   k3sEnvironment,
   restartFingerprint,
 } from '../../../../src/host/distribution/k3s/arguments.ts'
-import { k3sCidrOverlap } from '../../../../src/host/distribution/k3s/cidrs.ts'
 import { k3sPaths } from '../../../../src/host/distribution/k3s/paths.ts'
 import {
   agentPassword,
@@ -246,16 +245,5 @@ describe('network detection for k3s', () => {
     expect(machineNetworkOf('10.86.0.1', { eth0: all.eth0 }, null).interface).toBeNull()
     const moved = [info('192.168.1.100', '192.168.1.100/32'), ...all.eth0]
     expect(machineNetworkOf('10.86.0.1', { ...all, eth0: moved }, 'eth0').lanAddress).toBe('192.168.1.11')
-  })
-
-  it('finds pod and service CIDRs that overlap an interface or a server address', () => {
-    const mesh = [{ interface: 'muster0', cidr: '10.86.0.1/16' }]
-    expect(k3sCidrOverlap([], mesh, [])).toBeNull()
-    expect(k3sCidrOverlap(['--cluster-cidr=10.86.128.0/17'], mesh, [])).toMatchObject({
-      flag: 'cluster-cidr',
-    })
-    expect(k3sCidrOverlap(['--service-cidr', '10.0.0.0/8'], mesh, [])?.with).toContain('muster0')
-    expect(k3sCidrOverlap([], [{ interface: 'eth0', cidr: '10.43.7.9/24' }], [])?.flag).toBe('service-cidr')
-    expect(k3sCidrOverlap([], [], [{ name: 'node-9', address: '10.42.3.4' }])?.with).toContain('node-9')
   })
 })

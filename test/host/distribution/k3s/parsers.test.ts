@@ -5,7 +5,6 @@ import {
   reservedReason,
   reservedVariable,
 } from '../../../../src/core/kubernetes/reserved-flags.ts'
-import { k3sCidrOverlap } from '../../../../src/host/distribution/k3s/cidrs.ts'
 import { k3sExitReason } from '../../../../src/host/distribution/k3s/exit-reason.ts'
 import { K3S } from '../../../../src/host/distribution/k3s/program.ts'
 import {
@@ -373,29 +372,27 @@ describe('diagnosing a k3s exit from the k3s log', () => {
   })
 })
 
-describe('the overlap check for pod and service CIDRs', () => {
-  it('checks the default pod CIDR of k3s unless --cluster-cidr sets a different CIDR', () => {
-    expect(k3sCidrOverlap([], [{ interface: 'eth0', cidr: '10.42.3.1/24' }], [])).toEqual({
-      flag: 'cluster-cidr',
-      range: '10.42.0.0/16',
-      with: 'eth0 (10.42.3.1/24)',
-    })
-    const args = ['--cluster-cidr=10.60.0.0/16']
-    expect(k3sCidrOverlap(args, [{ interface: 'eth0', cidr: '10.42.3.1/24' }], [])).toBeNull()
+describe('the exit reason of k3s', () => {
+  const fatal = (error: string): string =>
+    `time="2027-01-02T10:00:00Z" level=fatal msg=${JSON.stringify(`failed to start controllers: ${'…'.repeat(300)}: ${error}`)}`
+
+  it.each([
+    'failed calling webhook "check.policy.test": dial tcp 10.43.0.9:443: connect: connection refused',
+    'failed calling webhook "check.policy.test": x509: certificate has expired or is not yet valid',
+    'admission webhook "check.policy.test" denied the request: invalid value',
+  ])('names the webhook in the fatal error %j', (text) => {
+    expect(k3sExitReason(fatal(text))).toEqual({ cause: 'webhook', text })
   })
 
-  it('accepts a pod CIDR that lies inside a larger host subnet only if the cluster already exists', () => {
-    const wider = [{ interface: 'eth0', cidr: '10.1.2.3/8' }]
-    expect(k3sCidrOverlap([], wider, [])).toMatchObject({ flag: 'cluster-cidr' })
-    expect(k3sCidrOverlap([], wider, [], true)).toBeNull()
-    const within = [{ interface: 'eth0', cidr: '10.42.3.1/24' }]
-    expect(k3sCidrOverlap([], within, [], true)).toMatchObject({ flag: 'cluster-cidr' })
+  it('is not a webhook that failed before an unrelated fatal error', () => {
+    const logged =
+      'E0102 10:00:00.000000 1 dispatcher.go:225] failed calling webhook "check.policy.test": EOF'
+    expect(k3sExitReason(`${logged}\n${fatal('no space left on device')}`).cause).toBe('no-space')
   })
 
-  it('reports an overlap if --service-cidr contains a server’s IP address, and ignores a malformed CIDR', () => {
-    const servers = [{ name: 'ada', address: '10.86.0.1' }]
-    expect(k3sCidrOverlap(['--service-cidr', '10.0.0.0/8'], [], servers)?.flag).toBe('service-cidr')
-    expect(k3sCidrOverlap(['--service-cidr=nonsense'], [], servers)).toBeNull()
+  it('is the legacy iptables if the kernel lacks its tables', () => {
+    const error = "iptables v1.8.11 (legacy): can't initialize iptables table `nat': Table does not exist"
+    expect(k3sExitReason(fatal(error)).cause).toBe('legacy-iptables')
   })
 })
 

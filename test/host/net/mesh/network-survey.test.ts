@@ -2,13 +2,11 @@ import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { serviceRoutes } from '../../../../src/host/net/mesh/kernel-routes.ts'
 import {
-  conflictingRoute,
   hasAddress,
   type IpLink,
   type IpRoute,
   linkChange,
   meshMtu,
-  overlappingRoute,
   parseSurvey,
 } from '../../../../src/host/net/mesh/network-survey.ts'
 
@@ -19,79 +17,6 @@ const link = (ifname: string, mtu: number, ...addresses: [string, number][]): Ip
   mtu,
   flags: ['UP'],
   addr_info: addresses.map(([local, prefixlen]) => ({ family: 'inet', local, prefixlen })),
-})
-
-describe('the check for routes that overlap the mesh CIDR (10.86.0.0/16 by default)', () => {
-  it.each([['10.86.0.0/16'], ['10.86.3.0/24'], ['10.86.3.4'], ['10.0.0.0/8'], ['10.86.0.0/15']])(
-    'finds a conflict with a route whose destination is %j',
-    (dst) => {
-      expect(overlappingRoute(CIDR, [route('default'), route(dst)], 'muster0')).toEqual(route(dst))
-    },
-  )
-
-  it.each([
-    ['default'],
-    ['0.0.0.0/0'],
-    ['10.87.0.0/16'],
-    ['10.85.255.0/24'],
-    ['192.168.0.0/16'],
-    ['10.87.0.0'],
-  ])('finds no conflict with a route whose destination is %j', (dst) => {
-    expect(overlappingRoute(CIDR, [route(dst)], 'muster0')).toBeNull()
-  })
-
-  it('ignores a route through the mesh interface', () => {
-    expect(overlappingRoute(CIDR, [route('10.86.0.0/16', 'muster0')], 'muster0')).toBeNull()
-  })
-
-  it('reports an overlapping route that has several next hops', () => {
-    const several = { dst: '10.86.1.0/24', nexthops: [{ dev: 'eth0' }, { dev: 'eth1' }] }
-    expect(overlappingRoute(CIDR, [several], 'muster0')).toEqual(several)
-  })
-
-  it('ignores a 10.0.0.0/8 route through a gateway', () => {
-    const by = (dst: string) => ({ ...route(dst), gateway: '192.168.1.1' })
-    expect(overlappingRoute(CIDR, [by('10.0.0.0/8')], 'muster0')).toBeNull()
-    expect(overlappingRoute(CIDR, [by('10.86.0.0/16')], 'muster0')).toEqual(by('10.86.0.0/16'))
-  })
-
-  it('detects overlaps correctly for random pairs of mesh CIDR and route', () => {
-    const prefix = fc.tuple(fc.integer({ min: 0, max: 255 }), fc.integer({ min: 9, max: 24 }))
-    const bits = (second: number, length: number) =>
-      [10, second, 0, 0]
-        .map((byte) => byte.toString(2).padStart(8, '0'))
-        .join('')
-        .slice(0, length)
-    fc.assert(
-      fc.property(prefix, prefix, ([a, aLength], [b, bLength]) => {
-        const [x, y] = [bits(a, aLength), bits(b, bLength)]
-        const found = overlappingRoute(`10.${a}.0.0/${aLength}`, [route(`10.${b}.0.0/${bLength}`)], 'muster0')
-        expect(found !== null).toBe(x.startsWith(y) || y.startsWith(x))
-      }),
-    )
-  })
-})
-
-describe('an existing cluster member', () => {
-  const lan = (address: string) => ({
-    links: [link('eth0', 1_500, [address, 8])],
-    routes: [route('10.0.0.0/8')],
-  })
-
-  it('reports no route conflict if its LAN subnet contains the whole mesh CIDR', () => {
-    expect(conflictingRoute(CIDR, lan('10.3.4.5'), 'muster0')).toBeNull()
-  })
-
-  it('reports no route conflict if kube-proxy’s interface kube-ipvs0 has an address inside the mesh CIDR', () => {
-    const links = [link('kube-ipvs0', 1_500, ['10.86.0.2', 32])]
-    expect(conflictingRoute(CIDR, { links, routes: [] }, 'muster0')).toBeNull()
-  })
-
-  it('reports a route conflict if its LAN address or a smaller routed subnet lies inside the mesh CIDR', () => {
-    expect(conflictingRoute(CIDR, lan('10.86.4.5'), 'muster0')).toEqual(route('10.86.4.5'))
-    const taken = { links: [], routes: [route('10.86.3.0/24')] }
-    expect(conflictingRoute(CIDR, taken, 'muster0')).toEqual(route('10.86.3.0/24'))
-  })
 })
 
 describe('the mesh MTU', () => {

@@ -1,10 +1,13 @@
-import { mkdirSync } from 'node:fs'
+import { mkdirSync, symlinkSync } from 'node:fs'
 import { join } from 'node:path'
-import { expect, it } from 'vitest'
+import { expect, it, vi } from 'vitest'
 import { freePort } from '../../../../lab/machines/free-port.ts'
 import { CLUSTER } from '../../../../sim/engine/defaults.ts'
 import type { ClusterSettings } from '../../../../src/core/base/settings.ts'
 import { plainKubernetes } from '../../../../src/core/kubernetes/settings.ts'
+import { removeTree, sizeOf } from '../../../../src/features/volumes/tools.ts'
+import { installHint } from '../../../../src/host/base/system/packages.ts'
+import { surveyNetwork } from '../../../../src/host/net/mesh/network-survey.ts'
 import { checkEnvironment } from '../../../../src/host/observe/preflight/environment.ts'
 import { putFile, useEmptyDirectory } from '../../../directories.ts'
 
@@ -55,4 +58,46 @@ it('the preflight check reports a problem if the machine’s hardware watchdog i
   expect(await codes()).toEqual(['watchdog.off'])
   watchdog(1, 'iTCO_wdt', 'active')
   expect(await codes()).toEqual([])
+})
+
+it('doctor warns that an enforcing SELinux does not separate pods', async () => {
+  write('sys/fs/selinux/enforce', '0')
+  expect(await codes()).toEqual([])
+  write('sys/fs/selinux/enforce', '1')
+  expect(await codes()).toEqual(['selinux.unconfined'])
+})
+
+it('doctor, volume jobs and the mesh name the packages that replace BusyBox’s programs', {
+  tags: ['busybox-static'],
+}, async ({ onTestFinished }) => {
+  write('etc/os-release', 'ID=alpine\n')
+  for (const program of ['rm', 'du', 'find', 'sync', 'ip']) symlinkSync('/bin/busybox', join(root, program))
+  vi.stubEnv('PATH', `${root}:${process.env.PATH}`)
+  onTestFinished(() => void vi.unstubAllEnvs())
+  expect(
+    (await checkEnvironment({ cluster, peers: [] }, { root, now: () => TODAY })).at(-1)?.problems,
+  ).toMatchObject([
+    {
+      code: 'programs.busybox',
+      message: expect.stringContaining('rm, du, sync, find'),
+      hint: 'run `apk add coreutils findutils`',
+    },
+  ])
+  const named = { hint: expect.stringContaining('coreutils') }
+  await expect(removeTree(join(root, 'etc'))).rejects.toMatchObject(named)
+  const pace = { signal: new AbortController().signal, isUrgent: true }
+  await expect(sizeOf(root, 'allocated', pace)).rejects.toMatchObject(named)
+  await expect(surveyNetwork()).rejects.toMatchObject({ problem: { code: 'mesh.no-ip' } })
+})
+
+it.each([
+  ['ID=raspbian\nID_LIKE=debian', 'run `apt-get install iproute2`'],
+  ['ID="rocky"\nID_LIKE="rhel centos fedora"', 'run `dnf install iproute`'],
+  ['ID="opensuse-leap"', 'run `zypper install iproute2`'],
+  ['ID="opensuse-microos"\nID_LIKE="suse"', 'run `transactional-update pkg install iproute2`'],
+  ['ID=manjaro\nID_LIKE=arch', 'run `pacman -S iproute2`'],
+  ['ID=nixos', 'install iproute2'],
+])('the installation hint for the os-release %j is %j', (system, hint) => {
+  write('etc/os-release', system)
+  expect(installHint(['iproute2'], root)).toBe(hint)
 })

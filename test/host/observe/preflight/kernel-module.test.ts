@@ -2,11 +2,11 @@ import { mkdirSync, writeFileSync } from 'node:fs'
 import { release } from 'node:os'
 import { join } from 'node:path'
 import { expect, it } from 'vitest'
-import {
-  kubernetesModuleProblems,
-  lacksKernelModule,
-} from '../../../../src/host/observe/preflight/kernel-module.ts'
+import { lacksKernelModule } from '../../../../src/host/base/system/kernel-modules.ts'
+import { k3sDistro } from '../../../../src/host/distribution/k3s/k3s.ts'
+import { kubernetesModuleProblems } from '../../../../src/host/observe/preflight/kernel-module.ts'
 import { putFile, useEmptyDirectory } from '../../../directories.ts'
+import { directoriesIn, k3sOrder, MACHINE } from '../../distribution/k3s/fixtures.ts'
 
 const root = useEmptyDirectory()
 
@@ -16,20 +16,20 @@ const kernelWith = (builtIn: string, loadable: string): void => {
   writeFileSync(join(modules, 'modules.dep'), loadable)
 }
 
-it('the preflight check reports a kernel module as missing if it is not loaded, built in or loadable, but not if the kernel’s module lists are absent', async () => {
-  expect(await lacksKernelModule('vxlan', root)).toBe(false)
+it('the preflight check reports a kernel module as missing if it is not loaded, built in or loadable, but not if the kernel’s module lists are absent', () => {
+  expect(lacksKernelModule('vxlan', root)).toBe(false)
   kernelWith('kernel/drivers/net/dummy.ko\n', 'kernel/drivers/net/veth.ko.xz:\n')
-  expect(await lacksKernelModule('vxlan', root)).toBe(true)
+  expect(lacksKernelModule('vxlan', root)).toBe(true)
   mkdirSync(join(root, 'sys/module/vxlan'), { recursive: true })
-  expect(await lacksKernelModule('vxlan', root)).toBe(false)
+  expect(lacksKernelModule('vxlan', root)).toBe(false)
 })
 
 it.each([
   ['built in', 'kernel/drivers/net/vxlan/vxlan.ko\n', ''],
   ['loadable', '', 'kernel/drivers/net/vxlan/vxlan.ko.zst: kernel/net/ipv4/udp_tunnel.ko.zst\n'],
-])('a kernel module counts as available if it is %s', async (_how, builtIn, loadable) => {
+])('a kernel module counts as available if it is %s', (_how, builtIn, loadable) => {
   kernelWith(builtIn, loadable)
-  expect(await lacksKernelModule('vxlan', root)).toBe(false)
+  expect(lacksKernelModule('vxlan', root)).toBe(false)
 })
 
 it.each([
@@ -45,3 +45,14 @@ it.each([
     expect(problem?.hint).toContain(`install ${name}-${release()}`)
   },
 )
+
+it.each([
+  ['nft', '/nft_compat.ko'],
+  ['legacy', '/ip_tables.ko'],
+  [undefined, '/nft_compat.ko /ip_tables.ko'],
+])('k3s starts with IPTABLES_MODE %s on a kernel with the modules %s', (mode, modules) => {
+  kernelWith('', modules)
+  const distro = k3sDistro({ ...directoriesIn(root), externalDatastore: null })
+  const start = { machine: MACHINE, target: null, version: null, isNew: false }
+  expect(distro.launch(k3sOrder(), start).environment.IPTABLES_MODE).toBe(mode)
+})

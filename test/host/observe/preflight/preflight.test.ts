@@ -39,12 +39,14 @@ function lateMachine(podRange: string, meshRange: string | null = null) {
       interfaceName: 'lo',
       meshPort: 51_871,
       mayServe: true,
+      root: '/nowhere',
     },
     first: { problems: [], routes },
     status: () => {
       throw new Error('nobody asks')
     },
     planned: () => (meshRange === null ? null : { ...cluster, vpnMode: 'wireguard', vpnCidr: meshRange }),
+    memberAddresses: () => [],
     traffic: async () => [],
     onProblems: (codes) => told.push(codes),
     log: () => undefined,

@@ -15,6 +15,7 @@ import {
   interfaceMissing,
   keepsFailing,
   learnerWaits,
+  legacyIptables,
   newerFiles,
   noCgroups,
   nodePassword,
@@ -68,6 +69,8 @@ export function kubernetesExitProblem(
       return failures < FAILURES_SHOWN ? null : formerAddress(kind, name, text)
     case 'no-cgroups':
       return noCgroups(kind, text)
+    case 'legacy-iptables':
+      return legacyIptables(text)
     case 'newer-files':
       return newerFiles(kind, text, cluster)
     case 'other-settings':

@@ -5,7 +5,9 @@ import type { KubernetesKind } from '../../../../core/base/settings.ts'
 import type { KubernetesOrder } from '../../../../core/plan/orders.ts'
 import { UNREADY_REASONS, type UnreadyPart } from '../../../../core/plan/vocabulary.ts'
 import { SHARED_TEXT_MAX } from '../../../../core/status/shared-problems.ts'
+import { installHint } from '../../../base/system/packages.ts'
 import type { ContentError } from '../../../downloads/errors.ts'
+import { conflictText, type RangeConflict } from '../../../net/ranges/conflicts.ts'
 import {
   DatastoreError,
   failure,
@@ -14,7 +16,6 @@ import {
   type ServerAndPeers,
 } from '../../datastore-problems.ts'
 import { type ExitReason, WEBHOOK } from '../../service/exit-reason.ts'
-import type { CidrOverlap } from '../machine/cidr-overlap.ts'
 
 // --- Problems with the binary ---
 
@@ -153,16 +154,8 @@ export const unreadableConfiguration = (kind: KubernetesKind, path: string, reas
     `correct or remove the file, because ${kind} reads it too`,
   )
 
-export const rangesOverlap = (
-  kind: KubernetesKind,
-  { flag, range, with: other }: CidrOverlap,
-  how: string,
-): DatastoreError =>
-  failure(
-    `${kind}.range-overlap`,
-    `the ${flag === 'cluster-cidr' ? 'pod' : 'service'} range ${range} overlaps ${other}`,
-    how,
-  )
+export const rangesOverlap = (kind: KubernetesKind, conflict: RangeConflict, how: string): DatastoreError =>
+  failure(`${kind}.range-overlap`, conflictText(conflict), how)
 
 const dropInHint = (kind: KubernetesKind): string =>
   kind === 'k3s'
@@ -326,7 +319,7 @@ export const webhookBlocks = (kind: KubernetesKind, output: string): HostProblem
   failure(
     `${kind}.webhook`,
     `an admission webhook keeps ${kind} from starting: ${output}`,
-    `repair the webhook ${WEBHOOK.exec(output)?.[1] ?? 'in this error'}, exempt Nodes and CustomResourceDefinitions from it, or delete its configuration: see \`muster kubectl describe validatingwebhookconfigurations,mutatingwebhookconfigurations\`. If no server is up, see "k3s does not start" in the troubleshooting guide`,
+    `repair the webhook ${WEBHOOK.exec(output)?.[1] ?? 'in this error'}, exempt Nodes and CustomResourceDefinitions from it, or delete its configuration: see \`kubectl describe validatingwebhookconfigurations,mutatingwebhookconfigurations\`. If no server is up, see "k3s does not start" in the troubleshooting guide`,
   ).problem
 
 export const noCgroups = (kind: KubernetesKind, output: string): HostProblem =>
@@ -336,6 +329,13 @@ export const noCgroups = (kind: KubernetesKind, output: string): HostProblem =>
     output.includes('cgroup v1')
       ? 'boot with systemd.unified_cgroup_hierarchy=1, because newer releases need cgroup v2. To stay on cgroup v1, set --kubelet-arg=fail-cgroupv1=false under args and agent.args'
       : 'enable the cgroup controllers cpuset and memory (on a Raspberry Pi: cgroup_memory=1 cgroup_enable=memory)',
+  ).problem
+
+export const legacyIptables = (output: string, root = '/'): HostProblem =>
+  failure(
+    'kernel.no-legacy-iptables',
+    `iptables uses the legacy back end, which this kernel lacks: ${output}`,
+    `${installHint(['iptables'], root)}, and check that \`iptables --version\` shows nf_tables. Otherwise select iptables-nft with \`update-alternatives --config iptables\``,
   ).problem
 
 export const noVxlan = (howToInstall: string): HostProblem => ({

@@ -1,0 +1,51 @@
+/** Words installation hints for this machine's package manager. */
+import { existsSync } from 'node:fs'
+import { join } from 'node:path'
+import { readTextOrNull } from '../files/read.ts'
+
+interface PackageManager {
+  /** Matches the distribution's IDs. The first matching package manager applies. */
+  readonly ids: RegExp
+  readonly install: string
+  /** The packages whose names differ from Debian's. */
+  readonly names: Readonly<Record<string, string>>
+}
+
+const SUSE_NAMES = { 'etcd-server': 'etcd', 'etcd-client': 'etcdctl', iptables: 'iptables-backend-nft' }
+const MANAGERS: readonly PackageManager[] = [
+  { ids: /debian|ubuntu/, install: 'apt-get install', names: {} },
+  {
+    ids: /rhel|fedora|centos/,
+    install: 'dnf install',
+    names: { iproute2: 'iproute', 'etcd-server': 'etcd', 'etcd-client': 'etcd', iptables: 'iptables-nft' },
+  },
+  { ids: /micro/, install: 'transactional-update pkg install', names: SUSE_NAMES },
+  { ids: /suse/, install: 'zypper install', names: SUSE_NAMES },
+  { ids: /alpine/, install: 'apk add', names: { 'etcd-server': 'etcd', 'etcd-client': 'etcd-ctl' } },
+  {
+    ids: /\barch\b/,
+    install: 'pacman -S',
+    names: { 'etcd-server': 'etcd', 'etcd-client': 'etcd', iptables: 'iptables-nft' },
+  },
+]
+/** These files exist on systems that boot from a read-only image. */
+const IMAGE_MARKERS = ['run/cos', 'run/ostree-booted']
+
+/** Returns the lines ID and ID_LIKE of os-release. */
+export function distributionIds(root: string): string {
+  const text =
+    readTextOrNull(join(root, 'etc/os-release')) ?? readTextOrNull(join(root, 'usr/lib/os-release'))
+  return text?.match(/^ID(_LIKE)?=.*/gm)?.join() ?? ''
+}
+
+/** @param packages the names of the packages in Debian */
+export function installHint(packages: readonly string[], root = '/'): string {
+  const ids = distributionIds(root)
+  const manager = MANAGERS.find((each) => each.ids.test(ids))
+  const names = packages.map((name) => manager?.names[name] ?? name)
+  if (IMAGE_MARKERS.some((path) => existsSync(join(root, path))))
+    return `add ${names.join(', ')} to the OS image`
+  return manager === undefined
+    ? `install ${names.join(', ')}`
+    : `run \`${manager.install} ${names.join(' ')}\``
+}

@@ -1,0 +1,31 @@
+/** Lists the networks, routes and gateways of this machine, except those of the mesh and the pods. */
+import { networkInterfaces } from 'node:os'
+import { devicesOf, type IpRoute } from '../mesh/network-survey.ts'
+import { type Interfaces, isPodInterface, isVirtualOrTunnel } from '../p2p/addresses/interfaces.ts'
+import { type AddressUse, asCidr } from './conflicts.ts'
+
+export function localNetworks(
+  routes: readonly IpRoute[],
+  meshInterface: string,
+  interfaces: Interfaces = networkInterfaces(),
+): AddressUse[] {
+  const isOfCluster = (device: string): boolean => device === meshInterface || isPodInterface(device)
+  const addresses = Object.entries(interfaces)
+    .filter(([device]) => !isOfCluster(device))
+    .flatMap(([device, infos = []]) =>
+      infos.map(({ address, cidr }): AddressUse => {
+        if (cidr === null || device === 'lo' || isVirtualOrTunnel(device))
+          return { kind: 'route', role: 'local address', cidr: asCidr(address), device }
+        return { kind: 'network', role: 'local network', cidr, device }
+      }),
+    )
+  const others = routes.filter((route) => route.table !== 'local' && !devicesOf(route).some(isOfCluster))
+  return [...addresses, ...others.flatMap(usesOfRoute)]
+}
+
+function usesOfRoute({ dst, dev: device, gateway, table = 'main' }: IpRoute): AddressUse[] {
+  if (dst === 'default')
+    return gateway === undefined ? [] : [{ kind: 'network', role: 'gateway', cidr: asCidr(gateway), device }]
+  // A route in a VPN's own table does not divert mesh traffic (kernel-routes.ts).
+  return [{ kind: table === 'main' ? 'route' : 'optional', role: 'local route', cidr: asCidr(dst), device }]
+}
