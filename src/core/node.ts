@@ -463,9 +463,9 @@ function showChanges(step: Step): void {
     state.meshed = true
     log(step, 'info', 'mesh.up', { peers: state.mesh.peers.length })
   }
-  const { lanAddress } = state.claim
+  const { lanAddress, name } = state.claim
   const { dataPresent } = state.distribution
-  const shown = [state.genesisId, dataPresent, mayPromise(state), state.places, lanAddress]
+  const shown = [state.genesisId, dataPresent, mayPromise(state), state.places, lanAddress, name]
   if (sameItems(lastOrders.shown, shown)) return
   lastOrders.shown = shown
   renewRecord(step)
