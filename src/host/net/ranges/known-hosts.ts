@@ -56,7 +56,7 @@ export function systemHosts(root: string): KnownHost[] {
 
 const LOOKUP_MS = 1_000
 
-/** Returns the hosts' addresses. Only the names of required servers are looked up, because a lookup delays the start. */
+/** Returns the hosts' addresses. Only the names of required servers are looked up, to keep the start fast. */
 export async function resolveHosts(hosts: readonly KnownHost[]): Promise<AddressUse[]> {
   const resolver = new Resolver({ timeout: LOOKUP_MS, tries: 1 })
   const addressesOf = async ({ kind, host }: KnownHost): Promise<string[]> => {

@@ -34,7 +34,7 @@ async function readUses({ interfaceName, hosts = [], root = '/' }: PreflightConf
   return [...localNetworks(routes, interfaceName), ...(await resolveHosts([...systemHosts(root), ...hosts]))]
 }
 
-/** Reports a conflict that would cut the machine off as an error, which delays the bootstrap, and others as warnings. */
+/** Reports a conflict that would cut the machine off as an error, which delays the bootstrap. */
 export async function newClusterRangeProblems(config: PreflightConfig): Promise<HostProblem[]> {
   const { distribution: kind } = config.cluster
   const [ranges, uses] = [rangesOf(config.cluster), await readUses(config)]
