@@ -2,9 +2,10 @@
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
 import type { Artefact } from '../../core/file-sources.ts'
-import type { Conversion } from '../../core/os/conversions.ts'
+import { type Conversion, conversionSchema } from '../../core/os/conversions.ts'
 import type { OsFacts, OsOrder } from '../../core/plan/os.ts'
 import { makeDirectoryDurably } from '../base/files/durable-file.ts'
+import { readJsonFile } from '../base/files/json.ts'
 import type { WriteLog } from '../base/log/log.ts'
 import { outboundVariables } from '../base/outbound/settings.ts'
 import { SerialQueue } from '../base/serial-queue.ts'
@@ -101,7 +102,8 @@ export async function startOsUpdater(options: OsUpdaterOptions): Promise<OsUpdat
       log('warn', 'slots.not-cleared', { message: String(error) })
     })
   }
-  const conversions = new Conversions(join(directory, 'conversions.json'), peers)
+  const installed = readJsonFile(join(options.root, layoutOf(KAIROS_PATHS).conversion), conversionSchema)
+  const conversions = new Conversions(join(directory, 'conversions.json'), peers, installed)
   const layerCache = new LayerCache({
     path: join(directory, 'layers.json'),
     content,

@@ -78,6 +78,8 @@ export interface PreparedImage extends StageTarget {
   readonly path: string
   readonly digest: string
   readonly size: number
+  /** The ID of the container image that was converted to this image without additions. */
+  readonly container?: string | undefined
 }
 
 export interface EngineTraits {

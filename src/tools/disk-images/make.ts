@@ -3,6 +3,7 @@
 import { constants } from 'node:fs'
 import { copyFile, mkdir, rename, rm, writeFile } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
+import type { Conversion } from '../../core/os/conversions.ts'
 import { moveDurably } from '../../host/base/files/durable-file.ts'
 import { LABELS, layoutOf } from '../../host/os/engines/kairos/layout.ts'
 import { EMPTY_RECORD, formatRecord } from '../../host/os/engines/kairos/record.ts'
@@ -156,7 +157,7 @@ function sizesFor(bytes: number, { slotBytes, oemFiles }: MakeDiskOptions): Part
 
 async function fillPartitions(
   trees: PartitionTrees,
-  { path, digest, version }: PreparedImage,
+  { path, digest, size, version, container }: PreparedImage,
   isOurs: boolean,
   { cloudConfig, oemFiles }: MakeDiskOptions,
 ): Promise<void> {
@@ -171,6 +172,11 @@ async function fillPartitions(
     layout.record,
     formatRecord({ ...EMPTY_RECORD, images: [{ uuid, digest, version }], recovery: digest }),
   )
+  if (container !== undefined)
+    await writeFile(
+      layout.conversion,
+      JSON.stringify({ container, digest, size, version } satisfies Conversion),
+    )
   await writeFile(join(trees.oem, '90_custom.yaml'), cloudConfig, { mode: 0o600 })
   // Detect whether the OS image supports `muster upgrade --with-config` by looking for /usr/lib/muster/judge, a script
   // that was added in the same release as that option.

@@ -67,7 +67,8 @@ export async function slotImageOf(
   )
   if (!source.startsWith('file:')) {
     await makeReproducible(image.path)
-    return { ...image, digest: await sha256Of(image.path) }
+    const container = customize === undefined ? image.container : undefined
+    return { ...image, container, digest: await sha256Of(image.path) }
   }
   if (customize !== undefined) {
     const root = join(directory, 'copy')

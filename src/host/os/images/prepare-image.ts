@@ -182,6 +182,7 @@ export async function withContainer<Result>(
       )
     }
     const architecture = architectureOf(options)
+    const id = sha256Hex(JSON.stringify([architecture, versionIn(config), diffIds]))
     const convert = async (): Promise<PreparedImage> => {
       const downloads = join(options.directory, LAYERS)
       const cache = source.kind === 'registry' ? options.layerCache : undefined
@@ -199,9 +200,8 @@ export async function withContainer<Result>(
       await rm(tree, { recursive: true })
       await cache?.save(manifest.layers, downloads, architecture)
       await rm(downloads, { recursive: true, force: true })
-      return image
+      return { ...image, container: id }
     }
-    const id = sha256Hex(JSON.stringify([architecture, versionIn(config), diffIds]))
     return await use({ id, rootDigest, architecture, convert })
   } finally {
     await rm(work, { recursive: true, force: true })

@@ -30,10 +30,11 @@ export class Conversions {
   readonly #peers: ImagePeers
   #known: readonly Conversion[]
 
-  constructor(path: string, peers: ImagePeers) {
+  /** @param installed the conversion from which this machine's disk was made */
+  constructor(path: string, peers: ImagePeers, installed: Conversion | null = null) {
     this.#path = path
     this.#peers = peers
-    this.#known = readJsonFile(path, z.array(conversionSchema)) ?? []
+    this.#known = readJsonFile(path, z.array(conversionSchema)) ?? (installed === null ? [] : [installed])
   }
 
   get known(): readonly Conversion[] {

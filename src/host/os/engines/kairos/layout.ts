@@ -21,6 +21,8 @@ export interface KairosLayout {
   /** The GRUB environment file that stores the default boot entry. */
   readonly grubenv: string
   readonly record: string
+  /** The file that names the container image from which the disk was made. */
+  readonly conversion: string
   /** The file in which the initrd records why the last boot failed. */
   readonly bootError: string
 }
@@ -47,6 +49,7 @@ export function layoutOf({ state, oem, recovery }: Record<keyof typeof KAIROS_PA
     assessment: join(state, 'boot_assessment'),
     grubenv: join(oem, 'grubenv'),
     record: join(state, 'muster/slots.json'),
+    conversion: join(state, 'muster/conversion.json'),
     bootError: join(state, 'muster/boot-fault'),
   }
 }
