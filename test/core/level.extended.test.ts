@@ -12,7 +12,7 @@ import { MARK_FORGOTTEN, resetMarkOf } from '../../src/core/membership/factory-r
 import { settingsOf } from '../../src/core/old-formats/plan.ts'
 import type { Command } from '../../src/core/plan/commands.ts'
 import { DATA_DAMAGED } from '../../src/core/plan/datastore-alarms.ts'
-import { HISTORY_MAX } from '../../src/core/plan/plan.ts'
+import { COMMANDS_MAX, HISTORY_MAX } from '../../src/core/plan/plan.ts'
 import { decodeMessage } from '../../src/core/protocol.ts'
 import {
   type Actor,
@@ -25,6 +25,7 @@ import {
   logged,
   planIn,
   runCommand,
+  sendCommand,
   sent,
   statusIn,
   type TestWorld,
@@ -434,4 +435,25 @@ test('agents receive the updated list of an app’s container image archives wit
   configure(world, { version: 'v1.30.4+k3s1' })
   world.pass(10_000)
   expect(agentsOf(world).map((agent) => planIn(agent).plan.archives)).toEqual([[{ ...add, app: 'shop' }]])
+})
+
+test('servers and agents of the previous release follow a leader that skips indexes to drain the command window', async () => {
+  const previous = coreOf('previous')
+  const world = await formed({ count: 4, cluster: { distribution: 'none' }, core: () => previous })
+  install(world, world.actors)
+  const leader = leaderOf(world)
+  install(
+    world,
+    world.actors.filter((actor) => actor !== leader),
+    previous,
+  )
+  const command = { verb: 'config', settings: { maxNodes: 10 }, acceptDowntime: false } as const
+  world.drop = (_from, _to, { kind }) => kind === 'signed'
+  for (let i = 0; i < COMMANDS_MAX; i++) sendCommand(world, leader, command)
+  world.drop = () => false
+  world.pass(5_000)
+  const { index } = planIn(leader)
+  expect(resultOf(world, command)).toBe('ok')
+  expect(planIn(leader).index).toBeGreaterThan(index + 1)
+  world.until(() => world.actors.every((actor) => planIn(actor).index === planIn(leader).index))
 })
