@@ -5,7 +5,6 @@ import { uploadPathInOldMessage } from '../../core/old-formats/sentences.ts'
 import type { OsRelease } from '../../core/plan/os.ts'
 import { VERSION_MAX } from '../../core/plan/os-schema.ts'
 import type { DaemonClient } from '../../host/api/client.ts'
-import type { ImageAnswer, ImageRequest } from '../../host/api/view.ts'
 import { askDaemon } from '../framework/ask-daemon.ts'
 import type { Context } from '../framework/context.ts'
 import { CliError } from '../framework/errors.ts'
@@ -71,10 +70,10 @@ async function uploadImage(
 }
 
 async function requestImage(
-  wanted: ImageRequest,
+  wanted: Parameters<DaemonClient['image']>[0],
   client: DaemonClient,
   { retry }: StartOptions,
-): Promise<ImageAnswer> {
+): ReturnType<DaemonClient['image']> {
   const answer = await client.image(wanted)
   if (answer.ok || !answer.needsRetry) return answer
   if (retry) return await client.image({ ...wanted, retry })
