@@ -16,8 +16,7 @@ export interface EtcdMemberConfig {
 
 /** `new` and `join` pass an initial member list, `existing` uses etcd's WAL, and `reset` drops all other members. */
 export type EtcdStart =
-  | { readonly as: 'new' | 'reset' | 'existing' }
-  | { readonly as: 'join'; readonly cluster: readonly string[] }
+  { readonly as: 'new' | 'reset' | 'existing' } | { readonly as: 'join'; readonly cluster: readonly string[] }
 
 export function etcdArguments(place: EtcdMemberConfig, start: EtcdStart): string[] {
   const { name, address, dataDirectory, keys, extraArguments } = place

@@ -111,9 +111,4 @@ function faultFor(
 }
 
 type InjectedFault =
-  | Crash
-  | Cut
-  | Sever
-  | Pause
-  | ComponentFault<'datastore-hang'>
-  | ComponentFault<'datastore-fails'>
+  Crash | Cut | Sever | Pause | ComponentFault<'datastore-hang'> | ComponentFault<'datastore-fails'>

@@ -22,15 +22,7 @@ import { TEST_LONG } from '../options.ts'
  * - `night`: long tests are enabled with TEST_LONG=1.
  */
 export type Capability =
-  | 'real'
-  | 'node'
-  | 'containerd'
-  | 'fake'
-  | 'versions'
-  | 'minor'
-  | 'rotation'
-  | 'night'
-  | 'images'
+  'real' | 'node' | 'containerd' | 'fake' | 'versions' | 'minor' | 'rotation' | 'night' | 'images'
 
 export interface TestedProgram {
   /** The path of the real binary, or null for the fake. */

@@ -54,7 +54,10 @@ it('a closing site’s apps are retired before its bucket is removed', async () 
   write('fleet.yaml', FLEET + bucket)
   await apply()
   write('fleet.yaml', `${FLEET}${bucket}sites: {b: {bucket: none, retire: till}}`)
-  expect([await apply(), commandsOf(b)]).toEqual([exits(0), 'sealed-setting,manifest,manifest,sealed-setting'])
+  expect([await apply(), commandsOf(b)]).toEqual([
+    exits(0),
+    'sealed-setting,manifest,manifest,sealed-setting',
+  ])
 })
 
 it('a webhook that answers with 429 delays no app, is retried after the waves, and is reported if it stays busy', async () => {

@@ -3,8 +3,7 @@ import { isUtf8 } from 'node:buffer'
 
 /** Either the text with LF line endings, or the 1-based number of the first line with invalid bytes. */
 export type DecodedText =
-  | { readonly text: string; readonly brokenLine: null }
-  | { readonly text: null; readonly brokenLine: number }
+  { readonly text: string; readonly brokenLine: null } | { readonly text: null; readonly brokenLine: number }
 
 export const decodeText = (bytes: Uint8Array): DecodedText => decode(bytes, plainText)
 
