@@ -48,6 +48,11 @@ it('an old folder reverts the apps, but neither authorizes a revoked key nor rem
 it.for([
   ['an unknown key', '{setings: {}}'],
   ['an unclosed bracket', '{settings: {address: 10.0.0.1}'],
+  ['an unclosed quote', '{window: "23:00-01:00}'],
+  ['a tab', '\n\twindow: 23:00-01:00'],
+  ['an unknown alias', '*usual'],
+  ['an empty network', '{network: }'],
+  ['a merge conflict', '\n<<<<<<< HEAD\n    window: 22:00-01:00\n=======\n>>>>>>> main'],
   ['a missing file', '{settings: missing.yaml}'],
   ['a file that cannot be decrypted', '{settings: secret.age}'],
   ['a bucket without credentials', '{bucket: {url: "https://s3.example.org/backups"}}'],
@@ -56,10 +61,16 @@ it.for([
   a.network = 'depot'
   write('secret.age', 'age-encryption.org/v1\n-> X25519 x\n')
   write('till.yaml', NEW_APP)
-  write('fleet.yaml', `${FLEET}sites:\n  a: {network: depot}\n  b: ${entry}\nrevoked: [${stolen}]\n`)
+  write('fleet.yaml', `${FLEET}sites:\n  b: ${entry}\n  a: {network: depot}\nrevoked: [${stolen}]\n`)
   expect([await apply('--dry-run'), commandsOf(a)]).toEqual([exits(2, 'would be revoked'), ''])
   expect([await apply(), commandsOf(a)]).toEqual([exits(2, 'only its revocations apply'), 'config'])
   expect([a, b, c].map(({ settings }) => settings.operators.includes(stolen))).toEqual([false, false, true])
+})
+
+it('`sites apply` warns that it revokes nothing if the list of revoked keys is itself damaged', async () => {
+  const { a, stolen, write, apply } = await withStolenKey()
+  write('fleet.yaml', `revoked: [${stolen}\n${FLEET}`)
+  expect([await apply(), commandsOf(a)]).toEqual([exits(2, 'warning: no key is revoked'), ''])
 })
 
 it('a site at format level 17 removes a revoked key with a note, and records it once its level is raised', async () => {

@@ -30,7 +30,8 @@ import { readRevocationsFile } from './revocations-file.ts'
 import type { Wave } from './waves.ts'
 
 export interface WantedSite extends Pick<PlacedSite, 'name' | 'saved'>, WantedApps {
-  readonly network: string
+  /** Null if the site's entry could not be read. The site then gets only the revocations. */
+  readonly network: string | null
   readonly revoked: readonly NodeId[]
   readonly labels: KeyLabels
   readonly settings: ClusterFiles | null
@@ -72,7 +73,12 @@ export async function readRevocations(
     )
   if (file === 'unreadable' || file === null || file.fleet.revoked.length === 0) return null
   const reader = new FolderReader(file, [], context)
-  return await folderOf(layoutOf(reader, contexts), reader)
+  const folder = await folderOf(layoutOf(reader, contexts), reader)
+  const withoutNetwork = (site: WantedSite): WantedSite => ({ ...site, network: null })
+  return {
+    ...folder,
+    waves: folder.waves.map((wave) => ({ ...wave, sites: wave.sites.map(withoutNetwork) })),
+  }
 }
 
 async function folderOf(layout: Layout, reader: FolderReader): Promise<Folder> {

@@ -1,5 +1,5 @@
 /** Extracts the revocations from a fleet.yaml that has a mistake elsewhere, or that cannot be decrypted. */
-import { isNode, parseDocument } from 'yaml'
+import { parse } from 'yaml'
 import * as z from 'zod'
 import { NOWHERE } from '../../../config/config-error.ts'
 import { CONFIG_BYTES_MAX, readBytes } from '../../../config/reading/config-files.ts'
@@ -13,8 +13,17 @@ const neededSchema = z.object({
   revoked: z.unknown(),
   waves: z.array(z.object({ sites: z.unknown() })),
   groups: z.record(z.string(), z.unknown()).catch({}),
-  sites: z.record(z.string(), z.object({ network: z.string().optional() }).catch({})).catch({}),
 })
+
+const BEFORE_TOP_KEY = /^(?=["']?\w[\w-]*["']?:)/m
+const OTHER_TOP_KEY = /^["']?(?!(?:revoked|waves|groups)["']?:)\w[\w-]*["']?:/
+
+/** Cuts the other top-level keys out of the text, because a syntax error can keep a parser from reading the rest. */
+const neededText = (content: string): string =>
+  content
+    .split(BEFORE_TOP_KEY)
+    .filter((section) => !OTHER_TOP_KEY.test(section))
+    .join('')
 
 /** Returns a file with only the revoked keys and the sites, null if it revokes nothing, or `unreadable`. */
 export function readRevocationsFile(file: string, env: Environment): FleetFile | 'unreadable' | null {
@@ -25,14 +34,13 @@ export function readRevocationsFile(file: string, env: Environment): FleetFile |
   const content = decodeText('hint' in decrypted ? read.bytes : decrypted).text ?? ''
   if (!/^[^#\n]*\brevoked\b/m.test(content)) return null
   try {
-    const document = parseDocument(content, { schema: 'failsafe', merge: true })
-    const isDamaged = (key: string): boolean => {
-      const node = document.get(key, true)
-      const [start, , end] = (isNode(node) && node.range) || [0, 0, -1]
-      return document.errors.some(({ pos }) => start <= pos[0] && pos[0] <= end)
-    }
-    if (['revoked', 'waves', 'groups'].some(isDamaged)) return 'unreadable'
-    const { waves, ...others } = neededSchema.parse(document.toJS({ maxAliasCount: ALIASES_MAX }))
+    const options = {
+      schema: 'failsafe',
+      merge: true,
+      maxAliasCount: ALIASES_MAX,
+      logLevel: 'error',
+    } as const
+    const { waves, ...others } = neededSchema.parse(parse(neededText(content), options))
     if (others.revoked === '') return null
     const sites = [...new Set(waves.flatMap((wave) => wave.sites))]
     const text = JSON.stringify({ ...others, waves: [{ name: 'all', sites }] })

@@ -303,7 +303,7 @@ export class RemoteSite implements SiteAccess {
   async #status(): Promise<StatusDocument> {
     const { name, network, context } = this.site
     const status = await context.connect({}).status()
-    if (status.cluster.network === network) return status
+    if (network === null || status.cluster.network === network) return status
     throw new CliError(
       'MUSTER_E_REFUSED',
       `the context ${name} leads to the network ${status.cluster.network}, but the folder expects ${network}`,
