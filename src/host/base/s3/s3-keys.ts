@@ -112,7 +112,8 @@ function parseJson(text: string): Profile[] | null {
   if (!/^\s*\{/.test(text)) return null
   try {
     const whole = JSON.parse(text)
-    const values = Object.entries(whole.Credentials ?? whole.AccessKey ?? whole)
+    // Some tools write a null or empty SessionToken for a permanent key.
+    const values = Object.entries(whole.Credentials ?? whole.AccessKey ?? whole).filter(([, value]) => value)
     return [
       { name: null, values: new Map(values.map(([name, value]) => [normaliseName(name), String(value)])) },
     ]
@@ -149,10 +150,14 @@ function parseCsv(text: string): Profile[] | null {
 /** Matches `name = value`, `NAME: value`, `export NAME="value"` and the equivalents in Windows shells. */
 const LINE = /^\s*(?:(?:export|set -gx|set)\s+|\$env:)?([\w-]+)(?:\s*[=:]\s*|\s+)(.*)$/i
 
+/** Matches `export NAME OTHER_NAME`, which assigns nothing. */
+const BARE_EXPORT = /^\s*export\s[^=]*$/
+
 /** As in a shell, the last assignment of a variable counts, and an empty value or `unset` removes it. */
 function parseAssignments(text: string): Profile[] {
   const profiles: { name: string | null; values: Map<string, string> }[] = [{ name: null, values: new Map() }]
   for (const line of text.split('\n')) {
+    if (BARE_EXPORT.test(line)) continue
     const section = /^\s*\[\s*(?:profile\s+)?(.*?)\s*\]/.exec(line)?.[1]
     if (section !== undefined) profiles.push({ name: section, values: new Map() })
     const [, name = '', rawValue = ''] = section === undefined ? (LINE.exec(line) ?? []) : []

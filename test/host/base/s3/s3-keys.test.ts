@@ -52,7 +52,17 @@ describe('the parser of S3 credentials files', () => {
     ],
     [
       'has a new key appended',
-      `export AWS_ACCESS_KEY_ID=old\nexport AWS_SECRET_ACCESS_KEY=old\n${plain}`,
+      `export AWS_ACCESS_KEY_ID=old\nexport AWS_SECRET_ACCESS_KEY=old\nexport AWS_ACCESS_KEY_ID=${ID}\nexport AWS_SECRET_ACCESS_KEY=${SECRET}\n`,
+      KEYS,
+    ],
+    [
+      'exports its variables after it has assigned them',
+      `AWS_ACCESS_KEY_ID=${ID}\nAWS_SECRET_ACCESS_KEY=${SECRET}\nexport AWS_ACCESS_KEY_ID AWS_SECRET_ACCESS_KEY\n`,
+      KEYS,
+    ],
+    [
+      'is JSON with a null session token',
+      JSON.stringify({ AccessKeyId: ID, SecretAccessKey: SECRET, SessionToken: null }),
       KEYS,
     ],
     ['unsets an earlier session token', `AWS_SESSION_TOKEN=old\n${plain}unset AWS_SESSION_TOKEN\n`, KEYS],
