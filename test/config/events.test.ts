@@ -60,6 +60,11 @@ it('a webhook URL that is too long is rejected with an error that names the leng
   ])
 })
 
+it('an ntfy URL with a password is rejected with the form that ntfy expects', () => {
+  const [error] = errorsOf([writeConfig('webhook: "https://anna:secret@ntfy.sh/shop"')])
+  expect(error?.message).toContain('?auth=')
+})
+
 it('a Discord URL as copied gets /slack appended', () => {
   const url = 'https://discord.com/api/webhooks/1/x'
   expect(read([writeConfig(`webhook: "${url}"`)]).events?.url.reveal()).toBe(`${url}/slack`)

@@ -84,7 +84,11 @@ const withoutUrl = (text: string, { pathname, searchParams }: URL): string =>
 
 async function firstLine(answer: IncomingMessage): Promise<string> {
   try {
-    for await (const piece of answer) return String(piece).trim().split(/\r?\n/)[0] ?? ''
+    for await (const piece of answer) {
+      const text = String(piece).trim()
+      // The first line of indented JSON would be only a brace.
+      return text.startsWith('{') ? text.replace(/\s+/g, ' ') : (text.split(/\r?\n/)[0] ?? '')
+    }
   } catch {
     // Only the HTTP status matters, so an error in the body is ignored.
   }

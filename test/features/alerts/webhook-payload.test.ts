@@ -147,6 +147,16 @@ describe('a test alert', () => {
     receiver = () => [404, 'no_service\nand much more']
     expect((await test('slack')).message).toMatch(/answers with 404: no_service$/)
   })
+
+  it('shows an answer of indented JSON on one line, and a 202 without text as it is', async () => {
+    receiver = () => [400, JSON.stringify({ error: { message: 'API key not valid' } }, null, 2)]
+    expect((await test('slack')).message).toMatch(/400: { "error": { "message": "API key not valid" } }$/)
+    receiver = () => [202, '']
+    expect(await test('slack')).toMatchObject({
+      ok: true,
+      message: expect.stringMatching(/answers with 202$/),
+    })
+  })
 })
 
 describe('untrusted text in an alert', () => {
