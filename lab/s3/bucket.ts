@@ -46,6 +46,8 @@ export class S3Fake {
   readonly unlisted = new Set<string>()
   /** Object Lock with a default retention, which requires a checksum of each body. */
   isLocked = false
+  /** A retention rule that forbids deletion, such as a bucket lock of Cloudflare R2. */
+  forbidsDeletion = false
   /** Whether only virtual-hosted URLs (`http://BUCKET.HOST/KEY`) are accepted. */
   isByHost = false
   /** The number of upcoming downloads that are interrupted halfway. */
@@ -87,6 +89,7 @@ export class S3Fake {
     else if (request.method === 'PUT')
       this.#putObject(key, query, request.headers['content-md5'], body, response)
     else if (request.method === 'DELETE') {
+      if (this.forbidsDeletion) throw new Refusal('AccessDenied')
       if (!this.#uploads.delete(query.get('uploadId') ?? '')) this.objects.delete(key)
       response.writeHead(204).end()
     } else if (key === '') this.#list(query, response)

@@ -153,6 +153,13 @@ describe('`muster snapshot bucket`', () => {
     })
   })
 
+  it('names retention rules if the test object cannot be deleted', async () => {
+    await startCluster()
+    const { bucket, set } = await s3()
+    bucket.forbidsDeletion = true
+    expect(textOf(await set())).toMatch(/cannot delete a test object.*retention rule.*Cloudflare R2/)
+  })
+
   it('names the fix for https:// on a plain-HTTP port, and for the URL of a web console', async () => {
     await startCluster()
     const { url, set } = await s3()
