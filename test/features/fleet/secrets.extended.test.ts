@@ -1,16 +1,18 @@
 /** A fleet folder's bucket, webhook and heartbeat, with the real routes, a fake S3 server and a receiver on loopback. */
 import { expect, it } from 'vitest'
 import { S3_CREDENTIALS, S3_REGION } from '../../../lab/s3/bucket.ts'
+import { CLAIM_ROUTES, VOLUME_ROUTES } from '../../../src/features/volumes/api.ts'
+import { type BoundRoute, bindRoutes } from '../../../src/host/api/routing.ts'
 import { Screen } from '../../cli/run.ts'
 import { bucketAt } from '../backups/served-bucket.ts'
 import { sealedCluster, startReceiver } from '../sealed-settings/sealed-cluster.ts'
 import { commandsOf, exits, FLEET, failOnNewApp, NEW_APP, prints, setUp } from './fake-fleet.ts'
 
-async function withSealedSettings() {
+async function withSealedSettings(otherRoutes: readonly BoundRoute[] = []) {
   const fleet = await setUp()
   for (const site of [fleet.a, fleet.b]) {
     const { server, apply } = await sealedCluster(site.view().status)
-    site.extension = { routes: server.routes, apply }
+    site.extension = { routes: [...server.routes, ...otherRoutes], apply }
     await site.api.close()
     site.listen()
   }
@@ -58,6 +60,42 @@ it('a closing site’s apps are retired before its bucket is removed', async () 
     exits(0),
     'sealed-setting,manifest,manifest,sealed-setting',
   ])
+})
+
+it('a closing site keeps its bucket until the final backups of its deleted claims are off site', async () => {
+  const claim = 'shop/till'
+  const claims = [{ claim, parents: [], isDeleted: true, isInUse: false, error: null }]
+  const notCopied = [{ claim, message: 'the last backup is missing from the bucket', hint: '' }]
+  const { b, bucket, write, apply } = await withSealedSettings(
+    bindRoutes(
+      { claims: CLAIM_ROUTES.claims, localVolumes: VOLUME_ROUTES.localVolumes },
+      {
+        claims: () => ({ ok: true, claims }),
+        localVolumes: () => ({ ok: true, volumes: [], unsaved: [], notCopied }),
+      },
+    ),
+  )
+  const waves = 'waves: [{name: all, sites: [a, b], soak: 0s}]\nsettings: {volume_backups: 1h}\n'
+  write('fleet.yaml', waves + bucket)
+  await apply()
+  write('fleet.yaml', `${waves}bucket: none`)
+  expect(await apply('--yes --only a --skip-volume-backup')).toEqual(exits(0))
+  expect(await apply()).toEqual(exits(1, 'b: the bucket stays, because the final backup of shop/till'))
+  claims.pop()
+  expect(await apply()).toEqual(exits(1, 'b: the bucket stays, because the last backup is missing'))
+  expect(commandsOf(b)).toBe('sealed-setting,config')
+  notCopied.pop()
+  expect([await apply(), commandsOf(b)]).toEqual([exits(0), 'sealed-setting,config,sealed-setting'])
+})
+
+it('temporary credentials in the environment get a warning, and do not replace the permanent key', async () => {
+  const { a, bucket, write, apply } = await withSealedSettings()
+  write('fleet.yaml', FLEET + bucket.replace(', credentials: keys', ''))
+  const env = { AWS_ACCESS_KEY_ID: 'lab-key', AWS_SECRET_ACCESS_KEY: 'lab/secret+key' }
+  expect(await apply('--yes', new Screen(), env)).toEqual(exits(0))
+  const { code, stderr } = await apply('--yes', new Screen(), { ...env, AWS_SESSION_TOKEN: 'token' })
+  expect(stderr).toMatch(/warning: the credentials in the environment .* temporary.*--allow-temporary/s)
+  expect([code, commandsOf(a)]).toEqual([1, 'sealed-setting'])
 })
 
 it('a webhook that answers with 429 delays no app, is retried after the waves, and is reported if it stays busy', async () => {

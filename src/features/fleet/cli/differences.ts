@@ -27,6 +27,7 @@ import { rolloutOutcome } from '../../../core/status/rollout-outcome.ts'
 import { osRolloutOf, type StatusDocument } from '../../../core/status/status.ts'
 import { type TemporaryOption, wantedBucket } from '../../backups/cli/bucket.ts'
 import { compareSetting } from '../../sealed-settings/cli/change.ts'
+import { requireFinalBackupsCopied } from '../../volumes/cli/claim-deletion.ts'
 import { imageState, needsDowntime } from '../core/guards.ts'
 import type { OpenRollout } from '../core/health.ts'
 import type { Part } from '../core/parts.ts'
@@ -172,6 +173,7 @@ export const compareSealed =
     const found = await compareSetting(wanted, options, context)
     if (found === null) return null
     const send = async (): Promise<null> => {
+      if (name === 'bucket' && value === null) await requireFinalBackupsCopied(options, context)
       for (const note of await found.send()) context.printNote(note)
       return null
     }

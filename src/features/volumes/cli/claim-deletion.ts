@@ -183,6 +183,26 @@ async function warnIfNotCopied(claims: readonly string[], options: Options, cont
     context.printNote(`warning: ${message}\n  hint: ${hint}`)
 }
 
+/** Throws while the final backup of a deleted claim may still need the bucket. */
+export async function requireFinalBackupsCopied(options: Options, context: Context): Promise<void> {
+  const client = context.connect(options)
+  if (options.skipVolumeBackup || !(await client.settings()).settings.volumeBackupsMs) return
+  const refusal = (reason: string): CliError =>
+    new CliError(
+      'MUSTER_E_REFUSED',
+      `the bucket stays, because ${reason}`,
+      'see `muster volume list`, and run the command again later. --skip-volume-backup removes the bucket anyway',
+    )
+  const claims = await client.routes(CLAIM_ROUTES).claims()
+  if (!claims.ok) throw refusal(`the claims cannot be listed: ${claims.message}`)
+  const waiting = claims.claims.filter(({ isDeleted }) => isDeleted).map(({ claim }) => claim)
+  if (waiting.length > 0) throw refusal(`the final backup of ${joinNames(waiting)} has not finished`)
+  const listing = await client.routes(VOLUME_ROUTES).localVolumes({ brief: '1' })
+  if (!listing.ok) throw refusal(`the volumes cannot be listed: ${listing.message}`)
+  const [notCopied] = listing.notCopied ?? []
+  if (notCopied !== undefined) throw refusal(notCopied.message)
+}
+
 /** Names the backups of earlier claims that had the same names as these new claims. */
 export async function restoreHints(claims: readonly string[], client: DaemonClient): Promise<string[]> {
   const routes = client.routes(VOLUME_ROUTES)
