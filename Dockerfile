@@ -21,7 +21,7 @@ RUN apt-get update \
  && apt-get install -y --no-install-recommends etcd-server iproute2 wireguard-go wireguard-tools \
  && rm -rf /var/lib/apt/lists/* /var/cache/apt/* \
  && ln -s ../lib/muster.mjs /usr/local/bin/muster
-# The Node that package-lock.json pins.
+# Use the Node version that package-lock.json pins.
 COPY --from=build /muster/dist/node /usr/local/bin/
 COPY --from=build /muster/dist/*.mjs /muster/dist/*.cjs /muster/dist/*.cache /usr/local/lib/
 

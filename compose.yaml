@@ -31,7 +31,7 @@ services:
   node-1: { <<: *node, hostname: node-1, volumes: ["node-1:/var/lib", "token:/mnt/token:ro"] }
   node-2: { <<: *node, hostname: node-2, volumes: ["node-2:/var/lib", "token:/mnt/token:ro"] }
   node-3: { <<: *node, hostname: node-3, volumes: ["node-3:/var/lib", "token:/mnt/token:ro"] }
-  # These two are off until `--scale` asks for them. In a profile, `down` would leave them running.
+  # These two machines start only with `--scale`. A Compose profile is not used, because `down` would leave them running.
   # Compose before 2.24 ignores `scale: 0`, but obeys `replicas: 0`.
   node-4: { <<: *node, hostname: node-4, volumes: ["node-4:/var/lib", "token:/mnt/token:ro"], deploy: { replicas: 0 } }
   node-5: { <<: *node, hostname: node-5, volumes: ["node-5:/var/lib", "token:/mnt/token:ro"], deploy: { replicas: 0 } }

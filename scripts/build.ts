@@ -48,7 +48,7 @@ try {
 function tarball(directory: string): string {
   const files = assemble(directory, '/usr/local')
   if (hasTools) files.push(...carry(directory, join(directory, LICENCES_PLACE)))
-  // Only files: an entry for a directory would change owner and mode of /usr/local/bin and the like.
+  // List only files, because a directory entry would change the owner and mode of /usr/local/bin when unpacked.
   const paths = files.map((file) => `${name}/${file}`)
   const owner = ['--owner=root:0', '--group=root:0']
   const made = join(ROOT, `dist/${name}.tar.gz`)

@@ -59,9 +59,9 @@ License: Apache-2.0
 `
 
 /**
- * @param directory for the package's files
+ * @param directory where the package's files are assembled
  * @param assemble puts the program's files below a directory, which will be `prefix` on the machine
- * @returns the package's path; null where this machine cannot make it
+ * @returns the package's path, or null if this computer cannot build it
  */
 export function debianPackage(
   directory: string,
@@ -106,7 +106,7 @@ export function debianPackage(
     chmodSync(join(control, script), 0o755)
   }
   const made = join(ROOT, `dist/muster_${packageJson.version}_${architecture}.deb`)
-  // xz takes a minute for Node. gzip's usual level takes twice as long as this one, and saves a megabyte.
+  // Compressing Node with xz takes a minute. gzip's default level takes twice as long, and saves only a megabyte.
   const options = ['--root-owner-group', '-Zgzip', '-z3', '--build']
   replaceFile(made, (file) => execaSync('dpkg-deb', [...options, directory, file]))
   // The tutorial installs `./dist/muster_*.deb`.
