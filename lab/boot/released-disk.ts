@@ -8,7 +8,7 @@ import { execa } from 'execa'
 import type { Released } from '../machines/released.ts'
 
 /** The cloud-config line that selects the smaller kernel for virtual machines. */
-export const VIRTUAL = 'image: {virtual: true}\n'
+const VIRTUAL = 'image: {virtual: true}\n'
 
 const MAKE_ROOT = `
 const { makeDebianRoot } = await import('./lab/boot/debian-image.ts')

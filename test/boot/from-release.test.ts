@@ -11,7 +11,7 @@ import { buildDisk } from '../../lab/boot/built-disk.ts'
 import { REGISTRY } from '../../lab/boot/lan.ts'
 import { buildMuster } from '../../lab/boot/muster-build.ts'
 import { membersIn, Rack } from '../../lab/boot/rack.ts'
-import { buildReleasedDisk, makeDebian12Disk, VIRTUAL } from '../../lab/boot/released-disk.ts'
+import { buildReleasedDisk, makeDebian12Disk } from '../../lab/boot/released-disk.ts'
 import { RemoteOperator } from '../../lab/boot/remote-operator.ts'
 import { freePort } from '../../lab/machines/free-port.ts'
 import { DEBIAN_12_RELEASE, PREVIOUS_RELEASE, release } from '../../lab/machines/released.ts'
@@ -23,6 +23,9 @@ const SLOW_MS = 4 * 3_600_000
 const FILES = ['/var/lib/longhorn/replica', '/home/notes', '/usr/local/orders']
 /** This health check runs after every rollout step, on both the old and the new system. */
 const HAS_ITS_DATA = FILES.map((path) => `grep -qxF "$(cat /proc/sys/kernel/hostname)" ${path}`).join(' && ')
+const NEXT_IMAGE = 'image: {virtual: true, persistent: [/data], kernel_args: [iommu=pt]}\n'
+/** This health check passes on the old system, which lacks /data, and on a new one that has applied both settings. */
+const HAS_ITS_SETTINGS = `[ ! -d /data ] || { grep -q ' /data ext4 rw' /proc/mounts && grep -qw iommu=pt /proc/cmdline; }`
 
 /** `muster image build` uses the time as the system's version. */
 const BUILD_TIME = /^20\d\d\./
@@ -51,12 +54,13 @@ it.each(RELEASES)(
     cleanup.defer(() => rmSync(directory, { recursive: true, force: true }))
     const at = (name: string): string => join(directory, name)
     const operator = new RemoteOperator((await buildMuster()).muster, directory)
-    const cloudConfig = `#cloud-config\nmuster: ${await operator.settings(1, { health: [HAS_ITS_DATA] })}\n`
+    const health = [HAS_ITS_DATA, HAS_ITS_SETTINGS]
+    const cloudConfig = `#cloud-config\nmuster: ${await operator.settings(1, { health })}\n`
 
     const released = await release(commit)
     cleanup.defer(() => rmSync(released.directory, { recursive: true }))
     await makeDisk(released, cloudConfig, at('installed.img'))
-    writeFileSync(at('shop.yaml'), `${cloudConfig}${VIRTUAL}`, { mode: 0o600 })
+    writeFileSync(at('shop.yaml'), `${cloudConfig}${NEXT_IMAGE}`, { mode: 0o600 })
     const next = await buildDisk(operator, at('shop.yaml'))
     const system = at('system.img')
     await operator.muster('image', 'extract', next.file, system)
