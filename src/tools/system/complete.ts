@@ -1,10 +1,10 @@
 /** Gives an operating system what the cloud-config asks for, whether muster or the owner's Dockerfile built it. */
+import { ENCRYPTION_PROGRAMS, missingPrograms } from '../../host/os/images/base-programs.ts'
 import { type BootSettings, missingSettings, readBootSettings } from '../../host/os/images/boot-settings.ts'
 import { filesInRoot, findProgram } from '../../host/os/images/image-files.ts'
 import { DiskError } from '../disk-images/errors.ts'
 import type { UnpackedSystem } from '../disk-images/system-source.ts'
 import { addBootSettings } from './add-boot-settings.ts'
-import { ENCRYPTION_PROGRAMS, missingPrograms } from './base-programs.ts'
 import { addKubernetes, type SystemOptions } from './build.ts'
 
 export interface CompleteOptions extends SystemOptions {

@@ -3,12 +3,12 @@ import { existsSync } from 'node:fs'
 import { readlink } from 'node:fs/promises'
 import { join } from 'node:path'
 import { runProgram } from '../../host/base/run-program.ts'
+import { INITRD_PROGRAMS, missingPrograms, SYSTEM_PROGRAMS } from '../../host/os/images/base-programs.ts'
 import type { BootSettings } from '../../host/os/images/boot-settings.ts'
 import { contentFindings } from '../../host/os/images/content-checks.ts'
 import { filesInRoot } from '../../host/os/images/image-files.ts'
 import { DiskError } from '../disk-images/errors.ts'
 import { addBootSettings } from './add-boot-settings.ts'
-import { BASE_PROGRAMS, missingPrograms } from './base-programs.ts'
 
 const SCRIPT = '/usr/share/muster/debian/finish.sh'
 /** The PID namespace of all processes outside containers (Linux: PROC_PID_INIT_INO). */
@@ -58,7 +58,7 @@ export async function checkBase(root: string): Promise<void> {
       'muster is not installed in /usr, and the machines’ data partition hides /usr/local',
       'unpack the tarball with `tar -C /usr --strip-components=1 -xzf FILE`',
     )
-  const missing = await missingPrograms(filesInRoot(root), BASE_PROGRAMS)
+  const missing = await missingPrograms(filesInRoot(root), [...INITRD_PROGRAMS, ...SYSTEM_PROGRAMS])
   if (missing.length > 0)
     throw new DiskError(
       'MUSTER_E_DISK_TOOLS',

@@ -7,8 +7,9 @@ import {
   readBootSettings,
   SLOTS_SCRIPT,
 } from '../../../src/host/os/images/boot-settings.ts'
-import { upgradeWarnings } from '../../../src/host/os/images/content-checks.ts'
-import { filesInRoot } from '../../../src/host/os/images/image-files.ts'
+import { contentFindings, upgradeWarnings } from '../../../src/host/os/images/content-checks.ts'
+import { makeFileSystem } from '../../../src/host/os/images/file-system.ts'
+import { filesInImage, filesInRoot } from '../../../src/host/os/images/image-files.ts'
 import { addBootSettings } from '../../../src/tools/system/add-boot-settings.ts'
 import { checkBase } from '../../../src/tools/system/finish.ts'
 import { putFile, useEmptyDirectory } from '../../directories.ts'
@@ -92,5 +93,30 @@ it('an upgrade warns about hidden programs, and about dropping a directory, a ke
     expect.stringContaining('its data stays in /usr/local/.state/var/lib/till'),
     expect.stringContaining('kernel arguments: quiet'),
     expect.stringContaining('contains k3s, but the new image does not'),
+  ])
+})
+
+it('the checks find programs anywhere in /usr/local, but not the empty directories and data that packages leave', async () => {
+  const local = ['go/bin/go', 'lib/python3/dist-packages/till.py', 'run-till', 'share/fonts/.uuid']
+  const root = rootWith('root', ...local.map((path) => `usr/local/${path}`))
+  mkdirSync(join(root, 'usr/local/games/empty'), { recursive: true })
+  symlinkSync('..', join(root, 'usr/local/games/up'))
+  await makeFileSystem(root, join(directory, 'root.img'))
+  const message = expect.stringContaining('see /usr/local/go, /usr/local/lib, /usr/local/run-till, because')
+  for (const files of [filesInRoot(root), filesInImage(join(directory, 'root.img'))])
+    expect(await contentFindings(files)).toMatchObject([{ message }])
+})
+
+it('the checks list the programs that were removed after `image finish`, except those that make the initrd', async () => {
+  const root = rootWith('root', 'etc/cos/set-up.sha256', 'usr/sbin/modprobe')
+  expect(await contentFindings(filesInRoot(root))).toMatchObject([
+    { message: expect.stringMatching(/^the image lacks udevadm, .*sudo/) },
+  ])
+})
+
+it('an upgrade warns about an image that has never been finished', async () => {
+  putFile(join(directory, 'next/boot/initrd'), '')
+  expect(await upgradeWarnings(filesInRoot(rootWith('running')), filesInRoot(join(directory, 'next')))).toEqual([
+    expect.stringContaining('RUN muster image finish'),
   ])
 })

@@ -1,4 +1,5 @@
 /** The checks of an OS image's files that `muster image finish`, disk builds and upgrades share. */
+import { missingPrograms, SYSTEM_PROGRAMS } from './base-programs.ts'
 import { missingSettings, readBootSettings, SLOTS_SCRIPT } from './boot-settings.ts'
 import { findProgram, hasFile, type ImageFiles } from './image-files.ts'
 
@@ -55,21 +56,48 @@ async function sharedInitiator(files: ImageFiles): Promise<ContentFinding | null
 }
 
 const NAMES_SHOWN = 5
+const LOCAL_PROGRAM_DIRECTORIES = ['bin', 'sbin', 'libexec']
+/** Packages, build tools and Kairos leave files in these directories of /usr/local, but no programs or libraries. */
+const LOCAL_DATA_DIRECTORIES = ['cloud-config', 'etc', 'include', 'man', 'share', 'src']
+
+/** Whether a path is a file, or a directory with a file at any depth. Symlinks and hidden files do not count. */
+async function containsFile(files: ImageFiles, path: string): Promise<boolean> {
+  if (path.includes('/.') || (await files.resolve(path)) !== path) return false
+  if (!(await files.isDirectory(path))) return true
+  for (const name of await files.names(path)) if (await containsFile(files, `${path}/${name}`)) return true
+  return false
+}
 
 async function hiddenPrograms(files: ImageFiles): Promise<ContentFinding | null> {
   const paths: string[] = []
-  for (const directory of ['/usr/local/bin', '/usr/local/sbin', '/usr/local/libexec'])
-    paths.push(...(await files.names(directory)).map((name) => `${directory}/${name}`))
+  for (const name of (await files.names('/usr/local')).toSorted()) {
+    const path = `/usr/local/${name}`
+    if (LOCAL_PROGRAM_DIRECTORIES.includes(name) && (await files.isDirectory(path)))
+      paths.push(...(await files.names(path)).map((program) => `${path}/${program}`))
+    else if (!LOCAL_DATA_DIRECTORIES.includes(name) && (await containsFile(files, path))) paths.push(path)
+  }
   if (paths.length === 0) return null
   const more = paths.length > NAMES_SHOWN ? ` and ${paths.length - NAMES_SHOWN} more` : ''
   return {
     message: `machines would not see ${paths.slice(0, NAMES_SHOWN).join(', ')}${more}, because their data partition is mounted on /usr/local`,
-    hint: 'install programs in /usr/bin',
+    hint: 'install programs under /usr or /opt instead',
+  }
+}
+
+/** finish.sh writes this file. Images of earlier releases lack it, and need fewer programs. */
+const FINISHED_MARK = '/etc/cos/set-up.sha256'
+
+async function removedPrograms(files: ImageFiles): Promise<ContentFinding | null> {
+  const missing = (await hasFile(files, FINISHED_MARK)) ? await missingPrograms(files, SYSTEM_PROGRAMS) : []
+  if (missing.length === 0) return null
+  return {
+    message: `the image lacks ${missing.join(', ')}, which muster’s services need`,
+    hint: 'do not remove their packages in the Dockerfile',
   }
 }
 
 export async function contentFindings(files: ImageFiles): Promise<ContentFinding[]> {
-  const checks = [staleInitrd, sharedKeys, sharedInitiator, hiddenPrograms]
+  const checks = [staleInitrd, sharedKeys, sharedInitiator, hiddenPrograms, removedPrograms]
   return (await Promise.all(checks.map((check) => check(files)))).filter((finding) => finding !== null)
 }
 
@@ -77,6 +105,8 @@ export async function contentFindings(files: ImageFiles): Promise<ContentFinding
 export async function upgradeWarnings(running: ImageFiles, next: ImageFiles): Promise<string[]> {
   const warnings = (await contentFindings(next)).map(findingText)
   if (!(await hasFile(running, SLOTS_SCRIPT))) return warnings
+  if (!(await hasFile(next, SLOTS_SCRIPT)) && !(await isKairos(next)))
+    warnings.push(`the new image lacks muster’s script for mounting A/B slots: ${FINISH_HINT}`)
   const dropped = missingSettings(await readBootSettings(running), await readBootSettings(next))
   for (const path of dropped.persistent)
     warnings.push(

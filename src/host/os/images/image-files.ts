@@ -1,5 +1,5 @@
 /** Reads the files of an OS image, which is either a file system image or a root directory. */
-import { readdir, readlink } from 'node:fs/promises'
+import { readdir, readlink, stat } from 'node:fs/promises'
 import { join } from 'node:path'
 import { errorCode } from '../../../core/base/error-text.ts'
 import { readRange } from '../../base/files/file-part.ts'
@@ -11,6 +11,7 @@ const LINKS_MAX = 40
 export interface ImageFiles {
   /** Follows symlinks. Returns null if the file does not exist. */
   resolve(path: string): Promise<string | null>
+  isDirectory(path: string): Promise<boolean>
   names(directory: string): Promise<readonly string[]>
   /** Reads a small file. A missing file is empty. */
   text(path: string): Promise<string>
@@ -20,6 +21,7 @@ export function filesInImage(image: string): ImageFiles {
   const resolve = async (path: string): Promise<string | null> => (await findInode(image, path))?.path ?? null
   return {
     resolve,
+    isDirectory: async (path) => (await findInode(image, path))?.type === 'directory',
     names: async (directory) => (await namesIn(image, directory)).filter((name) => !/^\.{0,2}$/.test(name)),
     async text(path) {
       const found = await resolve(path)
@@ -30,6 +32,10 @@ export function filesInImage(image: string): ImageFiles {
 
 export const filesInRoot = (root: string): ImageFiles => ({
   resolve: (path) => resolveIn(root, path),
+  async isDirectory(path) {
+    const found = await resolveIn(root, path)
+    return found !== null && (await stat(join(root, found))).isDirectory()
+  },
   async names(directory) {
     const found = await resolveIn(root, directory)
     return found === null ? [] : await readdir(join(root, found))
@@ -67,6 +73,9 @@ export const hasFile = async (files: ImageFiles, path: string): Promise<boolean>
 export const PROGRAM_DIRECTORIES = ['/usr/bin', '/usr/sbin', '/opt/bin']
 
 export async function findProgram(files: ImageFiles, name: string): Promise<string | null> {
-  const found = await Promise.all(PROGRAM_DIRECTORIES.map((at) => files.resolve(`${at}/${name}`)))
-  return found.find((path) => path !== null) ?? null
+  for (const directory of PROGRAM_DIRECTORIES) {
+    const found = await files.resolve(`${directory}/${name}`)
+    if (found !== null) return found
+  }
+  return null
 }

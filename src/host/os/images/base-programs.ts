@@ -1,9 +1,11 @@
 /** Lists the programs that muster's boot scripts and services need from the base of an OS image. */
-import { findProgram, hasFile, type ImageFiles } from '../../host/os/images/image-files.ts'
+import { findProgram, hasFile, type ImageFiles } from './image-files.ts'
 
 /** Each entry is a program or an absolute path. ` or ` separates alternatives. */
-export const BASE_PROGRAMS: readonly string[] = [
-  ...['/lib/modules', 'mkinitramfs or dracut', 'busybox', 'modprobe', 'udevadm', 'systemctl', 'init'],
+export const INITRD_PROGRAMS: readonly string[] = ['/lib/modules', 'mkinitramfs or dracut', 'busybox']
+
+export const SYSTEM_PROGRAMS: readonly string[] = [
+  ...['modprobe', 'udevadm', 'systemctl', 'init'],
   ...['networkd', 'resolved', 'timesyncd'].map((name) => `/usr/lib/systemd/systemd-${name}`),
   ...['blkid', 'mount', 'partx', 'sfdisk', 'unshare'],
   ...['debugfs', 'e2fsck', 'e2label', 'mke2fs', 'resize2fs', 'tune2fs'],
