@@ -168,6 +168,7 @@ grub_options: {extra_active_cmdline: iommu=pt}\n`
       /persistent\.0: must be an absolute/,
     ],
     ['/etc is to be persistent', 'install: {bind_mounts: [/etc]}', /bind_mounts\.0: cannot be persistent/],
+    ['/etc/hosts is to be persistent', 'image: {persistent: [/etc/hosts]}', /0: cannot be persistent/],
     ['a kernel argument disables the fallback', 'image: {kernel_args: [panic=0]}', /cannot contain panic=0/],
     ['a kernel argument has a quote', `image: {kernel_args: ['a="b']}`, /kernel_args\.0: .*without quotes/],
     ['`packages` is not a list', 'packages: htop', /shop\.yaml:2: packages: must be a list/],

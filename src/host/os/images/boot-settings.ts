@@ -28,6 +28,8 @@ export const ALWAYS_PERSISTENT: readonly string[] = [
 const NEVER_PERSISTENT = [
   ...['/bin', '/boot', '/dev', '/lib', '/lib64', '/proc', '/run', '/sbin', '/sys', '/tmp', '/usr'],
   ...['/etc/authorized-keys', '/etc/cloud', '/etc/cos', '/etc/initramfs-tools', '/etc/systemd/system'],
+  // These are files, which a container image lacks until it boots.
+  ...['/etc/hostname', '/etc/hosts', '/etc/resolv.conf'],
   '/var/lib/cloud',
 ]
 
