@@ -31,12 +31,12 @@ beforeEach(async () => {
   await pack()
 })
 
-function build(name: string, top: object, ...more: readonly string[]) {
+function build(name: string, top: Record<string, unknown> & { muster?: object }, ...more: readonly string[]) {
   const distribution = {
     version: 'v1.36.3+k3s1',
     download: { amd64: { checksum: sha256Hex(Buffer.from(K3S)) } },
   }
-  const text = stringify({ ...top, muster: { token: TOKEN, distribution } })
+  const text = stringify({ ...top, muster: { token: TOKEN, distribution, ...top.muster } })
   const file = putFile(at(`${name}.yaml`), `#cloud-config\n${text}`, 0o600)
   const env = { MUSTER_CONTEXTS: at('contexts.yaml') }
   return run(['image', 'build', file, '--output', at(`${name}.img`), ...more], { env })
@@ -88,6 +88,14 @@ it('the build refuses to encrypt an image that lacks the programs for it', async
   expect(await build('shop', top, '--recovery-key', at('key'))).toMatchObject({
     code: 1,
     stderr: expect.stringMatching(/cannot encrypt its disk.*cryptsetup/),
+  })
+})
+
+it('the build says how to keep a registry’s password out of the image if its path is absolute', async () => {
+  const login = { host: 'a.example', username: 'robot', password_file: putFile(at('password'), 'sesame', 0o600) }
+  expect(await build('shop', { image: { from: 'os.tar' }, muster: { os: { registries: [login] } } })).toMatchObject({
+    code: 1,
+    stderr: expect.stringContaining('write its path relative to the cloud-config'),
   })
 })
 

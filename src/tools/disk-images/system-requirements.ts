@@ -77,7 +77,7 @@ export async function checkSystemRequirements(
     const why = `the configuration refers to ${path}, but that file would be missing on the machines`
     throw unusableImage(
       why,
-      `put the file into the image, but not into ${PERSISTENT_MOUNT}, because the machine’s data partition is mounted over that directory`,
+      `put the file into the image, but not into ${PERSISTENT_MOUNT}, because the machine’s data partition is mounted over that directory. To keep a registry’s password out of the image, write its path relative to the cloud-config`,
     )
   }
   warnings.push(...(await contentFindings(filesInImage(image))).map(findingText))
