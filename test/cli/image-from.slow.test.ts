@@ -5,6 +5,7 @@ import { execa } from 'execa'
 import { beforeEach, expect, it } from 'vitest'
 import { stringify } from 'yaml'
 import { sha256Hex } from '../../src/host/base/files/checksum.ts'
+import { KAIROS_PATHS, layoutOf } from '../../src/host/os/engines/kairos/layout.ts'
 import { readBootSettings, SLOTS_SCRIPT } from '../../src/host/os/images/boot-settings.ts'
 import { filesInImage } from '../../src/host/os/images/image-files.ts'
 import { measure, openImageFile } from '../../src/tools/disk-images/image-file.ts'
@@ -17,6 +18,7 @@ import { run } from './run.ts'
 
 const K3S = '#!/usr/bin/busybox sh\necho "k3s version v1.36.3+k3s1"\n'
 const SLOTS = join(import.meta.dirname, '../../config/debian/initramfs-tools/scripts/slots')
+const CONVERSION = layoutOf({ ...KAIROS_PATHS, state: '/' }).conversion
 const SETTINGS = { persistent: ['/data'], kernel_args: ['iommu=pt'] }
 
 const directory = useEmptyDirectory()
@@ -72,6 +74,30 @@ it('disks from one archive or one disk image report the digest that a fleet meas
   expect(changed).toMatchObject({ code: 1, stderr: expect.stringContaining('cannot add /other') })
 })
 
+it('`image.from` replaces a k3s that differs from the cloud-config’s, and warns if a reused disk has one', async () => {
+  putFile(at('root/usr/bin/k3s'), K3S.replace('v1.36.3', 'v1.35.1'), 0o755)
+  await pack()
+  expect(await build('shop', { image: { from: 'os.tar' } })).toMatchObject({ code: 0 })
+  await run(['image', 'extract', at('shop.img'), at('system')])
+  expect(await filesInImage(at('system')).text('/usr/bin/k3s')).toBe(K3S)
+  const other = { image: { from: 'shop.img' }, muster: { distribution: { version: 'v1.36.5+k3s1' } } }
+  expect(await build('other', other)).toMatchObject({
+    code: 0,
+    stderr: expect.stringContaining('has another k3s than the cloud-config names'),
+  })
+})
+
+it('a disk records its container image only if the build has added nothing, so that an upgrade to that image is a repeat', async () => {
+  putFile(at('root/usr/bin/k3s'), K3S, 0o755)
+  await pack()
+  const muster = { distribution: { version: 'v1.36.3+k3s1' } }
+  await build('same', { image: { from: 'os.tar' }, muster })
+  const { sha256 } = await measure(await openImageFile(at('same.img')))
+  expect(JSON.parse(await textOn('same', 'state', CONVERSION))).toMatchObject({ digest: sha256 })
+  await build('changed', { image: { from: 'os.tar', ...SETTINGS }, muster })
+  expect(await textOn('changed', 'state', CONVERSION)).toBe('')
+})
+
 it('the build refuses an image whose initrd is for another kernel', async () => {
   putFile(at('root/boot/initrd.img-5.10'), 'initrd')
   rmSync(at('root/boot/initrd'))
@@ -92,8 +118,14 @@ it('the build refuses to encrypt an image that lacks the programs for it', async
 })
 
 it('the build says how to keep a registry’s password out of the image if its path is absolute', async () => {
-  const login = { host: 'a.example', username: 'robot', password_file: putFile(at('password'), 'sesame', 0o600) }
-  expect(await build('shop', { image: { from: 'os.tar' }, muster: { os: { registries: [login] } } })).toMatchObject({
+  const login = {
+    host: 'a.example',
+    username: 'robot',
+    password_file: putFile(at('password'), 'sesame', 0o600),
+  }
+  expect(
+    await build('shop', { image: { from: 'os.tar' }, muster: { os: { registries: [login] } } }),
+  ).toMatchObject({
     code: 1,
     stderr: expect.stringContaining('write its path relative to the cloud-config'),
   })

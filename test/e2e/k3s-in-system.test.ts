@@ -7,7 +7,7 @@ import { testDirectory } from '../directories.ts'
 
 const VERSION = 'echo "k3s version v1.36.3+k3s1 (469d009f)"'
 
-function check(program: string): Promise<void> {
+function check(program: string): Promise<string> {
   const root = testDirectory()
   for (const folder of ['bin', 'usr/bin', 'proc']) mkdirSync(join(root, folder), { recursive: true })
   copyFileSync('/usr/bin/busybox', join(root, 'bin/sh'))
@@ -16,7 +16,7 @@ function check(program: string): Promise<void> {
 }
 
 it('the OS image build accepts a k3s binary that prints its version when run inside the image', async () => {
-  await expect(check(`#!/bin/sh\n${VERSION}`)).resolves.toBeUndefined()
+  await expect(check(`#!/bin/sh\n${VERSION}`)).resolves.toBe('v1.36.3+k3s1')
 })
 
 it.each([

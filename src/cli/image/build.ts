@@ -134,17 +134,19 @@ async function build(file: string, options: BuildOptions, context: Context): Pro
     temporary: resolve(env.TMPDIR || '/var/tmp'),
     signal: run.signal,
     onStep: (text) => run.step(text),
+    onWarning: (text) => run.warn(text),
     onProgress: (text) => run.progress(text),
     onBytes: (bytes, size) =>
       run.progress(`${sizeText(bytes)}${size === null ? '' : ` of ${sizeText(size)}`}`),
   }
-  const customize = async (unpacked: UnpackedSystem): Promise<void> => {
-    await completeSystem(unpacked, system)
-    if (!hasValidator(unpacked.root)) return
+  const customize = async (unpacked: UnpackedSystem): Promise<boolean> => {
+    const isChanged = await completeSystem(unpacked, system)
+    if (!hasValidator(unpacked.root)) return isChanged
     run.step('letting netplan and cloud-init check the cloud-config')
     const judged = await judge(disk.review, unpacked.root)
     if (judged.faults.length > 0) throw new ConfigError(judged.faults)
     for (const note of judged.warnings) run.warn(errorLine(note))
+    return isChanged
   }
   const wanted = { text: admitted?.text ?? disk.text, arch, replaces: true, recovery, customize }
   const { from } = recipe

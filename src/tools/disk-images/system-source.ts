@@ -20,8 +20,8 @@ export interface UnpackedSystem {
 }
 
 export interface SourceOptions extends Pick<PrepareOptions, 'registries' | 'env' | 'signal'> {
-  /** Checks and completes the system's files before they become a slot image. */
-  readonly customize?: ((system: UnpackedSystem) => Promise<void>) | undefined
+  /** Checks and completes the system's files before they become a slot image. Returns whether it changed any. */
+  readonly customize?: ((system: UnpackedSystem) => Promise<boolean>) | undefined
 }
 
 /** Returns the system in the notation of upgrade sources. A disk image or compressed file is unpacked into `work`. */
@@ -53,8 +53,9 @@ export async function slotImageOf(
 ): Promise<PreparedImage> {
   await mkdir(directory)
   const { mtimeMs: begunMs } = await stat(directory)
+  let isChanged = false
   const onUnpacked = async (root: string): Promise<void> => {
-    await customize?.({ root, isFinal: false })
+    isChanged = (await customize?.({ root, isFinal: false })) ?? false
     await clearTimesSince(root, begunMs)
   }
   const ensure = (): never => {
@@ -67,7 +68,8 @@ export async function slotImageOf(
   )
   if (!source.startsWith('file:')) {
     await makeReproducible(image.path)
-    const container = customize === undefined ? image.container : undefined
+    // A system with additions differs from the result of an upgrade to its container image.
+    const container = isChanged ? undefined : image.container
     return { ...image, container, digest: await sha256Of(image.path) }
   }
   if (customize !== undefined) {

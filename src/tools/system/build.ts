@@ -65,15 +65,20 @@ export function withSystem<T>(options: SystemOptions, use: (root: string) => Pro
   })
 }
 
-/** Adds k3s or k0s to a system that muster did not build. */
-export function addKubernetes(root: string, source: KubernetesSource, options: SystemOptions): Promise<void> {
+/** Adds k3s or k0s to a system that muster did not build. Returns false if the settings name nothing to add. */
+export function addKubernetes(
+  root: string,
+  source: KubernetesSource,
+  options: SystemOptions,
+): Promise<boolean> {
   const { distribution } = source.cluster
   // The download checks its own space.
   return withWork(options.temporary, 0, async (work) => {
     const program = await kubernetesFor(options.arch, source, { ...options, work })
-    if (program === null) return
+    if (program === null) return false
     await placeProgram(program, await newFileIn(root, `/usr/bin/${distribution}`))
     await checkKubernetes(root, distribution, options.signal)
+    return true
   })
 }
 

@@ -6,17 +6,20 @@ import { DiskError } from '../disk-images/errors.ts'
 import type { UnpackedSystem } from '../disk-images/system-source.ts'
 import { addBootSettings } from './add-boot-settings.ts'
 import { addKubernetes, type SystemOptions } from './build.ts'
+import { hasWantedKubernetes } from './kubernetes.ts'
 
 export interface CompleteOptions extends SystemOptions {
   readonly boot: BootSettings
   readonly isEncrypted: boolean
+  onWarning(text: string): void
 }
 
+/** Returns whether anything was added to the system. */
 export async function completeSystem(
   { root, isFinal }: UnpackedSystem,
   options: CompleteOptions,
-): Promise<void> {
-  const { boot, isEncrypted, kubernetes } = options
+): Promise<boolean> {
+  const { boot, isEncrypted } = options
   const files = filesInRoot(root)
   const missing = isEncrypted ? await missingPrograms(files, ENCRYPTION_PROGRAMS) : []
   if (missing.length > 0)
@@ -25,18 +28,31 @@ export async function completeSystem(
       `this OS image cannot encrypt its disk, because it lacks ${missing.join(', ')}`,
       'install the programs before `RUN muster image finish`, or remove `disk_encryption`',
     )
-  if (isFinal) return refuseChanges(missingSettings(boot, await readBootSettings(files)))
+  const { persistent, kernelArguments } = missingSettings(boot, await readBootSettings(files))
+  const settings = [...persistent, ...kernelArguments]
+  if (isFinal && settings.length > 0)
+    throw new DiskError(
+      'MUSTER_E_DISK_SYSTEM',
+      `the system of a disk image is reused unchanged, so muster cannot add ${settings.join(', ')}`,
+      'add these settings when you build that disk image, or name a container image in `image.from`',
+    )
   await addBootSettings(root, boot)
-  if (kubernetes !== null && (await findProgram(files, kubernetes.cluster.distribution)) === null)
-    await addKubernetes(root, kubernetes, options)
+  const isAdded = await completeKubernetes({ root, isFinal }, options)
+  return isAdded || settings.length > 0
 }
 
-function refuseChanges({ persistent, kernelArguments }: BootSettings): void {
-  const wanted = [...persistent, ...kernelArguments]
-  if (wanted.length === 0) return
-  throw new DiskError(
-    'MUSTER_E_DISK_SYSTEM',
-    `the system of a disk image is reused unchanged, so muster cannot add ${wanted.join(', ')}`,
-    'add these settings when you build that disk image, or name a container image in `image.from`',
-  )
+/** Returns whether k3s or k0s was added or replaced. */
+async function completeKubernetes(
+  { root, isFinal }: UnpackedSystem,
+  options: CompleteOptions,
+): Promise<boolean> {
+  const { kubernetes, arch, signal } = options
+  if (kubernetes === null || (await hasWantedKubernetes(root, arch, kubernetes.cluster, signal))) return false
+  if (!isFinal) return await addKubernetes(root, kubernetes, options)
+  const { distribution } = kubernetes.cluster
+  if ((await findProgram(filesInRoot(root), distribution)) !== null)
+    options.onWarning(
+      `the system of a disk image is reused unchanged, and has another ${distribution} than the cloud-config names, so the machines must download it`,
+    )
+  return false
 }

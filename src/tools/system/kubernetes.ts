@@ -11,6 +11,7 @@ import { versionIn } from '../../host/distribution/kubernetes/program/program-in
 import { startContent } from '../../host/downloads/content.ts'
 import { ContentError } from '../../host/downloads/errors.ts'
 import type { OriginOptions } from '../../host/downloads/origin.ts'
+import { filesInRoot, findProgram } from '../../host/os/images/image-files.ts'
 import { DiskError } from '../disk-images/errors.ts'
 import type { DebianArchitecture } from './architectures.ts'
 import { withRelease } from './k3s-release.ts'
@@ -99,21 +100,41 @@ export async function kubernetesFor(
 /** The timeout for running k3s or k0s in the new image to print its version, which is slow under CPU emulation. */
 const VERSION_MS = 300_000
 
-/** Test-runs k3s or k0s in the new OS image, where it cannot be replaced after the build. @throws DiskError */
+/** Whether an OS image has k3s or k0s, with the checksum or version that the settings name, if they name any. */
+export async function hasWantedKubernetes(
+  root: string,
+  arch: DebianArchitecture,
+  { distribution: kind, k3s }: ClusterSettings,
+  signal: AbortSignal,
+): Promise<boolean> {
+  const path = await findProgram(filesInRoot(root), kind)
+  if (path === null) return false
+  const artefact = k3s?.artefacts.find((each) => each.arch === arch)
+  if (artefact !== undefined) return (await sha256Of(join(root, path))) === artefact.sha256
+  if (k3s === null || k3s.version === null) return true
+  return (await checkKubernetes(root, kind, signal, path)) === k3s.version
+}
+
+/**
+ * Test-runs k3s or k0s in the new OS image, where it cannot be replaced after the build, and returns its version.
+ * @throws DiskError
+ */
 export async function checkKubernetes(
   root: string,
   kind: ClusterSettings['distribution'],
   signal: AbortSignal,
-): Promise<void> {
+  path = `/usr/bin/${kind}`,
+): Promise<string> {
   const program = kind === 'k0s' ? K0S : K3S
   const inside = ['--pid', '--fork', '--kill-child', `--root=${root}`, '--mount-proc']
-  const { ok, stdout, stderr } = await runProgram(
-    'unshare',
-    [...inside, `/usr/bin/${kind}`, ...program.versionArguments],
-    { timeoutMs: VERSION_MS, signal, killSignal: 'SIGKILL' },
-  )
+  const { ok, stdout, stderr } = await runProgram('unshare', [...inside, path, ...program.versionArguments], {
+    timeoutMs: VERSION_MS,
+    signal,
+    killSignal: 'SIGKILL',
+  })
   signal.throwIfAborted()
-  if (ok && versionIn(program, stdout) !== null) return
+  const version = ok ? versionIn(program, stdout) : null
+  if (version !== null) return version
   const output = `${stdout}\n${stderr}`.trim()
   throw new DiskError(
     'MUSTER_E_DISK_BUILD',
