@@ -161,7 +161,7 @@ export class FakeSite {
       },
       history: () => [],
       health: async () => ({ apiVersion, machines: [], apps: [], backup: null }),
-      imageWarnings: () => ({ warnings: [] }),
+      imageWarnings: async () => [],
       pastUpgrades: () => ({ underWay: null, failed: this.failedImages }),
       subscribe: () => () => undefined,
       takeManifest: async ({ text }) => {

@@ -109,7 +109,7 @@ beforeEach(async () => {
   member = await startMember()
   member.daemon.image = (wanted) =>
     offeredImage(slots.offer(wanted, new AbortController().signal), wanted.source, content)
-  member.daemon.imageWarnings = async (offered) => ({ warnings: await slots.warnings(offered) })
+  member.daemon.imageWarnings = (offered) => slots.warnings(offered)
   member.daemon.uploads = {
     upload: (wanted) => uploadedBytes(slots.beginUpload(wanted, async () => false)),
     async uploadPiece({ body, ...piece }) {
@@ -373,4 +373,12 @@ it('`muster upgrade --dry-run` warns that the new image drops a persistent direc
   putFile(join(work, 'etc/cos/persistent'), '/data\n')
   const { stderr } = await computer.type(['--cluster', 'shop-12', 'upgrade', at('shop-12.img'), '--dry-run'])
   expect(stderr).toContain('warning: /data is not persistent in the new image')
+})
+
+it('`muster upgrade` says that it cannot tell whether an image URL keeps k3s and a persistent directory', async () => {
+  for (const file of ['etc/initramfs-tools/scripts/slots', 'usr/bin/k3s']) putFile(join(work, file), '')
+  putFile(join(work, 'etc/cos/persistent'), '/data\n')
+  const url = `https://files.example/os.img@sha256:${'ab'.repeat(32)}`
+  const { stderr } = await computer.type(['--cluster', 'shop-12', 'upgrade', url, '--dry-run'])
+  expect(stderr).toContain('cannot tell whether it keeps k3s, the persistent directory /data')
 })

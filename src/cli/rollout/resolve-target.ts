@@ -21,17 +21,22 @@ export async function resolveTarget(
   context: Context,
 ): Promise<OsRelease> {
   const target = await prepareTarget(planned, options, context)
-  // An image without a size has not been downloaded yet.
-  if (target.images.every(({ size }) => size === null)) return target
-  const reply = await askDaemon(() => context.connect(options).imageWarnings(target))
-  if (reply.kind === 'cannot-tell') throw reply.error
-  if (reply.kind === 'too-old')
-    context.printNote('The daemon is too old to compare this image with the running one.')
-  else for (const warning of reply.value.warnings) context.printNote(plain(`warning: ${warning}`))
+  for (const line of await imageWarningLines(target, options, context)) context.printNote(line)
   return target
 }
 
-async function prepareTarget(
+export async function imageWarningLines(
+  target: OsRelease,
+  options: StartOptions,
+  context: Context,
+): Promise<string[]> {
+  const reply = await askDaemon(() => context.connect(options).imageWarnings(target))
+  if (reply.kind === 'cannot-tell') throw reply.error
+  if (reply.kind === 'too-old') return ['The daemon is too old to compare this image with the running one.']
+  return reply.value.warnings.map((warning) => plain(`warning: ${warning}`))
+}
+
+export async function prepareTarget(
   { target, source, signature, files }: PlannedUpgrade,
   options: StartOptions,
   context: Context,

@@ -67,8 +67,8 @@ async function checkRepeat(
   return answer && { message: answer.message, changed: false }
 }
 
-/** A placeholder for a dry run of an upgrade whose image is not built yet. The dry run does not inspect the image. */
-const PLACEHOLDER_IMAGE: OsRelease = {
+/** Stands for an image that is not built yet, in requests that do not inspect the image. */
+export const PLACEHOLDER_IMAGE: OsRelease = {
   version: null,
   images: [{ digest: 'to be made', arch: null, size: null, source: null, signature: null }],
 }

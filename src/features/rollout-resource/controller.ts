@@ -8,6 +8,7 @@ import * as z from 'zod'
 import { errorText } from '../../core/base/error-text.ts'
 import { type FailedImage, failedImageError } from '../../core/os/repeated-upgrade.ts'
 import type { Command, CommandAnswer } from '../../core/plan/commands.ts'
+import type { OsRelease } from '../../core/plan/os.ts'
 import type { HistoryEntry } from '../../core/status/status.ts'
 import type { ImageAnswer, ImageRequest } from '../../host/api/view.ts'
 import type { Clock } from '../../host/base/clock.ts'
@@ -41,6 +42,7 @@ export interface RolloutControllerOptions extends LocalControlPlane, Pick<Featur
   failedImages(): Promise<readonly FailedImage[]>
   order(command: Command, by: CommandIssuer): Promise<CommandAnswer>
   image(wanted: ImageRequest, signal: AbortSignal): Promise<ImageAnswer>
+  imageWarnings(target: OsRelease): Promise<readonly string[]>
 }
 
 /** The reconcile interval. `kubectl get -w` lags by up to this time. */
@@ -76,6 +78,7 @@ interface Work extends StepOutcomes {
   readonly uid: string
   readonly generation: number
   readonly isMaking: boolean
+  warnings?: string[]
 }
 
 class LeaderTerm {
@@ -156,7 +159,11 @@ class LeaderTerm {
       const seen = steps === 0 ? first : this.#clusterState()
       if (resource === undefined || seen === null) return
       const work = this.#workOn(resource)
-      const { status, next } = reconcileRollout(resource, seen, work)
+      const { status: reconciled, next } = reconcileRollout(resource, seen, work)
+      // The status gets the image's warnings before the upgrade starts.
+      if (next?.kind === 'order' && next.command.verb === 'upgrade')
+        work.warnings ??= [...(await this.#options.imageWarnings(next.command.target))]
+      const status = work.warnings === undefined ? reconciled : { ...reconciled, warnings: work.warnings }
       const isWritten = isDeepStrictEqual(status, resource.status)
       if (!isWritten && !(await this.#write(api, resource, status))) return
       if (next?.kind === 'order') {

@@ -5,8 +5,8 @@ import { pastUpgrades } from '../../host/os/failed-images.ts'
 import { startRolloutController } from './controller.ts'
 
 export function rolloutResourceFeature(context: FeatureContext): Feature {
-  const { history, order, image } = context.view
+  const { history, order, image, imageWarnings } = context.view
   if (!context.config.os.kubernetes) return {}
   const failedImages = async () => (await pastUpgrades(context.driver, context.ask)).failed
-  return startRolloutController({ ...context, history, order, image, failedImages })
+  return startRolloutController({ ...context, history, order, image, imageWarnings, failedImages })
 }

@@ -11,7 +11,7 @@ export const ROLLOUTS_PATH = `/apis/${API_VERSION}/${PLURAL}`
 export const DEFINITIONS_PATH = '/apis/apiextensions.k8s.io/v1/customresourcedefinitions'
 
 /** The revision of the CRD. Increment it with every change, because muster replaces only CRDs with a lower revision. */
-const REVISION = 5
+const REVISION = 6
 export const REVISION_KEY = `${GROUP}/revision`
 
 export const DEFINITION = {

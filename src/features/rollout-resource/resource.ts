@@ -113,6 +113,12 @@ export const rolloutStatusSchema = z.object({
     .string()
     .optional()
     .describe('What the rollout is waiting for, or why it does not continue, and what you can do.'),
+  warnings: z
+    .array(z.string())
+    .optional()
+    .describe(
+      'What is wrong with the image, and what the machines may lose with it, such as a persistent directory.',
+    ),
   rollout: z.int().optional().describe('The rollout’s number in `muster rollout status`.'),
   target: z.string().optional().describe('What the machines boot.'),
   done: z.string().optional().describe('How many machines run the image, out of all that boot from slots.'),

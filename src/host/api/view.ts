@@ -4,6 +4,7 @@ import type { Digest } from '../../core/base/ids.ts'
 import type { DeepReadonly } from '../../core/base/inferred.ts'
 import type { ClusterGeneration } from '../../core/generations/generation.ts'
 import type { Command, CommandAnswer } from '../../core/plan/commands.ts'
+import type { OsRelease } from '../../core/plan/os.ts'
 import type { ClusterHealth } from '../../core/status/health.ts'
 import type { HistoryEntry, StatusDocument } from '../../core/status/status.ts'
 import type { LogEvent } from '../base/log/log.ts'
@@ -27,6 +28,7 @@ export interface DaemonParts {
   metrics(): Promise<string>
   traffic(): Promise<Readonly<AnswerOf<'traffic'>>>
   image(wanted: ImageRequest, signal: AbortSignal): Promise<ImageAnswer>
+  imageWarnings(target: OsRelease): Promise<readonly string[]>
   health(): Promise<ClusterHealth>
   /** Submits a cluster command. Resolves within a bounded time, once the command is committed or has failed. */
   order(command: Command, by: ApiIssuer): Promise<CommandAnswer>

@@ -95,7 +95,7 @@ export function viewOf(base: DaemonContext, parts: Parts, ask: AskPeer): DaemonV
     pastUpgrades: () => pastUpgrades(driver, ask),
     image: async (wanted, signal) =>
       offeredImage((await parts.slots).offer(wanted, signal), wanted.source, content),
-    imageWarnings: async (offered) => ({ warnings: await (await parts.slots).warnings(offered) }),
+    imageWarnings: async (offered) => (await parts.slots).warnings(offered),
     upload: async (wanted) => {
       const isOnPeer = () => isOnAnotherMember(wanted.sha256, driver.status(), ask)
       return await uploadedBytes((await parts.slots).beginUpload(wanted, isOnPeer))

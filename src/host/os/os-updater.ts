@@ -14,7 +14,7 @@ import type { Content, EnsureOptions } from '../downloads/content.ts'
 import { type FoundEngine, searchEngine, unreadable } from './engines/find-engine.ts'
 import { KAIROS_PATHS, layoutOf } from './engines/kairos/layout.ts'
 import { pinBranch } from './engines/ostree.ts'
-import { upgradeWarnings } from './images/content-checks.ts'
+import { unreadImageWarnings, upgradeWarnings } from './images/content-checks.ts'
 import { filesInImage, filesInRoot } from './images/image-files.ts'
 import { type MinisignKey, parseSigningKey } from './images/minisign.ts'
 import type { RegistrySettings } from './images/registry/reference.ts'
@@ -157,10 +157,15 @@ export async function startOsUpdater(options: OsUpdaterOptions): Promise<OsUpdat
   const searching = search()
   const warnings = async ({ images }: ImageOffer): Promise<string[]> => {
     const found: string[] = []
-    for (const { digest } of kind === 'kairos' || kind === 'none' ? images : []) {
+    const running = filesInRoot(options.root)
+    for (const { digest, size } of kind === 'kairos' || kind === 'none' ? images : []) {
+      if (size === null) {
+        found.push(...(await unreadImageWarnings(running)))
+        continue
+      }
       // A prepared image is missing from the store only if the machines run it already.
       const path = await content.find(digest)
-      if (path !== null) found.push(...(await upgradeWarnings(filesInRoot(options.root), filesInImage(path))))
+      if (path !== null) found.push(...(await upgradeWarnings(running, filesInImage(path))))
     }
     return [...new Set(found)]
   }

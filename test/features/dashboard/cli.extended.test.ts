@@ -120,6 +120,16 @@ describe('muster dashboard', () => {
     expect(await read(`${home}do/upgrade?image=nonsense`)).toContain('is not an image')
   })
 
+  it('shows what an OS upgrade may drop, on the form and in the result', async () => {
+    const { home, read, send } = await open()
+    lab().daemon.imageWarnings = async ({ images }) => [
+      images[0]?.source === null ? 'it may drop /data' : 'it drops /data',
+    ]
+    const path = `${home}do/upgrade?image=https://files.example/os.img@sha256:${'ab'.repeat(32)}`
+    expect(await read(path)).toContain('warning: it may drop /data')
+    expect(visibleText(await (await send(path)).text())).toContain('warning: it drops /data')
+  })
+
   it('sends the --allow-unchecked option with a node removal only if the user ticks that option’s checkbox', async () => {
     const { home, get, send } = await open()
     const path = `${home}do/node-remove?node=rack-4`

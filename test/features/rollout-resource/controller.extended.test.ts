@@ -83,6 +83,7 @@ function serverOf(
     kubeconfig: async () => api.kubeconfig(),
     order: async (command, by) => cluster.order(command, by),
     image: async () => ({ ok: false, message: 'no images here', hint: 'none' }),
+    imageWarnings: async () => ['/data is not persistent'],
     log: (_, event, fields) => void lines.push(`${event} ${JSON.stringify(fields)}`),
   })
   onTestFinished(() => rollouts.stop())
@@ -121,7 +122,12 @@ describe('the Rollout controller', () => {
     serverOf(cluster, api, 'b', test)
     await create(api, 'os', { why: 'a new kernel' })
     const { status, spec } = await untilPhase(api, 'os', 'Running')
-    expect(status).toMatchObject({ rollout: 1, done: '0/1', target: 'v2' })
+    expect(status).toMatchObject({
+      rollout: 1,
+      done: '0/1',
+      target: 'v2',
+      warnings: ['/data is not persistent'],
+    })
     expect(spec).toMatchObject({ healthDeadline: '10m', state: 'Running' })
     expect(cluster.orders).toMatchObject([
       { command: { verb: 'upgrade' }, by: { who: 'Kubernetes, Rollout os (1)', why: 'a new kernel' } },

@@ -352,7 +352,7 @@ export class FakeDaemon implements DaemonView {
     text: 'muster: {}',
   })
 
-  imageWarnings: DaemonView['imageWarnings'] = () => ({ warnings: [] })
+  imageWarnings: DaemonView['imageWarnings'] = async () => []
   pastUpgrades: DaemonView['pastUpgrades'] = () => ({ underWay: null, failed: [] })
 
   image(wanted: ImageRequest): Promise<ImageAnswer> {

@@ -116,7 +116,7 @@ it('the checks list the programs that were removed after `image finish`, except 
 
 it('an upgrade warns about an image that has never been finished', async () => {
   putFile(join(directory, 'next/boot/initrd'), '')
-  expect(await upgradeWarnings(filesInRoot(rootWith('running')), filesInRoot(join(directory, 'next')))).toEqual([
-    expect.stringContaining('RUN muster image finish'),
-  ])
+  expect(
+    await upgradeWarnings(filesInRoot(rootWith('running')), filesInRoot(join(directory, 'next'))),
+  ).toEqual([expect.stringContaining('RUN muster image finish')])
 })

@@ -9,10 +9,10 @@ import { basisIn } from '../../../cli/framework/outdated.ts'
 import { LOCK_BREAK_DESCRIPTION, lockBreakCommand } from '../../../cli/lock.ts'
 import { NODE_COMMANDS } from '../../../cli/node/node-commands.ts'
 import { planUpgrade } from '../../../cli/rollout/plan-upgrade.ts'
-import { resolveTarget } from '../../../cli/rollout/resolve-target.ts'
+import { imageWarningLines, prepareTarget } from '../../../cli/rollout/resolve-target.ts'
 import { DOWNTIME_HELP, ROLLOUT_COMMANDS } from '../../../cli/rollout/rollout-commands.ts'
 import { ROLLBACK, settingsToRollBack } from '../../../cli/rollout/settings-rollback.ts'
-import { dryRun, startUpgrade } from '../../../cli/rollout/start-upgrade.ts'
+import { dryRun, PLACEHOLDER_IMAGE, startUpgrade } from '../../../cli/rollout/start-upgrade.ts'
 import {
   RETRY_HELP,
   SNAPSHOT_HELP,
@@ -176,11 +176,15 @@ const upgrade: DashboardAction = {
     const words = (given.get('image') ?? '').split(/\s+/).filter((word) => word !== '')
     const planned = await planUpgrade(words, wanted, context)
     const { message } = await dryRun(planned, wanted, context)
+    // The form cannot wait for a download or a conversion, so it lists what any image could drop.
+    const atRisk = await imageWarningLines(PLACEHOLDER_IMAGE, wanted, context)
     return {
-      question: [...upgradeOrderLines(planned), message],
+      question: [...upgradeOrderLines(planned), ...atRisk, message],
       async execute(by) {
-        const target = await resolveTarget(planned, wanted, context)
-        return (await startUpgrade({ ...planned, target }, null, { ...wanted, ...by }, context)).message
+        const target = await prepareTarget(planned, wanted, context)
+        const warnings = await imageWarningLines(target, wanted, context)
+        const started = await startUpgrade({ ...planned, target }, null, { ...wanted, ...by }, context)
+        return [started.message, ...warnings].join('\n')
       },
     }
   },

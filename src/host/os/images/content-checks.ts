@@ -114,11 +114,32 @@ export async function upgradeWarnings(running: ImageFiles, next: ImageFiles): Pr
     )
   if (dropped.kernelArguments.length > 0)
     warnings.push(`the new image drops these kernel arguments: ${dropped.kernelArguments.join(' ')}`)
-  for (const name of ['k3s', 'k0s']) {
-    if (!(await hasFile(running, `/usr/bin/${name}`)) || (await findProgram(next, name)) !== null) continue
+  for (const name of await distributionsIn(running)) {
+    if ((await findProgram(next, name)) !== null) continue
     warnings.push(
       `the running image contains ${name}, but the new image does not: to add ${name}, name the new image in \`image.from\`, and run \`muster image build\``,
     )
   }
   return warnings
+}
+
+/** Lists what the machines could lose by upgrading to an image that has not been downloaded yet. */
+export async function unreadImageWarnings(running: ImageFiles): Promise<string[]> {
+  if (!(await hasFile(running, SLOTS_SCRIPT))) return []
+  const { persistent, kernelArguments } = await readBootSettings(running)
+  const atRisk = [
+    ...(await distributionsIn(running)),
+    ...persistent.map((path) => `the persistent directory ${path}`),
+    ...kernelArguments.map((word) => `the kernel argument ${word}`),
+  ]
+  if (atRisk.length === 0) return []
+  return [
+    `muster has not read the new image, and cannot tell whether it keeps ${atRisk.join(', ')}: to check, run \`muster upgrade --dry-run\` with the image’s file or registry reference`,
+  ]
+}
+
+async function distributionsIn(files: ImageFiles): Promise<string[]> {
+  const found: string[] = []
+  for (const name of ['k3s', 'k0s']) if (await hasFile(files, `/usr/bin/${name}`)) found.push(name)
+  return found
 }
