@@ -19,7 +19,7 @@ import type { AskPeer } from '../net/rpc/peers.ts'
 import { FactRedactor } from '../observe/journal/fact-redactor.ts'
 import { ownSecrets } from '../observe/journal/own-secrets.ts'
 import type { Metrics } from '../observe/metrics/metrics.ts'
-import { rememberStateDisk, waitForDisks } from '../observe/preflight/state-disks.ts'
+import { rememberStateDisks, waitForDisks } from '../observe/preflight/state-disks.ts'
 import { readStandIn } from '../os/boots/stand-in.ts'
 import { CoreHandle } from '../state/core-handle.ts'
 import { createCrypto, type Identity } from '../state/identity/crypto.ts'
@@ -93,7 +93,7 @@ export async function openContext(given: DaemonOptions): Promise<DaemonContext> 
       }),
     )
     const isMountedByInitrd = isKairos('/') && stateDirectory.startsWith('/usr/local/')
-    if (!isMountedByInitrd) await rememberStateDisk(given.config, log.write)
+    if (!isMountedByInitrd) await rememberStateDisks(given.config, log.write)
     const loaded = store.load()
     const durable = loaded.kind === 'state' ? loaded.value : null
     const rejoin = await rejoinToken(given.config.token, {

@@ -1,24 +1,23 @@
 /**
  * Keeps muster from mistaking an empty mount point for a new machine. A disk is known from /etc/fstab, from an enabled
- * mount unit, or because it has held the state before.
+ * mount unit, or because it has held the state or the datastore before.
  */
 
-import { existsSync, globSync } from 'node:fs'
+import { existsSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { errorText } from '../../../core/base/error-text.ts'
 import type { HostProblem } from '../../../core/base/problem.ts'
 import { type DistributionKind, isKubernetes } from '../../../core/base/settings.ts'
 import { shellWord } from '../../../core/base/shell-quoted.ts'
-import { writeDurably } from '../../base/files/durable-file.ts'
 import {
-  fstabMountPoints,
-  isWithin,
-  type Mount,
-  mountOf,
-  parseMountInfo,
-  withoutLinks,
-} from '../../base/files/mounts.ts'
+  declaredDisks,
+  type KnownDisk,
+  readMounts,
+  unmountedDiskOf,
+} from '../../base/files/declared-disks.ts'
+import { writeDurably } from '../../base/files/durable-file.ts'
+import { isWithin, mountOf, withoutLinks } from '../../base/files/mounts.ts'
 import { readTextOrNull } from '../../base/files/read.ts'
 import type { WriteLog } from '../../base/log/log.ts'
 import { serverPaths } from '../../distribution/k3s/paths.ts'
@@ -27,7 +26,7 @@ import { readStandIn } from '../../os/boots/stand-in.ts'
 import { whyEphemeral } from '../../state/ephemeral.ts'
 import { StoreError } from '../../state/store-errors.ts'
 
-/** Names the state's mount point. It lies beside the configuration, which is readable while that disk is missing. */
+/** Lists mount points, one per line. It lies beside the configuration, which is readable while those disks are missing. */
 const RECORD_FILE = '.muster-state-disk'
 /** After this time the daemon exits, so that the boot finishes or a new OS image falls back. Its service restarts it. */
 const WAIT_MS = 30_000
@@ -41,34 +40,17 @@ export interface DiskConfig {
   readonly settings: { readonly cluster: { readonly distribution: DistributionKind } }
 }
 
-interface KnownDisk {
-  readonly point: string
-  /** How an operator makes muster forget the disk. */
-  readonly removal: string
-}
-
-const textOf = (path: string): string => readTextOrNull(path) ?? ''
-const readMounts = (root: string): Mount[] => parseMountInfo(textOf(join(root, 'proc/self/mountinfo')))
 const recordFiles = ({ sources }: DiskConfig): string[] =>
   sources.filter((file) => existsSync(file)).map((file) => join(withoutLinks(dirname(file)), RECORD_FILE))
 
-function knownDisks(config: DiskConfig, root: string): KnownDisk[] {
-  const inFstab = fstabMountPoints(textOf(join(root, 'etc/fstab'))).map((point) => ({
-    point,
-    removal: 'delete its line from /etc/fstab',
-  }))
-  const inUnits = globSync(join(root, 'etc/systemd/system/*.{wants,requires}/*.mount')).map((unit) => ({
-    point: /^\s*Where\s*=(.*)/m.exec(textOf(unit))?.[1]?.trim() ?? '',
-    removal: 'disable its mount unit',
-  }))
-  const recorded = recordFiles(config).map((file) => ({
-    point: textOf(file).trim(),
-    removal: `run \`rm ${shellWord(file)}\``,
-  }))
-  return [...inFstab, ...inUnits, ...recorded]
-    .filter(({ point }) => point.startsWith('/') && point !== '/')
-    .map((disk) => ({ ...disk, point: withoutLinks(disk.point) }))
-}
+const recordedPoints = (file: string): string[] => readTextOrNull(file)?.match(/^\/.*/gm) ?? []
+
+const knownDisks = (config: DiskConfig, root: string): KnownDisk[] => [
+  ...declaredDisks(root),
+  ...recordFiles(config).flatMap((file) =>
+    recordedPoints(file).map((point) => ({ point, removal: `run \`rm ${shellWord(file)}\`` })),
+  ),
+]
 
 /** Lists where the state and the datastore are. A disk that holds only volumes must not stop the whole machine. */
 function dataPaths({ stateDirectory, settings, k3s }: DiskConfig): string[] {
@@ -79,11 +61,10 @@ function dataPaths({ stateDirectory, settings, k3s }: DiskConfig): string[] {
 }
 
 export function missingDiskProblem(config: DiskConfig, root = '/'): HostProblem | null {
-  const mounted = new Set(readMounts(root).map(({ point }) => point))
-  const missing = knownDisks(config, root).filter(({ point }) => !mounted.has(point))
+  const disks = knownDisks(config, root)
   for (const path of dataPaths(config)) {
-    const disk = missing.find(({ point }) => isWithin(withoutLinks(path), point))
-    if (disk === undefined) continue
+    const disk = unmountedDiskOf(withoutLinks(path), disks, root)
+    if (disk === null) continue
     return {
       code: 'state.not-mounted',
       severity: 'error',
@@ -109,15 +90,18 @@ export async function waitForDisks(config: DiskConfig, log: WriteLog): Promise<v
   requireMountedDisks(config)
 }
 
-/** Records the state's disk if nothing else declares it, as when a script or an operator mounts it. */
-export async function rememberStateDisk(config: DiskConfig, log: WriteLog, root = '/'): Promise<void> {
-  const { stateDirectory } = config
-  if (whyEphemeral(stateDirectory, root) !== null) return
-  const point = mountOf(readMounts(root), withoutLinks(stateDirectory))?.point ?? '/'
-  const file = recordFiles(config).find((each) => !isWithin(each, point))
-  if (file === undefined || knownDisks(config, root).some((disk) => disk.point === point)) return
-  // The configuration may be read-only, as in a container.
-  await writeDurably(file, `${point}\n`).catch((error: unknown) =>
-    log('info', 'state.disk-not-recorded', { message: errorText(error) }),
-  )
+/** Records the disks that nothing else declares, as when a script or an operator mounts them. */
+export async function rememberStateDisks(config: DiskConfig, log: WriteLog, root = '/'): Promise<void> {
+  const mounts = readMounts(root)
+  const known = new Set(knownDisks(config, root).map(({ point }) => point))
+  for (const path of dataPaths(config)) {
+    const point = mountOf(mounts, withoutLinks(path))?.point ?? '/'
+    const file = recordFiles(config).find((each) => !isWithin(each, point))
+    if (file === undefined || known.has(point) || whyEphemeral(path, root) !== null) continue
+    known.add(point)
+    // The configuration may be read-only, as in a container.
+    await writeDurably(file, `${[...recordedPoints(file), point].join('\n')}\n`).catch((error: unknown) =>
+      log('info', 'state.disk-not-recorded', { message: errorText(error) }),
+    )
+  }
 }

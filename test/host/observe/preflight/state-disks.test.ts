@@ -4,7 +4,7 @@ import { expect, it } from 'vitest'
 import {
   type DiskConfig,
   missingDiskProblem,
-  rememberStateDisk,
+  rememberStateDisks,
 } from '../../../../src/host/observe/preflight/state-disks.ts'
 import { putFile, useEmptyDirectory } from '../../../directories.ts'
 
@@ -58,7 +58,7 @@ it('muster waits for the disk to which the state directory is a symbolic link', 
 
 it('muster waits for an unlisted disk that has held the state, until another state directory is configured', async () => {
   mount('/ssd')
-  await rememberStateDisk(configWith(), () => undefined, root)
+  await rememberStateDisks(configWith(), () => undefined, root)
   mount()
   expect(missingDiskProblem(configWith(), root)?.hint).toContain('.muster-state-disk')
   expect(missingDiskProblem(configWith('/elsewhere'), root)).toBeNull()
@@ -69,7 +69,17 @@ it.each(['/ssd/muster', '/on-root'])(
   async (directory) => {
     put('etc/fstab', 'LABEL=a /ssd ext4')
     mount('/ssd')
-    await rememberStateDisk(configWith(directory), () => undefined, root)
+    await rememberStateDisks(configWith(directory), () => undefined, root)
     expect(readdirSync(join(root, 'etc/muster'))).toEqual(['muster.yaml'])
   },
 )
+
+it('muster also waits for an unlisted disk that has held the datastore', async () => {
+  mount('/ssd', '/nvme')
+  await rememberStateDisks(configWith(), () => undefined, root)
+  expect(missingDiskProblem(configWith(), root)).toBeNull()
+  mount('/ssd')
+  expect(missingDiskProblem(configWith(), root)?.message).toContain('at /nvme ')
+  mount('/nvme')
+  expect(missingDiskProblem(configWith(), root)?.message).toContain('at /ssd ')
+})
