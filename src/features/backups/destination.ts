@@ -1,8 +1,9 @@
 /** Defines the interface of backup storage, and implements it for a directory. */
 import { existsSync } from 'node:fs'
-import { copyFile, readdir, rm, stat } from 'node:fs/promises'
+import { copyFile, readdir, realpath, rm, stat } from 'node:fs/promises'
 import { join } from 'node:path'
 import { errorText } from '../../core/base/error-text.ts'
+import { declaredDisks, unmountedDiskOf } from '../../host/base/files/declared-disks.ts'
 import { makeDirectoryDurably, moveDurably, writeDurably } from '../../host/base/files/durable-file.ts'
 import { nullIfMissing } from '../../host/base/files/read.ts'
 import { BackupError } from './backup-errors.ts'
@@ -40,15 +41,17 @@ export class BackupFolder implements BackupDestination {
   readonly name: string
   readonly #directory: string
   readonly #isOwn: boolean
+  readonly #root: string
 
   /**
    * @param isOwn true for muster's own backup directory, which is created if missing. A user-configured directory is
    * never created, because it may be an unmounted share, and backups would then fill the local disk.
    */
-  constructor(name: string, directory: string, isOwn: boolean) {
+  constructor(name: string, directory: string, isOwn: boolean, root = '/') {
     this.name = name
     this.#directory = directory
     this.#isOwn = isOwn
+    this.#root = root
   }
 
   path(name: string): string {
@@ -57,7 +60,7 @@ export class BackupFolder implements BackupDestination {
 
   below(path: string): Subfolder {
     const directory = join(this.#directory, path)
-    const folder = new BackupFolder(this.name, directory, false)
+    const folder = new BackupFolder(this.name, directory, false, this.#root)
     return {
       name: this.name,
       list: async () => ((await nullIfMissing(stat(directory))) === null ? [] : folder.list()),
@@ -141,6 +144,8 @@ export class BackupFolder implements BackupDestination {
   async #files(): Promise<string[]> {
     if (this.#isOwn) await makeDirectoryDurably(this.#directory)
     try {
+      const disk = unmountedDiskOf(await realpath(this.#directory), declaredDisks(this.#root), this.#root)
+      if (disk !== null) throw new Error(`the disk at ${disk.point} is not mounted`)
       return await readdir(this.#directory)
     } catch (error) {
       throw new Error(`${this.#directory} cannot be read: ${errorText(error)}`, { cause: error })

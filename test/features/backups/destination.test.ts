@@ -3,7 +3,7 @@ import { join } from 'node:path'
 import { describe, expect, it } from 'vitest'
 import { type BackupDestination, BackupFolder } from '../../../src/features/backups/destination.ts'
 import { listBackups } from '../../../src/features/backups/list-backups.ts'
-import { testDirectory } from '../../directories.ts'
+import { putFile, testDirectory } from '../../directories.ts'
 import { backupIn } from './fixtures.ts'
 import { bucketAt } from './served-bucket.ts'
 
@@ -96,4 +96,17 @@ describe('a backup folder', () => {
     expect(await new BackupFolder('usb', directory, false).list()).toEqual([])
     expect(readdirSync(directory)).toHaveLength(2)
   })
+})
+
+it('a backup folder that is a mount point takes no backup until its disk is mounted', async () => {
+  const [root, point] = [testDirectory(), testDirectory()]
+  putFile(join(root, 'etc/fstab'), `LABEL=usb ${point} ext4 nofail`)
+  const destination = new BackupFolder('usb', point, false, root)
+  const { path, ...backup } = await backupIn(testDirectory(), 'first')
+  await expect(destination.put(backup, path)).rejects.toThrow(`the disk at ${point} is not mounted`)
+  await expect(destination.below('images').put(backup, path)).rejects.toThrow('is not mounted')
+  expect(readdirSync(point)).toEqual([])
+  putFile(join(root, 'proc/self/mountinfo'), `1 1 8:1 / ${point} rw - ext4 /dev/sdb rw`)
+  await destination.put(backup, path)
+  expect(await destination.list()).toHaveLength(1)
 })

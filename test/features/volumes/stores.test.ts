@@ -32,6 +32,15 @@ it('a backup folder that cannot be searched is an error, and counts neither as e
   await expect(below.find('key', 'a/one')).rejects.toMatchObject({ code: 'ENOTDIR' })
 })
 
+it('a backup folder that is a mount point does not count as empty while its disk is not mounted', async () => {
+  const [root, point] = [testDirectory(), testDirectory()]
+  putFile(join(root, 'etc/fstab'), `LABEL=usb ${point} ext4 nofail`)
+  const store = directoryStore('folder', point, () => 'usb', root)
+  await expect(store.find('key', 'a/one')).rejects.toThrow(`the disk at ${point} is not mounted`)
+  putFile(join(root, 'proc/self/mountinfo'), `1 1 8:1 / ${point} rw - ext4 /dev/sdb rw`)
+  expect(await store.find('key', 'a/one')).toBeNull()
+})
+
 it('a volume is not backed up if the list of its disks cannot be read', async () => {
   const [volume, unreadable] = [testDirectory(), testDirectory()]
   const absent = join(volume, 'absent')

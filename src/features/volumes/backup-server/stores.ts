@@ -4,8 +4,9 @@
  * cluster's backup key, so that several clusters can share a bucket.
  */
 import { createHash } from 'node:crypto'
-import { readdir, rename, stat } from 'node:fs/promises'
+import { readdir, realpath, rename, stat } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
+import { declaredDisks, unmountedDiskOf } from '../../../host/base/files/declared-disks.ts'
 import { makeDirectoryDurably, syncDirectory } from '../../../host/base/files/durable-file.ts'
 import { nullIfMissing } from '../../../host/base/files/read.ts'
 import { goVariables } from '../../../host/base/outbound/proxies.ts'
@@ -56,20 +57,29 @@ const pathOf = (key: string, claim: string): string => `volumes/${sha256(key).sl
  * Stores volume backups under the directory `root`. The directory is never created, because it may be an unmounted
  * share, and backups would then fill the local disk.
  */
-export function directoryStore(kind: 'server' | 'folder', root: string, place: () => string): Store {
+export function directoryStore(
+  kind: 'server' | 'folder',
+  root: string,
+  place: () => string,
+  systemRoot = '/',
+): Store {
   const at = (key: string, claim: string): Repository => ({
     address: join(root, pathOf(key, claim)),
     password: passwordOf(key, claim),
   })
-  let checking: Promise<unknown> | null = null
+  let checking: Promise<string | null> | null = null
   const find: Store['find'] = async (key, claim) => {
-    // Concurrent callers share one stat() of the backup directory. If that is a hanging network share, each separate
+    // Concurrent callers share one lookup of the backup directory. If that is a hanging network share, each separate
     // call would block one of Node's few I/O threads.
-    checking ??= nullIfMissing(stat(root)).finally(() => {
+    checking ??= nullIfMissing(realpath(root)).finally(() => {
       checking = null
     })
-    if ((await checking) === null)
+    const found = await checking
+    if (found === null)
       throw new MissingFolder(`${root} does not exist`, 'create that folder, or mount its disk')
+    const disk = unmountedDiskOf(found, declaredDisks(systemRoot), systemRoot)
+    if (disk !== null)
+      throw new VolumeError(`the disk at ${disk.point} is not mounted`, `mount the disk, or ${disk.removal}`)
     const repository = at(key, claim)
     return (await nullIfMissing(stat(repository.address))) === null ? null : repository
   }
