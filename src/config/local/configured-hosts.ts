@@ -1,4 +1,6 @@
 /** Lists the hosts that this machine's configuration names. */
+import type { Settings } from '../../core/base/settings.ts'
+import { OFFICIAL_K3S } from '../../core/kubernetes/k3s-release.ts'
 import { parseHostPort } from '../../host/base/host-port.ts'
 import { goVariables } from '../../host/base/outbound/proxies.ts'
 import { hostsAs, type KnownHost } from '../../host/net/ranges/known-hosts.ts'
@@ -12,7 +14,10 @@ export function configuredHosts({
   k3s,
   backups,
   events,
-}: HostSettings): KnownHost[] {
+  os,
+  etcd,
+  settings,
+}: HostSettings & { readonly settings: Settings }): KnownHost[] {
   const ofPeer = (text: string): string | undefined =>
     text.startsWith('/') ? text.split('/')[2] : parseHostPort(text, 1)?.host
   const ofUrl = (url?: string | null): string | undefined => URL.parse(url ?? '')?.hostname
@@ -23,6 +28,13 @@ export function configuredHosts({
       ?.reveal()
       .replace(/tcp\((.*?)\)/, '$1')
       .split(/,(?=https?:)/) ?? []
+  const registries = [...os.registries].flatMap(([host, { mirror }]) => [host, mirror ?? ''])
+  const { artefacts = [], images = [], manifests = [] } = settings.cluster.k3s ?? {}
+  const files = [...etcd, ...artefacts, ...images, ...manifests].map(({ url }) => url)
+  // The default is left out, so that a machine looks up no name that its owner has not configured.
+  const downloads = [origin.k3s.reveal().address, ...files]
+    .map(ofUrl)
+    .filter((host) => host !== ofUrl(OFFICIAL_K3S.address))
   return [
     ...hostsAs('server', 'peer', discovery.peers.map(ofPeer)),
     ...hostsAs('server', 'rendezvous', discovery.rendezvous.map(ofPeer)),
@@ -33,7 +45,12 @@ export function configuredHosts({
       'remote access relay',
       remote.rendezvous.map(({ host }) => host),
     ),
-    ...hostsAs('optional', 'k3s mirror', [ofUrl(origin.k3s.reveal().address)]),
+    ...hostsAs('optional', 'download server', downloads),
+    ...hostsAs(
+      'optional',
+      'registry',
+      registries.map((host) => ofUrl(`https://${host}`)),
+    ),
     ...hostsAs('optional', 'backup bucket', [ofUrl(backups.s3?.address)]),
     ...hostsAs('optional', 'webhook', [ofUrl(events?.url.reveal())]),
   ]

@@ -26,49 +26,62 @@ const RESOLVER_FILES = [
 const TIME_SERVER_FILES = [
   '{etc,run}/systemd/timesyncd.conf{,.d/*.conf}',
   'run/systemd/netif/state',
-  'etc/{chrony,chrony/chrony,ntp,ntpsec/ntp}.conf',
+  'etc/{chrony,chrony/chrony,chrony/conf.d/*,ntp,ntpsec/ntp,ntpd}.conf',
   '{etc/chrony/sources.d,run/chrony-dhcp}/*.sources',
 ]
+/** Matches the hosts in those files. A pool that is given by name is left out, because it is a public default. */
+const TIME_SERVERS = /(?<=^NTP *=)[^#\n]*|(?<=^server\s+)\S+|(?<=^pool\s+)[\d.]+(?!\S)/gm
+/** Matches the hosts in /etc/fstab (`HOST:/PATH` and `//HOST/SHARE`) and in the options of mounted shares. */
+const FILE_SERVERS = /^[\w.-]+(?=:\/)|(?<=^\/\/)[\w.-]+|(?<=,addr=)[\d.]+/gm
+/** Matches the endpoints of the registry mirrors in k3s' registries.yaml. */
+const REGISTRY_MIRRORS = /(?<=^[^#\n]*https?:\/\/)[\w.-]+/gm
 
-/** Returns the IP addresses, except those on loopback, in the parts of the files that match the pattern. */
-const addressesIn = (root: string, files: readonly string[], pattern: RegExp): string[] =>
+/** Returns the hosts, except those on loopback, that the pattern matches in the files. */
+const hostsIn = (root: string, files: readonly string[], pattern: RegExp): string[] =>
   files
     .flatMap((file) => readTextOrNull(join(root, file))?.match(pattern) ?? [])
-    .flatMap((part) => part.split(/[\s=]+/))
-    .filter((word) => isIP(word) !== 0 && !/^(127\.|::1$)/.test(word))
+    .flatMap((part) => part.trim().split(/\s+/))
+    .filter((host) => !/^(127\.|::1$|localhost$)/.test(host))
+
+const isAddress = (host: string): boolean => isIP(host) !== 0
 
 export const nameServers = (root: string): string[] =>
-  addressesIn(root, RESOLVER_FILES, /^nameserver\s+\S+/gm)
+  hostsIn(root, RESOLVER_FILES, /(?<=^nameserver\s+)\S+/gm).filter(isAddress)
 
 export function systemHosts(root: string): KnownHost[] {
   const timeServerFiles = globSync(TIME_SERVER_FILES, { cwd: root })
+  const entries = hostsIn(root, ['etc/hosts'], /^(?!.*\.muster\b)\S+/gm).filter(isAddress)
   return [
     ...hostsAs('server', 'name server', nameServers(root)),
+    ...hostsAs('optional', 'time server', hostsIn(root, timeServerFiles, TIME_SERVERS)),
+    ...hostsAs('optional', 'file server', hostsIn(root, ['etc/fstab', 'proc/self/mountinfo'], FILE_SERVERS)),
     ...hostsAs(
       'optional',
-      'time server',
-      addressesIn(root, timeServerFiles, /^(NTP *=|server|pool)[^#\n]*/gm),
+      'registry mirror',
+      hostsIn(root, ['etc/rancher/k3s/registries.yaml'], REGISTRY_MIRRORS),
     ),
-    ...hostsAs('optional', 'file server', addressesIn(root, ['etc/fstab'], /(?<=^|^\/\/)[\d.]+(?=[:/])/gm)),
-    ...hostsAs('optional', '/etc/hosts entry', addressesIn(root, ['etc/hosts'], /^(?!.*\.muster\b)\S+/gm)),
+    ...hostsAs('optional', '/etc/hosts entry', entries),
   ]
+}
+
+/** Lists the other ends of the established IPv4 TCP connections, such as an operator's SSH session. */
+export function connectedHosts(root: string): KnownHost[] {
+  // The kernel prints each address as a little-endian number. The state 01 means established.
+  const numbers = readTextOrNull(join(root, 'proc/net/tcp'))?.match(/[\dA-F]{8}(?=:[\dA-F]{4} 01 )/g) ?? []
+  const addresses = numbers.map((number) => Buffer.from(number, 'hex').reverse().join('.'))
+  return hostsAs('optional', 'connected host', addresses)
 }
 
 const LOOKUP_MS = 1_000
 
-/** Returns the hosts' addresses. Only the names of required servers are looked up, to keep the start fast. */
-export async function resolveHosts(hosts: readonly KnownHost[]): Promise<AddressUse[]> {
-  const resolver = new Resolver({ timeout: LOOKUP_MS, tries: 1 })
-  const addressesOf = async ({ kind, host }: KnownHost): Promise<string[]> => {
-    if (isIP(host) !== 0) return [host]
-    return kind === 'server' ? await resolver.resolve4(host).catch(() => []) : []
-  }
-  const uses = hosts.map(async (known) =>
-    (await addressesOf(known)).map((address) => ({
-      kind: known.kind,
-      role: known.role,
-      cidr: asCidr(address),
-    })),
-  )
+const lookUpInDns = (name: string): Promise<string[]> =>
+  new Resolver({ timeout: LOOKUP_MS, tries: 1 }).resolve4(name)
+
+/** Returns the hosts' addresses. A name that does not resolve is left out. */
+export async function resolveHosts(hosts: readonly KnownHost[], lookUp = lookUpInDns): Promise<AddressUse[]> {
+  const uses = hosts.map(async ({ kind, role, host }) => {
+    const addresses = isAddress(host) ? [host] : await lookUp(host).catch(() => [])
+    return addresses.map((address) => ({ kind, role, cidr: asCidr(address) }))
+  })
   return (await Promise.all(uses)).flat()
 }

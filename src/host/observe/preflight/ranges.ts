@@ -16,7 +16,7 @@ import {
   findConflicts,
   type RangeConflict,
 } from '../../net/ranges/conflicts.ts'
-import { nameServers, resolveHosts, systemHosts } from '../../net/ranges/known-hosts.ts'
+import { connectedHosts, nameServers, resolveHosts, systemHosts } from '../../net/ranges/known-hosts.ts'
 import { localNetworks } from '../../net/ranges/local-networks.ts'
 import type { PreflightConfig } from './environment.ts'
 
@@ -37,7 +37,9 @@ async function readUses({ interfaceName, hosts = [], root = '/' }: PreflightConf
 /** Reports a conflict that would cut the machine off as an error, which delays the bootstrap. */
 export async function newClusterRangeProblems(config: PreflightConfig): Promise<HostProblem[]> {
   const { distribution: kind } = config.cluster
-  const [ranges, uses] = [rangesOf(config.cluster), await readUses(config)]
+  const ranges = rangesOf(config.cluster)
+  // Connections count only now, because the cluster makes its own within its ranges.
+  const uses = [...(await readUses(config)), ...(await resolveHosts(connectedHosts(config.root ?? '/')))]
   const problems = worstOfEachRange(findConflicts(ranges, uses, 'new')).map((conflict): HostProblem => {
     const { purpose } = conflict.range
     const hint =

@@ -6,7 +6,7 @@ import {
   type ClusterRange,
   findConflicts,
 } from '../../../../src/host/net/ranges/conflicts.ts'
-import { resolveHosts, systemHosts } from '../../../../src/host/net/ranges/known-hosts.ts'
+import { connectedHosts, resolveHosts, systemHosts } from '../../../../src/host/net/ranges/known-hosts.ts'
 import { localNetworks } from '../../../../src/host/net/ranges/local-networks.ts'
 import { putFile, useEmptyDirectory } from '../../../directories.ts'
 
@@ -17,6 +17,9 @@ const RANGES: ClusterRange[] = [
   { purpose: 'service', cidr: 'nonsense' },
 ]
 const root = useEmptyDirectory()
+
+const lookUp = (name: string): Promise<string[]> =>
+  name === 'intranet.test' ? Promise.resolve(['10.86.9.9']) : Promise.reject(new Error('unknown name'))
 
 const verdict = (uses: readonly AddressUse[], cluster: 'new' | 'formed' = 'new'): string =>
   findConflicts(RANGES, uses, cluster)
@@ -69,8 +72,34 @@ it.each([
   ['etc/systemd/timesyncd.conf.d/site.conf', '[Time]\nNTP=time.test 10.86.1.1', 'mesh warning'],
   ['etc/chrony/chrony.conf', 'server 10.42.1.1 iburst\nallow 10.86.1.1', 'pod warning'],
   ['etc/fstab', '10.86.1.1:/srv /a nfs\n//10.42.1.1/share /b cifs', 'mesh warning, pod warning'],
+  ['etc/chrony/conf.d/site.conf', 'server intranet.test iburst', 'mesh warning'],
+  ['etc/chrony/chrony.conf', 'pool 10.43.1.1\npool intranet.test\n#server 10.86.1.1', 'service warning'],
+  ['etc/fstab', 'intranet.test:/srv /a nfs\nUUID=1 / ext4\n#10.42.1.1:/srv /b nfs', 'mesh warning'],
+  [
+    'proc/self/mountinfo',
+    '1 1 0:1 / /a rw - nfs4 nas:/a rw,clientaddr=10.42.1.1,addr=10.86.1.1',
+    'mesh warning',
+  ],
+  [
+    'etc/rancher/k3s/registries.yaml',
+    'mirrors:\n  docker.io:\n    endpoint: ["http://10.42.1.1:5000"] # http://10.86.1.1',
+    'pod warning',
+  ],
   ['etc/hosts', '10.42.1.1 printer\n10.86.0.2 rack-2.shop.muster # muster0', 'pod warning'],
 ])('/%s with the text %j gives: %s', async (file, text, expected) => {
   putFile(join(root, file), text)
-  expect(verdict(await resolveHosts(systemHosts(root)))).toBe(expected)
+  expect(verdict(await resolveHosts(systemHosts(root), lookUp))).toBe(expected)
+})
+
+it('an established connection counts as a use of its remote address', async () => {
+  const lines = [
+    '  sl  local_address rem_address   st tx_queue rx_queue',
+    '   0: 01012A0A:0016 00000000:0000 0A 00000000:00000000',
+    '   1: 01012A0A:0016 0705560A:D431 01 00000000:00000000',
+    '   2: 0201A8C0:0016 07052B0A:D432 06 00000000:00000000',
+  ]
+  putFile(join(root, 'proc/net/tcp'), lines.join('\n'))
+  expect(await resolveHosts(connectedHosts(root))).toEqual([
+    { kind: 'optional', role: 'connected host', cidr: '10.86.5.7/32' },
+  ])
 })
