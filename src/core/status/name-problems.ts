@@ -11,7 +11,9 @@ const UNNAMED = ['node', 'none']
 /** Also the default host names of distributions, which an owner may be content with. */
 const PLACEHOLDERS = [
   ...UNNAMED,
-  ...'alpine archlinux debian dietpi fedora nixos raspberrypi ubuntu'.split(' '),
+  ...'alpine archlinux armbian debian dietpi fedora kairos linux nixos raspberrypi ubuntu'.split(' '),
+  // The names that installers leave behind.
+  ...'localhost-live ubuntu-server unassigned-hostname'.split(' '),
 ]
 
 /** Checks the name of a machine that has not joined yet. */

@@ -8,6 +8,7 @@ it.each([
   ['node', 'node', 1],
   ['node-pxc8', 'node', 1],
   ['dietpi', 'witness', 1],
+  ['unassigned-hostname', 'witness', 1],
   ['dietpi', 'dietpi', 0],
   ['node-1a2b', 'node-1a2b', 0],
   ['rack-1', 'spare', 0],
