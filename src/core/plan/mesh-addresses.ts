@@ -19,3 +19,6 @@ export function addressFor(settings: ClusterSettings, n: number, claim: Claim): 
   if (settings.vpnMode === 'none') return claim.lanAddress ?? ''
   return meshAddress(settings.vpnCidr, n)
 }
+
+export const isOutOfAddresses = ({ vpnMode, vpnCidr }: ClusterSettings, nextAddress: number): boolean =>
+  vpnMode === 'wireguard' && nextAddress > addressCapacity(vpnCidr)

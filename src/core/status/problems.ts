@@ -36,6 +36,7 @@ import { downtimeMs } from '../membership/downtime.ts'
 import { membershipProblems } from '../membership/membership-problems.ts'
 import { osProblems } from '../os/os-problems.ts'
 import { bootstrapQuorum, ROUNDS_MAX } from '../plan/genesis.ts'
+import { isOutOfAddresses } from '../plan/mesh-addresses.ts'
 import { memberOf, type Plan } from '../plan/plan.ts'
 import { majorityOf } from '../plan/quorum.ts'
 import { entryPointProblems } from '../serving/problems.ts'
@@ -376,6 +377,13 @@ export function waitingFor(state: NodeState, now: Millis): { readonly key: strin
       const text = `room in the cluster, which has reached \`max_nodes\` (${plan.settings.maxNodes}): \`muster node remove NAME\` on a server removes a lost or reinstalled machine`
       return [{ key: 'admission', text }]
     }
+    if (plan !== null && isOutOfAddresses(plan.settings, plan.nextAddress))
+      return [
+        {
+          key: 'admission',
+          text: `a mesh address, but the cluster has used all of ${plan.settings.vpnCidr}`,
+        },
+      ]
     const pending = plan?.settings.admission === 'approve' || state.admission.answer === 'pending'
     const text = pending
       ? `an operator to approve this node: \`muster node approve ${state.claim.name}\` on a server`

@@ -8,7 +8,7 @@ import type { Crypto } from '../../base/crypto.ts'
 import type { NodeId } from '../../base/ids.ts'
 import { type SignedRecord, verifyRecord } from '../../base/record.ts'
 import type { Member } from '../genesis.ts'
-import { addressCapacity, addressFor } from '../mesh-addresses.ts'
+import { addressFor, isOutOfAddresses } from '../mesh-addresses.ts'
 import { uniqueName } from '../node-names.ts'
 import { departedOf, memberOf, type NextPlan, type Plan } from '../plan.ts'
 import { isCounted, takenNames } from './membership.ts'
@@ -65,8 +65,7 @@ export function admissionError(crypto: Crypto, plan: Plan, signed: SignedRecord)
   if (isTooOld(plan, signed)) return `its muster is too old for the cluster’s format level ${plan.level}`
   if (plan.members.length >= plan.settings.maxNodes)
     return `the cluster already has its maximum of ${plan.settings.maxNodes} node${plan.settings.maxNodes === 1 ? '' : 's'}`
-  const isFull =
-    plan.settings.vpnMode === 'wireguard' && plan.nextAddress > addressCapacity(plan.settings.vpnCidr)
+  const isFull = isOutOfAddresses(plan.settings, plan.nextAddress)
   return isFull ? `all addresses of ${plan.settings.vpnCidr} have been assigned` : null
 }
 
