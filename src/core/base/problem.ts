@@ -44,6 +44,10 @@ export interface HostProblem extends ReportedProblem {
   readonly code: ProblemCode
 }
 
+/** Whether the problem causes others. It is shown before them, because the console has room for only one. */
+export const isRootCause = ({ code }: ReportedProblem): boolean =>
+  code === 'token.other-cluster' || code === 'cluster.servers-wiped'
+
 /** Builds the code under which this machine displays a problem reported by the machine `name`. */
 export const codeOfNeighbour = (code: string, name: string): ProblemCode =>
   `${code}.${name}` as CodesOf<'CODE.NAME'>

@@ -1,5 +1,7 @@
 /** Tells an operator how machines leave the cluster that their state belongs to. */
+import type { Millis } from '../base/ids.ts'
 import type { HostProblem } from '../base/problem.ts'
+import { presentRecords } from '../gossip/gossip.ts'
 import type { NodeState } from '../state.ts'
 
 /** A running daemon can refuse a reset, because it cannot check the machine's volumes without its servers. */
@@ -9,7 +11,15 @@ const RESET = '`systemctl stop muster && muster reset`'
  * All machines must forget the cluster before any of them starts, or they learn it from each other again. The text must
  * fit on the console of a machine without a login.
  */
-export const START_OVER = `start over: run ${RESET} on ALL machines, and only then \`systemctl start muster\` on each. On muster’s OS image, power ALL machines off, then boot each into "factory reset" and type \`forget\`, which erases its data`
+const START_OVER = `start over: run ${RESET} on ALL machines, and only then \`systemctl start muster\` on each. On muster’s OS image, power ALL machines off, then boot each into "factory reset" and type \`forget\`, which erases its data`
+
+/** A pinned token can only join the old cluster, so machines that keep it would wait for ever after the reset. */
+export function startOverHint(state: NodeState, now: Millis): string {
+  const isPinned = presentRecords(state, now).some(({ pin }) => pin !== null)
+  return isPinned
+    ? `replace the pinned token on ALL machines (\`muster token new\`), and ${START_OVER}`
+    : START_OVER
+}
 
 export function otherTokenProblem({ durable, settings, genesisId }: NodeState): HostProblem | null {
   const genesis = (durable.genesis ?? durable.founding.accepted)?.genesis

@@ -9,7 +9,7 @@ import { redactedAuthor } from '../base/redact.ts'
 import { isKubernetes } from '../base/settings.ts'
 import { after, type Deadline, log, type Step, send, wallNow } from '../base/step.ts'
 import { SURVEY_MS } from '../base/timing.ts'
-import { otherTokenProblem, START_OVER } from '../bootstrap/starting-over.ts'
+import { otherTokenProblem, startOverHint } from '../bootstrap/starting-over.ts'
 import { isRecalling } from '../consensus/recall.ts'
 import { certifiedOf, generationOf, isAfter, isChainFull, jointConfigOf } from '../consensus/voters.ts'
 import type { Event } from '../events.ts'
@@ -190,7 +190,7 @@ function propose(
   const { state, crypto } = step
   const { plan } = certified
   const isForPlan = !isChainFull(certified) && !isDatastoreLost(plan, replies)
-  const refused = recoverError(state, certified, replies, isForPlan)
+  const refused = recoverError(step, certified, replies, isForPlan)
   if (refused !== null) return refused
   const isLeft = (id: NodeId): boolean => {
     const reply = replies.get(id)
@@ -287,7 +287,7 @@ function isDatastoreLost(plan: Plan, replies: ReadonlyMap<NodeId, SurveyAnswer>)
 }
 
 function recoverError(
-  state: NodeState,
+  { state, now }: Step,
   { plan, term, index }: CertifiedPlan,
   replies: ReadonlyMap<NodeId, SurveyAnswer>,
   isForPlan: boolean,
@@ -301,13 +301,13 @@ function recoverError(
     const names = plan.voters.map((id) => nameOf(plan, id)).join(', ')
     return {
       message: 'cannot recover the cluster from here, because this node is not a server',
-      hint: `run the command on one of these servers that still works: ${names}. If all of them were wiped or are permanently lost, ${START_OVER}`,
+      hint: `run the command on one of these servers that still works: ${names}. If all of them were wiped or are permanently lost, ${startOverHint(state, now)}`,
     }
   }
   if (state.durable.eras.length >= GENERATIONS_MAX)
     return {
       message: `this cluster has already been recovered ${GENERATIONS_MAX} times, which is the maximum`,
-      hint: `copy your backups to a safe place, and ${START_OVER}`,
+      hint: `copy your backups to a safe place, and ${startOverHint(state, now)}`,
     }
   // Refuse to recover from this node's plan if another server has a newer one, because that server would reject the
   // recovery. Agents are ignored, because the reported version cannot be verified.

@@ -4,9 +4,9 @@
  */
 import type { Millis } from '../base/ids.ts'
 import { joinNames } from '../base/join-names.ts'
-import type { HostProblem, ProblemCode } from '../base/problem.ts'
+import { type HostProblem, isRootCause, type ProblemCode } from '../base/problem.ts'
 import { LEADERLESS_MS } from '../base/timing.ts'
-import { otherTokenProblem, START_OVER } from '../bootstrap/starting-over.ts'
+import { otherTokenProblem, startOverHint } from '../bootstrap/starting-over.ts'
 import { isAlive } from '../consensus/heartbeats.ts'
 import { planOf } from '../consensus/voters.ts'
 import { presentRecords } from '../gossip/gossip.ts'
@@ -41,11 +41,10 @@ function wipedServersProblem(state: NodeState, now: Millis): HostProblem | null 
     code: 'cluster.servers-wiped',
     severity: 'error',
     message: `the servers may have been wiped: none answers (${joinNames(servers)}), and new installations (${joinNames(waiting)}) wait to join their cluster`,
-    hint: `if a server still has its data, power it on or reconnect it. Otherwise ${START_OVER}`,
+    hint: `if a server still has its data, power it on or reconnect it. Otherwise ${startOverHint(state, now)}`,
   }
 }
 
-const CAUSES: ReadonlySet<ProblemCode> = new Set(['token.other-cluster', 'cluster.servers-wiped'])
 const SYMPTOMS: ReadonlySet<ProblemCode> = new Set([
   'leader.none',
   'datastore-lost',
@@ -55,7 +54,7 @@ const SYMPTOMS: ReadonlySet<ProblemCode> = new Set([
 
 /** Replaces the hints that would mislead. The problems themselves stay, because alerts rely on their codes. */
 export function withoutMisleadingHints(problems: HostProblem[]): HostProblem[] {
-  const cause = problems.find(({ code, severity }) => CAUSES.has(code) && severity === 'error')
+  const cause = problems.find((problem) => isRootCause(problem) && problem.severity === 'error')
   if (cause === undefined) return problems
   const hint = `first follow the hint of the problem ${cause.code}`
   return problems.map((problem) => (SYMPTOMS.has(problem.code) ? { ...problem, hint } : problem))

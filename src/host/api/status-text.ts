@@ -1,6 +1,7 @@
 /** Formats parts of the status document for the CLI and the dashboard. */
 
 import { compareText } from '../../core/base/ids.ts'
+import { isRootCause } from '../../core/base/problem.ts'
 import { stageWord } from '../../core/plan/vocabulary.ts'
 import { type AppWarnings, appsBy, type ClusterHealth, isUp } from '../../core/status/health.ts'
 import type { StatusDocument, StatusNode, StatusProblem } from '../../core/status/status.ts'
@@ -154,5 +155,6 @@ const SEVERITIES: readonly StatusProblem['severity'][] = ['error', 'warning', 'i
 
 export const bySeverity = (a: StatusProblem, b: StatusProblem): number =>
   SEVERITIES.indexOf(a.severity) - SEVERITIES.indexOf(b.severity) ||
+  Number(isRootCause(b)) - Number(isRootCause(a)) ||
   compareText(a.since, b.since) ||
   compareText(a.code, b.code)

@@ -74,6 +74,21 @@ describe('after all servers were wiped in turn', () => {
     },
   )
 
+  test('the consoles show the procedure without a reboot, although the loss of the leader is older', async () => {
+    const world = await site()
+    for (const machine of wipeInTurn(world, 3)) expect(consoleOf(world, machine)).toContain('type `forget`')
+  })
+
+  test('machines with a pinned token are told to replace it, because it cannot form the new cluster', async () => {
+    const world = await site()
+    const pin = world.actor(0).state.genesisId
+    for (const { settings } of world.actors.slice(3, 6)) Object.assign(settings, { pin })
+    for (const machine of wipeInTurn(world, 3)) {
+      expect(consoleOf(world, machine)).toMatch(/replace the pinned token on ALL .* which erases its data/)
+      expect(survey(world, machine).refused?.hint).toContain('`muster token new`')
+    }
+  })
+
   test('`muster recover` refuses, and says how to start over', async () => {
     const world = await site()
     expect(survey(world, defined(wipeInTurn(world, 3)[0])).refused?.hint).toContain('on ALL machines')
