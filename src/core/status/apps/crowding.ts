@@ -1,4 +1,5 @@
 /** Explains why all ready pods of an app run on one machine, and whether muster can spread them. */
+import { meetsAffinity } from '../../kubernetes/node-affinity.ts'
 import { acceptsPod, isTemporary } from '../../kubernetes/tolerations.ts'
 import type { AppNode, AppPod, NotSpread, Workload, WorkloadIndex } from './workloads.ts'
 
@@ -38,12 +39,12 @@ export const hasPlace = (node: AppNode, app: Workload): boolean =>
 const isSelected = ({ labels }: AppNode, { nodeSelector }: Workload): boolean =>
   Object.entries(nodeSelector).every(([key, value]) => labels[key] === value)
 
-/** Returns a machine to uncordon, if an owner has cordoned all machines that the pod's volume or nodeSelector allows. */
+/** Returns a machine to uncordon, if an owner has cordoned all machines on which the pod may run. */
 export function cordonedHomeOf(pod: AppPod, app: Workload, index: WorkloadIndex): string | null {
   const volume = index.localVolumeOf(pod)
-  const homes = index.working.filter((node) =>
-    volume ? node.name === volume.machine : isSelected(node, app),
-  )
+  const isAllowed = (node: AppNode): boolean =>
+    isSelected(node, app) && meetsAffinity(node, app.nodeAffinity) && acceptsPod(node, app.tolerations)
+  const homes = index.working.filter((node) => (volume ? node.name === volume.machine : isAllowed(node)))
   return homes.every(({ cordon }) => cordon === 'owner') ? (homes[0]?.name ?? null) : null
 }
 

@@ -2,6 +2,7 @@
  * Defines and indexes the Kubernetes objects from which app health is computed (host/observe/health/read-workloads.ts),
  * combined with muster's own view of unreachable machines. Times are milliseconds since 1970.
  */
+import type { NodeSelectorTerm } from '../../kubernetes/node-affinity.ts'
 import { acceptsPod, type Taint, type Toleration } from '../../kubernetes/tolerations.ts'
 import type { AppHealth } from '../health.ts'
 import type { StatusNode } from '../status.ts'
@@ -21,6 +22,7 @@ export interface Workload extends Pick<AppHealth, 'kind' | 'namespace' | 'name' 
   readonly labels: Labels
   readonly images: readonly string[]
   readonly nodeSelector: Labels
+  readonly nodeAffinity: readonly NodeSelectorTerm[]
   readonly tolerations: readonly Toleration[]
   /** Why the workload's controller cannot create pods, such as an exceeded quota. */
   readonly failure: string | null

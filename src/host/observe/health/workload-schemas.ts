@@ -1,5 +1,6 @@
 /** Parses Kubernetes objects, and keeps only the fields that muster needs to determine app health. */
 import * as z from 'zod'
+import { nodeSelectorTermsSchema } from '../../../core/kubernetes/node-affinity.ts'
 import { tolerationsSchema } from '../../../core/kubernetes/tolerations.ts'
 import type { Volume } from '../../../core/status/apps/volumes.ts'
 import {
@@ -37,6 +38,10 @@ export const NOT_SPREAD_NOTE = 'muster.dev/not-spread'
 const text = z.string().nullish()
 const count = z.number().int().min(0).nullish()
 const tally = count.transform((value) => value ?? 0)
+const nodeSelection = section({ nodeSelectorTerms: nodeSelectorTermsSchema })
+const affinitySchema = section({
+  nodeAffinity: section({ requiredDuringSchedulingIgnoredDuringExecution: nodeSelection }),
+}).transform(({ nodeAffinity }) => nodeAffinity.requiredDuringSchedulingIgnoredDuringExecution)
 const readinessChange = (all: Conditions): number | null =>
   time.parse(conditionOf(all, 'Ready')?.lastTransitionTime)
 
@@ -58,6 +63,7 @@ export const workloadSchema = (kind: Workload['kind']): z.ZodType<Workload> =>
           spec: section({
             containers: listOf(z.object({ image: text })),
             nodeSelector: stringMap,
+            affinity: affinitySchema,
             tolerations: tolerationsSchema,
           }),
         }),
@@ -88,6 +94,7 @@ export const workloadSchema = (kind: Workload['kind']): z.ZodType<Workload> =>
         labels: spec.template.metadata.labels,
         images: spec.template.spec.containers.flatMap(({ image }) => image ?? []),
         nodeSelector: spec.template.spec.nodeSelector,
+        nodeAffinity: spec.template.spec.affinity.nodeSelectorTerms,
         tolerations: spec.template.spec.tolerations,
         failure: conditionOf(status.conditions, 'ReplicaFailure', 'True')?.message ?? null,
       }
@@ -321,7 +328,6 @@ export const ingressClassSchema: z.ZodType<IngressClass> = z
     isDefault: metadata.annotations['ingressclass.kubernetes.io/is-default-class'] === 'true',
   }))
 
-const requirements = listOf(z.object({ key: z.string(), operator: z.string(), values: listOf(z.string()) }))
 /** Matches node affinity keys that identify a node: its name, its hostname label, or a TopoLVM or OpenEBS label. */
 const NAMES_A_NODE = /^metadata\.name$|\/(hostname|node|nodename|nodeid)$/
 
@@ -332,11 +338,7 @@ export const persistentVolumeSchema: z.ZodType<Volume> = z
       claimRef: z.object({ namespace: z.string(), name: z.string() }).nullish(),
       local: section({ path: text }),
       hostPath: section({ path: text }),
-      nodeAffinity: section({
-        required: section({
-          nodeSelectorTerms: listOf(z.object({ matchExpressions: requirements, matchFields: requirements })),
-        }),
-      }),
+      nodeAffinity: section({ required: nodeSelection }),
     }),
     status: section({ phase: text }),
   })

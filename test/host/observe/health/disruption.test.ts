@@ -140,6 +140,34 @@ describe('the drain of rack-1', () => {
     ])
   })
 
+  const requires = (term: object) => ({
+    affinity: {
+      nodeAffinity: { requiredDuringSchedulingIgnoredDuringExecution: { nodeSelectorTerms: [term] } },
+    },
+  })
+  const gpu = (operator: string, values?: string[]) =>
+    requires({ matchExpressions: [{ key: 'gpu', operator, values }] })
+
+  it.each<[boolean, object, object[]?]>([
+    [true, gpu('In', ['2'])],
+    [true, gpu('Exists')],
+    [true, gpu('Gt', ['1'])],
+    [false, gpu('NotIn', ['3'])],
+    [true, requires({ matchFields: [{ key: 'metadata.name', operator: 'In', values: ['rack-1'] }] })],
+    [true, {}, [{ key: 'CriticalAddonsOnly', effect: 'NoExecute' }]],
+    [false, { tolerations: [{ operator: 'Exists' }] }, [{ key: 'CriticalAddonsOnly', effect: 'NoExecute' }]],
+  ])('warns about an owner’s cordon (%s) for a pod with %j', async (warns, spec, taints = []) => {
+    const { warnings } = await passAfter(0, {
+      deployments: [{ ...workload('till'), spec: { template: { spec } } }],
+      pods: [HERE],
+      nodes: [
+        { ...cordoned('rack-1', 'owner'), metadata: { name: 'rack-1', labels: { gpu: '2' } } },
+        kubernetesNode('rack-2', 'True', taints),
+      ],
+    })
+    expect(warnings.join().includes('kubectl uncordon rack-1')).toBe(warns)
+  })
+
   it('warns before it evicts a pod that an owner’s cordon keeps from its volume, and the status then names the fix', async () => {
     const spec = specWithClaim('data')
     const lists = {
