@@ -1,7 +1,8 @@
 /** Finds the secrets in a text of unknown format, such as a configuration file in a ConfigMap. */
 import { REDACTED, redactSecrets } from '../../../core/base/redact.ts'
 
-const SECRET_WORD = /secret|passw|passphrase|(?<!proxy_)pass\b|pwd|token|credential|auth|key\b|valuesContent/i
+const SECRET_WORD =
+  /secret|passw|passphrase|(?<!proxy_)pass(?![a-z])|pwd|psk|token|credential|auth|keys?(?![a-z])|valuesContent/i
 /** Matches `NAME: VALUE` or `NAME=VALUE` with a plain word or a closed string as the value, which it captures. */
 const ASSIGNMENT = /^["']?[\w.-]+["']? *[:=] *(\w[\w./+=@:-]*|"[^"]+"|'[^']+')[,;]?$/
 
@@ -18,7 +19,9 @@ export function canRedactByLine(lines: readonly string[]): boolean {
   return lines.every((line, index) => {
     if (!mentionsSecret(line)) return true
     const value = ASSIGNMENT.exec(line.trim())?.[1]
-    const isContinued = indentOf(lines[index + 1]) > indentOf(line)
+    let next = index + 1
+    while (lines[next]?.trim() === '') next += 1
+    const isContinued = indentOf(lines[next]) > indentOf(line)
     return value !== undefined && !mentionsSecret(value) && !isContinued
   })
 }
