@@ -18,7 +18,7 @@ import type { WriteLog } from '../../host/base/log/log.ts'
 import { KeyedRateLimits } from '../../host/base/rate-limit.ts'
 import { SCRIPT, STYLE } from './assets.ts'
 import { contentSecurityPolicy } from './content-security-policy.ts'
-import { publicHistory, publicStatus } from './core/public-view.ts'
+import { publicHealth, publicHistory, publicStatus } from './core/public-view.ts'
 import { renderDashboard } from './render.ts'
 
 export interface DashboardSettings {
@@ -54,7 +54,7 @@ export function startDashboardServer(options: DashboardOptions): DashboardServer
     status: () => publicStatus(options.view.status()),
     history: () => publicHistory(options.view.history()),
     metrics: () => options.view.metrics(),
-    health: () => options.view.health(),
+    health: async () => publicHealth(await options.view.health()),
   }
   const routes = openRoutes(
     { ...options, view },

@@ -1,8 +1,14 @@
 /**
- * Builds the status and history of the unauthenticated dashboard, which every pod can reach, from lists of allowed
+ * Builds the status, health and history of the unauthenticated dashboard, which every pod can reach, from lists of allowed
  * fields. No message or reason is allowed, because it can quote a command, its output, a manifest or a file name.
  */
 import { PROBLEMS } from '../../../core/base/problem-table.ts'
+import {
+  type AppHealth,
+  type AppWarnings,
+  type ClusterHealth,
+  isKubernetesOwn,
+} from '../../../core/status/health.ts'
 import { causeText } from '../../../core/status/report.ts'
 import type {
   HistoryEntry,
@@ -81,6 +87,35 @@ function descriptionOf(code: string): string {
   const [description = 'Something needs attention.'] = rows.flatMap((row) => DESCRIPTIONS.get(row) ?? [])
   return description.replace('NAME', () => name.join('.'))
 }
+
+export const publicHealth = (health: ClusterHealth): ClusterHealth => ({
+  ...pick(health, ['apiVersion', 'backup']),
+  machines: health.machines.map((machine) => pick(machine, ['id', 'load', 'memory', 'disks'])),
+  apps: health.apps?.map(publicApp) ?? null,
+  remarks: health.remarks && publicWarnings(health.remarks),
+})
+
+/** Only the components of Kubernetes keep their names. */
+const publicApp = (app: AppHealth): AppHealth => ({
+  ...pick(app, ['kind', 'ready', 'wanted', 'isUnreachable', 'isCrashing']),
+  ...(isKubernetesOwn(app) ? pick(app, ['namespace', 'name']) : { namespace: '', name: '' }),
+  why: null,
+})
+
+const publicWarnings = (warnings: AppWarnings): AppWarnings => ({
+  unanswered: warnings.unanswered.map(() => SEE_STATUS),
+  risks: warnings.risks.map(() => SEE_STATUS),
+  pressures: warnings.pressures?.map(() => SEE_STATUS),
+  volumes: warnings.volumes,
+  saved: warnings.saved && {
+    count: warnings.saved.count,
+    oldest: warnings.saved.oldest.map(({ at }) => ({ claim: '', at })),
+  },
+  protection: warnings.protection && {
+    ...pick(warnings.protection, ['count', 'onOtherServer', 'offSite']),
+    weakest: [],
+  },
+})
 
 export const publicHistory = (history: readonly HistoryEntry[]): HistoryEntry[] => history.map(publicEntry)
 

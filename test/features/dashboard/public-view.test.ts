@@ -1,0 +1,40 @@
+import { expect, it } from 'vitest'
+import type { ClusterHealth } from '../../../src/core/status/health.ts'
+import { publicHealth } from '../../../src/features/dashboard/core/public-view.ts'
+import { renderDashboard } from '../../../src/features/dashboard/render.ts'
+import { readyStatus } from '../../host/api/fixtures.ts'
+
+const text = 'hunter2'
+const app = { kind: 'Deployment', namespace: text, name: text, ready: 1, wanted: 1, why: text } as const
+const dns = { ...app, namespace: 'kube-system', name: 'coredns', ready: 0 }
+const HEALTH: ClusterHealth = {
+  apiVersion: 'muster/v1',
+  machines: [{ id: 'a', load: 1, memory: 0.5, disks: [], heavyPods: { cpu: { pod: text, amount: 1 } } }],
+  apps: [{ ...app, endpoints: [text] }, dns],
+  backup: null,
+  backupProblems: [{ code: 'backup.failed', severity: 'error', message: text, hint: text }],
+  remarks: {
+    unanswered: [text],
+    risks: [text],
+    pressures: [text],
+    oomKills: [text],
+    volumes: 2,
+    saved: { count: 1, oldest: [{ claim: text, at: 1_000 }] },
+    protection: {
+      count: 1,
+      onOtherServer: 1,
+      offSite: 0,
+      weakest: [{ claim: text, otherServer: null, offSiteAt: null }],
+    },
+  },
+}
+
+it('the health report for the unauthenticated dashboard has no message, and names no app or volume', () => {
+  expect(JSON.stringify(publicHealth(HEALTH))).not.toContain(text)
+})
+
+it('the allowed fields of the health report are enough for the unauthenticated dashboard', () => {
+  const pageOf = (health: ClusterHealth) =>
+    renderDashboard({ status: readyStatus(), health, history: [] }, new Date(60_000))
+  expect(pageOf(publicHealth(HEALTH))).toEqual(pageOf(HEALTH))
+})
