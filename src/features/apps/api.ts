@@ -104,6 +104,11 @@ export const readinessSchema = appStateSchema.pick({ name: true, sha256: true })
   steadyMs: z.number().optional(),
   /** The shortest time for which a pod with restarts has been ready. Absent without such a pod, and up to 0.6.0. */
   sinceRestartMs: z.number().optional(),
+  /**
+   * Says whose pods are crashing: those of a workload's `only` revision, or those of the `previous` revision while the
+   * updated pods have not started. Absent if none crash or the revision is unclear, and up to 0.6.0.
+   */
+  crashingRevision: z.enum(['only', 'previous']).optional(),
 })
 export type Readiness = z.infer<typeof readinessSchema>
 

@@ -7,9 +7,14 @@ import * as z from 'zod'
 import { CHART_DIGEST } from '../../config/manifest/chart-manifest.ts'
 import { endpointsOf } from '../../core/status/apps/endpoints.ts'
 import { ingressGroupsOf } from '../../core/status/apps/ingress.ts'
-import { judgeApps } from '../../core/status/apps/judge.ts'
+import { crashLoopOf, judgeApps } from '../../core/status/apps/judge.ts'
 import { traefikInstallation } from '../../core/status/apps/unanswered.ts'
-import { type AppPod, fullName, WorkloadIndex } from '../../core/status/apps/workloads.ts'
+import {
+  type AppPod,
+  fullName,
+  keyOf as indexKeyOf,
+  WorkloadIndex,
+} from '../../core/status/apps/workloads.ts'
 import type { StatusDocument } from '../../core/status/status.ts'
 import { listObjects, type Requests } from '../../host/distribution/kubernetes/objects.ts'
 import {
@@ -54,9 +59,8 @@ const liveSchema = z.object({
 })
 type LiveObject = z.infer<typeof liveSchema> & { readonly kind: string; readonly key: string }
 
-/** Returns an object's lookup key, `NAMESPACE/NAME KIND`. The format must match the keys of `WorkloadIndex`. */
 const keyOf = (kind: string, { namespace, name }: Pick<AppObject, 'namespace' | 'name'>): string =>
-  `${namespace ?? 'default'}/${name} ${kind}`
+  indexKeyOf({ kind, namespace: namespace ?? 'default', name })
 
 /** Reads the cluster's state once for all apps. */
 export async function readCluster(server: Requests, { nodes, cluster }: StatusDocument, wallMs: number) {
@@ -191,9 +195,20 @@ export function readinessOf(
       ...pods.filter((pod) => !pod.isOver).map((pod) => steadyMsOf(pod, cluster)),
     ),
     ...(sinceRestarts.length > 0 && { sinceRestartMs: Math.min(...sinceRestarts) }),
+    crashingRevision: crashingRevisionOf(pods, cluster),
     urls: [...new Set(own.flatMap(({ key }) => cluster.endpoints.get(key) ?? []))],
     restarts: pods.reduce((sum, { restarts }) => sum + restarts, 0),
   }
+}
+
+function crashingRevisionOf(pods: readonly AppPod[], cluster: ClusterState): Readiness['crashingRevision'] {
+  for (const pod of pods.filter(({ owner, isOver }) => cluster.workloads.has(owner) && !isOver)) {
+    if (pod.containerError?.crashed === undefined && crashLoopOf(pod, cluster.index) === null) continue
+    const others = pods.filter(({ owner, parent }) => owner === pod.owner && parent !== pod.parent)
+    if (others.length === 0) return 'only'
+    if (!pod.isPending && others.every(({ isPending }) => isPending)) return 'previous'
+  }
+  return undefined
 }
 
 function failingCronJobs(own: readonly LiveObject[], cluster: ClusterState): Readiness['failingCronJobs'] {

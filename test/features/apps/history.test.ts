@@ -13,7 +13,12 @@ import {
   trimOldest,
   unusedArchives,
 } from '../../../src/features/apps/core/history.ts'
-import { type Outcome, outcomeOf, rollbackTarget } from '../../../src/features/apps/core/outcomes.ts'
+import {
+  failingVersions,
+  type Outcome,
+  outcomeOf,
+  rollbackTarget,
+} from '../../../src/features/apps/core/outcomes.ts'
 import { changeHistory, readHistory, readVersion } from '../../../src/features/apps/history/store.ts'
 import { sha256Hex } from '../../../src/host/base/files/checksum.ts'
 import { fakeKubeSystem } from './kube-system.ts'
@@ -214,7 +219,8 @@ it.for<[(Outcome | number | null)[], number | undefined]>([
   [['refused', 'refused'], undefined],
 ])('with the outcomes %j, a rollback chooses version %s', ([outcomes, expected]) => {
   const versions = versionsOf(withOutcomes(outcomes).history)
-  expect(rollbackTarget(versions, versions.at(-1))?.number).toBe(expected)
+  const failing = failingVersions(versions, versions.at(-1), undefined)
+  expect(rollbackTarget(versions, versions.at(-1), failing)?.number).toBe(expected)
 })
 
 it.for<[string, object, Outcome | null]>([

@@ -47,6 +47,27 @@ describe('the readiness check of an app', () => {
     expect(await reasons({ deployments, pods, events })).toContain('sandbox cannot be created on rack-2')
   })
 
+  const CRASHING = waiting('CrashLoopBackOff', {
+    lastState: { terminated: { exitCode: 1, reason: 'Error' } },
+  })
+  const PENDING = { ...waiting('ErrImagePull'), phase: 'Pending' }
+  const updated = (status?: object) =>
+    pod('till', 'rack-2', {
+      status,
+      metadata: { ownerReferences: [{ kind: 'ReplicaSet', name: 'till-2', controller: true }] },
+    })
+
+  it.for<[string, object[], Readiness['crashingRevision']]>([
+    ['its only revision', [pod('till', 'rack-1', { status: CRASHING })], 'only'],
+    ['the previous revision', [pod('till', 'rack-1', { status: CRASHING }), updated(PENDING)], 'previous'],
+    ['the updated revision', [RUNNING, updated(CRASHING)], undefined],
+    ['no revision', [RUNNING, updated(PENDING)], undefined],
+  ])('tells a rollback whose pods crash, if those of %s do', async ([, pods, expected]) => {
+    const cluster = await readCluster(apiOf({ deployments: [TILL], pods }), readyStatus(), Date.now())
+    const till = { group: 'apps', kind: 'Deployment', namespace: 'shop', name: 'till' }
+    expect(readinessOf([till], cluster).crashingRevision).toBe(expected)
+  })
+
   it('measures how long the app has been ready since the last container restart or plan change, whichever is later', async () => {
     const at = (second: number): string => `2001-01-01T00:00:${second}Z`
     const status = {

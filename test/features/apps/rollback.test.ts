@@ -5,7 +5,7 @@ import { CLUSTER } from '../../../sim/engine/defaults.ts'
 import { valuesOf } from '../../../src/config/manifest/read-manifest.ts'
 import { plainKubernetes } from '../../../src/core/kubernetes/settings.ts'
 import { LEADER_TIMEOUT, yes } from '../../../src/core/plan/commands.ts'
-import { HISTORY_ROUTES, WORKLOAD_ROUTES } from '../../../src/features/apps/api.ts'
+import { HISTORY_ROUTES, type Readiness, WORKLOAD_ROUTES } from '../../../src/features/apps/api.ts'
 import { noApiHere } from '../../../src/features/apps/apps.ts'
 import { definitionsIn } from '../../../src/features/apps/cli/manifest-source.ts'
 import {
@@ -30,6 +30,7 @@ const manifestOf = (price: string): string =>
 const texts = new Map<string, string>()
 let history: History
 let sinceRestartMs: number
+let crashingRevision: Readiness['crashingRevision']
 let canMark: boolean
 let namespaces: string[]
 
@@ -61,6 +62,7 @@ beforeEach(async () => {
   history = NO_HISTORY
   canMark = true
   sinceRestartMs = 86_400_000
+  crashingRevision = undefined
   namespaces = []
   daemon.planSettings = {
     index: 4,
@@ -84,6 +86,7 @@ beforeEach(async () => {
               isUnknown: false,
               restarts: 2,
               sinceRestartMs,
+              crashingRevision,
               steadyMs: 20_000,
             },
           ],
@@ -152,6 +155,25 @@ describe('muster app rollback', () => {
     expect((await app('rollback', 'till')).stderr).toContain('Skipping version 2, which is the same as')
     expect(currentPrice()).toBe('good')
   })
+
+  it.for<[Readiness['crashingRevision'], Outcome[], string]>([
+    ['only', ['refused', 'refused'], 'first'],
+    ['previous', ['not-ready', 'refused'], 'first'],
+    ['previous', ['refused', 'not-ready'], 'first'],
+    ['only', ['not-ready', 'refused'], 'second'],
+    ['only', ['not-ready'], 'second'],
+    [undefined, ['refused'], 'second'],
+  ])(
+    'with the crashing revision %s and the later outcomes %j, returns to the %s version',
+    async ([revision, outcomes, expected]) => {
+      for (const price of ['first', 'second']) record(manifestOf(price), 'steady')
+      for (const [attempt, outcome] of outcomes.entries()) record(manifestOf(`try${attempt}`), outcome)
+      crashingRevision = revision
+      const { stderr } = await app('rollback', 'till')
+      expect(currentPrice()).toBe(expected)
+      expect(stderr.includes('Skipping version 2, which is crashing now')).toBe(expected === 'first')
+    },
+  )
 
   it('undoes an earlier rollback that has finished', async () => {
     for (const price of ['old', 'new']) record(manifestOf(price), 'steady')

@@ -88,7 +88,7 @@ const STABLE_MS = 10 * 60_000
  * Returns why a pod counts as crashing although it is ready right now, or null. That lasts until the container has run
  * twice as long as before. The kubelet's lease supplies the current time by the machine's own clock.
  */
-function crashLoopOf(pod: AppPod, index: WorkloadIndex): string | null {
+export function crashLoopOf(pod: AppPod, index: WorkloadIndex): string | null {
   const now = index.nodes.get(pod.machine ?? '')?.renewedAt ?? null
   if (now === null || !index.isServing(pod)) return null
   const crash = pod.crashes.find(

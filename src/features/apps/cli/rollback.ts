@@ -7,15 +7,15 @@ import { CliError } from '../../../cli/framework/errors.ts'
 import { chartOfManifest } from '../../../config/manifest/chart-manifest.ts'
 import { readManifest } from '../../../config/manifest/read-manifest.ts'
 import type { DaemonClient } from '../../../host/api/client.ts'
-import { HISTORY_ROUTES, WORKLOAD_ROUTES } from '../api.ts'
+import { HISTORY_ROUTES, type Readiness, WORKLOAD_ROUTES } from '../api.ts'
 import type { Version } from '../core/history.ts'
 import {
-  hasWorked,
-  isFailing,
+  failingVersions,
   isResultOf,
   isSameContent,
   type OpenRollback,
   rollbackTarget,
+  wasReady,
 } from '../core/outcomes.ts'
 import { withAppOptions } from './app-options.ts'
 import { deploy } from './change-workflow.ts'
@@ -126,25 +126,27 @@ async function chooseVersion(
     return { number: rollback.to, storedAs: isKept ? rollback.to : newest.number }
   }
   if (to !== undefined) return { number: to, storedAs: to }
-  const isFailingNow = current !== undefined && (await isSeenFailing(name, context.connect(options)))
-  const target = rollbackTarget(versions, current, isFailingNow)
+  const readiness = current && (await readinessNow(name, context.connect(options)))
+  const failing = failingVersions(versions, current, readiness)
+  const target = rollbackTarget(versions, current, failing)
   if (target === undefined) throw noTarget(name, versions.length > 1 || current === undefined)
   const skipped = versions.filter((version) => version !== current && version.number > target.number)
   for (const version of skipped)
-    context.printNote(`Skipping version ${version.number}, which ${whySkipped(version, current)}.`)
+    context.printNote(`Skipping version ${version.number}, which ${whySkipped(version, current, failing)}.`)
   return { number: target.number, storedAs: target.number }
 }
 
 /** If no server can tell, the recorded outcomes decide alone, because a rollback may be what repairs the cluster. */
-async function isSeenFailing(name: string, client: DaemonClient): Promise<boolean> {
+async function readinessNow(name: string, client: DaemonClient): Promise<Readiness | undefined> {
   const reply = await askDaemon(() => client.routes(WORKLOAD_ROUTES).readiness({ app: name }))
-  return reply.kind === 'answered' && reply.value.apps.some(isFailing)
+  return reply.kind === 'answered' ? reply.value.apps[0] : undefined
 }
 
-function whySkipped(version: Version, current: Version | undefined): string {
+function whySkipped(version: Version, current: Version | undefined, failing: readonly Version[]): string {
   if (version.outcome === 'refused') return 'was refused'
   if (current !== undefined && isSameContent(version, current)) return 'is the same as the current version'
-  if (hasWorked(version) || version.readyMs) return 'was ready only briefly'
+  if (failing.some((each) => isSameContent(version, each))) return 'is crashing now'
+  if (wasReady(version)) return 'was ready only briefly'
   return version.outcome === 'not-ready' ? 'never became ready' : 'is not known to have worked'
 }
 

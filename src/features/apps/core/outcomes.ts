@@ -26,6 +26,7 @@ const isFinal = (version: Judged): boolean => readyMsOf(version) >= TRIAL_MS
 
 export const isProven = (version: Judged): boolean => readyMsOf(version) >= PROVEN_MS
 export const hasWorked = (version: Judged): boolean => version.outcome === 'ready' || isSteady(version)
+export const wasReady = (version: Judged): boolean => hasWorked(version) || readyMsOf(version) > 0
 export const hasFailed = ({ outcome }: Judged): boolean => outcome === 'refused' || outcome === 'not-ready'
 
 /** How long an app must stay ready to count as steady. */
@@ -45,6 +46,7 @@ interface ReadinessState {
   readonly isUnreadable?: boolean | undefined
   readonly steadyMs?: number | undefined
   readonly sinceRestartMs?: number | undefined
+  readonly crashingRevision?: 'only' | 'previous' | undefined
 }
 
 /** Returns the outcome of an app's current version, or null if this observation does not tell. */
@@ -71,7 +73,7 @@ export function withOutcome<V extends Judged>(version: V, outcome: Outcome, stea
 }
 
 /** Whether an app is not ready, or is ready only since a recent restart of a container. */
-export const isFailing = ({ blockers, sinceRestartMs }: ReadinessState): boolean =>
+const isFailing = ({ blockers, sinceRestartMs }: ReadinessState): boolean =>
   blockers.length > 0 || (sinceRestartMs !== undefined && sinceRestartMs < TRIAL_MS)
 
 /** Returns the version that has stayed ready for longest. Among equals, it returns the newest. */
@@ -104,19 +106,38 @@ const contentKey = ({ content, archives }: Candidate): string =>
 export const isSameContent = (a: Candidate, b: Candidate): boolean => contentKey(a) === contentKey(b)
 
 /**
+ * Lists the versions that are failing now. After an update that was refused or never started, the crashing pods are
+ * those of an earlier version.
+ * @param now undefined if no server can tell
+ */
+export function failingVersions<V extends Judged>(
+  versions: readonly V[],
+  current: V | undefined,
+  now: ReadinessState | undefined,
+): V[] {
+  if (current === undefined) return []
+  const isFailingNow = now !== undefined && isFailing(now)
+  if (hasWorked(current) && !isFailingNow) return []
+  const accepted = versions.filter(({ outcome }) => outcome !== 'refused')
+  if (now?.crashingRevision === 'only') return [current, ...accepted.slice(-1)]
+  if (now?.crashingRevision === 'previous')
+    return [current, ...accepted.slice(0, -1).filter(wasReady).slice(-1)]
+  return [current]
+}
+
+/**
  * Chooses the version for a rollback without --to. It never chooses one that Kubernetes refused, or one with the
  * content that is failing now.
  * @param current undefined for a removed app
- * @param isFailingNow whether the app's pods fail now, whatever outcome was recorded
  */
 export function rollbackTarget<V extends Candidate>(
   versions: readonly V[],
   current: V | undefined,
-  isFailingNow = false,
+  failing: readonly V[],
 ): V | undefined {
   const earlier = versions.filter((version) => version !== current)
-  if (current === undefined || (hasWorked(current) && !isFailingNow)) return lastUsable(earlier)
-  const different = earlier.filter((version) => !isSameContent(version, current))
+  if (failing.length === 0) return lastUsable(earlier)
+  const different = earlier.filter((version) => !failing.some((each) => isSameContent(version, each)))
   return different.findLast(isFinal) ?? different.findLast(hasWorked) ?? lastUsable(different)
 }
 
