@@ -358,10 +358,11 @@ describe('following the hint in `muster status`', () => {
     if (machine !== undefined) rmSync(machine.root, { recursive: true })
   })
 
-  /** These hints name a program that a minimal system lacks. */
+  /** These scenarios need a program or a network that a minimal system lacks. */
   const tags: Record<string, string[]> = {
     'datastore.foreign-data': ['systemd'],
     'listen.port-taken': ['iproute2'],
+    'KIND.range-overlap': ['network'],
   }
 
   for (const [row, scenario] of Object.entries(SCENARIOS)) {

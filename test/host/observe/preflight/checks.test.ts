@@ -65,7 +65,9 @@ describe('a machine’s preflight checks report', () => {
     expect(await codesOf('ports', configWith({ vpnMode: 'none' }, { meshPort }))).toEqual([])
   })
 
-  it('a pod CIDR that overlaps a local network, with a hint to set --cluster-cidr', async () => {
+  it('a pod CIDR that overlaps a local network, with a hint to set --cluster-cidr', {
+    tags: ['network'],
+  }, async () => {
     const own = Object.values(networkInterfaces())
       .flat()
       .find((info) => info?.family === 'IPv4' && !info.internal)
