@@ -52,17 +52,20 @@ it('a machine keeps the layers that release 0.7.0 has cached', () => {
   expect(keep).toHaveBeenCalledExactlyOnceWith(['a'.repeat(64)])
 })
 
-it('a machine waits for the state disk that release 0.7.0 has recorded', () => {
-  const root = testDirectory()
-  putFile(join(root, '.muster-state-disk'), read('muster-state-disk'))
-  const problem = missingDiskProblem(
-    {
-      stateDirectory: '/ssd/muster',
-      sources: [putFile(join(root, 'muster.yaml'), '')],
-      k3s: { dataDirectory: null },
-      settings: { cluster: { distribution: 'k3s' } },
-    },
-    root,
-  )
-  expect(problem?.message).toContain('the disk at /ssd is not mounted')
-})
+it.each(['/ssd', '/nvme'])(
+  'a machine waits for the disk at %s, which release 0.7.0 has recorded',
+  (point) => {
+    const root = testDirectory()
+    putFile(join(root, '.muster-state-disk'), read('muster-state-disk'))
+    const problem = missingDiskProblem(
+      {
+        stateDirectory: `${point}/muster`,
+        sources: [putFile(join(root, 'muster.yaml'), '')],
+        k3s: { dataDirectory: null },
+        settings: { cluster: { distribution: 'k3s' } },
+      },
+      root,
+    )
+    expect(problem?.message).toContain(`the disk at ${point} is not mounted`)
+  },
+)
