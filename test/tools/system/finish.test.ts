@@ -96,7 +96,9 @@ it('an upgrade warns about hidden programs, and about dropping a directory, a ke
   ])
 })
 
-it('the checks find programs anywhere in /usr/local, but not the empty directories and data that packages leave', async () => {
+it('the checks find programs anywhere in /usr/local, but not the empty directories and data that packages leave', {
+  tags: ['e2fsprogs'],
+}, async () => {
   const local = ['go/bin/go', 'lib/python3/dist-packages/till.py', 'run-till', 'share/fonts/.uuid']
   const root = rootWith('root', ...local.map((path) => `usr/local/${path}`))
   mkdirSync(join(root, 'usr/local/games/empty'), { recursive: true })
