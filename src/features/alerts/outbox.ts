@@ -58,6 +58,12 @@ export interface ClusterEventOutbox {
   sent(number: number, by: Exclude<OutboxEntry['sentBy'], null>): Promise<void>
 }
 
+/** Forgets the open alerts whose events were merged into another or dropped, so that they are raised again. */
+const withoutMissingAlerts = (told: DeliveredEvents, entries: readonly OutboxEntry[]): DeliveredEvents => ({
+  ...told,
+  standing: told.standing.filter(({ id }) => entries.some(({ notice }) => notice.id === id)),
+})
+
 export function openClusterEventOutbox(directory: string): ClusterEventOutbox {
   const path = join(directory, FILE)
   let content: Content = readJsonFile(path, outboxSchema) ?? { told: null, outages: [], entries: [], lost: 0 }
@@ -111,7 +117,9 @@ export function openClusterEventOutbox(directory: string): ClusterEventOutbox {
         const isDue = receiver !== null && open.includes(entry.notice.id) && isMissed(entry)
         return isDue ? { ...entry, sentBy: null, isRequeued: true } : entry
       })
-      await save({ ...content, entries, receiver })
+      const isReplaced = receiver !== null && content.receiver !== undefined
+      const told = isReplaced && content.told ? withoutMissingAlerts(content.told, entries) : content.told
+      await save({ ...content, told, entries, receiver })
     },
     async sent(number, by) {
       const entries = content.entries.map((entry) =>

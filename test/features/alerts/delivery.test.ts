@@ -3,6 +3,7 @@ import { once } from 'node:events'
 import { createServer, type IncomingHttpHeaders, type Server } from 'node:http'
 import { afterEach, beforeEach, describe, expect, it } from 'vitest'
 import type { EventFormat } from '../../../src/config/local/events.ts'
+import { nodeId } from '../../../src/core/base/ids.ts'
 import { Secret } from '../../../src/core/base/secret.ts'
 import type { StatusDocument } from '../../../src/core/status/status.ts'
 import { type EventDelivery, startEventDelivery } from '../../../src/features/alerts/delivery.ts'
@@ -167,6 +168,28 @@ describe('the alert webhook', () => {
       'overdue',
       'rack-2 failed with the new settings',
     ])
+  })
+
+  it('learns of an agent that is still unreachable, although its alert was merged with that of agents that are back', async () => {
+    const cluster = Object.assign(new Cluster(), { hasWebhook: false })
+    const delivery = start(cluster)
+    await untilFirstEvent(delivery, cluster, 'rack-1')
+    const { status } = cluster
+    const since = new Date(Date.now() - 3_600_000).toISOString()
+    const tills = ['till-1', 'till-2', 'till-3', 'till-4', 'till-5']
+    const switchOff = (names: readonly string[]): void => {
+      const agent = { ...(status.nodes[0] ?? expect.fail()), role: 'agent', path: 'direct' } as const
+      const agents = tills.map((name) => ({ ...agent, id: nodeId(name), name, alive: !names.includes(name) }))
+      const problem = { severity: 'warning', since, hint: '' } as const
+      const problems = names.map((name) => ({ ...problem, code: `node.silent.${name}`, message: name }))
+      cluster.status = { ...status, nodes: [...status.nodes, ...agents], problems }
+    }
+    switchOff(tills)
+    await eventually(() => expect(delivery.recent().at(-1)?.message).toContain('other agents'))
+    switchOff(['till-5'])
+    await eventually(() => expect(delivery.recent().at(-1)?.message).toBe('till-4 is back'))
+    cluster.hasWebhook = true
+    await eventually(() => expect(messages()).toEqual([expect.stringMatching(/^till-5: /)]))
   })
 
   it('still receives later events after muster hit an exception while it created one event', async () => {
