@@ -6,7 +6,7 @@ export const k3sMutants: readonly Mutant[] = [
     name: 'rollout: a server changes without a permit',
     schedule: 'rollout-a-permit-ignores-the-health-of-other-servers',
     file: 'datastore/distribution.ts',
-    from: "  if (ownLock(state)?.kind === 'upgrade' && isPermitted(state)) return newestSettings(plan)\n",
+    from: '  if (isUpgrading && isPermitted(state)) return newestSettings(plan)\n',
     to: '  if (ownLock(state) !== null || (plan.rollout !== null && plan.voters.includes(state.id))) return newestSettings(plan)\n',
   },
   {
@@ -95,8 +95,8 @@ export const k3sMutants: readonly Mutant[] = [
     to: '  if (target === null || rollout === null || node.length > 0) return target\n',
     also: {
       file: 'datastore/distribution.ts',
-      from: '  return revisionsInUse(plan).find(({ revision }) => revision === onDisk) ?? revisionFor(plan, state.id)\n',
-      to: '  return onDisk === -1 ? null : revisionFor(plan, state.id)\n',
+      from: '  return revisionsInUse(plan).find(({ revision }) => revision === started) ?? revisionFor(plan, state.id)\n',
+      to: '  return started === -1 ? null : revisionFor(plan, state.id)\n',
     },
   },
   {

@@ -6,6 +6,7 @@ import { isRecalling } from './consensus/recall.ts'
 import { certifiedOf, isLeader, isOldCopy, mayGiveHostOrders } from './consensus/voters.ts'
 import { distributionOrder } from './datastore/distribution.ts'
 import { guardedCommandOrder } from './guarded-commands/guarded-command.ts'
+import { isPermitted, ownLock } from './locks/permits.ts'
 import { disconnectRevoked } from './membership/departure.ts'
 import { passNetworkSecret } from './membership/secrets.ts'
 import { removalUnderWay } from './membership/server-replacement.ts'
@@ -55,6 +56,9 @@ function orderMeshAndDistribution(step: Step): void {
   if (!sameItems(lastOrders.distributionBasis, distributionBasis)) {
     lastOrders.distributionBasis = distributionBasis
     const order = distributionOrder(step)
+    if (ownLock(state)?.kind !== 'upgrade') lastOrders.permittedRevision = null
+    else if (isPermitted(state) && order !== null && 'revision' in order)
+      lastOrders.permittedRevision = order.revision
     const text = asText(order)
     if (order !== null && text !== lastOrders.distribution) {
       lastOrders.distribution = text

@@ -184,6 +184,7 @@ export function start(
       mesh: '',
       distributionBasis: [],
       distribution: '',
+      permittedRevision: null,
       os: '',
       errand: '',
       shown: [],

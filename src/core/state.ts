@@ -243,6 +243,8 @@ export interface NodeState extends StateOfGeneration {
     mesh: string
     distributionBasis: readonly unknown[]
     distribution: string
+    /** The settings revision that was requested with a permit. It is null once this node has released the lock. */
+    permittedRevision: number | null
     os: string
     errand: string
     shown: readonly unknown[]

@@ -133,9 +133,11 @@ function activeSecretFirst(
 /** Returns the settings revision to run: the newest once the rollout reaches this node, else the one on disk. */
 function ownRevision(state: NodeState, plan: Plan): Revision | null {
   if (hasMoved(plan, state.id) && !awaitsBaseline(state)) return newestSettings(plan)
-  if (ownLock(state)?.kind === 'upgrade' && isPermitted(state)) return newestSettings(plan)
-  const { revision: onDisk } = state.distribution
-  return revisionsInUse(plan).find(({ revision }) => revision === onDisk) ?? revisionFor(plan, state.id)
+  const isUpgrading = ownLock(state)?.kind === 'upgrade'
+  if (isUpgrading && isPermitted(state)) return newestSettings(plan)
+  // New settings cancel the permit. The permitted revision may already run, although the host has not reported it yet.
+  const started = (isUpgrading ? state.lastOrders.permittedRevision : null) ?? state.distribution.revision
+  return revisionsInUse(plan).find(({ revision }) => revision === started) ?? revisionFor(plan, state.id)
 }
 
 /**
