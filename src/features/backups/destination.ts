@@ -3,7 +3,7 @@ import { existsSync } from 'node:fs'
 import { copyFile, readdir, realpath, rm, stat } from 'node:fs/promises'
 import { join } from 'node:path'
 import { errorText } from '../../core/base/error-text.ts'
-import { declaredDisks, unmountedDiskOf } from '../../host/base/files/declared-disks.ts'
+import { unmountedDiskOf } from '../../host/base/files/declared-disks.ts'
 import { makeDirectoryDurably, moveDurably, writeDurably } from '../../host/base/files/durable-file.ts'
 import { nullIfMissing } from '../../host/base/files/read.ts'
 import { BackupError } from './backup-errors.ts'
@@ -144,7 +144,7 @@ export class BackupFolder implements BackupDestination {
   async #files(): Promise<string[]> {
     if (this.#isOwn) await makeDirectoryDurably(this.#directory)
     try {
-      const disk = unmountedDiskOf(await realpath(this.#directory), declaredDisks(this.#root), this.#root)
+      const disk = unmountedDiskOf(await realpath(this.#directory), this.#root)
       if (disk !== null) throw new Error(`the disk at ${disk.point} is not mounted`)
       return await readdir(this.#directory)
     } catch (error) {

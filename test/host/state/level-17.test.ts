@@ -1,18 +1,14 @@
 /** Opens the stored formats that are new at format level 17. */
-import { cpSync, readFileSync } from 'node:fs'
+import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, it } from 'vitest'
 import { parseToken } from '../../../src/core/base/token.ts'
-import { genesisRoot, verifyCertifiedPlan } from '../../../src/core/plan/plan.ts'
 import { webhookSchema } from '../../../src/features/alerts/api.ts'
 import { bucketSchema } from '../../../src/features/backups/api.ts'
 import { openBackup } from '../../../src/features/backups/backup-file.ts'
 import { SealedSetting } from '../../../src/features/sealed-settings/sealed-setting.ts'
-import { createCrypto } from '../../../src/host/state/identity/crypto.ts'
-import { loadOrCreateIdentity } from '../../../src/host/state/identity/identity.ts'
-import { STATE_FORMAT } from '../../../src/host/state/state-format.ts'
-import { openStateStore } from '../../../src/host/state/store.ts'
 import { testDirectory } from '../../directories.ts'
+import { openFixtureState } from './fixture-state.ts'
 
 const FIXTURE = join(import.meta.dirname, '../../fixtures/level-17')
 const BUCKET_URL = 'http://10.77.0.3:8333/backups/shop-12'
@@ -24,18 +20,7 @@ const WEBHOOK = {
 const LABELS = [{ key: expect.stringMatching(/^12D3KooW/), label: 'laptop' }]
 
 async function openState(name: string) {
-  const directory = testDirectory()
-  cpSync(join(FIXTURE, name), directory, { recursive: true })
-  const store = await openStateStore(directory, STATE_FORMAT)
-  const loaded = store.load()
-  const identity = await loadOrCreateIdentity(store)
-  await store.close()
-  const { certified, genesis } = loaded.kind === 'state' ? loaded.value : expect.fail(loaded.kind)
-  if (certified === null || genesis === null) throw new Error('the state has no plan')
-  const { plan } = certified
-  const crypto = createCrypto(identity)
-  expect(verifyCertifiedPlan(crypto, genesisRoot(crypto, genesis.genesis, plan.era), certified)).toBe(true)
-  const context = { self: identity.id, crypto, driver: { plan: () => plan } }
+  const { plan, context } = await openFixtureState(join(FIXTURE, name))
   const bucket = new SealedSetting('bucket', bucketSchema, context)
   return { plan, bucket, webhook: new SealedSetting('webhook', webhookSchema, context) }
 }

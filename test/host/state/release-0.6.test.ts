@@ -1,17 +1,12 @@
 /** Reads the stored formats that are new in release 0.6.0. level-17.test.ts covers the bucket and the webhook. */
-import { cpSync, readFileSync } from 'node:fs'
+import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, it } from 'vitest'
-import { genesisRoot, verifyCertifiedPlan } from '../../../src/core/plan/plan.ts'
 import { readHistory } from '../../../src/features/apps/history/store.ts'
 import { readRecord } from '../../../src/features/apps/release-routes.ts'
 import { readRecords } from '../../../src/features/volumes/kubernetes/records.ts'
-import { createCrypto } from '../../../src/host/state/identity/crypto.ts'
-import { loadOrCreateIdentity } from '../../../src/host/state/identity/identity.ts'
 import { readReachedMembers } from '../../../src/host/state/reached-members-file.ts'
-import { STATE_FORMAT } from '../../../src/host/state/state-format.ts'
-import { openStateStore } from '../../../src/host/state/store.ts'
-import { testDirectory } from '../../directories.ts'
+import { openFixtureState } from './fixture-state.ts'
 
 const FIXTURE = join(import.meta.dirname, '../../fixtures/0.6.0')
 const read = (file: string): string => readFileSync(join(FIXTURE, file), 'utf8')
@@ -25,19 +20,10 @@ const apiWith = (file: string) => ({
 })
 
 it('a plan of release 0.6.0 has a valid certificate, and a history that marks the changes of apps', async () => {
-  const directory = testDirectory()
-  cpSync(join(FIXTURE, 'server'), directory, { recursive: true })
   // Any identity can verify a plan.
-  cpSync(join(FIXTURE, '../level-17/server/identity'), join(directory, 'identity'))
-  const store = await openStateStore(directory, STATE_FORMAT)
-  const loaded = store.load()
-  const crypto = createCrypto(await loadOrCreateIdentity(store))
-  await store.close()
-  const { certified, genesis } = loaded.kind === 'state' ? loaded.value : expect.fail(loaded.kind)
-  if (certified === null || genesis === null) throw new Error('the state has no plan')
-  const { era, history } = certified.plan
-  expect(verifyCertifiedPlan(crypto, genesisRoot(crypto, genesis.genesis, era), certified)).toBe(true)
-  expect(history.slice(-2)).toMatchObject([{ app: 'shop' }, { changesApps: true }])
+  const identity = join(FIXTURE, '../level-17/server/identity')
+  const { plan } = await openFixtureState(join(FIXTURE, 'server'), identity)
+  expect(plan.history.slice(-2)).toMatchObject([{ app: 'shop' }, { changesApps: true }])
 })
 
 it('an only server reads the members that release 0.6.0 reached before a trial boot', () => {

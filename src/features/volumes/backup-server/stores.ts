@@ -6,7 +6,7 @@
 import { createHash } from 'node:crypto'
 import { readdir, realpath, rename, stat } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
-import { declaredDisks, unmountedDiskOf } from '../../../host/base/files/declared-disks.ts'
+import { unmountedDiskOf } from '../../../host/base/files/declared-disks.ts'
 import { makeDirectoryDurably, syncDirectory } from '../../../host/base/files/durable-file.ts'
 import { nullIfMissing } from '../../../host/base/files/read.ts'
 import { goVariables } from '../../../host/base/outbound/proxies.ts'
@@ -77,7 +77,7 @@ export function directoryStore(
     const found = await checking
     if (found === null)
       throw new MissingFolder(`${root} does not exist`, 'create that folder, or mount its disk')
-    const disk = unmountedDiskOf(found, declaredDisks(systemRoot), systemRoot)
+    const disk = unmountedDiskOf(found, systemRoot)
     if (disk !== null)
       throw new VolumeError(`the disk at ${disk.point} is not mounted`, `mount the disk, or ${disk.removal}`)
     const repository = at(key, claim)

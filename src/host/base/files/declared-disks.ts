@@ -30,7 +30,11 @@ export function declaredDisks(root: string): KnownDisk[] {
  * Returns the disk that should hold `path`, if it is not mounted.
  * @param path a path without symbolic links
  */
-export function unmountedDiskOf(path: string, disks: readonly KnownDisk[], root: string): KnownDisk | null {
+export function unmountedDiskOf(
+  path: string,
+  root: string,
+  disks: readonly KnownDisk[] = declaredDisks(root),
+): KnownDisk | null {
   const mounted = new Set(readMounts(root).map(({ point }) => point))
   const isMissing = ({ point }: KnownDisk): boolean =>
     point.startsWith('/') && point !== '/' && !mounted.has(point)

@@ -63,7 +63,7 @@ function dataPaths({ stateDirectory, settings, k3s }: DiskConfig): string[] {
 export function missingDiskProblem(config: DiskConfig, root = '/'): HostProblem | null {
   const disks = knownDisks(config, root)
   for (const path of dataPaths(config)) {
-    const disk = unmountedDiskOf(withoutLinks(path), disks, root)
+    const disk = unmountedDiskOf(withoutLinks(path), root, disks)
     if (disk === null) continue
     return {
       code: 'state.not-mounted',
