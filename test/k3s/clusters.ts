@@ -50,6 +50,17 @@ export async function serversOf(cluster: Cluster, hosts: readonly LabHost[]): Pr
   return found.map((host) => machineOf(cluster, host))
 }
 
+/** The history indexes at which each cluster initialised its datastore, by cluster ID. */
+const initialisations = new Map<string | null, Set<number>>()
+
+/** Also counts what earlier calls found, because a plan's history keeps only the latest changes. */
+async function expectInitialisedOnce(host: LabHost, clusterId: string | null): Promise<void> {
+  const indexes = initialisations.get(clusterId) ?? new Set()
+  initialisations.set(clusterId, indexes)
+  for (const { cause, index } of await historyOf(host)) if (cause === 'initialised') indexes.add(index)
+  expect([...indexes], host.name).toHaveLength(1)
+}
+
 /** Expects one datastore with `count` voters, and Nodes for exactly these machines. */
 export async function expectOneCluster(
   cluster: Cluster,
@@ -69,10 +80,7 @@ export async function expectOneCluster(
   const names = all.map(({ host }) => nameOf(host)).sort()
   for (const server of all) await expectVoters(server, names)
   expect(new Set(await Promise.all(all.map((server) => server.token()))).size).toBe(1)
-  for (const host of hosts) {
-    const history = await historyOf(host)
-    expect(history.filter(({ cause }) => cause === 'initialised')).toHaveLength(1)
-  }
+  for (const host of hosts) await expectInitialisedOnce(host, view.get(host.index)?.cluster.id ?? null)
   if (testedK3s.has.includes('node')) {
     await untilSeen(hosts, 'every node ready, and no other there', async () => {
       const nodes = (await all[0]?.nodes()) ?? []
