@@ -165,9 +165,11 @@ itNeeds([], 'muster restarts k3s if both k3s and etcd are frozen with SIGSTOP', 
   const pids = [...(await machineOf(cluster, first).pids()), ...(await first.processes('etcd'))]
   for (const pid of pids) signal(pid, 'SIGSTOP')
   await expect
-    .poll(() => k3sStopsSince(since), { timeout: HUNG_MS + TIMEOUT_MS, interval: 1_000 })
+    .poll(() => k3sStopsSince(since, servers), { timeout: HUNG_MS + TIMEOUT_MS, interval: 1_000 })
     .toMatchObject([{ why: expect.stringContaining('it hangs') }])
   await expectOneCluster(cluster, hosts, 3)
+  // An agent that connects through the frozen server may switch to another server.
+  expect(k3sStopsSince(since).filter(({ why }) => why !== SWITCHES_SERVER)).toHaveLength(1)
 })
 
 itNeeds([], 'a temporary disk I/O stall on the leader causes no k3s restart or failover', async () => {
@@ -213,6 +215,10 @@ itNeeds(
   [],
   'a cluster that formed with clocks eight hours ahead works after they are corrected',
   async () => {
+    // A daemon waits ten minutes between restarts for invalid certificates, and the previous test caused one.
+    for (const host of hosts) await host.stop()
+    await start()
+    await expectOneCluster(cluster, hosts, 3)
     const aheadMs = 8 * HOUR_MS
     const authorities = globSync(`${caDirectory()}/**/*-ca.crt`).map((path) => readFileSync(path, 'utf8'))
     expect(authorities.filter((pem) => !isOutsideValidity(pem, Date.now() - aheadMs))).toHaveLength(5)
