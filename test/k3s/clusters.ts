@@ -4,6 +4,7 @@ import { expect } from 'vitest'
 import { installK3s } from '../../lab/k3s/install.ts'
 import type { LabHost } from '../../lab/machines/host.ts'
 import { isReady } from '../../lab/machines/view.ts'
+import { HISTORY_MAX } from '../../src/core/plan/plan.ts'
 import {
   type Cluster,
   type ClusterOptions,
@@ -57,7 +58,12 @@ const initialisations = new Map<string | null, Set<number>>()
 async function expectInitialisedOnce(host: LabHost, clusterId: string | null): Promise<void> {
   const indexes = initialisations.get(clusterId) ?? new Set()
   initialisations.set(clusterId, indexes)
-  for (const { cause, index } of await historyOf(host)) if (cause === 'initialised') indexes.add(index)
+  const history = await historyOf(host)
+  const entries = history.filter(({ cause }) => cause === 'initialised')
+  // The API lists the genesis before the plan's entries.
+  const isComplete = history.length <= HISTORY_MAX
+  if (isComplete) expect(entries, host.name).toHaveLength(1)
+  for (const { index } of entries) indexes.add(index)
   expect([...indexes], host.name).toHaveLength(1)
 }
 
