@@ -38,6 +38,14 @@ interface WithdrawnEndpoint {
   readonly bytes: number
 }
 
+type Handshake = Pick<EndpointSearch, 'stampS' | 'handshakeAt'>
+
+interface TunnelUse {
+  readonly isTunnelGone: boolean
+  readonly isRelayed: boolean
+  readonly cutBytes: number | null
+}
+
 export interface EndpointChoice {
   readonly state: EndpointSearch
   readonly path: PathKind
@@ -63,66 +71,96 @@ export function chooseEndpoint(
   repeats: boolean,
 ): EndpointChoice {
   const candidates = tunnel === null ? addresses : [...addresses.slice(0, 1), tunnel, ...addresses.slice(1)]
-  const handshake = handshakeOf(before, seen, now, wallMs)
-  const isFresh = handshake.stampS !== null && now - handshake.handshakeAt < HANDSHAKE_FRESH_MS
   const used = seen?.endpoint ?? null
+  const receivedBytes = seen?.receivedBytes ?? 0
+  const handshake = handshakeOf(before, seen, now, wallMs)
   // Detect that the peer's WireGuard endpoint is the loopback socket of a TCP tunnel that no longer exists, for example
   // after a daemon restart.
   const isTunnelGone = used !== null && isTunnelEndpoint(used) && used !== tunnel
-  const receivedBytes = seen?.receivedBytes ?? 0
   const cutBytes = isTunnelGone || before?.cutBytes === receivedBytes ? receivedBytes : null
   const isRelayed = used !== null && used === tunnel
-  const path =
-    !isFresh || isTunnelGone ? 'none' : isRelayed ? 'relayed' : cutBytes === null ? 'direct' : 'none'
-  const isHandshakePending = seen !== null && seen.handshakeS === null && seen.receivedBytes > 0
-  const heardAt = isHandshakePending ? (before?.heardAt ?? now) : null
-  // If packets arrive from the peer but no WireGuard handshake completes, assume that both sides initiated a handshake
-  // at the same time. Each side then drops the other's response, and WireGuard retries only after five seconds.
-  const hasCollided = heardAt !== null && now - heardAt >= CANDIDATE_UNHEARD_MS && !isTunnelGone
-  const shouldRestart = repeats && hasCollided && before?.isRepeated !== true
+  const { path, why } = classifyPath(handshake, { isTunnelGone, isRelayed, cutBytes }, now)
+  const heardAt = handshakePendingSince(before, seen, now)
+  const wasRestarted = before?.isRepeated === true
+  const shouldRestart = repeats && !wasRestarted && !isTunnelGone && hasCollided(heardAt, now)
   const withdrawn = withdrawnOf(before, candidates, used, receivedBytes)
-  const endpoint = shouldRestart
-    ? used
-    : isTunnelGone && tunnel !== null
-      ? tunnel
-      : path === 'none'
-        ? nextCandidate(before, candidates, seen, now)
-        : withdrawn !== null && before !== null
-          ? (addresses.find((address) => !before.candidates.includes(address)) ?? null)
-          : null
+
+  let endpoint: string | null = null
+  if (shouldRestart) endpoint = used
+  else if (isTunnelGone && tunnel !== null) endpoint = tunnel
+  else if (path === 'none') endpoint = nextCandidate(before, candidates, seen, now)
+  else if (withdrawn !== null) endpoint = newlyAdvertised(before, addresses)
+
+  const { tried, triedAt } = trialOf(before, path, endpoint, used, now)
   const past = path === 'none' ? (before?.past ?? []) : []
   return {
     path,
-    why: whyOf(path, isTunnelGone, handshake.stampS !== null, isFresh),
+    why,
     endpoint,
     isAnew: endpoint !== null && seen !== null && (shouldRestart || isUnheard(seen)),
     state: {
       candidates,
-      ...handshake,
-      cutBytes,
+      tried,
+      triedAt,
       withdrawn,
       past: candidates.filter((each) => past.includes(each) || each === (endpoint ?? used)),
+      stampS: handshake.stampS,
+      handshakeAt: handshake.handshakeAt,
+      cutBytes,
       heardAt,
-      isRepeated: path === 'none' && (shouldRestart || before?.isRepeated === true),
+      isRepeated: path === 'none' && (shouldRestart || wasRestarted),
       at: now,
-      // Record which endpoint WireGuard is trying for the peer, and since when. For a working endpoint, use -Infinity:
-      // its trial period then counts as over, so that muster tries the next endpoint as soon as this one fails.
-      ...(endpoint !== null
-        ? { tried: endpoint, triedAt: now }
-        : path !== 'none'
-          ? { tried: used, triedAt: Number.NEGATIVE_INFINITY }
-          : { tried: before?.tried ?? used, triedAt: before?.triedAt ?? now }),
     },
   }
 }
 
-function whyOf(path: PathKind, isTunnelGone: boolean, hadHandshake: boolean, isFresh: boolean): string {
-  if (path !== 'none') return 'handshakes succeed'
-  if (isTunnelGone) return 'its tunnel is gone'
-  if (!hadHandshake) return 'no handshake yet'
-  return isFresh
-    ? 'nothing received since its tunnel was lost'
-    : `no handshake for ${HANDSHAKE_FRESH_MS / 1_000} s`
+function classifyPath(
+  { stampS, handshakeAt }: Handshake,
+  { isTunnelGone, isRelayed, cutBytes }: TunnelUse,
+  now: number,
+): Pick<EndpointChoice, 'path' | 'why'> {
+  if (isTunnelGone) return { path: 'none', why: 'its tunnel is gone' }
+  if (stampS === null) return { path: 'none', why: 'no handshake yet' }
+  if (now - handshakeAt >= HANDSHAKE_FRESH_MS)
+    return { path: 'none', why: `no handshake for ${HANDSHAKE_FRESH_MS / 1_000} s` }
+  if (isRelayed) return { path: 'relayed', why: 'handshakes succeed' }
+  if (cutBytes !== null) return { path: 'none', why: 'nothing received since its tunnel was lost' }
+  return { path: 'direct', why: 'handshakes succeed' }
+}
+
+function handshakePendingSince(
+  before: EndpointSearch | null,
+  seen: WireguardPeer | null,
+  now: number,
+): number | null {
+  const isPending = seen !== null && seen.handshakeS === null && seen.receivedBytes > 0
+  return isPending ? (before?.heardAt ?? now) : null
+}
+
+/**
+ * If packets arrive from the peer but no WireGuard handshake completes, assume that both sides initiated a handshake at
+ * the same time. Each side then drops the other's response, and WireGuard retries only after five seconds.
+ */
+const hasCollided = (heardAt: number | null, now: number): boolean =>
+  heardAt !== null && now - heardAt >= CANDIDATE_UNHEARD_MS
+
+function newlyAdvertised(before: EndpointSearch | null, addresses: readonly string[]): string | null {
+  if (before === null) return null
+  return addresses.find((address) => !before.candidates.includes(address)) ?? null
+}
+
+/** Returns which endpoint WireGuard is trying for the peer, and since when. */
+function trialOf(
+  before: EndpointSearch | null,
+  path: PathKind,
+  chosen: string | null,
+  used: string | null,
+  now: number,
+): Pick<EndpointSearch, 'tried' | 'triedAt'> {
+  if (chosen !== null) return { tried: chosen, triedAt: now }
+  // The trial of a working endpoint counts as over, so that muster tries the next endpoint as soon as this one fails.
+  if (path !== 'none') return { tried: used, triedAt: Number.NEGATIVE_INFINITY }
+  return { tried: before?.tried ?? used, triedAt: before?.triedAt ?? now }
 }
 
 export const isTunnelEndpoint = (endpoint: string): boolean => endpoint.startsWith('127.')
@@ -130,7 +168,12 @@ export const isTunnelEndpoint = (endpoint: string): boolean => endpoint.startsWi
 const isUnheard = ({ handshakeS, receivedBytes }: WireguardPeer): boolean =>
   handshakeS === null && receivedBytes === 0
 
-function handshakeOf(before: EndpointSearch | null, seen: WireguardPeer | null, now: number, wallMs: number) {
+function handshakeOf(
+  before: EndpointSearch | null,
+  seen: WireguardPeer | null,
+  now: number,
+  wallMs: number,
+): Handshake {
   const stampS = seen?.handshakeS ?? null
   if (stampS === null) return { stampS, handshakeAt: 0 }
   if (before !== null && before.stampS === stampS) return { stampS, handshakeAt: before.handshakeAt }
