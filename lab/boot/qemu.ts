@@ -1,5 +1,5 @@
 /**
- * Controls the power, console and serial line of a QEMU machine that runs without KVM. Its disk is an overlay on a
+ * Controls the power, console and serial line of a QEMU machine, by default without KVM. Its disk is an overlay on a
  * shared image, so creating a machine is fast. Tests can also resume from a snapshot of a booted machine.
  */
 import { type ChildProcess, spawn } from 'node:child_process'
@@ -30,6 +30,7 @@ export interface Hardware extends Board {
   readonly networkOf?: number
   /** The guest's clock. The default is real time. */
   readonly time?: SlowTime
+  readonly usesKvm?: boolean
   /** Whether a reboot restarts QEMU. With the previous boot's translated code in memory, a reboot can take minutes. */
   readonly rebootsCold?: boolean
 }
@@ -80,6 +81,11 @@ export class QemuMachine implements AsyncDisposable {
     const size = hardware.diskGiB === null ? [] : [`${hardware.diskGiB}G`]
     await execa('qemu-img', ['create', '-q', '-f', 'qcow2', '-F', 'raw', '-b', base, disk, ...size])
     return new QemuMachine(own, disk, hardware)
+  }
+
+  /** Uses an existing qcow2 disk, which outlives the machine. */
+  static withDisk(directory: string, disk: string, hardware: Hardware): QemuMachine {
+    return new QemuMachine(mkdtempSync(join(directory, 'machine-')), disk, hardware)
   }
 
   /** Copies a saved machine, which must be off. */
@@ -252,7 +258,7 @@ export class QemuMachine implements AsyncDisposable {
       program,
       [
         ...first,
-        ...emulation(this.#hardware),
+        ...(this.#hardware.usesKvm === true ? ['-accel', 'kvm'] : emulation(this.#hardware)),
         ...['-m', String(this.#hardware.memoryMiB), '-display', 'none', '-nodefaults'],
         ...boardArguments(this.#hardware, this.#directory, this.#disk),
         ...['-chardev', `file,id=console,path=${at('console.log')},append=on`, '-serial', 'chardev:console'],
