@@ -53,20 +53,45 @@ tell() {
 	report "$1" "$2"
 }
 
-# Sets the UEFI BootNext variable to the new disk, and appends the disk to BootOrder. Fails on BIOS machines.
+variables=/sys/firmware/efi/efivars
+of=8be4df61-93ca-11d2-aa0d-00e098032b8c
+# The number of muster's boot entry, 0x4D55, in the little-endian order of BootOrder and BootNext.
+OWN_ENTRY=554d
+
+# read_variable NAME: prints a UEFI variable in hexadecimal, without the four bytes of its attributes.
+read_variable() { xxd -p "$variables/$1-$of" | tr -d '\n' | cut -c 9-; }
+# write_variable NAME HEX: goes through a file, because efivarfs needs the whole value in one write.
+write_variable() { echo "07000000$2" | xxd -r -p >/tmp/variable && cat /tmp/variable >"$variables/$1-$of"; }
+
+# Whether a boot entry is network boot, or the USB stick that has started this installer. The patterns are the headers
+# of device path nodes: MAC address, USB and USB class (UEFI specification, section 10.3.4).
+is_installer_entry() {
+	case $(read_variable "Boot$(echo "${1#??}${1%??}" | tr a-f A-F)") in
+	*030b2500*) return 0 ;;
+	*03050600* | *030f0b00*) [ "$1" = "$(read_variable BootCurrent)" ] ;;
+	*) return 1 ;;
+	esac
+}
+
+# Prints a BootOrder in which muster comes before all other disks and shells. If the owner has put the installer first,
+# it stays there, so that the machine can be reinstalled without a keyboard.
+new_boot_order() {
+	before='' after=''
+	for entry in $(read_variable BootOrder | sed 's/..../& /g'); do
+		[ "$entry" != $OWN_ENTRY ] || continue
+		if [ -z "$after" ] && is_installer_entry "$entry"; then before=$before$entry; else after=$after$entry; fi
+	done
+	echo "$before$OWN_ENTRY$after"
+}
+
+# Makes the firmware boot the new disk, both next time and from then on. Fails on BIOS machines.
 boot_next() {
-	variables=/sys/firmware/efi/efivars
 	[ -d /sys/firmware/efi ] || return 1
 	modprobe efivarfs 2>/dev/null
 	mount -t efivarfs efivarfs $variables 2>/dev/null
-	# The entry number 0x4D55 is stored little-endian in BootOrder and BootNext, which is "UM" in ASCII.
-	of=8be4df61-93ca-11d2-aa0d-00e098032b8c
 	cat /boot-entry >"$variables/Boot4D55-$of" || return 1
-	if ! grep -q UM "$variables/BootOrder-$of"; then
-		{ cat "$variables/BootOrder-$of" || printf '\7\0\0\0'; printf UM; } >/tmp/order
-		cat /tmp/order >"$variables/BootOrder-$of"
-	fi
-	printf '\7\0\0\0UM' >"$variables/BootNext-$of"
+	write_variable BootOrder "$(new_boot_order)"
+	write_variable BootNext $OWN_ENTRY
 } 2>/dev/null
 
 start_again() {
@@ -117,6 +142,19 @@ has_card() {
 		[ ! -e "$path/device" ] || return 0
 	done
 	return 1
+}
+
+# Warns if the installed system may have no network. The installer has the Ethernet drivers of the image.
+warn_about_network() {
+	driverless=$(for path in $(set +f; grep -ls '^0x0200' /sys/bus/pci/devices/*/class); do
+		[ -e "${path%/*}/driver" ] || sed -n 's/^PCI_ID=//p' "${path%/*}/uevent"
+	done | sort -u | joined)
+	advice='Use a USB Ethernet adapter, or add the driver and its firmware to the image.'
+	if [ -n "$driverless" ]; then
+		say "The image has no working driver for the Ethernet controller with the PCI ID $driverless. $advice"
+	elif ! has_card; then
+		say "No Ethernet interface was found: it is disabled in the firmware, or the image has no driver for it. $advice"
+	fi
 }
 
 # Tries DHCP on each connected interface until the server is reachable.
@@ -297,9 +335,12 @@ choose() {
 		state=installed why="This system is on $(about "$copy") already. Let the firmware boot from it."
 	elif [ -z "$disk" ] && [ -n "$declined" ]; then
 		state=declined why='Nothing was written, because the answer was no.'
+	elif [ "$largest" = 0 ]; then
+		state=unfit
+		why='No internal disk was found. In the firmware, change the storage mode from RAID or Intel RST to AHCI. USB disks are not supported.'
 	elif [ -z "$disk" ]; then
 		state=unfit why="No disk is large enough: the system needs $((image_mib * MIB / 1000000000 + 1)) GB with sectors of 512 bytes"
-		[ "$largest" = 0 ] && why="$why, and there is no disk." || why="$why, and the largest disk has $(size_text "$largest")."
+		why="$why, and the largest disk has $(size_text "$largest")."
 	else
 		[ -n "$used" ] && [ -z "$named_disk" ] && ! is_machine_named || return 0
 		offer
@@ -491,8 +532,12 @@ say 'muster: looking for the disks of this machine...'
 load_drivers
 find_card
 if [ -n "$server" ]; then
-	has_card || say 'The system has no driver for the network interface of this machine: install it from a USB stick.'
-	until connect; do say "No answer from $server: is the cable connected, and \`muster image serve\` running?"; done
+	until connect; do
+		! has_card || say "No answer from $server: is the cable connected, and \`muster image serve\` running?"
+		warn_about_network
+		load_drivers
+		find_card
+	done
 else
 	until find_stick; do
 		say 'Waiting for the USB stick that this machine booted from...'
@@ -500,6 +545,7 @@ else
 	done
 fi
 wait_for_disks
+warn_about_network
 if ! choose; then
 	if [ "$state" = installed ] && boot_next; then
 		tell installed "This system is on $(about "$disk") already, and boots now."

@@ -87,12 +87,13 @@ interface BootPlace {
   readonly url: string
   readonly wipe: readonly string[]
   readonly mark: string
+  readonly consoles: string
 }
 
 /** Writes the GRUB configuration to the TFTP root. Call `writeBootPrograms` first. */
 export async function writeBootFiles(
   tftp: string,
-  { image, nic, url, wipe, mark }: BootPlace,
+  { image, nic, url, wipe, mark, consoles }: BootPlace,
 ): Promise<void> {
   const media = `(tftp,${nic.address})`
   await writeFile(join(tftp, 'machines.cfg'), '# Machines that skip the installer.\n')
@@ -101,6 +102,7 @@ export async function writeBootFiles(
     `set media="${media}"`,
     `set image=${image.state}`,
     `set mark=${mark}`,
+    `set consoles="${consoles}"`,
     `set arguments="muster.server=${url} muster.card=$net_default_mac"`,
     `set wipes=${wipe.length > 0 ? 'yes' : ''}`,
     'set leave=',

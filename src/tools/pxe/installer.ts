@@ -3,7 +3,9 @@ import { randomBytes } from 'node:crypto'
 import { mkdir, readFile, rm, symlink, writeFile } from 'node:fs/promises'
 import { delimiter, join } from 'node:path'
 import { runProgram } from '../../host/base/run-program.ts'
+import { readBootSettings } from '../../host/os/images/boot-settings.ts'
 import { findInode } from '../../host/os/images/debugfs.ts'
+import { filesInImage } from '../../host/os/images/image-files.ts'
 import { programArchitecture } from '../../host/os/images/inspect-image.ts'
 import {
   type Architecture,
@@ -30,6 +32,8 @@ export interface Installer {
    */
   readonly mark: string
   readonly programs: BootPrograms
+  /** The OS image's `console=` kernel arguments, separated by spaces. The installer prompts on the same consoles. */
+  readonly consoles: string
 }
 
 const KERNEL = '/boot/vmlinuz'
@@ -54,6 +58,7 @@ export async function makeInstaller(
   await copyOut(state, [['/cOS/active.img', system]], signal)
   const programs = await bootProgramsOf(system, work)
   const busybox = await readBusybox(system, programs.arch, work)
+  const { kernelArguments } = await readBootSettings(filesInImage(system))
   const kernel = join(work, 'vmlinuz')
   const kernelPath = (await findInode(system, KERNEL))?.path ?? KERNEL
   await copyOut(system, [[kernelPath, kernel]])
@@ -87,6 +92,7 @@ export async function makeInstaller(
     kernel,
     initrd,
     programs,
+    consoles: kernelArguments.filter((word) => /^console=[\w,]+$/.test(word)).join(' '),
     mark: mark.reverse().toString('hex').toUpperCase().replace(/^.{4}/, '$&-'),
   }
 }

@@ -13,7 +13,7 @@ import { copyCloudConfig, type DiskImage, readDiskImage } from './disk-image.ts'
 import { startDnsmasq } from './dnsmasq.ts'
 import { ServeError } from './errors.ts'
 import { startImageServer } from './image-server.ts'
-import { makeInstaller } from './installer.ts'
+import { type Installer, makeInstaller } from './installer.ts'
 import { type Machine, Machines, SKIP_LIST_FILE } from './machines.ts'
 import type { ClusterPlace } from './members.ts'
 import {
@@ -88,7 +88,8 @@ export async function serveImage(path: string, options: ServeOptions): Promise<v
   await checkDhcp(nic, directory, options)
 
   options.onStep('reading the disk')
-  const { offer, cluster, mark } = await prepare(image, directory, nic, options)
+  const { offer, cluster, installer } = await prepare(image, directory, nic, options)
+  const { mark, consoles } = installer
   const { token = null, address = null } = cluster ?? {}
   const warning = address === null ? null : sharedAddressWarning(address, nic)
   if (warning !== null) options.onStep(warning)
@@ -108,7 +109,7 @@ export async function serveImage(path: string, options: ServeOptions): Promise<v
     answerTo: (question) => questions.answerTo(question, performance.now()),
   })
   cleanup.defer(() => server.stop())
-  await writeBootFiles(tftp, { image, nic, url: server.url, wipe, mark })
+  await writeBootFiles(tftp, { image, nic, url: server.url, wipe, mark, consoles })
   const dnsmasq = startDnsmasq({
     nic,
     isDhcp,
@@ -198,13 +199,13 @@ async function prepare(
   directory: string,
   nic: BootInterface,
   { signal, readCluster, isDhcp, isUnsigned }: ServeOptions,
-): Promise<{ readonly offer: Offer; readonly cluster: ClusterOnDisk | null; readonly mark: string }> {
+): Promise<{ readonly offer: Offer; readonly cluster: ClusterOnDisk | null; readonly installer: Installer }> {
   const work = await workBeside(image.path)
   try {
     const pieces = await piecesOf(image.path, image.size, signal)
     const installer = await makeInstaller(image, pieces, work, signal)
     const offer = await writeBootPrograms(join(directory, 'tftp'), installer, { nic, isDhcp, isUnsigned })
-    return { offer, mark: installer.mark, cluster: readCluster(await copyCloudConfig(image, work)) }
+    return { offer, installer, cluster: readCluster(await copyCloudConfig(image, work)) }
   } finally {
     await rm(work, { recursive: true, force: true })
   }

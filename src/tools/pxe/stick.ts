@@ -104,11 +104,12 @@ async function writeStick(path: string, { image, pieces, installer, work, wipe }
   await copyPieces(image.path, path, (2 + boot) * MIB, sent)
 }
 
-const grubConfigOf = ({ state }: DiskImage, { mark }: Installer, wipe: readonly string[]): string =>
+const grubConfigOf = ({ state }: DiskImage, { mark, consoles }: Installer, wipe: readonly string[]): string =>
   [
     'set media="($root)/muster"',
     `set image=${state}`,
     `set mark=${mark}`,
+    `set consoles="${consoles}"`,
     `set arguments="muster.wipe=${wipe.join(',')}"`,
     `set wipes=${wipe.length > 0 ? 'yes' : ''}`,
     'function tell { set told=$1; }',
