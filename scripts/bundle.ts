@@ -67,7 +67,7 @@ const textOf = (file: string): string => readFileSync(join(ROOT, file), 'utf8')
 
 /** The modules whose exports are computed at build time. */
 const CONSTANTS: Readonly<Record<string, () => object | Promise<object>>> = {
-  'src/tools/disk-images/grub-config.ts': () => ({ GRUB_CONFIG: textOf('config/grub.cfg') }),
+  'src/host/os/engines/kairos/grub-config.ts': () => ({ GRUB_CONFIG: textOf('config/grub.cfg') }),
   'src/tools/pxe/texts.ts': () => ({
     INSTALLER: textOf('config/installer/init.sh'),
     INSTALLER_GRUB: textOf('config/installer/grub.cfg'),

@@ -134,6 +134,8 @@ export interface SlotEngine {
   arm(trial: TrialBoot): Promise<void>
   confirm(attempt: number): Promise<void>
   renewRecovery?(): Promise<boolean>
+  /** After a confirmed upgrade, schedules a trial of the new boot loader configuration. Returns whether it did. */
+  renewBootConfig?(): Promise<boolean>
   /**
    * Makes the previous image the default. The caller reboots, unless the engine declares `rollbackReboots`. This must
    * work while the state directory's disk is full, because the bad image may have filled it.

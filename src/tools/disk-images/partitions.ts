@@ -1,10 +1,10 @@
 /** Writes a disk image in the Kairos layout, without mounts, loop devices or root. */
 import { mkdir, open, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
+import { GRUB_CONFIG } from '../../host/os/engines/kairos/grub-config.ts'
 import { formatEnvBlock } from '../../host/os/engines/kairos/grub-env.ts'
 import type { BootPrograms } from './boot-programs.ts'
 import { type Grub, installGrub } from './grub.ts'
-import { GRUB_CONFIG } from './grub-config.ts'
 import { runDiskTool } from './tools.ts'
 
 const MIB = 1024 * 1024
@@ -92,7 +92,7 @@ export async function writeDiskImage(
     input: `${table.join('\n')}\n`,
   })
   for (const { name, at } of places) {
-    const [size, tree] = [sizes[name] * (MIB / 4096), trees[name]]
+    const size = sizes[name] * (MIB / 4096)
     const label = `COS_${name.toUpperCase()}`
     const extended = `offset=${at * MIB}${name === 'persistent' ? GROWTH : ''}`
     const options = [
@@ -104,7 +104,7 @@ export async function writeDiskImage(
       '-L',
       label,
       '-d',
-      tree,
+      trees[name],
     ]
     await runDiskTool('mke2fs', ['-q', '-F', ...options, path, String(size)], { signal })
   }

@@ -11,6 +11,7 @@ import { FlatcarTool } from './flatcar.ts'
 import { K3osTool } from './k3os.ts'
 import { bootedSlot } from './kairos/booted-slot.ts'
 import { KairosEngine } from './kairos/engine.ts'
+import { GRUB_CONFIG } from './kairos/grub-config.ts'
 import { installedSlots } from './kairos/installed.ts'
 import { kairosStages } from './kairos/stages.ts'
 import { isUki, KairosAgentTool } from './kairos-agent.ts'
@@ -87,7 +88,7 @@ export async function engineOf(
   const { shell, stateDirectory, root } = machine
   if (kind === 'kairos') {
     const stages = await kairosStages(shell, join(root, 'run/cos/new-root'))
-    return new KairosEngine({ ...(await installedSlots(root)), stages })
+    return new KairosEngine({ ...(await installedSlots(root)), stages, grubConfig: GRUB_CONFIG })
   }
   const tool = await toolFor(kind, shell, settings)
   const bootId = async (): Promise<string> =>

@@ -10,7 +10,7 @@ import { type SlotEngine, SlotError, type SlotStatus, type StageTarget } from '.
 import { armedIn, drainedFor, inSlot, isLeftArmed, recordedImageOf, stagedIn } from './facts.ts'
 import { RebootRequest } from './reboot.ts'
 import type { RolloutStepState } from './record-file.ts'
-import { RecoveryRenewal } from './recovery.ts'
+import { Renewal } from './renewal.ts'
 import { isOnTrial, type OffTrial, type RolloutStepRecord, withdrawn } from './rollout-step.ts'
 
 export interface CarriedConfig {
@@ -47,13 +47,13 @@ export interface StepContext {
 export class RolloutStepActions {
   readonly #options: RolloutStepActionsOptions
   readonly #record: RolloutStepRecord
-  readonly #recovery: RecoveryRenewal
+  readonly #renewal: Renewal
   readonly #rebooter: RebootRequest
 
   constructor(options: RolloutStepActionsOptions, record: RolloutStepRecord) {
     this.#options = options
     this.#record = record
-    this.#recovery = new RecoveryRenewal(options)
+    this.#renewal = new Renewal(options)
     this.#rebooter = new RebootRequest(options)
   }
 
@@ -118,7 +118,7 @@ export class RolloutStepActions {
         'to keep the current OS version, reinstall it with `muster upgrade`. Until then, any reboot starts the new image',
       )
     this.#keepCarried(before)
-    await this.#recovery.renew(status)
+    await this.#renewal.renew(status)
   }
 
   /** Saves the running image's embedded cloud-config after the image is confirmed as the boot default. */

@@ -10,7 +10,11 @@ export interface BootedSlot {
   readonly bootId: string
   /** Why GRUB fell back to this slot. Absent if the slot is the default or was selected manually. */
   readonly fell?: FallbackTrigger | undefined
+  /** Whether GRUB booted this system with a new grub.cfg that is still on trial. */
+  readonly isConfigTrial?: boolean
 }
+
+export const CONFIG_TRIAL_ARGUMENT = 'muster.config=trial'
 
 /** Why GRUB skipped an already confirmed system: three boots in a row failed, or GRUB cannot load its image. */
 export type FallbackTrigger = 'boots' | 'unreadable'
@@ -38,10 +42,12 @@ export function bootedSlot(commandLine: string): KairosSlot | null {
 export async function readBooted(root: string): Promise<BootedSlot> {
   const commandLine = await readFile(join(root, 'proc/cmdline'), 'utf8')
   const bootId = await readFile(join(root, 'proc/sys/kernel/random/boot_id'), 'utf8')
+  const words = commandLine.trim().split(/\s+/)
   return {
     slot: bootedSlot(commandLine),
     fell: fallCause(commandLine),
-    isAfterFailure: commandLine.trim().split(/\s+/).includes('upgrade_failure'),
+    isAfterFailure: words.includes('upgrade_failure'),
+    isConfigTrial: words.includes(CONFIG_TRIAL_ARGUMENT),
     bootId: bootId.trim(),
   }
 }

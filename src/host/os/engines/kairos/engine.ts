@@ -28,6 +28,7 @@ import { refuseOnTrial, toConfirm, toRollBack } from '../trial-checks.ts'
 import * as assessment from './boot-counting.ts'
 import type { BootedSlot } from './booted-slot.ts'
 import { type BootFacts, fallbackOf } from './fallback.ts'
+import { GrubConfigUpdate } from './grub-config-update.ts'
 import { changeEnvBlock, formatEnvBlock, type GrubEnv, parseEnvBlock } from './grub-env.ts'
 import { type KairosLayout, type KairosSlot, LABELS } from './layout.ts'
 import { formatRecord, parseRecord, type SlotRecord, withImage } from './record.ts'
@@ -42,6 +43,8 @@ export interface KairosEngineOptions {
   /** Checks that this machine's boot loader can boot the OS image at this path, and throws a SlotError if not. */
   fits?(image: string): Promise<void>
   readonly stages?: KairosStages
+  /** The text that replaces an older grub.cfg after an upgrade. Without it, the installed file stays. */
+  readonly grubConfig?: string
 }
 
 const SPARE_BYTES = 4 * 1024 * 1024
@@ -57,13 +60,17 @@ export class KairosEngine implements SlotEngine {
   readonly #booted: () => Promise<BootedSlot>
   readonly #fits: (image: string) => Promise<void>
   readonly #stages: KairosStages
+  readonly #grubConfig: string | undefined
+  readonly #configUpdate: GrubConfigUpdate
 
-  constructor({ layout, disk, booted, fits, stages }: KairosEngineOptions) {
+  constructor({ layout, disk, booted, fits, stages, grubConfig }: KairosEngineOptions) {
     this.#layout = layout
     this.#disk = disk
     this.#booted = booted
     this.#fits = fits ?? (async () => undefined)
     this.#stages = stages ?? NO_STAGES
+    this.#grubConfig = grubConfig
+    this.#configUpdate = new GrubConfigUpdate(disk, layout.state)
   }
 
   async status(): Promise<SlotStatus> {
@@ -91,7 +98,8 @@ export class KairosEngine implements SlotEngine {
       const wasSkipped =
         booted.slot === 'passive' && assessment.fallbackTriggerOf(booted, facts.assessment) !== undefined
       const isBad = name === 'active' && (hasFailed || wasSkipped)
-      const state = isTrial ? 'trial' : isBad ? 'bad' : 'good'
+      const settledState = isBad ? 'bad' : 'good'
+      const state = isTrial ? 'trial' : settledState
       return { slot: name, digest: image?.digest ?? null, version: image?.version ?? null, state }
     }
     return {
@@ -262,13 +270,9 @@ export class KairosEngine implements SlotEngine {
    */
   async begin(): Promise<void> {
     const facts = await this.#facts()
-    const changes =
-      trialOf(facts)?.isBooted === true
-        ? assessment.held()
-        : fallbackOf(facts)?.reason === 'never-armed'
-          ? assessment.settled()
-          : {}
-    await this.#assess(facts.assessment, changes)
+    if (trialOf(facts)?.isBooted === true) await this.#assess(facts.assessment, assessment.held())
+    else if (fallbackOf(facts)?.reason === 'never-armed')
+      await this.#assess(facts.assessment, assessment.settled())
   }
 
   /**
@@ -285,6 +289,8 @@ export class KairosEngine implements SlotEngine {
     const isNormalBoot = booted.slot !== 'recovery' && booted.fell === undefined
     if (isNormalBoot && (await this.#disk.size(bootError)) !== null)
       await this.#disk.writable(() => this.#disk.remove(bootError))
+    // A new grub.cfg has not proved itself if it has booted only a fallback.
+    if (booted.isConfigTrial === true && booted.slot === 'active') await this.#configUpdate.accept()
     return isAgain
   }
 
@@ -332,12 +338,10 @@ export class KairosEngine implements SlotEngine {
    * into place, and the installer's squashfs is deleted last.
    */
   async renewRecovery(): Promise<boolean> {
-    const { record, booted, uuids } = await this.#facts()
-    const { ended, armed } = record
-    const image = record.images.find(({ uuid }) => uuid === uuids.active)
-    const isProven = booted.slot === 'active' && armed === null && ended?.how === 'confirmed'
-    if (!isProven || image === undefined || image.digest !== ended.digest) return false
-    if (record.recovery === image.digest) return false
+    const facts = await this.#facts()
+    const { record } = facts
+    const image = confirmedImageIn(facts)
+    if (image === null || record.recovery === image.digest) return false
     const { active, recovery } = this.#layout
     const isThere = await this.#disk.withRecovery(async () => {
       await this.#disk.remove(recovery.copy)
@@ -352,6 +356,12 @@ export class KairosEngine implements SlotEngine {
     if (isThere === null) return false
     await this.#disk.writable(() => this.#write({ ...record, recovery: image.digest }))
     return true
+  }
+
+  async renewBootConfig(): Promise<boolean> {
+    const image = confirmedImageIn(await this.#facts())
+    if (image === null || this.#grubConfig === undefined) return false
+    return await this.#configUpdate.schedule(this.#grubConfig, image.digest)
   }
 
   async #facts(): Promise<Facts> {
@@ -455,6 +465,13 @@ export class KairosEngine implements SlotEngine {
   #write(record: SlotRecord): Promise<void> {
     return this.#disk.write(this.#layout.record, formatRecord(record))
   }
+}
+
+/** Returns the running image if the last upgrade installed it and was confirmed, or else null. */
+function confirmedImageIn({ record, booted, uuids }: Facts): SlotRecord['images'][number] | null {
+  const { ended, armed, images } = record
+  if (booted.slot !== 'active' || armed !== null || ended?.how !== 'confirmed') return null
+  return images.find(({ uuid, digest }) => uuid === uuids.active && digest === ended.digest) ?? null
 }
 
 function fileOf(target: StageTarget): PreparedImage {

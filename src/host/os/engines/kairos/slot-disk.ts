@@ -63,6 +63,9 @@ export function slotDisk({ mountPoint, oemPoint, recoveryPoint }: DiskOptions): 
     copy,
     seal,
     move: async (from, to) => {
+      // Keep the replaced file allocated until the journal is flushed. After a power cut during the flush, GRUB may
+      // still find the old directory entry.
+      await using _replaced = await nullIfMissing(open(to, 'r'))
       await rename(from, to)
       await syncDirectory(dirname(to))
       if (dirname(from) !== dirname(to)) await syncDirectory(dirname(from))

@@ -4,9 +4,9 @@
  */
 import { readFileSync, writeFileSync } from 'node:fs'
 import { describe, expect, it } from 'vitest'
+import { GRUB_CONFIG } from '../../../../../src/host/os/engines/kairos/grub-config.ts'
 import { formatEnvBlock } from '../../../../../src/host/os/engines/kairos/grub-env.ts'
-import { GRUB_CONFIG } from '../../../../../src/tools/disk-images/grub-config.ts'
-import { GrubMachine, RELEASED_GRUB, systemOf } from './real-grub.ts'
+import { GrubMachine, releasedGrub, systemOf } from './real-grub.ts'
 
 const v1 = await systemOf('v1', true)
 const v2 = await systemOf('v2', true)
@@ -170,7 +170,7 @@ describe('in muster’s GRUB menu,', () => {
 
 describe('for compatibility with muster 0.1.0,', () => {
   it.each([
-    ['0.1.0', RELEASED_GRUB],
+    ['0.1.0', releasedGrub('0.1.0')],
     ['current', GRUB_CONFIG],
   ])(
     'the %s grub.cfg keeps booting the active slot when the OS is upgraded from, and downgraded to, an image with muster 0.1.0',
@@ -202,7 +202,7 @@ describe('for compatibility with muster 0.1.0,', () => {
       active: v2,
       passive: v1,
       recovery: v2,
-      config: RELEASED_GRUB,
+      config: releasedGrub('0.1.0'),
     })
     const { active } = machine.files.layout
     writeFileSync(active, readFileSync(active).fill(0, 2_048))
@@ -212,7 +212,7 @@ describe('for compatibility with muster 0.1.0,', () => {
 })
 
 it.each([
-  ['0.1.0', RELEASED_GRUB],
+  ['0.1.0', releasedGrub('0.1.0')],
   ['current', GRUB_CONFIG],
 ])('the %s grub.cfg passes an image’s kernel arguments only to its own slot', async (_, config) => {
   await using machine = await GrubMachine.installed({ active: tuned, passive: v1, recovery: v1, config })

@@ -3,9 +3,9 @@ import { mkdirSync, mkdtempSync, readFileSync, renameSync, rmSync, writeFileSync
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterEach, describe, expect, it } from 'vitest'
+import { GRUB_CONFIG } from '../../../../../src/host/os/engines/kairos/grub-config.ts'
 import { installedSlots, mountedOnDemand } from '../../../../../src/host/os/engines/kairos/installed.ts'
 import { type SlotDisk, slotDisk } from '../../../../../src/host/os/engines/kairos/slot-disk.ts'
-import { GRUB_CONFIG } from '../../../../../src/tools/disk-images/grub-config.ts'
 import { imageOf } from './machines.ts'
 
 const roots: string[] = []

@@ -2,4 +2,4 @@
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 
-export const GRUB_CONFIG = readFileSync(join(import.meta.dirname, '../../../config/grub.cfg'), 'utf8')
+export const GRUB_CONFIG = readFileSync(join(import.meta.dirname, '../../../../../config/grub.cfg'), 'utf8')

@@ -1,0 +1,120 @@
+/**
+ * Replaces the installed grub.cfg with a newer version, once that version has booted this machine:
+ *
+ *     schedule   Write the new file to a separate folder, and prepend a script to grub.cfg that runs the new file once.
+ *     (GRUB)     Record that the trial has started, and run the new file. All later boots use the old configuration.
+ *     accept     The new file has booted the active slot, so rename it to grub.cfg.
+ *
+ * A failed or interrupted trial is repeated after the next upgrade. There is only one attempt, because the trial often
+ * coincides with the first boot of a new OS image, whose second attempt must use the proven configuration.
+ */
+import { createHash } from 'node:crypto'
+import { join } from 'node:path'
+import { CONFIG_TRIAL_ARGUMENT } from './booted-slot.ts'
+import { formatEnvBlock, type GrubEnv, parseEnvBlock } from './grub-env.ts'
+import type { SlotDisk } from './slot-disk.ts'
+
+/** The SHA-256 of each released config/grub.cfg. Any other file is edited, foreign or newer, and is never replaced. */
+const OWN_CONFIGS: ReadonlySet<string> = new Set([
+  '47ff1b260f3f4f1ad3b127f56edadbfdddc2619cbe5ed308444ee7d0f14611f6', // 0.1.0
+  '2d2965f1214f40ca0e96da68b21bc451e975ce4e299cfaf59cec4c33a6c405f0', // 0.2.0 and 0.3.0
+  'ceadd9fa4733f549421ccc9c760519834294d5112bba0f1beee5ac35f7c3dcf6', // 0.4.0 to 0.6.0
+  '8a0b71aa4faf0fee2775f2ec96c5ae5b82403839bfc6b037c305aa3f4b29c0b5', // 0.7.0
+  '65fa18fce59bc1f45c645a5f0c842eda938100b232c41966e7a52c9f34cd5b16', // 0.8.0
+])
+
+/** The paths on the partition COS_STATE. */
+const INSTALLED = '/grub.cfg'
+const CANDIDATE = '/muster/grub/new.cfg'
+const RUNNER = '/muster/grub/trial.cfg'
+const TEMPORARY = '/muster/grub/temporary.cfg'
+const TRIAL_ENV = '/muster/grub/env'
+
+/** The script before the old configuration. Installed disks contain this exact text, so it must not change. */
+const PREAMBLE = `# muster tries a new version of this file once. If that boot fails, the configuration below stays in use.
+search --no-floppy --set=state --label COS_STATE
+load_env --file ($state)${TRIAL_ENV} trial
+if [ "$trial" = scheduled ]; then
+  set trial=started
+  if save_env --file ($state)${TRIAL_ENV} trial; then
+    export state
+    configfile ($state)${RUNNER}
+  fi
+fi
+
+`
+
+/** Runs the new file. If that file has no menu entry that boots, the machine reboots instead of waiting for a person. */
+const RUNNER_SCRIPT = `menuentry "reboot with the previous boot configuration" { reboot; }
+set fallback=0
+set timeout=0
+set muster_config_argument=${CONFIG_TRIAL_ARGUMENT}
+source ($state)${CANDIDATE}
+`
+
+export class GrubConfigUpdate {
+  readonly #disk: SlotDisk
+  readonly #state: string
+
+  /** @param state the mount point of COS_STATE */
+  constructor(disk: SlotDisk, state: string) {
+    this.#disk = disk
+    this.#state = state
+  }
+
+  /**
+   * Schedules a trial of `config` for the next boot, and returns whether it did.
+   * @param image the digest of the confirmed OS image, for which the trial is scheduled only once
+   */
+  async schedule(config: string, image: string): Promise<boolean> {
+    const installed = await this.#readOwnConfig()
+    if (installed === null || installed === config) return false
+    if ((await this.#readTrial()).get('image') === image) return false
+    await this.#disk.writable(async () => {
+      // Cancel an earlier trial first, so that its result cannot count for the new file.
+      await this.#writeTrial({})
+      await this.#write(CANDIDATE, config)
+      await this.#write(RUNNER, RUNNER_SCRIPT)
+      // GRUB does not replay the journal, so the file must be completely on the disk before it gets its final name.
+      await this.#write(TEMPORARY, PREAMBLE + installed)
+      await this.#disk.move(this.#at(TEMPORARY), this.#at(INSTALLED))
+      await this.#writeTrial({ trial: 'scheduled', image })
+    })
+    return true
+  }
+
+  /** Makes the new file permanent. Call this only in a successful boot that used the new file. */
+  async accept(): Promise<void> {
+    if ((await this.#readTrial()).get('trial') !== 'started') return
+    if ((await this.#disk.size(this.#at(CANDIDATE))) === null) return
+    if ((await this.#readOwnConfig()) === null) return
+    await this.#disk.writable(() => this.#disk.move(this.#at(CANDIDATE), this.#at(INSTALLED)))
+  }
+
+  /** Returns the installed configuration without the preamble, or null unless it is muster's own, unedited file. */
+  async #readOwnConfig(): Promise<string | null> {
+    const text = (await this.#read(INSTALLED)).toString()
+    const config = text.startsWith(PREAMBLE) ? text.slice(PREAMBLE.length) : text
+    return OWN_CONFIGS.has(createHash('sha256').update(config).digest('hex')) ? config : null
+  }
+
+  async #readTrial(): Promise<GrubEnv> {
+    return parseEnvBlock(await this.#read(TRIAL_ENV))
+  }
+
+  #writeTrial(variables: Readonly<Record<string, string>>): Promise<void> {
+    return this.#disk.write(this.#at(TRIAL_ENV), formatEnvBlock(new Map(Object.entries(variables))))
+  }
+
+  async #read(path: string): Promise<Buffer> {
+    return Buffer.from((await this.#disk.read(this.#at(path))) ?? [])
+  }
+
+  #write(path: string, text: string): Promise<void> {
+    return this.#disk.write(this.#at(path), Buffer.from(text))
+  }
+
+  #at(path: string): string {
+    return join(this.#state, path)
+  }
+}
