@@ -224,7 +224,7 @@ muster:
 
   # This machine's own webhook, which overrides the one from `muster events webhook set`. Check it with
   # `muster events test`. The format is inferred from the URL, or set to `ntfy` (phones), `slack` (Slack, Mattermost,
-  # Google Chat, Discord) or `json` (signed with the key in key_file, mode 0600). muster does not start if that file is
+  # Google Chat, Discord) or `json` (signed with the key in key_file, mode 0600). Events are queued while that file is
   # missing. See docs/monitoring.md.
   # events: {webhook: "https://alerts.example.org/muster", key_file: webhook-key, format: json}
 

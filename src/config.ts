@@ -22,6 +22,7 @@ import { ConfigError, type ConfigIssue, locationText, NOWHERE } from './config/c
 import { type KairosReading, readKairosBlocks } from './config/kairos/kairos-blocks.ts'
 import { publicDatabaseWarnings } from './config/local/external-db.ts'
 import { type HostFlags, nonEmpty, readHostSettings } from './config/local/host-settings.ts'
+import { OptionalFiles } from './config/local/optional-files.ts'
 import { ignoredUserData, readDocuments } from './config/merging/config-documents.ts'
 import { type MergedConfig, mergeBlocks } from './config/merging/merged-config.ts'
 import { readMusterBlock, TOKEN_HINT } from './config/merging/muster-block.ts'
@@ -32,6 +33,7 @@ import { isAbsence } from './config/reading/config-files.ts'
 import type { ConfigDocument } from './config/reading/document.ts'
 import { lookalike, stray } from './config/reading/pasted-text.ts'
 import type { HostProblem } from './core/base/problem.ts'
+import { SETTINGS, type SettingName } from './core/base/setting-keys.ts'
 import type { ClusterSettings } from './core/base/settings.ts'
 import { deriveKeys } from './core/base/token.ts'
 import { machineEnvironment } from './host/base/environment/machine-environment.ts'
@@ -160,7 +162,11 @@ function read(inputs: ConfigInputs, needsToken: boolean): NodeConfig | WithoutTo
   }
   const settings = skipsToken ? null : readSettings(settingsInputs)
   const cluster = skipsToken ? readCluster(settingsInputs) : null
-  const host = readHostSettings({ flags, env, machine, root, isForOthers, muster, kairos, errors, warnings })
+  const optionalFiles = new OptionalFiles()
+  const host = readHostSettings({ ...settingsInputs, flags, env, machine, root, isForOthers, optionalFiles })
+  if (!mayBeMember || errors.length > 0) errors.push(...optionalFiles.errors())
+  // A member's daemon takes these warnings from `optionalFiles`, so that they end when the file is fixed.
+  if (!mayBeMember) warnings.push(...optionalFiles.warnings())
 
   const fatalErrors = errors.filter((error) => !isForOthers || !isAbsence(error))
   if (!mayBeMember || fatalErrors.length > 0) fatalErrors.push(...bootstrapErrors)
@@ -177,30 +183,29 @@ function read(inputs: ConfigInputs, needsToken: boolean): NodeConfig | WithoutTo
   if (fatalErrors.length > 0 || token === null || settings === null) {
     throw new ConfigError(sortedByLocation(fatalErrors).map((error) => withPasteHint(error, texts)))
   }
+  const newcomerErrors = optionalFiles.errors().concat(settings.pin === null ? bootstrapErrors : beside)
   return {
     token: token.token,
     formerTokens: token.former,
     settings,
     ...host,
+    optionalFiles,
     warnings: [...warnings, ...kairos.warnings, ...(mayBeMember ? [] : advice)],
     advice,
     ignored,
-    newcomerErrors: sortedByLocation(settings.pin === null ? bootstrapErrors : beside).map((error) =>
-      withPasteHint(error, texts),
-    ),
+    newcomerErrors: sortedByLocation(newcomerErrors).map((error) => withPasteHint(error, texts)),
     manifests: localManifests,
-    // The settings that the configuration files leave unset are not compared with the cluster's settings. Treat the
-    // manifest list as unset if a manifest failed to load, or muster would report a false difference.
-    omittedKeys: [
-      ...unsetSettings(muster, kairos),
-      ...(bootstrapErrors.some(isManifestError) ? ['k3s.manifests'] : []),
-    ],
+    // The settings that the configuration files leave unset are not compared with the cluster's settings. Treat a
+    // list as unset if one of its files failed to load, or muster would report a false difference.
+    omittedKeys: [...unsetSettings(muster, kairos), ...incompleteLists(bootstrapErrors)],
     sources: documents.map(({ file }) => file),
   }
 }
 
-const isManifestError = ({ key }: ConfigIssue): boolean =>
-  key?.startsWith('muster.distribution.manifests') === true
+const incompleteLists = (errors: readonly ConfigIssue[]): SettingName[] =>
+  (['k3s.manifests', 'k3s.images', 'k3s.artefacts'] as const).filter((name) =>
+    errors.some(({ key }) => key?.startsWith(`muster.${SETTINGS[name].keys[0]}`)),
+  )
 
 /**
  * Earlier releases truncated some line-wrapped network tokens. If the cluster was formed with a truncated token,

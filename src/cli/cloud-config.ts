@@ -42,7 +42,7 @@ export function addCloudConfig(program: Command, context: Context): void {
 }
 
 function stateDirectory({ io }: Context): string {
-  const inputs = { files: [], env: io.env, flags: {} }
+  const inputs = { files: [], env: io.env, flags: {}, mayBeMember: true }
   try {
     return readConfig(inputs).stateDirectory
   } catch {

@@ -123,6 +123,7 @@ function configuration(
   try {
     const config = readConfig({ files, env, flags: {}, mayBeMember })
     const problems = config.warnings.filter(({ code }) => !isOfToken(code))
+    if (mayBeMember) problems.push(...config.optionalFiles.problems())
     return { config, checked: [{ name, about: config.sources.join(', '), problems }] }
   } catch (error) {
     if (!(error instanceof ConfigError)) throw error

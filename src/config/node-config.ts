@@ -6,6 +6,7 @@ import type { Token } from '../core/base/token.ts'
 import type { LocalManifest } from './cluster/manifests.ts'
 import type { ConfigIssue } from './config-error.ts'
 import type { HostSettings } from './local/host-settings.ts'
+import type { OptionalFiles } from './local/optional-files.ts'
 
 export interface NodeConfig extends HostSettings {
   readonly token: Token
@@ -25,6 +26,7 @@ export interface NodeConfig extends HostSettings {
    * returns them in this field if its `mayBeMember` option is set, and throws them otherwise.
    */
   readonly newcomerErrors: readonly ConfigIssue[]
+  readonly optionalFiles: OptionalFiles
   /** The local manifests that this machine serves to the other machines. */
   readonly manifests: readonly LocalManifest[]
   /** The cluster-wide settings that no file sets, such as `admission` or `k3s.flannel`. */

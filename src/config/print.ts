@@ -77,7 +77,7 @@ export function printableConfig(config: NodeConfig): string {
       : {
           events: orNothing({
             webhook: String(config.events.url),
-            key_file: config.events.key === null ? null : String(config.events.key),
+            key_file: config.events.key?.current?.toString() ?? null,
             format: config.events.format,
           }),
         }),
@@ -145,7 +145,7 @@ export const settingsAsFiles = (
 function localKeys({ k3s: { bin, binDirectory, dataDirectory, hooks, externalDb } }: NodeConfig): object {
   return {
     ...orNothing({ bin, bin_dir: binDirectory, data_dir: dataDirectory }),
-    ...(externalDb === null ? {} : { external_db: String(externalDb) }),
+    ...(externalDb?.current == null ? {} : { external_db: String(externalDb.current) }),
     hooks: { before: [...hooks.before], after: [...hooks.after] },
   }
 }

@@ -35,6 +35,7 @@ import { startPeerCalls } from './daemon/peer-calls.ts'
 import { runFeatures } from './daemon/run-features.ts'
 import { nameProcess, takeNotifySocket } from './daemon/service-manager.ts'
 import { handleSignals } from './daemon/signals.ts'
+import { startWatches } from './daemon/watches.ts'
 import { createMetrics } from './observe/metrics/metrics.ts'
 import { growPersistent } from './os/kairos/grow-persistent.ts'
 
@@ -75,6 +76,7 @@ async function startDaemon(given: DaemonOptions): Promise<Daemon> {
     const core = startCore(base, ordered, checks)
     const parts = { ...ordered, driver: core.driver }
     startControllers(base, parts)
+    startWatches(base)
     const peers = startPeerCalls(base, parts)
     const view = viewOf(base, parts, peers.ask)
     runFeatures(base, parts, view, peers, startFeatures)

@@ -173,7 +173,9 @@ describe('a cloud-config', () => {
 it('muster reads the external datastore’s URL from K3S_DATASTORE_ENDPOINT if external_db_file names an environment file', () => {
   files.write('database.env', `# of the shop\nK3S_DATASTORE_ENDPOINT='postgres://k3s:pw@db/k3s'\n`)
   const text = `muster: {token: ${TOKEN}, distribution: {external_db_file: database.env}}\n`
-  expect(read([files.write('db.yaml', text)]).k3s.externalDb?.reveal()).toBe('postgres://k3s:pw@db/k3s')
+  expect(read([files.write('db.yaml', text)]).k3s.externalDb?.current?.reveal()).toBe(
+    'postgres://k3s:pw@db/k3s',
+  )
 })
 
 describe('the error hint for an invalid configuration file', () => {
@@ -343,7 +345,7 @@ describe('the secret in a webhook’s key file', () => {
   const keyOf = (text: string): string | undefined => {
     files.write('key', text)
     const block = muster('events: {webhook: "https://alerts.example", key_file: key}')
-    return read([files.write('webhook.yaml', block)]).events?.key?.reveal()
+    return read([files.write('webhook.yaml', block)]).events?.key?.current?.reveal()
   }
 
   it.each([

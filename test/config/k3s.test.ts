@@ -102,7 +102,7 @@ describe('the k3s configuration', () => {
     const written = printed.replace('"[secret]"', TOKEN).replace('"[secret]"', 'postgres://k3s@db')
     const again = read([files.write('again.yaml', written)])
     expect(again.settings).toEqual(original.settings)
-    expect(again.k3s.externalDb?.reveal()).toBe('postgres://k3s@db')
+    expect(again.k3s.externalDb?.current?.reveal()).toBe('postgres://k3s@db')
     expect({ ...again.k3s, externalDb: null }).toEqual({ ...original.k3s, externalDb: null })
   })
 
@@ -471,7 +471,7 @@ describe('the URL of an external datastore', () => {
 
   it('has its password omitted from the printed configuration, the configuration’s JSON form and validation errors', () => {
     const config = withKeys(`external_db: ${ADDRESS}`)
-    expect(config.k3s.externalDb?.reveal()).toBe(ADDRESS)
+    expect(config.k3s.externalDb?.current?.reveal()).toBe(ADDRESS)
     expect(printableConfig(config) + JSON.stringify(config)).not.toContain(PASSWORD)
     const [error] = errorsOf([write(`external_db: db:${PASSWORD}`)])
     expect(error?.message).toMatch(/mysql:.*postgres:.*nats:.*https:.*http:/)
@@ -480,7 +480,7 @@ describe('the URL of an external datastore', () => {
 
   it('can be read from the file that external_db_file names, and can list several etcd endpoints', () => {
     files.write('database', `# the datastore\n${ADDRESS}\n`)
-    expect(withKeys('external_db_file: database').k3s.externalDb?.reveal()).toBe(ADDRESS)
+    expect(withKeys('external_db_file: database').k3s.externalDb?.current?.reveal()).toBe(ADDRESS)
     expect(k3sOf('external_db_file: database')?.external).toBe(true)
     expect(k3sOf('external_db: "https://a:2379,https://b:2379"')?.external).toBe(true)
   })

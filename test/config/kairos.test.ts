@@ -48,7 +48,7 @@ function effect(key: string, value: string): Readonly<Record<string, unknown>> {
       names,
       address: cluster.address,
       ...cluster.k3s,
-      externalDb: k3s.externalDb?.reveal(),
+      externalDb: k3s.externalDb?.current?.reveal(),
     }
   }
   const before = readText(`p2p: {network_token: ${EDGEVPN}}\n${KIND}`)
@@ -520,7 +520,7 @@ describe('translating the Kubernetes settings of a Kairos cloud-config', () => {
       registry: false,
       kubevip: { eip: '192.0.2.1', interface: 'eth1' },
     })
-    expect(k3s.externalDb?.reveal()).toBe('postgres://ours')
+    expect(k3s.externalDb?.current?.reveal()).toBe('postgres://ours')
   })
 
   it('ignores the `k3s:` block, but still uses kubevip.eip as the shared address, if distribution.kind is etcd', () => {

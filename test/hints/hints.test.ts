@@ -44,6 +44,7 @@ const CAUSES: Readonly<Record<string, string>> = {
 /** Problem codes, keyed by the test file that covers them. */
 const TESTED_ELSEWHERE: Readonly<Record<string, readonly ProblemRow[]>> = {
   'test/core/shared-address/lease.test.ts': ['address.dhcp'],
+  'test/config/missing-files.test.ts': ['config.file-unusable'],
   'test/core/in-recovery.test.ts': ['boot.passive', 'boot.recovery', 'node.recovery.NAME'],
   'test/core/gossip/release-compatibility.test.ts': ['release.below-level'],
   'test/core/generations/enter-generation.test.ts': ['era.conflict', 'era.leaving'],

@@ -55,6 +55,7 @@ const distribution = startDistribution({
   runDirectory,
   kubernetes: {
     ...machine,
+    externalDatastore: () => machine.externalDatastore,
     directories: { k3s: directory, k0s: directory },
     root: '/',
     hooks: { before: [], after: [] },

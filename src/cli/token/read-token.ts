@@ -33,7 +33,7 @@ export async function tokenOfFile(file: string, context: Context): Promise<Token
 }
 
 export function configuredToken(files: readonly string[], { io }: Context): Token {
-  return readConfig({ files, env: io.env, flags: {} }).token
+  return readConfig({ files, env: io.env, flags: {}, mayBeMember: true }).token
 }
 
 function tokenOf(text: string, place: ConfigLocation, context: Context): Token {

@@ -195,7 +195,7 @@ export const roleArguments = (
  * Reads the download URL and checksum for each architecture. `releaseName` returns the binary's name in checksum files.
  */
 export function readArtefacts(
-  { muster, errors }: Pick<KubernetesInputs, 'muster' | 'errors'>,
+  { muster, errors, bootstrapErrors }: Pick<KubernetesInputs, 'muster' | 'errors' | 'bootstrapErrors'>,
   releaseName: (arch: ReleaseArchitecture) => string,
 ): KubernetesSettings['artefacts'] {
   const download = muster.values.distribution?.download ?? {}
@@ -205,12 +205,16 @@ export function readArtefacts(
     if (url === undefined && checksum === undefined) return []
     if (checksum === undefined) return missingChecksum(muster.place(`${key}.url`), errors)
     const name = url === undefined ? releaseName(arch) : fileNameOf(url)
-    const sha256 = readChecksum(checksum, name, muster.place(`${key}.checksum`), errors)
+    const sha256 = readChecksum(checksum, name, muster.place(`${key}.checksum`), bootstrapErrors)
     return sha256 === null ? [] : [{ arch, url: url ?? null, sha256 }]
   })
 }
 
-export function readImages({ muster, errors }: KubernetesInputs): KubernetesSettings['images'] {
+export function readImages({
+  muster,
+  errors,
+  bootstrapErrors,
+}: KubernetesInputs): KubernetesSettings['images'] {
   const images = muster.values.distribution?.images ?? []
   const all = images.flatMap(({ url, checksum, name }, index) => {
     const key = `distribution.images.${index}`
@@ -221,7 +225,7 @@ export function readImages({ muster, errors }: KubernetesInputs): KubernetesSett
       return []
     }
     if (checksum === undefined) return missingChecksum(muster.place(key), errors)
-    const sha256 = readChecksum(checksum, called, muster.place(`${key}.checksum`), errors)
+    const sha256 = readChecksum(checksum, called, muster.place(`${key}.checksum`), bootstrapErrors)
     // Cluster members accept only letters, digits, `.`, `_` and `-` in an archive's file name. Replace all other
     // characters, such as the `+` in the names of k0s archives.
     const kept = called.replace(/^[^A-Za-z0-9]+|[^A-Za-z0-9._-]+/g, '-').replace(/^-+/, '')

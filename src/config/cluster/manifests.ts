@@ -67,7 +67,7 @@ export function readManifests(inputs: KubernetesInputs, kind: 'k3s' | 'k0s'): { 
           'this download has no checksum, which muster needs to verify the file',
           'add a checksum key with the SHA-256 of the file',
         )
-      const sha256 = readChecksum(checksum, called, at, errors)
+      const sha256 = readChecksum(checksum, called, at, bootstrapErrors)
       if (sha256 === null) return []
       if (!isChartEntry(item)) return [{ name: kept, url: url ?? null, sha256 }]
       if (url !== undefined) download = { url, sha256 }

@@ -1,13 +1,13 @@
 /** Reads `muster.backups:`, which each machine takes from its own configuration. Its `s3` overrides the cluster's bucket. */
-import { statSync } from 'node:fs'
+import { existsSync, statSync } from 'node:fs'
 import { errorCode, errorText } from '../../core/base/error-text.ts'
 import type { HostProblem } from '../../core/base/problem.ts'
 import type { BackupSchedule } from '../../core/plan/backup.ts'
 import { keysWarning } from '../../host/base/s3/s3-keys.ts'
-import type { SectionInputs } from '../merging/merged-config.ts'
 import { besideFile } from '../reading/config-files.ts'
 import { readableSecretWarning } from '../reading/secrecy.ts'
 import { DAY_MS, regionOf } from './backup-keys.ts'
+import type { FileInputs } from './optional-files.ts'
 
 export interface BackupSettings {
   /** The backup schedule, or null if none is configured. */
@@ -29,7 +29,7 @@ export interface BackupSettings {
 /** The default number of backups to keep: a week of daily backups, plus one for the backup that is being written. */
 const DEFAULT_KEEP = 8
 
-export function readBackups({ muster, errors, warnings }: SectionInputs): BackupSettings {
+export function readBackups({ muster, errors, optionalFiles }: FileInputs): BackupSettings {
   const {
     every: given,
     at,
@@ -70,7 +70,10 @@ export function readBackups({ muster, errors, warnings }: SectionInputs): Backup
     )
   const credentialsFile =
     s3_credentials_file && besideFile(muster.place('backups.s3_credentials_file').file, s3_credentials_file)
-  if (credentialsFile !== undefined) warnings.push(...keysWarnings(credentialsFile))
+  if (credentialsFile !== undefined)
+    optionalFiles.add('to reach the bucket', ({ warnings }) =>
+      warnings.push(...keysWarnings(credentialsFile)),
+    )
   return {
     schedule: every === 0 ? null : { everyMs: every, atMs: at ?? 0 },
     usesDefault: given === undefined && at === undefined,
@@ -90,10 +93,9 @@ export function readBackups({ muster, errors, warnings }: SectionInputs): Backup
 
 /** Checks the S3 credentials file. A missing file is allowed, because only servers need it. */
 function keysWarnings(file: string): HostProblem[] {
-  const found = statSync(file, { throwIfNoEntry: false })
-  if (found === undefined) return []
+  if (!existsSync(file)) return []
   const warnings: HostProblem[] = []
-  if ((found.mode & 0o004) !== 0)
+  if ((statSync(file).mode & 0o004) !== 0)
     warnings.push(readableSecretWarning(file, 'the credentials for the backups’ bucket'))
   const warning = warningOn(file)
   if (warning !== null)

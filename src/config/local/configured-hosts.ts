@@ -24,7 +24,7 @@ export function configuredHosts({
   const { HTTP_PROXY, HTTPS_PROXY } = goVariables(origin.proxies.reveal())
   // MySQL's URLs have the form `mysql://USER@tcp(HOST:PORT)/NAME`, and etcd has a list of URLs.
   const datastores =
-    k3s.externalDb
+    k3s.externalDb?.current
       ?.reveal()
       .replace(/tcp\((.*?)\)/, '$1')
       .split(/,(?=https?:)/) ?? []

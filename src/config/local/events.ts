@@ -1,10 +1,13 @@
 /** Reads the webhook settings under `muster.events:`. */
+
 import { Secret } from '../../core/base/secret.ts'
+import type { FileValue } from '../../host/base/files/read.ts'
 import type { SectionInputs } from '../merging/merged-config.ts'
 import { besideFile, readConfigFile } from '../reading/config-files.ts'
 import { secretOf } from '../reading/pasted-text.ts'
 import { readableSecretWarning } from '../reading/secrecy.ts'
 import { type EVENT_FORMATS, KEY_MIN } from './event-keys.ts'
+import type { FileInputs } from './optional-files.ts'
 
 export type EventFormat = (typeof EVENT_FORMATS)[number]
 
@@ -12,14 +15,13 @@ export interface EventSettings {
   /** The webhook URL. It is secret, because chat services let anyone who knows the URL post. */
   readonly url: Secret<string>
   /** The signing key, or null if events are sent unsigned. */
-  readonly key: Secret<string> | null
+  readonly key: FileValue<Secret<string>> | null
   readonly format: EventFormat
 }
 
 const KEY_BYTES_MAX = 4_096
 
-export function readEvents(inputs: SectionInputs): EventSettings | null {
-  const { muster, errors } = inputs
+export function readEvents({ muster, errors, optionalFiles }: FileInputs): EventSettings | null {
   const { webhook, key_file: named, format: given } = muster.values.events ?? {}
   if (webhook === undefined) {
     const there = named === undefined ? 'format' : 'key_file'
@@ -48,10 +50,10 @@ export function readEvents(inputs: SectionInputs): EventSettings | null {
     })
     return null
   }
-  const key = named === undefined ? null : readKey(named, inputs)
-  return named !== undefined && key === null
-    ? null
-    : { url: new Secret(endpointAt(webhook, format)), key, format }
+  const url = new Secret(endpointAt(webhook, format))
+  if (named === undefined) return { url, key: null, format }
+  const key = optionalFiles.add('to send alerts', (findings) => readKey(named, { muster, ...findings }))
+  return { url, key, format }
 }
 
 export const lacksTopic = (webhook: string, format: EventFormat): boolean =>

@@ -2,7 +2,8 @@
 
 import type { HostProblem } from '../../core/base/problem.ts'
 import { Secret } from '../../core/base/secret.ts'
-import { type ConfigIssue, type ConfigLocation, locationText } from '../config-error.ts'
+import type { FileValue } from '../../host/base/files/read.ts'
+import { type ConfigLocation, locationText } from '../config-error.ts'
 import type { KairosReading } from '../kairos/kairos-blocks.ts'
 import type { MergedConfig } from '../merging/merged-config.ts'
 import { besideFile, readConfigFile } from '../reading/config-files.ts'
@@ -10,22 +11,20 @@ import type { ConfigDocument } from '../reading/document.ts'
 import { bareValue, withoutComments } from '../reading/pasted-text.ts'
 import { readableSecretWarning } from '../reading/secrecy.ts'
 import { externalDbError } from './addresses.ts'
+import type { FileFindings, FileInputs } from './optional-files.ts'
 
 const BYTES_MAX = 4_096
 
-export interface ExternalDbInputs {
-  readonly muster: MergedConfig
+export interface ExternalDbInputs extends FileInputs {
   readonly kairos: KairosReading
-  readonly errors: ConfigIssue[]
-  readonly warnings: HostProblem[]
 }
 
 export function readExternalDb({
   muster,
   kairos,
   errors,
-  warnings,
-}: ExternalDbInputs): Secret<string> | null {
+  optionalFiles,
+}: ExternalDbInputs): FileValue<Secret<string>> | null {
   const { external_db: own, external_db_file: named } = muster.values.distribution ?? {}
   const place = muster.place('distribution.external_db_file')
   if (own !== undefined && named !== undefined) {
@@ -37,16 +36,16 @@ export function readExternalDb({
     })
     return null
   }
-  if (named !== undefined) return readFrom(named, place, errors, warnings)
+  if (named !== undefined)
+    return optionalFiles.add('to start k3s as a server', (findings) => readFrom(named, place, findings))
   const text = own ?? kairos.draft.k3s.externalDb
-  return text === null ? null : new Secret(text)
+  return text === null ? null : { current: new Secret(text) }
 }
 
 function readFrom(
   named: string,
   place: ConfigLocation,
-  errors: ConfigIssue[],
-  warnings: HostProblem[],
+  { errors, warnings }: FileFindings,
 ): Secret<string> | null {
   const file = besideFile(place.file, named)
   const source = readConfigFile(file, false, errors, place, BYTES_MAX)

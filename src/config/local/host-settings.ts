@@ -6,14 +6,14 @@ import { Secret } from '../../core/base/secret.ts'
 import type { ReleaseSource } from '../../core/kubernetes/k3s-release.ts'
 import type { KubernetesSettings } from '../../core/kubernetes/settings.ts'
 import type { MachineEnvironment } from '../../host/base/environment/machine-environment.ts'
+import type { FileValue } from '../../host/base/files/read.ts'
 import type { HostPort } from '../../host/base/host-port.ts'
 import { parseRelayAddress } from '../../host/base/host-port.ts'
 import { proxyErrors } from '../../host/base/outbound/proxies.ts'
 import { outboundVariables } from '../../host/base/outbound/settings.ts'
 import { readArtefacts } from '../cluster/k3s.ts'
-import { type ConfigIssue, locationText, NOWHERE, shown } from '../config-error.ts'
+import { locationText, NOWHERE, shown } from '../config-error.ts'
 import type { KairosReading } from '../kairos/kairos-blocks.ts'
-import type { MergedConfig } from '../merging/merged-config.ts'
 import { DEFAULTS, INTERFACE_PATTERN, SOCKET_PATH_MAX } from '../merging/schema.ts'
 import { isKairos } from '../reading/config-files.ts'
 import { listenError } from './addresses.ts'
@@ -21,7 +21,8 @@ import { type BackupSettings, readBackups } from './backups.ts'
 import { type EventSettings, readEvents } from './events.ts'
 import { readExternalDb } from './external-db.ts'
 import { readReleaseSource } from './k3s-release.ts'
-import { type OsSettings, readCaCertificates, readOs } from './os.ts'
+import type { FileInputs } from './optional-files.ts'
+import { type OsSettings, readOs, trackCaFile } from './os.ts'
 
 export interface HostFlags {
   readonly state?: string
@@ -96,21 +97,16 @@ export interface LocalK3s {
   /** The shell commands to run before k3s first starts, and after k3s is ready. */
   readonly hooks: { readonly before: readonly string[]; readonly after: readonly string[] }
   /** The URL of an external datastore, or null if the servers run the datastore. */
-  readonly externalDb: Secret<string> | null
+  readonly externalDb: FileValue<Secret<string>> | null
 }
 
-export interface HostInputs {
+export interface HostInputs extends FileInputs {
   readonly flags: HostFlags
   readonly env: Readonly<Record<string, string | undefined>>
   /** Null if the configuration is meant for other machines. */
   readonly machine: MachineEnvironment | null
   readonly root: string
-  /** Whether the configuration is meant for other machines. */
-  readonly isForOthers: boolean
-  readonly muster: MergedConfig
   readonly kairos: KairosReading
-  readonly errors: ConfigIssue[]
-  readonly warnings: HostProblem[]
 }
 
 export const stateDirectoryOf = (
@@ -205,8 +201,11 @@ export function readHostSettings(inputs: HostInputs): HostSettings {
       rendezvous: (remote?.rendezvous ?? []).flatMap((text) => parseRelayAddress(text) ?? []),
     },
     // The etcd release archives, for a cluster that runs etcd without Kubernetes. An archive needs no URL if muster can
-    // find the file by its checksum.
-    etcd: distribution?.kind === 'etcd' ? readArtefacts(inputs, (arch) => `etcd-${arch}.tar.gz`) : [],
+    // find the file by its checksum. The cluster does not store these checksums, so a member needs them too.
+    etcd:
+      distribution?.kind === 'etcd'
+        ? readArtefacts({ muster, errors, bootstrapErrors: errors }, (arch) => `etcd-${arch}.tar.gz`)
+        : [],
     k3s: {
       bin: distribution?.bin ?? null,
       binDirectory: distribution?.bin_dir ?? null,
@@ -218,9 +217,11 @@ export function readHostSettings(inputs: HostInputs): HostSettings {
 }
 
 /** Validates the CA file at startup. Otherwise a typo would surface at the next download, perhaps months later. */
-function readCaFile({ muster, errors }: HostInputs): string | null {
+function readCaFile(inputs: HostInputs): string | null {
+  const { muster } = inputs
   const path = muster.values.origin?.ca_file
-  return path === undefined ? null : readCaCertificates(path, muster.place('origin.ca_file'), errors)
+  if (path === undefined) return null
+  return trackCaFile(path, muster.place('origin.ca_file'), 'for HTTPS downloads, alerts and backups', inputs)
 }
 
 /**

@@ -4,11 +4,11 @@ import { Secret } from '../../core/base/secret.ts'
 import { parseReference, type RegistrySettings } from '../../host/os/images/registry/reference.ts'
 import type { HealthSettings, SlotsSettings } from '../../host/os/slot-settings.ts'
 import { type ConfigIssue, type ConfigLocation, locationText } from '../config-error.ts'
-import type { SectionInputs } from '../merging/merged-config.ts'
 import { besideFile, readConfigFile } from '../reading/config-files.ts'
 import { secretOf } from '../reading/pasted-text.ts'
 import { readableSecretWarning } from '../reading/secrecy.ts'
 import { dockerPassword, type Login } from './docker-login.ts'
+import type { FileFindings, FileInputs } from './optional-files.ts'
 
 export interface OsSettings extends SlotsSettings {
   /** The trusted minisign public keys. If any key is set, unsigned images are rejected. */
@@ -36,7 +36,7 @@ const OS_DEFAULTS = {
 
 const PASSWORD_BYTES_MAX = 64 * 1024
 
-export function readOs(inputs: SectionInputs): OsSettings {
+export function readOs(inputs: FileInputs): OsSettings {
   const { os: configured } = inputs.muster.values
   return {
     ...readSlots(inputs),
@@ -53,7 +53,7 @@ export function readOs(inputs: SectionInputs): OsSettings {
   }
 }
 
-function readSlots({ muster, errors, warnings }: SectionInputs): SlotsSettings {
+function readSlots({ muster, errors, optionalFiles }: FileInputs): SlotsSettings {
   const { slots = OS_DEFAULTS.slots, exec = null, talos_node: talosNode = null } = muster.values.os ?? {}
   const settings = { slots, exec, talosNode }
   const needs = [
@@ -70,14 +70,16 @@ function readSlots({ muster, errors, warnings }: SectionInputs): SlotsSettings {
       errors.push({ ...muster.place(`os.${key}`), message, hint })
     }
   }
-  if (exec !== null && !isExecutable(exec)) {
+  if (exec === null) return settings
+  optionalFiles.add('to install OS upgrades', ({ warnings }) => {
+    if (isExecutable(exec)) return
     warnings.push({
       code: 'config.no-program',
       severity: 'warning',
       message: `${locationText(muster.place('os.exec'))}: ${exec} is missing or not executable`,
       hint: 'install the program at that path and run `chmod +x` on it: until then, this machine cannot install OS upgrades',
     })
-  }
+  })
   return settings
 }
 
@@ -92,7 +94,7 @@ function isExecutable(path: string): boolean {
 }
 
 /** Validates the registry settings at startup. Otherwise a typo would surface in the middle of an upgrade. */
-function readRegistries(inputs: SectionInputs): ReadonlyMap<string, RegistrySettings> {
+function readRegistries(inputs: FileInputs): ReadonlyMap<string, RegistrySettings> {
   const { muster, errors } = inputs
   const place = muster.place('os.registries')
   const read = new Map<string, RegistrySettings>()
@@ -108,15 +110,21 @@ function readRegistries(inputs: SectionInputs): ReadonlyMap<string, RegistrySett
         'set both username and password_file, or neither',
       )
     }
+    const purpose = `to pull OS images from ${host}`
     const password =
-      file === undefined ? null : readPassword(file, { registry: name, username }, place, inputs)
+      file === undefined
+        ? null
+        : inputs.optionalFiles.add(purpose, (findings) =>
+            readPassword(file, { registry: name, username }, place, findings),
+          ).current
     if (name === null) continue
     read.set(name, {
       mirror: mirror ?? null,
       ...(entry.plain_http && { isPlainHttp: true }),
       username: username ?? null,
       password,
-      caFile: caFile === undefined ? null : readCaCertificates(besideFile(place.file, caFile), place, errors),
+      caFile:
+        caFile === undefined ? null : trackCaFile(besideFile(place.file, caFile), place, purpose, inputs),
     })
   }
   return read
@@ -124,11 +132,18 @@ function readRegistries(inputs: SectionInputs): ReadonlyMap<string, RegistrySett
 
 const CA_BYTES_MAX = 4 * 1024 * 1024
 
-export function readCaCertificates(
+/** On the machine itself, returns the path even if the file is unusable, because each connection reads it again. */
+export function trackCaFile(
   path: string,
   place: ConfigLocation,
-  errors: ConfigIssue[],
+  purpose: string,
+  { optionalFiles, isForOthers }: FileInputs,
 ): string | null {
+  const usable = optionalFiles.add(purpose, ({ errors }) => readCaCertificates(path, place, errors))
+  return isForOthers ? usable.current : path
+}
+
+function readCaCertificates(path: string, place: ConfigLocation, errors: ConfigIssue[]): string | null {
   const found = readConfigFile(path, false, errors, place, CA_BYTES_MAX)?.text
   if (found === undefined) return null
   if (found.includes('-----BEGIN CERTIFICATE-----')) return path
@@ -141,7 +156,7 @@ function readPassword(
   named: string,
   login: Login,
   place: ConfigLocation,
-  { errors, warnings }: SectionInputs,
+  { errors, warnings }: FileFindings,
 ): Secret<string> | null {
   const file = besideFile(place.file, named)
   const source = readConfigFile(file, false, errors, place, PASSWORD_BYTES_MAX)

@@ -98,6 +98,7 @@ export const PROBLEMS = {
   'config.differs': 'This machine’s configuration differs from the cluster’s settings.',
   'config.edgevpn-token': 'The token is an EdgeVPN token, but muster cannot connect to EdgeVPN nodes.',
   'config.fault': 'The configuration contains an error.',
+  'config.file-unusable': 'A file that the configuration names is missing or unusable.',
   'config.ignored': 'Something in the configuration has no effect.',
   'config.manifest': 'A manifest in the configuration may not work as it is written.',
   'config.minimum-nodes': 'The Kairos key `p2p.minimum_nodes` has a different meaning in muster.',

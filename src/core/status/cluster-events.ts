@@ -392,6 +392,7 @@ function currentConditions(status: StatusDocument, wallMs: number): Condition[] 
     ({ code, severity }) =>
       (severity === 'error' && !HAS_OWN_EVENT.has(code)) ||
       DATA_AT_RISK.test(code) ||
+      code === 'config.file-unusable' ||
       code.startsWith('volume.set-aside.'),
   )
   return [

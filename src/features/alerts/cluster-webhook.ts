@@ -84,7 +84,7 @@ export class ClusterWebhook {
     const { url, key, format } = value
     const webhook = this.#webhooks.get(value) ?? {
       url: new Secret(url),
-      key: key === null ? null : new Secret(key),
+      key: key === null ? null : { current: new Secret(key) },
       format,
       origin: this.#context.origin,
     }

@@ -10,13 +10,14 @@ import { createHmac } from 'node:crypto'
 import type { EventFormat } from '../../config/local/events.ts'
 import type { Secret } from '../../core/base/secret.ts'
 import { sha256Hex } from '../../host/base/files/checksum.ts'
+import type { FileValue } from '../../host/base/files/read.ts'
 import type { OriginOptions } from '../../host/downloads/origin.ts'
 import { askReceiver, type ReceiverAnswer } from './receiver.ts'
 import { type EventDocument, webhookPayload } from './webhook-payload.ts'
 
 export interface Webhook {
   readonly url: Secret<string>
-  readonly key: Secret<string> | null
+  readonly key: FileValue<Secret<string>> | null
   readonly format: EventFormat
   readonly origin: OriginOptions
 }
@@ -34,18 +35,20 @@ function signature(key: string, body: string, now: number): string {
   return `t=${seconds},v1=${digest}`
 }
 
-export function postEvent(
+export async function postEvent(
   hook: Webhook,
   event: EventDocument,
   now: number,
   signal: AbortSignal,
 ): Promise<ReceiverAnswer> {
+  const key = hook.key?.current
+  if (key === null) throw new Error('the file in events.key_file is unusable, so the event cannot be signed')
   const { headers: ofFormat, body } = webhookPayload(hook.format, event)
   const headers = {
     ...ofFormat,
-    ...(hook.key && { 'muster-signature': signature(hook.key.reveal(), body, now) }),
+    ...(key && { 'muster-signature': signature(key.reveal(), body, now) }),
     'muster-event-id': encodeURI(event.id),
     'content-length': Buffer.byteLength(body),
   }
-  return askReceiver(hook.url.reveal(), { method: 'POST', headers, body, signal }, hook.origin)
+  return await askReceiver(hook.url.reveal(), { method: 'POST', headers, body, signal }, hook.origin)
 }

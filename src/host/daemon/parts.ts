@@ -263,7 +263,9 @@ export function startSystemParts(
       admit: (system) => {
         for (const feature of features) feature.checkImage?.(system)
       },
+      // An image that lacks a configured file must fall back, because it might be unable to pull its successor.
       check: () =>
+        config.optionalFiles.unusable()?.message ??
         carriedError(
           '/',
           core.driver.status().nodes.filter(({ role, path }) => role !== 'pending' && path !== 'self'),

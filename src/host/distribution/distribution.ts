@@ -48,7 +48,7 @@ export interface DistributionOptions {
     /** The directory into which muster installs the k3s or k0s binary. If null, muster uses its own state directory. */
     readonly binDirectory: string | null
     /** The URL of k3s' external datastore. It may contain a password. */
-    readonly externalDatastore: string | null
+    readonly externalDatastore: () => string | null
   }
   /** Called when the observed state changes, but never synchronously from `apply`. */
   onFacts(facts: DistributionFacts): void

@@ -2,11 +2,13 @@
  * Stops the services and network setup that remain after the daemon exits. They keep running so that updating muster
  * causes no downtime, but a reset must stop them before it moves their data.
  */
+
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
 import type { Secret } from '../../core/base/secret.ts'
 import type { KubernetesKind } from '../../core/base/settings.ts'
 import type { LogFields } from '../../core/events.ts'
+import type { FileValue } from '../base/files/read.ts'
 import { startDistribution } from '../distribution/distribution.ts'
 import type { Hooks } from '../distribution/kubernetes/start/hooks.ts'
 import { HOSTS_FILE, writeHostNames } from '../net/hosts-file.ts'
@@ -25,7 +27,7 @@ export interface DaemonPaths {
     readonly binDirectory: string | null
     readonly dataDirectory: string | null
     readonly hooks: Hooks
-    readonly externalDb: Secret<string> | null
+    readonly externalDb: FileValue<Secret<string>> | null
   }
 }
 
@@ -45,7 +47,7 @@ export function distributionPaths({ stateDirectory, socketPath, k3s }: DaemonPat
       dataDirectory: k3s.dataDirectory,
       binary: k3s.bin,
       binDirectory: k3s.binDirectory,
-      externalDatastore: k3s.externalDb?.reveal() ?? null,
+      externalDatastore: () => k3s.externalDb?.current?.reveal() ?? null,
       hooks: k3s.hooks,
       serviceManager: null,
     },

@@ -84,7 +84,12 @@ function start(
     format = 'json' as EventFormat,
   } = {},
 ): EventDelivery {
-  const webhook = { url: new Secret(to), key: new Secret(KEY), format, origin: { caFile: null, env: {} } }
+  const webhook = {
+    url: new Secret(to),
+    key: { current: new Secret(KEY) },
+    format,
+    origin: { caFile: null, env: {} },
+  }
   const delivery = startEventDelivery({
     clock: SYSTEM_CLOCK,
     directory: at,

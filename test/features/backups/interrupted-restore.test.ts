@@ -54,7 +54,7 @@ describe('a k3s server’s data', () => {
 
   it('cannot be backed up after a rotation of the server token until k3s uses the new token', async () => {
     const root = testDirectory()
-    const distro = k3sDistro({ ...directoriesIn(root), externalDatastore: null })
+    const distro = k3sDistro({ ...directoriesIn(root), externalDatastore: () => null })
     const { paths } = distro
     for (const name of ['server-ca.crt', 'client.crt', 'client.key'])
       putFile(join(paths.server, 'tls/etcd', name), 'a certificate')

@@ -249,7 +249,7 @@ describe('`muster events webhook`', () => {
     )
     const keyFile = putFile(join(lab().directory, 'key'), 'a key of sixteen characters\n')
     expect(await set('ignored', `--url-file ${urlFile} --key-file ${keyFile}`)).toMatchObject({ code: 0 })
-    expect(server.webhook.current()?.key?.reveal()).toBe('a key of sixteen characters')
+    expect(server.webhook.current()?.key?.current?.reveal()).toBe('a key of sixteen characters')
   })
 
   it('repeats a test that gets 429, and shows the text of the answer', async () => {

@@ -3,6 +3,11 @@ import { readdirSync, readFileSync } from 'node:fs'
 import { access, constants } from 'node:fs/promises'
 import { errorCode } from '../../../core/base/error-text.ts'
 
+/** The last usable content of a file, or null if the file has not been usable yet. */
+export interface FileValue<T> {
+  readonly current: T | null
+}
+
 /** Reads a UTF-8 file. Returns null on any error. */
 export function readTextOrNull(path: string): string | null {
   try {

@@ -1,6 +1,6 @@
 /** Writes all CAs that muster trusts to one file, for programs that read only one: containerd, restic and Helm. */
 import { randomUUID } from 'node:crypto'
-import { openSync, rmSync, writeFileSync } from 'node:fs'
+import { existsSync, openSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { errorCode, errorText } from '../../../core/base/error-text.ts'
@@ -18,6 +18,9 @@ const REFRESH_MS = 60_000
 /** Keeps the daemon's bundle current, so that a new or renewed CA needs no restart. Returns a function that stops. */
 export function maintainCaBundle(env: Variables & { ORIGIN_CA_BUNDLE: string }, log: WriteLog): () => void {
   const refresh = (): void => {
+    // Keep the configured CA while its file is missing. containerd reads the bundle only once, so it would otherwise
+    // need a restart when the file is back.
+    if (env.ORIGIN_CA_FILE && !readTextOrNull(env.ORIGIN_CA_FILE) && existsSync(env.ORIGIN_CA_BUNDLE)) return
     const pem = trustedPem(env)
     try {
       if (readTextOrNull(env.ORIGIN_CA_BUNDLE) !== pem) writeDurablySync(env.ORIGIN_CA_BUNDLE, pem)

@@ -60,7 +60,7 @@ import { isFlagSet } from './user-flags.ts'
 import { k3sWarnings } from './warnings.ts'
 
 export interface K3sOptions extends PathOptions {
-  readonly externalDatastore: string | null
+  readonly externalDatastore: () => string | null
 }
 
 export function k3sDistro(options: K3sOptions): Distro {
@@ -74,7 +74,7 @@ export function k3sDistro(options: K3sOptions): Distro {
     unstartedMs: null,
   })
   const configure = (order: KubernetesOrder, context: StartContext): K3sConfig =>
-    k3sConfig(order, { ...context, paths, endpoint, isRooted: root !== '/' })
+    k3sConfig(order, { ...context, paths, endpoint: endpoint(), isRooted: root !== '/' })
   const podNetwork = new PodNetwork()
   const strandedPods = new StrandedPods(root)
   const nameServers = new PodNameServers(root, paths.agent)
@@ -106,7 +106,7 @@ export function k3sDistro(options: K3sOptions): Distro {
     aside: () => asideOf(paths.server),
     repair: () => repair(paths),
     sync: () => syncCredentials(paths),
-    check: (order, machine) => checkOrder(order, machine, paths, endpoint),
+    check: (order, machine) => checkOrder(order, machine, paths, endpoint()),
     checkPorts,
     writeFiles: (order, context) => {
       config = configure(order, context)

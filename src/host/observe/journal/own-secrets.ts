@@ -1,17 +1,19 @@
 /** Lists muster's own secrets for log redaction: keys, tokens, and passwords from the configuration. */
+
 import type { Secret } from '../../../core/base/secret.ts'
 import { deriveKeys, encodeToken, type Token } from '../../../core/base/token.ts'
+import type { FileValue } from '../../base/files/read.ts'
 import { percentDecoded } from '../../base/percent-decoded.ts'
 import { readKeys } from '../../base/s3/s3-keys.ts'
 import type { Identity } from '../../state/identity/crypto.ts'
 import { encodingsOfBytes, encodingsOfText } from './known-secrets.ts'
 
 export interface SettingsWithPasswords {
-  readonly k3s: { readonly externalDb: Secret<string> | null }
+  readonly k3s: { readonly externalDb: FileValue<Secret<string>> | null }
   readonly os: { readonly registries: ReadonlyMap<string, { readonly password: Secret<string> | null }> }
   readonly origin: { readonly proxies: Secret<Readonly<Record<string, string>>> }
   readonly backups: { readonly s3: { readonly credentialsFile: string } | null }
-  readonly events: { readonly url: Secret<string>; readonly key: Secret<string> | null } | null
+  readonly events: { readonly url: Secret<string>; readonly key: FileValue<Secret<string>> | null } | null
 }
 
 export function ownSecrets(
@@ -51,13 +53,12 @@ export const passwordEncodings = (settings: SettingsWithPasswords): string[] =>
   passwordsIn(settings).flatMap(encodingsOfText)
 
 function passwordsIn({ k3s, os, origin, events }: SettingsWithPasswords): string[] {
-  const addresses = [k3s.externalDb?.reveal() ?? '', ...Object.values(origin.proxies.reveal())]
+  const addresses = [k3s.externalDb?.current?.reveal() ?? '', ...Object.values(origin.proxies.reveal())]
   const inAddresses = addresses
     .join(',')
     .split(',')
     .flatMap((address) => /(?:^|:\/\/)[^\s/@:]*:(?!\/\/)([^\s/]+)@/.exec(address)?.[1] ?? [])
   const ofRegistries = [...os.registries.values()].flatMap(({ password }) => password?.reveal() ?? [])
-  const ofEvents =
-    events === null ? [] : [events.url.reveal(), ...(events.key === null ? [] : [events.key.reveal()])]
+  const ofEvents = [events?.url, events?.key?.current].flatMap((secret) => secret?.reveal() ?? [])
   return [...inAddresses.flatMap((text) => [text, percentDecoded(text)]), ...ofRegistries, ...ofEvents]
 }

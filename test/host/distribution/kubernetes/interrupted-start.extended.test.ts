@@ -52,7 +52,7 @@ function interruptedMachine(
     root: directory,
     dataDirectory: data,
     binDirectory: null,
-    externalDatastore: null,
+    externalDatastore: () => null,
   })
   const options = {
     root: directory,

@@ -106,7 +106,7 @@ describe('in the Kubernetes health check, a server', () => {
       root: '/',
       dataDirectory: '/var/lib/rancher/k3s',
       binDirectory: null,
-      externalDatastore: null,
+      externalDatastore: () => null,
     })
     const order = k3sOrder()
     const { settings } = order

@@ -52,7 +52,7 @@ it.each([
   [undefined, '/nft_compat.ko /ip_tables.ko'],
 ])('k3s starts with IPTABLES_MODE %s on a kernel with the modules %s', (mode, modules) => {
   kernelWith('', modules)
-  const distro = k3sDistro({ ...directoriesIn(root), externalDatastore: null })
+  const distro = k3sDistro({ ...directoriesIn(root), externalDatastore: () => null })
   const start = { machine: MACHINE, target: null, version: null, isNew: false }
   expect(distro.launch(k3sOrder(), start).environment.IPTABLES_MODE).toBe(mode)
 })

@@ -180,7 +180,7 @@ export const noEndpoint = (kind: KubernetesKind): DatastoreError =>
   failure(
     `${kind}.no-endpoint`,
     'the cluster uses an external datastore, but this machine’s configuration does not contain the datastore’s URL',
-    'set muster.distribution.external_db on every machine. The URL may contain a password, so muster does not distribute it',
+    'set muster.distribution.external_db on every machine, or restore the file that external_db_file names. The URL may contain a password, so muster does not distribute it',
   )
 
 export const hookFailed = (

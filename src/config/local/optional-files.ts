@@ -1,0 +1,77 @@
+/**
+ * Tracks the files without which a cluster member can still start, such as a registry's password. The daemon rereads
+ * them, so that a restored file takes effect without a restart. New machines and `muster config check` require them.
+ */
+
+import type { HostProblem } from '../../core/base/problem.ts'
+import type { FileValue } from '../../host/base/files/read.ts'
+import { type ConfigIssue, locationText } from '../config-error.ts'
+import type { SectionInputs } from '../merging/merged-config.ts'
+
+export interface FileInputs extends SectionInputs {
+  readonly optionalFiles: OptionalFiles
+  /** Whether the configuration is meant for other machines. */
+  readonly isForOthers: boolean
+}
+
+export type FileFindings = Pick<SectionInputs, 'errors' | 'warnings'>
+
+interface TrackedFile {
+  readonly purpose: string
+  findings: FileFindings
+  read(): FileFindings
+}
+
+export class OptionalFiles {
+  readonly #files: TrackedFile[] = []
+
+  /** Reads a file now, and at each `reread`. `purpose` completes the phrase "muster needs the file". */
+  add<T>(purpose: string, parse: (findings: FileFindings) => T | null): FileValue<T> {
+    const value: { current: T | null } = { current: null }
+    const read = (): FileFindings => {
+      const findings: FileFindings = { errors: [], warnings: [] }
+      value.current = parse(findings) ?? value.current
+      return findings
+    }
+    this.#files.push({ purpose, findings: read(), read })
+    return value
+  }
+
+  get isEmpty(): boolean {
+    return this.#files.length === 0
+  }
+
+  reread(): void {
+    for (const file of this.#files) file.findings = file.read()
+  }
+
+  errors(): ConfigIssue[] {
+    return this.#files.flatMap(({ findings }) => findings.errors)
+  }
+
+  warnings(): HostProblem[] {
+    return this.#files.flatMap(({ findings }) => findings.warnings)
+  }
+
+  /** Describes all unusable files in one problem, so that they cause one alert. */
+  unusable(): HostProblem | null {
+    const messages = this.#files.flatMap(({ purpose, findings }) =>
+      findings.errors.map((error) => {
+        const text = error.key === null ? `${locationText(error)} ${error.message}` : error.message
+        return `${text}, and muster needs the file ${purpose}`
+      }),
+    )
+    if (messages.length === 0) return null
+    return {
+      code: 'config.file-unusable',
+      severity: 'warning',
+      message: messages.join('; '),
+      hint: 'restore the file, and muster uses it without a restart. `muster config check` shows the setting that names the file. Files in /run and /tmp do not survive a reboot',
+    }
+  }
+
+  problems(): HostProblem[] {
+    const unusable = this.unusable()
+    return unusable === null ? this.warnings() : [unusable, ...this.warnings()]
+  }
+}
