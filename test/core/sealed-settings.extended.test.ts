@@ -127,7 +127,7 @@ test('a cluster with muster 0.5.0 gets a bucket and lasting key labels only afte
 })
 
 test('a cluster with muster 0.6.0 refuses revocations and a heartbeat, and once raised refuses a revoked key until it is reinstated', async () => {
-  const world = await formed({ count: 1, expect: 1, core: () => coreOf('previous') })
+  const world = await formed({ count: 1, expect: 1, core: () => coreOf('0.6.0') })
   world.switchOff(world.actor(0))
   world.actor(0).core = CURRENT_CORE
   world.switchOn(world.actor(0))

@@ -5,7 +5,7 @@ import { afterAll, beforeAll, expect, it } from 'vitest'
 import { stringify } from 'yaml'
 import type { LabHost } from '../../lab/machines/host.ts'
 import { DISK_PATH, SHARED_PATH } from '../../lab/machines/lab-machine.ts'
-import { installRelease, PREVIOUS_RELEASE, release } from '../../lab/machines/released.ts'
+import { installRelease, LEVEL_17_RELEASE, release } from '../../lab/machines/released.ts'
 import { type Cluster, cachedProgram, startAll, statusOf, untilSeen } from '../e2e/cluster.ts'
 import { createK3sCluster, serversOf } from '../k3s/clusters.ts'
 import { TIMEOUT_MS } from '../k3s/machines.ts'
@@ -61,7 +61,7 @@ beforeAll(async () => {
   shop = cluster.host(1)
   spare = cluster.host(2)
   laptop = cluster.host(3)
-  const released = await release(PREVIOUS_RELEASE)
+  const released = await release(LEVEL_17_RELEASE)
   shop.install(installRelease(cluster.lab, released))
   rmSync(released.directory, { recursive: true })
   await shop.exec(['mkdir', BACKUPS])

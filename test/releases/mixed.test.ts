@@ -2,4 +2,4 @@
 import { PREVIOUS_RELEASE } from '../../lab/machines/released.ts'
 import { testMixedCluster } from './mixed-scenarios.ts'
 
-testMixedCluster(PREVIOUS_RELEASE, 17)
+testMixedCluster(PREVIOUS_RELEASE, 18)

@@ -10,6 +10,7 @@ import {
   LAST_LEVEL_16_RELEASE,
   LEVEL_15_RELEASE,
   LEVEL_16_RELEASE,
+  LEVEL_17_RELEASE,
   PREVIOUS_RELEASE,
   release,
   SETTINGS_BACKUP_RELEASE,
@@ -23,7 +24,7 @@ import { succeeds } from '../k3s/volume-checks.ts'
 
 const DEFAULT = '/api/v1/namespaces/default'
 const FOLDER = '/var/lib/usb'
-const WITH_SETTINGS = [SETTINGS_BACKUP_RELEASE, LAST_LEVEL_16_RELEASE, PREVIOUS_RELEASE]
+const WITH_SETTINGS = [SETTINGS_BACKUP_RELEASE, LAST_LEVEL_16_RELEASE, LEVEL_17_RELEASE, PREVIOUS_RELEASE]
 const WITH_VOLUMES = [LEVEL_16_RELEASE, ...WITH_SETTINGS]
 const muster = (host: LabHost, line: string) =>
   succeeds(host.muster(line.split(' '), { timeoutMs: TIMEOUT_MS }))
