@@ -325,8 +325,8 @@ export const mutants: readonly Mutant[] = [
     from: '  if (voting.accepted === null && (leadership.queue.length === 0 || isBatching(step, leadership))) return\n',
     to: '  if (leadership.queue.length === 0) return\n',
     also: {
-      from: '  if (causes.length === 0) return\n',
-      to: '  if (causes.length === 0 || voting.accepted !== null) return\n',
+      from: '  if (entry.causes.length === 0) return\n',
+      to: '  if (entry.causes.length === 0 || voting.accepted !== null) return\n',
     },
   },
   {

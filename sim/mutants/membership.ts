@@ -53,15 +53,15 @@ export const membershipMutants: readonly Mutant[] = [
     to: '  const few = lackOfVoters(state, plan, id, now)\n  if (now >= 0) return null\n',
     also: {
       file: 'consensus/replication.ts',
-      from: ' || (goes !== null && lackOfVoters(state, plan, goes, now) !== null)',
-      to: '',
+      from: 'losesQuorum(step, plan, changed)',
+      to: 'false',
     },
   },
   {
     name: 'membership: a queued change is not rechecked before it is proposed',
     file: 'consensus/replication.ts',
-    from: ' || (goes !== null && lackOfVoters(state, plan, goes, now) !== null)',
-    to: '',
+    from: 'losesQuorum(step, plan, changed)',
+    to: 'false',
   },
   {
     name: 'membership: a new leader counts on voters that did not elect it',

@@ -125,14 +125,11 @@ function historyReason(command: Command, given: CommandEvent): string | null {
   const why = given.why === null ? null : redactedText(given.why)
   const listsSettings = given.listsSettings ?? listsSettingsInOldReason(why)
   const unlisted = command.verb === 'config' && !listsSettings ? Object.keys(command.settings) : []
-  const run = command.verb === 'run-all' ? shortened(shownCommand(command.words)) : []
-  const manifest = command.verb === 'manifest' ? manifestAction(command.name, command.file !== null) : []
-  const content = [
-    unlisted.length === 0 ? [] : `changed: ${unlisted.join(', ')}`,
-    run,
-    manifest,
-    why ?? [],
-  ].flat()
+  const content: string[] = []
+  if (unlisted.length > 0) content.push(`changed: ${unlisted.join(', ')}`)
+  if (command.verb === 'run-all') content.push(shortened(shownCommand(command.words)))
+  if (command.verb === 'manifest') content.push(manifestAction(command.name, command.file !== null))
+  if (why !== null) content.push(why)
   return content.length === 0 ? null : content.join('; ').slice(0, 256)
 }
 
@@ -260,32 +257,49 @@ function execute(step: Step, to: NodeId, ordered: OrderedCommand, basis?: Basis)
     answer(step, to, ordered.id, untimely)
     return
   }
+  const what = causeOf(step, plan, ordered, resolved)
+  const immediate = refusalNow(step, certified, what) ?? dryRunAnswer(step, plan, ordered.command)
+  if (immediate !== null) {
+    answer(step, to, ordered.id, immediate)
+    return
+  }
   const [first] = resolved.targets
-  const member = first === undefined ? undefined : memberOf(plan, first)
-  const sealed =
-    ordered.command.verb === 'promote' && member !== undefined ? sealServerSecret(step, plan, member) : null
-  const [before = null] = ordered.command.verb === 'upgrade' ? servingVersions(step, plan) : []
-  const rotated = ordered.command.verb === 'rotate' ? (rotatedSecrets(step, plan) ?? []) : []
-  const atOnce = ordered.command.verb === 'config' ? ({ manifestsAtOnce: true } as const) : {}
-  const what: CommandCause = { kind: 'command', ordered, ...resolved, sealed, rotated, before, ...atOnce }
-  const refused = refusalNow(step, certified, what)
-  if (refused !== null) {
-    answer(step, to, ordered.id, refused)
-    return
-  }
-  if ('dryRun' in ordered.command && ordered.command.dryRun === true) {
-    const { command } = ordered
-    const outlook =
-      command.verb === 'upgrade'
-        ? osOutlook(step, plan, command.policy)
-        : 'the cluster would accept the command'
-    answer(step, to, ordered.id, yes(outlook))
-    return
-  }
   const far = ordered.command.verb === 'promote' && first !== undefined ? latencyText(state, plan, first) : ''
   const done = `${doneText(plan, ordered.command, resolved)}${far}`
   proposals.set(ordered.id, { what, basis, done, to, term: state.replication.leaderTerm })
   propose(step, what)
+}
+
+/** Adds the values that only the leader can supply, so that every voter computes the same plan from the command. */
+function causeOf(
+  step: Step,
+  plan: Plan,
+  ordered: OrderedCommand,
+  resolved: Pick<CommandCause, 'targets' | 'records'>,
+): CommandCause {
+  const { verb } = ordered.command
+  const cause: CommandCause = {
+    kind: 'command',
+    ordered,
+    ...resolved,
+    sealed: null,
+    rotated: [],
+    before: null,
+  }
+  if (verb === 'config') return { ...cause, manifestsAtOnce: true }
+  if (verb === 'upgrade') return { ...cause, before: servingVersions(step, plan)[0] ?? null }
+  if (verb === 'rotate') return { ...cause, rotated: rotatedSecrets(step, plan) ?? [] }
+  const member = plan.members.find(({ id }) => id === resolved.targets[0])
+  if (verb === 'promote' && member !== undefined)
+    return { ...cause, sealed: sealServerSecret(step, plan, member) }
+  return cause
+}
+
+/** Returns the answer to a valid dry run, or null if the command is not a dry run. */
+function dryRunAnswer(step: Step, plan: Plan, command: Command): CommandAnswer | null {
+  if (!('dryRun' in command) || command.dryRun !== true) return null
+  if (command.verb === 'upgrade') return yes(osOutlook(step, plan, command.policy))
+  return yes('the cluster would accept the command')
 }
 
 function refusalNow(step: Step, certified: CertifiedPlan, what: CommandCause): CommandAnswer | null {
@@ -353,14 +367,6 @@ const isTooEarly = ({ state, now }: Step, plan: Plan, { verb }: Command): boolea
 
 // --- checks against the live cluster state -----------------------------------------------------------------
 
-const ROLE_COMMANDS: ReadonlySet<Command['verb']> = new Set([
-  'remove',
-  'revoke',
-  'replace',
-  'demote',
-  'promote',
-])
-
 /** Refuses to promote an agent that is about to be renamed, because a node cannot be renamed once it is a server. */
 function renameRefusal(plan: Plan, command: Command): CommandAnswer | null {
   if (command.verb !== 'promote') return null
@@ -383,74 +389,26 @@ function liveStateError(
   command: Command,
   [id]: readonly NodeId[],
 ): CommandAnswer | null {
-  const { state, now } = step
-  if (command.verb === 'upgrade' && plan.members.every(({ id }) => factsOf(state, id)?.os == null))
-    return no(
-      'no machine in this cluster has A/B slots to upgrade',
-      'set `os.slots` in each machine’s configuration; if it is set already, the machine’s log shows why muster cannot read the slots',
-    )
-  if (command.verb === 'config') {
-    const { k3s } = command.settings
-    const found = k3s == null ? null : settingsError(step, plan, k3s)
-    if (found !== null) return no(found.message, found.hint)
-    const back = k3s == null || command.allowDowngrade === true ? null : downgradeError(step, plan, k3s)
-    return back === null ? null : no(back.message, back.hint)
-  }
-  if (command.verb === 'rollout' && command.to === 'rollback') {
-    const older = olderSlotsError(state, plan)
-    if (older !== null || command.keepDatastore === true) return older
-    const found = command.restoreSnapshot ? restoreErrorNow(step, plan) : rollbackError(step, plan)
-    if (found !== null) return no(found.message, found.hint)
-  }
-  if (command.verb === 'rotate') return rotationError(step, plan)
-  if (command.verb === 'raise') return raiseError(step, plan, command.level)
-  if (id === undefined) return null
-  const isOfServers =
-    ROLE_COMMANDS.has(command.verb) && (command.verb === 'promote' || plan.voters.includes(id))
-  if (isOfServers && isGenerationFull(state)) return no(GENERATION_FULL.message, GENERATION_FULL.hint)
-  // A revoked server can no longer sign. With two servers, the remaining one could never commit the removal.
-  if (command.verb === 'revoke' && isOfServers && plan.voters.length === 2)
-    return no(
-      `${nameOf(plan, id)} is one of two servers, and the remaining server would lose its majority without it`,
-      `first run \`muster node demote ${nameOf(plan, id)}\`; if that server is permanently lost, run \`muster recover\``,
-    )
   switch (command.verb) {
+    case 'upgrade':
+      return missingSlotsError(step, plan)
+    case 'config':
+      return configError(step, plan, command)
+    case 'rollout':
+      return command.to === 'rollback' ? rollbackErrorNow(step, plan, command) : null
+    case 'rotate':
+      return rotationError(step, plan)
+    case 'raise':
+      return raiseError(step, plan, command.level)
     case 'remove':
     case 'revoke':
     case 'demote':
-    case 'replace': {
-      const isUnderWay = plan.act?.kind === 'remove' && plan.act.node === id
-      const obstacle = isCounted(plan, id) && !isUnderWay ? removalObstacle(state, plan, id, now) : null
-      return obstacle === null
-        ? null
-        : no(
-            `${nameOf(plan, id)} cannot be taken out of service now: ${obstacle.message}`,
-            'bring the other servers back online, then repeat the command',
-            obstacle.isLearnerPending === true || plan.act !== null,
-          )
-    }
-    case 'promote': {
-      const error = promotionError(state, plan, now)
-      if (error !== null)
-        return no(
-          `no node can be promoted now: ${error}`,
-          'resolve that problem or wait until it clears, then repeat the command',
-          plan.act !== null,
-        )
-      if (recordOf(state, id)?.claim.serverPreference === 'never')
-        return no(
-          `${nameOf(plan, id)} is configured never to be a server`,
-          'change `role` in that machine’s configuration first',
-        )
-      if (memberOf(plan, id)?.role !== 'agent' || isCaughtUp(state, id, now)) return null
-      return no(
-        `${nameOf(plan, id)} is not ready, or has not received the latest cluster state yet`,
-        'check `muster status`, and repeat the command in a moment',
-        isAlive(state, id, now),
-      )
-    }
+    case 'replace':
+      return id === undefined ? null : removalErrorNow(step, plan, command, id)
+    case 'promote':
+      return id === undefined ? null : promotionErrorNow(step, plan, id)
     case 'act-run':
-      return guardedCommandErrorNow(step, plan, command, id)
+      return id === undefined ? null : guardedCommandErrorNow(step, plan, command, id)
     case 'restore':
     case 'manifest':
     case 'archives':
@@ -458,12 +416,93 @@ function liveStateError(
     case 'approve':
     case 'act-break':
     case 'run-all':
-    case 'rollout':
-    case 'upgrade':
       return null
     default:
       return assertNever(command)
   }
+}
+
+function missingSlotsError({ state }: Step, plan: Plan): CommandAnswer | null {
+  if (plan.members.some(({ id }) => factsOf(state, id)?.os != null)) return null
+  return no(
+    'no machine in this cluster has A/B slots to upgrade',
+    'set `os.slots` in each machine’s configuration; if it is set already, the machine’s log shows why muster cannot read the slots',
+  )
+}
+
+function configError(
+  step: Step,
+  plan: Plan,
+  command: Extract<Command, { verb: 'config' }>,
+): CommandAnswer | null {
+  const { k3s } = command.settings
+  if (k3s == null) return null
+  const invalid = settingsError(step, plan, k3s)
+  if (invalid !== null) return no(invalid.message, invalid.hint)
+  if (command.allowDowngrade === true) return null
+  const downgrade = downgradeError(step, plan, k3s)
+  return downgrade === null ? null : no(downgrade.message, downgrade.hint)
+}
+
+function rollbackErrorNow(
+  step: Step,
+  plan: Plan,
+  command: Extract<Command, { verb: 'rollout' }>,
+): CommandAnswer | null {
+  const older = olderSlotsError(step.state, plan)
+  if (older !== null) return older
+  if (command.keepDatastore === true) return null
+  const error = command.restoreSnapshot ? restoreErrorNow(step, plan) : rollbackError(step, plan)
+  return error === null ? null : no(error.message, error.hint)
+}
+
+/** Checks a command that takes a node out of the cluster, or out of the set of servers. */
+function removalErrorNow(
+  { state, now }: Step,
+  plan: Plan,
+  { verb }: Command,
+  id: NodeId,
+): CommandAnswer | null {
+  const name = nameOf(plan, id)
+  const isVoter = plan.voters.includes(id)
+  if (isVoter && isGenerationFull(state)) return no(GENERATION_FULL.message, GENERATION_FULL.hint)
+  // A revoked server can no longer sign. With two servers, the remaining one could never commit the removal.
+  if (verb === 'revoke' && isVoter && plan.voters.length === 2)
+    return no(
+      `${name} is one of two servers, and the remaining server would lose its majority without it`,
+      `first run \`muster node demote ${name}\`; if that server is permanently lost, run \`muster recover\``,
+    )
+  const isUnderWay = plan.act?.kind === 'remove' && plan.act.node === id
+  if (isUnderWay || !isCounted(plan, id)) return null
+  const obstacle = removalObstacle(state, plan, id, now)
+  if (obstacle === null) return null
+  return no(
+    `${name} cannot be taken out of service now: ${obstacle.message}`,
+    'bring the other servers back online, then repeat the command',
+    obstacle.isLearnerPending === true || plan.act !== null,
+  )
+}
+
+function promotionErrorNow({ state, now }: Step, plan: Plan, id: NodeId): CommandAnswer | null {
+  if (isGenerationFull(state)) return no(GENERATION_FULL.message, GENERATION_FULL.hint)
+  const error = promotionError(state, plan, now)
+  if (error !== null)
+    return no(
+      `no node can be promoted now: ${error}`,
+      'resolve that problem or wait until it clears, then repeat the command',
+      plan.act !== null,
+    )
+  if (recordOf(state, id)?.claim.serverPreference === 'never')
+    return no(
+      `${nameOf(plan, id)} is configured never to be a server`,
+      'change `role` in that machine’s configuration first',
+    )
+  if (memberOf(plan, id)?.role !== 'agent' || isCaughtUp(state, id, now)) return null
+  return no(
+    `${nameOf(plan, id)} is not ready, or has not received the latest cluster state yet`,
+    'check `muster status`, and repeat the command in a moment',
+    isAlive(state, id, now),
+  )
 }
 
 function rotationError({ state }: Step, plan: Plan): CommandAnswer | null {

@@ -112,8 +112,9 @@ export const isProposed = (state: NodeState, test: (what: Cause['what']) => bool
 export const isQueueFull = (state: NodeState): boolean =>
   (state.replication.leadership?.queue.length ?? 0) >= CAUSES_MAX
 
+/** Offers the next log entry to the voters, unless an entry is still pending or there is nothing to commit. */
 function appendNext(step: Step): void {
-  const { state, crypto, now } = step
+  const { state } = step
   const { leadership } = state.replication
   const certified = certifiedOf(state)
   if (leadership === null || leadership.pending !== null || certified === null) return
@@ -121,44 +122,80 @@ function appendNext(step: Step): void {
   chooseInitialLevel(step, leadership, certified.plan)
   if (leadership.isFirst) return
   if (voting.accepted === null && (leadership.queue.length === 0 || isBatching(step, leadership))) return
+  const entry = buildEntry(step, leadership, certified)
+  if (entry.causes.length === 0) return
+  offerEntry(step, leadership, certified, entry)
+}
+
+/** Builds an entry from the uncommitted changes that this node has signed, and as many queued changes as may follow. */
+function buildEntry(step: Step, leadership: Leadership, certified: CertifiedPlan): PlanEntry {
+  const { state, crypto } = step
+  const { voting } = state.durable
   const unusedIndex = Math.max(certified.index, voting.accepted?.index ?? 0, leadership.withdrawnIndex) + 1
   const causes: Cause[] = [...(voting.accepted?.causes ?? [])]
   let plan = voting.accepted?.plan ?? certified.plan
   const index = Math.max(unusedIndex, firstIndexForCommand(plan))
   const at = wallNow(step)
-  while (leadership.queue.length > 0 && causes.length < CAUSES_MAX) {
+  while (causes.length < CAUSES_MAX) {
     const what = leadership.queue[0]
     if (what === undefined) break
     const cause: Cause = { what, by: state.id, term: voting.term, index, at }
-    const basis = what.kind === 'command' ? state.proposals.get(what.ordered.id)?.basis : undefined
-    // A command with a basis is checked against a committed plan, so it waits for earlier changes (rule 23).
-    if (basis !== undefined && causes.length > 0) break
-    if (what.kind === 'command' && index < firstIndexForCommand(plan)) break
-    const changed = basisError(plan, basis) === null ? applyCause(crypto, plan, cause) : null
-    const isVoterChange = changed !== null && !sameItems(changed.voters, plan.voters)
-    // Give each change of the voters its own log entry, because two such changes in one entry are unsafe.
-    if (isVoterChange && causes.length > 0) break
+    const changed = tryCause(step, plan, cause, causes.length === 0)
+    if (changed === 'later') break
     leadership.queue.shift()
-    // Find the server that this queued change removes, if any, to check that the others still form a quorum.
-    const goes = changed === null ? null : leavingWith(plan, changed)
-    // The set of servers may change only VOTER_CHANGES_MAX times. After that, only a removal in progress may finish.
-    const isOverLimit = isChainFull(certified) && (isVoterChange || goes !== null) && what.kind !== 'left'
-    if (changed === null || isOverLimit || (goes !== null && lackOfVoters(state, plan, goes, now) !== null)) {
+    if (
+      changed === null ||
+      exceedsVoterChanges(certified, plan, changed, what) ||
+      losesQuorum(step, plan, changed)
+    ) {
       log(step, 'debug', 'plan.cause-dropped', { cause: what.kind })
       continue
     }
+    const endsEntry = changesVoters(plan, changed)
     plan = changed
     causes.push(cause)
-    if (isVoterChange) break
+    if (endsEntry) break
   }
-  if (causes.length === 0) return
-  const entry: PlanEntry = {
-    term: voting.term,
-    index,
-    base: planHashOf(crypto, certified.plan),
-    plan,
-    causes,
+  return { term: voting.term, index, base: planHashOf(crypto, certified.plan), plan, causes }
+}
+
+/** Applies a queued change. Returns `later` if the change must wait for another entry, and null if it is invalid. */
+function tryCause(
+  { state, crypto }: Step,
+  plan: Plan,
+  cause: Cause,
+  isFirstInEntry: boolean,
+): Plan | 'later' | null {
+  const { what, index } = cause
+  if (what.kind === 'command') {
+    const basis = state.proposals.get(what.ordered.id)?.basis
+    // A command with a basis is checked against a committed plan, so it waits for earlier changes (rule 23).
+    if (basis !== undefined && !isFirstInEntry) return 'later'
+    if (index < firstIndexForCommand(plan)) return 'later'
+    if (basisError(plan, basis) !== null) return null
   }
+  const changed = applyCause(crypto, plan, cause)
+  // Give each change of the voters its own log entry, because two such changes in one entry are unsafe.
+  if (changed !== null && changesVoters(plan, changed) && !isFirstInEntry) return 'later'
+  return changed
+}
+
+const changesVoters = (plan: Plan, next: Plan): boolean => !sameItems(next.voters, plan.voters)
+
+/** The set of servers may change only VOTER_CHANGES_MAX times. After that, only a removal in progress may finish. */
+function exceedsVoterChanges(certified: CertifiedPlan, plan: Plan, next: Plan, what: Cause['what']): boolean {
+  if (!isChainFull(certified) || what.kind === 'left') return false
+  return changesVoters(plan, next) || leavingWith(plan, next) !== null
+}
+
+/** Whether `next` removes a server without which the other servers would not form a quorum. */
+function losesQuorum({ state, now }: Step, plan: Plan, next: Plan): boolean {
+  const leaving = leavingWith(plan, next)
+  return leaving !== null && lackOfVoters(state, plan, leaving, now) !== null
+}
+
+function offerEntry(step: Step, leadership: Leadership, certified: CertifiedPlan, entry: PlanEntry): void {
+  const { state, now } = step
   const isSecond = needsSecondFirst(certified, entry)
   leadership.pending = {
     entry,
@@ -167,7 +204,7 @@ function appendNext(step: Step): void {
     retryAt: now,
     withdrawAt: isSecond ? after(step, SECOND_VOTER_MS) : null,
   }
-  log(step, 'debug', 'plan.offered', { term: entry.term, index })
+  log(step, 'debug', 'plan.offered', { term: entry.term, index: entry.index })
   sendAppend(step, leadership.pending)
   countSignatures(step)
 }
@@ -204,7 +241,7 @@ function changesVotersTwice(step: Step, certified: CertifiedPlan, causes: readon
   for (const cause of causes) {
     const next = applyCause(step.crypto, plan, cause)
     if (next === null) return true
-    if (!sameItems(next.voters, plan.voters)) changes += 1
+    if (changesVoters(plan, next)) changes += 1
     plan = next
   }
   return changes > 1

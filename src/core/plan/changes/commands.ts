@@ -70,6 +70,8 @@ interface CommandEffect {
   readonly name: string
 }
 
+type Outcome = CommandEffect | CommandRefusal
+
 export function applyCommand(
   crypto: Crypto,
   plan: Plan,
@@ -85,9 +87,9 @@ export function applyCommand(
   if (unauthorised !== null) return refusal(unauthorised.message, unauthorised.hint)
   const untimely = timeError(plan, what, at) ?? levelRefusal(plan, levelOfCommand(ordered.command))
   if (untimely !== null) return untimely
-  const done = execute(crypto, plan, what, ordered.command, proposed)
+  const done = execute(crypto, plan, what, proposed)
   if (isRefusal(done)) return done
-  const commands = [...plan.commands.filter((known) => at <= known.index + COMMAND_WINDOW)]
+  const commands = plan.commands.filter((known) => at <= known.index + COMMAND_WINDOW)
   commands.push({ id: ordered.id, index: ordered.index })
   return next({ ...done.changes, commands }, done.node, done.name)
 }
@@ -121,121 +123,138 @@ function timeError(plan: Plan, { ordered }: CommandCause, at: number): CommandRe
 function execute(
   crypto: Crypto,
   plan: Plan,
-  { ordered, targets, records, sealed, rotated, before, manifestsAtOnce }: CommandCause,
-  command: Command,
+  what: CommandCause,
   { by, index }: Pick<Cause, 'by' | 'index'>,
-): CommandEffect | CommandRefusal {
-  const recordOf = (id: NodeId): SignedRecord | undefined => records.find(({ record }) => record.id === id)
-  const targetOf = (word: string, at: number): NodeId | null => {
-    const id = targets[at]
-    if (id === undefined) return null
-    const name = memberOf(plan, id)?.name ?? recordOf(id)?.record.claim.name
-    return name === word || id.startsWith(word) ? id : null
-  }
+): Outcome {
+  const { command } = what.ordered
   switch (command.verb) {
-    case 'approve': {
-      const id = targetOf(command.node, 0)
-      return id === null ? unknown(command.node) : approve(crypto, plan, id, recordOf(id), command.as)
-    }
-    case 'revoke': {
-      const id = targetOf(command.node, 0)
-      return id === null ? unknown(command.node) : revoke(crypto, plan, id, recordOf(id))
-    }
-    case 'remove': {
-      const id = targetOf(command.node, 0)
-      const reset = has(plan, 'plan.departed.reset')
-        ? (command.reset ?? markInReason(ordered.why))
-        : undefined
-      return id === null ? unknown(command.node) : remove(plan, id, null, reset)
-    }
-    case 'demote': {
-      const id = targetOf(command.node, 0)
-      return id === null ? unknown(command.node) : demote(plan, id)
-    }
+    case 'approve':
+    case 'revoke':
+    case 'remove':
+    case 'demote':
+    case 'promote':
+    case 'act-run':
+    case 'restore':
+      return executeOnNode(crypto, plan, what, command, by)
     case 'replace': {
-      const [old, by] = [targetOf(command.old, 0), targetOf(command.new, 1)]
+      const old = targetOf(plan, what, command.old, 0)
       if (old === null) return unknown(command.old)
-      return by === null ? unknown(command.new) : replace(crypto, plan, old, by, recordOf(by))
-    }
-    case 'promote': {
-      const id = targetOf(command.node, 0)
-      if (id === null || sealed?.node !== id) return unknown(command.node)
-      if (!hasCurrentCopies(plan, sealed))
-        return refusal('the bucket or the webhook changed during the promotion', 'repeat the command', true)
-      const changes = promote(plan, sealed)
-      return changes === null ? notPromoted(plan, id) : { changes, node: id, name: 'promoted' }
+      const successor = targetOf(plan, what, command.new, 1)
+      if (successor === null) return unknown(command.new)
+      return replace(crypto, plan, old, successor, recordIn(what, successor))
     }
     case 'act-break':
       return breakLock(plan, command.attempt)
-    case 'act-run': {
-      const id = targetOf(command.node, 0)
-      if (id === null) return unknown(command.node)
-      const { acceptDowntime } = command
-      const error =
-        guardedCommandError(plan, { node: id, origin: ordered.origin, acceptDowntime }) ??
-        leaderError(plan, id, by)
-      if (error !== null) return refusal(error.message, error.hint, error.later)
-      return { changes: grantCommandLock(plan, id, acceptDowntime), node: id, name: 'run' }
-    }
-    case 'run-all': {
-      const error = runAllError(plan, command)
-      if (error !== null) return refusal(error.message, error.hint, error.later)
-      return { changes: { errand: beginGuardedCommands(plan, command, index) }, node: null, name: 'run-all' }
-    }
-    case 'config': {
-      const read =
-        levelOf(plan) > FIRST_LEVEL ? { ...command, settings: fromOldChange(command.settings) } : command
-      return manifestsAtOnce ? configureAtOnce(plan, read, ordered.index) : configure(plan, read)
-    }
-    case 'raise': {
-      const changes = raiseLevel(plan, command.level)
-      return isRefusal(changes) ? changes : { changes, node: null, name: 'raised' }
-    }
-    case 'archives': {
-      const changes = changeArchives(plan, command)
-      return isRefusal(changes) ? changes : { changes, node: null, name: 'archives' }
-    }
+    case 'run-all':
+      return runOnAll(plan, command, index)
+    case 'config':
+      return changeSettings(plan, what, command)
+    case 'raise':
+      return clusterWide('raised', raiseLevel(plan, command.level))
+    case 'archives':
+      return clusterWide('archives', changeArchives(plan, command))
     case 'sealed-setting': {
-      const changes = changeSealedSetting(plan, command)
-      const name = `${command.name}-${command.value === null ? 'removed' : 'set'}`
-      return isRefusal(changes) ? changes : { changes, node: null, name }
+      const action = command.value === null ? 'removed' : 'set'
+      return clusterWide(`${command.name}-${action}`, changeSealedSetting(plan, command))
     }
     case 'manifest': {
       const settings = changeManifest(plan, command)
-      return isRefusal(settings) ? settings : { changes: { settings }, node: null, name: 'manifest' }
+      return isRefusal(settings) ? settings : clusterWide('manifest', { settings })
     }
-    case 'upgrade': {
-      const error = upgradeError(plan, command)
-      const isBusy = isOsUnderWay(plan) || settingsUnderWay(plan)?.state === 'running'
-      if (error !== null) return refusal(error, 'see `muster rollout status`', isBusy)
-      return { changes: { os: beginOs(plan, command, before) }, node: null, name: 'upgrade-begun' }
-    }
-    case 'rollout': {
-      const changes = steer(plan, command)
-      return isRefusal(changes) ? changes : { changes, node: null, name: ROLLOUT_CAUSES[command.to] }
-    }
+    case 'upgrade':
+      return upgrade(plan, what, command)
+    case 'rollout':
+      return clusterWide(ROLLOUT_CAUSES[command.to], steer(plan, command))
     case 'rotate':
-      return rotate(plan, rotated, command.acceptDowntime)
-    case 'restore': {
-      const id = targetOf(command.node, 0)
-      if (id === null) return unknown(command.node)
-      if (!isReplaceable(plan)) return lockHeld(plan)
-      const error = backupError(plan, id)
-      if (error !== null) return refusal(error.message, error.hint)
-      const changes = beginFromBackup(plan, id, command)
-      if (
-        command.manifests !== undefined &&
-        !kubernetesSettingsSchema.nullable().safeParse(changes.settings.k3s).success
-      )
-        return refusal(
-          'the names and URLs of the backup’s manifests would exceed the size limit of the cluster’s settings',
-          'make room in the settings by shortening distribution.args or distribution.rules with `muster config edit`, then restore again',
-        )
-      return { changes, node: id, name: 'restore' }
-    }
+      return rotate(plan, what.rotated, command.acceptDowntime)
     default:
       return assertNever(command)
   }
+}
+
+/** Executes a command that names one node. */
+function executeOnNode(
+  crypto: Crypto,
+  plan: Plan,
+  what: CommandCause,
+  command: Extract<Command, { node: string }>,
+  leader: NodeId,
+): Outcome {
+  const id = targetOf(plan, what, command.node, 0)
+  if (id === null) return unknown(command.node)
+  switch (command.verb) {
+    case 'approve':
+      return approve(crypto, plan, id, recordIn(what, id), command.as)
+    case 'revoke':
+      return revoke(crypto, plan, id, recordIn(what, id))
+    case 'remove':
+      if (!has(plan, 'plan.departed.reset')) return remove(plan, id, null)
+      return remove(plan, id, null, command.reset ?? markInReason(what.ordered.why))
+    case 'demote':
+      return demote(plan, id)
+    case 'promote':
+      return what.sealed?.node === id ? promoteAgent(plan, what.sealed) : unknown(command.node)
+    case 'act-run': {
+      const { acceptDowntime } = command
+      const error =
+        guardedCommandError(plan, { node: id, origin: what.ordered.origin, acceptDowntime }) ??
+        leaderError(plan, id, leader)
+      if (error !== null) return refusal(error.message, error.hint, error.later)
+      return { changes: grantCommandLock(plan, id, acceptDowntime), node: id, name: 'run' }
+    }
+    case 'restore':
+      return restore(plan, id, command)
+    default:
+      return assertNever(command)
+  }
+}
+
+const recordIn = ({ records }: CommandCause, id: NodeId): SignedRecord | undefined =>
+  records.find(({ record }) => record.id === id)
+
+/** Returns the node that the leader chose for a name or ID prefix in the command, or null if it does not match. */
+function targetOf(plan: Plan, what: CommandCause, word: string, position: number): NodeId | null {
+  const id = what.targets[position]
+  if (id === undefined) return null
+  const name = memberOf(plan, id)?.name ?? recordIn(what, id)?.record.claim.name
+  return name === word || id.startsWith(word) ? id : null
+}
+
+/** Returns the outcome of a command that concerns no single node. `name` appears in the history. */
+const clusterWide = (name: string, changes: Partial<Plan> | CommandRefusal): Outcome =>
+  isRefusal(changes) ? changes : { changes, node: null, name }
+
+function runOnAll(plan: Plan, command: Extract<Command, { verb: 'run-all' }>, index: number): Outcome {
+  const error = runAllError(plan, command)
+  if (error !== null) return refusal(error.message, error.hint, error.later)
+  return clusterWide('run-all', { errand: beginGuardedCommands(plan, command, index) })
+}
+
+function upgrade(
+  plan: Plan,
+  { before }: CommandCause,
+  command: Extract<Command, { verb: 'upgrade' }>,
+): Outcome {
+  const error = upgradeError(plan, command)
+  const isBusy = isOsUnderWay(plan) || settingsUnderWay(plan)?.state === 'running'
+  if (error !== null) return refusal(error, 'see `muster rollout status`', isBusy)
+  return clusterWide('upgrade-begun', { os: beginOs(plan, command, before) })
+}
+
+function restore(plan: Plan, id: NodeId, command: Extract<Command, { verb: 'restore' }>): Outcome {
+  if (!isReplaceable(plan)) return lockHeld(plan)
+  const error = backupError(plan, id)
+  if (error !== null) return refusal(error.message, error.hint)
+  const changes = beginFromBackup(plan, id, command)
+  if (
+    command.manifests !== undefined &&
+    !kubernetesSettingsSchema.nullable().safeParse(changes.settings.k3s).success
+  )
+    return refusal(
+      'the names and URLs of the backup’s manifests would exceed the size limit of the cluster’s settings',
+      'make room in the settings by shortening distribution.args or distribution.rules with `muster config edit`, then restore again',
+    )
+  return { changes, node: id, name: 'restore' }
 }
 
 const unknown = (word: string): CommandRefusal =>
@@ -262,7 +281,7 @@ function approve(
   id: NodeId,
   record: SignedRecord | undefined,
   as: 'agent' | 'server',
-): CommandEffect | CommandRefusal {
+): Outcome {
   const member = memberOf(plan, id)
   const name = as === 'server' ? 'approved-server' : 'approved'
   if (member !== undefined) {
@@ -288,12 +307,7 @@ const notAdmitted = (plan: Plan, signed: SignedRecord, error: string): CommandRe
  * Revokes a node, and makes admission require approval so that the node cannot rejoin with a new key (rule 10 of
  * docs/protocol.md).
  */
-function revoke(
-  crypto: Crypto,
-  plan: Plan,
-  id: NodeId,
-  record: SignedRecord | undefined,
-): CommandEffect | CommandRefusal {
+function revoke(crypto: Crypto, plan: Plan, id: NodeId, record: SignedRecord | undefined): Outcome {
   const left = departedOf(plan, id)
   if (left?.why === 'revoked') return refusal(`${left.name} is already revoked`, 'nothing needs to be done')
   const member = memberOf(plan, id)
@@ -337,12 +351,7 @@ function serverRemoval(
   return begun ?? refusal('cannot remove or demote the only server', 'approve and promote another node first')
 }
 
-function remove(
-  plan: Plan,
-  id: NodeId,
-  successor: NodeId | null,
-  reset?: string,
-): CommandEffect | CommandRefusal {
+function remove(plan: Plan, id: NodeId, successor: NodeId | null, reset?: string): Outcome {
   const member = memberOf(plan, id)
   if (member === undefined)
     return refusal('the node is not a member of the cluster', 'nothing needs to be done')
@@ -356,7 +365,7 @@ function remove(
   return { changes: { ...changes, ...withoutGuardedCommand(plan, id) }, node: id, name: why }
 }
 
-function demote(plan: Plan, id: NodeId): CommandEffect | CommandRefusal {
+function demote(plan: Plan, id: NodeId): Outcome {
   const member = memberOf(plan, id)
   if (member?.role !== 'server') return refusal('the node is not a server', 'nothing needs to be done')
   const changes = serverRemoval(plan, id, 'demoted', null)
@@ -369,7 +378,7 @@ function replace(
   old: NodeId,
   by: NodeId,
   record: SignedRecord | undefined,
-): CommandEffect | CommandRefusal {
+): Outcome {
   const before = memberOf(plan, old)
   if (before === undefined)
     return refusal(
@@ -397,6 +406,13 @@ function replace(
   return { ...done, changes: { members, nextAddress, ...done.changes } }
 }
 
+function promoteAgent(plan: Plan, sealed: SealedSecret): Outcome {
+  if (!hasCurrentCopies(plan, sealed))
+    return refusal('the bucket or the webhook changed during the promotion', 'repeat the command', true)
+  const changes = promote(plan, sealed)
+  return changes === null ? notPromoted(plan, sealed.node) : { changes, node: sealed.node, name: 'promoted' }
+}
+
 function notPromoted(plan: Plan, id: NodeId): CommandRefusal {
   if (plan.act !== null) return lockHeld(plan)
   if (plan.voters.length >= SERVERS_MAX)
@@ -410,7 +426,7 @@ function notPromoted(plan: Plan, id: NodeId): CommandRefusal {
 }
 
 /** Forcibly releases a disruption lock or ends an agent's rollout step. This does not stop the holder's work. */
-function breakLock(plan: Plan, attempt: number): CommandEffect | CommandRefusal {
+function breakLock(plan: Plan, attempt: number): Outcome {
   const { act, datastore } = plan
   const rolloutStep = breakRolloutStep(plan, attempt)
   if (rolloutStep !== null)
@@ -444,8 +460,17 @@ type ConfigCommand = Extract<Command, { verb: 'config' }>
 
 const FIXED = PLAIN_SETTINGS.filter((name) => SETTINGS[name].isFixed)
 
+function changeSettings(
+  plan: Plan,
+  { manifestsAtOnce, ordered }: CommandCause,
+  given: ConfigCommand,
+): Outcome {
+  const command = levelOf(plan) > FIRST_LEVEL ? { ...given, settings: fromOldChange(given.settings) } : given
+  return manifestsAtOnce ? configureAtOnce(plan, command, ordered.index) : configure(plan, command)
+}
+
 /** Updates the plan's manifests without a rollout, then passes the other changed settings to `configure`. */
-function configureAtOnce(plan: Plan, command: ConfigCommand, seen: number): CommandEffect | CommandRefusal {
+function configureAtOnce(plan: Plan, command: ConfigCommand, seen: number): Outcome {
   const { k3s } = command.settings
   const settings = k3s == null ? plan.settings : changeManifests(plan, manifestsOf(k3s), seen)
   if (isRefusal(settings)) return settings
@@ -453,7 +478,7 @@ function configureAtOnce(plan: Plan, command: ConfigCommand, seen: number): Comm
   return configure({ ...plan, settings: { ...settings, k3s: shared } }, command)
 }
 
-function configure(plan: Plan, command: ConfigCommand): CommandEffect | CommandRefusal {
+function configure(plan: Plan, command: ConfigCommand): Outcome {
   const { settings: changed, acceptDowntime, labels: given = [] } = command
   const fixed = FIXED.filter((key) => changed[key] !== undefined && changed[key] !== plan.settings[key])
   if (fixed.length > 0)
@@ -508,9 +533,11 @@ function rollOut(
       `wait until the machine is back; if it never comes back, run ${osBreakText(plan)}`,
     )
   const error = kubernetesChangeError(plan, change)
-  return error === null
-    ? (changeKubernetes(plan, change) ?? {})
-    : refusal(error, settingsUnderWay(plan) === null ? 'nothing was changed' : 'see `muster rollout status`')
+  if (error === null) return changeKubernetes(plan, change) ?? {}
+  return refusal(
+    error,
+    settingsUnderWay(plan) === null ? 'nothing was changed' : 'see `muster rollout status`',
+  )
 }
 
 const guardedCommandFirst = ({ words }: CommandRollout): CommandRefusal =>
@@ -521,16 +548,11 @@ const guardedCommandFirst = ({ words }: CommandRollout): CommandRefusal =>
   )
 
 /** Rotates the cluster's secrets. Each server gets the new secret encrypted, and k3s adopts it in a rolling restart. */
-function rotate(
-  plan: Plan,
-  rotated: readonly SealedSecret[],
-  acceptDowntime: boolean,
-): CommandEffect | CommandRefusal {
+function rotate(plan: Plan, rotated: readonly SealedSecret[], acceptDowntime: boolean): Outcome {
   const { distribution } = plan.settings
   const agentGeneration = plan.agentGeneration + 1
-  const effect = (changes: Partial<Plan>): CommandEffect => ({ changes, node: null, name: 'rotated' })
   // Do not rotate the servers' secret in an etcd-only cluster, because etcd's CA is derived from that secret.
-  if (distribution === 'etcd') return effect({ agentGeneration })
+  if (distribution === 'etcd') return clusterWide('rotated', { agentGeneration })
   const servers = plan.members.filter(({ role }) => role === 'server').map(({ id }) => id)
   if (rotated.map(({ node }) => node).join() !== servers.join())
     return refusal(
@@ -543,7 +565,7 @@ function rotate(
     ...secret,
   }))
   const secrets = { agentGeneration, secrets: withCopies }
-  if (distribution === 'none') return effect(secrets)
+  if (distribution === 'none') return clusterWide('rotated', secrets)
   if (plan.act !== null) return lockHeld(plan)
   if (plan.errand !== undefined) return guardedCommandFirst(plan.errand)
   if (settingsUnderWay(plan) !== null || isOsUnderWay(plan))
@@ -554,7 +576,7 @@ function rotate(
   const tooFew = restartError(plan)
   if (plan.datastore.clusterId !== null && tooFew !== null && !acceptDowntime)
     return refusal(tooFew, 'accept the downtime with --accept-downtime, or add servers first')
-  return effect({ ...secrets, ...rotateK3s(plan, acceptDowntime) })
+  return clusterWide('rotated', { ...secrets, ...rotateK3s(plan, acceptDowntime) })
 }
 
 const ROLLOUT_CAUSES = {
