@@ -275,7 +275,8 @@ muster:
 
   # How long to wait for more machines before forming the cluster with fewer than expected. If the token expects one
   # machine, the default is 30s, or 3m with a rendezvous, because a later machine that does not find the first machine
-  # in time forms its own cluster.
+  # in time forms its own cluster. Once all expected machines are present, the wait is at most 8s, and a value of 3s or
+  # less skips it.
   settle: 10s
 
   # The IP addresses for peer connections (TCP) and relayed datagrams (UDP). Append :PORT to use a port other than 7946.

@@ -15,6 +15,7 @@ import { drawSchedule, type Schedule } from './engine/schedule.ts'
 import { createTrace } from './engine/trace.ts'
 import { runSchedule } from './engine/world.ts'
 import { drawMixed, MIXED_REQUIRED_COUNTERS } from './seeds/mixed-releases.ts'
+import { drawRack } from './seeds/racks.ts'
 
 const USAGE = `usage: npm run sim -- [--fresh [--seeds N]] [--json]
        npm run sim -- --seeds N [--from N] [--first] [--json]
@@ -29,6 +30,7 @@ const USAGE = `usage: npm run sim -- [--fresh [--seeds N]] [--json]
   --from N         the first seed (1)
   --fresh          derive the first seed from the commit, and also run the corpus
   --mixed          with --seeds or --seed: mix earlier releases with this one
+  --racks          with --seeds or --seed: start more machines than expected at once
   --first          end at the first failure
   --json           print the result as JSON
   --seed N         replay one seed as a transcript
@@ -44,6 +46,12 @@ exit codes: 0 no violation, 1 a rule broke or nothing was proven, 2 wrong usage`
 /** One in this many seeds runs twice, to compare the digests. */
 const RERUN_EVERY = 50
 
+interface SeedKind {
+  readonly draw: (seed: number) => Schedule
+  /** The command line flags that select this kind. */
+  readonly flags: readonly string[]
+}
+
 process.exitCode = await runCommand(USAGE, async (args) => {
   const values = flagsOf(args, {
     seeds: { type: 'string' },
@@ -53,6 +61,7 @@ process.exitCode = await runCommand(USAGE, async (args) => {
     corpus: { type: 'boolean', default: false },
     fresh: { type: 'boolean', default: false },
     mixed: { type: 'boolean', default: false },
+    racks: { type: 'boolean', default: false },
     first: { type: 'boolean', default: false },
     json: { type: 'boolean', default: false },
     everything: { type: 'boolean', default: false },
@@ -66,12 +75,10 @@ process.exitCode = await runCommand(USAGE, async (args) => {
     throw new UsageError('--seeds, --seed, --schedule and --corpus exclude each other')
   }
   const runs = wholeNumber('runs', values.runs, 1)
-  const one =
-    seed !== undefined
-      ? (values.mixed ? drawMixed : drawSchedule)(wholeNumber('seed', seed, 0))
-      : schedule !== undefined
-        ? scheduleIn(schedule)
-        : null
+  const kind = seedKindOf(values)
+  let one: Schedule | null = null
+  if (seed !== undefined) one = kind.draw(wholeNumber('seed', seed, 0))
+  if (schedule !== undefined) one = scheduleIn(schedule)
   if (values.shrink && one === null) throw new UsageError('--shrink requires --seed or --schedule')
   if (one !== null) {
     return values.shrink ? await shrinkAndReplay(one, runs, values.out) : await replay(one, values.everything)
@@ -84,11 +91,9 @@ process.exitCode = await runCommand(USAGE, async (args) => {
   let required: readonly string[] = []
   let generated = 0
   if (values.corpus) tallies.push(await tallyOf(corpusSchedules(), options))
-  else if (values.first || values.mixed) {
-    if (!values.first) required = MIXED_REQUIRED_COUNTERS
-    tallies.push(
-      await tallyOf(seededSchedules(wholeNumber('from', from ?? '1', 0), count, values.mixed), options),
-    )
+  else if (values.first || values.mixed || values.racks) {
+    if (values.mixed && !values.first) required = MIXED_REQUIRED_COUNTERS
+    tallies.push(await tallyOf(seededSchedules(wholeNumber('from', from ?? '1', 0), count, kind), options))
   } else {
     const isFresh = values.fresh || (from === undefined && seeds === undefined)
     const first = isFresh ? freshSeed() : wholeNumber('from', from ?? '1', 0)
@@ -115,11 +120,18 @@ function freshSeed(): number {
   return Number.parseInt(sha256(new TextEncoder().encode(stdout?.trim() ?? '')).slice(0, 10), 16)
 }
 
-function* seededSchedules(from: number, count: number, isMixed: boolean) {
+function seedKindOf({ mixed, racks }: { readonly mixed: boolean; readonly racks: boolean }): SeedKind {
+  if (mixed && racks) throw new UsageError('--mixed and --racks exclude each other')
+  if (mixed) return { draw: drawMixed, flags: ['--mixed'] }
+  if (racks) return { draw: drawRack, flags: ['--racks'] }
+  return { draw: drawSchedule, flags: [] }
+}
+
+function* seededSchedules(from: number, count: number, { draw, flags }: SeedKind) {
   for (let seed = from; seed < from + count; seed++) {
     yield {
-      schedule: (isMixed ? drawMixed : drawSchedule)(seed),
-      replay: `npm run sim -- --seed ${seed}${isMixed ? ' --mixed' : ''}`,
+      schedule: draw(seed),
+      replay: ['npm run sim -- --seed', seed, ...flags].join(' '),
     }
   }
 }

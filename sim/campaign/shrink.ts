@@ -136,7 +136,7 @@ const CHANGES: readonly ((schedule: Schedule) => Schedule)[] = [
   (schedule) => ({ ...schedule, network: { ...schedule.network, noticeMs: [1] } }),
   (schedule) => ({ ...schedule, cluster: { ...schedule.cluster, distribution: 'none' } }),
   (schedule) => ({ ...schedule, cluster: { ...schedule.cluster, servers: 'auto' } }),
-  (schedule) => ({ ...schedule, settleMs: 2_000 }),
+  (schedule) => ({ ...schedule, settleMs: 2_000, isRack: false }),
   (schedule) => ({ ...schedule, machines: schedule.machines.map((machine) => ({ ...machine, ...PLAIN })) }),
   (schedule) => ({ ...schedule, calmAt: Math.max(1, ...schedule.faults.map(({ at }) => at + 1)) }),
   (schedule) => ({ ...schedule, calmAt: Math.ceil(schedule.calmAt / 2) }),

@@ -33,6 +33,7 @@ export interface Scenario {
   readonly operator?: boolean
   readonly hasSlots?: boolean
   readonly hasGuardedCommands?: boolean
+  readonly isRack?: boolean
   readonly apps?: Schedule['apps']
   readonly settleMs?: number
   readonly byzantine?: ByzantinePlan
@@ -82,6 +83,7 @@ export function scheduleOf(scenario: Scenario): Schedule {
     ...(scenario.hasSlots === true ? { hasSlots: true } : {}),
     ...(scenario.hasGuardedCommands === true ? { hasGuardedCommands: true } : {}),
     ...(scenario.apps && { apps: scenario.apps }),
+    isRack: scenario.isRack === true,
     crypto: 'symbolic',
     encoded: false,
     calmAt: scenario.calmAt ?? 1_000,

@@ -60,6 +60,8 @@ export interface Schedule {
   readonly hasSlots?: boolean
   /** Operators run guarded commands, and machines have boot IDs. */
   readonly hasGuardedCommands?: boolean
+  /** The machines and faults stay within the conditions of rule 30, so only one cluster may form. */
+  readonly isRack?: boolean
   readonly apps?: readonly AppPlan[]
   readonly crypto: 'symbolic' | 'real'
   /** Messages and disks pass through the real encoding and schemas. */

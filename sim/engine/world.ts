@@ -32,6 +32,7 @@ export interface World {
   readonly hasSlots: boolean
   readonly hasServingChecks: boolean
   readonly hasGuardedCommands: boolean
+  readonly isRack: boolean
   /** Network and disks are always fast. */
   readonly isFast: boolean
   /** Messages are lost even in the fault-free phase, so some machine has always just missed a heartbeat. */
@@ -161,6 +162,7 @@ export async function runSchedule(
       (fault) => fault.kind === 'upgrade' && fault.image.startsWith('podless'),
     ),
     hasGuardedCommands: schedule.hasGuardedCommands === true,
+    isRack: schedule.isRack === true,
     isFast:
       schedule.network.ordered &&
       schedule.network.bytesPerSecond === undefined &&

@@ -54,6 +54,7 @@ export function disableTimers(state: NodeState): void {
   founding.standAt = millis(FAR_FUTURE)
   founding.backoffMs = 1
   founding.readySince = millis(NOW)
+  founding.firstCandidacyAt = null
   founding.othersAt = null
   founding.repeatedAt = null
   const { candidacy } = founding

@@ -4,6 +4,7 @@ import { readCorpus } from '../campaign/corpus.ts'
 import { flagsOf, runCommand, wholeNumber } from '../campaign/flags.ts'
 import { drawSchedule, type Schedule } from '../engine/schedule.ts'
 import { drawMixed } from '../seeds/mixed-releases.ts'
+import { drawRack } from '../seeds/racks.ts'
 import { mutants } from './list.ts'
 
 const USAGE = `usage: node --import HOOK sim/mutants/detect.ts [--seeds N] [--from N] [--kind KIND]
@@ -23,6 +24,9 @@ const KINDS: Readonly<Record<string, (schedule: Schedule) => boolean>> = {
   shutdowns: ({ faults }) => faults.some(({ kind }) => kind === 'shutdown'),
   'quorum-losses': ({ faults }) => faults.some(({ kind }) => kind === 'quorum-loss'),
 }
+
+/** The kinds of seed that have a generator of their own. */
+const GENERATORS: Readonly<Record<string, (seed: number) => Schedule>> = { mixed: drawMixed, racks: drawRack }
 
 export interface MutantResult {
   /** The violation that revealed the bug, or null if there was none. */
@@ -51,7 +55,7 @@ process.exitCode = await runCommand(USAGE, async (args) => {
   let drawn = 0
   let next = from
   const nextFrom = (seed: number): Schedule => {
-    const schedule = (isMixed ? drawMixed : drawSchedule)(seed)
+    const schedule = (GENERATORS[values.kind] ?? drawSchedule)(seed)
     const isWanted = KINDS[values.kind]?.(schedule) ?? true
     return isWanted ? schedule : nextFrom(seed + 1)
   }
@@ -69,8 +73,8 @@ process.exitCode = await runCommand(USAGE, async (args) => {
   const lines = failures[0]?.text.split('\n')
   const [firstLine] = lines ?? []
   const where = lines?.at(-1)?.trim() ?? ''
-  const by =
-    firstLine === undefined ? null : where.startsWith('corpus') ? `${where}: ${firstLine}` : firstLine
+  const prefix = where.startsWith('corpus') ? `${where}: ` : ''
+  const by = firstLine === undefined ? null : `${prefix}${firstLine}`
   const result: MutantResult = { by, seeds: drawn }
   console.log(JSON.stringify(result))
   return 0

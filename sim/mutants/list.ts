@@ -35,10 +35,26 @@ export const mutants: readonly Mutant[] = [
     to: 'const repeated = message.term === founding.term',
   },
   {
+    seedKind: 'racks',
+    name: 'bootstrap: a rack forms as soon as the expected machines are present',
+    file: 'bootstrap/extra-machines.ts',
+    from: 'if (settleMs <= SHORT_SETTLE_MS) return 0',
+    to: 'return 0',
+  },
+  {
+    seedKind: 'racks',
+    name: 'bootstrap: a rack forms without a majority of the known machines',
+    file: 'bootstrap/extra-machines.ts',
+    from: 'return Math.max(quorum, majority)',
+    to: 'return quorum',
+  },
+  {
     name: 'bootstrap: the quorum is one too small',
     file: 'plan/genesis.ts',
     from: 'majorityOf(expect + slackOf(expect))',
     to: 'majorityOf(expect + slackOf(expect)) - 1',
+    // The majority of the known machines would mask this bug.
+    also: { file: 'bootstrap/extra-machines.ts', from: '(quorum, majority)', to: '(quorum, majority - 1)' },
   },
   {
     name: 'bootstrap: the quorum does not allow for an extra machine',

@@ -19,6 +19,7 @@ export interface Mutant {
     | 'address'
     | 'failover'
     | 'mixed'
+    | 'racks'
     | 'manifests'
     | 'shutdowns'
     | 'disks'

@@ -1,6 +1,6 @@
 /**
- * Checks rules 1 and 2 during bootstrap: there is one genesis, and promises and acceptances are persisted before they
- * are sent.
+ * Checks rules 1, 2 and 30 during bootstrap: there is one genesis, and promises and acceptances are persisted before
+ * they are sent.
  */
 import type { NodeId } from '../../src/core/base/ids.ts'
 import type { Message } from '../../src/core/protocol.ts'
@@ -111,6 +111,9 @@ export function createBootstrapOracle(
       const others = [...geneses.keys()]
       if (others.length > 1 && exemption() === null) {
         violate(1, `two geneses are certified: ${others.map(short).join(' and ')} (the second on ${id})`)
+      }
+      if (others.length > 1 && world().isRack) {
+        violate(30, `machines that started together formed two clusters (the second on ${id})`)
       }
     }
     const { term, acceptances } = certified.certificate

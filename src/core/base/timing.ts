@@ -55,6 +55,18 @@ export const GOSSIP_FANOUT = 2
 /** The maximum number of peers to which a node directly sends a new gossip record or a new plan. */
 export const PUSH_MAX = 64
 
+/**
+ * Once the expected machines are present, bootstrap waits until no new machine has appeared for this long. That allows
+ * five seconds for a late link, and three for an mDNS query and a handshake.
+ */
+export const STABLE_DISCOVERY_MS = 8_000
+/** A `settle` of up to this long leaves no time for a late link, so the expected machines form a cluster at once. */
+export const SHORT_SETTLE_MS = 3_000
+/**
+ * How long a bootstrap candidate insists on a majority of the machines that it knows, because they may be fake. This
+ * exceeds RECORD_FRESH_MS, after which a vanished machine no longer counts.
+ */
+export const MAJORITY_WAIT_MS = 60_000
 /** Nodes propose a new cluster in a fixed order and this far apart, so that their proposals rarely compete. */
 export const CANDIDATE_RANK_WAIT_MS = 1_500
 /** How often a bootstrap candidate resends its requests. This exceeds a round trip on a bad link. */

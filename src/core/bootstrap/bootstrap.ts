@@ -27,6 +27,7 @@ import { acceptanceStatement, bootstrapQuorum, genesisIdOf } from '../plan/genes
 import type { BootstrapPromise, MessageOf, Proposal, ProposalLayer } from '../protocol.ts'
 import type { NodeState } from '../state.ts'
 import { noteCandidacy, noteRepeat, rivalUntil, termToExceed } from './candidates.ts'
+import { discoveryEndsAt, votesNeeded } from './extra-machines.ts'
 import {
   highestAccepted,
   isExhausted,
@@ -45,6 +46,7 @@ export const startBootstrap = (now: Millis): BootstrapState => ({
   standAt: now,
   backoffMs: BOOTSTRAP_BACKOFF_MS,
   readySince: null,
+  firstCandidacyAt: null,
   othersAt: null,
   repeatedAt: null,
   stood: new Map(),
@@ -79,7 +81,7 @@ export function tickBootstrap(step: Step): void {
   }
   if (bootstrapRefusal(state, now) !== null) {
     founding.candidacy = null
-    founding.readySince = null
+    resetWaits(founding)
     return
   }
   if (founding.candidacy !== null) {
@@ -90,9 +92,14 @@ export function tickBootstrap(step: Step): void {
   if (dueAt !== null && now >= dueAt) startCandidacy(step)
 }
 
+function resetWaits(founding: BootstrapState): void {
+  founding.readySince = null
+  founding.firstCandidacyAt = null
+}
+
 /**
- * Each newly found machine delays bootstrap by `settleMs`. Once there is a quorum, the total delay is limited to this
- * multiple of `settleMs`.
+ * Each newly found machine delays bootstrap by up to `settleMs`. Once there is a quorum, the total delay is limited to
+ * this multiple of `settleMs`.
  */
 const SETTLE_TIMES = 6
 
@@ -102,22 +109,18 @@ function candidacyDueAt(state: NodeState, now: Millis): Millis | null {
   const rank = eligible.findIndex((record) => record.id === state.id)
   const quorum = bootstrapQuorum(settings.expect)
   if (rank < 0 || eligible.length < quorum || !mayPropose(state)) {
-    founding.readySince = null
+    resetWaits(founding)
     return null
   }
-  // Stop waiting once the configured number of initial machines is present. If that number is 1, keep waiting anyway,
-  // because this machine may still discover an existing cluster.
-  const complete = eligible.length >= settings.expect && settings.expect > 1
   founding.readySince ??= now
   // Each newly found machine delays bootstrap. Limit the total delay, so that fake nodes cannot block it forever.
   const latestAt = founding.readySince + SETTLE_TIMES * settings.settleMs
-  const settledAt = complete ? now : Math.min(state.gossip.newcomerAt + settings.settleMs, latestAt)
+  const settledAt = Math.min(discoveryEndsAt(state, eligible.length), latestAt)
   // If another node is trying to form the cluster, wait for its attempt to time out. The nodes then start at staggered
   // times, so that their attempts do not collide.
   const rivalEndsAt = rivalUntil(founding, state.durable.founding.accepted?.layers.length ?? 0)
-  const rankedAt =
-    Math.max(founding.readySince, complete ? 0 : settledAt, rivalEndsAt) + rank * CANDIDATE_RANK_WAIT_MS
-  return Math.max(rankedAt, settledAt, founding.standAt, Math.min(latencyKnownAt(state), latestAt)) as Millis
+  const rankedAt = Math.max(founding.readySince, settledAt, rivalEndsAt) + rank * CANDIDATE_RANK_WAIT_MS
+  return Math.max(rankedAt, founding.standAt, Math.min(latencyKnownAt(state), latestAt)) as Millis
 }
 
 /**
@@ -133,6 +136,7 @@ function startCandidacy(step: Step): void {
   const { state } = step
   const { founding, durable } = state
   const next = term(durable.founding.term + 1)
+  founding.firstCandidacyAt ??= step.now
   founding.candidacy = {
     term: next,
     startedAt: step.now,
@@ -153,9 +157,13 @@ function startCandidacy(step: Step): void {
 
 function advanceCandidacy(step: Step, candidacy: Candidacy): void {
   const { state, now } = step
-  const quorum = bootstrapQuorum(state.settings.expect)
   const known = eligibleFounders(state, now).map((record) => record.id)
-  if (candidacy.proposal === null && candidacy.promises.size >= quorum) {
+  // The number of votes needed changes during a candidacy, as machines appear and vanish.
+  if (candidacy.proposal !== null) {
+    certifyIfAccepted(step, candidacy)
+  } else if (candidacy.promises.size < votesNeeded(state, known.length, now)) {
+    candidacy.quorumAt = null
+  } else {
     candidacy.quorumAt ??= now
     const missing = known.filter((id) => !candidacy.promises.has(id))
     if (now >= awaitedUntil(state, candidacy.quorumAt, missing)) propose(step, candidacy)
@@ -297,7 +305,8 @@ export function handleRefused(step: Step, from: NodeId, message: MessageOf<'foun
     candidacy.refusals.set(from, message.promised)
     const founders = eligibleFounders(state, step.now).map((record) => record.id)
     const elapsedMs = step.now - candidacy.startedAt
-    const blockingTerm = termToExceed(founders, candidacy.refusals, state.settings.expect, elapsedMs)
+    const quorum = votesNeeded(state, founders.length, step.now)
+    const blockingTerm = termToExceed(founders, candidacy.refusals, quorum, elapsedMs)
     if (blockingTerm !== null) yieldToTerm(step, candidacy, blockingTerm)
   } else if (message.reason === 'term-jump') {
     // A peer raises its Paxos term by at most TERM_JUMP_MAX per message, and this peer is further behind than that.
@@ -385,7 +394,8 @@ function propose(step: Step, candidacy: Candidacy): void {
     members: genesis.members.length,
   })
   accept(step, candidacy.term, state.id, value)
-  collectAcceptance(step, candidacy, state.id, signAcceptance(step, candidacy.term, id))
+  candidacy.acceptances.set(state.id, signAcceptance(step, candidacy.term, id))
+  certifyIfAccepted(step, candidacy)
 }
 
 // --- Paxos phase 2: accepting a proposed cluster -------------------------------------------------------
@@ -460,14 +470,14 @@ export function handleAccepted(step: Step, from: NodeId, message: MessageOf<'acc
     refuse(step, from, 'accepted', 'not signed over the proposed genesis')
     return
   }
-  collectAcceptance(step, candidacy, node, signature)
+  candidacy.acceptances.set(node, signature)
+  certifyIfAccepted(step, candidacy)
 }
 
-function collectAcceptance(step: Step, candidacy: Candidacy, node: NodeId, signature: Uint8Array): void {
-  const { state } = step
-  candidacy.acceptances.set(node, signature)
-  if (candidacy.proposal === null || candidacy.acceptances.size < bootstrapQuorum(state.settings.expect))
-    return
+function certifyIfAccepted(step: Step, candidacy: Candidacy): void {
+  const { state, now } = step
+  const quorum = votesNeeded(state, eligibleFounders(state, now).length, now)
+  if (candidacy.proposal === null || candidacy.acceptances.size < quorum) return
   const acceptances = sortedBy(candidacy.acceptances, ([id]) => id).map(([id, s]) => ({
     node: id,
     signature: s,

@@ -13,7 +13,6 @@ import {
   CANDIDATE_GONE_MS,
   CANDIDATE_TIMEOUT_MS,
 } from '../base/timing.ts'
-import { bootstrapQuorum } from '../plan/genesis.ts'
 import type { BootstrapState, CandidacyCount } from './state.ts'
 
 const CANDIDATES_MAX = 1_024
@@ -58,11 +57,11 @@ export function rivalUntil({ othersAt, repeatedAt }: BootstrapState, rounds: num
 export function termToExceed(
   founders: readonly NodeId[],
   refusals: ReadonlyMap<NodeId, Term>,
-  expect: number,
+  quorum: number,
   elapsedMs: number,
 ): Term | null {
   const terms = founders.flatMap((id) => refusals.get(id) ?? []).sort((a, b) => a - b)
   if (elapsedMs >= CANDIDACY_PAUSE_MAX_MS) return terms.at(-1) ?? null
-  const lacking = bootstrapQuorum(expect) - (founders.length - terms.length)
+  const lacking = quorum - (founders.length - terms.length)
   return lacking <= 0 ? null : (terms[lacking - 1] ?? terms.at(-1) ?? null)
 }

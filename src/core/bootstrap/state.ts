@@ -31,6 +31,8 @@ export interface BootstrapState {
   backoffMs: number
   /** Since when this node has continuously seen enough machines to form a cluster. */
   readySince: Millis | null
+  /** When this node first became a candidate after `readySince`. */
+  firstCandidacyAt: Millis | null
   /** When another node last started an attempt to form the cluster, or sent a proposal for it. */
   othersAt: Millis | null
   /** When that node last showed that it is still collecting signatures for its proposal. */

@@ -15,6 +15,7 @@ import {
   UNREACHABLE_AFTER_MS,
 } from '../base/timing.ts'
 import { eligibleFounders } from '../bootstrap/bootstrap.ts'
+import { discoveryEndsAt } from '../bootstrap/extra-machines.ts'
 import { isDataSeen, isSeen, visibleGeneses } from '../bootstrap/joining.ts'
 import { isExhausted } from '../bootstrap/proposal.ts'
 import { otherTokenProblem } from '../bootstrap/starting-over.ts'
@@ -129,11 +130,15 @@ function ownProblems(state: NodeState, now: Millis): HostProblem[] {
   const others = conflictingGeneses(state, now)
   if (genesisId !== null && others.length > 0 && otherTokenProblem(state) === null) {
     const list = others.map((id) => `${id.slice(0, 12)} (${genesisNodesText(state, id)})`).join(', ')
+    const choice =
+      state.durable.certified?.index === 0
+        ? 'this machine has never seen a leader in its cluster. Keep a cluster whose status shows a leader'
+        : 'keep the cluster that has your apps and data'
     problems.push({
       code: 'genesis.conflict',
       severity: 'error',
       message: `there are two clusters with this token: this one is ${genesisId.slice(0, 12)}, the other ${list}`,
-      hint: 'both clusters keep running. Keep the one that has your apps and data, and run `muster token pin` there. Give that token to the machines of the unwanted cluster, and run `muster reset` and `systemctl restart muster` on them',
+      hint: `${choice}, and run \`muster token pin\` there. Give that token to the machines of the unwanted cluster, and run \`muster reset\` and \`systemctl restart muster\` on them`,
     })
   }
   problems.push(...generationProblems(state, now))
@@ -256,7 +261,7 @@ function longWaitProblem(state: NodeState, now: Millis): HostProblem | null {
         code: 'founding.unanswered',
         severity: 'warning',
         message: 'enough machines were found to form the cluster, but too few of them respond',
-        hint: 'check that firewalls allow TCP in both directions between all machines. Then run `muster status` on each machine to look for problems',
+        hint: 'check that firewalls allow TCP in both directions between all machines, and that no machine’s MTU is larger than the switches allow (jumbo frames). Then run `muster status` on each machine to look for problems',
       }
     case 'held':
       // If a problem on this machine blocks bootstrap, the status already shows that problem, so add no warning.
@@ -317,15 +322,19 @@ function reachabilityProblems(state: NodeState, now: Millis): HostProblem[] {
     const isElecting = isIn && plan.voters.length - unreachable.length >= needed
     const isShort = isElecting && now - leaderlessSince < ELECTING_MS
     const reconnectHint = `; power on or reconnect the unreachable servers${isAlone ? ISOLATED_HINT : ''}; if most are permanently lost, run \`muster recover\`${olderMusterHint(plan)}`
+    const neededText =
+      plan.voters.length === 1 ? 'the only server is' : `${needed} of ${plan.voters.length} servers are`
+    const unreachableText = `${unreachable.join(', ')} ${unreachable.length === 1 ? 'is' : 'are'}`
+    const memberHint = `everything keeps running${unreachable.length === 0 ? '' : reconnectHint}`
     problems.push({
       code: 'leader.none',
       severity: isShort ? 'info' : 'error',
       message:
         unreachable.length === 0 || isShort
           ? 'no leader at the moment: the servers are electing one'
-          : `no leader: ${plan.voters.length === 1 ? 'the only server is' : `${needed} of ${plan.voters.length} servers are`} needed, but ${unreachable.join(', ')} ${unreachable.length === 1 ? 'is' : 'are'} unreachable`,
+          : `no leader: ${neededText} needed, but ${unreachableText} unreachable`,
       hint: isIn
-        ? `everything keeps running${unreachable.length === 0 ? '' : reconnectHint}`
+        ? memberHint
         : `power on or reconnect the unreachable servers: only they can admit this node. If most were wiped or are permanently lost, run \`muster recover\` on a remaining server, and then on each agent${olderMusterHint(plan)}`,
     })
   } else if (isIn && now - state.startedAt >= UNREACHABLE_AFTER_MS) {
@@ -445,6 +454,9 @@ function bootstrapWait(state: NodeState, now: Millis): { key: string; text: stri
       key: 'settle',
       text: `late machines: ${here} of ${expect} are here, enough to form a cluster soon`,
     }
+  const isDiscovering = state.founding.firstCandidacyAt === null && now < discoveryEndsAt(state, here)
+  if (isDiscovering && expect > 1)
+    return { key: 'newcomers', text: `any further machines: ${here} are here, enough to form a cluster soon` }
   return { key: 'founding', text: 'the cluster to form' }
 }
 

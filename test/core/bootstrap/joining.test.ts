@@ -122,6 +122,23 @@ describe('a node that has not joined a cluster', () => {
     expect(problem?.message).toContain(genesisIn(world.actor(0)).id.slice(0, 12))
   })
 
+  test.each([
+    ['has a leader', 'keep the cluster that has your apps'],
+    ['never had a leader', 'this machine has never seen a leader in its cluster'],
+  ])('says which of two clusters to keep if its own cluster %s', async (own, hint) => {
+    const { other } = await twoClusters()
+    const world = await createWorld({ count: 3, off: () => true })
+    world.drop = (_from, _to, { kind }) => own === 'never had a leader' && kind === 'poll'
+    for (const actor of world.actors) world.switchOn(actor)
+    world.pass(10_000)
+    advertise(world, world.actor(0), other.id)
+    const certified = { genesis: other.genesis, certificate: other.certificate }
+    world.receive(world.actor(0), world.actor(1).id, { kind: 'genesis.share', certified })
+    const problem = statusIn(world, world.actor(0)).problems.find(({ code }) => code === 'genesis.conflict')
+    expect(problem?.hint).toContain(hint)
+    expect(problem?.hint).not.toContain('running')
+  })
+
   test('picks the cluster that its pinned token names if two clusters are visible', async () => {
     const { world, other } = await twoClusters('own')
     const newcomer = world.actor(3)

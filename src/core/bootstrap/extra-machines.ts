@@ -1,0 +1,35 @@
+/**
+ * Keeps more machines than `expect` + 1 from forming two clusters (rule 30 of docs/protocol.md). Two quorums of
+ * `expect` need not overlap among so many machines. A node therefore waits until discovery is stable, and then needs a
+ * majority of the machines that it found.
+ */
+
+import type { Millis } from '../base/ids.ts'
+import { MAJORITY_WAIT_MS, SHORT_SETTLE_MS, STABLE_DISCOVERY_MS } from '../base/timing.ts'
+import { bootstrapQuorum } from '../plan/genesis.ts'
+import { majorityOf } from '../plan/quorum.ts'
+import type { NodeState } from '../state.ts'
+
+/** A candidate connects to every voter, so this stays below the host's limit for connections to non-members. */
+const MAJORITY_MAX = 256
+
+/** Returns when this node stops waiting for further machines, unless it finds a new one before then. */
+export function discoveryEndsAt({ settings, gossip }: NodeState, eligibleCount: number): number {
+  const { expect, settleMs } = settings
+  // A machine that expects only itself always waits in full, because it may still discover an existing cluster.
+  if (eligibleCount < expect || expect === 1) return gossip.newcomerAt + settleMs
+  if (settleMs <= SHORT_SETTLE_MS) return 0
+  return gossip.newcomerAt + Math.min(settleMs, STABLE_DISCOVERY_MS)
+}
+
+/**
+ * Returns how many promises and acceptances this candidate needs now. Other nodes cannot verify which machines it
+ * knows, so they check only `bootstrapQuorum`.
+ */
+export function votesNeeded({ settings, founding }: NodeState, eligibleCount: number, now: Millis): number {
+  const quorum = bootstrapQuorum(settings.expect)
+  const campaignedMs = now - (founding.firstCandidacyAt ?? now)
+  if (settings.expect === 1 || campaignedMs >= MAJORITY_WAIT_MS) return quorum
+  const majority = Math.min(majorityOf(eligibleCount), MAJORITY_MAX)
+  return Math.max(quorum, majority)
+}
