@@ -32,6 +32,7 @@ export async function openNetwork(
     },
     isMember: driver.isMember,
     members: () => driver.members().length,
+    knownWhileForming: driver.knownWhileForming,
     isWhole: () => driver.members().length > 0 && driver.members().every(({ alive }) => alive),
     isOutside: observed.isAt,
     leader: () => driver.status().cluster.leader,

@@ -21,6 +21,7 @@ import { certifiedOf, departureOf, planOf } from '../../core/consensus/voters.ts
 import type { Effect, Event, NodeStart } from '../../core/events.ts'
 import type { ClusterGeneration } from '../../core/generations/generation.ts'
 import type { RecoverySurvey } from '../../core/generations/survey.ts'
+import { mayPromise } from '../../core/gossip/gossip.ts'
 import { withoutHeartbeat } from '../../core/kubernetes/etcd-heartbeat.ts'
 import type { KubernetesSettings } from '../../core/kubernetes/settings.ts'
 import { mayLeave } from '../../core/membership/departure.ts'
@@ -130,6 +131,8 @@ export interface CoreDriver {
   /** Returns the newest cluster plan that has a certificate proving that it was committed. */
   plan(): Plan | null
   members(): ReturnType<typeof otherMembers>
+  /** The machines that gossip has found, or null unless this machine may still form a cluster. */
+  knownWhileForming(): ReadonlySetLike<NodeId> | null
   clusterMembers(): readonly ClusterMember[]
   /** Whether the node is a cluster member. This must be cheap, because it runs for every chunk of a download. */
   isMember(id: NodeId): boolean
@@ -495,6 +498,7 @@ export function startCoreDriver(crypto: Crypto, machine: CoreHost, given: NodeSt
     plan: () => planOf(state),
     clusterMembers: () => clusterMembers(state, clock()),
     members: () => otherMembers(state, clock()),
+    knownWhileForming: () => (mayPromise(state) ? state.gossip.records : null),
     isMember: (id) => {
       const plan = planOf(state)
       return plan !== null && memberOf(plan, id) !== undefined
@@ -559,6 +563,7 @@ export function startReadOnlyDriver(crypto: Crypto, bugs: Bugs, given: NodeStart
     plan: () => null,
     members: () => [],
     clusterMembers: () => [],
+    knownWhileForming: () => null,
     isMember: () => false,
     advertisedAddresses: () => [],
     targetsOf: () => [],

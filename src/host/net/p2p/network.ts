@@ -9,7 +9,7 @@ import { startAccessRevocation } from './admission/access-revocation.ts'
 import { BLOCKED_MS } from './admission/blocked-peers.ts'
 import { createGatekeeper } from './admission/connection-gater.ts'
 import { trackConnectedPeers } from './connections/connected-peers.ts'
-import { limitConnections } from './connections/connection-limit.ts'
+import { CONNECTIONS_KEPT, limitConnections } from './connections/connection-limit.ts'
 import { watchConnections } from './connections/connections.ts'
 import { closeIdleConnections } from './connections/idle-connections.ts'
 import { pingConnection } from './connections/yamux.ts'
@@ -27,7 +27,7 @@ import { createSwarm } from './swarm.ts'
 import type { Network, NetworkOptions } from './types.ts'
 
 export async function startNetwork(options: NetworkOptions): Promise<Network> {
-  const { isInside, members = () => 0 } = options
+  const { isInside, members = () => 0, knownWhileForming = () => null } = options
   const pathTo = (peer: string) => options.pathTo?.(nodeId(peer)) ?? null
   const listen = options.listen.map((text) => parseAddress(text))
   const configured = options.peers.map((text) => ({ text, address: parseAddress(text) }))
@@ -126,10 +126,16 @@ export async function startNetwork(options: NetworkOptions): Promise<Network> {
   const records = dht && startDhtClient(dht, store, options)
   parts.defer(() => records?.stop())
   await multicast?.begin({
-    onPeer: dialling.heard,
+    onPeer: (peer, announced) => {
+      dialling.heard(peer, announced)
+      // Two large groups that each have enough connections would otherwise never meet, and would form two clusters.
+      const isUnknown = knownWhileForming()?.has(nodeId(peer)) === false
+      if (isUnknown && connections.peers().length >= CONNECTIONS_KEPT) dialling.want(peer)
+    },
     peers: () => connections.peers().length,
     isConnected: (peer) => connections.direct(peer) !== null,
-    members,
+    members: () => knownWhileForming()?.size ?? members(),
+    isForming: () => knownWhileForming() !== null,
   })
   problems.refresh()
 

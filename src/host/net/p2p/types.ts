@@ -35,6 +35,8 @@ export interface NetworkOptions extends NetworkCallbacks {
   /** Whether the peer is a cluster member. Only members may connect with an old token's key. */
   isMember(peer: NodeId): boolean
   members?(): number
+  /** The machines that gossip has found, or null unless this machine may still form a cluster. */
+  knownWhileForming?(): ReadonlySetLike<NodeId> | null
   leader?(): string | null
   isWhole?(): boolean
   /** Whether the IP is this machine's public address, as other machines see it. */

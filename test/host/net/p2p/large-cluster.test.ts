@@ -43,7 +43,13 @@ describe('in a large cluster,', () => {
     }
     expect([2, 16, 20, 100, 1_000].map((on) => answering(on))).toEqual([2, 6, 6, 6, 6])
     expect([2, 16, 20].map((on) => answering(on, 1_000))).toEqual([2, 6, 6])
-    expect([0, 1, 15, 16].map((peers) => nextPauseMs(4_000, peers))).toEqual([5_000, 8_000, 8_000, 300_000])
+    expect([0, 1, 15, 16].map((peers) => nextPauseMs(4_000, peers, false))).toEqual([
+      5_000, 8_000, 8_000, 300_000,
+    ])
+  })
+
+  it('a machine with peers repeats its mDNS query every second until a cluster exists', () => {
+    expect([0, 1, 16].map((peers) => nextPauseMs(4_000, peers, true))).toEqual([5_000, 1_000, 1_000])
   })
 
   it('the delay between attempts to reach a peer through a relay grows with the number of offline machines, up to five minutes', () => {

@@ -1,6 +1,6 @@
 /**
  * Discovers peers with mDNS. By default every node answers every query, which costs 3 kB per query with ten nodes.
- * Queries therefore back off exponentially, and in a large network only some nodes answer.
+ * Queries therefore back off exponentially once a cluster exists, and in a large network only some nodes answer.
  */
 import type { RemoteInfo } from 'node:dgram'
 import type { PeerDiscovery, Startable } from '@libp2p/interface'
@@ -25,6 +25,11 @@ const NO_PEERS_PAUSE_MS = 5_000
  * The maximum mDNS query interval once this node has peers. It can be long because new machines send their own queries.
  */
 const LAST_PAUSE_MS = 300_000
+/**
+ * The maximum mDNS query interval while this node and its peers may form a cluster. Machines behind a late link must be
+ * found within STABLE_DISCOVERY_MS, or they form a second cluster.
+ */
+const FORMING_PAUSE_MS = 1_000
 const DUPLICATE_MS = 100
 const NAME_BYTES = 8
 /** Limits an mDNS response to one unfragmented datagram. */
@@ -53,6 +58,7 @@ interface MdnsListener {
   peers(): number
   isConnected(peer: string): boolean
   members(): number
+  isForming(): boolean
 }
 
 const NO_LISTENER: MdnsListener = {
@@ -60,6 +66,7 @@ const NO_LISTENER: MdnsListener = {
   peers: () => 0,
   isConnected: () => false,
   members: () => 0,
+  isForming: () => false,
 }
 
 /**
@@ -70,7 +77,8 @@ const NO_LISTENER: MdnsListener = {
 export const shouldAnswer = (peers: number, members: number, random: number): boolean =>
   random * (peers < CONNECTIONS_KEPT ? peers : members) < ANSWERS_WANTED
 
-export function nextPauseMs(pauseMs: number, peers: number): number {
+export function nextPauseMs(pauseMs: number, peers: number, isForming: boolean): number {
+  if (isForming && peers > 0) return nextBackOffMs(pauseMs, FORMING_PAUSE_MS)
   if (peers >= ENOUGH_PEERS) return LAST_PAUSE_MS
   return nextBackOffMs(pauseMs, peers === 0 ? NO_PEERS_PAUSE_MS : LAST_PAUSE_MS)
 }
@@ -350,7 +358,7 @@ class MdnsQuerier implements MdnsDiscovery {
       if (performance.now() - this.#askedAt >= this.#pause / 2) {
         this.#service.mdns?.query(questionFor(this.#tag))
       }
-      this.#pause = nextPauseMs(this.#pause, this.#listener.peers())
+      this.#pause = nextPauseMs(this.#pause, this.#listener.peers(), this.#listener.isForming())
       this.#scheduleQuery()
     }, pause)
   }
