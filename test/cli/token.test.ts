@@ -32,6 +32,11 @@ describe('muster token new', () => {
     expect(stderr).not.toContain(stdout.trim())
   })
 
+  it('says that --expect also counts agents', async () => {
+    const { stderr } = await run(['token', 'new', '--expect', '3', '--network', 'shop-12'])
+    expect(stderr).toContain('every machine that starts together, including agents')
+  })
+
   it('generates a different secret each time', async () => {
     const secrets = await Promise.all(Array.from({ length: 20 }, () => newToken()))
     expect(new Set(secrets.map((text) => String(parseToken(text).secret.reveal()))).size).toBe(20)

@@ -14,6 +14,9 @@ interface Options extends JsonOption {
 const SECRET_BYTES = 32
 
 const HELP = `
+For --expect, count every machine that starts together, including agents. If more machines start than that, a network
+partition of over five seconds can split them into two clusters. You can add machines once the cluster has formed.
+
 The token is the only line on stdout. Anyone who has it can join the network. Store it in files that only root can read,
 and do not pass it on a command line, where other users can see it.
 
@@ -27,7 +30,7 @@ export function addTokenNew(token: Command, context: Context): void {
   withJson(token.command('new'))
     .summary('generate the token for a new network')
     .description('Generates and prints the token for a new network.')
-    .requiredOption('--expect <number>', 'how many machines form the cluster, 1 to 512')
+    .requiredOption('--expect <number>', 'how many machines start together, 1 to 512')
     .requiredOption('--network <name>', 'name of the network, a DNS label such as shop-12')
     .addHelpText('after', HELP)
     .action((options: Options) => makeNew(options, context))
@@ -37,7 +40,7 @@ function makeNew({ expect, network, json }: Options, context: Context): void {
   if (!/^[0-9]{1,6}$/.test(expect)) {
     throw new UsageError(
       `--expect ${JSON.stringify(expect)} is not a number`,
-      'give the number of machines that initially form the cluster',
+      'count every machine that starts together, including agents',
     )
   }
   const machines = Number(expect)
@@ -45,6 +48,7 @@ function makeNew({ expect, network, json }: Options, context: Context): void {
   const text = encodeToken(token)
   if (json) context.printJson({ token: text, expect: machines, network })
   else context.print(text)
+  context.printNote('--expect must count every machine that starts together, including agents.')
   if (machines === 2)
     context.printNote(
       'Two machines cannot tolerate a failure: the cluster stops if a server fails. Fault tolerance needs three machines, one of which can be small and run no apps.',
