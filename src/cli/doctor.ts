@@ -8,22 +8,25 @@ import { locationText } from '../config/config-error.ts'
 import { ConfigError, configuredHosts, type NodeConfig, originOptionsOf, readConfig } from '../config.ts'
 import type { HostProblem, ReportedProblem } from '../core/base/problem.ts'
 import { namesInOldProblem } from '../core/old-formats/sentences.ts'
+import { fillingDiskProblems } from '../core/status/filling-disks.ts'
 import { placeholderNameProblems } from '../core/status/name-problems.ts'
 import type { StatusDocument } from '../core/status/status.ts'
 import { NoDaemonError } from '../host/api/errors.ts'
 import { pathText, stageText } from '../host/api/status-text.ts'
+import { CHECK_NAMES, CHECKS_WHILE_RUNNING, reportCheck } from '../host/observe/preflight/checks.ts'
 import {
-  CHECK_NAMES,
-  CHECKS_WHILE_RUNNING,
-  type CheckName,
-  runCheck,
-} from '../host/observe/preflight/checks.ts'
-import { type CheckResult, checkEnvironment, checkRendezvous } from '../host/observe/preflight/environment.ts'
+  type CheckResult,
+  checkEnvironment,
+  checkRendezvous,
+  notChecked,
+} from '../host/observe/preflight/environment.ts'
 import { checkFirewalls } from '../host/observe/preflight/firewall/firewall.ts'
 import { checkKubernetesProgram } from '../host/observe/preflight/kubernetes-program.ts'
+import { checkOwnAddresses, checkRoutes } from '../host/observe/preflight/lan.ts'
 import { checkListenAddresses } from '../host/observe/preflight/listen-addresses.ts'
 import { meshTrafficProblems } from '../host/observe/preflight/mesh-traffic.ts'
 import { missingDiskProblem } from '../host/observe/preflight/state-disks.ts'
+import { noexecProblems, usedDisks } from '../host/observe/preflight/storage.ts'
 import { nodeName } from '../host/state/identity/claim.ts'
 import {
   type ConfigOption,
@@ -40,9 +43,10 @@ import { plainly } from './terminal/plain.ts'
 import { type Terminal, wrapped } from './terminal/terminal.ts'
 
 const HELP = `
-The checks cover the configuration, token, required programs, kernel, clock, watchdog, address ranges, ports, disk,
-ufw and firewalld, and whether the hosts in \`discovery.peers\` and \`discovery.rendezvous\` are reachable. If the
+The checks cover the configuration, token, required programs, kernel, clock, watchdog, address ranges, ports, disks,
+IP addresses, routes, firewalls, and whether the hosts in \`discovery.peers\` and \`discovery.rendezvous\` are reachable. If the
 daemon is running, they also cover the cluster, the other machines' clocks, and the network path to and from each machine.
+\`??\` marks a check that could not be made.
 
 Exit codes: 0 no errors, 1 there are errors, 2 usage error. JSON output: {"ok", "checks": [{"name", "about",
 "problems": [{"code", "severity", "message", "hint"}]}]}.
@@ -74,35 +78,11 @@ async function doctor(options: ConfigOption & JsonOption & SocketOption, context
       throw error
     })
   const { config, checked } = configuration(options.config ?? [], status !== null, io.env)
-  const machine =
-    config === null
-      ? []
-      : [
-          tokenCheck(config),
-          ...mountCheck(config),
-          ...(await machineChecks(
-            config,
-            status === null && !hasMesh(config) ? CHECK_NAMES : CHECKS_WHILE_RUNNING,
-          )),
-          ...(status === null
-            ? [
-                ...(await checkKubernetesProgram(config)),
-                await checkListenAddresses(config.listen),
-                hostNameCheck(),
-              ]
-            : []),
-          ...(await checkFirewalls({ ...config, cluster: config.settings.cluster })),
-          ...(await checkEnvironment({
-            cluster: config.settings.cluster,
-            // Probe the configured peers only if no daemon runs, because a daemon already reports whether
-            // they are reachable.
-            peers: status === null ? config.discovery.peers : [],
-          })),
-          ...(await checkRendezvous({ ...config.discovery, ...originOptionsOf(config) })),
-        ]
+  const machine = config === null ? [] : await machineChecks(config, status !== null)
   const isItsFile = status !== null && options.socket === undefined
   const unread = isItsFile && config !== null ? changedFilesCheck(config) : []
-  const checks = [...checked, ...unread, ...machine, ...(status === null ? [] : await clusterChecks(status))]
+  const cluster = status === null ? [stoppedDaemonCheck(config)] : await clusterChecks(status)
+  const checks = [...checked, ...unread, ...machine, ...cluster]
   const isOk = !checks.some(({ problems }) => problems.some(({ severity }) => severity === 'error'))
   if (options.json) printJson({ ok: isOk, checks })
   else
@@ -150,9 +130,16 @@ function changedFilesCheck({ sources, socketPath }: NodeConfig): CheckResult[] {
   return [{ name: 'daemon', about: '', problems: [problem] }]
 }
 
-function mountCheck(config: NodeConfig): CheckResult[] {
-  const problem = missingDiskProblem(config)
-  return problem === null ? [] : [{ name: 'mounts', about: '', problems: [problem] }]
+async function mountCheck(config: NodeConfig): Promise<CheckResult> {
+  const machine = { ...config, cluster: config.settings.cluster }
+  const disks = await usedDisks(machine)
+  const problems = [
+    missingDiskProblem(config) ?? [],
+    noexecProblems(machine),
+    fillingDiskProblems(disks, machine.cluster.distribution),
+  ].flat()
+  if (disks.length === 0) return { ...notChecked('mounts', 'muster finds no writable disk'), problems }
+  return { name: 'mounts', about: '', problems }
 }
 
 const hostNameCheck = (): CheckResult => ({
@@ -174,19 +161,44 @@ function tokenCheck({ token, settings, warnings }: NodeConfig): CheckResult {
   }
 }
 
-const machineChecks = (config: NodeConfig, names: readonly CheckName[]): Promise<CheckResult[]> =>
-  Promise.all(
-    names.map(async (name) => {
-      const { cluster, serverPreference } = config.settings
-      const problems = await runCheck(name, {
-        ...config,
-        cluster,
-        mayServe: serverPreference !== 'never',
-        hosts: configuredHosts(config),
-      })
-      return { name, about: '', problems }
-    }),
+async function machineChecks(config: NodeConfig, isRunning: boolean): Promise<CheckResult[]> {
+  const { cluster, serverPreference } = config.settings
+  const machine = {
+    ...config,
+    cluster,
+    mayServe: serverPreference !== 'never',
+    hosts: configuredHosts(config),
+  }
+  const names = isRunning || hasMesh(config) ? CHECKS_WHILE_RUNNING : CHECK_NAMES
+  const checks = [tokenCheck(config), await mountCheck(config)]
+  checks.push(...(await Promise.all(names.map((name) => reportCheck(name, machine)))))
+  if (!isRunning) {
+    // A k3s on a noexec mount would be reported as a broken binary.
+    const canRun = noexecProblems(machine).every(({ severity }) => severity !== 'error')
+    if (canRun) checks.push(...(await checkKubernetesProgram(config)))
+    checks.push(await checkListenAddresses(config.listen), hostNameCheck())
+  }
+  return checks.concat(
+    await checkOwnAddresses(config.listen),
+    await checkRoutes(config.listen),
+    await checkFirewalls(machine),
+    // A running daemon already reports whether the configured peers are reachable.
+    await checkEnvironment({ cluster, peers: isRunning ? [] : config.discovery.peers }),
+    await checkRendezvous({ ...config.discovery, ...originOptionsOf(config) }),
   )
+}
+
+function stoppedDaemonCheck(config: NodeConfig | null): CheckResult {
+  const check = notChecked('cluster', 'muster is not running')
+  if (config === null || !existsSync(join(config.stateDirectory, 'state'))) return check
+  const problem: HostProblem = {
+    code: `node.no-daemon.${nodeName(hostname())}`,
+    severity: 'warning',
+    message: 'muster has run on this machine, but is stopped now',
+    hint: 'run `systemctl start muster`',
+  }
+  return { ...check, problems: [problem] }
+}
 
 /** Converts the cluster's problems to check results: one for the connection to each machine, and one for the rest. */
 async function clusterChecks(status: StatusDocument): Promise<CheckResult[]> {
@@ -197,11 +209,8 @@ async function clusterChecks(status: StatusDocument): Promise<CheckResult[]> {
     const { name, path, alive } = node
     const concernsNode = ({ code, message, machines }: ReportedProblem): boolean =>
       code.endsWith(`.${name}`) || (machines ?? namesInOldProblem(code, message)).includes(name)
-    const about = !alive
-      ? stageText(node) || 'unreachable'
-      : node.relay === undefined
-        ? PATH_DESCRIPTIONS[path]
-        : pathText(node)
+    const route = node.relay === undefined ? PATH_DESCRIPTIONS[path] : pathText(node)
+    const about = alive ? route : stageText(node) || 'unreachable'
     return {
       name: `way to ${name}`,
       about,

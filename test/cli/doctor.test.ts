@@ -30,18 +30,24 @@ describe('muster doctor', () => {
     const lines = ran.stdout.trimEnd().split('\n')
     expect(lines[0]).toMatch(/^ok {2}configuration: .*node\.yaml$/)
     expect(lines[1]).toBe('ok  token: network shop-12, 3 machines expected')
-    expect(lines.flatMap((line) => /^(?:ok|no) {2}(\w+)/.exec(line)?.[1] ?? [])).toEqual([
+    expect(
+      lines.flatMap((line) => /^(?:ok|no|\?\?) {2}(?!iptables-legacy)(\w+)/.exec(line)?.[1] ?? []),
+    ).toEqual([
       'configuration',
       'token',
+      'mounts',
       'programs',
       'ranges',
       'ports',
       'disk',
       'listening',
       'host',
+      'iptables',
+      'nftables',
       'kernel',
       'clock',
       'watchdog',
+      'cluster',
     ])
   })
 

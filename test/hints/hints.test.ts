@@ -45,6 +45,13 @@ const CAUSES: Readonly<Record<string, string>> = {
 const TESTED_ELSEWHERE: Readonly<Record<string, readonly ProblemRow[]>> = {
   'test/core/shared-address/lease.test.ts': ['address.dhcp'],
   'test/config/missing-files.test.ts': ['config.file-unusable'],
+  'test/k3s/real-causes.test.ts': [
+    'disk.filling',
+    'network.duplicate-address',
+    'network.policy-route',
+    'node.no-daemon.NAME',
+  ],
+  'test/host/observe/preflight/storage.test.ts': ['disk.noexec'],
   'test/core/in-recovery.test.ts': ['boot.passive', 'boot.recovery', 'node.recovery.NAME'],
   'test/core/gossip/release-compatibility.test.ts': ['release.below-level'],
   'test/core/generations/enter-generation.test.ts': ['era.conflict', 'era.leaving'],

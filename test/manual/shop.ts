@@ -32,7 +32,8 @@ export class Shop {
   readonly #lab: Lab
   readonly #begun = performance.now()
 
-  static async open(): Promise<Shop> {
+  /** @param diskSize gives each machine a file system of its own, which a test may fill */
+  static async open(diskSize?: string): Promise<Shop> {
     rmSync(RECORDS, { recursive: true, force: true })
     mkdirSync(RECORDS, { recursive: true })
     const lab = await createLab({
@@ -42,7 +43,10 @@ export class Shop {
       program: { argv: ['/bin/false'], bundle: null },
       hostName: (index) => (index === 5 ? 'laptop' : `rack-${index}`),
       ownDirectories: ['/etc'],
+      ...(diskSize !== undefined && { diskSize }),
     })
+    if (diskSize !== undefined && !lab.losesUnsynced)
+      throw new Error('without loop devices, the test would fill this computer’s disk')
     const shop = new Shop(lab)
     await Promise.all(shop.machines.map((machine) => machine.switchOn()))
     return shop

@@ -1,6 +1,6 @@
 /** Combines a cluster's status and health into the problems that `muster sites` shows. */
 import { DATA_AT_RISK } from '../../core/status/cluster-events.ts'
-import { type ClusterHealth, isDown } from '../../core/status/health.ts'
+import { type ClusterHealth, isDown, problemsElsewhere } from '../../core/status/health.ts'
 import { hasKubernetes, type StatusDocument, type StatusProblem } from '../../core/status/status.ts'
 
 export type SiteProblem = Pick<StatusProblem, 'severity' | 'message' | 'hint'>
@@ -14,7 +14,7 @@ export function siteProblems(
   const elsewhere = (health?.backupProblems ?? []).filter(({ code }) =>
     status.problems.every((own) => own.code !== code),
   )
-  const reported = [...status.problems, ...elsewhere].flatMap(
+  const reported = [...status.problems, ...elsewhere, ...problemsElsewhere(status, health)].flatMap(
     ({ code, severity, message, hint }): SiteProblem | [] =>
       severity === 'info' ? [] : { severity: DATA_AT_RISK.test(code) ? 'error' : severity, message, hint },
   )

@@ -1,7 +1,14 @@
 /** Renders the output of `muster status`. Callers must sanitize the status document first. */
 
 import { lockWord, UNREADY_REASONS } from '../../core/plan/vocabulary.ts'
-import { type ClusterHealth, heavyPodLines, isDown, isUp, overloads } from '../../core/status/health.ts'
+import {
+  type ClusterHealth,
+  heavyPodLines,
+  isDown,
+  isUp,
+  overloads,
+  problemsElsewhere,
+} from '../../core/status/health.ts'
 import {
   countDone,
   hasKubernetes,
@@ -40,7 +47,9 @@ export function statusText(
     wrapped('', `${clusterWords(status, terminal)}; ${selfWords(status, terminal, isElsewhere)}`, width),
     nodesTable(status, terminal, isElsewhere),
     factLines(status, now, terminal, healthLines(status, health, now, terminal)),
-    status.problems.toSorted(bySeverity).flatMap((problem) => problemLines(problem, now, terminal)),
+    [...status.problems, ...problemsElsewhere(status, health)]
+      .sort(bySeverity)
+      .flatMap((problem) => problemLines(problem, now, terminal)),
   ]
   return blocks
     .filter((lines) => lines.length > 0)

@@ -1,6 +1,8 @@
 /** Reads the machine-local OS upgrade settings under `muster.os:`. */
+
 import { accessSync, constants } from 'node:fs'
 import { Secret } from '../../core/base/secret.ts'
+import { noexecMountOf } from '../../host/base/files/declared-disks.ts'
 import { parseReference, type RegistrySettings } from '../../host/os/images/registry/reference.ts'
 import type { HealthSettings, SlotsSettings } from '../../host/os/slot-settings.ts'
 import { type ConfigIssue, type ConfigLocation, locationText } from '../config-error.ts'
@@ -77,7 +79,9 @@ function readSlots({ muster, errors, optionalFiles }: FileInputs): SlotsSettings
       code: 'config.no-program',
       severity: 'warning',
       message: `${locationText(muster.place('os.exec'))}: ${exec} is missing or not executable`,
-      hint: 'install the program at that path and run `chmod +x` on it: until then, this machine cannot install OS upgrades',
+      hint:
+        noexecMountOf(exec)?.hint ??
+        'install the program at that path and run `chmod +x` on it: until then, this machine cannot install OS upgrades',
     })
   })
   return settings

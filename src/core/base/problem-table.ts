@@ -157,9 +157,11 @@ export const PROBLEMS = {
   'datastore.stale-member': 'The datastore counts this machine as a voter, but its data is gone.',
   'datastore.wrong-cluster': 'etcd’s cluster ID differs from the one recorded for the cluster.',
 
+  'disk.filling': 'A disk that the cluster uses is nearly full.',
   'disk.keeper-fails.NAME': 'One unlock server cannot unlock a machine’s encrypted disk, but another can.',
   'disk.keys-failed': 'This machine cannot update its disk encryption keys, or its keys as an unlock server.',
   'disk.locked-out.NAME': 'No unlock server can unlock a machine’s disk, so it could not start now.',
+  'disk.noexec': 'The mount option `noexec` keeps k3s, k0s or etcd from running.',
   'disk.not-encrypted': 'The cloud-config asks for encryption, but this machine was installed without it.',
   'disk.not-grown': 'Kairos’ persistent partition could not be grown to the end of its disk.',
   'disk.recovery-fails.NAME': 'The recovery key may no longer unlock a machine’s encrypted disk.',
@@ -181,7 +183,7 @@ export const PROBLEMS = {
   'events.untold': 'Events cannot be sent to the webhook.',
 
   'failover.not-told': 'A machine is down, but muster cannot mark it as failed in Kubernetes.',
-  'firewall.blocks': 'This machine’s ufw or firewalld blocks muster, the mesh or the pods.',
+  'firewall.blocks': 'This machine’s firewall blocks muster, the mesh or the pods.',
   'firewall.mesh': 'Packets from this machine through the mesh do not reach another machine.',
   'firewall.mesh-here': 'Packets from another machine through the mesh do not arrive here.',
   'firewall.udp': 'Packets from this machine do not reach another machine’s WireGuard port.',
@@ -238,16 +240,19 @@ export const PROBLEMS = {
 
   'names.unwritten': 'The machines’ names cannot be written into the hosts file.',
 
+  'network.duplicate-address': 'Another machine uses this machine’s IP address.',
   'network.loopback-only': 'muster listens only on loopback addresses, where others cannot reach it.',
   'network.no-address': 'This machine has only a link-local address.',
   'network.no-interface': 'No network interface has an address.',
   'network.no-mdns-socket': 'mDNS cannot use its UDP port.',
   'network.peer-refused': 'The host at a configured peer address does not belong to this muster network.',
   'network.peer-unreachable': 'A configured peer is unreachable.',
+  'network.policy-route': 'A policy route takes the LAN’s traffic away from its interface.',
   'network.relay-port-taken': 'The relay’s UDP port is already in use, so this machine relays over TCP.',
 
   'node.cloned': 'This machine and another run from copies of the same disk, so both are blocked.',
   'node.cloned.NAME': 'Two machines run as NAME, because a disk was copied.',
+  'node.no-daemon.NAME': 'The member NAME is on, but muster does not answer there.',
   'node.pending': 'A machine waits for approval.',
   'node.recovery.NAME': 'The member NAME runs its recovery system.',
   'node.removed': 'This machine was removed from the cluster.',

@@ -124,7 +124,8 @@ export function clusterEventsOf(
     rollout?.state === 'done' ? [{ rollout, key: `${rolloutKind(rollout)}:${rollout.number}` }] : [],
   )
   const last = Math.max(0, ...history.map(({ index }) => index))
-  const from = isFirst ? last : reported.era === era ? reported.index : beginOf(history, reported.index)
+  let from = last
+  if (!isFirst) from = reported.era === era ? reported.index : beginOf(history, reported.index)
   const before = reported?.standing ?? []
   const passed = history
     .filter(({ index }) => index > from)
@@ -345,19 +346,13 @@ function endsBlackout(
   return inTerm.filter((entry) => entry.cause === 'unguarded').length === majorityOf(servers)
 }
 
-const rolloutDoneEvent = (
-  { kind, target, command }: StatusRollout,
-  id: string,
-  at: string,
-): ClusterEvent => ({
-  id,
-  at,
-  event: 'rollout.done',
-  severity: 'info',
-  message: `${command === undefined ? `the rollout of ${kind === 'os' ? 'the operating system' : 'new settings'} is complete` : 'the command has finished on all machines'}${target === null ? '' : `: ${target}`}`,
-  hint: '',
-  isShared: true,
-})
+function rolloutDoneEvent({ kind, target, command }: StatusRollout, id: string, at: string): ClusterEvent {
+  const subject = kind === 'os' ? 'the operating system' : 'new settings'
+  let message = `the rollout of ${subject} is complete`
+  if (command !== undefined) message = 'the command has finished on all machines'
+  if (target !== null) message += `: ${target}`
+  return { id, at, event: 'rollout.done', severity: 'info', message, hint: '', isShared: true }
+}
 
 interface Condition {
   readonly key: string
@@ -393,14 +388,16 @@ function currentConditions(status: StatusDocument, wallMs: number): Condition[] 
       (severity === 'error' && !HAS_OWN_EVENT.has(code)) ||
       DATA_AT_RISK.test(code) ||
       code === 'config.file-unusable' ||
+      code === 'disk.filling' ||
       code.startsWith('volume.set-aside.'),
   )
   return [
     ...lost,
     ...unreachableMachines(status, isOlder),
     ...errors.map((problem) => {
-      const { code, since, message } = problem
-      const isOld = isOlder(since, PROBLEM_PATIENCE_MS)
+      const { code, since, message, severity } = problem
+      // A disk can fill within minutes, and its two limits already keep the alert from flapping.
+      const isOld = code === 'disk.filling' ? severity !== 'info' : isOlder(since, PROBLEM_PATIENCE_MS)
       // Give a cluster-wide problem the same event ID on all members, so that duplicates can be dropped. The ID needs
       // the cluster generation (`era`), so until a cluster has formed, each machine reports separately.
       if (cluster.era !== null && CLUSTER_WIDE.test(code)) {
@@ -437,7 +434,8 @@ function unreachableMachines(
       const problem = problems.find(({ code }) => code === `node.silent.${name}`)
       const since = problem?.since ?? null
       const clusterEventId = `${cluster.era}:lost:${id}:${minuteOf(since ?? '')}`
-      const details = problem ?? { message: '', hint: '' }
+      const stopped = problems.find(({ code }) => code === `node.no-daemon.${name}`)
+      const details = stopped ?? problem ?? { message: '', hint: '' }
       return {
         key: `${role} ${id}`,
         about: `${name}${IS_BACK}`,
@@ -452,7 +450,7 @@ function unreachableMachines(
           role === 'server'
             ? clusterEventOf({ ...details, severity: 'error' }, 'server.lost', clusterEventId, true)
             : clusterEventOf(
-                agentWarning(details.message, cluster),
+                stopped ?? agentWarning(details.message, cluster),
                 'problem.appeared',
                 clusterEventId,
                 true,
@@ -489,8 +487,9 @@ function departureEvent(standing: OpenEvent, { nodes }: StatusDocument, at: stri
 }
 
 function resolvedEvent({ key, id, about }: OpenEvent, at: string): ClusterEvent {
-  const event =
-    key === 'quorum' ? 'quorum.regained' : key.startsWith('server ') ? 'server.back' : 'problem.gone'
+  let event: ClusterEvent['event'] = 'problem.gone'
+  if (key === 'quorum') event = 'quorum.regained'
+  if (key.startsWith('server ')) event = 'server.back'
   const isShared = !key.startsWith('problem ')
   return { id: endOf(id), at, event, severity: 'info', message: about, hint: '', isShared }
 }

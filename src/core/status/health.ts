@@ -2,7 +2,7 @@
 import * as z from 'zod'
 import type { Inferred } from '../base/inferred.ts'
 import { joinNames } from '../base/join-names.ts'
-import type { StatusDocument } from './status.ts'
+import type { StatusDocument, StatusProblem } from './status.ts'
 
 const diskSchema = z.object({
   /** Mount point. */
@@ -30,6 +30,21 @@ export const heavyPodsSchema = z.object({
 })
 export type HeavyPods = Inferred<typeof heavyPodsSchema>
 
+export const backupProblemSchema = z.object({
+  code: z.string(),
+  severity: z.enum(['info', 'warning', 'error']),
+  message: z.string(),
+  hint: z.string(),
+})
+
+export const MACHINE_PROBLEMS_MAX = 8
+/** The problems that only the machine itself can find. Releases up to 0.7.0 report none. */
+export const machineProblemsSchema = z
+  .array(backupProblemSchema.extend({ since: z.iso.datetime() }))
+  .max(MACHINE_PROBLEMS_MAX)
+  .readonly()
+  .optional()
+
 const machineSchema = z.object({
   id: z.string(),
   /** The one-minute load average divided by the number of cores. */
@@ -37,6 +52,7 @@ const machineSchema = z.object({
   memory: z.number(),
   disks: z.array(diskSchema),
   heavyPods: heavyPodsSchema.optional(),
+  problems: machineProblemsSchema,
 })
 export type MachineHealth = Omit<Inferred<typeof machineSchema>, 'id'>
 
@@ -117,12 +133,6 @@ export const appWarningsSchema = z.object({
 export type AppWarnings = Inferred<typeof appWarningsSchema>
 
 export const BACKUP_PROBLEMS_MAX = 8
-export const backupProblemSchema = z.object({
-  code: z.string(),
-  severity: z.enum(['info', 'warning', 'error']),
-  message: z.string(),
-  hint: z.string(),
-})
 
 /** The response of `GET /v1/health`. */
 export const healthSchema = z.object({
@@ -140,7 +150,26 @@ export const healthSchema = z.object({
 })
 export type ClusterHealth = Inferred<typeof healthSchema>
 
-/** The kubelet evicts pods when less than 10% of the disk is free. */
+const OF_MACHINE =
+  /^(config\.file-unusable|disk\.(filling|noexec)|network\.(duplicate-address|policy-route))$/
+export const isOfMachine = ({ code, severity }: StatusProblem): boolean =>
+  severity !== 'info' && OF_MACHINE.test(code)
+
+/** Returns the problems in the health reports of the other machines, each with its machine's name. */
+export const problemsElsewhere = (
+  { self, nodes }: StatusDocument,
+  health: ClusterHealth | null,
+): StatusProblem[] =>
+  (health?.machines ?? []).flatMap(({ id, problems = [] }) => {
+    const name = nodes.find((node) => node.id === id)?.name
+    if (name === undefined || id === self.id) return []
+    return problems.map((problem) => ({
+      ...problem,
+      message: `${name}: ${problem.message}`,
+      hint: `on ${name}: ${problem.hint}`,
+    }))
+  })
+
 const DISK_NEARLY_FULL = 0.9
 /** Above this usage Linux reclaims memory constantly, and soon kills processes. */
 const MEMORY_NEARLY_FULL = 0.95

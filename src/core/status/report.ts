@@ -20,6 +20,7 @@ import { servingReportOf } from '../serving/state.ts'
 import { addressHolder } from '../shared-address/lease.ts'
 import type { NodeState } from '../state.ts'
 import { guarded, type OnBug, rethrow } from './guard.ts'
+import { withKnownCauses } from './known-causes.ts'
 import { problemsOf, waitingFor } from './problems.ts'
 import { restoreOf } from './restore-status.ts'
 import { rolloutsOf } from './rollout-status.ts'
@@ -54,7 +55,7 @@ export function statusOf(state: NodeState, now: Millis, host = NO_HOST): StatusD
   const plan = planOf(state)
   const certified = certifiedOf(state)
   const member = plan === null ? undefined : memberOf(plan, state.id)
-  const problems = [...problemsOf(state, now, host.onBug), ...host.problems].map((problem) =>
+  const problems = withKnownCauses([...problemsOf(state, now, host.onBug), ...host.problems]).map((problem) =>
     shownProblem(state, problem, now, host.onBug),
   )
   const kind = plan?.settings.distribution ?? state.settings.cluster.distribution

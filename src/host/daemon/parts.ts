@@ -9,6 +9,7 @@ import {
   updateUnencryptedCopy,
 } from '../../config.ts'
 import { levelOf } from '../../core/base/levels.ts'
+import { withNoexecCause } from '../../core/status/known-causes.ts'
 import { stackOf } from '../base/as-error.ts'
 import { outboundVariables } from '../base/outbound/settings.ts'
 import { clusterCidrs } from '../distribution/cluster-cidrs.ts'
@@ -35,6 +36,7 @@ import type { ClusterCaller } from '../net/rpc/collect.ts'
 import type { AskPeer } from '../net/rpc/peers.ts'
 import { type SharedAddress, startSharedAddress } from '../net/shared-address/shared-address.ts'
 import { distributionPaths } from '../observe/left-running.ts'
+import { noexecProblems } from '../observe/preflight/storage.ts'
 import { type GuardedCommandDrain, startGuardedCommandDrain } from '../os/guarded-commands/drain.ts'
 import { guardedCommandDirectory } from '../os/guarded-commands/output.ts'
 import { type GuardedCommandRunner, startGuardedCommandRunner } from '../os/guarded-commands/runner.ts'
@@ -168,7 +170,11 @@ export function startDatastore(base: DaemonContext, { content }: FileParts): Dis
         for (const feature of base.features) await feature.beforeRollout?.(rollout)
       },
     },
-    onFacts: (facts) => core.report({ kind: 'distribution', facts: redactor.facts(facts) }),
+    onFacts: (facts) => {
+      const noexec = () => noexecProblems({ ...config, cluster: core.settings() })
+      const problems = facts.problems.map((problem) => withNoexecCause(problem, noexec))
+      core.report({ kind: 'distribution', facts: redactor.facts({ ...facts, problems }) })
+    },
   })
   base.opened.defer(() => distribution.stop(base.keep.isOn))
   return distribution

@@ -5,7 +5,12 @@ import { machineOutline, settingsAsFiles } from '../../config.ts'
 import type { NodeId } from '../../core/base/ids.ts'
 import { isServer } from '../../core/plan/plan.ts'
 import { DATA_AT_RISK } from '../../core/status/cluster-events.ts'
-import { type AppHealth, BACKUP_PROBLEMS_MAX } from '../../core/status/health.ts'
+import {
+  type AppHealth,
+  BACKUP_PROBLEMS_MAX,
+  isOfMachine,
+  MACHINE_PROBLEMS_MAX,
+} from '../../core/status/health.ts'
 import { STORE_CALL } from '../api/spread-manifests.ts'
 import { stackOf } from '../base/as-error.ts'
 import { PROGRAM_CALL } from '../distribution/kubernetes/program/from-servers.ts'
@@ -29,7 +34,7 @@ import { encodingsOfText, secretsIn } from '../observe/journal/known-secrets.ts'
 import { ownSecrets, passwordsInFiles } from '../observe/journal/own-secrets.ts'
 import { programLogOf, secretPathsOf } from '../observe/journal/program-logs.ts'
 import { Redactor } from '../observe/journal/redactor.ts'
-import { CHECKS_WHILE_RUNNING, runCheck } from '../observe/preflight/checks.ts'
+import { CHECKS_WHILE_RUNNING, reportCheck } from '../observe/preflight/checks.ts'
 import { type CheckResult, checkEnvironment } from '../observe/preflight/environment.ts'
 import { supportFiles } from '../observe/support/support-files.ts'
 import { FAILED_IMAGES_CALL, trackFailedImages } from '../os/failed-images.ts'
@@ -122,17 +127,20 @@ function diagnosticCalls(base: DaemonContext, { driver, distribution, mesh }: Pa
   }
   const checks = async (): Promise<CheckResult[]> => {
     const { cluster } = config.settings
-    const names = CHECKS_WHILE_RUNNING.map(async (name) => {
-      const problems = await runCheck(name, { ...config, cluster, mayServe: true })
-      return { name, about: '', problems }
-    })
+    const names = CHECKS_WHILE_RUNNING.map((name) =>
+      reportCheck(name, { ...config, cluster, mayServe: true }),
+    )
     return [...(await Promise.all(names)), ...(await checkEnvironment({ cluster, peers: [] }))]
   }
   return [
     handleCall(LOGS_CALL, (query, signal) => journal.read(query, signal)),
     handleCall(HEALTH_CALL, async () => {
-      const atRisk = driver.status().problems.filter(({ code }) => DATA_AT_RISK.test(code))
-      return [{ ...(await health.machine()), backupProblems: atRisk.slice(0, BACKUP_PROBLEMS_MAX) }]
+      const { problems } = driver.status()
+      const own = problems.filter(isOfMachine).slice(0, MACHINE_PROBLEMS_MAX)
+      const atRisk = problems.filter(({ code }) => DATA_AT_RISK.test(code))
+      return [
+        { ...(await health.machine()), problems: own, backupProblems: atRisk.slice(0, BACKUP_PROBLEMS_MAX) },
+      ]
     }),
     handleCall(APPS_CALL, ({ brief }) => redactedApps(brief)),
     handleCall(APP_WARNINGS_CALL, async () => [await health.appWarnings()]),

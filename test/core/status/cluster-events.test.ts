@@ -1,4 +1,5 @@
 import { describe, expect, it } from 'vitest'
+import type { HostProblem } from '../../../src/core/base/problem.ts'
 import {
   type ClusterEvent,
   clusterEventSchema,
@@ -11,6 +12,8 @@ import {
   QUORUM_PATIENCE_MS,
   UNREACHABLE_EVENT_DELAY_MS,
 } from '../../../src/core/status/cluster-events.ts'
+import { fillingDiskProblems } from '../../../src/core/status/filling-disks.ts'
+import { withKnownCauses } from '../../../src/core/status/known-causes.ts'
 import type {
   HistoryEntry,
   StatusDocument,
@@ -397,3 +400,57 @@ it('each volume.set-aside problem (an outdated copy of a volume was kept) produc
   expect(watcher.events(PROBLEM_PATIENCE_MS)).toEqual(['problem.appeared', 'problem.appeared'])
   expect(watcher.events(PROBLEM_PATIENCE_MS)).toEqual([])
 })
+
+describe('a filling disk', () => {
+  /** Returns the events at each of these percentages. At `restart`, the daemon forgets its last measurement. */
+  function eventsAt(kind: 'k3s' | 'k0s', steps: readonly (number | 'restart')[]): string[] {
+    const watcher = new Watcher()
+    let found: HostProblem[] = []
+    return steps.flatMap((step) => {
+      found = step === 'restart' ? [] : fillingDiskProblems([{ path: '/', used: step / 100 }], kind, found)
+      if (step === 'restart') return []
+      watcher.change({ problems: found.map((each) => ({ ...each, since: since(watcher.now) })) })
+      return watcher.events(10_000).map((event) => `${step} ${event}`)
+    })
+  }
+
+  it('raises one alert for each episode, however often the usage crosses a limit', () => {
+    expect(eventsAt('k3s', [84, 86, 84, 89, 90, 89, 91, 100, 86, 84, 86, 84, 92])).toEqual([
+      '90 problem.appeared',
+      '84 problem.gone',
+      '92 problem.appeared',
+    ])
+  })
+
+  it('keeps its alert open when the daemon restarts between the two limits', () => {
+    expect(eventsAt('k3s', [91, 88, 'restart', 88, 92])).toEqual(['91 problem.appeared'])
+  })
+
+  it('raises the alert earlier with k0s, which evicts pods at 85 %', () => {
+    expect(eventsAt('k0s', [79, 80])).toEqual(['80 problem.appeared'])
+  })
+})
+
+it.each(['server', 'agent'])(
+  'the alert about an unreachable %s on which only muster is stopped does not blame the power',
+  (role) => {
+    const watcher = new Watcher()
+    const lost = watcher.status.nodes.findLast((each) => each.role === role)
+    const stopped = { message: 'muster is stopped', hint: 'start muster' }
+    const found = withKnownCauses([
+      {
+        code: `node.silent.${lost?.name}`,
+        severity: 'warning',
+        message: 'unreachable',
+        hint: 'check the power',
+      },
+      { code: `node.no-daemon.${lost?.name}`, severity: 'warning', ...stopped },
+    ])
+    expect(JSON.stringify(found)).not.toContain('power')
+    watcher.change({
+      nodes: watcher.status.nodes.map((each) => ({ ...each, alive: each !== lost })),
+      problems: found.map(problem),
+    })
+    expect(watcher.poll(UNREACHABLE_EVENT_DELAY_MS)).toMatchObject([stopped])
+  },
+)

@@ -1,7 +1,10 @@
-/** Finds the disks that /etc/fstab or an enabled mount unit declares, but that are not mounted. */
+/** Finds the disks that are not mounted although /etc/fstab or a mount unit declares them, or that cannot run programs. */
+
 import { globSync } from 'node:fs'
 import { join } from 'node:path'
-import { fstabMountPoints, isWithin, type Mount, parseMountInfo, withoutLinks } from './mounts.ts'
+import type { Explanation } from '../../../core/base/problem.ts'
+import { shellWord } from '../../../core/base/shell-quoted.ts'
+import { fstabMountPoints, isWithin, type Mount, mountOf, parseMountInfo, withoutLinks } from './mounts.ts'
 import { readTextOrNull } from './read.ts'
 
 export interface KnownDisk {
@@ -13,6 +16,15 @@ export interface KnownDisk {
 const textOf = (path: string): string => readTextOrNull(path) ?? ''
 
 export const readMounts = (root: string): Mount[] => parseMountInfo(textOf(join(root, 'proc/self/mountinfo')))
+
+export function noexecMountOf(path: string, root = '/'): Explanation | null {
+  const mount = mountOf(readMounts(root), withoutLinks(path))
+  if (!mount?.isNoexec) return null
+  return {
+    message: `no program at ${path} can run, because ${mount.point} is mounted with noexec`,
+    hint: `run \`mount -o remount,bind,exec ${shellWord(mount.point)}\`, and remove noexec from that mount in /etc/fstab`,
+  }
+}
 
 export function declaredDisks(root: string): KnownDisk[] {
   const inFstab = fstabMountPoints(textOf(join(root, 'etc/fstab'))).map((point) => ({

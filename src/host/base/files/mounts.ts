@@ -10,6 +10,7 @@ export interface Mount {
   /** The mounted directory within the file system: `/` except for bind mounts and subvolumes. */
   readonly root: string
   readonly isReadOnly: boolean
+  readonly isNoexec: boolean
   readonly upper: string | null
 }
 
@@ -63,6 +64,7 @@ export const parseMountInfo = (text: string): Mount[] =>
         source: unescaped(source),
         root: unescaped(root),
         isReadOnly: [options, superOptions].some((all) => all.split(',').includes('ro')),
+        isNoexec: options.split(',').includes('noexec'),
         upper: upper === null ? null : unescaped(upper),
       },
     ]

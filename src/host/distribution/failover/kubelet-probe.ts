@@ -3,8 +3,7 @@ import { connect } from 'node:net'
 import { setImmediate as readSockets, setTimeout as sleep } from 'node:timers/promises'
 import { errorCode } from '../../../core/base/error-text.ts'
 import { PROBE_MS } from '../../../core/base/timing.ts'
-
-const KUBELET_PORT = 10_250
+import { KUBELET_PORT } from '../kubernetes/paths.ts'
 
 /**
  * Whether a TCP connection to the kubelet gets no response. A refused connection counts as a response, because the

@@ -5,6 +5,7 @@ import type { ProgramInfo } from './program/program-info.ts'
 export const API_PORT = 6443
 export const ETCD_CLIENT_PORT = 2379
 export const ETCD_PEER_PORT = 2380
+export const KUBELET_PORT = 10_250
 
 export const PATH = process.env.PATH ?? '/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin'
 

@@ -1,4 +1,5 @@
 /** Adds, removes, probes and announces a secondary IP address on a network interface, using `ip`. */
+
 import { createSocket } from 'node:dgram'
 import { once } from 'node:events'
 import { writeFile } from 'node:fs/promises'
@@ -8,9 +9,11 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import ipaddr from 'ipaddr.js'
 import * as z from 'zod'
 import { ipv4FromNumber, ipv4ToNumber } from '../../../core/base/ipv4.ts'
+import type { Explanation } from '../../../core/base/problem.ts'
 import { type StartedProgram, startProgram } from '../../base/start-program.ts'
 import { runNetworkTool, runTool, toolEnvironment } from '../mesh/network-tools.ts'
-import { isVirtualOrTunnel } from '../p2p/addresses/interfaces.ts'
+import { isInCidr } from '../p2p/addresses/addresses.ts'
+import { isVirtualOrTunnel, lanAddresses } from '../p2p/addresses/interfaces.ts'
 
 /** The port of the discard protocol (RFC 863). */
 const DISCARD = 9
@@ -37,8 +40,10 @@ const routesSchema = z.array(
     dev: z.string().optional(),
     gateway: z.string().optional(),
     type: z.string().optional(),
+    table: z.coerce.string().default('main'),
   }),
 )
+const rulesSchema = z.array(z.object({ priority: z.number() }))
 const neighboursSchema = z.array(
   z.object({ dst: z.string(), lladdr: z.string().optional(), state: z.array(z.string()).default([]) }),
 )
@@ -74,6 +79,29 @@ export async function placeOf(address: string): Promise<AddressPlace> {
   return isOnLink && dev !== 'lo' && !isVirtualOrTunnel(dev)
     ? { kind: 'card', card: dev, isSet: false }
     : { kind: 'none' }
+}
+
+/** The priority of a rule that precedes those of Tailscale and wg-quick. */
+const EARLY_RULE = 2_500
+
+/**
+ * Describes the policy route that takes traffic for an IPv4 address on one of this machine's LANs away from that LAN.
+ * @throws if the route is unknown
+ */
+export async function divertingRoute(address: string): Promise<Explanation | null> {
+  const lans = lanAddresses().filter(({ cidr }) => isInCidr(address, cidr))
+  const [lan] = lans
+  if (lan === undefined) return null
+  const [route] = (await queryIp(routesSchema, 'route', 'get', 'fibmatch', address)) ?? []
+  if (route?.dev === undefined) throw new Error(`\`ip route get ${address}\` finds no interface`)
+  if (['main', 'local'].includes(route.table) || lans.some(({ device }) => device === route.dev)) return null
+  const rules = (await queryIp(rulesSchema, 'rule', 'show')) ?? []
+  const first = rules.find(({ priority }) => priority > 0)?.priority ?? EARLY_RULE
+  const network = `${ipaddr.IPv4.networkAddressFromCIDR(lan.cidr)}/${lan.cidr.split('/')[1]}`
+  return {
+    message: `a policy route in table ${route.table} sends traffic for the LAN ${network} through ${route.dev} instead of ${lan.device}`,
+    hint: `run \`ip rule add to ${network} lookup main priority ${Math.min(EARLY_RULE, first - 1)}\`, and add that rule to the machine’s network configuration. Or stop the VPN from routing this LAN`,
+  }
 }
 
 /** Assigns an address that the kernel removes after `seconds`, even if muster dies. Returns the error text or null. */

@@ -1,5 +1,5 @@
 /** Defines the problems that a server reports about the shared address (the cluster's virtual IP). */
-import type { HostProblem } from '../../../core/base/problem.ts'
+import type { Explanation, HostProblem } from '../../../core/base/problem.ts'
 
 const OTHER = 'choose another free address with `muster config set address IP`'
 const KUBE_VIP =
@@ -20,11 +20,13 @@ export const contested = (address: string, mac: string): HostProblem => ({
   hint: `find that machine and give it another address, or ${OTHER}. ${KUBE_VIP}`,
 })
 
-export const outside = (address: string): HostProblem => ({
+export const outside = (address: string, route: Explanation | null): HostProblem => ({
   code: 'address.no-network',
   severity: 'warning',
-  message: `this server is not in the network of the shared address ${address}, so it cannot hold that address`,
-  hint: `connect the server to that network; if no server is in that network, ${OTHER}`,
+  message: route
+    ? `this server cannot hold the shared address ${address}, because ${route.message}`
+    : `this server is not in the network of the shared address ${address}, so it cannot hold that address`,
+  hint: route?.hint ?? `connect the server to that network; if no server is in that network, ${OTHER}`,
 })
 
 export const ownAddress = (address: string, device: string): HostProblem => ({

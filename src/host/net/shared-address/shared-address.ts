@@ -16,7 +16,7 @@ import { pollEvery } from '../../base/shared-timer.ts'
 import type { Interfaces } from '../p2p/addresses/interfaces.ts'
 import { AddressConflicts } from './address-conflicts.ts'
 import { HeldAddress, isOn } from './held-address.ts'
-import { type AddressPlace, isLeased, placeOf } from './network-interface.ts'
+import { type AddressPlace, divertingRoute, isLeased, placeOf } from './network-interface.ts'
 import { notSet, outside, ownAddress } from './problems.ts'
 
 const CHECK_MS = 10_000
@@ -173,7 +173,8 @@ class AddressController implements SharedAddress {
     this.#place = place
     if (place.kind === 'card' && (before.kind !== 'card' || before.card !== place.card))
       this.#isDhcp = await isLeased(place.card)
-    if (place.kind === 'none') this.#problems = [outside(address)]
+    if (place.kind === 'none')
+      this.#problems = [outside(address, await divertingRoute(address).catch(() => null))]
     else if (place.kind === 'own') this.#problems = [ownAddress(address, place.card)]
     else {
       this.#problems = this.#conflicts.strangerProblems

@@ -11,6 +11,7 @@ import {
   backupProblemSchema,
   type ClusterHealth,
   heavyPodsSchema,
+  machineProblemsSchema,
 } from '../../../core/status/health.ts'
 import { hasKubernetes, type StatusDocument, type StatusNode } from '../../../core/status/status.ts'
 import { peerCall } from '../../net/rpc/call.ts'
@@ -48,6 +49,7 @@ export const machineHealthSchema = z.object({
     .max(64)
     .readonly(),
   heavyPods: heavyPodsSchema.optional(),
+  problems: machineProblemsSchema,
   /** The time of the latest datastore backup in Unix milliseconds. Null on agents; `at` is null if none exists. */
   backup: z.object({ at: z.number().nullable() }).nullable(),
   backupProblems: z.array(backupProblemSchema).max(BACKUP_PROBLEMS_MAX).optional(),

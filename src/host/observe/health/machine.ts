@@ -51,7 +51,7 @@ const byDepth = (a: Mount, b: Mount): number =>
   a.root.length - b.root.length || a.point.length - b.point.length
 
 /** Returns the used fraction of blocks or inodes, whichever is higher. Like df, it excludes reserved blocks. */
-async function usedOf(path: string): Promise<number | null> {
+export async function usedOf(path: string): Promise<number | null> {
   const stats = await statfs(path).catch(() => null)
   if (stats === null || stats.blocks === 0) return null
   const { blocks, bfree, bavail, files, ffree } = stats

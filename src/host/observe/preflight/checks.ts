@@ -6,7 +6,7 @@ import { createSocket } from 'node:dgram'
 import { once } from 'node:events'
 import { existsSync } from 'node:fs'
 import { delimiter, dirname, join } from 'node:path'
-import { errorCode } from '../../../core/base/error-text.ts'
+import { errorCode, errorText } from '../../../core/base/error-text.ts'
 import type { HostProblem } from '../../../core/base/problem.ts'
 import { isKubernetes } from '../../../core/base/settings.ts'
 import { freeBytes } from '../../base/files/free-space.ts'
@@ -20,7 +20,7 @@ import { API_PORT, ETCD_CLIENT_PORT, ETCD_PEER_PORT } from '../../distribution/k
 import { noVxlan } from '../../distribution/kubernetes/problems/kubernetes-problems.ts'
 import { ownArchitecture } from '../../distribution/kubernetes/program/elf.ts'
 import { MeshError, noTun, noWireguard, portTaken, toolMissing } from '../../net/mesh/mesh-problems.ts'
-import type { PreflightConfig } from './environment.ts'
+import { type CheckResult, notChecked, type PreflightConfig } from './environment.ts'
 import { lacksKernelWireguard, modulesHint } from './kernel-module.ts'
 import { existingKubernetes } from './kubernetes-program.ts'
 import { networkFingerprint, newClusterRangeProblems } from './ranges.ts'
@@ -61,6 +61,18 @@ export async function runChecks(config: PreflightConfig): Promise<PreflightResul
  */
 export const runCheck = (name: CheckName, config: PreflightConfig): Promise<readonly HostProblem[]> =>
   CHECKS[name](config).catch(asProblem)
+
+/** Runs one check for a report, in which an unexpected exception must not look like a pass. */
+export async function reportCheck(name: CheckName, config: PreflightConfig): Promise<CheckResult> {
+  try {
+    return { name, about: '', problems: await CHECKS[name](config) }
+  } catch (error) {
+    const problems = asProblem(error)
+    return problems.length > 0
+      ? { name, about: '', problems }
+      : notChecked(name, `of an error: ${errorText(error)}`)
+  }
+}
 
 const asProblem = (error: unknown): HostProblem[] =>
   error instanceof MeshError || error instanceof DatastoreError ? [error.problem] : []

@@ -17,13 +17,20 @@ import type { KnownHost } from '../../net/ranges/known-hosts.ts'
 import { probeTcp } from '../../net/reachability.ts'
 import { kubernetesModuleProblems } from './kernel-module.ts'
 
-export interface CheckResult {
+export interface CheckResult<Problem = ReportedProblem> {
   readonly name: string
   readonly about: string
   /** Set if the check could not run, so that having no problems proves nothing. */
   readonly untested?: true
-  readonly problems: readonly ReportedProblem[]
+  readonly problems: readonly Problem[]
 }
+
+export const notChecked = (name: string, reason: string): CheckResult<never> => ({
+  name,
+  about: `not checked, because ${reason}`,
+  untested: true,
+  problems: [],
+})
 
 export interface EnvironmentOptions extends Pick<PreflightConfig, 'cluster'> {
   readonly peers: readonly string[]
@@ -41,8 +48,14 @@ export async function checkEnvironment(
   { root, now }: KernelFiles = REAL,
 ): Promise<CheckResult[]> {
   const modules = isKubernetes(cluster.distribution) ? await kubernetesModuleProblems(root) : []
+  const kernel = {
+    name: 'kernel',
+    about: release(),
+    problems: [...kernelProblems(cluster, root), ...modules],
+  }
+  const isKernelUnknown = isKubernetes(cluster.distribution) && controllersIn(root) === null
   return [
-    { name: 'kernel', about: release(), problems: [...kernelProblems(cluster, root), ...modules] },
+    isKernelUnknown ? { ...kernel, untested: true } : kernel,
     { name: 'clock', about: new Date(now()).toISOString(), problems: clockProblems(root, now()) },
     ...checkWatchdog(root),
     ...(isKubernetes(cluster.distribution)
@@ -152,7 +165,8 @@ function checkWatchdog(root: string): CheckResult[] {
     message: `nothing uses the watchdog ${real[0]?.name}, so you must power-cycle this machine if it hangs`,
     hint: 'set `RuntimeWatchdogSec=2min` in /etc/systemd/system.conf, then run `systemctl daemon-reexec`',
   }
-  const problems = real.length === 0 ? [none] : real.some(({ isOn }) => isOn) ? [] : [off]
+  const problem = real.length === 0 ? none : off
+  const problems = real.some(({ isOn }) => isOn) ? [] : [problem]
   return [{ name: 'watchdog', about: used?.name ?? '', problems }]
 }
 

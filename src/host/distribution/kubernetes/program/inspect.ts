@@ -1,8 +1,10 @@
 /** Reads the architecture, version and checksum of a k3s or k0s binary that the user supplies. */
+
 import type { Explanation } from '../../../../core/base/problem.ts'
 import type { KubernetesKind } from '../../../../core/base/settings.ts'
 import { k3sVersion } from '../../../../core/kubernetes/settings.ts'
 import { sha256Of } from '../../../base/files/checksum.ts'
+import { noexecMountOf } from '../../../base/files/declared-disks.ts'
 import { isExecutable } from '../../../base/files/read.ts'
 import { runProgram } from '../../../base/run-program.ts'
 import { K0S } from '../../k0s/program.ts'
@@ -31,7 +33,9 @@ export async function inspectProgram(kind: KubernetesKind, path: string): Promis
   const sha256 = await sha256Of(path)
   if (arch !== own) return { path, arch, sha256, version: null }
   if (!(await isExecutable(path)))
-    return { message: `${path} is not executable`, hint: `run \`chmod +x ${path}\` first` }
+    return (
+      noexecMountOf(path) ?? { message: `${path} is not executable`, hint: `run \`chmod +x ${path}\` first` }
+    )
   const program = kind === 'k3s' ? K3S : K0S
   const { stdout, stderr } = await runProgram(path, program.versionArguments, { timeoutMs: VERSION_MS })
   const version = versionIn(program, stdout)

@@ -37,5 +37,23 @@ export function interfaceAttribute(name: string, file: 'type' | 'mtu' | 'ifindex
 /** Whether the interface has the type ARPHRD_NONE (linux/if_arp.h), as WireGuard and tun devices do. */
 export const isTunnelDevice = (name: string): boolean => interfaceAttribute(name, 'type') === '65534'
 
+export interface LanAddress {
+  readonly device: string
+  readonly address: string
+  readonly cidr: string
+}
+
+/** Lists this machine's IPv4 addresses on LANs. A /32 is left out, because it is usually a virtual IP. */
+export const lanAddresses = (): LanAddress[] =>
+  Object.entries(networkInterfaces())
+    .filter(([device]) => !isVirtualOrTunnel(device) && !isTunnelDevice(device))
+    .flatMap(([device, list = []]) =>
+      list.flatMap(({ family, internal, address, cidr }) =>
+        family === 'IPv4' && !internal && cidr !== null && !cidr.endsWith('/32')
+          ? { device, address, cidr }
+          : [],
+      ),
+    )
+
 /** The NAT adapters of VirtualBox and QEMU give every guest this address, at which no other machine can reach it. */
 export const GUEST_NAT_ADDRESS = '10.0.2.15'

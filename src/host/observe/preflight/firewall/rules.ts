@@ -16,6 +16,16 @@ export interface Traffic {
   readonly to?: string
 }
 
+interface Blockage {
+  /** The commands that let the traffic pass. */
+  readonly commands: readonly string[]
+  readonly isCertain: boolean
+  /** Whether some senders are exempt. */
+  readonly isPartlyOpen: boolean
+}
+
+export type Verdict = Blockage | 'passes' | 'unknown'
+
 /** A missing field matches all traffic. */
 export interface Rule {
   readonly allows: boolean
@@ -46,7 +56,7 @@ export function covers(outer: string | undefined, inner: string | undefined): bo
   return wide !== undefined && narrow !== undefined && wide[1] <= narrow[1] && narrow[0].match(wide)
 }
 
-function coversPort(range: string, port = ''): boolean {
+export function coversPort(range: string, port = ''): boolean {
   const [, first, last = first, protocol] = /^(\d+)(?:[-:](\d+))?\/(\w+)$/.exec(range) ?? []
   const number = Number.parseInt(port, 10)
   return (

@@ -1,0 +1,120 @@
+/** Follows the first packet of a connection through iptables or nftables chains, without guessing at unknown matches. */
+import { type ProgramOutcome, runProgram } from '../../../base/run-program.ts'
+import { covers, coversPort, type Traffic, type Verdict } from './rules.ts'
+
+export type Field = 'protocol' | 'port' | 'input' | 'output' | 'from' | 'to' | 'state' | 'family'
+type Packet = Readonly<Record<Field, string | undefined>>
+
+export interface Condition {
+  /** Undefined for a match that muster cannot evaluate. */
+  readonly field: Field | undefined
+  readonly values: readonly string[]
+  readonly isNegated: boolean
+}
+
+export const UNKNOWN_MATCH: Condition = { field: undefined, values: [], isNegated: false }
+
+type Outcome = 'accept' | 'drop' | 'return'
+
+export interface ChainRule {
+  readonly conditions: readonly Condition[]
+  readonly action: Outcome | 'continue' | 'unknown' | { readonly chain: string; readonly isGoto: boolean }
+}
+
+/** A chain that the kernel calls. A packet must pass all of them. */
+export interface BaseChain {
+  /** The rules of all chains in the table, by chain name. */
+  readonly table: ReadonlyMap<string, readonly ChainRule[]>
+  readonly name: string
+  readonly hook: string
+  readonly dropsByDefault: boolean
+  /** Returns a command that accepts the traffic before the rule at this index sees it. */
+  fix(traffic: Traffic, index: number): string
+}
+
+export const listRules = (program: string, ...args: string[]): Promise<ProgramOutcome> =>
+  runProgram(program, args, {
+    env: { LC_ALL: 'C', PATH: `${process.env.PATH}:/usr/sbin:/sbin` },
+    timeoutMs: 30_000,
+    outputMax: 2 ** 24,
+  })
+
+const HOOKS = { in: ['prerouting', 'input'], out: ['output'], routed: ['forward'] }
+/** etcd, the Kubernetes API, the kubelet and VXLAN stand for traffic that needs all ports. */
+const SAMPLE_PORTS = ['2380/tcp', '6443/tcp', '10250/tcp', '8472/udp']
+/** These chains implement Services and network policies, and are not part of the machine's firewall. */
+const KUBERNETES_CHAINS = /^(KUBE-|CNI-|CILIUM_|cali-)/
+
+function packetsOf({ direction, port, device = 'cni0', from, to }: Traffic): Packet[] {
+  const isIncoming = direction === 'in' || (direction === 'routed' && from !== undefined)
+  return (port === undefined ? SAMPLE_PORTS : [port]).map((each) => ({
+    family: 'ipv4',
+    state: 'new',
+    protocol: each.split('/')[1],
+    port: each,
+    input: isIncoming ? device : undefined,
+    output: isIncoming ? undefined : device,
+    from,
+    to: each === '5353/udp' ? '224.0.0.251' : to,
+  }))
+}
+
+/** Returns null if the value matches only a part of the traffic. */
+function matchesValue(field: Field, value: string, own: string | undefined): boolean | null {
+  if (own === undefined) return false
+  if (field === 'port') return coversPort(`${value}/any`, own)
+  if (field !== 'from' && field !== 'to')
+    return /[+*]$/.test(value) ? own.startsWith(value.slice(0, -1)) : own === value
+  if (covers(value, own)) return true
+  return value.includes('-') || covers(own, value) ? null : false
+}
+
+function holds({ field, values, isNegated }: Condition, packet: Packet): boolean | null {
+  if (field === undefined) return null
+  const results = values.map((value) => matchesValue(field, value, packet[field]))
+  if (results.includes(true)) return !isNegated
+  return results.includes(null) ? null : isNegated
+}
+
+/** Returns each possible outcome of a chain, with the index of the first rule that leads to it. The kernel forbids loops. */
+function outcomesOf(table: BaseChain['table'], name: string, packet: Packet): Map<Outcome, number> {
+  const rules = KUBERNETES_CHAINS.test(name) ? [] : (table.get(name) ?? [])
+  const resultsOf = ({ action }: ChainRule): (Outcome | 'continue')[] => {
+    if (action === 'unknown') return ['accept', 'drop']
+    if (typeof action === 'string') return [action]
+    const inner = [...outcomesOf(table, action.chain, packet).keys()]
+    return inner.map((outcome) => (outcome === 'return' && !action.isGoto ? 'continue' : outcome))
+  }
+  const outcomes = new Map<Outcome, number>()
+  for (const [index, rule] of [...rules, END_OF_CHAIN].entries()) {
+    const matched = rule.conditions.map((condition) => holds(condition, packet))
+    if (matched.includes(false)) continue
+    const results = resultsOf(rule)
+    for (const result of results)
+      if (result !== 'continue' && !outcomes.has(result)) outcomes.set(result, index)
+    if (!matched.includes(null) && !results.includes('continue')) break
+  }
+  return outcomes
+}
+
+const END_OF_CHAIN: ChainRule = { conditions: [], action: 'return' }
+
+export function judgeChains(chains: readonly BaseChain[], traffic: Traffic, sent: Traffic): Verdict {
+  const commands: string[] = []
+  let isUnknown = false
+  for (const { table, name, dropsByDefault, fix } of chains.filter(({ hook }) =>
+    HOOKS[sent.direction].includes(hook),
+  )) {
+    for (const packet of packetsOf(sent)) {
+      const outcomes = outcomesOf(table, name, packet)
+      const drops = [...outcomes].filter(
+        ([outcome]) => outcome === 'drop' || (outcome === 'return' && dropsByDefault),
+      )
+      if (drops.length === outcomes.size) commands.push(fix(traffic, Math.min(...outcomes.values())))
+      else if (drops.length > 0) isUnknown = true
+    }
+  }
+  if (commands.length === 0) return isUnknown ? 'unknown' : 'passes'
+  // The chains of Kubernetes may accept the traffic of pods first.
+  return { commands, isCertain: traffic.purpose !== 'pods', isPartlyOpen: false }
+}

@@ -1,0 +1,82 @@
+/** Checks that the file systems that the cluster uses can run its programs, and are not filling up. */
+import { existsSync } from 'node:fs'
+import { delimiter, join } from 'node:path'
+import type { HostProblem } from '../../../core/base/problem.ts'
+import { isKubernetes } from '../../../core/base/settings.ts'
+import type { DiskHealth } from '../../../core/status/health.ts'
+import { noexecMountOf, readMounts } from '../../base/files/declared-disks.ts'
+import { mountOf, withoutLinks } from '../../base/files/mounts.ts'
+import { DEFAULT_DATA_DIRECTORY, PATH } from '../../distribution/kubernetes/paths.ts'
+import { usedOf } from '../health/machine.ts'
+import type { DaemonPaths } from '../left-running.ts'
+import type { PreflightConfig } from './environment.ts'
+
+export type StorageConfig = Pick<DaemonPaths, 'stateDirectory' | 'k3s'> &
+  Pick<PreflightConfig, 'cluster' | 'etcd'>
+
+export function noexecProblems(
+  { cluster, stateDirectory, k3s, etcd }: StorageConfig,
+  root = '/',
+): HostProblem[] {
+  const problemAt = (
+    path: string,
+    alternative: string,
+    severity: HostProblem['severity'] = 'error',
+  ): HostProblem[] => {
+    const mount = noexecMountOf(path, root)
+    if (mount === null) return []
+    return [
+      {
+        code: 'disk.noexec',
+        severity,
+        message: mount.message,
+        hint: `${mount.hint}. ${alternative} to a path on another file system, and restart muster`,
+      },
+    ]
+  }
+  const kind = cluster.distribution
+  if (!isKubernetes(kind))
+    return etcd.length === 0
+      ? []
+      : problemAt(join(stateDirectory, 'etcd'), 'On a new machine, you can instead set muster.state')
+  const unpacked = join(k3s.dataDirectory ?? DEFAULT_DATA_DIRECTORY[kind], kind === 'k3s' ? 'data' : 'bin')
+  const downloaded = k3s.binDirectory ?? join(stateDirectory, kind, 'bin')
+  const installed =
+    k3s.bin ??
+    PATH.split(delimiter)
+      .map((directory) => join(directory, kind))
+      .find(existsSync)
+  // A machine with its own binary needs a download only when the cluster changes to another version.
+  const needsDownload = installed === undefined || Boolean(cluster.k3s?.artefacts.length)
+  const problems = problemAt(
+    unpacked,
+    'On a new machine, you can instead set distribution.data_dir and distribution.bin_dir',
+  )
+  if (!needsDownload) problems.push(...problemAt(installed, 'Or move the binary, set distribution.bin'))
+  problems.push(...problemAt(downloaded, 'Or set distribution.bin_dir', needsDownload ? 'error' : 'info'))
+  return problems.slice(0, 1)
+}
+
+/** Measures the file systems that hold muster's state, the datastore, images, pods, local volumes and logs. */
+export async function usedDisks({ cluster, stateDirectory, k3s }: StorageConfig): Promise<DiskHealth[]> {
+  const kind = cluster.distribution
+  const paths = [stateDirectory, join(stateDirectory, 'etcd')]
+  if (isKubernetes(kind)) {
+    const data = k3s.dataDirectory ?? DEFAULT_DATA_DIRECTORY[kind]
+    paths.push(...DATA_FOLDERS[kind].map((folder) => join(data, folder)), '/var/lib/kubelet', '/var/log/pods')
+  }
+  const mounts = readMounts('/')
+  const disks = new Map<string, DiskHealth>()
+  for (const path of paths) {
+    const mount = mountOf(mounts, withoutLinks(path))
+    if (mount === null || mount.isReadOnly || disks.has(mount.source)) continue
+    const used = await usedOf(mount.point)
+    if (used !== null) disks.set(mount.source, { path: mount.point, used })
+  }
+  return [...disks.values()]
+}
+
+const DATA_FOLDERS = {
+  k3s: ['server/db/etcd', 'agent/containerd', 'storage'],
+  k0s: ['etcd', 'containerd', 'kubelet'],
+}

@@ -1,0 +1,45 @@
+import { expect, it } from 'vitest'
+import type { HostProblem } from '../../../../src/core/base/problem.ts'
+import { withNoexecCause } from '../../../../src/core/status/known-causes.ts'
+import { unusableBinary } from '../../../../src/host/distribution/kubernetes/problems/kubernetes-problems.ts'
+import { noexecProblems } from '../../../../src/host/observe/preflight/storage.ts'
+import { read, TOKEN, testFiles } from '../../../config/config-files.ts'
+
+function withNoexec(point: string, distribution: string): HostProblem[] {
+  const files = testFiles()
+  files.write(
+    'proc/self/mountinfo',
+    `1 0 8:1 / / rw - ext4 /dev/sda1 rw\n2 1 8:2 / ${point} rw,noexec - ext4 /dev/sda2 rw\n`,
+  )
+  const config = read([
+    files.write('muster.yaml', `muster: {token: ${TOKEN}, distribution: {${distribution}}}`),
+  ])
+  return noexecProblems({ ...config, cluster: config.settings.cluster }, files.directory)
+}
+
+const DOWNLOAD = `download: {amd64: {checksum: ${'a'.repeat(64)}}}`
+
+it.each([
+  ['the data directory', 'error', '/var', '', 'data_dir'],
+  ['a downloaded k3s', 'error', '/var/lib/muster', `version: v1.36.3+k3s1, ${DOWNLOAD}`, 'bin_dir'],
+  ['a downloaded etcd', 'error', '/var', `kind: etcd, ${DOWNLOAD}`, 'muster.state'],
+  ['an installed k3s', 'error', '/tools', 'bin: /tools/k3s', 'distribution.bin '],
+  ['only future downloads', 'info', '/var/lib/muster', 'bin: /tools/k3s', 'bin_dir'],
+])(
+  'noexec for %s has the severity %s, and the hint names the key that moves it',
+  (_, severity, point, keys, key) => {
+    expect(withNoexec(point, keys)).toMatchObject([
+      { code: 'disk.noexec', severity, hint: expect.stringContaining(key) },
+    ])
+  },
+)
+
+it('accepts noexec on /var once the programs are elsewhere', () => {
+  expect(withNoexec('/var', 'bin_dir: /tools/bin, data_dir: /tools/data')).toEqual([])
+})
+
+it('blames the k3s binary only if no mount keeps it from running', () => {
+  const { problem } = unusableBinary('k3s', '/var/k3s', 'EACCES')
+  expect(withNoexecCause(problem, () => withNoexec('/var', '')).hint).toContain('remount,bind,exec /var`')
+  expect(withNoexecCause(problem, () => withNoexec('/media', ''))).toBe(problem)
+})
