@@ -32,114 +32,31 @@ export interface LocalManifest {
 }
 
 type Manifests = NonNullable<KubernetesSettings['manifests']>
+type Manifest = Manifests[number]
+
+/** One item of the list, and its location for errors. */
+interface Entry {
+  readonly item: NonNullable<NonNullable<MergedConfig['values']['distribution']>['manifests']>[number]
+  readonly place: ConfigLocation
+  readonly checksumPlace: ConfigLocation
+}
+
+interface NamedEntry extends Entry {
+  /** The entry's `name`, or else the name of its file or chart. */
+  readonly givenName: string
+  readonly name: string
+}
 
 /** Reads the manifest list. An empty list yields no `manifests` key, because older releases reject that key. */
 export function readManifests(inputs: KubernetesInputs, kind: 'k3s' | 'k0s'): { manifests?: Manifests } {
-  const { muster, errors, bootstrapErrors } = inputs
+  const { muster, errors } = inputs
   const given = muster.values.distribution?.manifests ?? []
   const all = given.flatMap((item, index) => {
     const place = muster.place(`distribution.manifests.${index}`)
-    const { url, file, content, chart, checksum, name } = item
-    const refuse = (message: string, hint: string): [] => {
-      errors.push({ ...place, message, hint })
-      return []
-    }
-    if ([url, file, content, chart].filter((each) => each !== undefined).length > 1)
-      return refuse(
-        'this manifest entry has more than one source',
-        'keep only one of url, file, content and chart',
-      )
-    const path = file ?? chart
-    const called = name ?? (url !== undefined ? fileNameOf(url) : path && basename(path))
-    if (called === undefined)
-      return refuse('this manifest entry has no name', 'add a short name, such as shop')
-    const kept = manifestName(called)
-    if (kept === '')
-      return refuse(
-        `this manifest entry cannot be named ${shown(called)}`,
-        'use a name that contains letters, such as shop',
-      )
-    const at = muster.place(`distribution.manifests.${index}.checksum`)
-    let download: ChartDownload | null = null
-    if (path === undefined && content === undefined) {
-      if (checksum === undefined)
-        return refuse(
-          'this download has no checksum, which muster needs to verify the file',
-          'add a checksum key with the SHA-256 of the file',
-        )
-      const sha256 = readChecksum(checksum, called, at, bootstrapErrors)
-      if (sha256 === null) return []
-      if (!isChartEntry(item)) return [{ name: kept, url: url ?? null, sha256 }]
-      if (url !== undefined) download = { url, sha256 }
-    }
-    const advise = (warnings: readonly ManifestIssue[]): void => {
-      for (const { message, hint } of warnings)
-        inputs.advice.push({
-          code: 'config.manifest',
-          severity: 'warning',
-          message: `${place.key}: ${message}`,
-          hint,
-        })
-    }
-    const decrypted = (bytes: Uint8Array, source: string): Buffer | null => {
-      const plain = plainContent(Buffer.from(bytes))
-      if (!('hint' in plain)) return plain
-      bootstrapErrors.push({ ...place, message: `${source} ${plain.message}`, hint: plain.hint })
-      return null
-    }
-    if (isChartEntry(item)) {
-      const plain = decrypted(Buffer.from(item.values ?? ''), 'the text of `values`')?.toString()
-      if (plain === undefined) return []
-      const isDecrypted = plain !== (item.values ?? '') || decryptedSoFar().includes(plain)
-      const values = isDecrypted ? markDecrypted(plain) : item.values
-      advise(valuesWarnings(plain, 'values'))
-      const archive = file === undefined ? undefined : fromFile(file, place, inputs)
-      if (archive === null) return []
-      if (archive !== undefined) advise(exposedFilesWarnings(extraValuesFiles(archive.bytes)))
-      const text = readChartEntry(kept, { ...item, values }, archive?.bytes ?? download, kind)
-      if (typeof text !== 'string') {
-        bootstrapErrors.push({ ...place, ...text })
-        return []
-      }
-      const sha256 = sha256Hex(text)
-      inputs.localManifests.push({
-        name: kept,
-        sha256,
-        text,
-        chart: { namespace: item.namespace ?? 'default', isRemote: chart !== undefined, download },
-      })
-      return [{ name: kept, url: null, sha256 }]
-    }
-    // A missing manifest file is fatal only when forming a new cluster. Existing members use the copy stored in the
-    // cluster.
-    const own =
-      content === undefined
-        ? fromFile(file ?? '', place, inputs)
-        : { bytes: Buffer.from(content), source: `the content of ${kept}` }
-    if (own === null) return []
-    const plain = decrypted(own.bytes, own.source)
-    if (plain === null) return []
-    const reading = readManifest(plain, own.source)
-    if (reading.kind === 'error') {
-      bootstrapErrors.push({ ...place, message: reading.message, hint: reading.hint })
-      return []
-    }
-    advise([...reading.warnings, ...exposureWarnings(reading.text, decryptedSoFar(), own.source)])
-    const text = content !== undefined && plain.equals(own.bytes) ? content : reading.text
-    const sha256 = sha256Hex(text)
-    const wanted =
-      checksum === undefined ? null : readChecksum(checksum, basename(file ?? called), at, bootstrapErrors)
-    // The configured checksum may match either the raw file, as `sha256sum` prints it, or the text after conversion to
-    // UTF-8 with Unix line endings, as `muster config print --plan` prints it.
-    if (wanted !== null && wanted !== sha256 && wanted !== sha256Hex(own.bytes)) {
-      const message = `does not match: ${own.source} has the checksum ${sha256Hex(own.bytes)}`
-      const hint =
-        'if the manifest is as intended, update the checksum or leave it out: local manifests do not need a checksum'
-      bootstrapErrors.push({ ...at, message, hint })
-      return []
-    }
-    inputs.localManifests.push({ name: kept, sha256, text })
-    return [{ name: kept, url: null, sha256 }]
+    const checksumPlace = muster.place(`distribution.manifests.${index}.checksum`)
+    const entry = nameEntry({ item, place, checksumPlace }, errors)
+    if (entry === null) return []
+    return readEntry(entry, inputs, kind) ?? []
   })
   const duplicate = all.find(({ name }, index) => all.some((other, at) => at < index && other.name === name))
   if (duplicate !== undefined)
@@ -149,6 +66,149 @@ export function readManifests(inputs: KubernetesInputs, kind: 'k3s' | 'k0s'): { 
       hint: 'give each manifest a unique name; to update an existing manifest, use `muster app apply FILE`',
     })
   return all.length === 0 ? {} : { manifests: all }
+}
+
+/** Records an error. The functions below return its null for an entry that cannot be used. */
+function refuse(errors: ConfigIssue[], place: ConfigLocation, message: string, hint: string): null {
+  errors.push({ ...place, message, hint })
+  return null
+}
+
+function nameEntry(entry: Entry, errors: ConfigIssue[]): NamedEntry | null {
+  const { item, place } = entry
+  const sources = [item.url, item.file, item.content, item.chart].filter((each) => each !== undefined)
+  if (sources.length > 1)
+    return refuse(
+      errors,
+      place,
+      'this manifest entry has more than one source',
+      'keep only one of url, file, content and chart',
+    )
+  const givenName = item.name ?? sourceName(entry)
+  if (givenName === undefined)
+    return refuse(errors, place, 'this manifest entry has no name', 'add a short name, such as shop')
+  const name = manifestName(givenName)
+  if (name !== '') return { ...entry, givenName, name }
+  const message = `this manifest entry cannot be named ${shown(givenName)}`
+  return refuse(errors, place, message, 'use a name that contains letters, such as shop')
+}
+
+function sourceName({ item }: Entry): string | undefined {
+  if (item.url !== undefined) return fileNameOf(item.url)
+  const path = item.file ?? item.chart
+  return path === undefined ? undefined : basename(path)
+}
+
+function readEntry(entry: NamedEntry, inputs: KubernetesInputs, kind: 'k3s' | 'k0s'): Manifest | null {
+  const { item } = entry
+  const isDownload = item.file === undefined && item.chart === undefined && item.content === undefined
+  if (isDownload) return readDownload(entry, inputs, kind)
+  return isChartEntry(item) ? readChart(entry, null, inputs, kind) : readLocal(entry, inputs)
+}
+
+function readDownload(entry: NamedEntry, inputs: KubernetesInputs, kind: 'k3s' | 'k0s'): Manifest | null {
+  const { item, place, name } = entry
+  const { url, checksum } = item
+  if (checksum === undefined) {
+    const message = 'this download has no checksum, which muster needs to verify the file'
+    return refuse(inputs.errors, place, message, 'add a checksum key with the SHA-256 of the file')
+  }
+  const sha256 = readChecksum(checksum, entry.givenName, entry.checksumPlace, inputs.bootstrapErrors)
+  if (sha256 === null) return null
+  if (!isChartEntry(item)) return { name, url: url ?? null, sha256 }
+  const download = url === undefined ? null : { url, sha256 }
+  return readChart(entry, download, inputs, kind)
+}
+
+function readChart(
+  { item, place, name }: NamedEntry,
+  download: ChartDownload | null,
+  inputs: KubernetesInputs,
+  kind: 'k3s' | 'k0s',
+): Manifest | null {
+  const written = item.values ?? ''
+  const plain = decrypt(
+    { bytes: Buffer.from(written), source: 'the text of `values`' },
+    place,
+    inputs,
+  )?.toString()
+  if (plain === undefined) return null
+  const isDecrypted = plain !== written || decryptedSoFar().includes(plain)
+  const values = isDecrypted ? markDecrypted(plain) : item.values
+  advise(valuesWarnings(plain, 'values'), place, inputs)
+
+  const archive = item.file === undefined ? undefined : fromFile(item.file, place, inputs)
+  if (archive === null) return null
+  if (archive !== undefined) advise(exposedFilesWarnings(extraValuesFiles(archive.bytes)), place, inputs)
+
+  const text = readChartEntry(name, { ...item, values }, archive?.bytes ?? download, kind)
+  if (typeof text !== 'string') return refuse(inputs.bootstrapErrors, place, text.message, text.hint)
+  const sha256 = sha256Hex(text)
+  const chart = { namespace: item.namespace ?? 'default', isRemote: item.chart !== undefined, download }
+  inputs.localManifests.push({ name, sha256, text, chart })
+  return { name, url: null, sha256 }
+}
+
+/** Reads a file or inline content. Errors are fatal only when forming a cluster, because members use the cluster's copy. */
+function readLocal(entry: NamedEntry, inputs: KubernetesInputs): Manifest | null {
+  const { place, name } = entry
+  const { file = '', content } = entry.item
+  const raw =
+    content === undefined
+      ? fromFile(file, place, inputs)
+      : { bytes: Buffer.from(content), source: `the content of ${name}` }
+  if (raw === null) return null
+  const plain = decrypt(raw, place, inputs)
+  if (plain === null) return null
+  const reading = readManifest(plain, raw.source)
+  if (reading.kind === 'error') return refuse(inputs.bootstrapErrors, place, reading.message, reading.hint)
+  advise(reading.warnings, place, inputs)
+  advise(exposureWarnings(reading.text, decryptedSoFar(), raw.source), place, inputs)
+
+  const text = content !== undefined && plain.equals(raw.bytes) ? content : reading.text
+  const sha256 = sha256Hex(text)
+  if (hasOtherChecksum(entry, raw, sha256, inputs)) {
+    const message = `does not match: ${raw.source} has the checksum ${sha256Hex(raw.bytes)}`
+    const hint =
+      'if the manifest is as intended, update the checksum or leave it out: local manifests do not need a checksum'
+    return refuse(inputs.bootstrapErrors, entry.checksumPlace, message, hint)
+  }
+  inputs.localManifests.push({ name, sha256, text })
+  return { name, url: null, sha256 }
+}
+
+/**
+ * The configured checksum may match either the raw file, as `sha256sum` prints it, or the text after conversion to UTF-8
+ * with Unix line endings, as `muster config print --plan` prints it.
+ */
+function hasOtherChecksum(
+  { item, givenName, checksumPlace }: NamedEntry,
+  raw: ManifestBytes,
+  textSha256: string,
+  { bootstrapErrors }: KubernetesInputs,
+): boolean {
+  if (item.checksum === undefined) return false
+  const wanted = readChecksum(item.checksum, basename(item.file ?? givenName), checksumPlace, bootstrapErrors)
+  return wanted !== null && wanted !== textSha256 && wanted !== sha256Hex(raw.bytes)
+}
+
+function decrypt(
+  { bytes, source }: ManifestBytes,
+  place: ConfigLocation,
+  inputs: KubernetesInputs,
+): Buffer | null {
+  const plain = plainContent(Buffer.from(bytes))
+  if ('hint' in plain) return refuse(inputs.bootstrapErrors, place, `${source} ${plain.message}`, plain.hint)
+  return plain
+}
+
+function advise(
+  warnings: readonly ManifestIssue[],
+  { key }: ConfigLocation,
+  { advice }: KubernetesInputs,
+): void {
+  for (const { message, hint } of warnings)
+    advice.push({ code: 'config.manifest', severity: 'warning', message: `${key}: ${message}`, hint })
 }
 
 /**

@@ -28,7 +28,8 @@ export function appNameOf(
   if (/^(\d*|stdin)$/.test(whole))
     throw new UsageError('the app needs a name', 'add --name, such as --name shop')
   if (present.includes(whole)) return whole
-  const stem = manifestName((fileName ?? '').replace(/\.(ya?ml|json)$/i, '').replace(VERSION, '')) || whole
+  const withoutVersion = (fileName ?? '').replace(/\.(ya?ml|json)$/i, '').replace(VERSION, '')
+  const stem = manifestName(withoutVersion) || whole
   if (present.includes(stem)) return stem
   // If exactly one installed app has this name plus a version suffix (shop-1-4 for shop), update that app. Apps that
   // were added through a configuration file can have such names.
@@ -42,28 +43,57 @@ const OFTEN_SHARED =
 const isClaim = ({ kind }: AppObject): boolean => kind === 'PersistentVolumeClaim'
 const isWorkload = ({ kind }: AppObject): boolean =>
   /^(Deployment|StatefulSet|DaemonSet|CronJob|Pod|HelmChart)$/.test(kind)
+const isService = ({ kind }: AppObject): boolean => kind === 'Service'
+const isDistinctive = ({ kind }: AppObject): boolean => !OFTEN_SHARED.test(kind)
+
+/** What a manifest would do to the objects of the installed app. */
+interface ObjectChanges {
+  readonly common: readonly AppObject[]
+  readonly dropped: readonly AppObject[]
+  readonly added: readonly AppObject[]
+}
 
 /** Returns why two lists of objects are evidently different apps, or null if one may be an update of the other. */
 function difference(stored: readonly AppObject[], wanted: readonly AppObject[]): string | null {
-  const [common, dropped, added] = [inBoth(stored, wanted), without(stored, wanted), without(wanted, stored)]
+  const common = inBoth(stored, wanted)
+  const dropped = without(stored, wanted)
+  const added = without(wanted, stored)
+  const changes = { common, dropped, added }
   if (dropped.length === 0) return null
   if (common.length === 0) return 'has no objects in common with this manifest'
-  const isSwapped = (test: (object: AppObject) => boolean): boolean => dropped.some(test) && added.some(test)
-  const isDistinctive = ({ kind }: AppObject): boolean => !OFTEN_SHARED.test(kind)
-  if (
-    common.every(({ kind }) => kind === 'Namespace') ||
-    (isSwapped(isDistinctive) && !common.some(isDistinctive))
-  )
-    return `has only ${objectsText(common)} in common with this manifest`
-  const losesDatabase =
-    dropped.some(isWorkload) && dropped.some((each) => isClaim(each) || each.kind === 'StatefulSet')
-  if (isSwapped(isClaim) || (losesDatabase && !common.some(isDistinctive)))
+  if (sharesOnlyGenericObjects(changes)) return `has only ${objectsText(common)} in common with this manifest`
+  if (replacesData(changes))
     return `has ${objectsText(dropped.filter(isDistinctive))}, which this manifest lacks`
-  const keepsEntrance =
-    common.some(({ kind }) => kind === 'Service') && !isSwapped(({ kind }) => kind === 'Service')
-  return isSwapped(isWorkload) && (dropped.some(isClaim) || !(keepsEntrance || common.some(isWorkload)))
-    ? `has ${objectsText(dropped.filter(isWorkload))} instead of ${objectsText(added.filter(isWorkload))}`
-    : null
+  if (swaps(changes, isWorkload) && !mayBeRenamedWorkload(changes))
+    return `has ${objectsText(dropped.filter(isWorkload))} instead of ${objectsText(added.filter(isWorkload))}`
+  return null
+}
+
+/** Whether the manifest drops an object of some sort, and adds another object of that sort. */
+const swaps = ({ dropped, added }: ObjectChanges, isOfSort: (object: AppObject) => boolean): boolean =>
+  dropped.some(isOfSort) && added.some(isOfSort)
+
+function sharesOnlyGenericObjects(changes: ObjectChanges): boolean {
+  const { common } = changes
+  if (common.every(({ kind }) => kind === 'Namespace')) return true
+  return swaps(changes, isDistinctive) && !common.some(isDistinctive)
+}
+
+/** Whether the manifest swaps a claim, or drops a workload with its storage and keeps nothing that identifies the app. */
+function replacesData(changes: ObjectChanges): boolean {
+  const { common, dropped } = changes
+  if (swaps(changes, isClaim)) return true
+  if (common.some(isDistinctive)) return false
+  const dropsStorage = dropped.some((each) => isClaim(each) || each.kind === 'StatefulSet')
+  return dropsStorage && dropped.some(isWorkload)
+}
+
+/** An update that renames a workload keeps the app's claims, and either another workload or its Service. */
+function mayBeRenamedWorkload(changes: ObjectChanges): boolean {
+  const { common, dropped } = changes
+  if (dropped.some(isClaim)) return false
+  if (common.some(isWorkload)) return true
+  return common.some(isService) && !swaps(changes, isService)
 }
 
 /** Kubernetes' errors for an object with a wrong name, namespace or kind. */
@@ -90,10 +120,9 @@ function whyAnotherApp(old: AppReport, { objects, chart }: Target): string | nul
   if (chart?.release.chartName && chart.release.chartName !== chart.name)
     return `is a release of the chart ${chart.release.chartName}`
   if (wasNeverCreated(old)) return null
-  return (
-    difference(stored ?? [], objects) ??
-    (chart?.wanted ? difference(chart.release.objects, chart.wanted) : null)
-  )
+  const inManifest = difference(stored ?? [], objects)
+  if (inManifest !== null) return inManifest
+  return chart?.wanted ? difference(chart.release.objects, chart.wanted) : null
 }
 
 /** Throws if a derived name would replace a different app, or make a second app of an existing one. */

@@ -16,7 +16,7 @@ import type { Digests, Part } from '../core/parts.ts'
 import {
   afterChange,
   afterFinalSurvey,
-  afterLook,
+  afterHealthCheck,
   afterSurvey,
   type Change,
   type ChangeResult,
@@ -304,7 +304,7 @@ export class WaveRunner {
       const facts = { ...state, faults: look.faults, record: (await site.readRecord()) ?? NO_RECORD }
       state = { ...state, baseline: baselineOf(facts, rules.release) }
     }
-    this.#set(site, afterLook(state, look, now, rules))
+    this.#set(site, afterHealthCheck(state, look, now, rules))
   }
 
   /** Checks a change just before it is sent, and records which faults the site had before it. */

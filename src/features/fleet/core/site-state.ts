@@ -98,7 +98,7 @@ export interface SiteState {
   readonly rollout: OpenRollout | null
   /** When the site last made progress, and the reasons for which it has waited. A new reason counts as progress. */
   readonly progress: { readonly at: number; readonly reasons: readonly string[] }
-  readonly lookedAt: number
+  readonly checkedAt: number
   readonly soak: Soak
 }
 
@@ -118,9 +118,23 @@ export const hasSoaked = ({ phase }: SiteState): boolean => ['passed', 'schedule
 export const lacking = ({ pending, withheld }: SiteState): Part[] => [...pending, ...(withheld?.parts ?? [])]
 
 export const newSite = (name: string, digests: Digests): SiteState => ({
-  ...{ name, digests, phase: 'offline', problem: null, absence: null, failedImage: null },
-  ...{ pending: [], sent: [], withheld: null, previewed: [], baseline: null, oldFaults: [], untested: [] },
-  ...{ rollout: null, progress: { at: 0, reasons: [] }, lookedAt: 0, soak: NEW_SOAK },
+  name,
+  digests,
+  phase: 'offline',
+  problem: null,
+  absence: null,
+  failedImage: null,
+  pending: [],
+  sent: [],
+  withheld: null,
+  previewed: [],
+  baseline: null,
+  oldFaults: [],
+  untested: [],
+  rollout: null,
+  progress: { at: 0, reasons: [] },
+  checkedAt: 0,
+  soak: NEW_SOAK,
 })
 
 export const failed = (site: SiteState, problem: Problem): SiteState => ({
@@ -156,43 +170,70 @@ export function withFailedImageJudged(site: SiteState, release: readonly Part[])
 }
 
 /** Decides whether the site gets its next part now (`applying`), has to wait, or has finished its soak. */
-export function afterLook(before: SiteState, look: Look, now: number, rules: SiteRules): SiteState {
+export function afterHealthCheck(before: SiteState, look: Look, now: number, rules: SiteRules): SiteState {
   if (look.kind === 'failed') return failed(before, look.problem)
-  const isFirstLook = before.phase === 'differs' || before.phase === 'current'
-  const elapsedMs = isFirstLook ? 0 : now - before.lookedAt
-  const progress = isFirstLook ? { at: now, reasons: [] } : before.progress
-  const site = { ...before, lookedAt: now, progress }
-  if (look.kind === 'unreachable') return afterSilence(site, look, elapsedMs, rules)
+  const site = withCheckTime(before, now)
+  const elapsedMs = isFirstCheck(before) ? 0 : now - before.checkedAt
+  if (look.kind === 'unreachable') return whileUnreachable(site, look, elapsedMs, rules)
 
-  const { oldFaults, newFaults, apps } = sortedByAge(site, look)
-  const { rollout } = look
-  const seen: SiteState = {
-    ...site,
-    absence: null,
-    rollout,
-    oldFaults,
-    untested: untestedParts(site, look, oldFaults, rules),
-    // A rollout restarts pods, so the soak begins after it.
-    soak: rollout?.state === site.rollout?.state ? site.soak : NEW_SOAK,
-  }
+  const { oldFaults, newFaults, apps } = faultsByAge(site, look)
+  const seen = withHealth(site, look, oldFaults, rules)
+  const imageFailure = imageFailureOf(seen, newFaults)
+  if (imageFailure !== null) return failed(seen, imageFailure)
   const [next] = site.pending
-  const stopped = newFaults.find(({ kind, part }) => kind === 'broken' && part === 'image')
-  if (stopped !== undefined && !site.pending.includes('image'))
-    return failed(seen, { ...releaseProblem(seen, stopped.why), cause: 'failed-image' })
   if (next !== undefined) return beforeChange(seen, next, newFaults, rules)
-  if (rollout?.state === 'running') return waiting(seen, rollout.why, rules)
-  if (rollout?.state === 'scheduled' && rules.waitsForWindow)
-    return { ...inPhase(seen, 'waiting', rollout.why), progress: { at: now, reasons: [] } }
-  return afterObservation(seen, observationOf({ faults: newFaults, apps }), elapsedMs, rules)
+  const observation = observationOf({ faults: newFaults, apps })
+  return waitingForRollout(seen, rules) ?? afterObservation(seen, observation, elapsedMs, rules)
 }
 
-function afterSilence(site: SiteState, absence: Unreachable, elapsedMs: number, rules: SiteRules): SiteState {
+const isFirstCheck = ({ phase }: SiteState): boolean => phase === 'differs' || phase === 'current'
+
+/** The time limit for progress starts at the first health check, so that earlier waves do not use it up. */
+function withCheckTime(site: SiteState, now: number): SiteState {
+  const progress = isFirstCheck(site) ? { at: now, reasons: [] } : site.progress
+  return { ...site, checkedAt: now, progress }
+}
+
+function withHealth(
+  site: SiteState,
+  health: Health,
+  oldFaults: readonly Fault[],
+  rules: SiteRules,
+): SiteState {
+  const { rollout } = health
+  const untested = untestedParts(site, health, oldFaults, rules)
+  // A rollout restarts pods, so the soak begins after it.
+  const soak = rollout?.state === site.rollout?.state ? site.soak : NEW_SOAK
+  return { ...site, absence: null, rollout, oldFaults, untested, soak }
+}
+
+/** A stopped OS rollout fails the site, unless the run is about to replace its image. */
+function imageFailureOf(site: SiteState, newFaults: readonly Fault[]): Problem | null {
+  const stopped = newFaults.find(({ kind, part }) => kind === 'broken' && part === 'image')
+  if (stopped === undefined || site.pending.includes('image')) return null
+  return { ...releaseProblem(site, stopped.why), cause: 'failed-image' }
+}
+
+/** Returns null if no rollout delays the soak. The wait for a maintenance window has no time limit. */
+function waitingForRollout(site: SiteState, rules: SiteRules): SiteState | null {
+  const { rollout, checkedAt } = site
+  if (rollout?.state === 'running') return waiting(site, rollout.why, rules)
+  if (rollout?.state !== 'scheduled' || !rules.waitsForWindow) return null
+  return { ...inPhase(site, 'waiting', rollout.why), progress: { at: checkedAt, reasons: [] } }
+}
+
+function whileUnreachable(
+  site: SiteState,
+  absence: Unreachable,
+  elapsedMs: number,
+  rules: SiteRules,
+): SiteState {
   if (site.baseline === null) return afterSurvey(site, absence)
   // In a large wave some request fails in every round. That does not undo a finished soak.
   if (hasSoaked(site)) return site
-  const silent = { ...site, absence }
-  if (site.pending.length > 0 || site.rollout !== null) return waiting(silent, absence.why, rules)
-  return afterObservation(silent, { kind: 'unknown', why: absence.why }, elapsedMs, rules)
+  const unreachable = { ...site, absence }
+  if (site.pending.length > 0 || site.rollout !== null) return waiting(unreachable, absence.why, rules)
+  return afterObservation(unreachable, { kind: 'unknown', why: absence.why }, elapsedMs, rules)
 }
 
 /** Says why the site's image waits for a maintenance window, its own or that of an earlier wave. Otherwise returns null. */
@@ -201,7 +242,18 @@ function windowWaitOf({ rollout, withheld }: SiteState): string | null {
   return rollout?.state === 'scheduled' ? rollout.why : null
 }
 
-function sortedByAge({ baseline, failedImage, withheld }: SiteState, { faults: all, apps }: Health) {
+interface FaultsByAge {
+  readonly oldFaults: readonly Fault[]
+  readonly newFaults: readonly Fault[]
+  /** The apps that had no fault before the release. */
+  readonly apps: Health['apps']
+}
+
+/** Separates the faults that are older than the release from those that the release may have caused. */
+function faultsByAge(
+  { baseline, failedImage, withheld }: SiteState,
+  { faults: all, apps }: Health,
+): FaultsByAge {
   // The withheld image will replace a halted rollout, so that rollout says nothing about this release.
   const isImageWithheld = withheld?.problem.cause === 'window'
   const faults = all.filter(({ part }) => part !== 'image' || !isImageWithheld)
@@ -236,18 +288,26 @@ function untestedParts(
 }
 
 /** An image waits for the rollout of the settings. An app waits for both rollouts, but not for a maintenance window. */
+function mustPrecede(part: Part | null, next: Part): boolean {
+  if (isApp(next)) return part === 'settings' || part === 'image'
+  return next === 'image' && part === 'settings'
+}
+
 function beforeChange(site: SiteState, next: Part, newFaults: readonly Fault[], rules: SiteRules): SiteState {
-  const comesFirst = (part: Part | null): boolean =>
-    (part === 'settings' && (next === 'image' || isApp(next))) || (part === 'image' && isApp(next))
   const { rollout } = site
-  if (rollout?.state === 'running' && comesFirst(rollout.part)) return waiting(site, rollout.why, rules)
-  const stuck = newFaults.find(({ part }) => comesFirst(part))
+  if (rollout?.state === 'running' && mustPrecede(rollout.part, next))
+    return waiting(site, rollout.why, rules)
+  const stuck = newFaults.find(({ part }) => mustPrecede(part, next))
   if (stuck?.kind === 'broken') return failed(site, releaseProblem(site, stuck.why))
   if (stuck !== undefined) return waiting(site, stuck.why, rules)
-
   const outage = [...site.oldFaults, ...newFaults].find(({ id }) => id === KUBERNETES_FAULT)
-  if (outage === undefined || !isApp(next)) return inPhase(site, 'applying')
-  const isLasting = site.oldFaults.includes(outage) && site.lookedAt - site.progress.at >= rebootMs(rules)
+  if (outage !== undefined && isApp(next)) return waitingForKubernetes(site, outage, rules)
+  return inPhase(site, 'applying')
+}
+
+/** Apps wait for Kubernetes. They are withheld if the outage is older than the release, and outlasts a reboot. */
+function waitingForKubernetes(site: SiteState, outage: Fault, rules: SiteRules): SiteState {
+  const isLasting = site.oldFaults.includes(outage) && site.checkedAt - site.progress.at >= rebootMs(rules)
   if (!isLasting) return waiting(site, outage.why, rules)
   return withholding(site, site.pending, { reason: outage.why, hint: 'see `muster status`' })
 }
@@ -258,9 +318,9 @@ function waiting(site: SiteState, reason: string, { timeoutMs }: SoakRules): Sit
   if (!reasons.includes(reason))
     return {
       ...inPhase(site, 'waiting', reason),
-      progress: { at: site.lookedAt, reasons: [...reasons, reason] },
+      progress: { at: site.checkedAt, reasons: [...reasons, reason] },
     }
-  if (site.lookedAt - at <= timeoutMs) return inPhase(site, 'waiting', reason)
+  if (site.checkedAt - at <= timeoutMs) return inPhase(site, 'waiting', reason)
   return failed(site, releaseProblem(site, `no progress: ${reason}`))
 }
 
@@ -273,22 +333,30 @@ function afterObservation(
   if (seen.kind === 'unknown' && hasSoaked(site) && site.soak.verdict === 'passed') return site
   const soak = soakAfter(site.soak, seen, elapsedMs, rules)
   const soaking = { ...site, soak }
-  const imageWait = windowWaitOf(site)
-  if (soak.verdict === 'failed' && imageWait !== null) {
-    const problem = { reason: `${soak.why}; ${imageWait}`, hint: null, cause: 'needs-image' } as const
-    return { ...soaking, phase: 'scheduled', problem }
-  }
-  if (soak.verdict === 'failed') return failed(soaking, releaseProblem(site, soak.why))
-  if (soak.verdict !== 'passed') return inPhase(soaking, soak.verdict, soak.why)
+  if (soak.verdict === 'failed') return afterFailedSoak(soaking)
+  if (soak.verdict === 'passed') return afterPassedSoak(soaking)
+  return inPhase(soaking, soak.verdict, soak.why)
+}
 
+/** A failed soak fails the site, unless an image that may repair the fault still waits for its window. */
+function afterFailedSoak(site: SiteState): SiteState {
+  const { why } = site.soak
+  const imageWait = windowWaitOf(site)
+  if (imageWait === null) return failed(site, releaseProblem(site, why))
+  const problem: Problem = { reason: `${why}; ${imageWait}`, hint: null, cause: 'needs-image' }
+  return { ...site, phase: 'scheduled', problem }
+}
+
+/** The site passes only if it runs every part of the release. */
+function afterPassedSoak(site: SiteState): SiteState {
   const { rollout, withheld, oldFaults, untested } = site
   if (withheld !== null) {
     const phase = withheld.problem.cause === 'window' ? 'scheduled' : 'blocked'
-    return { ...soaking, phase, problem: withheld.problem }
+    return { ...site, phase, problem: withheld.problem }
   }
-  if (rollout?.part === 'image') return inPhase(soaking, 'scheduled', rollout.why)
+  if (rollout?.part === 'image') return inPhase(site, 'scheduled', rollout.why)
   const stuck = oldFaults.find(({ part }) => part !== null && !isApp(part) && untested.includes(part))
-  return stuck === undefined ? inPhase(soaking, 'passed') : inPhase(soaking, 'blocked', stuck.why)
+  return stuck === undefined ? inPhase(site, 'passed') : inPhase(site, 'blocked', stuck.why)
 }
 
 const LOST_HINT =
@@ -315,7 +383,7 @@ export function afterChange(site: SiteState, result: ChangeResult, now: number, 
   if (result.kind === 'later') return waiting(site, result.why, rules)
   const [part, ...pending] = site.pending
   const sent = result.kind === 'sent' && part !== undefined ? [...site.sent, part] : site.sent
-  return { ...site, pending, sent, progress: { at: now, reasons: [] }, lookedAt: now, soak: NEW_SOAK }
+  return { ...site, pending, sent, progress: { at: now, reasons: [] }, checkedAt: now, soak: NEW_SOAK }
 }
 
 /** A soak proves nothing about this folder if another run has replaced the release meanwhile. */

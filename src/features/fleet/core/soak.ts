@@ -49,35 +49,58 @@ const INTERRUPTIONS_MAX = 1
 
 /** @param elapsedMs the time since the previous observation */
 export function soakAfter(soak: Soak, seen: Observation, elapsedMs: number, rules: SoakRules): Soak {
-  if (seen.kind === 'broken') return { ...soak, verdict: 'failed', why: seen.why }
+  if (seen.kind === 'broken') return failed(soak, seen.why)
   const interruption = interruptionOf(soak, seen)
-  const interruptions = soak.interruptions + Number(interruption !== null)
-  if (interruptions > INTERRUPTIONS_MAX)
-    return { ...soak, verdict: 'failed', why: `the soak was interrupted twice: ${interruption}` }
-  const isSteady = interruption === null && seen.kind === 'ready' && soak.verdict !== 'waiting'
-  const waitedMs = soak.waitedMs + (isSteady ? 0 : elapsedMs)
-  const watchedMs = interruption === null ? soak.steadyMs + (isSteady ? elapsedMs : 0) : 0
-  const next = { ...soak, interruptions, waitedMs, steadyMs: watchedMs }
-  if (seen.kind !== 'ready') {
-    const apps = seen.kind === 'unknown' ? soak.apps : null
-    return waitedMs > rules.timeoutMs
-      ? { ...next, apps, verdict: 'failed', why: `timed out: ${seen.why}` }
-      : { ...next, apps, verdict: 'waiting', why: seen.why }
-  }
-  // The site's report also covers pods that were replaced or unready between two observations.
-  const steadyMs =
-    soak === NEW_SOAK
-      ? steadyBefore(seen.apps, rules)
-      : Math.min(watchedMs, ...seen.apps.flatMap((app) => app.steadyMs ?? []))
-  const lostMs = soak.lostMs + Math.max(0, Math.min(watchedMs, rules.soakMs) - steadyMs)
+  if (interruption !== null && soak.interruptions >= INTERRUPTIONS_MAX)
+    return failed(soak, `the soak was interrupted twice: ${interruption}`)
+  const timed = interruption === null ? countTime(soak, seen, elapsedMs) : startAgain(soak, elapsedMs)
+  if (seen.kind !== 'ready') return waitForReadiness(timed, seen, rules)
+  const steadyMs = soak === NEW_SOAK ? steadyBefore(seen.apps, rules) : confirmedSteadyMs(timed, seen.apps)
+  return judgeSteadyTime({ ...timed, why: interruption ?? '' }, steadyMs, seen.apps, rules)
+}
+
+const failed = (soak: Soak, why: string): Soak => ({ ...soak, verdict: 'failed', why })
+
+/** The time between two observations counts as steady only if the apps were ready at both. */
+function countTime(soak: Soak, seen: Observation, elapsedMs: number): Soak {
+  const wasReady = soak.verdict !== 'waiting'
+  if (wasReady && seen.kind === 'ready') return { ...soak, steadyMs: soak.steadyMs + elapsedMs }
+  return { ...soak, waitedMs: soak.waitedMs + elapsedMs }
+}
+
+const startAgain = (soak: Soak, elapsedMs: number): Soak => ({
+  ...soak,
+  interruptions: soak.interruptions + 1,
+  steadyMs: 0,
+  waitedMs: soak.waitedMs + elapsedMs,
+})
+
+function waitForReadiness(soak: Soak, seen: Exclude<Observation, { kind: 'ready' }>, rules: SoakRules): Soak {
+  // While readiness is unknown, keep the last ready apps, so that a restart in the meantime is still noticed.
+  const apps = seen.kind === 'unknown' ? soak.apps : null
+  if (soak.waitedMs > rules.timeoutMs) return failed({ ...soak, apps }, `timed out: ${seen.why}`)
+  return { ...soak, apps, verdict: 'waiting', why: seen.why }
+}
+
+/** Limits the steady time to the site's report, which covers pods that were replaced or unready between observations. */
+function confirmedSteadyMs({ steadyMs }: Soak, apps: readonly ObservedReadiness[]): number {
+  const reported = apps.flatMap((app) => app.steadyMs ?? [])
+  return Math.min(steadyMs, ...reported)
+}
+
+/** Passes the soak once the apps have been steady for long enough. Fails it if its progress keeps being discarded. */
+function judgeSteadyTime(
+  soak: Soak,
+  steadyMs: number,
+  apps: readonly ObservedReadiness[],
+  rules: SoakRules,
+): Soak {
+  const progressMs = Math.min(soak.steadyMs, rules.soakMs)
+  const lostMs = soak.lostMs + Math.max(0, progressMs - steadyMs)
   if (lostMs > rules.soakMs + rules.timeoutMs)
-    return {
-      ...next,
-      verdict: 'failed',
-      why: 'timed out: the apps’ pods or the cluster’s plan keep changing',
-    }
+    return failed(soak, 'timed out: the apps’ pods or the cluster’s plan keep changing')
   const verdict = steadyMs >= rules.soakMs ? 'passed' : 'soaking'
-  return { ...next, steadyMs, lostMs, apps: seen.apps, verdict, why: interruption ?? '' }
+  return { ...soak, steadyMs, lostMs, apps, verdict }
 }
 
 function interruptionOf({ apps }: Soak, seen: Observation): string | null {
@@ -97,6 +120,10 @@ function interruptionOf({ apps }: Soak, seen: Observation): string | null {
  */
 function steadyBefore(apps: readonly ObservedReadiness[], { soakMs, hasChanges }: SoakRules): number {
   const unreported = hasChanges ? 0 : soakMs
-  const times = apps.map(({ steadyMs, restarts }) => steadyMs ?? (restarts > 0 ? 0 : unreported))
-  return times.length === 0 ? unreported : Math.min(...times)
+  if (apps.length === 0) return unreported
+  const times = apps.map(({ steadyMs, restarts }) => {
+    if (steadyMs !== undefined) return steadyMs
+    return restarts > 0 ? 0 : unreported
+  })
+  return Math.min(...times)
 }
