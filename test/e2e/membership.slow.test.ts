@@ -47,7 +47,10 @@ describe('in a cluster of three servers and an agent,', () => {
   it('`muster node remove` is refused on the agent if the command is not signed with an operator key', async () => {
     const { exitCode, stderr } = await agent.muster(['node', 'remove', server(0).name, '--yes'])
     expect(exitCode).toBe(1)
-    expect(stderr).toContain('hint:')
+    expect(stderr).toContain('the command is unsigned, and was not run on a server')
+    expect(stderr).toContain('sign it with an operator key')
+    const view = await untilReady(hosts)
+    expect(view.get(server(0).index)?.self.role).toBe('server')
   })
 
   it('`muster config apply` is accepted on the agent if the command is signed with an operator key', async () => {

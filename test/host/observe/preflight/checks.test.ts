@@ -46,7 +46,8 @@ async function takenUdpPort(): Promise<number> {
 }
 
 describe('a machine’s preflight checks report', () => {
-  it('missing WireGuard if there is neither kernel support nor wireguard-go', {
+  // This compares the probe with the real `ip`. wireguard.machine.test.ts covers every answer on any host.
+  it('missing WireGuard exactly if this host’s kernel cannot create such an interface', {
     tags: ['root', 'iproute2'],
   }, async () => {
     const add = ['--net', 'ip', 'link', 'add', 'dev', 'w', 'type', 'wireguard']
