@@ -43,10 +43,46 @@ it.for<[unknown]>([
   ['<password>\r\nhunter2\r\n</password>'],
   ['-----BEGIN PRIVATE KEY-----\nhunter2\n-----END PRIVATE KEY-----'],
   ['port=1\nurl=postgres://till:hunter2@db'],
+  ['password =\nhunter2 and more'],
+  ['password: |\n# a comment\n  hunter2'],
+  ['# the admin password\n# for the till\nadmin=hunter2'],
+  ['[credentials]\nanna=1\n\nbob=hunter2'],
+  ['tokens:\n- id: 1\n- id: hunter2'],
+  ['args:\n- --password\n- hunter2'],
+  ['tokens = [\na=1\nb=hunter2\n]'],
+  ['secret = """\na="1"\nb=hunter2\n"""'],
+  ['cat > token <<EOF\na=1\n\nb=hunter2\nEOF'],
+  ['user,password\nanna,1\nbob,hunter2'],
+  ['user password\nanna 1\nbob hunter2'],
+  ["INSERT INTO users (name, password)\nVALUES ('bob', 'hunter2');"],
+  ['<name>db.password</name>\n<value>hunter2</value>'],
+  ['<key>Password</key>\n<string>hunter2</string>'],
+  ['Authorization: hunter2'],
+  ['-----BEGIN RSA PRIVATE KEY-----\nProc-Type: 4\n\nhunter2==\n-----END RSA PRIVATE KEY-----'],
   [[A, A, { name: 'DB_PASSWORD', value: 'hunter2' }]],
 ])('--diff reports a change of the secret in %j without showing it', ([from]) => {
   const text = diffOf(from, JSON.parse(JSON.stringify(from).replace('hunter2', 'hunter3'))).join('\n')
   expect(text).toContain('[secret]')
+  expect(text).not.toContain('hunter')
+})
+
+it.for([
+  'server {\n  auth_basic off;\n  listen 8080;\n}',
+  'location /auth {\n  internal;\n}\nlisten 8080;',
+  '# author: Anna\nport=8080',
+  '# Tokens are kept elsewhere.\n\nport=8080',
+  'requirepass hunter2\nport 8080',
+  'name: auth-service\nport: 8080',
+  'auth:\n  admin: hunter2\nport: 8080',
+  'env:\n- name: DB_PASSWORD\n  value: hunter2\nport: 8080',
+  '[auth]\r\nadmin=hunter2\r\n[server]\r\nport=8080',
+  '{\n  "tokens": [\n    "hunter2"\n  ],\n  "port": 8080\n}',
+  '<password>hunter2</password>\n<port>8080</port>',
+  '-----BEGIN PRIVATE KEY-----\nhunter2\n-----END PRIVATE KEY-----\nport=8080',
+])('--diff shows the changed port in %j, but no secret', (from) => {
+  const text = diffOf(from, from.replace('8080', '9090').replace('hunter2', 'hunter3')).join('\n')
+  expect(text).toMatch(/^- .*8080/m)
+  expect(text).toMatch(/^\+ .*9090/m)
   expect(text).not.toContain('hunter')
 })
 

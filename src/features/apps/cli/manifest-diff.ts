@@ -7,7 +7,7 @@ import { isRecord } from '../../../host/base/files/json.ts'
 import { objectText } from '../app-report.ts'
 import { objectKey } from '../object-identity.ts'
 import { definitionsIn } from './manifest-source.ts'
-import { canRedactByLine, mentionsSecret, redactLine } from './secret-lines.ts'
+import { mentionsSecret, redactLines } from './secret-lines.ts'
 
 /** The values in a document, as JSON, by their paths. */
 type Fields = Record<string, string>
@@ -47,12 +47,14 @@ export function discardedValues(
 /** Compares two manifests field by field. With `isSecret`, all values are hidden, and otherwise those that look secret. */
 export function changedLines(before: string, after: string, isSecret: boolean): string[] {
   const objectsIn = (text: string) => new Map(definitionsIn(text).map((each) => [objectKey(each), each]))
-  const [old, wanted] = [objectsIn(before), objectsIn(after)]
+  const old = objectsIn(before)
+  const wanted = objectsIn(after)
   const changed = [...wanted].flatMap(([key, object]) => {
     const earlier = old.get(key)
     const changes = changedFields(earlier ? [earlier.value] : [], [object.value])
     const lines = changes.flatMap((change) => fieldLines(change, isSecret || object.kind === 'Secret'))
-    return lines.length === 0 ? [] : [`${earlier ? '~' : '+'} ${objectText(object)}`, ...lines]
+    if (lines.length === 0) return []
+    return [`${earlier ? '~' : '+'} ${objectText(object)}`, ...lines]
   })
   const deleted = [...old].flatMap(([key, object]) => (wanted.has(key) ? [] : `- ${objectText(object)}`))
   return [...changed, ...deleted]
@@ -93,23 +95,30 @@ function fieldsOf(value: unknown, path: string): [string, string][] {
 }
 
 function fieldLines({ path, from, to }: FieldChange, hidesAll: boolean): string[] {
+  if (hidesAll || mentionsSecret(path)) return [`  ${signOf(from, to)} ${path}: ${REDACTED}`]
   // Without quotes, a change from 1 to "1" would be invisible.
   const needsQuotes = from !== undefined && to !== undefined && typeof from !== typeof to
-  const [old, wanted] = [linesOf(from, needsQuotes), linesOf(to, needsQuotes)]
-  if (hidesAll || mentionsSecret(path) || !canRedactByLine(old) || !canRedactByLine(wanted))
-    return [`  ${signOf(from, to)} ${path}: ${REDACTED}`]
-  const shown = (sign: string, lines: readonly string[]): string[] =>
-    lines.map((line) => `  ${sign} ${path}: ${redactLine(line)}`)
-  const parts = diffArrays(old, wanted, { maxEditLength: EDITS_MAX })
+  const old = linesOf(from, needsQuotes)
+  const wanted = linesOf(to, needsQuotes)
+  const shown = (sign: string, lines: readonly Line[]): string[] =>
+    lines.map(({ redacted }) => `  ${sign} ${path}: ${redacted}`)
+  const parts = diffArrays(old, wanted, { maxEditLength: EDITS_MAX, comparator: (a, b) => a.text === b.text })
   if (parts === undefined) return [...shown('-', old), ...shown('+', wanted)]
   return parts
     .filter(({ added, removed }) => added || removed)
     .flatMap(({ added, value }) => shown(added ? '+' : '-', value))
 }
 
-function linesOf(value: unknown, needsQuotes: boolean): string[] {
+interface Line {
+  readonly text: string
+  readonly redacted: string
+}
+
+function linesOf(value: unknown, needsQuotes: boolean): Line[] {
   if (value === undefined) return []
-  return typeof value === 'string' && !needsQuotes ? value.split('\n') : [JSON.stringify(value)]
+  const texts = typeof value === 'string' && !needsQuotes ? value.split('\n') : [JSON.stringify(value)]
+  const redacted = redactLines(texts)
+  return texts.map((text, index) => ({ text, redacted: redacted[index] ?? REDACTED }))
 }
 
 function signOf(from: unknown, to: unknown): string {
