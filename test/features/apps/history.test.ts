@@ -13,12 +13,7 @@ import {
   trimOldest,
   unusedArchives,
 } from '../../../src/features/apps/core/history.ts'
-import {
-  failingVersions,
-  type Outcome,
-  outcomeOf,
-  rollbackTarget,
-} from '../../../src/features/apps/core/outcomes.ts'
+import { type Outcome, outcomeOf, rollbackTarget } from '../../../src/features/apps/core/outcomes.ts'
 import { changeHistory, readHistory, readVersion } from '../../../src/features/apps/history/store.ts'
 import { sha256Hex } from '../../../src/host/base/files/checksum.ts'
 import { fakeKubeSystem } from './kube-system.ts'
@@ -208,7 +203,8 @@ it('trimmed versions are reported for a day by one server’s clock, whatever an
 })
 
 it.for<[(Outcome | number | null)[], number | undefined]>([
-  [[WEEK, MINUTE / 2, 'refused'], 1],
+  [[WEEK, MINUTE / 2, 'refused'], 2],
+  [[WEEK, MINUTE / 2, 'not-ready'], 2],
   [[WEEK, 20 * MINUTE, 'refused'], 2],
   [['steady', 'steady', 'steady'], 2],
   [['steady', 'refused', 'refused'], 1],
@@ -219,8 +215,7 @@ it.for<[(Outcome | number | null)[], number | undefined]>([
   [['refused', 'refused'], undefined],
 ])('with the outcomes %j, a rollback chooses version %s', ([outcomes, expected]) => {
   const versions = versionsOf(withOutcomes(outcomes).history)
-  const failing = failingVersions(versions, versions.at(-1), undefined)
-  expect(rollbackTarget(versions, versions.at(-1), failing)?.number).toBe(expected)
+  expect(rollbackTarget(versions, versions.at(-1), undefined)?.number).toBe(expected)
 })
 
 it.for<[string, object, Outcome | null]>([

@@ -38,7 +38,7 @@ const versions = () => history.apps[0]?.versions ?? []
 const currentPrice = () => /price: (\w+)/.exec(texts.get(versions().at(-1)?.sha256 ?? '') ?? '')?.[1]
 
 /** Makes a manifest the app's current version, as the servers would. */
-function record(text: string, outcome: Outcome): void {
+function record(text: string, outcome: Outcome, steadyMs = 0): void {
   const [sha256, index] = [sha256Hex(text), history.index + 1]
   texts.set(sha256, text)
   const current = {
@@ -52,7 +52,13 @@ function record(text: string, outcome: Outcome): void {
     images: new Set<string>(),
   }
   history = recordVersions(history, { era: '', index, apps: [current], unread: [], archives: [] })
-  history = recordOutcome(history, { name: 'till', number: versions().at(-1)?.number ?? 0, sha256, outcome })
+  history = recordOutcome(history, {
+    name: 'till',
+    number: versions().at(-1)?.number ?? 0,
+    sha256,
+    outcome,
+    steadyMs,
+  })
   const objects = definitionsIn(text).map(({ value: _, ...object }) => object)
   lab().daemon.appsNow = [{ name: 'till', sha256, state: 'applied', reason: null, objects }]
 }
@@ -172,6 +178,22 @@ describe('muster app rollback', () => {
       const { stderr } = await app('rollback', 'till')
       expect(currentPrice()).toBe(expected)
       expect(stderr.includes('Skipping version 2, which is crashing now')).toBe(expected === 'first')
+    },
+  )
+
+  it.for<[string, Outcome, number]>([
+    ['young', 'refused', 86_400_000],
+    ['young', 'not-ready', 20_000],
+    ['proven', 'refused', 20_000],
+    ['proven', 'steady', 20_000],
+  ])(
+    'returns to the %s version if an update two minutes after the young one is %s, and a container restarted %i ms ago',
+    async ([expected, outcome, restartedMs]) => {
+      record(manifestOf('proven'), 'steady', 86_400_000)
+      record(manifestOf('young'), 'steady', 120_000)
+      record(manifestOf('update'), outcome)
+      sinceRestartMs = restartedMs
+      expect([(await app('rollback', 'till')).code, currentPrice()]).toEqual([0, expected])
     },
   )
 

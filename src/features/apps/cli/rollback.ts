@@ -27,9 +27,12 @@ import { appObjectOf } from './manifest-source.ts'
 import type { DeployOptions } from './types.ts'
 
 const HELP = `
-Without --to, the command skips versions that were refused or did not stay ready. If the app is failing, it also skips
-versions with the same content, and prefers one that was ready for five minutes. The rollback becomes the app's newest
-version, so a second rollback undoes the first. After an error, the command continues the same rollback instead.
+Without --to, the command skips versions that were refused or did not stay ready. After an update that never became
+ready, it returns to the version that was running, unless that version is crashing. If the running version fails, the
+command skips all versions with its content, and prefers one that was ready for five minutes.
+
+The rollback becomes the app's newest version, so a second rollback undoes the first. After an error, the command
+continues the same rollback instead.
 
 A rollback does not change the data on volumes. If it recreates a deleted claim, it prints the command that restores the
 data.
@@ -128,7 +131,7 @@ async function chooseVersion(
   if (to !== undefined) return { number: to, storedAs: to }
   const readiness = current && (await readinessNow(name, context.connect(options)))
   const failing = failingVersions(versions, current, readiness)
-  const target = rollbackTarget(versions, current, failing)
+  const target = rollbackTarget(versions, current, readiness)
   if (target === undefined) throw noTarget(name, versions.length > 1 || current === undefined)
   const skipped = versions.filter((version) => version !== current && version.number > target.number)
   for (const version of skipped)

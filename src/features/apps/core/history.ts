@@ -298,7 +298,7 @@ export function trimOldest(
 /** The app that was removed last keeps the version to which a rollback returns. */
 function trimmableOfRemoved(app: AppHistory, { apps }: History): Version[] {
   const isLast = !apps.some((other) => other.isRemoved && sequenceOf(other) > sequenceOf(app))
-  const kept = isLast ? [rollbackTarget(app.versions, undefined, []), longestReady(app.versions)] : []
+  const kept = isLast ? [rollbackTarget(app.versions, undefined, undefined), longestReady(app.versions)] : []
   return app.versions.filter((version) => !kept.includes(version))
 }
 

@@ -72,9 +72,11 @@ export function withOutcome<V extends Judged>(version: V, outcome: Outcome, stea
   return isFinal(version) ? { ...version, readyMs } : { ...version, outcome, readyMs }
 }
 
+const hasJustRestarted = ({ sinceRestartMs }: ReadinessState): boolean =>
+  sinceRestartMs !== undefined && sinceRestartMs < TRIAL_MS
+
 /** Whether an app is not ready, or is ready only since a recent restart of a container. */
-const isFailing = ({ blockers, sinceRestartMs }: ReadinessState): boolean =>
-  blockers.length > 0 || (sinceRestartMs !== undefined && sinceRestartMs < TRIAL_MS)
+const isFailing = (now: ReadinessState): boolean => now.blockers.length > 0 || hasJustRestarted(now)
 
 /** Returns the version that has stayed ready for longest. Among equals, it returns the newest. */
 export function longestReady<V extends Judged>(versions: readonly V[]): V | undefined {
@@ -129,16 +131,35 @@ export function failingVersions<V extends Judged>(
  * Chooses the version for a rollback without --to. It never chooses one that Kubernetes refused, or one with the
  * content that is failing now.
  * @param current undefined for a removed app
+ * @param now undefined if no server can tell
  */
 export function rollbackTarget<V extends Candidate>(
   versions: readonly V[],
   current: V | undefined,
-  failing: readonly V[],
+  now: ReadinessState | undefined,
 ): V | undefined {
+  const failing = failingVersions(versions, current, now)
   const earlier = versions.filter((version) => version !== current)
   if (failing.length === 0) return lastUsable(earlier)
   const different = earlier.filter((version) => !failing.some((each) => isSameContent(version, each)))
+  const running = stillRunning(versions, now)
+  if (running !== undefined && different.includes(running)) return running
   return different.findLast(isFinal) ?? different.findLast(hasWorked) ?? lastUsable(different)
+}
+
+/**
+ * Returns the last version that became ready, unless it is known to have failed since. An update that is refused or never
+ * becomes ready leaves that version's pods running, but stops its recorded time, so a short time does not count against it.
+ */
+function stillRunning<V extends Judged>(
+  versions: readonly V[],
+  now: ReadinessState | undefined,
+): V | undefined {
+  const last = versions.findLast(wasReady)
+  if (last === undefined || !hasWorked(last)) return undefined
+  const ownsAllPods = last === versions.findLast(({ outcome }) => outcome !== 'refused')
+  if (ownsAllPods && now !== undefined && hasJustRestarted(now)) return undefined
+  return last
 }
 
 const lastUsable = <V extends Judged>(versions: readonly V[]): V | undefined =>
