@@ -3,10 +3,10 @@ import { type Outcome, WaveRunner } from '../../src/features/fleet/cli/waves.ts'
 import type { Part } from '../../src/features/fleet/core/parts.ts'
 import { type Random, randomFrom } from '../engine/random.ts'
 import { VirtualClock } from './clock.ts'
+import { checkNames } from './names.ts'
+import { checkRollbacks } from './rollbacks.ts'
 import { type Folder, type LocalFault, MINUTE, PARTS, Site, type Version } from './site.ts'
-
-export const BAD_RELEASE_SPREAD = 'a bad release has reached a later wave'
-export const GOOD_RELEASE_STUCK = 'a good release has not reached a healthy site'
+import { VIOLATIONS } from './violations.ts'
 
 const WAVE_SIZES = [4, 16, 40, 140]
 const RELEASES = 4
@@ -25,6 +25,7 @@ const HARMS: Readonly<Record<(typeof PARTS)[number], readonly Version['harm'][]>
 export class Scenario {
   readonly trace: string[] = []
   readonly events = new Set<string>()
+  readonly #seed: number
   readonly #random: Random
   readonly #surprises: Random
   readonly #clock = new VirtualClock()
@@ -40,6 +41,7 @@ export class Scenario {
 
   constructor(seed: number) {
     const random = randomFrom(seed, 'fleet')
+    this.#seed = seed
     this.#random = random
     this.#surprises = randomFrom(seed, 'fleet surprises')
     for (const part of PARTS) this.#edit(part)
@@ -55,12 +57,14 @@ export class Scenario {
 
   /** Returns the first violation of a rule, or null. */
   async run(): Promise<string | null> {
+    this.#violation = checkNames(this.#seed) ?? checkRollbacks(this.#seed)
     for (let count = 0; count < RELEASES && this.#violation === null; count++) {
       this.#letTimePass()
       if (this.#surprises.perMille(250)) await this.#shipWhileShopsClose()
       else if (this.#random.perMille(600)) await this.#shipBadRelease()
       await this.#shipGoodRelease()
     }
+    if (this.#violation === null && this.#surprises.perMille(500)) await this.#shipWithNewKey()
     return this.#violation
   }
 
@@ -132,6 +136,16 @@ export class Scenario {
     this.events.add('marked sites close')
   }
 
+  /** A key rotation has missed a few sites, or most of them. */
+  async #shipWithNewKey(): Promise<void> {
+    this.#letTimePass()
+    const share = this.#surprises.pick([20, 700])
+    for (const site of this.#sites.slice(1))
+      site.refusesKey = site.offlineSince() === null && this.#surprises.perMille(share)
+    this.events.add('sites refuse the key')
+    await this.#shipGoodRelease()
+  }
+
   async #shipGoodRelease(): Promise<void> {
     const random = this.#random
     for (const part of random.shuffled(PARTS).slice(0, random.between(1, 2))) this.#edit(part)
@@ -139,7 +153,7 @@ export class Scenario {
     // A site that is rebooting for an interrupted run would be skipped.
     this.#clock.skip(30 * MINUTE)
     const online = this.#sites.filter((site) => site.offlineSince() === null)
-    const reachable = online.filter((site) => !refuses(site))
+    const reachable = online.filter((site) => !refuses(site) && !site.refusesKey)
     this.#reopenSomeSites()
     let outcome = await this.#apply(DAY, random.perMille(500))
     if (outcome?.kind === 'scheduled') {
@@ -188,6 +202,9 @@ export class Scenario {
     this.#runStartedAt = this.#clock.monotonic()
     await runner.preview()
     const outcome = await this.#clock.run(runner.run(), limitMs)
+    const { denied } = runner
+    const misreported = this.#sites.find((site) => site.refusesKey !== denied.includes(site.traits.name))
+    if (misreported !== undefined) this.#violate(VIOLATIONS.misreported, misreported.traits.name)
     const states = waves.flatMap(({ sites }) => sites.map((site) => runner.stateOf(site)))
     const failures = states.filter(({ phase }) => phase === 'failed').slice(0, 5)
     const reasons = failures.map(({ name, problem }) => `${name}: ${problem?.reason}`)
@@ -209,7 +226,7 @@ export class Scenario {
       .slice(0, wave)
       .findIndex((allowed, earlier) => this.#visibleVictims(earlier, part, version) > allowed)
     if (harmsFirstPilot || warning >= 0)
-      this.#violate(BAD_RELEASE_SPREAD, `${name} gets ${part} ${version.number}`)
+      this.#violate(VIOLATIONS.spreads, `${name} gets ${part} ${version.number}`)
   }
 
   /** Counts a wave's victims that this run must notice. Only a pilot's record tells which sites an earlier run has cut off. */
@@ -229,7 +246,7 @@ export class Scenario {
       parts.some((part) => site.versionOf(part) !== this.#folder.get(part)),
     )
     if (lacking !== undefined)
-      this.#violate(GOOD_RELEASE_STUCK, `${lacking.traits.name} after ${outcome?.kind}`)
+      this.#violate(VIOLATIONS.stuck, `${lacking.traits.name} after ${outcome?.kind}`)
   }
 
   #violate(rule: string, details: string): void {

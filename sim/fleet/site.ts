@@ -46,6 +46,7 @@ export class Site {
   #rollout: { readonly number: number; readonly version: Version; readonly startsAt: number } | null = null
   #rollouts = 0
   localFault: LocalFault | null = null
+  refusesKey = false
   /** What happens when a run next looks at the site's health, which it does just before a change. */
   surprise: 'unknown readiness' | 'closes' | null = null
   outage: { readonly from: number; readonly until: number } | null = null
@@ -195,6 +196,8 @@ export class Site {
       name: this.traits.name,
       digests: new Map([...folder].map(([part, { number }]) => [part, String(number)])),
       survey: async () => {
+        if (this.refusesKey)
+          return { kind: 'failed', problem: { reason: 'unknown key', hint: null, cause: 'no-access' } }
         const changes = PARTS.flatMap((part) => this.#changeOf(part, folder) ?? [])
         const hasFailed = this.#isHalted() && this.versionOf('image') === folder.get('image')
         const failedImage = hasFailed ? { problem: { reason: 'halted', hint: null }, record: record() } : null
@@ -211,7 +214,8 @@ export class Site {
       },
       change: async (part, approve) => {
         await this.#clock.sleep(1_000)
-        const [change, version] = [this.#changeOf(part, folder), folder.get(part)]
+        const change = this.#changeOf(part, folder)
+        const version = folder.get(part)
         if (this.#absence() !== null) return { kind: 'later', why: 'offline' }
         if (change === null || version === undefined) return { kind: 'unchanged' }
         if (!(await approve(change))) return { kind: 'declined' }

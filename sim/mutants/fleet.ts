@@ -1,9 +1,10 @@
-/** Planted bugs in the decisions of `muster sites apply`. */
+/** Planted bugs in the decisions of `muster sites apply` and `muster app rollback`. */
+import type { VIOLATIONS } from '../fleet/violations.ts'
 import type { Mutant } from './mutant.ts'
 
 export interface FleetMutant extends Mutant {
-  /** Whether the bug lets a bad release spread, or keeps a good release from a healthy site. */
-  readonly effect: 'spreads' | 'stuck'
+  /** The violation that the simulation must report. */
+  readonly effect: keyof typeof VIOLATIONS
 }
 
 const CORE = '../features/fleet/core'
@@ -92,5 +93,61 @@ export const fleetMutants: readonly FleetMutant[] = [
     file: `${CORE}/wave.ts`,
     from: 'if (record === undefined) return new Map()',
     to: 'return new Map()',
+  },
+  {
+    name: 'fleet names: a mistyped entry becomes a site of its own',
+    effect: 'mistyped',
+    file: '../features/fleet/cli/layout.ts',
+    from: '[...selectors, ...groups.values()]',
+    to: '[...selectors, ...groups.values(), entries]',
+  },
+  {
+    name: 'fleet names: a mistyped member of a group is only skipped',
+    effect: 'mistyped',
+    file: '../features/fleet/cli/layout.ts',
+    from: '  checkGroupMembers(groups, contexts, reader)',
+    to: '',
+  },
+  {
+    name: 'fleet names: a mistyped site of a wave is only skipped',
+    effect: 'mistyped',
+    file: '../features/fleet/cli/layout.ts',
+    from: '  checkWaveMembers(groups, contexts, reader)',
+    to: '',
+  },
+  {
+    name: 'fleet names: a site cannot be named before it has a context',
+    effect: 'rejected',
+    file: '../features/fleet/cli/layout.ts',
+    from: 'Object.hasOwn(file.fleet.sites, name)',
+    to: 'false',
+  },
+  {
+    name: 'fleet access: sites that refuse the key are forgotten after the preview',
+    effect: 'misreported',
+    file: '../features/fleet/cli/waves.ts',
+    from: '[...this.#states.values()]',
+    to: 'this.#statesIn(this.#waves)',
+  },
+  {
+    name: 'fleet access: sites that refuse the key halt the release',
+    effect: 'stuck',
+    file: '../features/fleet/cli/waves.ts',
+    from: '!isInaccessible(this.stateOf(site))',
+    to: 'true',
+  },
+  {
+    name: 'app rollback: the running version is skipped for its short recorded time',
+    effect: 'downgraded',
+    file: '../features/apps/core/outcomes.ts',
+    from: 'stillRunning(versions, now)',
+    to: 'undefined',
+  },
+  {
+    name: 'app rollback: the running version is chosen although it crashes',
+    effect: 'unrepaired',
+    file: '../features/apps/core/outcomes.ts',
+    from: ' && different.includes(running)',
+    to: '',
   },
 ]

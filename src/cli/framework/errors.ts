@@ -10,6 +10,7 @@ export const EXIT = {
   noDaemon: 3,
   drift: 4,
   scheduled: 5,
+  sitesDenied: 6,
   notRun: 125,
 } as const
 
@@ -26,6 +27,7 @@ export type CliErrorCode =
   | 'MUSTER_E_NOT_FOUNDED'
   | 'MUSTER_E_PINNED'
   | 'MUSTER_E_REFUSED'
+  | 'MUSTER_E_SITES_DENIED'
   | 'MUSTER_E_DECLINED'
   | 'MUSTER_E_OPERATOR_KEY'
   | 'MUSTER_E_NOT_RUN'

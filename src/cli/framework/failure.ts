@@ -5,7 +5,7 @@ import type { Explanation } from '../../core/base/problem.ts'
 import { TokenError } from '../../core/base/token.ts'
 import { OnTrialError } from '../../host/os/rollout-step/trial-errors.ts'
 import { isDaemonAway } from '../status/daemon-away.ts'
-import { CliError, EXIT, UsageError } from './errors.ts'
+import { CliError, type CliErrorCode, EXIT, UsageError } from './errors.ts'
 
 export interface Failure {
   readonly exitCode: number
@@ -16,11 +16,15 @@ export interface Failure {
   readonly explanations: readonly Explanation[]
 }
 
+const OWN_EXIT_CODES: Partial<Record<CliErrorCode, number>> = {
+  MUSTER_E_NOT_RUN: EXIT.notRun,
+  MUSTER_E_SITES_DENIED: EXIT.sitesDenied,
+}
+
 /** Converts an expected error to a failure. Returns null for an unexpected error, which indicates a bug. */
 export function failureOf(error: unknown): Failure | null {
-  if (error instanceof CliError) {
-    return failure(error.code === 'MUSTER_E_NOT_RUN' ? EXIT.notRun : exitCodeOf(error), error, error.data)
-  }
+  if (error instanceof CliError)
+    return failure(OWN_EXIT_CODES[error.code] ?? exitCodeOf(error), error, error.data)
   if (error instanceof UsageError || error instanceof TokenError) return failure(EXIT.usage, error)
   if (error instanceof ConfigError) {
     const explanations = error.faults.map((issue) => ({

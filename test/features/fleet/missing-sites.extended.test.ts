@@ -45,7 +45,7 @@ it('sites without a context are reported, and the others get the release and the
   const { a, b, write, apply } = await setUp()
   write(
     'fleet.yaml',
-    `${FLEET.replace('[b]', '[b, 012, shop-*, depot-*]')}revoked: [${newKey(a)}]\nsites: {shop-201: {}}`,
+    `${FLEET.replace('[b]', '[b, 012, shop-201, shop-*, depot-*]')}revoked: [${newKey(a)}]\nsites: {shop-201: {}}`,
   )
   write('till.yaml', NEW_APP)
   expect(await apply()).toEqual({
@@ -59,19 +59,39 @@ it('sites without a context are reported, and the others get the release and the
   expect(await apply('--yes --only shop-201')).toEqual(exits(1, 'no context is called shop-201'))
 })
 
+it.for([
+  ['an entry', '[b*]', 'sites: {bb: {apps: {till: none}}}', 'did you mean b?'],
+  ['a group', '[b*]', 'groups: {north: [bb]}\nsites: {north: {apps: {till: none}}}', 'did you mean b?'],
+  ['a group’s pattern', '[b*]', 'groups: {north: [v*]}\nsites: {north: {apps: {till: none}}}', 'matches v*'],
+  ['a wave', '[bb]', '', 'did you mean b?'],
+  ['a wave’s group', '[nroth]', 'groups: {north: [b]}', 'groups.north: is unused, but a wave lists nroth'],
+] as const)('a mistyped name in %s is refused before anything is sent', async ([, wave, more, text]) => {
+  const { a, b, write, apply } = await setUp()
+  write('fleet.yaml', FLEET.replace('[b]', wave) + more)
+  write('till.yaml', NEW_APP)
+  expect([await apply(), commandsOf(a), commandsOf(b)]).toEqual([exits(2, text), '', ''])
+})
+
 it.for(['a', 'b'] as const)(
-  'the site %s, which refused the key before the run, does not hold up the last wave',
+  'the site %s, which refused the key before the run, does not hold up the last wave, but makes the command exit with 6',
   async (name) => {
     const { [name]: site, c, write, apply } = await setUp()
     site.settings = { ...site.settings, operators: [newKey(site)] }
     write('fleet.yaml', THREE_WAVES)
     write('till.yaml', NEW_APP)
-    expect(documentOf(await apply('--yes --json'))).toMatchObject({
+    expect(await apply('--dry-run')).toEqual(exits(6, `no access to ${name}`))
+    const result = await apply('--yes --json')
+    expect(result.code).toBe(6)
+    expect(documentOf(result)).toMatchObject({
+      ok: false,
+      changed: true,
+      error: { code: 'MUSTER_E_SITES_DENIED' },
       sites: expect.arrayContaining([
         expect.objectContaining({ name, state: 'skipped', reason: expect.stringContaining('key') }),
       ]),
     })
     expect(commandsOf(c)).toBe('manifest')
+    expect(await apply(`--yes --skip ${name}`)).toEqual(exits(0))
   },
 )
 

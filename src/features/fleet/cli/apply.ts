@@ -129,7 +129,9 @@ class FleetRun {
       sites: wave.sites.filter(({ name }) => isSelected(name)),
     }))
     this.#runner = new WaveRunner(selected, {
-      ...{ progress, clock: SYSTEM_CLOCK, timeoutMs: options.timeout ?? ROLLOUT_TIMEOUT_MS },
+      progress,
+      clock: SYSTEM_CLOCK,
+      timeoutMs: options.timeout ?? ROLLOUT_TIMEOUT_MS,
       exitsIfScheduled: options.exitIfScheduled === true,
       isComplete: options.only === undefined,
     })
@@ -169,8 +171,7 @@ class FleetRun {
     if (first.sites.every((site) => this.#runner.stateOf(site).phase === 'offline'))
       throw haltError({ kind: 'unreachable', wave: first.name }, sites)
     const differs = sites.some(({ differences }) => differences.length > 0)
-    if (differs) this.#context.end(EXIT.drift)
-    this.#printResult(sites, differs)
+    this.#report(sites, differs, differs ? EXIT.drift : EXIT.fine)
   }
 
   async apply(): Promise<void> {
@@ -229,8 +230,7 @@ class FleetRun {
     const unrevoked = this.#urgent.unrevoked()
     const hint = 'fix the errors above, and run the command again'
     if (unrevoked?.hasFailed) throw new CliError('MUSTER_E_REFUSED', unrevoked.text, hint, { sites })
-    if (outcome.kind === 'scheduled') this.#context.end(EXIT.scheduled)
-    this.#printResult(sites, this.hasChanged())
+    this.#report(sites, this.hasChanged(), outcome.kind === 'scheduled' ? EXIT.scheduled : EXIT.fine)
   }
 
   #warnAboutUnrevoked(): void {
@@ -241,9 +241,20 @@ class FleetRun {
       printNote(`warning: no key is revoked at contexts in no wave: ${this.#unplaced.join(', ')}`)
   }
 
-  #printResult(sites: readonly SiteReport[], changed: boolean): void {
-    if (this.#options.json) this.#context.printJson({ ok: true, changed, sites, unplaced: this.#unplaced })
-    else this.#context.print(resultLines(sites, changed).map(shown).join('\n'))
+  /** Denied access overrides `exitCode`, because CI jobs accept the codes for differences and for waiting reboots. */
+  #report(sites: readonly SiteReport[], changed: boolean, exitCode: number): void {
+    const { denied } = this.#runner
+    const result = { ok: denied.length === 0, changed, sites, unplaced: this.#unplaced }
+    if (!this.#options.json) this.#context.print(resultLines(sites, changed).map(shown).join('\n'))
+    if (denied.length > 0)
+      throw new CliError(
+        'MUSTER_E_SITES_DENIED',
+        `the folder cannot reach every site, because your key gives no access to ${denied.join(', ')}`,
+        `use a key that these sites authorize, or leave them out with --skip ${denied.join()}`,
+        result,
+      )
+    if (this.#options.json) this.#context.printJson(result)
+    this.#context.end(exitCode)
   }
 
   #reports(): SiteReport[] {
@@ -257,7 +268,10 @@ class FleetRun {
     const { differences, notes } = site
     const state = phase === 'current' && differences.length > 0 ? 'differs' : phase
     return {
-      ...{ name, wave, differences, changed: site.isChanged },
+      name,
+      wave,
+      differences,
+      changed: site.isChanged,
       state: this.#isInRun(site) ? state : 'skipped',
       notes: [...new Set([...notes, ...oldFaults.map(({ why }) => why)])],
       reason: problem?.reason ?? null,

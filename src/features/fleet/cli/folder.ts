@@ -56,7 +56,8 @@ export async function readFolder(path: string, contexts: ClusterContexts, contex
   const file = decrypting(context.io.env, () => readFleetFile(fleetFileIn(path)))
   const reader = new FolderReader(file.result, file.secrets, context)
   const layout = layoutOf(reader, contexts)
-  checkLayout(layout, reader, contexts)
+  const unmatched = checkLayout(layout, reader, contexts)
+  for (const selector of unmatched) context.printNote(`warning: no context matches ${selector}`)
   return await folderOf(layout, reader)
 }
 
@@ -94,7 +95,11 @@ async function folderOf(layout: Layout, reader: FolderReader): Promise<Folder> {
   const heartbeatUsers = new Map<string, string>()
   const bucketUsers = new Map<string, string>()
   const wantedSite = async (site: PlacedSite): Promise<WantedSite> => ({
-    ...{ name: site.name, saved: site.saved, revoked, labels, secrets },
+    name: site.name,
+    saved: site.saved,
+    revoked,
+    labels,
+    secrets,
     ...(await appsOf(site, reader)),
     network: lastWith(site.layers, 'network')?.entry.network ?? site.name,
     window: lastWith(site.layers, 'window')?.entry.window ?? null,
@@ -253,7 +258,10 @@ async function systemImageOf({ layers }: PlacedSite, reader: FolderReader): Prom
       opened.map(async (one) => ({ ...one, measured: await measure(one.file) })),
     )
     const images = files.map(({ measured: { sha256, size }, architectures: [arch = null], signature }) => ({
-      ...{ digest: sha256, size, arch, signature },
+      digest: sha256,
+      size,
+      arch,
+      signature,
       source: null,
     }))
     return { release: releaseOf(name, images), files }

@@ -15,7 +15,9 @@ export function problemOf(error: unknown, { options }: Pick<Site, 'options'>): P
   // An earlier run of this release may have removed the key, and the site's soak is then unknown.
   if (options.removeOwnKey && failure.code === 'MUSTER_E_API_KEY')
     return { reason, hint: 'continue with a key that the folder lists' }
-  return { reason, hint: withKeyNames(failure.hint), ...(isNoAccess(failure.code) && { cause: 'no-access' }) }
+  const hint = withKeyNames(failure.hint)
+  if (!isNoAccess(failure.code)) return { reason, hint }
+  return { reason, hint, cause: failure.data.isMissing === true ? 'no-context' : 'no-access' }
 }
 
 export const isAway = (error: unknown): boolean => failureOf(error)?.exitCode === EXIT.noDaemon

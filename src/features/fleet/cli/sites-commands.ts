@@ -21,8 +21,9 @@ The command keeps no local state. After an interruption, run it again from any c
 JSON output: {"ok", "changed", "sites": [{"name", "wave", "state", "differences", "notes", "changed", "reason",
 "hint"}], "unplaced"}. The error of a failed wave also has "sites".
 
-Exit codes: 0 success, even if sites were skipped, 1 a wave failed, 2 usage error or a mistake in the folder, 3 the
-first wave is offline, 4 --dry-run found differences, 5 --exit-if-scheduled left reboots waiting.
+Exit codes: 0 success, even if sites are offline, 1 a wave failed, 2 usage error or a mistake in the folder, 3 the
+first wave is offline, 4 --dry-run found differences, 5 --exit-if-scheduled left reboots waiting, 6 the key gives no
+access to some sites (instead of 0, 4 or 5).
 
 Examples:
   muster sites apply fleet/ --dry-run --diff

@@ -21,6 +21,8 @@ import {
   type Change,
   type ChangeResult,
   hasSoaked,
+  isDenied,
+  isInaccessible,
   type Look,
   lacking,
   newSite,
@@ -110,6 +112,14 @@ export class WaveRunner {
     return this.#waves
   }
 
+  /** The sites to which the key gives no access. The run continues without them, but must not count as a success. */
+  get denied(): string[] {
+    return [...this.#states.values()]
+      .filter(isDenied)
+      .map(({ name }) => name)
+      .sort()
+  }
+
   stateOf(site: SiteAccess): SiteState {
     return this.#states.get(site) ?? newSite(site.name, site.digests)
   }
@@ -121,7 +131,7 @@ export class WaveRunner {
     this.#release = this.#pendingIn(this.#waves)
     for (const site of sites) this.#set(site, withFailedImageJudged(this.stateOf(site), this.#release))
     // A site that was inaccessible before the run says nothing about the release.
-    this.#keepSites((site) => this.stateOf(site).problem?.cause !== 'no-access')
+    this.#keepSites((site) => !isInaccessible(this.stateOf(site)))
     this.#ensurePilot()
     this.#waves = this.#waves.filter((wave) => wave.sites.length > 0)
   }

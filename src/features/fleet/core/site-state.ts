@@ -31,9 +31,9 @@ export interface Problem {
   readonly canRevert?: boolean
   /**
    * `needs-image` marks a fault that the image may repair, once it no longer waits for its window. `no-access` means
-   * that this computer has no context or no authorized key for the site.
+   * that the site refuses this computer's key, or that the key or the context is unusable.
    */
-  readonly cause?: 'failed-image' | 'window' | 'needs-image' | 'no-access'
+  readonly cause?: 'failed-image' | 'window' | 'needs-image' | 'no-context' | 'no-access'
 }
 
 export interface Change {
@@ -113,6 +113,11 @@ export interface SiteRules extends SoakRules {
 export const rebootMs = ({ timeoutMs }: SoakRules): number => Math.min(5 * 60_000, timeoutMs)
 
 export const hasSoaked = ({ phase }: SiteState): boolean => ['passed', 'scheduled', 'blocked'].includes(phase)
+
+export const isDenied = ({ problem }: SiteState): boolean => problem?.cause === 'no-access'
+
+export const isInaccessible = (site: SiteState): boolean =>
+  isDenied(site) || site.problem?.cause === 'no-context'
 
 /** The parts that still differ at the site. */
 export const lacking = ({ pending, withheld }: SiteState): Part[] => [...pending, ...(withheld?.parts ?? [])]
