@@ -7,6 +7,7 @@ import { mkdtemp, readFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { debugfs, findInode, headOf } from '../../host/os/images/debugfs.ts'
 import { kernelArchitecture } from '../../host/os/images/inspect-image.ts'
+import { copyTree } from './copy-tree.ts'
 import { DiskError } from './errors.ts'
 import { GRUB_MODULES, needTools } from './tools.ts'
 
@@ -63,7 +64,7 @@ export async function bootProgramsOf(system: string, work: string): Promise<Boot
     // preferred, because they have the same version as the host's grub-mkimage.
     if (existsSync(join(folder, 'normal.mod')) || (await findInode(system, `${folder}/normal.mod`)) === null)
       continue
-    await debugfs(system, `rdump "${folder}" "${copies}"`)
+    await copyTree(system, folder, copies)
     modules.set(platform, join(copies, platform))
   }
   needTools(platforms.filter((platform) => !modules.has(platform)))

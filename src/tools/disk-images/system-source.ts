@@ -4,11 +4,11 @@ import { mkdir, rm, stat } from 'node:fs/promises'
 import { join, resolve } from 'node:path'
 import { pipeline } from 'node:stream/promises'
 import { sha256Of } from '../../host/base/files/checksum.ts'
-import { debugfs } from '../../host/os/images/debugfs.ts'
 import { checkRoom } from '../../host/os/images/file-system.ts'
 import { imageFormAt } from '../../host/os/images/image-form.ts'
 import { type PrepareOptions, prepareImage } from '../../host/os/images/prepare-image.ts'
 import type { PreparedImage } from '../../host/os/slot-engine.ts'
+import { copyTree } from './copy-tree.ts'
 import { DiskError } from './errors.ts'
 import { openImageFile } from './image-file.ts'
 import { clearTimesSince, makeReproducible } from './reproducible.ts'
@@ -76,7 +76,7 @@ export async function slotImageOf(
     const root = join(directory, 'copy')
     await mkdir(root)
     await checkRoom(root, image.size)
-    await debugfs(image.path, `rdump / "${root}"`)
+    await copyTree(image.path, '/', root)
     await customize({ root, isFinal: true })
     await rm(root, { recursive: true })
   }

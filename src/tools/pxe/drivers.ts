@@ -1,10 +1,10 @@
 /** Copies the storage, network and keyboard drivers and their firmware from the OS image into the installer. */
-import { mkdir, readdir, readFile, rm, writeFile } from 'node:fs/promises'
-import { basename, dirname, join } from 'node:path'
+import { readdir, readFile, rm, writeFile } from 'node:fs/promises'
+import { basename, join } from 'node:path'
 import { gunzipSync, zstdDecompressSync } from 'node:zlib'
 import { findInode, namesIn } from '../../host/os/images/debugfs.ts'
 import { runDiskTool } from '../disk-images/tools.ts'
-import { copyOut } from './copy-out.ts'
+import { copyOut, isPlainPath } from './copy-out.ts'
 
 /**
  * Matches the kernel modules for the installer. Many arm64 boards need the platform drivers (phy, clk, …) to see disks.
@@ -33,7 +33,6 @@ export async function addDrivers(system: string, root: string, kernel: string): 
   if (release === null) return
   const from = `/lib/modules/${release}`
   const to = join(root, 'lib/modules', release)
-  await mkdir(to, { recursive: true })
   const lists = ['modules.dep', 'modules.alias', 'modules.softdep']
   await copyOut(
     system,
@@ -44,8 +43,6 @@ export async function addDrivers(system: string, root: string, kernel: string): 
   const chosen = new Set<string>()
   for (const [path, others] of needs)
     if (WANTED.test(path) && !UNWANTED.test(path)) for (const each of [path, ...others]) chosen.add(each)
-  for (const directory of new Set([...chosen].map(dirname)))
-    await mkdir(join(to, directory), { recursive: true })
   await copyOut(
     system,
     [...chosen].map((path) => [`${from}/${path}`, join(to, path)]),
@@ -128,12 +125,13 @@ async function unpack(paths: readonly string[]): Promise<void> {
 
 /** Lists the firmware files that a kernel module declares in its NUL-terminated modinfo strings. */
 const firmwareIn = (module: Buffer): string[] =>
-  [...module.toString('latin1').matchAll(/\0firmware=([\w./+-]+)(?=\0)/g)].map(([, name = '']) => name)
+  [...module.toString('latin1').matchAll(/\0firmware=([\w./+-]+)(?=\0)/g)]
+    .map(([, name = '']) => name)
+    .filter(isPlainPath)
 
 async function addFirmware(system: string, root: string, names: ReadonlySet<string>): Promise<void> {
   if (names.size === 0 || (await findInode(system, '/lib/firmware')) === null) return
   const to = join(root, 'lib/firmware')
-  for (const name of names) await mkdir(join(to, dirname(name)), { recursive: true })
   const endings = ['', '.xz', '.zst']
   await copyOut(
     system,

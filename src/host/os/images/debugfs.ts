@@ -63,6 +63,12 @@ export async function headOf(image: string, file: string, bytes = HEAD_BYTES): P
 export const debugfs = (image: string, request: string): Promise<string> =>
   run(image, ['-R', request, image], '')
 
+/** Runs several debugfs commands in one process, and returns the output of each. */
+export async function readImage(image: string, requests: readonly string[]): Promise<string[]> {
+  const output = await run(image, ['-f', '-', image], `${requests.join('\n')}\n`)
+  return output.split(/^debugfs: .*$/m).slice(1)
+}
+
 /** Runs debugfs write requests in order. A request that fails is skipped without an error. */
 export async function changeImage(image: string, requests: readonly string[]): Promise<void> {
   await run(image, ['-w', '-f', '-', image], `${requests.join('\n')}\n`)

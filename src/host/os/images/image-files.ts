@@ -52,7 +52,11 @@ async function resolveIn(root: string, path: string): Promise<string | null> {
   let at = '/'
   for (let links = 0; links <= LINKS_MAX; ) {
     const name = ahead.shift()
-    if (name === undefined) return at
+    if (name === undefined) {
+      // A device node in the image would open this computer's device.
+      const found = await stat(join(root, at))
+      return found.isFile() || found.isDirectory() ? at : null
+    }
     try {
       const target = await readlink(join(root, join(at, name)))
       if (target.startsWith('/')) at = '/'

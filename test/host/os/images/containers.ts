@@ -28,7 +28,7 @@ export function rootTree(path: string, version = '1.2'): string {
   writeFileSync(join(path, 'boot/vmlinuz-6.1'), kernel())
   symlinkSync('vmlinuz-6.1', join(path, 'boot/vmlinuz'))
   writeFileSync(join(path, 'boot/initrd.img-6.1'), 'initrd')
-  symlinkSync('/boot/initrd.img-6.1', join(path, 'boot/initrd'))
+  symlinkSync('initrd.img-6.1', join(path, 'boot/initrd'))
   writeFileSync(join(path, 'etc/os-release'), `NAME=test\nVERSION_ID="${version}"\n`)
   writeFileSync(join(path, 'usr/bin/tool'), '#!/bin/sh\n', { mode: 0o4755 })
   return path
@@ -47,7 +47,10 @@ export function machineTree(path: string): string {
     mkdirSync(join(path, at), { recursive: true })
   for (const file of ['usr/bin/muster', 'etc/initramfs-tools/scripts/slots'])
     writeFileSync(join(path, file), '')
-  symlinkSync('/lib/muster.service', join(path, 'etc/systemd/system/multi-user.target.wants/muster.service'))
+  symlinkSync(
+    '../../../../lib/muster.service',
+    join(path, 'etc/systemd/system/multi-user.target.wants/muster.service'),
+  )
   return path
 }
 

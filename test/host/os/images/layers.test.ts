@@ -4,23 +4,26 @@ import {
   linkSync,
   lstatSync,
   mkdirSync,
+  readdirSync,
   readFileSync,
   readlinkSync,
   statSync,
   symlinkSync,
+  unlinkSync,
   writeFileSync,
 } from 'node:fs'
 import { join } from 'node:path'
-import { expect, it } from 'vitest'
+import { beforeEach, describe, expect, it } from 'vitest'
 import { extractLayer } from '../../../../src/host/os/images/layers.ts'
-import { putFile, testDirectory } from '../../../directories.ts'
+import { putFile, testDirectory, useEmptyDirectory } from '../../../directories.ts'
 import { digestOf } from './containers.ts'
+import { directory, file, hardLink, layerOf, siteIn, symlink } from './layer-stacks.ts'
 
 it('extracting a container image layer writes files through a lower layer’s directory symlink, and keeps the symlink', async () => {
   const work = testDirectory()
   const tree = join(work, 'tree')
   putFile(join(tree, 'usr/lib+64/old'), 'old')
-  symlinkSync('/usr/lib+64', join(tree, 'lib.64'))
+  symlinkSync('usr/lib+64', join(tree, 'lib.64'))
   const upper = join(work, 'upper')
   putFile(join(upper, 'lib.64/deep/new'), 'new')
   linkSync(join(upper, 'lib.64/deep/new'), join(upper, 'lib.64/same'))
@@ -33,7 +36,7 @@ it('extracting a container image layer writes files through a lower layer’s di
 
   await extractLayer(layer, `sha256:${digestOf(readFileSync(layer))}`, tree, 'test')
 
-  expect(readlinkSync(join(tree, 'lib.64'))).toBe('/usr/lib+64')
+  expect(readlinkSync(join(tree, 'lib.64'))).toBe('usr/lib+64')
   expect(readFileSync(join(tree, 'usr/lib+64/deep/new'), 'utf8')).toBe('new')
   expect(lstatSync(join(tree, 'usr/lib+64/same')).nlink).toBe(2)
   expect(existsSync(join(tree, 'usr/lib+64/old'))).toBe(false)
@@ -42,7 +45,8 @@ it('extracting a container image layer writes files through a lower layer’s di
 
 it('extracting a container image layer accepts dates before 1970 and a missing end-of-archive marker', async () => {
   const work = testDirectory()
-  const [tree, upper] = [join(work, 'tree'), join(work, 'upper')]
+  const tree = join(work, 'tree')
+  const upper = join(work, 'upper')
   for (const each of [tree, upper]) mkdirSync(each)
   writeFileSync(join(upper, 'old'), 'old')
   const layer = join(work, 'layer.tar')
@@ -59,4 +63,75 @@ it('extracting a container image layer accepts dates before 1970 and a missing e
   writeFileSync(layer, whole.subarray(0, 700))
   const cut = extractLayer(layer, `sha256:${digestOf(whole)}`, tree, 'test')
   await expect(cut).rejects.toMatchObject({ code: 'MUSTER_E_SLOT_IMAGE' })
+})
+
+describe('extracting a layer over symlinks that lead out of the image', () => {
+  const site = siteIn(useEmptyDirectory())
+  beforeEach(async () => {
+    site.reset()
+    await site.extract(
+      await layerOf([symlink('out', site.outside), symlink('d/a', '..'), file('etc/x', 'x')]),
+    )
+    const before = site.surroundings()
+    return () => expect(site.surroundings()).toEqual(before)
+  })
+  const read = (path: string): string => readFileSync(join(site.tree, path), 'utf8')
+
+  it('replaces a symlink with nested opaque directories', async () => {
+    const opaque = ['out', 'out/a'].flatMap((path) => [directory(path), file(`${path}/.wh..wh..opq`)])
+    await site.extract(await layerOf(opaque))
+    expect(readdirSync(join(site.tree, 'out'), { recursive: true })).toEqual(['a'])
+  })
+
+  it('replaces a file with a directory, and accepts absolute names', async () => {
+    await site.extract(
+      await layerOf([directory('etc/x'), file('etc/x/y', 'y'), file(join(site.outside, 'c'), 'c')]),
+    )
+    expect([read('etc/x/y'), read(join(site.outside, 'c'))]).toEqual(['y', 'c'])
+  })
+
+  it('keeps the layer’s own files if a whiteout follows them', async () => {
+    await site.extract(await layerOf([file('etc/y'), file('etc/.wh.y'), file('etc/.wh..wh..opq')]))
+    expect(readdirSync(join(site.tree, 'etc'))).toEqual(['y'])
+  })
+
+  it('creates hard links to a lower layer’s file, whatever form their names have', async () => {
+    const names = ['./new/one', 'a\\b*', join(site.outside, 'two')]
+    await site.extract(
+      await layerOf([...names.map((name) => hardLink(name, 'etc/x')), hardLink('last', 'new/one')]),
+    )
+    expect(statSync(join(site.tree, 'etc/x')).nlink).toBe(5)
+  })
+
+  it('gives an existing directory the layer’s mode and time', async () => {
+    const mtime = new Date(5_000)
+    await site.extract(await layerOf([{ ...directory('etc'), mode: 0o750, mtime }, file('etc/.wh.y')]))
+    expect(statSync(join(site.tree, 'etc'))).toMatchObject({ mode: 0o40750, mtimeMs: 5_000 })
+    expect(read('etc/x')).toBe('x')
+  })
+
+  it.each([
+    ['a name with ".."', [file('a/../../outside/c')], /leads outside/],
+    ['a whiteout of ".."', [file('.wh...')], /names no file/],
+    ['a file below a lower layer’s symlink', [file('out/c')], /\/out is neither/],
+    ['a file below its own symlink', [symlink('own', site.outside), file('own/c')], /own\/c/],
+    ['a hard link through a symlink', [hardLink('c', 'out/c')], /\/out is neither/],
+    ['a hard link with ".."', [hardLink('c', '../outside/c')], /\/outside is neither/],
+    [
+      'a file whose parent the layer has replaced through a symlink',
+      [symlink('d/a/d', site.outside), file('d/c')],
+      /\/d is neither/,
+    ],
+  ])('refuses %s', async (_, entries, message) => {
+    await expect(site.extract(await layerOf(entries))).rejects.toThrow(message)
+  })
+
+  it('refuses a file below a symlink whose name is not UTF-8', async () => {
+    const link = Buffer.concat([Buffer.from(`${site.tree}/`), Buffer.of(0xff)])
+    symlinkSync(site.outside, link)
+    const script = `name=$(printf '\\377'); mkdir $name; touch $name/c; tar -c $name/c; rm -r $name`
+    const layer = execFileSync('sh', ['-c', script], { cwd: testDirectory() })
+    await expect(site.extract(layer)).rejects.toThrow(/is neither/)
+    unlinkSync(link)
+  })
 })

@@ -4,12 +4,6 @@ import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { kernelArchitecture } from '../../../../src/host/os/images/inspect-image.ts'
 import {
-  type LayerEntry,
-  type LayerEntryKind,
-  type LowerLayers,
-  planLayer,
-} from '../../../../src/host/os/images/layers.ts'
-import {
   chooseManifest,
   type OciDescriptor,
   parseConfig,
@@ -156,93 +150,6 @@ describe('parsing OCI documents', () => {
       /linux\/arm64, linux\/s390x/,
     )
     expect(() => chooseManifest([descriptor, descriptor], 'it', 'amd64')).toThrow(/unnamed/)
-  })
-})
-
-describe('extracting a container image layer over its lower layers', () => {
-  const file = (path: string): LayerEntry => ({ path, kind: 'other' })
-  const link = (path: string): LayerEntry => ({ path, kind: 'symlink' })
-  const directory = (path: string): LayerEntry => ({ path, kind: 'directory' })
-  const lowerLayers = (
-    tree: Record<string, LayerEntryKind>,
-    links: Record<string, string> = {},
-  ): LowerLayers => ({
-    kindOf: (path) => tree[path] ?? null,
-    leadsTo: (link) => links[link] ?? null,
-  })
-  const through = new Map()
-
-  it('first removes each existing path that the layer deletes by a whiteout or replaces with another file type', async () => {
-    const tree = lowerLayers({ etc: 'directory', 'etc/a': 'other', lib: 'directory', run: 'symlink' })
-    const entries = [
-      directory('etc'),
-      file('etc/.wh.a'),
-      file('etc/x/.wh..wh..opq'),
-      link('lib'),
-      directory('run'),
-    ]
-    expect(await planLayer(entries, tree)).toEqual({
-      remove: ['etc/a', 'lib', 'run'],
-      empty: ['etc/x'],
-      through,
-    })
-  })
-
-  it('marks no path for deletion if the layer only overwrites a regular file with another regular file', async () => {
-    expect(await planLayer([file('a')], lowerLayers({ a: 'other' }))).toEqual({
-      remove: [],
-      empty: [],
-      through,
-    })
-  })
-
-  it.each([
-    ['with a leading ".."', [file('../etc/passwd')]],
-    ['with ".." in the middle', [file('a/../../b')]],
-    ['by being absolute', [file('/etc/passwd')]],
-    ['through a symlink in the same layer', [link('a'), file('a/b')]],
-    ['through a symlink in a lower layer', [file('out/passwd')]],
-    ['through a symlink, even if the entry is a whiteout (a deletion)', [file('out/.wh.passwd')]],
-    ['through a directory that the layer replaces with a symlink', [link('etc'), file('etc/passwd')]],
-  ])('rejects a path that escapes the root %s', async (_, entries) => {
-    await expect(planLayer(entries, lowerLayers({ out: 'symlink', etc: 'directory' }))).rejects.toThrow(
-      /outside|symbolic link/,
-    )
-  })
-
-  it('resolves paths through a symlink from a lower layer', async () => {
-    const tree = lowerLayers(
-      { lib: 'symlink', 'usr/lib/a': 'other', 'usr/lib/b': 'symlink' },
-      { lib: 'usr/lib' },
-    )
-    expect(await planLayer([file('lib/.wh.a'), directory('lib/b')], tree)).toEqual({
-      remove: ['usr/lib/a', 'usr/lib/b'],
-      empty: [],
-      through: new Map([['lib', 'usr/lib']]),
-    })
-    await expect(planLayer([file('lib/b/c')], tree)).rejects.toThrow(/symbolic link/)
-  })
-
-  it('does not follow a symlink that the layer replaces with a directory', async () => {
-    const entries = [directory('out'), file('out/passwd')]
-    expect((await planLayer(entries, lowerLayers({ out: 'symlink' }))).remove).toEqual(['out'])
-  })
-
-  it('takes less than three times as much CPU time to check 60,000 files with 3,000 whiteouts as with one whiteout', async () => {
-    const names = (count: number, name: string): LayerEntry[] =>
-      Array.from({ length: count }, (_, i) => file(`usr/share/doc/${i % 500}/${name}${i}`))
-    const cpuTime = async (whiteouts: number): Promise<number> => {
-      const before = process.threadCpuUsage()
-      const { remove } = await planLayer(
-        [...names(whiteouts, '.wh.'), ...names(60_000, 'a')],
-        lowerLayers({}),
-      )
-      expect(remove).toHaveLength(whiteouts)
-      return process.threadCpuUsage(before).user
-    }
-    // A ratio does not depend on the speed of the CPU.
-    const baseline = await cpuTime(1)
-    expect(await cpuTime(3_000)).toBeLessThan(3 * baseline)
   })
 })
 

@@ -143,7 +143,7 @@ describe('preparing a bootable OS image', () => {
     mkdirSync(join(upper, 'etc'), { recursive: true })
     writeFileSync(join(upper, 'opt/old/.wh..wh..opq'), '')
     writeFileSync(join(upper, 'opt/old/new'), 'new')
-    symlinkSync('/etc', join(upper, 'opt/kind'))
+    symlinkSync('../etc', join(upper, 'opt/kind'))
     writeFileSync(join(upper, 'etc/.wh.os-release'), '')
     writeFileSync(join(upper, 'etc/kairos-release'), 'KAIROS_VERSION=v3.4\n')
     const own = containerOf([lower, tarOf(upper)])
