@@ -2,6 +2,7 @@
  * Follows docs/dockerfile.md with Docker, a registry and QEMU. The machine runs no Kubernetes, and the lab starts QEMU
  * itself, on a network without a way out.
  */
+import { randomBytes } from 'node:crypto'
 import { afterAll, afterEach, beforeAll, expect } from 'vitest'
 import { parse, stringify } from 'yaml'
 import { BUNDLED, SOURCES } from '../../lab/boot/built-disk.ts'
@@ -9,6 +10,7 @@ import { BUILD_NETWORK, type DockerSite, PASSWORD, startDockerSite } from '../..
 import { REGISTRY } from '../../lab/boot/lan.ts'
 import type { QemuMachine } from '../../lab/boot/qemu.ts'
 import { block, command, fillPlaceholders, shownFile } from '../../lab/manual/pages.ts'
+import { bytesOf, type OciDescriptor } from '../../src/host/os/images/oci.ts'
 import { stepsOf } from './steps.ts'
 
 const PAGE = 'docs/dockerfile.md'
@@ -65,7 +67,8 @@ step('the build exports an archive without the token, which skopeo and Docker re
   token = await site.type(`${fromPage('scripts/muster token new', {}, SOURCES.join(' '))} 2>/dev/null`)
   writeConfig({ ...parse(shownFile(PAGE, '#cloud-config')).image, files: 'os/files' })
   await site.type(fromPage('sudo scripts/muster image build', {}, SOURCES.join(' ')))
-  expect(await site.type(`grep -caF ${token} base.tar || true`)).toBe('0')
+  await site.type('mkdir base && tar -C base -xf base.tar && zcat -f base/blobs/sha256/* >base/plain')
+  expect(await site.type(`cat base.tar base/plain | grep -caF ${token}; rm -r base`)).toBe('0')
   expect(JSON.parse(await site.type('skopeo inspect oci-archive:base.tar'))).toMatchObject({ Os: 'linux' })
   expect(await site.type(fromPage('docker load'))).toContain('localhost/muster-os:latest')
 })
@@ -80,6 +83,23 @@ step('the example Dockerfile builds, and finishing its image again adds less tha
   await site.type('docker build --network none --tag again again')
   const sizes = await site.type('docker history --human=false --format {{.Size}} again')
   expect.soft(Number.parseInt(sizes, 10)).toBeLessThan(100_000)
+})
+
+step('changing a file of 1 kB in the example Dockerfile adds less than 100 kB to the registry', async () => {
+  const image = `${site.registry}/shop/os:small`
+  site.write(
+    'small/Dockerfile',
+    shownFile(PAGE, 'FROM', 'dockerfile').replace('RUN muster', 'COPY motd /etc/\n$&'),
+  )
+  const pushLayers = async (): Promise<OciDescriptor[]> => {
+    site.write('small/motd', randomBytes(500).toString('hex'))
+    await site.type(`docker build ${BUILD_NETWORK} --tag ${image} small && docker push ${image}`)
+    return JSON.parse(await site.type(`skopeo inspect --raw --tls-verify=false docker://${image}`)).layers
+  }
+  const known = (await pushLayers()).map(({ digest }) => digest)
+  const added = (await pushLayers()).filter(({ digest }) => !known.includes(digest))
+  expect(added).not.toEqual([])
+  expect.soft(bytesOf(added)).toBeLessThan(100_000)
 })
 
 step('the machine boots v1, and has the registry’s password in /oem', async () => {

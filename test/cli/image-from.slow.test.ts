@@ -49,6 +49,13 @@ async function textOn(name: string, partition: string, path: string): Promise<st
   return await filesInImage(`${disk.path}?offset=${disk.begins.get(partition)}`).text(path)
 }
 
+it('the exported archive has a compressed layer, which umoci verifies and unpacks', async () => {
+  expect(readFileSync(at('os.tar')).length).toBeLessThan(readFileSync('/bin/busybox').length)
+  await execa('skopeo', ['copy', `oci-archive:${at('os.tar')}`, `oci:${at('layout')}:v1`])
+  await execa('umoci', ['raw', 'unpack', '--image', `${at('layout')}:v1`, at('unpacked')])
+  await execa('diff', ['--recursive', '--no-dereference', at('root'), at('unpacked')])
+})
+
 it('`image.from` adds k3s, an operator key, persistent directories and kernel arguments to an archive', async () => {
   const { code, stderr } = await build('shop', { image: { from: 'os.tar', ...SETTINGS } })
   expect(code, stderr).toBe(0)

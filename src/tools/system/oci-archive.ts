@@ -1,6 +1,9 @@
 /** Exports a root file system as a container image, in an archive that both OCI tools and `docker load` read. */
+import { createReadStream, createWriteStream } from 'node:fs'
 import { mkdir, rename, rm, stat, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
+import { pipeline } from 'node:stream/promises'
+import { createGzip } from 'node:zlib'
 import { sha256Of } from '../../host/base/files/checksum.ts'
 import { moveDurably } from '../../host/base/files/durable-file.ts'
 import { CONTAINERD_NAME, REF_NAME } from '../../host/base/files/image-archive.ts'
@@ -40,15 +43,20 @@ export async function writeOciArchive(
       '--xattrs-include=security.capability',
       '--exclude=./dev/*',
     ]
-    const packing = runDiskTool('tar', ['-cf', next, ...options, '-C', root, '.'], { signal })
-    const layer = await addBlob('layer.v1.tar', packing)
+    const plain = join(work, 'layer.tar')
+    await runDiskTool('tar', ['-cf', plain, ...options, '-C', root, '.'], { signal })
+    const diffId = `sha256:${await sha256Of(plain)}`
+    // Docker's containerd image store pushes a layer as it was loaded, without compressing it.
+    const packing = pipeline(createReadStream(plain), createGzip(), createWriteStream(next), { signal })
+    const layer = await addBlob('layer.v1.tar+gzip', packing)
+    await rm(plain)
     // There is no version label, because derived images would inherit it, and it overrides their own version.
     const config = await addDocument('config', {
       created: new Date().toISOString(),
       architecture,
       os: 'linux',
       config: { Cmd: ['/bin/sh'] },
-      rootfs: { type: 'layers', diff_ids: [layer.digest] },
+      rootfs: { type: 'layers', diff_ids: [diffId] },
       history: [{ created: new Date().toISOString(), created_by: 'muster image build' }],
     })
     const mediaType = `${MEDIA}.manifest.v1+json`
