@@ -213,9 +213,10 @@ muster:
     # cluster. Anyone who can create that resource can reboot all machines.
     kubernetes: true
     # Registry settings for pulling OS images. A `mirror` (HOST or HOST/PATH) is tried first. `password_file` is
-    # relative to the configuration file, and contains only the password, or is Docker's config.json. `ca_file`, also
-    # relative, has CA certificates as PEM. Proxies come from the daemon's environment. As in the registries.yaml of
-    # k3s, credentials apply to one host, so a mirror that needs a login has its own entry.
+    # relative to the configuration file, and is read at each login. It contains only the password, or is Docker's
+    # config.json, Podman's auth.json or Google's key file. `ca_file`, also relative, has CA certificates as PEM.
+    # Proxies come from the daemon's environment. As in the registries.yaml of k3s, credentials apply to one host, so a
+    # mirror that needs a login has its own entry.
     # `plain_http: true` turns off TLS for a host: its network can then read the password and replace the image.
     #     - {host: registry.example.org:5000, username: robot, password_file: registry-password,
     #        mirror: mirror.example.org, ca_file: /etc/ssl/shop-ca.pem}

@@ -52,13 +52,13 @@ export function printableConfig(config: NodeConfig): string {
       only_muster_reboots: config.os.onlyMusterReboots,
       kubernetes: config.os.kubernetes,
       registries: [...config.os.registries].map(
-        ([host, { mirror, username, password, caFile, isPlainHttp }]) =>
+        ([host, { mirror, username, passwords, caFile, isPlainHttp }]) =>
           orNothing({
             host,
             mirror,
             plain_http: isPlainHttp ?? null,
             username,
-            password_file: password === null ? null : String(password),
+            password_file: passwords?.current?.values().next().value?.toString() ?? null,
             ca_file: caFile,
           }),
       ),

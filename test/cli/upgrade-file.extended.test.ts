@@ -241,8 +241,9 @@ describe('upgrading a remote cluster from a local file', () => {
     [
       'random binary data',
       () => written('noise', Buffer.concat([Buffer.alloc(2_048), randomBytes(99)])),
-      /cannot use an image from a file of this type/,
+      /neither a container archive.*compressed with xz/s,
     ],
+    ['an archive in skopeo’s notation', () => `docker-archive:${at('os.tar')}`, /specify the path of a file/],
     [
       'an `ocifile:` reference instead of a plain path',
       () => `ocifile:${at('os.tar')}`,

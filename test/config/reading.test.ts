@@ -477,10 +477,10 @@ describe('the `os` configuration block', () => {
     const { health, drainTimeoutMs, registries } = config.os
     expect(health).toEqual({ commands: ['test -e /well'], timeoutMs: 5_000 })
     expect(drainTimeoutMs).toBe(0)
-    expect(registries.get('registry-1.docker.io')).toMatchObject({ mirror: 'm:5000/hub', password: null })
+    expect(registries.get('registry-1.docker.io')).toMatchObject({ mirror: 'm:5000/hub', passwords: null })
     const access = registries.get('reg.example:5000')
     expect(access).toMatchObject({ username: 'robot', caFile: expect.stringMatching(/ca\.pem$/) })
-    expect(access?.password?.reveal()).toBe('hunter2')
+    expect(access?.passwords?.current?.get('')?.reveal()).toBe('hunter2')
     expect(printableConfig(config) + JSON.stringify(config.os)).not.toContain('hunter2')
   })
 

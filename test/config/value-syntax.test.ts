@@ -167,7 +167,10 @@ describe('reading a registry password file that contains JSON', () => {
     const { os, warnings } = configOf(
       `os: {registries: [{host: ${host}, username: robot, password_file: config.json}]}`,
     )
-    return [[...os.registries.values()][0]?.password?.reveal(), ...warnings.map(({ message }) => message)]
+    return [
+      [...os.registries.values()][0]?.passwords?.current?.get('')?.reveal(),
+      ...warnings.map(({ message }) => message),
+    ]
   }
   const auths = {
     'https://index.docker.io/v1/': { auth: btoa('robot:hub') },
@@ -184,7 +187,7 @@ describe('reading a registry password file that contains JSON', () => {
     ])
   })
 
-  it('uses the whole JSON text as the password if the file is not a Docker config.json', () => {
+  it('uses the whole JSON text as the password if the file is a service account’s key', () => {
     expect(loginOf('reg.example', { type: 'service_account' })).toEqual(['{"type":"service_account"}'])
   })
 })

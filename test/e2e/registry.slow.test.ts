@@ -12,7 +12,6 @@ import {
   USERNAME,
 } from '../../lab/machines/container-registry.ts'
 import { until } from '../../lab/machines/until.ts'
-import { Secret } from '../../src/core/base/secret.ts'
 import { archiveContainer } from '../../src/features/bundles/build/container-archive.ts'
 import { withLayout } from '../../src/host/os/engines/oci-layout.ts'
 import { parseDocument } from '../../src/host/os/images/oci.ts'
@@ -24,7 +23,14 @@ import { systemShell } from '../../src/host/os/shell.ts'
 import { defined } from '../defined.ts'
 import { useSharedDirectory } from '../directories.ts'
 import { by } from '../host/os/engines/fake.ts'
-import { bootableTree, containerOf, indexOf, tarOf, writeLayout } from '../host/os/images/containers.ts'
+import {
+  bootableTree,
+  containerOf,
+  fixedPassword,
+  indexOf,
+  tarOf,
+  writeLayout,
+} from '../host/os/images/containers.ts'
 
 const { signal } = new AbortController()
 
@@ -42,7 +48,7 @@ beforeAll(async () => {
   chmodSync(work, 0o755)
   registry = await startLocalRegistry(work)
   host = registry.host
-  access = { mirror: null, username: USERNAME, password: new Secret(PASSWORD), caFile: registry.caFile }
+  access = { mirror: null, username: USERNAME, passwords: fixedPassword(PASSWORD), caFile: registry.caFile }
 
   const tar = tarOf(bootableTree(place('root')))
   const images = ['amd64', 'arm64'].map((architecture) => ({

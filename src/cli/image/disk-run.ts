@@ -165,7 +165,7 @@ export class DiskRun {
         'The image’s manifests are in clear text on every machine. Keep Secrets out of these manifests, and apply them later with `muster app apply`.',
       )
     if (
-      [...this.#disk.config.os.registries.values()].some(({ password }) => password !== null) ||
+      [...this.#disk.config.os.registries.values()].some(({ passwords }) => passwords?.current != null) ||
       /passw|PRIVATE KEY/i.test(
         JSON.stringify(this.#disk.review.written).replaceAll(/lock.passwd|NOPASSWD/g, ''),
       )

@@ -50,7 +50,7 @@ export const ARCHITECTURE = /^([a-z0-9]{1,32})=/
 /** Whether an argument is a local path: either the file exists, or the argument looks like a path. */
 function isPath(word: string): boolean {
   const path = word.replace(ARCHITECTURE, '')
-  if (needsDaemon(path) || /^(https?|file):/.test(path)) return false
+  if (needsDaemon(path) || /^(https?|file|docker-archive|oci-archive):/.test(path)) return false
   return existsSync(path) || /^\.{0,2}\/|\.(img|tar|gz|tgz|zst|raucb)$/.test(path)
 }
 

@@ -65,7 +65,7 @@ export function readDiskConfig(
   }
   const review = reviewMachineConfig(document)
   const isEncrypted = review.config.disk_encryption !== undefined
-  const ofRegistries = takeRegistryFiles(source.text, named, [...config.os.registries.values()])
+  const ofRegistries = takeRegistryFiles(source.text, named, config.os.registries)
   const { text, files: manifestFiles, taken } = takeManifests(ofRegistries.text, config.manifests)
   const left = named
     .filter((one) => !ofRegistries.taken.includes(one))

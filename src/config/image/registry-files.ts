@@ -1,6 +1,6 @@
 /** Moves the passwords and certificates of registries to /oem, so that they need not be in the OS image. */
 import { readFileSync } from 'node:fs'
-import { isAbsolute } from 'node:path'
+import { isAbsolute, join } from 'node:path'
 import { isScalar, parseDocument } from 'yaml'
 import type { RegistrySettings } from '../../host/os/images/registry/reference.ts'
 import type { NamedFile } from './encrypted-files.ts'
@@ -13,23 +13,26 @@ interface WithRegistryFiles {
 }
 
 /**
- * Rewrites the relative paths in `os.registries` to point into /oem. Of Docker's config.json, only the one password is
- * copied.
+ * Rewrites the relative paths in `os.registries` to point into /oem. Of Docker's config.json, only the user's
+ * passwords for that registry are copied.
  * @param registries the settings in the order of that list
  */
 export function takeRegistryFiles(
   written: string,
   named: readonly NamedFile[],
-  registries: readonly RegistrySettings[],
+  registries: ReadonlyMap<string, RegistrySettings>,
 ): WithRegistryFiles {
   const files = new Map<string, string>()
   const taken: NamedFile[] = []
   let text = written
   for (const one of named.filter(({ at, file }) => isRegistryFile(at) && !isAbsolute(file))) {
     const index = Number(one.at[3])
-    const { password, caFile } = registries[index] ?? {}
+    const entry = [...registries][index]
+    if (entry === undefined) continue
+    const [host, settings] = entry
+    const { caFile } = settings
     const isPassword = one.at[4] === 'password_file'
-    const content = isPassword ? password?.reveal() : caFile && readFileSync(caFile, 'utf8')
+    const content = isPassword ? passwordFileOf(host, settings) : caFile && readFileSync(caFile, 'utf8')
     const node = parseDocument(text, { uniqueKeys: false }).getIn(one.at, true)
     if (content == null || !isScalar(node) || node.range == null) continue
     const name = `registries/${index + 1}.${isPassword ? 'password' : 'pem'}`
@@ -39,6 +42,13 @@ export function takeRegistryFiles(
     taken.push(one)
   }
   return { text, files, taken }
+}
+
+function passwordFileOf(host: string, { username, passwords }: RegistrySettings): string | undefined {
+  const all = [...(passwords?.current ?? [])]
+  if (all.length <= 1) return all[0]?.[1].reveal()
+  const auths = all.map(([path, password]) => [join(host, path), { username, password: password.reveal() }])
+  return JSON.stringify({ auths: Object.fromEntries(auths) })
 }
 
 export const isRegistryFile = (at: readonly PropertyKey[]): boolean =>

@@ -1,7 +1,8 @@
-/** Reads a registry password from Docker's config.json, which users may specify as `password_file`. */
+/** Reads registry passwords from Docker's config.json or Podman's auth.json, which users may specify as `password_file`. */
 import * as z from 'zod'
+import { Secret } from '../../core/base/secret.ts'
 import { jsonOrNull } from '../../host/base/files/json.ts'
-import { parseReference } from '../../host/os/images/registry/reference.ts'
+import { parseReference, type RegistryPasswords } from '../../host/os/images/registry/reference.ts'
 
 export interface Login {
   readonly registry: string | null
@@ -11,25 +12,29 @@ export interface Login {
 const entrySchema = z.object({ auth: z.string(), username: z.string(), password: z.string() }).partial()
 const configSchema = z.object({ auths: z.record(z.string(), entrySchema) })
 
-/**
- * Reads a registry password from Docker's config.json. Returns undefined if the text is not in that format. Returns
- * null if the file has no password for this login, for example because Docker uses a credential helper.
- */
-export function dockerPassword(text: string, { registry, username }: Login): string | null | undefined {
-  const auths = configSchema.safeParse(jsonOrNull(text)).data?.auths
-  if (auths === undefined) return undefined
+/** Also recognises a damaged file, which must not be sent as a password because it has other registries' logins. */
+export const isDockerConfig = (text: string): boolean => /"(auths|credHelpers|credsStore)"\s*:/.test(text)
+
+export function dockerPasswords(text: string, { registry, username }: Login): RegistryPasswords {
+  const auths = configSchema.safeParse(jsonOrNull(text)).data?.auths ?? {}
+  const passwords = new Map<string, Secret<string>>()
   for (const [address, entry] of Object.entries(auths)) {
-    // Reduce the address to a host name, because Docker's config lists Docker Hub as https://index.docker.io/v1/.
-    const host = address
-      .replace(/^https?:\/\//, '')
-      .replace(/\/.*/, '')
-      .replace(/^index\.(?=docker\.io$)/, '')
-    if (parseReference(`${host}/any/image`)?.registry !== registry) continue
+    // The path of a URL names no repository: Docker lists Docker Hub as https://index.docker.io/v1/.
+    const [host, ...names] = address.replace(/^https?:\/\/([^/]*).*/, '$1').split('/')
+    const path = names.join('/')
+    if (parseReference(`${host}/any/image`)?.registry !== registry || passwords.has(path)) continue
     const both = entry.auth
       ? Buffer.from(entry.auth, 'base64').toString('utf8')
       : `${entry.username}:${entry.password ?? ''}`
     const password = both.startsWith(`${username}:`) ? both.slice(`${username}:`.length) : ''
-    if (password !== '') return password
+    if (password !== '') passwords.set(path, new Secret(password))
   }
-  return null
+  return passwords
+}
+
+export function whyNoPassword(text: string, { registry, username }: Login): string {
+  if (jsonOrNull(text) === null) return 'is not valid JSON'
+  const missing = `contains no password for the user ${username} at ${registry}`
+  if (/"(credHelpers|credsStore)"/.test(text)) return `${missing}, and muster runs no credential helpers`
+  return text.includes('"identitytoken"') ? `${missing}, and muster uses no identity tokens` : missing
 }

@@ -4,7 +4,7 @@
  */
 
 import type { HostProblem } from '../../core/base/problem.ts'
-import type { FileValue } from '../../host/base/files/read.ts'
+import type { RereadableValue } from '../../host/base/files/read.ts'
 import { type ConfigIssue, locationText } from '../config-error.ts'
 import type { SectionInputs } from '../merging/merged-config.ts'
 
@@ -22,11 +22,14 @@ interface TrackedFile {
   read(): FileFindings
 }
 
+const describe = (error: ConfigIssue): string =>
+  error.key === null ? `${locationText(error)} ${error.message}` : error.message
+
 export class OptionalFiles {
   readonly #files: TrackedFile[] = []
 
   /** Reads a file now, and at each `reread`. `purpose` completes the phrase "muster needs the file". */
-  add<T>(purpose: string, parse: (findings: FileFindings) => T | null): FileValue<T> {
+  add<T>(purpose: string, parse: (findings: FileFindings) => T | null): RereadableValue<T> {
     const value: { current: T | null } = { current: null }
     const read = (): FileFindings => {
       const findings: FileFindings = { errors: [], warnings: [] }
@@ -34,7 +37,11 @@ export class OptionalFiles {
       return findings
     }
     this.#files.push({ purpose, findings: read(), read })
-    return value
+    const reread = (): string | null => {
+      const { errors, warnings } = read()
+      return errors.map(describe)[0] ?? warnings[0]?.message ?? null
+    }
+    return Object.assign(value, { reread })
   }
 
   get isEmpty(): boolean {
@@ -56,10 +63,7 @@ export class OptionalFiles {
   /** Describes all unusable files in one problem, so that they cause one alert. */
   unusable(): HostProblem | null {
     const messages = this.#files.flatMap(({ purpose, findings }) =>
-      findings.errors.map((error) => {
-        const text = error.key === null ? `${locationText(error)} ${error.message}` : error.message
-        return `${text}, and muster needs the file ${purpose}`
-      }),
+      findings.errors.map((error) => `${describe(error)}, and muster needs the file ${purpose}`),
     )
     if (messages.length === 0) return null
     return {

@@ -1,16 +1,13 @@
 /** Reads the machine-local OS upgrade settings under `muster.os:`. */
 
 import { accessSync, constants } from 'node:fs'
-import { Secret } from '../../core/base/secret.ts'
 import { noexecMountOf } from '../../host/base/files/declared-disks.ts'
 import { parseReference, type RegistrySettings } from '../../host/os/images/registry/reference.ts'
 import type { HealthSettings, SlotsSettings } from '../../host/os/slot-settings.ts'
 import { type ConfigIssue, type ConfigLocation, locationText } from '../config-error.ts'
 import { besideFile, readConfigFile } from '../reading/config-files.ts'
-import { secretOf } from '../reading/pasted-text.ts'
-import { readableSecretWarning } from '../reading/secrecy.ts'
-import { dockerPassword, type Login } from './docker-login.ts'
-import type { FileFindings, FileInputs } from './optional-files.ts'
+import type { FileInputs } from './optional-files.ts'
+import { readPasswords } from './registry-password.ts'
 
 export interface OsSettings extends SlotsSettings {
   /** The trusted minisign public keys. If any key is set, unsigned images are rejected. */
@@ -35,8 +32,6 @@ const OS_DEFAULTS = {
   /** The default drain timeout. It leaves time for evicted pods to terminate and for their replacements to start. */
   drainTimeoutMs: 5 * 60_000,
 } as const
-
-const PASSWORD_BYTES_MAX = 64 * 1024
 
 export function readOs(inputs: FileInputs): OsSettings {
   const { os: configured } = inputs.muster.values
@@ -115,18 +110,18 @@ function readRegistries(inputs: FileInputs): ReadonlyMap<string, RegistrySetting
       )
     }
     const purpose = `to pull OS images from ${host}`
-    const password =
+    const passwords =
       file === undefined
         ? null
         : inputs.optionalFiles.add(purpose, (findings) =>
-            readPassword(file, { registry: name, username }, place, findings),
-          ).current
+            readPasswords(besideFile(place.file, file), { registry: name, username }, place, findings),
+          )
     if (name === null) continue
     read.set(name, {
       mirror: mirror ?? null,
       ...(entry.plain_http && { isPlainHttp: true }),
       username: username ?? null,
-      password,
+      passwords,
       caFile:
         caFile === undefined ? null : trackCaFile(besideFile(place.file, caFile), place, purpose, inputs),
     })
@@ -154,36 +149,4 @@ function readCaCertificates(path: string, place: ConfigLocation, errors: ConfigI
   const hint = 'name a PEM file with the certificate of your certificate authority'
   errors.push({ ...place, message: `the CA file ${path} contains no PEM certificate`, hint })
   return null
-}
-
-function readPassword(
-  named: string,
-  login: Login,
-  place: ConfigLocation,
-  { errors, warnings }: FileFindings,
-): Secret<string> | null {
-  const file = besideFile(place.file, named)
-  const source = readConfigFile(file, false, errors, place, PASSWORD_BYTES_MAX)
-  if (source === null) return null
-  const ofDocker = dockerPassword(source.text, login)
-  // The file is a Docker config.json without a password for this registry. Only warn, because a configuration error
-  // would stop the daemon from starting on existing cluster members.
-  if (ofDocker === null) {
-    warnings.push({
-      code: 'config.ignored',
-      severity: 'warning',
-      message: `${file} is Docker’s config.json, but contains no password for the user ${login.username} at ${login.registry}`,
-      hint: 'save only the password in a separate file, and set password_file to that file’s path',
-    })
-    return null
-  }
-  const password = ofDocker ?? secretOf(source.text)
-  if (password === null || password === '') {
-    const message =
-      password === null ? 'has several lines, but must contain only the password' : 'contains no password'
-    errors.push({ file, line: null, key: null, message, hint: 'write only the password into the file' })
-    return null
-  }
-  if (source.isPublic) warnings.push(readableSecretWarning(file, 'the password of a registry'))
-  return new Secret(password)
 }

@@ -8,6 +8,11 @@ export interface FileValue<T> {
   readonly current: T | null
 }
 
+export interface RereadableValue<T> extends FileValue<T> {
+  /** Updates `current` now. Returns what is wrong with the file, or null. */
+  reread(): string | null
+}
+
 /** Reads a UTF-8 file. Returns null on any error. */
 export function readTextOrNull(path: string): string | null {
   try {

@@ -10,7 +10,12 @@ import { encodingsOfBytes, encodingsOfText } from './known-secrets.ts'
 
 export interface SettingsWithPasswords {
   readonly k3s: { readonly externalDb: FileValue<Secret<string>> | null }
-  readonly os: { readonly registries: ReadonlyMap<string, { readonly password: Secret<string> | null }> }
+  readonly os: {
+    readonly registries: ReadonlyMap<
+      string,
+      { readonly passwords: FileValue<ReadonlyMap<string, Secret<string>>> | null }
+    >
+  }
   readonly origin: { readonly proxies: Secret<Readonly<Record<string, string>>> }
   readonly backups: { readonly s3: { readonly credentialsFile: string } | null }
   readonly events: { readonly url: Secret<string>; readonly key: FileValue<Secret<string>> | null } | null
@@ -58,7 +63,9 @@ function passwordsIn({ k3s, os, origin, events }: SettingsWithPasswords): string
     .join(',')
     .split(',')
     .flatMap((address) => /(?:^|:\/\/)[^\s/@:]*:(?!\/\/)([^\s/]+)@/.exec(address)?.[1] ?? [])
-  const ofRegistries = [...os.registries.values()].flatMap(({ password }) => password?.reveal() ?? [])
+  const ofRegistries = [...os.registries.values()].flatMap(({ passwords }) =>
+    Array.from(passwords?.current?.values() ?? [], (password) => password.reveal()),
+  )
   const ofEvents = [events?.url, events?.key?.current].flatMap((secret) => secret?.reveal() ?? [])
   return [...inAddresses.flatMap((text) => [text, percentDecoded(text)]), ...ofRegistries, ...ofEvents]
 }

@@ -11,7 +11,8 @@ import { errorCode, errorText } from '../../../core/base/error-text.ts'
 import { dockerManifestSchema, readImageArchive } from '../../base/files/image-archive.ts'
 import { jsonOrNull } from '../../base/files/json.ts'
 import { SlotError } from '../slot-engine.ts'
-import type { OciDescriptor } from './oci.ts'
+import { imageFormAt } from './image-form.ts'
+import { type OciDescriptor, severalImages } from './oci.ts'
 import { type ImageBlobs, requireSmall, taggedRoot } from './registry/blobs.ts'
 
 interface StoredBlob {
@@ -51,8 +52,9 @@ export async function archiveBlobs(
 }
 
 function manifestOf(bytes: Uint8Array, kept: ReadonlyMap<string, StoredBlob>, name: string): Uint8Array {
-  const parsed = dockerManifestSchema.length(1).safeParse(jsonOrNull(Buffer.from(bytes).toString('utf8')))
+  const parsed = dockerManifestSchema.safeParse(jsonOrNull(Buffer.from(bytes).toString('utf8')))
   if (!parsed.success) throw badArchive(name, `manifest.json: ${z.prettifyError(parsed.error)}`)
+  if (parsed.data.length > 1) throw severalImages(name, parsed.data.length)
   const [image] = parsed.data
   if (!image?.Layers?.length) throw badArchive(name, 'manifest.json lists no layers')
   const of = (file: string): StoredBlob => {
@@ -68,7 +70,8 @@ async function unpack(path: string, work: string, name: string): Promise<Map<str
     return await readImageArchive(createReadStream(path), ({ body }) => keep(body, work))
   } catch (error) {
     if (errorCode(error) !== null) throw error
-    throw badArchive(name, errorText(error))
+    if ((await imageFormAt(path)) === 'container') throw badArchive(name, errorText(error))
+    throw badArchive(name, 'it is not a tar archive. If it is compressed, unpack it first')
   }
 }
 

@@ -5,6 +5,7 @@ import { SlotError } from '../slot-engine.ts'
 import { FINISH_HINT, staleInitrd } from './content-checks.ts'
 import { debugfs, findInode, headOf } from './debugfs.ts'
 import { filesInImage } from './image-files.ts'
+import { imageFormAt } from './image-form.ts'
 import { missingMountPoint } from './mount-points.ts'
 
 const KERNEL = '/boot/vmlinuz'
@@ -18,19 +19,21 @@ export interface InspectedImage {
 
 export async function inspectImage(path: string, arch: string = process.arch): Promise<InspectedImage> {
   if ((await readSuperblock(path)) === null) {
+    const isContainer = (await imageFormAt(path)) === 'container'
     throw new SlotError(
       'MUSTER_E_SLOT_IMAGE',
       `${path} is not an ext2, ext3 or ext4 file system`,
-      'use an uncompressed root file system image without a partition table',
+      isContainer
+        ? 'this is a tar archive: for a container image, specify its plain path, or ocifile:PATH on the daemon’s machine'
+        : 'use an uncompressed root file system image without a partition table. For a disk image, or a gzip or zstd file, specify its plain path',
     )
   }
   const kernel = await resolve(path, KERNEL)
   const initrd = await resolve(path, INITRD)
-  const missing = kernel === null ? KERNEL : initrd === null ? INITRD : null
-  if (kernel === null || missing !== null) {
+  if (kernel === null || initrd === null) {
     throw new SlotError(
       'MUSTER_E_SLOT_KERNEL',
-      `the image has no ${missing}`,
+      `the image has no ${kernel === null ? KERNEL : INITRD}`,
       `rebuild the image with a kernel and an initrd; unless it is based on Kairos, ${FINISH_HINT}`,
     )
   }

@@ -70,15 +70,19 @@ export function platformArchitecture(arch: string = process.arch): string {
 
 /**
  * Selects the manifest for a CPU architecture from an OCI image index. A manifest that names no platform is accepted
- * only if it is the index's only entry.
+ * only if it is the index's only image. `docker save` lists an image once for each of its tags.
  */
 export function chooseManifest(
   manifests: readonly OciDescriptor[],
   what: string,
   architecture = platformArchitecture(),
 ): OciDescriptor {
-  const [only, ...more] = manifests
-  if (only !== undefined && more.length === 0 && only.platform === undefined) return only
+  const [first] = manifests
+  if (first !== undefined && manifests.every(({ platform }) => platform === undefined)) {
+    const { size } = new Set(manifests.map(({ digest }) => digest))
+    if (size > 1) throw severalImages(what, size)
+    return first
+  }
   const fitting = manifests.find(
     ({ platform }) => platform?.os === 'linux' && platform.architecture === architecture,
   )
@@ -88,10 +92,17 @@ export function chooseManifest(
   )
   throw new SlotError(
     'MUSTER_E_SLOT_ARCHITECTURE',
-    `${what} has no image for linux/${architecture}, only for ${offered.join(', ') || 'unnamed platforms'}`,
+    `${what} has no image for linux/${architecture}, only for ${offered.join(', ')}`,
     'build the image for this architecture too, or use a different image',
   )
 }
+
+export const severalImages = (what: string, count: number): SlotError =>
+  new SlotError(
+    'MUSTER_E_SLOT_IMAGE',
+    `${what} contains ${count} different images`,
+    'save only one image, with `docker save NAME:TAG`. In an OCI layout, select one with ocidir:PATH:TAG',
+  )
 
 /** The image labels that may hold the OS version, in order of preference. */
 const VERSION_LABELS = ['org.opencontainers.image.version', 'KAIROS_VERSION', 'version']

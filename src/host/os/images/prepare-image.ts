@@ -70,9 +70,10 @@ export async function prepareImage(wanted: PrepareRequest, options: PrepareOptio
   const source = parseSource(wanted.source)
   await mkdir(options.directory, { recursive: true, mode: 0o700 })
   refuseUnsigned(wanted, source, options)
+  await requireLocalSource(source)
   switch (source.kind) {
     case 'file':
-      return await checkImage(await requireFile(source.path), wanted, options)
+      return await checkImage(source.path, wanted, options)
     case 'address':
       return await checkImage(await download(source.url, wanted, options), wanted, options)
     case 'directory':
@@ -104,14 +105,22 @@ function refuseUnsigned({ signature }: PrepareRequest, source: ImageSource, { ke
   parseSignature(signature)
 }
 
-async function requireFile(path: string): Promise<string> {
-  const found = await stat(path).catch(() => null)
-  if (found?.isFile() === true) return path
-  throw new SlotError(
-    'MUSTER_E_SLOT_SOURCE',
-    `${path} does not exist`,
-    'check the path; it must be on this machine',
-  )
+async function requireLocalSource(source: ImageSource): Promise<void> {
+  if (!('path' in source)) return
+  const found = await stat(source.path).catch(() => null)
+  if (found === null)
+    throw new SlotError(
+      'MUSTER_E_SLOT_SOURCE',
+      `${source.path} does not exist`,
+      'check the path; it must be on the machine that runs the daemon',
+    )
+  const needsDirectory = source.kind === 'directory' || source.kind === 'layout'
+  if (found.isDirectory() !== needsDirectory || (source.kind === 'file' && !found.isFile()))
+    throw new SlotError(
+      'MUSTER_E_SLOT_SOURCE',
+      `${source.path} is not a ${needsDirectory ? 'directory' : 'file'}`,
+      'use ocifile: for a container archive, file: for a file system image, ocidir: for an OCI layout, and dir: for a root directory',
+    )
 }
 
 async function download(
@@ -162,6 +171,7 @@ export async function withContainer<Result>(
   options: PrepareOptions,
   use: (container: Container) => Promise<Result>,
 ): Promise<Result> {
+  await requireLocalSource(source)
   await mkdir(options.directory, { recursive: true, mode: 0o700 })
   // Delete temporary directories left by a killed daemon, which can take up gigabytes.
   for (const name of await readdir(options.directory)) {

@@ -162,6 +162,12 @@ export function validateUpload(
 ): void {
   const isBuiltHere = kind === 'kairos' || kind === 'none'
   if (form === 'container' && !isBuiltHere && !BY_ARCHIVE.has(kind)) throw needsRegistry(kind)
+  if (form === 'other' && (isBuiltHere || BY_ARCHIVE.has(kind)))
+    throw new SlotError(
+      'MUSTER_E_SLOT_UNSUPPORTED',
+      'the file is neither a container archive, a disk image nor an ext file system image',
+      'if the file is compressed with xz, bzip2 or zip, unpack it first: muster unpacks only gzip and zstd',
+    )
   if (form !== 'container' && !(isBuiltHere ? form === 'file-system' : BY_FILE.has(kind)))
     throw unsupportedSource(kind, 'a file of this type')
   if (keys.length === 0) return

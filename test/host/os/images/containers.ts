@@ -9,6 +9,13 @@ import { join } from 'node:path'
 import { gunzipSync, gzipSync, zstdCompressSync } from 'node:zlib'
 import { createAuthority, sign } from '../../../../lab/kubernetes/pki.ts'
 import { listenOnLoopback } from '../../../../lab/machines/free-port.ts'
+import { Secret } from '../../../../src/core/base/secret.ts'
+import type { RegistrySettings } from '../../../../src/host/os/images/registry/reference.ts'
+
+export const fixedPassword = (password: string): RegistrySettings['passwords'] => ({
+  current: new Map([['', new Secret(password)]]),
+  reread: () => null,
+})
 
 export const digestOf = (bytes: Uint8Array): string => createHash('sha256').update(bytes).digest('hex')
 

@@ -149,7 +149,12 @@ describe('parsing OCI documents', () => {
     expect(() => chooseManifest([of('arm64'), of('s390x')], 'it', 'amd64')).toThrow(
       /linux\/arm64, linux\/s390x/,
     )
-    expect(() => chooseManifest([descriptor, descriptor], 'it', 'amd64')).toThrow(/unnamed/)
+  })
+
+  it('treats two tags of one image as one image, and refuses to choose between different images', () => {
+    const other = { ...descriptor, digest: `sha256:${'b'.repeat(64)}` }
+    expect(chooseManifest([descriptor, descriptor], 'it', 'amd64')).toEqual(descriptor)
+    expect(() => chooseManifest([descriptor, other], 'it', 'amd64')).toThrow('contains 2 different images')
   })
 })
 

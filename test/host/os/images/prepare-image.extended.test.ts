@@ -4,9 +4,9 @@ import { existsSync, mkdirSync, readdirSync, rmSync, statSync, symlinkSync, writ
 import { mkdtemp, readFile, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { basename, dirname, join } from 'node:path'
+import { gzipSync } from 'node:zlib'
 import { afterAll, beforeAll, beforeEach, describe, expect, it } from 'vitest'
 import { until } from '../../../../lab/machines/until.ts'
-import { Secret } from '../../../../src/core/base/secret.ts'
 import { ContentError } from '../../../../src/host/downloads/errors.ts'
 import { parseSigningKey } from '../../../../src/host/os/images/minisign.ts'
 import {
@@ -22,6 +22,7 @@ import {
   bootableTree,
   containerOf,
   digestOf,
+  fixedPassword,
   indexOf,
   publish,
   type Registry,
@@ -248,6 +249,20 @@ describe('OS image preparation rejects', () => {
     await refused(wanted(`ocifile:${text}`), 'MUSTER_E_SLOT_IMAGE')
   })
 
+  it.each([
+    ['ocifile', 'missing', /missing does not exist/],
+    ['dir', 'missing', /missing does not exist/],
+    ['ocifile', '.', /is not a file.*ocidir:/],
+    ['ocidir', 'os.tar', /is not a directory.*ocifile:/],
+    ['file', 'os.tar', /specify its plain path, or ocifile:/],
+    ['ocifile', 'os.tar.gz', /unpack it first/],
+  ])('the source %s:%s with its cause', async (kind, name, text) => {
+    putFile(join(work, 'os.tar'), base)
+    putFile(join(work, 'os.tar.gz'), gzipSync(base))
+    const error = await prepareImage(wanted(`${kind}:${join(work, name)}`), options()).catch((cause) => cause)
+    expect(`${error.message}: ${error.hint}`).toMatch(text)
+  })
+
   it('an image that does not match the expected digest, or a URL that is given without a digest', async () => {
     await refused(
       wanted(`file:${await image(() => undefined)}`, { digest: 'a'.repeat(64) }),
@@ -406,7 +421,8 @@ describe('pulling an OS image from a container registry over TLS', () => {
     await using running = await startOneRegistry()
     const { registry } = running
     registry.credentials = { username: 'shop', password: 'right' }
-    const by = (password: string) => accessTo(registry, { username: 'shop', password: new Secret(password) })
+    const by = (password: string) =>
+      accessTo(registry, { username: 'shop', passwords: fixedPassword(password) })
     await prepareImage(source(registry), options(by('right')))
     expect(registry.requests.filter((line) => line.startsWith('/token'))).toHaveLength(1)
     await expect(prepareImage(source(registry), options(by('wrong')))).rejects.toThrow(
@@ -492,7 +508,7 @@ describe('pulling an OS image from a container registry over TLS', () => {
     registry.redirectTo = store.host
     const both = join(work, 'both.pem')
     writeFileSync(both, `${await readFile(registry.caFile, 'utf8')}\n${await readFile(store.caFile, 'utf8')}`)
-    const access = { username: 'shop', password: new Secret('right'), caFile: both }
+    const access = { username: 'shop', passwords: fixedPassword('right'), caFile: both }
     await prepareImage(source(registry), options(accessTo(registry, access)))
     expect(store.requests.length).toBeGreaterThan(0)
     expect(store.requests.every((line) => line.endsWith(' open'))).toBe(true)

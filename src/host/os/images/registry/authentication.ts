@@ -4,6 +4,7 @@
  */
 import type { IncomingMessage } from 'node:http'
 import * as z from 'zod'
+import type { Secret } from '../../../../core/base/secret.ts'
 import { jsonOrNull } from '../../../base/files/json.ts'
 import { isWithoutTls, reasonOf } from '../../../base/outbound/failure-reason.ts'
 import { sendRequest } from '../../../base/outbound/http-request.ts'
@@ -12,7 +13,7 @@ import { FINAL_STATUS, redactedUrl } from '../../../downloads/origin.ts'
 import { retryAfterMs, retryAfterText } from '../../../downloads/retry-after.ts'
 import { DOCUMENT_BYTES_MAX } from '../oci.ts'
 import { parseChallenges } from './challenges.ts'
-import { PLAIN_REGISTRY, type RegistrySettings } from './reference.ts'
+import { PLAIN_REGISTRY, type RegistryPasswords, type RegistrySettings } from './reference.ts'
 
 const REDIRECTS_MAX = 8
 
@@ -49,8 +50,8 @@ interface LoginOptions {
 export type RegistryRequest = (
   url: string,
   headers: Readonly<Record<string, string>>,
-  /** The token scope to request if the registry's challenge does not specify a scope. */
-  scope: string,
+  /** Selects the password, and the token's scope if the registry's challenge does not specify one. */
+  repository: string,
 ) => Promise<IncomingMessage>
 
 export function authenticatedRequests({ registries, caFile, env, signal }: LoginOptions): RegistryRequest {
@@ -59,30 +60,39 @@ export function authenticatedRequests({ registries, caFile, env, signal }: Login
     protocol === 'https:' || (protocol === 'http:' && accessTo(host).isPlainHttp === true)
   const authorizations = new Map<string, string>()
 
-  const send: RegistryRequest = async (url, headers, scope) => {
+  const send: RegistryRequest = async (url, headers, repository) => {
     const renewed = new Set<string>()
     for (;;) {
       const { response, host } = await follow(url, headers, (each) => authorizations.get(each))
       const { statusCode = 0 } = response
       if (statusCode === 200 || statusCode === 206) return response
       response.destroy()
-      if (statusCode === 401 && renewed.has(host) && basicFor(host) === null) throw loginRequired(host)
+      if (statusCode === 401 && renewed.has(host) && basicFor(host, repository) === null)
+        throw loginRequired(host)
       if (statusCode !== 401 || renewed.has(host) || renewed.size > REDIRECTS_MAX) throw httpError(response)
       // If the registry rejected a cached bearer token, drop the token and retry anonymously. Harbor sends the URL of
       // its token service only in response to anonymous requests.
       if (authorizations.delete(host)) continue
       renewed.add(host)
-      authorizations.set(host, await login(host, response.headers['www-authenticate'] ?? '', scope))
+      authorizations.set(host, await login(host, response.headers['www-authenticate'] ?? '', repository))
     }
   }
 
-  const basicFor = (host: string): string | null => {
-    const { username, password } = accessTo(host)
-    if (username === null || password === null) return null
+  const loginRequired = (host: string): RegistryError => {
+    const why = accessTo(host).passwords?.reread() ?? `os.registries has none for ${host}`
+    return new RegistryError(`the registry requires credentials, and ${why}`, true)
+  }
+
+  const basicFor = (host: string, repository: string): string | null => {
+    const { username, passwords } = accessTo(host)
+    passwords?.reread()
+    const password = passwordFor(repository, passwords?.current ?? new Map())
+    if (username === null || password === undefined) return null
     return `Basic ${Buffer.from(`${username}:${password.reveal()}`).toString('base64')}`
   }
 
-  const login = async (host: string, offered: string, scope: string): Promise<string> => {
+  const login = async (host: string, offered: string, repository: string): Promise<string> => {
+    const basic = basicFor(host, repository)
     const challenges = parseChallenges(offered)
     const bearer = challenges.find(({ scheme }) => scheme === 'bearer')?.parameters
     const realm = bearer?.get('realm') ?? ''
@@ -90,10 +100,9 @@ export function authenticatedRequests({ registries, caFile, env, signal }: Login
       const url = new URL(realm)
       const service = bearer.get('service')
       if (service !== undefined) url.searchParams.set('service', service)
-      url.searchParams.set('scope', bearer.get('scope') ?? scope)
-      return `Bearer ${await tokenFrom(url, host)}`
+      url.searchParams.set('scope', bearer.get('scope') ?? `repository:${repository}:pull`)
+      return `Bearer ${await tokenFrom(url, host, basic)}`
     }
-    const basic = basicFor(host)
     if (basic === null) throw loginRequired(host)
     if (challenges.some(({ scheme }) => scheme === 'basic')) return basic
     const offers = challenges.map((each) => each.scheme).join(', ') || 'none at all'
@@ -105,8 +114,7 @@ export function authenticatedRequests({ registries, caFile, env, signal }: Login
     )
   }
 
-  const tokenFrom = async (url: URL, host: string): Promise<string> => {
-    const basic = basicFor(host)
+  const tokenFrom = async (url: URL, host: string, basic: string | null): Promise<string> => {
     const { response } = await follow(url.href, {}, (each) =>
       each === url.host && basic !== null ? basic : undefined,
     )
@@ -132,7 +140,7 @@ export function authenticatedRequests({ registries, caFile, env, signal }: Login
     let at = new URL(url)
     for (let redirects = 0; redirects <= REDIRECTS_MAX; redirects++) {
       const authorization = authorizationFor(at.host)
-      const own = { ...headers, ...(authorization === undefined ? {} : { authorization }) }
+      const own = authorization === undefined ? headers : { ...headers, authorization }
       const outbound = { caFile: accessTo(at.host).caFile ?? caFile, env }
       const response = await sendRequest(at, { headers: own, signal }, outbound).catch((cause: Error) => {
         if (isWithoutTls(cause.cause)) throw withoutTls(at.host)
@@ -171,8 +179,15 @@ const withoutTls = (host: string): RegistryError =>
     true,
   )
 
-const loginRequired = (host: string): RegistryError =>
-  new RegistryError(`the registry requires credentials, and os.registries has none for ${host}`, true)
+/** As in Podman, the longest matching path wins. As in Docker, any login for the host serves otherwise. */
+function passwordFor(repository: string, passwords: RegistryPasswords): Secret<string> | undefined {
+  const names = repository.split('/')
+  for (let length = names.length; length >= 0; length--) {
+    const password = passwords.get(names.slice(0, length).join('/'))
+    if (password !== undefined) return password
+  }
+  return [...passwords.values()][0]
+}
 
 export async function readBounded(response: IncomingMessage): Promise<Buffer> {
   const bytes = await readLimited(response, DOCUMENT_BYTES_MAX).catch((error: unknown) => {

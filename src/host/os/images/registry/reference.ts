@@ -3,6 +3,7 @@
  * has a dot or a port, or is `localhost`; a reference without a domain refers to Docker Hub.
  */
 import type { Secret } from '../../../../core/base/secret.ts'
+import type { RereadableValue } from '../../../base/files/read.ts'
 
 export interface ImageReference {
   readonly registry: string
@@ -12,6 +13,9 @@ export interface ImageReference {
   readonly digest: string | null
 }
 
+/** A user's passwords by repository path, such as `shop` for `shop/os`. The empty path covers the whole registry. */
+export type RegistryPasswords = ReadonlyMap<string, Secret<string>>
+
 export interface RegistrySettings {
   /**
    * The mirror's host, with an optional path prefix. Images that the mirror lacks are pulled from the registry. The
@@ -19,14 +23,19 @@ export interface RegistrySettings {
    */
   readonly mirror: string | null
   readonly username: string | null
-  readonly password: Secret<string> | null
+  readonly passwords: RereadableValue<RegistryPasswords> | null
   /** A PEM file with CAs to trust in addition to the system's CAs. */
   readonly caFile: string | null
   /** Whether to use HTTP without TLS for this host. */
   readonly isPlainHttp?: true
 }
 
-export const PLAIN_REGISTRY: RegistrySettings = { mirror: null, username: null, password: null, caFile: null }
+export const PLAIN_REGISTRY: RegistrySettings = {
+  mirror: null,
+  username: null,
+  passwords: null,
+  caFile: null,
+}
 
 const DOMAIN =
   /^(?:[A-Za-z0-9](?:[A-Za-z0-9-]*[A-Za-z0-9])?)(?:\.[A-Za-z0-9](?:[A-Za-z0-9-]*[A-Za-z0-9])?)*(?::\d{1,5})?$/

@@ -40,12 +40,16 @@ const BACKOFF_MS = 1_000
 /** The longest Retry-After to wait for. A longer delay is reported as an error: Docker Hub's can last for hours. */
 const DELAY_MAX_MS = 5 * 60_000
 
+/** Talos and containerd write a mirror as HOST/v2/PROJECT, but a project can also have the name v2. */
+const mirrorPaths = (mirror: string): ReadonlySet<string> =>
+  new Set([mirror.replace(/^([^/]+)\/v2(?=\/|$)/, '$1'), mirror])
+
 export function registryBlobs(options: RegistryOptions): ImageBlobs {
   const { reference, registries, work, env, signal } = options
   const { registry, repository, target, digest } = reference
   const name = `${registry}/${repository}${digest === null ? `:${target}` : `@${digest}`}`
   const { mirror, caFile } = registries.get(registry) ?? PLAIN_REGISTRY
-  const hosts = mirror === null ? [registry] : [mirror, registry]
+  const hosts = mirror === null ? [registry] : [...mirrorPaths(mirror), registry]
   const send = authenticatedRequests({ registries, caFile, env, signal })
 
   /** The `ns` query parameter tells a mirror which upstream registry has the image, as in containerd. */
@@ -57,7 +61,7 @@ export function registryBlobs(options: RegistryOptions): ImageBlobs {
     } catch (error) {
       const isDamaged = error instanceof SlotError && error.code === 'MUSTER_E_SLOT_DIGEST'
       if (!isDamaged || hosts.length === 1) throw error
-      hosts.shift()
+      hosts.splice(0, hosts.length - 1)
       return await action()
     }
   }
@@ -74,7 +78,7 @@ export function registryBlobs(options: RegistryOptions): ImageBlobs {
         const name = [...below, repository].join('/')
         const scheme = settingsOf(registries, domain).isPlainHttp ? 'http' : 'https'
         const url = `${scheme}://${domain}/v2/${name}/${path}${host === registry ? '' : original}`
-        return await send(url, headers, `repository:${name}:pull`)
+        return await send(url, headers, name)
       } catch (error) {
         if (!(error instanceof RegistryError)) throw error
         isFinal &&= error.isFinal

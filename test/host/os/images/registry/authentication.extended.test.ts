@@ -1,7 +1,6 @@
 import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { afterAll, beforeAll, beforeEach, expect, it } from 'vitest'
-import { Secret } from '../../../../../src/core/base/secret.ts'
 import type { ImageBlobs } from '../../../../../src/host/os/images/registry/blobs.ts'
 import {
   PLAIN_REGISTRY,
@@ -10,7 +9,7 @@ import {
 } from '../../../../../src/host/os/images/registry/reference.ts'
 import { registryBlobs } from '../../../../../src/host/os/images/registry/registry.ts'
 import { useSharedDirectory } from '../../../../directories.ts'
-import { type Registry, startRegistry } from '../containers.ts'
+import { fixedPassword, type Registry, startRegistry } from '../containers.ts'
 
 const directory = useSharedDirectory()
 let registry: Registry
@@ -38,7 +37,7 @@ afterAll(async () => {
 const ROBOT = { username: 'robot', password: 'sesame' }
 const as = ({ username, password }: typeof ROBOT): Partial<RegistrySettings> => ({
   username,
-  password: new Secret(password),
+  passwords: fixedPassword(password),
 })
 
 /** @param accesses the registry settings for each host */

@@ -41,3 +41,7 @@ it('the registry client supports a mirror with a path prefix, such as a Harbor p
   registry.limit = null
   expect(Buffer.from(await ask('registry.invalid/test:v1', `${registry.host}/os`)).toString()).toBe('{}')
 })
+
+it('the registry client accepts a mirror whose path begins with /v2, as Talos and containerd write it', async () => {
+  expect(String(await ask(`${registry.host}/test:v1`, `${registry.host}/v2/os`))).toBe('{}')
+})
