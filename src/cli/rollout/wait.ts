@@ -17,6 +17,8 @@ export interface WaitOptions extends SocketOption {
 }
 
 export const ROLLOUT_TIMEOUT_MS = 30 * 60_000
+/** Long enough for an election, or for one request to time out on a server that went down. */
+const QUIET_GAP_MS = 15_000
 
 export const withWaitOptions = (command: Command): Command =>
   command
@@ -35,28 +37,37 @@ export async function untilDone(
 ): Promise<StatusDocument> {
   const { timeout = ROLLOUT_TIMEOUT_MS, signal } = options
   const client = context.connect(options)
-  const printed = new Set<string>()
+  const seen = new Set<string>()
+  let shown: RolloutOutcome | null = null
   let progressAt = performance.now()
-  let wasScheduled = false
+  let leaderSeenAt = performance.now()
   for await (const reply of pollDaemon(() => client.status(), { intervalMs: 1_000, until: signal })) {
+    const now = performance.now()
     if (reply.kind === 'too-old') throw tooOldError('report its status')
-    if (reply.kind === 'cannot-tell' && performance.now() - progressAt > timeout) throw reply.error
-    const { state, text } = reply.kind === 'answered' ? outcomeOf(reply.value) : NO_ANSWER
+    if (reply.kind === 'cannot-tell' && now - progressAt > timeout) throw reply.error
+    const outcome: RolloutOutcome =
+      reply.kind === 'answered' ? outcomeOf(reply.value) : { state: 'running', text: reply.error.message }
+    const { state, text } = outcome
     if (reply.kind === 'answered' && state === 'done') return reply.value
     if (state === 'stopped') throw notDone(text)
-    // The text of a scheduled rollout has the machine's local time, which is not news every minute.
-    const isNew = !printed.has(text) && !(state === 'scheduled' && wasScheduled)
-    wasScheduled = state === 'scheduled'
-    if (isNew || state === 'scheduled') progressAt = performance.now()
-    if (performance.now() - progressAt > timeout)
-      throw notDone(`no progress for ${durationText(timeout)}: ${text}`)
-    if (isNew) context.printNote(`waiting: ${text}`)
-    printed.add(text)
+
+    if (!seen.has(text) || state === 'scheduled') progressAt = now
+    seen.add(text)
+    if (now - progressAt > timeout) throw notDone(`no progress for ${durationText(timeout)}: ${text}`)
+
+    // Every rollout transfers the leadership and interrupts connections, so a short gap is not reported.
+    const hasLeader = reply.kind === 'answered' && reply.value.cluster.leader !== null
+    if (hasLeader) leaderSeenAt = now
+    else if (now - leaderSeenAt < QUIET_GAP_MS) continue
+    if (isNews(outcome, shown)) context.printNote(`waiting: ${text}`)
+    shown = outcome
   }
   throw signal?.reason
 }
 
-const NO_ANSWER: RolloutOutcome = { state: 'running', text: 'the cluster does not answer' }
+/** The text of a scheduled rollout has the machine's local time, which is not news every minute. */
+const isNews = ({ state, text }: RolloutOutcome, shown: RolloutOutcome | null): boolean =>
+  state === 'scheduled' ? shown?.state !== 'scheduled' : text !== shown?.text
 
 const notDone = (message: string): CliError =>
   new CliError(

@@ -56,15 +56,20 @@ export function remoteClusterOf(
   const rendezvous = (site.rendezvous ?? []).map(parseRendezvous)
   /** Returns the addresses to try. The cluster's virtual IP comes first, because it is assigned to a healthy server. */
   const addresses = (): readonly MemberAddress[] => [
-    ...(known.shared === null ? [] : [{ ...parseMemberAddress(known.shared), isShared: true } as const]),
+    ...(known.shared === null ? [] : [{ ...parseMemberAddress(known.shared), isReported: true } as const]),
     ...given,
     ...relayedAddresses(rendezvous, known.members),
   ]
+  /** The other servers, according to the last status that showed a leader. They are not saved. */
+  let otherServers: readonly MemberAddress[] = []
+  const lastFirst = (all: readonly MemberAddress[]): MemberAddress[] =>
+    all.toSorted((a, b) => Number(isLast(b)) - Number(isLast(a)))
   const transport = overHttps({
     name,
     credentials: key.credentials(),
     outbound,
-    addresses: () => addresses().toSorted((a, b) => Number(isLast(b)) - Number(isLast(a))),
+    addresses: () => lastFirst(addresses()),
+    fallbackAddresses: () => lastFirst([...addresses(), ...otherServers]),
     isMember: (id) => Object.hasOwn(known.members, id),
     isServer: (id) => known.members[id]?.server !== false,
     reached: (address) => {
@@ -130,13 +135,14 @@ export function remoteClusterOf(
   const asking: DaemonClient['status'] = async (signal) => {
     let status = await client.status(signal)
     const isRelayed = addresses().find(isLast)?.relayTo !== undefined
-    const all = addresses().filter(({ relayTo }) => !isRelayed || relayTo !== undefined)
+    const all = [...addresses(), ...otherServers].filter(({ relayTo }) => !isRelayed || relayTo !== undefined)
     if (status.cluster.leader === null && all.length > 1) {
       const next = all[(all.findIndex(isLast) + 1) % all.length]
       known = { ...known, reached: next === undefined ? null : memberAddressText(next) }
       const other = await client.status(signal).catch(() => null)
       if (other !== null && other.cluster.leader !== null) status = other
     }
+    if (status.cluster.leader !== null) otherServers = unlistedServers(status, given)
     await learn(withStatus(known, status, new Date()))
     return withHints(status)
   }
@@ -149,6 +155,17 @@ export function remoteClusterOf(
   }
   const health: DaemonClient['health'] = async (signal) => withHints(await client.health(signal))
   return { name, key, client: { ...client, status: asking, order, health }, learnt: () => known }
+}
+
+/** Returns the servers' LAN addresses that the user has not listed, assuming that all members listen on the same port. */
+function unlistedServers({ nodes }: StatusDocument, listed: readonly MemberAddress[]): MemberAddress[] {
+  const port = listed[0]?.port
+  if (port === undefined) return []
+  return nodes
+    .filter(({ role }) => role === 'server')
+    .flatMap(({ lanAddress }) => lanAddress ?? [])
+    .filter((host) => isIP(host) !== 0 && listed.every((address) => address.host !== host))
+    .map((host) => ({ host, port, isReported: true }))
 }
 
 export interface LearntContext {

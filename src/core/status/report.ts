@@ -219,12 +219,18 @@ function unreadyOf(state: NodeState, id: NodeId): Pick<StatusNode, 'unready'> {
   return unready === undefined ? {} : { unready }
 }
 
+function lanAddressOf(state: NodeState, id: NodeId): Pick<StatusNode, 'lanAddress'> {
+  const lanAddress = recordOf(state, id)?.claim.lanAddress
+  return lanAddress == null ? {} : { lanAddress }
+}
+
 function members(state: NodeState, plan: Plan, now: Millis): StatusNode[] {
   const listed = clusterMembers(state, now).map(
     (member): StatusNode => ({
       ...member,
       stage: member.stage && shownStage(state, member.id, member.stage),
       ...unreadyOf(state, member.id),
+      ...lanAddressOf(state, member.id),
       ...(isInRecovery(state, member.id, now) ? { inRecovery: true } : {}),
       ...(servingReportOf(state, member.id) && { serving: servingReportOf(state, member.id) }),
       path: pathTo(state, plan, member.id, now),

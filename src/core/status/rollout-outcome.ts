@@ -10,7 +10,7 @@ export interface RolloutOutcome {
 }
 
 export function rolloutOutcome(status: StatusDocument, kind: StatusRollout['kind']): RolloutOutcome {
-  if (status.cluster.leader === null) return { state: 'running', text: 'the cluster has no leader' }
+  if (status.cluster.leader === null) return { state: 'running', text: `${status.self.name} sees no leader` }
   const latest = kind === 'os' ? osRolloutOf(status) : status.rollout
   if (latest === null || rolloutKind(latest) !== kind || latest.state === 'done')
     return { state: 'done', text: 'the rollout is done' }

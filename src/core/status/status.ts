@@ -42,6 +42,8 @@ const nodeSchema = z.object({
   id: z.string(),
   name: z.string(),
   address: z.string().nullable(),
+  /** The member's address outside the mesh. Absent if it is unknown, and in releases up to 0.7.0. */
+  lanAddress: z.string().optional(),
   role: roleSchema,
   stage: stageSchema.nullable(),
   /** What fails if k3s or k0s had been ready, but is not now. Absent during startup, and in releases up to 0.5.0. */

@@ -27,7 +27,7 @@ interface RouteDetails {
   readonly isSecret?: true
   /** A remote client must send this request to a server node, because agent nodes cannot handle it. */
   readonly needsServer?: true
-  /** The request creates state on one member, such as a partial upload, so later requests must go to that member. */
+  /** The request creates state on one member, such as a partial upload, so later POSTs must go to that member. */
   readonly isFirstStep?: true
 }
 

@@ -23,14 +23,16 @@ import { BY_NAME, contextOf, describeSocketError, KEEP_ALIVE_MS } from './socket
 export interface MemberAddress extends HostPort {
   /** The cluster member to connect to, if this address is that of a rendezvous server that relays the connection. */
   readonly relayTo?: { readonly id: NodeId; readonly name: string }
-  /** Set if the cluster's status reports this address as its shared address (virtual IP). */
-  readonly isShared?: true
+  /** Set if the address comes from the cluster's status, as the shared address (virtual IP) does. */
+  readonly isReported?: true
 }
 
 export interface ClusterAccess {
   readonly name: string
   /** Returns the addresses to try, beginning with the address that worked last. */
   addresses(): readonly MemberAddress[]
+  /** Like `addresses`, but with further servers. Reads use these addresses once the usual ones have failed. */
+  fallbackAddresses?(): readonly MemberAddress[]
   readonly credentials: Promise<KeyCredentials>
   /** The proxy settings for connections to a rendezvous. */
   readonly outbound?: Variables
@@ -76,41 +78,64 @@ interface BoundMember {
 
 export function overHttps(site: ClusterAccess): DaemonTransport {
   let bound: BoundMember | null = null
+  /** Whether reads may go to any server, because the usual member has stopped answering, for example to reboot. */
+  let hasFailedOver = false
   const limited = limitConcurrency(CONNECTING_MAX)
   const pace = new RateLimit(CONNECTIONS_PER_SECOND, CONNECTIONS_BURST, performance.now())
+
+  async function send(
+    request: ApiRequest,
+    member: BoundMember | null,
+    candidates: readonly MemberAddress[],
+    signal: AbortSignal,
+  ): Promise<IncomingMessage> {
+    const wanted: WantedMember = {
+      bound: member,
+      whyNot: (id) =>
+        request.route.needsServer && !site.isServer(id)
+          ? 'is an agent, and only servers can answer this'
+          : null,
+    }
+    let left = candidates.filter(({ relayTo }) => !relayTo || !member || relayTo.id === member.id)
+    let refused: IncomingMessage | null = null
+    for (;;) {
+      let reached: ReachedMember
+      try {
+        const addresses = left
+        reached = await limited(async () => {
+          const early = pace.spend(1, performance.now())
+          if (early > 0) await sleep(early, undefined, { signal })
+          return await reach(site, addresses, wanted, signal)
+        })
+      } catch (error) {
+        if (refused === null) throw error
+        return refused
+      }
+      const { address, id, socket } = reached
+      const response = await ask(socket, `${site.name} at ${memberAddressText(address)}`, request, signal)
+      if (request.route.isFirstStep && response.statusCode !== UNKNOWN_KEY)
+        bound = { id, address: memberAddressText(address) }
+      refused?.destroy()
+      left = left.filter((other) => other !== address)
+      const isNotReady = request.route.method === 'GET' && response.statusCode === NOT_READY
+      if ((response.statusCode !== UNKNOWN_KEY && !isNotReady) || left.length === 0) return response
+      refused = response
+    }
+  }
+
   return {
     async open(request, signal) {
-      const wanted: WantedMember = {
-        bound,
-        whyNot: (id) =>
-          request.route.needsServer && !site.isServer(id)
-            ? 'is an agent, and only servers can answer this'
-            : null,
-      }
-      let left = site.addresses().filter(({ relayTo }) => !relayTo || !bound || relayTo.id === bound.id)
-      let refused: IncomingMessage | null = null
-      for (;;) {
-        let reached: ReachedMember
-        try {
-          const addresses = left
-          reached = await limited(async () => {
-            const early = pace.spend(1, performance.now())
-            if (early > 0) await sleep(early, undefined, { signal })
-            return await reach(site, addresses, wanted, signal)
-          })
-        } catch (error) {
-          if (refused === null) throw error
-          return refused
-        }
-        const { address, id, socket } = reached
-        const response = await ask(socket, `${site.name} at ${memberAddressText(address)}`, request, signal)
-        if (request.route.isFirstStep && response.statusCode !== UNKNOWN_KEY)
-          bound = { id, address: memberAddressText(address) }
-        refused?.destroy()
-        left = left.filter((other) => other !== address)
-        const isNotReady = request.route.method === 'GET' && response.statusCode === NOT_READY
-        if ((response.statusCode !== UNKNOWN_KEY && !isNotReady) || left.length === 0) return response
-        refused = response
+      const usual = site.addresses()
+      const fallback = site.fallbackAddresses?.() ?? usual
+      const mayFailOver = request.route.method === 'GET' && (bound !== null || fallback.length > usual.length)
+      if (request.route.isFirstStep) hasFailedOver = false
+      if (mayFailOver && hasFailedOver) return await send(request, null, fallback, signal)
+      try {
+        return await send(request, bound, usual, signal)
+      } catch (error) {
+        if (!mayFailOver || error instanceof DaemonApiError) throw error
+        hasFailedOver = true
+        return await send(request, null, fallback, signal)
       }
     },
   }
@@ -266,11 +291,11 @@ async function connectTls(
       const id = key === undefined ? null : peerIdOf(key)
       if (id === null) return fail('is not muster: its TLS certificate has an unexpected key type')
       // Reject a server whose TLS key belongs to no cluster member. The user is warned of a possible attack, except
-      // when the address is the cluster's virtual IP: another site's cluster may simply use the same private IP.
+      // when the cluster has reported the address: another site's cluster may simply use the same private IP.
       if (!isMember(id))
         return fail(
           `identifies itself as ${id}, which is not a known member`,
-          address.isShared ? null : 'stranger',
+          address.isReported ? null : 'stranger',
         )
       if (bound !== null && id !== bound.id)
         return fail('is not the member that handled the previous request', 'another')
