@@ -195,13 +195,17 @@ describe('an OS rollout in which a server falls back to its previous image', () 
 })
 
 describe.for(['server', 'agent'] as const)('if one %s always fails to boot the new OS image,', (role) => {
-  test('resuming the halted rollout upgrades the other machines of the same role before it retries the failing machine', async () => {
+  test('the first resume retries that machine, and the second upgrades the other machines of the same role first', async () => {
     const world = await slotCluster({ count: 9, cluster: { servers: 5 } })
     const { members } = planIn(leaderOf(world)).plan
     const kind = members.filter((member) => member.role === role && member.id !== leaderOf(world).id)
     world.undrainable.set(actorOf(world, kind[0]?.id), 'no driver')
     upgrade(world, leaderOf(world), 'good-1')
     world.reconcileUntil(() => osIn(world)?.state === 'halted')
+    const moved = osIn(world)?.moved
+    expect(steer(world, 'resume')).toBe('ok')
+    world.reconcileUntil(() => osIn(world)?.state === 'halted')
+    expect(osIn(world)?.moved).toEqual(moved)
     expect(steer(world, 'resume')).toBe('ok')
     world.reconcileUntil(() => osIn(world)?.state === 'halted')
     expect(kind.filter(({ id }) => osIn(world)?.moved.includes(id) !== true)).toEqual([kind[0]])

@@ -11,6 +11,7 @@ import { isServer, type Plan } from '../plan/plan.ts'
 import { isRestoreDue } from '../plan/rollback-restore.ts'
 import { type Rollout, rolloutOf } from '../plan/rollout.ts'
 import { isAwaited, isReady, stageText } from './node-reports.ts'
+import { failuresSince, retryingFirst } from './retry.ts'
 import { nextOf, type RolloutStrategy } from './rollout-steps.ts'
 
 export function nextGuardedCommand(step: Step, plan: Plan): string | null {
@@ -39,7 +40,8 @@ export function nextGuardedCommand(step: Step, plan: Plan): string | null {
 export function commandRolloutStrategy(view: StateAt, plan: Plan, rollout: Rollout): RolloutStrategy {
   const { left, acceptDowntime } = rollout
   const servers = left.filter((id) => isServer(plan, id) && isAwaited(view, id))
-  return {
+  const failed = failuresSince(plan, 'run-all', ['run-failed', 'errand-halt'])
+  return retryingFirst(view, plan, failed, {
     rollout,
     next: servers.length > 0 ? 'servers' : 'agents',
     order: left,
@@ -51,7 +53,7 @@ export function commandRolloutStrategy(view: StateAt, plan: Plan, rollout: Rollo
     // The leader need not detect errors in `muster run --all`, because each machine reports its own result.
     errorOf: () => null,
     endOf: () => null,
-  }
+  })
 }
 
 function lackOf(view: StateAt, plan: Plan, id: NodeId, acceptDowntime: boolean): string | null {

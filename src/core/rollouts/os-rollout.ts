@@ -26,6 +26,7 @@ import { firstToRollBack, isLeftBehind } from '../plan/rollback-restore.ts'
 import { type Rollout, rolloutOf } from '../plan/rollout.ts'
 import { lockWord } from '../plan/vocabulary.ts'
 import { isAwaited, isReady, type NodeReport, nodeReport, stageText } from './node-reports.ts'
+import { failuresSince, retryingFirst } from './retry.ts'
 import { haltForUnprepared, nextOf, type RolloutStrategy } from './rollout-steps.ts'
 
 /** Starts the OS upgrade of the next machine. Always returns null, because no other operation has a lower priority. */
@@ -93,10 +94,12 @@ export function imageStrategy(view: StateAt, plan: Plan, rollout: Rollout): Roll
     !isServer(plan, id) && (lacks(id) === null || isCanaryPending(view, plan, id))
   const areAgentsNext = isCanaryPassed ? servers.length === 0 : left.some(isCanary)
   const waiting = left.filter((id) => osRolloutStepOf(plan, id) === null)
-  return {
+  const failures = os.isBack ? [] : failuresSince(plan, 'upgrade-begun', ['fell-back', 'os-failed'])
+  const failedOnce = failures.filter((id) => failures.indexOf(id) === failures.lastIndexOf(id))
+  return retryingFirst(view, plan, failedOnce, {
     rollout,
     next: areAgentsNext ? 'agents' : 'servers',
-    // Put machines whose previous OS upgrade failed at the end, so that they cannot keep blocking the others.
+    // Put machines whose retry has failed too at the end, so that they cannot keep blocking the others.
     order: [...waiting].sort((a, b) => hasFallen(a) - hasFallen(b)),
     servers: firstToRollBack(os) === null ? servers : [],
     lacks,
@@ -113,7 +116,7 @@ export function imageStrategy(view: StateAt, plan: Plan, rollout: Rollout): Roll
       return reported?.problem ?? (isOfStep ? fallback.reason : null)
     },
     endOf: (id) => endOf(view, plan, os, id),
-  }
+  })
 }
 
 const osReportOf = (view: StateAt, plan: Plan, id: NodeId): NodeReport['os'] =>

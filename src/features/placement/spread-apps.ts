@@ -11,7 +11,7 @@ import { podPath } from '../../host/distribution/kubernetes/pods.ts'
 import { readWorkloads } from '../../host/observe/health/read-workloads.ts'
 import { NOT_SPREAD_NOTE } from '../../host/observe/health/workload-schemas.ts'
 import { nextPull, type TriedPulls } from './core/image-pulls.ts'
-import { isCalm, isSpreading, NOT_SPREADING, type SpreadAction, spreadApps } from './core/spreading.ts'
+import { isSpreading, mayRebalance, NOT_SPREADING, type SpreadAction, spreadApps } from './core/spreading.ts'
 import { carryOutPull } from './pull-images.ts'
 
 const POLL_MS = { idle: 30_000, spreading: 3_000 } as const
@@ -23,7 +23,7 @@ export function startSpreadingApps(context: FeatureContext, isWanted: () => bool
   let state = NOT_SPREADING
   let tried: TriedPulls = new Map()
   let isPulling = false
-  const mayAct = (): boolean => isWanted() && leadsControlPlane(context) && isCalm(status())
+  const mayAct = (): boolean => isWanted() && leadsControlPlane(context) && mayRebalance(status())
 
   /** Uses watched lists only to find that there is nothing to do. Every action follows from a fresh read. */
   const readIndex = async ({ api, watchedList }: OwnClient): Promise<WorkloadIndex> => {

@@ -59,5 +59,5 @@ export const CROWDING_HINTS: Readonly<Record<Crowding['cause'], string>> = {
     'muster evicted a pod, and the new one came to the same machine: see its affinity and requests, or add topologySpreadConstraints',
   refused: 'Kubernetes refuses to evict a pod: change the app’s PodDisruptionBudget to allow an eviction',
   chance:
-    'muster spreads its pods automatically, except during a rollout or with `failover_after: never`. To reschedule a pod now, delete the pod with kubectl',
+    'muster spreads its pods automatically, except during a rollout step or with `failover_after: never`. To reschedule a pod now, delete the pod with kubectl',
 }

@@ -39,11 +39,14 @@ export interface SpreadAction {
   readonly pod: AppPod
 }
 
-/** Whether pods may be evicted for rebalancing. They may not during a rollout or restore, which already moves pods. */
-export const isCalm = (status: StatusDocument): boolean =>
+/**
+ * Whether pods may be evicted for rebalancing. They may not during a rollout step or a restore, which already moves
+ * pods. A rollout that only waits is no obstacle, because it can wait for days.
+ */
+export const mayRebalance = (status: StatusDocument): boolean =>
   machinesInMaintenance(status).length === 0 &&
   status.restore === undefined &&
-  [status.rollout, status.beside].every((rollout) => rollout?.state !== 'running')
+  ![status.rollout, status.beside].some((rollout) => rollout?.nodes.some(({ state }) => state === 'changing'))
 
 export function spreadApps(
   before: SpreadState,

@@ -1,0 +1,38 @@
+/**
+ * Makes a resumed rollout retry its failed machines first, so that a wrong fix harms no further machine. Resuming
+ * clears the rollout's list of failures, so they are read from the plan's history.
+ */
+import type { NodeId } from '../base/ids.ts'
+import type { StateAt } from '../base/step.ts'
+import { isServer, nameOf, type Plan } from '../plan/plan.ts'
+import { isAwaited } from './node-reports.ts'
+import type { RolloutStrategy } from './rollout-steps.ts'
+
+/** Lists the machine of each history entry with one of the `failures` as its cause, since the last `begin` entry. */
+export function failuresSince({ history }: Plan, begin: string, failures: readonly string[]): NodeId[] {
+  return history
+    .slice(history.findLastIndex(({ cause }) => cause === begin) + 1)
+    .filter(({ cause }) => failures.includes(cause))
+    .flatMap(({ node }) => node ?? [])
+}
+
+/** Holds the other machines back until the failed ones are done. A failed machine that is powered off delays nobody. */
+export function retryingFirst(
+  view: StateAt,
+  plan: Plan,
+  failed: readonly NodeId[],
+  strategy: RolloutStrategy,
+): RolloutStrategy {
+  const { rollout, under, lacks } = strategy
+  const retried = failed.find(
+    (id) => rollout.left.includes(id) && (under.includes(id) || isAwaited(view, id)),
+  )
+  if (retried === undefined) return strategy
+  return {
+    ...strategy,
+    next: isServer(plan, retried) ? 'servers' : 'agents',
+    // A failed leader does not wait for the other servers.
+    servers: [],
+    lacks: (id) => (id === retried ? lacks(id) : `waits for the retry on ${nameOf(plan, retried)}`),
+  }
+}
