@@ -27,23 +27,30 @@ export const NO_HARDWARE_IDS: HardwareIds = { board: null, networks: [], disks: 
  */
 export function isOtherMachine(known: HardwareIds, found: HardwareIds, hasNewFingerprint = false): boolean {
   const hasOtherDisks = areDisjoint(known.disks, found.disks)
-  const hasOtherParts = hasOtherDisks && areDisjoint(known.networks, found.networks)
+  const hasOtherNetworks = areDisjoint(known.networks, found.networks)
+  const hasKnownNetwork = isAnyFound(known.networks, found.networks)
   if (known.board !== null && found.board !== null) {
     // Some boards of one model share a serial number, so it does not outweigh all other evidence.
-    if (known.board === found.board) return hasNewFingerprint && hasOtherParts
+    if (known.board === found.board) {
+      const hasKnownPart = hasKnownNetwork || isAnyFound(known.disks, found.disks)
+      return hasNewFingerprint && !hasKnownPart && (hasOtherNetworks || hasOtherDisks)
+    }
     // A firmware update can change the board's ID, but leaves every part in place.
     return !areAllFound(known.networks, found.networks) || !areAllFound(known.disks, found.disks)
   }
-  if (!hasNewFingerprint) return hasOtherParts
+  if (!hasNewFingerprint) return hasOtherDisks && hasOtherNetworks
   // A matching disk alone proves nothing, because hypervisors copy its serial number.
-  return hasOtherDisks || !known.networks.some((id) => found.networks.includes(id))
+  return hasOtherDisks || !hasKnownNetwork
 }
 
 const areAllFound = (known: readonly Digest[], found: readonly Digest[]): boolean =>
   known.length > 0 && known.every((id) => found.includes(id))
 
+const isAnyFound = (known: readonly Digest[], found: readonly Digest[]): boolean =>
+  known.some((id) => found.includes(id))
+
 const areDisjoint = (known: readonly Digest[], found: readonly Digest[]): boolean =>
-  known.length > 0 && found.length > 0 && !found.some((id) => known.includes(id))
+  known.length > 0 && found.length > 0 && !isAnyFound(known, found)
 
 /**
  * Updates the stored hardware IDs. If no board, network or disk ID is found now, the stored IDs of that kind are kept,

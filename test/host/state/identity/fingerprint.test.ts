@@ -152,6 +152,7 @@ describe('a machine that restarts with its saved state', () => {
   it.each<[string, Values, Values]>([
     ['a board with a serial number gets a new machine ID', BOARD, { machineId }],
     ['a board without a serial number gets a new machine ID', PARTS, { machineId }],
+    ['a board with a random MAC address gets a new machine ID', { ...BOARD, ...PARTS }, { machineId, mac }],
     ['the firmware starts to report a DMI UUID', BOARD, { uuid }],
     ['the firmware stops reporting its DMI UUID', PC, { uuid: '' }],
     ['the firmware reports another UUID for the same parts', PC, { uuid }],
@@ -166,6 +167,16 @@ describe('a machine that restarts with its saved state', () => {
     ['the UUID is new, and no disk has a serial number', { ...PC, disk: '' }, { uuid }],
     ['a copy runs on a board without a serial number', PARTS, { mac, disk }],
     ['only the board’s serial number is unchanged', { ...BOARD, ...PARTS }, { machineId, mac, disk }],
+    [
+      'boards share a serial number, and their disks have none',
+      { ...BOARD, mac: PARTS.mac },
+      { machineId, mac },
+    ],
+    [
+      'boards share a serial number, and have no MAC address',
+      { ...BOARD, disk: PARTS.disk },
+      { machineId, disk },
+    ],
     ['the machine ID is new, and nothing identifies the hardware', BARE, { machineId }],
   ])('is blocked if %s', async (_, before, changes) => {
     expect(await blockAfter(before, changes)).toBe('state.other-machine')
