@@ -479,7 +479,7 @@ function removalErrorNow(
   return no(
     `${name} cannot be taken out of service now: ${obstacle.message}`,
     'bring the other servers back online, then repeat the command',
-    obstacle.isLearnerPending === true || plan.act !== null,
+    obstacle.isLearnerPending === true || obstacle.isRecovering === true || plan.act !== null,
   )
 }
 

@@ -309,6 +309,8 @@ interface RemovalObstacle {
   readonly message: string
   /** etcd has a learner, which will soon be a voter or gone. */
   readonly isLearnerPending?: true
+  /** The missing members report that they are healthy again. The other servers notice that only at their next poll. */
+  readonly isRecovering?: boolean
 }
 
 /** Returns why the server cannot be removed safely (rule 6 of docs/protocol.md), or null if it can. */
@@ -336,9 +338,14 @@ export function removalObstacle(
     return { message: 'another server is still joining the datastore', isLearnerPending: true }
   const members = datastore.members.map((member) => ({ name: member.name, isWell: member.healthy }))
   const lack = quorumLackWithout(name, { voters: null, datastore: members }, true)
-  return lack === null
-    ? null
-    : { message: `without it only ${lack.well} of ${lack.all} ${lack.among} are healthy` }
+  if (lack === null) return null
+  const isBack = (server: NodeId): boolean =>
+    isAlive(state, server, now) && factsOf(state, server)?.datastore?.healthy === true
+  const ownReports = quorumMembersOf(plan, plan.datastore.members, isBack)
+  return {
+    message: `without it only ${lack.well} of ${lack.all} ${lack.among} are healthy`,
+    isRecovering: quorumLackWithout(name, { voters: null, datastore: ownReports }, true) === null,
+  }
 }
 
 // --- removing a server -----------------------------------------------------------------------------------

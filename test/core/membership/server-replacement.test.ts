@@ -1,5 +1,6 @@
 import { describe, expect, test } from 'vitest'
 import { term } from '../../../src/core/base/ids.ts'
+import { FACTS_REPEAT_MS } from '../../../src/core/base/timing.ts'
 import { isProposed } from '../../../src/core/consensus/replication.ts'
 import { plainKubernetes } from '../../../src/core/kubernetes/settings.ts'
 import { tickMembership } from '../../../src/core/membership/server-replacement.ts'
@@ -16,6 +17,7 @@ import { atLeast, defined } from '../../defined.ts'
 import { copyOf } from '../detached-node.ts'
 import {
   type Actor,
+  followersOf,
   formed,
   isFormed,
   leaderOf,
@@ -26,7 +28,7 @@ import {
   statusIn,
   type TestWorld,
 } from '../harness.ts'
-import { running } from '../k3s-harness.ts'
+import { reconcile, running } from '../k3s-harness.ts'
 
 const roleIn = (at: Actor, of: Actor): string | undefined =>
   planIn(at).plan.members.find(({ id }) => id === of.id)?.role
@@ -303,6 +305,28 @@ describe('a cluster', () => {
     expect(runOnLeader(world, { verb: 'demote', node: demoted.id }).ok).toBe(true)
     world.until(() => roleOf(world, demoted) === 'agent')
   })
+
+  test.for([
+    ['postpones', 'healthy again', true],
+    ['refuses', 'unhealthy', false],
+  ] as const)(
+    '%s a removal if the last poll of etcd missed a needed member that now reports itself as %s',
+    async ([, , healthy]) => {
+      const world = await running({ count: 3, cluster: { servers: 3 } })
+      const [missed, removed] = atLeast(2, followersOf(world))
+      const members = planIn(missed).plan.members.map(({ id, name }) => ({
+        name,
+        voter: true,
+        healthy: id !== missed.id,
+      }))
+      reconcile(world, (actor) => ({ members, healthy: actor !== missed || healthy }))
+      world.pass(2 * FACTS_REPEAT_MS)
+      expect(runOnLeader(world, { verb: 'remove', node: removed.id })).toMatchObject({
+        message: expect.stringContaining('only 1 of 2 members of the datastore are healthy'),
+        later: healthy,
+      })
+    },
+  )
 
   test('completes the demotion of a server that failed to join etcd only while etcd is healthy', async () => {
     const world = await running({ count: 3, cluster: { servers: 3 } })
