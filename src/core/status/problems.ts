@@ -325,7 +325,7 @@ function reachabilityProblems(state: NodeState, now: Millis): HostProblem[] {
     const neededText =
       plan.voters.length === 1 ? 'the only server is' : `${needed} of ${plan.voters.length} servers are`
     const unreachableText = `${unreachable.join(', ')} ${unreachable.length === 1 ? 'is' : 'are'}`
-    const memberHint = `everything keeps running${unreachable.length === 0 ? '' : reconnectHint}`
+    const memberHint = `running pods continue, but the shared address and cluster changes need a leader${unreachable.length === 0 ? '' : reconnectHint}`
     problems.push({
       code: 'leader.none',
       severity: isShort ? 'info' : 'error',

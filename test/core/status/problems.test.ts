@@ -103,7 +103,7 @@ describe('the problem list in the status', () => {
     world.pass(LEADERLESS_MS + 10_000)
     const { message, hint } = problem(world, a, 'leader.none')
     expect(message).toMatch(/^no leader: 2 of 3 servers are needed, but host-\d, host-\d are unreachable$/)
-    expect(hint).toContain('everything keeps running')
+    expect(hint).toContain('the shared address and cluster changes need a leader')
     expect(statusIn(world, a).cluster.state).toBe('degraded')
   })
 

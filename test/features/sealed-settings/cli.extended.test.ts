@@ -241,7 +241,7 @@ describe('`muster events webhook`', () => {
     const { host, set } = await receiver()
     expect(await set(TOPIC, '--format json')).toMatchObject({
       code: 2,
-      stderr: expect.stringContaining('needs a key'),
+      stderr: expect.stringMatching(/needs a key.*--format\s+ntfy/s),
     })
     const urlFile = putFile(
       join(lab().directory, 'url'),

@@ -121,7 +121,7 @@ async function webhookAt(pasted: string, given: GivenWebhook, context: Context):
     throw new UsageError(
       'a webhook in the format json needs a key that signs the events',
       unsupported ??
-        'generate a key with `openssl rand -hex 32`, and name its file or set MUSTER_WEBHOOK_KEY. The formats ntfy and slack need no key',
+        'for a self-hosted ntfy or a Slack-compatible receiver, add `--format ntfy` or `--format slack` (`format` in a fleet folder). Otherwise generate a key with `openssl rand -hex 32`, and name its file or set MUSTER_WEBHOOK_KEY',
     )
   if (key !== null && key.length < KEY_MIN)
     throw new UsageError(
