@@ -14,7 +14,7 @@ x-node: &node
   command: [sh, /opt/compose/node.sh]
   depends_on: [laptop]
   # docs/compose.md explains each of these privileges.
-  cap_add: [NET_ADMIN, SYS_ADMIN, SYS_PTRACE]
+  cap_add: [NET_ADMIN, SYS_ADMIN, SYS_PTRACE, NET_RAW, MKNOD, AUDIT_WRITE]
   security_opt: [seccomp=unconfined, apparmor=unconfined, label=disable]
   devices: [/dev/net/tun]
   cgroup: private

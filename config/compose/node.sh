@@ -12,7 +12,7 @@ and without userns-remap or Enhanced Container Isolation.'
 
 check_rights() {
   held=0x$(awk '/^CapEff/ { print $2 }' /proc/self/status)
-  for right in NET_ADMIN:12 SYS_PTRACE:19 SYS_ADMIN:21; do
+  for right in NET_ADMIN:12 SYS_PTRACE:19 SYS_ADMIN:21 NET_RAW:13 MKNOD:27 AUDIT_WRITE:29; do
     [ $((held >> ${right#*:} & 1)) = 1 ] || refuse "it lacks the capability ${right%:*}. $RIGHTS"
   done
   grep -q ' 4294967295$' /proc/self/uid_map || refuse "it is root only in a user namespace. $RIGHTS"
