@@ -49,6 +49,7 @@ export async function writeImages(path: string, images: readonly ContainerImage[
 }
 
 export async function withLibraries(program: string): Promise<string[]> {
-  const { stdout } = await execa('ldd', [program])
+  // ldd fails for a static program, which needs no libraries.
+  const { stdout } = await execa('ldd', [program], { reject: false })
   return [program, ...(stdout.match(/\/\S+\.so\S*/g) ?? [])]
 }

@@ -79,7 +79,7 @@ export async function installMissing(purpose: Purpose, say: (line: string) => vo
       reject: false,
       env: { DEBIAN_FRONTEND: 'noninteractive' },
     })
-  const install = ['install', '-y', '--no-install-recommends', ...names]
+  const install = ['install', '-y', '--no-remove', '--no-install-recommends', ...names]
   let result = await apt(install)
   if (result.exitCode !== 0) {
     await apt(['update'])
