@@ -6,6 +6,7 @@ import { isRecalling } from './consensus/recall.ts'
 import { certifiedOf, isLeader, isOldCopy, mayGiveHostOrders } from './consensus/voters.ts'
 import { distributionOrder } from './datastore/distribution.ts'
 import { guardedCommandOrder } from './guarded-commands/guarded-command.ts'
+import { isRestartPermitted } from './guarded-commands/phase.ts'
 import { isPermitted, ownLock } from './locks/permits.ts'
 import { disconnectRevoked } from './membership/departure.ts'
 import { passNetworkSecret } from './membership/secrets.ts'
@@ -51,6 +52,7 @@ function orderMeshAndDistribution(step: Step): void {
     isOldCopy(state),
     isRecalling(state),
     awaitsBaseline(state),
+    isRestartPermitted(state, certified.plan),
     ...owned,
   ]
   if (!sameItems(lastOrders.distributionBasis, distributionBasis)) {

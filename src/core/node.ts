@@ -79,6 +79,7 @@ import {
   resumeGuardedCommand,
   tickGuardedCommand,
 } from './guarded-commands/guarded-command.ts'
+import { tickOwnRestart } from './guarded-commands/own-restart.ts'
 import { startGuardedCommand } from './guarded-commands/phase.ts'
 import { giveHostOrders } from './host-orders.ts'
 import { announceRecovery, isAboutRecovery, onlyReports } from './in-recovery.ts'
@@ -397,6 +398,7 @@ function takePart(step: Step): void {
 }
 
 function keepLock(step: Step): void {
+  tickOwnRestart(step)
   tickServingOrder(step)
   // Update the machine's health first, because the next calls use it to decide whether to release the disruption lock.
   tickOsRolloutStep(step)

@@ -122,6 +122,31 @@ describe('three machines with an external datastore', () => {
     },
   )
 
+  itNeeds(
+    ['node'],
+    'restart one at a time, under the disruption lock, after all Nodes are deleted',
+    async () => {
+      const api = defined(machines()[0])
+      const pidsBefore = await Promise.all(machines().map((machine) => machine.pids()))
+      for (const { name } of hosts)
+        expect((await api.call('DELETE', `/api/v1/nodes/${name}`)).status).toBe(200)
+      let fewestServing = hosts.length
+      await until(
+        'each server has released the lock',
+        async () => {
+          const serving = await Promise.all(machines().map((machine) => machine.raw('/version')))
+          fewestServing = Math.min(fewestServing, serving.filter(Boolean).length)
+          return (await historyOf(api.host)).filter(({ cause }) => cause === 'ran').length === hosts.length
+        },
+        { timeoutMs: TIMEOUT_MS },
+      )
+      expect(fewestServing).toBeGreaterThanOrEqual(2)
+      for (const [index, machine] of machines().entries())
+        expect(await machine.pids()).not.toEqual(pidsBefore[index])
+      await untilView(hosts, 'all ready', (view) => isReady(view, hosts.length), TIMEOUT_MS)
+    },
+  )
+
   itNeeds([], 'keep serving the Kubernetes API while one of them is powered off', async () => {
     const [gone, ...rest] = atLeast(1, hosts)
     await cluster.lab.powerOff(gone)

@@ -10,6 +10,7 @@ import type { Step } from '../base/step.ts'
 import { isAlive } from '../consensus/heartbeats.ts'
 import { isRecalling } from '../consensus/recall.ts'
 import { isLeader, isOldCopy, planOf } from '../consensus/voters.ts'
+import { isRestartPermitted } from '../guarded-commands/phase.ts'
 import { manifestsOf, withManifests } from '../kubernetes/settings.ts'
 import { isPermitted, ownLock } from '../locks/permits.ts'
 import { agentSecretsOf, serverSecretsOf } from '../membership/secrets.ts'
@@ -77,6 +78,7 @@ export function distributionOrder(step: Step): DistributionOrder | null {
   const clusterId = plan.datastore.clusterId ?? plan.datastore.remains?.clusterId ?? null
   const mayRun =
     member !== undefined && clusterId !== null && agentSecret !== null && awaitedName(state, plan) === null
+  const agentAction = mayRun ? 'run' : 'stop'
   const isServing =
     member === undefined ? departedOf(plan, state.id)?.server === true : member.role === 'server'
   const manifests = member?.role === 'server' ? manifestsOf(target.settings) : []
@@ -91,7 +93,7 @@ export function distributionOrder(step: Step): DistributionOrder | null {
     ...(checksNodes && { machines: plan.members.map(({ name }) => name) }),
     ...(isServing ? {} : { clusterId }),
     role: isServing ? 'server' : 'agent',
-    action: isServing ? action : mayRun ? 'run' : 'stop',
+    action: isServing ? action : agentAction,
     servers: plan.members.filter(({ role }) => role === 'server').map(asDatastoreMember),
     ...(plan.settings.address === undefined ? {} : { address: plan.settings.address }),
     secret,
@@ -99,6 +101,7 @@ export function distributionOrder(step: Step): DistributionOrder | null {
     agentSecret,
     otherAgentSecret,
     renews: !isBefore,
+    ...(isRestartPermitted(state, plan) && { mayRestart: true }),
     settings: forHost(revision),
     revision: revision.revision,
     version: revision.settings.version,

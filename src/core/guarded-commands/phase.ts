@@ -1,5 +1,6 @@
 /** Tracks the progress of a guarded command (`muster run`) on this node. */
 
+import { isPermitted, ownLock } from '../locks/permits.ts'
 import type { OwnLock, Plan } from '../plan/plan.ts'
 import type { Durable, NodeState } from '../state.ts'
 import type { GuardedCommandState } from './state.ts'
@@ -12,6 +13,7 @@ export const startGuardedCommand = (): GuardedCommandState => ({
   over: null,
   ended: null,
   wellSince: null,
+  restart: null,
   verdict: null,
 })
 
@@ -39,4 +41,25 @@ export const commandRolloutStep = ({ act, errand }: Plan): OwnLock | null =>
 export function isOver({ boot, errand }: NodeState, begun: GuardedCommandDecision): boolean {
   const isAnotherBoot = boot !== null && begun.boot !== null && boot !== begun.boot
   return isAnotherBoot || errand.over === begun.attempt
+}
+
+/** Identifies the daemon's own requests for the disruption lock (own-restart.ts). */
+export const OWN_RESTART = {
+  request: 'own-restart',
+  who: 'muster daemon',
+  why: 'restart k3s to register its deleted Node',
+} as const
+
+export const isRestartLock = ({ act, history }: Plan): boolean =>
+  act?.kind === 'run' && history.findLast(({ cause }) => cause === 'run')?.by?.who === OWN_RESTART.who
+
+/**
+ * Whether a server that awaits a restart may go down now. Any permitted use of the lock counts, because the server
+ * releases no lock while its Node is missing.
+ */
+export function isRestartPermitted(state: NodeState, plan: Plan): boolean {
+  const act = ownLock(state)
+  if (state.distribution.awaitsRestart !== true || act === null || state.acts.result !== null) return false
+  if (act.kind === 'run') return guardedCommandDecision(state, plan, act.attempt)?.began === true
+  return isPermitted(state) || state.os.facts?.trial === act.attempt
 }

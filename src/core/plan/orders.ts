@@ -133,6 +133,8 @@ export interface KubernetesOrder<Kind extends KubernetesKind = KubernetesKind> {
   readonly otherAgentSecret: Uint8Array | null
   /** Whether this machine must rotate the k3s tokens, replacing those derived from the previous secrets. */
   readonly renews: boolean
+  /** Set once the disruption lock covers the restart that this server awaits. */
+  readonly mayRestart?: true
   /** The k3s or k0s settings for this machine. Only the settings for servers include manifests. */
   readonly settings: KubernetesSettings
   /** The revision number of the settings. k3s restarts if a new revision changes this machine's configuration. */
@@ -170,6 +172,8 @@ export interface DistributionFacts {
   readonly ready: boolean
   /** What fails if k3s or k0s has been ready since its start, but is not ready now. */
   readonly unready?: UnreadyPart
+  /** Set if k3s must restart to register its deleted Node, and needs the disruption lock for that. */
+  readonly awaitsRestart?: true
   /** etcd's cluster ID, or the hash of k3s' server CA. */
   readonly clusterId: string | null
   readonly members: readonly { readonly name: string; readonly voter: boolean; readonly healthy: boolean }[]

@@ -7,7 +7,7 @@
  */
 
 /** With fewer servers than this, restarting a server requires `--accept-downtime`. */
-const LEAST_SERVERS = 3
+export const LEAST_SERVERS = 3
 
 export const isMajorityOf = (some: number, all: number): boolean => some * 2 > all
 

@@ -1,7 +1,12 @@
 /** Decides when to check that this machine can run and expose pods: before and after each change (serving/state.ts). */
 import type { Step } from '../base/step.ts'
 import { planOf } from '../consensus/voters.ts'
-import { commandRolloutStep, guardedCommandDecision, isOver } from '../guarded-commands/phase.ts'
+import {
+  commandRolloutStep,
+  guardedCommandDecision,
+  isOver,
+  isRestartLock,
+} from '../guarded-commands/phase.ts'
 import { ownLock } from '../locks/permits.ts'
 import { bootsWantedImage, osRolloutStepOf } from '../plan/os.ts'
 import type { Plan } from '../plan/plan.ts'
@@ -54,7 +59,8 @@ function forImage({ id, os: { facts } }: NodeState, plan: Plan): ServingOrder | 
  */
 function forCommand(state: NodeState, plan: Plan): ServingOrder | null {
   const act = ownLock(state)
-  if (act?.kind !== 'run') return null
+  // A machine without a Node cannot run the checks' pods.
+  if (act?.kind !== 'run' || isRestartLock(plan)) return null
   const decision = guardedCommandDecision(state, plan, act.attempt)
   const rollout = commandRolloutStep(plan) === null ? undefined : plan.errand
   const { verdict } = state.errand

@@ -31,7 +31,7 @@ import { kubeconfig } from './kubeconfig.ts'
 import { checkCgroups } from './machine/cgroups.ts'
 import { findExistingCluster } from './machine/existing-cluster.ts'
 import { readMachineNetwork } from './machine/machine-network.ts'
-import { isNodeDeleted, mayRestartToRegister } from './nodes/deleted-node.ts'
+import { isNodeDeleted, restartToRegister } from './nodes/deleted-node.ts'
 import { localDrainer } from './nodes/drain.ts'
 import { type KubernetesPaths, PATH, serverUrl } from './paths.ts'
 import { removeBlankCniState } from './power-cut/torn-files.ts'
@@ -379,10 +379,15 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
   }
 
   async #withUnreadyPart(order: KubernetesOrder, observed: ClusterObservation): Promise<ClusterObservation> {
-    if (!isReady(order, observed, this.#distro.hasNode(order)))
-      return this.#wasReady.isSet ? { ...observed, unready: unreadyPart(order, observed) } : observed
-    await this.#wasReady.set()
-    return observed
+    const hasNode = this.#distro.hasNode(order)
+    if (isReady(order, observed, hasNode)) {
+      await this.#wasReady.set()
+      return observed
+    }
+    if (!this.#wasReady.isSet) return observed
+    const unready = { ...observed, unready: unreadyPart(order, observed) }
+    const isDeleted = hasNode && (await isNodeDeleted(order, unready, this.#distro.currentApi()))
+    return isDeleted ? { ...unready, restartToRegister: restartToRegister(order) } : unready
   }
 
   wrongCluster(order: KubernetesOrder, found: string, recorded: string): DatastoreError {
@@ -417,9 +422,10 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
       this.#outputErrors.forget()
       return null
     }
-    if (this.#distro.hasNode(order) && (await isNodeDeleted(order, observed, this.#distro.currentApi()))) {
-      if (mayRestartToRegister(order)) return 'its Node was deleted, and a start registers the Node again'
-      this.#reconciler.loop.addProblem(nodeDeleted(this.kind))
+    if (observed.restartToRegister !== undefined) {
+      if (observed.restartToRegister === 'at-once' || order.mayRestart)
+        return 'its Node was deleted, and a start registers the Node again'
+      this.#reconciler.loop.addProblem(nodeDeleted(this.kind, observed.restartToRegister === 'under-lock'))
     }
     const reason = await this.#outputErrors.read(this.service, performance.now())
     if (reason !== null && isTokenError(reason) && isAgent && order.otherAgentSecret !== null) {
@@ -652,7 +658,8 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
     program: InstalledProgram | null,
   ): Promise<void> {
     const { note } = this.#reconciler
-    const [api, now] = [this.#distro.currentApi(), performance.now()]
+    const api = this.#distro.currentApi()
+    const now = performance.now()
     const lost = api === null ? [] : await this.#restoredNodes.release(order, observed.nodes, api, now)
     const gone = [...new Set([...order.gone, ...lost])]
     for (const { event, name } of await this.#distro.removeDepartedNodes({ ...order, gone }, observed, now))

@@ -17,6 +17,8 @@ export interface ClusterObservation extends EtcdObservation {
   readonly self: KubernetesNode | null
   /** What fails if k3s or k0s has been ready since its start, but is not ready now. */
   readonly unready?: UnreadyPart
+  /** If this machine's Node was deleted: how k3s or k0s gets the restart that registers the Node again. */
+  readonly restartToRegister?: 'at-once' | 'under-lock' | 'by-operator'
 }
 
 export const NOTHING_OBSERVED: ClusterObservation = {

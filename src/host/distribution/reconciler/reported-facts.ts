@@ -58,6 +58,7 @@ export function factsOf<Order extends MemberOrder>(
     healthy: order !== null && backend.isHealthy(order, observed),
     ready: order !== null && backend.isReady(order, observed),
     ...(isRunning && unready && { unready }),
+    ...(isRunning && observed.restartToRegister === 'under-lock' && { awaitsRestart: true as const }),
     clusterId,
     members: members.map(({ node, isLearner, isHealthy }) => ({
       name: node,

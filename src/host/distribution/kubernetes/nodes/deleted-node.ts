@@ -17,9 +17,14 @@ export async function isNodeDeleted(
 }
 
 /**
- * Whether muster restarts the program to register the Node again. It restarts no server on which the quorum of other
- * servers may depend (rule 6 of docs/protocol.md). k3s removes the etcd member of such a server, which then rejoins.
- * k0s needs a reboot, because its pods would keep their old addresses.
+ * Decides how the program is restarted to register the Node again. muster restarts no server on which etcd's quorum may
+ * depend (rule 6 of docs/protocol.md). k3s removes the etcd member of such a server, which then rejoins. k0s needs a
+ * reboot, because its pods would keep their old addresses.
  */
-export const mayRestartToRegister = ({ kind, role, settings, servers }: KubernetesOrder): boolean =>
-  kind === 'k3s' && (role === 'agent' || settings.external || servers.length === 1)
+export function restartToRegister(
+  order: KubernetesOrder,
+): NonNullable<ClusterObservation['restartToRegister']> {
+  if (order.kind !== 'k3s') return 'by-operator'
+  if (order.role === 'agent' || order.servers.length === 1) return 'at-once'
+  return order.settings.external ? 'under-lock' : 'by-operator'
+}

@@ -60,11 +60,13 @@ export const podsCutOff = (service: string): HostProblem => ({
   hint: rollingRestartHint(service),
 })
 
-export const nodeDeleted = (kind: KubernetesKind): HostProblem => ({
+export const nodeDeleted = (kind: KubernetesKind, awaitsLock: boolean): HostProblem => ({
   code: `${kind}.node-deleted`,
   severity: 'warning',
   message: 'this machine’s Node was deleted from Kubernetes, so the machine runs no apps',
-  hint: 'to register the Node again, run `muster run -- reboot` on this machine. To remove a machine, use `muster node remove`',
+  hint: awaitsLock
+    ? 'muster restarts k3s here once the disruption lock is free and a majority of the servers is healthy without this one'
+    : 'to register the Node again, run `muster run -- reboot` on this machine. To remove a machine, use `muster node remove`',
 })
 
 const rollingRestartHint = (service: string): string =>

@@ -50,7 +50,9 @@ export function restartReason(
     // Restart a node that stays unready if it should now join through a different, reachable server. A node that has
     // never joined only retries the server address that it was started with.
     const isElsewhere = target !== null && started.target !== target && answers(target)
-    const isStuck = (order.role === 'agent' || !hasLog) && sinceReadyMs >= OWN_FAILOVER_MS
+    // A server with an external database never has an etcd log, although it has joined.
+    const hasJoined = order.settings.external ? order.action === 'run' : hasLog
+    const isStuck = (order.role === 'agent' || !hasJoined) && sinceReadyMs >= OWN_FAILOVER_MS
     return isElsewhere && isStuck ? 'it connects through another server now' : null
   }
   const isSame =

@@ -60,3 +60,28 @@ it.each([
   const order = k3sOrder({ role: 'agent', revision: STARTED.revision })
   expect(restartReason(order, wanted, program, { ...found, sinceReadyMs })).toBe(reason)
 })
+
+it.each([
+  ['restarts while it joins', 'join', 'it connects through another server now'],
+  ['keeps running once it has joined', 'run', null],
+] as const)(
+  'when another server goes down, an unready server with an external database %s',
+  (_, action, reason) => {
+    const started = { ...STARTED, role: 'server' } as const
+    const wanted = { machine: MACHINE, target: '10.86.0.3', version: null, started, alike: [] }
+    const found = {
+      started,
+      authority: null,
+      hasLog: false,
+      sinceReadyMs: 60_000,
+      isCutOff: false,
+      hasStalePods: false,
+      answers: () => true,
+    }
+    const program = { path: '/usr/bin/k3s', version: STARTED.k3s, identity: '' }
+    const order = k3sOrder({ role: 'server', action, revision: STARTED.revision })
+    expect(
+      restartReason({ ...order, settings: { ...order.settings, external: true } }, wanted, program, found),
+    ).toBe(reason)
+  },
+)

@@ -1,0 +1,52 @@
+/**
+ * Takes the disruption lock for a server that must restart k3s to register its deleted Node (rule 6 of
+ * docs/protocol.md). The daemon makes the same requests as `muster run`, so a leader of any release can grant the lock.
+ * As after any guarded command, the lock is released once the server is healthy.
+ */
+import { backOffMs } from '../base/back-off.ts'
+import { after, type Step } from '../base/step.ts'
+import { takeCommand } from '../command-routing.ts'
+import { planOf } from '../consensus/voters.ts'
+import { ownLock } from '../locks/permits.ts'
+import type { Plan } from '../plan/plan.ts'
+import { LEAST_SERVERS } from '../plan/quorum.ts'
+import { beginGuardedCommand } from './guarded-command.ts'
+import { guardedCommandDecision, isRestartLock, OWN_RESTART } from './phase.ts'
+
+/** The pauses grow until the request drops out of the leader's queue, where it would block an operator's repair. */
+const RETRY_MS = { min: 1_000, max: 30_000 } as const
+/** The leader lets the others ask first. Otherwise two servers could pass the leadership back and forth for ever. */
+const LEADER_DELAY_MS = 5_000
+
+/** Needs no deadline of its own, because the servers' heartbeats trigger it. */
+export function tickOwnRestart(step: Step): void {
+  const { state } = step
+  const plan = planOf(state)
+  if (plan === null || state.distribution.awaitsRestart !== true || state.shutdown !== null) return
+  if (plan.act === null) {
+    requestLock(step, plan)
+    return
+  }
+  state.errand.restart = null
+  const { attempt } = plan.act
+  if (ownLock(state) === null || !isRestartLock(plan)) return
+  if (state.errand.asking !== null || guardedCommandDecision(state, plan, attempt) !== null) return
+  // No process has this identity, so the command ends at once, and only the server's health keeps the lock.
+  const { request } = OWN_RESTART
+  beginGuardedCommand(step, { kind: 'errand.begin', request, attempt, process: request, reboots: false })
+}
+
+function requestLock(step: Step, plan: Plan): void {
+  const { id, errand, replication } = step.state
+  const { leader } = replication
+  if (leader === null) return
+  if (errand.restart?.leader !== leader)
+    errand.restart = { leader, tries: 0, askAt: after(step, leader === id ? LEADER_DELAY_MS : 0) }
+  if (step.now < errand.restart.askAt) return
+  errand.restart.tries += 1
+  errand.restart.askAt = after(step, backOffMs(errand.restart.tries, RETRY_MS.min, RETRY_MS.max))
+  // One of two servers is no majority, but it suffices here: muster and the external database keep running.
+  const acceptDowntime = plan.voters.length < LEAST_SERVERS
+  const command = { verb: 'act-run', node: id, acceptDowntime } as const
+  takeCommand(step, { kind: 'command', ...OWN_RESTART, command, operator: null })
+}
