@@ -45,6 +45,8 @@ export interface MachinePlan {
   readonly file?: OwnFile
   /** The earlier release that the machine starts with. */
   readonly release?: Release
+  /** The serial number of a board without DMI or a disk serial number, whose machine ID changes at every boot. */
+  readonly board?: string
 }
 
 export interface Schedule {

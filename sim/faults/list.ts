@@ -21,6 +21,7 @@ import { configure } from './configure.ts'
 import { crash } from './crash.ts'
 import { cut } from './cut.ts'
 import { datastoreLoss } from './datastore-loss.ts'
+import { deleteNodes } from './delete-nodes.ts'
 import { dies } from './dies.ts'
 import { diskFull } from './disk-full.ts'
 import type { FaultContext, FaultType, Target } from './fault.ts'
@@ -98,6 +99,7 @@ const KINDS = {
   'switch-failure': switchFailure,
   'api-stall': apiStall,
   'command-series': commandSeries,
+  'delete-nodes': deleteNodes,
 }
 
 type Kinds = typeof KINDS

@@ -55,6 +55,8 @@ export interface K3s {
   restore(copy: K3sCopy): void
   /** Makes k3s fail whenever it is started or reconfigured. */
   setBroken(isBroken: boolean): void
+  /** Deletes a running server's Node, which only a restart registers again. */
+  deleteNode(): void
   readonly disk: Readonly<Disk>
   isReady(): boolean
   isBroken(): boolean
@@ -112,6 +114,7 @@ export function createK3s(world: World, machine: Machine): K3s {
   /** Whether the agent process, or the server apart from its datastore, is running. */
   let isUp = false
   let isReady = false
+  let isNodeDeleted = false
   let problem: HostProblem | null = null
   /** The agents' secret that the running server got at its start. */
   let startedWith: string | null = null
@@ -182,6 +185,13 @@ export function createK3s(world: World, machine: Machine): K3s {
     world.oracles.k3sChanged(machine, order, before, wasRunning)
   }
 
+  const restartToRegister = (): void => {
+    outUntil = world.now + random.pick(RESTART_MS)
+    counters.add('restarts for a deleted Node')
+    world.trace?.machine(machine, 'restarts k3s to register its Node')
+    world.oracles.commandStarted(machine, machine.disk.durable?.certified?.plan.act?.attempt ?? 0)
+  }
+
   const serversOf = (order: K3sOrder): Machine[] =>
     order.members.flatMap(({ id }) => {
       const server = world.machineOf(id)
@@ -244,7 +254,7 @@ export function createK3s(world: World, machine: Machine): K3s {
       startedWith ??= textOf(order.agentSecret)
       api.agentSecrets.set(machine.index, startedWith)
     }
-    isReady = store !== null && isRunning && register(order, store) && renew(order, api)
+    isReady = store !== null && isRunning && !isNodeDeleted && register(order, store) && renew(order, api)
     if (!isReady || store === null || !machine.datastore.serves(order.clusterId)) return
     for (const name of order.gone) if (apiOf(store).nodes.delete(name)) counters.add('k3s nodes deleted')
   }
@@ -267,6 +277,7 @@ export function createK3s(world: World, machine: Machine): K3s {
       prepare(order.prepare)
       const down = (): boolean => {
         control.stop()
+        isNodeDeleted = false
         startedWith = null
         isUp = false
         isReady = false
@@ -278,6 +289,7 @@ export function createK3s(world: World, machine: Machine): K3s {
         if (disk.prepared.has(order.revision)) change(order, control)
         else if (disk.revision === null) return down()
       }
+      if (isNodeDeleted && order.mayRestart) restartToRegister()
       if (world.now < outUntil) return down()
       if (argsOf(order).includes('crash') || (isBroken && !control.isRunning() && !isUp)) {
         problem = CRASHES
@@ -311,6 +323,7 @@ export function createK3s(world: World, machine: Machine): K3s {
         revision,
         snapshot,
         nodes,
+        ...(isNodeDeleted && { awaitsRestart: true }),
         running: order?.role === 'agent' ? isUp : base.running,
         healthy: order?.role === 'agent' ? isReady : base.healthy,
         ready: isReady && (order?.role === 'agent' || base.healthy),
@@ -325,7 +338,11 @@ export function createK3s(world: World, machine: Machine): K3s {
       const api = apiOf(before)
       apis.set(store, { ...api, agentSecrets: new Map(api.agentSecrets), nodes: new Map(api.nodes) })
     },
+    deleteNode: () => {
+      isNodeDeleted ||= isReady
+    },
     stopped: () => {
+      isNodeDeleted = false
       startedWith = null
       isUp = false
       isReady = false

@@ -6,7 +6,7 @@
 import { assertNever, type Millis, millis, type NodeId } from '../../src/core/base/ids.ts'
 import type { Settings } from '../../src/core/base/settings.ts'
 import type { BootstrapLevels } from '../../src/core/consensus/state.ts'
-import type { Effect, Event } from '../../src/core/events.ts'
+import type { Effect, Event, NodeStart } from '../../src/core/events.ts'
 import type { SavedDowntime } from '../../src/core/membership/state.ts'
 import type { ReachedMembers } from '../../src/core/os/state.ts'
 import { type Durable, levelOfState, type NodeState } from '../../src/core/state.ts'
@@ -133,6 +133,16 @@ export function createMachine(
 
   const reportAddresses = (): void => handle(addressesOf(lanAddress(), endpoint))
 
+  const hardware = (): Pick<NodeStart, 'fingerprint' | 'signs'> => {
+    const idOf = (text: string) => sha256(new TextEncoder().encode(text))
+    if (plan.board === undefined)
+      return { fingerprint: hasFingerprint ? idOf(`machine ${index} ${life}`) : null }
+    return {
+      fingerprint: idOf(`machine ${index} boot ${run}`),
+      signs: { board: idOf(plan.board), networks: [idOf(`MAC ${index}`)], disks: [] },
+    }
+  }
+
   const boot = (): void => {
     if (state !== null || isDead) return
     isTooOld = disk.durable !== null && levelOfState(disk.durable) > core.level
@@ -163,7 +173,7 @@ export function createMachine(
         memoryMiB: plan.memoryMiB,
       },
       version: 'sim',
-      fingerprint: hasFingerprint ? sha256(new TextEncoder().encode(`machine ${index} ${life}`)) : null,
+      ...hardware(),
       boot: guarded?.bootId() ?? null,
       downtime,
       bootstrapLevels,

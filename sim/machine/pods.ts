@@ -6,6 +6,7 @@
 import type { Lacking } from '../../src/core/rollouts/state.ts'
 import { shortWorkloads } from '../../src/core/status/apps/disruption.ts'
 import { type Observation, WorkloadIndex } from '../../src/core/status/apps/workloads.ts'
+import { mayRebalance, NOT_SPREADING, spreadApps } from '../../src/features/placement/core/spreading.ts'
 import { CORDONED } from '../../src/host/distribution/kubernetes/nodes/drain.ts'
 import { podSchema } from '../../src/host/distribution/kubernetes/schemas.ts'
 import { appNodeSchema, toAppPod, workloadSchema } from '../../src/host/observe/health/workload-schemas.ts'
@@ -20,6 +21,8 @@ export interface AppPlan {
   readonly startMs: number
   /** The machines of the first pods. The default is random. */
   readonly on?: readonly number[]
+  /** Whether the leader may evict a replica to spread the app. */
+  readonly isRebalanced?: true
 }
 
 export interface SimulatedPod {
@@ -31,12 +34,16 @@ export interface SimulatedPod {
   readyAt: number
   /** When the pod last had no machine, or a machine without power. */
   placelessAt: number
+  /** Until when Kubernetes reports the pod as ready, although its machine has lost power. */
+  seemsReadyUntil: number
 }
 
 const NEVER = Number.POSITIVE_INFINITY
 const TICK_MS = 1_000
 /** How long a machine is off before its pods are replaced. */
 const FAILOVER_MS = 60_000
+/** How long Kubernetes takes to notice that a machine is off. */
+const NODE_GRACE_MS = 50_000
 const deploymentSchema = workloadSchema('Deployment')
 
 export class Pods {
@@ -49,6 +56,7 @@ export class Pods {
   readonly #random: Random
   readonly #powered = new Set<Machine>()
   #created = 0
+  #spreading = NOT_SPREADING
 
   constructor(world: World, apps: readonly AppPlan[]) {
     this.#world = world
@@ -72,6 +80,7 @@ export class Pods {
     else this.#powered.delete(machine)
     const { now } = this.#world
     for (const pod of this.all.filter((each) => each.machine === machine)) {
+      pod.seemsReadyUntil = this.isReady(pod) ? now + NODE_GRACE_MS : 0
       pod.readyAt = isOn ? now + pod.app.startMs : NEVER
       pod.placelessAt = now
     }
@@ -101,18 +110,22 @@ export class Pods {
     }))
     const placement = { pods, nodes, volumes: [], evictions: [] }
     const read = { readAt: now, workloads, services: [], ingresses: [], classes: [], placement }
-    return { state: 'known', value: policy(new WorkloadIndex(read, [], now)) }
+    const lost = this.#world.machines
+      .filter((machine) => !this.#powered.has(machine))
+      .map(({ name }) => ({ name, role: 'agent', alive: false, lastSeenMs: null }) as const)
+    return { state: 'known', value: policy(new WorkloadIndex(read, lost, now)) }
   }
 
   #podObject(pod: SimulatedPod): object {
     const { uid, app, machine, createdAt } = pod
     const ownerReferences = [{ kind: 'ReplicaSet', name: `${app.name}-1`, controller: true }]
+    const seemsReady = this.isReady(pod) || this.#world.now < pod.seemsReadyUntil
     const creationTimestamp = new Date(createdAt).toISOString()
     return {
       metadata: { namespace: 'sim', name: uid, uid, creationTimestamp, ownerReferences },
       spec: { nodeName: machine?.name },
       status: {
-        conditions: [condition('Ready', this.isReady(pod)), condition('PodScheduled', machine !== null)],
+        conditions: [condition('Ready', seemsReady), condition('PodScheduled', machine !== null)],
       },
     }
   }
@@ -136,6 +149,7 @@ export class Pods {
       machine: null,
       readyAt: NEVER,
       placelessAt: 0,
+      seemsReadyUntil: 0,
     }
     this.all = [...this.all, pod]
     this.#schedule(pod, wanted)
@@ -152,6 +166,23 @@ export class Pods {
     pod.readyAt = pod.origin === 'deployment' ? now : now + pod.app.startMs
   }
 
+  #rebalance(): void {
+    const { machines, counters, now } = this.#world
+    const leader = machines.find(({ state, keys }) => state?.replication.leader === keys.id)
+    if (leader?.state == null || !mayRebalance(leader.core.statusOf(leader.state, leader.clock()))) {
+      this.#spreading = NOT_SPREADING
+      return
+    }
+    const next = this.observe([leader], (index) => spreadApps(this.#spreading, index, now))
+    if (next.state !== 'known') return
+    this.#spreading = next.value.state
+    const evicted = next.value.actions.find(({ kind }) => kind === 'evict')?.pod
+    const pod = this.all.find(({ uid, app }) => uid === evicted?.uid && app.isRebalanced)
+    if (pod === undefined) return
+    counters.add('pods rebalanced')
+    this.replace(pod, 'eviction')
+  }
+
   #tick(): void {
     const { now } = this.#world
     if (this.all.length === 0 && this.#nodes().some(({ datastore }) => datastore.isReady()))
@@ -162,6 +193,7 @@ export class Pods {
       if (pod.machine === null) this.#schedule(pod)
       else if (pod.readyAt === NEVER && now - pod.placelessAt >= FAILOVER_MS) this.replace(pod, 'failover')
     }
+    if (this.#apps.some(({ isRebalanced }) => isRebalanced)) this.#rebalance()
     this.#world.at(now + TICK_MS, () => this.#tick())
   }
 }

@@ -15,6 +15,12 @@ export const drainMutants: readonly Mutant[] = [
     to: 'mayEvict: () => true',
   },
   {
+    name: 'drain: a pod on a lost machine counts as serving',
+    file: 'status/apps/disruption.ts',
+    from: 'index.isServing(each)',
+    to: 'each.isReady',
+  },
+  {
     name: 'drain: two drains rely on each other',
     file: 'status/apps/disruption.ts',
     from: "? null : 'other-drain'",

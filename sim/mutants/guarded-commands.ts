@@ -3,6 +3,12 @@ import type { Mutant } from './mutant.ts'
 
 export const guardedCommandMutants: readonly Mutant[] = [
   {
+    name: 'guarded command: servers restart together after their Nodes are deleted',
+    file: 'guarded-commands/phase.ts',
+    from: '  const act = ownLock(state)\n',
+    to: '  const act = ownLock(state)\n  if (state.distribution.awaitsRestart) return true\n',
+  },
+  {
     seedKind: 'guarded-commands',
     name: 'guarded command: the lock holder and a restore wait for each other',
     file: 'guarded-commands/guarded-command.ts',

@@ -1,6 +1,7 @@
 /** Records operators' commands for rules 6, 9, 10 and 27. The cluster may carry out only these commands. */
 
 import type { NodeId } from '../../src/core/base/ids.ts'
+import { OWN_RESTART } from '../../src/core/guarded-commands/phase.ts'
 import type { Command } from '../../src/core/plan/commands.ts'
 import type { Plan } from '../../src/core/plan/plan.ts'
 import type { SealedChange } from '../../src/core/plan/sealed-settings.ts'
@@ -13,6 +14,8 @@ type How = 'unsigned' | 'signed'
 export interface CommandLog {
   readonly approved: Set<NodeId>
   readonly approvedAsServers: Set<NodeId>
+  /** The servers whose Node was deleted. Their daemons may request the disruption lock themselves. */
+  readonly deletedNodes: Set<NodeId>
   /** The attacker's unsigned commands. They become valid if their machine is promoted before they arrive. */
   readonly attempts: { readonly from: NodeId; readonly verb: Command['verb']; allow(): void }[]
   /** The operator's changes of the bucket and the webhook. */
@@ -65,6 +68,7 @@ export function createCommandLog(violate: Violate, world: () => World): CommandL
   const lines = new Map<string, Set<string>>()
   const attempts: CommandLog['attempts'] = []
   const sealedChanges: SealedChange[] = []
+  const deletedNodes = new Set<NodeId>()
   let isSnapshotWanted = false
   const heard = new Map<number, Map<NodeId, number[]>>()
 
@@ -90,6 +94,7 @@ export function createCommandLog(violate: Violate, world: () => World): CommandL
         const verbs = COMMANDS[line.cause]
         if (line.by === null) continue
         const { who, where } = line.by
+        if (who === OWN_RESTART.who && line.cause === 'run' && deletedNodes.has(where)) continue
         const how = who === OPERATOR ? 'unsigned' : who.startsWith('operator …') ? 'signed' : 'attacker'
         const key = `${how} ${line.cause}`
         const known = lines.get(key) ?? new Set()
@@ -125,6 +130,7 @@ export function createCommandLog(violate: Violate, world: () => World): CommandL
     },
     approved: new Set(),
     approvedAsServers: new Set(),
+    deletedNodes,
     attempts,
     sealedChanges,
     counts: (name) => world().counters.add(name),

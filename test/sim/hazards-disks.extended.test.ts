@@ -1,8 +1,26 @@
 import { describe, expect, test } from 'vitest'
 import { machines, type Scenario } from '../../sim/engine/scenario.ts'
-import { expectReady, planOf, problemsOf, simulate, stageOf } from './run-scenario.ts'
+import { crash, expectReady, planOf, problemsOf, simulate, stageOf } from './run-scenario.ts'
 
 describe('in the simulator,', () => {
+  test('among boards with one serial number, a new machine ID blocks a copied disk, but not the original', async () => {
+    const run = await simulate({
+      expect: 4,
+      machines: [...machines(3), { preference: 'avoid' } as const].map((plan) => ({
+        ...plan,
+        board: 'shared',
+      })),
+      faults: [
+        { at: 40_000, machine: 3, kind: 'clone', of: 1, fingerprint: true, offMs: 1_000 },
+        crash(40_500, 1, 10_000),
+      ],
+      calmAt: 60_000,
+      endAt: 90_000,
+    })
+    expect(problemsOf(run.machine(3))).toContain('state.other-machine')
+    expect(stageOf(run.machine(1))).toBe('ready')
+  })
+
   test('a machine is blocked with the problem state.other-machine if it boots a copy of another member’s disk', async () => {
     const run = await simulate({
       expect: 3,

@@ -116,6 +116,11 @@ describe('the drain of rack-1', () => {
       expect((await passAfter(waited, lists, inMaintenance)).mayEvict('till-rack-1')).toBe(waited >= seconds)
   })
 
+  it('keeps the last replica if Kubernetes still reports a pod on a lost machine as ready', async () => {
+    const index = await indexOf({ deployments: [workload('till', 2)], pods: [HERE, YOUNGER] }, 'rack-2')
+    expect(holdsOn('rack-1', index, [])).toMatchObject([{ uid: 'till-rack-1', cause: 'last-replica' }])
+  })
+
   it('evicts only one of two replicas that are both on the machine', async () => {
     const pods = [HERE, pod('till', 'rack-1', { age: 60, metadata: { uid: 'second' } })]
     expect(['till-rack-1', 'second'].filter((await passAfter(0, { pods })).mayEvict)).toEqual(['second'])
