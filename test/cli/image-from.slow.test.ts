@@ -13,7 +13,7 @@ import { readDiskImage } from '../../src/tools/pxe/disk-image.ts'
 import { writeOciArchive } from '../../src/tools/system/oci-archive.ts'
 import { TOKEN } from '../config/config-files.ts'
 import { putFile, useEmptyDirectory } from '../directories.ts'
-import { machineTree } from '../host/os/images/containers.ts'
+import { containerOf, machineTree, tarOf, writeDockerArchive } from '../host/os/images/containers.ts'
 import { run } from './run.ts'
 
 const K3S = '#!/usr/bin/busybox sh\necho "k3s version v1.36.3+k3s1"\n'
@@ -142,4 +142,16 @@ it('skopeo verifies and copies an exported archive', async () => {
   await execa('skopeo', ['--insecure-policy', 'copy', `oci-archive:${at('os.tar')}`, `oci:${at('copy')}:v1`])
   const { stdout } = await execa('skopeo', ['inspect', `oci:${at('copy')}:v1`])
   expect(JSON.parse(stdout)).toMatchObject({ Architecture: 'amd64', Os: 'linux' })
+})
+
+it('the build names ENV, hidden files, and a VOLUME that the cloud-config does not make persistent', async () => {
+  putFile(at('root/usr/local/etc/till.conf'), '')
+  const instructions = { Env: ['SITE=north'], Volumes: { '/data': {}, '/cache': {} } }
+  writeDockerArchive(at('archive'), at('own.tar'), containerOf([tarOf(at('root'))], { instructions }))
+  expect(await build('shop', { image: { from: 'own.tar', ...SETTINGS } })).toMatchObject({
+    code: 0,
+    stderr: expect.stringMatching(
+      /variables SITE, .*make \/cache persistent.*see \/usr\/local\/etc\/till\.conf/s,
+    ),
+  })
 })

@@ -383,3 +383,23 @@ it('`muster upgrade` says that it cannot tell whether an image URL keeps k3s and
   const { stderr } = await computer.type(['--cluster', 'shop-12', 'upgrade', url, '--dry-run'])
   expect(stderr).toContain('cannot tell whether it keeps k3s, the persistent directory /data')
 })
+
+it('`muster upgrade` names ENV, VOLUME and CMD, even if it has converted the same layers before', async () => {
+  const layers = [tarOf(at('root'))]
+  const warningsFor = async (name: string, instructions: object): Promise<string> => {
+    const archive = writeDockerArchive(
+      join(work, name),
+      join(work, `${name}.tar`),
+      containerOf(layers, { instructions }),
+    )
+    return (await upgrade(archive, '--dry-run')).stderr
+  }
+  expect(await warningsFor('base', { Env: ['PATH=/bin'], Cmd: ['bash'] })).not.toMatch(/ENV|CMD/)
+  const warnings = await warningsFor('own', {
+    Env: ['SITE=north'],
+    Volumes: { '/data': {}, '/srv': {} },
+    Cmd: ['till'],
+  })
+  expect(warnings).toMatch(/variables SITE, .*VOLUME does not make \/data persistent.*CMD/s)
+  expect(warnings).not.toContain('north')
+})

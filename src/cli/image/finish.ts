@@ -2,7 +2,8 @@
 import { type Command, InvalidArgumentError } from 'commander'
 import type * as z from 'zod'
 import { kernelArgumentsSchema, persistentDirectorySchema } from '../../host/os/images/boot-settings.ts'
-import { finishImage } from '../../tools/system/finish.ts'
+import { finishImage, finishWarnings } from '../../tools/system/finish.ts'
+import type { Context } from '../framework/context.ts'
 
 interface Options {
   readonly named?: string
@@ -20,7 +21,7 @@ Exit codes: 0 success, 1 the image would not work or this is not a container bui
 Example:
   muster image finish --named v2 --persistent /var/lib/vnstat --kernel-args iommu=pt`
 
-export function addImageFinish(image: Command): void {
+export function addImageFinish(image: Command, context: Context): void {
   image
     .command('finish')
     .summary('make a container image bootable, in its Dockerfile')
@@ -33,9 +34,14 @@ export function addImageFinish(image: Command): void {
     )
     .option('--kernel-args <argument...>', 'add these kernel arguments', listOf(kernelArgumentsSchema))
     .addHelpText('after', HELP)
-    .action(({ named, persistent = [], kernelArgs = [] }: Options) =>
-      finishImage(named ?? null, { persistent, kernelArguments: kernelArgs }),
-    )
+    .action(async ({ named, persistent = [], kernelArgs = [] }: Options) => {
+      await finishImage(named ?? null, { persistent, kernelArguments: kernelArgs })
+      for (const warning of await finishWarnings('/', Object.keys(context.io.env)))
+        context.printNote(`warning: ${warning}`)
+      context.printNote(
+        'note: machines ignore VOLUME, CMD and ENTRYPOINT, which this step cannot see: use --persistent and systemd units',
+      )
+    })
 }
 
 function parseVersion(version: string): string {

@@ -25,6 +25,6 @@ export function addImage(program: Command, context: Context): Command {
   addImageServe(image, context)
   addImageStick(image, context)
   addImageExtract(image, context)
-  addImageFinish(image)
+  addImageFinish(image, context)
   return image
 }

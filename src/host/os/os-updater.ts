@@ -17,6 +17,8 @@ import { pinBranch } from './engines/ostree.ts'
 import { unreadImageWarnings, upgradeWarnings } from './images/content-checks.ts'
 import { filesInImage, filesInRoot } from './images/image-files.ts'
 import { type MinisignKey, parseSigningKey } from './images/minisign.ts'
+import { instructionWarnings } from './images/not-carried.ts'
+import type { ImageConfig } from './images/oci.ts'
 import type { RegistrySettings } from './images/registry/reference.ts'
 import type { CarriedConfig } from './rollout-step/actions.ts'
 import { noteStarted } from './rollout-step/failed-start.ts'
@@ -155,6 +157,8 @@ export async function startOsUpdater(options: OsUpdaterOptions): Promise<OsUpdat
     detected.resolve()
   }
   const searching = search()
+  /** The configuration of the container image from which each file system image was last offered, by digest. */
+  const configs = new Map<string, ImageConfig | undefined>()
   const warnings = async ({ images }: ImageOffer): Promise<string[]> => {
     const found: string[] = []
     const running = filesInRoot(options.root)
@@ -165,7 +169,10 @@ export async function startOsUpdater(options: OsUpdaterOptions): Promise<OsUpdat
       }
       // A prepared image is missing from the store only if the machines run it already.
       const path = await content.find(digest)
-      if (path !== null) found.push(...(await upgradeWarnings(running, filesInImage(path))))
+      const next = path === null ? running : filesInImage(path)
+      if (path !== null) found.push(...(await upgradeWarnings(running, next)))
+      const config = configs.get(digest)
+      if (config !== undefined) found.push(...(await instructionWarnings(config, next)))
     }
     return [...new Set(found)]
   }
@@ -174,7 +181,9 @@ export async function startOsUpdater(options: OsUpdaterOptions): Promise<OsUpdat
     await detected.promise
     if (slotError !== null) throw slotError
     const { registries } = os
+    const read: ImageConfig[] = []
     const offered = await offerImage(wanted, {
+      onConfig: (config) => read.push(config),
       kind,
       directory,
       env,
@@ -188,6 +197,7 @@ export async function startOsUpdater(options: OsUpdaterOptions): Promise<OsUpdat
       keys: keysOf(os),
       ...(BY_COMMIT.has(kind) ? { pin: (ref) => pinBranch(shell, ref) } : {}),
     })
+    for (const [index, { digest }] of offered.images.entries()) configs.set(digest, read[index])
     await kept.offer(offered.images.map(({ digest }) => digest))
     log('info', 'slots.offered', { source: wanted.source, images: offered.images.length })
     for (const message of await warnings(offered)) log('warn', 'slots.image-warning', { message })

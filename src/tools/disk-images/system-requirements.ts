@@ -5,6 +5,7 @@ import { contentFindings, FINISH_HINT, findingText, sharedKeys } from '../../hos
 import { findInode, hasName, headOf, namesIn } from '../../host/os/images/debugfs.ts'
 import { filesInImage, PROGRAM_DIRECTORIES } from '../../host/os/images/image-files.ts'
 import { programArchitecture } from '../../host/os/images/inspect-image.ts'
+import { fileWarnings } from '../../host/os/images/not-carried.ts'
 import {
   type CloudConfig,
   DIRECTORIES,
@@ -81,6 +82,7 @@ export async function checkSystemRequirements(
     )
   }
   warnings.push(...(await contentFindings(filesInImage(image))).map(findingText))
+  warnings.push(...(await fileWarnings(filesInImage(image))))
   if (others.length === 0 || isKairos) return warnings
   if (await has('/usr/lib/muster/cloud-config')) {
     const unread = others.filter((key) => ['packages', 'image', 'install', 'grub_options'].includes(key))

@@ -5,7 +5,10 @@ import { join, resolve } from 'node:path'
 import { pipeline } from 'node:stream/promises'
 import { sha256Of } from '../../host/base/files/checksum.ts'
 import { checkRoom } from '../../host/os/images/file-system.ts'
+import { filesInImage } from '../../host/os/images/image-files.ts'
 import { imageFormAt } from '../../host/os/images/image-form.ts'
+import { instructionWarnings } from '../../host/os/images/not-carried.ts'
+import type { ImageConfig } from '../../host/os/images/oci.ts'
 import { type PrepareOptions, prepareImage } from '../../host/os/images/prepare-image.ts'
 import type { PreparedImage } from '../../host/os/slot-engine.ts'
 import { copyTree } from './copy-tree.ts'
@@ -22,6 +25,7 @@ export interface UnpackedSystem {
 export interface SourceOptions extends Pick<PrepareOptions, 'registries' | 'env' | 'signal'> {
   /** Checks and completes the system's files before they become a slot image. Returns whether it changed any. */
   readonly customize?: ((system: UnpackedSystem) => Promise<boolean>) | undefined
+  onWarning(text: string): void
 }
 
 /** Returns the system in the notation of upgrade sources. A disk image or compressed file is unpacked into `work`. */
@@ -49,7 +53,7 @@ export async function slotImageOf(
   source: string,
   arch: string,
   directory: string,
-  { registries, env, signal, customize }: SourceOptions,
+  { registries, env, signal, customize, onWarning }: SourceOptions,
 ): Promise<PreparedImage> {
   await mkdir(directory)
   const { mtimeMs: begunMs } = await stat(directory)
@@ -62,10 +66,16 @@ export async function slotImageOf(
     throw new Error('a disk image can be built only from a container image or a local file')
   }
   if (source.startsWith('dir:')) await customize?.({ root: source.slice('dir:'.length), isFinal: false })
+  let config: ImageConfig | undefined
+  const onConfig = (read: ImageConfig): void => {
+    config = read
+  }
   const image = await prepareImage(
     { source, digest: null, signature: null, version: null },
-    { directory, keys: [], registries, env, signal, ensure, arch, onUnpacked },
+    { directory, keys: [], registries, env, signal, ensure, arch, onUnpacked, onConfig },
   )
+  if (config !== undefined)
+    for (const warning of await instructionWarnings(config, filesInImage(image.path))) onWarning(warning)
   if (!source.startsWith('file:')) {
     await makeReproducible(image.path)
     // A system with additions differs from the result of an upgrade to its container image.

@@ -7,6 +7,7 @@ import { INITRD_PROGRAMS, missingPrograms, SYSTEM_PROGRAMS } from '../../host/os
 import type { BootSettings } from '../../host/os/images/boot-settings.ts'
 import { contentFindings } from '../../host/os/images/content-checks.ts'
 import { filesInRoot } from '../../host/os/images/image-files.ts'
+import { fileWarnings, variableWarnings } from '../../host/os/images/not-carried.ts'
 import { DiskError } from '../disk-images/errors.ts'
 import { addBootSettings } from './add-boot-settings.ts'
 
@@ -34,6 +35,13 @@ export async function finishImage(version: string | null, settings: BootSettings
   // Every finding is an error here, because Docker hides the output of a successful step.
   const [finding] = await contentFindings(filesInRoot('/'))
   if (finding !== undefined) throw new DiskError('MUSTER_E_DISK_SYSTEM', finding.message, finding.hint)
+}
+
+/** Names what will not reach the machines. A build step sees ENV and ARG as its variables, but no other instruction. */
+export async function finishWarnings(root: string, variables: readonly string[]): Promise<string[]> {
+  // Docker passes its client's proxies to every step.
+  const own = variables.filter((name) => !/_proxy$/i.test(name))
+  return [...(await fileWarnings(filesInRoot(root))), ...variableWarnings(own)]
 }
 
 /** Throws unless the root is a container build that has everything for a bootable image. Changes nothing. */

@@ -166,7 +166,9 @@ it('the OS image check warns that muster’s Debian image ignores `packages:` in
 it('the OS image check fails if the cloud-config refers to a file that will be missing or hidden by a mount at boot', async () => {
   const image = await imageOf([...DEBIAN, 'etc/muster/password', 'usr/local/etc/password'])
   const checkWithFile = (file: string) => checkSystemRequirements(image, { ...NOTHING, files: [file] })
-  expect(await checkWithFile('/etc/muster/password')).toEqual([])
+  expect(await checkWithFile('/etc/muster/password')).toEqual([
+    expect.stringContaining('will not see /usr/local/etc/password'),
+  ])
   await expect(checkWithFile('/etc/muster/ca.pem')).rejects.toThrow(
     /refers to \/etc\/muster\/ca\.pem, .* would be missing/,
   )

@@ -11,7 +11,7 @@ import { contentFindings, upgradeWarnings } from '../../../src/host/os/images/co
 import { makeFileSystem } from '../../../src/host/os/images/file-system.ts'
 import { filesInImage, filesInRoot } from '../../../src/host/os/images/image-files.ts'
 import { addBootSettings } from '../../../src/tools/system/add-boot-settings.ts'
-import { checkBase } from '../../../src/tools/system/finish.ts'
+import { checkBase, finishWarnings } from '../../../src/tools/system/finish.ts'
 import { putFile, useEmptyDirectory } from '../../directories.ts'
 
 const SLOTS = readFileSync(
@@ -121,4 +121,34 @@ it('an upgrade warns about an image that has never been finished', async () => {
   expect(
     await upgradeWarnings(filesInRoot(rootWith('running')), filesInRoot(join(directory, 'next'))),
   ).toEqual([expect.stringContaining('RUN muster image finish')])
+})
+
+it('`image finish` and an upgrade name the same files that machines will not get, but not a CA that they get', async () => {
+  const authority = 'usr/local/share/ca-certificates/shop.crt'
+  const root = rootWith('root', authority, 'usr/local/etc/till.conf', 'oem/extra.yaml', 'data/prices')
+  putFile(join(root, 'usr/share/muster/own-files.sha256'), `${'0'.repeat(64)}  ${authority}\n`)
+  await persist(root, '/data')
+  const warnings = [
+    expect.stringContaining('will not see /usr/local/etc/till.conf, /oem/extra.yaml, because'),
+    expect.stringContaining('will not add or update /data/prices, because'),
+  ]
+  expect(await finishWarnings(root, [])).toEqual(warnings)
+  expect(await upgradeWarnings(filesInRoot(root), filesInRoot(root))).toEqual(warnings)
+  expect(await contentFindings(filesInRoot(root))).toEqual([])
+})
+
+it('`image finish` names the Dockerfile’s variables, but not those of the container engine', async () => {
+  expect(await finishWarnings(rootWith('root'), ['PATH', 'HOME', 'HTTP_PROXY', 'SITE'])).toEqual([
+    expect.stringContaining('the variables SITE, because'),
+  ])
+})
+
+it('an upgrade names the IDs that change, but not a new account with an unused ID', async () => {
+  const running = rootWith('running')
+  const next = rootWith('next')
+  putFile(join(running, 'etc/passwd'), 'root:x:0:0:\nvnstat:x:105:105:\nanna:x:1000:1000:\n')
+  putFile(join(next, 'etc/passwd'), 'root:x:0:0:\nvnstat:x:106:105:\ntill:x:1000:1000:\nscale:x:2000:2000:\n')
+  expect(await upgradeWarnings(filesInRoot(running), filesInRoot(next))).toEqual([
+    expect.stringContaining('moves vnstat to UID 106, UID 1000 from anna to till. '),
+  ])
 })

@@ -1,7 +1,8 @@
 /** The checks of an OS image's files that `muster image finish`, disk builds and upgrades share. */
 import { missingPrograms, SYSTEM_PROGRAMS } from './base-programs.ts'
 import { missingSettings, readBootSettings, SLOTS_SCRIPT } from './boot-settings.ts'
-import { findProgram, hasFile, type ImageFiles } from './image-files.ts'
+import { filesUnder, findProgram, hasFile, type ImageFiles } from './image-files.ts'
+import { accountWarnings, fileWarnings, LOCAL_DATA_DIRECTORIES } from './not-carried.ts'
 
 export interface ContentFinding {
   readonly message: string
@@ -17,7 +18,8 @@ export async function staleInitrd(files: ImageFiles): Promise<ContentFinding | n
   const releaseOf = async (link: string): Promise<string | undefined> =>
     /\/(?:vmlinuz|initrd\.img)-(\d[^/]*)$/.exec((await files.resolve(link)) ?? '')?.[1]
   if (!(await hasFile(files, SLOTS_SCRIPT))) return null
-  const [kernel, initrd] = [await releaseOf('/boot/vmlinuz'), await releaseOf('/boot/initrd')]
+  const kernel = await releaseOf('/boot/vmlinuz')
+  const initrd = await releaseOf('/boot/initrd')
   if (kernel === undefined || initrd === undefined || kernel === initrd) return null
   return { message: `the image’s kernel is ${kernel}, but its initrd is for ${initrd}`, hint: FINISH_HINT }
 }
@@ -57,16 +59,9 @@ async function sharedInitiator(files: ImageFiles): Promise<ContentFinding | null
 
 const NAMES_SHOWN = 5
 const LOCAL_PROGRAM_DIRECTORIES = ['bin', 'sbin', 'libexec']
-/** Packages, build tools and Kairos leave files in these directories of /usr/local, but no programs or libraries. */
-const LOCAL_DATA_DIRECTORIES = ['cloud-config', 'etc', 'include', 'man', 'share', 'src']
 
-/** Whether a path is a file, or a directory with a file at any depth. Symlinks and hidden files do not count. */
-async function containsFile(files: ImageFiles, path: string): Promise<boolean> {
-  if (path.includes('/.') || (await files.resolve(path)) !== path) return false
-  if (!(await files.isDirectory(path))) return true
-  for (const name of await files.names(path)) if (await containsFile(files, `${path}/${name}`)) return true
-  return false
-}
+const containsFile = async (files: ImageFiles, path: string): Promise<boolean> =>
+  (await filesUnder(files, path).next()).done !== true
 
 async function hiddenPrograms(files: ImageFiles): Promise<ContentFinding | null> {
   const paths: string[] = []
@@ -104,7 +99,9 @@ export async function contentFindings(files: ImageFiles): Promise<ContentFinding
 /** Lists what is wrong with a new image, and what the machines would lose by upgrading to it. */
 export async function upgradeWarnings(running: ImageFiles, next: ImageFiles): Promise<string[]> {
   const warnings = (await contentFindings(next)).map(findingText)
+  warnings.push(...(await fileWarnings(next)))
   if (!(await hasFile(running, SLOTS_SCRIPT))) return warnings
+  warnings.push(...(await accountWarnings(running, next)))
   if (!(await hasFile(next, SLOTS_SCRIPT)) && !(await isKairos(next)))
     warnings.push(`the new image lacks muster’s script for mounting A/B slots: ${FINISH_HINT}`)
   const dropped = missingSettings(await readBootSettings(running), await readBootSettings(next))

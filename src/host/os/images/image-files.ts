@@ -74,6 +74,13 @@ async function resolveIn(root: string, path: string): Promise<string | null> {
 export const hasFile = async (files: ImageFiles, path: string): Promise<boolean> =>
   (await files.resolve(path)) !== null
 
+/** Lists the files at any depth below a path, or the path itself. Symlinks and hidden files do not count. */
+export async function* filesUnder(files: ImageFiles, path: string): AsyncGenerator<string> {
+  if (path.includes('/.') || (await files.resolve(path)) !== path) return
+  if (!(await files.isDirectory(path))) return yield path
+  for (const name of (await files.names(path)).toSorted()) yield* filesUnder(files, `${path}/${name}`)
+}
+
 export const PROGRAM_DIRECTORIES = ['/usr/bin', '/usr/sbin', '/opt/bin']
 
 export async function findProgram(files: ImageFiles, name: string): Promise<string | null> {

@@ -32,10 +32,21 @@ const ENTRIES_MAX = 512
 const { indexSchema, manifestSchema } = ociSchemas(z.array(descriptorSchema).min(1).max(ENTRIES_MAX))
 export type OciManifest = z.infer<typeof manifestSchema>
 
+/** These fields only cause warnings, so a malformed field is no reason to refuse an image. */
+const wordsSchema = z.array(z.string()).nullish().catch(null)
+
 const configSchema = z.object({
   architecture: z.string().max(64),
   os: z.string().max(64),
-  config: z.object({ Labels: z.record(z.string(), z.string()).nullish() }).nullish(),
+  config: z
+    .object({
+      Labels: z.record(z.string(), z.string()).nullish(),
+      Env: wordsSchema,
+      Cmd: wordsSchema,
+      Entrypoint: wordsSchema,
+      Volumes: z.record(z.string(), z.unknown()).nullish().catch(null),
+    })
+    .nullish(),
   rootfs: z.object({ diff_ids: z.array(blobDigestSchema).min(1).max(ENTRIES_MAX) }),
 })
 export type ImageConfig = z.infer<typeof configSchema>

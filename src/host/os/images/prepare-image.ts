@@ -23,6 +23,7 @@ import {
   bytesOf,
   chooseManifest,
   hexDigestOf,
+  type ImageConfig,
   type OciManifest,
   parseConfig,
   parseDocument,
@@ -49,6 +50,8 @@ export interface PrepareOptions extends ResolveOptions {
   readonly arch?: string
   /** May change the files of a container image before they are converted. */
   onUnpacked?(tree: string): Promise<void>
+  /** Receives a container image's configuration, even if the image needs no conversion. */
+  onConfig?(config: ImageConfig): void
   readonly layerCache?: LayerCache
 }
 
@@ -183,6 +186,7 @@ export async function withContainer<Result>(
     const { rootDigest, manifest } = await rootOf(blobs, wanted, work, options)
     const config = parseConfig(await blobs.document(manifest.config), `the configuration of ${blobs.name}`)
     chooseManifest([{ ...manifest.config, platform: config }], blobs.name, architectureOf(options))
+    options.onConfig?.(config)
     const { diff_ids: diffIds } = config.rootfs
     if (diffIds.length !== manifest.layers.length) {
       throw new SlotError(

@@ -91,6 +91,8 @@ interface ContainerOptions {
   readonly packing?: Packing
   /** By default, the manifest declares gzip for any compression. muster inspects the bytes, but other tools do not. */
   readonly layerType?: string
+  /** The results of Dockerfile instructions, such as `Env`. */
+  readonly instructions?: object
   readonly labels?: Readonly<Record<string, string>>
 }
 
@@ -102,6 +104,7 @@ export function containerOf(
     packing = 'gzip',
     layerType = 'application/vnd.oci.image.layer.v1.tar+gzip',
     labels = { 'org.opencontainers.image.version': 'v1.2-container' },
+    instructions,
   }: ContainerOptions = {},
 ): BuiltContainer {
   const blobs = new Map<string, Buffer>()
@@ -113,7 +116,7 @@ export function containerOf(
   const config = {
     architecture,
     os: 'linux',
-    config: { Labels: labels },
+    config: { Labels: labels, ...instructions },
     rootfs: { type: 'layers', diff_ids: layers.map((layer) => `sha256:${digestOf(layer)}`) },
     // bootc refuses an image with more layers than history entries.
     history: layers.map(() => ({ created_by: 'tar' })),
