@@ -73,7 +73,7 @@ record_own_files() {
 	{
 		[ ! -e $list ] || cut -c 67- $list
 		[ -z "${FILES:-}" ] || [ ! -d "$FILES/var" ] || find "$FILES/var" -type f -printf 'var/%P\n'
-		for data in var/lib/k0s var/lib/kubelet var/lib/rancher; do
+		for data in usr/local/share/ca-certificates var/lib/k0s var/lib/kubelet var/lib/rancher; do
 			[ ! -d /$data ] || find /$data -type f -printf "$data/%P\n"
 		done
 	} | while read -r path; do

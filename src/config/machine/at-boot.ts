@@ -9,7 +9,7 @@ import { stringify } from 'yaml'
 import { writeDurablySync } from '../../host/base/files/durable-file.ts'
 import { readPart } from '../../host/base/files/file-part.ts'
 import { diskPlaces, isEncrypted } from '../../host/os/encrypted-layout/paths.ts'
-import type { ConfigIssue } from '../config-error.ts'
+import { type ConfigIssue, NOWHERE } from '../config-error.ts'
 import { CLOUD_CONFIG, clearRecord, machineFileOf, unpackCarried } from './carried.ts'
 import { type MachineConfig, type MachinePart, readMachineFile } from './machine-config.ts'
 import { cloudInitOf, type NetworkInterface, nameOf, netplanOf, type UserIds } from './one-machine.ts'
@@ -61,13 +61,29 @@ export function applyCloudConfig(machine: Machine): readonly ConfigIssue[] {
     writeDurablySync(join(run, 'authorized-keys'), `${keys.join('\n')}\n`)
     return errors
   }
+  const usable = withoutTakenIds(config, userIds(root), errors)
   // In the recovery system, apply only the settings that are needed to log in. The cloud-config's files and commands
   // are skipped, because they may be the reason why the normal system failed to boot.
-  write(join(root, CLOUD_INIT), cloudInitOf(isRecovery ? loginPart(config) : config, ...accountsIn(root)))
+  write(join(root, CLOUD_INIT), cloudInitOf(isRecovery ? loginPart(usable) : usable, ...accountsIn(root)))
   if (isRecovery) return errors
   rename(machine, config)
   updateUnencryptedCopy(root)
   return errors
+}
+
+/** Drops each `uid` that an account of the image has. cloud-init would fail, and nobody could log in after an upgrade. */
+function withoutTakenIds(config: MachineConfig, { system }: UserIds, errors: ConfigIssue[]): MachineConfig {
+  const users = config.users?.map((user) => {
+    const holder = system.keys().find((name) => system.get(name) === user.uid)
+    if (holder === undefined || system.has(user.name)) return user
+    errors.push({
+      ...NOWHERE,
+      message: `${user.name} gets another user ID, because the image’s account ${holder} has ${user.uid}`,
+      hint: 'change `uid` in the cloud-config, or the ID in the image',
+    })
+    return { ...user, uid: undefined }
+  })
+  return { ...config, users }
 }
 
 /**

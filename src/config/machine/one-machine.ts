@@ -53,25 +53,17 @@ export function netplanOf(network: Network, interfaces: readonly NetworkInterfac
     if (called === undefined) continue
     const { dhcp4 = false, routes = [], parameters, link } = settings
     const below = lower.flatMap((each) => names.get(each) ?? [])
-    sections[section] = {
-      ...sections[section],
-      [called]: {
-        // Fall back to a link-local address if DHCP does not answer.
-        ...(dhcp4 && addresses.length === 0 && { 'link-local': ['ipv4', 'ipv6'] }),
-        ...settings,
-        ...(!isInternal &&
-          section !== 'tunnels' &&
-          (dhcp4 || addresses.some((each) => !each.includes(':'))) && {
-            routes: [...routes, fallbackRoute(index)],
-          }),
-        ...(section === 'wifis' && mac !== null && { match: undefined }),
-        ...(link === undefined ? below.length > 0 && { interfaces: below } : { link: below[0] }),
-        ...(parameters?.primary !== undefined &&
-          lower.includes(parameters.primary) && {
-            parameters: { ...parameters, primary: names.get(parameters.primary) },
-          }),
-      },
-    }
+    const entry: Record<string, unknown> = { ...settings }
+    // Fall back to a link-local address if DHCP does not answer.
+    if (dhcp4 && addresses.length === 0) entry['link-local'] ??= ['ipv4', 'ipv6']
+    const hasIpv4 = dhcp4 || addresses.some((each) => !each.includes(':'))
+    if (hasIpv4 && !isInternal && section !== 'tunnels') entry.routes = [...routes, fallbackRoute(index)]
+    if (section === 'wifis' && mac !== null) entry.match = undefined
+    if (link !== undefined) entry.link = below[0]
+    else if (below.length > 0) entry.interfaces = below
+    if (parameters?.primary !== undefined && lower.includes(parameters.primary))
+      entry.parameters = { ...parameters, primary: names.get(parameters.primary) }
+    sections[section] = { ...sections[section], [called]: entry }
   }
   const own = { version: 2, ...besideEntries(network), ...sections }
   return Object.keys(own).length === 1 ? null : { network: own }
@@ -85,6 +77,8 @@ export interface UserIds {
 }
 
 const FIRST_USER_ID = 1_000
+/** /usr/lib/muster/follow-image gives these IDs to the files of an account that does not exist at the moment. */
+const isSpare = (id: number): boolean => id >= 70_000 && id < 80_000
 
 export function cloudInitOf(
   config: MachineConfig,
@@ -98,7 +92,7 @@ export function cloudInitOf(
   const idOf = ({ name, uid, system }: Account): number | undefined => {
     if (uid !== undefined || system === true || ids.system.has(name)) return uid
     const owner = ids.homes.get(name) ?? 0
-    if (owner >= FIRST_USER_ID && ![...ids.system.values()].includes(owner)) return owner
+    if (owner >= FIRST_USER_ID && !isSpare(owner) && ![...ids.system.values()].includes(owner)) return owner
     let free = FIRST_USER_ID
     while (taken.has(free)) free += 1
     taken.add(free)

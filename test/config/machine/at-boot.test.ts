@@ -206,6 +206,19 @@ describe('the cloud-init configuration that muster generates at boot', () => {
     ])
   })
 
+  it('gives an account another UID, and reports it, if an account of the image has the configured one', () => {
+    files.write('etc/passwd', 'till:x:1000:1000::/home/till:/bin/sh\n')
+    expect(boot(`${HEAD}users: [{name: anna, uid: 1000}]`)).toMatchObject([
+      { message: expect.stringContaining('till has 1000') },
+    ])
+    expect(written(CLOUD_INIT).users).toMatchObject([{ uid: 1_001 }])
+  })
+
+  it('does not give an account the spare UID that its home has after an interrupted boot', () => {
+    const ids = { system: new Map([['till', 1_000]]), homes: new Map([['anna', 70_000]]) }
+    expect(cloudInitOf({ users: [{ name: 'anna' }] }, ids)).toMatchObject({ users: [{ uid: 1_001 }] })
+  })
+
   it('gives each account the UID of its existing home directory, and gives a new account an unused UID', () => {
     const ids = {
       system: new Map([['root', 0]]),
