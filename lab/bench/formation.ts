@@ -1,7 +1,7 @@
 /** Time from the first daemon's start until all have a mesh and a healthy datastore, alternating with the previous release. */
 import { isDistributed, isMeshed } from '../machines/view.ts'
 import { type Figure, inSeconds } from './figure.ts'
-import { type Bench, startAll, withLab, withPreviousRelease } from './setting.ts'
+import { type Bench, SHORT_SETTLE, startAll, withLab, withPreviousRelease } from './setting.ts'
 
 const TIMEOUT_MS = 120_000
 
@@ -27,10 +27,16 @@ export const formation = (bench: Bench): Promise<Figure[]> =>
   })
 
 const formCluster = (bench: Pick<Bench, 'program'>): Promise<Seconds> =>
-  withLab(bench, 3, 'etcd', async (setting) => {
-    const { watch } = setting
-    await startAll(setting)
-    const meshMs = await watch.until('mesh', (view) => isMeshed(view, 3), TIMEOUT_MS)
-    const etcdMs = await watch.until('etcd', (view) => isDistributed(view, 3), TIMEOUT_MS)
-    return { mesh: meshMs / 1_000, etcd: etcdMs / 1_000 }
-  })
+  withLab(
+    bench,
+    3,
+    'etcd',
+    async (setting) => {
+      const { watch } = setting
+      await startAll(setting)
+      const meshMs = await watch.until('mesh', (view) => isMeshed(view, 3), TIMEOUT_MS)
+      const etcdMs = await watch.until('etcd', (view) => isDistributed(view, 3), TIMEOUT_MS)
+      return { mesh: meshMs / 1_000, etcd: etcdMs / 1_000 }
+    },
+    { more: SHORT_SETTLE },
+  )

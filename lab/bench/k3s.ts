@@ -3,7 +3,7 @@ import { isDistributed, isReady, type LabView } from '../machines/view.ts'
 import { startByHand } from './by-hand.ts'
 import type { Figure } from './figure.ts'
 import { type BenchKubernetes, kubernetesOf } from './kubernetes.ts'
-import { type Bench, startAll, withLab } from './setting.ts'
+import { type Bench, SHORT_SETTLE, startAll, withLab } from './setting.ts'
 
 /** The timeout allows for the real k3s or k0s on a busy host. */
 const TIMEOUT_MS = 1_200_000
@@ -50,7 +50,7 @@ function byMuster(bench: Bench, { kind, settings, prepare }: BenchKubernetes): P
       await startAll(setting)
       return (await setting.watch.until('three ready servers', isFormed, TIMEOUT_MS)) / 1_000
     },
-    { settings },
+    { settings, more: SHORT_SETTLE },
   )
 }
 

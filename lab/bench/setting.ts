@@ -10,6 +10,9 @@ import { PREVIOUS_RELEASE, release } from '../machines/released.ts'
 import { isReady } from '../machines/view.ts'
 import { StatusWatch } from '../machines/watch.ts'
 
+/** Skips the fixed wait for further machines, so that a benchmark measures only the work of forming a cluster. */
+export const SHORT_SETTLE = { settle: '2s' }
+
 export interface Bench {
   readonly program: MusterProgram
   readonly runs: number
