@@ -119,6 +119,7 @@ const TESTED_ELSEWHERE: Readonly<Record<string, readonly ProblemRow[]>> = {
     'mesh.no-wireguard',
     'mesh.range-overlap',
   ],
+  'test/e2e/two-networks.slow.test.ts': ['mesh.lesser-path'],
   'test/features/dashboard/server.test.ts': ['page.address'],
   'test/host/observe/preflight/neighbours.test.ts': ['clock.differs.NAME'],
   'test/host/observe/preflight/preflight.test.ts': ['mesh.range-taken'],

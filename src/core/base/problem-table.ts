@@ -224,6 +224,7 @@ export const PROBLEMS = {
   'members.pods-range': 'The pod address range has few or no subnets left for new machines.',
 
   'mesh.failed': 'Setting up the mesh failed for a reason that muster does not recognise.',
+  'mesh.lesser-path': 'The mesh reaches a member over a fallback network, such as Wi-Fi.',
   'mesh.name-taken': 'The name of the mesh interface is already in use.',
   'mesh.no-ip': 'The command `ip` is missing.',
   'mesh.no-tun': '`/dev/net/tun` cannot be used, and wireguard-go needs it.',

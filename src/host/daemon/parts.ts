@@ -31,6 +31,7 @@ import {
   type ObservedAddressWatch,
   watchObservedAddress,
 } from '../net/mesh/nat-traversal/observed-address.ts'
+import { ipOf, parseAddress } from '../net/p2p/addresses/addresses.ts'
 import { ServersElsewhere } from '../net/p2p/addresses/other-sites.ts'
 import type { ClusterCaller } from '../net/rpc/collect.ts'
 import type { AskPeer } from '../net/rpc/peers.ts'
@@ -73,6 +74,7 @@ export function startMeshParts({
     ...report,
     interfaceName: config.interfaceName,
     listenPort: config.meshPort,
+    listenIps: config.listen.flatMap((text) => ipOf(parseAddress(text)) ?? []),
     privateKey: identity.wireguard.privateKey.reveal(),
     isInside,
     services: () => clusterCidrs(core.settings())['service-cidr'],

@@ -13,6 +13,7 @@ import {
   isVirtualOrTunnel,
 } from '../p2p/addresses/interfaces.ts'
 import { endpointAt } from './nat-traversal/observed-endpoints.ts'
+import { rankedInterfaces } from './preferred-path/lans.ts'
 
 const ENDPOINTS_MAX = 16
 const ADDRESSES_MAX = 32
@@ -21,25 +22,29 @@ export const PUNCHED_ENDPOINTS_MAX = 8
 /**
  * Builds the event that lists this machine's addresses: LAN first, then the user's VPNs, then virtual interfaces.
  * @param outside public endpoints, which are listed after the LAN endpoints
+ * @param ranked the LAN interfaces, best first, which determine the order of the LAN endpoints
  */
 export function addressesEvent(
   addresses: readonly Multiaddr[],
   meshPort: number,
   outside: readonly string[] = [],
   interfaces: Interfaces = networkInterfaces(),
+  ranked: readonly string[] = rankedInterfaces(interfaces),
 ): Event {
   const inner = addressesOn(isVirtualInterface, interfaces)
   const hidden = addressesOn(isVirtualOrTunnel, interfaces)
   const rank = (address: Multiaddr): number => {
     const ip = ipOf(address) ?? ''
-    return inner.has(ip) ? 2 : hidden.has(ip) ? 1 : 0
+    if (inner.has(ip)) return 2
+    return hidden.has(ip) ? 1 : 0
   }
   const ordered = addresses.toSorted((a, b) => rank(a) - rank(b))
   const ips = ipsOf(ordered)
   const ofLan = ordered.filter((address) => rank(address) === 0)
+  const lanEndpoints = bestFirst(ipsOf(ofLan), interfaces, ranked).map((ip) => endpointAt(ip, meshPort))
   const all = endpointsAt(ordered, meshPort)
   // Hole punching tries only the first few endpoints. Limit the LAN endpoints, so that the public ones are among those.
-  const near = endpointsAt(ofLan, meshPort).slice(0, Math.max(PUNCHED_ENDPOINTS_MAX - outside.length, 0))
+  const near = lanEndpoints.slice(0, Math.max(PUNCHED_ENDPOINTS_MAX - outside.length, 0))
   return {
     kind: 'addresses',
     addresses: ordered.slice(0, ADDRESSES_MAX).map(String),
@@ -51,6 +56,15 @@ export function addressesEvent(
       null,
     name: nodeName(hostname()),
   }
+}
+
+/** Sorts IPv4 before IPv6, so that one interface's many IPv6 addresses displace no other interface, and then by rank. */
+function bestFirst(ips: readonly string[], interfaces: Interfaces, ranked: readonly string[]): string[] {
+  const rankOf = (ip: string): number => {
+    const rank = ranked.findIndex((name) => interfaces[name]?.some(({ address }) => address === ip))
+    return rank === -1 ? ranked.length : rank
+  }
+  return ips.toSorted((a, b) => Number(isIPv4(b)) - Number(isIPv4(a)) || rankOf(a) - rankOf(b))
 }
 
 export const endpointsAt = (addresses: readonly Multiaddr[], meshPort: number): string[] =>

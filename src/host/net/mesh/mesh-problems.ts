@@ -114,6 +114,13 @@ export const toolFailed = (what: string, output: string): MeshError =>
     'muster keeps trying; if the problem persists, report it with the output of `ip link` and `wg show`',
   )
 
+export const lesserPaths = (paths: readonly string[]): HostProblem => ({
+  code: 'mesh.lesser-path',
+  severity: 'warning',
+  message: `the mesh is not using the preferred network, and may be slower: it reaches ${paths.join(', ')}`,
+  hint: 'check the cables, switch ports and firewalls at both ends; the mesh returns once that network is stable, if both machines run muster 0.8.0 or later. If you disconnected the network on purpose, restart muster on that machine',
+})
+
 export function problemOf(error: unknown): HostProblem {
   if (error instanceof MeshError) return error.problem
   return toolFailed('the mesh', errorText(error)).problem

@@ -124,5 +124,7 @@ export const POLL_BUSY_MS = 1_000
  * interface's counters do not reveal that a single peer has stopped answering.
  */
 export const POLL_ACTIVE_MS = 5_000
+/** How often a better endpoint than the one in use is probed. */
+export const BETTER_PROBE_MS = 2_000
 /** The minimum interval between the keepalives that announce a local address change to all peers. */
 export const ROAMING_INTERVAL_MS = 3_000

@@ -3,6 +3,7 @@
  * observed state (MeshFacts). A single loop makes one change at a time and retries failures.
  */
 import { networkInterfaces } from 'node:os'
+import { setTimeout as sleep } from 'node:timers/promises'
 import { backOffMs } from '../../../core/base/back-off.ts'
 import type { NodeId } from '../../../core/base/ids.ts'
 import type { HostProblem } from '../../../core/base/problem.ts'
@@ -16,8 +17,9 @@ import type { IsClusterInternal } from '../p2p/addresses/cluster-internal.ts'
 import { ownEndpoints } from './endpoints.ts'
 import { InterfaceActivity } from './interface-activity.ts'
 import { KernelRoutes } from './kernel-routes.ts'
-import { portTaken, problemOf, toolFailed } from './mesh-problems.ts'
+import { lesserPaths, portTaken, problemOf, toolFailed } from './mesh-problems.ts'
 import {
+  BETTER_PROBE_MS,
   FAST_PHASE_MS,
   MISSING_PHASE_MS,
   OVERLAP_RETRY_MS,
@@ -33,12 +35,14 @@ import {
 import type { TunnelNetwork } from './nat-traversal/peer-tunnel.ts'
 import { type IpLink, linkCommands, linkNamed } from './network-survey.ts'
 import { type NetworkTool, runNetworkTool } from './network-tools.ts'
-import type { NatTypeOf, RouteChange } from './peer-path.ts'
+import type { NatTypeOf, PeerPath, RouteChange } from './peer-path.ts'
 import { PeerPaths } from './peer-paths.ts'
 import { type PodRoutes, podRoutesIn, readKernelRoutes, uplinksIn } from './pod-routes.ts'
+import { type Lan, lanOf, readLans } from './preferred-path/lans.ts'
+import type { Move } from './preferred-path/preferred-path.ts'
 import { freeMeshRange } from './range-conflict.ts'
 import { addressesOutsideMesh, Roaming } from './roaming.ts'
-import { interfaceOrderKey, trafficOf, usablePeers } from './usable-peers.ts'
+import { hostOfEndpoint, interfaceOrderKey, trafficOf, usablePeers } from './usable-peers.ts'
 import {
   beaconArguments,
   endpointArguments,
@@ -83,6 +87,8 @@ type AddressListener = (address: string | null) => void
 export interface MeshOptions {
   readonly interfaceName: string
   readonly listenPort: number
+  /** The IPs of the `listen` setting, whose interfaces the mesh prefers. The default is all addresses. */
+  readonly listenIps?: readonly string[]
   /** The WireGuard private key. It is passed to `wg` only on standard input. */
   readonly privateKey: Uint8Array
   /** Tests whether an IP is cluster-internal. Using such an IP as a WireGuard endpoint would create a routing loop. */
@@ -122,6 +128,7 @@ class MeshReconciler implements Mesh {
   readonly #beacons = new Set<string>()
   #routes = ''
   #uplinks = ''
+  #lans: readonly Lan[] = []
   #podRoutes: PodRoutes = new Map()
   #problem: HostProblem | null = null
   #facts: MeshFacts = { up: false, peers: [], problems: [] }
@@ -155,6 +162,7 @@ class MeshReconciler implements Mesh {
         const key = this.#paths.to(peer)?.peer.publicKey ?? ''
         return (await readDump(this.#name))?.peers.get(key)?.endpoint ?? null
       },
+      move: (path, move) => this.#queue.run(() => this.#move(path, move)),
       routes: () => this.#routes,
       uplinks: () => this.#uplinks,
       onNews: () => {
@@ -234,6 +242,7 @@ class MeshReconciler implements Mesh {
   async stop(keep: boolean): Promise<void> {
     await this.#loop.stop()
     this.#paths.stop()
+    await this.#queue.idle()
     if (keep) return
     await removeInterface(this.#name).catch((error: unknown) => {
       const { code, message, hint } = problemOf(error)
@@ -298,10 +307,15 @@ class MeshReconciler implements Mesh {
     const routes = readKernelRoutes()
     if (routes === this.#routes) return false
     this.#routes = routes
+    this.#isPollRequested ||= JSON.stringify(this.#readLans()) !== JSON.stringify(this.#lans)
     this.#uplinks = JSON.stringify(uplinksIn(routes))
     const before = JSON.stringify([...this.#podRoutes])
     this.#podRoutes = podRoutesIn(routes, this.#name, cidr)
     return JSON.stringify([...this.#podRoutes]) !== before
+  }
+
+  #readLans(): Lan[] {
+    return readLans(this.#options.listenIps ?? ['0.0.0.0', '::'], networkInterfaces())
   }
 
   get #nextPollAt(): number {
@@ -361,7 +375,8 @@ class MeshReconciler implements Mesh {
     const dump = await readDump(this.#name)
     if (dump === null)
       throw toolFailed(`wg show ${this.#name}`, 'there is no WireGuard interface of that name')
-    const [now, wall] = [performance.now(), Date.now()]
+    const now = performance.now()
+    const wall = Date.now()
     this.#polledAt = now
     const own = ownEndpoints(this.#options.listenPort)
     const steps = this.#paths.all.map((path) => {
@@ -378,7 +393,8 @@ class MeshReconciler implements Mesh {
     }))
     await this.#set({ publicKey: this.#ownKey, listenPort: this.#options.listenPort, peers: wanted }, dump)
 
-    for (const { path, step } of steps) path.take(step, now)
+    this.#lans = this.#readLans()
+    for (const { path, step } of steps) path.take(step, this.#lans, now)
     this.#activity.recordPoll(readPacketCounters(this.#name), this.#paths.isDoubtful, now)
     this.#pollAt = Math.max(Math.min(now + this.#pollMs(now), this.#paths.punchAt), this.#earliestPollAt)
     if (this.#madeAt !== null && now - this.#madeAt > STABLE_MS) this.#failures = 0
@@ -390,6 +406,27 @@ class MeshReconciler implements Mesh {
     await this.#wgSet(endpointArguments(key, endpoint, isNow))
   }
 
+  /**
+   * Moves a working path to another endpoint. WireGuard replies to wherever the last packet came from, so packets that
+   * are queued on a busy path undo the move. Draining stops the peer's traffic until each direction is empty.
+   */
+  async #move({ peer, isPunching }: PeerPath, { endpoint, drainMs }: Move): Promise<void> {
+    if (isPunching || this.#paths.tunnelNetwork === null || this.#paths.to(peer.id) === null) return
+    this.#options.log('info', 'mesh.path.moving', { id: peer.id, endpoint, drainMs })
+    try {
+      if (drainMs > 0) {
+        await this.#wgSet(['peer', peer.publicKey, 'allowed-ips', ''])
+        await sleep(drainMs)
+        await this.#setEndpoint(peer.id, endpoint, true)
+        await sleep(drainMs)
+      }
+      await this.#setEndpoint(peer.id, endpoint, true)
+    } finally {
+      // The poll restores the allowed IPs.
+      await this.#poll()
+    }
+  }
+
   /** Sends a keepalive on every working path, so that peers learn this machine's current address. */
   async #sendKeepalives(): Promise<void> {
     const paths = this.#paths.all.filter(({ isWorking, isPunching }) => isWorking && !isPunching)
@@ -398,7 +435,8 @@ class MeshReconciler implements Mesh {
   }
 
   async #set(wanted: WantedInterface, dump: WireguardDump): Promise<void> {
-    const { args, needsKey } = wgSetArguments({ ...wanted, beacons: this.#beacons }, dump)
+    const probeKeys = this.#paths.probes.acceptedKeys(performance.now())
+    const { args, needsKey } = wgSetArguments({ ...wanted, probeKeys, beacons: this.#beacons }, dump)
     if (args.length === 0) return
     this.#options.count('mesh.wg.set')
     const secret = { secret: `${keyText(this.#options.privateKey)}\n` }
@@ -410,9 +448,12 @@ class MeshReconciler implements Mesh {
   }
 
   #pollMs(now: number): number {
-    if (this.#paths.all.every(({ isWorking }) => isWorking)) return POLL_QUIET_MS
+    const areAllWorking = this.#paths.all.every(({ isWorking }) => isWorking)
     const since = now - this.#changedAt
-    return since < FAST_PHASE_MS ? POLL_FAST_MS : since < MISSING_PHASE_MS ? POLL_MISSING_MS : POLL_ABSENT_MS
+    if (!areAllWorking && since < FAST_PHASE_MS) return POLL_FAST_MS
+    if (this.#paths.all.some(({ preferred }) => preferred.isUnsettled)) return BETTER_PROBE_MS
+    if (areAllWorking) return POLL_QUIET_MS
+    return since < MISSING_PHASE_MS ? POLL_MISSING_MS : POLL_ABSENT_MS
   }
 
   #checkResult(tool: NetworkTool, outcome: ProgramOutcome): void {
@@ -455,6 +496,15 @@ class MeshReconciler implements Mesh {
     this.#problem = null
   }
 
+  #pathProblems({ peers }: MeshOrder): HostProblem[] {
+    const paths = peers.flatMap(({ id, name }) => {
+      const endpoint = this.#paths.to(id)?.preferred.lesser ?? null
+      if (endpoint === null) return []
+      return `${name} at ${hostOfEndpoint(endpoint)} via ${lanOf(endpoint, this.#lans)?.name ?? 'a router or VPN'}`
+    })
+    return paths.length === 0 ? [] : [lesserPaths(paths)]
+  }
+
   #report(order: MeshOrder): void {
     const none = order.mode === 'none'
     const hasAddress = this.#applied?.address === order.address
@@ -469,7 +519,7 @@ class MeshReconciler implements Mesh {
         if (none) return this.#paths.factsWithoutMesh(id)
         return this.#paths.to(id)?.facts ?? { id, path: 'none' }
       }),
-      problems: this.#problem === null ? [] : [this.#problem],
+      problems: this.#problem === null ? this.#pathProblems(order) : [this.#problem],
     }
     if (JSON.stringify(facts) === JSON.stringify(this.#facts)) return
     this.#facts = facts

@@ -6,6 +6,7 @@
  * At each poll, the mesh calls `next` to compute a step, applies the step to WireGuard, and records it with `take`.
  */
 import { setTimeout as sleep } from 'node:timers/promises'
+import { errorText } from '../../../core/base/error-text.ts'
 import type { NodeId } from '../../../core/base/ids.ts'
 import { type MeshFacts, type PathKind, RENDEZVOUS, type RelayFacts } from '../../../core/plan/orders.ts'
 import type { WriteLog } from '../../base/log/log.ts'
@@ -20,7 +21,7 @@ import {
 } from './endpoint-choice.ts'
 import { PUNCHED_ENDPOINTS_MAX } from './endpoints.ts'
 import { haveCommonIpVersion } from './ip-version.ts'
-import { PUNCH_PROBE_MS, TUNNEL_AFTER_MS } from './mesh-timing.ts'
+import { BETTER_PROBE_MS, PUNCH_PROBE_MS, TUNNEL_AFTER_MS } from './mesh-timing.ts'
 import { type EndpointControl, HolePunching, type PunchingResult } from './nat-traversal/hole-punching.ts'
 import type { NatType } from './nat-traversal/observed-endpoints.ts'
 import { PeerTunnel, type TunnelNetwork } from './nat-traversal/peer-tunnel.ts'
@@ -35,6 +36,9 @@ import {
   type PathHealth,
 } from './path-health.ts'
 import { type DatagramRoute, DISCARD_PORT, PathMtu, type PathMtuOptions } from './path-mtu.ts'
+import type { EndpointProbes } from './preferred-path/endpoint-probes.ts'
+import type { Lan } from './preferred-path/lans.ts'
+import { type Move, PreferredPath } from './preferred-path/preferred-path.ts'
 import type { UsablePeer } from './usable-peers.ts'
 import type { WireguardPeer } from './wg.ts'
 
@@ -60,6 +64,7 @@ export interface PeerPathOptions extends PathMtuOptions {
    */
   setEndpoint(peer: NodeId, endpoint: string | null, isNow: boolean): Promise<void>
   endpoint(peer: NodeId): Promise<string | null>
+  move(path: PeerPath, move: Move): Promise<void>
   onNews(): void
   readonly log: WriteLog
   count(counter: string): void
@@ -71,6 +76,7 @@ export interface SharedPathState {
   readonly network: TunnelNetwork | null
   readonly natOf: NatTypeOf
   readonly roundTrips: RoundTrips<{ readonly address: string }>
+  readonly probes: EndpointProbes
   kindOf(peer: NodeId): PathKind | null
   onUnconnected(path: PeerPath): void
 }
@@ -78,6 +84,8 @@ export interface SharedPathState {
 export class PeerPath {
   peer: UsablePeer
   unconnectedSince: number | null = null
+  preferred = new PreferredPath()
+  #probeAt = 0
   readonly #ports: PeerPathOptions
   readonly #shared: SharedPathState
   readonly #mtu: PathMtu
@@ -146,7 +154,7 @@ export class PeerPath {
     return this.isPunching ? { ...step, path: this.kind ?? 'none', endpoint: null } : step
   }
 
-  take(step: PathStep, now: number): void {
+  take(step: PathStep, lans: readonly Lan[], now: number): void {
     const { path: kind, candidates, seen } = step
     this.#search = step.state
     if (this.isPunching) return
@@ -161,6 +169,8 @@ export class PeerPath {
     const route = this.#routeOf(kind, seen?.endpoint ?? null, step.why)
     this.recordRoute(route)
     this.#mtu.saw(route, seen?.sentBytes ?? 0)
+    this.preferred.observe(kind === 'direct' ? route.endpoint : null, candidates, lans, now)
+    if (this.preferred.better.length > 0 && now >= this.#probeAt) void this.#probeBetter(now)
     if (becameUnresponsive(before, health)) this.#shared.network?.suspect(this.peer.id)
     if (this.#shared.network !== null) this.#updateTunnel(health, isTunnelEndpoint(seen?.endpoint ?? ''), now)
   }
@@ -207,6 +217,8 @@ export class PeerPath {
   noteSession(session: string | null, isUp: boolean): void {
     const before = this.#session ?? session
     this.#session = session
+    // A restarted peer may have given up a network on purpose.
+    if (before !== session) this.preferred = new PreferredPath()
     if (isUp && before !== session) isUdpRefused(this.peer.address, DISCARD_PORT).catch(() => undefined)
   }
 
@@ -230,6 +242,20 @@ export class PeerPath {
 
   get #tcpTunnel(): TcpTunnel | null {
     return this.#tunnel?.line ?? null
+  }
+
+  async #probeBetter(now: number): Promise<void> {
+    const { network, probes } = this.#shared
+    if (network === null) return
+    this.#probeAt = Number.POSITIVE_INFINITY
+    try {
+      const answering = await probes.firstAnswering(network, this.peer, this.preferred.better)
+      const move = this.preferred.probed(answering, performance.now())
+      if (move !== null) await this.#ports.move(this, move)
+    } catch (error) {
+      this.#ports.log('warn', 'mesh.path.move-failed', { id: this.peer.id, message: errorText(error) })
+    }
+    this.#probeAt = now + BETTER_PROBE_MS
   }
 
   #updateTunnel(health: PathHealth, usesTunnel: boolean, now: number): void {
@@ -327,7 +353,9 @@ export class PeerPath {
     const isSymmetric = [null, id].some((machine) => this.#shared.natOf(machine) === 'symmetric')
     const own = addressesOn((name) => name !== this.#ports.interfaceName && !isVirtualOrTunnel(name))
     const isApart = !heard && !haveCommonIpVersion(this.#candidates, own)
-    this.#whyRelayed = isApart ? 'ip-version' : isSymmetric ? 'symmetric-nat' : heard ? 'one-way' : 'blocked'
+    if (isApart) this.#whyRelayed = 'ip-version'
+    else if (isSymmetric) this.#whyRelayed = 'symmetric-nat'
+    else this.#whyRelayed = heard ? 'one-way' : 'blocked'
     this.#ports.count(direct ? 'mesh.search.direct' : 'mesh.search.vain')
     this.#ports.log('debug', 'mesh.search', { id, direct, heard })
     this.#ports.onNews()
@@ -339,5 +367,7 @@ export class PeerPath {
  * not blocked, so their NAT routers are the cause. Otherwise a firewall blocks UDP, either at the rendezvous server or
  * at one of the machines.
  */
-const blockedBy = (via: RelayFacts['via'], isOpen: boolean): RelayFacts['obstacle'] =>
-  isOpen ? 'routers' : via === RENDEZVOUS ? 'rendezvous' : 'blocked'
+function blockedBy(via: RelayFacts['via'], isOpen: boolean): RelayFacts['obstacle'] {
+  if (isOpen) return 'routers'
+  return via === RENDEZVOUS ? 'rendezvous' : 'blocked'
+}

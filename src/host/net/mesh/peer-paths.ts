@@ -13,6 +13,7 @@ import {
   type RouteChange,
   type SharedPathState,
 } from './peer-path.ts'
+import { EndpointProbes } from './preferred-path/endpoint-probes.ts'
 import type { UsablePeer } from './usable-peers.ts'
 
 /**
@@ -33,6 +34,7 @@ export class PeerPaths implements SharedPathState {
   #mayTunnel = false
   network: TunnelNetwork | null = null
   natOf: NatTypeOf = () => null
+  readonly probes = new EndpointProbes(() => this.#ports.onNews())
   readonly roundTrips: SharedPathState['roundTrips']
 
   constructor(ports: PeerPathOptions) {
@@ -93,6 +95,7 @@ export class PeerPaths implements SharedPathState {
       stream.abort(new Error('not a member of the mesh'))
     }
     await network.streams.handle(TUNNEL_PROTOCOL, TUNNEL_STREAMS_MAX, accept)
+    await this.probes.serve(network, (id) => this.to(id)?.peer)
   }
 
   /** Replaces the set of peers. A peer whose key or address has changed is treated as a new machine. */

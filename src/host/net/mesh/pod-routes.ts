@@ -18,14 +18,17 @@ interface KernelRoute {
   readonly device: string
   readonly destination: string
   readonly gateway: string
+  readonly metric: number
   readonly mask: string
 }
 
 /** Parses a routing table in the format of /proc/net/route (see proc(5)). */
 export const parseKernelRoutes = (table: string): KernelRoute[] =>
   table.split('\n').map((line) => {
-    const [device = '', destination = '', gateway = '', , , , , mask = ''] = line.trim().split(/\s+/)
-    return { device, destination, gateway, mask }
+    const [device = '', destination = '', gateway = '', , , , metric = '', mask = ''] = line
+      .trim()
+      .split(/\s+/)
+    return { device, destination, gateway, metric: Number(metric), mask }
   })
 
 /** Whether a hex field of /proc/net/route is zero, which means no gateway or a default route. */
@@ -39,7 +42,8 @@ export function podRoutesIn(table: string, name: string, cidr: string): PodRoute
   for (const { device, destination, gateway, mask } of parseKernelRoutes(table)) {
     if (device !== name || isZero(gateway) || isZero(mask)) continue
     const length = addressIn(mask)?.prefixLengthFromSubnetMask() ?? null
-    const [range, via] = [addressIn(destination), addressIn(gateway)]
+    const range = addressIn(destination)
+    const via = addressIn(gateway)
     if (length === null || range === null || via === null || !via.match(mesh)) continue
     if (length >= mesh[1] ? range.match(mesh) : mesh[0].match([range, length])) continue
     const text = `${range.toString()}/${length}`
@@ -74,6 +78,17 @@ export const uplinksIn = (table: string): Uplink[] =>
       gateway: isZero(gateway) ? null : (addressIn(gateway)?.toString() ?? null),
       isDefault: isZero(mask),
     }))
+
+/** Maps each interface to the metric of its best default route, or else to the metric set on its subnet's route. */
+export function interfaceMetrics(table: string = readTextOrNull(ROUTES) ?? ''): ReadonlyMap<string, number> {
+  const routes = parseKernelRoutes(table)
+  const defaults = routes.filter(({ mask }) => mask === '00000000')
+  const subnets = routes.filter(({ gateway, metric }) => isZero(gateway) && metric > 0)
+  const metrics = new Map<string, number>()
+  for (const { device, metric } of [...defaults, ...subnets])
+    if (!metrics.has(device)) metrics.set(device, metric)
+  return metrics
+}
 
 export const defaultRoutes = (): Uplink[] =>
   uplinksIn(readTextOrNull(ROUTES) ?? '').filter(({ isDefault }) => isDefault)

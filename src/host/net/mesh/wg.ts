@@ -82,6 +82,8 @@ export interface WantedInterface {
    * The public keys of dummy WireGuard peers that must be kept, because muster uses them to discover its public port.
    */
   readonly beacons?: ReadonlySet<string>
+  /** The public keys with which other members probe this machine's endpoints. They get no allowed IPs. */
+  readonly probeKeys?: readonly string[]
 }
 
 export interface WgSetArguments {
@@ -100,6 +102,10 @@ export function wgSetArguments(wanted: WantedInterface, actual: WireguardDump): 
   if (needsKey) args.push('private-key', '/proc/self/fd/0')
   if (actual.listenPort !== wanted.listenPort) args.push('listen-port', `${wanted.listenPort}`)
   const keys = new Set([...wanted.peers.map((peer) => peer.publicKey), ...(wanted.beacons ?? [])])
+  for (const key of wanted.probeKeys ?? []) {
+    if (!keys.has(key) && !actual.peers.has(key)) args.push('peer', key)
+    keys.add(key)
+  }
   // Remove old peers first, so that their addresses can be assigned to other peers.
   for (const key of actual.peers.keys()) if (!keys.has(key)) args.push('peer', key, 'remove')
   for (const peer of wanted.peers) args.push(...peerChange(peer, actual.peers.get(peer.publicKey)))

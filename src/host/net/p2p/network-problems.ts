@@ -3,6 +3,7 @@ import { hostname, networkInterfaces } from 'node:os'
 import type { Multiaddr } from '@multiformats/multiaddr'
 import type { HostProblem } from '../../../core/base/problem.ts'
 import { pollEvery } from '../../base/shared-timer.ts'
+import { rankedInterfaces } from '../mesh/preferred-path/lans.ts'
 import { ipOf } from './addresses/addresses.ts'
 import { addressesOn, isVirtualInterface } from './addresses/interfaces.ts'
 import type { FailingAddress, Redial } from './dialling/redial.ts'
@@ -60,7 +61,9 @@ export function watchNetworkProblems(options: NetworkProblemsOptions): NetworkPr
   let seenAt = Number.NEGATIVE_INFINITY
   const check = async (isForced: boolean): Promise<void> => {
     const now = performance.now()
-    const interfaces = JSON.stringify([hostname(), networkInterfaces(), multicast?.error()?.message])
+    const local = networkInterfaces()
+    const ranked = rankedInterfaces(local)
+    const interfaces = JSON.stringify([hostname(), local, ranked, multicast?.error()?.message])
     // Recompute this machine's advertised addresses only if its network interfaces changed or a full check is due.
     // Recomputing costs ten times as much CPU time as comparing the interfaces.
     if (!isForced && interfaces === seen && now - seenAt < FULL_CHECK_MS) return
@@ -68,7 +71,7 @@ export function watchNetworkProblems(options: NetworkProblemsOptions): NetworkPr
     seenAt = now
     const own = addresses()
     const names = labels()
-    const text = [...names, ...own.map(String).sort()].join()
+    const text = [...names, ...ranked, ...own.map(String).sort()].join()
     if (text !== reported) onAddresses(own)
     reported = text
     // Ignore virtual interfaces when deciding whether this machine has moved to another network. Docker's bridge

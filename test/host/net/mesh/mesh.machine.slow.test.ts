@@ -1,6 +1,6 @@
 import { describe, expect, vi } from 'vitest'
+import { initiationAt } from '../../../../src/host/net/mesh/preferred-path/initiation.ts'
 import { wireguardKeys } from '../../../../src/host/state/identity/wireguard-keys.ts'
-import { initiationAt } from './initiation.ts'
 import {
   answerTo,
   BEFORE_KEYS_EXPIRE,

@@ -3,6 +3,7 @@ import { expect, it } from 'vitest'
 import { nodeId } from '../../../../src/core/base/ids.ts'
 import type { DatagramRoute } from '../../../../src/host/net/mesh/path-mtu.ts'
 import { PeerPath } from '../../../../src/host/net/mesh/peer-path.ts'
+import { EndpointProbes } from '../../../../src/host/net/mesh/preferred-path/endpoint-probes.ts'
 import type { WireguardPeer } from '../../../../src/host/net/mesh/wg.ts'
 import { RoundTrips } from '../../../../src/host/net/p2p/latency/round-trips.ts'
 
@@ -27,6 +28,7 @@ const make = (): PeerPath =>
       wireguardPort: 51_871,
       setEndpoint: async () => undefined,
       endpoint: async () => null,
+      move: async () => undefined,
       onNews: () => undefined,
       routes: () => '',
       uplinks: () => '',
@@ -38,6 +40,7 @@ const make = (): PeerPath =>
       tunnelNetwork: null,
       natOf: () => null,
       roundTrips: new RoundTrips(async () => undefined),
+      probes: new EndpointProbes(() => undefined),
       kindOf: () => null,
       onUnconnected: () => undefined,
     },
@@ -48,7 +51,7 @@ function poll(path: PeerPath, now: number, seen: Partial<WireguardPeer> | null, 
   const none = { allowedIps: [], keepaliveS: 25, receivedBytes: 0, sentBytes: 0 }
   const shown = seen && { endpoint: null, handshakeS: null, ...none, ...seen }
   const step = path.next(shown, new Set(own), false, now, WALL_S * 1_000 + now)
-  path.take(step, now)
+  path.take(step, [], now)
   return step.endpoint
 }
 

@@ -1,0 +1,115 @@
+/**
+ * Tests whether a peer's WireGuard answers at an endpoint, without disturbing the path in use. The probe is a handshake
+ * initiation with a throwaway key, which the peer adds to WireGuard without allowed IPs. With the machine's own key,
+ * it would redirect the peer's traffic to the probing socket. The peer probes back, because a firewall may block the
+ * mesh port on only one machine.
+ */
+import { randomBytes } from 'node:crypto'
+import { createSocket } from 'node:dgram'
+import { once } from 'node:events'
+import { networkInterfaces } from 'node:os'
+import * as z from 'zod'
+import type { NodeId } from '../../../../core/base/ids.ts'
+import { keyText, type WireguardKeys, wireguardKeys } from '../../../state/identity/wireguard-keys.ts'
+import { jsonCodec } from '../../p2p/streams/typed-stream.ts'
+import { type RequestType, respond, sendRequest, viaPeer } from '../../rpc/exchange.ts'
+import type { TunnelNetwork } from '../nat-traversal/peer-tunnel.ts'
+import { hostOfEndpoint, type UsablePeer } from '../usable-peers.ts'
+import { initiationAt, isResponseTo } from './initiation.ts'
+import { lanOf, readLans } from './lans.ts'
+
+const ANSWER_MS = 1_000
+const KEY_KEPT_MS = 60_000
+const key = z.hex().length(64)
+/** `reached` is the receiver's endpoint that has answered. It asks for a probe in the other direction. */
+const requestSchema = z.object({ key, reached: z.string().max(64).nullable() })
+const responseSchema = z.object({ key, isReachedBack: z.boolean() })
+const PROBE: RequestType<z.infer<typeof requestSchema>, z.infer<typeof responseSchema>> = {
+  protocol: '/muster/endpoint-probe/1',
+  codec: jsonCodec({ frameBytesMax: 512 }),
+  request: requestSchema,
+  response: responseSchema,
+  streamsMax: 2,
+  timeoutMs: 3 * ANSWER_MS,
+}
+
+export class EndpointProbes {
+  readonly #keys = wireguardKeys(randomBytes(32))
+  /** Probes that a peer asks for have their own key, because WireGuard ignores a second initiation within 20 ms. */
+  readonly #reverseKeys = wireguardKeys(randomBytes(32))
+  readonly #accepted = new Map<string, { readonly key: string; readonly at: number }>()
+  readonly #onNewKey: () => void
+
+  constructor(onNewKey: () => void) {
+    this.#onNewKey = onNewKey
+  }
+
+  /** Returns the probe keys of other members that this machine's WireGuard must answer. */
+  acceptedKeys(now: number): string[] {
+    for (const [owner, { at }] of this.#accepted) if (now - at > KEY_KEPT_MS) this.#accepted.delete(owner)
+    return [...this.#accepted.values()].map(({ key }) => keyText(Buffer.from(key, 'hex')))
+  }
+
+  async serve({ streams }: TunnelNetwork, peerOf: (id: NodeId) => UsablePeer | undefined): Promise<void> {
+    await streams.handle(PROBE.protocol, PROBE.streamsMax, (from, stream) => {
+      void respond(stream, PROBE, async ({ key, reached }) => {
+        const peer = peerOf(from)
+        if (peer === undefined) throw new Error('not a member of the mesh')
+        this.#accept(from, key)
+        const isReachedBack = reached !== null && (await this.#probeBack(peer, reached))
+        return { key: hexOf(this.#reverseKeys), isReachedBack }
+      })
+    })
+  }
+
+  /** Returns the first endpoint whose network works in both directions. Releases up to 0.7.0 never answer. */
+  async firstAnswering(
+    network: TunnelNetwork,
+    peer: UsablePeer,
+    endpoints: readonly string[],
+  ): Promise<string | null> {
+    if (network.routeTo(peer.id) === null) network.dial(peer.id, [])
+    const ask = (reached: string | null) =>
+      sendRequest(viaPeer(network.streams, peer.id), PROBE, { key: hexOf(this.#keys), reached }).catch(
+        () => null,
+      )
+    const response = await ask(null)
+    if (response === null) return null
+    this.#accept(`${peer.id} reverse`, response.key)
+    for (const endpoint of endpoints)
+      if ((await answers(this.#keys, peer, endpoint)) && (await ask(endpoint))?.isReachedBack) return endpoint
+    return null
+  }
+
+  #accept(owner: string, key: string): void {
+    if (this.#accepted.get(owner)?.key !== key) this.#onNewKey()
+    this.#accepted.set(owner, { key, at: performance.now() })
+  }
+
+  async #probeBack(peer: UsablePeer, reached: string): Promise<boolean> {
+    const lans = readLans([], networkInterfaces())
+    const lan = lanOf(reached, lans)
+    const endpoint = lan && peer.candidates.find((each) => lanOf(each, lans) === lan)
+    return endpoint !== undefined && (await answers(this.#reverseKeys, peer, endpoint))
+  }
+}
+
+const hexOf = ({ publicKey }: WireguardKeys): string => Buffer.from(publicKey).toString('hex')
+
+async function answers(keys: WireguardKeys, { publicKey }: UsablePeer, endpoint: string): Promise<boolean> {
+  const socket = createSocket(endpoint.startsWith('[') ? 'udp6' : 'udp4')
+  try {
+    // WireGuard only requires that a key's timestamps increase, so the monotonic clock will do.
+    const initiation = initiationAt(performance.now(), keys, Buffer.from(publicKey, 'base64'))
+    // A connected socket ignores a reply from another of the peer's addresses, to which WireGuard would roam.
+    socket.connect(Number(endpoint.split(':').at(-1)), hostOfEndpoint(endpoint))
+    await once(socket, 'connect')
+    socket.send(initiation)
+    const [reply] = await once(socket, 'message', { signal: AbortSignal.timeout(ANSWER_MS) })
+    return isResponseTo(initiation, reply)
+  } catch {
+    return false
+  } finally {
+    socket.close()
+  }
+}
