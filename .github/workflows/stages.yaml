@@ -38,7 +38,7 @@ jobs:
     timeout-minutes: 120
     container:
       image: node:20-bookworm
-      # The tests create machines from namespaces, control groups, mounts and loop devices.
+      # The tests create machines from namespaces, control groups, mounts, loop devices and the runner's /dev/kvm.
       options: --privileged --init --volume /dev:/dev --volume /lib/modules:/lib/modules:ro --volume /tmp --volume /var/tmp
     env:
       STAGE: ${{ matrix.stage }}

@@ -6,7 +6,6 @@ import { constants, mkdirSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { execa } from 'execa'
 import { afterAll, beforeAll, describe, expect } from 'vitest'
-import { parseDocument } from 'yaml'
 import { InstallLan } from '../../lab/boot/install-lan.ts'
 import { Laptop, USER } from '../../lab/boot/laptop.ts'
 import { buildMuster } from '../../lab/boot/muster-build.ts'
@@ -19,13 +18,12 @@ import { fillPlaceholders } from '../../lab/manual/pages.ts'
 import { shellWord } from '../../src/core/base/shell-quoted.ts'
 import { useSharedDirectory } from '../directories.ts'
 import { leaveOut } from '../left-out.ts'
-import { SCENARIO, SHOP_FILE } from './end-to-end-script.ts'
+import { SCENARIO } from './end-to-end-script.ts'
+import { ADDRESS, APP_FILE, machinesFile } from './machines-file.ts'
 import { stepsOf } from './steps.ts'
 
 /** The directory that keeps the logs of the laptop's terminal and the machine's console after the run. */
 const RECORDS = join(import.meta.dirname, '../../dist/end-to-end-with-app')
-/** The shared address in the documented machines.yaml. */
-const ADDRESS = '192.0.2.10'
 const STEP_MS = 2 * 3_600_000
 const LONG_WAIT = { timeoutMs: STEP_MS, everyMs: 15_000 }
 const SLOWER = 6
@@ -34,23 +32,6 @@ const k3s = fileIn(process.env, 'K3S_BIN')
 const images = fileIn(process.env, 'K3S_IMAGES', constants.R_OK)
 if (k3s === null || images === null) leaveOut('from a blank machine to an app', 'K3S_BIN and K3S_IMAGES')
 else describe('from a blank machine to an app', () => runScenario(k3s, images))
-
-/** Returns the documented machines.yaml with the tested k3s, its images, and an SSH key for debugging. */
-function machinesFile(token: string, release: object, sshKey: string): string {
-  const file = parseDocument(fillPlaceholders(SHOP_FILE, { 'muster1…': token }))
-  const distribution = { ...release, args: [WITHOUT_METRICS] }
-  for (const [key, value] of Object.entries(distribution)) file.setIn(['muster', 'distribution', key], value)
-  file.set('image', { virtual: true, files: 'files' })
-  file.set('ssh_authorized_keys', [sshKey])
-  // The lab's DHCP server offers no DNS server, so k3s would otherwise fall back to Google's public DNS.
-  const nic = {
-    match: { macaddress: InstallLan.interfaceOf(1) },
-    dhcp4: true,
-    nameservers: { addresses: ['192.0.2.254'] },
-  }
-  file.set('network', { version: 2, ethernets: { one: nic } })
-  return file.toString({ defaultStringType: 'QUOTE_DOUBLE', defaultKeyType: 'PLAIN' })
-}
 
 function runScenario(program: string, archives: string): void {
   const step = stepsOf(STEP_MS)
@@ -90,9 +71,13 @@ function runScenario(program: string, archives: string): void {
     const sshKey = await laptop.shell(
       'ssh-keygen -q -t ed25519 -N "" -f ~/.ssh/id_ed25519 && cat ~/.ssh/*.pub',
     )
-    const file = machinesFile(/muster1\w+/.exec(shown)?.[0] ?? '', release, sshKey)
+    const file = machinesFile(
+      /muster1\w+/.exec(shown)?.[0] ?? '',
+      { ...release, args: [WITHOUT_METRICS] },
+      sshKey,
+    )
     await laptop.shell('umask 077 && cat >machines.yaml', file)
-    await laptop.shell(`cat >${/- file: (\S+)/.exec(SHOP_FILE)?.[1]}`, `${EXAMPLE_APP}---\n${TILL_APP}`)
+    await laptop.shell(`cat >${APP_FILE}`, `${EXAMPLE_APP}---\n${TILL_APP}`)
     expect(await laptop.type(`${SCENARIO.build.text} --one-machine`)).toContain('manifests are in clear text')
     laptop.pluggedInto = lan.pid
   })

@@ -1,7 +1,7 @@
 /**
  * Three blank machines, one with UEFI, install a Kairos-like system over the network and form an etcd cluster. A client
- * polls a web server at the shared address while its holder loses power, and while all machines are upgraded. Two cores
- * cannot emulate three k3s servers, so test/k3s/address.test.ts covers the same events with k3s in namespaces.
+ * polls a web server at the shared address while its holder loses power, and while all machines are upgraded.
+ * With k3s, test/k3s/address.test.ts covers the same events in namespaces, and three-servers.test.ts the upgrade.
  */
 import { createHash } from 'node:crypto'
 import { createReadStream, writeFileSync } from 'node:fs'
