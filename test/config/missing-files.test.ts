@@ -67,7 +67,11 @@ const CASES: Readonly<Record<string, Case>> = {
     used: ({ events }) => events?.key?.current?.reveal(),
   },
   'os.exec': { neededBy: 'component', text: '' },
-  'os.registries.0.password_file': { neededBy: 'feature', text: 'secret' },
+  'os.registries.0.password_file': {
+    neededBy: 'feature',
+    text: 'secret',
+    used: ({ os }) => os.registries.get('registry.test')?.passwords?.current,
+  },
   'os.registries.0.ca_file': {
     neededBy: 'feature',
     text: PEM,
