@@ -205,7 +205,7 @@ it('`sites apply` leaves out a site whose key file is missing, but does not hide
   const { a, b, write, apply } = await setUp()
   write('contexts.yaml', JSON.stringify({ contexts: { a: a.context, b: { ...b.context, key: 'lost.pem' } } }))
   write('till.yaml', NEW_APP)
-  expect(await apply()).toMatchObject({ code: 0, stdout: expect.stringContaining('lost.pem cannot be read') })
+  expect(await apply()).toMatchObject({ code: 6, stdout: expect.stringContaining('lost.pem cannot be read') })
   expect([await apply('--yes --skip b'), commandsOf(a)]).toEqual([exits(0), 'manifest'])
   write('fleet.yaml', `${FLEET}revoked: [${newKey(a)}]`)
   expect(await apply('--yes --skip b')).toEqual(exits(1, 'a revoked key may still work at b'))
