@@ -2,7 +2,7 @@
 // @module-tag busybox-static
 /** Simulates musl, where the Node.js binary from npm exists but cannot run. */
 import { execFileSync } from 'node:child_process'
-import { copyFileSync, cpSync, mkdirSync, symlinkSync, writeFileSync } from 'node:fs'
+import { copyFileSync, cpSync, mkdirSync, realpathSync, symlinkSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { beforeEach, expect, it } from 'vitest'
 import { withLibraries } from '../../lab/kubernetes/images.ts'
@@ -15,8 +15,7 @@ const root = useEmptyDirectory()
 beforeEach(async () => {
   for (const at of ['bin', 'dev', 'lib', `${PACKAGE}/dist`, `${PACKAGE}/scripts`])
     mkdirSync(join(root, at), { recursive: true })
-  for (const file of await withLibraries('/bin/busybox'))
-    cpSync(file, join(root, file), { dereference: true })
+  for (const file of await withLibraries('/bin/busybox')) cpSync(realpathSync(file), join(root, file))
   for (const tool of ['sh', 'readlink', 'dirname', 'echo']) symlinkSync('busybox', join(root, 'bin', tool))
   writeFileSync(join(root, 'dev/null'), '')
   writeFileSync(join(root, 'lib/ld-musl-x86_64.so.1'), '')
