@@ -11,6 +11,9 @@ export interface Board {
   readonly nvmeSerial?: string
   /** Whether to attach a monitor and a keyboard. */
   readonly hasScreen?: boolean
+  readonly hasTpm?: boolean
+  /** Limits the memory below 4 GiB, which is all that GRUB uses. */
+  readonly lowMemoryMiB?: number
   /** Selects an x64 CPU without SSSE3 and AVX, whose emulation slows SHA-256 threefold and ChaCha20 ninefold. */
   readonly hasBasicCpu?: boolean
 }
@@ -44,9 +47,15 @@ export function boardArguments(board: Board, directory: string, disk: string): r
   return [
     ...(board.hasBasicCpu === true ? ['-cpu', 'qemu64,+rdrand'] : machine),
     ...firmwareArguments(board, directory),
+    ...(board.lowMemoryMiB === undefined ? [] : ['-machine', `max-ram-below-4g=${board.lowMemoryMiB}M`]),
     ...(board.nvmeSerial === undefined
       ? ['-drive', `${drive},if=virtio`]
-      : ['-drive', `${drive},if=none,id=disk`, '-device', `nvme,drive=disk,serial=${board.nvmeSerial}`]),
+      : [
+          '-drive',
+          `${drive},if=none,id=disk`,
+          '-device',
+          `nvme,drive=disk,serial=${board.nvmeSerial},addr=8`,
+        ]),
     ...(board.hasScreen === true ? screen : []),
   ]
 }

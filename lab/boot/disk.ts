@@ -156,13 +156,17 @@ export async function makeDisk(
     passive,
     recovery,
     images,
+    grubConfig,
   }: Record<'active' | 'passive' | 'recovery', PreparedImage> & {
     /** The images to copy to /usr/local/images in the guest, each as VERSION.img. */
     readonly images: readonly PreparedImage[]
+    /** Replaces the current grub.cfg. */
+    readonly grubConfig?: string
   },
 ): Promise<string> {
   const work = mkdtempSync(join(parts.directory, 'disk-'))
   const trees = await makePartitionTrees(work)
+  if (grubConfig !== undefined) writeFileSync(join(trees.state, 'grub.cfg'), grubConfig)
   const local = trees.persistent
   await labelled(active, join(trees.state, 'cOS/active.img'), 'COS_ACTIVE')
   await labelled(passive, join(trees.state, 'cOS/passive.img'), 'COS_PASSIVE')

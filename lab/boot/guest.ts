@@ -49,7 +49,8 @@ function stepwise(disk: SlotDisk): SlotDisk {
   }
 }
 
-const engine = new KairosEngine({ ...installed, disk: stepwise(installed.disk) })
+const options = { ...installed, disk: stepwise(installed.disk) }
+const engine = new KairosEngine(options)
 
 async function execute(order: GuestCommand): Promise<void> {
   switch (order.verb) {
@@ -63,6 +64,10 @@ async function execute(order: GuestCommand): Promise<void> {
       return engine.arm(order)
     case 'confirm':
       return engine.confirm(order.attempt)
+    case 'renew-config':
+      isStepwise = order.stepwise
+      await new KairosEngine({ ...options, grubConfig: order.grubConfig }).renewBootConfig()
+      return
     case 'rollback':
       return engine.rollback(order.attempt, order.reason)
     case 'spoil':

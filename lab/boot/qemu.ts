@@ -14,6 +14,7 @@ import { until } from '../machines/until.ts'
 import { type Board, boardArguments, qemuFor } from './board.ts'
 import { type GuestCommand, type GuestMessage, guestMessageSchema } from './serial.ts'
 import type { SlowTime } from './slow-time.ts'
+import { startTpm } from './tpm.ts'
 
 const MEMORY_MIB = 512
 /** A fallback takes three boots of 8 s each on an idle core. A busy host can be tens of times slower. */
@@ -67,6 +68,8 @@ export class QemuMachine implements AsyncDisposable {
   #serial: Socket | null = null
   #messages: AsyncIterator<string> | null = null
   boots = 0
+  /** Whether the machine has serial ports when it is next powered on. */
+  hasSerialPorts = true
 
   private constructor(directory: string, disk: string, hardware: Hardware) {
     this.#directory = directory
@@ -198,6 +201,11 @@ export class QemuMachine implements AsyncDisposable {
     await this.#monitor(...keys.map((key) => `sendkey ${key}`))
   }
 
+  /** Sends bytes to the second serial port, which UEFI reads like a keyboard. */
+  sendSerial(text: string): void {
+    this.#serial?.write(text)
+  }
+
   /** Runs commands of QEMU's monitor, which print nothing unless they fail. */
   async #monitor(...commands: readonly string[]): Promise<void> {
     const monitor = connect(join(this.#directory, 'monitor'))
@@ -254,6 +262,7 @@ export class QemuMachine implements AsyncDisposable {
     const emulator = qemuFor(this.#hardware)
     const qemu = time?.inside([emulator, '-rtc', `base=${time.now.toISOString().slice(0, 19)}`]) ?? [emulator]
     const [program = '', ...first] = [...inside, ...qemu]
+    const tpm = this.#hardware.hasTpm === true ? await startTpm(this.#directory, this.boots) : []
     const process = spawn(
       program,
       [
@@ -261,8 +270,10 @@ export class QemuMachine implements AsyncDisposable {
         ...(this.#hardware.usesKvm === true ? ['-accel', 'kvm'] : emulation(this.#hardware)),
         ...['-m', String(this.#hardware.memoryMiB), '-display', 'none', '-nodefaults'],
         ...boardArguments(this.#hardware, this.#directory, this.#disk),
-        ...['-chardev', `file,id=console,path=${at('console.log')},append=on`, '-serial', 'chardev:console'],
-        ...['-chardev', `socket,id=line,path=${at('line')},server=on,wait=off`, '-serial', 'chardev:line'],
+        ...['-chardev', `file,id=console,path=${at('console.log')},append=on`],
+        ...['-chardev', `socket,id=line,path=${at('line')},server=on,wait=off`],
+        ...(this.hasSerialPorts ? ['-serial', 'chardev:console', '-serial', 'chardev:line'] : []),
+        ...tpm,
         ...['-qmp', `unix:${at('monitor')},server=on,wait=off`],
         ...this.#hardware.devices,
         ...(rebootsCold ? ['-no-reboot'] : []),
@@ -298,7 +309,7 @@ export class QemuMachine implements AsyncDisposable {
   }
 
   #send(order: GuestCommand): void {
-    this.#serial?.write(`${JSON.stringify(order)}\n`)
+    this.sendSerial(`${JSON.stringify(order)}\n`)
   }
 
   /** The guest's next message. Other lines, such as the kernel's, are skipped. */

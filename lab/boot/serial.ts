@@ -13,6 +13,7 @@ export const guestCommandSchema = z.discriminatedUnion('verb', [
   }),
   z.strictObject({ verb: z.literal('arm'), attempt, digest: z.string(), stepwise: z.boolean() }),
   z.strictObject({ verb: z.literal('confirm'), attempt }),
+  z.strictObject({ verb: z.literal('renew-config'), grubConfig: z.string(), stepwise: z.boolean() }),
   z.strictObject({ verb: z.literal('rollback'), attempt, reason: z.string() }),
   z.strictObject({
     verb: z.literal('spoil'),

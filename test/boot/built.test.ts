@@ -56,9 +56,9 @@ afterAll(() => {
   rmSync(directory, { recursive: true, force: true })
 })
 
-it('the built OS image contains k3s, firmware, microcode, storage tools and the user’s packages', async () => {
+it('the built OS image contains k3s, firmware, storage tools and the user’s packages', async () => {
   expect(await textIn(system, '/usr/bin/k3s')).toBe(K3S.trimEnd())
-  const firmware = ['rtl_nic', 'i915', 'intel-ucode', 'amd-ucode'].map((name) => `/usr/lib/firmware/${name}`)
+  const firmware = ['rtl_nic', 'bnx2', 'bnx2x', 'qed', 'i915'].map((name) => `/usr/lib/firmware/${name}`)
   for (const path of [
     ...firmware,
     '/usr/sbin/apparmor_parser',
@@ -67,6 +67,14 @@ it('the built OS image contains k3s, firmware, microcode, storage tools and the 
     '/usr/bin/jq',
   ])
     expect(await findInode(system, path), path).not.toBeNull()
+})
+
+it('the initrd has the microcode of AMD and Intel, regardless of the build computer’s CPU', async () => {
+  const initrd = join(directory, 'initrd')
+  await debugfs(system, `dump ${(await findInode(system, '/boot/initrd'))?.path} ${initrd}`)
+  for (const vendor of ['AuthenticAMD', 'GenuineIntel'])
+    expect(readFileSync(initrd).includes(`kernel/x86/microcode/${vendor}.bin`), vendor).toBe(true)
+  expect(await textIn(system, '/etc/default/amd64-microcode')).toMatch(/^AMD64UCODE_INITRAMFS=early$/m)
 })
 
 it('the built OS image keeps mode 0600 on a private file that the user added, and mode 0755 on / and /etc', async () => {

@@ -263,3 +263,12 @@ it('`image stick` writes the installer to a blank USB stick, requires --overwrit
     await execa('losetup', ['--detach', device])
   }
 })
+
+it('the installer names the causes on a machine without a usable disk or network driver', async () => {
+  // The kernel for virtual machines has no driver for this interface.
+  const nic = ['-netdev', 'hubport,id=other,hubid=1', '-device', 'pcnet,netdev=other,romfile=']
+  await using machine = await machineWith(await zeros('none', '0'), await stickFor('none'), nic)
+  await machine.powerOn()
+  await onScreen(machine, 'from RAID or Intel RST to AHCI')
+  expect(machine.console).toContain('the Ethernet controller with the PCI ID 1022:2000.')
+})

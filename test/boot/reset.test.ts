@@ -127,8 +127,8 @@ async function choose(entry: string, ...keys: readonly string[]): Promise<() => 
       },
       { timeoutMs: SLOW_MS, everyMs },
     )
-  // The menu waits one second for a key. Earlier key presses fill the keyboard buffer, which then drops further
-  // ones.
+  await machine.waitForOutput('Press Esc', machine.console.length - shown().length)
+  await machine.press('esc')
   await pressUntil('factory reset', 200, [])
   await pressUntil(entry, 3_000, keys)
   await machine.press('ret')
