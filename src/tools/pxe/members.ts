@@ -26,6 +26,7 @@ export async function followMembers(token: Token, options: Options): Promise<() 
   const ips = new Map<NodeId, string>()
   let members: readonly Member[] = []
   let newest = { era: '', index: -1 }
+  let isAnswered = false
 
   const reportPeer = (peer: NodeId): void => {
     const ip = ips.get(peer)
@@ -33,6 +34,7 @@ export async function followMembers(token: Token, options: Options): Promise<() 
   }
   const setMembers = (next: readonly Member[]): void => {
     members = next
+    isAnswered = true
     for (const peer of ips.keys()) reportPeer(peer)
     options.onCluster(members.length)
   }
@@ -47,7 +49,10 @@ export async function followMembers(token: Token, options: Options): Promise<() 
       case 'digest': {
         const era = message.era ?? message.genesis
         const index = message.plan?.index ?? 0
-        if (era === null || (era === newest.era && index <= newest.index)) return null
+        if (era === null || (era === newest.era && index < newest.index)) return null
+        // The request is repeated until it is answered, because a machine that has just booted may drop the connection.
+        if (era === newest.era && index === newest.index && isAnswered) return null
+        isAnswered = false
         newest = { era, index }
         return index === 0 ? { kind: 'genesis.pull' } : { kind: 'plan.pull', era, index: 0 }
       }
