@@ -56,7 +56,7 @@ export const OWN_DATA: Readonly<Record<string, readonly string[]>> = {
     '/etc/iscsi/initiatorname.iscsi',
     '/var/lib/systemd/random-seed',
   ],
-  'logs and caches': ['/var/log/journal/*', '/var/cache/*/*'],
+  'logs and caches': ['/var/log/journal/*', '/var/cache/*/*', '/var/tmp/systemd-private-*'],
   'state of muster, cloud-init and your services': [
     '/usr/local/.state',
     '/usr/local/muster',
