@@ -39,7 +39,7 @@ async function install(
   await execa(node, [...muster, ...make], { env: { MUSTER_CONTEXTS: at('contexts.yaml') }, stdin: 'ignore' })
   const lan = cleanup.use(await startLan(1, null))
   const devices = [...lan.nicArguments(1), ...shell.port]
-  const hardware = { memoryMiB: 1_536, diskGiB: 20, devices, rebootsCold: true }
+  const hardware = { memoryMiB: 1_536, diskGiB: 20, devices, rebootsCold: true, hasBasicCpu: true }
   machine = cleanup.use(await QemuMachine.on(directory, disk, hardware))
   await machine.powerOn()
   await machine.waitForOutput(' login: ')
