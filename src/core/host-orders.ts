@@ -45,6 +45,7 @@ function orderMeshAndDistribution(step: Step): void {
   const { dataEpoch, revision, voter } = distribution
   const generation = state.durable.agentSecret?.generation ?? null
   const owned = [isLeader(state), permitted, removalUnderWay(state), dataEpoch, revision, voter, generation]
+  const mayRestart = isRestartPermitted(state, certified.plan)
   const distributionBasis = [
     era,
     term,
@@ -52,12 +53,12 @@ function orderMeshAndDistribution(step: Step): void {
     isOldCopy(state),
     isRecalling(state),
     awaitsBaseline(state),
-    isRestartPermitted(state, certified.plan),
+    mayRestart,
     ...owned,
   ]
   if (!sameItems(lastOrders.distributionBasis, distributionBasis)) {
     lastOrders.distributionBasis = distributionBasis
-    const order = distributionOrder(step)
+    const order = distributionOrder(step, mayRestart)
     if (ownLock(state)?.kind !== 'upgrade') lastOrders.permittedRevision = null
     else if (isPermitted(state) && order !== null && 'revision' in order)
       lastOrders.permittedRevision = order.revision

@@ -79,7 +79,6 @@ import {
   resumeGuardedCommand,
   tickGuardedCommand,
 } from './guarded-commands/guarded-command.ts'
-import { tickOwnRestart } from './guarded-commands/own-restart.ts'
 import { startGuardedCommand } from './guarded-commands/phase.ts'
 import { giveHostOrders } from './host-orders.ts'
 import { announceRecovery, isAboutRecovery, onlyReports } from './in-recovery.ts'
@@ -94,6 +93,7 @@ import { fromOldMessage, toOldMessage } from './old-formats/messages.ts'
 import { startOs } from './os/os-phase.ts'
 import { osReport, reportedProgress } from './os/os-report.ts'
 import { osDeadlines, takeOsFacts, tickOsRolloutStep } from './os/os-rollout-step.ts'
+import { tickOwnRestart } from './own-restart.ts'
 import { signedResult } from './plan/causes.ts'
 import { hasDamage } from './plan/datastore-alarms.ts'
 import { genesisIdOf } from './plan/genesis.ts'

@@ -10,7 +10,6 @@ import type { Step } from '../base/step.ts'
 import { isAlive } from '../consensus/heartbeats.ts'
 import { isRecalling } from '../consensus/recall.ts'
 import { isLeader, isOldCopy, planOf } from '../consensus/voters.ts'
-import { isRestartPermitted } from '../guarded-commands/phase.ts'
 import { manifestsOf, withManifests } from '../kubernetes/settings.ts'
 import { isPermitted, ownLock } from '../locks/permits.ts'
 import { agentSecretsOf, serverSecretsOf } from '../membership/secrets.ts'
@@ -35,7 +34,7 @@ import type { NodeState } from '../state.ts'
  * Returns the desired state of k3s, k0s or etcd, or null while a starting server is still checking that its disk is up
  * to date. The caller must check `mayGiveHostOrders` first.
  */
-export function distributionOrder(step: Step): DistributionOrder | null {
+export function distributionOrder(step: Step, mayRestart = false): DistributionOrder | null {
   const { state } = step
   const plan = planOf(state)
   if (plan === null || isRecalling(state)) return null
@@ -101,7 +100,7 @@ export function distributionOrder(step: Step): DistributionOrder | null {
     agentSecret,
     otherAgentSecret,
     renews: !isBefore,
-    ...(isRestartPermitted(state, plan) && { mayRestart: true }),
+    ...(mayRestart && { mayRestart }),
     settings: forHost(revision),
     revision: revision.revision,
     version: revision.settings.version,

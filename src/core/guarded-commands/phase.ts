@@ -43,7 +43,7 @@ export function isOver({ boot, errand }: NodeState, begun: GuardedCommandDecisio
   return isAnotherBoot || errand.over === begun.attempt
 }
 
-/** Identifies the daemon's own requests for the disruption lock (own-restart.ts). */
+/** Identifies the daemon's own requests for the disruption lock (core/own-restart.ts). */
 export const OWN_RESTART = {
   request: 'own-restart',
   who: 'muster daemon',

@@ -15,7 +15,7 @@ export interface GuardedCommandState {
   /** When the `muster run` command exited, if it should reboot the machine and the reboot has not happened yet. */
   ended: { readonly attempt: number; readonly at: Millis } | null
   wellSince: Millis | null
-  /** This daemon's requests for the disruption lock, if it must restart k3s (own-restart.ts). */
+  /** This daemon's requests for the disruption lock, if it must restart k3s (core/own-restart.ts). */
   restart: { readonly leader: NodeId; tries: number; askAt: Millis } | null
   verdict: { readonly attempt: number; readonly fault: string | null } | null
 }

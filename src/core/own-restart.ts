@@ -3,15 +3,15 @@
  * docs/protocol.md). The daemon makes the same requests as `muster run`, so a leader of any release can grant the lock.
  * As after any guarded command, the lock is released once the server is healthy.
  */
-import { backOffMs } from '../base/back-off.ts'
-import { after, type Step } from '../base/step.ts'
-import { takeCommand } from '../command-routing.ts'
-import { planOf } from '../consensus/voters.ts'
-import { ownLock } from '../locks/permits.ts'
-import type { Plan } from '../plan/plan.ts'
-import { LEAST_SERVERS } from '../plan/quorum.ts'
-import { beginGuardedCommand } from './guarded-command.ts'
-import { guardedCommandDecision, isRestartLock, OWN_RESTART } from './phase.ts'
+import { backOffMs } from './base/back-off.ts'
+import { after, type Step } from './base/step.ts'
+import { takeCommand } from './command-routing.ts'
+import { planOf } from './consensus/voters.ts'
+import { beginGuardedCommand } from './guarded-commands/guarded-command.ts'
+import { guardedCommandDecision, isRestartLock, OWN_RESTART } from './guarded-commands/phase.ts'
+import { ownLock } from './locks/permits.ts'
+import type { Plan } from './plan/plan.ts'
+import { LEAST_SERVERS } from './plan/quorum.ts'
 
 /** The pauses grow until the request drops out of the leader's queue, where it would block an operator's repair. */
 const RETRY_MS = { min: 1_000, max: 30_000 } as const
