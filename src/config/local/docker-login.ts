@@ -1,4 +1,4 @@
-/** Reads registry passwords from Docker's config.json or Podman's auth.json, which users may specify as `password_file`. */
+/** Reads registry passwords from Docker's config.json or Podman's auth.json. */
 import * as z from 'zod'
 import { Secret } from '../../core/base/secret.ts'
 import { jsonOrNull } from '../../host/base/files/json.ts'

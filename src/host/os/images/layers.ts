@@ -1,6 +1,6 @@
 /**
- * Extracts container image layers on top of each other. GNU tar restores owners, devices, extended attributes and sparse
- * files. It follows symlinks that already exist, so it extracts each layer into an empty directory.
+ * Extracts container image layers on top of each other. GNU tar restores owners, devices, extended attributes and
+ * sparse files. It follows symlinks that already exist, so it extracts each layer into an empty directory.
  */
 import { createHash, type Hash } from 'node:crypto'
 import { createReadStream } from 'node:fs'
