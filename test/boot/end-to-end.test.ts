@@ -208,8 +208,8 @@ step('a machine keeps its name, ID and user files after an upgrade to a rebuilt 
 step('the machine falls back to its previous system if an upgrade cannot boot', async () => {
   const [before] = (await status()).nodes
   const file = parseDocument(await laptop.shell('cat machines.yaml'))
-  file.set('image', { from: './good.img', kernel_args: ['init=/bin/false'] })
-  await laptop.shell('mv shop-12.img good.img && cat >machines.yaml', file.toString())
+  file.setIn(['image', 'kernel_args'], ['init=/bin/false'])
+  await laptop.shell('cat >machines.yaml', file.toString())
   expect(await rebuildAndUpgrade()).toMatchObject({ state: 'halted' })
   expect((await whenReady()).nodes).toMatchObject([{ os: { slot: 'passive', version: before?.os?.version } }])
   expect(await overSsh('cat note')).toBe('kept')
