@@ -68,7 +68,7 @@ step('the build exports an archive without the token, which skopeo and Docker re
   writeConfig({ ...parse(shownFile(PAGE, '#cloud-config')).image, files: 'os/files' })
   await site.type(fromPage('sudo scripts/muster image build', {}, SOURCES.join(' ')))
   await site.type('mkdir base && tar -C base -xf base.tar && zcat -f base/blobs/sha256/* >base/plain')
-  expect(await site.type(`cat base.tar base/plain | grep -caF ${token}; rm -r base`)).toBe('0')
+  expect(await site.type(`cat base.tar base/plain | grep -caF ${token} || true; rm -r base`)).toBe('0')
   expect(JSON.parse(await site.type('skopeo inspect oci-archive:base.tar'))).toMatchObject({ Os: 'linux' })
   expect(await site.type(fromPage('docker load'))).toContain('localhost/muster-os:latest')
 })
