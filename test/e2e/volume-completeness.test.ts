@@ -78,12 +78,14 @@ it('a volume backup reports an error if the database dump is empty, or if a rest
   const other = { ...repository, address: `${rig.scratch}/other` }
   await expect(readBack(other, 5, PACE)).rejects.toMatchObject({ name: 'ToolError' })
   await createRepository(other, PACE)
+  // Each copy gets its own target, because restic fails if another process removes a lock that it has just listed.
+  const third = { ...repository, address: `${rig.scratch}/third` }
+  await createRepository(third, PACE)
   await rig.sh(`truncate -s 100 snapshots/${second.snapshot}`, repository.address)
   await Promise.all([
     expect(listSnapshots(repository, PACE)).rejects.toMatchObject({ readable: [{ id: first.snapshot }] }),
     expect(readBack(repository, 5, PACE)).rejects.toThrow(DamagedRepository),
-    ...[[], [second.snapshot]].map((ids) =>
-      expect(copySnapshots(repository, other, ids, PACE)).rejects.toThrow('load snapshot'),
-    ),
+    expect(copySnapshots(repository, other, [], PACE)).rejects.toThrow('load snapshot'),
+    expect(copySnapshots(repository, third, [second.snapshot], PACE)).rejects.toThrow('load snapshot'),
   ])
 })
