@@ -67,7 +67,7 @@ const whenReady = (): Promise<StatusDocument> =>
     'the machine is ready',
     async () => {
       const seen = await status()
-      return seen.nodes.every(({ stage }) => stage === 'ready') && seen
+      return seen.nodes.every(({ stage, os }) => stage === 'ready' && os.slot !== null) && seen
     },
     LONG_WAIT,
   )
