@@ -77,5 +77,6 @@ step('after a rollback, the services of v1 run, and each account has its files',
 
 step('a newly installed v2 equals the upgraded machine', async () => {
   await install(BUNDLED, at('v2.img'), at('new.img'))
+  await shell.untilStatus('the machine is ready', ({ nodes }) => nodes[0]?.stage === 'ready', 3_600_000)
   expect(differences(upgraded, await onceBooted(`${USE} && ${CHECK_V2} && ${DESCRIBE}`))).toEqual([])
 })

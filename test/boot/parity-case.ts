@@ -52,6 +52,7 @@ export const OWN_DATA: Readonly<Record<string, readonly string[]>> = {
   'machine ID, host name and keys': [
     '*/machine-id',
     '*/etc/hostname',
+    '/etc/hosts',
     '/etc/ssh/ssh_host_*',
     '/etc/iscsi/initiatorname.iscsi',
     '/var/lib/systemd/random-seed',
