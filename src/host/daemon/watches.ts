@@ -101,7 +101,8 @@ function watchStoppedDaemons(base: DaemonContext): () => Problems {
   let suspected: Problems = []
   const confirmed = watch(base, POLL_MS, async () => {
     const before = suspected.map(({ code }) => code)
-    suspected = await stoppedDaemonProblems(driver.status())
+    const isAnyUnreachable = driver.clusterMembers().some(({ alive }) => !alive)
+    suspected = isAnyUnreachable ? await stoppedDaemonProblems(driver.status()) : []
     return suspected.filter(({ code }) => before.includes(code))
   })
   return () =>
