@@ -11,7 +11,7 @@ import { runOrThrow, type Shell, STAGE_MS } from '../shell.ts'
 import { type EngineTraits, NO_TRAITS, SlotError, type StageTarget } from '../slot-engine.ts'
 import { withLayout } from './oci-layout.ts'
 import { deploymentOf } from './ostree.ts'
-import { changed, deploymentFailure, GREENBOOT } from './rpm-ostree.ts'
+import { deploymentFailure, GREENBOOT } from './rpm-ostree.ts'
 import type { ArmedSlot, FallbackCause, SlotTool, ToolFacts } from './tool.ts'
 import { parseToolOutput } from './tool-output.ts'
 
@@ -92,21 +92,12 @@ export class BootcTool implements SlotTool {
     return commit === undefined ? null : await deploymentOf(this.#shell, commit)
   }
 
-  async arm({ slot }: ArmedSlot): Promise<void> {
-    const { next } = await this.facts()
-    if (next.slot !== slot) throw changed('bootc', slot, next.slot)
-  }
-
   async confirm(): Promise<void> {
     // bootc has no step that marks a boot as successful. greenboot, if installed, does that after its own checks.
   }
 
   async why({ slot }: ArmedSlot): Promise<FallbackCause | null> {
-    return deploymentFailure(
-      this.#shell,
-      slot,
-      (await this.facts()).slots.map((each) => each.slot),
-    )
+    return deploymentFailure(this.#shell, slot, await this.facts())
   }
 
   async rollback({ from }: ArmedSlot): Promise<void> {

@@ -9,7 +9,6 @@
 import { rejectAutoRebooters } from '../rebooters/rebooters.ts'
 import { runOrThrow, type Shell, STAGE_MS, toolError, unexpectedOutput } from '../shell.ts'
 import { NO_TRAITS, SlotError, type StageTarget } from '../slot-engine.ts'
-import { changed } from './rpm-ostree.ts'
 import type { ArmedSlot, FallbackCause, SlotTool, ToolFacts, ToolSlot } from './tool.ts'
 
 const LABELS = ['USR-A', 'USR-B'] as const
@@ -89,11 +88,6 @@ export class FlatcarTool implements SlotTool {
     }
     if (ended.exitCode !== 0) throw toolError('flatcar-update', args, ended)
     return (await this.facts()).next.slot ?? 'no partition'
-  }
-
-  async arm({ slot }: ArmedSlot): Promise<void> {
-    const { next } = await this.facts()
-    if (next.slot !== slot) throw changed(this.name, slot, next.slot)
   }
 
   async confirm(): Promise<void> {

@@ -87,21 +87,12 @@ export class RpmOstreeTool implements SlotTool {
     return deploymentOf(this.#shell, slot)
   }
 
-  async arm({ slot }: ArmedSlot): Promise<void> {
-    const { next } = await this.facts()
-    if (next.slot !== slot) throw changed(this.name, slot, next.slot)
-  }
-
   async confirm(): Promise<void> {
     // rpm-ostree needs no confirmation of a successful boot, because the booted deployment is already the default.
   }
 
   async why({ slot }: ArmedSlot): Promise<FallbackCause | null> {
-    return deploymentFailure(
-      this.#shell,
-      slot,
-      (await this.facts()).slots.map((each) => each.slot),
-    )
+    return deploymentFailure(this.#shell, slot, await this.facts())
   }
 
   async rollback({ slot, from }: ArmedSlot): Promise<void> {
@@ -146,13 +137,13 @@ const subcommandFor = (ref: string): string => (ref.includes(':') ? 'rebase' : '
 export async function deploymentFailure(
   shell: Shell,
   slot: string,
-  slots: readonly string[],
+  { slots }: ToolFacts,
 ): Promise<FallbackCause | null> {
   const stamp = await shell.read(FINALIZE_FAILURE)
   if (stamp !== null) {
     return { reason: 'never-armed', evidence: `it could not be written at shutdown: ${stamp.slice(0, 200)}` }
   }
-  if (!slots.includes(slot)) {
+  if (slots.every((each) => each.slot !== slot)) {
     return {
       reason: 'never-armed',
       evidence: 'the staged deployment was lost: the power was cut before the shutdown',
@@ -165,10 +156,3 @@ export async function deploymentFailure(
       }
     : null
 }
-
-export const changed = (tool: string, slot: string, next: string | null): SlotError =>
-  new SlotError(
-    'MUSTER_E_SLOT_NOT_STAGED',
-    `the next boot in ${tool} is set to ${next ?? 'nothing'} instead of the staged deployment ${slot}`,
-    'another program changed the default boot entry after staging, perhaps the system’s own updates: disable automatic updates, and stage the image again',
-  )

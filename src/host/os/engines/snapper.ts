@@ -9,7 +9,6 @@ import type { ImageOrigin } from '../../../core/plan/os.ts'
 import { sha256Hex } from '../../base/files/checksum.ts'
 import { runOrThrow, type Shell, STAGE_MS } from '../shell.ts'
 import { type EngineTraits, NO_TRAITS, SlotError, type StageTarget } from '../slot-engine.ts'
-import { changed } from './rpm-ostree.ts'
 import type { ArmedSlot, FallbackCause, SlotTool, ToolFacts } from './tool.ts'
 import { parseToolOutput } from './tool-output.ts'
 
@@ -115,11 +114,6 @@ export class SnapperTool implements SlotTool {
     if (asked.length === 0) return null
     const names = asked.flatMap(({ alias, url }) => [alias, url])
     return { repositories: sumOf([this.#arch, ...names]), offer: sumOf(indexes) }
-  }
-
-  async arm({ slot }: ArmedSlot): Promise<void> {
-    const { next } = await this.facts()
-    if (next.slot !== slot) throw changed(this.name, slot, next.slot)
   }
 
   async confirm(): Promise<void> {

@@ -217,8 +217,18 @@ export class ToolEngine implements SlotEngine {
     const armed = { attempt: number, digest, slot, own, from: running?.slot ?? null, bootId, isSet: false }
     const begun = { ...record, armed, ended: null, leaving: null }
     await this.#write(begun)
-    await this.#tool.arm(armed)
+    await (this.#tool.arm?.(armed) ?? this.#checkNextBoot(slot))
     await this.#write({ ...begun, armed: { ...armed, isSet: true }, staged: null })
+  }
+
+  async #checkNextBoot(slot: string): Promise<void> {
+    const { next } = await this.#tool.facts()
+    if (next.slot === slot) return
+    throw new SlotError(
+      'MUSTER_E_SLOT_NOT_STAGED',
+      `the next boot in ${this.#tool.name} is set to ${next.slot ?? 'nothing'} instead of the staged deployment ${slot}`,
+      'another program changed the default boot entry after staging, perhaps the system’s own updates: disable automatic updates, and stage the image again',
+    )
   }
 
   async confirm(number: number): Promise<void> {

@@ -39,8 +39,11 @@ export interface SlotTool {
    * if the slot is inaccessible, or if muster is installed outside the slots on this system.
    */
   rootOf?(slot: string): Promise<string | null>
-  /** Sets the slot to boot next. An implementation must change the boot loader's selection as its last step. */
-  arm(armed: ArmedSlot): Promise<void>
+  /**
+   * Sets the slot to boot next. An implementation must change the boot loader's selection as its last step. Omitted if
+   * `stage` already selects the next boot.
+   */
+  arm?(armed: ArmedSlot): Promise<void>
   confirm(armed: ArmedSlot): Promise<void>
   why(armed: ArmedSlot): Promise<FallbackCause | null>
   /** Makes the previous slot, `armed.from`, the default boot entry again. */
