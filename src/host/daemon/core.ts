@@ -16,14 +16,16 @@ import { lackingIn } from '../observe/health/short-apps.ts'
 import { ownSecrets } from '../observe/journal/own-secrets.ts'
 import { runChecks } from '../observe/preflight/checks.ts'
 import { type Preflight, startPreflight } from '../observe/preflight/preflight.ts'
-import { readBootstrapLevels, saveBootstrapLevels } from '../state/bootstrap-levels-file.ts'
+import {
+  BOOTSTRAP_LEVELS_FILE,
+  DOWNTIME_FILE,
+  HARDWARE_IDS_FILE,
+  REACHED_MEMBERS_FILE,
+} from '../state/auxiliary-files.ts'
 import { type CoreDriver, type CoreHost, startCoreDriver, startReadOnlyDriver } from '../state/core-driver.ts'
-import { readDowntime, saveDowntime } from '../state/downtime-file.ts'
 import { whyEphemeral } from '../state/ephemeral.ts'
-import { keepSigns, readHardwareIds } from '../state/hardware-ids-file.ts'
 import { machineClaim } from '../state/identity/claim.ts'
 import { bootId, machineFingerprint, machineHardwareIds } from '../state/identity/fingerprint.ts'
-import { readReachedMembers, saveReachedMembers } from '../state/reached-members-file.ts'
 import type { DaemonContext } from './context.ts'
 import { replicatedVolumesOf } from './feature.ts'
 import { controlPlaneOf, type FileParts, type MeshParts, type SystemParts } from './parts.ts'
@@ -58,7 +60,7 @@ export async function runFirstChecks({
 export function startCore(base: DaemonContext, parts: OrderedParts, { prospect, first }: FirstChecks): Core {
   const { config, core, crypto, durable, identity, log, network, opened, redactor } = base
   const { stateDirectory, settings } = config
-  const knownSigns = durable?.hardware ?? readHardwareIds(stateDirectory)
+  const knownSigns = durable?.hardware ?? HARDWARE_IDS_FILE.read(stateDirectory)
   const start: NodeStart = {
     id: identity.id,
     settings: { ...settings, cluster: withDefaults(settings.cluster), omittedKeys: config.omittedKeys },
@@ -67,9 +69,9 @@ export function startCore(base: DaemonContext, parts: OrderedParts, { prospect, 
     fingerprint: machineFingerprint(),
     signs: machineHardwareIds('/', knownSigns?.board),
     knownSigns,
-    downtime: readDowntime(stateDirectory),
-    bootstrapLevels: readBootstrapLevels(stateDirectory),
-    reachedMembers: readReachedMembers(stateDirectory),
+    downtime: DOWNTIME_FILE.read(stateDirectory),
+    bootstrapLevels: BOOTSTRAP_LEVELS_FILE.read(stateDirectory) ?? [],
+    reachedMembers: REACHED_MEMBERS_FILE.read(stateDirectory),
     boot: bootId(),
     shutdown: holdOf(base.shutdown),
     ephemeral: whyEphemeral(stateDirectory),
@@ -119,7 +121,7 @@ function coreHostOf(base: DaemonContext, parts: OrderedParts): CoreHost {
     lookup,
     shun,
     save: base.store.save,
-    saveBootstrapLevels: (levels) => saveBootstrapLevels(stateDirectory, levels),
+    saveBootstrapLevels: (levels) => BOOTSTRAP_LEVELS_FILE.save(stateDirectory, levels),
     orderMesh: (order) => {
       mesh.apply(order)
       names.update(config.names ? meshNames(order) : [])
@@ -141,11 +143,11 @@ function coreHostOf(base: DaemonContext, parts: OrderedParts): CoreHost {
       token.rotate(rotation)
       if (rotation.secret !== null) redactor.setSecrets(ownSecrets(identity, token.all(), config))
     },
-    // Ignore errors when saving these two auxiliary files. A failing disk is reported when the main state file is
-    // saved.
-    keepSigns: (signs) => void keepSigns(stateDirectory, signs).catch(() => undefined),
-    saveReachedMembers: (reached) => void saveReachedMembers(stateDirectory, reached).catch(() => undefined),
-    saveDowntime: (downtime) => void saveDowntime(stateDirectory, downtime).catch(() => undefined),
+    // Ignore errors when saving these auxiliary files. A failing disk is reported when the main state file is saved.
+    keepSigns: (signs) => void HARDWARE_IDS_FILE.save(stateDirectory, signs).catch(() => undefined),
+    saveReachedMembers: (reached) =>
+      void REACHED_MEMBERS_FILE.save(stateDirectory, reached).catch(() => undefined),
+    saveDowntime: (downtime) => void DOWNTIME_FILE.save(stateDirectory, downtime).catch(() => undefined),
     problems: () => [
       ...config.warnings,
       ...redactor.problems(base.problems.flatMap(problemsOfPart)),

@@ -73,7 +73,7 @@ export class SlotController {
 
   async #open(): Promise<Controller> {
     const { directory, log, pollMs = POLL_MS } = this.#options
-    const record = await RolloutStepRecord.open(directory, log)
+    const record = new RolloutStepRecord(directory, log)
     const steps = new RolloutStepActions(this.#options, record)
     return {
       reconcile: async (signal) => {

@@ -1,11 +1,12 @@
 /** Reads the stored formats that are new in release 0.6.0. level-17.test.ts covers the bucket and the webhook. */
+
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, it } from 'vitest'
 import { readHistory } from '../../../src/features/apps/history/store.ts'
 import { readRecord } from '../../../src/features/apps/release-routes.ts'
 import { readRecords } from '../../../src/features/volumes/kubernetes/records.ts'
-import { readReachedMembers } from '../../../src/host/state/reached-members-file.ts'
+import { REACHED_MEMBERS_FILE } from '../../../src/host/state/auxiliary-files.ts'
 import { openFixtureState } from './fixture-state.ts'
 
 const FIXTURE = join(import.meta.dirname, '../../fixtures/0.6.0')
@@ -27,7 +28,9 @@ it('a plan of release 0.6.0 has a valid certificate, and a history that marks th
 })
 
 it('an only server reads the members that release 0.6.0 reached before a trial boot', () => {
-  expect(readReachedMembers(join(FIXTURE, 'server'))).toEqual(JSON.parse(read('server/reached-members.json')))
+  expect(REACHED_MEMBERS_FILE.read(join(FIXTURE, 'server'))).toEqual(
+    JSON.parse(read('server/reached-members.json')),
+  )
 })
 
 it('a volume record of release 0.6.0 shows that the volume is established and has a final backup', async () => {

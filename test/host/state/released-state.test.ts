@@ -30,9 +30,8 @@ import { trackFailedImages } from '../../../src/host/os/failed-images.ts'
 import { readRolloutStep } from '../../../src/host/os/rollout-step/record-file.ts'
 import { trackSlotLevels } from '../../../src/host/os/slot-levels.ts'
 import { KeptImages } from '../../../src/host/os/sources/kept-images.ts'
-import { readBootstrapLevels } from '../../../src/host/state/bootstrap-levels-file.ts'
+import { BOOTSTRAP_LEVELS_FILE, HARDWARE_IDS_FILE } from '../../../src/host/state/auxiliary-files.ts'
 import { openEnvelope } from '../../../src/host/state/envelope.ts'
-import { readHardwareIds } from '../../../src/host/state/hardware-ids-file.ts'
 import { createCrypto } from '../../../src/host/state/identity/crypto.ts'
 import { loadOrCreateIdentity } from '../../../src/host/state/identity/identity.ts'
 import { STATE_FORMAT } from '../../../src/host/state/state-format.ts'
@@ -184,7 +183,7 @@ describe('given files written by an older muster (commit b34da5e0), the current 
 
   it('reads the keys of previous network tokens, the hardware IDs and the queued events', () => {
     expect(readFormerKeys(server)).toHaveLength(2)
-    expect(readHardwareIds(server)?.disks).toHaveLength(1)
+    expect(HARDWARE_IDS_FILE.read(server)?.disks).toHaveLength(1)
     expect(openClusterEventOutbox(server).entries.map(({ notice }) => notice.event)).toEqual([
       'rollout.done',
       'rollout.done',
@@ -192,7 +191,7 @@ describe('given files written by an older muster (commit b34da5e0), the current 
   })
 
   it('reads the progress of an OS rollout', async () => {
-    expect(await readRolloutStep(join(server, 'os'))).toMatchObject({
+    expect(readRolloutStep(join(server, 'os'))).toMatchObject({
       image: { number: 1, digest: image },
       state: { kind: 'up', attempt: 9 },
     })
@@ -330,7 +329,7 @@ describe('the current muster release', () => {
     const durable = STATE_FORMAT.parse(rawState(at('067b2902/node-1')))
     expect(durable).toEqual(rawState(at('067b2902/node-1')))
     expect(durable.certified?.plan).toMatchObject({ settings: { operators }, archives: [{ app: 'shop' }] })
-    expect(readBootstrapLevels(at('067b2902/node-1'))).toEqual([[SERVER, 16]])
+    expect(BOOTSTRAP_LEVELS_FILE.read(at('067b2902/node-1'))).toEqual([[SERVER, 16]])
     expect(readMarker(at('067b2902/node-1/k3s/pods.json'))).toEqual({ genesis: cluster, epoch: 1 })
   })
 

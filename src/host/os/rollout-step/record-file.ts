@@ -5,10 +5,11 @@
  *     rollout.json   the actions completed for each attempt
  *     second-try     the progress of the last trial boot (releases before e5018a46 reject new keys in rollout.json)
  */
-import { readFile } from 'node:fs/promises'
+
 import { join } from 'node:path'
 import * as z from 'zod'
 import { writeDurably } from '../../base/files/durable-file.ts'
+import { readJsonFile } from '../../base/files/json.ts'
 
 const attemptSchema = z.number().int()
 const inBootSchema = z.strictObject({ attempt: attemptSchema, bootId: z.string().nullable() })
@@ -44,21 +45,13 @@ const SECOND_TRY = 'second-try'
  * Loads the saved state of the rollout step. An unreadable file counts as empty, which is safe because every action
  * also checks the actual state of the OS slots.
  */
-export async function readRolloutStep(directory: string): Promise<RolloutStepMemory> {
-  const rollout = await readAs(rolloutSchema, join(directory, ROLLOUT))
-  const tried = await readAs(secondTrySchema, join(directory, SECOND_TRY))
+export function readRolloutStep(directory: string): RolloutStepMemory {
+  const rollout = readJsonFile(join(directory, ROLLOUT), rolloutSchema)
+  const tried = readJsonFile(join(directory, SECOND_TRY), secondTrySchema)
   const retried =
     tried === null || tried.again === null ? null : { digest: tried.digest, attempt: tried.again }
   const state = decodeState(rollout ?? NONE, tried)
   return { state, image: rollout?.staged ?? null, isEmpty: rollout?.isEmpty ?? false, retried }
-}
-
-async function readAs<T>(schema: z.ZodType<T>, path: string): Promise<T | null> {
-  try {
-    return schema.parse(JSON.parse(await readFile(path, 'utf8')))
-  } catch {
-    return null
-  }
 }
 
 /**

@@ -63,14 +63,10 @@ export class RolloutStepRecord {
   readonly #log: WriteLog
   #known: RolloutStepMemory
 
-  private constructor(directory: string, known: RolloutStepMemory, log: WriteLog) {
+  constructor(directory: string, log: WriteLog) {
     this.#directory = directory
-    this.#known = known
+    this.#known = readRolloutStep(directory)
     this.#log = log
-  }
-
-  static async open(directory: string, log: WriteLog): Promise<RolloutStepRecord> {
-    return new RolloutStepRecord(directory, await readRolloutStep(directory), log)
   }
 
   get state(): RolloutStepState {

@@ -1,0 +1,25 @@
+import { writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { expect, it } from 'vitest'
+import { digest, nodeId } from '../../../src/core/base/ids.ts'
+import { BOOTSTRAP_LEVELS_FILE, REACHED_MEMBERS_FILE } from '../../../src/host/state/auxiliary-files.ts'
+import { testDirectory } from '../../directories.ts'
+
+it('reading founder-levels.json returns the saved format levels of the founders, or null if the file is missing or damaged', async () => {
+  const directory = testDirectory()
+  expect(BOOTSTRAP_LEVELS_FILE.read(directory)).toBeNull()
+  await BOOTSTRAP_LEVELS_FILE.save(directory, [[nodeId('a'), 16]])
+  expect(BOOTSTRAP_LEVELS_FILE.read(directory)).toEqual([['a', 16]])
+  writeFileSync(join(directory, 'founder-levels.json'), '[["a","16"]]')
+  expect(BOOTSTRAP_LEVELS_FILE.read(directory)).toBeNull()
+})
+
+it('reading reached-members.json returns the saved members, or null if the file is missing or damaged', async () => {
+  const directory = testDirectory()
+  const reached = { era: digest('e'.repeat(64)), attempt: 3, members: [nodeId('a')] }
+  expect(REACHED_MEMBERS_FILE.read(directory)).toBeNull()
+  await REACHED_MEMBERS_FILE.save(directory, reached)
+  expect(REACHED_MEMBERS_FILE.read(directory)).toEqual(reached)
+  writeFileSync(join(directory, 'reached-members.json'), '{"members":[]}')
+  expect(REACHED_MEMBERS_FILE.read(directory)).toBeNull()
+})
