@@ -7,11 +7,11 @@ import {
   type CommandOptions,
   checkRaise,
   confirmSendPrint,
+  notInClusterError,
   withCommandOptions,
   withYesOption,
 } from './framework/cluster-command.ts'
 import { type Context, withJson, withSocket } from './framework/context.ts'
-import { CliError } from './framework/errors.ts'
 import { HELP_GROUPS } from './framework/help-groups.ts'
 import { olderSlotLines, olderSlots } from './framework/level-question.ts'
 import { plain } from './terminal/plain.ts'
@@ -49,12 +49,7 @@ export function addLevel(program: CliCommand, context: Context): void {
 
 async function show(options: CommandOptions, context: Context): Promise<void> {
   const status = await context.connect(options).status()
-  if (status.cluster.era === null)
-    throw new CliError(
-      'MUSTER_E_NOT_FOUNDED',
-      'this node is not in a cluster yet',
-      '`muster status` shows what the node is waiting for',
-    )
+  if (status.cluster.era === null) throw notInClusterError()
   const level = levelOf(status.cluster)
   const older = status.nodes.filter((node) => levelOf(node) < LEVEL).map(({ name }) => name)
   if (options.json)

@@ -112,6 +112,7 @@ export type Event =
       readonly who: string
       readonly why: string | null
       readonly operator: SignedCommand | null
+      /** Ensures that the command runs only once, even if the client submits it again. */
       readonly once?: IdempotencyKey
       readonly basis?: Basis | undefined
       /** True if `why` already names the changed settings, so that the history need not list them. */

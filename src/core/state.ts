@@ -1,7 +1,9 @@
 /** Defines a node's durable and in-memory state. It is plain data with a deterministic iteration order. */
+
 import * as z from 'zod'
 import { type Digest, type Millis, type NodeId, term } from './base/ids.ts'
 import { levelNeeded, levelOf } from './base/levels.ts'
+import type { Explanation } from './base/problem.ts'
 import {
   bytesSchema,
   type Claim,
@@ -130,14 +132,12 @@ export const freshDurable = (fingerprint: Digest | null): Durable => ({
 })
 
 /** Reports that the machine booted its previous OS image or its recovery OS, although no rollout asked for that. */
-export interface StandIn {
+export interface StandIn extends Explanation {
   readonly code: 'boot.passive' | 'boot.recovery'
-  readonly message: string
-  readonly hint: string
 }
 
 /** The reason why a node may not bootstrap, vote or join. A blocked node still reports its status. */
-export interface Blocked {
+export interface Blocked extends Explanation {
   readonly code:
     | 'boot.recovery'
     | 'state.damaged'
@@ -149,8 +149,6 @@ export interface Blocked {
     | 'node.revoked'
     | 'plan.conflict'
     | 'era.leaving'
-  readonly message: string
-  readonly hint: string
 }
 
 /** The in-memory state that is reset for each new cluster generation (generations/fresh-state.ts). */

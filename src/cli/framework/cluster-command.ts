@@ -110,12 +110,7 @@ export async function sendCommand(
   if (key === null) return await client.order(command, { ...by, operator: null })
   const { cluster, nodes } = await client.status()
   const { era, planIndex } = cluster
-  if (era === null || planIndex === null)
-    throw new CliError(
-      'MUSTER_E_NOT_FOUNDED',
-      'this node is not in a cluster yet',
-      '`muster status` shows what the node is waiting for',
-    )
+  if (era === null || planIndex === null) throw notInClusterError()
   const meant = withIds(command, nodes)
   // Sign the command together with the plan version (`planIndex`) and the cluster generation (`era`). This limits
   // replay attacks: the signature expires after a few plan changes, or after a disaster recovery.
@@ -292,3 +287,10 @@ export function whoAmI(): string {
   }
   return `${user}@${hostname()}`.slice(0, WHO_MAX)
 }
+
+export const notInClusterError = (): CliError =>
+  new CliError(
+    'MUSTER_E_NOT_FOUNDED',
+    'this node is not in a cluster yet',
+    '`muster status` shows what the node is waiting for',
+  )

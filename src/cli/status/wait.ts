@@ -1,5 +1,6 @@
 /** Implements `muster status --wait`, which also waits for the daemon to start. */
 
+import { stageSchema } from '../../core/plan/vocabulary.ts'
 import type { NodeStage, StatusDocument } from '../../core/status/status.ts'
 import { NoDaemonError } from '../../host/api/errors.ts'
 import type { StatusClient } from '../../host/api/status-client.ts'
@@ -9,17 +10,7 @@ import { CliError } from '../framework/errors.ts'
 import type { Io } from '../terminal/io.ts'
 import { plain } from '../terminal/plain.ts'
 
-/** The startup stages of a node, in order. The stages `blocked` and `leaving` can occur at any time. */
-export const STAGES: readonly NodeStage[] = [
-  'discovering',
-  'founding',
-  'joining',
-  'meshing',
-  'distributing',
-  'ready',
-  'blocked',
-  'leaving',
-]
+export const STAGES: readonly NodeStage[] = stageSchema.options
 const READY = STAGES.indexOf('ready')
 
 /** The status polling interval. It can be short, because the daemon answers in less than a millisecond. */

@@ -11,7 +11,7 @@ import type { ChartDownload } from '../manifest/chart-manifest.ts'
 import { markDecrypted, valuesWarnings } from '../manifest/helm-values.ts'
 import type { ManifestIssue } from '../manifest/kubernetes-yaml.ts'
 import { exposureWarnings, MANIFEST_BYTES_MAX, readManifest, TOO_LARGE } from '../manifest/read-manifest.ts'
-import type { MergedConfig } from '../merging/merged-config.ts'
+import type { MergedConfig, SectionInputs } from '../merging/merged-config.ts'
 import { fileNameOf, readChecksum } from '../reading/checksums.ts'
 import { besideFile, readBytes } from '../reading/config-files.ts'
 import { decryptedSoFar, plainContent } from '../reading/decrypting.ts'
@@ -243,16 +243,13 @@ interface ManifestBytes {
   readonly source: string
 }
 
-export interface KubernetesInputs {
-  readonly muster: MergedConfig
+export interface KubernetesInputs extends SectionInputs {
   readonly kairos: KairosReading
-  readonly errors: ConfigIssue[]
   /**
    * Errors that prevent this machine from forming a new cluster. An existing member still starts despite them, because
    * it uses the settings stored in the cluster.
    */
   readonly bootstrapErrors: ConfigIssue[]
-  readonly warnings: HostProblem[]
   /**
    * Collects warnings that only the CLI shows, when a user checks or applies a configuration file. The daemon omits
    * them, so that they do not appear in `muster status` permanently.

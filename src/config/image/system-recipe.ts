@@ -205,10 +205,4 @@ function folderErrors(folder: string, cloudConfig: string, document: ConfigDocum
   }))
 }
 
-function isFolder(path: string): boolean {
-  try {
-    return statSync(path).isDirectory()
-  } catch {
-    return false
-  }
-}
+const isFolder = (path: string): boolean => existsSync(path) && statSync(path).isDirectory()

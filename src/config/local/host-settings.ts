@@ -8,7 +8,7 @@ import type { KubernetesSettings } from '../../core/kubernetes/settings.ts'
 import type { MachineEnvironment } from '../../host/base/environment/machine-environment.ts'
 import type { FileValue } from '../../host/base/files/read.ts'
 import type { HostPort } from '../../host/base/host-port.ts'
-import { parseRelayAddress } from '../../host/base/host-port.ts'
+import { type Listener, parseRelayAddress } from '../../host/base/host-port.ts'
 import { proxyErrors } from '../../host/base/outbound/proxies.ts'
 import { outboundVariables } from '../../host/base/outbound/settings.ts'
 import { readArtefacts } from '../cluster/k3s.ts'
@@ -59,12 +59,6 @@ export interface HostSettings {
   readonly k3s: LocalK3s
   /** The etcd release archives to download. The list is empty if etcd is not downloaded. */
   readonly etcd: KubernetesSettings['artefacts']
-}
-
-interface Listener {
-  /** The TCP port. 0 disables the listener. */
-  readonly port: number
-  readonly listen: readonly string[]
 }
 
 export interface OriginSettings {

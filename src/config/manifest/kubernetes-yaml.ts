@@ -1,5 +1,7 @@
 /** Parses YAML as Kubernetes and Helm do. */
+
 import { isMap, isSeq, parseDocument, type YAMLError, type YAMLMap } from 'yaml'
+import type { Explanation } from '../../core/base/problem.ts'
 import { isRecord, jsonOrNull } from '../../host/base/files/json.ts'
 import { shown } from '../config-error.ts'
 import { lookalike, stray } from '../reading/pasted-text.ts'
@@ -8,10 +10,7 @@ import { respell } from './yaml-respelling.ts'
 import { type OverriddenKey, ValueError, ValueReader } from './yaml-values.ts'
 
 /** An error or warning about a manifest. */
-export interface ManifestIssue {
-  readonly message: string
-  readonly hint: string
-}
+export type ManifestIssue = Explanation
 
 type YamlDocument =
   | {

@@ -77,7 +77,7 @@ const DATA = new Map([
 ])
 
 /** The paths to the pod spec in a Pod, in a Deployment or similar workload, and in a CronJob. */
-const POD_SPECS = [
+export const POD_SPECS = [
   ['spec'],
   ['spec', 'template', 'spec'],
   ['spec', 'jobTemplate', 'spec', 'template', 'spec'],

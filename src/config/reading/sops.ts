@@ -1,5 +1,7 @@
 /** Decrypts a user's file with the `sops` program and the user's own keys. The result exists only in memory. */
+
 import { stripVTControlCharacters } from 'node:util'
+import type { Explanation } from '../../core/base/problem.ts'
 import {
   type EncryptionTool,
   hasSopsPart,
@@ -13,10 +15,7 @@ import { type ProgramOutcome, runProgramSync } from '../../host/base/run-program
 export type Environment = Readonly<Record<string, string | undefined>>
 
 /** Why a file cannot be used. The message continues a sentence that begins with the file's name. */
-export interface Undecrypted {
-  readonly message: string
-  readonly hint: string
-}
+export type Undecrypted = Explanation
 
 export interface DecryptOptions {
   /** The environment in which `sops` finds the user's keys. Null refuses SOPS files too. */

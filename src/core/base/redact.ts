@@ -80,3 +80,15 @@ function mapStrings(value: unknown, change: (text: string) => string): unknown {
   if (typeof value !== 'object' || value === null) return value
   return Object.fromEntries(Object.entries(value).map(([key, item]) => [key, mapStrings(item, change)]))
 }
+
+/**
+ * Escapes the control characters in a line, to prevent terminal injection. JSON.stringify does not escape DEL, U+0080 to U+009F or
+ * bidirectional controls.
+ */
+export const escapeControls = (line: string): string =>
+  line.replace(/(?!\n$)[\p{Cc}\p{Cf}\p{Zl}\p{Zp}]/gu, (character) =>
+    character
+      .split('')
+      .map((unit) => `\\u${unit.charCodeAt(0).toString(16).padStart(4, '0')}`)
+      .join(''),
+  )

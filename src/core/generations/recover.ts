@@ -5,6 +5,7 @@
 
 import { setBounded } from '../base/bounded-map.ts'
 import { compareText, type Digest, type NodeId } from '../base/ids.ts'
+import type { Explanation } from '../base/problem.ts'
 import { redactedAuthor } from '../base/redact.ts'
 import { isKubernetes } from '../base/settings.ts'
 import { after, type Deadline, log, type Step, send, wallNow } from '../base/step.ts'
@@ -175,18 +176,13 @@ function existingProposal(state: NodeState): GenerationProposal | null {
   return proposalOf(next.id, next.era, next.proof === 'proposed' ? 'confirm' : 'follow', [])
 }
 
-interface Refused {
-  readonly message: string
-  readonly hint: string
-}
-
 function propose(
   step: Step,
   certified: CertifiedPlan,
   replies: ReadonlyMap<NodeId, SurveyAnswer>,
   from: string | null,
   by: GenerationStart['by'],
-): GenerationProposal | Refused {
+): GenerationProposal | Explanation {
   const { state, crypto } = step
   const { plan } = certified
   const isForPlan = !isChainFull(certified) && !isDatastoreLost(plan, replies)
@@ -291,7 +287,7 @@ function recoverError(
   { plan, term, index }: CertifiedPlan,
   replies: ReadonlyMap<NodeId, SurveyAnswer>,
   isForPlan: boolean,
-): Refused | null {
+): Explanation | null {
   const { blocked } = state
   if (blocked !== null && !ENDS_WITH_GENERATION.has(blocked.code))
     return { message: blocked.message, hint: blocked.hint }

@@ -24,7 +24,7 @@ export interface CommandStartRequest {
   readonly kind: 'errand.begin'
   readonly request: string
   readonly attempt: number
-  /** Identifies the command's process, even across a restart of the daemon. */
+  /** The PID and start time of the command's process, which identify it even across a restart of the daemon. */
   readonly process: string
   readonly reboots: boolean
 }

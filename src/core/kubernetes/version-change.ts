@@ -1,21 +1,21 @@
 /** Detects whether new settings would downgrade the running version of k3s or k0s. */
+import type { Explanation } from '../base/problem.ts'
 import { type KubernetesSettings, k3sVersion } from './settings.ts'
 
 type Program = Pick<KubernetesSettings, 'version' | 'artefacts'>
 
 export const DOWNGRADE_FLAG = '--allow-downgrade'
 
-export interface Downgrade {
-  readonly message: string
-  readonly hint: string
-}
-
 /**
  * Returns an error if the new settings may downgrade k3s or k0s. Unsetting the version counts too, because machines
  * then return to their preinstalled binary, which may be older.
  * @param running the k3s or k0s versions that the machines may currently be running
  */
-export function downgradeIn(current: Program, wanted: Program, running: readonly string[]): Downgrade | null {
+export function downgradeIn(
+  current: Program,
+  wanted: Program,
+  running: readonly string[],
+): Explanation | null {
   const { version, artefacts } = wanted
   if (version !== null) {
     const newer = version === current.version ? undefined : running.find((each) => isOlder(version, each))

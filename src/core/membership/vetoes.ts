@@ -1,5 +1,7 @@
 /** Lets features, such as volumes, veto the removal or reboot of a machine. The quorum is checked separately. */
+
 import type { NodeId } from '../base/ids.ts'
+import type { Explanation } from '../base/problem.ts'
 import { markInReason } from '../old-formats/plan.ts'
 import type { Command, CommandAnswer } from '../plan/commands.ts'
 import { no } from '../plan/commands.ts'
@@ -15,9 +17,7 @@ export interface Disruption {
   readonly node: NodeId
 }
 
-export interface Veto {
-  readonly message: string
-  readonly hint: string
+export interface Veto extends Explanation {
   /** Set if muster could not check whether data would be lost. `--allow-unchecked` overrides only such a refusal. */
   readonly isUnknown?: true
 }

@@ -6,7 +6,9 @@
  * The data and the manifests change in the same plan entry, so that no server has one without the other. This matters
  * because k3s and k0s delete the objects that a manifest no longer contains.
  */
+
 import type { Digest, NodeId } from '../base/ids.ts'
+import type { Explanation } from '../base/problem.ts'
 import { type Manifest, manifestsOf, withManifests } from '../kubernetes/settings.ts'
 import type { Command } from './commands.ts'
 import { isOsUnderWay } from './os.ts'
@@ -45,7 +47,7 @@ export const changedManifests = (
 ): readonly Manifest[] | null =>
   k3s === null || manifests === undefined || isSameSet(manifests, manifestsOf(k3s)) ? null : manifests
 
-export function backupError(plan: Plan, node: NodeId): { message: string; hint: string } | null {
+export function backupError(plan: Plan, node: NodeId): Explanation | null {
   const { settings, datastore } = plan
   if (settings.distribution === 'none')
     return {

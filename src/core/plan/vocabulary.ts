@@ -1,6 +1,7 @@
 /** Names the stages of a node and the types of disruption lock. `muster status` loads them without the plan's schema. */
 import * as z from 'zod'
 
+/** The startup stages of a node, in order. The stages `blocked` and `leaving` can occur at any time. */
 export const stageSchema = z.enum([
   'discovering',
   'founding',

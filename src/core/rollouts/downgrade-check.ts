@@ -1,9 +1,10 @@
 /** Detects settings that would downgrade k3s or k0s. The leader refuses them without `--allow-downgrade`. */
 
+import type { Explanation } from '../base/problem.ts'
 import type { StateAt } from '../base/step.ts'
 import { factsOf, isAlive } from '../consensus/heartbeats.ts'
 import type { KubernetesSettings } from '../kubernetes/settings.ts'
-import { type Downgrade, downgradeIn } from '../kubernetes/version-change.ts'
+import { downgradeIn } from '../kubernetes/version-change.ts'
 import type { Plan } from '../plan/plan.ts'
 import { isNewestInUse, revisionOf, revisionsInUse } from '../plan/revisions.ts'
 
@@ -11,7 +12,7 @@ export function downgradeError(
   { state, now }: StateAt,
   plan: Plan,
   wanted: KubernetesSettings,
-): Downgrade | null {
+): Explanation | null {
   const current = plan.settings.k3s
   if (current === null || plan.datastore.clusterId === null) return null
   const reported = plan.members.flatMap(({ id }) =>

@@ -3,6 +3,7 @@
  * older minor version may be unable to read the data in etcd.
  */
 
+import type { Explanation } from '../base/problem.ts'
 import type { StateAt } from '../base/step.ts'
 import { factsOf, isAlive } from '../consensus/heartbeats.ts'
 import { savedText } from '../os/os-problems.ts'
@@ -17,7 +18,7 @@ export function servingVersions({ state, now }: StateAt, { settings, datastore }
   return there.flatMap((id) => factsOf(state, id)?.distribution?.version ?? [])
 }
 
-export function rollbackError(view: StateAt, plan: Plan): { message: string; hint: string } | null {
+export function rollbackError(view: StateAt, plan: Plan): Explanation | null {
   const { os } = plan
   const former = os?.before ?? null
   if (os === null || former === null) return null
@@ -37,10 +38,7 @@ const restoreText = (plan: Plan, os: OsRollout): string =>
     ? ''
     : `; or add --restore-snapshot to restore the datastore too, which loses what was written since${savedText(plan, os)}`
 
-export function restoreErrorNow(
-  { state, now }: StateAt,
-  plan: Plan,
-): { message: string; hint: string } | null {
+export function restoreErrorNow({ state, now }: StateAt, plan: Plan): Explanation | null {
   const holder = plan.os?.snapshot?.node ?? null
   if (plan.settings.distribution === 'k0s')
     return {

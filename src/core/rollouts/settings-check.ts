@@ -1,5 +1,6 @@
 /** Validates new settings against the running versions and existing data. plan/revisions.ts has further checks. */
 
+import type { Explanation } from '../base/problem.ts'
 import type { StateAt } from '../base/step.ts'
 import { factsOf, isAlive } from '../consensus/heartbeats.ts'
 import { BOOTSTRAP_FLAGS, type BootstrapFlag, bootstrapValue } from '../kubernetes/bootstrap-flags.ts'
@@ -8,12 +9,7 @@ import type { KubernetesSettings } from '../kubernetes/settings.ts'
 import type { Plan } from '../plan/plan.ts'
 import { isStepBack, revisionFor, revisionsInUse, stepError } from '../plan/revisions.ts'
 
-interface SettingsIssue {
-  readonly message: string
-  readonly hint: string
-}
-
-export function settingsError(view: StateAt, plan: Plan, settings: KubernetesSettings): SettingsIssue | null {
+export function settingsError(view: StateAt, plan: Plan, settings: KubernetesSettings): Explanation | null {
   if (plan.datastore.clusterId === null) return null
   const wanted = settings.version ?? preinstalledVersion(view, plan, settings)
   const error = wanted === null ? null : versionError(view, plan, wanted)
@@ -45,7 +41,7 @@ function preinstalledVersion(
 }
 
 /** Checks that every node can safely go from the Kubernetes version that it actually runs to the `wanted` version. */
-function versionError({ state, now }: StateAt, plan: Plan, wanted: string): SettingsIssue | null {
+function versionError({ state, now }: StateAt, plan: Plan, wanted: string): Explanation | null {
   for (const { id, name } of plan.members) {
     const isHere = isAlive(state, id, now)
     const version = isHere ? (factsOf(state, id)?.distribution?.version ?? null) : null
@@ -69,11 +65,7 @@ function versionError({ state, now }: StateAt, plan: Plan, wanted: string): Sett
  * enabling encryption makes Secrets unreadable. Undoing such a change is allowed: a flag may return to a value that a
  * node still uses, or to its initial value if a server is unhealthy.
  */
-function bootstrapError(
-  { state }: StateAt,
-  plan: Plan,
-  { server }: KubernetesSettings,
-): SettingsIssue | null {
+function bootstrapError({ state }: StateAt, plan: Plan, { server }: KubernetesSettings): Explanation | null {
   const isWell = plan.datastore.members.every((id) => factsOf(state, id)?.distribution?.ready === true)
   const initial = state.durable.genesis?.genesis.settings.k3s ?? null
   const known = revisionsInUse(plan).map(({ settings }) => settings)

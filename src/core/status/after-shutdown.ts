@@ -2,7 +2,7 @@
 import type { HostProblem, ProblemCode } from '../base/problem.ts'
 import type { NodeState } from '../state.ts'
 
-const EXPECTED: ReadonlySet<ProblemCode> = new Set<ProblemCode>([
+export const QUORUM_PROBLEMS: ReadonlySet<ProblemCode> = new Set<ProblemCode>([
   'leader.none',
   'datastore-lost',
   'datastore.no-quorum',
@@ -10,7 +10,7 @@ const EXPECTED: ReadonlySet<ProblemCode> = new Set<ProblemCode>([
 ])
 
 export const excusedByShutdown = ({ shutdown }: NodeState, problem: HostProblem): HostProblem =>
-  shutdown === 'returning' && EXPECTED.has(problem.code)
+  shutdown === 'returning' && QUORUM_PROBLEMS.has(problem.code)
     ? {
         ...problem,
         severity: 'info',

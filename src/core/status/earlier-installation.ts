@@ -2,9 +2,10 @@
  * Recognises the leftovers of an earlier installation: a cluster whose servers were wiped, and state that belongs to
  * another token. Both look like an outage, but the hints for an outage cannot fix them.
  */
+
 import type { Millis } from '../base/ids.ts'
 import { joinNames } from '../base/join-names.ts'
-import { type HostProblem, isRootCause, type ProblemCode } from '../base/problem.ts'
+import { type HostProblem, isRootCause } from '../base/problem.ts'
 import { LEADERLESS_MS } from '../base/timing.ts'
 import { otherTokenProblem, startOverHint } from '../bootstrap/starting-over.ts'
 import { isAlive } from '../consensus/heartbeats.ts'
@@ -14,6 +15,7 @@ import { newcomers } from '../membership/membership-problems.ts'
 import { nameOf } from '../plan/plan.ts'
 import { majorityOf } from '../plan/quorum.ts'
 import type { NodeState } from '../state.ts'
+import { QUORUM_PROBLEMS } from './after-shutdown.ts'
 
 export function earlierInstallationProblems(state: NodeState, now: Millis): HostProblem[] {
   const problem = otherTokenProblem(state) ?? wipedServersProblem(state, now)
@@ -45,17 +47,10 @@ function wipedServersProblem(state: NodeState, now: Millis): HostProblem | null 
   }
 }
 
-const SYMPTOMS: ReadonlySet<ProblemCode> = new Set([
-  'leader.none',
-  'datastore-lost',
-  'datastore.no-quorum',
-  'distribution.no-server',
-])
-
 /** Replaces the hints that would mislead. The problems themselves stay, because alerts rely on their codes. */
 export function withoutMisleadingHints(problems: HostProblem[]): HostProblem[] {
   const cause = problems.find((problem) => isRootCause(problem) && problem.severity === 'error')
   if (cause === undefined) return problems
   const hint = `first follow the hint of the problem ${cause.code}`
-  return problems.map((problem) => (SYMPTOMS.has(problem.code) ? { ...problem, hint } : problem))
+  return problems.map((problem) => (QUORUM_PROBLEMS.has(problem.code) ? { ...problem, hint } : problem))
 }

@@ -1,4 +1,5 @@
 /** Resolves the target of a tunnel to addresses inside the cluster, and connects to it. */
+
 import { once } from 'node:events'
 import { connect, type Socket } from 'node:net'
 import * as z from 'zod'
@@ -6,6 +7,7 @@ import { errorCode } from '../../core/base/error-text.ts'
 import { HintedError } from '../../core/base/hinted-error.ts'
 import type { ClusterMember } from '../../core/status/report.ts'
 import { KEEP_ALIVE_MS } from '../../host/api/remote/sockets.ts'
+import type { HostPort } from '../../host/base/host-port.ts'
 import { pathOf, type Requests, readObject } from '../../host/distribution/kubernetes/objects.ts'
 import { listPods } from '../../host/distribution/kubernetes/pods.ts'
 import { listOf, section, stringMap, text } from '../../host/distribution/kubernetes/schemas.ts'
@@ -19,12 +21,7 @@ export class TargetError extends HintedError {
   }
 }
 
-interface Address {
-  readonly host: string
-  readonly port: number
-}
-
-export function machineAddress(members: readonly ClusterMember[], name: string, port: number): Address {
+export function machineAddress(members: readonly ClusterMember[], name: string, port: number): HostPort {
   const member = members.find((each) => each.name === name)
   if (member === undefined)
     throw new TargetError(
@@ -53,7 +50,7 @@ const serviceSchema = z.object({
 export async function serviceAddresses(
   api: Requests,
   { service: name, namespace, port }: Extract<ForwardTarget, { service: string }>,
-): Promise<Address[]> {
+): Promise<HostPort[]> {
   const refuse = (reason: string, hint: string): TargetError =>
     new TargetError(`the Service ${namespace}/${name} ${reason}`, hint)
   const service = await readObject(api, pathOf('/api/v1', 'services', { namespace, name }), serviceSchema)
@@ -90,7 +87,7 @@ const ATTEMPTS_MAX = 5
 const KEEP_ALIVE = { keepAlive: true, keepAliveInitialDelay: KEEP_ALIVE_MS }
 
 /** Connects to the first address that accepts a connection. */
-export async function connectToFirst(name: string, addresses: readonly Address[]): Promise<Socket> {
+export async function connectToFirst(name: string, addresses: readonly HostPort[]): Promise<Socket> {
   const failures: string[] = []
   for (const address of addresses.slice(0, ATTEMPTS_MAX)) {
     const socket = connect({ ...address, ...KEEP_ALIVE }).on('error', () => undefined)

@@ -7,18 +7,13 @@
  */
 
 import { createHmac } from 'node:crypto'
-import type { EventFormat } from '../../config/local/events.ts'
-import type { Secret } from '../../core/base/secret.ts'
+import type { EventSettings } from '../../config/local/events.ts'
 import { sha256Hex } from '../../host/base/files/checksum.ts'
-import type { FileValue } from '../../host/base/files/read.ts'
 import type { OriginOptions } from '../../host/downloads/origin.ts'
 import { askReceiver, type ReceiverAnswer } from './receiver.ts'
 import { type EventDocument, webhookPayload } from './webhook-payload.ts'
 
-export interface Webhook {
-  readonly url: Secret<string>
-  readonly key: FileValue<Secret<string>> | null
-  readonly format: EventFormat
+export interface Webhook extends EventSettings {
   readonly origin: OriginOptions
 }
 

@@ -1,5 +1,5 @@
 /** Finds the objects that a new manifest would delete although its own objects need them. */
-import { at } from '../../config/manifest/object-checks.ts'
+import { at, POD_SPECS } from '../../config/manifest/object-checks.ts'
 import { joinNames } from '../../core/base/join-names.ts'
 import type { Explanation } from '../../core/base/problem.ts'
 import { type AppObject, isCustomResource, objectText } from './app-report.ts'
@@ -65,12 +65,6 @@ function pluralsOf(kind: string): string[] {
   const word = kind.toLowerCase()
   return [word, `${word}s`, `${word}es`, word.replace(/y$/, 'ies')]
 }
-
-const POD_SPECS = [
-  ['spec'],
-  ['spec', 'template', 'spec'],
-  ['spec', 'jobTemplate', 'spec', 'template', 'spec'],
-]
 
 /** The fields of a pod's volumes and environment that name another object. */
 const SOURCE_FIELDS: ReadonlyMap<string, string> = new Map([

@@ -14,6 +14,7 @@ import type { ErrorDocument } from '../../host/api/route.ts'
 import { errorResponse, json, type RouteMiddleware, type Routes } from '../../host/api/routing.ts'
 import type { Clock } from '../../host/base/clock.ts'
 import { SYSTEM_CLOCK } from '../../host/base/clock.ts'
+import type { Listener } from '../../host/base/host-port.ts'
 import type { WriteLog } from '../../host/base/log/log.ts'
 import { KeyedRateLimits } from '../../host/base/rate-limit.ts'
 import { SCRIPT, STYLE } from './assets.ts'
@@ -21,13 +22,7 @@ import { contentSecurityPolicy } from './content-security-policy.ts'
 import { publicHealth, publicHistory, publicStatus } from './core/public-view.ts'
 import { renderDashboard } from './render.ts'
 
-export interface DashboardSettings {
-  /** The TCP port. 0 disables the dashboard. */
-  readonly port: number
-  readonly listen: readonly string[]
-}
-
-export interface DashboardOptions extends RouteOptions, DashboardSettings {
+export interface DashboardOptions extends RouteOptions, Listener {
   readonly log: WriteLog
   readonly onBug?: OnBug
   readonly clock?: Clock

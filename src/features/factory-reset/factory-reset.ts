@@ -8,6 +8,7 @@
  *
  * A removal without the ID erases nothing (rule 8 of docs/protocol.md), and a voting server is never erased.
  */
+
 import { join } from 'node:path'
 import * as z from 'zod'
 import { errorText } from '../../core/base/error-text.ts'
@@ -22,7 +23,7 @@ import { readJsonFile } from '../../host/base/files/json.ts'
 import { readTextOrNull } from '../../host/base/files/read.ts'
 import type { WriteLog } from '../../host/base/log/log.ts'
 import { SerialQueue } from '../../host/base/serial-queue.ts'
-import type { Shell } from '../../host/os/shell.ts'
+import type { EngineContext } from '../../host/os/engines/detect.ts'
 import { CLUSTER_FILE, REJOIN_FILE, rejoinText } from '../../host/state/rejoin.ts'
 import { NoResetError } from './errors.ts'
 import { type ResetMethod, resetMethodOf } from './methods.ts'
@@ -38,10 +39,7 @@ const noteSchema = z.object({
 })
 type Note = z.infer<typeof noteSchema>
 
-export interface FactoryResetOptions {
-  readonly root: string
-  readonly stateDirectory: string
-  readonly shell: Shell
+export interface FactoryResetOptions extends EngineContext {
   readonly bootId: string
   status(): Pick<StatusDocument, 'self' | 'act' | 'turns'>
   /**

@@ -1,9 +1,11 @@
 /** Schedules the erase of the persistent partition for the next boot, on muster's own images and on Kairos. */
+
 import { existsSync, readFileSync, statSync } from 'node:fs'
 import { join } from 'node:path'
 import { removeDurably, writeDurably } from '../../host/base/files/durable-file.ts'
+import type { EngineContext } from '../../host/os/engines/detect.ts'
 import { KAIROS_PATHS } from '../../host/os/engines/kairos/layout.ts'
-import { runOrThrow, type Shell } from '../../host/os/shell.ts'
+import { runOrThrow } from '../../host/os/shell.ts'
 import { NoResetError, WITHOUT_ERASING } from './errors.ts'
 
 export interface ResetMethod {
@@ -11,12 +13,6 @@ export interface ResetMethod {
   order(): Promise<void>
   /** Deletes the file that schedules the erase, whether or not the erase has run. */
   withdraw(): Promise<void>
-}
-
-interface Machine {
-  readonly root: string
-  readonly stateDirectory: string
-  readonly shell: Shell
 }
 
 /** The initramfs script that erases the persistent partition for a factory reset. Only muster's OS images have it. */
@@ -39,7 +35,7 @@ stages:
 const KAIROS_ENTRY = 'statereset'
 
 /** Returns this system's reset method. Throws a NoResetError that names an alternative if there is none. */
-export function resetMethodOf({ root, stateDirectory, shell }: Machine): ResetMethod {
+export function resetMethodOf({ root, stateDirectory, shell }: EngineContext): ResetMethod {
   const at = (path: string): string => join(root, path)
   if (existsSync(at('run/cos/recovery_mode')))
     throw new NoResetError(

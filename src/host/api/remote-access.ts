@@ -2,6 +2,7 @@
  * Defines the permission table that docs/security.md shows, and enforces it for remote API requests. Cluster commands,
  * including those from the local socket, are authorized separately in core/plan/command-authority.ts.
  */
+import type { Explanation } from '../../core/base/problem.ts'
 
 /** Whether an action is allowed. `signed` allows it only with an operator's signature on each command. */
 type Right = 'yes' | 'signed' | 'no'
@@ -96,10 +97,8 @@ export const PERMISSIONS = {
 }
 export type PermissionName = keyof typeof PERMISSIONS
 
-export interface AccessDenied {
+export interface AccessDenied extends Explanation {
   readonly code: string
-  readonly message: string
-  readonly hint: string
 }
 
 /** Returns why a remote client may not use a route, or null if it may. */

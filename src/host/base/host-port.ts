@@ -6,6 +6,13 @@ export interface HostPort {
   readonly port: number
 }
 
+export interface Listener {
+  /** The TCP port. 0 disables the listener. */
+  readonly port: number
+  /** The IPs to listen on. */
+  readonly listen: readonly string[]
+}
+
 export function parseHostPort(text: string, defaultPort: number): HostPort | null {
   if (isIPv6(text)) return { host: text, port: defaultPort }
   const [, inBrackets, name, digits] = /^(?:\[([^\]]+)\]|([A-Za-z0-9._-]+))(?::(\d{1,5}))?$/.exec(text) ?? []

@@ -91,12 +91,8 @@ export async function openOrigin(
 
 /** Formats a URL for messages, without its credentials and query string, which may be secret. */
 export function redactedUrl(url: string): string {
-  try {
-    const { protocol, host, pathname } = new URL(url)
-    return `${protocol}//${host}${pathname}`
-  } catch {
-    return 'an invalid URL'
-  }
+  const parsed = URL.parse(url)
+  return parsed === null ? 'an invalid URL' : `${parsed.protocol}//${parsed.host}${parsed.pathname}`
 }
 
 export const originContentError = (name: string, url: string, error: Error): ContentError =>
@@ -110,12 +106,8 @@ export const originContentError = (name: string, url: string, error: Error): Con
   )
 
 function parseUrl(text: string, base?: URL): URL {
-  try {
-    const url = new URL(text, base)
-    if (['http:', 'https:'].includes(url.protocol)) return url
-  } catch {
-    // The URL is malformed. Fall through to the "not an http or https URL" error below.
-  }
+  const url = URL.parse(text, base?.href)
+  if (url !== null && ['http:', 'https:'].includes(url.protocol)) return url
   throw new OriginError('the download source is not an http or https URL', true)
 }
 

@@ -22,6 +22,7 @@ import type { Effect, Event, NodeStart } from '../../core/events.ts'
 import type { ClusterGeneration } from '../../core/generations/generation.ts'
 import type { RecoverySurvey } from '../../core/generations/survey.ts'
 import { mayPromise } from '../../core/gossip/gossip.ts'
+import type { CommandStartRequest } from '../../core/guarded-commands/state.ts'
 import { withoutHeartbeat } from '../../core/kubernetes/etcd-heartbeat.ts'
 import type { KubernetesSettings } from '../../core/kubernetes/settings.ts'
 import { mayLeave } from '../../core/membership/departure.ts'
@@ -32,15 +33,8 @@ import { nextDeadline, start, step } from '../../core/node.ts'
 import { fromOldPlan } from '../../core/old-formats/plan.ts'
 import { rollbackWhileDiskFull } from '../../core/os/rollback-while-disk-full.ts'
 import type { ReachedMembers } from '../../core/os/state.ts'
-import type { Basis } from '../../core/plan/basis.ts'
 import type { GuardedCommandOrder } from '../../core/plan/command-rollout.ts'
-import {
-  type Command,
-  type CommandAnswer,
-  type IdempotencyKey,
-  no,
-  type SignedCommand,
-} from '../../core/plan/commands.ts'
+import { type Command, type CommandAnswer, no } from '../../core/plan/commands.ts'
 import type {
   AddressOrder,
   DistributionOrder,
@@ -162,24 +156,10 @@ export interface CoreDriver {
   stop(): Promise<void>
 }
 
-export interface CommandIssuer {
-  readonly who: string
-  readonly why: string | null
-  readonly operator: SignedCommand | null
-  /** An idempotency key, which ensures that the command runs only once even if the client submits it again. */
-  readonly once?: IdempotencyKey
-  readonly basis?: Basis | undefined
-  /** True if `why` already names the changed settings, so that the history need not list them. */
-  readonly listsSettings?: boolean | undefined
-}
+export type CommandIssuer = Omit<Extract<Event, { kind: 'command' }>, 'kind' | 'request' | 'command'>
 
 /** Describes a `muster run` command that is ready to start under the disruption lock. */
-export interface GuardedCommandBegin {
-  readonly attempt: number
-  /** The PID and start time of the process that runs the user's command. The start time guards against PID reuse. */
-  readonly process: string
-  readonly reboots: boolean
-}
+export type GuardedCommandBegin = Omit<CommandStartRequest, 'kind' | 'request'>
 
 /** The longest time that the state machine's event loop sleeps. Without a cap, setTimeout could overflow (2^31 ms). */
 const SLEEP_MAX_MS = 60_000

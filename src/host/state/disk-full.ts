@@ -2,10 +2,11 @@
  * Handles a state disk that cannot be written. The daemon must not act on state that it could lose, so it sends
  * nothing, drops messages, refuses commands and keeps retrying the save.
  */
+
 import { setTimeout as sleep } from 'node:timers/promises'
 import { errorText } from '../../core/base/error-text.ts'
 import { HintedError } from '../../core/base/hinted-error.ts'
-import type { HostProblem } from '../../core/base/problem.ts'
+import type { Explanation, HostProblem } from '../../core/base/problem.ts'
 import type { Event } from '../../core/events.ts'
 import { type CommandAnswer, no } from '../../core/plan/commands.ts'
 
@@ -33,10 +34,7 @@ export async function saveUntilDone(
  * Builds the error that refuses a command while the disk cannot be written. Commands are not queued, because they could
  * then run unexpectedly weeks later.
  */
-export const refusalWhileDiskFull = ({
-  message,
-  hint,
-}: HostProblem): { readonly message: string; readonly hint: string } => ({
+export const refusalWhileDiskFull = ({ message, hint }: HostProblem): Explanation => ({
   message: `this node cannot process commands because it cannot write to its disk: ${message}`,
   hint: `${hint}; or run the command on another server`,
 })

@@ -4,11 +4,12 @@
  * copy, because the node could then vote twice in the same term. `state` is created before `identity`, so a directory
  * that has only `identity` has lost its state.
  */
+
 import { existsSync } from 'node:fs'
 import { readdir, readFile, rename, rm, stat } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
 import { decode, encode } from '../../core/base/codec.ts'
-import { errorCode, errorText } from '../../core/base/error-text.ts'
+import { errorText } from '../../core/base/error-text.ts'
 import { compareText } from '../../core/base/ids.ts'
 import {
   guardDirectory,
@@ -17,6 +18,7 @@ import {
   temporaryPath,
   writeDurably,
 } from '../base/files/durable-file.ts'
+import { nullIfMissing } from '../base/files/read.ts'
 import { SerialQueue } from '../base/serial-queue.ts'
 import { envelop, FILE_MAX, openEnvelope } from './envelope.ts'
 import { takeLock } from './lock.ts'
@@ -235,11 +237,7 @@ const newerError = (path: string, written: number, known: number): StoreError =>
 
 /** Reads a file. Returns null only if the file does not exist, and throws on any other error. */
 export async function readIfThere(path: string): Promise<Uint8Array | 'too-large' | null> {
-  try {
-    if ((await stat(path)).size > FILE_MAX) return 'too-large'
-    return await readFile(path)
-  } catch (error) {
-    if (errorCode(error) === 'ENOENT') return null
-    throw error
-  }
+  const found = await nullIfMissing(stat(path))
+  if (found === null) return null
+  return found.size > FILE_MAX ? 'too-large' : await nullIfMissing(readFile(path))
 }

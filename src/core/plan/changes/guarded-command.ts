@@ -4,15 +4,14 @@
  */
 
 import type { NodeId } from '../../base/ids.ts'
+import type { Explanation } from '../../base/problem.ts'
 import { isOsUnderWay, osBreakText } from '../os.ts'
 import { isServer, memberOf, type NextPlan, nameOf, type Plan } from '../plan.ts'
 import { tooFewServers } from '../quorum.ts'
 import { settingsUnderWay } from '../revisions.ts'
 import { lockWord } from '../vocabulary.ts'
 
-export interface GuardedCommandError {
-  readonly message: string
-  readonly hint: string
+export interface GuardedCommandError extends Explanation {
   readonly later: boolean
 }
 

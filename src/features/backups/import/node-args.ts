@@ -5,9 +5,10 @@
  *
  * etcd stores Nodes as protobuf, where this text has a length prefix, or as JSON if the API server is set to use it.
  */
+
 import { BinaryReader } from '@bufbuild/protobuf/wire'
 import * as z from 'zod'
-import { RESERVED, reservedReason } from '../../../core/kubernetes/reserved-flags.ts'
+import { type Flag, RESERVED, reservedReason } from '../../../core/kubernetes/reserved-flags.ts'
 import type { KubernetesSettings } from '../../../core/kubernetes/settings.ts'
 
 const KEY = 'k3s.io/node-args'
@@ -78,11 +79,6 @@ export const filesNamed = (args: readonly string[]): string[] => [
     args.flatMap((arg) => (/log-path=|\.sock$/.test(arg) ? [] : (/=(\/[^=,]+)$/.exec(arg)?.[1] ?? []))),
   ),
 ]
-
-interface Flag {
-  readonly name: string
-  readonly value: string | null
-}
 
 /**
  * Parses k3s' recorded arguments into flags. k3s records `--name=value` as two words, so any word that still contains

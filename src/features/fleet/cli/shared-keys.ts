@@ -1,10 +1,9 @@
 /** Splits the sites' settings and apps into the top level of a new fleet.yaml, and what each site adds to it. */
+
 import { isDeepStrictEqual } from 'node:util'
+import { isRecord } from '../../../host/base/files/json.ts'
 
 export type Keys = Readonly<Record<string, unknown>>
-
-const isMap = (value: unknown): value is Keys =>
-  typeof value === 'object' && value !== null && !Array.isArray(value)
 
 /** Returns the value that more than half of the sites have, or undefined. */
 function majorityOf(values: readonly unknown[]): unknown {
@@ -24,14 +23,14 @@ export const sharedSettings = (sites: readonly Keys[]): Keys | undefined =>
   mapKeys(sites, (key) => {
     const values = sites.map((site) => site[key])
     if (values.includes(undefined)) return undefined
-    return values.every(isMap) ? sharedSettings(values) : majorityOf(values)
+    return values.every(isRecord) ? sharedSettings(values) : majorityOf(values)
   })
 
 /** Returns the settings that differ from the shared ones, or else from the defaults. */
 export const ownSettings = (settings: Keys, shared: Keys, defaults: Keys): Keys | undefined =>
   mapKeys([settings], (key) => {
     const value = settings[key]
-    if (isMap(value)) return ownSettings(value, Object(shared[key]), Object(defaults[key]))
+    if (isRecord(value)) return ownSettings(value, Object(shared[key]), Object(defaults[key]))
     return isDeepStrictEqual(value, shared[key] ?? defaults[key]) ? undefined : value
   })
 
@@ -41,7 +40,7 @@ export const sharedApps = (sites: readonly Keys[]): Keys | undefined =>
     const entries = sites.map((site) => site[name])
     const usual = majorityOf(entries)
     const hasVariants = entries.some((entry) => entry !== undefined && !isDeepStrictEqual(entry, usual))
-    return hasVariants && isMap(usual) && 'values' in usual ? undefined : usual
+    return hasVariants && isRecord(usual) && 'values' in usual ? undefined : usual
   })
 
 export const ownApps = (apps: Keys, shared: Keys): Keys | undefined =>

@@ -3,9 +3,10 @@
  * location has one restic repository per PersistentVolumeClaim, at `volumes/ID/NAMESPACE/NAME`. ID is derived from the
  * cluster's backup key, so that several clusters can share a bucket.
  */
-import { createHash } from 'node:crypto'
+
 import { readdir, realpath, rename, stat } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
+import { sha256Hex } from '../../../host/base/files/checksum.ts'
 import { unmountedDiskOf } from '../../../host/base/files/declared-disks.ts'
 import { makeDirectoryDurably, syncDirectory } from '../../../host/base/files/durable-file.ts'
 import { nullIfMissing } from '../../../host/base/files/read.ts'
@@ -45,13 +46,12 @@ export class MissingFolder extends VolumeError {
   override readonly name = 'MissingFolder'
 }
 
-const sha256 = (text: string): string => createHash('sha256').update(text).digest('hex')
 /**
  * Derives a separate restic password for each PersistentVolumeClaim, so that an agent can read only the backups of its
  * own volumes. docs/volumes.md documents the formula.
  */
-const passwordOf = (key: string, claim: string): string => sha256(`${claim}:${key}`)
-const pathOf = (key: string, claim: string): string => `volumes/${sha256(key).slice(0, 8)}/${claim}`
+const passwordOf = (key: string, claim: string): string => sha256Hex(`${claim}:${key}`)
+const pathOf = (key: string, claim: string): string => `volumes/${sha256Hex(key).slice(0, 8)}/${claim}`
 
 /**
  * Stores volume backups under the directory `root`. The directory is never created, because it may be an unmounted

@@ -2,12 +2,14 @@
  * Serves the HTTPS API for remote clients (`muster --cluster NAME`), using mutual TLS. A client whose key is not one of
  * the cluster's operator keys or read-only keys is rejected before any request is read.
  */
+
 import type { Server as HttpServer } from 'node:http'
 import { createServer, isIPv6, type Server, type Socket } from 'node:net'
 import { networkInterfaces } from 'node:os'
 import { createServer as createTlsServer, type TLSSocket } from 'node:tls'
 import type { NodeId } from '../../../core/base/ids.ts'
 import type { HostProblem } from '../../../core/base/problem.ts'
+import type { Listener } from '../../base/host-port.ts'
 import type { WriteLog } from '../../base/log/log.ts'
 import { KeyedRateLimits, networkOf, rateLimitKey } from '../../base/rate-limit.ts'
 import { peerIdOf } from '../../state/identity/peer-id.ts'
@@ -19,14 +21,8 @@ import type { KeyCredentials } from './certificate.ts'
 import { Handshakes } from './handshakes.ts'
 import { KEEP_ALIVE_MS } from './sockets.ts'
 
-export interface RemoteSettings {
-  /** The TCP port. 0 disables the remote API. */
-  readonly port: number
-  /** The IPs to listen on. The cluster's virtual IP is added if it shares a network interface with one of these IPs. */
-  readonly listen: readonly string[]
-}
-
-export interface RemoteOptions extends RouteOptions, RemoteSettings {
+/** The API also listens on the cluster's virtual IP, if that shares a network interface with an IP in `listen`. */
+export interface RemoteOptions extends RouteOptions, Listener {
   readonly credentials: KeyCredentials
   /** Optional overrides for the TLS handshake timeout and for the idle timeout before the first complete request. */
   readonly handshakeMs?: number

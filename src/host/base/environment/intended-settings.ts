@@ -2,6 +2,7 @@
  * Reads what each line of an environment file is meant to say, even where PAM or systemd would read something else.
  * config/user-data/proxy-settings-script.ts follows the same rules, and a test compares the two.
  */
+import type { Explanation } from '../../../core/base/problem.ts'
 import { OUTBOUND_NAMES } from '../outbound/settings.ts'
 import { type Assignments, parseAsPam, parseAsSystemd } from './file-syntax.ts'
 
@@ -19,10 +20,7 @@ export const SERVICE_FILE: FileFormat = {
 export const LOGIN_FILE: FileFormat = { path: 'etc/environment', reader: 'PAM', parse: parseAsPam }
 
 /** Why a line does not do what it seems to. It never quotes the value, which may contain a password. */
-export interface Flaw {
-  readonly message: string
-  readonly hint: string
-}
+export type Flaw = Explanation
 
 interface Setting {
   readonly name: string

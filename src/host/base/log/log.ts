@@ -2,8 +2,10 @@
  * Writes the daemon's log to stderr. Values of type Secret print as `[secret]`. As a safety net, plain strings that
  * look like secrets are redacted too.
  */
+
 import { pino } from 'pino'
 import type { Inferred } from '../../../core/base/inferred.ts'
+import { escapeControls } from '../../../core/base/redact.ts'
 import { Secret } from '../../../core/base/secret.ts'
 import type { LogFields } from '../../../core/events.ts'
 import type { logEventSchema } from './log-event.ts'
@@ -42,7 +44,7 @@ export function logOptions(setting: string | undefined, isTerminal: boolean): Lo
 }
 
 export function createLog(options: LogOptions, output: (line: string) => void = sinkTo(2)): Log {
-  const sink = (line: string): void => output(escaped(line))
+  const sink = (line: string): void => output(escapeControls(line))
   const listeners = new Set<(event: LogEvent) => void>()
   const least = LEVELS.indexOf(options.level)
   const json = pino(
@@ -68,18 +70,6 @@ export function createLog(options: LogOptions, output: (line: string) => void = 
     },
   }
 }
-
-/**
- * Escapes control characters to prevent terminal injection. JSON.stringify does not escape DEL, U+0080 to U+009F or
- * bidirectional controls.
- */
-const escaped = (line: string): string =>
-  line.replace(/(?!\n$)[\p{Cc}\p{Cf}\p{Zl}\p{Zp}]/gu, (character) =>
-    character
-      .split('')
-      .map((unit) => `\\u${unit.charCodeAt(0).toString(16).padStart(4, '0')}`)
-      .join(''),
-  )
 
 /** The size at which the daemon rotates its own log if stderr is a file, as under OpenRC. */
 const FILE_BYTES = 8 * 1024 * 1024

@@ -5,6 +5,7 @@
  * `cluster-init` is never persisted: it is passed only to the one start that bootstraps the cluster (rule 4 of
  * docs/protocol.md).
  */
+
 import { stringify } from 'yaml'
 import { ELECTION_HEARTBEATS } from '../../../core/kubernetes/etcd-heartbeat.ts'
 import { releasesWith } from '../../../core/kubernetes/releases.ts'
@@ -12,6 +13,7 @@ import type { KubernetesSettings } from '../../../core/kubernetes/settings.ts'
 import { environmentOf } from '../../../core/old-formats/settings.ts'
 import type { KubernetesOrder } from '../../../core/plan/orders.ts'
 import { memoize } from '../../base/memoize.ts'
+import type { StartContext } from '../kubernetes/distro.ts'
 import type { MachineNetwork } from '../kubernetes/machine/machine-network.ts'
 import { isForKubelet, labelsAndTaintsFor } from '../kubernetes/nodes/labels.ts'
 import { serverUrl } from '../kubernetes/paths.ts'
@@ -21,11 +23,8 @@ import { K3S } from './program.ts'
 import { agentPassword, serverPassword } from './tokens.ts'
 import { isFlagSet } from './user-flags.ts'
 
-export interface K3sConfigInput {
+export interface K3sConfigInput extends StartContext {
   readonly paths: K3sPaths
-  readonly machine: MachineNetwork
-  readonly target: string | null
-  readonly version: string | null
   /** The URL of an external datastore. It may contain a password. */
   readonly endpoint: string | null
   /** Whether muster's file paths are prefixed with a test directory. k3s must then not write to the host's /etc. */

@@ -2,7 +2,9 @@
  * Defines the persistent directories and kernel arguments that an owner adds. They are files in the OS image, so they
  * roll back with the slot. The GRUB configuration of every release reads the file with the kernel arguments.
  */
+
 import * as z from 'zod'
+import { isWithin } from '../../base/files/mounts.ts'
 import type { ImageFiles } from './image-files.ts'
 
 export interface BootSettings {
@@ -32,8 +34,6 @@ const NEVER_PERSISTENT = [
   ...['/etc/hostname', '/etc/hosts', '/etc/resolv.conf'],
   '/var/lib/cloud',
 ]
-
-const isWithin = (path: string, directory: string): boolean => `${path}/`.startsWith(`${directory}/`)
 
 export const isPersistent = (path: string, added: readonly string[]): boolean =>
   [...ALWAYS_PERSISTENT, ...added].some((directory) => isWithin(path, directory))

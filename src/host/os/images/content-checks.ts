@@ -1,20 +1,16 @@
 /** The checks of an OS image's files that `muster image finish`, disk builds and upgrades share. */
+import type { Explanation } from '../../../core/base/problem.ts'
 import { missingPrograms, SYSTEM_PROGRAMS } from './base-programs.ts'
 import { missingSettings, readBootSettings, SLOTS_SCRIPT } from './boot-settings.ts'
 import { filesUnder, findProgram, hasFile, type ImageFiles } from './image-files.ts'
 import { accountWarnings, fileWarnings, LOCAL_DATA_DIRECTORIES } from './not-carried.ts'
 
-export interface ContentFinding {
-  readonly message: string
-  readonly hint: string
-}
-
-export const findingText = ({ message, hint }: ContentFinding): string => `${message}: ${hint}`
+export const findingText = ({ message, hint }: Explanation): string => `${message}: ${hint}`
 
 export const FINISH_HINT = 'end the image’s Dockerfile with `RUN muster image finish`'
 
 /** Finds an initrd that was made for another kernel, and therefore cannot load any driver. */
-export async function staleInitrd(files: ImageFiles): Promise<ContentFinding | null> {
+export async function staleInitrd(files: ImageFiles): Promise<Explanation | null> {
   const releaseOf = async (link: string): Promise<string | undefined> =>
     /\/(?:vmlinuz|initrd\.img)-(\d[^/]*)$/.exec((await files.resolve(link)) ?? '')?.[1]
   if (!(await hasFile(files, SLOTS_SCRIPT))) return null
@@ -34,7 +30,7 @@ const PER_MACHINE_KEYS = {
 /** Kairos generates new keys and names on each machine. */
 const isKairos = (files: ImageFiles): Promise<boolean> => hasFile(files, '/etc/kairos-release')
 
-export async function sharedKeys(files: ImageFiles): Promise<ContentFinding | null> {
+export async function sharedKeys(files: ImageFiles): Promise<Explanation | null> {
   if (await isKairos(files)) return null
   for (const [path, what] of Object.entries(PER_MACHINE_KEYS)) {
     if (!(await hasFile(files, path))) continue
@@ -48,7 +44,7 @@ export async function sharedKeys(files: ImageFiles): Promise<ContentFinding | nu
 
 const INITIATOR = '/etc/iscsi/initiatorname.iscsi'
 
-async function sharedInitiator(files: ImageFiles): Promise<ContentFinding | null> {
+async function sharedInitiator(files: ImageFiles): Promise<Explanation | null> {
   // On Debian, the file may contain only `GenerateName=yes`.
   if (!/^InitiatorName=/m.test(await files.text(INITIATOR)) || (await isKairos(files))) return null
   return {
@@ -63,7 +59,7 @@ const LOCAL_PROGRAM_DIRECTORIES = ['bin', 'sbin', 'libexec']
 const containsFile = async (files: ImageFiles, path: string): Promise<boolean> =>
   (await filesUnder(files, path).next()).done !== true
 
-async function hiddenPrograms(files: ImageFiles): Promise<ContentFinding | null> {
+async function hiddenPrograms(files: ImageFiles): Promise<Explanation | null> {
   const paths: string[] = []
   for (const name of (await files.names('/usr/local')).toSorted()) {
     const path = `/usr/local/${name}`
@@ -82,7 +78,7 @@ async function hiddenPrograms(files: ImageFiles): Promise<ContentFinding | null>
 /** finish.sh writes this file. Images of earlier releases lack it, and need fewer programs. */
 const FINISHED_MARK = '/etc/cos/set-up.sha256'
 
-async function removedPrograms(files: ImageFiles): Promise<ContentFinding | null> {
+async function removedPrograms(files: ImageFiles): Promise<Explanation | null> {
   const missing = (await hasFile(files, FINISHED_MARK)) ? await missingPrograms(files, SYSTEM_PROGRAMS) : []
   if (missing.length === 0) return null
   return {
@@ -91,7 +87,7 @@ async function removedPrograms(files: ImageFiles): Promise<ContentFinding | null
   }
 }
 
-export async function contentFindings(files: ImageFiles): Promise<ContentFinding[]> {
+export async function contentFindings(files: ImageFiles): Promise<Explanation[]> {
   const checks = [staleInitrd, sharedKeys, sharedInitiator, hiddenPrograms, removedPrograms]
   return (await Promise.all(checks.map((check) => check(files)))).filter((finding) => finding !== null)
 }

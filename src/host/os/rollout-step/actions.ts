@@ -3,12 +3,12 @@
  * interrupted at any point. The state machine in src/core repeats the request until the reported status shows that it
  * is done.
  */
+
 import { isImageOf, type OsOrder, type OsRelease } from '../../../core/plan/os.ts'
-import type { WriteLog } from '../../base/log/log.ts'
 import { DrainError, type NodeDrainer, PodsRemainError } from '../../distribution/node-drainer.ts'
 import { type SlotEngine, SlotError, type SlotStatus, type StageTarget } from '../slot-engine.ts'
 import { armedIn, drainedFor, inSlot, isLeftArmed, recordedImageOf, stagedIn } from './facts.ts'
-import { RebootRequest } from './reboot.ts'
+import { type RebootOptions, RebootRequest } from './reboot.ts'
 import type { RolloutStepState } from './record-file.ts'
 import { Renewal } from './renewal.ts'
 import { isOnTrial, type OffTrial, type RolloutStepRecord, withdrawn } from './rollout-step.ts'
@@ -22,7 +22,7 @@ export interface CarriedConfig {
   undo(): void
 }
 
-export interface RolloutStepActionsOptions {
+export interface RolloutStepActionsOptions extends RebootOptions {
   readonly engine: SlotEngine
   readonly drainer: NodeDrainer
   /**
@@ -30,13 +30,10 @@ export interface RolloutStepActionsOptions {
    * an OS rollback proceeds even if the drain times out.
    */
   readonly isBroken?: (() => boolean) | undefined
-  reboot(): Promise<void>
   /** Returns why muster could not start in the staged image. Null if it can, or if the image cannot be inspected. */
   stagedImageError(): Promise<SlotError | null>
   /** Manages the cloud-config embedded in the running image, if there is one. */
   readonly carried?: CarriedConfig | undefined
-  readonly log: WriteLog
-  readonly downMs?: number
 }
 
 export interface StepContext {

@@ -16,7 +16,7 @@ export async function rebootMachine(
   await (isSystemd ? runOrThrow(shell, 'systemctl', ['reboot']) : runOrThrow(shell, 'reboot', []))
 }
 
-interface RebootOptions {
+export interface RebootOptions {
   reboot(): Promise<void>
   readonly log: WriteLog
   readonly downMs?: number
