@@ -5,7 +5,7 @@
  *     15   0.2.0, and each plan that names no level
  *     16   0.3.0 to 0.5.0
  *     17   0.6.0
- *     18   0.7.0
+ *     18   0.7.0 and 0.8.0
  */
 
 /** The highest format level that this release supports. */
