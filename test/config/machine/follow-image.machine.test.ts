@@ -5,9 +5,11 @@ import { join } from 'node:path'
 import { execa } from 'execa'
 import { afterEach, beforeEach, expect, it } from 'vitest'
 import { Disk, unmountDisksIn } from '../../../lab/machines/disk.ts'
+import { shellWord } from '../../../src/core/base/shell-quoted.ts'
 import { useEmptyDirectory } from '../../directories.ts'
 
 const DEBIAN = join(import.meta.dirname, '../../../config/debian')
+const RECORD_OF_0_8 = join(import.meta.dirname, '../../fixtures/0.8.0/owners.json')
 const directory = useEmptyDirectory()
 
 /** The two accounts of v1 exchange their IDs in v2. */
@@ -82,6 +84,15 @@ it('two accounts that exchange their IDs keep their files after a power cut at a
   }
   expect(steps).toBeGreaterThan(15)
 }, 600_000)
+
+it('a boot finishes the change of owners that release 0.8.0 recorded before a power cut', async () => {
+  const files = `${create(1000, 'home/till/tool', '4750')}; ${create(1001, 'var/log/scale')}`
+  const restoreRecord = `cp ${shellWord(RECORD_OF_0_8)} usr/local/.state/owners.json`
+  // Without the record, this file would get another owner too.
+  await boot('v1', `${files}; ${create(1001, 'var/log/unlisted')}; ${restoreRecord}`)
+  const owners = await boot('v2', 'stat -c %u:%g:%a home/till/tool var/log/scale var/log/unlisted | xargs')
+  expect(owners).toBe('1001:1001:4750 1000:1000:600 1001:1001:600')
+})
 
 it('files that may be an app’s data keep their owner, even behind a symlink or in another account’s directory', async () => {
   const files = ['srv/app', 'home/app/file', 'home/till/app', 'data/app', 'var/log/pods/app']
