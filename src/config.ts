@@ -229,10 +229,10 @@ function withPasteHint(error: ConfigIssue, texts: ReadonlyMap<string, string>): 
   const lines = (file === null ? undefined : texts.get(file))?.split('\n')
   if (lines === undefined || line === null) return error
   const isFileError = key === null || key === 'muster'
-  const [own = '', ...beside] = [line, ...(isFileError ? [line + 1, line - 1] : [])].map(
-    (number) => lines[number - 1]?.replace(/\s#.*$/, '') ?? '',
-  )
-  const why = lookalike(own) ?? [own, ...beside].map(stray).find((each) => each !== null)
+  const textAt = (number: number): string => lines[number - 1]?.replace(/\s#.*$/, '') ?? ''
+  const suspects = isFileError ? [line, line + 1, line - 1] : [line]
+  const strays = suspects.map(textAt).map(stray)
+  const why = lookalike(textAt(line)) ?? strays.find((each) => each !== null)
   return why == null ? error : { ...error, hint: `${why}; if that does not help: ${hint}` }
 }
 

@@ -203,8 +203,8 @@ async function requireKnownMachines(
   nodes: readonly StatusNode[],
   client: DaemonClient,
 ): Promise<void> {
-  const words =
-    'node' in command ? [command.node] : command.verb === 'replace' ? [command.old, command.new] : []
+  const words = 'node' in command ? [command.node] : []
+  if (command.verb === 'replace') words.push(command.old, command.new)
   const unknown = words.filter((word) => machinesNamed(word, nodes).length === 0)
   if (unknown.length === 0) return
   // Look for the unknown machine names in the cluster history, because a user can also revoke a removed machine.

@@ -177,11 +177,10 @@ export function nodeMarks(
   { id }: StatusNode,
   isElsewhere: boolean,
 ): string {
-  const words = [
-    id === self.id ? (isElsewhere ? 'connected' : 'this machine') : [],
-    id === cluster.leader ? 'leader' : [],
-  ]
-  return words.flat().join(', ')
+  const words: string[] = []
+  if (id === self.id) words.push(isElsewhere ? 'connected' : 'this machine')
+  if (id === cluster.leader) words.push('leader')
+  return words.join(', ')
 }
 
 export function healthLines(

@@ -40,7 +40,8 @@ export async function waitForStage(
 }
 
 function isReached(now: NodeStage, wanted: NodeStage): boolean {
-  const [at, goal] = [STAGES.indexOf(now), STAGES.indexOf(wanted)]
+  const at = STAGES.indexOf(now)
+  const goal = STAGES.indexOf(wanted)
   return goal > READY ? at === goal : at >= goal && at <= READY
 }
 

@@ -316,13 +316,9 @@ function checkRanges(
   const isOwn = muster.values.distribution?.args !== undefined
   const ranges = KUBERNETES_RANGES.map(({ flag, what, range }) => {
     const found = flagValue(args, flag)
-    const place =
-      found === null
-        ? null
-        : isOwn
-          ? muster.place(`distribution.args.${found.index}`)
-          : kairos.place('k3s.args')
-    return { flag, what, place, ranges: found === null ? [range] : found.value.split(',') }
+    if (found === null) return { flag, what, place: null, ranges: [range] }
+    const place = isOwn ? muster.place(`distribution.args.${found.index}`) : kairos.place('k3s.args')
+    return { flag, what, place, ranges: found.value.split(',') }
   })
   for (const { flag, place, ranges: own } of ranges) {
     const wrong = own.find((range) => !ipaddr.isValidCIDR(range.trim()))

@@ -44,7 +44,8 @@ export function downgradeIn(
 
 /** Whether `version` is older than `other`. A release candidate is older than its release. */
 function isOlder(version: string, other: string): boolean {
-  const [a, b] = [k3sVersion(version), k3sVersion(other)]
+  const a = k3sVersion(version)
+  const b = k3sVersion(other)
   if (a === null || b === null) return false
   const candidate = Number(other.includes('-')) - Number(version.includes('-'))
   return (

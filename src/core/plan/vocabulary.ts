@@ -30,8 +30,10 @@ export const UNREADY_REASONS: Readonly<Record<UnreadyPart, string>> = {
  * Returns the display name for a type of disruption lock. `upgrade` is shown as "reconfigure" and `reset` as "rebuild",
  * to avoid confusion with `muster upgrade` and `muster reset`.
  */
-export const lockWord = (kind: string): string =>
-  kind === 'upgrade' ? 'reconfigure' : kind === 'reset' ? 'rebuild' : kind
+export function lockWord(kind: string): string {
+  if (kind === 'upgrade') return 'reconfigure'
+  return kind === 'reset' ? 'rebuild' : kind
+}
 
 /** Returns the display name of a node's lifecycle stage. JSON output and `--wait` use the internal name. */
 export function stageWord(stage: z.infer<typeof stageSchema>, unready?: UnreadyPart): string {

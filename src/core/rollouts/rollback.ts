@@ -51,23 +51,16 @@ export function restoreErrorNow({ state, now }: StateAt, plan: Plan): Explanatio
       hint: 'bring that server back online, then repeat the command',
     }
   const servers = plan.members.filter(({ id }) => isServer(plan, id) && isAlive(state, id, now))
-  const hint = 'make that server an agent first, with `muster node demote`'
+  const refusal = (name: string, why: string): Explanation => ({
+    message: `cannot restore the snapshot: the server ${name} ${why}, so it could not rejoin the restored datastore`,
+    hint: 'make that server an agent first, with `muster node demote`',
+  })
   for (const { id, name } of servers) {
     const reported = factsOf(state, id)?.os ?? null
-    const why =
-      reported === null
-        ? 'has no A/B slots that muster knows'
-        : plan.os === null ||
-            reported.trial !== null ||
-            reported.reversible ||
-            !isImageOf(plan.os.target, reported.digest)
-          ? null
-          : 'has no previous image to roll back to'
-    if (why !== null)
-      return {
-        message: `cannot restore the snapshot: the server ${name} ${why}, so it could not rejoin the restored datastore`,
-        hint,
-      }
+    if (reported === null) return refusal(name, 'has no A/B slots that muster knows')
+    const runsTarget = plan.os !== null && isImageOf(plan.os.target, reported.digest)
+    const canGoBack = reported.trial !== null || reported.reversible
+    if (runsTarget && !canGoBack) return refusal(name, 'has no previous image to roll back to')
   }
   return null
 }

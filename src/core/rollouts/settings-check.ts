@@ -33,7 +33,8 @@ function preinstalledVersion(
 ): string | null {
   if (plan.settings.k3s?.version == null || artefacts.length > 0) return null
   const versions = plan.members.flatMap(({ id }) => {
-    const [own, reported] = [revisionFor(plan, id), factsOf(state, id)?.distribution]
+    const own = revisionFor(plan, id)
+    const reported = factsOf(state, id)?.distribution
     const isOwn = own?.settings.version === null && own.settings.artefacts.length === 0
     return isOwn && reported?.revision === own.revision ? (reported.version ?? []) : []
   })
@@ -75,9 +76,10 @@ function bootstrapError({ state }: StateAt, plan: Plan, { server }: KubernetesSe
   const flag = BOOTSTRAP_FLAGS.find((one) => !isKnown(one))
   const [now] = known
   if (flag === undefined || now === undefined) return null
-  const [is, wanted] = [now.server.args, server.args].map((args) => bootstrapValue(args, flag))
+  const current = bootstrapValue(now.server.args, flag)
+  const wanted = bootstrapValue(server.args, flag)
   return {
-    message: `k3s accepts --${flag} only when a cluster is created: in this cluster it is ${is}, and cannot become ${wanted}`,
+    message: `k3s accepts --${flag} only when a cluster is created: in this cluster it is ${current}, and cannot become ${wanted}`,
     hint: `keep the current value, or create a new cluster with the new value and migrate your apps`,
   }
 }

@@ -299,10 +299,9 @@ function relayTo(state: NodeState, plan: Plan, id: NodeId): Pick<StatusNode, 're
   const relay = meshRelayTo(state.mesh, id)
   if (relay === null) return {}
   const { via } = relay
+  if (via === null) return { relay }
   // Show the relay by name. The label "a rendezvous" contains a space, so it cannot clash with a machine name.
-  return {
-    relay: { ...relay, via: via === RENDEZVOUS ? 'a rendezvous' : via === null ? null : nameOf(plan, via) },
-  }
+  return { relay: { ...relay, via: via === RENDEZVOUS ? 'a rendezvous' : nameOf(plan, via) } }
 }
 
 /** Returns the datastore's status. An agent has no datastore member, and shows what the leader reports. */

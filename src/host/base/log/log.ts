@@ -39,8 +39,8 @@ const LEVELS = ['debug', 'info', 'warn', 'error'] as const
 /** Parses MUSTER_LOG, a comma-separated format and level. Ignores unknown words so that the daemon still starts. */
 export function logOptions(setting: string | undefined, isTerminal: boolean): LogOptions {
   const words = (setting ?? '').split(',').map((word) => word.trim().toLowerCase())
-  const format = words.includes('json') ? 'json' : words.includes('text') || isTerminal ? 'text' : 'json'
-  return { format, level: LEVELS.find((level) => words.includes(level)) ?? 'info' }
+  const isText = !words.includes('json') && (words.includes('text') || isTerminal)
+  return { format: isText ? 'text' : 'json', level: LEVELS.find((level) => words.includes(level)) ?? 'info' }
 }
 
 export function createLog(options: LogOptions, output: (line: string) => void = sinkTo(2)): Log {

@@ -129,12 +129,12 @@ export class ToolEngine implements SlotEngine {
       const known = knownOf(record, slot)
       const isTrial = trial !== null && slot.slot === record.armed?.slot
       const isBad = fallback !== null && known?.digest === fallback.from && slot.slot !== running?.slot
-      const state = isTrial ? 'trial' : isBad && slot.state !== 'empty' ? 'bad' : slot.state
+      const settled = isBad && slot.state !== 'empty' ? 'bad' : slot.state
       return {
         slot: slot.slot,
         digest: known?.digest ?? slot.digest,
         version: known?.version ?? slot.version,
-        state,
+        state: isTrial ? 'trial' : settled,
       }
     })
     const booted = shown.find(({ slot }) => slot === running?.slot)

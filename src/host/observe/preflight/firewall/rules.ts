@@ -50,10 +50,12 @@ export interface Firewall {
 /** Whether the first address or range includes the second. */
 export function covers(outer: string | undefined, inner: string | undefined): boolean {
   if (outer === undefined) return true
-  const [wide, narrow] = [outer, inner ?? '']
-    .map((text) => (text.includes('/') ? text : `${text}/32`))
-    .map((text) => (ipaddr.IPv4.isValidCIDR(text) ? ipaddr.IPv4.parseCIDR(text) : undefined))
-  return wide !== undefined && narrow !== undefined && wide[1] <= narrow[1] && narrow[0].match(wide)
+  const wide = outer.includes('/') ? outer : `${outer}/32`
+  const narrow = inner?.includes('/') ? inner : `${inner}/32`
+  if (!ipaddr.IPv4.isValidCIDR(wide) || !ipaddr.IPv4.isValidCIDR(narrow)) return false
+  const [address, length] = ipaddr.IPv4.parseCIDR(narrow)
+  const range = ipaddr.IPv4.parseCIDR(wide)
+  return range[1] <= length && address.match(range)
 }
 
 export function coversPort(range: string, port = ''): boolean {
