@@ -19,7 +19,8 @@ import { putFile } from '../../../directories.ts'
 
 function disk(kind: KubernetesKind) {
   const root = mkdtempSync(join(tmpdir(), 'muster manifests '))
-  onTestFinished(() => rmSync(root, { recursive: true }))
+  // A released watchdog may still be writing into the directory.
+  onTestFinished(() => rmSync(root, { recursive: true, maxRetries: 5 }))
   const directory = manifestDirectory(kind, root)
   const write = (name: string, text: string): string => putFile(manifestPath(directory, name), text)
   /** Returns what Kubernetes would do with the file: apply it, leave the objects alone or, for k0s, delete them. */
