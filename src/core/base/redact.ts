@@ -82,8 +82,8 @@ function mapStrings(value: unknown, change: (text: string) => string): unknown {
 }
 
 /**
- * Escapes the control characters in a line, to prevent terminal injection. JSON.stringify does not escape DEL, U+0080 to U+009F or
- * bidirectional controls.
+ * Escapes the control characters in a line, to prevent terminal injection. JSON.stringify does not escape
+ * DEL, U+0080 to U+009F or bidirectional controls.
  */
 export const escapeControls = (line: string): string =>
   line.replace(/(?!\n$)[\p{Cc}\p{Cf}\p{Zl}\p{Zp}]/gu, (character) =>

@@ -48,10 +48,10 @@ export interface Firewall {
 }
 
 /** Whether the first address or range includes the second. */
-export function covers(outer: string | undefined, inner: string | undefined): boolean {
+export function covers(outer: string | undefined, inner = ''): boolean {
   if (outer === undefined) return true
   const wide = outer.includes('/') ? outer : `${outer}/32`
-  const narrow = inner?.includes('/') ? inner : `${inner}/32`
+  const narrow = inner.includes('/') ? inner : `${inner}/32`
   if (!ipaddr.IPv4.isValidCIDR(wide) || !ipaddr.IPv4.isValidCIDR(narrow)) return false
   const [address, length] = ipaddr.IPv4.parseCIDR(narrow)
   const range = ipaddr.IPv4.parseCIDR(wide)
