@@ -124,14 +124,16 @@ export class SlotController {
     }
   }
 
-  #fetch(target: OsRelease, signal: AbortSignal): Promise<StageTarget> {
-    return this.#options.prepare(target, signal, ({ bytes, size, problem }) => {
+  async #fetch(target: OsRelease, signal: AbortSignal): Promise<StageTarget> {
+    const image = await this.#options.prepare(target, signal, ({ bytes, size, problem }) => {
       if (this.#reported === null) return
       const step = (size ?? 0) / STEPS
       const fetched =
         size === null || size === 0 ? null : { bytes: Math.floor(Math.floor(bytes / step) * step), size }
       this.#publish({ ...this.#reported, fetched, problem })
     })
+    if (this.#reported?.fetched) this.#publish({ ...this.#reported, fetched: null, problem: null })
+    return image
   }
 
   async #collectFacts(record: RolloutStepRecord, order: OsOrder | null): Promise<void> {

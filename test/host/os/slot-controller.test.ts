@@ -45,6 +45,28 @@ describe('an OS image download', () => {
     downloadFinished.resolve()
     await expectFacts({ staged: 1, fetched: null, problem: null })
   })
+
+  test('is no longer reported while the downloaded image is written to its slot', async () => {
+    const writing = Promise.withResolvers<void>()
+    const written = Promise.withResolvers<void>()
+    const { stage } = machine
+    machine.stage = async (image) => {
+      writing.resolve()
+      await written.promise
+      await stage.call(machine, image)
+    }
+    const slots = start({
+      prepare: async (_target, _signal, onProgress) => {
+        onProgress({ bytes: 950, size: 1_000, problem: 'the origin does not answer' })
+        return { path: '/image', digest: NEW, size: 1_000, version: 'v2', ref: null }
+      },
+    })
+    await expectFacts({ staged: null })
+    slots.apply(order({ kind: 'stage' }))
+    await writing.promise
+    await expectFacts({ staged: null, fetched: null, problem: null }).finally(written.resolve)
+    await expectFacts({ staged: 1 })
+  })
 })
 
 test('a machine reports a problem, including the read error, for as long as its OS slots cannot be read', async () => {
