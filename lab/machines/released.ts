@@ -9,8 +9,10 @@ import { bundledProgram, installProgram, type MusterProgram } from './program.ts
 
 const ROOT = join(import.meta.dirname, '../..')
 
-/** 0.7.0, the latest release. It must work in one cluster with this checkout during a rolling update. */
-export const PREVIOUS_RELEASE = '8139fdac8'
+/** 0.8.0, the latest release. It must work in one cluster with this checkout during a rolling update. */
+export const PREVIOUS_RELEASE = 'e9a2c0a38'
+/** 0.7.0, the first release with format level 18. */
+export const LEVEL_18_RELEASE = '8139fdac8'
 /** 0.6.0, the only release with format level 17. */
 export const LEVEL_17_RELEASE = '30e1d875'
 /** 0.5.0, the last release with format level 16. */

@@ -14,8 +14,9 @@ import { durableSchema } from '../../src/core/state.ts'
 import { statusOf } from '../../src/core/status/report.ts'
 
 export const RELEASES = {
-  /** 0.7.0, the latest release. */
-  previous: { commit: '8139fdac8', level: 18 },
+  /** 0.8.0, the latest release. */
+  previous: { commit: 'e9a2c0a38', level: 18 },
+  '0.7.0': { commit: '8139fdac8', level: 18 },
   '0.6.0': { commit: '30e1d875', level: 17 },
   '0.5.0': { commit: '7902c753', level: 16 },
   '0.4.0': { commit: '067b2902', level: 16 },

@@ -29,7 +29,7 @@ export function drawMixed(seed: number): Schedule {
   const releases = random.pick<readonly Release[]>([
     ['previous'],
     ['oldest'],
-    ['previous', '0.6.0', '0.5.0', '0.4.0', '0.3.0', 'oldest'],
+    ['previous', '0.7.0', '0.6.0', '0.5.0', '0.4.0', '0.3.0', 'oldest'],
   ])
   const offMs = random.perMille(250) ? random.pick([5_000, 30_000, 90_000]) : 0
   const raiseAt = offMs + random.between(20_000, Math.max(schedule.calmAt, 60_000))

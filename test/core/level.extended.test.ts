@@ -113,7 +113,7 @@ describe('after a power cut between bootstrap and the first Raft log entry,', ()
     return world
   }
 
-  test.each(['present', 'previous', '0.6.0', '0.5.0', '0.4.0', '0.3.0'] as const)(
+  test.each(['present', 'previous', '0.7.0', '0.6.0', '0.5.0', '0.4.0', '0.3.0'] as const)(
     'the cluster still gets its initial format level and settings while a member that runs the %s release of muster stays powered off',
     async (release) => {
       const world = await cutPower([CURRENT_CORE, CURRENT_CORE, coreOf(release)])

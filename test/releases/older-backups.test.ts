@@ -11,6 +11,7 @@ import {
   LEVEL_15_RELEASE,
   LEVEL_16_RELEASE,
   LEVEL_17_RELEASE,
+  LEVEL_18_RELEASE,
   PREVIOUS_RELEASE,
   release,
   SETTINGS_BACKUP_RELEASE,
@@ -24,7 +25,13 @@ import { succeeds } from '../k3s/volume-checks.ts'
 
 const DEFAULT = '/api/v1/namespaces/default'
 const FOLDER = '/var/lib/usb'
-const WITH_SETTINGS = [SETTINGS_BACKUP_RELEASE, LAST_LEVEL_16_RELEASE, LEVEL_17_RELEASE, PREVIOUS_RELEASE]
+const WITH_SETTINGS = [
+  SETTINGS_BACKUP_RELEASE,
+  LAST_LEVEL_16_RELEASE,
+  LEVEL_17_RELEASE,
+  LEVEL_18_RELEASE,
+  PREVIOUS_RELEASE,
+]
 const WITH_VOLUMES = [LEVEL_16_RELEASE, ...WITH_SETTINGS]
 const muster = (host: LabHost, line: string) =>
   succeeds(host.muster(line.split(' '), { timeoutMs: TIMEOUT_MS }))
