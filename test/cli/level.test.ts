@@ -37,7 +37,7 @@ beforeEach(async () => {
 it('`level raise` warns in its confirmation prompt about machines whose passive slot or recovery system is too old for the new format level', async () => {
   const { code, stderr } = await muster('level raise', 'n\n')
   expect(stderr).toMatch(
-    /from 15 to 18\. This cannot be undone.*other slot of rack-2 may.*recovery system of rack-1 may/s,
+    /from 15 to 19\. This cannot be undone.*other slot of rack-2 may.*recovery system of rack-1 may/s,
   )
   expect([code, carriedOut()]).toEqual([1, []])
   expect((await muster('level raise')).code).toBe(2)

@@ -73,8 +73,8 @@ it('a cluster that was updated from muster 0.2.0 and raised to the newest format
   await update(agent)
   await expectNoneRefused(hosts)
   expect(await musterOutput(server, 'level', 'status')).toContain('has format level 15')
-  expect(await musterOutput(server, 'level', 'raise', '--yes')).toContain('has format level 18')
-  await agent.untilStatus('the format level is 18', (status) => status.cluster.level === 18, TIMEOUT_MS)
+  expect(await musterOutput(server, 'level', 'raise', '--yes')).toContain('has format level 19')
+  await agent.untilStatus('the format level is 19', (status) => status.cluster.level === 19, TIMEOUT_MS)
   expect(await musterOutput(agent, 'config', 'print', '--plan')).toBe(settings)
 
   // The older CLI, which a laptop may still have, can read and change the settings.
@@ -93,11 +93,11 @@ it('a cluster that was updated from muster 0.2.0 and raised to the newest format
   expect(downgraded.exitCode).not.toBe(0)
   expect(downgraded.stderr).toContain('start the newer muster')
   expect(stored()).toEqual(storedBefore)
-  await untilReported(server, /is unreachable.*too old for format level 18: boot its newer system/)
+  await untilReported(server, /is unreachable.*too old for format level 19: boot its newer system/)
   await update(agent)
 
   await late.startDaemon()
-  await untilReported(server, /muster on node-3 is too old for this cluster’s format level 18/)
+  await untilReported(server, /muster on node-3 is too old for this cluster’s format level 19/)
   await untilReported(late, /too new/)
   expect(await statusOf(late)).toMatchObject({ cluster: { id: genesis }, self: { role: 'pending' } })
   hosts.push(late)

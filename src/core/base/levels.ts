@@ -6,10 +6,11 @@
  *     16   0.3.0 to 0.5.0
  *     17   0.6.0
  *     18   0.7.0 and 0.8.0
+ *     19   0.9.0
  */
 
 /** The highest format level that this release supports. */
-export const LEVEL = 18
+export const LEVEL = 19
 /**
  * The format level of every cluster's initial state (genesis). It never changes, so that every release can recognise an
  * existing cluster instead of forming a second one (rule 1 of docs/protocol.md).
