@@ -8,6 +8,7 @@ import { isImageOf, type OsFacts, type OsOrder, type OsRelease, type SlotLevels 
 import { type Controller, ControllerLoop } from '../base/controller-loop.ts'
 import { errorIn, unreadable } from './engines/find-engine.ts'
 import { RolloutStepActions, type RolloutStepActionsOptions } from './rollout-step/actions.ts'
+import { BootedImage } from './rollout-step/booted-image.ts'
 import { DiskReserve, RESERVE_BYTES } from './rollout-step/disk-reserve.ts'
 import { armedIn, armedVersionIn, drainedFor, recordedImageOf, stagedIn } from './rollout-step/facts.ts'
 import type { HealthChecks } from './rollout-step/health-checks.ts'
@@ -53,11 +54,13 @@ export class SlotController {
   #isBegun = false
   #reported: OsFacts | null = null
   readonly #reserve: DiskReserve
+  readonly #booted: BootedImage
 
   constructor(options: SlotControllerOptions) {
     this.#options = options
     const { directory, reserveBytes = RESERVE_BYTES } = options
     this.#reserve = new DiskReserve(join(directory, 'reserve'), reserveBytes)
+    this.#booted = new BootedImage(options.engine, directory)
     this.#loop = new ControllerLoop(this.#open())
   }
 
@@ -74,7 +77,7 @@ export class SlotController {
   async #open(): Promise<Controller> {
     const { directory, log, pollMs = POLL_MS } = this.#options
     const record = new RolloutStepRecord(directory, log)
-    const steps = new RolloutStepActions(this.#options, record)
+    const steps = new RolloutStepActions(this.#options, record, this.#booted)
     return {
       reconcile: async (signal) => {
         const order = this.#order
@@ -139,7 +142,7 @@ export class SlotController {
   async #collectFacts(record: RolloutStepRecord, order: OsOrder | null): Promise<void> {
     const { engine, health, levelsOf, name, upMs = () => uptime() * 1_000 } = this.#options
     const { declares } = engine
-    const status = await engine.status()
+    const status = await this.#booted.status()
     await record.observe(status)
     const { state } = record
     const { booted } = status

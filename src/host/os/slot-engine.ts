@@ -127,6 +127,11 @@ export interface SlotEngine {
    * next boot. Other engines may get a target without `path` and `ref`, which means that a slot already has the image.
    */
   stage(target: StageTarget): Promise<void>
+  /**
+   * Called if `stage` installed nothing. If the machine provably runs the target already, records the running image as
+   * the target and returns true.
+   */
+  adoptRunning?: ((target: StageTarget) => Promise<boolean>) | undefined
   /** Downloads the image in advance, without changing any slot. */
   prefetch?: ((target: StageTarget) => Promise<void>) | undefined
   stagedRoot?(): Promise<StagedRoot | null>

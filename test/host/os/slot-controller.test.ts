@@ -396,8 +396,10 @@ describe('if staging an OS image also makes the image boot next,', () => {
 
   test('muster skips the drain when staging shows that the machine is already up to date', async () => {
     machine.declares = { ...NO_TRAITS, stageArms: true }
-    machine.stage = async ({ digest }) => {
+    machine.stage = async () => undefined
+    machine.adoptRunning = async ({ digest }) => {
       machine.booted = digest
+      return true
     }
     start().apply(order({ kind: 'stage' }))
     await expectFacts({ staged: 1 })

@@ -4,6 +4,7 @@
  */
 import { mkdirSync, readFileSync, rmdirSync, writeFileSync } from 'node:fs'
 import { beforeEach, describe, expect, it } from 'vitest'
+import { BootedImage } from '../../../src/host/os/rollout-step/booted-image.ts'
 import {
   type Fallback,
   type SlotEngine,
@@ -11,6 +12,7 @@ import {
   type StageTarget,
   slotStatusSchema,
 } from '../../../src/host/os/slot-engine.ts'
+import { testDirectory } from '../../directories.ts'
 import { notApplicable } from '../../left-out.ts'
 
 export type Version = 'v2' | 'v3' | 'dies'
@@ -26,6 +28,15 @@ export interface TestMachine {
   readonly isUnresponsive?: boolean
   /** The path of the state file in which muster records the slots. */
   readonly record?: string
+  /** Makes the repository or registry unreachable, and returns a target that the update tool would download from it. */
+  disconnect?(): Promise<StageTarget>
+  /** Describes the owner's settings and any other state outside the slots that the update tool may change. */
+  settings?(): Promise<string>
+}
+
+/** Stages a target as the daemon does, which fails unless the target is then staged or provably running. */
+export async function stageOn(machine: TestMachine, target: StageTarget): Promise<'staged' | 'running'> {
+  return await new BootedImage(await machine.engine(), testDirectory()).stage(target)
 }
 
 export interface EngineUnderTest {
@@ -49,7 +60,7 @@ export function slotContract({ name, machine: make, bootFailureReason }: EngineU
 
     async function upgrade(version: Version, attempt: number): Promise<string> {
       const { digest } = machine.target(version)
-      await (await machine.engine()).stage(machine.target(version))
+      expect(await stageOn(machine, machine.target(version))).toBe('staged')
       await (await machine.engine()).arm({ attempt, digest })
       return machine.boot()
     }
@@ -72,6 +83,7 @@ export function slotContract({ name, machine: make, bootFailureReason }: EngineU
       await engine.stage(target)
       const staged = await status()
       expect(staged).toMatchObject({ staged: { digest: target.digest }, trial: null, fallback: null })
+      expect(staged.booted.digest).not.toBe(target.digest)
       if (!engine.declares.stageArms) expect(staged.next.slot).toBe(before)
       await engine.arm({ attempt: 7, digest: target.digest })
       if (machine.isUnresponsive !== true) {
@@ -202,11 +214,13 @@ export function slotContract({ name, machine: make, bootFailureReason }: EngineU
       // Upgrade first, so that an older version exists too.
       await upgrade('v2', 1)
       await (await machine.engine()).confirm(1)
+      const settings = await machine.settings?.()
       for (const attempt of [2, 3]) {
         await (await machine.engine()).stage(machine.target('v3'))
         await (await machine.engine()).arm({ attempt, digest: machine.target('v3').digest })
         await (await machine.engine()).rollback(attempt, 'it may not go down')
         expect(await status()).toMatchObject({ trial: null, fallback: { attempt } })
+        expect(await machine.settings?.()).toBe(settings)
       }
       expect(await machine.boot()).toBe('v2')
       expect(await upgrade('v3', 4)).toBe('v3')
@@ -218,11 +232,26 @@ export function slotContract({ name, machine: make, bootFailureReason }: EngineU
         notApplicable(test, 'an engine that arms when it stages, and rolls back without a reboot')
       await upgrade('v2', 1)
       await (await machine.engine()).confirm(1)
+      const settings = await machine.settings?.()
       await (await machine.engine()).stage(machine.target('v3'))
       await (await machine.engine()).unstage?.()
+      expect(await machine.settings?.()).toBe(settings)
       expect(await status()).toMatchObject({ staged: null, trial: null })
       expect(await machine.boot()).toBe('v2')
       expect(await upgrade('v3', 2)).toBe('v3')
+    })
+
+    it('fails without changing the next boot or the owner’s settings if the repository is unreachable', async (test) => {
+      if (machine.disconnect === undefined) notApplicable(test, 'a machine with a repository')
+      const target = await machine.disconnect()
+      const before = await status()
+      const settings = await machine.settings?.()
+
+      await expect(stageOn(machine, target)).rejects.toMatchObject({ name: 'SlotError' })
+
+      expect(await status()).toEqual(before)
+      expect(await machine.settings?.()).toBe(settings)
+      expect(await machine.boot()).toBe('v1')
     })
 
     it('completes an upgrade whose trial boot was scheduled twice before the reboot', async (test) => {

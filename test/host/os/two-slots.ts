@@ -21,6 +21,7 @@ export class TwoSlotMachine implements SlotEngine {
   renewRecovery?: () => Promise<boolean>
   prefetch?: () => Promise<void>
   unstage?: () => Promise<void>
+  adoptRunning?: (target: StageTarget) => Promise<boolean>
   booted = OLD
   other: string | null = null
   armed: { readonly attempt: number; readonly digest: string } | null = null

@@ -86,6 +86,12 @@ export class BootcTool implements SlotTool {
     return next.slot === booted ? null : next.slot
   }
 
+  /** Returns whether bootc has staged the running image again, as it does for the same image from another source. */
+  async runs(): Promise<boolean> {
+    const { staged, booted } = await this.#status()
+    return digestOf(staged) !== null && digestOf(staged) === digestOf(booted)
+  }
+
   async rootOf(slot: string): Promise<string | null> {
     const { staged, booted, rollback } = await this.#status()
     const commit = [staged, booted, rollback].find((entry) => digestOf(entry) === slot)?.ostree?.checksum

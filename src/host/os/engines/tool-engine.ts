@@ -90,6 +90,8 @@ interface Facts extends ToolFacts {
   readonly record: Record
   readonly bootId: string
   readonly running: ToolSlot | null
+  /** Returns whether the running slot provably holds another image than this one. */
+  readonly isOverwritten: (digest: string) => boolean
 }
 
 export class ToolEngine implements SlotEngine {
@@ -117,7 +119,8 @@ export class ToolEngine implements SlotEngine {
   }
 
   async begin(): Promise<void> {
-    // Nothing is needed at startup, because the system's update tool does the boot counting.
+    // The system's update tool does the boot counting. Only clean up after an interrupted staging or a fallback.
+    if (this.#tool.undoStage !== undefined && !isPending(await this.#facts())) await this.#tool.undoStage()
   }
 
   async status(): Promise<SlotStatus> {
@@ -174,22 +177,42 @@ export class ToolEngine implements SlotEngine {
     const ended = record.ended?.how === 'confirmed' ? null : record.ended
     const begun = { ...record, staged: null, ended }
     await this.#write(begun)
-    const slot = await this.#tool.stage(target)
+    const slot = await this.#tool.stage(target).catch(async (error: unknown) => {
+      await this.#tool.undoStage?.()
+      throw error
+    })
+    if (slot === null) return
     const after = await this.#tool.facts()
-    const written = after.slots.find((each) => each.slot === (slot ?? after.booted))
+    const written = after.slots.find((each) => each.slot === slot)
     if (written === undefined || slot === after.booted) {
       throw new SlotError(
         'MUSTER_E_SLOT_ADAPTER',
         `${this.#tool.name} reports that it wrote the image to slot ${slot}, ${written === undefined ? 'but does not list that slot' : 'but that slot holds the running system'}`,
-        'check the status output of the OS update tool; the running system is unchanged',
+        'check in the status output of the OS update tool which system boots next',
       )
     }
-    const put = { slot: written.slot, own: written.digest, digest: target.digest }
+    const staged = { slot, own: written.digest, digest: target.digest }
+    await this.#write({ ...begun, known: await this.#knownWith(record, written, target), staged })
+  }
+
+  async adoptRunning(target: StageTarget): Promise<boolean> {
+    const { record, running } = await this.#facts()
+    if (running === null) return false
+    if (running.digest !== target.digest && (await this.#tool.runs?.(target)) !== true) return false
+    await this.#write({ ...record, known: await this.#knownWith(record, running, target) })
+    return true
+  }
+
+  /** Returns the list of known images, with the target as the content of this slot. */
+  async #knownWith(
+    record: Record,
+    { slot, digest }: ToolSlot,
+    target: StageTarget,
+  ): Promise<Record['known']> {
     const origin = (await this.#tool.origin?.(target)) ?? null
     const version = origin === null ? target.version : versionFrom(target.version ?? '', origin)
-    const others = record.known.filter((each) => each.slot !== written.slot)
-    const known = [...others, { ...put, version }].slice(-KNOWN_MAX)
-    await this.#write({ ...begun, known, staged: slot === null ? null : put })
+    const others = record.known.filter((each) => each.slot !== slot)
+    return [...others, { slot, own: digest, digest: target.digest, version }].slice(-KNOWN_MAX)
   }
 
   async stagedRoot(): Promise<StagedRoot | null> {
@@ -241,8 +264,11 @@ export class ToolEngine implements SlotEngine {
   }
 
   async rollback(number: number, reason: string): Promise<void> {
-    const { record, bootId } = await this.#facts()
-    const last: ArmedSlot | null = toRollBack(record, number)
+    const { record, bootId, running, next } = await this.#facts()
+    // Repeat a rollback if the rejected image is set to boot next again. A tool that reboots to roll back may still
+    // report that image while it shuts down, and must not be run twice.
+    const isReversed = next.slot === record.ended?.slot && !this.declares.rollbackReboots
+    const last: ArmedSlot | null = toRollBack(record, number) ?? (isReversed ? record.ended : null)
     if (last === null) return
     const leaving = { bootId, reason: reason.slice(0, 1_024) }
     // Record the rollback as pending before running the update tool, because some tools reboot immediately.
@@ -254,14 +280,17 @@ export class ToolEngine implements SlotEngine {
       throw error
     }
     await this.#writeOrCache(withEnd(record, last, 'rolled-back', leaving.reason))
+    if (running?.slot === last.from) await this.#tool.undoStage?.()
   }
 
   async unstage(): Promise<void> {
     const { record, running, next } = await this.#facts()
     await this.#write({ ...record, staged: null })
-    if (running === null || next.slot === null || next.slot === running.slot) return
-    const staged = { attempt: 0, digest: record.staged?.digest ?? '', slot: next.slot, from: running.slot }
-    await this.#tool.rollback(staged, 'the rollout step ended before the trial boot was scheduled')
+    if (running !== null && next.slot !== null && next.slot !== running.slot) {
+      const staged = { attempt: 0, digest: record.staged?.digest ?? '', slot: next.slot, from: running.slot }
+      await this.#tool.rollback(staged, 'the rollout step ended before the trial boot was scheduled')
+    }
+    await this.#tool.undoStage?.()
   }
 
   async #fallback(facts: Facts): Promise<Fallback | null> {
@@ -290,7 +319,11 @@ export class ToolEngine implements SlotEngine {
     const facts = await this.#tool.facts()
     const running = facts.slots.find(({ slot }) => slot === facts.booted) ?? null
     const bootId = await this.#bootId()
-    return { ...facts, record: resolveRollback(await this.#read(), running, bootId), running, bootId }
+    const record = resolveRollback(await this.#read(), running, bootId)
+    const isOverwritten = (digest: string): boolean =>
+      running !== null && this.#tool.isOverwritten?.(running, digest) === true
+    const known = record.known.filter(({ slot, digest }) => slot !== running?.slot || !isOverwritten(digest))
+    return { ...facts, record: { ...record, known }, running, bootId, isOverwritten }
   }
 
   async #read(): Promise<Record> {
@@ -353,6 +386,13 @@ function resolveRollback(record: Record, running: ToolSlot | null, bootId: strin
 const readyIn = ({ record: { staged, armed }, bootId }: Facts): Record['staged'] =>
   staged ?? (armed?.bootId === bootId && armed.isSet ? armed : null)
 
+/** Returns whether an image that muster installed is set to boot next, is on trial, or is running after its trial. */
+function isPending(facts: Facts): boolean {
+  const { record, running, next } = facts
+  const isRunning = running !== null && running.slot === record.ended?.slot
+  return next.slot === record.staged?.slot || trialOf(facts) !== null || isRunning
+}
+
 /** Returns whether the system's update tool still reports the expected image digest (`own`) for the slot. */
 const isThere = (
   { slots }: ToolFacts,
@@ -363,9 +403,9 @@ const knownOf = ({ known }: Record, { slot, digest }: ToolSlot): Record['known']
   known.find((each) => each.slot === slot && each.own === digest)
 
 const isTarget = (
-  { running }: Facts,
-  armed: { readonly slot: string; readonly own: string | null },
-): boolean => running?.slot === armed.slot && running.digest === armed.own
+  { running, isOverwritten }: Facts,
+  armed: { readonly slot: string; readonly own: string | null; readonly digest: string },
+): boolean => running?.slot === armed.slot && running.digest === armed.own && !isOverwritten(armed.digest)
 
 function reversibleIn({ record: { ended, armed }, running }: Facts): number | null {
   if (ended === null || armed !== null || running === null || running.slot !== ended.slot) return null

@@ -27,8 +27,26 @@ export interface SlotTool {
   facts(): Promise<ToolFacts>
   /** Downloads the image or checks preconditions before this machine's rollout step, without changing a slot. */
   prefetch?(target: StageTarget): Promise<void>
-  /** Installs an OS release and returns the name of its slot, or null if the machine already runs that release. */
+  /**
+   * Installs an OS release and returns the name of its slot, or null if the tool installed nothing. The error code
+   * MUSTER_E_SLOT_IMAGE ends the machine's rollout step. After other errors, staging is retried.
+   */
   stage(target: StageTarget): Promise<string | null>
+  /**
+   * Returns whether the running system is provably the target. Called after `stage` has installed nothing, unless the
+   * running slot has the target's digest. The exit code of the update is no proof.
+   */
+  runs?(target: StageTarget): Promise<boolean>
+  /**
+   * Returns whether a slot provably no longer holds the image that muster installed there. Needed if the system's own
+   * updates can overwrite a slot without changing the slot's `digest`.
+   */
+  isOverwritten?(slot: ToolSlot, digest: string): boolean
+  /**
+   * Restores what `stage` changed outside the inactive slot, such as the owner's settings. Called after a failed or
+   * cancelled staging, and when the daemon starts with no upgrade pending. It must do nothing if nothing was changed.
+   */
+  undoStage?(): Promise<void>
   /**
    * Hashes the state of the package repositories from which the target would be installed. Returns null if the target
    * is a fixed version, or the state is unknown.

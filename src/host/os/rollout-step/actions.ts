@@ -7,6 +7,7 @@
 import { isImageOf, type OsOrder, type OsRelease } from '../../../core/plan/os.ts'
 import { DrainError, type NodeDrainer, PodsRemainError } from '../../distribution/node-drainer.ts'
 import { type SlotEngine, SlotError, type SlotStatus, type StageTarget } from '../slot-engine.ts'
+import type { BootedImage } from './booted-image.ts'
 import { armedIn, drainedFor, inSlot, isLeftArmed, recordedImageOf, stagedIn } from './facts.ts'
 import { type RebootOptions, RebootRequest } from './reboot.ts'
 import type { RolloutStepState } from './record-file.ts'
@@ -44,12 +45,14 @@ export interface StepContext {
 export class RolloutStepActions {
   readonly #options: RolloutStepActionsOptions
   readonly #record: RolloutStepRecord
+  readonly #booted: BootedImage
   readonly #renewal: Renewal
   readonly #rebooter: RebootRequest
 
-  constructor(options: RolloutStepActionsOptions, record: RolloutStepRecord) {
+  constructor(options: RolloutStepActionsOptions, record: RolloutStepRecord, booted: BootedImage) {
     this.#options = options
     this.#record = record
+    this.#booted = booted
     this.#renewal = new Renewal(options)
     this.#rebooter = new RebootRequest(options)
   }
@@ -57,8 +60,9 @@ export class RolloutStepActions {
   async carryOut({ number, target, step }: OsOrder, ordered: StepContext): Promise<void> {
     if (step.kind === 'wait') return
     const { engine, log } = this.#options
-    const status = await engine.status()
+    const status = await this.#booted.status()
     await this.#record.observe(status)
+    if (step.kind !== 'rest') await this.#booted.pin(status)
     const { state } = this.#record
     switch (step.kind) {
       case 'rest':
@@ -107,7 +111,7 @@ export class RolloutStepActions {
     const { state, isEmpty } = this.#record
     const isUnfinished = isEmpty || before.trial !== null || ['staging', 'ready', 'down'].includes(state.kind)
     if (isUnfinished) await this.#withdraw()
-    const status = isUnfinished ? await engine.status() : before
+    const status = isUnfinished ? await this.#booted.status() : before
     if (isLeftArmed(status, engine.declares))
       throw new SlotError(
         'MUSTER_E_SLOT_LATER',
@@ -130,14 +134,14 @@ export class RolloutStepActions {
   async #stage(number: number, target: OsRelease, { fetch }: StepContext): Promise<void> {
     const { engine, log, stagedImageError } = this.#options
     const { stageArms } = engine.declares
-    const status = await engine.status()
+    const status = await this.#booted.status()
     const recorded = recordedImageOf(target, this.#record.image)
     if (stagedIn(status, recorded, stageArms) === number || isImageOf(target, status.booted.digest)) return
     const image = (stageArms ? null : inSlot(status, target)) ?? (await fetch(target))
     if (image.path !== null) this.#options.carried?.admit(image.path)
     if (stageArms) await engine.prefetch?.(image)
     else {
-      await engine.stage(image)
+      if ((await this.#booted.stage(image)) === 'running') return
       const imageError = await stagedImageError()
       if (imageError !== null) throw imageError
     }
@@ -179,15 +183,10 @@ export class RolloutStepActions {
    */
   async #stageInStep(attempt: number, target: OsRelease, { fetch }: StepContext): Promise<boolean> {
     const { engine, stagedImageError } = this.#options
-    const { trial, bootId } = await engine.status()
+    const { trial } = await this.#booted.status()
     if (trial?.attempt === attempt) return true
     const image = await fetch(target)
-    await this.#record.move(this.#offTrial(), { kind: 'staging', attempt, bootId })
-    await engine.stage(image)
-    if (isImageOf(target, (await engine.status()).booted.digest)) {
-      await this.#record.move(this.#offTrial(), { kind: 'withdrawn', attempt })
-      return false
-    }
+    if (!(await this.#install(attempt, image))) return false
     const imageError = await stagedImageError()
     if (imageError !== null) {
       await engine.unstage?.()
@@ -196,6 +195,28 @@ export class RolloutStepActions {
     }
     if (!engine.declares.armReboots) await engine.arm({ attempt, digest: image.digest })
     return true
+  }
+
+  /** Runs an update tool that also selects the next boot. Returns whether the image now waits for a reboot. */
+  async #install(attempt: number, image: StageTarget): Promise<boolean> {
+    const before = await this.#booted.status()
+    const isResumed = this.#record.state.kind === 'staging'
+    await this.#record.move(this.#offTrial(), { kind: 'staging', attempt, bootId: before.bootId })
+    try {
+      if ((await this.#booted.stage(image)) === 'staged') return true
+      await this.#record.move(this.#offTrial(), { kind: 'withdrawn', attempt })
+    } catch (error) {
+      // If the tool has not changed the next boot, leave nothing to cancel. A pending update then belongs to the owner.
+      const { next } = await this.#booted.status()
+      if (!isResumed && next.slot === before.next.slot)
+        await this.#record.move(this.#offTrial(), { kind: 'withdrawn', attempt })
+
+      // An image that the tool has rejected would be downloaded and rejected again.
+      if (!(error instanceof SlotError) || error.code !== 'MUSTER_E_SLOT_IMAGE') throw error
+      await this.#disarm()
+      await this.#refuse(attempt, `${error.message}; ${error.hint}`)
+    }
+    return false
   }
 
   async #prepareRollback(attempt: number, status: SlotStatus, ordered: StepContext): Promise<void> {
@@ -239,7 +260,7 @@ export class RolloutStepActions {
       if (!(error instanceof DrainError)) throw error
       log('warn', 'slots.not-emptied', { attempt, message: error.message, hint: error.hint })
       if (mayLeavePods && error instanceof PodsRemainError) return true
-      const { trial } = await engine.status()
+      const { trial } = await this.#booted.status()
       if (trial?.attempt === attempt) await engine.rollback(attempt, error.message)
       await this.#refuse(attempt, `did not reboot: ${error.message}`)
       return false
@@ -269,7 +290,7 @@ export class RolloutStepActions {
     const { engine, log } = this.#options
     const { state } = this.#record
     if (isOnTrial(state)) return
-    const status = await engine.status()
+    const status = await this.#booted.status()
     const attempt = armedIn(state, status, engine.declares)
     if (attempt !== null) {
       if (status.trial === null) await engine.unstage?.()
