@@ -1,10 +1,14 @@
 import { expect, it } from 'vitest'
-import { changedLines, discardedValues } from '../../../src/features/apps/cli/manifest-diff.ts'
+import {
+  changedLines,
+  discardedValues,
+  type HiddenValues,
+} from '../../../src/features/apps/cli/manifest-diff.ts'
 
 const manifest = (spec: unknown, apiVersion = 'example.com/v1'): string =>
   `# A test object\n${JSON.stringify({ apiVersion, kind: 'Till', metadata: { name: 'till' }, spec })}\n`
-const diffOf = (from: unknown, to: unknown): string[] =>
-  changedLines(manifest(from), manifest(to), false)
+const diffOf = (from: unknown, to: unknown, hidden: HiddenValues = 'secrets'): string[] =>
+  changedLines(manifest(from), manifest(to), hidden)
     .slice(1)
     .map((line) => line.trim())
 const [A, B] = [{ name: 'a' }, { name: 'b' }]
@@ -19,16 +23,37 @@ it.for<[string, unknown, unknown, string[]]>([
   ['a repeated line', 'a\nb', 'a\nb\na', ['+ spec: a']],
   ['reordered lines', 'deny\nallow', 'allow\ndeny', ['- spec: deny', '+ spec: deny']],
   [
-    'a changed line beside a changed password',
-    'password=a\nport=1',
-    'password=b\nport=2',
-    ['- spec: [secret]', '- spec: port=1', '+ spec: [secret]', '+ spec: port=2'],
+    'only the changed line numbers of a text with a password',
+    'password=a\nport=1\nhost=a\nuser=a',
+    'password=a\nport=2\nmode=2\nhost=a',
+    ['~ spec: [secret] (lines -2, +2..3, -4)'],
+  ],
+  [
+    'only the line numbers of an added text with a password',
+    { a: 1 },
+    { a: 1, b: 'password=a\nport=1' },
+    ['+ spec.b: [secret] (lines +1..2)'],
+  ],
+  [
+    'no line of a text that no longer mentions a secret',
+    '# tokens\nshop: a',
+    'shop: b',
+    ['~ spec: [secret] (lines -1..2, +1)'],
+  ],
+  ['no line number for a secret of one line', { token: 'a' }, { token: 'b' }, ['~ spec.token: [secret]']],
+  [
+    'a text with words that only resemble a mention',
+    '# author: Anna\nproxy_pass a',
+    '# author: Anna\nproxy_pass b',
+    ['- spec: proxy_pass a', '+ spec: proxy_pass b'],
   ],
 ])('--diff shows %s', ([, from, to, expected]) => {
   expect(diffOf(from, to)).toEqual(expected)
 })
 
 it.for<[unknown]>([
+  ['# Format: username=password\nadmin=first\ntill=hunter2\n'],
+  ['# API tokens\nshop: abc\nwarehouse: hunter2\n'],
   ['- name: DB_PASSWORD\n  value: hunter2'],
   ['value: hunter2\nkey: DB_PASS'],
   ['password: |\n  hunter2'],
@@ -66,31 +91,23 @@ it.for<[unknown]>([
   expect(text).not.toContain('hunter')
 })
 
-it.for([
-  'server {\n  auth_basic off;\n  listen 8080;\n}',
-  'location /auth {\n  internal;\n}\nlisten 8080;',
-  '# author: Anna\nport=8080',
-  '# Tokens are kept elsewhere.\n\nport=8080',
-  'requirepass hunter2\nport 8080',
-  'name: auth-service\nport: 8080',
-  'auth:\n  admin: hunter2\nport: 8080',
-  'env:\n- name: DB_PASSWORD\n  value: hunter2\nport: 8080',
-  '[auth]\r\nadmin=hunter2\r\n[server]\r\nport=8080',
-  '{\n  "tokens": [\n    "hunter2"\n  ],\n  "port": 8080\n}',
-  '<password>hunter2</password>\n<port>8080</port>',
-  '-----BEGIN PRIVATE KEY-----\nhunter2\n-----END PRIVATE KEY-----\nport=8080',
-])('--diff shows the changed port in %j, but no secret', (from) => {
-  const text = diffOf(from, from.replace('8080', '9090').replace('hunter2', 'hunter3')).join('\n')
-  expect(text).toMatch(/^- .*8080/m)
-  expect(text).toMatch(/^\+ .*9090/m)
-  expect(text).not.toContain('hunter')
+it('--show-secrets prints the changed lines of a text with a password, and of a Secret', () => {
+  expect(diffOf('password=a\nport=1', 'password=b\nport=1', 'none')).toEqual([
+    '- spec: password=a',
+    '+ spec: password=b',
+  ])
+
+  const secret = (pin: string) =>
+    JSON.stringify({ apiVersion: 'v1', kind: 'Secret', metadata: { name: 'till' }, stringData: { pin } })
+  expect(changedLines(secret('1'), secret('2'), 'secrets')).toContain('  ~ stringData.pin: [secret]')
+  expect(changedLines(secret('1'), secret('2'), 'none')).toContain('  + stringData.pin: 2')
 })
 
 it('--diff tells objects apart that differ only in their API group', () => {
   const other = manifest(1, 'example.org/v1')
-  expect(changedLines(`${manifest(1)}---\n${other}`, other, false)).toEqual(['- Till till'])
+  expect(changedLines(`${manifest(1)}---\n${other}`, other, 'secrets')).toEqual(['- Till till'])
 })
 
 it('an empty map in a Helm release’s values does not count as a discarded value', () => {
-  expect(discardedValues(['resources: {}'], ['replicas: 2'], false, true)).toEqual([])
+  expect(discardedValues(['resources: {}'], ['replicas: 2'], 'secrets', true)).toEqual([])
 })

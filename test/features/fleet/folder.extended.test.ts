@@ -38,6 +38,9 @@ it('a dry run names drift, a replaced hot fix, other apps and contexts in no wav
   expect(stdout).toContain('a: apps that the folder does not name: kiosk')
   expect(stdout).toMatch(/1 differs\n {2}b: ConfigMap till was changed with kubectl.*: data.price/)
   expect(stdout).toContain('in no wave: c')
+
+  const revealed = await apply('--dry-run --show-secrets')
+  expect(revealed.stdout).toMatch(/\+ data.db_password: hunter3\n.*- stringData.pin: first/s)
 })
 
 it('a dry run shows the differences of a site that refuses them, and names the keys that the settings ignore', async () => {

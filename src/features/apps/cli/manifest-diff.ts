@@ -1,13 +1,18 @@
-/** Compares manifests and Helm values field by field, without showing secrets. */
+/**
+ * Compares manifests and Helm values field by field. A value that mentions a secret, in its path or in its old or new
+ * text, is hidden as a whole, and only the numbers of its changed lines are shown.
+ */
 import { diffArrays } from 'diff'
 import microdiff from 'microdiff'
 import { valuesOf } from '../../../config/manifest/read-manifest.ts'
-import { REDACTED } from '../../../core/base/redact.ts'
+import { REDACTED, redactSecrets } from '../../../core/base/redact.ts'
 import { isRecord } from '../../../host/base/files/json.ts'
 import { objectText } from '../app-report.ts'
 import { objectKey } from '../object-identity.ts'
 import { definitionsIn } from './manifest-source.ts'
-import { mentionsSecret, redactLines } from './secret-lines.ts'
+
+/** Which values a diff hides. */
+export type HiddenValues = 'all' | 'secrets' | 'none'
 
 /** The values in a document, as JSON, by their paths. */
 type Fields = Record<string, string>
@@ -25,34 +30,37 @@ const SEPARATOR = '\0'
 const ORDER = '(order)'
 /** A text with more changed lines is shown as replaced, because the comparison takes quadratic time. */
 const EDITS_MAX = 2_000
+const SECRET_WORD =
+  /secret|passw|passphrase|(?<!proxy_)pass(?![a-z])|pwd|psk|token|credential|auth(?!or(?!i[sz]))|keys?(?![a-z])|valuesContent/i
 
 /** Names the values of a Helm release that the wanted files lack or replace. `showsValues` adds the old and new values. */
 export function discardedValues(
   deployed: readonly string[],
   wanted: readonly string[],
-  isSecret: boolean,
+  hidden: HiddenValues,
   showsValues: boolean,
 ): string[] {
   const changes = changedFields(deployed.flatMap(valuesOf), wanted.flatMap(valuesOf))
   // Helm merges maps, so an empty one sets no value.
   const lost = changes.filter(({ from }) => from !== undefined && !isRecord(from))
   if (lost.length === 0) return []
-  const details = showsValues ? lost.flatMap((change) => fieldLines(change, isSecret)) : []
+  const details = showsValues ? lost.flatMap((change) => fieldLines(change, hidden)) : []
   return [
     `the release’s values for ${lost.map(({ path }) => path).join(', ')} would be discarded`,
     ...details,
   ]
 }
 
-/** Compares two manifests field by field. With `isSecret`, all values are hidden, and otherwise those that look secret. */
-export function changedLines(before: string, after: string, isSecret: boolean): string[] {
+/** Compares two manifests field by field. Unless `hidden` is `none`, all values of a Secret are hidden. */
+export function changedLines(before: string, after: string, hidden: HiddenValues): string[] {
   const objectsIn = (text: string) => new Map(definitionsIn(text).map((each) => [objectKey(each), each]))
   const old = objectsIn(before)
   const wanted = objectsIn(after)
   const changed = [...wanted].flatMap(([key, object]) => {
     const earlier = old.get(key)
     const changes = changedFields(earlier ? [earlier.value] : [], [object.value])
-    const lines = changes.flatMap((change) => fieldLines(change, isSecret || object.kind === 'Secret'))
+    const hiddenInObject = hidden === 'secrets' && object.kind === 'Secret' ? 'all' : hidden
+    const lines = changes.flatMap((change) => fieldLines(change, hiddenInObject))
     if (lines.length === 0) return []
     return [`${earlier ? '~' : '+'} ${objectText(object)}`, ...lines]
   })
@@ -94,32 +102,57 @@ function fieldsOf(value: unknown, path: string): [string, string][] {
   return value.flatMap((item, index) => below(names[index] ? `${index}.${names[index]}` : index, item))
 }
 
-function fieldLines({ path, from, to }: FieldChange, hidesAll: boolean): string[] {
-  if (hidesAll || mentionsSecret(path)) return [`  ${signOf(from, to)} ${path}: ${REDACTED}`]
+function fieldLines({ path, from, to }: FieldChange, hidden: HiddenValues): string[] {
   // Without quotes, a change from 1 to "1" would be invisible.
   const needsQuotes = from !== undefined && to !== undefined && typeof from !== typeof to
-  const old = linesOf(from, needsQuotes)
-  const wanted = linesOf(to, needsQuotes)
-  const shown = (sign: string, lines: readonly Line[]): string[] =>
-    lines.map(({ redacted }) => `  ${sign} ${path}: ${redacted}`)
-  const parts = diffArrays(old, wanted, { maxEditLength: EDITS_MAX, comparator: (a, b) => a.text === b.text })
-  if (parts === undefined) return [...shown('-', old), ...shown('+', wanted)]
-  return parts
-    .filter(({ added, removed }) => added || removed)
-    .flatMap(({ added, value }) => shown(added ? '+' : '-', value))
+  const oldLines = linesOf(from, needsQuotes)
+  const newLines = linesOf(to, needsQuotes)
+  const hunks = hunksOf(oldLines, newLines)
+
+  const texts = [path, oldLines.join('\n'), newLines.join('\n')]
+  if (hidden === 'none' || (hidden === 'secrets' && !texts.some(mentionsSecret))) {
+    return hunks.flatMap(({ sign, lines }) => lines.map((line) => `  ${sign} ${path}: ${line}`))
+  }
+
+  const isMultiline = oldLines.length > 1 || newLines.length > 1
+  const lineNumbers = isMultiline ? ` (lines ${hunks.map(rangeOf).join(', ')})` : ''
+  return [`  ${signOf(from, to)} ${path}: ${REDACTED}${lineNumbers}`]
 }
 
-interface Line {
-  readonly text: string
-  readonly redacted: string
-}
+/** Also recognises secrets by their form, such as a password in a URL. */
+const mentionsSecret = (text: string): boolean => SECRET_WORD.test(text) || redactSecrets(text) !== text
 
-function linesOf(value: unknown, needsQuotes: boolean): Line[] {
+function linesOf(value: unknown, needsQuotes: boolean): string[] {
   if (value === undefined) return []
-  const texts = typeof value === 'string' && !needsQuotes ? value.split('\n') : [JSON.stringify(value)]
-  const redacted = redactLines(texts)
-  return texts.map((text, index) => ({ text, redacted: redacted[index] ?? REDACTED }))
+  return typeof value === 'string' && !needsQuotes ? value.split('\n') : [JSON.stringify(value)]
 }
+
+/** Consecutive lines that were removed from the old text or added to the new text. */
+interface Hunk {
+  readonly sign: '-' | '+'
+  readonly firstLineNumber: number
+  readonly lines: readonly string[]
+}
+
+function hunksOf(oldLines: string[], newLines: string[]): Hunk[] {
+  const parts = diffArrays(oldLines, newLines, { maxEditLength: EDITS_MAX }) ?? [
+    { removed: true, added: false, value: oldLines },
+    { removed: false, added: true, value: newLines },
+  ]
+  const hunks: Hunk[] = []
+  let oldLineNumber = 1
+  let newLineNumber = 1
+  for (const { added, removed, value: lines } of parts) {
+    if (removed) hunks.push({ sign: '-', firstLineNumber: oldLineNumber, lines })
+    if (added) hunks.push({ sign: '+', firstLineNumber: newLineNumber, lines })
+    if (!added) oldLineNumber += lines.length
+    if (!removed) newLineNumber += lines.length
+  }
+  return hunks.filter(({ lines }) => lines.length > 0)
+}
+
+const rangeOf = ({ sign, firstLineNumber, lines }: Hunk): string =>
+  `${sign}${firstLineNumber}${lines.length > 1 ? `..${firstLineNumber + lines.length - 1}` : ''}`
 
 function signOf(from: unknown, to: unknown): string {
   if (from === undefined) return '+'

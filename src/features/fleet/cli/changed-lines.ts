@@ -23,8 +23,10 @@ export async function replacementLines(app: WantedApp, change: AppChange, site: 
   const wanted = 'text' in app.source ? [] : app.source.values
   const deployed = target.chart?.release.values ?? []
   const isSecret = 'text' in app.source ? app.source.isDecrypted : [...wanted, ...deployed].some(isDecrypted)
+  const hiddenByDefault = isSecret ? 'all' : 'secrets'
+  const hidden = site.options.showSecrets ? 'none' : hiddenByDefault
   const isAdoption = old === undefined && target.chart?.release.rendered != null
-  if (isAdoption) lines.push(...discardedValues(deployed, wanted, isSecret, site.options.diff === true))
+  if (isAdoption) lines.push(...discardedValues(deployed, wanted, hidden, site.options.diff === true))
   if (!site.options.diff) return lines
 
   const readBefore = async (): Promise<string | null> => {
@@ -33,5 +35,5 @@ export async function replacementLines(app: WantedApp, change: AppChange, site: 
   }
   const [before, after] = [await readBefore(), target.chart ? target.chart.rendered : target.text]
   if (before === null || after === null) return [...lines, 'muster cannot show the changed lines of this app']
-  return [...lines, ...changedLines(before, after, isSecret)]
+  return [...lines, ...changedLines(before, after, hidden)]
 }

@@ -39,6 +39,7 @@ export interface FleetOptions extends ChangeOptions, TemporaryOption {
   readonly retry?: true
   readonly deleteVolumes?: true
   readonly diff?: true
+  readonly showSecrets?: true
   readonly exitIfScheduled?: true
   readonly only?: readonly string[]
   readonly skip?: readonly string[]

@@ -1,5 +1,5 @@
 /** Declares the subcommands of `muster sites`. */
-import type { Command } from 'commander'
+import { type Command, Option } from 'commander'
 import { withDowngradeOption } from '../../../cli/config/change-settings.ts'
 import { withYesOption } from '../../../cli/framework/cluster-command.ts'
 import { type Context, withJson } from '../../../cli/framework/context.ts'
@@ -57,6 +57,9 @@ export function addSitesCommands(sites: Command, context: Context): void {
     .argument('<folder>', 'a folder with a fleet.yaml')
     .option('--dry-run', 'show and validate the differences without applying them')
     .option('--diff', 'also show the changed lines of apps, with secret values hidden')
+    .addOption(
+      new Option('--show-secrets', 'like --diff, but also print the secret values').implies({ diff: true }),
+    )
     .option(
       '--only <sites>',
       'change only these sites, groups or patterns, separated by commas',
