@@ -32,6 +32,7 @@ import { voteOutcome } from '../plan/joint-config.ts'
 import type { MeshFacts } from '../plan/orders.ts'
 import type { Plan } from '../plan/plan.ts'
 import type { MessageOf } from '../protocol.ts'
+import { isReady } from '../rollouts/node-reports.ts'
 import type { NodeState } from '../state.ts'
 import type { FailoverState } from './state.ts'
 
@@ -178,7 +179,7 @@ function lostMembers({ state, now }: Step, plan: Plan): Member[] {
  * stalled daemon does not mark a machine that has come back in the meantime.
  */
 function order(step: Step, lost: readonly Member[]): void {
-  const { state, now } = step
+  const { state } = step
   const own = state.failover
   if (lost.length === 0 && own.lost.length === 0) return
   for (const { id, name } of lost) if (!own.lost.includes(id)) log(step, 'warn', 'failover.begun', { name })
@@ -189,9 +190,6 @@ function order(step: Step, lost: readonly Member[]): void {
     members.every(
       (other) => other.id === id || other.role === 'agent' || hostNameOf(other.id) !== hostNameOf(id),
     )
-  const servers = members.filter(
-    ({ id, role }) => role === 'server' && id !== state.id && isAlive(state, id, now),
-  )
   step.effects.push({
     kind: 'failover',
     order: {
@@ -200,10 +198,24 @@ function order(step: Step, lost: readonly Member[]): void {
         address,
         hostName: isOnlyOne(id) ? hostNameOf(id) : null,
       })),
-      otherServers: servers.map(({ address }) => address),
+      servers: apiServers(step).map(({ address }) => address),
       until: after(step, PROBE_ROUND_MS),
     },
   })
+}
+
+/** Returns the reachable servers in the order in which to try their APIs: ready ones first, and this one before others. */
+function apiServers(step: Step): Member[] {
+  const { state, now } = step
+  const plan = planOf(state)
+  if (plan === null) return []
+
+  const readyFirst = (a: Member, b: Member): number =>
+    Number(isReady(step, plan, b.id)) - Number(isReady(step, plan, a.id))
+  const localFirst = (a: Member, b: Member): number => Number(b.id === state.id) - Number(a.id === state.id)
+  return plan.members
+    .filter(({ id, role }) => role === 'server' && isAlive(state, id, now))
+    .sort((a, b) => readyFirst(a, b) || localFirst(a, b))
 }
 
 export const failoverDeadlines = (state: NodeState): Deadline[] =>

@@ -240,8 +240,8 @@ export interface AddressFacts {
 /** Tells the host layer which machines to mark as failed in Kubernetes (core/failover/lost-machines.ts). */
 export interface FailoverOrder {
   readonly lost: readonly LostMachine[]
-  /** The addresses of the other servers, used if the local Kubernetes API does not respond. */
-  readonly otherServers: readonly string[]
+  /** The addresses of the reachable servers, in the order in which to try their Kubernetes APIs. */
+  readonly servers: readonly string[]
   /** When this list of failed machines expires, on the monotonic clock. */
   readonly until: Millis
 }

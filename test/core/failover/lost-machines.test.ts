@@ -255,7 +255,20 @@ test.each([
     node.after(21_000)
     expect(node.orders().at(-1)).toMatchObject({
       lost: [{ name: memberOf(third).name, hostName }],
-      otherServers: [memberOf(second).address],
     })
   },
 )
+
+test('a failover tries the leader’s own API first, but last if the leader’s Kubernetes is not ready', () => {
+  const node = leaderWithout(agent)
+  node.after(21_000)
+  const [local, ...others] = node.orders().at(-1)?.servers ?? []
+  expect(local).toBe(memberOf(leader).address)
+  expect(others.toSorted()).toEqual([second, third].map((server) => memberOf(server).address).toSorted())
+
+  const report = node.state.heartbeats.facts.get(leader.id) ?? expect.fail('no report')
+  node.state.heartbeats.facts.set(leader.id, { ...report, stage: 'distributing' })
+  for (const { id } of [second, third]) node.state.heartbeats.heartbeatsAt.set(id, node.step().now)
+  node.after(1_000)
+  expect(node.orders().at(-1)?.servers).toEqual([...others, local])
+})

@@ -7,7 +7,8 @@ import { errorText } from '../../../core/base/error-text.ts'
 import { isKubernetes } from '../../../core/base/settings.ts'
 import { ControllerLoop } from '../../base/controller-loop.ts'
 import type { WriteLog } from '../../base/log/log.ts'
-import { type LocalControlPlane, withOwnApi } from '../control-plane.ts'
+import type { LocalControlPlane } from '../control-plane.ts'
+import type { KubernetesApi } from '../kubernetes/api.ts'
 import { endHelmPods } from './helm-pods.ts'
 import { untaintReturned } from './lost-taint.ts'
 import { resolveReleasedPods } from './released-pods.ts'
@@ -24,6 +25,7 @@ const IDLE_MS = 30_000
 
 export function startFailoverCleanup(
   options: LocalControlPlane & { readonly log: WriteLog },
+  withApi: <T>(use: (api: KubernetesApi) => Promise<T>) => Promise<T>,
 ): ControllerLoop {
   let polls = 0
   const isAlive = (name: string): boolean =>
@@ -36,7 +38,7 @@ export function startFailoverCleanup(
       // Only servers clean up after a failover. Do not also require etcd to be reported as healthy, because that status
       // lags seconds behind an etcd leader election and would delay the cleanup.
       if (options.status().self.role !== 'server') return IDLE_MS
-      return await withOwnApi(options, async (api) => {
+      return await withApi(async (api) => {
         const tainted = await untaintReturned(api, isAlive)
         const { cluster, self } = options.status()
         if (cluster.leader === self.id)

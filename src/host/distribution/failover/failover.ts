@@ -1,6 +1,7 @@
 /**
  * Runs the failover of the machines that the leader considers lost (core/failover/lost-machines.ts): marks them as
- * failed in Kubernetes, and repeats that until the leader's request expires.
+ * failed in Kubernetes, and repeats that until the leader's request expires. It uses the API of any
+ * server that works, because the leader's own k3s may be down or hung.
  */
 
 import { errorText } from '../../../core/base/error-text.ts'
@@ -8,8 +9,8 @@ import type { HostProblem } from '../../../core/base/problem.ts'
 import type { FailoverOrder } from '../../../core/plan/orders.ts'
 import { ControllerLoop } from '../../base/controller-loop.ts'
 import type { WriteLog } from '../../base/log/log.ts'
-import { type LocalControlPlane, parseKubeconfig } from '../control-plane.ts'
-import { connectKubernetes } from '../kubernetes/api.ts'
+import { type LocalControlPlane, parseKubeconfig, withOwnApi } from '../control-plane.ts'
+import { connectKubernetes, type KubernetesApi, KubernetesApiError } from '../kubernetes/api.ts'
 import { serverUrl } from '../kubernetes/paths.ts'
 import type { ReadReplicatedVolumes } from '../kubernetes/replicated-volumes.ts'
 import { startFailoverCleanup } from './aftercare.ts'
@@ -35,72 +36,127 @@ const FAST_RETRIES_MAX = 20
 const REPEAT_MS = 5_000
 const IDLE_MS = 3_600_000
 
-export function startFailover(
-  options: LocalControlPlane & { log: WriteLog; replicatedVolumes: ReadReplicatedVolumes },
-): Failover {
-  const { log } = options
-  const aftercare = startFailoverCleanup(options)
-  let order: FailoverOrder | null = null
-  let marked = new Set<string>()
-  let failures = 0
-  let lastError = ''
-  const lostNow = (): FailoverOrder['lost'] =>
-    order !== null && performance.now() < order.until ? order.lost : []
+interface FailoverOptions extends LocalControlPlane {
+  readonly log: WriteLog
+  readonly replicatedVolumes: ReadReplicatedVolumes
+}
 
-  const reconcile = async (): Promise<number> => {
-    if (order === null || lostNow().length === 0) return IDLE_MS
-    const { server, credentials } = parseKubeconfig(await options.kubeconfig())
-    const servers = [server, ...order.otherServers.map(serverUrl)]
-    const api = connectKubernetes(servers[failures % servers.length] ?? server, credentials)
+export const startFailover = (options: FailoverOptions): Failover => new FailoverController(options)
+
+class FailoverController implements Failover {
+  readonly #options: FailoverOptions
+  readonly #loop: ControllerLoop
+  readonly #cleanup: ControllerLoop
+  #order: FailoverOrder | null = null
+  #markedNames = new Set<string>()
+  #failures = 0
+  /** Each server's latest error since the last successful attempt. Ready servers are tried first, so they lead. */
+  readonly #errors = new Map<string, unknown>()
+  /** The server whose API was used for the last successful attempt. */
+  #workingServer: string | null = null
+
+  constructor(options: FailoverOptions) {
+    this.#options = options
+    this.#cleanup = startFailoverCleanup(options, (use) => this.#withWorkingApi(use))
+    this.#loop = new ControllerLoop({ reconcile: () => this.#reconcile() })
+  }
+
+  apply = (next: FailoverOrder): void => {
+    const lostBefore = new Set(this.#lostMachines().map(({ name }) => name))
+    this.#order = next
+    this.#markedNames = new Set(
+      next.lost.map(({ name }) => name).filter((name) => this.#markedNames.has(name)),
+    )
+    if (next.lost.every(({ name }) => lostBefore.has(name))) return
+
+    this.#forgetFailures()
+    this.#loop.wake()
+  }
+
+  problems = (): HostProblem[] => {
+    const names = this.#lostMachines()
+      .map(({ name }) => name)
+      .filter((name) => !this.#markedNames.has(name))
+    if (names.length === 0 || this.#failures < FAST_RETRIES_MAX) return []
+    return [
+      {
+        code: 'failover.not-told',
+        severity: 'warning',
+        message: `cannot mark ${names.join(', ')} as failed in Kubernetes, so traffic is still routed to unreachable pods: ${errorText(this.#mainError())}`,
+        hint: 'muster keeps trying; `muster status` shows whether the datastore is healthy',
+      },
+    ]
+  }
+
+  stop = async (): Promise<void> => {
+    await Promise.all([this.#loop.stop(), this.#cleanup.stop()])
+  }
+
+  #lostMachines(): FailoverOrder['lost'] {
+    return this.#order !== null && performance.now() < this.#order.until ? this.#order.lost : []
+  }
+
+  async #reconcile(): Promise<number> {
+    const servers = this.#order?.servers ?? []
+    const server = servers[this.#failures % servers.length]
+    if (server === undefined || this.#lostMachines().length === 0) return IDLE_MS
+
     try {
-      const results = await Promise.allSettled(
-        lostNow().map(async (machine) => {
-          const { name } = machine
-          await markAsFailed(api, machine, marked.has(name), options.replicatedVolumes)
-          if (!marked.has(name)) log('warn', 'failover.told', { name })
-          marked.add(name)
-        }),
-      )
-      for (const result of results) if (result.status === 'rejected') throw result.reason
+      await this.#withApiOf(server, (api) => this.#markAll(api))
+      this.#workingServer = server
+      this.#forgetFailures()
+      return REPEAT_MS
+    } catch (error) {
+      this.#failures += 1
+      this.#errors.set(server, error)
+      this.#options.log('debug', 'failover.retry', { message: errorText(error) })
+      return this.#failures < FAST_RETRIES_MAX ? RETRY_MS : REPEAT_MS
+    } finally {
+      this.#cleanup.wake()
+    }
+  }
+
+  async #markAll(api: KubernetesApi): Promise<void> {
+    const { log, replicatedVolumes } = this.#options
+    const results = await Promise.allSettled(
+      this.#lostMachines().map(async (machine) => {
+        const { name } = machine
+        await markAsFailed(api, machine, this.#markedNames.has(name), replicatedVolumes)
+        if (!this.#markedNames.has(name)) log('warn', 'failover.told', { name })
+        this.#markedNames.add(name)
+      }),
+    )
+    for (const result of results) if (result.status === 'rejected') throw result.reason
+  }
+
+  #forgetFailures(): void {
+    this.#failures = 0
+    this.#errors.clear()
+  }
+
+  /** Prefers a server's refusal, such as a webhook's, to the timeout of a server that is down. */
+  #mainError(): unknown {
+    const errors = [...this.#errors.values()]
+    return errors.find(isRefusal) ?? errors[0]
+  }
+
+  /** Uses the server that the current failover has gone through, and otherwise this machine's own API. */
+  #withWorkingApi<T>(use: (api: KubernetesApi) => Promise<T>): Promise<T> {
+    const server = this.#lostMachines().length > 0 ? this.#workingServer : null
+    const isLocal = server === null || server === this.#options.status().self.address
+    return isLocal ? withOwnApi(this.#options, use) : this.#withApiOf(server, use)
+  }
+
+  async #withApiOf<T>(server: string, use: (api: KubernetesApi) => Promise<T>): Promise<T> {
+    const { server: localUrl, credentials } = parseKubeconfig(await this.#options.kubeconfig())
+    const api = connectKubernetes(serverUrl(server, Number(new URL(localUrl).port)), credentials)
+    try {
+      return await use(api)
     } finally {
       api.close()
-      aftercare.wake()
     }
-    failures = 0
-    return REPEAT_MS
-  }
-
-  const loop = new ControllerLoop({
-    reconcile,
-    onError: (error) => {
-      failures += 1
-      lastError = errorText(error)
-      log('debug', 'failover.retry', { message: lastError })
-      return failures < FAST_RETRIES_MAX ? RETRY_MS : REPEAT_MS
-    },
-  })
-
-  return {
-    apply(next) {
-      const before = new Set(lostNow().map(({ name }) => name))
-      order = next
-      marked = new Set(next.lost.flatMap(({ name }) => (marked.has(name) ? name : [])))
-      if (next.lost.every(({ name }) => before.has(name))) return
-      failures = 0
-      loop.wake()
-    },
-    problems() {
-      const names = lostNow().flatMap(({ name }) => (marked.has(name) ? [] : name))
-      if (names.length === 0 || failures < FAST_RETRIES_MAX) return []
-      return [
-        {
-          code: 'failover.not-told',
-          severity: 'warning',
-          message: `cannot mark ${names.join(', ')} as failed in Kubernetes, so traffic is still routed to unreachable pods: ${lastError}`,
-          hint: 'muster keeps trying; `muster status` shows whether the datastore is healthy',
-        },
-      ]
-    },
-    stop: async () => void (await Promise.all([loop.stop(), aftercare.stop()])),
   }
 }
+
+const isRefusal = (error: unknown): boolean =>
+  error instanceof KubernetesApiError && error.code === 'MUSTER_E_KUBERNETES_REFUSED'
