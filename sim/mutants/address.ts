@@ -29,7 +29,7 @@ export const addressMutants: readonly Mutant[] = [
     seedKind: 'address',
     name: 'address: a restarted voter forgets its promise',
     file: 'shared-address/lease.ts',
-    from: '  (holds || step.now >= step.state.address.votersSince + ADDRESS_PROMISE_MS)\n',
+    from: '  (holds || mayGrantNewLease(step.state, step.now))\n',
     to: '  (holds || true)\n',
   },
   {

@@ -124,6 +124,17 @@ describe('muster status --wait', () => {
     expect((await run(status())).stdout).toMatch(/^shop-12: a restore is under way, /)
   })
 
+  it('waits for "ready" until the next daemon can restart without interrupting the shared address', async () => {
+    lab().daemon.current = { ...readyStatus(), addressWaitsFor: 'a connection to rack-3' }
+    const { code, stderr } = await runUntilTimeout(['--wait', 'ready'])
+    expect(code).toBe(1)
+    expect(stderr).toContain('rack-1 is ready, but still waits for a connection to rack-3 after 60 s')
+    expect((await run(status('--wait', 'meshing'))).code).toBe(0)
+
+    lab().daemon.current = { ...readyStatus(), addressWaitsFor: null }
+    expect((await run(status('--wait', 'ready'))).code).toBe(0)
+  })
+
   it('waits for the daemon to start, and then for the node to reach the requested lifecycle stage', async () => {
     await lab().stop()
     const waiting = run(status('--wait', 'ready'))

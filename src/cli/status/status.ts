@@ -30,7 +30,8 @@ const HELP = `
 Stages: ${STAGES.join(', ')}.
 
 --wait returns when the node reaches the given stage, or a later stage up to ready. During a restore, --wait ready also
-waits until every running server has the restored datastore.
+waits until every running server has the restored datastore. In a cluster with a shared address, it also waits until
+another server's daemon can restart without interrupting that address.
 
 Exit codes: 0 success, 1 the stage was not reached in time, 2 usage error, 3 daemon unreachable. With --json, errors are
 printed on stdout as {"error": {"code", "message", "hint"}}. If --wait failed, "status" contains the last status.

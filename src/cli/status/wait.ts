@@ -1,9 +1,9 @@
 /** Implements `muster status --wait`, which also waits for the daemon to start. */
 
+import { ADDRESS_PROMISE_MS } from '../../core/base/timing.ts'
 import { stageSchema } from '../../core/plan/vocabulary.ts'
 import type { NodeStage, StatusDocument } from '../../core/status/status.ts'
 import { NoDaemonError } from '../../host/api/errors.ts'
-import type { StatusClient } from '../../host/api/status-client.ts'
 import { durationText, waitingText } from '../../host/api/status-text.ts'
 import { pollDaemon, type RequestError, tooOldError } from '../framework/ask-daemon.ts'
 import { CliError } from '../framework/errors.ts'
@@ -17,7 +17,7 @@ const READY = STAGES.indexOf('ready')
 const POLL_MS = 250
 
 export async function waitForStage(
-  client: StatusClient,
+  client: { status(signal: AbortSignal): Promise<StatusDocument> },
   stage: NodeStage,
   timeoutMs: number,
   io: Pick<Io, 'timeout' | 'now'>,
@@ -25,18 +25,41 @@ export async function waitForStage(
   const over = io.timeout(timeoutMs)
   let last: StatusDocument | null = null
   let failure: RequestError | null = null
+  let reachedPolls = 0
   for await (const reply of pollDaemon(() => client.status(over), { intervalMs: POLL_MS, until: over })) {
     if (reply.kind === 'too-old') throw tooOldError('report its status')
     if (reply.kind === 'cannot-tell') {
       failure = reply.error
+      reachedPolls = 0
       continue
     }
     last = reply.value
     failure = null
-    const isRestoring = stage === 'ready' && last.restore !== undefined
-    if (isReached(last.self.stage, stage) && !isRestoring) return last
+    if (!isReached(last.self.stage, stage)) {
+      reachedPolls = 0
+      continue
+    }
+    if (stage !== 'ready') return last
+    if (last.restore === undefined && addressWait(last, reachedPolls * POLL_MS) === null) return last
+    reachedPolls += 1
   }
   throw notReached(stage, timeoutMs, last, failure, io.now())
+}
+
+/** Returns what must happen before the next daemon may restart without interrupting the shared address, or null. */
+function addressWait(
+  { addressWaitsFor, cluster, self, nodes }: StatusDocument,
+  readyMs: number,
+): string | null {
+  if (addressWaitsFor !== undefined) return addressWaitsFor
+  const hasOtherServers = nodes.some(({ id, role }) => role === 'server' && id !== self.id)
+  if (cluster.address === undefined || self.role !== 'server' || !hasOtherServers) return null
+
+  // A daemon of 0.8.0 or earlier does not report the wait. It may have just started, or a package update may be about
+  // to stop it, so it must stay ready for as long as a new daemon cannot vote.
+  return readyMs >= ADDRESS_PROMISE_MS
+    ? null
+    : `the daemon to stay ready for ${durationText(ADDRESS_PROMISE_MS)}`
 }
 
 function isReached(now: NodeStage, wanted: NodeStage): boolean {
@@ -59,11 +82,7 @@ function notReached(
       failure?.hint ?? "check the daemon's log, and whether the machine is overloaded",
     )
   }
-  const { self, restore, waitingFor, problems } = last
-  const state =
-    stage === 'ready' && restore !== undefined
-      ? `the restore is still under way after ${time}: ${restore.waitsFor.join(', ')} must still load the restored datastore`
-      : `${self.name} is ${self.stage}, not ${stage}, after ${time}`
+  const { waitingFor, problems } = last
   const reasons = [
     ...(failure === null ? [] : [`the daemon no longer answers: ${failure.message}`]),
     ...waitingFor.map((item) => `waiting for ${waitingText(item, now)}`),
@@ -73,8 +92,20 @@ function notReached(
   ]
   return new CliError(
     'MUSTER_E_NOT_REACHED',
-    [state, ...reasons].map(plain).join('\n'),
+    [unreachedText(last, stage, time), ...reasons].map(plain).join('\n'),
     'see `muster status`; allow more time with --timeout',
     { status: last },
   )
+}
+
+function unreachedText(status: StatusDocument, stage: NodeStage, time: string): string {
+  const { self, restore } = status
+  if (stage === 'ready' && restore !== undefined) {
+    return `the restore is still under way after ${time}: ${restore.waitsFor.join(', ')} must still load the restored datastore`
+  }
+  const wait = stage === 'ready' && self.stage === 'ready' ? addressWait(status, 0) : null
+  if (wait !== null) {
+    return `${self.name} is ready, but still waits for ${wait} after ${time}: restarting another server’s daemon could interrupt the shared address`
+  }
+  return `${self.name} is ${self.stage}, not ${stage}, after ${time}`
 }

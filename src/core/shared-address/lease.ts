@@ -92,7 +92,11 @@ const mayVote = (state: NodeState): boolean =>
   !isRecalling(state) &&
   planOf(state)?.settings.address !== undefined
 
-function mayHold(state: NodeState): boolean {
+/** A restarted voter, or one whose voter set has changed, grants only renewals until earlier promises have expired. */
+export const mayGrantNewLease = (state: NodeState, now: Millis): boolean =>
+  mayVote(state) && now >= state.address.votersSince + ADDRESS_PROMISE_MS
+
+export function mayHold(state: NodeState): boolean {
   const { facts } = state.address
   return mayVote(state) && facts?.canHold === true && facts.address === planOf(state)?.settings.address
 }
@@ -262,9 +266,7 @@ export function handleAddressAsk(step: Step, from: NodeId, message: MessageOf<'a
  * Whether this server may grant a request for the virtual IP. The caller checks that no other server has reserved it.
  */
 const mayGrant = (step: Step, { voters, holds }: MessageOf<'address.ask'>): boolean =>
-  mayVote(step.state) &&
-  voters === votersTag(step) &&
-  (holds || step.now >= step.state.address.votersSince + ADDRESS_PROMISE_MS)
+  mayVote(step.state) && voters === votersTag(step) && (holds || mayGrantNewLease(step.state, step.now))
 
 function answerTo(
   step: Step,

@@ -18,6 +18,7 @@ import { isDistributionHeldBack, isLeftBehind } from '../plan/rollback-restore.t
 import { stageOf } from '../rollouts/node-stage.ts'
 import { servingReportOf } from '../serving/state.ts'
 import { addressHolder } from '../shared-address/lease.ts'
+import { addressRestartWait } from '../shared-address/restart-readiness.ts'
 import type { NodeState } from '../state.ts'
 import { guarded, type OnBug, rethrow } from './guard.ts'
 import { withKnownCauses } from './known-causes.ts'
@@ -90,6 +91,7 @@ export function statusOf(state: NodeState, now: Millis, host = NO_HOST): StatusD
     turns: part('turns', () => (plan === null ? [] : agentStepsOf(state, plan, now)), []),
     ...part('rollout', () => (plan === null ? NO_ROLLOUT : rolloutsOf({ state, now }, plan)), NO_ROLLOUT),
     ...part('restore', () => (plan === null ? {} : restoreOf(state, plan, now)), {}),
+    ...part('address-wait', () => addressWait(state, plan, now), {}),
     waitingFor: part('waiting', () => waitingFor(state, now), []).map(
       (item) => `${item.text} (since ${sinceText(state, `waiting.${item.key}`, now, host.onBug)})`,
     ),
@@ -150,6 +152,13 @@ function sharedAddress(
   const holder = addressHolder(state, now)
   return { address: { address, holder: holder === null ? null : nameOf(plan, holder) } }
 }
+
+const addressWait = (
+  state: NodeState,
+  plan: Plan | null,
+  now: Millis,
+): Pick<StatusDocument, 'addressWaitsFor'> =>
+  plan?.settings.address === undefined ? {} : { addressWaitsFor: addressRestartWait(state, plan, now) }
 
 const wallTime = (state: NodeState, at: number): string => new Date(at + state.wallOffsetMs).toISOString()
 

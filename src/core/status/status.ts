@@ -174,6 +174,11 @@ export const statusSchema = z.object({
   beside: rolloutSchema.nullable(),
   /** Present during a restore. Lists the machines that are not ready with the restored datastore yet. */
   restore: z.object({ waitsFor: z.array(z.string()) }).optional(),
+  /**
+   * What must happen before another server's daemon can restart without interrupting the shared address, or null if
+   * nothing must. Absent if the cluster has no shared address, and in releases up to 0.8.0.
+   */
+  addressWaitsFor: z.string().nullable().optional(),
   waitingFor: z.array(z.string()),
   problems: z.array(problemSchema),
 })

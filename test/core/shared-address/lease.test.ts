@@ -184,6 +184,46 @@ describe('the shared address', () => {
     expect(orders).not.toContain('no')
   })
 
+  it.each([0, 1, 2])(
+    'is never unassigned for a second if each daemon restarts as soon as the last one reports nothing to wait for (holder at position %i)',
+    async (position) => {
+      const { world, holder } = await held()
+      world.pass(10_000)
+      let assignedAt = world.now
+      const pass = (): void => {
+        world.pass(50)
+        if (holders(world).length > 0) assignedAt = world.now
+        expect(world.now - assignedAt).toBeLessThan(1_000)
+      }
+      const isReady = ({ state }: Actor): boolean => {
+        const { self, addressWaitsFor } = statusOf(state, world.now)
+        return self.stage === 'ready' && addressWaitsFor === null
+      }
+
+      const others = world.actors.filter((actor) => actor !== holder)
+      for (const actor of others.toSpliced(position, 0, holder)) {
+        world.dispatch(actor, { kind: 'address.leave' })
+        pass()
+        world.switchOff(actor)
+        for (let i = 0; i < 120; i++) pass()
+        world.restart(actor)
+        const restartedAt = world.now
+        while (!isReady(actor)) {
+          pass()
+          expect(world.now - restartedAt).toBeLessThan(15_000)
+        }
+      }
+    },
+  )
+
+  it('makes neither an agent nor a single server wait after a restart', async () => {
+    const { world } = await held(2)
+    for (const actor of world.actors) {
+      world.restart(actor)
+      expect(statusOf(actor.state, world.now).addressWaitsFor).toBeNull()
+    }
+  })
+
   it('does not move to another server while a holder whose daemon has restarted may still have the address on its network interface', async () => {
     const { world, holder } = await held()
     world.pass(3_000)
