@@ -27,6 +27,9 @@ import { manualFiles } from './manual.ts'
 
 const name = `muster-${packageJson.version}-${process.platform}-${process.arch}`
 
+// The packages' directories must not get the builder's umask, and dpkg-deb rejects a strict one.
+process.umask(0o022)
+
 const { tools } = parseArgs({ options: { tools: { type: 'boolean' } }, allowNegative: true }).values
 const obstacle = tools === false ? null : whyNoTools()
 if (obstacle !== null) {
@@ -48,12 +51,24 @@ try {
 function tarball(directory: string): string {
   const files = assemble(directory, '/usr/local')
   if (hasTools) files.push(...carry(directory, join(directory, LICENCES_PLACE)))
-  // List only files, because a directory entry would change the owner and mode of /usr/local/bin when unpacked.
-  const paths = files.map((file) => `${name}/${file}`)
-  const owner = ['--owner=root:0', '--group=root:0']
+  // List only muster's own directories, because an entry would change the owner and mode of /usr/local/bin when unpacked.
+  // Without an entry, a directory gets the umask of the user who unpacks it.
+  const ownDirectories = new Set(
+    files.flatMap(parentsOf).filter((path) => path.split('/').includes('muster')),
+  )
+  const paths = [...ownDirectories, ...files].map((path) => `${name}/${path}`)
+  const options = ['--owner=root:0', '--group=root:0', '--no-recursion']
   const made = join(ROOT, `dist/${name}.tar.gz`)
-  replaceFile(made, (file) => execaSync('tar', ['-czf', file, ...owner, '-C', dirname(directory), ...paths]))
+  replaceFile(made, (file) =>
+    execaSync('tar', ['-czf', file, ...options, '-C', dirname(directory), ...paths]),
+  )
   return made
+}
+
+/** Returns the directories that lead to a relative path, outermost first. */
+function parentsOf(path: string): string[] {
+  const parent = dirname(path)
+  return parent === '.' ? [] : [...parentsOf(parent), parent]
 }
 
 /**
