@@ -113,7 +113,7 @@ export class ExternalCopies {
         const { id, about } = backup
         const there = kept.find((one) => one.about.name === about.name)
         if (there !== undefined && there.id !== id)
-          this.#recordFailure(place, left.splice(0, 1), namesake(about.name))
+          this.#recordFailure(place, left.splice(0, 1), namesake(there.about, cluster))
         else {
           if (!gone.has(id) && (there?.verifiedAt ?? null) === null) {
             await place.put(backup, this.#local.path(about.name))
@@ -160,8 +160,10 @@ export class ExternalCopies {
   }
 }
 
-const namesake = (name: string): BackupError =>
+const namesake = (existing: CheckedBackup['about'], cluster: Cluster): BackupError =>
   new BackupError(
-    `there is already another backup called ${name}`,
-    'delete the existing backup, or move it elsewhere',
+    `there is already another backup called ${existing.name}`,
+    existing.cluster === cluster.id
+      ? 'delete the existing backup, or move it elsewhere'
+      : 'the existing backup belongs to another cluster, so keep it, and give each cluster a folder or prefix of its own',
   )

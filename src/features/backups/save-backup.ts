@@ -39,7 +39,7 @@ export class BackupSaver {
 
   /** Saves a datastore backup. If it directly follows a restore, `restored` is the ID of the restored backup. */
   async save(name: string | null, isScheduled: boolean, restored?: Digest): Promise<SavedBackup> {
-    if (name !== null) {
+    if (name !== null && !isScheduled) {
       if (!BACKUP_NAME.test(name)) throw invalidName(name)
       const { backups } = await this.#places.list(this.#options.cluster())
       if (backups.some(({ about }) => about.name === name)) throw nameTaken(name)
@@ -70,7 +70,8 @@ export class BackupSaver {
         'try again in a moment',
       )
     const at = clock.now()
-    const name = given ?? `${cluster.network}-${timeText(at)}`
+    const isUsersName = given !== null && !isScheduled
+    const name = isUsersName ? given : this.#unusedName(given ?? `${cluster.network}-${timeText(at)}`)
     if (!BACKUP_NAME.test(name)) throw invalidName(name)
     if (existsSync(local.path(name))) throw nameTaken(name)
     await rm(work, { recursive: true, force: true })
@@ -121,6 +122,14 @@ export class BackupSaver {
     } finally {
       await rm(work, { recursive: true, force: true })
     }
+  }
+
+  /** A generated name has the time in seconds, so a second backup within that second gets a number. */
+  #unusedName(generated: string): string {
+    let name = generated
+    for (let number = 2; existsSync(this.#places.local.path(name)); number += 1)
+      name = `${generated}-${number}`
+    return name
   }
 
   /** Waits until a new backup is written, copies it to the other backup locations, and deletes expired backups. */

@@ -32,7 +32,14 @@ function setUp(
   changes: Partial<BackupSettings> = {},
   kind: 'etcd' | 'k3s' = 'k3s',
   directory = testDirectory(),
-  { isNew = false, isOwnDatastore = true, shop = 'the shop', id = GENESIS, images = [] as string[] } = {},
+  {
+    isNew = false,
+    isOwnDatastore = true,
+    shop = 'the shop',
+    id = GENESIS,
+    images = [] as string[],
+    clock = SYSTEM_CLOCK,
+  } = {},
 ): TestServer {
   const snapshot = snapshotIn(directory)
   const checked: string[] = []
@@ -76,7 +83,7 @@ function setUp(
       },
     },
     bytesPerSecond: null,
-    clock: SYSTEM_CLOCK,
+    clock,
     isNew,
     cluster: () => ({
       id,
@@ -133,6 +140,25 @@ describe('a server’s datastore backups', () => {
     for (const name of ['../first', 'First', '.first', 'a b', ''])
       await expect(backups.save(name)).rejects.toThrow(/not a valid name/)
     await expect(backups.save('a'.repeat(200))).rejects.toThrow(/up to 96 characters, but this one has 200/)
+  })
+
+  it('get different generated names if they are saved within one second', async () => {
+    const clock = { ...SYSTEM_CLOCK, now: () => Date.parse('2026-01-02T03:04:05Z') }
+    const { backups } = setUp({ keep: 9 }, 'k3s', testDirectory(), { clock })
+    const saved = [
+      await backups.save(null),
+      await backups.beforeShutdown(),
+      await backups.beforeShutdown(),
+      await backups.afterAppChange(),
+      await backups.afterAppChange(),
+    ]
+    expect(saved.map(({ about }) => about.name.replace(/.*-20260102/, ''))).toEqual([
+      '-030405',
+      '-030405-2',
+      '-030405-3',
+      '-030405',
+      '-030405-2',
+    ])
   })
 
   it('are rejected by a cluster whose distribution is etcd if they were made with k3s', async () => {
