@@ -1,3 +1,4 @@
+import { chownSync, statSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, it } from 'vitest'
 import { changeContexts, readContexts } from '../../src/cli/sites/contexts-file.ts'
@@ -17,4 +18,18 @@ it('the CLI writes a context’s newest values to contexts.yaml if the values ch
   seen = '2026-01-02T00:00:00.000Z'
   await saving
   expect(stored().seen).toBe(seen)
+})
+
+it('root leaves contexts.yaml and its new directories to the user in whose home it writes', {
+  tags: ['root'],
+}, async () => {
+  const home = testDirectory()
+  chownSync(home, 1234, 1235)
+  const paths = ['.config', '.config/muster', '.config/muster/contexts.yaml'].map((path) => join(home, path))
+  const context = { addresses: ['192.0.2.10:7948'], key: join(home, 'shop.pem') }
+
+  for (const name of ['created', 'changed']) {
+    await changeContexts(paths[2] ?? '', () => ({ sites: new Map([[name, context]]) }))
+    expect(paths.map((path) => statSync(path))).toMatchObject(paths.map(() => ({ uid: 1234, gid: 1235 })))
+  }
 })

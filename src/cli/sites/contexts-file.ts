@@ -7,14 +7,16 @@ import {
   closeSync,
   existsSync,
   fstatSync,
+  lchownSync,
   openSync,
   readFileSync,
   realpathSync,
   rmSync,
+  type Stats,
   statSync,
 } from 'node:fs'
 import { mkdir } from 'node:fs/promises'
-import { dirname } from 'node:path'
+import { dirname, resolve } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import {
   type Alias,
@@ -322,7 +324,8 @@ export async function changeContexts(
   // Follow symbolic links, because some users keep the file in a dotfiles repository.
   const path = existsSync(named) ? realpathSync(named) : named
   try {
-    await mkdir(dirname(path), { recursive: true, mode: 0o700 })
+    const owner = statSync(nearestExisting(path))
+    const firstCreated = await mkdir(dirname(path), { recursive: true, mode: 0o700 })
     const unlock = await lockFile(path)
     try {
       const file = parsed(path)
@@ -349,6 +352,7 @@ export async function changeContexts(
       }
       writeOutBroken()
       writeDurablySync(path, document.toString({ lineWidth: 0 }))
+      if (process.geteuid?.() === 0) restoreOwner(path, firstCreated ?? path, owner)
     } finally {
       unlock()
     }
@@ -360,6 +364,14 @@ export async function changeContexts(
       'set MUSTER_CONTEXTS to the path of a writable file',
     )
   }
+}
+
+const nearestExisting = (path: string): string => (existsSync(path) ? path : nearestExisting(dirname(path)))
+
+/** Under `sudo -E`, root writes in the user's home. Gives the file and its new directories, up to `top`, to that user. */
+function restoreOwner(path: string, top: string, owner: Stats): void {
+  lchownSync(path, owner.uid, owner.gid)
+  if (resolve(path) !== resolve(top)) restoreOwner(dirname(path), top, owner)
 }
 
 /** The age at which a lock file is assumed to be left over from a killed process. Updates take milliseconds. */
