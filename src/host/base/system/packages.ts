@@ -45,7 +45,10 @@ export function installHint(packages: readonly string[], root = '/'): string {
   const names = packages.map((name) => manager?.names[name] ?? name)
   if (IMAGE_MARKERS.some((path) => existsSync(join(root, path))))
     return `add ${names.join(', ')} to the OS image`
-  return manager === undefined
-    ? `install ${names.join(', ')}`
-    : `run \`${manager.install} ${names.join(' ')}\``
+  if (manager === undefined) return `install ${names.join(', ')}`
+
+  const command = `run \`${manager.install} ${names.join(' ')}\``
+  return names.includes('restic') && /rhel|centos/.test(ids)
+    ? `enable EPEL, which has restic, and ${command}`
+    : command
 }

@@ -101,3 +101,11 @@ it.each([
   write('etc/os-release', system)
   expect(installHint(['iproute2'], root)).toBe(hint)
 })
+
+it.each([
+  ['ID="rocky"\nID_LIKE="rhel centos fedora"', 'enable EPEL, which has restic, and run `dnf install restic`'],
+  ['ID=fedora', 'run `dnf install restic`'],
+])('the installation hint for restic and the os-release %j is %j', (system, hint) => {
+  write('etc/os-release', system)
+  expect(installHint(['restic'], root)).toBe(hint)
+})
