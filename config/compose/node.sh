@@ -24,7 +24,7 @@ check_memory() {
   # The threshold is below 4 GB, because MemTotal excludes the memory that the kernel reserves.
   total=$(awk '/^MemTotal/ { print int($2 / 1024) }' /proc/meminfo)
   [ "$total" -ge 3500 ] || refuse "Docker has $total MiB of memory, and three machines need 4 GB. Give it more: in Docker
-Desktop under Settings > Resources, with WSL 2 by memory= in .wslconfig."
+Desktop under Settings > Resources, with WSL 2 by memory= in .wslconfig, and with Colima or Podman machine by --memory."
   limit=$(cat /sys/fs/cgroup/memory.max /sys/fs/cgroup/memory/memory.limit_in_bytes 2>/dev/null || true)
   [ "${limit:-max}" = max ] || [ $((limit >> 20)) -ge 1024 ] ||
     refuse "it may use $((limit >> 20)) MiB of memory, and needs 1024. Raise its mem_limit, or remove that."
