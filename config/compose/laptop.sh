@@ -47,9 +47,10 @@ shop_answers() {
 }
 
 # The app responds before Ingress and DNS have a second replica. If this wait times out, `muster status` shows why.
+# The wait ignores images that are missing on other machines, which a nearly full disk of the host can cause forever.
 wait_for_replicas() {
   for _ in $(seq 40); do
-    if status=$(muster status) && ! echo "$status" | grep -Eq '^(not up|at risk|no answer) '; then return; fi
+    if status=$(muster status) && ! echo "$status" | grep -Ev 'without the registry|pre-pulls no' | grep -Eq '^(not up|at risk|no answer) '; then return; fi
     sleep 3
   done
 }

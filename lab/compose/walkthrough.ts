@@ -124,9 +124,21 @@ class Scenario {
         },
         { ...WAITING, timeoutMs: 60_000 },
       )
-    const { stdout } = await this.#clone.type('docker compose exec laptop muster status')
-    assert.match(stdout, /formed, 3 of 3 machines, leader node-\d/)
-    assert.doesNotMatch(stdout, /^(not up|at risk|no answer) /m)
+    await until(
+      'no app is at risk',
+      async () => {
+        const { stdout } = await this.#clone.type('docker compose exec laptop muster status')
+        assert.match(stdout, /formed, 3 of 3 machines, leader node-\d/)
+        // The machines see the host's disk, which may be too full to pre-pull images.
+        const isDiskFull = stdout.includes('muster pre-pulls no images')
+        const shown = isDiskFull
+          ? stdout.replace(/^.*(images are missing on|pre-pulls no images).*$/gm, '')
+          : stdout
+        assert.doesNotMatch(shown, /^(not up|at risk|no answer) /m)
+        return true
+      },
+      WAITING,
+    )
   }
 
   async useKubectl(): Promise<void> {

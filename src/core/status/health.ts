@@ -51,6 +51,8 @@ const machineSchema = z.object({
   load: z.number(),
   memory: z.number(),
   disks: z.array(diskSchema),
+  /** The usage of the file system with the container images. Absent without one, and in releases up to 0.8.0. */
+  imageDiskUsed: z.number().optional(),
   heavyPods: heavyPodsSchema.optional(),
   problems: machineProblemsSchema,
 })
@@ -92,6 +94,7 @@ export const appSchema = z.object({
 })
 export type AppHealth = Inferred<typeof appSchema>
 
+export const LACKING_IMAGES_MAX = 16
 const linesSchema = z.array(z.string().max(8_192)).max(16)
 
 export const appWarningsSchema = z.object({
@@ -99,6 +102,8 @@ export const appWarningsSchema = z.object({
   unanswered: linesSchema,
   /** Warnings about apps that would go down if one machine failed. */
   risks: linesSchema,
+  /** The machines that lack images which a failover would need. Absent if there are none. */
+  lackingImages: z.array(z.string().max(253)).max(LACKING_IMAGES_MAX).optional(),
   /** The machines under disk, memory or PID pressure. Absent if there are none. */
   pressures: linesSchema.optional(),
   /** The pods that recently ran out of memory, by machine. Absent if there are none. */

@@ -1,13 +1,13 @@
 /** Creates and deletes the pods that pre-pull images, as core/image-pulls.ts decides. */
 
 import { errorText } from '../../core/base/error-text.ts'
-import type { MissingImage } from '../../core/status/apps/images.ts'
+import { hasRoomForImages, type MissingImage } from '../../core/status/apps/images.ts'
 import type { FeatureContext } from '../../host/daemon/feature.ts'
 import type { Requests } from '../../host/distribution/kubernetes/objects.ts'
 import { deletePod } from '../../host/distribution/kubernetes/pods.ts'
 import { itemFrom } from '../../host/net/rpc/collect.ts'
 import { HEALTH_CALL } from '../../host/observe/health/health-poller.ts'
-import { hasRoomForImages, PULL_MS, PULL_POD, type PullAction } from './core/image-pulls.ts'
+import { PULL_MS, PULL_POD, type PullAction } from './core/image-pulls.ts'
 
 export async function carryOutPull(
   api: Requests,
@@ -27,7 +27,7 @@ export async function carryOutPull(
   const failed = (message: string): void => log('warn', 'image.not-pulled', { ...fields, message })
   const health = await itemFrom(ask, machine, HEALTH_CALL, {})
   if (health === null) return failed('the machine does not report its disk usage')
-  if (!hasRoomForImages(health)) return failed('one of the machine’s disks is too full')
+  if (!hasRoomForImages(health)) return failed('the machine’s disk for images is too full')
   await api
     .request('POST', `/api/v1/namespaces/${encodeURIComponent(pod.namespace)}/pods`, pullPod(action.missing))
     .then(

@@ -1,8 +1,10 @@
 /** Serves the daemon's built-in peer RPCs and those of all features. */
 
+import { join } from 'node:path'
 import { isDeepStrictEqual } from 'node:util'
 import { machineOutline, settingsAsFiles } from '../../config.ts'
 import type { NodeId } from '../../core/base/ids.ts'
+import { isKubernetes } from '../../core/base/settings.ts'
 import { isServer } from '../../core/plan/plan.ts'
 import { DATA_AT_RISK } from '../../core/status/cluster-events.ts'
 import {
@@ -13,6 +15,7 @@ import {
 } from '../../core/status/health.ts'
 import { STORE_CALL } from '../api/spread-manifests.ts'
 import { stackOf } from '../base/as-error.ts'
+import { DEFAULT_DATA_DIRECTORY, IMAGE_FOLDER } from '../distribution/kubernetes/paths.ts'
 import { PROGRAM_CALL } from '../distribution/kubernetes/program/from-servers.ts'
 import { K3S_VERSION_CALL } from '../distribution/kubernetes/program/version-query.ts'
 import { FILE_CALL } from '../downloads/file-call.ts'
@@ -110,6 +113,11 @@ function diagnosticCalls(base: DaemonContext, { driver, distribution, mesh }: Pa
   const health = localHealth({
     ...controlPlaneOf(base, distribution),
     directory: config.stateDirectory,
+    imageDirectory() {
+      const kind = core.settings().distribution
+      if (!isKubernetes(kind)) return null
+      return join(config.k3s.dataDirectory ?? DEFAULT_DATA_DIRECTORY[kind], IMAGE_FOLDER[kind])
+    },
     newestBackup: () => features.flatMap((each) => each.newestBackup?.() ?? [])[0] ?? null,
     volumeAges: async () => (await Promise.all(features.map((each) => each.volumeAges?.() ?? []))).flat(),
     replicatedVolumes: replicatedVolumesOf(features),

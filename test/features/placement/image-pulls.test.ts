@@ -1,12 +1,7 @@
 import { expect, it } from 'vitest'
-import { fullImageName } from '../../../src/core/status/apps/images.ts'
+import { fullImageName, hasRoomForImages } from '../../../src/core/status/apps/images.ts'
 import { risksOf } from '../../../src/core/status/apps/risks.ts'
-import {
-  hasRoomForImages,
-  nextPull,
-  PULL_POD,
-  type TriedPulls,
-} from '../../../src/features/placement/core/image-pulls.ts'
+import { nextPull, PULL_POD, type TriedPulls } from '../../../src/features/placement/core/image-pulls.ts'
 import {
   indexOf,
   kubernetesNode,
@@ -90,8 +85,16 @@ it.each([
   },
 )
 
-it('container images are not pre-pulled onto a disk that is 70 % full', () => {
-  expect([0.69, 0.7].map((used) => hasRoomForImages({ disks: [{ path: '/', used }] }))).toEqual([true, false])
+it('container images are pre-pulled until their own disk is 80 % full, however full other disks are', () => {
+  const disks = [{ path: '/boot', used: 0.9 }]
+  expect([0.79, 0.8].map((imageDiskUsed) => hasRoomForImages({ imageDiskUsed, disks }))).toEqual([
+    true,
+    false,
+  ])
+})
+
+it('container images are pre-pulled onto a machine of 0.8.0 only if none of its disks is 80 % full', () => {
+  expect([0.79, 0.8].map((used) => hasRoomForImages({ disks: [{ path: '/', used }] }))).toEqual([true, false])
 })
 
 it.each([

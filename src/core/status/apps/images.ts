@@ -1,4 +1,6 @@
 /** Finds machines that lack an app's container images, and so could not take over the app if the registry were down. */
+import { joinNames } from '../../base/join-names.ts'
+import { type MachineHealth, percent } from '../health.ts'
 import { hasPlace } from './crowding.ts'
 import type { AppPod, PodImage, Workload, WorkloadIndex } from './workloads.ts'
 
@@ -6,6 +8,8 @@ import type { AppPod, PodImage, Workload, WorkloadIndex } from './workloads.ts'
 const LISTED_MAX = 50
 /** How many other machines should have an app's container images in advance, so that they can take over the app. */
 const CANDIDATES_MAX = 5
+/** Images are pre-pulled only below this disk usage, because the kubelet deletes unused images at 85 %. */
+const IMAGE_DISK_USED_MAX = 0.8
 
 export interface MissingImage {
   /** A pod that uses the container image that `machine` lacks. */
@@ -40,6 +44,16 @@ export function missingImagesOf(app: Workload, index: WorkloadIndex): MissingIma
       .map((image) => ({ pod, image, machine, isCertain: images.length < LISTED_MAX }))
   })
 }
+
+/** Releases up to 0.8.0 do not report which disk has the images, so all their disks must have room. */
+export const hasRoomForImages = ({
+  imageDiskUsed,
+  disks,
+}: Pick<MachineHealth, 'imageDiskUsed' | 'disks'>): boolean =>
+  (imageDiskUsed ?? Math.max(0, ...disks.map(({ used }) => used))) < IMAGE_DISK_USED_MAX
+
+export const noRoomForImagesText = (machines: readonly string[]): string =>
+  `muster pre-pulls no images on ${joinNames(machines)}, where the disk for images is at least ${percent(IMAGE_DISK_USED_MAX)} full: free some space`
 
 /** Normalises a name like containerd: `nginx` is `docker.io/library/nginx:latest`, and a digest replaces the tag. */
 export function fullImageName(image: string): string {

@@ -28,9 +28,7 @@ export function risksOf(index: WorkloadIndex): string[] {
   const entrances = ingressGroupsOf(index)
   const controllers = new Set(entrances.flatMap((entrance) => entrance.controllers))
   const dns = workloads.filter(isDns)
-  const apps = workloads.filter(
-    (workload) => !isKubernetesOwn(workload) && workload.kind !== 'DaemonSet' && !controllers.has(workload),
-  )
+  const apps = workloads.filter((workload) => isOwnersApp(workload) && !controllers.has(workload))
   const hasVolume = (app: Workload): boolean =>
     index.podsOf(app).some((pod) => index.localVolumeOf(pod) !== undefined)
   const losses = [
@@ -56,11 +54,19 @@ export function risksOf(index: WorkloadIndex): string[] {
   ]
 }
 
+/** Returns the machines that the warnings name as lacking images. */
+export function machinesLackingImages(index: WorkloadIndex): string[] {
+  const controllers = ingressGroupsOf(index).flatMap((entrance) => entrance.controllers)
+  const others = index.read.workloads.filter((workload) => isDns(workload) || isOwnersApp(workload))
+  return [...new Set([...controllers, ...others].flatMap((app) => machinesLackingImagesOf(app, index)))]
+}
+
+const machinesLackingImagesOf = (app: Workload, index: WorkloadIndex): string[] =>
+  missingImagesOf(app, index).flatMap(({ machine, isCertain }) => (isCertain ? machine : []))
+
 function needingRegistry(apps: readonly Workload[], index: WorkloadIndex): string[] {
-  const lacksOf = (app: Workload): string[] =>
-    missingImagesOf(app, index).flatMap(({ machine, isCertain }) => (isCertain ? machine : []))
-  const lacking = apps.filter((app) => lacksOf(app).length > 0)
-  const machines = joinNames([...new Set(lacking.flatMap(lacksOf))])
+  const lacking = apps.filter((app) => machinesLackingImagesOf(app, index).length > 0)
+  const machines = joinNames(machinesLackingImages(index))
   const always = apps.filter((app) =>
     movablePodOf(app, index)?.images.some(({ policy }) => policy === 'Always'),
   )
@@ -72,6 +78,7 @@ function needingRegistry(apps: readonly Workload[], index: WorkloadIndex): strin
   ]
 }
 
+const isOwnersApp = (app: Workload): boolean => !isKubernetesOwn(app) && app.kind !== 'DaemonSet'
 const isDns = (app: Workload): boolean => isKubernetesOwn(app) && app.name === 'coredns'
 
 /** Explains why an app runs on only one machine, unless the cause is obvious, such as a single replica. */

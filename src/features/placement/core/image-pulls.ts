@@ -8,14 +8,11 @@
  */
 import { type MissingImage, missingImagesOf } from '../../../core/status/apps/images.ts'
 import type { AppPod, WorkloadIndex } from '../../../core/status/apps/workloads.ts'
-import type { MachineHealth } from '../../../core/status/health.ts'
 
 export const PULL_POD = 'muster-image-pull'
 /** The timeout for pre-pulling an image. It allows for several gigabytes on a slow uplink. */
 export const PULL_MS = 60 * 60_000
 const RETRY_MS = 60 * 60_000
-/** Images are pre-pulled only below this disk usage, because the kubelet deletes unused images at 85 %. */
-const DISK_USED_MAX = 0.7
 
 /** The time of the last pull attempt, keyed by machine and image. */
 export type TriedPulls = ReadonlyMap<string, number>
@@ -49,6 +46,3 @@ export function nextPull(
   if (missing === undefined) return { tried, action: { kind: 'none' } }
   return { tried: tried.set(keyOf(missing), now), action: { kind: 'begin', missing } }
 }
-
-export const hasRoomForImages = ({ disks }: Pick<MachineHealth, 'disks'>): boolean =>
-  disks.every(({ used }) => used < DISK_USED_MAX)

@@ -35,6 +35,9 @@ export interface KubernetesPaths {
   readonly log: string
 }
 
+/** Where containerd keeps the images, within the data directory. */
+export const IMAGE_FOLDER = { k3s: 'agent/containerd', k0s: 'containerd' } as const
+
 export interface PathOptions {
   readonly directory: string
   readonly runDirectory: string

@@ -1,6 +1,7 @@
 /** Collects the health of all machines and apps on demand. A slow member delays the result only briefly. */
 import { setTimeout as sleep } from 'node:timers/promises'
 import * as z from 'zod'
+import { hasRoomForImages, noRoomForImagesText } from '../../../core/status/apps/images.ts'
 import { isUnreachableMember } from '../../../core/status/apps/workloads.ts'
 import {
   type AppHealth,
@@ -48,6 +49,7 @@ export const machineHealthSchema = z.object({
     .array(z.object({ path: z.string().max(4_096), used: share }))
     .max(64)
     .readonly(),
+  imageDiskUsed: share.optional(),
   heavyPods: heavyPodsSchema.optional(),
   problems: machineProblemsSchema,
   /** The time of the latest datastore backup in Unix milliseconds. Null on agents; `at` is null if none exists. */
@@ -166,7 +168,19 @@ export function startHealthPoller(members: ClusterCaller): HealthPoller {
       const atMost = (ms: number, work: Promise<unknown>) =>
         Promise.race([work, sleep(ms, null, { ref: false })])
       await Promise.all([atMost(WAIT_MS, asking), atMost(appsWaitMs, askingApps)])
-      return known()
+      return withFullImageDisks(known(), seen)
     },
   }
+}
+
+/** Adds the reason why machines lack images, if their own reports show it. */
+function withFullImageDisks(health: ClusterHealth, { nodes }: StatusDocument): ClusterHealth {
+  const { remarks, machines } = health
+  const isFull = (id: string): boolean =>
+    machines.some((machine) => machine.id === id && !hasRoomForImages(machine))
+  const names = nodes
+    .filter(({ id, name }) => remarks?.lackingImages?.includes(name) && isFull(id))
+    .map(({ name }) => name)
+  if (remarks === undefined || names.length === 0) return health
+  return { ...health, remarks: { ...remarks, risks: [...remarks.risks, noRoomForImagesText(names)] } }
 }

@@ -4,7 +4,7 @@ import type { KubernetesSettings } from '../../../core/kubernetes/settings.ts'
 import { endpointsOf } from '../../../core/status/apps/endpoints.ts'
 import { judgeApps } from '../../../core/status/apps/judge.ts'
 import { oomKillsOf, pressuresOf } from '../../../core/status/apps/pressure.ts'
-import { risksOf } from '../../../core/status/apps/risks.ts'
+import { machinesLackingImages, risksOf } from '../../../core/status/apps/risks.ts'
 import { unansweredOf } from '../../../core/status/apps/unanswered.ts'
 import { savedVolumesOf, type Volume, type VolumeAge } from '../../../core/status/apps/volumes.ts'
 import {
@@ -14,6 +14,7 @@ import {
   type Workloads,
 } from '../../../core/status/apps/workloads.ts'
 import type { AppHealth, AppWarnings } from '../../../core/status/health.ts'
+import { LACKING_IMAGES_MAX } from '../../../core/status/health.ts'
 import { type LocalControlPlane, type OwnClient, runsControlPlane } from '../../distribution/control-plane.ts'
 import type { ReadReplicatedVolumes } from '../../distribution/kubernetes/replicated-volumes.ts'
 import { PeerCallError } from '../../net/rpc/protocol.ts'
@@ -35,6 +36,8 @@ export interface LocalHealth {
 
 export interface LocalHealthOptions extends LocalControlPlane {
   readonly directory: string
+  /** Returns the directory of the container images, or null if the cluster runs no Kubernetes. */
+  imageDirectory(): string | null
   readonly replicatedVolumes: ReadReplicatedVolumes
   newestBackup(): MachineHealthReport['backup']
   volumeAges?(): Promise<readonly VolumeAge[]>
@@ -48,6 +51,7 @@ const CACHE_FACTOR = 5
 
 export function localHealth({
   directory,
+  imageDirectory,
   newestBackup,
   replicatedVolumes,
   settings,
@@ -80,7 +84,7 @@ export function localHealth({
   const indexOf = (read: Workloads): WorkloadIndex => new WorkloadIndex(read, own.status().nodes, Date.now())
 
   return {
-    machine: async () => ({ ...(await machineHealth(directory)), backup: newestBackup() }),
+    machine: async () => ({ ...(await machineHealth(directory, imageDirectory())), backup: newestBackup() }),
     async apps(isBrief) {
       const read = await (isBrief && areAllReachable() ? readNow(true) : readAll())
       const index = indexOf(read)
@@ -93,11 +97,13 @@ export function localHealth({
       const index = indexOf(await readAll())
       const pressures = pressuresOf(index)
       const oomKills = oomKillsOf(index)
+      const lackingImages = machinesLackingImages(index).slice(0, LACKING_IMAGES_MAX)
       return {
         ...(pressures.length > 0 && { pressures }),
         ...(oomKills.length > 0 && { oomKills }),
         unanswered: unansweredOf(index, own.status(), settings(), Date.now()),
         risks: risksOf(index),
+        ...(lackingImages.length > 0 && { lackingImages }),
         volumes: index.read.placement?.volumes.length ?? 0,
         ...savedVolumesOf((await volumeAges?.()) ?? []),
       }

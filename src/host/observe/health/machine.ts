@@ -9,14 +9,19 @@ import { findHeavyPods } from './heavy-pods.ts'
 /** The maximum number of disks to report. Any further mounts usually belong to pods or to a storage server. */
 const DISKS_MAX = 16
 
-export async function machineHealth(directory: string): Promise<MachineHealth> {
+export async function machineHealth(
+  directory: string,
+  imageDirectory: string | null,
+): Promise<MachineHealth> {
   const mounts = parseMountInfo(await readFile('/proc/self/mountinfo', 'utf8').catch(() => ''))
   const points = disksOf(mounts, directory)
   const disks = await Promise.all(points.map(async (path) => ({ path, used: await usedOf(path) })))
   const usage = { load: (loadavg()[0] ?? 0) / availableParallelism(), memory: await memoryInUse() }
   const heavyPods = await findHeavyPods(usage).catch(() => ({}))
+  const imageDiskUsed = imageDirectory === null ? null : await usedOf(imageDirectory)
   return {
     ...usage,
+    ...(imageDiskUsed !== null && { imageDiskUsed }),
     ...(Object.keys(heavyPods).length > 0 && { heavyPods }),
     disks: disks.filter((disk): disk is DiskHealth => disk.used !== null),
   }

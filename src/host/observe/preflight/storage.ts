@@ -6,7 +6,7 @@ import { isKubernetes } from '../../../core/base/settings.ts'
 import type { DiskHealth } from '../../../core/status/health.ts'
 import { noexecMountOf, readMounts } from '../../base/files/declared-disks.ts'
 import { mountOf, withoutLinks } from '../../base/files/mounts.ts'
-import { DEFAULT_DATA_DIRECTORY, PATH } from '../../distribution/kubernetes/paths.ts'
+import { DEFAULT_DATA_DIRECTORY, IMAGE_FOLDER, PATH } from '../../distribution/kubernetes/paths.ts'
 import { usedOf } from '../health/machine.ts'
 import type { DaemonPaths } from '../left-running.ts'
 import type { PreflightConfig } from './environment.ts'
@@ -77,6 +77,6 @@ export async function usedDisks({ cluster, stateDirectory, k3s }: StorageConfig)
 }
 
 const DATA_FOLDERS = {
-  k3s: ['server/db/etcd', 'agent/containerd', 'storage'],
-  k0s: ['etcd', 'containerd', 'kubelet'],
+  k3s: ['server/db/etcd', IMAGE_FOLDER.k3s, 'storage'],
+  k0s: ['etcd', IMAGE_FOLDER.k0s, 'kubelet'],
 }

@@ -78,3 +78,16 @@ it('the health poller’s result includes a backup problem that a remote server 
   const { health } = cluster({ [node(2).id]: { health: [{ ...MACHINE, backupProblems }] } })
   expect(await health.poll()).toMatchObject({ backupProblems })
 })
+
+it('the health poller explains missing images by a full disk only for a machine that has both', async () => {
+  const remarks = { unanswered: [], risks: ['missing'], lackingImages: ['rack-2', 'rack-3'], volumes: 0 }
+  const { health } = cluster({
+    [node(1).id]: { health: [{ ...MACHINE, imageDiskUsed: 0.75 }], apps: [STOCK], 'app-remarks': [remarks] },
+    [node(2).id]: { health: [{ ...MACHINE, imageDiskUsed: 0.82 }] },
+    [node(3).id]: { health: [{ ...MACHINE, imageDiskUsed: 0.82 }] },
+  })
+  expect((await health.poll()).remarks?.risks).toEqual([
+    'missing',
+    'muster pre-pulls no images on rack-3, where the disk for images is at least 80 % full: free some space',
+  ])
+})

@@ -25,7 +25,8 @@ it('disk monitoring watches the writable partition if the OS is immutable, and w
 })
 
 it('a machine’s health report contains its CPU load, memory usage and disk usage', async () => {
-  const { load, memory, disks } = await machineHealth('/')
+  const { load, memory, disks, imageDiskUsed } = await machineHealth('/', '/')
+  expect(imageDiskUsed).toBeCloseTo(disks[0]?.used ?? Number.NaN)
   expect(load).toBeGreaterThanOrEqual(0)
   expect(memory).toBeGreaterThan(0)
   expect(memory).toBeLessThan(1)
