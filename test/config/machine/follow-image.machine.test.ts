@@ -32,6 +32,7 @@ def count(event, _):
     if left == 0: os._exit(9)
 sys.addaudithook(count)
 sys.argv.pop(0)
+sys.path[0] = os.path.dirname(sys.argv[0])
 runpy.run_path(sys.argv[0])`
 
 const LAY_OUT = `rootmnt=$PWD/root slots_scripts=$DEBIAN/initramfs-tools/scripts
