@@ -201,6 +201,11 @@ export class QemuMachine implements AsyncDisposable {
     await this.#monitor(...keys.map((key) => `sendkey ${key}`))
   }
 
+  /** Keeps a key pressed until the power is cut. */
+  async hold(key: string): Promise<void> {
+    await this.#monitor(`sendkey ${key} ${BOOT_MS}`)
+  }
+
   /** Sends bytes to the second serial port, which UEFI reads like a keyboard. */
   sendSerial(text: string): void {
     this.#serial?.write(text)

@@ -68,6 +68,16 @@ it('a new grub.cfg becomes permanent after its trial boot, and shows its menu on
   })
 })
 
+it('a machine boots although its Shift key is stuck', async () => {
+  await using machine = await renewing(GRUB_CONFIG)
+  const from = machine.console.length
+  const up = machine.reboot()
+  await machine.waitForOutput('Press Esc', from)
+  await machine.hold('shift')
+  expect((await up).status.booted.slot).toBe('active')
+  expect(machine.console.slice(from)).toContain('factory reset')
+})
+
 it.each([
   ['is cut off in the middle', GRUB_CONFIG.slice(0, GRUB_CONFIG.indexOf('set kernelcmd='))],
   ['calls a missing command', GRUB_CONFIG.replace('--id cos {', '--id cos { missing; }\nfunction unused {')],

@@ -21,6 +21,7 @@ const OWN_CONFIGS: ReadonlySet<string> = new Set([
   'ceadd9fa4733f549421ccc9c760519834294d5112bba0f1beee5ac35f7c3dcf6', // 0.4.0 to 0.6.0
   '8a0b71aa4faf0fee2775f2ec96c5ae5b82403839bfc6b037c305aa3f4b29c0b5', // 0.7.0
   '65fa18fce59bc1f45c645a5f0c842eda938100b232c41966e7a52c9f34cd5b16', // 0.8.0
+  'df90ae4d9a183a852beef709f922ce9576196a1e0a71d4f79ab3f8ecb51b81a2', // 0.9.0
 ])
 
 /** The paths on the partition COS_STATE. */

@@ -41,7 +41,7 @@ it('the serial console runs at 115,200 baud, unless the booted image names a con
   expect(consolesOf(machine)).toEqual(['tty0', 'ttyS0,115200'])
 })
 
-it.each(['0.1.0', '0.7.0'] as const)(
+it.each(['0.1.0', '0.7.0', '0.8.0'] as const)(
   'the grub.cfg of %s is replaced once the new file has booted',
   async (release) => {
     await using machine = await upgraded(releasedGrub(release))

@@ -22,7 +22,7 @@ import { addBootSettings } from '../../../../../src/tools/system/add-boot-settin
 import { SCRATCH } from '../../scratch.ts'
 import { KairosTestMachine } from './machines.ts'
 
-export const releasedGrub = (release: '0.1.0' | '0.7.0'): string =>
+export const releasedGrub = (release: '0.1.0' | '0.7.0' | '0.8.0'): string =>
   readFileSync(join(import.meta.dirname, `../../../../fixtures/grub-${release}.cfg`), 'utf8')
 
 /** @param isCounted false for an image of release 0.1.0 or Kairos, which never marks a boot as successful */
