@@ -9,13 +9,15 @@ import { lstatSync, readlinkSync, type Stats } from 'node:fs'
 import { link, mkdir, readdir, rename, rm, rmdir, utimes } from 'node:fs/promises'
 import { basename, dirname, join } from 'node:path'
 
-const WHITEOUT = '.wh.'
+export const WHITEOUT = '.wh.'
 const OPAQUE = '.wh..wh..opq'
 const LINKS_MAX = 40
 
 export interface HardLink {
   readonly path: string
   readonly target: string
+  /** The layer's earlier files with the target's base name. Through a symlink, one of them can be the target. */
+  readonly namesakes: readonly string[]
 }
 
 export interface ExtractedLayer {
@@ -25,7 +27,7 @@ export interface ExtractedLayer {
   readonly lower: string
   /** The directories that have an entry in the layer. tar created the others only as parents. */
   readonly directories: ReadonlySet<string>
-  /** The hard links to files of lower layers, which are not extracted yet. */
+  /** The hard links whose target is not the path of an extracted file. They are not extracted yet. */
   readonly links: readonly HardLink[]
 }
 
@@ -35,13 +37,25 @@ export async function mergeLayer(layer: ExtractedLayer): Promise<void> {
   await mergeDirectory(layer, '/')
 }
 
-async function addHardLink({ upper, lower }: ExtractedLayer, { path, target }: HardLink): Promise<void> {
-  const file = locate(lower, encoded(target))
+async function addHardLink(layer: ExtractedLayer, { path, target, namesakes }: HardLink): Promise<void> {
+  const { upper, lower } = layer
+  const directory = mergedDirectory(layer, dirname(encoded(target)))
+  const written = namesakes
+    .map(encoded)
+    .findLast((each) => mergedDirectory(layer, dirname(each)) === directory)
+  const file = written === undefined ? locate(lower, encoded(target)) : locate(upper, written)
   const found = statOf(file)
   if (found === undefined || found.isDirectory())
     throw new Error(`${path} is a hard link to ${target}, which is not a file in the image`)
   await makeParents(upper, encoded(path))
   await link(file, locate(upper, encoded(path)))
+}
+
+/** Returns where the merge puts the contents of a directory of the layer. */
+function mergedDirectory(layer: ExtractedLayer, directory: string): string {
+  if (directory === '/') return directory
+  const path = join(mergedDirectory(layer, dirname(directory)), basename(directory))
+  return layer.directories.has(decoded(directory)) ? path : (resolveDirectory(layer.lower, path) ?? path)
 }
 
 async function makeParents(root: string, path: string): Promise<void> {

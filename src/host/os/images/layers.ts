@@ -5,7 +5,7 @@
 import { createHash, type Hash } from 'node:crypto'
 import { createReadStream } from 'node:fs'
 import { mkdir, mkdtemp, rm, writeFile } from 'node:fs/promises'
-import { join, normalize, resolve } from 'node:path'
+import { basename, dirname, join, normalize, resolve } from 'node:path'
 import { Readable } from 'node:stream'
 import { pipeline } from 'node:stream/promises'
 import { createGunzip } from 'node:zlib'
@@ -16,11 +16,11 @@ import { tarEntries } from '../../base/files/tar.ts'
 import { runProgram } from '../../base/run-program.ts'
 import { explainDenial, likelyDenial } from '../../base/security-policy.ts'
 import { SlotError } from '../slot-engine.ts'
-import { type ExtractedLayer, type HardLink, mergeLayer } from './layer-merge.ts'
+import { type ExtractedLayer, type HardLink, mergeLayer, WHITEOUT } from './layer-merge.ts'
 import { decompressZstdFrames } from './zstd.ts'
 
 interface LayerListing extends Pick<ExtractedLayer, 'directories' | 'links'> {
-  /** The names that `links` have in the archive. tar must skip them, because it does not see their targets. */
+  /** The entries that tar cannot extract: `links`, whose targets it does not see, and whiteouts below a file. */
   readonly skipped: readonly string[]
 }
 
@@ -63,6 +63,7 @@ export async function extractLayer(
 async function listLayer(headers: AsyncIterable<TarHeader>): Promise<LayerListing> {
   const directories = new Set<string>()
   const files = new Set<string>()
+  const pathsByName = new Map<string, string[]>()
   const links = new Map<string, HardLink>()
   const skipped: string[] = []
   for await (const { name, type, linkname = '' } of headers) {
@@ -72,12 +73,20 @@ async function listLayer(headers: AsyncIterable<TarHeader>): Promise<LayerListin
     const target = resolve('/', linkname)
     if (type === 'directory') {
       directories.add(path)
-    } else if (type === 'link' && !files.has(target)) {
-      links.set(path, { path, target: links.get(target)?.target ?? target })
+      files.delete(path)
+      continue
+    }
+    if (type === 'link' && !files.has(target)) {
+      links.set(path, { path, target, namesakes: [...(pathsByName.get(basename(target)) ?? [])] })
+      skipped.push(name)
+    } else if (basename(path).startsWith(WHITEOUT) && files.has(dirname(path))) {
       skipped.push(name)
     } else {
       files.add(path)
     }
+    const paths = pathsByName.get(basename(path)) ?? []
+    paths.push(path)
+    pathsByName.set(basename(path), paths)
   }
   return { directories, links: [...links.values()], skipped }
 }

@@ -135,3 +135,36 @@ describe('extracting a layer over symlinks that lead out of the image', () => {
     unlinkSync(link)
   })
 })
+
+describe('extracting a layer over a base in which /lib is a symlink to /usr/lib', () => {
+  const site = siteIn(useEmptyDirectory())
+  beforeEach(async () => {
+    site.reset()
+    await site.extract(await layerOf([file('usr/lib/a', 'old'), symlink('lib', 'usr/lib'), file('sbin/x')]))
+  })
+
+  it.each([
+    [
+      'a new file that was written through the symlink',
+      [file('lib/b', 'new'), hardLink('link', 'usr/lib/b')],
+      'new',
+    ],
+    ['a file in a new directory', [file('lib/d/b', 'new'), hardLink('link', 'usr/lib/d/b')], 'new'],
+    ['a replaced file, through the symlink', [file('usr/lib/a', 'new'), hardLink('link', 'lib/a')], 'new'],
+    ['a file that a later entry replaces', [hardLink('link', 'lib/a'), file('usr/lib/a', 'new')], 'old'],
+    ['a file whose name the layer uses elsewhere', [file('etc/a', 'new'), hardLink('link', 'lib/a')], 'old'],
+    [
+      'a file beside a directory that replaces the symlink',
+      [directory('lib'), file('lib/a', 'new'), hardLink('link', 'usr/lib/a')],
+      'old',
+    ],
+  ])('creates a hard link to %s', async (_, entries, content) => {
+    await site.extract(await layerOf(entries))
+    expect(readFileSync(join(site.tree, 'link'), 'utf8')).toBe(content)
+  })
+
+  it('ignores the whiteouts in a directory that the layer replaces with a file', async () => {
+    await site.extract(await layerOf([file('sbin', 'new'), file('sbin/.wh.x')]))
+    expect(readFileSync(join(site.tree, 'sbin'), 'utf8')).toBe('new')
+  })
+})
