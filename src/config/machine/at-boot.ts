@@ -61,10 +61,11 @@ export function applyCloudConfig(machine: Machine): readonly ConfigIssue[] {
     writeDurablySync(join(run, 'authorized-keys'), `${keys.join('\n')}\n`)
     return errors
   }
-  const usable = withoutTakenIds(config, userIds(root), errors)
+  const [ids, groups] = accountsIn(root, config)
+  const usable = withoutTakenIds(config, ids, errors)
   // In the recovery system, apply only the settings that are needed to log in. The cloud-config's files and commands
   // are skipped, because they may be the reason why the normal system failed to boot.
-  write(join(root, CLOUD_INIT), cloudInitOf(isRecovery ? loginPart(usable) : usable, ...accountsIn(root)))
+  write(join(root, CLOUD_INIT), cloudInitOf(isRecovery ? loginPart(usable) : usable, ids, groups))
   if (isRecovery) return errors
   rename(machine, config)
   updateUnencryptedCopy(root)
@@ -172,20 +173,22 @@ function rename({ root, interfaces, isKnown }: Machine, config: MachineConfig): 
     writeDurablySync(join(root, file), `${name}\n`, 0o644)
 }
 
-export const accountsIn = (root: string) => [userIds(root), groupNames(root)] as const
+export const accountsIn = (root: string, config: MachineConfig) =>
+  [userIds(root, config), groupNames(root)] as const
 
 const groupNames = (root: string): string[] =>
   readPart(join(root, 'etc/group'), 0)
     .toString()
     .match(/^[^:\n]+/gm) ?? []
 
-function userIds(root: string): UserIds {
+function userIds(root: string, { users = [] }: MachineConfig): UserIds {
   const accounts = readFileSync(join(root, 'etc/passwd'), 'utf8').trim().split('\n')
-  const homes = readdirSync(join(root, 'home'), { withFileTypes: true }).filter((entry) =>
-    entry.isDirectory(),
-  )
+  const homes = [
+    ...readdirSync(join(root, 'home')).map((name) => `/home/${name}`),
+    ...users.map(({ homedir }) => String(homedir)),
+  ].filter((path) => existsSync(`${root}/${path}/`))
   return {
     system: new Map(accounts.map((line) => line.split(':')).map(([name = '', , id]) => [name, Number(id)])),
-    homes: new Map(homes.map(({ name }) => [name, statSync(join(root, 'home', name)).uid])),
+    homes: new Map(homes.map((path) => [path, statSync(join(root, path)).uid])),
   }
 }

@@ -51,7 +51,10 @@ export async function judge(
     'unshare',
     [...UNSHARE_FLAGS, 'sh', '-ec', OVERLAY_SCRIPT, 'sh', root],
     {
-      input: JSON.stringify({ netplans, cloudInit: yamlFor(cloudInitOf(config, ...accountsIn(root))) }),
+      input: JSON.stringify({
+        netplans,
+        cloudInit: yamlFor(cloudInitOf(config, ...accountsIn(root, config))),
+      }),
       env: { PATH: '/usr/sbin:/usr/bin:/sbin:/bin', LC_ALL: 'C.UTF-8' },
       isEnvWhole: true,
     },

@@ -72,7 +72,7 @@ export function netplanOf(network: Network, interfaces: readonly NetworkInterfac
 export interface UserIds {
   /** The UIDs of the accounts that are built into the image, by name. */
   readonly system: ReadonlyMap<string, number>
-  /** The UID that owns each directory in /home, by directory name. */
+  /** The UID that owns each directory in /home and each configured `homedir`, by path. */
   readonly homes: ReadonlyMap<string, number>
 }
 
@@ -80,24 +80,36 @@ const FIRST_USER_ID = 1_000
 /** /usr/lib/muster/follow-image gives these IDs to the files of an account that does not exist at the moment. */
 const isSpare = (id: number): boolean => id >= 70_000 && id < 80_000
 
+/**
+ * Chooses a UID for each account that needs one. Accounts are recreated at each boot, but their homes persist, so an
+ * account gets the UID that owns its home. A new account gets a UID that no account or home has.
+ */
+function chooseUids(users: readonly Account[], { system, homes }: UserIds): Map<Account, number> {
+  const uids = new Map<Account, number>()
+  const assigned = new Set([...system.values(), ...users.map(({ uid }) => uid)])
+  const accounts = users.filter((user) => !user.uid && !user.system && !system.has(user.name))
+  const offer = (account: Account, uid = 0): void => {
+    if (uids.has(account) || assigned.has(uid) || uid < FIRST_USER_ID || isSpare(uid)) return
+    uids.set(account, uid)
+    assigned.add(uid)
+  }
+
+  for (const account of accounts) offer(account, homes.get(`/home/${account.name}`))
+  for (const account of accounts) offer(account, homes.get(String(account.homedir)))
+  for (const uid of homes.values()) assigned.add(uid)
+  for (const account of accounts) {
+    for (let uid = FIRST_USER_ID; !uids.has(account); uid += 1) offer(account, uid)
+  }
+  return uids
+}
+
 export function cloudInitOf(
   config: MachineConfig,
   ids: UserIds,
   systemGroups: readonly string[] = [],
 ): object {
   const { hostname, network, disk_encryption, users = [], ...rest } = config
-  // Accounts are recreated at each boot, but /home persists. Give each account the UID that owns its home directory,
-  // and give new accounts a UID that is not taken. Otherwise users could lose access to their files.
-  const taken = new Set([...ids.system.values(), ...ids.homes.values(), ...users.map(({ uid }) => uid)])
-  const idOf = ({ name, uid, system }: Account): number | undefined => {
-    if (uid !== undefined || system === true || ids.system.has(name)) return uid
-    const owner = ids.homes.get(name) ?? 0
-    if (owner >= FIRST_USER_ID && !isSpare(owner) && ![...ids.system.values()].includes(owner)) return owner
-    let free = FIRST_USER_ID
-    while (taken.has(free)) free += 1
-    taken.add(free)
-    return free
-  }
+  const uids = chooseUids(users, ids)
   // useradd creates a group named after each new account, and fails if that group already exists. In that case, use
   // `users` as the primary group. Reusing the existing group, such as `admin`, could grant unintended privileges.
   const groups = new Set([...systemGroups, ...groupNames(config.groups)])
@@ -110,7 +122,11 @@ export function cloudInitOf(
     ...(rest.write_files?.length && { write_files: rest.write_files.map(withoutEmpty) }),
     // Disable password expiry. A changed password is lost at reboot, so users would have to change it after every boot.
     ...(rest.chpasswd && { chpasswd: withoutEmpty({ ...rest.chpasswd, expire: false }) }),
-    users: users.map((user) => ({ ...accountOf(user), uid: idOf(user), primary_group: groupOf(user) })),
+    users: users.map((user) => ({
+      ...accountOf(user),
+      uid: uids.get(user) ?? user.uid,
+      primary_group: groupOf(user),
+    })),
   }
 }
 

@@ -1,4 +1,4 @@
-import { mkdirSync, readFileSync, rmSync, statSync } from 'node:fs'
+import { chownSync, mkdirSync, readFileSync, rmSync, statSync } from 'node:fs'
 import { beforeEach, describe, expect, it } from 'vitest'
 import { parse } from 'yaml'
 import { applyCloudConfig } from '../../../src/config/machine/at-boot.ts'
@@ -214,15 +214,32 @@ describe('the cloud-init configuration that muster generates at boot', () => {
     expect(written(CLOUD_INIT).users).toMatchObject([{ uid: 1_001 }])
   })
 
+  it.for(['/home/shop', '/srv/shop/'])(
+    'gives an account the UID that owns its configured home %s',
+    { tags: ['root'] },
+    (homedir) => {
+      mkdirSync(files.path(homedir), { recursive: true })
+      chownSync(files.path(homedir), 1_000, 1_000)
+      expect(boot(`${HEAD}users: [carl, {name: anna, homedir: ${homedir}}]`)).toEqual([])
+      expect(written(CLOUD_INIT).users).toMatchObject([{ uid: 1_001 }, { uid: 1_000, homedir }])
+    },
+  )
+
+  it('gives the UID of a shared home to only one account, and prefers the account with the home’s name', () => {
+    const ids = { system: new Map(), homes: new Map([['/home/anna', 1_000]]) }
+    const users = [{ name: 'bob', homedir: '/home/anna' }, { name: 'anna' }]
+    expect(cloudInitOf({ users }, ids)).toMatchObject({ users: [{ uid: 1_001 }, { uid: 1_000 }] })
+  })
+
   it('does not give an account the spare UID that its home has after an interrupted boot', () => {
-    const ids = { system: new Map([['till', 1_000]]), homes: new Map([['anna', 70_000]]) }
+    const ids = { system: new Map([['till', 1_000]]), homes: new Map([['/home/anna', 70_000]]) }
     expect(cloudInitOf({ users: [{ name: 'anna' }] }, ids)).toMatchObject({ users: [{ uid: 1_001 }] })
   })
 
   it('gives each account the UID of its existing home directory, and gives a new account an unused UID', () => {
     const ids = {
       system: new Map([['root', 0]]),
-      homes: new Map(Object.entries({ anna: 1_000, bob: 1_001 })),
+      homes: new Map(Object.entries({ '/home/anna': 1_000, '/home/bob': 1_001 })),
     }
     expect(cloudInitOf({ users: [{ name: 'carl' }, { name: 'bob' }, { name: 'root' }] }, ids)).toMatchObject({
       users: [{ uid: 1_002 }, { uid: 1_001 }, { uid: undefined }],
