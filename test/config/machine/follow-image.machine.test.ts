@@ -61,9 +61,10 @@ beforeEach(async () => {
 afterEach(() => unmountDisksIn(directory))
 
 it('two accounts that exchange their IDs keep their files after a power cut at any step, in either image', async () => {
-  const show = 'stat -c %u:%g:%a home/till/tool var/log/scale | xargs'
+  const show = 'stat -c %u:%g:%a home/till/tool var/log/scale/log | xargs'
   const expected = { v1: '1000:1000:4750 1001:1001:600', v2: '1001:1001:4750 1000:1000:600' }
-  await boot('v1', `${create(1000, 'home/till/tool', '4750')}; ${create(1001, 'var/log/scale')}`)
+  await shell('install -d -o 1001 -g 1001 v1/var/log/scale; install -d -o 1000 -g 1000 v2/var/log/scale')
+  await boot('v1', `${create(1000, 'home/till/tool', '4750')}; ${create(1001, 'var/log/scale/log')}`)
   let steps = 0
   let isInterrupted = true
   while (isInterrupted) {
@@ -90,15 +91,29 @@ it('a boot finishes the change of owners that release 0.8.0 recorded before a po
   const files = `${create(1000, 'home/till/tool', '4750')}; ${create(1001, 'var/log/scale')}`
   const restoreRecord = `cp ${shellWord(RECORD_OF_0_8)} usr/local/.state/owners.json`
   // Without the record, this file would get another owner too.
-  await boot('v1', `${files}; ${create(1001, 'var/log/unlisted')}; ${restoreRecord}`)
-  const owners = await boot('v2', 'stat -c %u:%g:%a home/till/tool var/log/scale var/log/unlisted | xargs')
-  expect(owners).toBe('1001:1001:4750 1000:1000:600 1001:1001:600')
+  await boot('v1', `${files}; ${create(1000, 'data/unlisted')}; ${restoreRecord}`)
+  const owners = await boot('v2', 'stat -c %u:%g:%a home/till/tool var/log/scale data/unlisted | xargs')
+  expect(owners).toBe('1001:1001:4750 1000:1000:600 1000:1000:600')
 })
 
 it('files that may be an app’s data keep their owner, even behind a symlink or in another account’s directory', async () => {
   const files = ['srv/app', 'home/app/file', 'home/till/app', 'data/app', 'var/log/pods/app']
   await boot('v1', `${files.map((file) => create(1001, file)).join('; ')}; ln -s "$PWD/srv" var/log/link`)
   expect(await boot('v2', `stat -c %u:%g ${files.join(' ')} | uniq`)).toBe('1001:1001')
+})
+
+it('a pod’s files in /var/log keep their owner if the image gives that ID to another account', async () => {
+  await boot('v1', `install -d -o 1000 -g 1000 var/log/app; ${create(1000, 'var/log/app/log')}`)
+  expect(await boot('v2', 'stat -c %u:%g var/log/app var/log/app/log | uniq')).toBe('1000:1000')
+})
+
+it('a home that two accounts share follows the first account, whose UID the cloud-config takes from it', async () => {
+  await shell('echo anna:x:1003:1003::/home/shop: >>v1/etc/passwd')
+  await boot('v1', 'install -d -o 1003 home/shop')
+  await shell(
+    'echo guest:x:1003:1003::/home/shop: >>v2/etc/passwd; echo anna:x:1004:1004::/home/shop: >>v2/etc/passwd',
+  )
+  expect(await boot('v2', 'stat -c %u home/shop')).toBe('1003')
 })
 
 it('a directory whose owner was changed on the machine keeps that owner, and is reported', async () => {

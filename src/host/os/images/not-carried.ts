@@ -84,7 +84,7 @@ export async function accountWarnings(running: ImageFiles, next: ImageFiles): Pr
   }
   if (changes.length === 0) return []
   return [
-    `the new image moves ${listed(changes)}. Homes, logs and the directories that the image gives to an account stay with that account. Other files, such as those in /srv, keep their numeric owner, because they may be an app’s data: to avoid this, give the image’s accounts fixed IDs with \`useradd --uid\``,
+    `the new image moves ${listed(changes)}. Homes and the directories that the image gives to an account stay with that account. Other files, such as those in /srv, keep their numeric owner, because they may be an app’s data: to avoid this, give the image’s accounts fixed IDs with \`useradd --uid\``,
   ]
 }
 

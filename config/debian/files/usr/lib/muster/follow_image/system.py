@@ -33,6 +33,8 @@ def names_by_id(ids):
 def read_homes(root):
     groups = names_by_id(read_ids(root))[GROUP]
     accounts = [row for row in read_table(f'{root}/etc/passwd') if int(row[2]) >= FIRST_DYNAMIC_ID]
+    # As in src/config/machine, a shared home belongs to the account with its name, or else to the first account.
+    accounts = sorted(reversed(accounts), key=lambda row: row[5] == f'/home/{row[0]}')
     return {os.path.normpath(row[5]): [row[0], groups.get(int(row[3]))] for row in accounts if row[5].count('/') > 1}
 
 

@@ -59,7 +59,7 @@ class Transfer:
                 if actual and wanted:
                     changes[kind] = changes[kind] | {actual: wanted}
                 if wanted is None:
-                    is_of_account = owner[USER] in changes[USER] or is_within(path, SYSTEM_FILES)
+                    is_of_account = owner[USER] in changes[USER]
                     by_name = self.moved[kind].get(actual, actual) if is_of_account else actual
                     wanted = changes[kind].get(actual, by_name)
                 owners[path].append(wanted)
@@ -69,7 +69,7 @@ class Transfer:
 
 def affected_files(transfer):
     """Returns the status of the files that may change their owner. Most upgrades change no ID, and need no search."""
-    paths = sorted({*SYSTEM_FILES, *transfer.now.claims})
+    paths = sorted(transfer.now.claims)
     tops = {path: found for path in paths if not is_within(path, APP_DATA) and (found := status_of(stored(path)))}
     if not any(transfer.moved) and all(tops[path][:MODE] == new for path, new in transfer.new_owners(tops).items()):
         return {}
