@@ -5,8 +5,10 @@ import { ExecTool } from '../../../src/host/os/engines/exec.ts'
 import { systemShell } from '../../../src/host/os/shell.ts'
 import { putFile, useSharedDirectory } from '../../directories.ts'
 import { BootcFake, OstreeFake, RpmOstreeFake } from './engines/deployments.ts'
-import { failedWith } from './engines/fake.ts'
-import { K3osFake, KairosAgentFake, RaucFake, RosFake, SnapFake, TalosFake } from './engines/fakes.ts'
+import { by, failedWith } from './engines/fake.ts'
+import { KairosAgentFake, RaucFake, RosFake, SnapFake, TalosFake } from './engines/fakes.ts'
+import { k3osCases } from './engines/k3os-cases.ts'
+import { K3osFake } from './engines/k3os-fake.ts'
 import { KairosUkiFake } from './engines/kairos-uki.ts'
 import { slotContract, type TestMachine } from './slot-engine.ts'
 
@@ -29,20 +31,64 @@ const fakes: readonly (readonly [
   ['Talos', () => new TalosFake(), 'unknown'],
   ['Talos before 1.13', () => new TalosFake('v1.12.4'), 'unknown'],
   ['RancherOS', () => new RosFake(), null],
-  ['k3OS', () => new K3osFake(), null],
 ]
 for (const [name, machine, bootFailureReason] of fakes)
   slotContract({ name, bootFailureReason, machine: async () => machine() })
 
-it('staging a k3OS image fails if the upgrade command exits with code 0 but leaves the old version set to boot next', async () => {
-  const machine = new K3osFake()
-  machine.isFull = true
+k3osCases(async () => new K3osFake())
+
+it.each([
+  [
+    'stops with an error',
+    'Installing from os\nlevel=fatal msg="Failed to run install"',
+    /Failed to run install/,
+  ],
+  ['cannot copy the kernel', 'Installing from os\nlevel=error msg="copy vmlinuz: no space"', /no space/],
+  ['does not start', '', /did not start/],
+])(
+  'staging a RancherOS image fails if the installer %s, although ros exits with code 0',
+  async (_, log, why) => {
+    const machine = new RosFake()
+    onTestFinished(() => machine.remove())
+    machine.failedLog = log
+    const engine = await machine.engine()
+
+    await expect(engine.stage(machine.target('v2'))).rejects.toThrow(why)
+
+    expect(await engine.status()).toMatchObject({ staged: null, next: { slot: 'v1' } })
+  },
+)
+
+it.each([
+  ['Talos 1.12', () => new TalosFake('v1.12.4'), 'r.test/other:v1.12.4-v1'],
+  ['Talos 1.13', () => new TalosFake('v1.13.2'), 'r.test/other:v1.13.2-v1'],
+  ['RancherOS', () => new RosFake(), 'r.test/other:v1'],
+])('another image of the running version is refused on %s before it is installed', async (_, make, ref) => {
+  const machine = make()
+  onTestFinished(() => machine.remove())
+
+  await expect((await machine.engine()).stage(by(ref, 'v2'))).rejects.toThrow(/already runs/)
+
+  expect(machine.called.join('\n')).not.toContain(ref)
+})
+
+it('an upgrade of Talos 1.13 is refused before the drain if talosctl has no `--no-reboot`', async () => {
+  const machine = new TalosFake('v1.13.2')
+  onTestFinished(() => machine.remove())
+  machine.hasNoReboot = false
+
+  await expect((await machine.engine()).prefetch?.(machine.target('v2'))).rejects.toMatchObject({
+    hint: 'install talosctl 1.13.7 or later',
+  })
+})
+
+it('an upgrade of Ubuntu Core is refused for a snap other than the kernel', async () => {
+  const machine = new SnapFake(true)
   onTestFinished(() => machine.remove())
   const engine = await machine.engine()
-  await expect(engine.stage(machine.target('v2'))).rejects.toMatchObject({
-    code: 'MUSTER_E_SLOT_ADAPTER',
-    message: expect.stringMatching(/next boot is set to v1 instead of v2/),
-  })
+
+  await expect(engine.stage(by('core22=2', 'v2'))).rejects.toThrow(/only the kernel snap, which is pc-kernel/)
+
   expect((await engine.status()).staged).toBeNull()
 })
 

@@ -90,7 +90,7 @@ export async function engineOf(
     const stages = await kairosStages(shell, join(root, 'run/cos/new-root'))
     return new KairosEngine({ ...(await installedSlots(root)), stages, grubConfig: GRUB_CONFIG })
   }
-  const tool = await toolFor(kind, shell, settings)
+  const tool = await toolFor(kind, machine, settings)
   const bootId = async (): Promise<string> =>
     ((await shell.read('/proc/sys/kernel/random/boot_id')) ?? '').trim()
   return new ToolEngine({ tool, path: join(stateDirectory, RECORD), bootId })
@@ -98,7 +98,7 @@ export async function engineOf(
 
 async function toolFor(
   kind: Exclude<SlotKind, 'kairos' | 'none'>,
-  shell: Shell,
+  { shell, stateDirectory }: EngineContext,
   settings: SlotsSettings,
 ): Promise<SlotTool> {
   const missing = (key: string): SlotError =>
@@ -127,13 +127,13 @@ async function toolFor(
     case 'ostree':
       return new OstreeTool(shell)
     case 'flatcar':
-      return new FlatcarTool(shell)
+      return new FlatcarTool(shell, stateDirectory)
     case 'transactional-update':
       return await SnapperTool.start(shell)
     case 'snap':
       return new SnapTool(shell)
     case 'k3os':
-      return new K3osTool(shell)
+      return new K3osTool(shell, stateDirectory)
     case 'ros':
       return new RosTool(shell)
   }

@@ -6,17 +6,38 @@
  * cgpt_find.c).
  */
 
+import { join } from 'node:path'
+import * as z from 'zod'
+import { removeDurably, writeDurably } from '../../base/files/durable-file.ts'
+import { readJsonFile } from '../../base/files/json.ts'
 import { rejectAutoRebooters } from '../rebooters/rebooters.ts'
 import { runOrThrow, type Shell, STAGE_MS, toolError, unexpectedOutput } from '../shell.ts'
 import { NO_TRAITS, SlotError, type StageTarget } from '../slot-engine.ts'
+import {
+  flatcarSettingsSchema,
+  REBOOT_REQUIRED,
+  readFlatcarSettings,
+  restoreFlatcarSettings,
+  UPDATE_ENGINE,
+} from './flatcar-settings.ts'
 import type { ArmedSlot, FallbackCause, SlotTool, ToolFacts, ToolSlot } from './tool.ts'
 
 const LABELS = ['USR-A', 'USR-B'] as const
+const RELEASE = /^\d+\.\d+\.\d+$/
+const IDLE = 'UPDATE_STATUS_IDLE'
 const NEEDS_REBOOT = 'UPDATE_STATUS_UPDATED_NEED_REBOOT'
 /** Matches the update_engine states in which the inactive partition is being, or has been, overwritten. */
 const WRITING = /^UPDATE_STATUS_(DOWNLOADING|VERIFYING|FINALIZING|UPDATED_NEED_REBOOT)$/
 /** The candidates for the two local ports on which flatcar-update serves the payload to update_engine. */
 const PORTS = Array.from({ length: 100 }, (_, i) => 9_090 + i)
+
+/** The state before an upgrade, which is kept until the upgrade is confirmed or undone. */
+const savedSchema = z.object({
+  settings: flatcarSettingsSchema,
+  /** The inactive partition and a hash of its start. Null once an update has been written completely. */
+  spare: z.object({ label: z.enum(LABELS), hash: z.string() }).nullable(),
+})
+type Saved = z.infer<typeof savedSchema>
 
 interface Partition {
   readonly label: (typeof LABELS)[number]
@@ -30,9 +51,11 @@ export class FlatcarTool implements SlotTool {
   readonly name = 'flatcar-update'
   readonly declares = { ...NO_TRAITS, stageArms: true, confirmsItself: true }
   readonly #shell: Shell
+  readonly #savedPath: string
 
-  constructor(shell: Shell) {
+  constructor(shell: Shell, stateDirectory: string) {
     this.#shell = shell
+    this.#savedPath = join(stateDirectory, 'flatcar-before.json')
   }
 
   async facts(): Promise<ToolFacts> {
@@ -54,6 +77,11 @@ export class FlatcarTool implements SlotTool {
     }
   }
 
+  /** A partition has no digest, but a release number that muster installed must be the version that it boots. */
+  isOverwritten({ version }: ToolSlot, digest: string): boolean {
+    return version !== null && RELEASE.test(digest) && version !== digest
+  }
+
   async prefetch(): Promise<void> {
     await this.#rejectOtherRebooters()
   }
@@ -69,29 +97,32 @@ export class FlatcarTool implements SlotTool {
       )
     }
     await this.#rejectOtherRebooters()
-    // If Flatcar has installed an update by itself and is waiting for a reboot, reset that status. update_engine
-    // accepts no other update until then.
-    if ((await this.#operation().catch(() => undefined)) === NEEDS_REBOOT)
-      await runOrThrow(this.#shell, 'update_engine_client', ['-reset_status'])
-    const payload = path === null ? [] : ['--to-payload', path]
-    const options = ['--to-version', to, ...payload, ...(await this.#ports())]
-    // Disable automatic updates, because the next one would overwrite the fallback partition.
-    const args = [...options, '--disable-afterwards']
-    const ended = await this.#shell.run('flatcar-update', args, { timeoutMs: STAGE_MS })
-    // flatcar-update prints only this generic error for a corrupt, unsigned or missing update.
-    if (/^Error: update failed$/m.test(ended.stderr)) {
-      throw new SlotError(
-        'MUSTER_E_SLOT_ADAPTER',
-        `update_engine failed to install Flatcar ${to}`,
-        '`journalctl -u update-engine` on that machine shows the cause',
-      )
-    }
-    if (ended.exitCode !== 0) throw toolError('flatcar-update', args, ended)
+    await this.#discardPending()
+    await this.undoStage()
+
+    const settings = await readFlatcarSettings(this.#shell)
+    await this.#save({ settings, spare: await this.#spare() })
+    await this.#update(to, path)
+    await this.#save({ settings, spare: null })
     return (await this.facts()).next.slot ?? 'no partition'
+  }
+
+  async undoStage(): Promise<void> {
+    const saved = readJsonFile(this.#savedPath, savedSchema)
+    if (saved === null) return
+    await restoreFlatcarSettings(this.#shell, saved.settings)
+
+    // update_engine verifies a payload only after writing it, and leaves the partition's flags unchanged if that fails.
+    const spare = saved.spare === null ? null : await this.#spare()
+    const isChanged = spare !== null && spare.label === saved.spare?.label && spare.hash !== saved.spare.hash
+    if (isChanged && (await this.facts()).next.slot !== spare.label)
+      await runOrThrow(this.#shell, 'cgpt', ['add', '-P0', '-S0', '-T0', pathOf(spare.label)])
+    await removeDurably(this.#savedPath)
   }
 
   async confirm(): Promise<void> {
     await runOrThrow(this.#shell, 'flatcar-setgoodroot', [])
+    await removeDurably(this.#savedPath)
   }
 
   async why({ slot }: ArmedSlot): Promise<FallbackCause | null> {
@@ -111,18 +142,80 @@ export class FlatcarTool implements SlotTool {
         'install the earlier release with `muster upgrade ref:VERSION`',
       )
     }
-    if (previous !== booted && WRITING.test((await this.#operation().catch(() => undefined)) ?? '')) {
+    const operation = await this.#operation()
+    if (previous !== booted && WRITING.test(operation)) {
       throw new SlotError(
         'MUSTER_E_SLOT_LAYOUT',
         'cannot roll back: Flatcar’s update_engine has overwritten the previous system with another release',
         'install the required release explicitly: `muster upgrade ref:VERSION`',
       )
     }
+    // Stop update_engine until the reboot, because it gives the booted partition top priority 45 s after it starts.
+    if (previous !== booted) await runOrThrow(this.#shell, 'systemctl', ['stop', UPDATE_ENGINE])
     await runOrThrow(this.#shell, 'cgpt', ['prioritize', previous.device])
     if (!previous.successful) await runOrThrow(this.#shell, 'cgpt', ['add', '-T', '1', previous.device])
-    // If the cancelled update has not booted yet, clear update_engine's "reboot needed" status. Otherwise update_engine
-    // accepts no further update until the next reboot.
-    if (previous === booted) await runOrThrow(this.#shell, 'update_engine_client', ['-reset_status'])
+    if (operation === NEEDS_REBOOT) await this.#forgetUpdate()
+  }
+
+  async #update(version: string, path: string | null): Promise<void> {
+    const payload = path === null ? [] : ['--to-payload', path]
+    // Disable automatic updates, because the next one would overwrite the fallback partition.
+    const args = ['--to-version', version, ...payload, ...(await this.#ports()), '--disable-afterwards']
+    const ended = await this.#shell.run('flatcar-update', args, { timeoutMs: STAGE_MS })
+    if (ended.exitCode === 0) return
+
+    // flatcar-update prints only this generic error for a corrupt or wrongly signed payload.
+    if (/^Error: update failed$/m.test(ended.stderr)) {
+      throw new SlotError(
+        'MUSTER_E_SLOT_IMAGE',
+        `update_engine failed to install Flatcar ${version}`,
+        '`journalctl -u update-engine` on that machine shows the cause',
+      )
+    }
+    if (/^curl: .* error: 404/m.test(ended.stderr)) {
+      throw new SlotError(
+        'MUSTER_E_SLOT_IMAGE',
+        `Flatcar’s release server does not have ${version}, or one of this machine’s extensions for it`,
+        'check the release number',
+      )
+    }
+    throw toolError('flatcar-update', args, ended)
+  }
+
+  /** Discards an update that waits for a reboot, because update_engine accepts no other update until then. */
+  async #discardPending(): Promise<void> {
+    const operation = await this.#operation()
+    if (operation === IDLE) return
+    // flatcar-update would wait for the running update, and report that one as its own success.
+    if (operation !== NEEDS_REBOOT) {
+      throw new SlotError(
+        'MUSTER_E_SLOT_LATER',
+        `update_engine is busy with another update (${operation})`,
+        'muster retries automatically',
+      )
+    }
+    const { booted } = await this.#partitions()
+    if (booted !== null) await runOrThrow(this.#shell, 'cgpt', ['prioritize', booted.device])
+    await this.#forgetUpdate()
+  }
+
+  /** Withdraws the request for a reboot that a completed update has made. */
+  async #forgetUpdate(): Promise<void> {
+    await runOrThrow(this.#shell, 'update_engine_client', ['-reset_status'])
+    if (readJsonFile(this.#savedPath, savedSchema)?.settings.isRebootRequired !== true)
+      await runOrThrow(this.#shell, 'rm', ['-f', REBOOT_REQUIRED])
+  }
+
+  async #spare(): Promise<Saved['spare']> {
+    const { booted, partitions } = await this.#partitions()
+    const spare = booted === null ? undefined : partitions.find((partition) => partition !== booted)
+    if (spare === undefined) return null
+    const hash = await runOrThrow(this.#shell, 'sh', ['-c', 'head -c 1M "$0" | sha256sum', spare.device])
+    return { label: spare.label, hash }
+  }
+
+  async #save(saved: Saved): Promise<void> {
+    await writeDurably(this.#savedPath, JSON.stringify(saved))
   }
 
   /** Throws if locksmithd or the Flatcar update operator would reboot the machine as soon as an update is staged. */
@@ -148,16 +241,19 @@ export class FlatcarTool implements SlotTool {
     return ['--listen-port-1', String(first), '--listen-port-2', String(second)]
   }
 
-  async #operation(): Promise<string | undefined> {
-    const status = await runOrThrow(this.#shell, 'update_engine_client', ['-status'])
-    return /^CURRENT_OP=(.+)$/m.exec(status)?.[1]
+  /** Returns update_engine's state. The client is not asked while the service is stopped, as it would wait for 30 s. */
+  async #operation(): Promise<string> {
+    const unit = await this.#shell.run('systemctl', ['is-active', UPDATE_ENGINE])
+    if (unit.stdout.trim() !== 'active') return IDLE
+    const { stdout } = await this.#shell.run('update_engine_client', ['-status'])
+    return /^CURRENT_OP=(.+)$/m.exec(stdout)?.[1] ?? IDLE
   }
 
   async #partitions(): Promise<{ booted: Partition | null; partitions: Partition[] }> {
     const running = (await runOrThrow(this.#shell, 'rootdev', ['-s', '/usr'])).trim()
     const partitions: Partition[] = []
     for (const label of LABELS) {
-      const path = `/dev/disk/by-partlabel/${label}`
+      const path = pathOf(label)
       const device = (await runOrThrow(this.#shell, 'readlink', ['-f', path])).trim()
       partitions.push(partitionOf(await runOrThrow(this.#shell, 'cgpt', ['show', path]), label, device))
     }
@@ -165,10 +261,12 @@ export class FlatcarTool implements SlotTool {
   }
 }
 
+const pathOf = (label: Partition['label']): string => `/dev/disk/by-partlabel/${label}`
+
 const isBootable = ({ priority, tries, successful }: Partition): boolean =>
   priority > 0 && (tries > 0 || successful)
 
-/** Maps GPT flags to a slot state. Only a partition that never held an image has priority 0. */
+/** Maps GPT flags to a slot state. Priority 0 means that the partition holds no complete image. */
 function stateOf(partition: Partition): ToolSlot['state'] {
   if (partition.priority === 0) return 'empty'
   if (partition.successful) return 'good'

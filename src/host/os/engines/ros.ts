@@ -1,14 +1,19 @@
 /**
  * Upgrades legacy RancherOS machines (rancher/os: cmd/control/os.go, docs/os/upgrading). A container installs the
  * kernel and initrd. There are no trial boots, so an operator must recover a machine that fails to boot.
+ * `ros os upgrade` ignores the container's exit code, so only the container's log shows a failure (install.go).
  */
 
-import { runOrThrow, type Shell, STAGE_MS } from '../shell.ts'
+import { runOrThrow, type Shell, STAGE_MS, toolError } from '../shell.ts'
 import { NO_TRAITS, SlotError, type StageTarget } from '../slot-engine.ts'
+import { taggedImage } from './tagged-image.ts'
 import type { ArmedSlot, FallbackCause, SlotTool, ToolFacts } from './tool.ts'
 
 const STAGED = 'ros-staged'
-const TAG = /:(v?\d[\w.+-]*)(@sha256:[0-9a-f]{64})?$/
+/** The installer's first line of output. It is missing if the container did not start. */
+const STARTED = 'Installing from'
+/** Matches the installer's fatal errors, and a failed copy of a boot file, after which the installer continues. */
+const FAILED = /^.*(?:level=fatal|Failed to run install|level=error msg="copy ).*$/m
 /** The repository of RancherOS releases. A rollback uses the previous image, which is still cached locally. */
 const RELEASES = 'rancher/os'
 
@@ -22,7 +27,7 @@ export class RosTool implements SlotTool {
   }
 
   async facts(): Promise<ToolFacts> {
-    const running = (await runOrThrow(this.#shell, 'ros', ['os', 'version'])).trim()
+    const running = await this.#running()
     const staged = await this.#shell.noted(STAGED)
     const slot = (version: string) => ({ slot: version, digest: null, version, state: 'unknown' as const })
     const others = staged === null || staged === running ? [] : [slot(staged)]
@@ -34,16 +39,8 @@ export class RosTool implements SlotTool {
   }
 
   async stage({ ref }: StageTarget): Promise<string> {
-    const tag = TAG.exec(ref ?? '')?.[1]
-    if (ref === null || tag === undefined) {
-      throw new SlotError(
-        'MUSTER_E_SLOT_UNSUPPORTED',
-        'the RancherOS tool ros requires a tagged image for an upgrade',
-        `for example: ${RELEASES}:v1.5.8`,
-      )
-    }
-    await this.#upgrade(ref)
-    await this.#shell.note(STAGED, tag)
+    const { image, tag } = taggedImage(ref, await this.#running(), this.name, `${RELEASES}:v1.5.8`)
+    await this.#upgrade(image, tag)
     return tag
   }
 
@@ -60,12 +57,27 @@ export class RosTool implements SlotTool {
   }
 
   async rollback({ from }: ArmedSlot): Promise<void> {
-    if (from !== null) await this.#upgrade(`${RELEASES}:${from}`)
+    if (from !== null) await this.#upgrade(`${RELEASES}:${from}`, from)
   }
 
-  async #upgrade(image: string): Promise<void> {
-    await runOrThrow(this.#shell, 'ros', ['os', 'upgrade', '--image', image, '--force', '--no-reboot'], {
-      timeoutMs: STAGE_MS,
-    })
+  async #running(): Promise<string> {
+    return (await runOrThrow(this.#shell, 'ros', ['os', 'version'])).trim()
+  }
+
+  async #upgrade(image: string, version: string): Promise<void> {
+    const args = ['os', 'upgrade', '--image', image, '--force', '--no-reboot']
+    const ended = await this.#shell.run('ros', args, { timeoutMs: STAGE_MS })
+    if (ended.exitCode !== 0) throw toolError('ros', args, ended)
+
+    const log = `${ended.stdout}\n${ended.stderr}`
+    const failure = log.includes(STARTED) ? FAILED.exec(log)?.[0] : 'it did not start'
+    if (failure !== undefined) {
+      throw new SlotError(
+        'MUSTER_E_SLOT_ADAPTER',
+        `the installer of ${image} failed: ${failure.slice(0, 300)}`,
+        'check the free space on the boot partition before this machine reboots',
+      )
+    }
+    await this.#shell.note(STAGED, version)
   }
 }

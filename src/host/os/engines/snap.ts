@@ -67,7 +67,17 @@ export class SnapTool implements SlotTool {
       )
     }
     const slot = `${name}=${revision}`
-    if ((await this.facts()).booted === slot) return null
+    const { booted } = await this.facts()
+    if (booted === slot) return null
+    // Only the kernel's revision shows what has booted, so the upgrade of another snap would look like a fallback.
+    const kernel = nameIn(booted ?? '')
+    if (name !== kernel) {
+      throw new SlotError(
+        'MUSTER_E_SLOT_UNSUPPORTED',
+        `muster upgrades only the kernel snap, which is ${kernel} on this machine, not ${name}`,
+        `use ref:${kernel}=REVISION, and upgrade other snaps with \`snap refresh\``,
+      )
+    }
     await this.#shell.note(STAGED, slot)
     return slot
   }

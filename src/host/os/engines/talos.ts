@@ -1,18 +1,18 @@
 /**
  * Upgrades Talos through talosctl (talos: cmd/talosctl, machined/revert.go). `upgrade --no-reboot` installs the image
  * for the next boot, and Talos confirms the boot once it is ready. Talos before 1.13 has no `--no-reboot`, so staging
- * only records the target and the upgrade acts as the reboot.
+ * only records the target and the upgrade acts as the reboot. talosctl has the flag since 1.13.7.
  */
 import * as z from 'zod'
 import { runOrThrow, type Shell, STAGE_MS } from '../shell.ts'
 import { type EngineTraits, NO_TRAITS, SlotError, type StageTarget } from '../slot-engine.ts'
+import { type TaggedImage, taggedImage } from './tagged-image.ts'
 import type { FallbackCause, SlotTool, ToolFacts } from './tool.ts'
 import { parseToolOutput } from './tool-output.ts'
 
 const versionSchema = z.object({ version: z.object({ tag: z.string().min(1) }) })
 const STAGED = 'talos-staged'
 const INSTALLER = 'talos-installer'
-const TAG = /:(v?\d[\w.+-]*)(@sha256:[0-9a-f]{64})?$/
 
 export class TalosTool implements SlotTool {
   readonly name = 'talosctl'
@@ -48,19 +48,28 @@ export class TalosTool implements SlotTool {
     }
   }
 
-  async stage({ ref }: StageTarget): Promise<string> {
-    const tag = TAG.exec(ref ?? '')?.[1]
-    if (ref === null || tag === undefined) {
-      throw new SlotError(
-        'MUSTER_E_SLOT_UNSUPPORTED',
-        'talosctl requires a tagged installer image for an upgrade',
-        'for example: REGISTRY/installer:v1.13.0',
-      )
-    }
-    if (this.declares.stageArms) await this.#run('upgrade', '--image', ref, '--no-reboot', '--drain=false')
-    await this.#shell.note(INSTALLER, ref)
+  async prefetch(target: StageTarget): Promise<void> {
+    await this.#checkUpgrade(target)
+  }
+
+  async stage(target: StageTarget): Promise<string> {
+    const { image, tag } = await this.#checkUpgrade(target)
+    if (this.declares.stageArms) await this.#run('upgrade', '--image', image, '--no-reboot', '--drain=false')
+    await this.#shell.note(INSTALLER, image)
     await this.#shell.note(STAGED, tag)
     return tag
+  }
+
+  async #checkUpgrade({ ref }: StageTarget): Promise<TaggedImage> {
+    if (this.declares.stageArms && !(await this.#run('upgrade', '--help')).includes('--no-reboot')) {
+      throw new SlotError(
+        'MUSTER_E_SLOT_UNSUPPORTED',
+        'this talosctl cannot upgrade Talos 1.13 or later without rebooting at once',
+        'install talosctl 1.13.7 or later',
+      )
+    }
+    const running = await versionOf(this.#shell, this.#node)
+    return taggedImage(ref, running, this.name, 'REGISTRY/installer:v1.13.0')
   }
 
   async arm(): Promise<void> {

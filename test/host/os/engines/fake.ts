@@ -10,7 +10,7 @@ import { SCRATCH } from '../scratch.ts'
 import type { TestMachine, Version } from '../slot-engine.ts'
 
 /** A fake program. A string result is its stdout, with exit code 0. */
-export type ToolFake = (args: readonly string[]) => string | Partial<ProgramResult>
+export type ToolFake = (args: readonly string[], input?: string) => string | Partial<ProgramResult>
 
 /** Builds a fake `systemctl is-active`, which prints `active` or `inactive` for each unit. */
 export const isActive =
@@ -34,11 +34,11 @@ export abstract class FakeOs implements TestMachine {
   protected abstract tool(shell: Shell): Promise<SlotTool> | SlotTool
 
   readonly shell: Shell = {
-    run: async (program, args) => {
+    run: async (program, args, options) => {
       const found = this.programs[program]
       if (found === undefined) throw new Error(`no program ${program}`)
       this.called.push([program, ...args].join(' '))
-      const output = found(args)
+      const output = found(args, options?.input)
       const ended = typeof output === 'string' ? { stdout: output } : output
       return { exitCode: 0, stdout: '', stderr: '', ...ended }
     },

@@ -3,7 +3,6 @@
  * deployments.ts.
  */
 
-import { K3osTool } from '../../../../src/host/os/engines/k3os.ts'
 import { KairosAgentTool } from '../../../../src/host/os/engines/kairos-agent.ts'
 import { RaucTool } from '../../../../src/host/os/engines/rauc.ts'
 import { RosTool } from '../../../../src/host/os/engines/ros.ts'
@@ -381,33 +380,18 @@ export class KairosAgentFake extends FakeOs {
   }
 }
 
-/**
- * The base class for tools that select a version in the boot loader's configuration or by a symlink. These systems do
- * not fall back automatically after a failed boot.
- */
-abstract class SelectedVersionOs extends FakeOs {
-  protected running = 'v1'
-  protected chosen = 'v1'
-  protected previous: string | null = null
+export class RosFake extends FakeOs {
+  #running = 'v1'
+  #chosen = 'v1'
+  /** The log of an installer that fails, or null if the installer works. ros exits with 0 either way. */
+  failedLog: string | null = null
 
-  protected choose(version: string): string {
-    this.previous = this.chosen
-    this.chosen = version
-    return ''
-  }
-
-  protected start(): string {
-    this.running = this.chosen
-    return this.running
-  }
-}
-
-export class RosFake extends SelectedVersionOs {
   readonly programs: Readonly<Record<string, ToolFake>> = {
     ros: ([, subcommand, , image = '', ...flags]) => {
-      if (subcommand === 'version') return `${this.running}\n`
+      if (subcommand === 'version') return `${this.#running}\n`
       if (!flags.includes('--force') || !flags.includes('--no-reboot')) return failedWith('Continue [y/N]')
-      return this.choose(image.split(':').at(-1) ?? '')
+      if (this.failedLog === null) this.#chosen = image.split(':').at(-1) ?? ''
+      return `Upgrading to ${image}\n${this.failedLog ?? `os-upgrade_1 | Installing from ${image}\n`}`
     },
   }
 
@@ -415,41 +399,13 @@ export class RosFake extends SelectedVersionOs {
     return by(`rancher/os:${version === 'dies' ? 'v9-dies' : version}`, version)
   }
 
+  protected start(): string {
+    this.#running = this.#chosen
+    return this.#running
+  }
+
   protected tool(shell: Shell): SlotTool {
     return new RosTool(shell)
-  }
-}
-
-export class K3osFake extends SelectedVersionOs {
-  isFull = false
-  readonly programs: Readonly<Record<string, ToolFake>> = {
-    k3os: () => `k3os version ${this.running}\n`,
-    k3s: ([, subcommand, ...args]) => {
-      if (subcommand === 'containers') return failedWith('not found')
-      if (subcommand === 'images') return ''
-      if (this.isFull) return 'time="…" level=error msg="no space left on device"'
-      const image = args.find((word) => word.startsWith('docker.io/rancher/k3os:'))
-      return this.choose(image?.split(':').at(-1) ?? '')
-    },
-    readlink: ([path = '']) => {
-      const found = path.endsWith('/current') ? this.chosen : this.previous
-      return found === null || path.startsWith('/k3os/system/kernel/') ? failedWith('') : `${found}\n`
-    },
-    mount: () => '',
-    sync: () => '',
-    ln: () => '',
-    mv: () => {
-      const pointed = this.called.findLast((line) => line.startsWith('ln ')) ?? ''
-      return this.choose(pointed.split(' ')[2] ?? '')
-    },
-  }
-
-  target(version: Version): StageTarget {
-    return by(version === 'dies' ? 'v9-dies' : version, version)
-  }
-
-  protected tool(shell: Shell): SlotTool {
-    return new K3osTool(shell)
   }
 }
 
@@ -460,6 +416,8 @@ export class TalosFake extends FakeOs {
   #pending: string | null = null
   /** Whether a reboot has begun. Before Talos 1.13, an upgrade always reboots (talosctl: upgrade.go, upgradeLegacy). */
   isGoingDown = false
+  /** Whether talosctl is 1.13.7 or later. */
+  hasNoReboot = true
 
   /** @param release the Talos release in the images */
   constructor(release = 'v1.13.2') {
@@ -469,6 +427,10 @@ export class TalosFake extends FakeOs {
 
   readonly programs: Readonly<Record<string, ToolFake>> = {
     talosctl: ([, , subcommand, ...args]) => {
+      const usage = `Flags:\n  -i, --image string\n${this.hasNoReboot ? '      --no-reboot\n' : ''}`
+      if (args.includes('--help')) return usage
+      if (args.includes('--no-reboot') && !this.hasNoReboot)
+        return failedWith(`unknown flag: --no-reboot\n${usage}`)
       if (subcommand === 'upgrade') {
         const isOld = /^v1\.(\d|1[0-2])\./.test(this.#release)
         // Before Talos 1.13, an upgrade without --preserve wipes the machine's data.

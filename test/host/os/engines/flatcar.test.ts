@@ -2,7 +2,7 @@
 
 import { afterEach, describe, expect, it } from 'vitest'
 import { leaveOut } from '../../../left-out.ts'
-import { slotContract } from '../slot-engine.ts'
+import { flatcarCases } from './flatcar-cases.ts'
 import { type Disk, FakeDisk, partitionOn, RealDisk } from './flatcar-disk.ts'
 import { FlatcarFake } from './flatcar-fake.ts'
 import { realProgram } from './real.ts'
@@ -27,7 +27,7 @@ describe.each(disks)('on Flatcar with %s,', (_, make) => {
     return machine
   }
 
-  slotContract({ name: 'Flatcar', bootFailureReason: 'died', machine: async () => new FlatcarFake(make()) })
+  flatcarCases(async () => new FlatcarFake(make()))
 
   it('muster reports the slot USR-B as "empty" if no image has ever been written to that partition', async () => {
     const { slots, next } = await (await start().engine()).status()
@@ -38,28 +38,6 @@ describe.each(disks)('on Flatcar with %s,', (_, make) => {
     expect(next).toEqual({ slot: 'USR-A', once: false })
   })
 
-  it('muster installs the requested OS version even if Flatcar’s automatic updater has already staged another', async () => {
-    const machine = start()
-    machine.update('v3')
-    const engine = await machine.engine()
-    await engine.stage(machine.target('v2'))
-    await engine.arm({ attempt: 1, digest: machine.target('v2').digest })
-    expect(await machine.boot()).toBe('v2')
-  })
-
-  it('muster refuses to roll back if Flatcar’s own updater has overwritten the previous image during the trial boot', async () => {
-    const machine = start()
-    const { digest } = machine.target('v2')
-    await (await machine.engine()).stage(machine.target('v2'))
-    await (await machine.engine()).arm({ attempt: 1, digest })
-    expect(await machine.boot()).toBe('v2')
-    // Simulate a manual check for updates.
-    machine.update('newest')
-    await expect((await machine.engine()).rollback(1, 'sick')).rejects.toThrow(
-      /overwritten the previous system/,
-    )
-  })
-
   it('muster serves the OS image to update-engine on other local ports if the default ports are in use', async () => {
     const machine = start()
     machine.taken = [9_090, 9_092]
@@ -67,15 +45,34 @@ describe.each(disks)('on Flatcar with %s,', (_, make) => {
     expect(machine.called.join('\n')).toContain('--listen-port-1 9091 --listen-port-2 9093')
   })
 
-  it('an OS upgrade fails with a hint to read update-engine’s journal if the image was not written to the partition', async () => {
+  it('muster waits with staging while update_engine downloads an automatic update', async () => {
     const machine = start()
-    machine.isDamaged = true
-    const staging = (await machine.engine()).stage(machine.target('v2'))
-    await expect(staging).rejects.toMatchObject({
-      message: 'update_engine failed to install Flatcar v2',
-      hint: expect.stringContaining('journalctl -u update-engine'),
+    machine.operation = 'UPDATE_STATUS_DOWNLOADING'
+    await expect((await machine.engine()).stage(machine.target('v2'))).rejects.toMatchObject({
+      code: 'MUSTER_E_SLOT_LATER',
     })
-    expect(await machine.boot()).toBe('v1')
+    expect(machine.called.join('\n')).not.toContain('flatcar-update')
+  })
+
+  it('the owner’s settings return when the daemon starts after a power cut during the download', async () => {
+    const machine = start()
+    const settings = await machine.settings()
+    const { run } = machine.shell
+    const cut = Promise.withResolvers<void>()
+    machine.shell.run = async (program, args, options) => {
+      const ended = await run(program, args, options)
+      if (program !== 'flatcar-update') return ended
+      cut.resolve()
+      return new Promise(() => undefined)
+    }
+    void (await machine.engine()).stage(await machine.disconnect())
+    await cut.promise
+    await machine.boot()
+    expect(await machine.settings()).toContain('SERVER=http://localhost')
+
+    await (await machine.engine()).begin()
+
+    expect(await machine.settings()).toBe(settings)
   })
 
   it('muster refuses to stage an OS image while the Flatcar Linux Update Operator is running', async () => {

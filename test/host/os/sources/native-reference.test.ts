@@ -9,8 +9,9 @@ import { type OfferOptions, offerImage } from '../../../../src/host/os/sources/i
 import { checkNativeReference } from '../../../../src/host/os/sources/native-reference.ts'
 import { BootcFake, OstreeFake, RpmOstreeFake } from '../engines/deployments.ts'
 import type { FakeOs } from '../engines/fake.ts'
-import { K3osFake, KairosAgentFake, RosFake, SnapFake, SnapperFake, TalosFake } from '../engines/fakes.ts'
+import { KairosAgentFake, RosFake, SnapFake, SnapperFake, TalosFake } from '../engines/fakes.ts'
 import { FlatcarFake } from '../engines/flatcar-fake.ts'
+import { K3osFake } from '../engines/k3os-fake.ts'
 import { newSigner } from '../images/signer.ts'
 import { noConversions } from './no-peers.ts'
 
@@ -155,17 +156,6 @@ it('two MicroOS machines report different package index hashes if the repositori
   expect(later?.offer).not.toBe(first?.offer)
   for (const other of [{ arch: 'arm64' }, { own: 'https://r.test/more' }])
     expect((await originOn('monday', other))?.repositories).not.toBe(first?.repositories)
-})
-
-it('an OS upgrade of openSUSE MicroOS finishes without a reboot if there are no packages to update', async () => {
-  const machine = new SnapperFake()
-  const { programs } = machine
-  Object.assign(programs, { 'transactional-update': () => 'zypper: nothing to update' })
-  const target = osReleaseSchema.parse(await offer('ref:dup', 'transactional-update'))
-  await (await machine.engine()).stage(await fetchForSystem(target, 'transactional-update', fetching))
-  const { booted, staged } = await (await machine.engine()).status()
-  expect({ digest: booted.digest, staged }).toEqual({ digest: target.images[0]?.digest, staged: null })
-  await machine.remove()
 })
 
 describe('a `ref:` upgrade source, which names a version for the OS’s own update tool,', () => {
