@@ -201,7 +201,8 @@ muster:
     health: []
     health_timeout: 30s
     # How long to wait for a node to drain before a reboot. Draining respects PodDisruptionBudgets. If pods remain after
-    # this time, the machine does not reboot and the rollout halts. 0s disables draining.
+    # this time, the machine does not reboot and the rollout halts. A machine that is being removed or demoted leaves
+    # anyway. 0s disables draining.
     drain_timeout: 5m
     # A cluster with one or two servers is unavailable while a server reboots. `true` accepts this downtime for every
     # upgrade started on this machine, like the flag --accept-downtime.

@@ -1,4 +1,4 @@
-/** The planted bugs of the shared address: rule 12. */
+/** The planted bugs of the shared address: rules 12 and 31. */
 import type { Mutant } from './mutant.ts'
 
 export const addressMutants: readonly Mutant[] = [
@@ -29,8 +29,8 @@ export const addressMutants: readonly Mutant[] = [
     seedKind: 'address',
     name: 'address: a restarted voter forgets its promise',
     file: 'shared-address/lease.ts',
-    from: '  (holds || mayGrantNewLease(step.state, step.now))\n',
-    to: '  (holds || true)\n',
+    from: '(holds || mayGrantNewLease(step.state, step.now))',
+    to: '(holds || true)',
   },
   {
     seedKind: 'address',
@@ -53,5 +53,12 @@ export const addressMutants: readonly Mutant[] = [
     file: 'shared-address/lease.ts',
     from: 'const isKept = promise !== null && now < promise.until',
     to: 'const isKept = promise !== null',
+  },
+  {
+    seedKind: 'address',
+    name: 'address: a server keeps the address while it is removed',
+    file: 'shared-address/lease.ts',
+    from: "    case 'remove':\n      return true\n",
+    to: "    case 'remove':\n      return false\n",
   },
 ]

@@ -49,7 +49,7 @@ export const membershipMutants: readonly Mutant[] = [
   {
     name: 'membership: a server is removed without a quorum check',
     file: 'membership/server-replacement.ts',
-    from: '  const few = lackOfVoters(state, plan, id, now)\n',
+    from: '  const few = isLeader(state) ? lackOfVoters(state, plan, id, now) : null\n',
     to: '  const few = lackOfVoters(state, plan, id, now)\n  if (now >= 0) return null\n',
     also: {
       file: 'consensus/replication.ts',

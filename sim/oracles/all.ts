@@ -9,6 +9,7 @@ import { createBootstrapOracle } from './bootstrap.ts'
 import { type BoundsOracle, createBounds } from './bounds.ts'
 import { type Copies, createCopies } from './copies.ts'
 import { createDatastoreOracle } from './datastores.ts'
+import { createDepartureOracle } from './departures.ts'
 import { createFailoverOracle, type FailoverOracle } from './failover.ts'
 import { createGenerationOracle, type GenerationOracle } from './generations.ts'
 import { createInitialLevelOracle, type InitialLevelOracle } from './initial-level.ts'
@@ -88,6 +89,7 @@ export function createOracles(
     os,
     createSealedSettingOracle(violate, world),
     createRevokedKeyOracle(violate, world),
+    createDepartureOracle(violate),
   ]
   const manifests = createManifestOracle(violate, world, copies, byzantineIds)
   const shutdowns = createShutdownOracle(violate, world, copies)

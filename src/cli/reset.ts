@@ -26,6 +26,7 @@ import {
   withSocket,
 } from './framework/context.ts'
 import { ALLOW_UNCHECKED_HELP, featureWarnings, previewDeparture } from './framework/departure.ts'
+import { afterDrain, SKIP_DRAIN_HELP } from './framework/drain.ts'
 import { CliError, UsageError } from './framework/errors.ts'
 import { beforeDeparture } from './framework/feature.ts'
 import { HELP_GROUPS } from './framework/help-groups.ts'
@@ -36,12 +37,13 @@ interface Options extends ConfigOption, JsonOption, SocketOption {
   readonly state?: string
   readonly yes?: true
   readonly allowUnchecked?: true
+  readonly skipDrain?: true
 }
 
 const HELP = `
-The daemon stops the datastore, moves all state into a subdirectory of its state directory, and exits. If no daemon is
-running, the command stops any leftover processes and moves the state itself. It uses the directory from --state or from
-the configuration.
+The daemon drains the machine, stops the datastore, moves all state into a subdirectory of its state directory, and
+exits. If no daemon is running, the command stops any leftover processes and moves the state itself, without a drain. It
+uses the directory from --state or from the configuration.
 
 Nothing is deleted. For a factory reset that erases data, use \`muster node reset\`.
 
@@ -60,6 +62,7 @@ export function addReset(program: Command, context: Context): void {
     )
     .option('--state <directory>', 'reset this state directory; its daemon must be stopped')
     .option('--allow-unchecked', ALLOW_UNCHECKED_HELP)
+    .option('--skip-drain', SKIP_DRAIN_HELP)
     .option('--yes', 'skip the confirmation prompt')
     .addHelpText('after', HELP)
     .action((options: Options) => reset(options, context))
@@ -133,7 +136,7 @@ const DEFAULT_PATHS: Omit<DaemonPaths, 'stateDirectory'> = {
 async function resetByDaemon(
   client: DaemonClient,
   status: StatusDocument,
-  { yes, allowUnchecked }: Options,
+  { yes, allowUnchecked, skipDrain }: Options,
   context: Context,
 ): Promise<string> {
   const { self, cluster } = status
@@ -152,7 +155,11 @@ async function resetByDaemon(
     const question = `${self.name} (${place}) of the network ${cluster.network} becomes a new machine: its daemon stops what it runs, moves its state aside and exits. Nothing is deleted.`
     await confirm([question, ...volumes].join('\n'), context.io)
   }
-  const { ok, message, hint } = await client.reset(allowUnchecked)
+  const { ok, message, hint } = await afterDrain(
+    (drain) => client.reset(allowUnchecked, drain),
+    { skipDrain },
+    context,
+  )
   if (ok) return message
   throw new CliError('MUSTER_E_REFUSED', message, hint ?? 'see `muster status` and `muster logs`')
 }

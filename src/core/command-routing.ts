@@ -457,7 +457,7 @@ function rollbackErrorNow(
 }
 
 /** Checks a command that takes a node out of the cluster, or out of the set of servers. */
-function removalErrorNow(
+export function removalErrorNow(
   { state, now }: Step,
   plan: Plan,
   { verb }: Command,

@@ -94,6 +94,8 @@ export type Event =
   | { readonly kind: 'address'; readonly facts: AddressFacts }
   /** The daemon is stopping, so another server should take over the cluster's virtual IP. */
   | { readonly kind: 'address.leave' }
+  /** This machine is being drained for its departure, or has returned to service (departure-drain.ts). */
+  | { readonly kind: 'address.drain'; readonly isDraining: boolean }
   /** The result of probing kubelet ports. `unanswered` lists the nodes that did not respond within PROBE_MS. */
   | { readonly kind: 'probed'; readonly at: Millis; readonly unanswered: readonly NodeId[] }
   /** The result of an `ask-apps` effect, which lists the apps that lack replicas. */

@@ -286,6 +286,9 @@ function handleEvent(step: Step, event: Event): void {
     case 'address.leave':
       state.address.leaves = true
       return
+    case 'address.drain':
+      state.address.isDraining = event.isDraining
+      return
     case 'os':
       takeOsFacts(step, event.facts)
       return

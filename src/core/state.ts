@@ -336,6 +336,8 @@ export interface AddressState {
   wellAt: Millis | null
   /** Whether the daemon is stopping. */
   leaves: boolean
+  /** Whether this machine is being drained before its removal, demotion or reset. */
+  isDraining: boolean
   /** The wall clock minus the monotonic clock at the last lease request. A jump in this offset reveals a suspend. */
   wallOffsetMs: number
   /** The server that last held the virtual IP, or null once that server has released it. */

@@ -180,6 +180,7 @@ const HOST_LAYERS = [
   'os',
   'observe',
   'serving',
+  'departure',
   'api',
   'daemon',
 ]

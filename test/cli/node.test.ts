@@ -35,9 +35,30 @@ describe('the muster CLI', () => {
     async (words, command) => {
       const ran = await run(at(...words, '--why', 'a new shop'))
       expect(ran).toEqual({ code: 0, stdout: 'done\n', stderr: '' })
-      expect(lab().daemon.orders).toEqual([
+      expect(lab().daemon.orders).toMatchObject([
         { command, by: { who: expect.stringContaining('@'), why: 'a new shop', operator: null } },
       ])
+      expect(lab().daemon.orders[0]?.command).toEqual(command)
+    },
+  )
+
+  it.each([['demote'], ['remove'], ['reset'], ['replace', 'rack-4']])(
+    'repeats `node %s` while the machine is drained, and shows each new reason once',
+    async (action, ...more) => {
+      const reasons = ['waits for web', 'waits for web', 'waits for till']
+      lab().daemon.order = async (_command, { drain }) => {
+        const message = drain === 'poll' ? reasons.shift() : undefined
+        if (message === undefined) return { ok: true, message: `done (${drain})`, hint: null, later: false }
+        return { ok: false, message, hint: null, later: true, draining: true }
+      }
+      const words = at('node', action, 'rack-1', ...more, '--yes')
+      const skipped = await run([...words, '--skip-drain'])
+      expect(skipped.stdout + skipped.stderr).toContain('done (skip)')
+
+      const { code, stdout, stderr } = await run(words)
+      expect(code).toBe(0)
+      expect(stderr.match(/waits for \w+/g)).toEqual(['waits for web', 'waits for till'])
+      expect(stdout + stderr).toContain('done (poll)')
     },
   )
 

@@ -4,9 +4,10 @@ import { hostname, userInfo } from 'node:os'
 import type { Command as CliCommand } from 'commander'
 import { digest } from '../../core/base/ids.ts'
 import { FIRST_LEVEL, levelOf } from '../../core/base/levels.ts'
+import type { DrainMode } from '../../core/membership/drain-mode.ts'
 import { isOldHistoryTextOf } from '../../core/old-formats/sentences.ts'
 import { type Basis, settingsBasisError } from '../../core/plan/basis.ts'
-import { type Command, type CommandAnswer, levelOfCommand } from '../../core/plan/commands.ts'
+import { type Command, type CommandAnswer, drainsFirst, levelOfCommand } from '../../core/plan/commands.ts'
 import type { StatusNode } from '../../core/status/status.ts'
 import type { DaemonClient } from '../../host/api/client.ts'
 import type { OperatorKey } from '../operator/operator-key.ts'
@@ -20,6 +21,7 @@ import {
   withJson,
   withSocket,
 } from './context.ts'
+import { afterDrain } from './drain.ts'
 import { CliError, UsageError } from './errors.ts'
 import { raiseLines } from './level-question.ts'
 import { nearest } from './nearest.ts'
@@ -29,6 +31,7 @@ export interface CommandOptions extends JsonOption, KeyOption, SocketOption {
   readonly why?: string
   readonly yes?: true
   readonly allowUnchecked?: boolean
+  readonly skipDrain?: boolean
   readonly skipVolumeBackup?: true
   /** The values that the command was computed from. The leader refuses the command if they have changed. */
   readonly basis?: Basis | undefined
@@ -98,6 +101,23 @@ export async function sendCommand(
   options: CommandOptions,
   context: Context,
 ): Promise<CommandAnswer> {
+  if (!drainsFirst(command)) return await sendOnce(command, options, context)
+  // A drain takes minutes, in which the name could pass to another machine.
+  const status = await context.connect(options).status()
+  const basis = options.basis ?? basisIn(status, command)
+  return await afterDrain(
+    (drain) => sendOnce(command, { ...options, basis }, context, drain),
+    options,
+    context,
+  )
+}
+
+async function sendOnce(
+  command: Command,
+  options: CommandOptions,
+  context: Context,
+  drain?: DrainMode,
+): Promise<CommandAnswer> {
   const client = context.connect(options)
   const { why, key } = reasonAndKeyOf(options, context)
   const { basis, listsSettings } = options
@@ -106,7 +126,7 @@ export async function sendCommand(
   const outdated =
     (basis?.settings || basis?.app) && settingsBasisError((await client.settings()).settings, basis)
   if (outdated) return outdated
-  const by = { who: whoAmI(), why, basis, listsSettings, allowUnchecked }
+  const by = { who: whoAmI(), why, basis, listsSettings, allowUnchecked, drain }
   if (key === null) return await client.order(command, { ...by, operator: null })
   const { cluster, nodes } = await client.status()
   const { era, planIndex } = cluster

@@ -17,8 +17,8 @@ export async function sendWhenPossible(
 ): Promise<CommandAnswer> {
   const client = context.connect(options)
   const { nodes } = await client.status()
-  const deadline = context.io.timeout(WAIT_MINUTES * 60_000)
   let answer = await sendCommand(command, options, context)
+  const deadline = context.io.timeout(WAIT_MINUTES * 60_000)
   if (!isTemporaryRefusal(answer) || deadline.aborted) return answer
   let shown: string | null = null
   // Poll the status instead of the command. A command whose answer is lost may have taken effect, and is not repeated.

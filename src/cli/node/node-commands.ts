@@ -3,17 +3,20 @@
 import { SERVER_LATENCY_MAX_MS } from '../../core/base/timing.ts'
 import type { CommandSpec } from '../framework/command-spec.ts'
 import { ALLOW_UNCHECKED_HELP } from '../framework/departure.ts'
+import { SKIP_DRAIN_HELP } from '../framework/drain.ts'
 
 const NODE = 'a machine name or ID prefix'
-const OVERRIDE = { 'allow-unchecked': ALLOW_UNCHECKED_HELP }
+const DRAIN_FLAGS = { 'skip-drain': SKIP_DRAIN_HELP }
+const REMOVAL_FLAGS = { 'allow-unchecked': ALLOW_UNCHECKED_HELP, ...DRAIN_FLAGS }
 
 const about = (
   verb: 'promote' | 'demote' | 'remove' | 'revoke',
   texts: Pick<CommandSpec, 'summary' | 'description' | 'question' | 'departure'>,
+  flags: CommandSpec['flags'] = {},
 ): CommandSpec => ({
   ...texts,
   args: { node: NODE },
-  flags: verb === 'remove' ? OVERRIDE : {},
+  flags,
   waits: true,
   command: ([node = '']) => ({ verb, node }),
 })
@@ -46,18 +49,27 @@ export const NODE_COMMANDS: Readonly<Record<string, CommandSpec>> = {
         : null
     },
   },
-  demote: about('demote', {
-    summary: 'make a server an agent',
-    description: 'Demotes a server to an agent. The machine leaves the datastore and stops voting.',
-    question: (name) => `${name} leaves the datastore and becomes an agent.`,
-  }),
-  remove: about('remove', {
-    summary: 'remove a machine from the cluster',
-    description:
-      'Removes a machine from the mesh, the datastore and the cluster. Its mesh address is never reused. After `muster reset`, it can join as a new machine with the token.',
-    question: (name) => `${name} leaves the cluster permanently.`,
-    departure: 'remove',
-  }),
+  demote: about(
+    'demote',
+    {
+      summary: 'make a server an agent',
+      description:
+        'Demotes a server to an agent. The machine is drained, leaves the datastore and stops voting.',
+      question: (name) => `${name} leaves the datastore and becomes an agent.`,
+    },
+    DRAIN_FLAGS,
+  ),
+  remove: about(
+    'remove',
+    {
+      summary: 'remove a machine from the cluster',
+      description:
+        'Removes a machine from the mesh, the datastore and the cluster. A reachable machine is drained first. Its mesh address is never reused. After `muster reset`, it can join as a new machine with the token.',
+      question: (name) => `${name} leaves the cluster permanently.`,
+      departure: 'remove',
+    },
+    REMOVAL_FLAGS,
+  ),
   revoke: about('revoke', {
     summary: 'ban a machine permanently, for example after theft',
     description:
@@ -69,9 +81,9 @@ export const NODE_COMMANDS: Readonly<Record<string, CommandSpec>> = {
   replace: {
     summary: 'give a reinstalled machine its name back',
     description:
-      'Replaces the node of a reinstalled machine. The old node leaves the cluster, and the new node takes its name.',
+      'Replaces the node of a reinstalled machine. The old node leaves the cluster, and the new node takes its name. Both are drained first if they are reachable.',
     args: { old: `the old node: ${NODE}`, new: `the new node: ${NODE}` },
-    flags: OVERRIDE,
+    flags: REMOVAL_FLAGS,
     question: (old, successor) => `${old} leaves the cluster permanently, and ${successor} takes its name.`,
     departure: 'replace',
     waits: true,

@@ -321,7 +321,8 @@ export function removalObstacle(
   now: Millis,
 ): RemovalObstacle | null {
   if (plan.voters.every((voter) => voter === id)) return { message: 'it is the only server' }
-  const few = lackOfVoters(state, plan, id, now)
+  // Only the leader has acknowledgements to count. Other nodes call this to predict the leader's answer.
+  const few = isLeader(state) ? lackOfVoters(state, plan, id, now) : null
   // Also check that enough servers are still sending heartbeats, which reveals a failure seconds earlier than Raft.
   const heard = quorumMembersOf(plan, plan.voters, (voter) => isAlive(state, voter, now))
   const shortfall = few ?? quorumLackWithout(nameOf(plan, id), { voters: heard, datastore: null }, true)

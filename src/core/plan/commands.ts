@@ -154,6 +154,10 @@ export const commandSchema = z.discriminatedUnion('verb', [
 ])
 export type Command = z.infer<typeof commandSchema>
 
+/** Whether a command's machine is drained first. A revoked machine is not, because it is cut off at once. */
+export const drainsFirst = ({ verb }: Pick<Command, 'verb'>): boolean =>
+  verb === 'remove' || verb === 'replace' || verb === 'demote'
+
 export const levelOfCommand = (command: Command): number =>
   Math.max(
     command.verb === 'sealed-setting'
@@ -198,6 +202,8 @@ export const commandAnswerSchema = z.object({
   outdated: z.literal(true).optional(),
   /** Set if no leader answered in time. The receiving member sets it, so it is never sent between members. */
   timedOut: z.literal(true).optional(),
+  /** Set while a machine is drained for the command. Only API clients that ask to poll get this answer. */
+  draining: z.literal(true).optional(),
 })
 export type CommandAnswer = Readonly<z.infer<typeof commandAnswerSchema>>
 

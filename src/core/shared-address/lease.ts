@@ -19,7 +19,7 @@
  */
 
 import { sameItems } from '../base/codec.ts'
-import { type Millis, millis, type NodeId } from '../base/ids.ts'
+import { assertNever, type Millis, millis, type NodeId } from '../base/ids.ts'
 import { after, type Deadline, jitter, log, NEVER, type Step, send, sendAll } from '../base/step.ts'
 import { ADDRESS_LEASE_MS, ADDRESS_PROMISE_MS, ADDRESS_RENEW_MS } from '../base/timing.ts'
 import { setAddressHolder } from '../consensus/heartbeats.ts'
@@ -27,7 +27,7 @@ import { isRecalling } from '../consensus/recall.ts'
 import { generationOf, isLeader, isVoter, jointConfigOf, planOf, votersOf } from '../consensus/voters.ts'
 import { isDistributionReady } from '../datastore/distribution.ts'
 import { guardedCommandDecision } from '../guarded-commands/phase.ts'
-import { isPermitted, ownLock } from '../locks/permits.ts'
+import { isPermitted } from '../locks/permits.ts'
 import { voteOutcome } from '../plan/joint-config.ts'
 import type { MessageOf } from '../protocol.ts'
 import { servingFailure } from '../serving/state.ts'
@@ -57,6 +57,7 @@ export const startAddress = (now: Millis): AddressState => ({
   dropping: null,
   wellAt: null,
   leaves: false,
+  isDraining: false,
   wallOffsetMs: 0,
   holder: null,
   heldAt: null,
@@ -68,7 +69,9 @@ export function addressHolder(state: NodeState, now: Millis): NodeId | null {
   const { holder, facts } = state.address
   if (facts?.isSet === true) return state.id
   if (isVoter(state)) return holder !== null && now < holder.at + ADDRESS_LEASE_MS ? holder.id : null
-  return state.heartbeats.view.holder
+  // A removed server gets no more heartbeats, and a demoted one may have an old view that names itself.
+  const reported = state.heartbeats.view.holder
+  return state.blocked !== null || reported === state.id ? null : reported
 }
 
 export function tickAddress(step: Step): void {
@@ -101,23 +104,33 @@ export function mayHold(state: NodeState): boolean {
   return mayVote(state) && facts?.canHold === true && facts.address === planOf(state)?.settings.address
 }
 
-/** The kinds of disruption lock under which Kubernetes or the whole machine goes down. */
-const TAKES_DOWN: ReadonlySet<string> = new Set(['upgrade', 'reboot', 'run'])
-
-/**
- * Whether this server may go down at any moment: its restart has been approved, or its `muster run` command has
- * started.
- */
+/** Whether this server's disruption lock may take it down at any moment. */
 function isGoingDown(state: NodeState): boolean {
-  const [plan, act] = [planOf(state), ownLock(state)]
-  if (plan === null || act === null || !TAKES_DOWN.has(act.kind)) return false
-  const command = guardedCommandDecision(state, plan, act.attempt)
-  return isPermitted(state) || (command?.began === true && command.boot === state.boot)
+  const plan = planOf(state)
+  if (plan?.act?.node !== state.id) return false
+  const { act } = plan
+  switch (act.kind) {
+    case 'remove':
+      return true
+    case 'upgrade':
+    case 'reboot':
+      return isPermitted(state)
+    case 'run': {
+      const command = guardedCommandDecision(state, plan, act.attempt)
+      return isPermitted(state) || (command?.began === true && command.boot === state.boot)
+    }
+    case 'initialise':
+    case 'join':
+    case 'reset':
+      return false
+    default:
+      return assertNever(act)
+  }
 }
 
 function fitnessOf(state: NodeState, now: Millis): Fitness {
-  const { leaves, wellAt, heldUntil } = state.address
-  if (leaves || isGoingDown(state)) return GOES_DOWN
+  const { leaves, isDraining, wellAt, heldUntil } = state.address
+  if (leaves || isDraining || isGoingDown(state)) return GOES_DOWN
   if (state.serving.entryPointFailure !== null || servingFailure(state) !== null) return IS_UP
   // The server with the virtual IP still counts as healthy for a short time after its last successful health check.
   // Otherwise one slow API server response would move the IP to another server.

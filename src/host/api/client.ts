@@ -3,6 +3,7 @@
 import type { Digest } from '../../core/base/ids.ts'
 import { LEVEL } from '../../core/base/levels.ts'
 import type { ClusterGeneration } from '../../core/generations/generation.ts'
+import type { DrainMode } from '../../core/membership/drain-mode.ts'
 import { fromOldKubernetes, fromOldSettings } from '../../core/old-formats/settings.ts'
 import type { Command } from '../../core/plan/commands.ts'
 import { DaemonApiError } from './errors.ts'
@@ -42,22 +43,23 @@ export function clientOver(transport: DaemonTransport) {
       methods.recover({ era, operator: inJson(operator) }),
     order(
       { verb, ...rest }: Command,
-      { who, why, operator, once, basis, listsSettings, allowUnchecked }: ApiIssuer,
+      { who, why, operator, once, basis, listsSettings, allowUnchecked, drain }: ApiIssuer,
     ) {
       const route = orderRoute(verb)
       const body = { ...rest, who, why, operator: inJson(operator), once: once ?? null }
-      return withNewerFields({ listsSettings, basis, allowUnchecked }, (fields) =>
+      return withNewerFields({ drain, listsSettings, basis, allowUnchecked }, (fields) =>
         exchange(transport, requestOf(route, { ...body, ...fields }), route.answer),
       )
     },
-    reset: (allowUnchecked?: boolean) => withNewerFields({ allowUnchecked }, methods.reset),
+    reset: (allowUnchecked?: boolean, drain?: DrainMode) =>
+      withNewerFields({ drain, allowUnchecked }, methods.reset),
   }
 }
 
 /**
  * Sends a request with optional fields, listed newest first. While an older daemon rejects the request, it is sent again
- * with one field less. Releases up to 0.6.0 reject `listsSettings`, up to 0.4.0 also `basis`, and up to 0.3.0
- * also `allowUnchecked`.
+ * with one field less. Releases up to 0.8.0 reject `drain`, up to 0.6.0 also `listsSettings`, up to 0.4.0 also `basis`,
+ * and up to 0.3.0 also `allowUnchecked`.
  */
 async function withNewerFields<T>(fields: object, send: (fields: object) => Promise<T>): Promise<T> {
   const given = Object.entries(fields).filter(([, value]) => value)

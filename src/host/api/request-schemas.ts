@@ -2,6 +2,7 @@
 
 import * as z from 'zod'
 import { countSchema, nodeIdSchema } from '../../core/base/record.ts'
+import { drainModeSchema } from '../../core/membership/drain-mode.ts'
 import { basisSchema } from '../../core/plan/basis.ts'
 import { type Command, commandSchema } from '../../core/plan/commands.ts'
 import { LOG_LINES_MAX } from '../observe/journal/log-line.ts'
@@ -33,11 +34,14 @@ export const generationSignatureSchema = signedSchema.omit({ index: true })
 
 /** `allowUnchecked` lets a machine leave the cluster, or a manifest change, even if a check for data loss was inconclusive. */
 export const overrideSchema = z.strictObject({ allowUnchecked: z.boolean().optional() })
-export type ApiIssuer = CommandIssuer & z.infer<typeof overrideSchema>
+
+export const departureOptionsSchema = overrideSchema.extend({ drain: drainModeSchema.optional() })
+export type DepartureOptions = z.infer<typeof departureOptionsSchema>
+export type ApiIssuer = CommandIssuer & DepartureOptions
 
 const orderSchema = z.looseObject({
   ...issuerSchema.shape,
-  ...overrideSchema.shape,
+  ...departureOptionsSchema.shape,
   basis: basisSchema.optional(),
   listsSettings: z.boolean().optional(),
   operator: signedSchema.nullable().default(null),
@@ -51,7 +55,7 @@ const orderSchema = z.looseObject({
 /** Builds the schema of a cluster command's request body: its arguments plus metadata, such as who sent it and why. */
 export const orderSchemaOf = (verb: Command['verb']) =>
   orderSchema.transform(
-    ({ who, why, operator, once, basis, listsSettings, allowUnchecked, ...rest }, context) => {
+    ({ who, why, operator, once, basis, listsSettings, allowUnchecked, drain, ...rest }, context) => {
       const command = commandSchema.safeParse({ ...rest, verb })
       if (command.success)
         return {
@@ -63,6 +67,7 @@ export const orderSchemaOf = (verb: Command['verb']) =>
           ...(listsSettings && { listsSettings }),
           ...(once && { once }),
           ...(allowUnchecked && { allowUnchecked }),
+          ...(drain && { drain }),
         }
       for (const { path, message } of command.error.issues)
         context.addIssue({ code: 'custom', path, message })

@@ -29,6 +29,7 @@ import {
 import { documentOf, settingsSchema } from './answer-schemas.ts'
 import type { PermissionName } from './remote-access.ts'
 import {
+  departureOptionsSchema,
   generationSignatureSchema,
   issuerSchema,
   logsQuerySchema,
@@ -218,7 +219,10 @@ export const ROUTES = {
   /** Makes this machine accept a state directory that was created on other hardware, for example after a disk swap. */
   adopt: post('/v1/commands/adopt', 'machine', { answer: commandAnswerSchema }),
   /** Resets this machine: the daemon stops its services, moves its state aside, responds and exits. */
-  reset: post('/v1/commands/reset', 'machine', { request: overrideSchema, answer: commandAnswerSchema }),
+  reset: post('/v1/commands/reset', 'machine', {
+    request: departureOptionsSchema,
+    answer: commandAnswerSchema,
+  }),
   /** Stores a local file so that other machines can download it. */
   takeFile: post('/v1/files', 'machine', { request: pathSchema, answer: takenFileSchema }),
   /** Streams the daemon's log until the client disconnects. */

@@ -28,9 +28,10 @@ import { pastUpgrades } from '../os/failed-images.ts'
 import { architectureMismatch } from '../os/sources/architecture-mismatch.ts'
 import { signingKeyOf } from '../state/identity/crypto.ts'
 import type { DaemonContext } from './context.ts'
+import { departuresOf } from './departures.ts'
 import type { Parts } from './parts.ts'
 import { knownSecrets } from './peer-calls.ts'
-import { refusalToLeave, sendThroughFeatures } from './vetoes.ts'
+import { refusalToLeave } from './vetoes.ts'
 
 /**
  * Starts the API servers, and returns the Unix socket server. The caller must close that server last, because the
@@ -59,6 +60,7 @@ export function viewOf(base: DaemonContext, parts: Parts, ask: AskPeer): DaemonV
     log.write('warn', 'settings.not-remembered', { message: stackOf(error) }),
   )
   opened.defer(remembered.stop)
+  const departures = departuresOf(base, driver, ask)
   return {
     status: driver.status,
     history: driver.history,
@@ -87,7 +89,7 @@ export function viewOf(base: DaemonContext, parts: Parts, ask: AskPeer): DaemonV
     async order(command, by) {
       const self = () => driver.status().nodes.find(({ id }) => id === base.identity.id)
       const given = withDowntime(command, by, config.os.acceptDowntime)
-      return architectureMismatch(command, self) ?? (await sendThroughFeatures(features, driver, given, by))
+      return architectureMismatch(command, self) ?? (await departures.order(given, by))
     },
     checkDeparture: async ({ allowUnchecked, ...departure }) =>
       (await refusalToLeave(features, departure, allowUnchecked)) ??
@@ -127,11 +129,12 @@ export function viewOf(base: DaemonContext, parts: Parts, ask: AskPeer): DaemonV
       ).flat(),
     }),
     adopt: () => adoptDisk(driver),
-    reset: async ({ allowUnchecked }) =>
-      (await refusalToLeave(features, { kind: 'reset', node: base.identity.id }, allowUnchecked)) ??
-      resetMachine(driver, config.stateDirectory, async () => {
-        keep.isOn = false
-        await opened.disposeAsync()
-      }).finally(() => end('reset')),
+    reset: (options) =>
+      departures.reset(options, () =>
+        resetMachine(driver, config.stateDirectory, async () => {
+          keep.isOn = false
+          await opened.disposeAsync()
+        }).finally(() => end('reset')),
+      ),
   }
 }

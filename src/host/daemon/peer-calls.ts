@@ -15,6 +15,7 @@ import {
 } from '../../core/status/health.ts'
 import { STORE_CALL } from '../api/spread-manifests.ts'
 import { stackOf } from '../base/as-error.ts'
+import { OwnDrain } from '../departure/own-drain.ts'
 import { DEFAULT_DATA_DIRECTORY, IMAGE_FOLDER } from '../distribution/kubernetes/paths.ts'
 import { PROGRAM_CALL } from '../distribution/kubernetes/program/from-servers.ts'
 import { K3S_VERSION_CALL } from '../distribution/kubernetes/program/version-query.ts'
@@ -58,7 +59,18 @@ export function startPeerCalls(base: DaemonContext, parts: Parts): Peers {
     base.log.write('warn', 'os.failure-not-remembered', { message: stackOf(error) }),
   )
   base.opened.defer(failedImages.stop)
+  const departure = new OwnDrain({
+    self: base.identity.id,
+    driver,
+    drainer: distribution.drainer,
+    drainTimeoutMs: base.config.os.drainTimeoutMs,
+    mark: join(base.config.stateDirectory, 'departure.drained'),
+    kubernetes: () => distribution.facts(),
+    log: base.report.log,
+  })
+  base.opened.defer(() => departure.stop())
   const own = [
+    departure.peerCall,
     ...diagnosticCalls(base, parts),
     ...parts.serving.peerCalls,
     // Tells a peer which k3s or k0s binary it can download from this machine.

@@ -151,7 +151,7 @@ class SwitchingDistribution implements Distribution {
    * Forwards each call to the current reconciler, which changes when the machine switches between etcd, k3s and k0s.
    */
   readonly drainer: NodeDrainer = {
-    drain: (signal) => this.#reconciler.drainer.drain(signal),
+    drain: (signal, onProgress) => this.#reconciler.drainer.drain(signal, onProgress),
     uncordon: () => this.#reconciler.drainer.uncordon(),
   }
 

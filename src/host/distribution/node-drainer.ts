@@ -10,12 +10,15 @@ export interface DrainGuard {
   show(note: string | null): void
 }
 
+/** Receives what a drain is waiting for. The text completes a sentence that starts with "the drain". */
+export type OnDrainProgress = (waiting: string) => void
+
 export interface NodeDrainer {
   /**
    * Cordons this machine and evicts the pods that can run elsewhere. The call is idempotent.
    * @returns whether {@link uncordon} is needed afterwards
    */
-  drain(signal: AbortSignal): Promise<boolean>
+  drain(signal: AbortSignal, onProgress?: OnDrainProgress): Promise<boolean>
   /** Uncordons the Node, unless an operator cordoned it. The call is idempotent, and can be retried after an error. */
   uncordon(): Promise<void>
 }

@@ -8,6 +8,7 @@ import type { Crypto } from '../../core/base/crypto.ts'
 import { assertNever, type Digest, type Millis, millis, type NodeId } from '../../core/base/ids.ts'
 import type { HostProblem } from '../../core/base/problem.ts'
 import type { ClusterSettings } from '../../core/base/settings.ts'
+import type { Step } from '../../core/base/step.ts'
 import { PROBLEMS_MS } from '../../core/base/timing.ts'
 import { targetsOf } from '../../core/command-targets.ts'
 import {
@@ -18,6 +19,12 @@ import {
 } from '../../core/consensus/leader-record.ts'
 import type { BootstrapLevels } from '../../core/consensus/state.ts'
 import { certifiedOf, departureOf, planOf } from '../../core/consensus/voters.ts'
+import {
+  type DepartureCommand,
+  type DeparturePreview,
+  mayDrainForReset,
+  previewDeparture,
+} from '../../core/departure-drain.ts'
 import type { Effect, Event, NodeStart } from '../../core/events.ts'
 import type { ClusterGeneration } from '../../core/generations/generation.ts'
 import type { RecoverySurvey } from '../../core/generations/survey.ts'
@@ -139,6 +146,9 @@ export interface CoreDriver {
   mayHaveManifests(id: NodeId): boolean
   /** Resolves the machine names in an operator's command to node IDs. Returns an empty list if any name is unknown. */
   targetsOf(command: Command): readonly NodeId[]
+  /** Predicts which machines a command takes out of service. It changes nothing. */
+  previewDeparture(command: DepartureCommand): DeparturePreview
+  mayDrainForReset(): boolean
   /** Submits a command to the cluster. The promise resolves within a bounded time. */
   command(command: Command, by: CommandIssuer): Promise<CommandAnswer>
   beginGuardedCommand(errand: GuardedCommandBegin): Promise<CommandAnswer>
@@ -438,6 +448,8 @@ export function startCoreDriver(crypto: Crypto, machine: CoreHost, given: NodeSt
     }
   }
 
+  const readOnlyStep = (): Step => ({ state, crypto, now: clock(), effects: [], dirty: false })
+
   const finished = loop().catch((error: unknown) => {
     running = false
     machine.failed(error)
@@ -488,6 +500,8 @@ export function startCoreDriver(crypto: Crypto, machine: CoreHost, given: NodeSt
         .flatMap(({ signed: { record } }) => (record.id === self ? [] : record.addresses))
         .flatMap((address) => /^\/ip4\/([\d.]+)/.exec(address)?.[1] ?? []),
     targetsOf: (command) => targetsOf(state, command),
+    previewDeparture: (command) => previewDeparture(readOnlyStep(), command),
+    mayDrainForReset: () => mayDrainForReset(readOnlyStep()),
     mayHaveManifests: (id) => {
       const plan = planOf(state)
       return plan !== null && isServer(plan, id)
@@ -547,6 +561,8 @@ export function startReadOnlyDriver(crypto: Crypto, bugs: Bugs, given: NodeStart
     isMember: () => false,
     advertisedAddresses: () => [],
     targetsOf: () => [],
+    previewDeparture: () => ({ machines: [], busy: null }),
+    mayDrainForReset: () => false,
     mayHaveManifests: () => false,
     beginGuardedCommand: async () => STOPPED,
     command: async () => answer,

@@ -5,7 +5,7 @@ import type { AddressOrder } from '../../../src/core/plan/orders.ts'
 import { addressHolder } from '../../../src/core/shared-address/lease.ts'
 import { statusOf } from '../../../src/core/status/report.ts'
 import { defined } from '../../defined.ts'
-import { type Actor, formed, leaderOf, planIn, type TestWorld } from '../harness.ts'
+import { type Actor, formed, leaderOf, planIn, sendCommand, type TestWorld } from '../harness.ts'
 
 const ADDRESS = '192.168.0.10'
 
@@ -94,6 +94,36 @@ describe('the shared address', () => {
     expect(holder.effects).toContainEqual({ kind: 'errand', process: '7 7' })
     expect(holders(world)).toHaveLength(1)
     expect(holders(world)).not.toContain(holder)
+  })
+
+  it('moves within a second when its holder is drained, and can return once the drain has ended', async () => {
+    const { world, holder } = await held()
+    world.pass(10_000)
+    world.dispatch(holder, { kind: 'address.drain', isDraining: true })
+    expect(untilMoved(world, holder)).toBeLessThan(1_000)
+
+    for (const actor of world.actors)
+      world.dispatch(actor, { kind: 'address.drain', isDraining: actor !== holder })
+    world.pass(10_000)
+    expect(holders(world)).toEqual([holder])
+  })
+
+  it.each(['remove', 'demote'] as const)(
+    'moves while its holder is still a server, if a daemon sends `%s` without a drain',
+    async (verb) => {
+      const { world, holder } = await held()
+      world.pass(10_000)
+      sendCommand(world, leaderOf(world), { verb, node: holder.id })
+      expect(untilMoved(world, holder)).toBeLessThan(1_000)
+    },
+  )
+
+  it('is not claimed by the status of a removed server', async () => {
+    const { world, holder } = await held()
+    world.pass(10_000)
+    sendCommand(world, leaderOf(world), { verb: 'remove', node: holder.id })
+    world.pass(30_000)
+    expect(statusOf(holder.state, world.now).cluster.address).toEqual({ address: ADDRESS, holder: null })
   })
 
   it('stays with its holder if a healthier server requests the address but has a different list of voters', async () => {

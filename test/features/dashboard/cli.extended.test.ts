@@ -68,6 +68,7 @@ describe('muster dashboard', () => {
             why: 'it is <b>old</b>',
             operator: null,
             basis: { member: { name: 'rack-1', id: node(0).id } },
+            ...(verb !== 'revoke' && { drain: 'poll' }),
           },
         },
       ])

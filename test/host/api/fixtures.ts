@@ -24,6 +24,7 @@ import { shutdownRoutes } from '../../../src/features/shutdown/feature.ts'
 import type { Shutdown } from '../../../src/features/shutdown/shutdown.ts'
 import { VOLUME_ROUTES } from '../../../src/features/volumes/api.ts'
 import type { DaemonView } from '../../../src/host/api/handlers.ts'
+import type { ApiIssuer } from '../../../src/host/api/request-schemas.ts'
 import type { AnswerOf, RequestOf } from '../../../src/host/api/routes.ts'
 import { type BoundRoute, bindRoutes, errorResponse, type Handlers } from '../../../src/host/api/routing.ts'
 import type { ImageAnswer, ImageRequest, PlanSettings, TakenFile } from '../../../src/host/api/view.ts'
@@ -433,7 +434,7 @@ export class FakeDaemon implements DaemonView {
     return Promise.resolve(this.answer)
   }
 
-  order(command: Command, by: CommandIssuer): Promise<CommandAnswer> {
+  order(command: Command, by: ApiIssuer): Promise<CommandAnswer> {
     this.orders.push({ command, by })
     this.onOrder()
     return Promise.resolve(this.answer)

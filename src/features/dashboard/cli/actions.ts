@@ -88,6 +88,7 @@ const actionOf = ({
             ...by,
             basis: basisIn(status, command(words, chosen)),
             allowUnchecked: chosen.has('allow-unchecked'),
+            skipDrain: chosen.has('skip-drain'),
           },
           context,
         ),

@@ -14,6 +14,7 @@ import {
 } from '../../../cli/framework/cluster-command.ts'
 import type { Context } from '../../../cli/framework/context.ts'
 import { ALLOW_UNCHECKED_HELP, featureWarnings, previewDeparture } from '../../../cli/framework/departure.ts'
+import { SKIP_DRAIN_HELP } from '../../../cli/framework/drain.ts'
 import { CliError } from '../../../cli/framework/errors.ts'
 import { beforeDeparture } from '../../../cli/framework/feature.ts'
 import { nearest } from '../../../cli/framework/nearest.ts'
@@ -26,8 +27,10 @@ import type { DaemonClient } from '../../../host/api/client.ts'
 import { FACTORY_RESET_ROUTES } from '../api.ts'
 
 const HELP = `
-The machine leaves the cluster as with \`muster node remove\`. A server can leave only while the other servers form a
-healthy majority. The machine then reboots, ERASES ITS DATA including all volumes and backups, and joins as a new agent.
+The machine is drained and leaves the cluster as with \`muster node remove\`. A server can leave only while the other
+servers form a healthy majority. The machine then reboots, ERASES ITS DATA including all volumes and backups, and joins
+as a new agent.
+
 Its operating system and cloud-config are kept. The command lists the affected volumes and asks for confirmation first.
 
 Factory reset works with muster's own image and with Kairos. To reset an unreachable machine, select the reset entry in
@@ -45,6 +48,7 @@ export function addNodeReset(node: CliCommand, context: Context): void {
     )
     .argument('<node>', 'a machine name or ID prefix')
     .option('--allow-unchecked', ALLOW_UNCHECKED_HELP)
+    .option('--skip-drain', SKIP_DRAIN_HELP)
     .addHelpText('after', HELP)
     .action((word: string, options: CommandOptions) => reset(word, options, context))
 }
@@ -89,7 +93,8 @@ async function reset(word: string, options: CommandOptions, context: Context): P
     .join(': ')
     .slice(0, WHY_MAX)
   const command = { verb: 'remove', node: id, ...(hasField && { reset: mark }) } as const
-  await confirmAndSend(command, null, { ...options, why: reason }, context)
+  const removal = await confirmAndSend(command, null, { ...options, why: reason }, context)
+  context.printNote(plain(removal))
   const message = `${name} leaves the cluster, and then reboots and erases its data`
   if (options.json) return context.printJson({ ok: true, message })
   context.print(plain(message))

@@ -27,6 +27,7 @@ import { mayMove, mayMoveWithClaims, UNREACHABLE } from './movable-pods.ts'
 import { replacePod } from './released-pods.ts'
 
 const MESSAGE = 'muster: most servers reach neither the daemon nor the kubelet of this machine.'
+const REMOVED_MESSAGE = 'muster: the Node of this pod is being deleted.'
 
 /**
  * Marks the machine as failed in Kubernetes. A repeated call (`isRepeat`) does nothing if the machine's kubelet has
@@ -84,6 +85,25 @@ async function failOverPods(
   ])
 }
 
+/**
+ * Takes all pods of a removed machine out of their Services, and replaces those without data. Kubernetes collects the
+ * pods of a deleted Node only after about a minute. The machine may still run them, so none is deleted by force.
+ */
+export async function withdrawPods(api: Requests, name: string): Promise<void> {
+  const [pods, slices] = await Promise.all([
+    listPods(api, { fieldSelector: `spec.nodeName=${name}` }),
+    readSlices(api),
+  ])
+  const marking = all(pods.map((pod) => markNotReady(api, pod, REMOVED_MESSAGE)))
+  // Mark pods as not ready first, or the EndpointSlice controller would restore their endpoints.
+  await Promise.allSettled([marking])
+  await all([
+    marking,
+    ...slices.map((slice) => disableEndpoints(api, slice, name, new Set())),
+    ...pods.filter(mayMove).map((pod) => deletePod(api, pod.metadata)),
+  ])
+}
+
 const ENDS_WHEN_LOST = 'muster.dev/end-when-lost'
 
 /**
@@ -99,12 +119,12 @@ async function retire(api: Requests, pod: Pod): Promise<void> {
   if (ending?.metadata.uid === pod.metadata.uid) await markNotReady(api, ending)
 }
 
-async function markNotReady(api: Requests, pod: Pod): Promise<void> {
+async function markNotReady(api: Requests, pod: Pod, message = MESSAGE): Promise<void> {
   const ready = conditionOf(pod.status.conditions, 'Ready', 'True')
   if (ready === undefined) return
   const lastTransitionTime = `${new Date().toISOString().slice(0, 19)}Z`
   const conditions = pod.status.conditions.map((one) =>
-    one === ready ? { ...one, status: 'False', message: MESSAGE, lastTransitionTime } : one,
+    one === ready ? { ...one, status: 'False', message, lastTransitionTime } : one,
   )
   await patchObject(api, `${podPath(pod.metadata)}/status`, pod, { status: { conditions } })
 }

@@ -3,11 +3,11 @@ import { existsSync, rmSync, writeFileSync } from 'node:fs'
 import { errorText } from '../../../core/base/error-text.ts'
 import { type CommandAnswer, no, yes } from '../../../core/plan/commands.ts'
 import { ControllerLoop } from '../../base/controller-loop.ts'
-import { DrainError, type NodeDrainer } from '../../distribution/node-drainer.ts'
+import { DrainError, type NodeDrainer, type OnDrainProgress } from '../../distribution/node-drainer.ts'
 
 export interface GuardedCommandDrain {
-  /** Drains the machine for a cluster-wide command (`muster run --all`). @throws DrainError */
-  drain(over: AbortSignal): Promise<void>
+  /** Drains the machine for `muster run --all`, or for its departure. @throws DrainError */
+  drain(over: AbortSignal, onProgress?: OnDrainProgress): Promise<void>
   /**
    * Starts draining this node for `muster run`, and returns at once. The CLI polls this method for as long as it
    * answers `later`, which means that the drain is still running.
@@ -60,10 +60,10 @@ export function startGuardedCommandDrain({
     onError: () => RETRY_MS,
   })
 
-  const drain = async (over: AbortSignal): Promise<void> => {
+  const drain = async (over: AbortSignal, onProgress?: OnDrainProgress): Promise<void> => {
     writeFileSync(mark, '')
     loop.wake()
-    const drained = drainer.drain(AbortSignal.any([over, loop.stopped]))
+    const drained = drainer.drain(AbortSignal.any([over, loop.stopped]), onProgress)
     running = drained.catch(() => undefined)
     await drained
   }

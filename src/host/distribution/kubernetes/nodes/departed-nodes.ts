@@ -1,16 +1,18 @@
 /**
- * Cleans up after machines that were removed from the plan: deletes their Node, related objects and etcd member, so
- * that a reinstalled machine can reuse the name. Every server runs this cleanup.
+ * Cleans up after machines that were removed from the plan. It takes their pods out of their Services, and deletes their
+ * Node, related objects and etcd member, so that a reinstalled machine can reuse the name. Every server runs this cleanup.
  */
 
 import type { KubernetesOrder } from '../../../../core/plan/orders.ts'
 import type { EtcdClient } from '../../etcd/client.ts'
 import { OrphanedMembers, type RemovalDelays, type RemovedMember } from '../../etcd/membership.ts'
+import { withdrawPods } from '../../failover/mark-failed.ts'
 import type { ClusterObservation } from '../../reconciler/observation.ts'
 import type { KubernetesApi, KubernetesNode } from '../api.ts'
+import { hasStatus, KubernetesApiError } from '../api-error.ts'
 
 export interface RemovedNode {
-  readonly event: 'node.deleted' | RemovedMember['event']
+  readonly event: 'node.deleted' | 'node.pods-not-withdrawn' | RemovedMember['event']
   readonly name: string
 }
 
@@ -22,6 +24,28 @@ export interface ClusterClients {
 
 /** The Node finalizers with which k3s removes the etcd member, the node password and the CoreDNS hosts entry. */
 const K3S_FINALIZERS = ['wrangler.cattle.io/managed-etcd-controller', 'wrangler.cattle.io/node']
+
+/** How often to try again if one of Kubernetes' controllers changes a pod or an EndpointSlice at the same time. */
+const CONFLICTS_MAX = 3
+
+/**
+ * Cordons a Node, and takes its pods out of their Services. Returns false if Kubernetes refuses. The Node is deleted in
+ * any case, because the refusal may come from an admission webhook that ran on the removed machine.
+ */
+async function takeOutOfService(api: KubernetesApi, name: string): Promise<boolean> {
+  for (let conflicts = 0; conflicts <= CONFLICTS_MAX; conflicts++) {
+    try {
+      // A webhook may refuse the cordon, which must not keep the pods in their Services.
+      await api.patchNode(name, { spec: { unschedulable: true } }).catch(() => undefined)
+      await withdrawPods(api, name)
+      return true
+    } catch (error) {
+      if (!(error instanceof KubernetesApiError)) throw error
+      if (!hasStatus(error, 404, 409)) return false
+    }
+  }
+  return false
+}
 
 export class DepartedNodes {
   readonly #delays: RemovalDelays
@@ -52,6 +76,8 @@ export class DepartedNodes {
       const node = observed.nodes.find((node) => node.name === name)
       if (node !== undefined) {
         this.#forgotten.delete(name)
+        if (!this.#leaving.has(name) && !(await takeOutOfService(clients.api, name)))
+          cleared.push({ event: 'node.pods-not-withdrawn', name })
         const hasMember = observed.members.some((member) => member.node === name)
         if (await this.#deleteNode(node, hasMember, clients, now))
           cleared.push({ event: 'node.deleted', name })

@@ -85,7 +85,7 @@ export function nodeDrainer(options: DrainOptions): NodeDrainer {
   }
 
   return {
-    drain: async (signal) => {
+    drain: async (signal, onProgress) => {
       const evictions = new Evictions(options)
       let reachedAt = performance.now()
       let lastError = ''
@@ -106,9 +106,11 @@ export function nodeDrainer(options: DrainOptions): NodeDrainer {
           reachedAt = performance.now()
           if (left === 0) return true
           log('debug', 'drain.waiting', { pods: left })
+          onProgress?.(evictions.waiting)
         } catch (error) {
           if (!(error instanceof KubernetesApiError)) throw error
           lastError = error.message
+          onProgress?.(`waits for the Kubernetes API: ${lastError}`)
         }
         if (performance.now() - reachedAt >= Math.max(options.timeoutMs, REACH_MS))
           throw unreachable(lastError)

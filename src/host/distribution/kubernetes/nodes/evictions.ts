@@ -17,9 +17,17 @@ export interface EvictionOptions {
 const SHOWN = 4
 const NO_HOLDS = { state: 'known', value: [] } as const
 
+function namesOf(pods: readonly Pod[]): string {
+  const names = pods.slice(0, SHOWN).map(({ metadata: { namespace, name } }) => `${namespace}/${name}`)
+  const more = pods.length > SHOWN ? ` and ${pods.length - SHOWN} more` : ''
+  return `${names.join(', ')}${more}`
+}
+
 export class Evictions {
   /** Whether the last pass left a pod running, because it was held back or its eviction was refused. */
   isBlocked = false
+  /** What the last pass left to wait for. */
+  waiting = ''
   readonly #options: EvictionOptions
   /** When each pod was first due to leave, and why its last eviction was refused. */
   readonly #due = new Map<string, { readonly since: number; readonly refusal: string | null }>()
@@ -54,7 +62,14 @@ export class Evictions {
       this.#due.set(uid, { since: this.#due.get(uid)?.since ?? askedAt, refusal })
       if (refusal !== null) this.isBlocked = true
     }
+    const refusal = this.#firstRefusal(pods)
+    const reason = refusal === undefined ? '' : `: ${refusal}`
+    this.waiting = decision.waiting ?? `waits for ${namesOf(pods)} to leave${reason}`
     return pods.length
+  }
+
+  #firstRefusal(pods: readonly Pod[]): string | undefined {
+    return pods.flatMap(({ metadata }) => this.#due.get(metadata.uid)?.refusal ?? [])[0]
   }
 
   #report({ waiting, warnings }: DrainPass): void {
@@ -70,14 +85,10 @@ export class Evictions {
     const { timeoutMs } = this.#options
     const left = pods.filter(({ metadata }) => now - (this.#due.get(metadata.uid)?.since ?? now) >= timeoutMs)
     if (left.length === 0) return
-    const names = left.slice(0, SHOWN).map(({ metadata: { namespace, name } }) => `${namespace}/${name}`)
-    const more = left.length > SHOWN ? ` and ${left.length - SHOWN} more` : ''
-    const [why = 'they need more time to terminate'] = left.flatMap(
-      ({ metadata }) => this.#due.get(metadata.uid)?.refusal ?? [],
-    )
+    const why = this.#firstRefusal(left) ?? 'they need more time to terminate'
     this.#options.guard?.show(null)
     throw new PodsRemainError(
-      `${names.join(', ')}${more} could not be evicted within ${Math.round(timeoutMs / 1_000)} s: ${why}`,
+      `${namesOf(left)} could not be evicted within ${Math.round(timeoutMs / 1_000)} s: ${why}`,
       'run replicas on other machines, correct the pods’ PodDisruptionBudget, or increase os.drain_timeout',
     )
   }

@@ -1,7 +1,11 @@
-import { describe, expect, it } from 'vitest'
+import { describe, expect, it, vi } from 'vitest'
 import type { EtcdClient } from '../../../../../src/host/distribution/etcd/client.ts'
 import type { ObservedMember } from '../../../../../src/host/distribution/etcd/observe.ts'
-import type { KubernetesApi, KubernetesNode } from '../../../../../src/host/distribution/kubernetes/api.ts'
+import {
+  type KubernetesApi,
+  KubernetesApiError,
+  type KubernetesNode,
+} from '../../../../../src/host/distribution/kubernetes/api.ts'
 import { DepartedNodes } from '../../../../../src/host/distribution/kubernetes/nodes/departed-nodes.ts'
 import { NOTHING_OBSERVED } from '../../../../../src/host/distribution/reconciler/observation.ts'
 import { k3sOrder, plainNode } from '../../k3s/fixtures.ts'
@@ -18,9 +22,10 @@ describe('the Kubernetes Node of a machine that left the cluster', () => {
     const calls: string[] = []
     const api = {
       deleteNode: async (name: string) => calls.push(`delete ${name}`) > 0,
-      patchNode: async (name: string, { metadata }: { metadata: { finalizers?: string[] } }) =>
+      request: async () => '{"items": []}',
+      patchNode: async (name: string, { metadata }: { metadata?: { finalizers?: string[] } }) =>
         void calls.push(
-          `change ${name}${metadata.finalizers === undefined ? '' : `: ${metadata.finalizers}`}`,
+          `change ${name}${metadata?.finalizers === undefined ? '' : `: ${metadata.finalizers}`}`,
         ),
     } as Partial<KubernetesApi> as KubernetesApi
     const departed = new DepartedNodes({ removalMs: 30_000, evictMs: 1, unstartedMs: null })
@@ -43,6 +48,25 @@ describe('the Kubernetes Node of a machine that left the cluster', () => {
     expect(calls).toEqual(['delete bob'])
     await poll(60_000)
     expect(calls).toEqual(['delete bob', 'change bob: example.org/own'])
+  })
+
+  it.each([
+    [500, 1],
+    [409, 4],
+  ])('is deleted although its pods stay in their Services, after status %i', async (status, attempts) => {
+    const refuse = async (): Promise<never> => {
+      throw new KubernetesApiError('MUSTER_E_KUBERNETES_REFUSED', 'refused', status)
+    }
+    const patchNode = vi.fn(refuse)
+    const api = { request: refuse, patchNode, deleteNode: async () => true } as Partial<KubernetesApi>
+    const clients = { api: api as KubernetesApi, forget: async () => null, etcd: null }
+    const departed = new DepartedNodes({ removalMs: 30_000, evictMs: 1, unstartedMs: null })
+    const observed = { ...NOTHING_OBSERVED, nodes: [NODE] }
+    expect(await departed.clear(k3sOrder({ gone: ['bob'] }), observed, clients, 0)).toEqual([
+      { event: 'node.pods-not-withdrawn', name: 'bob' },
+      { event: 'node.deleted', name: 'bob' },
+    ])
+    expect(patchNode).toHaveBeenCalledTimes(attempts)
   })
 })
 

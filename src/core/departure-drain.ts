@@ -1,0 +1,114 @@
+/**
+ * Decides which machines are drained before a command takes them out of service, and for how long they stay drained
+ * (rule 31 of docs/protocol.md). The drain precedes the command, so it changes no plan and needs no format level.
+ */
+
+import { statement } from './base/codec.ts'
+import type { NodeId } from './base/ids.ts'
+import type { Step } from './base/step.ts'
+import { DISCOVERY_MS } from './base/timing.ts'
+import { removalErrorNow } from './command-routing.ts'
+import { commandTargets, resolveHostNames } from './command-targets.ts'
+import { isAlive } from './consensus/heartbeats.ts'
+import { certifiedOf, planOf } from './consensus/voters.ts'
+import { type Basis, basisError } from './plan/basis.ts'
+import type { CommandCause } from './plan/causes.ts'
+import { firstIndexForCommand } from './plan/changes/commands.ts'
+import { pendingName } from './plan/changes/membership.ts'
+import { isRefusal } from './plan/changes/refusal.ts'
+import { change } from './plan/changes.ts'
+import {
+  type Command,
+  type CommandAnswer,
+  commandStatement,
+  drainsFirst,
+  no,
+  type SignedCommand,
+} from './plan/commands.ts'
+import type { Member } from './plan/genesis.ts'
+import { isLeaving, memberOf, type Plan } from './plan/plan.ts'
+
+export interface DepartureCommand {
+  readonly command: Command
+  /** The member on which the command was issued. */
+  readonly origin: NodeId
+  readonly operator: SignedCommand | null
+  readonly basis?: Basis | undefined
+}
+
+export interface DeparturePreview {
+  /** The reachable members whose Nodes the command deletes. It is empty if the command can never be accepted. */
+  readonly machines: readonly Member[]
+  /** Set if the command must wait, for example for the disruption lock. No drain may start meanwhile. */
+  readonly busy: CommandAnswer | null
+}
+
+const NO_DRAIN: DeparturePreview = { machines: [], busy: null }
+
+/** Runs the leader's checks on this node's copy of the plan, so that a command that will be refused drains nothing. */
+export function previewDeparture(step: Step, given: DepartureCommand): DeparturePreview {
+  const { state, crypto, now } = step
+  const certified = certifiedOf(state)
+  if (certified === null || state.blocked !== null || !drainsFirst(given.command)) return NO_DRAIN
+
+  const { plan } = certified
+  const { origin, operator } = given
+  const command = operator === null ? resolveHostNames(state, plan, given.command) : given.command
+  const resolved = basisError(plan, given.basis) ?? commandTargets(state, plan, command)
+  if ('ok' in resolved) return NO_DRAIN
+  const [target] = resolved.targets
+  if (target === undefined) return NO_DRAIN
+
+  const index = operator?.index ?? certified.index
+  const id = crypto.hash(
+    operator === null ? statement('preview') : commandStatement(plan.era, command, index),
+  )
+  const ordered = { id, command, origin, index, who: '', why: null, operator }
+  const what: CommandCause = {
+    kind: 'command',
+    ordered,
+    ...resolved,
+    sealed: null,
+    rotated: [],
+    before: null,
+  }
+  const nextIndex = Math.max(certified.index + 1, firstIndexForCommand(plan))
+  const next = change(crypto, plan, { what, by: state.id, term: certified.term, index: nextIndex, at: 0 })
+  if (next === null) return NO_DRAIN
+
+  const reachable = (isAffected: (id: NodeId) => boolean): Member[] =>
+    plan.members.filter((member) => isAffected(member.id) && isAlive(state, member.id, now))
+  const refused = (answer: CommandAnswer): DeparturePreview =>
+    answer.later ? { machines: reachable((member) => member === target), busy: answer } : NO_DRAIN
+
+  const obstacle = removalErrorNow(step, plan, command, target)
+  if (obstacle !== null) return refused(obstacle)
+  if (isRefusal(next)) return refused(no(next.refused, next.hint, next.later))
+
+  // An agent that takes over the departing machine's name loses its own Node too.
+  const isRenamed = (member: NodeId): boolean =>
+    pendingName(next, member) !== null && pendingName(plan, member) === null
+  return { machines: reachable((member) => member === target || isRenamed(member)), busy: null }
+}
+
+/**
+ * Whether `muster reset` may drain this machine. A copy of a disk shares the original's Node, so the daemon must have
+ * run long enough to find the original. Without a leader, the cluster is in no state to move pods.
+ */
+export function mayDrainForReset({ state, now }: Step): boolean {
+  const plan = planOf(state)
+  if (plan === null || plan.members.length === 1 || memberOf(plan, state.id) === undefined) return false
+  return state.blocked === null && state.replication.leader !== null && now - state.startedAt >= DISCOVERY_MS
+}
+
+/**
+ * Whether a drained machine stays out of service. It returns to service once the departure is complete, or if nobody
+ * asks for the drain any more and no departure has begun.
+ * @param drained the member as it was when its drain began
+ */
+export function staysDrained(plan: Plan, drained: Member, isRequested: boolean): boolean {
+  const { id, name, role } = drained
+  const member = memberOf(plan, id)
+  if (member?.name !== name || member.role !== role) return false
+  return isRequested || isLeaving(plan, id) || pendingName(plan, id) !== null
+}

@@ -1,0 +1,59 @@
+/** Connects the commands that take a machine out of service to the vetoes and to the drain. */
+
+import { departureKindOf } from '../../core/membership/vetoes.ts'
+import type { Command, CommandAnswer } from '../../core/plan/commands.ts'
+import type { ApiIssuer, DepartureOptions } from '../api/request-schemas.ts'
+import { drainFirst, signedRequest } from '../departure/drain-first.ts'
+import type { AskPeer } from '../net/rpc/peers.ts'
+import type { CoreDriver } from '../state/core-driver.ts'
+import type { DaemonContext } from './context.ts'
+import { refusalToLeave, sendThroughFeatures } from './vetoes.ts'
+
+export interface Departures {
+  /** Submits any cluster command. */
+  order(command: Command, by: ApiIssuer): Promise<CommandAnswer>
+  reset(options: DepartureOptions, execute: () => Promise<CommandAnswer>): Promise<CommandAnswer>
+}
+
+export function departuresOf(
+  { features, identity }: DaemonContext,
+  driver: CoreDriver,
+  ask: AskPeer,
+): Departures {
+  const cluster = { status: driver.status, ask }
+  /** Without Kubernetes or a shared address, a machine has nothing to hand over. */
+  const servesClients = (): boolean => {
+    const settings = driver.plan()?.settings
+    return settings !== undefined && (settings.k3s !== null || settings.address !== undefined)
+  }
+
+  return {
+    order(command, { drain = 'wait', ...by }) {
+      const execute = (): Promise<CommandAnswer> => sendThroughFeatures(features, driver, command, by)
+      if (!servesClients()) return execute()
+      const kind = departureKindOf(command, by.why)
+      const [node] = driver.targetsOf(command)
+      return drainFirst(cluster, {
+        ...driver.previewDeparture({ command, origin: identity.id, operator: by.operator, basis: by.basis }),
+        mode: drain,
+        signed: signedRequest(command, by.operator),
+        veto: async () => (kind && node ? refusalToLeave(features, { kind, node }, by.allowUnchecked) : null),
+        execute,
+      })
+    },
+
+    reset({ drain = 'wait', allowUnchecked }, execute) {
+      const veto = (): Promise<CommandAnswer | null> =>
+        refusalToLeave(features, { kind: 'reset', node: identity.id }, allowUnchecked)
+      const members = servesClients() && driver.mayDrainForReset() ? (driver.plan()?.members ?? []) : []
+      return drainFirst(cluster, {
+        machines: members.filter(({ id }) => id === identity.id),
+        busy: null,
+        mode: drain,
+        signed: null,
+        veto,
+        execute: async () => (await veto()) ?? execute(),
+      })
+    },
+  }
+}

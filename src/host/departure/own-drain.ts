@@ -1,0 +1,206 @@
+/**
+ * Takes this machine out of service before it leaves the cluster or loses its role (rule 31 of docs/protocol.md). It
+ * hands over the shared address, and then runs the same drain as before a reboot. The requesting daemon must keep
+ * asking, so the machine returns to service by itself if the command is refused or interrupted.
+ */
+import { setTimeout as sleep } from 'node:timers/promises'
+import { errorText } from '../../core/base/error-text.ts'
+import type { NodeId } from '../../core/base/ids.ts'
+import { ADDRESS_PROMISE_MS, APPS_OVERDUE_MS } from '../../core/base/timing.ts'
+import { staysDrained } from '../../core/departure-drain.ts'
+import type { Member } from '../../core/plan/genesis.ts'
+import type { DistributionFacts } from '../../core/plan/orders.ts'
+import { isServer, memberOf } from '../../core/plan/plan.ts'
+import { machinesInMaintenance } from '../../core/status/cluster-events.ts'
+import type { WriteLog } from '../base/log/log.ts'
+import type { NodeDrainer } from '../distribution/node-drainer.ts'
+import { handleCall, type PeerCallHandler } from '../net/rpc/call.ts'
+import { PeerCallError } from '../net/rpc/protocol.ts'
+import { type GuardedCommandDrain, startGuardedCommandDrain } from '../os/guarded-commands/drain.ts'
+import type { CoreDriver } from '../state/core-driver.ts'
+import { DRAIN_CALL, type DrainReport, type DrainRequest, REPORT_TEXT_MAX } from './drain-call.ts'
+
+export interface OwnDrainOptions {
+  readonly self: NodeId
+  readonly driver: Pick<CoreDriver, 'handle' | 'plan' | 'status' | 'previewDeparture'>
+  readonly drainer: NodeDrainer
+  readonly drainTimeoutMs: number
+  /** The path of a marker file that tells a restarted daemon to uncordon the Node. */
+  readonly mark: string
+  kubernetes(): Pick<DistributionFacts, 'running' | 'ready'>
+  readonly log: WriteLog
+}
+
+/** How long the machine stays drained after the last request. */
+const LEASE_MS = 20_000
+/** How long a request waits for the drain to end. This keeps the caller within the RPC rate limit. */
+const ANSWER_MS = 2_000
+const CHECK_MS = 1_000
+/** Voters grant no new lease for ADDRESS_PROMISE_MS after a restart or a change of the servers. */
+const HANDOVER_MS = 2 * ADDRESS_PROMISE_MS
+const HANDOVER_POLL_MS = 100
+/** How long a drain waits for a k3s or k0s that is not ready. Its kubelet could not stop the evicted pods. */
+const UNREADY_MS = 30_000
+
+interface Departure {
+  readonly member: Member
+  readonly ending: AbortController
+  readonly timer: NodeJS.Timeout
+  /** The two steps resolve to a warning, or to null if they have succeeded. */
+  readonly handover: Promise<string | null>
+  eviction: Promise<string | null> | null
+  waiting: string
+  readonly begunAt: number
+  requestedAt: number
+  readyAt: number
+}
+
+export class OwnDrain {
+  readonly peerCall: PeerCallHandler = handleCall(DRAIN_CALL, async (request, _signal, from) => [
+    await this.answer(request, from),
+  ])
+  readonly #options: OwnDrainOptions
+  readonly #drain: GuardedCommandDrain
+  #departure: Departure | null = null
+
+  constructor(options: OwnDrainOptions) {
+    this.#options = options
+    const { mark, drainer } = options
+    const heldLock = (): number | null => (this.#staysCordoned() ? 0 : null)
+    this.#drain = startGuardedCommandDrain({ mark, drainer, heldLock, pollMs: CHECK_MS })
+  }
+
+  async answer({ action, signed }: DrainRequest, from: NodeId): Promise<DrainReport> {
+    this.#check()
+    if (action === 'keep' && this.#departure === null) return { state: 'idle' }
+    const member = this.#authorise(from, signed, action)
+    const departure = this.#departure ?? this.#begin(member)
+    departure.requestedAt = performance.now()
+    if (action === 'keep') return { state: 'running', waiting: departure.waiting }
+
+    const steps = [departure.handover]
+    if (action === 'drain') {
+      departure.eviction ??= departure.handover.then(() => this.#evict(departure))
+      steps.push(departure.eviction)
+    }
+    const results = await Promise.race([Promise.all(steps), sleep(ANSWER_MS, null, { ref: false })])
+    if (results === null) return { state: 'running', waiting: departure.waiting.slice(0, REPORT_TEXT_MAX) }
+    return { state: 'ended', warnings: results.flatMap((text) => text?.slice(0, REPORT_TEXT_MAX) ?? []) }
+  }
+
+  async stop(): Promise<void> {
+    clearInterval(this.#departure?.timer)
+    this.#departure?.ending.abort()
+    await this.#drain.stop()
+  }
+
+  /** Anyone with the token can become an agent, so an agent needs an operator's command (rule 9 of docs/protocol.md). */
+  #authorise(from: NodeId, signed: DrainRequest['signed'], action: DrainRequest['action']): Member {
+    const { self, driver } = this.#options
+    const plan = driver.plan()
+    const member = plan === null ? undefined : memberOf(plan, self)
+    if (plan === null || member === undefined || driver.status().self.stage === 'blocked')
+      throw new PeerCallError('MUSTER_E_REFUSED', 'it takes no part in the cluster', 'see `muster status`')
+    if (from === self || isServer(plan, from)) return member
+
+    if (signed !== null) {
+      const { command, signature, ...rest } = signed
+      const operator = { ...rest, signature: new Uint8Array(Buffer.from(signature, 'base64')) }
+      const { machines, busy } = driver.previewDeparture({ command, origin: from, operator })
+      if (machines.some(({ id }) => id === self) && (busy === null || action === 'keep')) return member
+    }
+    throw new PeerCallError(
+      'MUSTER_E_REFUSED',
+      'only a server or an operator’s command may drain a machine',
+      'run the command on a server',
+    )
+  }
+
+  #begin(member: Member): Departure {
+    const { driver, log } = this.#options
+    log('info', 'departure.begun', {})
+    driver.handle({ kind: 'address.drain', isDraining: true })
+    const ending = new AbortController()
+    const now = performance.now()
+    this.#departure = {
+      member,
+      ending,
+      timer: setInterval(() => this.#check(), CHECK_MS).unref(),
+      handover: this.#awaitHandover(member, ending.signal),
+      eviction: null,
+      waiting: 'waits for another server to take the shared address',
+      begunAt: now,
+      requestedAt: now,
+      readyAt: now,
+    }
+    return this.#departure
+  }
+
+  #check(): void {
+    const departure = this.#departure
+    if (departure === null) return
+    const { driver, log } = this.#options
+    const now = performance.now()
+    this.#enforceLimits(departure, now)
+
+    const plan = driver.plan()
+    if (plan !== null && staysDrained(plan, departure.member, now - departure.requestedAt < LEASE_MS)) return
+    this.#departure = null
+    clearInterval(departure.timer)
+    departure.ending.abort(new Error('the drain was cancelled'))
+    driver.handle({ kind: 'address.drain', isDraining: false })
+    log('info', 'departure.ended', {})
+  }
+
+  #enforceLimits(departure: Departure, now: number): void {
+    const { drainTimeoutMs, kubernetes } = this.#options
+    const { ending, waiting, begunAt } = departure
+    if (kubernetes().ready) departure.readyAt = now
+    if (now - departure.readyAt >= UNREADY_MS) ending.abort(new Error('Kubernetes is not ready on it'))
+
+    // The drain's own limits apply to each pod. This one also ends a drain whose pods keep returning to the machine.
+    const limitMs = Math.max(APPS_OVERDUE_MS, drainTimeoutMs) + Math.max(drainTimeoutMs, UNREADY_MS)
+    if (now - begunAt >= limitMs)
+      ending.abort(new Error(`after ${Math.round(limitMs / 60_000)} min, the drain still ${waiting}`))
+  }
+
+  /** A rollout's drain uses the same cordon, and an uncordon needs a Kubernetes that is ready. */
+  #staysCordoned(): boolean {
+    if (this.#departure !== null) return true
+    const status = this.#options.driver.status()
+    const { stage, name } = status.self
+    return (stage !== 'ready' && stage !== 'blocked') || machinesInMaintenance(status).includes(name)
+  }
+
+  async #awaitHandover({ name }: Member, ending: AbortSignal): Promise<string | null> {
+    const { driver } = this.#options
+    const holder = (): string | null => driver.status().cluster.address?.holder ?? null
+    if (holder() !== name || driver.plan()?.voters.length === 1) return null
+
+    const until = performance.now() + HANDOVER_MS
+    while (!ending.aborted && performance.now() < until) {
+      if (holder() !== name && holder() !== null) return null
+      await sleep(HANDOVER_POLL_MS)
+    }
+    return 'found no other server that takes the shared address'
+  }
+
+  async #evict(departure: Departure): Promise<string | null> {
+    const { driver, kubernetes, log } = this.#options
+    if (driver.plan()?.settings.k3s == null) return null
+    if (!kubernetes().running) return 'was not drained: Kubernetes does not run on it'
+
+    const { signal } = departure.ending
+    departure.waiting = 'waits for the Kubernetes API'
+    try {
+      await this.#drain.drain(signal, (waiting) => {
+        departure.waiting = waiting
+      })
+      return null
+    } catch (error) {
+      const message = errorText(signal.aborted ? signal.reason : error)
+      log('warn', 'departure.not-drained', { message })
+      return `was not fully drained: ${message}`
+    }
+  }
+}

@@ -1,0 +1,175 @@
+/** Connects the two sides of a departure's drain directly. test/k3s/departures.test.ts runs whole daemons. */
+import { once } from 'node:events'
+import { mkdtempSync, rmSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { describe, expect, it, onTestFinished, vi } from 'vitest'
+import type { NodeId } from '../../../src/core/base/ids.ts'
+import { type CommandAnswer, no, yes } from '../../../src/core/plan/commands.ts'
+import { isServer, memberOf } from '../../../src/core/plan/plan.ts'
+import type { DrainRequest } from '../../../src/host/departure/drain-call.ts'
+import { drainFirst, type PlannedDeparture, signedRequest } from '../../../src/host/departure/drain-first.ts'
+import { OwnDrain } from '../../../src/host/departure/own-drain.ts'
+import type { AskPeer } from '../../../src/host/net/rpc/peers.ts'
+import { PeerCallError } from '../../../src/host/net/rpc/protocol.ts'
+import { leaderOf, planIn, statusIn } from '../../core/harness.ts'
+import { running } from '../../core/k3s-harness.ts'
+import { defined } from '../../defined.ts'
+
+/** An agent whose drain ends when the test calls `finishDrain`, and a server that asks for the drain. */
+async function departingAgent() {
+  const world = await running({ count: 4 })
+  const server = leaderOf(world)
+  const { plan } = planIn(server)
+  const agent = defined(world.actors.find(({ id }) => !isServer(plan, id)))
+  const member = defined(memberOf(plan, agent.id))
+  const status = statusIn(world, agent)
+  const directory = mkdtempSync(join(tmpdir(), 'muster-departure-'))
+  vi.useFakeTimers({ fakeNodeBuiltins: true })
+
+  const steps: string[] = []
+  const drained = Promise.withResolvers<boolean>()
+  const kubernetes = { running: true, ready: true }
+  const cluster = { signedFor: [] as (typeof member)[], failure: null as Error | null }
+  const own = new OwnDrain({
+    self: agent.id,
+    driver: {
+      handle: () => undefined,
+      plan: () => plan,
+      status: () => status,
+      previewDeparture: () => ({ machines: cluster.signedFor, busy: null }),
+    },
+    drainer: {
+      async drain(signal, onProgress) {
+        steps.push('drain')
+        onProgress?.('waits for default/web to leave')
+        await Promise.race([drained.promise, once(signal, 'abort')])
+        signal.throwIfAborted()
+        return true
+      },
+      uncordon: async () => void steps.push('uncordon'),
+    },
+    drainTimeoutMs: 5 * 60_000,
+    mark: join(directory, 'mark'),
+    kubernetes: () => kubernetes,
+    log: () => undefined,
+  })
+  onTestFinished(async () => {
+    await own.stop()
+    vi.useRealTimers()
+    rmSync(directory, { recursive: true })
+  })
+
+  const ask: AskPeer = async (_node, _call, request) => {
+    if (cluster.failure !== null) throw cluster.failure
+    const report = await own.answer(request as DrainRequest, server.id)
+    return (async function* () {
+      yield report
+    })()
+  }
+  /** Sends one request, and advances the clock until it is answered. */
+  async function remove(changes: Partial<PlannedDeparture> = {}): Promise<CommandAnswer> {
+    const execute = async (): Promise<CommandAnswer> => {
+      steps.push('remove')
+      return yes('removed')
+    }
+    const departure = { machines: [member], busy: null, signed: null, veto: async () => null, execute }
+    const answer = drainFirst({ status: () => status, ask }, { ...departure, mode: 'wait', ...changes })
+    let isAnswered = false
+    void answer.finally(() => {
+      isAnswered = true
+    })
+    while (!isAnswered) await vi.advanceTimersByTimeAsync(500)
+    return await answer
+  }
+  return { own, member, steps, kubernetes, cluster, remove, finishDrain: () => drained.resolve(true) }
+}
+
+describe('the removal of a reachable machine', () => {
+  it('follows the drain, which a polling client starts only once', async () => {
+    const { member, steps, remove, finishDrain } = await departingAgent()
+    const message = `the drain of ${member.name} waits for default/web to leave`
+    expect(await remove({ mode: 'poll' })).toMatchObject({ ok: false, draining: true, message })
+    expect(await remove({ mode: 'poll' })).toMatchObject({ draining: true })
+    finishDrain()
+    expect(await remove({ mode: 'poll' })).toEqual(yes('removed'))
+    expect(steps).toEqual(['drain', 'remove'])
+  })
+
+  it('goes ahead after a minute for a client that does not poll, and names the blocker', async () => {
+    const { remove } = await departingAgent()
+    const began = performance.now()
+    expect(await remove()).toMatchObject({
+      ok: true,
+      message: expect.stringMatching(/not fully.*default\/web/),
+    })
+    expect(performance.now() - began).toBeLessThan(70_000)
+  })
+
+  it('goes ahead after ten minutes for a client that polls, even if the drain never ends', async () => {
+    const { member, remove } = await departingAgent()
+    let answer = await remove({ mode: 'poll' })
+    while (answer.draining) answer = await remove({ mode: 'poll' })
+    expect(answer.message).toBe(
+      `removed; ${member.name} was not fully drained: after 10 min, the drain still waits for default/web to leave`,
+    )
+  })
+
+  it('does not wait for a drain that is skipped, even if an earlier command has started it', async () => {
+    const { remove } = await departingAgent()
+    await remove({ mode: 'poll' })
+    expect(await remove({ mode: 'skip' })).toEqual(yes('removed'))
+  })
+
+  it('drains nothing if it is vetoed or must wait for the disruption lock', async () => {
+    const { steps, remove } = await departingAgent()
+    const refusal = no('not now', 'wait')
+    expect(await remove({ veto: async () => refusal })).toBe(refusal)
+    expect(await remove({ busy: refusal })).toBe(refusal)
+    expect(steps).toEqual([])
+  })
+
+  it.each([
+    [new PeerCallError('MUSTER_E_OLDER', '', ''), 'its muster is too old for that'],
+    [new Error('it does not answer'), 'it does not answer'],
+  ])('goes ahead with a warning if the machine cannot be asked (%#)', async (failure, reason) => {
+    const { member, cluster, remove } = await departingAgent()
+    cluster.failure = failure
+    expect(await remove()).toEqual(yes(`removed; ${member.name} was not drained: ${reason}`))
+  })
+
+  it.each([
+    [{ running: false }, 'was not drained: Kubernetes does not run on it'],
+    [{ ready: false }, 'was not fully drained: Kubernetes is not ready on it'],
+  ])('goes ahead with a warning if the machine’s Kubernetes is %o', async (facts, warning) => {
+    const { member, kubernetes, remove } = await departingAgent()
+    Object.assign(kubernetes, facts)
+    expect(await remove()).toEqual(yes(`removed; ${member.name} ${warning}`))
+  })
+})
+
+describe('a machine that is asked to drain itself', () => {
+  it('is uncordoned once the requests stop', async () => {
+    const { steps, remove } = await departingAgent()
+    await remove({ mode: 'poll' })
+    await vi.advanceTimersByTimeAsync(15_000)
+    expect(steps).toEqual(['drain'])
+    await vi.advanceTimersByTimeAsync(10_000)
+    expect(steps).toEqual(['drain', 'uncordon'])
+  })
+
+  it('obeys an agent only with an operator’s command that affects this machine', async () => {
+    const { own, member, cluster } = await departingAgent()
+    const otherAgent = 'another agent' as NodeId
+    const operator = { operator: otherAgent, index: 1, signature: new Uint8Array(64) }
+    const signed = signedRequest({ verb: 'remove', node: member.id }, operator)
+    const refusal = 'only a server or an operator’s command may drain a machine'
+    await expect(own.answer({ action: 'hand-over', signed: null }, otherAgent)).rejects.toThrow(refusal)
+    await expect(own.answer({ action: 'hand-over', signed }, otherAgent)).rejects.toThrow(refusal)
+    cluster.signedFor = [member]
+    expect(await own.answer({ action: 'hand-over', signed }, otherAgent)).toEqual({
+      state: 'ended',
+      warnings: [],
+    })
+  })
+})
