@@ -103,7 +103,9 @@ export function wgSetArguments(wanted: WantedInterface, actual: WireguardDump): 
   if (actual.listenPort !== wanted.listenPort) args.push('listen-port', `${wanted.listenPort}`)
   const keys = new Set([...wanted.peers.map((peer) => peer.publicKey), ...(wanted.beacons ?? [])])
   for (const key of wanted.probeKeys ?? []) {
-    if (!keys.has(key) && !actual.peers.has(key)) args.push('peer', key)
+    // Any member can submit any key, so a probe key may belong to a revoked machine. Its peer is replaced by an empty one.
+    const hasEmptyPeer = actual.peers.get(key)?.allowedIps.length === 0
+    if (!keys.has(key) && !hasEmptyPeer) args.push('peer', key, 'remove', 'peer', key)
     keys.add(key)
   }
   // Remove old peers first, so that their addresses can be assigned to other peers.

@@ -1,8 +1,11 @@
 /** Runs a mesh in a separate process on a lab host. Commands, facts and events are JSON lines. */
 import { createInterface } from 'node:readline'
+import type { NodeId } from '../../../../src/core/base/ids.ts'
 import type { MeshOrder } from '../../../../src/core/plan/orders.ts'
 import { type Mesh, startMesh } from '../../../../src/host/net/mesh/mesh.ts'
+import { PROBE } from '../../../../src/host/net/mesh/preferred-path/endpoint-probes.ts'
 import { startNetwork } from '../../../../src/host/net/p2p/network.ts'
+import { sendRequest, viaPeer } from '../../../../src/host/net/rpc/exchange.ts'
 
 export type MeshCommand =
   | {
@@ -14,6 +17,7 @@ export type MeshCommand =
   /** `peers` holds the addresses of other nodes. `key` is the libp2p private key in base64. */
   | { readonly kind: 'join'; readonly key: string; readonly peers: readonly string[] }
   | { readonly kind: 'apply'; readonly order: MeshOrder }
+  | { readonly kind: 'submit-probe-key'; readonly to: NodeId; readonly hexKey: string }
   | { readonly kind: 'stop'; readonly keep: boolean }
 
 /** Encodes a command as JSON, with keys in base64. */
@@ -74,6 +78,11 @@ if (process.argv[1] === import.meta.filename) {
       await mesh?.join(network, () => null)
     } else if (command.kind === 'apply') {
       mesh?.apply(command.order)
+    } else if (command.kind === 'submit-probe-key') {
+      const request = { key: command.hexKey, reached: null }
+      const response =
+        network && (await sendRequest(viaPeer(network.streams, command.to), PROBE, request).catch(() => null))
+      if (response !== null) emit({ event: 'probe-key.accepted' })
     } else {
       await mesh?.stop(command.keep)
       await network?.stop()

@@ -56,6 +56,8 @@ export interface MeshHost {
   /** Connects to the other hosts through libp2p, by default over IPv4. The host needs an identity. */
   join(others: readonly MeshHost[], by?: 'lan' | 'lan6'): void
   apply(peers: readonly MeshPeer[], changes?: Partial<MeshOrder>): void
+  /** Submits this host's real WireGuard key as a probe key. The event `probe-key.accepted` reports success. */
+  submitOwnKeyAsProbeKey(to: MeshHost): void
   facts(): MeshFacts
   /** The logged events, oldest first. */
   events(): readonly string[]
@@ -162,6 +164,12 @@ function makeHost(
       } as const
       send({ kind: 'apply', order })
     },
+    submitOwnKeyAsProbeKey: (to) =>
+      send({
+        kind: 'submit-probe-key',
+        to: to.peer().id,
+        hexKey: Buffer.from(keys.publicKey).toString('hex'),
+      }),
     facts: () => agent?.facts() ?? none,
     events: () => agent?.events ?? [],
     output: () => agent?.lines.join('\n') ?? '',

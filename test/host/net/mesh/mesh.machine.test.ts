@@ -6,6 +6,7 @@ import {
   countWgSets,
   direct,
   fakePeer,
+  identity,
   it,
   meshOf,
   pathsOf,
@@ -37,6 +38,29 @@ describe.concurrent('in the WireGuard mesh,', () => {
       await vi.waitFor(() => expect(a.facts().peers.map(({ id }) => id)).toEqual(['node-2']), WAIT)
       await vi.waitFor(async () => expect(await c.pings(a.mesh)).toBe(false), WAIT)
       await reaches(b, a.mesh)
+    })
+
+    it('lose access when they are removed, even if they have submitted their own key as a probe key', async ({
+      lab,
+    }) => {
+      const member = lab.host(1, await identity())
+      const revoked = lab.host(2, await identity())
+      start(member, [revoked.peer()])
+      start(revoked, [member.peer()])
+      member.join([revoked])
+      revoked.join([member])
+      await reaches(revoked, member.mesh)
+      await vi.waitFor(
+        () => {
+          revoked.submitOwnKeyAsProbeKey(member)
+          expect(revoked.events()).toContain('probe-key.accepted')
+        },
+        { ...WAIT, interval: 500 },
+      )
+
+      member.apply([])
+      await vi.waitFor(() => expect(member.facts().peers).toEqual([]), WAIT)
+      expect(await revoked.pings(member.mesh)).toBe(false)
     })
 
     it('stay reachable after an address change', async ({ lab }) => {

@@ -1,11 +1,21 @@
 /** Helpers for the mesh tests. */
 import { spawn } from 'node:child_process'
 import { randomBytes } from 'node:crypto'
+import { generateKeyPair, privateKeyToProtobuf } from '@libp2p/crypto/keys'
+import { peerIdFromPrivateKey } from '@libp2p/peer-id'
 import { expect, test, vi } from 'vitest'
 import { nodeId } from '../../../../src/core/base/ids.ts'
 import type { MeshPeer } from '../../../../src/core/plan/orders.ts'
 import { defined } from '../../../defined.ts'
-import { type AgentOptions, type MeshHost, type MeshLab, makeMeshLab, makeTools, type Tools } from './lab.ts'
+import {
+  type AgentOptions,
+  type MeshHost,
+  type MeshIdentity,
+  type MeshLab,
+  makeMeshLab,
+  makeTools,
+  type Tools,
+} from './lab.ts'
 
 /** A generous timeout. It is not a performance requirement. */
 export const WAIT = { timeout: 180_000, interval: 50 }
@@ -45,6 +55,11 @@ export const it = test.extend<{ lab: MeshLab; toolsOf: (names: readonly string[]
     for (const tools of made) tools.end()
   },
 })
+
+export async function identity(): Promise<MeshIdentity> {
+  const key = await generateKeyPair('Ed25519')
+  return { id: nodeId(peerIdFromPrivateKey(key).toString()), key: privateKeyToProtobuf(key) }
+}
 
 export function start(host: MeshHost, peers: readonly MeshPeer[], options: AgentOptions = {}): void {
   host.start(options)

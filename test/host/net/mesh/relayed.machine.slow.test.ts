@@ -1,12 +1,9 @@
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { createInterface } from 'node:readline'
-import { generateKeyPair, privateKeyToProtobuf } from '@libp2p/crypto/keys'
-import { peerIdFromPrivateKey } from '@libp2p/peer-id'
 import { describe, expect, vi } from 'vitest'
-import { nodeId } from '../../../../src/core/base/ids.ts'
-import type { MeshHost, MeshIdentity, MeshLab } from './lab.ts'
-import { it } from './meshes.ts'
+import type { MeshHost, MeshLab } from './lab.ts'
+import { identity, it } from './meshes.ts'
 
 /** A generous timeout. It is not a performance requirement. */
 const WAIT = { timeout: 120_000, interval: 50 }
@@ -183,11 +180,6 @@ async function echoSession(from: MeshHost, to: MeshHost): Promise<{ count(): num
       serverProcess.kill()
     },
   }
-}
-
-async function identity(): Promise<MeshIdentity> {
-  const key = await generateKeyPair('Ed25519')
-  return { id: nodeId(peerIdFromPrivateKey(key).toString()), key: privateKeyToProtobuf(key) }
 }
 
 async function pair(lab: MeshLab): Promise<[MeshHost, MeshHost]> {

@@ -127,6 +127,19 @@ describe('the generated `wg set` command', () => {
     ])
   })
 
+  it('gives allowed IPs only to members, whatever probe keys they have submitted', () => {
+    fc.assert(
+      fc.property(wanted, dump, fc.uniqueArray(someKey), (members, before, probeKeys) => {
+        const want = { ...members, probeKeys }
+        const after = applyArguments(before, wgSetArguments(want, before).args, want.publicKey)
+        const withAccess = [...after.peers].filter(([, { allowedIps }]) => allowedIps.length > 0)
+        expect(withAccess.map(([key]) => key).sort()).toEqual(want.peers.map((each) => each.publicKey).sort())
+        expect([...after.peers.keys()]).toEqual(expect.arrayContaining(probeKeys))
+        expect(wgSetArguments(want, after).args).toEqual([])
+      }),
+    )
+  })
+
   it('omits unchanged peers and the unchanged port, because setting the port reopens sockets', () => {
     fc.assert(
       fc.property(wanted, dump, someKey, (want, before, other) => {
@@ -243,6 +256,7 @@ function applyArguments(before: WireguardDump, args: readonly string[], publicKe
         break
       case 'peer':
         current = value
+        peers.set(current, peers.get(current) ?? UNKNOWN)
         break
       case 'remove':
         peers.delete(current)

@@ -13,18 +13,20 @@ import type { NodeId } from '../../../../core/base/ids.ts'
 import { keyText, type WireguardKeys, wireguardKeys } from '../../../state/identity/wireguard-keys.ts'
 import { jsonCodec } from '../../p2p/streams/typed-stream.ts'
 import { type RequestType, respond, sendRequest, viaPeer } from '../../rpc/exchange.ts'
+import { POLL_QUIET_MS } from '../mesh-timing.ts'
 import type { TunnelNetwork } from '../nat-traversal/peer-tunnel.ts'
 import { hostOfEndpoint, type UsablePeer } from '../usable-peers.ts'
 import { initiationAt, isResponseTo } from './initiation.ts'
 import { lanOf, readLans } from './lans.ts'
 
 const ANSWER_MS = 1_000
-const KEY_KEPT_MS = 60_000
+/** Outlasts the longest pause between a peer's probes, because the first probe with a new key can arrive too early. */
+const KEY_KEPT_MS = 2 * POLL_QUIET_MS
 const key = z.hex().length(64)
 /** `reached` is the receiver's endpoint that has answered. It asks for a probe in the other direction. */
 const requestSchema = z.object({ key, reached: z.string().max(64).nullable() })
 const responseSchema = z.object({ key, isReachedBack: z.boolean() })
-const PROBE: RequestType<z.infer<typeof requestSchema>, z.infer<typeof responseSchema>> = {
+export const PROBE: RequestType<z.infer<typeof requestSchema>, z.infer<typeof responseSchema>> = {
   protocol: '/muster/endpoint-probe/1',
   codec: jsonCodec({ frameBytesMax: 512 }),
   request: requestSchema,
