@@ -8,6 +8,8 @@ const HOLD_MAX_MS = 320_000
 const MOVES_FORGOTTEN_MS = 600_000
 /** A change of path counts only after this time, because packets in flight can still reverse it. */
 const SETTLE_MS = 5_000
+/** After so many unanswered probes, a network that has never worked is probed only at the regular polls. */
+const FAST_PROBES_MAX = 15
 /** The drain times of the attempts of one move. The first attempt does not interrupt traffic. */
 const DRAINS_MS = [0, 250, 500, 1_000]
 
@@ -20,9 +22,9 @@ export interface Move {
 export class PreferredPath {
   /** The endpoints to probe, best first. */
   better: readonly string[] = []
-  /** The endpoint in use, if the path is known to be on a lesser network. */
+  /** The endpoint in use, if the path has left a better network that it has used before. */
   lesser: string | null = null
-  /** The last situation in which the path was on the best network. A pulled cable leaves no other trace. */
+  /** The last situation in which the path was on the best working network. A pulled cable leaves no other trace. */
   #best: {
     readonly used: string
     readonly candidates: readonly string[]
@@ -31,6 +33,7 @@ export class PreferredPath {
   #lesserSince: number | null = null
   #betterAt = Number.NEGATIVE_INFINITY
   #answering: { readonly endpoint: string; readonly since: number } | null = null
+  #unansweredProbes = 0
   #attempts = 0
   #moves = 0
   #movedAt = 0
@@ -38,7 +41,8 @@ export class PreferredPath {
   /** Whether WireGuard must be polled often, to probe a better endpoint or to confirm a change. */
   get isUnsettled(): boolean {
     const isUnconfirmed = this.#lesserSince !== null && this.lesser === null
-    return this.better.length > 0 || this.#answering !== null || isUnconfirmed
+    const mayAnswerSoon = this.lesser !== null || this.#unansweredProbes < FAST_PROBES_MAX
+    return (this.better.length > 0 && mayAnswerSoon) || this.#answering !== null || isUnconfirmed
   }
 
   /** @param used WireGuard's endpoint for the peer, or null if the path is not direct */
@@ -57,6 +61,7 @@ export class PreferredPath {
     if (now - this.#movedAt > MOVES_FORGOTTEN_MS) this.#moves = 0
     const since = this.#answering?.endpoint === endpoint ? this.#answering.since : now
     this.#answering = endpoint === null ? null : { endpoint, since }
+    this.#unansweredProbes = endpoint === null ? this.#unansweredProbes + 1 : 0
     const holdMs = backOffMs(this.#moves + 1, HOLD_MIN_MS, HOLD_MAX_MS)
     const isStable = endpoint !== null && this.better.includes(endpoint) && now - since >= holdMs
     const drainMs = DRAINS_MS[this.#attempts]
@@ -68,7 +73,7 @@ export class PreferredPath {
     return null
   }
 
-  /** Updates `better`, and returns whether `used` is worse than an endpoint that exists or has disappeared. */
+  /** Updates `better`, and returns whether `used` is worse than an endpoint that the path has used before. */
   #compare(used: string, candidates: readonly string[], lans: readonly Lan[]): boolean {
     const isOnLan = (endpoint: string): boolean =>
       candidates.includes(endpoint) && lanOf(endpoint, lans) !== undefined
@@ -77,10 +82,11 @@ export class PreferredPath {
     // addresses that merely look local.
     const hasLeftLan = best !== null && isOnLan(best.used) && lanOf(used, lans) === undefined
     this.better = hasLeftLan ? [best.used] : betterEndpoints(used, candidates, lans)
-    if (this.better.length > 0) return true
-    const isFallback = best !== null && !isOnLan(best.used) && best.candidates.includes(used)
-    if (isFallback && betterEndpoints(used, best.candidates, best.lans).length > 0) return true
-    if (best !== null && hasLostInterface(used, best.lans, lans)) return true
+    if (best !== null) {
+      const isFallback = !isOnLan(best.used) && best.candidates.includes(used)
+      const betterThanUsed = isFallback ? betterEndpoints(used, best.candidates, best.lans) : this.better
+      if (betterThanUsed.includes(best.used) || hasLostInterface(used, best.lans, lans)) return true
+    }
     if (isOnLan(used)) this.#best = { used, candidates, lans }
     return false
   }

@@ -42,10 +42,23 @@ function secondsUntilReturn(): number {
 }
 
 it('a mesh path returns to a repaired cable after 20 s, and then needs no more polls', () => {
+  run(1, CABLE)
   expect(run(3_600, RADIO, { answers: false })).toEqual([])
   expect(path.lesser).toBe(RADIO)
   expect(secondsUntilReturn()).toBe(20)
   expect(path).toMatchObject({ lesser: null, isUnsettled: false })
+})
+
+it('a preferred network that has never worked causes no warning, and soon no extra polls', () => {
+  run(10, RADIO, { answers: false })
+  expect(path).toMatchObject({ lesser: null, isUnsettled: true })
+  run(60, RADIO, { answers: false })
+  expect(path).toMatchObject({ lesser: null, isUnsettled: false, better: [CABLE] })
+})
+
+it('a mesh path moves to a preferred network that begins to answer after an hour', () => {
+  run(3_600, RADIO, { answers: false })
+  expect(secondsUntilReturn()).toBe(20)
 })
 
 it.each([
