@@ -1,5 +1,4 @@
 /** Checks that this machine's IPv4 addresses are unique on their LANs, and that no policy route diverts those LANs. */
-import { networkInterfaces } from 'node:os'
 import { errorText } from '../../../core/base/error-text.ts'
 import type { HostProblem } from '../../../core/base/problem.ts'
 import { readTextOrNull } from '../../base/files/read.ts'
@@ -48,8 +47,10 @@ async function duplicateProblems({ device, address }: LanAddress): Promise<HostP
   if (/^Received 0 /m.test(stdout)) return []
   const mac = /\[([\da-f:]{17})\]/.exec(stdout.toLowerCase())?.[1]
   if (mac === undefined) throw new Error(`arping failed: ${why.slice(0, 200)}`)
-  if (Object.values(networkInterfaces()).some((list) => list?.some((own) => own.mac === mac)))
-    throw new Error('an interface of this machine answers the ARP probe')
+  // Node lists only interfaces that have an address, but a spare port without one answers too.
+  const links = await runTool('ip', ['link'], 10_000)
+  if (!links.ok) throw new Error('`ip link` failed')
+  if (links.stdout.includes(mac)) throw new Error('an interface of this machine answers the ARP probe')
   // The gateways of some clouds and Wi-Fi networks answer for every address.
   const neighbours = readTextOrNull('/proc/net/arp')?.split('\n') ?? []
   const gateway = defaultGateway()
