@@ -4,7 +4,7 @@ import type { HostProblem, ReportedProblem } from '../base/problem.ts'
 const CUT_OFF = [
   /^founding\.(machines-missing|unanswered)$|^genesis\.(not-given|pinned-missing)$/,
   /^(leader\.none|datastore-lost|datastore\.no-quorum|distribution\.no-server|k[03]s\.server-unreachable)$/,
-  /^(mesh\.unreachable|node\.(silent|no-daemon)\.|firewall\.(udp|mesh))/,
+  /^((mesh|ingress)\.unreachable|node\.(silent|no-daemon)\.|firewall\.(udp|mesh))/,
 ]
 const NETWORK_CAUSES = ['network.duplicate-address', 'firewall.blocks', 'network.policy-route']
 const PROGRAM_FAILS = /^(k[03]s|datastore)\.(unusable-binary|no-binary|no-etcd|keeps-failing)$/

@@ -3,6 +3,7 @@ import { join } from 'node:path'
 import { execa } from 'execa'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import type { CheckResult } from '../../../../src/host/observe/preflight/environment.ts'
+import { acceptMeshByDestination, NFTABLES_OF_MANUAL } from './firewall-rules.ts'
 
 const machine = execa(
   'unshare',
@@ -11,8 +12,8 @@ const machine = execa(
 )
 afterAll(() => void machine.kill())
 
-async function checkAfter(name: string, script: string): Promise<CheckResult> {
-  const [answer] = await Promise.all([machine.getOneMessage(), machine.sendMessage({ name, script })])
+async function checkAfter(name: string, script: string, peers: string[] = []): Promise<CheckResult> {
+  const [answer] = await Promise.all([machine.getOneMessage(), machine.sendMessage({ name, script, peers })])
   const check: CheckResult = JSON.parse(String(answer))
   expect(check.name, String(answer)).toBe(name)
   return check
@@ -41,8 +42,8 @@ describe('plain firewall rules', () => {
   const iptables = (...rules: string[]): string => ['nft flush ruleset', ...rules].join('; iptables ')
   const nft = (rules: string, before = ''): string =>
     `nft flush ruleset; nft 'table inet own { ${before}\n chain incoming { type filter hook input priority 0; ${rules}; }; }'`
-  const AS_IN_MANUAL =
-    'tcp dport 7946 accept; udp dport { 7946, 51871, 5353 } accept; iifname "muster0" accept; ip saddr { 10.42.0.0/16, 10.43.0.0/16 } accept'
+  const forwarding = (rules: string): string =>
+    nft('policy accept', `chain routed { type filter hook forward priority 0; ${rules}; };`)
 
   it.each([
     [
@@ -58,6 +59,18 @@ describe('plain firewall rules', () => {
       /7946\/tcp.*5353.*51871.*muster0.*forwarding/,
     ],
     ['iptables', 'a DROP policy', iptables('-P OUTPUT DROP'), /7946\/tcp/],
+    [
+      'iptables',
+      'a REJECT of all forwarding',
+      iptables('-I FORWARD -j REJECT'),
+      /blocks forwarding for pods/,
+    ],
+    [
+      'nftables',
+      'a drop policy for forwarding',
+      forwarding('policy drop; ct state established accept'),
+      /blocks forwarding for pods/,
+    ],
     [
       'iptables',
       'a rule in another chain',
@@ -99,7 +112,17 @@ describe('plain firewall rules', () => {
     ['iptables', 'a ban of another network', iptables('-A INPUT -s 203.0.113.0/24 -j DROP')],
     ['iptables', 'a negated match', iptables('-A INPUT -i eth0 ! -s 192.168.0.0/16 -j DROP')],
     ['nftables', 'the rules that iptables reports', iptables('-P INPUT DROP')],
-    ['nftables', 'the rules of the manual', nft(`policy drop; ${AS_IN_MANUAL}`)],
+    ['nftables', 'the rules of the manual', nft(`policy drop; ${NFTABLES_OF_MANUAL.input}`)],
+    [
+      'nftables',
+      'the forwarding rules of the manual',
+      forwarding(`policy drop; ${NFTABLES_OF_MANUAL.forward}`),
+    ],
+    [
+      'nftables',
+      'a rule that accepts the mesh by destination',
+      nft(`policy drop; ${acceptMeshByDestination('192.168.50.0/24')}`),
+    ],
   ])('%s: passes with %s', (name, _, script) => expectPass(name, script))
 
   it.each([
@@ -114,8 +137,44 @@ describe('plain firewall rules', () => {
       iptables('-A INPUT -p tcp --sport 40000:50000 -j DROP'),
     ],
     ['nftables', 'a match that muster does not know', nft('meta mark 7 drop')],
+    [
+      'nftables',
+      'a rule for this machine’s own mesh address',
+      nft('ip daddr 10.86.0.7 accept; iifname muster0 drop'),
+    ],
+    [
+      'nftables',
+      'a rule that accepts pods by destination',
+      nft('ip daddr 192.168.50.20 accept; ip saddr 10.42.0.0/16 drop'),
+    ],
   ])('%s: %s is shown as not checked', async (name, _, script) => {
     expect(await checkAfter(name, script)).toMatchObject(UNKNOWN)
+  })
+
+  it.each([
+    [
+      'iptables',
+      'a REJECT after the chains of Kubernetes',
+      iptables('-N KUBE-FORWARD', '-A FORWARD -j KUBE-FORWARD', '-A FORWARD -j REJECT'),
+    ],
+    [
+      'nftables',
+      'forwarding that depends on the pods’ interface',
+      forwarding('policy drop; iifname kube-bridge accept'),
+    ],
+    ['nftables', 'a closed port that only speeds up relayed paths', nft('udp dport 7946 drop')],
+  ])('%s: %s is shown as not checked, with a note whose hint opens the firewall', async (name, _, script) => {
+    const check = await checkAfter(name, script)
+    expect(check).toMatchObject({ untested: true, problems: [{ code: 'firewall.blocks', severity: 'info' }] })
+    await expectPass(name, commandOf(check))
+  })
+
+  it('raises no alarm about rules that admit only the configured peers at other sites', async () => {
+    const script = iptables('-A INPUT -s 203.0.113.5 -j ACCEPT', '-A INPUT -i eth0 -j DROP')
+    expect(await checkAfter('iptables', script, ['203.0.113.5'])).toMatchObject({
+      untested: true,
+      problems: [{ severity: 'info' }],
+    })
   })
 })
 
@@ -148,6 +207,17 @@ it('names another Linux machine with the same address, unless it is the gateway,
     'ip route add default via 192.168.50.1; ip neighbour replace 192.168.50.1 dev eth0 lladdr 02:00:00:00:00:02'
   expect(await checkAfter(name, asGateway)).toMatchObject(UNKNOWN)
   await expectPass(name, 'ip -n other address delete 192.168.50.20/24 dev eth0')
+})
+
+it('does not mistake a spare port on the same switch for another machine', async () => {
+  const script = `ip link add eth1 type veth peer name eth1 netns other; ip link set eth1 addrgenmode none up
+    ip -n other link add br0 up type bridge
+    ip -n other link set eth0 master br0; ip -n other link set eth1 master br0 up
+    until ip link show eth1 | grep -q 'state UP'; do sleep 0.1; done`
+  expect(await checkAfter('address of eth0', script)).toMatchObject({
+    ...UNKNOWN,
+    about: expect.stringContaining('an interface of this machine answers'),
+  })
 })
 
 it.each([

@@ -59,14 +59,15 @@ function packetsOf({ direction, port, device = 'cni0', from, to }: Traffic): Pac
   }))
 }
 
-/** Returns null if the value matches only a part of the traffic. */
+/** Returns null if the value matches only a part of the traffic, or if the packet's address is unknown. */
 function matchesValue(field: Field, value: string, own: string | undefined): boolean | null {
-  if (own === undefined) return false
+  if (field === 'from' || field === 'to') {
+    if (covers(value, own)) return true
+    // `covers` takes an unknown address for any address.
+    return value.includes('-') || covers(own, value) ? null : false
+  }
   if (field === 'port') return coversPort(`${value}/any`, own)
-  if (field !== 'from' && field !== 'to')
-    return /[+*]$/.test(value) ? own.startsWith(value.slice(0, -1)) : own === value
-  if (covers(value, own)) return true
-  return value.includes('-') || covers(own, value) ? null : false
+  return /[+*]$/.test(value) ? own?.startsWith(value.slice(0, -1)) === true : own === value
 }
 
 function holds({ field, values, isNegated }: Condition, packet: Packet): boolean | null {
@@ -99,22 +100,34 @@ function outcomesOf(table: BaseChain['table'], name: string, packet: Packet): Ma
 
 const END_OF_CHAIN: ChainRule = { conditions: [], action: 'return' }
 
+/** muster only assumes the names of the pods' interfaces, and does not follow the chains of Kubernetes. */
+const mayTreatPodsDifferently = ({ action, conditions }: ChainRule): boolean =>
+  typeof action !== 'string' || conditions.some(({ field }) => field === 'input' || field === 'output')
+
 export function judgeChains(chains: readonly BaseChain[], traffic: Traffic, sent: Traffic): Verdict {
+  const isOfPods = (traffic.port ?? traffic.device) === undefined
   const commands: string[] = []
+  let isCertain = !isOfPods
   let isUnknown = false
   for (const { table, name, dropsByDefault, fix } of chains.filter(({ hook }) =>
     HOOKS[sent.direction].includes(hook),
   )) {
     for (const packet of packetsOf(sent)) {
       const outcomes = outcomesOf(table, name, packet)
-      const drops = [...outcomes].filter(
-        ([outcome]) => outcome === 'drop' || (outcome === 'return' && dropsByDefault),
+      const drops = [...outcomes.keys()].filter(
+        (outcome) => outcome === 'drop' || (outcome === 'return' && dropsByDefault),
       )
-      if (drops.length === outcomes.size) commands.push(fix(traffic, Math.min(...outcomes.values())))
-      else if (drops.length > 0) isUnknown = true
+      isUnknown ||= drops.length > 0
+      if (drops.length < outcomes.size) continue
+
+      const index = Math.min(...outcomes.values())
+      commands.push(fix(traffic, index))
+      isCertain ||= !table
+        .get(name)
+        ?.slice(0, index + 1)
+        .some(mayTreatPodsDifferently)
     }
   }
-  if (commands.length === 0) return isUnknown ? 'unknown' : 'passes'
-  // The chains of Kubernetes may accept the traffic of pods first.
-  return { commands, isCertain: traffic.purpose !== 'pods', isPartlyOpen: false }
+  if (commands.length > 0) return { commands, isCertain }
+  return isUnknown ? 'unknown' : 'passes'
 }

@@ -10,7 +10,7 @@ import { type BaseChain, judgeChains, listRules } from './chains.ts'
 import { readFirewalld } from './firewalld.ts'
 import { iptablesChains } from './iptables.ts'
 import { nftablesChains } from './nftables.ts'
-import { covers, type Firewall, matches, type Rule, type Traffic, type Verdict } from './rules.ts'
+import { type Firewall, matches, overlaps, type Traffic, type Verdict } from './rules.ts'
 import { readUfw } from './ufw.ts'
 
 interface FirewallConfig extends Pick<PreflightConfig, 'cluster' | 'interfaceName' | 'meshPort'> {
@@ -32,6 +32,9 @@ interface Judged {
   readonly verdict: Verdict
 }
 
+/** `sent` is the traffic with the interface and the addresses of one LAN. */
+type Judge = (traffic: Traffic, sent: Traffic) => Verdict
+
 type Result = CheckResult<HostProblem>
 
 export async function checkFirewalls(config: FirewallConfig): Promise<Result[]> {
@@ -51,8 +54,8 @@ function* neededTraffic(
   lan?: Lan,
 ): Generator<Traffic> {
   const hasMesh = cluster.vpnMode !== 'none'
-  const { 'cluster-cidr': pods, 'service-cidr': services } = clusterCidrs(cluster)
-  const isIpv4 = (cidr: string): boolean => !cidr.includes(':')
+  // The Service range needs no rule, because its addresses are translated to those of pods before any filter.
+  const pods = clusterCidrs(cluster)['cluster-cidr'].filter((cidr) => !cidr.includes(':'))
   for (const direction of ['in', 'out'] as const) {
     const essential = { direction, isEssential: true }
     const optional = { direction, isEssential: false }
@@ -70,7 +73,13 @@ function* neededTraffic(
       }
     if (hasMesh) {
       yield { ...essential, purpose: 'WireGuard', port: `${meshPort}/udp` }
-      yield { ...essential, purpose: 'the mesh', device: interfaceName, [remote]: cluster.vpnCidr }
+      yield {
+        ...essential,
+        purpose: 'the mesh',
+        device: interfaceName,
+        from: cluster.vpnCidr,
+        to: cluster.vpnCidr,
+      }
     } else if (lan !== undefined && cluster.distribution !== 'none')
       yield {
         ...optional,
@@ -78,23 +87,38 @@ function* neededTraffic(
         device: lan.interface,
         [remote]: lan.cidr,
       }
-    for (const cidr of pods.filter(isIpv4)) yield { ...essential, purpose: 'pods', [remote]: cidr }
-    for (const cidr of services.filter(isIpv4)) yield { ...optional, purpose: 'Services', [remote]: cidr }
+    for (const cidr of pods) yield { ...essential, purpose: 'pods', [remote]: cidr }
   }
-  // Some network plugins add their own rules for this traffic.
-  const routed = { direction: 'routed', isEssential: false, purpose: 'forwarding for pods' } as const
-  for (const cidr of pods.filter(isIpv4))
+  const routed = { direction: 'routed', isEssential: true, purpose: 'forwarding for pods' } as const
+  for (const cidr of pods)
     yield* [
       { ...routed, from: cidr },
       { ...routed, to: cidr },
     ]
 }
 
-function onLan(traffic: Traffic, lan?: Lan): Traffic {
+function onLan(traffic: Traffic, lan: Lan | undefined, peers = lan?.cidr): Traffic {
   if (traffic.port === undefined || lan === undefined) return traffic
-  const remote = traffic.direction === 'in' ? 'from' : 'to'
-  const own = traffic.direction === 'in' ? 'to' : 'from'
-  return { ...traffic, device: lan.interface, [remote]: lan.cidr, [own]: lan.cidr.replace(/\/.*/, '') }
+  const own = lan.cidr.replace(/\/.*/, '')
+  const addresses = traffic.direction === 'in' ? { from: peers, to: own } : { from: own, to: peers }
+  return { ...traffic, device: lan.interface, ...addresses }
+}
+
+/** Judges the needed traffic on the first LAN. A blockage is certain only if it affects every way to the other machines. */
+function judgeAll(judge: Judge, config: FirewallConfig, lans: readonly Lan[]): Judged[] {
+  const mayHaveRemotePeers = config.discovery.peers.length + config.discovery.rendezvous.length > 0
+  return [...neededTraffic(config, lans[0])].map((traffic) => {
+    const verdict = judge(traffic, onLan(traffic, lans[0]))
+    if (typeof verdict === 'string') return { traffic, verdict }
+
+    const isCertain =
+      verdict.isCertain &&
+      lans.every((lan) => {
+        const other = judge(traffic, onLan(traffic, lan, mayHaveRemotePeers ? '0.0.0.0/0' : lan.cidr))
+        return typeof other !== 'string' && other.isCertain
+      })
+    return { traffic, verdict: { ...verdict, isCertain } }
+  })
 }
 
 function checkManaged(
@@ -102,32 +126,21 @@ function checkManaged(
   config: FirewallConfig,
   lans: readonly Lan[],
 ): Result {
-  const check = { name: 'firewall', about: name }
-  if (rules === null) {
-    const message = `${name} is active, but muster cannot read its rules`
-    const hint = 'run `muster doctor` as root'
-    return {
-      ...check,
-      untested: true,
-      problems: [{ code: 'firewall.unknown', severity: 'warning', message, hint }],
-    }
+  if (rules === null)
+    return notChecked('firewall', `muster cannot read the rules of ${name}, which needs root`)
+
+  const judge: Judge = (traffic, sent) => {
+    const rule = rules.find((each) => matches(each, sent))
+    if (rule === undefined || rule.allows) return 'passes'
+    // A rule for certain addresses may be all that the other machines need.
+    const isPartlyOpen = rules
+      .slice(0, rules.indexOf(rule))
+      .some((each) => each.allows && matches(each, sent, overlaps))
+    // The pod network's own forwarding rules come before the default policy of ufw.
+    return { commands: rule.fix(traffic), isCertain: !isPartlyOpen && traffic.direction !== 'routed' }
   }
-  const internal = [config.cluster.vpnCidr, ...Object.values(clusterCidrs(config.cluster)).flat()]
-  const isForOutside = ({ allows, from }: Rule): boolean =>
-    allows && !internal.some((cidr) => covers(cidr, from))
-  const judged = [...neededTraffic(config, lans[0])].map((traffic): Judged => {
-    const rule = rules.find((each) => matches(each, onLan(traffic, lans[0])))
-    if (rule === undefined || rule.allows) return { traffic, verdict: 'passes' }
-    // A rule for certain senders or for another interface may be all that the other machines need.
-    const isPartlyOpen =
-      traffic.port !== undefined &&
-      rules
-        .slice(0, rules.indexOf(rule))
-        .filter(isForOutside)
-        .some((each) => lans.some((lan) => matches({ ...each, from: undefined }, onLan(traffic, lan))))
-    return { traffic, verdict: { commands: rule.fix(traffic), isCertain: !isPartlyOpen, isPartlyOpen } }
-  })
-  return { ...check, problems: problemsOf(name, judged, reload) }
+  const result = resultOf(name, judgeAll(judge, config, lans), reload)
+  return { ...result, name: 'firewall', about: result.about || name }
 }
 
 /** Checks the rules that neither ufw nor firewalld manages. */
@@ -137,7 +150,14 @@ async function checkPlain(config: FirewallConfig, lans: readonly Lan[]): Promise
     if (process.getuid?.() !== 0) return notChecked(name, 'only root can read the rules')
     if (!listing.ok) return notChecked(name, `listing the rules failed: ${listing.why.slice(0, 200)}`)
     try {
-      return checkChains(name, parse(listing.stdout), config, lans)
+      const chains = parse(listing.stdout)
+      const judged = judgeAll((traffic, sent) => judgeChains(chains, traffic, sent), config, lans)
+      return resultOf(
+        name,
+        judged,
+        [],
+        '; to survive a reboot, the fix must also be added to the saved rules',
+      )
     } catch {
       return notChecked(name, 'muster does not understand the list of rules')
     }
@@ -154,52 +174,36 @@ async function checkPlain(config: FirewallConfig, lans: readonly Lan[]): Promise
   return [...results, check('nftables', ruleset, (text) => nftablesChains(text, tables ?? []))]
 }
 
-function checkChains(
-  name: string,
-  chains: readonly BaseChain[],
-  config: FirewallConfig,
-  lans: readonly Lan[],
-): Result {
-  const judged = [...neededTraffic(config, lans[0])].map((traffic): Judged => {
-    const judgeOn = (lan?: Lan): Verdict => judgeChains(chains, traffic, onLan(traffic, lan))
-    const verdict = judgeOn(lans[0])
-    const isBlockedEverywhere = lans.every((lan) => typeof judgeOn(lan) !== 'string')
-    if (typeof verdict === 'string' || isBlockedEverywhere) return { traffic, verdict }
-    return { traffic, verdict: { ...verdict, isCertain: false, isPartlyOpen: true } }
-  })
-  const problems = problemsOf(name, judged, []).map((problem) => ({
-    ...problem,
-    message: `${problem.message}; to survive a reboot, the fix must also be added to the saved rules`,
-  }))
-  const unknown = new Set(
-    judged.flatMap(({ traffic, verdict }) => (verdict === 'unknown' ? trafficText(traffic) : [])),
+function trafficText(judged: readonly Pick<Judged, 'traffic'>[]): string {
+  const texts = judged.map(
+    ({ traffic: { purpose, port, device, from, to } }) => `${purpose} (${port ?? device ?? from ?? to})`,
   )
-  if (unknown.size === 0) return { name, about: '', problems }
-  return {
-    ...notChecked(name, `muster cannot tell whether the rules let ${[...unknown].join(', ')} pass`),
-    problems,
-  }
+  return [...new Set(texts)].join(', ')
 }
 
-const trafficText = ({ purpose, port, device, from, to }: Traffic, isPartlyOpen = false): string =>
-  `${purpose} (${port ?? device ?? from ?? to}${isPartlyOpen ? ', except from some senders' : ''})`
-
-function problemsOf(name: string, judged: readonly Judged[], reload: readonly string[]): HostProblem[] {
+/** The check fails if essential traffic is certainly blocked, and passes if all traffic does. Otherwise it was not made. */
+function resultOf(name: string, judged: readonly Judged[], reload: readonly string[], note = ''): Result {
+  const doubted = judged.filter(({ verdict }) => verdict !== 'passes')
   const blocked = judged.flatMap(({ traffic, verdict }) =>
     typeof verdict === 'string' ? [] : { traffic, ...verdict },
   )
-  if (blocked.length === 0) return []
+  const isFailed = blocked.some(({ traffic, isCertain }) => traffic.isEssential && isCertain)
+  const check =
+    isFailed || doubted.length === 0
+      ? { name, about: '', problems: [] }
+      : notChecked(
+          name,
+          `muster cannot tell whether the rules allow what the cluster needs for ${trafficText(doubted)}`,
+        )
+  if (blocked.length === 0) return check
+
   const commands = [...new Set(blocked.flatMap((each) => each.commands)), ...reload]
-  const texts = new Set(blocked.map(({ traffic, isPartlyOpen }) => trafficText(traffic, isPartlyOpen)))
-  return [
-    {
-      code: 'firewall.blocks',
-      severity: blocked.some(({ traffic, isCertain }) => traffic.isEssential && isCertain)
-        ? 'error'
-        : 'warning',
-      message: `${name} blocks ${[...texts].join(', ')}`,
-      hint: `run \`${commands.join(' && ')}\``,
-      commands,
-    },
-  ]
+  const problem: HostProblem = {
+    code: 'firewall.blocks',
+    severity: isFailed ? 'error' : 'info',
+    message: `${name} ${isFailed ? 'blocks' : 'may block'} ${trafficText(blocked)}${note}`,
+    hint: `run \`${commands.join(' && ')}\``,
+    commands,
+  }
+  return { ...check, problems: [problem] }
 }

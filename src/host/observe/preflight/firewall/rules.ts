@@ -12,16 +12,15 @@ export interface Traffic {
   /** For example `7946/tcp`. */
   readonly port?: string
   readonly device?: string
-  readonly from?: string
-  readonly to?: string
+  readonly from?: string | undefined
+  readonly to?: string | undefined
 }
 
 interface Blockage {
   /** The commands that let the traffic pass. */
   readonly commands: readonly string[]
+  /** False if the traffic may still pass, for example from certain senders or on another interface. */
   readonly isCertain: boolean
-  /** Whether some senders are exempt. */
-  readonly isPartlyOpen: boolean
 }
 
 export type Verdict = Blockage | 'passes' | 'unknown'
@@ -66,11 +65,19 @@ export function coversPort(range: string, port = ''): boolean {
   )
 }
 
-export const matches = ({ direction, device, ports, from, to }: Rule, traffic: Traffic): boolean =>
+/** Whether two addresses or ranges have an address in common. A missing one stands for any address. */
+export const overlaps = (one?: string, other?: string): boolean => covers(one, other) || covers(other, one)
+
+/** Whether the rule matches all of the traffic, or with `overlaps` any part of it. */
+export const matches = (
+  { direction, device, ports, from, to }: Rule,
+  traffic: Traffic,
+  compare = covers,
+): boolean =>
   (direction === undefined || direction === traffic.direction) &&
   (device === undefined ||
     device === traffic.device ||
     (device.endsWith('+') && traffic.device?.startsWith(device.slice(0, -1)) === true)) &&
   (ports?.some((range) => coversPort(range, traffic.port)) ?? true) &&
-  covers(from, traffic.from) &&
-  covers(to, traffic.to)
+  compare(from, traffic.from) &&
+  compare(to, traffic.to)
