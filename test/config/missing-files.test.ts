@@ -2,33 +2,13 @@
 import { readFileSync, rmSync } from 'node:fs'
 import { describe, expect, it, vi } from 'vitest'
 import { stringify } from 'yaml'
-import * as z from 'zod'
-import { musterSchema } from '../../src/config/merging/schema.ts'
 import { type NodeConfig, originOptionsOf } from '../../src/config.ts'
 import { maintainCaBundle } from '../../src/host/base/outbound/ca-bundle.ts'
 import { errorsOf, read, TOKEN, testFiles } from './config-files.ts'
-
-/** Lists the keys whose values the schema describes as a path or a file. `0` stands for an item of a list. */
-function pathKeys(schema: unknown, path: readonly string[] = []): string[] {
-  const { properties, items } = z
-    .object({ properties: z.record(z.string(), z.unknown()).optional(), items: z.unknown().optional() })
-    .parse(schema)
-  if (properties) return Object.entries(properties).flatMap(([key, inner]) => pathKeys(inner, [...path, key]))
-  if (items) return pathKeys(items, [...path, '0'])
-  const wrong = path.reduceRight<unknown>((inner, key) => (key === '0' ? [inner] : { [key]: inner }), {})
-  const message = musterSchema().safeParse(wrong).error?.issues[0]?.message ?? ''
-  const key = path.join('.')
-  return /a (path|file)/.test(message) || key.endsWith('file') ? [key] : []
-}
-
-const DIRECTORIES = ['state', 'socket', 'backups.folder', 'distribution.bin_dir', 'distribution.data_dir']
-const KEYS = pathKeys(z.toJSONSchema(musterSchema(), { io: 'input', unrepresentable: 'any' })).filter(
-  (key) => !DIRECTORIES.includes(key),
-)
+import { FILE_KEYS, namingEveryFile, SIGNING_KEY } from './named-files.ts'
 
 const PEM = '-----BEGIN CERTIFICATE-----\nc2hvcA==\n-----END CERTIFICATE-----\n'
 const SUMS = `${'a'.repeat(64)}  file\n`
-const SIGNING_KEY = Buffer.concat([Buffer.from('Ed'), Buffer.alloc(40, 1)]).toString('base64')
 
 interface Case {
   /** What needs the file: every start, one feature, only a new cluster, or a component that reports its absence itself. */
@@ -80,47 +60,13 @@ const CASES: Readonly<Record<string, Case>> = {
 }
 
 const keysNeededBy = (...users: Case['neededBy'][]): string[] =>
-  KEYS.filter((key) => users.some((user) => CASES[key]?.neededBy === user))
+  FILE_KEYS.filter((key) => users.some((user) => CASES[key]?.neededBy === user))
 
 /** Writes a configuration that names every file, each called like its key, and then removes one of them. */
 function without(missing: string) {
   const files = testFiles()
   const write = (key: string): string => files.write(key, CASES[key]?.text ?? '', 0o700)
-  const download = (key: string) => ({
-    url: 'https://files.test/file',
-    checksum: write(`distribution.${key}.checksum`),
-  })
-  const muster = {
-    token_file: write('token_file'),
-    state: files.directory,
-    distribution: {
-      version: 'v1.36.3+k3s1',
-      bin: write('distribution.bin'),
-      download: {
-        amd64: download('download.amd64'),
-        arm64: download('download.arm64'),
-        arm: download('download.arm'),
-      },
-      images: [download('images.0')],
-      manifests: [download('manifests.0'), { file: write('distribution.manifests.0.file') }],
-      external_db_file: write('distribution.external_db_file'),
-    },
-    origin: { ca_file: write('origin.ca_file') },
-    backups: { s3: 'https://s3.test/backups', s3_credentials_file: write('backups.s3_credentials_file') },
-    events: { webhook: 'https://alerts.test/', key_file: write('events.key_file') },
-    os: {
-      keys: [SIGNING_KEY],
-      exec: write('os.exec'),
-      registries: [
-        {
-          host: 'registry.test',
-          username: 'robot',
-          password_file: write('os.registries.0.password_file'),
-          ca_file: write('os.registries.0.ca_file'),
-        },
-      ],
-    },
-  }
+  const muster = { ...namingEveryFile(write, () => 'https://files.test/file'), state: files.directory }
   const file = files.write('muster.yaml', stringify({ muster }))
   const complete = read([file])
   rmSync(files.path(missing))
@@ -134,7 +80,7 @@ function without(missing: string) {
 }
 
 it('has a case for every file that the configuration schema can name', () => {
-  expect(Object.keys(CASES).sort()).toEqual(KEYS.toSorted())
+  expect(Object.keys(CASES).sort()).toEqual(FILE_KEYS.toSorted())
 })
 
 it.each(keysNeededBy('start', 'feature', 'bootstrap'))('the strict check refuses a missing %s', (key) => {
@@ -197,6 +143,18 @@ describe('a cluster member', () => {
     maintainCaBundle(env, vi.fn())()
     expect(readFileSync(env.ORIGIN_CA_BUNDLE, 'utf8')).toContain(PEM)
   })
+
+  it.each(['SSL_CERT_FILE', 'CURL_CA_BUNDLE'])(
+    'keeps the CA in containerd’s bundle while the file of %s is missing',
+    (variable) => {
+      const files = testFiles()
+      const env = { [variable]: files.write('ca.pem', PEM), ORIGIN_CA_BUNDLE: files.path('bundle.pem') }
+      maintainCaBundle(env, vi.fn())()
+      rmSync(files.path('ca.pem'))
+      maintainCaBundle(env, vi.fn())()
+      expect(readFileSync(env.ORIGIN_CA_BUNDLE, 'utf8')).toContain(PEM)
+    },
+  )
 
   it.each(keysNeededBy('start'))('does not start without %s', (key) => {
     expect(without(key).start).toThrow('does not exist')

@@ -10,7 +10,7 @@ import { readTextOrNull } from '../files/read.ts'
 import { TemporaryDirectoryError } from '../files/temporary-directory.ts'
 import type { WriteLog } from '../log/log.ts'
 import { pollEvery } from '../shared-timer.ts'
-import type { Variables } from './settings.ts'
+import { CA_FILE_VARIABLES, type Variables } from './settings.ts'
 import { trustedPem } from './trusted-cas.ts'
 
 const REFRESH_MS = 60_000
@@ -18,9 +18,10 @@ const REFRESH_MS = 60_000
 /** Keeps the daemon's bundle current, so that a new or renewed CA needs no restart. Returns a function that stops. */
 export function maintainCaBundle(env: Variables & { ORIGIN_CA_BUNDLE: string }, log: WriteLog): () => void {
   const refresh = (): void => {
-    // Keep the configured CA while its file is missing. containerd reads the bundle only once, so it would otherwise
+    // Keep a configured CA while its file is missing. containerd reads the bundle only once, so it would otherwise
     // need a restart when the file is back.
-    if (env.ORIGIN_CA_FILE && !readTextOrNull(env.ORIGIN_CA_FILE) && existsSync(env.ORIGIN_CA_BUNDLE)) return
+    const isFileMissing = CA_FILE_VARIABLES.some((name) => env[name] && !readTextOrNull(env[name]))
+    if (isFileMissing && existsSync(env.ORIGIN_CA_BUNDLE)) return
     const pem = trustedPem(env)
     try {
       if (readTextOrNull(env.ORIGIN_CA_BUNDLE) !== pem) writeDurablySync(env.ORIGIN_CA_BUNDLE, pem)

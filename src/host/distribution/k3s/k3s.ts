@@ -15,7 +15,7 @@ import { DepartedNodes } from '../kubernetes/nodes/departed-nodes.ts'
 import { setExternalIp, syncLabelsAndTaints } from '../kubernetes/nodes/sync-labels.ts'
 import { ETCD_CLIENT_PORT, PATH, type PathOptions, serverUrl } from '../kubernetes/paths.ts'
 import { kubernetesExitProblem } from '../kubernetes/problems/exit-problem.ts'
-import { formerTokenHere } from '../kubernetes/problems/kubernetes-problems.ts'
+import { formerTokenHere, noEndpoint } from '../kubernetes/problems/kubernetes-problems.ts'
 import { isTokenError, STILL_RUNS } from '../kubernetes/problems/output-errors.ts'
 import { noTokenInBackup } from '../kubernetes/problems/restore-problems.ts'
 import { podsCutOff } from '../kubernetes/problems/warnings.ts'
@@ -51,7 +51,7 @@ import {
   tryOtherToken,
 } from './restored-token.ts'
 import { ensureSnapshot } from './snapshot.ts'
-import { checkOrder, checkPorts } from './start-checks.ts'
+import { checkOrder, checkPorts, lacksEndpoint } from './start-checks.ts'
 import { StrandedPods } from './stranded-pods.ts'
 import { answersPing, deleteNodePassword } from './supervisor-api.ts'
 import { ensureNewToken } from './token-rotation.ts'
@@ -108,9 +108,10 @@ export function k3sDistro(options: K3sOptions): Distro {
     sync: () => syncCredentials(paths),
     check: (order, machine) => checkOrder(order, machine, paths, endpoint()),
     checkPorts,
-    writeFiles: (order, context) => {
+    async writeFiles(order, context) {
       config = configure(order, context)
-      return writeFiles(order, config, paths, context)
+      // Keep the files of a running k3s, because the service manager may restart k3s with them.
+      if (!lacksEndpoint(order, endpoint())) await writeFiles(order, config, paths, context)
     },
     restartFingerprint: (order, context) =>
       restartFingerprint(order, configure(order, context), k3sEnvironment(order, PATH)),
@@ -132,6 +133,8 @@ export function k3sDistro(options: K3sOptions): Distro {
       const backend = order.settings.flannel === 'none' ? null : readFlannelBackend(paths.agent)
       podNetwork.check(backend, machine.interface, performance.now())
       const warnings = await k3sWarnings(order, paths, version)
+      if (lacksEndpoint(order, endpoint()))
+        warnings.push({ ...noEndpoint('k3s').problem, severity: 'warning' })
       // Do not restart a server automatically to repair its pod network. Several servers may be affected at once, and
       // restarting them together could break the etcd quorum.
       const needsManualRestart = podNetwork.isLost && order.role === 'server'

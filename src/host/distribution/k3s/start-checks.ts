@@ -10,17 +10,21 @@ import { checkReservedSettings } from '../kubernetes/start/reserved-settings.ts'
 import { checkDropIns } from './drop-ins.ts'
 import type { K3sPaths } from './paths.ts'
 
+/** Whether a server lacks the URL of its external datastore. k3s would then start on an empty SQLite database. */
+export const lacksEndpoint = ({ role, settings }: KubernetesOrder, endpoint: string | null): boolean =>
+  role === 'server' && settings.external && endpoint === null
+
 export async function checkOrder(
   order: KubernetesOrder,
   machine: MachineNetwork,
   paths: K3sPaths,
   endpoint: string | null,
 ): Promise<void> {
-  const { role, settings, agentSecret } = order
+  const { role, agentSecret } = order
   checkReservedSettings('k3s', order)
   await checkDropIns(paths.config)
   if (role === 'agent' && agentSecret === null) throw noAgentSecret('k3s')
-  if (role === 'server' && settings.external && endpoint === null) throw noEndpoint('k3s')
+  if (lacksEndpoint(order, endpoint)) throw noEndpoint('k3s')
   const clusterExists = order.clusterId !== null
   const overlap = findCidrOverlap(order, machine)
   if (overlap !== null) {
