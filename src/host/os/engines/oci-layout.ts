@@ -18,14 +18,17 @@ chmod 700 "$1"
 chown -R nobody "$1"
 `
 
+export const layoutPath = ({ digest }: StageTarget, place = CACHE_DIRECTORY): string =>
+  `${place}/os-${digest.slice(0, 16)}`
+
 export async function withLayout<T>(
   shell: Shell,
-  { path, digest }: StageTarget,
+  target: StageTarget,
   action: (layout: string) => Promise<T>,
   place = CACHE_DIRECTORY,
 ): Promise<T> {
-  const layout = `${place}/os-${digest.slice(0, 16)}`
-  await runOrThrow(shell, 'sh', ['-c', UNPACK, path ?? '', layout], { timeoutMs: STAGE_MS })
+  const layout = layoutPath(target, place)
+  await runOrThrow(shell, 'sh', ['-c', UNPACK, target.path ?? '', layout], { timeoutMs: STAGE_MS })
   try {
     return await action(layout)
   } finally {

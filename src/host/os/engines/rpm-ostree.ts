@@ -1,26 +1,33 @@
 /**
  * Upgrades the OS with rpm-ostree or its wrapper `atomic host` (rpm-ostree: man, rust/src/daemon.rs). The new
  * deployment is finalised at shutdown and becomes the default. Trial boots require greenboot, which confirms a boot by
- * the checks in /etc/greenboot/check/required.d, such as muster's check.
+ * the checks in /etc/greenboot/check/required.d, such as config/boot-check.sh.
  */
 import * as z from 'zod'
 import { runOrThrow, type Shell, STAGE_MS } from '../shell.ts'
 import { type EngineTraits, NO_TRAITS, SlotError, type StageTarget } from '../slot-engine.ts'
-import { withLayout } from './oci-layout.ts'
+import { layoutPath, withLayout } from './oci-layout.ts'
 import { deploymentOf } from './ostree.ts'
+import { refusePendingChange, selectingNextBoot } from './pending-change.ts'
 import type { ArmedSlot, FallbackCause, SlotTool, ToolFacts } from './tool.ts'
 import { parseToolOutput } from './tool-output.ts'
 
-const statusSchema = z.object({
-  deployments: z.array(
-    z.object({
-      checksum: z.string(),
-      version: z.string().nullish(),
-      booted: z.boolean(),
-      staged: z.boolean().nullish(),
-    }),
-  ),
+const deploymentSchema = z.object({
+  checksum: z.string(),
+  /** The commit without layered packages. Absent if there are none. */
+  'base-checksum': z.string().nullish(),
+  version: z.string().nullish(),
+  booted: z.boolean(),
+  /** The REMOTE:BRANCH that the deployment follows. Absent if it comes from a container image. */
+  origin: z.string().nullish(),
+  'container-image-reference': z.string().nullish(),
 })
+type Deployment = z.infer<typeof deploymentSchema>
+/** An rpm-ostree subcommand and its operands. */
+type DeployCommand = readonly ['deploy' | 'rebase', ...string[]]
+
+const statusSchema = z.object({ deployments: z.array(deploymentSchema) })
+const COMMIT = /^[0-9a-f]{64}$/
 export const GREENBOOT = '/usr/libexec/greenboot/greenboot'
 const BYPASS = '--bypass-driver'
 const FINALIZE_FAILURE = '/boot/ostree/finalize-failure.stamp'
@@ -46,8 +53,7 @@ export class RpmOstreeTool implements SlotTool {
   }
 
   async facts(): Promise<ToolFacts> {
-    const text = await this.#run('status', '--json')
-    const { deployments } = parseToolOutput(this.name, text, statusSchema)
+    const deployments = await this.#deployments()
     return {
       booted: deployments.find(({ booted }) => booted)?.checksum ?? null,
       next: { slot: deployments[0]?.checksum ?? null, once: false },
@@ -61,26 +67,29 @@ export class RpmOstreeTool implements SlotTool {
   }
 
   async prefetch(target: StageTarget): Promise<void> {
-    if (target.ref !== null && this.#command.length === 1)
-      await this.#deploy(argsFor(target.ref, target.digest), '--download-only')
+    const command = await this.#commandFor(target)
+    if (command !== null && target.ref !== null && this.#command.length === 1)
+      await this.#deploy(command, '--download-only')
   }
 
   async stage(target: StageTarget): Promise<string | null> {
-    const { ref, digest, path } = target
-    if (ref === null && path === null) {
-      throw new SlotError(
-        'MUSTER_E_SLOT_UNSUPPORTED',
-        `${this.name} requires an upgrade target`,
-        'specify a version, a commit or an image',
+    const command = await this.#commandFor(target)
+    if (command !== null) {
+      const deploy = (): Promise<void> => this.#deploy(command)
+      await selectingNextBoot(this.#shell, this, () =>
+        target.ref === null ? withLayout(this.#shell, target, deploy) : deploy(),
       )
     }
-    if (ref !== null) await this.#deploy(argsFor(ref, digest))
-    else
-      await withLayout(this.#shell, target, (layout) =>
-        this.#deploy([`ostree-unverified-image:oci:${layout}`]),
-      )
+
     const { booted, next } = await this.facts()
     return next.slot === booted ? null : next.slot
+  }
+
+  async runs(target: StageTarget): Promise<boolean> {
+    const deployments = await this.#deployments()
+    const running = deployments.find(({ booted }) => booted)
+    // Rebasing to another name for the running commit adds a second deployment of that commit.
+    return deployments.some((each) => each.checksum === running?.checksum && isDeploymentOf(target, each))
   }
 
   rootOf(slot: string): Promise<string | null> {
@@ -101,15 +110,46 @@ export class RpmOstreeTool implements SlotTool {
     // If the old deployment is still running, just discard the pending new deployment. `rpm-ostree rollback` would
     // select the deployment before the running one.
     if (booted === from) await runOrThrow(this.#shell, 'rpm-ostree', ['cleanup', '--pending'])
-    else await this.#run('rollback')
+    else await selectingNextBoot(this.#shell, this, () => this.#run('rollback'))
+  }
+
+  /** Chooses the command that installs the target. Returns null if the container image is set to boot next already. */
+  async #commandFor(target: StageTarget): Promise<DeployCommand | null> {
+    const ref = referenceOf(target)
+    // rpm-ostree derives the new deployment from the first one, even if that has not been booted.
+    const [first] = await this.#deployments()
+    if (first?.booted === false) {
+      const discardCommand = 'rpm-ostree cleanup --pending'
+      await refusePendingChange(this.#shell, { slot: first.checksum, noun: 'deployment', discardCommand })
+    }
+
+    // `rebase` refuses the image or branch that the machine follows already.
+    const image = first?.['container-image-reference'] ?? null
+    if (ref.startsWith('ostree-')) return ref === image ? null : ['rebase', ref]
+    if (ref.includes(':')) {
+      // All machines in a rollout must install the same commit of the branch.
+      if (!COMMIT.test(target.digest)) return ['rebase', ref]
+      return ref === first?.origin ? ['deploy', target.digest] : ['rebase', ref, target.digest]
+    }
+
+    if (image === null) return ['deploy', ref]
+    // `deploy` would take the version or commit for the digest of a container image.
+    throw new SlotError(
+      'MUSTER_E_SLOT_UNSUPPORTED',
+      `ref:${ref} names a version of an OSTree branch, but this machine follows the container image ${image}`,
+      'specify an image instead, such as docker://quay.io/fedora/fedora-coreos:stable',
+    )
+  }
+
+  async #deployments(): Promise<readonly Deployment[]> {
+    return parseToolOutput(this.name, await this.#run('status', '--json'), statusSchema).deployments
   }
 
   /**
    * Stages an rpm-ostree deployment. Passes --bypass-driver if it is supported (since 2021.3), because rpm-ostree
    * otherwise refuses while an automatic updater such as Zincati manages the host.
    */
-  async #deploy(words: readonly [string, ...string[]], ...options: readonly string[]): Promise<void> {
-    const subcommand = subcommandFor(words[0])
+  async #deploy([subcommand, ...words]: DeployCommand, ...options: readonly string[]): Promise<void> {
     const knowsDrivers = (await this.#run(subcommand, '--help')).includes(BYPASS)
     await this.#run(subcommand, ...(knowsDrivers ? [BYPASS] : []), ...options, ...words)
   }
@@ -120,15 +160,22 @@ export class RpmOstreeTool implements SlotTool {
   }
 }
 
-/**
- * Returns the arguments that tell rpm-ostree what to install. A branch is followed by a commit hash, so that all
- * machines in a rollout install the same commit.
- */
-const argsFor = (ref: string, digest: string): readonly [string, ...string[]] =>
-  /^[\w.-]+:/.test(ref) && !ref.startsWith('ostree-') && /^[0-9a-f]{64}$/.test(digest) ? [ref, digest] : [ref]
+/** Returns the target in rpm-ostree's notation: a container image, REMOTE:BRANCH, a version or a commit. */
+function referenceOf(target: StageTarget): string {
+  if (target.ref !== null) return target.ref
+  if (target.path !== null) return `ostree-unverified-image:oci:${layoutPath(target)}`
+  throw new SlotError(
+    'MUSTER_E_SLOT_UNSUPPORTED',
+    'rpm-ostree requires an upgrade target',
+    'specify a version, a commit or an image',
+  )
+}
 
-/** Chooses `rebase` for a container image or REMOTE:BRANCH, and `deploy` for a version or a commit. */
-const subcommandFor = (ref: string): string => (ref.includes(':') ? 'rebase' : 'deploy')
+function isDeploymentOf(target: StageTarget, deployment: Deployment): boolean {
+  const commit = deployment['base-checksum'] ?? deployment.checksum
+  const names = [commit, deployment.version, deployment['container-image-reference']]
+  return commit === target.digest || names.includes(referenceOf(target))
+}
 
 /**
  * Explains why a staged OSTree deployment did not boot. If the deployment no longer exists, the machine lost power,

@@ -90,13 +90,21 @@ export class OstreeFake extends Deployments {
   }
 }
 
+const BRANCH = 'fedora:stable'
+
 export class RpmOstreeFake extends Deployments {
+  /** Whether the versions are container images, or commits of the branch that the machine follows. */
+  source: 'image' | 'branch'
+  /** The branch or container image of each deployment. */
+  readonly #origins = new Map([[named('v1'), BRANCH]])
+  #isConnected = true
   readonly #command: readonly [string, ...string[]]
   readonly programs: Readonly<Record<string, ToolFake>>
 
   constructor(command: readonly [string, ...string[]] = ['rpm-ostree']) {
     super()
     this.#command = command
+    this.source = command.length === 1 ? 'image' : 'branch'
     this.files.set(GREENBOOT, '')
     this.programs = {
       'rpm-ostree': (args) => this.#run(args),
@@ -107,7 +115,6 @@ export class RpmOstreeFake extends Deployments {
   #run([subcommand, ...args]: readonly string[]): string | ReturnType<ToolFake> {
     // On Fedora CoreOS, Zincati is the update driver. Atomic Host predates update drivers.
     const hasDriver = this.#command.length === 1
-    const ref = args.at(-1) ?? ''
     if (subcommand === 'deploy' || subcommand === 'rebase') {
       const isBypassing = args.includes('--bypass-driver')
       if (args.includes('--help')) return hasDriver ? '  --bypass-driver  Force a deploy\n' : 'Usage:\n'
@@ -116,35 +123,67 @@ export class RpmOstreeFake extends Deployments {
         return failedWith('error: Updates and deployments are driven by Zincati (zincati.service)')
       }
     }
-    if (args.includes('--download-only')) return ''
     switch (subcommand) {
       case 'status':
         return JSON.stringify({
-          deployments: this.shown().map((checksum) => ({
+          deployments: [...(this.staged === null ? [] : [this.staged]), ...this.order].map((checksum, i) => ({
             checksum,
             version: this.versionOf(checksum),
-            booted: checksum === this.booted,
-            staged: checksum === this.staged,
-            origin: 'fedora:stable',
+            booted: checksum === this.booted && (i > 0 || this.staged === null),
+            staged: i === 0 && this.staged !== null,
+            [this.#isImage(checksum) ? 'container-image-reference' : 'origin']: this.#origins.get(checksum),
           })),
           transaction: null,
         })
       case 'rebase':
       case 'deploy':
-        this.staged = /^[0-9a-f]{64}$/.test(ref) ? ref : this.commitOf(ref)
+        return this.#deploy(subcommand, args)
+      case 'kargs':
+        this.staged = this.booted
         return ''
       case 'cleanup':
         this.staged = null
         return ''
       case 'rollback':
-        return this.swap()
+        return this.staged === null
+          ? this.swap()
+          : failedWith('error: Staged deployment (remove with cleanup -p)')
       default:
         return failedWith('unknown')
     }
   }
 
+  #deploy(subcommand: 'deploy' | 'rebase', args: readonly string[]): ReturnType<ToolFake> {
+    const words = args.filter((word) => !word.startsWith('--'))
+    const [first = ''] = this.shown()
+    const oldOrigin = this.#origins.get(first) ?? ''
+    const origin = subcommand === 'rebase' ? (words[0] ?? '') : oldOrigin
+    if (subcommand === 'rebase' && origin === oldOrigin)
+      return failedWith('error: Old and new refs are equal')
+    if (subcommand === 'deploy' && this.#isImage(first)) return failedWith('error: invalid reference format')
+    if (!this.#isConnected) return failedWith('error: Could not connect to server')
+    if (args.includes('--download-only')) return ''
+
+    const wanted = words.at(-1) ?? ''
+    const commit = /^[0-9a-f]{64}$/.test(wanted) ? wanted : this.commitOf(wanted)
+    if (subcommand === 'deploy' && commit === first) return 'No change.\n'
+    this.staged = commit
+    this.#origins.set(commit, origin)
+    return ''
+  }
+
+  #isImage(checksum: string): boolean {
+    return this.#origins.get(checksum)?.startsWith('ostree-') === true
+  }
+
+  async disconnect(): Promise<StageTarget> {
+    this.#isConnected = false
+    return this.target('v2')
+  }
+
   target(version: Version): StageTarget {
-    return by(version === 'v3' ? 'v3' : `ostree-unverified-registry:quay.io/os:${version}`, version)
+    if (this.source === 'branch') return { ...by(BRANCH, version), digest: named(version) }
+    return by(`ostree-unverified-registry:quay.io/os:${version}`, version)
   }
 
   protected tool(shell: Shell): Promise<SlotTool> {
