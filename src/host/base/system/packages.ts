@@ -7,6 +7,8 @@ interface PackageManager {
   /** Matches the distribution's IDs. The first matching package manager applies. */
   readonly ids: RegExp
   readonly install: string
+  /** Whether installed packages appear only after a reboot. */
+  readonly needsReboot?: true
   /** The packages whose names differ from Debian's. */
   readonly names: Readonly<Record<string, string>>
 }
@@ -19,7 +21,7 @@ const MANAGERS: readonly PackageManager[] = [
     install: 'dnf install',
     names: { iproute2: 'iproute', 'etcd-server': 'etcd', 'etcd-client': 'etcd', iptables: 'iptables-nft' },
   },
-  { ids: /micro/, install: 'transactional-update pkg install', names: SUSE_NAMES },
+  { ids: /micro/, install: 'transactional-update pkg install', needsReboot: true, names: SUSE_NAMES },
   { ids: /suse/, install: 'zypper install', names: SUSE_NAMES },
   { ids: /alpine/, install: 'apk add', names: { 'etcd-server': 'etcd', 'etcd-client': 'etcd-ctl' } },
   {
@@ -47,7 +49,7 @@ export function installHint(packages: readonly string[], root = '/'): string {
     return `add ${names.join(', ')} to the OS image`
   if (manager === undefined) return `install ${names.join(', ')}`
 
-  const command = `run \`${manager.install} ${names.join(' ')}\``
+  const command = `run \`${manager.install} ${names.join(' ')}\`${manager.needsReboot ? ' and reboot' : ''}`
   return names.includes('restic') && /rhel|centos/.test(ids)
     ? `enable EPEL, which has restic, and ${command}`
     : command

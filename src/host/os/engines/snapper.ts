@@ -1,14 +1,15 @@
 /**
  * Upgrades MicroOS and SLE Micro with transactional-update (transactional-update: man; snapper: cmd-list.cc;
  * health-checker). An update creates a btrfs snapshot that boots next. health-checker then confirms or rolls back the
- * snapshot, based on plugins such as muster's (/usr/local/libexec/health-checker).
+ * snapshot, based on plugins such as config/boot-check.sh.
  */
 import * as z from 'zod'
 import { compareText } from '../../../core/base/ids.ts'
 import type { ImageOrigin } from '../../../core/plan/os.ts'
 import { sha256Hex } from '../../base/files/checksum.ts'
-import { runOrThrow, type Shell, STAGE_MS } from '../shell.ts'
+import { runOrThrow, type Shell, STAGE_MS, toolError } from '../shell.ts'
 import { type EngineTraits, NO_TRAITS, SlotError, type StageTarget } from '../slot-engine.ts'
+import { refusePendingChange, selectingNextBoot } from './pending-change.ts'
 import type { ArmedSlot, FallbackCause, SlotTool, ToolFacts } from './tool.ts'
 import { parseToolOutput } from './tool-output.ts'
 
@@ -24,12 +25,20 @@ const listSchema = z.record(
   ),
 )
 const REPOSITORY = /<repo\b[^>]*? alias="([^"/]+)"[^>]*>\s*(?:<url>([^<]*))?/g
+const ZYPPER_ERROR = /<message type="error">([^<]*)/g
+const QUOTE_MAX = 400
 /** Matches the URLs of local zypper repositories, whose metadata differs between machines even for equal packages. */
 const LOCAL = /^(?:dir|file|iso|cd|dvd|hd):/
 /** zypper's cache of repository indexes, which all snapshots share. */
 const INDEX_CACHE = '/var/cache/zypp/raw'
 /** The transactional-update commands that install the newest packages from the repositories. */
 const COMMANDS: ReadonlySet<string> = new Set(['dup', 'up', 'patch'])
+/** transactional-update prints no progress when a service runs it, but always writes this log. */
+const LOG = '/var/log/transactional-update.log'
+const NO_UPDATES = 'zypper: nothing to update'
+/** The first major version of transactional-update that has `apply-oci`. */
+const IMAGES_SINCE = 5
+const SLOTS_MAX = 16
 const sumOf = (parts: readonly string[]): string => sha256Hex(JSON.stringify(parts)).slice(0, 12)
 const HEALTH_CHECKER = '/usr/sbin/health-checker'
 const STATE = '/var/lib/misc/health-check.state'
@@ -48,6 +57,8 @@ export class SnapperTool implements SlotTool {
   readonly declares: EngineTraits
   readonly #shell: Shell
   readonly #arch: string
+  /** The digest of the target for which transactional-update last found no package to update. */
+  #upToDate: string | null = null
 
   private constructor(shell: Shell, confirmsItself: boolean, arch: string) {
     this.#shell = shell
@@ -60,14 +71,17 @@ export class SnapperTool implements SlotTool {
   }
 
   async facts(): Promise<ToolFacts> {
-    const text = await runOrThrow(this.#shell, 'snapper', ['--jsonout', 'list'])
+    // To report the used space, snapper would rescan the btrfs quotas at every call.
+    const text = await runOrThrow(this.#shell, 'snapper', ['--jsonout', 'list', '--disable-used-space'])
     const { root = [] } = parseToolOutput('snapper', text, listSchema)
     // Skip snapshot 0, which is snapper's placeholder for the running system.
     const snapshots = root.filter(({ number }) => number > 0)
+    const isInUse = (snapshot: (typeof snapshots)[number]): boolean => snapshot.active || snapshot.default
+    const listed = [...snapshots.filter((each) => !isInUse(each)), ...snapshots.filter(isInUse)]
     return {
       booted: snapshots.find(({ active }) => active)?.number.toString() ?? null,
       next: { slot: snapshots.find((each) => each.default)?.number.toString() ?? null, once: false },
-      slots: snapshots.slice(-16).map(({ number }) => ({
+      slots: listed.slice(-SLOTS_MAX).map(({ number }) => ({
         slot: String(number),
         digest: null,
         version: null,
@@ -76,21 +90,83 @@ export class SnapperTool implements SlotTool {
     }
   }
 
-  async stage({ ref }: StageTarget): Promise<string | null> {
-    if (ref === null) {
+  async prefetch(target: StageTarget): Promise<void> {
+    const ref = referenceOf(target)
+    const { booted, next } = await this.facts()
+    if (next.slot !== null && next.slot !== booted) {
+      const discardCommand = 'transactional-update rollback'
+      await refusePendingChange(this.#shell, { slot: next.slot, noun: 'snapshot', discardCommand })
+    }
+
+    await (COMMANDS.has(ref) ? this.#refreshRepositories(ref) : this.#requireImageSupport())
+  }
+
+  async stage(target: StageTarget): Promise<string | null> {
+    await this.prefetch(target)
+    const ref = referenceOf(target)
+    const args = ['--non-interactive', ...(COMMANDS.has(ref) ? [ref] : ['apply-oci', '--image', ref])]
+    return await selectingNextBoot(this.#shell, this, async () => {
+      const before = await this.facts()
+      const oldLog = (await this.#shell.read(LOG)) ?? ''
+      const result = await this.#shell.run('transactional-update', args, { timeoutMs: STAGE_MS })
+      if (result.exitCode !== 0) throw toolError('transactional-update', args, result)
+      const { booted, next } = await this.facts()
+      if (next.slot !== before.next.slot) return next.slot
+
+      // transactional-update also exits with 0 if it has discarded the snapshot because it could not close it.
+      const log = ((await this.#shell.read(LOG)) ?? '').slice(oldLog.length)
+      if (!log.includes(NO_UPDATES)) throw snapshotDiscarded(result.stderr)
+      // An earlier attempt may have left another snapshot as the default.
+      if (next.slot !== booted) await this.#makeDefault(booted)
+      this.#upToDate = target.digest
+      return null
+    })
+  }
+
+  async runs({ digest }: StageTarget): Promise<boolean> {
+    return this.#upToDate === digest
+  }
+
+  /**
+   * Downloads the index of every repository. `up` and `patch` skip an unreachable repository and succeed, and all
+   * commands trust an index that is a few minutes old.
+   */
+  async #refreshRepositories(command: string): Promise<void> {
+    const args = ['--xmlout', '--non-interactive', '--no-cd', 'refresh']
+    const { exitCode, stdout } = await this.#shell.run('zypper', args, { timeoutMs: STAGE_MS })
+    if (exitCode === 0) return
+    // A new signing key can be imported only into a snapshot. `dup` does so if configured to, and fails otherwise.
+    const hasNewKey = stdout.includes('<gpgkey-info>')
+    if (hasNewKey && command === 'dup') return
+
+    const errors = Array.from(stdout.matchAll(ZYPPER_ERROR), ([, text = '']) =>
+      text.replaceAll('&apos;', "'"),
+    )
+    throw new SlotError(
+      'MUSTER_E_SLOT_SOURCE',
+      `zypper cannot refresh the package repositories: ${oneLine(errors.join(' ')).slice(0, QUOTE_MAX)}`,
+      hasNewKey
+        ? 'accept the new signing key with `transactional-update run zypper refresh`, and reboot this machine'
+        : 'run `zypper refresh` on this machine, and repair or disable the repository that fails',
+    )
+  }
+
+  async #requireImageSupport(): Promise<void> {
+    const version = oneLine(await runOrThrow(this.#shell, 'transactional-update', ['--version']))
+    if (Number(/\d+/.exec(version)?.[0]) < IMAGES_SINCE) {
       throw new SlotError(
         'MUSTER_E_SLOT_UNSUPPORTED',
-        'transactional-update requires an upgrade target: dup, up, patch or an image',
-        'for example, run `muster upgrade ref:dup`',
+        `${version} cannot install a container image, which requires version ${IMAGES_SINCE}.0`,
+        'upgrade from the package repositories instead, with `muster upgrade ref:dup` or `ref:up`',
       )
     }
-    const args = COMMANDS.has(ref) ? [ref] : ['apply-oci', '--image', ref]
-    await runOrThrow(this.#shell, 'transactional-update', ['--non-interactive', ...args], {
-      timeoutMs: STAGE_MS,
-    })
-    const { booted, next } = await this.facts()
-    // If there were no package updates, transactional-update keeps the running snapshot as the default. Return null.
-    return next.slot === booted ? null : next.slot
+    if (!(await this.#shell.has('podman'))) {
+      throw new SlotError(
+        'MUSTER_E_SLOT_UNSUPPORTED',
+        'transactional-update needs podman to install a container image',
+        'run `transactional-update pkg install podman`, and reboot this machine',
+      )
+    }
   }
 
   async rootOf(slot: string): Promise<string> {
@@ -135,9 +211,31 @@ export class SnapperTool implements SlotTool {
     // Skip the rollback if the previous btrfs snapshot is already the default, because snapper treats that as an error
     // (snapper: cmd-rollback.cc).
     if (from === null || (await this.facts()).next.slot !== from)
-      await runOrThrow(this.#shell, 'transactional-update', ['rollback', from ?? 'last'], {
-        timeoutMs: STAGE_MS,
-      })
+      await selectingNextBoot(this.#shell, this, () => this.#makeDefault(from))
     if (this.declares.confirmsItself) await runOrThrow(this.#shell, 'sh', ['-c', MARK_WORKING, STATE])
   }
+
+  async #makeDefault(slot: string | null): Promise<void> {
+    await runOrThrow(this.#shell, 'transactional-update', ['rollback', slot ?? 'last'], {
+      timeoutMs: STAGE_MS,
+    })
+  }
 }
+
+function referenceOf({ ref }: StageTarget): string {
+  if (ref !== null) return ref
+  throw new SlotError(
+    'MUSTER_E_SLOT_UNSUPPORTED',
+    'transactional-update requires an upgrade target: dup, up, patch or an image',
+    'for example, run `muster upgrade ref:dup`',
+  )
+}
+
+const oneLine = (text: string): string => text.trim().replace(/\s+/g, ' ')
+
+const snapshotDiscarded = (stderr: string): SlotError =>
+  new SlotError(
+    'MUSTER_E_SLOT_ADAPTER',
+    `transactional-update reported success, but kept no new snapshot: ${oneLine(stderr).slice(-QUOTE_MAX)}`,
+    `see ${LOG} on this machine; the running system is unchanged`,
+  )

@@ -94,7 +94,7 @@ it.each([
   ['ID=raspbian\nID_LIKE=debian', 'run `apt-get install iproute2`'],
   ['ID="rocky"\nID_LIKE="rhel centos fedora"', 'run `dnf install iproute`'],
   ['ID="opensuse-leap"', 'run `zypper install iproute2`'],
-  ['ID="opensuse-microos"\nID_LIKE="suse"', 'run `transactional-update pkg install iproute2`'],
+  ['ID="opensuse-microos"\nID_LIKE="suse"', 'run `transactional-update pkg install iproute2` and reboot'],
   ['ID=manjaro\nID_LIKE=arch', 'run `pacman -S iproute2`'],
   ['ID=nixos', 'install iproute2'],
 ])('the installation hint for the os-release %j is %j', (system, hint) => {

@@ -7,14 +7,12 @@ import { KairosAgentTool } from '../../../../src/host/os/engines/kairos-agent.ts
 import { RaucTool } from '../../../../src/host/os/engines/rauc.ts'
 import { RosTool } from '../../../../src/host/os/engines/ros.ts'
 import { SnapTool } from '../../../../src/host/os/engines/snap.ts'
-import { SnapperTool } from '../../../../src/host/os/engines/snapper.ts'
 import { TalosTool } from '../../../../src/host/os/engines/talos.ts'
 import type { SlotTool } from '../../../../src/host/os/engines/tool.ts'
 import type { Shell } from '../../../../src/host/os/shell.ts'
 import type { StageTarget } from '../../../../src/host/os/slot-engine.ts'
 import type { Version } from '../slot-engine.ts'
 import { by, FakeOs, failedWith, named, type ToolFake } from './fake.ts'
-import { FakeSnapshots, type Snapshots } from './snapshots.ts'
 
 export class RaucFake extends FakeOs {
   readonly #slots = [
@@ -104,101 +102,6 @@ export class RaucFake extends FakeOs {
     slot.installed = `2026-02-01T00:00:0${this.#clock}Z`
     slot.status = 'bad'
     return this.#isArming ? this.#mark(slot.name) : ''
-  }
-}
-
-export class SnapperFake extends FakeOs {
-  readonly #snapshots: Snapshots
-  /** The OS version for each snapshot number. */
-  readonly #versions = new Map([[1, 'v1']])
-  #active = 1
-  #lastWorking = 1
-  /** The last working snapshot, as in health-checker's state file. */
-  #working = 1
-  #chosen = 1
-  arch = 'x64'
-  /** Whether a check of the health-checker service fails at every boot. */
-  failsHealthCheck = false
-  /** The URL of an additional package repository, or null if there is none. */
-  own: string | null = null
-
-  constructor(snapshots: Snapshots = new FakeSnapshots()) {
-    super()
-    this.#snapshots = snapshots
-    this.offer('the first index')
-    this.#noteWorking(1)
-  }
-
-  /** Publishes new packages in the repository. */
-  offer(index: string): void {
-    this.files.set('/var/cache/zypp/raw/repo-oss/repodata/repomd.xml', index)
-    this.files.set('/var/cache/zypp/raw/own/repodata/repomd.xml', 'the index of its own')
-  }
-
-  readonly programs: Readonly<Record<string, ToolFake>> = {
-    snapper: (args) => this.#snapshots.snapper(args),
-    'transactional-update': (args) => {
-      if (args[0] === 'rollback')
-        return this.#rollback(args[1] === 'last' ? this.#lastWorking : Number(args[1]))
-      this.#lastWorking = this.#active
-      this.#versions.set(this.#snapshots.add(), args.at(-1)?.split(':').at(-1) ?? '')
-      return ''
-    },
-    '/usr/sbin/health-checker': () => '',
-    sh: ([, , path]) => {
-      if (path === '/var/lib/misc/health-check.state') this.#noteWorking(this.#chosen)
-      return ''
-    },
-    zypper: () => {
-      const repos = [
-        ['repo-oss', 'http://download.opensuse.org/tumbleweed/repo/oss/'],
-        ...(this.own === null ? [] : [['own', this.own]]),
-      ].map(
-        ([alias, url]) =>
-          `<repo alias="${alias}" name="Main" type="rpm-md" priority="99" enabled="1">\n<url>${url}</url>\n</repo>`,
-      )
-      return `<stream>\n<repo-list>\n${repos.join('\n')}\n</repo-list>\n</stream>`
-    },
-  }
-
-  target(version: Version): StageTarget {
-    return by(`registry.opensuse.org/os:${version}`, version)
-  }
-
-  override async remove(): Promise<void> {
-    this.#snapshots.remove()
-    await super.remove()
-  }
-
-  protected start(): string {
-    this.#active = this.#snapshots.boot()
-    const isHealthy = this.#versions.get(this.#active) !== 'dies' && !this.failsHealthCheck
-    if (isHealthy) this.#noteWorking(this.#active)
-    else if (this.#working !== this.#active) {
-      this.#rollback(this.#working)
-      this.#active = this.#snapshots.boot()
-    }
-    return this.#versions.get(this.#active) ?? ''
-  }
-
-  /** Records the working snapshot, as health-checker does after a healthy boot. The first number is the btrfs ID. */
-  #noteWorking(number: number): void {
-    this.#working = number
-    this.files.set(
-      '/var/lib/misc/health-check.state',
-      `LAST_WORKING_BTRFS_ID=${257 + number}\nLAST_WORKING_SNAPSHOT=@/.snapshots/${number}/snapshot\n`,
-    )
-  }
-
-  protected tool(shell: Shell): Promise<SlotTool> {
-    return SnapperTool.start(shell, this.arch)
-  }
-
-  #rollback(number: number): ReturnType<ToolFake> {
-    const output = this.#snapshots.snapper(['rollback', String(number)])
-    const isDone = typeof output === 'string' || output.exitCode === 0
-    if (isDone) this.#chosen = number
-    return isDone ? '' : failedWith(`${output.stderr}ERROR: Rollback to snapshot ${number} failed!\n`)
   }
 }
 

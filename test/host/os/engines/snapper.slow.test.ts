@@ -1,14 +1,14 @@
 /**
  * Uses fake snapshots, and also real ones if the kernel has btrfs and snapper is installed or set in SNAPPER_BIN.
- * transactional-update is always a fake.
+ * transactional-update is a fake here, and real in microos.slow.test.ts.
  */
 
 import { readFileSync } from 'node:fs'
 import { describe, expect, it, onTestFinished } from 'vitest'
 import { leaveOut } from '../../../left-out.ts'
 import { slotContract } from '../slot-engine.ts'
-import { SnapperFake } from './fakes.ts'
 import { installedProgram, realProgram } from './real.ts'
+import { SnapperFake } from './snapper-fake.ts'
 import { FakeSnapshots, RealSnapshots, type Snapshots } from './snapshots.ts'
 
 const hasBtrfs = /\bbtrfs$/m.test(readFileSync('/proc/filesystems', 'utf8'))

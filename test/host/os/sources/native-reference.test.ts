@@ -9,9 +9,10 @@ import { type OfferOptions, offerImage } from '../../../../src/host/os/sources/i
 import { checkNativeReference } from '../../../../src/host/os/sources/native-reference.ts'
 import { BootcFake, OstreeFake, RpmOstreeFake } from '../engines/deployments.ts'
 import type { FakeOs } from '../engines/fake.ts'
-import { KairosAgentFake, RosFake, SnapFake, SnapperFake, TalosFake } from '../engines/fakes.ts'
+import { KairosAgentFake, RosFake, SnapFake, TalosFake } from '../engines/fakes.ts'
 import { FlatcarFake } from '../engines/flatcar-fake.ts'
 import { K3osFake } from '../engines/k3os-fake.ts'
+import { SnapperFake } from '../engines/snapper-fake.ts'
 import { newSigner } from '../images/signer.ts'
 import { noConversions } from './no-peers.ts'
 
@@ -121,14 +122,17 @@ it('an OS upgrade to an OSTree branch installs the commit that was current when 
   await machine.remove()
 })
 
-it('an OS upgrade to an rpm-ostree branch passes the pinned commit to `rpm-ostree rebase`', async () => {
+it.each([
+  ['another rpm-ostree branch', 'fedora:next', 'rebase --bypass-driver fedora:next'],
+  ['the rpm-ostree branch that the machine follows', 'fedora:stable', 'deploy --bypass-driver'],
+])('an OS upgrade to %s installs the pinned commit', async (_, branch, command) => {
   const machine = new RpmOstreeFake()
   const pin = async (reference: string) => `${reference}@${COMMIT}`
-  const target = osReleaseSchema.parse(await offer('ref:fedora:stable', 'rpm-ostree', { pin }))
-  expect(target.images).toMatchObject([{ digest: COMMIT, source: 'ref:fedora:stable' }])
+  const target = osReleaseSchema.parse(await offer(`ref:${branch}`, 'rpm-ostree', { pin }))
+  expect(target.images).toMatchObject([{ digest: COMMIT, source: `ref:${branch}` }])
   const engine = await machine.engine()
   await engine.stage(await fetchForSystem(target, 'rpm-ostree', fetching))
-  expect(machine.called).toContain(`rpm-ostree rebase --bypass-driver fedora:stable ${COMMIT}`)
+  expect(machine.called).toContain(`rpm-ostree ${command} ${COMMIT}`)
   await engine.arm({ attempt: 1, digest: COMMIT })
   expect(await machine.boot()).toBe('v2')
   await machine.remove()
