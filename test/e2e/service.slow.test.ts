@@ -72,14 +72,16 @@ it('the packaged systemd unit starts muster after cloud-init', async () => {
   expect(await shipped()).toMatch(/^After=cloud-init\.service cloud-init-network\.service$/m)
 })
 
-it('the manual’s installation command for systems with a read-only /usr creates a systemd unit that starts /opt/bin/muster', async () => {
+it('the manual’s installation command for systems with a read-only /usr creates a systemd unit that finds muster and other programs in /opt/bin', async () => {
   const opt = join(directory, 'opt')
   mkdirSync(join(opt, 'lib/systemd/system'), { recursive: true })
   writeFileSync(join(opt, 'lib/systemd/system/muster.service'), await shipped())
   const made = join(directory, 'muster.service')
   const [line = ''] =
-    /^sed .*muster\.service$/m.exec(readFileSync(join(ROOT, 'docs/installing.md'), 'utf8')) ?? []
+    /(?<=^ +)sed .*muster\.service$/m.exec(readFileSync(join(ROOT, 'docs/installing.md'), 'utf8')) ?? []
   const here = line.replace(' /opt/', ` ${opt}/`).replace('/etc/systemd/system/muster.service', made)
   await execa('sh', ['-c', here])
-  expect(readFileSync(made, 'utf8')).toMatch(/^ExecStart=\/opt\/bin\/muster up$/m)
+  expect(readFileSync(made, 'utf8')).toMatch(
+    /^ExecStart=\/usr\/bin\/env PATH=\/opt\/bin:\$\{PATH\} muster up$/m,
+  )
 })

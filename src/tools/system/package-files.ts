@@ -73,6 +73,7 @@ export function packageFiles(root: string): PackageFile[] {
     // systemd applies the first preset that matches a unit, so the prefix 00 overrides a distribution's `enable *`.
     copy('config/muster.preset', 'lib/systemd/system-preset/00-muster.preset'),
     copy('config/muster.initd', 'share/muster/muster.initd', 0o755),
+    copy('config/boot-check.sh', 'share/muster/boot-check.sh', 0o755),
     ...system,
     ...found(PAGES).map((file) => copy(file, `share/doc/muster/${file}`)),
     copy(`dist/${basename(LICENCES_PLACE)}`, LICENCES_PLACE),

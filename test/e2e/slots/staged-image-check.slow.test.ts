@@ -88,6 +88,12 @@ it.each<[string, string | null, boolean, RegExp]>([
   expect(await check(rootWith(script, isStarted))).toMatch(why)
 })
 
+it('an OS image is rejected if muster is installed in /opt and cannot run in the image', async () => {
+  const root = rootWith(null)
+  putFile(join(root, 'opt/bin/muster'), '#!/bin/sh\nexit 1\n', 0o755)
+  expect(await check(root)).toMatch(/its muster does not start/)
+})
+
 it('an OS image is rejected if the muster release in the image is too old for the cluster’s format level', async () => {
   const printing = (json: string): string => rootWith(`[ "$1" != version ] || echo '${json}'`)
   expect(await check(printing('{"version": "0.2.0"}'))).toBeNull()

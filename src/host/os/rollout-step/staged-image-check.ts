@@ -21,7 +21,7 @@ import { type SlotEngine, SlotError } from '../slot-engine.ts'
 
 /** A shell script that checks a system's muster installation, and prints a keyword and details for each finding. */
 const CHECK_SCRIPT = `
-export PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin
+export PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin:/opt/bin
 [ -z "$1" ] || command -v "$1" >/dev/null || echo toolless
 command -v muster >/dev/null || { echo missing; exit 0; }
 [ ! -d /run/muster-disk ] || [ -x /usr/lib/muster/disk ] || echo shut

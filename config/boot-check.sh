@@ -1,0 +1,12 @@
+#!/bin/sh
+# A check for openSUSE's health-checker and for greenboot (see docs/installing.md). It fails if muster cannot run in a
+# newly upgraded system, so that the machine falls back. If muster can run, it judges the new system itself.
+
+# health-checker also calls its plugins to stop their services.
+[ "${1-}" != stop ] || exit 0
+
+# Pass unless an upgrade is unconfirmed. On other boots, a failed check would only take the machine out of service.
+grep -qs '"armed": {' /var/lib/muster/os/slots.json || exit 0
+
+PATH=$PATH:/usr/local/bin:/opt/bin
+systemctl is-enabled muster.service && muster version
