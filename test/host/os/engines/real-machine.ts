@@ -22,6 +22,8 @@ export interface BootScripts {
   readonly mountRoot?: string
   /** Runs inside the machine before the boot completes. It may leave daemons running in the background. */
   readonly init?: string
+  /** Runs after `init` as process 1. It must print `booted`, and end when its stdin is closed. */
+  readonly firstProcess?: string
 }
 
 const ENV = { PATH: '/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin', HOME: '/root' }
@@ -92,6 +94,10 @@ export class RealMachine {
     has: async (program) => (await this.shell.run('sh', ['-c', 'command -v "$0"', program])).exitCode === 0,
   }
 
+  get isRunning(): boolean {
+    return this.#running?.exitCode === null && this.#running.signalCode === null
+  }
+
   /** Runs a script inside the machine, and returns its stdout. Throws if a command fails. */
   sh(script: string, ...args: readonly string[]): Promise<string> {
     return runOrThrow(this.shell, 'sh', ['-ec', script, ...args], { timeoutMs: STAGE_MS })
@@ -108,7 +114,7 @@ export class RealMachine {
   }
 
   /** Boots the machine. If it is running, its processes are killed first. */
-  async start({ mountRoot = OVERLAY, init = '' }: BootScripts = {}): Promise<void> {
+  async start({ mountRoot = OVERLAY, init = '', firstProcess = STAY_UP }: BootScripts = {}): Promise<void> {
     await this.stop()
     const logPath = join(this.directory, 'boot.log')
     const log = openSync(logPath, 'w')
@@ -121,7 +127,7 @@ export class RealMachine {
         LAB: this.directory,
         ROOT: join(this.directory, 'root'),
         DISKS: this.#disks.map((device) => device.replace('/dev/', '')).join(' '),
-        INIT: `{\n:\n${init}\n} </dev/null >&2\n${STAY_UP}`,
+        INIT: `{\n:\n${init}\n} </dev/null >&2\n${firstProcess}`,
       },
     })
     closeSync(log)
