@@ -97,7 +97,7 @@ export const compare = (
   mapChecks((check) => {
     const [before, after] = [outcomeBefore(baseline, check), outcomes[check]]
     if (after.state === 'passed') return after
-    if (before.state === 'failed') return skipped('failed before the change too')
+    if (before.state === 'failed') return skipped(`failed before the change too${causeOf(check, before)}`)
     if (before.state === 'skipped') return before
     if (after.state === 'skipped') return after
     if (before.state === 'passed') return failed(after.reason)
@@ -105,6 +105,13 @@ export const compare = (
       ? unknown(`unknown before the change: ${before.reason}`)
       : failed(`${after.reason}; its result before the change is unknown`)
   })
+
+/** The length of a quoted cause, which leaves room in the report for the names of all skipped checks. */
+const CAUSE_MAX = 170
+
+/** Says why no test pod ran, for example because an admission policy refused it. Most other checks depend on that pod. */
+const causeOf = (check: Check, { reason }: Outcome): string =>
+  check === 'pod' ? `: ${reason.slice(-CAUSE_MAX)}` : ''
 
 const PREREQUISITES = {
   gateway: 'a default gateway, because of the change or because the router is down',

@@ -222,7 +222,7 @@ describe('a machine’s health check after a rollout step', () => {
   test.each([
     [
       'the serving checks that already failed before the step',
-      'pod, service, cross-node, packet-size, dns, same-node, inbound, egress (failed before the change too)',
+      'pod (failed before the change too: a new pod does not start: no runc); service, cross-node, packet-size, dns, same-node, inbound, egress (failed before the change too)',
       NO_PODS,
       NO_PODS,
     ],
