@@ -39,7 +39,9 @@ export function nodeReport(view: StateAt, plan: Plan, id: NodeId): NodeReport | 
 
 export function stageText(view: StateAt, plan: Plan, id: NodeId): string {
   const report = nodeReport(view, plan, id)
-  return report === undefined ? 'its daemon has just started' : stageWord(report.stage, report.unready)
+  return report === undefined
+    ? 'it has not reported to the leader yet'
+    : stageWord(report.stage, report.unready)
 }
 
 /** Whether a rollout should wait for this node instead of skipping it: the node is alive and needs no manual repair. */
