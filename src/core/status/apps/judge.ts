@@ -62,7 +62,7 @@ function healthFromPods(workload: Workload, index: WorkloadIndex, wallMs: number
   }
   if (isUp(app) || index.read.placement === null) return app
   const reasons = pods.flatMap((pod) => reasonOf(pod, workload, index, wallMs) ?? [])
-  if (failure !== null) reasons.push({ cause: 'stuck', text: failure })
+  if (failure !== null) reasons.push({ cause: 'stuck', text: withQuotaHint(failure, pods) })
   const [first] = reasons.sort((a, b) => CAUSES.indexOf(a.cause) - CAUSES.indexOf(b.cause))
   const has = (...causes: Reason['cause'][]): boolean => reasons.some(({ cause }) => causes.includes(cause))
   const why = first?.text ?? (pods.length === 0 ? 'it has no pods yet' : 'not all of its pods exist yet')
@@ -73,6 +73,15 @@ function healthFromPods(workload: Workload, index: WorkloadIndex, wallMs: number
     isStarting: !has('lost', 'left-behind') && (isNew || !has('stuck')),
     ...(app.ready === 0 && pods.length > 0 && { downMs: Math.max(0, wallMs - lastServedAt(pods, index)) }),
   }
+}
+
+/** A detached pod counts against the quota, so it can block its own replacement. */
+function withQuotaHint(failure: string, pods: readonly AppPod[]): string {
+  const detached = pods.find(({ isDetached }) => isDetached)
+  const quota = /exceeded quota: ([\w.-]+)/.exec(failure)?.[1]
+  if (detached === undefined || quota === undefined) return failure
+  const { namespace, name, machine } = detached
+  return `its old pod on ${machine} uses up the ResourceQuota ${quota}: raise the quota, or run \`kubectl -n ${namespace} delete pod --force ${name}\``
 }
 
 const lastServedAt = (pods: readonly AppPod[], { unreachable }: WorkloadIndex): number =>
@@ -119,9 +128,10 @@ function reasonOf(pod: AppPod, workload: Workload, index: WorkloadIndex, wallMs:
   const error = pod.machine === null ? null : machineError(pod.machine, index)
   if (error !== null) {
     const text = `on ${pod.machine}, which ${error}${evictionText(pod, kind, index, wallMs)}`
-    // A Deployment has already created a replacement for a terminating pod on a failed machine. Rank the old pod's
-    // problem low (`left-behind`), so that the status explains why the replacement is not ready.
-    return { cause: pod.isLeaving && kind === 'Deployment' ? 'left-behind' : 'lost', text }
+    // A Deployment already replaces a terminating or detached pod on a failed machine. Rank the old pod's problem low
+    // (`left-behind`), so that the status explains why the replacement is not ready.
+    const isReplaced = kind === 'Deployment' && (pod.isLeaving || pod.isDetached)
+    return { cause: isReplaced ? 'left-behind' : 'lost', text }
   }
   const place = pod.machine === null ? '' : ` on ${pod.machine}`
   if (pod.isLeaving)
@@ -165,7 +175,7 @@ function machineError(name: string, { unreachable, nodes }: WorkloadIndex): stri
 function evictionText(pod: AppPod, kind: Workload['kind'], { nodes }: WorkloadIndex, wallMs: number): string {
   if (kind === 'StatefulSet') return '; a StatefulSet waits until that machine is back, or removed'
   const taint = nodes.get(pod.machine ?? '')?.taint ?? null
-  if (kind === 'DaemonSet' || pod.isLeaving || taint === null) return ''
+  if (kind === 'DaemonSet' || pod.isLeaving || pod.isDetached || taint === null) return ''
   const matching = pod.tolerations.filter(({ key }) => key === '' || key === taint.key)
   // Kubernetes applies the first matching toleration.
   const [{ seconds } = { seconds: 0 }] = matching

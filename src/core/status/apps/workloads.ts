@@ -66,6 +66,8 @@ export interface AppPod {
   readonly owner: string
   /** The name of the pod's direct owner, such as a ReplicaSet. A static pod has none. */
   readonly parent: string | null
+  /** Set if a failover has detached the pod from its ReplicaSet, and keeps it until a replacement is ready. */
+  readonly isDetached?: true
   readonly machine: string | null
   readonly createdAt: number
   readonly isReady: boolean

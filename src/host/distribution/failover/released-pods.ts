@@ -17,7 +17,7 @@ const TEMPLATE = 'pod-template-hash'
  * The key of the label and the annotation on a pod that a failover detached from its ReplicaSet. The label stores the
  * pod's template hash, and the annotation stores the ReplicaSet's name.
  */
-const RELEASED = 'muster.dev/released'
+export const RELEASED = 'muster.dev/released'
 
 /**
  * Makes the pod's controller create a replacement by deleting the pod. The last pod of a Service (`isLast`) is detached

@@ -18,6 +18,7 @@ import {
   type Workload,
 } from '../../../core/status/apps/workloads.ts'
 import { mayRunElsewhere } from '../../distribution/failover/movable-pods.ts'
+import { RELEASED } from '../../distribution/failover/released-pods.ts'
 import { CORDONED, SHUT_DOWN } from '../../distribution/kubernetes/nodes/drain.ts'
 import {
   type Conditions,
@@ -103,8 +104,12 @@ export const workloadSchema = (kind: Workload['kind']): z.ZodType<Workload> =>
 export const toAppPod = ({ metadata, spec, status, ...pod }: Pod): AppPod => ({
   ...identityOf(metadata),
   uid: metadata.uid,
-  owner: ownerKeyOf(metadata.namespace, pod.controller ?? { kind: 'Pod', name: metadata.name }),
-  parent: metadata.ownerReferences.find(({ kind }) => kind !== 'Node')?.name ?? null,
+  owner: ownerKeyOf(metadata.namespace, pod.controller ?? formerControllerOf(metadata)),
+  ...(RELEASED in metadata.labels && { isDetached: true }),
+  parent:
+    metadata.ownerReferences.find(({ kind }) => kind !== 'Node')?.name ??
+    metadata.annotations[RELEASED] ??
+    null,
   machine: spec.nodeName || null,
   isReady: pod.isReady,
   changedAt: readinessChange(status.conditions) ?? metadata.creationTimestamp ?? 0,
@@ -140,7 +145,16 @@ export const toAppPod = ({ metadata, spec, status, ...pod }: Pod): AppPod => ({
 })
 
 /** A ReplicaSet is named DEPLOYMENT-HASH, so the owning Deployment is known without reading the ReplicaSet. */
-const ownerKeyOf = (namespace: string, { kind, name }: NonNullable<Pod['controller']>): string =>
+/** A pod that a failover has detached from its ReplicaSet still belongs to the app. Any other pod is its own owner. */
+function formerControllerOf({
+  name,
+  annotations,
+}: Pod['metadata']): Pick<NonNullable<Pod['controller']>, 'kind' | 'name'> {
+  const replicaSet = annotations[RELEASED]
+  return replicaSet === undefined ? { kind: 'Pod', name } : { kind: 'ReplicaSet', name: replicaSet }
+}
+
+const ownerKeyOf = (namespace: string, { kind, name }: ReturnType<typeof formerControllerOf>): string =>
   kind === 'ReplicaSet'
     ? keyOf({ kind: 'Deployment', namespace, name: name.replace(/-[^-]+$/, '') })
     : keyOf({ kind, namespace, name })

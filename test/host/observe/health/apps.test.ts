@@ -450,3 +450,26 @@ it.each([
   })
   expect(app?.why).toMatch(why)
 })
+
+it('a new app whose detached pod uses up its quota after a failover counts as down, and the status names that pod', async () => {
+  const message =
+    'pods "till-c84b46f7d-x" is forbidden: exceeded quota: budget, requested: requests.memory=64Mi'
+  const till = {
+    ...workload('till', 1, { age: 60 }),
+    status: { conditions: [{ type: 'ReplicaFailure', status: 'True', message }] },
+  }
+  const metadata = {
+    ownerReferences: [],
+    labels: { 'muster.dev/released': 'c84b46f7d' },
+    annotations: { 'muster.dev/released': 'till-c84b46f7d' },
+  }
+  expect(
+    await appsOf({ deployments: [till], pods: [pod('till', 'rack-2', { metadata })] }, 'rack-2'),
+  ).toMatchObject([
+    {
+      ready: 0,
+      isStarting: false,
+      why: 'its old pod on rack-2 uses up the ResourceQuota budget: raise the quota, or run `kubectl -n shop delete pod --force till-rack-2`',
+    },
+  ])
+})
