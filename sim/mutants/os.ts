@@ -113,8 +113,8 @@ export const osMutants: readonly Mutant[] = [
     seedKind: 'slots',
     name: 'decline: a server releases the lock after going down',
     file: 'rollouts/decline.ts',
-    from: "  return act.kind === 'reboot' && isBeforeReboot(osPhase(state, plan, now))\n",
-    to: "  return act.kind === 'reboot' && osPhase(state, plan, now) !== 'landed'\n",
+    from: '      return isBeforeReboot(osPhase(state, plan, now))\n',
+    to: "      return osPhase(state, plan, now) !== 'landed'\n",
     also: { from: '!worksAsBefore(state, act)', to: 'false' },
   },
   {

@@ -162,9 +162,20 @@ function ownJoinSettings({ state, now }: Step, plan: Plan): JoinSettings | null 
 
 function snapshotWanted(state: NodeState, plan: Plan): string | null {
   const kind = ownLock(state)?.kind
-  if (kind === 'reboot') return plan.os?.snapshot?.node === null ? plan.os.snapshot.name : null
-  const snapshot = kind === 'upgrade' ? (plan.rollout?.snapshot ?? null) : null
-  return snapshot === null || snapshot.taken ? null : snapshot.name
+  if (kind === undefined) return null
+  switch (kind) {
+    case 'reboot':
+      return plan.os?.snapshot?.node === null ? plan.os.snapshot.name : null
+    case 'upgrade':
+      return plan.rollout?.snapshot?.taken === false ? plan.rollout.snapshot.name : null
+    case 'initialise':
+    case 'join':
+    case 'run':
+    case 'reset':
+      return null
+    default:
+      return assertNever(kind)
+  }
 }
 
 function actionOf(state: NodeState, plan: Plan): 'initialise' | 'join' | 'run' | 'reset' | 'stop' {
@@ -173,8 +184,19 @@ function actionOf(state: NodeState, plan: Plan): 'initialise' | 'join' | 'run' |
   if (datastore.members.includes(state.id)) return 'run'
   const act = ownLock(state)
   if (act === null || !isPermitted(state)) return 'stop'
-  if (act.kind === 'reboot' || act.kind === 'run') return 'stop'
-  return act.kind === 'upgrade' ? 'run' : act.kind
+  switch (act.kind) {
+    case 'reboot':
+    case 'run':
+      return 'stop'
+    case 'upgrade':
+      return 'run'
+    case 'initialise':
+    case 'join':
+    case 'reset':
+      return act.kind
+    default:
+      return assertNever(act)
+  }
 }
 
 /** Returns the names of the servers whose etcd join was aborted. etcd may still list them as non-voting members. */

@@ -22,6 +22,7 @@ import { signGuardedCommandResult } from '../plan/causes.ts'
 import { isRebootRecorded } from '../plan/changes/guarded-command.ts'
 import { GUARDED_COMMAND_ERROR_MAX, type GuardedCommandOrder } from '../plan/command-rollout.ts'
 import { type CommandAnswer, no, yes } from '../plan/commands.ts'
+import { restartsHolder } from '../plan/lock-kinds.ts'
 import { isServer, nameOf, type Plan } from '../plan/plan.ts'
 import { isRestoreDue } from '../plan/rollback-restore.ts'
 import { awaitsBaseline, overdueServingFailure, servingFailure, TAKING_BASELINE } from '../serving/state.ts'
@@ -287,8 +288,7 @@ export function rememberBoot(step: Step): void {
   const { boot, certified } = state.durable
   if (state.boot === null || boot?.id === state.boot) return
   const act = certified?.plan.act ?? null
-  const isGuarded =
-    act?.node === state.id && (act.kind === 'run' || act.kind === 'reboot' || act.kind === 'upgrade')
+  const isGuarded = act?.node === state.id && restartsHolder(act.kind)
   const isUnguarded = boot !== null && certified !== null && !isGuarded && state.shutdown === null
   persist(step, {
     boot: { id: state.boot, unguarded: isUnguarded ? certified.index : (boot?.unguarded ?? null) },

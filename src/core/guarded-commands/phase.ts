@@ -1,5 +1,6 @@
 /** Tracks the progress of a guarded command (`muster run`) on this node. */
 
+import { assertNever } from '../base/ids.ts'
 import { isPermitted, ownLock } from '../locks/permits.ts'
 import type { OwnLock, Plan } from '../plan/plan.ts'
 import type { Durable, NodeState } from '../state.ts'
@@ -60,6 +61,16 @@ export const isRestartLock = ({ act, history }: Plan): boolean =>
 export function isRestartPermitted(state: NodeState, plan: Plan): boolean {
   const act = ownLock(state)
   if (state.distribution.awaitsRestart !== true || act === null || state.acts.result !== null) return false
-  if (act.kind === 'run') return guardedCommandDecision(state, plan, act.attempt)?.began === true
-  return isPermitted(state) || state.os.facts?.trial === act.attempt
+  switch (act.kind) {
+    case 'run':
+      return guardedCommandDecision(state, plan, act.attempt)?.began === true
+    case 'initialise':
+    case 'join':
+    case 'upgrade':
+    case 'reboot':
+    case 'reset':
+      return isPermitted(state) || state.os.facts?.trial === act.attempt
+    default:
+      return assertNever(act)
+  }
 }

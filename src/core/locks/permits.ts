@@ -6,12 +6,13 @@
 
 import { statement } from '../base/codec.ts'
 import type { Statement } from '../base/crypto.ts'
-import type { Digest, Millis, NodeId } from '../base/ids.ts'
+import { assertNever, type Digest, type Millis, type NodeId } from '../base/ids.ts'
 import { after, log, refuse, type Step, send } from '../base/step.ts'
 import { PERMIT_RETRY_MS, PERMIT_ROUND_MS, REBOOT_PERMIT_MS } from '../base/timing.ts'
 import { isRecalling } from '../consensus/recall.ts'
 import { generationOf, planOf } from '../consensus/voters.ts'
 import { simpleConfig, voteOutcome } from '../plan/joint-config.ts'
+import { restartsHolder } from '../plan/lock-kinds.ts'
 import { isDatastoreInternal, isServer, nameOf, type OwnLock, type Plan } from '../plan/plan.ts'
 import { quorumLackWithout } from '../plan/quorum.ts'
 import { needsHealthyDatastore } from '../plan/rollback-restore.ts'
@@ -108,7 +109,7 @@ function mayPermit(state: NodeState, act: LockIdentity): boolean {
   const holds = (plan: Plan | undefined): boolean =>
     plan?.act?.kind === act.kind && plan.act.node === act.node && plan.act.attempt === act.attempt
   if (!holds(certified?.plan) || (voting.accepted !== null && !holds(voting.accepted.plan))) return false
-  const isTakenDown = act.kind === 'upgrade' || act.kind === 'reboot' || act.kind === 'run'
+  const isTakenDown = restartsHolder(act.kind)
   return !isTakenDown || certified === null || mayGoDown(state, certified.plan, act)
 }
 
@@ -131,9 +132,21 @@ export function canDatastoreSpare({ distribution }: NodeState, plan: Plan, node:
 }
 
 export function isDowntimeAccepted({ act, os, rollout }: Plan): boolean {
-  if (act?.kind === 'run') return act.acceptDowntime
-  const accepted = act?.kind === 'reboot' ? os?.policy.acceptDowntime : rollout?.acceptDowntime
-  return accepted === true
+  switch (act?.kind) {
+    case 'run':
+      return act.acceptDowntime
+    case 'reboot':
+      return os?.policy.acceptDowntime === true
+    case undefined:
+    case 'upgrade':
+    case 'initialise':
+    case 'join':
+    case 'reset':
+    case 'remove':
+      return rollout?.acceptDowntime === true
+    default:
+      return assertNever(act)
+  }
 }
 
 export function handlePermitAsk(step: Step, from: NodeId, message: MessageOf<'permit.ask'>): void {

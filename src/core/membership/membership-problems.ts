@@ -1,9 +1,11 @@
 /** Reports membership problems, such as pending approvals, too few servers and stuck disruption locks. */
-import type { Millis, NodeId } from '../base/ids.ts'
+
+import { assertNever, type Millis, type NodeId } from '../base/ids.ts'
 import type { HostProblem, ProblemCode } from '../base/problem.ts'
 import { HOLDER_UNREACHABLE_MS, LOCK_LONG_MS } from '../base/timing.ts'
 import { isAlive } from '../consensus/heartbeats.ts'
 import { presentRecords } from '../gossip/gossip.ts'
+import type { LockKind } from '../plan/lock-kinds.ts'
 import {
   type DisruptionLock,
   departedOf,
@@ -205,11 +207,26 @@ export function lockSince(state: NodeState, plan: Plan): number | null {
 
 export function lockLine({ act, history }: Plan): Plan['history'][number] | undefined {
   if (act === null) return undefined
-  const causes = act.kind === 'remove' ? REMOVALS : [act.kind]
+  const causes = causesOf(act.kind)
   return history.findLast(({ cause, node }) => causes.includes(cause) && node === act.node)
 }
 
-const REMOVALS: readonly string[] = ['remove', 'replace-dead', 'demote', 'revoked']
+/** Returns the names under which the history records that a lock was taken. */
+function causesOf(kind: LockKind): readonly string[] {
+  switch (kind) {
+    case 'remove':
+      return ['remove', 'replace-dead', 'demote', 'revoked']
+    case 'initialise':
+    case 'join':
+    case 'upgrade':
+    case 'reboot':
+    case 'run':
+    case 'reset':
+      return [kind]
+    default:
+      return assertNever(kind)
+  }
+}
 
 function exposedSecrets(plan: Plan): HostProblem[] {
   const { distribution } = plan.settings

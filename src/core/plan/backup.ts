@@ -11,6 +11,7 @@ import type { Digest, NodeId } from '../base/ids.ts'
 import type { Explanation } from '../base/problem.ts'
 import { type Manifest, manifestsOf, withManifests } from '../kubernetes/settings.ts'
 import type { Command } from './commands.ts'
+import { yieldsToRestore } from './lock-kinds.ts'
 import { isOsUnderWay } from './os.ts'
 import { isServer, nameOf, type Plan } from './plan.ts'
 import { settingsUnderWay } from './revisions.ts'
@@ -80,8 +81,8 @@ export function backupError(plan: Plan, node: NodeId): Explanation | null {
 /** Returns the servers that have datastore data. During a rebuild, `members` is empty and `remains` lists them. */
 const havingData = ({ datastore: { remains, members } }: Plan): readonly NodeId[] => remains?.nodes ?? members
 
-/** Whether restoring a backup may take the disruption lock. It may interrupt only an etcd rebuild or an etcd join. */
-export const isReplaceable = ({ act }: Plan): boolean => act === null || ['reset', 'join'].includes(act.kind)
+/** Whether restoring a backup may take the disruption lock. */
+export const isReplaceable = ({ act }: Plan): boolean => act === null || yieldsToRestore(act.kind)
 
 /** Returns the plan changes that start a restore. The caller must check {@link backupError} first. */
 export function beginFromBackup(

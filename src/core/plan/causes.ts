@@ -15,6 +15,7 @@ import { clusterSettingsSchema } from './cluster-settings.ts'
 import { GUARDED_COMMAND_ERROR_MAX } from './command-rollout.ts'
 import { orderedCommandSchema } from './commands.ts'
 import { sealedSecretSchema } from './genesis.ts'
+import { beginsDatastore } from './lock-kinds.ts'
 import { isImageOf, type RebootResult, rebootResultSchema } from './os.ts'
 import { ownLockKindSchema, type Plan } from './plan.ts'
 import { revisionOf } from './revisions.ts'
@@ -188,9 +189,6 @@ export const outcomeStatement = (era: Digest, outcome: Omit<LockOutcome, 'signat
     outcome.revision,
   )
 
-export const beginsDatastore = ({ kind }: { readonly kind: string }): boolean =>
-  kind === 'initialise' || kind === 'reset'
-
 function endsLock(crypto: Crypto, plan: Plan, outcome: LockOutcome): boolean {
   const { era, act, datastore } = plan
   return (
@@ -200,7 +198,7 @@ function endsLock(crypto: Crypto, plan: Plan, outcome: LockOutcome): boolean {
     act.attempt === outcome.attempt &&
     datastore.epoch === outcome.epoch &&
     revisionOf(plan) === outcome.revision &&
-    (beginsDatastore(act) || datastore.clusterId === outcome.clusterId) &&
+    (beginsDatastore(act.kind) || datastore.clusterId === outcome.clusterId) &&
     crypto.verify(outcome.node, outcomeStatement(era, outcome), outcome.signature)
   )
 }

@@ -22,6 +22,7 @@ import { commandRolloutSchema } from './command-rollout.ts'
 import { type Genesis, type Member, memberSchema } from './genesis.ts'
 import { everyVoter, type JointConfig, voteOutcome } from './joint-config.ts'
 import { keyLabelsSchema } from './key-labels.ts'
+import { lockKindSchema } from './lock-kinds.ts'
 import { osSchema } from './os-schema.ts'
 import type { QuorumMember } from './quorum.ts'
 import { revokedKeysSchema } from './revoked-keys.ts'
@@ -33,8 +34,8 @@ export const HISTORY_MAX = 64
 /** The maximum number of recent command IDs stored to detect replays. */
 export const COMMANDS_MAX = 64
 
-/** The operations that need the disruption lock. `upgrade` applies new settings, and `reset` rebuilds etcd. */
-export const ownLockKindSchema = z.enum(['initialise', 'join', 'upgrade', 'reboot', 'run', 'reset'])
+/** The kinds of lock whose holder carries out the operation. The leader carries out a removal. */
+export const ownLockKindSchema = lockKindSchema.exclude(['remove'])
 
 /**
  * A random ID of a factory reset. A machine is told the ID in advance, and erases its data only if its removal from the

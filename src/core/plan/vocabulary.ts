@@ -1,5 +1,8 @@
 /** Names the stages of a node and the types of disruption lock. `muster status` loads them without the plan's schema. */
+
 import * as z from 'zod'
+import { assertNever } from '../base/ids.ts'
+import { lockKindSchema } from './lock-kinds.ts'
 
 /** The startup stages of a node, in order. The stages `blocked` and `leaving` can occur at any time. */
 export const stageSchema = z.enum([
@@ -30,9 +33,24 @@ export const UNREADY_REASONS: Readonly<Record<UnreadyPart, string>> = {
  * Returns the display name for a type of disruption lock. `upgrade` is shown as "reconfigure" and `reset` as "rebuild",
  * to avoid confusion with `muster upgrade` and `muster reset`.
  */
-export function lockWord(kind: string): string {
-  if (kind === 'upgrade') return 'reconfigure'
-  return kind === 'reset' ? 'rebuild' : kind
+export function lockWord(given: string): string {
+  const kind = lockKindSchema.safeParse(given).data
+  // The status of a later release may name another kind.
+  if (kind === undefined) return given
+  switch (kind) {
+    case 'upgrade':
+      return 'reconfigure'
+    case 'reset':
+      return 'rebuild'
+    case 'initialise':
+    case 'join':
+    case 'reboot':
+    case 'run':
+    case 'remove':
+      return kind
+    default:
+      return assertNever(kind)
+  }
 }
 
 /** Returns the display name of a node's lifecycle stage. JSON output and `--wait` use the internal name. */

@@ -4,7 +4,7 @@
  * before announcing it, so that it cannot go down after releasing the disruption lock (rule 6 of docs/protocol.md).
  */
 
-import { type Millis, millis } from '../base/ids.ts'
+import { assertNever, type Millis, millis } from '../base/ids.ts'
 import { type Deadline, log, persist, type Step } from '../base/step.ts'
 import { DECLINE_MS } from '../base/timing.ts'
 import { isRecalling } from '../consensus/recall.ts'
@@ -60,14 +60,33 @@ type TakesDown = OwnLock & { readonly kind: 'upgrade' | 'reboot' }
 
 function isUntouched(state: NodeState, plan: Plan, act: OwnLock, now: Millis): act is TakesDown {
   if (state.blocked !== null || isRecalling(state)) return false
-  // A server may postpone its rollout step only while it still runs the old Kubernetes settings, because the plan will
-  // then list it as not updated.
-  if (act.kind === 'upgrade') return state.distribution.revision === revisionFor(plan, state.id)?.revision
-  return act.kind === 'reboot' && isBeforeReboot(osPhase(state, plan, now))
+  switch (act.kind) {
+    case 'upgrade':
+      // A server may postpone its rollout step only while it still runs the old Kubernetes settings, because the plan
+      // will then list it as not updated.
+      return state.distribution.revision === revisionFor(plan, state.id)?.revision
+    case 'reboot':
+      return isBeforeReboot(osPhase(state, plan, now))
+    case 'initialise':
+    case 'join':
+    case 'run':
+    case 'reset':
+      return false
+    default:
+      return assertNever(act)
+  }
 }
 
-const worksAsBefore = (state: NodeState, { kind }: TakesDown): boolean =>
-  kind === 'upgrade' ? isDistributed(state) : state.os.wellSince !== null
+function worksAsBefore(state: NodeState, { kind }: TakesDown): boolean {
+  switch (kind) {
+    case 'upgrade':
+      return isDistributed(state)
+    case 'reboot':
+      return state.os.wellSince !== null
+    default:
+      return assertNever(kind)
+  }
+}
 
 /** Whether this server holds the disruption lock but cannot restart: it lacks approval, or the rollout is stopped. */
 function isKeptWaiting(state: NodeState, plan: Plan, act: TakesDown): boolean {

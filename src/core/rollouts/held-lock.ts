@@ -3,7 +3,7 @@
  * datastore or settings change.
  */
 
-import type { Millis } from '../base/ids.ts'
+import { assertNever, type Millis } from '../base/ids.ts'
 import { isKubernetes } from '../base/settings.ts'
 import { type Deadline, log, type Step } from '../base/step.ts'
 import { isRecalling } from '../consensus/recall.ts'
@@ -12,7 +12,8 @@ import { wantsGuardedCommandPermit } from '../guarded-commands/phase.ts'
 import { askForPermits, hasDeclined, ownLock } from '../locks/permits.ts'
 import type { LockStep } from '../locks/state.ts'
 import { stepToPermit } from '../os/os-phase.ts'
-import { beginsDatastore, type LockOutcome, outcomeStatement, signedResult } from '../plan/causes.ts'
+import { type LockOutcome, outcomeStatement, signedResult } from '../plan/causes.ts'
+import { beginsDatastore, endsWithDatastoreOutcome } from '../plan/lock-kinds.ts'
 import { osRolloutStepOf } from '../plan/os.ts'
 import type { OwnLock, Plan } from '../plan/plan.ts'
 import { revisionOf, runsNewest } from '../plan/revisions.ts'
@@ -37,7 +38,7 @@ export function tickHeldLock(step: Step): void {
   // If this server already runs the new settings, report success without asking the other servers for approval again.
   // The original approval is lost if the daemon restarts during the update.
   const isChanged = act.kind === 'upgrade' && runsNewest(plan, state.distribution)
-  if ((isChanged || acts.permitted === act.attempt) && act.kind !== 'reboot' && act.kind !== 'run') {
+  if ((isChanged || acts.permitted === act.attempt) && endsWithDatastoreOutcome(act.kind)) {
     report(step, plan, act, act.kind)
     if (acts.permitted === act.attempt) return
   }
@@ -60,9 +61,19 @@ function stepWanted(state: NodeState, plan: Plan, act: OwnLock, now: Millis): Lo
   // restart the machine when it should power off.
   if (state.shutdown === 'going') return null
   if (awaitsBaseline(state)) return null
-  if (act.kind === 'reboot') return stepToPermit(state, plan, now)
-  if (act.kind === 'run') return wantsGuardedCommandPermit(state, act) ? 'begin' : null
-  return isPrepared(state, plan, act) && !hasDeclined(state, plan, act.attempt) ? 'begin' : null
+  switch (act.kind) {
+    case 'reboot':
+      return stepToPermit(state, plan, now)
+    case 'run':
+      return wantsGuardedCommandPermit(state, act) ? 'begin' : null
+    case 'initialise':
+    case 'join':
+    case 'upgrade':
+    case 'reset':
+      return isPrepared(state, plan, act) && !hasDeclined(state, plan, act.attempt) ? 'begin' : null
+    default:
+      return assertNever(act)
+  }
 }
 
 /**
@@ -84,7 +95,7 @@ function report(step: Step, plan: Plan, act: OwnLock, kind: LockOutcome['act']):
   if (isSigned || facts.clusterId === null) return
   if (!facts.healthy || !facts.voter || !runsNewest(plan, facts)) return
   if (facts.dataEpoch !== plan.datastore.epoch || facts.dataGenesis !== state.genesisId) return
-  if (!beginsDatastore(act) && facts.clusterId !== plan.datastore.clusterId) return
+  if (!beginsDatastore(act.kind) && facts.clusterId !== plan.datastore.clusterId) return
   if (kind === 'upgrade' && !facts.ready) return
   if (kind === 'upgrade' && servingFailure(state) !== null) return
   const content = {

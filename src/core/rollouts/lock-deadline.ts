@@ -1,4 +1,5 @@
 /** Lets the leader time out a server that is initialising or joining the datastore. */
+
 import { assertNever, type NodeId } from '../base/ids.ts'
 import { isKubernetes } from '../base/settings.ts'
 import { log, type Step } from '../base/step.ts'
@@ -6,6 +7,7 @@ import { INITIALISE_DEADLINE_MS, JOIN_DEADLINE_MS, K3S_DEADLINE_MS } from '../ba
 import { isReporting } from '../consensus/heartbeats.ts'
 import { propose } from '../consensus/replication.ts'
 import { joinersReady, proposeInitialiser } from '../datastore/datastore.ts'
+import { mayTimeOut } from '../plan/lock-kinds.ts'
 import type { DisruptionLock, Plan } from '../plan/plan.ts'
 import { forgetError, watchJoiner } from './settings-rollout.ts'
 
@@ -16,10 +18,8 @@ export function watchHolder(step: Step, plan: Plan): void {
     state.acts.heldSince = null
     return
   }
-  // Only creating and joining the datastore can time out. Releasing the lock of a server that may be down is unsafe
-  // (rule 6 of docs/protocol.md), and after a failed datastore rebuild an operator must decide whether to use another
-  // server's data.
-  if (act.kind !== 'initialise' && act.kind !== 'join') return
+  const { kind } = act
+  if (!mayTimeOut(kind)) return
   const { heldSince } = state.acts
   if (heldSince === null || heldSince.attempt !== act.attempt) {
     state.acts.heldSince = { attempt: act.attempt, at: now }
@@ -32,7 +32,7 @@ export function watchHolder(step: Step, plan: Plan): void {
   const isInTheWay = act.kind === 'join' && error !== null && othersWait(step, plan, act.node)
   if (!isInTheWay && now - heldSince.at < patienceWith(step, plan, act)) return
   state.acts.heldSince = null
-  switch (act.kind) {
+  switch (kind) {
     case 'initialise':
       if (!proposeInitialiser(step, plan)) return
       break
@@ -40,7 +40,7 @@ export function watchHolder(step: Step, plan: Plan): void {
       propose(step, { kind: 'abort', node: act.node, attempt: act.attempt })
       break
     default:
-      assertNever(act.kind)
+      assertNever(kind)
   }
   log(step, 'warn', 'act.given-up', { act: act.kind, node: act.node, attempt: act.attempt })
 }

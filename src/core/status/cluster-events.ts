@@ -2,8 +2,10 @@
  * Derives notification events, such as a halted rollout or a lost quorum, from the status and history. All members give
  * an event the same `id` so that duplicates can be dropped; a timestamp in the ID may differ by one minute.
  */
+
 import * as z from 'zod'
 import { olderMusterHint } from '../base/older-muster-hint.ts'
+import { lockKindSchema, restartsHolder } from '../plan/lock-kinds.ts'
 import { majorityOf } from '../plan/quorum.ts'
 import {
   type HistoryEntry,
@@ -412,13 +414,12 @@ function currentConditions(status: StatusDocument, wallMs: number): Condition[] 
   ]
 }
 
-const GOES_DOWN: ReadonlySet<string> = new Set(['reboot', 'upgrade', 'run'])
-
 /** Returns the names of the machines that may be down on purpose, for a rollout step or a guarded command. */
 export const machinesInMaintenance = ({ act, turns }: StatusDocument): string[] =>
-  [act, ...turns].flatMap((rolloutStep) =>
-    rolloutStep !== null && GOES_DOWN.has(rolloutStep.kind) ? [rolloutStep.node] : [],
-  )
+  [act, ...turns].flatMap((lock) => {
+    const kind = lockKindSchema.safeParse(lock?.kind).data
+    return lock !== null && kind !== undefined && restartsHolder(kind) ? [lock.node] : []
+  })
 
 function unreachableMachines(
   status: StatusDocument,
