@@ -4,7 +4,13 @@ import { joinNames } from '../../core/base/join-names.ts'
 import { checkInRolloutReason } from '../../core/plan/rollout-reason.ts'
 import { lockWord } from '../../core/plan/vocabulary.ts'
 import { CHECKS, SKIP_ANNOTATION } from '../../core/serving/verdict.ts'
-import { countDone, rolloutKind, type StatusDocument, type StatusRollout } from '../../core/status/status.ts'
+import {
+  countDone,
+  hasKubernetes,
+  rolloutKind,
+  type StatusDocument,
+  type StatusRollout,
+} from '../../core/status/status.ts'
 import { durationText } from '../../host/api/status-text.ts'
 import { table } from '../terminal/table.ts'
 import { type Terminal, wrapped } from '../terminal/terminal.ts'
@@ -58,7 +64,8 @@ function stoppedImageRollout({ rollout, beside }: StatusDocument, terminal: Term
  * Returns the notes on health checks for `muster rollout status`. They list the machines on which checks were skipped.
  * If a failed check has stopped the rollout, they also tell the user how to proceed anyway.
  */
-function checkNotes({ nodes, rollout }: StatusDocument, { width }: Terminal): string[] {
+function checkNotes(status: StatusDocument, { width }: Terminal): string[] {
+  const { nodes, rollout } = status
   const groups = Map.groupBy(nodes, ({ serving }) => serving?.skipped)
   const notes = [...groups].flatMap(([skipped, machines]) =>
     skipped === undefined
@@ -70,7 +77,7 @@ function checkNotes({ nodes, rollout }: StatusDocument, { width }: Terminal): st
         ),
   )
   const check = CHECKS.find((each) => each === checkInRolloutReason(rollout?.reason ?? null))
-  if (check === undefined) return notes
+  if (check === undefined || !hasKubernetes(status)) return notes
   const command = `kubectl annotate --overwrite node --all ${SKIP_ANNOTATION}=${check}`
   return [
     ...notes,

@@ -25,8 +25,10 @@ const IMAGE_BASELINE_MS = 120_000
 export function tickServingOrder({ state, effects }: Step): void {
   const { serving } = state
   const plan = planOf(state)
-  if (!serving.isEnabled || plan?.settings.k3s == null) return
-  const order = forImage(state, plan) ?? forCommand(state, plan) ?? forSettings(state, plan)
+  if (!serving.isEnabled || plan === null) return
+  let order = forImage(state, plan)
+  // Without Kubernetes, only a new image is checked, because no annotation could accept a deliberate change.
+  if (plan.settings.k3s != null) order ??= forCommand(state, plan) ?? forSettings(state, plan)
   if (isSameOrder(order, serving.order)) return
   serving.order = order
   serving.drainNote = null

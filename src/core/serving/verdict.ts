@@ -114,6 +114,7 @@ const causeOf = (check: Check, { reason }: Outcome): string =>
   check === 'pod' ? `: ${reason.slice(-CAUSE_MAX)}` : ''
 
 const PREREQUISITES = {
+  address: 'an IPv4 address on a LAN, because of the change or because the DHCP server is down',
   gateway: 'a default gateway, because of the change or because the router is down',
   nameServer: 'a name server in /etc/resolv.conf, because of the change or because the DHCP server is down',
   certificates: 'the CA certificates that image pulls need',

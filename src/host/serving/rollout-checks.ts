@@ -37,6 +37,7 @@ import type { EntryPoint, Survey } from './survey.ts'
 import type { TestPodRequest } from './test-pod.ts'
 
 export interface CheckedMachine {
+  hasKubernetes(): boolean
   /** Returns containerd's pause image, or null if the machine does not use the containerd built into k3s or k0s. */
   sandboxImage(): string | null
   /** Whether k3s or k0s has started and is ready. */
@@ -90,7 +91,6 @@ const IDLE_MS = 3_600_000
 const BASELINE_RETRY_MS = 15_000
 /** The retry time if only checks fail that an owner may block on purpose, which would delay every rollout. */
 const POLICY_RETRY_MS = 5_000
-const NO_CONTAINERD = mapChecks(() => skipped('no built-in containerd'))
 
 const newRun = (order: ServingOrder): Run => ({
   order,
@@ -189,7 +189,7 @@ export class RolloutChecks {
     const { change, baselineMs, deadlineMs } = run.order
     if (this.#baselineOf(run) === null) {
       const image = sandboxImage()
-      const outcomes = image === null ? NO_CONTAINERD : await this.#round(run, image, [])
+      const outcomes = await this.#round(run, image, [])
       const states = CHECKS.map((check) => outcomes[check].state)
       const mayBeIntended = CHECKS.every(
         (check) => outcomes[check].state !== 'failed' || POLICY_CHECKS.includes(check),
@@ -227,7 +227,7 @@ export class RolloutChecks {
       run.hasSaveFailed = true
       // The health check results could not be saved. Block only an OS upgrade, which compares against them after the
       // reboot. Other rollouts continue, so that a full disk cannot block a rollback or a command that frees space.
-      if (!run.order.isTrial || baseline.image === null) return true
+      if (!run.order.isTrial) return true
       const failure = `the serving checks cannot save their baseline: ${errorText(error)}`
       report({
         kind: 'serving.result',
@@ -239,16 +239,17 @@ export class RolloutChecks {
   }
 
   async #verify(run: Run): Promise<void> {
-    const { sandboxImage, isReady, uncordon, report, log } = this.#machine
+    const { hasKubernetes, sandboxImage, isReady, uncordon, report, log } = this.#machine
     const baseline = this.#baselineOf(run)
     // Wait for k3s or k0s to start, because the pause image is read from the containerd configuration it generates.
     if (baseline === null && !isReady()) return
     const image = baseline?.image === null ? null : (sandboxImage() ?? baseline?.image ?? null)
     const isKnown = baseline !== null && outcomeBefore(baseline, 'workloads').state !== 'unknown'
     const workloads = isKnown ? baseline.workloads : null
-    const current = image === null ? NO_CONTAINERD : await this.#round(run, image, workloads)
+    const current = await this.#round(run, image, workloads)
     const outcomes = compare(baseline, current, optionalIfUnknown(run, baseline))
-    const summary = summarize(outcomes)
+    // Without Kubernetes, the checks of pods are not missing, so the status does not list them.
+    const summary = { ...summarize(outcomes), ...(!hasKubernetes() && { skipped: null }) }
     run.isDone = summary.failure === null
     if (run.isDone) log('info', 'serving.passed', { skipped: summary.skipped, tookMs: elapsedMs(run) })
     report({ kind: 'serving.result', order: run.order, result: { ...summary, isOverdue: isOverdue(run) } })
@@ -261,7 +262,7 @@ export class RolloutChecks {
     if ((onlyWorkloadsFail || run.isPodRefused) && isPodWaiting && run === this.#run) await uncordon()
   }
 
-  async #round(run: Run, image: string, workloads: Baseline['workloads'] | null): Promise<Outcomes> {
+  async #round(run: Run, image: string | null, workloads: Baseline['workloads'] | null): Promise<Outcomes> {
     let outcomes: Outcomes
     try {
       outcomes = await this.#measure(run, image, workloads)
@@ -286,16 +287,20 @@ export class RolloutChecks {
     )
   }
 
-  async #measure(run: Run, image: string, workloads: Baseline['workloads'] | null): Promise<Outcomes> {
+  async #measure(run: Run, image: string | null, workloads: Baseline['workloads'] | null): Promise<Outcomes> {
     const machine = this.#machine
-    if (!machine.canSurvey()) return mapChecks(() => skipped('all servers run muster 0.3.0 or older'))
+    const system = comparePrerequisites(this.#baselineOf(run)?.prerequisites, await machine.prerequisites())
+    const withoutPods = (reason: string): Outcomes => ({ ...mapChecks(() => skipped(reason)), system })
+    if (image === null) return withoutPods('no built-in containerd')
+    if (!machine.canSurvey()) return withoutPods('all servers run muster 0.3.0 or older')
+
     // Delete the test pod as soon as no check needs it, because it counts towards the Node's pod limit.
     const isRequired = (check: Check): boolean =>
       ['passed', 'unknown'].includes(outcomeBefore(this.#baselineOf(run), check).state)
     const needsPod = POD_CHECKS.some((check) => isRequired(check) && !run.passed.has(check))
     this.#mayHavePod = true
     const survey = await machine.survey(needsPod ? { id: run.podId, image } : null)
-    if (survey === null) return mapChecks(() => skipped('the machine has no Node'))
+    if (survey === null) return withoutPods('the machine has no Node')
     const running = await machine.runningContainers()
     run.pods = survey.pods.map((pod) => withoutStaleStatus(pod, running))
     const [awaited] = awaitedPods(workloads, run.pods)
@@ -311,7 +316,7 @@ export class RolloutChecks {
       ingress,
       lan,
       volumes: await machine.probeVolumes(survey.volumes),
-      system: comparePrerequisites(this.#baselineOf(run)?.prerequisites, await machine.prerequisites()),
+      system,
       workloads:
         awaited === undefined ? PASSED : failed(`${awaited.owner} is not ready again: ${awaited.reason}`),
     }

@@ -109,10 +109,12 @@ export function startServing(options: ServingOptions): Serving {
   const path = join(options.stateDirectory, 'serving-baseline.json')
   const probe = (entryPoint: EntryPoint): Promise<Outcome> =>
     probeEntryPoint(entryPoint, addressInSubnetOf(options.settings().address))
+  const hasKubernetes = (): boolean => options.settings().k3s != null
   const checks = new RolloutChecks(
     {
       ...options,
-      sandboxImage: () => sandboxImage(options),
+      hasKubernetes,
+      sandboxImage: () => (hasKubernetes() ? sandboxImage(options) : null),
       isReady: () => options.status().self.stage === 'ready',
       canSurvey: () => options.status().self.role === 'server' || otherServers(options).length > 0,
       survey: (pod) => survey(options, pod),
@@ -122,7 +124,8 @@ export function startServing(options: ServingOptions): Serving {
       probeEntryPoint: probe,
       probeFromLan: (port) => probeFromLan(options, port),
       probeInbound: () => probeInbound(options),
-      prerequisites: () => readPrerequisites(options.dataDirectory ?? DEFAULT_DATA_DIRECTORY.k3s),
+      prerequisites: () =>
+        readPrerequisites(options.dataDirectory ?? DEFAULT_DATA_DIRECTORY.k3s, hasKubernetes()),
       saveBaseline: (baseline) => writeDurably(path, JSON.stringify(baseline)),
     },
     readJsonFile(path, baselineSchema),

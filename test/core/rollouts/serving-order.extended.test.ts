@@ -60,16 +60,21 @@ test.each([
   },
 )
 
-test.each([1, 3])(
-  'an OS rollout in a %i-machine cluster stops after the first machine, which returns to the previous image, if no pod can start on the new image',
-  async (count) => {
+test.each([
+  [1, 'k3s'],
+  [3, 'k3s'],
+  [1, 'none'],
+  [3, 'etcd'],
+] as const)(
+  'an OS rollout in a %i-machine cluster with the distribution %s stops after the first machine, which returns to the previous image, if the new image fails a serving check',
+  async (count, distribution) => {
     const policy = { ...DEFAULT_POLICY, healthDeadlineMs: 60_000, acceptDowntime: count === 1 }
     const faults = [{ kind: 'upgrade', at: 120_000, machine: 0, image: 'podless-1', policy } as const]
     const { violation, counts } = await runSchedule(
       scheduleOf({
         expect: count,
         machines: machines(count),
-        distribution: 'k3s',
+        distribution,
         hasSlots: true,
         faults,
         calmAt: 300_000,

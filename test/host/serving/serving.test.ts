@@ -42,10 +42,11 @@ const NO_PODS = { testPod: { state: 'failing', reason: 'no runc' } } as const
 function start(order: Partial<ServingOrder>, state: Partial<Survey> | null, stored: Baseline | null = null) {
   const results: ServingResult[] = []
   const machine = {
+    hasKubernetes: (): boolean => true,
     sandboxImage: (): string | null => 'pause',
     isReady: (): boolean => true,
     canSurvey: (): boolean => true,
-    survey: async (pod): Promise<Survey> =>
+    survey: async (pod): Promise<Survey | null> =>
       state === null && pod !== null ? Promise.reject(new Error('timeout')) : { ...HEALTHY, ...state },
     runningContainers: async () => new Map([['live', '7']]),
     probeFromPod: async () => wholePodNetwork(PASSED),
@@ -149,7 +150,10 @@ describe('without saved pre-upgrade health check results,', () => {
     machine.isReady = () => false
     expect(await round()).toBeUndefined()
     machine.isReady = () => true
-    expect(await round()).toMatchObject({ failure: null, skipped: 'all (no built-in containerd)' })
+    expect(await round()).toMatchObject({
+      failure: null,
+      skipped: expect.stringContaining('volumes, workloads (no built-in containerd)'),
+    })
   })
 
   test('an agent skips the serving checks if the servers run a muster release that is too old to support the checks', async () => {
@@ -331,4 +335,28 @@ test('muster repeats a pre-upgrade serving check whose first result is inconclus
   machine.probeFromLan.mockResolvedValueOnce(unknown('no server answers'))
   while (checks.awaitsBaseline) await round()
   expect(machine.saveBaseline.mock.lastCall?.[0].outcomes.lan).toEqual(PASSED)
+})
+
+const WITHOUT_KUBERNETES = { hasKubernetes: () => false, sandboxImage: (): null => null }
+
+test.each([
+  ['Kubernetes', WITHOUT_KUBERNETES],
+  ['a built-in containerd', { sandboxImage: (): null => null }],
+  ['a Node', { survey: async () => null }],
+])('a machine without %s accepts a new OS image only once its network is back', async (_, traits) => {
+  const before = start({ phase: 'before' }, {})
+  Object.assign(before.machine, traits, { prerequisites: async () => ({ address: true }) })
+  await before.round()
+
+  const { machine, round } = start({}, {}, before.machine.saveBaseline.mock.lastCall?.[0])
+  Object.assign(machine, traits)
+  expect((await round())?.failure).toMatch(/^the system check fails: .* IPv4 address/)
+  machine.prerequisites = before.machine.prerequisites
+  expect((await round())?.failure).toBeNull()
+})
+
+test('a machine without Kubernetes accepts an upgrade from 0.8.0, which saved no baseline', async () => {
+  const { machine, round } = start({}, {})
+  Object.assign(machine, WITHOUT_KUBERNETES)
+  expect(await round()).toMatchObject({ failure: null, skipped: null })
 })
