@@ -79,25 +79,33 @@ export function platformArchitecture(arch: string = process.arch): string {
   return names[arch] ?? arch
 }
 
+/** These annotations mark an index entry that belongs to another entry: its attestation, or its zstd-compressed copy. */
+const COMPANIONS = ['io.containerd.manifest.subject', 'io.github.containers.compression.zstd']
+
 /**
- * Selects the manifest for a CPU architecture from an OCI image index. A manifest that names no platform is accepted
- * only if it is the index's only image. `docker save` lists an image once for each of its tags.
+ * Selects the manifest for a CPU architecture from an OCI image index, and throws if different images could be meant.
+ * A manifest that names no platform may be for any. `docker save` lists an image once for each of its tags.
  */
 export function chooseManifest(
   manifests: readonly OciDescriptor[],
   what: string,
   architecture = platformArchitecture(),
 ): OciDescriptor {
-  const [first] = manifests
-  if (first !== undefined && manifests.every(({ platform }) => platform === undefined)) {
-    const { size } = new Set(manifests.map(({ digest }) => digest))
-    if (size > 1) throw severalImages(what, size)
-    return first
-  }
-  const fitting = manifests.find(
-    ({ platform }) => platform?.os === 'linux' && platform.architecture === architecture,
+  const fitting = manifests.filter(
+    ({ platform }) =>
+      platform === undefined || (platform.os === 'linux' && platform.architecture === architecture),
   )
-  if (fitting !== undefined) return fitting
+  const images = fitting.filter(({ annotations = {} }) => !COMPANIONS.some((name) => name in annotations))
+  const chosen = images[0] ?? fitting.find(({ platform }) => platform !== undefined)
+  if (chosen !== undefined) {
+    // One image may have a manifest for each CPU variant, such as amd64 and amd64/v3.
+    const rivals = images.filter(
+      ({ platform }) => !platform || !chosen.platform || platform.variant === chosen.platform.variant,
+    )
+    const { size } = new Set(rivals.map(({ digest }) => digest))
+    if (size > 1) throw severalImages(what, size)
+    return chosen
+  }
   const offered = manifests.flatMap(({ platform }) =>
     platform === undefined ? [] : [`${platform.os}/${platform.architecture}`],
   )

@@ -156,6 +156,26 @@ describe('parsing OCI documents', () => {
     expect(chooseManifest([descriptor, descriptor], 'it', 'amd64')).toEqual(descriptor)
     expect(() => chooseManifest([descriptor, other], 'it', 'amd64')).toThrow('contains 2 different images')
   })
+
+  const amd64 = { os: 'linux', architecture: 'amd64' }
+  const first = { ...descriptor, platform: amd64 }
+  const second = { ...descriptor, digest: `sha256:${'b'.repeat(64)}` }
+
+  it.each([
+    ['both name their platform', [first, { ...second, platform: amd64 }]],
+    ['only the first names its platform', [first, second]],
+    ['only the second names its platform', [second, first]],
+  ])('refuses two versions of an image if %s', (_, manifests) => {
+    expect(() => chooseManifest(manifests, 'it', 'amd64')).toThrow('contains 2 different images')
+  })
+
+  it.each([
+    ['a build for a newer CPU', { platform: { ...amd64, variant: 'v3' } }],
+    ['its zstd copy', { platform: amd64, annotations: { 'io.github.containers.compression.zstd': 'true' } }],
+    ['its attestation', { annotations: { 'io.containerd.manifest.subject': first.digest } }],
+  ])('accepts an image that is listed with %s', (_, companion) => {
+    expect(chooseManifest([first, { ...second, ...companion }], 'it', 'amd64')).toEqual(first)
+  })
 })
 
 describe('kernel architecture detection', () => {
