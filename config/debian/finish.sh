@@ -109,8 +109,18 @@ make_initrd() {
 		SOURCE_DATE_EPOCH=1 mkinitramfs -o "$initrd.new" "$release"
 	fi
 	# An initrd that has not changed stays out of the new layer.
-	if cmp -s "$initrd.new" "$initrd"; then rm "$initrd.new"; else mv "$initrd.new" "$initrd"; fi
+	if cmp -s "$initrd.new" "$initrd"; then
+		rm "$initrd.new"
+	else
+		mv "$initrd.new" "$initrd"
+		[ ! -L /boot/initrd ] || report_rebuilt_initrd
+	fi
 	ln -sf "${initrd##*/}" /boot/initrd
+}
+
+report_rebuilt_initrd() {
+	echo "note: the initrd was rebuilt, so a change to any earlier line adds $(du -m "$initrd" | cut -f 1) MiB to the machines' download"
+	echo '  hint: to keep updates small, also run `muster image finish` before the lines that change often, such as COPY'
 }
 
 fail() {

@@ -2,6 +2,7 @@
 import { mkdirSync, readdirSync, readFileSync, symlinkSync } from 'node:fs'
 import { join } from 'node:path'
 import { describe, expect, it } from 'vitest'
+import { missingPrograms, SYSTEM_PROGRAMS } from '../../../src/host/os/images/base-programs.ts'
 import {
   ALWAYS_PERSISTENT,
   readBootSettings,
@@ -151,4 +152,11 @@ it('an upgrade names the IDs that change, but not a new account with an unused I
   expect(await upgradeWarnings(filesInRoot(running), filesInRoot(next))).toEqual([
     expect.stringContaining('moves vnstat to UID 106, UID 1000 from anna to till. '),
   ])
+})
+
+it('`image finish` accepts chrony instead of systemd-timesyncd', async () => {
+  const timeServiceIn = async (root: string) =>
+    (await missingPrograms(filesInRoot(root), SYSTEM_PROGRAMS)).filter((name) => name.includes('timesyncd'))
+  expect(await timeServiceIn(rootWith('with-chrony', 'usr/sbin/chronyd'))).toEqual([])
+  expect(await timeServiceIn(rootWith('without'))).toEqual(['/usr/lib/systemd/systemd-timesyncd or chronyd'])
 })

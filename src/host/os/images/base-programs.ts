@@ -6,7 +6,7 @@ export const INITRD_PROGRAMS: readonly string[] = ['/lib/modules', 'mkinitramfs 
 
 export const SYSTEM_PROGRAMS: readonly string[] = [
   ...['modprobe', 'udevadm', 'systemctl', 'init'],
-  ...['networkd', 'resolved', 'timesyncd'].map((name) => `/usr/lib/systemd/systemd-${name}`),
+  ...['networkd', 'resolved', 'timesyncd or chronyd'].map((name) => `/usr/lib/systemd/systemd-${name}`),
   ...['blkid', 'mount', 'partx', 'sfdisk', 'unshare'],
   ...['debugfs', 'e2fsck', 'e2label', 'mke2fs', 'resize2fs', 'tune2fs'],
   ...['cmp', 'find', 'grep', 'groupadd', 'sed', 'tar', 'ip', 'wg'],
