@@ -132,6 +132,8 @@ export interface SlotEngine {
    * the target and returns true.
    */
   adoptRunning?: ((target: StageTarget) => Promise<boolean>) | undefined
+  /** Throws if an image file is larger than a slot, so that it can be refused before it is transferred. */
+  checkSize?(digest: string, size: number): Promise<void>
   /** Downloads the image in advance, without changing any slot. */
   prefetch?: ((target: StageTarget) => Promise<void>) | undefined
   stagedRoot?(): Promise<StagedRoot | null>

@@ -145,7 +145,7 @@ describe('staging an OS image', () => {
     machine.free = 1024 * 1024
     await stage({})
     await expectFacts({
-      problem: expect.stringMatching(/has 1 MiB free, but the image needs \d+/),
+      problem: expect.stringMatching(/has 1 MiB free, but \d+ MiB are needed/),
       staged: null,
     })
     // Staging first removes the leftovers of earlier attempts.

@@ -8,9 +8,9 @@
  *              rename transition.img to active.img, and point the default at the active slot again.
  *     confirm  Clear the boot counters and the record of the trial boot.
  *
- * active.img always exists, and every label matches its boot entry. The running image is never modified: its unlinked
- * file stays in use until the reboot. A failed image never boots again or becomes the passive image, even after a power
- * cut. After a boot from the passive or recovery slot, only the active slot is replaced.
+ * active.img always exists, and every label that an initrd needs matches its boot entry. The running image is never
+ * modified: its unlinked file stays in use until the reboot. A failed image never boots again or becomes the passive
+ * image, even after a power cut. After a boot from the passive or recovery slot, only the active slot is replaced.
  */
 import { dirname } from 'node:path'
 import {
@@ -42,12 +42,16 @@ export interface KairosEngineOptions {
   booted(): Promise<BootedSlot>
   /** Checks that this machine's boot loader can boot the OS image at this path, and throws a SlotError if not. */
   fits?(image: string): Promise<void>
+  /** Whether the running image's initrd finds its root by file name, so that it boots from any slot without a new label. */
+  readonly ignoresLabel?: boolean
   readonly stages?: KairosStages
   /** The text that replaces an older grub.cfg after an upgrade. Without it, the installed file stays. */
   readonly grubConfig?: string
 }
 
 const SPARE_BYTES = 4 * 1024 * 1024
+/** During an upgrade, the state partition holds the running image, its copy, and the new image. */
+const IMAGES_IN_UPGRADE = 3
 
 interface Facts extends BootFacts {
   readonly uuids: Readonly<Record<'active' | 'passive', string | null>>
@@ -59,15 +63,17 @@ export class KairosEngine implements SlotEngine {
   readonly #disk: SlotDisk
   readonly #booted: () => Promise<BootedSlot>
   readonly #fits: (image: string) => Promise<void>
+  readonly #ignoresLabel: boolean
   readonly #stages: KairosStages
   readonly #grubConfig: string | undefined
   readonly #configUpdate: GrubConfigUpdate
 
-  constructor({ layout, disk, booted, fits, stages, grubConfig }: KairosEngineOptions) {
+  constructor({ layout, disk, booted, fits, ignoresLabel = false, stages, grubConfig }: KairosEngineOptions) {
     this.#layout = layout
     this.#disk = disk
     this.#booted = booted
     this.#fits = fits ?? (async () => undefined)
+    this.#ignoresLabel = ignoresLabel
     this.#stages = stages ?? NO_STAGES
     this.#grubConfig = grubConfig
     this.#configUpdate = new GrubConfigUpdate(disk, layout.state)
@@ -124,22 +130,53 @@ export class KairosEngine implements SlotEngine {
     if (target.path === null && target.ref === null) return this.#stageFormer(target, facts, needsCopy)
     const image = fileOf(target)
     if (await this.#isStaged(record, image.digest)) return
+    await this.checkSize(image.digest, image.size)
     await this.#fits(image.path)
-    await this.#disk.writable(async () => {
+    const hasSpareSlot = needsCopy || (booted.slot === 'passive' && uuids.active !== uuids.passive)
+    const needsLink = await this.#disk.writable(async () => {
       await this.#clear(record)
-      const [active, passive] = await this.#sizes()
-      // Check for enough space for the larger of two peaks: while the running image is copied to the passive slot, and
-      // after the new image has been written too.
-      await this.#checkSpace(
-        Math.max(needsCopy ? active : 0, image.size + (needsCopy ? active - passive : 0)),
-      )
+      return await this.#planSpace(image.size, needsCopy, hasSpareSlot && this.#ignoresLabel)
     })
     // Run the user's pre-upgrade hooks only now, so that retries of a failing disk space check do not repeat them.
     await this.#stages.before()
     await this.#disk.writable(async () => {
-      if (needsCopy) await this.#copyRunning(uuids.active ?? '')
+      if (needsLink) await this.#linkRunning(booted)
+      else if (needsCopy) await this.#copyRunning(uuids.active ?? '')
       await this.#writeImage(image)
     })
+  }
+
+  async checkSize(digest: string, size: number): Promise<void> {
+    const { state, active } = this.#layout
+    const slotBytes = ((await this.#disk.capacity(state)) - SPARE_BYTES) / IMAGES_IN_UPGRADE
+    // Repeating the upgrade to an installed image changes nothing.
+    if (size <= slotBytes || (await this.#disk.superblock(active))?.uuid === uuidOfDigest(digest)) return
+    throw new SlotError(
+      'MUSTER_E_SLOT_SPACE',
+      `the image has ${mebibytes(size)} MiB, but a slot holds only ${Math.floor(slotBytes / 2 ** 20)} MiB, so no room would be left for the next upgrade`,
+      'use a smaller image, or reinstall the machines from a disk image with a larger --slot; the installed OS is unchanged',
+    )
+  }
+
+  /**
+   * Throws unless a new image has room. Releases up to 0.8.0 installed images that leave too little, unless the slot
+   * that is not running becomes a hard link to the running image.
+   * @returns whether that link is needed
+   */
+  async #planSpace(size: number, needsCopy: boolean, mayLink: boolean): Promise<boolean> {
+    const [active, passive] = await this.#sizes()
+    // The copy is complete before it replaces the passive image, and only then is the new image written.
+    const peak = needsCopy ? Math.max(active, active - passive + size) : size
+    const needsLink = mayLink && (await this.#disk.free(this.#layout.state)) < peak + SPARE_BYTES
+    const freedByLink = needsCopy ? passive : active
+    await this.#checkSpace(needsLink ? size - freedByLink : peak)
+    return needsLink
+  }
+
+  async #linkRunning({ slot }: BootedSlot): Promise<void> {
+    const { active, copy, passive } = this.#layout
+    await this.#disk.link(slot === 'active' ? active : passive, copy)
+    await this.#disk.move(copy, slot === 'active' ? passive : active)
   }
 
   /**
@@ -395,8 +432,8 @@ export class KairosEngine implements SlotEngine {
     if (free >= needed) return
     throw new SlotError(
       'MUSTER_E_SLOT_SPACE',
-      `${on} has ${mebibytes(free)} MiB free, but the image needs ${mebibytes(needed)} MiB`,
-      'free some space on that partition, or use a smaller image; the installed OS is unchanged',
+      `${on} has ${Math.floor(free / 2 ** 20)} MiB free, but ${mebibytes(needed)} MiB are needed`,
+      'free some space on that partition, or use a smaller image. If the running image fills it, first run `muster rollout rollback`; the installed OS is unchanged',
     )
   }
 

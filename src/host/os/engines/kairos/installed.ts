@@ -28,7 +28,9 @@ export async function installedSlots(root: string): Promise<KairosEngineOptions>
   const isSlots = existsSync(layout.active) || existsSync(layout.passive)
   if (isSlots || (await booted()).slot !== 'recovery') {
     const disk = slotDisk({ mountPoint: state, oemPoint: oem, recoveryPoint: recovery })
-    return { layout, disk, booted, fits: (image) => checkBootArgs(state, image) }
+    // Only images with muster's own initrd have this file.
+    const ignoresLabel = existsSync(join(root, 'boot/counted'))
+    return { layout, disk, booted, ignoresLabel, fits: (image) => checkBootArgs(state, image) }
   }
   const mountPoint = join(root, STATE_IN_RECOVERY)
   const disk = slotDisk({ mountPoint, oemPoint: oem, recoveryPoint: state })
@@ -91,6 +93,7 @@ export function mountedOnDemand(disk: SlotDisk, withMount: WithMount): SlotDisk 
     size: cached(disk.size),
     superblock: cached(disk.superblock),
     free: (path) => during(() => disk.free(path)),
+    capacity: (path) => during(() => disk.capacity(path)),
     digest: (path) => during(() => disk.digest(path)),
     writable: (action) =>
       during(async () => {

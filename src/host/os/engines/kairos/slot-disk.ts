@@ -4,7 +4,7 @@
  * atomic, so they are applied only to temporary files that are never booted.
  */
 import { createHash } from 'node:crypto'
-import { copyFile, mkdir, open, readFile, rename, rm, stat } from 'node:fs/promises'
+import { copyFile, link, mkdir, open, readFile, rename, rm, stat, statfs } from 'node:fs/promises'
 import { dirname } from 'node:path'
 import { makeDirectoryDurably, syncDirectory, writeDurably } from '../../../base/files/durable-file.ts'
 import { freeBytes } from '../../../base/files/free-space.ts'
@@ -17,12 +17,16 @@ export interface SlotDisk {
   read(path: string): Promise<Uint8Array | null>
   size(path: string): Promise<number | null>
   free(path: string): Promise<number>
+  /** Returns the free space that the file system would have without any files. */
+  capacity(path: string): Promise<number>
   superblock(path: string): Promise<Superblock | null>
   digest(path: string): Promise<string>
   /** Replaces a small file atomically. */
   write(path: string, content: Uint8Array): Promise<void>
   /** Copies and verifies a file, and returns the SHA-256 of the copy. */
   copy(from: string, to: string): Promise<string>
+  /** Creates a hard link. */
+  link(from: string, to: string): Promise<void>
   /** Sets the file system label and UUID of an image, which must not be in use. */
   seal(path: string, as: Superblock): Promise<void>
   move(from: string, to: string): Promise<void>
@@ -53,6 +57,10 @@ export function slotDisk({ mountPoint, oemPoint, recoveryPoint }: DiskOptions): 
     read: (path) => nullIfMissing(readFile(path)),
     size: async (path) => (await nullIfMissing(stat(path)))?.size ?? null,
     free: freeBytes,
+    capacity: async (path) => {
+      const { blocks, bfree, bavail, bsize } = await statfs(path)
+      return (blocks - bfree + bavail) * bsize
+    },
     superblock: readSuperblock,
     digest: (path) => digestOf(path),
     write: async (path, content) => {
@@ -61,6 +69,7 @@ export function slotDisk({ mountPoint, oemPoint, recoveryPoint }: DiskOptions): 
       await checkpointOf(path)
     },
     copy,
+    link,
     seal,
     move: async (from, to) => {
       // Keep the replaced file allocated until the journal is flushed. After a power cut during the flush, GRUB may

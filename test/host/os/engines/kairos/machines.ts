@@ -3,7 +3,16 @@
  * boot that does what GRUB and initramfs do. The power can be cut at every step.
  */
 import { createHash } from 'node:crypto'
-import { copyFileSync, existsSync, mkdirSync, readFileSync, truncateSync, writeFileSync } from 'node:fs'
+import {
+  copyFileSync,
+  existsSync,
+  mkdirSync,
+  readdirSync,
+  readFileSync,
+  statSync,
+  truncateSync,
+  writeFileSync,
+} from 'node:fs'
 import { mkdtemp, rm, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { execa } from 'execa'
@@ -57,6 +66,10 @@ export class KairosTestMachine {
   #cutAfter: number | null = null
   /** The free space in bytes, or null to use the real value. */
   free: number | null = null
+  /** The size of the state partition in bytes, or null to use the real value. */
+  capacity: number | null = null
+  /** Whether the images have muster's initrd, which boots them with any label. */
+  ignoresLabel = false
   /** Whether the power cut leaves the interrupted step half done. */
   #isTorn = false
   readonly steps: string[] = []
@@ -106,6 +119,7 @@ export class KairosTestMachine {
     }
     return new KairosEngine({
       ...{ layout: this.layout, disk: this.#cuttable(), booted: async () => booted },
+      ignoresLabel: this.ignoresLabel,
       ...more,
     })
   }
@@ -179,7 +193,7 @@ export class KairosTestMachine {
       return { name: 'recovery', behaviour: 'healthy' }
     const path = slot === 'recovery' ? this.layout.recovery.image : this.layout[slot]
     const superblock = await readSuperblock(path)
-    if (superblock?.label !== LABEL_OF[slot]) return null
+    if (superblock === null || (superblock.label !== LABEL_OF[slot] && !this.ignoresLabel)) return null
     const content = createHash('sha256').update(readFileSync(path)).digest('hex')
     const known = VERSIONS.get(content)
     if (known !== undefined) return known
@@ -191,6 +205,12 @@ export class KairosTestMachine {
   #set(changes: Record<string, string | null>): void {
     const { assessment } = this.layout
     writeFileSync(assessment, changeEnvBlock(readFileSync(assessment), changes))
+  }
+
+  #imageBytes(): number {
+    const directory = join(this.layout.state, 'cOS')
+    const files = readdirSync(directory).map((name) => statSync(join(directory, name)))
+    return new Map(files.map(({ ino, size }) => [ino, size])).values().reduce((sum, size) => sum + size, 0)
   }
 
   #cuttable(): SlotDisk {
@@ -211,7 +231,10 @@ export class KairosTestMachine {
     }
     return {
       ...disk,
-      free: async (path) => this.free ?? (await disk.free(path)),
+      free: async (path) =>
+        this.free ?? (this.capacity === null ? await disk.free(path) : this.capacity - this.#imageBytes()),
+      capacity: async (path) => this.capacity ?? (await disk.capacity(path)),
+      link: (from, to) => step('link', () => disk.link(from, to)),
       withRecovery: (operation) => operation(),
       write: (path, content) => step('write', () => disk.write(path, content)),
       remove: (path) => step('remove', () => disk.remove(path)),
@@ -272,22 +295,33 @@ export const imageOf = (name: string, behaviour?: Behaviour): Promise<PreparedIm
   imageBuilder()(name, behaviour)
 
 /** Returns an `imageOf` that works in `beforeAll`, so that a skipped file does not need mke2fs. */
-export function imageBuilder(): (name: string, behaviour?: Behaviour) => Promise<PreparedImage> {
+export function imageBuilder(): (
+  name: string,
+  behaviour?: Behaviour,
+  kibibytes?: number,
+) => Promise<PreparedImage> {
   const directories: string[] = []
   afterAll(() => Promise.all(directories.map((path) => rm(path, { recursive: true, force: true }))))
-  return async (name, behaviour = 'healthy') => {
+  return async (name, behaviour = 'healthy', kibibytes = 512) => {
     const directory = await mkdtemp(join(SCRATCH, 'muster-image-'))
     directories.push(directory)
-    return writeImage(directory, name, behaviour)
+    return writeImage(directory, name, behaviour, kibibytes)
   }
 }
 
-async function writeImage(directory: string, name: string, behaviour: Behaviour): Promise<PreparedImage> {
+async function writeImage(
+  directory: string,
+  name: string,
+  behaviour: Behaviour,
+  kibibytes: number,
+): Promise<PreparedImage> {
   const root = join(directory, 'root')
   mkdirSync(root)
   writeFileSync(join(root, 'version'), `${name} ${behaviour}\n`)
   const path = join(directory, 'image')
-  await execa('mke2fs', ['-q', '-t', 'ext2', '-d', root, path, '512k'], { env: { E2FSPROGS_FAKE_TIME: '1' } })
+  await execa('mke2fs', ['-q', '-t', 'ext2', '-d', root, path, `${kibibytes}k`], {
+    env: { E2FSPROGS_FAKE_TIME: '1' },
+  })
   const bytes = readFileSync(path)
   const digest = createHash('sha256').update(bytes).digest('hex')
   return { path, digest, size: bytes.length, version: name, ref: null }
