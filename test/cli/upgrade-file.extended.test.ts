@@ -4,7 +4,8 @@ import { createHash, randomBytes } from 'node:crypto'
 import { mkdirSync, mkdtempSync, readdirSync, readFileSync, truncateSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { gzipSync, zstdCompressSync } from 'node:zlib'
-import { afterEach, beforeAll, beforeEach, describe, expect, it } from 'vitest'
+import { afterEach, beforeAll, beforeEach, describe, expect, it, onTestFinished } from 'vitest'
+import { until } from '../../lab/machines/until.ts'
 import { offeredImage, uploadedBytes, withRefusal } from '../../src/host/api/daemon-requests.ts'
 import { errorResponse } from '../../src/host/api/routing.ts'
 import { noDrainer } from '../../src/host/distribution/node-drainer.ts'
@@ -12,6 +13,7 @@ import { type Content, startContent } from '../../src/host/downloads/content.ts'
 import { makeFileSystem } from '../../src/host/os/images/file-system.ts'
 import { addMountPoints } from '../../src/host/os/images/mount-points.ts'
 import { type OsUpdater, startOsUpdater } from '../../src/host/os/os-updater.ts'
+import type { SlotKind } from '../../src/host/os/slot-settings.ts'
 import type { ImagePeers } from '../../src/host/os/sources/image-peers.ts'
 import { UPLOAD_PIECE_BYTES } from '../../src/host/os/sources/upload-requests.ts'
 import { putFile, useSharedDirectory } from '../directories.ts'
@@ -64,7 +66,7 @@ let offsets: number[]
 /** Runs before the member accepts an upload chunk. */
 let onPiece: (offset: number) => Promise<void>
 
-async function startDaemon(): Promise<void> {
+async function startDaemon(kind: SlotKind = 'none'): Promise<void> {
   const log = (): void => undefined
   const origin = { caFile: null, env: {} }
   content = await startContent({
@@ -79,7 +81,7 @@ async function startDaemon(): Promise<void> {
     root: work,
     env: {},
     os: {
-      slots: 'none',
+      slots: kind,
       exec: null,
       talosNode: null,
       keys: [],
@@ -167,6 +169,47 @@ describe('upgrading a remote cluster from a local file', () => {
     const digest = targets()[0]?.images[0]?.digest ?? ''
     expect(digest).not.toBe(sumOf(readFileSync(archive)))
     expect(await content.find(digest)).not.toBeNull()
+  })
+
+  it('prints the step at which a conversion is', async () => {
+    const archive = writeDockerArchive(
+      join(work, 'docker'),
+      join(work, 'os.tar'),
+      containerOf([tarOf(at('root'))]),
+    )
+    const stderr = new Screen(false)
+    const adoptLocal = content.adoptLocal.bind(content)
+    // Hold the conversion in its last step.
+    content.adoptLocal = async (...file) => {
+      await until('the step is printed', () => stderr.text.includes('checking the image'))
+      return await adoptLocal(...file)
+    }
+    member.daemon.imageProgress = async (source) => slots.progressOf(source)
+
+    expect((await computer.type([...UPGRADE, archive, '--yes'], { stderr })).code).toBe(0)
+    expect(stderr.text).toMatch(/building the image.*\nchecking the image\n/s)
+  })
+
+  it('refuses an image that is larger than a slot before the upload, and an archive after its conversion', async () => {
+    const state = join(work, 'run/initramfs/cos-state')
+    mkdirSync(state, { recursive: true })
+    execFileSync('mount', ['-t', 'tmpfs', '-o', 'size=32M', 'state', state])
+    onTestFinished(() => void execFileSync('umount', ['--lazy', state]))
+    written('proc/cmdline', 'cos-img/filename=/cOS/active.img')
+    written('proc/sys/kernel/random/boot_id', 'boot')
+    await stopDaemon()
+    await startDaemon('kairos')
+    const refusal = { code: 1, stderr: expect.stringMatching(/has \d+ MiB, but a slot holds only \d+ MiB/) }
+
+    expect(await upgrade(at('shop-12.img'), '--yes')).toMatchObject(refusal)
+    expect(offsets).toEqual([])
+    const archive = writeDockerArchive(
+      join(work, 'docker'),
+      join(work, 'os.tar'),
+      containerOf([tarOf(at('root'))]),
+    )
+    expect(await upgrade(archive, '--yes')).toMatchObject(refusal)
+    expect(targets()).toEqual([])
   })
 
   it('converts an archive only once, and after a failure and the loss of its image only with --retry', async () => {

@@ -1,11 +1,12 @@
 /** Turns the files or the reference of a planned upgrade into images that the cluster can download. */
 
 import { basename } from 'node:path'
+import { setTimeout as sleep } from 'node:timers/promises'
 import { uploadPathInOldMessage } from '../../core/old-formats/sentences.ts'
 import type { OsRelease } from '../../core/plan/os.ts'
 import { VERSION_MAX } from '../../core/plan/os-schema.ts'
 import type { DaemonClient } from '../../host/api/client.ts'
-import { askDaemon } from '../framework/ask-daemon.ts'
+import { askDaemon, pollDaemon } from '../framework/ask-daemon.ts'
 import type { Context } from '../framework/context.ts'
 import { CliError } from '../framework/errors.ts'
 import { plain } from '../terminal/plain.ts'
@@ -13,6 +14,8 @@ import type { FileToSend } from './image-arguments.ts'
 import type { PlannedUpgrade } from './plan-upgrade.ts'
 import { sendFile } from './send-file.ts'
 import type { StartOptions } from './upgrade-options.ts'
+
+const PROGRESS_INTERVAL_MS = 1_000
 
 /** Also prints what the machines would lose with these images, such as a persistent directory. */
 export async function resolveTarget(
@@ -50,7 +53,7 @@ export async function prepareTarget(
   if (!source.startsWith('ref:'))
     context.printNote(`resolving ${source} and building the image, which can take several minutes`)
   const wanted = { source, architectures: options.arch ?? [], signature }
-  const answer = await requestImage(wanted, client, options)
+  const answer = await requestImage(wanted, client, options, context)
   if (!answer.ok) throw new CliError('MUSTER_E_REFUSED', answer.message, answer.hint)
   return { version: options.named ?? answer.version, images: answer.images }
 }
@@ -65,7 +68,7 @@ async function uploadImage(
   context.printNote(
     file.form === 'container' ? 'building the image, which can take several minutes' : 'checking the image',
   )
-  const answer = await requestImage({ ...wanted, source: sent }, client, options)
+  const answer = await requestImage({ ...wanted, source: sent }, client, options, context)
   if (answer.ok)
     return { version: answer.version ?? basename(file.name).slice(0, VERSION_MAX), images: answer.images }
   // The daemon's error names its own copy of the uploaded image. Show the user's file name instead.
@@ -78,9 +81,34 @@ async function requestImage(
   wanted: Parameters<DaemonClient['image']>[0],
   client: DaemonClient,
   { retry }: StartOptions,
+  context: Context,
 ): ReturnType<DaemonClient['image']> {
+  using stack = new DisposableStack()
+  const { signal } = stack.adopt(new AbortController(), (polling) => polling.abort())
+  // A failure to read the progress must not end the conversion.
+  printProgress(wanted.source, client, context, signal).catch(() => undefined)
+
   const answer = await client.image(wanted)
   if (answer.ok || !answer.needsRetry) return answer
   if (retry) return await client.image({ ...wanted, retry })
   throw new CliError('MUSTER_E_REFUSED', answer.message, answer.hint, { needsRetry: true })
+}
+
+async function printProgress(
+  source: string,
+  client: DaemonClient,
+  context: Context,
+  until: AbortSignal,
+): Promise<void> {
+  await sleep(PROGRESS_INTERVAL_MS, undefined, { signal: until })
+  let lastStep: string | null = null
+  for await (const reply of pollDaemon(() => client.imageProgress({ source }, until), {
+    intervalMs: PROGRESS_INTERVAL_MS,
+    until,
+  })) {
+    if (reply.kind === 'too-old' || until.aborted) return
+    const step: string | null = reply.kind === 'answered' ? reply.value.step : lastStep
+    if (step !== null && step !== lastStep) context.printNote(plain(step))
+    lastStep = step
+  }
 }

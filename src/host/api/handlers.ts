@@ -114,6 +114,7 @@ const handlersOver = (view: DaemonParts) =>
       !isLocal && /^(ocifile|ocidir|dir|file):/.test(wanted.source)
         ? errorResponse(403, FILES_OF_MACHINE)
         : view.image(wanted, signal),
+    imageProgress: async ({ source }) => ({ step: await view.imageProgress(source) }),
     imageWarnings: async (target) => ({ warnings: await view.imageWarnings(target) }),
     recover: ({ era, operator }) => view.recover(era, operator),
     cancelGuardedCommand({ attempt }) {

@@ -142,6 +142,11 @@ export const ROUTES = {
     ]),
     timeoutMs: IMAGE_MS,
   }),
+  /** Describes the current step of a request to `image` for this source. */
+  imageProgress: post('/v1/images/progress', 'prepare', {
+    request: z.strictObject({ source: boundedText(1_024) }),
+    answer: z.object({ step: z.string().nullable() }),
+  }),
   /** Lists what is wrong with prepared OS images, and what this machine would lose by upgrading to them. */
   imageWarnings: post('/v1/images/warnings', 'prepare', {
     request: osReleaseSchema,

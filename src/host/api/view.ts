@@ -28,6 +28,7 @@ export interface DaemonParts {
   metrics(): Promise<string>
   traffic(): Promise<Readonly<AnswerOf<'traffic'>>>
   image(wanted: ImageRequest, signal: AbortSignal): Promise<ImageAnswer>
+  imageProgress(source: string): Promise<string | null>
   imageWarnings(target: OsRelease): Promise<readonly string[]>
   health(): Promise<ClusterHealth>
   /** Submits a cluster command. Resolves within a bounded time, once the command is committed or has failed. */

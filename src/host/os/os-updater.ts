@@ -18,7 +18,7 @@ import { unreadImageWarnings, upgradeWarnings } from './images/content-checks.ts
 import { filesInImage, filesInRoot } from './images/image-files.ts'
 import { type MinisignKey, parseSigningKey } from './images/minisign.ts'
 import { instructionWarnings } from './images/not-carried.ts'
-import type { ImageConfig } from './images/oci.ts'
+import { type ImageConfig, platformArchitecture } from './images/oci.ts'
 import type { RegistrySettings } from './images/registry/reference.ts'
 import type { CarriedConfig } from './rollout-step/actions.ts'
 import { noteStarted } from './rollout-step/failed-start.ts'
@@ -27,7 +27,7 @@ import { rebootMachine } from './rollout-step/reboot.ts'
 import { stagedImageError } from './rollout-step/staged-image-check.ts'
 import { type Shell, systemShell } from './shell.ts'
 import { SlotController } from './slot-controller.ts'
-import type { SlotError } from './slot-engine.ts'
+import type { SlotEngine, SlotError } from './slot-engine.ts'
 import { trackSlotLevels } from './slot-levels.ts'
 import type { HealthSettings, SlotKind, SlotsSettings } from './slot-settings.ts'
 import { Conversions } from './sources/conversions.ts'
@@ -78,6 +78,8 @@ export interface OsUpdater {
   /** Requests the next action of an OS upgrade on this machine. The action waits until the slot status can be read. */
   apply(order: OsOrder): void
   offer(wanted: OfferRequest, signal: AbortSignal): Promise<ImageOffer>
+  /** Describes the current step of the conversion of this source, or returns null if it is not being converted. */
+  progressOf(source: string): string | null
   warnings(offered: ImageOffer): Promise<string[]>
   conversions(): readonly Conversion[]
   /** Starts or resumes a file upload. Like `addToUpload`, returns the number of bytes received so far. */
@@ -131,6 +133,7 @@ export async function startOsUpdater(options: OsUpdaterOptions): Promise<OsUpdat
   }
   const stopping = new AbortController()
   let kind: SlotKind = 'none'
+  let engine: SlotEngine | null = null
   let slotError: SlotError | null = null
   let slots: SlotController | null = null
   let ordered: OsOrder | null = null
@@ -151,6 +154,7 @@ export async function startOsUpdater(options: OsUpdaterOptions): Promise<OsUpdat
       if (!stopping.signal.aborted) options.onFacts(null)
     } else {
       kind = found.kind
+      engine = found.engine
       slots = slotsOf(found, shell, conversions, options)
       if (ordered !== null) slots.apply(ordered)
     }
@@ -176,6 +180,7 @@ export async function startOsUpdater(options: OsUpdaterOptions): Promise<OsUpdat
     }
     return [...new Set(found)]
   }
+  const progress = new Map<string, string>()
   const offers = new SerialQueue()
   const offer = async (wanted: OfferRequest, signal: AbortSignal): Promise<ImageOffer> => {
     await detected.promise
@@ -184,6 +189,7 @@ export async function startOsUpdater(options: OsUpdaterOptions): Promise<OsUpdat
     const read: ImageConfig[] = []
     const offered = await offerImage(wanted, {
       onConfig: (config) => read.push(config),
+      onProgress: (step) => progress.set(wanted.source, step),
       kind,
       directory,
       env,
@@ -197,7 +203,11 @@ export async function startOsUpdater(options: OsUpdaterOptions): Promise<OsUpdat
       keys: keysOf(os),
       ...(BY_COMMIT.has(kind) ? { pin: (ref) => pinBranch(shell, ref) } : {}),
     })
-    for (const [index, { digest }] of offered.images.entries()) configs.set(digest, read[index])
+    for (const [index, { digest, size, arch }] of offered.images.entries()) {
+      const isForThisMachine = arch === null || arch === platformArchitecture()
+      if (isForThisMachine && size !== null) await engine?.checkSize?.(digest, size)
+      configs.set(digest, read[index])
+    }
     await kept.offer(offered.images.map(({ digest }) => digest))
     log('info', 'slots.offered', { source: wanted.source, images: offered.images.length })
     for (const message of await warnings(offered)) log('warn', 'slots.image-warning', { message })
@@ -215,14 +225,16 @@ export async function startOsUpdater(options: OsUpdaterOptions): Promise<OsUpdat
     // Prepare OS images for rollouts one at a time, because they all use the same download directory.
     offer: (wanted, signal) => {
       const until = AbortSignal.any([signal, stopping.signal])
-      return offers.run(() => offer(wanted, until))
+      return offers.run(() => offer(wanted, until).finally(() => progress.clear()))
     },
+    progressOf: (source) => progress.get(source) ?? null,
     conversions: () => conversions.known,
     beginUpload: async (wanted, isOnPeer) => {
       if (wanted.form !== 'app') {
         await detected.promise
         if (slotError !== null) throw slotError
         validateUpload(wanted, { kind, keys: keysOf(os) })
+        if (wanted.form === 'file-system') await engine?.checkSize?.(wanted.sha256, wanted.size)
       }
       log('info', 'slots.upload', { sha256: wanted.sha256, size: wanted.size })
       return await (await uploads()).begin(wanted, isOnPeer)

@@ -353,6 +353,7 @@ export class FakeDaemon implements DaemonView {
     text: 'muster: {}',
   })
 
+  imageProgress: DaemonView['imageProgress'] = async () => null
   imageWarnings: DaemonView['imageWarnings'] = async () => []
   pastUpgrades: DaemonView['pastUpgrades'] = () => ({ underWay: null, failed: [] })
 

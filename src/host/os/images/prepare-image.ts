@@ -9,7 +9,7 @@ import type { Artefact } from '../../../core/file-sources.ts'
 import type { ContainerIdentity } from '../../../core/os/conversions.ts'
 import { sha256Hex, sha256Of } from '../../base/files/checksum.ts'
 import { syncDirectory } from '../../base/files/durable-file.ts'
-import { freeBytes } from '../../base/files/free-space.ts'
+import { freeBytes, inMebibytes } from '../../base/files/free-space.ts'
 import { type PreparedImage, SlotError } from '../slot-engine.ts'
 import { type ImageSource, parseSource } from '../sources/image-source.ts'
 import type { LayerCache } from '../sources/layer-cache.ts'
@@ -52,6 +52,8 @@ export interface PrepareOptions extends ResolveOptions {
   onUnpacked?(tree: string): Promise<void>
   /** Receives a container image's configuration, even if the image needs no conversion. */
   onConfig?(config: ImageConfig): void
+  /** Receives a description of each step of a conversion. */
+  onProgress?(step: string): void
   readonly layerCache?: LayerCache
 }
 
@@ -206,7 +208,12 @@ export async function withContainer<Result>(
       await mkdir(tree)
       for (const [i, layer] of manifest.layers.entries()) {
         options.signal.throwIfAborted()
-        await extractLayer(await blobs.file(layer), diffIds[i] ?? '', tree, blobs.name, options.signal)
+        const what = `layer ${i + 1} of ${diffIds.length} (${inMebibytes(layer.size)})`
+        const file = await blobs.file(layer, (bytes) =>
+          options.onProgress?.(`downloading ${what}: ${10 * Math.floor((10 * bytes) / layer.size)} %`),
+        )
+        options.onProgress?.(`unpacking ${what}`)
+        await extractLayer(file, diffIds[i] ?? '', tree, blobs.name, options.signal)
       }
       await options.onUnpacked?.(tree)
       const make = (path: string): Promise<void> => makeFileSystem(tree, path, options.signal)
@@ -311,8 +318,10 @@ async function build(
     if (name.endsWith('.img')) await rm(join(options.directory, name))
   }
   try {
+    options.onProgress?.('creating the file system')
     await make(temporary)
     await addMountPoints(temporary)
+    options.onProgress?.('checking the image')
     const found = await inspectImage(temporary, options.arch)
     const digest = await sha256Of(temporary)
     const path = join(options.directory, `${digest}.img`)

@@ -408,6 +408,16 @@ describe('pulling an OS image from a container registry over TLS', () => {
     })
   })
 
+  it('reports the download and unpacking of each layer, and the steps after them', async () => {
+    await using running = await startOneRegistry()
+    const steps: string[] = []
+    const onProgress = (step: string): void => void steps.push(step)
+    await prepareImage(source(running.registry), options({ ...accessTo(running.registry), onProgress }))
+    expect(steps.join('\n')).toMatch(
+      /downloading layer 1 of \d \(\d+ MiB\): 100 %\nunpacking layer 1 .*\ncreating the file system\nchecking the image$/s,
+    )
+  })
+
   it('fails if the registry’s CA is not trusted', async () => {
     await using running = await startOneRegistry()
     const { registry } = running

@@ -147,10 +147,9 @@ export class KairosEngine implements SlotEngine {
   }
 
   async checkSize(digest: string, size: number): Promise<void> {
-    const { state, active } = this.#layout
-    const slotBytes = ((await this.#disk.capacity(state)) - SPARE_BYTES) / IMAGES_IN_UPGRADE
-    // Repeating the upgrade to an installed image changes nothing.
-    if (size <= slotBytes || (await this.#disk.superblock(active))?.uuid === uuidOfDigest(digest)) return
+    const slotBytes = ((await this.#disk.capacity(this.#layout.state)) - SPARE_BYTES) / IMAGES_IN_UPGRADE
+    // Repeating the upgrade to the running image changes nothing.
+    if (size <= slotBytes || (await this.status()).booted.digest === digest) return
     throw new SlotError(
       'MUSTER_E_SLOT_SPACE',
       `the image has ${mebibytes(size)} MiB, but a slot holds only ${Math.floor(slotBytes / 2 ** 20)} MiB, so no room would be left for the next upgrade`,

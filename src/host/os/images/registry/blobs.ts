@@ -12,7 +12,8 @@ export interface ImageBlobs {
   /** Returns the top-level index or manifest that the image's tag or digest refers to. */
   root(): Promise<Uint8Array>
   document(descriptor: OciDescriptor): Promise<Uint8Array>
-  file(descriptor: OciDescriptor): Promise<string>
+  /** @param onBytes receives the number of bytes so far, if the file must be downloaded */
+  file(descriptor: OciDescriptor, onBytes?: (bytes: number) => void): Promise<string>
 }
 
 /** Reads blobs from an OCI layout directory (image-spec: image-layout.md). */

@@ -115,7 +115,7 @@ export function registryBlobs(options: RegistryOptions): ImageBlobs {
   const getDocument = (path: string, headers: Record<string, string>): Promise<Uint8Array> =>
     withRetries(name, async () => readBounded(await get(path, headers)))
 
-  const file = async (descriptor: OciDescriptor): Promise<string> => {
+  const file: ImageBlobs['file'] = async (descriptor, onBytes) => {
     const hex = hexDigestOf(descriptor)
     const path = join(work, hex)
     if (existsSync(path)) {
@@ -143,6 +143,7 @@ export function registryBlobs(options: RegistryOptions): ImageBlobs {
         if (response.statusCode === 200) got = 0
         await saveResponse(response, part, got, descriptor.size, (count) => {
           got += count
+          onBytes?.(got)
         })
         if (got < descriptor.size) throw new RegistryError('the connection broke', false)
       },
@@ -179,7 +180,7 @@ export function registryBlobs(options: RegistryOptions): ImageBlobs {
     name,
     root: () => withoutDamagedMirror(root),
     document: (descriptor) => withoutDamagedMirror(() => document(descriptor)),
-    file: (descriptor) => withoutDamagedMirror(() => file(descriptor)),
+    file: (descriptor, onBytes) => withoutDamagedMirror(() => file(descriptor, onBytes)),
   }
 }
 
