@@ -45,7 +45,8 @@ export function createRolloutOracle(
     const isInUse = clusterId !== null && isPart && !isRecreated && !copies.has(id)
     if (before !== null && isInUse) {
       const step = minorsBetween(before, version)
-      if (step > 1 || step < 0) violate(6, `${machine.name} goes from ${before} to ${version}`)
+      // An agent has no datastore, so it may skip the versions that it missed (rule 32).
+      if (step > (order.role === 'agent' ? 3 : 1) || step < 0) violate(6, `${machine.name} goes from ${before} to ${version}`)
     }
     if (order.role !== 'agent') return
     for (const member of members) {

@@ -257,7 +257,7 @@ export async function k3sSlotCluster(
   count: number,
   version: string | null = 'v1.30.0+k3s1',
   first: string | null = OLD,
-  settings: { readonly address?: string } = {},
+  settings: { readonly address?: string; readonly servers?: 3 } = {},
 ): Promise<SlotWorld> {
   const cluster = { ...settings, distribution: 'k3s', k3s: { ...plainKubernetes(), version } } as const
   const world = await slotCluster({ count, cluster }, first)

@@ -45,8 +45,19 @@ export function rolloutText(status: StatusDocument, terminal: Terminal): string 
     ...underWay,
     ...checkNotes(status, terminal),
     ...stoppedImageRollout(status, terminal),
+    ...deferralNotes(status, terminal),
     ...hints,
   ].join('\n')
+}
+
+/** Says that a deferred rollout blocks nothing, and lists what else machines have to catch up on. */
+function deferralNotes({ rollout, otherRollouts = [] }: StatusDocument, { width }: Terminal): string[] {
+  const notes = otherRollouts.map((other) => {
+    const left = other.nodes.filter(({ state }) => state !== 'done').map(({ name }) => name)
+    return `${whatText(other)}: ${other.state}, and still has to reach ${joinNames(left)}`
+  })
+  if (rollout?.isDeferred === true) notes.unshift('this rollout is deferred, so it blocks no other work')
+  return notes.flatMap((note) => wrapped('note: ', note, width))
 }
 
 /** Returns a note about a halted or paused OS upgrade, if the status is showing a different rollout. */

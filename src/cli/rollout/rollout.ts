@@ -184,7 +184,15 @@ function throwUnlessDone(last: StatusDocument | null, isOs: boolean): void {
       'the rollout is aborted, so the command will not run on the remaining machines',
       '`muster run --all` starts a new rollout',
     )
-  const flag = isOs ? ' --os' : ''
+  if (rollout.kind === 'distribution')
+    throw new CliError(
+      'MUSTER_E_NOT_REACHED',
+      'the rollout is halted, and has not finished',
+      last?.problems.find(({ code }) => code === 'rollout.halted')?.hint ??
+        'to continue, fix the cause and run `muster rollout resume`',
+    )
+  const isAmbiguous = rollout.command === undefined && last?.otherRollouts !== undefined
+  const flag = isOs || isAmbiguous ? ' --os' : ''
   const back = rollout.isBack ? 'upgrade' : `rollout rollback${flag}`
   const end = rollout.command === undefined ? back : 'rollout abort'
   throw new CliError(

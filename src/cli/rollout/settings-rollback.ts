@@ -1,5 +1,7 @@
 /** Restores the previous cluster settings after their rollout has finished or halted. */
+
 import type { ClusterSettings } from '../../core/base/settings.ts'
+import { osRolloutOf, type StatusDocument, settingsRolloutOf } from '../../core/status/status.ts'
 import type { DaemonClient } from '../../host/api/client.ts'
 import { type ChangeOptions, changeSettings } from '../config/change-settings.ts'
 import type { Context } from '../framework/context.ts'
@@ -22,7 +24,7 @@ export async function settingsToRollBack(
   flags: ReadonlySet<string>,
 ): Promise<SettingsRollback | null> {
   if (flags.has('os')) return null
-  if (!flags.has('settings') && (await client.status()).rollout?.kind !== 'distribution') return null
+  if (!flags.has('settings') && !concernsSettings(await client.status())) return null
   const { settings: current, before } = await client.settings()
   if (before != null) return { current, wanted: { ...current, k3s: before } }
   throw new CliError(
@@ -30,6 +32,16 @@ export async function settingsToRollBack(
     'cannot roll back: this machine does not know the former settings',
     'run the command on another server. Alternatively, restore each setting with `muster config set KEY VALUE`',
   )
+}
+
+function concernsSettings(status: StatusDocument): boolean {
+  // A deferred rollout stays unfinished during later upgrades, so it is unknown which rollout is the latest.
+  if (settingsRolloutOf(status)?.isDeferred === true && osRolloutOf(status) !== null)
+    throw new UsageError(
+      'both the settings and the operating system could be rolled back',
+      'add --settings or --os',
+    )
+  return status.rollout?.kind === 'distribution'
 }
 
 /** Rolls back the settings. Returns false without doing anything if the rollback concerns the operating system. */

@@ -242,6 +242,7 @@ export function factLines(
   if (rollout !== null && rollout.state !== 'done') items.push(['rollout', rolloutWords(rollout, terminal)])
   if (beside?.state === 'halted' || beside?.state === 'paused')
     items.push(['rollout', rolloutWords(beside, terminal)])
+  for (const other of status.otherRollouts ?? []) items.push(['rollout', rolloutWords(other, terminal)])
   for (const [label, text] of more) items.push([label, text])
   for (const text of waitingFor) items.push(['waiting for', terminal.warn(waitingText(text, now))])
   const labelWidth = Math.max(...items.map(([label]) => label.length))
@@ -254,7 +255,8 @@ export function factLines(
 function rolloutWords(rollout: StatusRollout, terminal: Terminal): string {
   const { target, command, state, reason } = rollout
   const { done, all } = countDone(rollout)
-  const how = state === 'running' ? state : terminal.warn(state)
+  const running = rollout.isDeferred === true ? 'deferred for unreachable agents' : state
+  const how = state === 'running' ? running : terminal.warn(state)
   const why = reason === null ? '' : ` (${reason})`
   return `${command === undefined ? 'to ' : 'of '}${target ?? 'new settings'}, ${how}${why}: ${done} of ${all} done`
 }

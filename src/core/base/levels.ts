@@ -39,6 +39,9 @@ export const SINCE = {
   'cause.command.sealed.copies': 17,
   'cause.promote.sealed.copies.heartbeat': 18,
   'cause.command.sealed.copies.heartbeat': 18,
+  'cause.defer': 19,
+  'cause.turn-postponed': 19,
+  'cause.errand-switch': 19,
 
   'plan.level': 16,
   'plan.raisedFrom': 16,
@@ -52,6 +55,9 @@ export const SINCE = {
   'plan.labels': 17,
   'plan.revokedKeys': 18,
   'plan.secrets.copies.heartbeat': 18,
+  'plan.rollout.isDeferred': 19,
+  'plan.errand.isDeferred': 19,
+  'plan.errand.queued': 19,
 
   'message.trouble.inRecovery': 16,
   'message.beat.facts.datastore.damaged': 16,

@@ -53,7 +53,7 @@ function stagedError(state: NodeState, { os, members }: Plan): CommandAnswer | n
   if (waiting.length === 0) return null
   return no(
     `cannot raise the format level: a new OS image waits to be booted on ${namesOf(waiting)}`,
-    'let that rollout finish, or end it with `muster rollout abort`',
+    'let that rollout finish, or end it with `muster rollout abort --os`',
     true,
   )
 }

@@ -26,9 +26,9 @@ export function osProblems(state: NodeState, now: Millis): HostProblem[] {
   ]
 }
 
-/** Formats a `muster rollout` command for the OS rollout, adding `--os` if a settings rollout is also in progress. */
+/** Formats a `muster rollout` command for the OS rollout, adding `--os` if another rollout is also unfinished. */
 export const imageRolloutCommandText = (plan: Plan, to: SteeringCommand, flags = ''): string =>
-  `\`muster rollout ${to}${flags}${settingsUnderWay(plan) === null ? '' : ' --os'}\``
+  `\`muster rollout ${to}${flags}${settingsUnderWay(plan) === null && plan.errand === undefined ? '' : ' --os'}\``
 
 /** Returns a hint on how to cancel a lost machine's OS upgrade, which would otherwise block the rollout forever. */
 export const lostText = (plan: Plan): string =>

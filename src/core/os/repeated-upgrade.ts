@@ -61,7 +61,7 @@ export function answerToRepeat(
     return underWay.isChanging
       ? no(
           `${start}, with other options`,
-          'change its options with `muster rollout limit`, or wait until it is done',
+          'change its options with `muster rollout limit --os`, or wait until it is done',
         )
       : null
   }

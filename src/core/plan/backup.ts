@@ -11,10 +11,10 @@ import type { Digest, NodeId } from '../base/ids.ts'
 import type { Explanation } from '../base/problem.ts'
 import { type Manifest, manifestsOf, withManifests } from '../kubernetes/settings.ts'
 import type { Command } from './commands.ts'
+import { isSettingsBlocking, rolloutHint } from './deferral.ts'
 import { yieldsToRestore } from './lock-kinds.ts'
 import { isOsUnderWay } from './os.ts'
 import { isServer, nameOf, type Plan } from './plan.ts'
-import { settingsUnderWay } from './revisions.ts'
 
 export const backupToTake = ({ datastore }: Plan): Digest | null =>
   datastore.remains === null ? null : (datastore.backup ?? null)
@@ -60,10 +60,10 @@ export function backupError(plan: Plan, node: NodeId): Explanation | null {
       message: 'cannot restore the backup: the cluster uses an external datastore',
       hint: 'restore the external datastore with its own tools',
     }
-  if (settingsUnderWay(plan) !== null || isOsUnderWay(plan) || plan.os?.restore != null)
+  if (isSettingsBlocking(plan) || isOsUnderWay(plan) || plan.os?.restore != null)
     return {
       message: 'cannot restore the backup while a rollout is under way',
-      hint: 'let the rollout finish: see `muster rollout status`',
+      hint: rolloutHint(plan),
     }
   if (datastore.clusterId === null && datastore.remains === null)
     return {

@@ -14,6 +14,7 @@ import {
 import { clusterSettingsSchema } from './cluster-settings.ts'
 import { GUARDED_COMMAND_ERROR_MAX } from './command-rollout.ts'
 import { orderedCommandSchema } from './commands.ts'
+import { DEFERRABLE_KINDS } from './deferral.ts'
 import { sealedSecretSchema } from './genesis.ts'
 import { beginsDatastore } from './lock-kinds.ts'
 import { isImageOf, type RebootResult, rebootResultSchema } from './os.ts'
@@ -104,6 +105,10 @@ const causeKinds = [
     reason: z.string().min(1).max(512),
   }),
   z.strictObject({ kind: z.literal('rolled'), number: countSchema }),
+  /** Ends the step of an unreachable agent, which gets another step when it returns. */
+  z.strictObject({ kind: z.literal('turn-postponed'), node: nodeIdSchema, number: countSchema }),
+  /** Records that a rollout has only unreachable agents left (changes/deferral.ts). */
+  z.strictObject({ kind: z.literal('defer'), rollout: z.enum(DEFERRABLE_KINDS), number: countSchema }),
   // OS image rollouts (changes/os.ts).
   z.strictObject({ kind: z.literal('reboot'), node: nodeIdSchema }),
   z.strictObject({ kind: z.literal('landed'), landing: rebootResultSchema }),
@@ -132,6 +137,8 @@ const causeKinds = [
     reason: z.string().min(1).max(GUARDED_COMMAND_ERROR_MAX),
   }),
   z.strictObject({ kind: z.literal('errand-done'), number: countSchema }),
+  /** Makes a queued command the active one. */
+  z.strictObject({ kind: z.literal('errand-switch'), number: countSchema }),
   /** Records that a server rebooted without holding the disruption lock. `since` is the plan index at the reboot. */
   z.strictObject({ kind: z.literal('unguarded'), node: nodeIdSchema, since: countSchema }),
 ] as const

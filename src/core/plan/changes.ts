@@ -6,9 +6,15 @@ import { has, levelNeeded, levelOf } from '../base/levels.ts'
 import { manifestsOf, sameManifests } from '../kubernetes/settings.ts'
 import { type Cause, isValidResult, type LockResult } from './causes.ts'
 import { admit } from './changes/admission.ts'
-import { commandOfRolloutStep, endGuardedCommand } from './changes/command-rollout.ts'
+import {
+  commandOfRolloutStep,
+  endCommandRollout,
+  endGuardedCommand,
+  switchCommand,
+} from './changes/command-rollout.ts'
 import { applyCommand } from './changes/commands.ts'
 import { abortJoin, declineLock, endLock, initialise, join, rebuild, restore } from './changes/datastore.ts'
+import { deferRollout } from './changes/deferral.ts'
 import { changeHeartbeat } from './changes/etcd-heartbeat.ts'
 import { noteUnguarded } from './changes/guarded-command.ts'
 import { beginAtLevel } from './changes/level.ts'
@@ -23,7 +29,7 @@ import {
 import { endReboot, failedAgent, movedImage, rebootAgent, rebootServer } from './changes/os.ts'
 import { type CommandRefusal, isRefusal } from './changes/refusal.ts'
 import { endRollout, haltRollout } from './changes/rollout.ts'
-import { completeAgentStep, startAgentStep, upgrade } from './changes/settings-rollout.ts'
+import { completeAgentStep, postponeAgentStep, startAgentStep, upgrade } from './changes/settings-rollout.ts'
 import type { OrderedCommand } from './commands.ts'
 import { HISTORY_MAX, type NextPlan, type Plan } from './plan.ts'
 
@@ -84,6 +90,10 @@ export function change(crypto: Crypto, plan: Plan, cause: Cause): Plan | Command
       return haltRollout(plan, 'settings', what, next)
     case 'rolled':
       return endRollout(plan, 'settings', what.number, next)
+    case 'turn-postponed':
+      return postponeAgentStep(plan, what.node, what.number, next)
+    case 'defer':
+      return deferRollout(plan, what.rollout, what.number, next)
     case 'reboot':
       return rebootServer(plan, what.node, cause.by, next)
     case 'os-turn':
@@ -99,7 +109,9 @@ export function change(crypto: Crypto, plan: Plan, cause: Cause): Plan | Command
     case 'errand-halt':
       return haltRollout(plan, 'command', what, next)
     case 'errand-done':
-      return endRollout(plan, 'command', what.number, next)
+      return endCommandRollout(plan, what.number, next)
+    case 'errand-switch':
+      return switchCommand(plan, what.number, next)
     case 'unguarded':
       return noteUnguarded(plan, what.node, what.since, next)
     case 'promote':

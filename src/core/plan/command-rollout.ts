@@ -32,7 +32,10 @@ export const guardedCommandSchema = z.strictObject({
   acceptDowntime: z.boolean(),
 })
 
-export const commandRolloutSchema = guardedCommandSchema.extend({
+/** How many `muster run --all` commands can be unfinished at once, because unreachable agents have not run them. */
+export const UNFINISHED_COMMANDS_MAX = 16
+
+const unfinishedCommandSchema = guardedCommandSchema.extend({
   /** The plan index at which the rollout began. */
   number: countSchema,
   state: z.enum(['running', 'paused', 'halted']),
@@ -44,8 +47,34 @@ export const commandRolloutSchema = guardedCommandSchema.extend({
   /** The ID of the disruption lock that the machine running the command holds, or null if no machine is running it. */
   attempt: countSchema.nullable(),
   failed: nodeIdSchema.nullable(),
+  /** Set once the rollout has had only unreachable agents left (deferral.ts). */
+  isDeferred: z.literal(true).optional(),
 })
-export type CommandRollout = z.infer<typeof commandRolloutSchema>
+export type CommandRollout = z.infer<typeof unfinishedCommandSchema>
+
+/** The active command, which is the only one that machines may start. */
+export const commandRolloutSchema = unfinishedCommandSchema.extend({
+  /** The other unfinished commands, oldest first. Absent if there are none. */
+  queued: z
+    .array(unfinishedCommandSchema)
+    .max(UNFINISHED_COMMANDS_MAX - 1)
+    .optional(),
+})
+type ActiveCommand = z.infer<typeof commandRolloutSchema>
+
+/** Returns the active and the queued commands, oldest first. */
+export function unfinishedCommands({
+  errand,
+}: {
+  readonly errand?: ActiveCommand | undefined
+}): CommandRollout[] {
+  if (errand === undefined) return []
+  const { queued = [], ...active } = errand
+  return [...queued, active].sort((a, b) => a.number - b.number)
+}
+
+export const withQueue = (active: CommandRollout, queued: readonly CommandRollout[]): ActiveCommand =>
+  queued.length === 0 ? active : { ...active, queued: [...queued] }
 
 /** A `muster run --all` command that this machine must run once the servers have approved it. */
 export interface GuardedCommandOrder {

@@ -63,6 +63,41 @@ export function agentsLeft(plan: Plan): NodeId[] {
     .map(({ id }) => id)
 }
 
+/** Whether a running settings rollout has updated every server with datastore data, and no agent is in its step. */
+export function hasOnlyAgentsLeft(plan: Plan): boolean {
+  const rollout = settingsUnderWay(plan)
+  if (rollout?.state !== 'running' || rollout.under.length > 0) return false
+  const { remains, members } = plan.datastore
+  return (remains?.nodes ?? members).every((id) => rollout.moved.includes(id))
+}
+
+export const isSettingsDeferred = (plan: Plan): boolean =>
+  plan.rollout?.isDeferred === true && hasOnlyAgentsLeft(plan)
+
+/** Returns the revisions that only the agents of a deferred rollout may still run, newest first, with those agents. */
+export function laggingLayers(plan: Plan): SettingsRollout['left'] {
+  const rollout = settingsUnderWay(plan)
+  if (rollout === null) return []
+  const { before, left, number } = rollout
+  const agents = agentsLeft(plan)
+  const layers = left.map((layer) => ({ ...layer, nodes: layer.nodes.filter((id) => agents.includes(id)) }))
+  const older = layers.filter(({ revision, nodes }) => revision < before.revision && nodes.length > 0)
+  if (rollout.isDeferred !== true) return older
+
+  // An agent whose step was interrupted may run either revision, so it is listed in both layers.
+  const newer = layers.filter(({ revision }) => revision > before.revision && revision < number)
+  const onBefore = agents.filter((id) => !older.some(({ nodes }) => nodes.includes(id)))
+  return [...newer, { ...before, nodes: onBefore }, ...older].filter(({ nodes }) => nodes.length > 0)
+}
+
+/** Returns the revisions that a server may be running. */
+export function revisionsOfServers(plan: Plan): Revision[] {
+  const oldest = isSettingsDeferred(plan) ? revisionOf(plan) : (plan.rollout?.before?.revision ?? 0)
+  return revisionsInUse(plan).filter(
+    ({ revision }) => revision >= oldest && (revision !== revisionOf(plan) || isNewestInUse(plan)),
+  )
+}
+
 /** Returns an error if a running settings rollout now has too few servers to restart one without downtime. */
 export function asksForDowntime(plan: Plan): string | null {
   const rollout = settingsUnderWay(plan)
@@ -97,13 +132,25 @@ export function kubernetesChangeError(
   const tooFew = restartError(plan)
   if (tooFew !== null && !acceptDowntime && !sameKubernetes(settings, current))
     return `${tooFew}: accept the downtime with --accept-downtime, or add servers first`
-  const rollout = settingsUnderWay(plan)
+  const rollout = isSettingsDeferred(plan) ? null : settingsUnderWay(plan)
   if (rollout?.rotates === true && !sameKubernetes(settings, current))
     return 'the secrets are being rotated: let that finish first'
   if (rollout !== null && isNewestInUse(plan) && olderLayers(plan, rollout) >= LEFT_MAX) {
     return `${LEFT_MAX} rollouts are already unfinished: let one finish, or remove the nodes that hold it up`
   }
   return settings.version === null ? null : versionError(plan, settings.version)
+}
+
+/** Returns a hint on how to leave the unfinished settings rollout. A rollback is named only if it is possible. */
+export function settingsWayOut(plan: Plan): string {
+  const rollout = settingsUnderWay(plan)
+  if (rollout?.rotates === true)
+    return 'remove the machine that holds up the token rotation with `muster node remove NAME`'
+  const back =
+    rollout && kubernetesChangeError(plan, { settings: rollout.before.settings, acceptDowntime: true })
+  return back === null
+    ? 'return all machines to the previous settings with `muster rollout rollback --settings`'
+    : 'roll out corrected settings with `muster config edit`'
 }
 
 const olderLayers = (plan: Plan, { left }: SettingsRollout): number =>
@@ -132,9 +179,7 @@ export function isNewestInUse(plan: Plan): boolean {
 function versionError(plan: Plan, wanted: string): string | null {
   const { distribution } = plan.settings
   if (k3sVersion(wanted)?.kind !== distribution) return `${wanted} is not a version of ${distribution}`
-  const target = newestSettings(plan)
-  for (const { revision, settings } of revisionsInUse(plan)) {
-    if (revision === target?.revision && !isNewestInUse(plan)) continue
+  for (const { revision, settings } of revisionsOfServers(plan)) {
     const error =
       settings.version === null ? unnamedError(plan, revision, wanted) : stepError(settings.version, wanted)
     if (error !== null) return error
@@ -173,7 +218,7 @@ export function isStepBack(before: string, wanted: string): boolean {
 }
 
 /** Returns the distance between two minor versions. It is infinite if the major versions differ. */
-function minorStep(
+export function minorStep(
   from: { readonly major: number; readonly minor: number },
   to: { readonly major: number; readonly minor: number },
 ): number {

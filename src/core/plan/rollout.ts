@@ -1,5 +1,7 @@
 /** Provides one interface to the differently stored rollouts of settings, OS images and commands. */
+
 import type { NodeId } from '../base/ids.ts'
+import { withQueue } from './command-rollout.ts'
 import { osLeft } from './os.ts'
 import type { Plan } from './plan.ts'
 import { agentsLeft, serversLeft } from './revisions.ts'
@@ -122,7 +124,11 @@ export function storeRollout(plan: Plan, changed: Rollout): Partial<Pick<Plan, '
     case 'command': {
       // Delete a finished or aborted `muster run --all` rollout from the plan, because older releases cannot parse it
       // in those states.
-      if (errand === undefined || state === 'aborted' || state === 'done') return { errand: undefined }
+      if (errand === undefined || state === 'aborted' || state === 'done') {
+        const queued = errand?.queued ?? []
+        const newest = queued.at(-1)
+        return { errand: newest && withQueue(newest, queued.slice(0, -1)) }
+      }
       const attempt = holder === null ? null : errand.attempt
       return {
         errand: {
@@ -144,6 +150,8 @@ export function withoutNode(
 ): Pick<Plan, 'rollout' | 'os' | 'errand'> {
   const others = (nodes: readonly NodeId[]): NodeId[] => nodes.filter((id) => id !== node)
   const isOther = (rolloutStep: RolloutStep): boolean => rolloutStep.node !== node
+  const { queued = [] } = errand ?? {}
+  const stillQueued = queued.map((one) => ({ ...one, left: others(one.left), moved: others(one.moved) }))
   return {
     rollout: rollout && {
       ...rollout,
@@ -164,6 +172,7 @@ export function withoutNode(
         moved: others(errand.moved),
         attempt: act?.kind === 'run' && act.node === node ? null : errand.attempt,
         failed: errand.failed === node ? null : errand.failed,
+        ...(queued.length > 0 && { queued: stillQueued }),
       },
     }),
   }

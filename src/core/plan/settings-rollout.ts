@@ -23,7 +23,10 @@ export const settingsRolloutSchema = z.strictObject({
   maxUnavailable: z.number().int().min(1).max(64),
   /** The previous settings, which nodes run until a rollout reaches them. Null once the rollout is done. */
   before: revisionSchema.nullable(),
-  /** The settings of interrupted rollouts, each with the nodes that may still be running those settings. */
+  /**
+   * The settings of interrupted rollouts, newest first, each with the nodes that may still be running those settings.
+   * A layer that is older than `before` lists the agents that missed a deferred rollout.
+   */
   left: z.array(revisionSchema.extend({ nodes: nodesSchema })).max(LEFT_MAX + 1),
   /** The machines that have completed their rollout step. */
   moved: nodesSchema,
@@ -31,5 +34,7 @@ export const settingsRolloutSchema = z.strictObject({
   under: nodesSchema,
   /** The datastore snapshot that the first server takes before its update. Null if no snapshot is needed. */
   snapshot: z.strictObject({ name: z.string().min(1).max(64), taken: z.boolean() }).nullable(),
+  /** Set once the rollout has had only unreachable agents left (deferral.ts). */
+  isDeferred: z.literal(true).optional(),
 })
 export type SettingsRollout = z.infer<typeof settingsRolloutSchema>

@@ -6,6 +6,7 @@ import { isAlive } from '../consensus/heartbeats.ts'
 import { propose } from '../consensus/replication.ts'
 import { handOver } from '../guarded-commands/queue.ts'
 import { guardedCommandError } from '../plan/changes/guarded-command.ts'
+import { unfinishedCommands } from '../plan/command-rollout.ts'
 import { isOsUnderWay } from '../plan/os.ts'
 import { isServer, type Plan } from '../plan/plan.ts'
 import { isRestoreDue } from '../plan/rollback-restore.ts'
@@ -26,6 +27,11 @@ export function nextGuardedCommand(step: Step, plan: Plan): string | null {
   }
   // Let an OS rollback restore the datastore first, because no machine may be healthy until then.
   if (state !== 'running' || isRestoreDue(plan)) return null
+  const active = commandToRun(step, plan)
+  if (active !== number) {
+    propose(step, { kind: 'errand-switch', number: active })
+    return due
+  }
   // Choose the next machine for `muster run --all` as if no OS upgrades were running. The command still waits for the
   // running upgrades, but it then counts as pending, so that no new upgrade starts ahead of it.
   const free = { ...plan, os: plan.os && { ...plan.os, under: [] } }
@@ -35,6 +41,16 @@ export function nextGuardedCommand(step: Step, plan: Plan): string | null {
   if (node === step.state.id && plan.voters.length > 1) handOver(step, plan)
   else propose(step, { kind: 'errand', node })
   return due
+}
+
+/**
+ * Returns the number of the oldest command that a ready machine has left, so that a returning agent runs its missed
+ * commands in order. A command whose last agent was removed is chosen too, which ends it. The default is the newest.
+ */
+function commandToRun(view: StateAt, plan: Plan): number {
+  const commands = unfinishedCommands(plan)
+  const due = commands.find(({ left }) => left.length === 0 || left.some((id) => isReady(view, plan, id)))
+  return (due ?? commands.at(-1))?.number ?? 0
 }
 
 export function commandRolloutStrategy(view: StateAt, plan: Plan, rollout: Rollout): RolloutStrategy {

@@ -16,6 +16,7 @@ import type { Plan } from '../plan/plan.ts'
 import { ROLLOUT_KINDS } from '../plan/rollout.ts'
 import type { NodeState } from '../state.ts'
 import { nextGuardedCommand } from './command-rollout.ts'
+import { deferRollouts } from './deferral.ts'
 import { watchHolder } from './lock-deadline.ts'
 import { nextImage } from './os-rollout.ts'
 import { forgetRolloutSteps } from './rollout-steps.ts'
@@ -70,6 +71,7 @@ function proceed(step: Step, plan: Plan): void {
   }
   watchHolder(step, plan)
   if (isChanging(step.state) || ROLLOUT_KINDS.some((kind) => watchRollout(step, plan, kind))) return
+  if (deferRollouts(step, plan)) return
   const ahead = plan.act === null ? firstDue(step, plan) : null
   setRolloutWaitReason(step.state, plan.os?.state === 'running' ? ahead : null)
 }

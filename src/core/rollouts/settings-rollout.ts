@@ -4,6 +4,7 @@
  */
 
 import type { NodeId } from '../base/ids.ts'
+import { has } from '../base/levels.ts'
 import { log, type StateAt, type Step } from '../base/step.ts'
 import { UPGRADE_DEADLINE_MS } from '../base/timing.ts'
 import { factsOf, isAlive } from '../consensus/heartbeats.ts'
@@ -11,7 +12,7 @@ import { propose } from '../consensus/replication.ts'
 import { isLeader } from '../consensus/voters.ts'
 import { isOsUnderWay, osRolloutStepOf } from '../plan/os.ts'
 import { type DisruptionLock, isServer, type Plan } from '../plan/plan.ts'
-import { newestSettings, revisionOf, serversLeft } from '../plan/revisions.ts'
+import { isSettingsDeferred, newestSettings, revisionOf, serversLeft } from '../plan/revisions.ts'
 import { type Rollout, rolloutOf } from '../plan/rollout.ts'
 import type { Revision } from '../plan/settings-rollout.ts'
 import { joinSettingsOf } from '../plan/settings-to-join.ts'
@@ -22,6 +23,8 @@ export function nextSettings(step: Step, plan: Plan): string | null {
   if (rollout === null) return null
   const { number, state, left } = rollout
   const due = 'the new settings to be everywhere'
+  if (isSettingsDeferred(plan) && left.length > 0 && !left.some((id) => isAlive(step.state, id, step.now)))
+    return null
   const ifRunning = state === 'running' ? due : null
   if (plan.datastore.clusterId === null || isOsUnderWay(plan)) return ifRunning
   if (left.length === 0) {
@@ -64,10 +67,23 @@ export function settingsStrategy(view: StateAt, plan: Plan, rollout: Rollout): R
     patienceMs: UPGRADE_DEADLINE_MS,
     errorOf: (id) =>
       reportOf(id)?.prepared === number && !isUpdating(id) ? null : (reportOf(id)?.problem ?? null),
-    endOf: (node) =>
-      target !== null && isUpdated(view, node, target) ? { kind: 'turned', node, number } : null,
+    endOf: (node) => {
+      if (target !== null && isUpdated(view, node, target)) return { kind: 'turned', node, number }
+      const isPostponed =
+        rollout.state === 'running' && !isAlive(state, node, now) && isResumedAfterHalt(plan, node)
+      return isPostponed ? { kind: 'turn-postponed', node, number } : null
+    },
   }
 }
+
+/**
+ * Whether the rollout has halted in this agent's step. The new settings may have cut the agent off, so the rollout
+ * continues without it only after an operator has resumed it.
+ */
+const isResumedAfterHalt = (plan: Plan, agent: NodeId): boolean =>
+  has(plan, 'cause.turn-postponed') &&
+  plan.history.findLast(({ cause, node }) => node === agent && ['turn', 'halt'].includes(cause))?.cause !==
+    'turn'
 
 function isUpdated({ state, now }: StateAt, node: NodeId, { revision, settings }: Revision): boolean {
   const told = factsOf(state, node)?.distribution

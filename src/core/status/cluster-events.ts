@@ -284,14 +284,23 @@ const hasLeft = (key: string, { nodes }: StatusDocument): boolean => {
   return lost !== undefined && !nodes.some(({ id, alive }) => alive && id === lost)
 }
 
-const HALTS: ReadonlySet<string> = new Set([
-  'halt',
-  'fell-back',
-  'os-failed',
-  'os-halt',
-  'run-failed',
-  'errand-halt',
+/** Maps the history entries that halt a rollout to the kind of that rollout. */
+const HALTS: ReadonlyMap<string, ReturnType<typeof rolloutKind>> = new Map([
+  ['halt', 'distribution'],
+  ['fell-back', 'os'],
+  ['os-failed', 'os'],
+  ['os-halt', 'os'],
+  ['run-failed', 'command'],
+  ['errand-halt', 'command'],
 ])
+
+const HALTED_HINTS = {
+  distribution:
+    'run `muster rollout status` to see the cause, and whether the change can be undone. After a fix, continue with `muster rollout resume`',
+  os: 'run `muster rollout status --os` to see the cause. Then continue with `muster rollout resume --os`, or cancel with `muster rollout abort --os`',
+  command:
+    'run `muster rollout status` to see the cause. Then continue with `muster rollout resume`, or cancel with `muster rollout abort`',
+} as const
 
 interface EventContext {
   readonly status: StatusDocument
@@ -309,11 +318,13 @@ function eventsOfEntry(entry: HistoryEntry, known: EventContext, at: string): Cl
     return [{ ...common, event: 'server.replaced', severity: 'info', message: text, hint: '' }]
   if (endsBlackout(entry, known))
     return [{ ...common, event: 'quorum.regained', severity: 'warning', message: BLACKOUT, hint: '' }]
-  if (!HALTS.has(cause)) return []
-  const halted = [status.rollout, status.beside].find((rollout) => rollout?.state === 'halted')
+  const kind = HALTS.get(cause)
+  if (kind === undefined) return []
+  const halted = [status.rollout, status.beside, ...(status.otherRollouts ?? [])].find(
+    (rollout) => rollout?.state === 'halted' && rolloutKind(rollout) === kind,
+  )
   const why = halted?.reason == null ? '' : ` (${halted.reason})`
-  const hint =
-    'run `muster rollout status` to see the cause. Then continue with `muster rollout resume`, or cancel with `muster rollout abort`'
+  const hint = HALTED_HINTS[kind]
   return [{ ...common, event: 'rollout.halted', severity: 'error', message: `${text}${why}`, hint }]
 }
 

@@ -1,7 +1,13 @@
 /** Tells from a status document whether a rollout has ended, and whether a cluster runs an OS image. */
 import { isOldWindowWait } from '../old-formats/sentences.ts'
 import { isImageOf, type OsRelease } from '../plan/os.ts'
-import { countDone, osRolloutOf, rolloutKind, type StatusDocument, type StatusRollout } from './status.ts'
+import {
+  countDone,
+  osRolloutOf,
+  type StatusDocument,
+  type StatusRollout,
+  settingsRolloutOf,
+} from './status.ts'
 
 export interface RolloutOutcome {
   /** `scheduled` waits for a maintenance window, and `stopped` waits for an operator. */
@@ -11,9 +17,8 @@ export interface RolloutOutcome {
 
 export function rolloutOutcome(status: StatusDocument, kind: StatusRollout['kind']): RolloutOutcome {
   if (status.cluster.leader === null) return { state: 'running', text: `${status.self.name} sees no leader` }
-  const latest = kind === 'os' ? osRolloutOf(status) : status.rollout
-  if (latest === null || rolloutKind(latest) !== kind || latest.state === 'done')
-    return { state: 'done', text: 'the rollout is done' }
+  const latest = kind === 'os' ? osRolloutOf(status) : settingsRolloutOf(status)
+  if (latest === null || latest.state === 'done') return { state: 'done', text: 'the rollout is done' }
   const { state, reason, target, nodes } = latest
   const what = `the rollout of ${kind === 'os' ? target : 'the settings'}`
   if (state !== 'running')

@@ -1,4 +1,5 @@
 /** Reports halted and paused rollouts, and what running rollouts are waiting for. */
+
 import type { NodeId } from '../base/ids.ts'
 import type { HostProblem } from '../base/problem.ts'
 import type { StateAt } from '../base/step.ts'
@@ -6,6 +7,7 @@ import { isAlive, isSlotless } from '../consensus/heartbeats.ts'
 import { awaitsReboot, rebootHint } from '../guarded-commands/awaited-reboot.ts'
 import { imageRolloutCommandText, lostText, osTargetText, savedText } from '../os/os-problems.ts'
 import { nameOf, type Plan } from '../plan/plan.ts'
+import { settingsWayOut } from '../plan/revisions.ts'
 import { ROLLOUT_KINDS, type Rollout, type RolloutKind, rolloutOf } from '../plan/rollout.ts'
 import { appsAbandoned, appsAwaited, isAwaitedLong } from '../rollouts/apps-wait.ts'
 
@@ -67,8 +69,7 @@ const resumeHint = (plan: Plan, kind: RolloutKind): string =>
 
 function cancelHint(plan: Plan, kind: RolloutKind): string {
   const { os } = plan
-  if (kind === 'settings')
-    return 'return all machines to the previous settings with `muster rollout rollback`'
+  if (kind === 'settings') return settingsWayOut(plan)
   if (kind === 'command' || os === null) return 'end it with `muster rollout abort`'
   return os.isBack
     ? `${lostText(plan)}roll out another image with \`muster upgrade\``

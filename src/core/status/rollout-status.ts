@@ -7,6 +7,7 @@ import { isAlive, isSlotless } from '../consensus/heartbeats.ts'
 import { awaitsReboot } from '../guarded-commands/awaited-reboot.ts'
 import { imageRolloutCommandText, osTargetText } from '../os/os-problems.ts'
 import { shownCommand } from '../plan/command-rollout.ts'
+import { DEFERRABLE_KINDS, isDeferred } from '../plan/deferral.ts'
 import { nameOf, type Plan } from '../plan/plan.ts'
 import type { RolloutKind } from '../plan/rollout.ts'
 import { causeInRolloutReason } from '../plan/rollout-reason.ts'
@@ -21,16 +22,42 @@ import type { StatusDocument, StatusRollout } from './status.ts'
 
 type Machine = Pick<StatusRollout['nodes'][number], 'state' | 'detail' | 'isScheduled'>
 
-/** Selects the rollout to show: the current one, or else the last image or command rollout, whichever is newer. */
-export function rolloutsOf(view: StateAt, plan: Plan): Pick<StatusDocument, 'rollout' | 'beside'> {
+/** Selects the rollout to show: the most urgent one, or else the last image or command rollout, whichever is newer. */
+export function rolloutsOf(
+  view: StateAt,
+  plan: Plan,
+): Pick<StatusDocument, 'rollout' | 'beside' | 'otherRollouts'> {
   const image = rolloutStatus(view, plan, 'image')
-  const other = rolloutStatus(view, plan, 'command') ?? rolloutStatus(view, plan, 'settings')
-  if (other !== null) return { rollout: other, beside: image }
+  const unfinished = DEFERRABLE_KINDS.flatMap((kind) => rolloutStatus(view, plan, kind) ?? [])
+  const [first, ...others] = unfinished.sort((a, b) => urgencyOf(b) - urgencyOf(a))
+  if (first !== undefined) {
+    const otherRollouts = [...others, ...queuedCommands(view, plan)]
+    if (first.isDeferred === true && image !== null && isImageAhead(view, plan, image))
+      return { rollout: image, beside: null, otherRollouts: [first, ...otherRollouts] }
+    return { rollout: first, beside: image, ...(otherRollouts.length > 0 && { otherRollouts }) }
+  }
   const last = image?.state === 'running' ? null : lastCommandRollout(plan)
   return last === null
     ? { rollout: image ?? lastSettings(plan), beside: null }
     : { rollout: last, beside: image }
 }
+
+function urgencyOf(rollout: StatusRollout): number {
+  if (rollout.state !== 'running') return 2
+  return rollout.isDeferred === true ? 0 : 1
+}
+
+/** Whether the OS rollout needs an operator, or has a reachable machine left. */
+function isImageAhead({ state, now }: StateAt, { members }: Plan, image: StatusRollout): boolean {
+  if (image.state !== 'running') return image.state === 'paused' || image.state === 'halted'
+  const absent = members.filter(({ id }) => !isAlive(state, id, now)).map(({ name }) => name)
+  return image.nodes.some(
+    (node) => node.state === 'changing' || (node.state === 'waiting' && !absent.includes(node.name)),
+  )
+}
+
+const queuedCommands = (view: StateAt, plan: Plan): StatusRollout[] =>
+  (plan.errand?.queued ?? []).flatMap((errand) => rolloutStatus(view, { ...plan, errand }, 'command') ?? [])
 
 function rolloutStatus(view: StateAt, plan: Plan, kind: RolloutKind): StatusRollout | null {
   const strategy = strategyOf(view, plan, kind)
@@ -42,7 +69,8 @@ function rolloutStatus(view: StateAt, plan: Plan, kind: RolloutKind): StatusRoll
     .map(({ id, name, role }) => ({ name, role, ...machineIn(view, plan, strategy, id) }))
   const isOver = nodes.every((node) => node.state === 'done' || node.state === 'skipped')
   const isDone = kind === 'image' && state === 'running' && isOver
-  return { ...contentOf(plan, kind), number, state: isDone ? 'done' : state, reason, nodes }
+  const deferred = kind !== 'image' && isDeferred(plan, kind) ? { isDeferred: true } : {}
+  return { ...contentOf(plan, kind), number, state: isDone ? 'done' : state, reason, ...deferred, nodes }
 }
 
 function contentOf(

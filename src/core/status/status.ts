@@ -84,6 +84,8 @@ const rolloutSchema = z.object({
   /** The digests of the OS images being installed. Absent for a rollback, and in releases up to 0.4.0. */
   digests: z.array(z.string()).optional(),
   isBack: z.boolean(),
+  /** Set if the rollout has only agents left that were unreachable. It then blocks no other work. */
+  isDeferred: z.boolean().optional(),
   nodes: z.array(
     z.object({
       name: z.string(),
@@ -108,6 +110,10 @@ export const rolloutKind = ({ kind, command }: StatusRollout): StatusRollout['ki
 /** Returns the current or most recent rollout of an OS image. */
 export const osRolloutOf = ({ rollout, beside }: StatusDocument): StatusRollout | null =>
   rollout !== null && rolloutKind(rollout) === 'os' ? rollout : beside
+
+/** Returns the current rollout of settings, or the last one if no other rollout followed it. */
+export const settingsRolloutOf = ({ rollout, otherRollouts = [] }: StatusDocument): StatusRollout | null =>
+  [rollout, ...otherRollouts].find((one) => one?.kind === 'distribution') ?? null
 
 export const hasKubernetes = ({ distribution }: StatusDocument): boolean =>
   ['k3s', 'k0s'].includes(distribution.kind)
@@ -172,6 +178,8 @@ export const statusSchema = z.object({
   rollout: rolloutSchema.nullable(),
   /** The OS image rollout, if the `rollout` field is occupied by a settings rollout or by `muster run --all`. */
   beside: rolloutSchema.nullable(),
+  /** The unfinished rollouts of settings and commands that `rollout` does not show. Absent if there are none. */
+  otherRollouts: z.array(rolloutSchema).optional(),
   /** Present during a restore. Lists the machines that are not ready with the restored datastore yet. */
   restore: z.object({ waitsFor: z.array(z.string()) }).optional(),
   /**

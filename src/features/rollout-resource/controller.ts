@@ -143,8 +143,8 @@ class LeaderTerm {
     // This problem code means that an internal error left the rollout out of muster's status. Treat the state as
     // unknown, because a running rollout would otherwise be reported as finished.
     if (problems.some(({ code }) => code === 'bug.status.rollout')) return null
-    // Find the OS rollout. The status moves it from `rollout` to `beside` while `muster run --all` is in progress.
-    const rollout = shown?.command === undefined ? shown : beside
+    // Find the OS rollout. The status moves it from `rollout` to `beside` during `muster run --all` and deferred rollouts.
+    const rollout = shown?.command === undefined && shown?.isDeferred !== true ? shown : beside
     return {
       index,
       rollout,

@@ -46,10 +46,10 @@ export function trackPreviousSettings(
     const plan = planned()
     if (plan === null || plan.index === seen) return
     seen = plan.index
-    const { k3s } = plan.settings
-    // Do not record Kubernetes settings while they are being rolled out (`plan.before` is set). The rollout may fail,
-    // and a later rollback must not return to settings that never worked.
-    if (k3s === null || plan.before != null) return
+    // During a rollout, record the settings from before it. The rollout may fail, and a later rollback must not return
+    // to settings that never worked.
+    const k3s = plan.before ?? plan.settings.k3s
+    if (k3s === null) return
     if (remembered !== null && !needsRollout(remembered.now, k3s)) return
     remembered = { now: k3s, before: remembered?.now ?? null }
     const text = `${JSON.stringify(remembered)}\n`

@@ -1,6 +1,5 @@
 import { describe, expect, test } from 'vitest'
 import type { Effect } from '../../../src/core/events.ts'
-import type { GuardedCommandOrder } from '../../../src/core/plan/command-rollout.ts'
 import type { Command } from '../../../src/core/plan/commands.ts'
 import { durableSchema } from '../../../src/core/state.ts'
 import { clusterEventsOf } from '../../../src/core/status/cluster-events.ts'
@@ -17,6 +16,7 @@ import {
   type WorldOptions,
 } from '../harness.ts'
 import { slotCluster, upgrade } from '../os-harness.ts'
+import { commandHost, commandOrderOf } from './command-host.ts'
 
 type Answer = Extract<Effect, { kind: 'answer' }>
 
@@ -36,36 +36,13 @@ interface Hosts {
   until(isTrue: () => boolean): void
 }
 
-const orderOf = (actor: Actor): GuardedCommandOrder | null =>
-  actor.effects.findLast((effect) => effect.kind === 'errand-order')?.order ?? null
-
 /**
  * Creates fake hosts. `run` returns the command's error on a machine, null for success, or `runs` if it is still
  * running.
  */
 function hosts(world: TestWorld, run: (actor: Actor) => string | null | 'runs' = () => null): Hosts {
   const began: Actor[] = []
-  const known = new Map<Actor, number>()
-  const runHost = (actor: Actor): void => {
-    const order = orderOf(actor)
-    if (!actor.isOn || order === null) return
-    const { attempt, reboots } = order
-    const process = `7 ${attempt}`
-    if (order.process === null) {
-      const request = `begin ${attempt} ${world.now}`
-      const isAsked = actor.state.errand.asking !== null
-      if (!isAsked) world.dispatch(actor, { kind: 'errand.begin', request, attempt, process, reboots })
-      return
-    }
-    if (known.get(actor) !== attempt) {
-      known.set(actor, attempt)
-      began.push(actor)
-    }
-    const fault = run(actor)
-    if (fault === 'runs') return
-    world.dispatch(actor, { kind: 'errand.over', process, code: null })
-    world.dispatch(actor, { kind: 'errand.verdict', attempt, fault })
-  }
+  const runHost = commandHost(world, (actor) => began.push(actor), run)
   return {
     began,
     until: (isTrue) =>
@@ -203,11 +180,11 @@ describe('a command rollout (`muster run --all`)', () => {
     expect(began).toHaveLength(1)
     world.switchOn(one)
     // After the reboot, the host determines the command's result.
-    world.until(() => orderOf(one)?.hasBooted === true)
-    expect(orderOf(one)?.process).toBe(`7 ${orderOf(one)?.attempt}`)
+    world.until(() => commandOrderOf(one)?.hasBooted === true)
+    expect(commandOrderOf(one)?.process).toBe(`7 ${commandOrderOf(one)?.attempt}`)
     world.pass(60_000)
     expect(planIn(leaderOf(world)).plan.act?.node).toBe(one.id)
-    world.dispatch(one, { kind: 'errand.verdict', attempt: orderOf(one)?.attempt ?? 0, fault: null })
+    world.dispatch(one, { kind: 'errand.verdict', attempt: commandOrderOf(one)?.attempt ?? 0, fault: null })
     until(() => began.length === 2)
     expect(causes(world)).not.toContain('unguarded')
   })
@@ -221,7 +198,7 @@ describe('a command rollout (`muster run --all`)', () => {
     world.switchOff(one)
     world.pass(60_000)
     world.switchOn(one)
-    const attempt = orderOf(one)?.attempt ?? 0
+    const attempt = commandOrderOf(one)?.attempt ?? 0
     world.dispatch(one, { kind: 'errand.verdict', attempt, fault: 'the command did not finish' })
     until(() => guardedCommandIn(world)?.state === 'halted')
     expect(began).toHaveLength(1)
@@ -311,11 +288,11 @@ describe('a command rollout (`muster run --all`)', () => {
   test('releases the disruption lock without running the command if an operator aborts the rollout just before the command would start', async () => {
     const world = await ready()
     runCommand(world, leaderOf(world), RUN_ALL)
-    world.until(() => world.actors.some((actor) => orderOf(actor) !== null))
-    const holder = world.actor(world.actors.findIndex((actor) => orderOf(actor) !== null))
-    const attempt = orderOf(holder)?.attempt ?? 0
+    world.until(() => world.actors.some((actor) => commandOrderOf(actor) !== null))
+    const holder = world.actor(world.actors.findIndex((actor) => commandOrderOf(actor) !== null))
+    const attempt = commandOrderOf(holder)?.attempt ?? 0
     runCommand(world, leaderOf(world), { verb: 'rollout', to: 'abort' })
-    world.until(() => orderOf(holder) === null)
+    world.until(() => commandOrderOf(holder) === null)
     world.dispatch(holder, { kind: 'errand.begin', request: 'late', attempt, process: '7 7', reboots: false })
     world.until(() => planIn(leaderOf(world)).plan.act === null)
     expect(holder.disk?.errand).toMatchObject({ attempt, began: false })

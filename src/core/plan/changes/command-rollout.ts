@@ -1,11 +1,24 @@
 /** Applies `muster run --all` to the plan. The machines take the disruption lock one at a time. */
 import type { NodeId } from '../../base/ids.ts'
 import type { GuardedCommandResult } from '../causes.ts'
-import { type CommandRollout, commandText, shownCommand } from '../command-rollout.ts'
+import {
+  type CommandRollout,
+  commandText,
+  shownCommand,
+  UNFINISHED_COMMANDS_MAX,
+  unfinishedCommands,
+  withQueue,
+} from '../command-rollout.ts'
 import type { Command } from '../commands.ts'
+import {
+  absentAgentsHint,
+  agentNames,
+  blockingHint,
+  isCommandDeferred,
+  isSettingsBlocking,
+} from '../deferral.ts'
 import type { NextPlan, Plan } from '../plan.ts'
 import { tooFewServers } from '../quorum.ts'
-import { settingsUnderWay } from '../revisions.ts'
 import { rolloutOf, storeRollout } from '../rollout.ts'
 import {
   type GuardedCommandError,
@@ -13,25 +26,31 @@ import {
   guardedCommandError,
   leaderError,
 } from './guarded-command.ts'
-import { completed, failedAt } from './rollout.ts'
+import { completed, endRollout, failedAt } from './rollout.ts'
 
 type RunAll = Extract<Command, { verb: 'run-all' }>
 
 export function runAllError(plan: Plan, { words, acceptDowntime }: RunAll): GuardedCommandError | null {
-  const { errand, voters } = plan
-  // Refuse a second `muster run --all` while one is unfinished. The user may restart the same command, though, as long
-  // as no machine is executing it.
-  const isAgain = errand?.state === 'running' && errand.attempt === null && isSame(errand.words, words)
-  if (errand !== undefined && !isAgain)
+  const { voters } = plan
+  const earlier = earlierCommands(plan, words)
+  const blocking = earlier.find((command) => !isCommandDeferred(plan, command))
+  if (blocking !== undefined)
     return {
-      message: `cannot start another \`muster run --all\`: the earlier command ${shownCommand(errand.words)} is ${errand.state === 'running' ? 'still being run on all machines' : errand.state}`,
-      hint: '`muster rollout status` shows the command’s progress; `muster rollout abort` cancels it',
-      later: errand.state === 'running',
+      message: `cannot start another \`muster run --all\`: the earlier command ${shownCommand(blocking.words)} is ${blocking.state === 'running' ? 'still being run on all machines' : blocking.state}`,
+      hint: blockingHint(plan, 'command'),
+      later: blocking.state === 'running',
     }
-  if (settingsUnderWay(plan) !== null)
+  const [oldest] = earlier
+  if (oldest !== undefined && earlier.length >= UNFINISHED_COMMANDS_MAX)
+    return {
+      message: `cannot start another \`muster run --all\`: ${earlier.length} earlier commands already wait for unreachable agents, the oldest for ${agentNames(plan, oldest.left)}`,
+      hint: absentAgentsHint(plan, oldest.left),
+      later: false,
+    }
+  if (isSettingsBlocking(plan))
     return {
       message: 'cannot run a command on all machines while a rollout of new settings is under way',
-      hint: 'let the rollout finish: see `muster rollout status`',
+      hint: blockingHint(plan, 'settings'),
       later: true,
     }
   const tooFew = tooFewServers(voters.length, 'the cluster has no quorum while one is down')
@@ -44,11 +63,21 @@ export function runAllError(plan: Plan, { words, acceptDowntime }: RunAll): Guar
       }
 }
 
-const isSame = (a: readonly string[], b: readonly string[]): boolean => commandText(a) === commandText(b)
+/**
+ * Returns the unfinished commands that stay in the plan when this command begins. Repeating the newest command restarts
+ * it, unless a machine is executing it, so an agent runs a weekly update only once when it returns.
+ */
+function earlierCommands(plan: Plan, words: readonly string[]): CommandRollout[] {
+  const commands = unfinishedCommands(plan)
+  const newest = commands.at(-1)
+  const isAgain =
+    newest?.state === 'running' && newest.attempt === null && commandText(newest.words) === commandText(words)
+  return isAgain ? commands.slice(0, -1) : commands
+}
 
-export const beginGuardedCommands = ({ members }: Plan, command: RunAll, number: number): CommandRollout => {
+export function beginGuardedCommands(plan: Plan, command: RunAll, number: number): Plan['errand'] {
   const { words, reboots, drains, timeoutMs, acceptDowntime } = command
-  return {
+  const begun: CommandRollout = {
     words,
     reboots,
     drains,
@@ -57,16 +86,41 @@ export const beginGuardedCommands = ({ members }: Plan, command: RunAll, number:
     number,
     state: 'running',
     reason: null,
-    left: members.map(({ id }) => id),
+    left: plan.members.map(({ id }) => id),
     moved: [],
     attempt: null,
     failed: null,
   }
+  // Forget which machines have run the earlier commands, so that the plan of a large cluster stays small.
+  const queued = earlierCommands(plan, words).map((earlier) => ({ ...earlier, moved: [] }))
+  return withQueue(begun, queued)
+}
+
+/** Whether a machine must run an older command before the active one. */
+const hasEarlierCommand = ({ errand }: Plan, node: NodeId): boolean =>
+  errand?.queued?.some(({ number, left }) => number < errand.number && left.includes(node)) === true
+
+export function switchCommand(plan: Plan, number: number, next: NextPlan): Plan | null {
+  const { errand } = plan
+  const commands = unfinishedCommands(plan)
+  const chosen = commands.find((command) => command.number === number)
+  if (errand?.state !== 'running' || errand.attempt !== null || errand.number === number) return null
+  if (chosen === undefined) return null
+  const queued = commands.filter((command) => command !== chosen)
+  return next({ errand: withQueue(chosen, queued) }, null)
+}
+
+/** Ends the active command. The history distinguishes an older command, because the status shows the newest one. */
+export function endCommandRollout(plan: Plan, number: number, next: NextPlan): Plan | null {
+  const isOlder = plan.history.some(({ cause, index }) => cause === 'run-all' && index > number)
+  return endRollout(plan, 'command', number, (changes, node) =>
+    next(changes, node, isOlder ? 'errand-caught-up' : 'errand-done'),
+  )
 }
 
 export function commandOfRolloutStep(plan: Plan, node: NodeId, by: NodeId, next: NextPlan): Plan | null {
   const { errand } = plan
-  if (errand?.state !== 'running' || !errand.left.includes(node)) return null
+  if (errand?.state !== 'running' || !errand.left.includes(node) || hasEarlierCommand(plan, node)) return null
   const { acceptDowntime } = errand
   if (guardedCommandError(plan, { node, origin: node, acceptDowntime }) !== null) return null
   if (leaderError(plan, node, by) !== null) return null

@@ -27,9 +27,17 @@ import type { Cause, CommandCause } from '../causes.ts'
 import { authorityError } from '../command-authority.ts'
 import { type CommandRollout, shownCommand } from '../command-rollout.ts'
 import { COMMAND_WINDOW, type Command, changedSettings, levelOfCommand } from '../commands.ts'
+import {
+  blockingCommand,
+  blockingHint,
+  isSettingsBlocking,
+  isSettingsRunning,
+  rolloutHint,
+} from '../deferral.ts'
 import type { SealedSecret } from '../genesis.ts'
 import { labelsOfKeys } from '../key-labels.ts'
-import { isOsUnderWay, osBreakText } from '../os.ts'
+import { laggingAgentsError } from '../lagging-agents.ts'
+import { isOsUnderWay } from '../os.ts'
 import {
   COMMANDS_MAX,
   departedOf,
@@ -39,7 +47,7 @@ import {
   type Plan,
   revokedWithSecrets,
 } from '../plan.ts'
-import { kubernetesChangeError, restartError, settingsUnderWay } from '../revisions.ts'
+import { kubernetesChangeError, restartError } from '../revisions.ts'
 import { snapshotToTake } from '../rollback-restore.ts'
 import { lockWord } from '../vocabulary.ts'
 import { admissionError, admitMember, isTooOld } from './admission.ts'
@@ -236,8 +244,8 @@ function upgrade(
   command: Extract<Command, { verb: 'upgrade' }>,
 ): Outcome {
   const error = upgradeError(plan, command)
-  const isBusy = isOsUnderWay(plan) || settingsUnderWay(plan)?.state === 'running'
-  if (error !== null) return refusal(error, 'see `muster rollout status`', isBusy)
+  const hint = isSettingsRunning(plan) ? blockingHint(plan, 'settings') : 'see `muster rollout status`'
+  if (error !== null) return refusal(error, hint, isOsUnderWay(plan) || isSettingsRunning(plan))
   return clusterWide('upgrade-begun', { os: beginOs(plan, command, before) })
 }
 
@@ -526,24 +534,25 @@ function rollOut(
   const current = plan.settings.k3s
   if (k3s === null || current === null || sameKubernetes(k3s, current)) return {}
   const change = { settings: k3s, acceptDowntime }
-  if (plan.errand !== undefined) return guardedCommandFirst(plan.errand)
+  const command = blockingCommand(plan)
+  if (command !== undefined) return guardedCommandFirst(plan, command)
   if (isOsUnderWay(plan))
     return refusal(
       'cannot change the Kubernetes settings while a node is rebooting into a different OS image',
-      `wait until the machine is back; if it never comes back, run ${osBreakText(plan)}`,
+      rolloutHint(plan),
     )
   const error = kubernetesChangeError(plan, change)
-  if (error === null) return changeKubernetes(plan, change) ?? {}
-  return refusal(
-    error,
-    settingsUnderWay(plan) === null ? 'nothing was changed' : 'see `muster rollout status`',
-  )
+  if (error !== null)
+    return refusal(error, isSettingsBlocking(plan) ? rolloutHint(plan) : 'nothing was changed')
+  const lagging = laggingAgentsError(plan, k3s.version)
+  if (lagging !== null) return refusal(lagging.message, lagging.hint)
+  return changeKubernetes(plan, change) ?? {}
 }
 
-const guardedCommandFirst = ({ words }: CommandRollout): CommandRefusal =>
+const guardedCommandFirst = (plan: Plan, { words }: CommandRollout): CommandRefusal =>
   refusal(
     `a command that runs on all machines has not finished yet: ${shownCommand(words)}`,
-    'wait for the command to finish, or cancel it with `muster rollout abort`',
+    blockingHint(plan, 'command'),
     true,
   )
 
@@ -567,12 +576,12 @@ function rotate(plan: Plan, rotated: readonly SealedSecret[], acceptDowntime: bo
   const secrets = { agentGeneration, secrets: withCopies }
   if (distribution === 'none') return clusterWide('rotated', secrets)
   if (plan.act !== null) return lockHeld(plan)
-  if (plan.errand !== undefined) return guardedCommandFirst(plan.errand)
-  if (settingsUnderWay(plan) !== null || isOsUnderWay(plan))
-    return refusal(
-      'cannot rotate the tokens while a rollout is under way',
-      'let the rollout finish: see `muster rollout status`',
-    )
+  const command = blockingCommand(plan)
+  if (command !== undefined) return guardedCommandFirst(plan, command)
+  if (isSettingsBlocking(plan) || isOsUnderWay(plan))
+    return refusal('cannot rotate the tokens while a rollout is under way', rolloutHint(plan))
+  const lagging = laggingAgentsError(plan, null)
+  if (lagging !== null) return refusal(lagging.message, lagging.hint)
   const tooFew = restartError(plan)
   if (plan.datastore.clusterId !== null && tooFew !== null && !acceptDowntime)
     return refusal(tooFew, 'accept the downtime with --accept-downtime, or add servers first')

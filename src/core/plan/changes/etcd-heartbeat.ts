@@ -12,9 +12,9 @@ import {
 import { settingsOf } from '../../old-formats/plan.ts'
 import { withOldHeartbeat } from '../../old-formats/settings.ts'
 import { clusterSettingsSchema } from '../cluster-settings.ts'
+import { isSettingsBlocking } from '../deferral.ts'
 import { isOsUnderWay } from '../os.ts'
 import type { NextPlan, Plan } from '../plan.ts'
-import { settingsUnderWay } from '../revisions.ts'
 import { changeKubernetes } from './settings-rollout.ts'
 
 /** Returns the settings with this etcd heartbeat interval, or null if they would exceed their size limit. */
@@ -33,7 +33,7 @@ export function changeHeartbeat(plan: Plan, heartbeatMs: number, next: NextPlan)
   const { distribution, k3s } = settings
   const isNew =
     heartbeatMs !== heartbeatIn(settingsOf(plan)) && heartbeatsOf(distribution).includes(heartbeatMs)
-  if (!isNew || plan.act !== null || settingsUnderWay(plan) !== null || isOsUnderWay(plan)) return null
+  if (!isNew || plan.act !== null || isSettingsBlocking(plan) || isOsUnderWay(plan)) return null
   if (k3s !== null && (k3s.external || isHeartbeatUserDefined(k3s))) return null
   const updated = settingsWithHeartbeat(plan, settings, heartbeatMs)
   if (updated === null) return null

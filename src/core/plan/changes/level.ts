@@ -28,7 +28,7 @@ export function raiseLevel(plan: Plan, level: number): Plan | CommandRefusal {
   if (os?.isBack === true && os.state !== 'aborted' && osLeft(plan, os).length > 0)
     return refusal(
       'cannot raise the format level: machines are rolling back to their previous image, which may have an older muster version',
-      'let the rollback finish, or end it with `muster rollout abort`',
+      'let the rollback finish, or end it with `muster rollout abort --os`',
     )
   const raised = { ...fromOldPlan(plan), level, raisedFrom: levelOf(plan) }
   return has(raised, 'plan.labels') && !has(plan, 'plan.labels') ? withLabelsOfHistory(raised) : raised

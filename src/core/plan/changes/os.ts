@@ -5,6 +5,7 @@
 
 import type { NodeId } from '../../base/ids.ts'
 import { isKubernetes } from '../../base/settings.ts'
+import { isSettingsRunning } from '../deferral.ts'
 import {
   isImageOf,
   type OsRelease,
@@ -17,7 +18,6 @@ import {
 } from '../os.ts'
 import { isServer, memberOf, type NextPlan, nameOf, type Plan } from '../plan.ts'
 import { tooFewServers } from '../quorum.ts'
-import { settingsUnderWay } from '../revisions.ts'
 import { restoreError } from '../rollback-restore.ts'
 import { rolloutOf, storeRollout } from '../rollout.ts'
 import { completed, failedAt } from './rollout.ts'
@@ -31,7 +31,7 @@ export function upgradeError(plan: Plan, { target, policy }: ImageUpgrade): stri
   const names = osRolloutSteps(plan).map(({ node }) => nameOf(plan, node))
   if (names.length > 0)
     return `${names.join(', ')} ${names.length === 1 ? 'is' : 'are'} changing to another image: wait until that is done, or end it with ${osBreakText(plan)}`
-  if (settingsUnderWay(plan)?.state === 'running') return 'a rollout of Kubernetes settings is under way'
+  if (isSettingsRunning(plan)) return 'a rollout of Kubernetes settings is under way'
   const error = restoreError(plan) ?? downtimeError(plan, policy)
   if (error !== null) return error
   if (policy.snapshot && !hasSnapshots(plan))
@@ -104,7 +104,7 @@ export function beginOsRollback(plan: Plan, withDatastore: boolean): OsRollout |
 
 export function rebootServer(plan: Plan, node: NodeId, by: NodeId, next: NextPlan): Plan | null {
   const { os } = plan
-  if (os?.state !== 'running' || plan.act !== null || settingsUnderWay(plan)?.state === 'running') return null
+  if (os?.state !== 'running' || plan.act !== null || isSettingsRunning(plan)) return null
   if (!isServer(plan, node) || !osLeft(plan, os).includes(node)) return null
   // The leader (`by`) may not reboot itself. It must first transfer leadership, unless it is the only server.
   if (node === by && plan.voters.length > 1) return null
@@ -116,7 +116,7 @@ export function rebootServer(plan: Plan, node: NodeId, by: NodeId, next: NextPla
 
 export function rebootAgent(plan: Plan, node: NodeId, next: NextPlan): Plan | null {
   const { os } = plan
-  if (os?.state !== 'running' || settingsUnderWay(plan)?.state === 'running') return null
+  if (os?.state !== 'running' || isSettingsRunning(plan)) return null
   if (isServer(plan, node) || !osLeft(plan, os).includes(node)) return null
   if (os.under.some((rolloutStep) => rolloutStep.node === node)) return null
   const atOnce = os.isCanaryPassed ? os.policy.maxUnavailable : 1

@@ -1,13 +1,18 @@
 /** Applies a settings rollout to the plan: one server at a time with the leader last, then the agents. */
+
 import type { NodeId } from '../../base/ids.ts'
 import { sameKubernetes } from '../../kubernetes/settings.ts'
+import { isSettingsBlocking } from '../deferral.ts'
+import { laggingAgentsError } from '../lagging-agents.ts'
 import type { NextPlan, Plan } from '../plan.ts'
 import {
   agentsLeft,
   asksForDowntime,
   isNewestInUse,
+  isSettingsDeferred,
   type KubernetesChange,
   kubernetesChangeError,
+  laggingLayers,
   newestSettings,
   serversLeft,
   settingsUnderWay,
@@ -24,13 +29,14 @@ import { completed } from './rollout.ts'
 export function changeKubernetes(plan: Plan, change: KubernetesChange): Partial<Plan> | null {
   const target = newestSettings(plan)
   if (target === null || kubernetesChangeError(plan, change) !== null) return null
+  if (laggingAgentsError(plan, change.settings.version) !== null) return null
   return sameKubernetes(change.settings, target.settings) ? null : begin(plan, target, change, false)
 }
 
-/** Starts a secret rotation. Rotations cannot overlap, because a node keeps only one old and one new secret. */
+/** Starts a secret rotation. Every server must have finished the last one, because it keeps only two secrets. */
 export function rotateK3s(plan: Plan, acceptDowntime: boolean): Partial<Plan> | null {
   const target = newestSettings(plan)
-  if (target === null || settingsUnderWay(plan) !== null || plan.act !== null) return null
+  if (target === null || isSettingsBlocking(plan) || plan.act !== null) return null
   return begin(plan, target, { settings: target.settings, acceptDowntime }, true)
 }
 
@@ -74,6 +80,7 @@ function layersBefore(plan: Plan): Pick<SettingsRollout, 'before' | 'left'> {
   const target = newestSettings(plan)
   const rollout = settingsUnderWay(plan)
   if (rollout === null || target === null) return { before: target, left: [] }
+  if (isSettingsDeferred(plan)) return { before: target, left: laggingLayers(plan) }
   if (!isNewestInUse(plan)) return { before: rollout.before, left: rollout.left }
   const nodes = [...rollout.moved, ...rollout.under]
   if (plan.act?.kind === 'upgrade') nodes.push(plan.act.node)
@@ -114,4 +121,11 @@ export function completeAgentStep(plan: Plan, node: NodeId, number: number, next
   if (rollout?.number !== number || !rollout.under.some((rolloutStep) => rolloutStep.node === node))
     return null
   return next(storeRollout(plan, completed(plan, rollout, node)), node)
+}
+
+export function postponeAgentStep(plan: Plan, node: NodeId, number: number, next: NextPlan): Plan | null {
+  const rollout = settingsUnderWay(plan)
+  if (rollout?.number !== number || !rollout.under.includes(node)) return null
+  const under = rollout.under.filter((id) => id !== node)
+  return next({ rollout: withNewest(plan, { ...rollout, under }, [node]) }, node)
 }

@@ -4,11 +4,13 @@
  */
 
 import { assertNever } from '../../base/ids.ts'
+import { has } from '../../base/levels.ts'
 import { withoutUndefined } from '../../base/without-undefined.ts'
 import type { Command } from '../commands.ts'
+import { DEFERRABLE_KINDS, isDeferred, onlyAgentsLeft } from '../deferral.ts'
 import type { RolloutPolicy } from '../os.ts'
 import type { Plan } from '../plan.ts'
-import { settingsUnderWay } from '../revisions.ts'
+import { settingsWayOut } from '../revisions.ts'
 import { restoreError, snapshotToTake } from '../rollback-restore.ts'
 import { type Rollout, type RolloutKind, rolloutOf, storeRollout } from '../rollout.ts'
 import { abandonSnapshot } from './datastore.ts'
@@ -23,7 +25,7 @@ export function steer(
   plan: Plan,
   { kind: named, to, limits, restoreSnapshot }: Steering,
 ): Partial<Plan> | CommandRefusal {
-  const kind = targetKind(plan, named)
+  const kind = targetKind(plan, named, to)
   const asked = withoutUndefined(limits ?? {})
   if (kind === 'settings' && to !== 'rollback' && rolloutOf(plan, kind) === null)
     return refuse('no rollout is under way')
@@ -61,14 +63,32 @@ export function steer(
 const refuse = (error: string): CommandRefusal => refusal(error, 'see `muster rollout status`')
 
 /** Selects the rollout that a `muster rollout` command applies to. `--os` always selects the OS rollout. */
-function targetKind(plan: Plan, named: Steering['kind']): RolloutKind {
+function targetKind(plan: Plan, named: Steering['kind'], to: SteeringCommand): RolloutKind {
   if (named === 'os') return 'image'
-  if (plan.errand !== undefined) return 'command'
-  return settingsUnderWay(plan) !== null || plan.os === null ? 'settings' : 'image'
+  const unfinished = DEFERRABLE_KINDS.filter((kind) => rolloutOf(plan, kind) !== null)
+  const [first = plan.os === null ? 'settings' : 'image'] = unfinished
+  if (!has(plan, 'cause.defer') || (to === 'abort' && first === 'command')) return first
+
+  // Several rollouts can be unfinished. Prefer one that is not deferred, and that the command can change.
+  const deferred = unfinished.filter((kind) => isDeferred(plan, kind))
+  const active = unfinished.filter((kind) => !deferred.includes(kind))
+  const candidates =
+    active.length === 0 && isImageAhead(plan) ? (['image'] as const) : [...active, ...deferred]
+  const isFit = (kind: RolloutKind): boolean =>
+    (rolloutOf(plan, kind)?.state === 'running') === (to !== 'resume')
+  return candidates.find(isFit) ?? candidates[0] ?? first
+}
+
+/** Whether the OS rollout is stopped, or has a machine left for which no deferred rollout waits. */
+function isImageAhead(plan: Plan): boolean {
+  const image = rolloutOf(plan, 'image')
+  if (image === null || image.state === 'aborted') return false
+  const absent = DEFERRABLE_KINDS.flatMap((kind) => onlyAgentsLeft(plan, kind))
+  return image.state !== 'running' || image.left.some((id) => !absent.includes(id))
 }
 
 function unsupportedError(
-  { os }: Plan,
+  plan: Plan,
   kind: 'settings' | 'command',
   to: SteeringCommand,
   { acceptDowntime, ...others }: Partial<RolloutPolicy>,
@@ -84,7 +104,7 @@ function unsupportedError(
       )
     : refusal(
         `a settings rollout does not support ${what}`,
-        `\`muster rollout rollback --settings\` restores the previous settings${os === null ? '' : '; add `--os` if you mean the operating system’s rollout'}`,
+        `${settingsWayOut(plan)}${plan.os === null ? '' : '; add `--os` if you mean the operating system’s rollout'}`,
       )
 }
 

@@ -38,6 +38,7 @@ export const publicStatus = (status: StatusDocument): StatusDocument => ({
   turns: status.turns.map(publicLock),
   rollout: status.rollout && publicRollout(status.rollout),
   beside: status.beside && publicRollout(status.beside),
+  ...(status.otherRollouts && { otherRollouts: status.otherRollouts.map(publicRollout) }),
   restore: status.restore && pick(status.restore, ['waitsFor']),
   waitingFor: [],
   problems: status.problems.map(publicProblem),
@@ -61,7 +62,7 @@ const publicLock = (lock: StatusLock): StatusLock => ({
 })
 
 const publicRollout = (rollout: StatusRollout): StatusRollout => ({
-  ...pick(rollout, ['kind', 'number', 'state', 'digests', 'isBack']),
+  ...pick(rollout, ['kind', 'number', 'state', 'digests', 'isBack', 'isDeferred']),
   ...(rollout.command === undefined ? { target: rollout.target } : { target: A_COMMAND, command: A_COMMAND }),
   reason: null,
   nodes: rollout.nodes.map((node) => ({

@@ -1,7 +1,12 @@
 /** Decides what a site needs next, and what it must not get without a flag. */
 import { isImageOf, type OsRelease } from '../../../core/plan/os.ts'
 import { rolloutOutcome, runsImage } from '../../../core/status/rollout-outcome.ts'
-import { countDone, osRolloutOf, type StatusDocument } from '../../../core/status/status.ts'
+import {
+  countDone,
+  osRolloutOf,
+  type StatusDocument,
+  settingsRolloutOf,
+} from '../../../core/status/status.ts'
 
 const shortDigest = ({ images }: Pick<OsRelease, 'images'>): string => images[0]?.digest.slice(0, 12) ?? ''
 
@@ -41,7 +46,10 @@ export const needsDowntime = ({ nodes }: StatusDocument): boolean =>
 
 /** Whether the leader may refuse a change only because of work that ends by itself. */
 export const isBusy = (status: StatusDocument): boolean =>
-  status.act !== null || status.turns.length > 0 || rolloutOutcome(status, 'distribution').state === 'running'
+  status.act !== null ||
+  status.turns.length > 0 ||
+  (rolloutOutcome(status, 'distribution').state === 'running' &&
+    settingsRolloutOf(status)?.isDeferred !== true)
 
 /** Whether deleting this object can delete a volume. So can a custom resource, such as an operator's database. */
 export const mayOwnVolume = ({ group, kind }: { readonly group: string; readonly kind: string }): boolean =>

@@ -1,6 +1,11 @@
 /** Turns a site's status and the readiness of its apps into a list of faults. */
 import { rolloutOutcome } from '../../../core/status/rollout-outcome.ts'
-import { hasKubernetes, osRolloutOf, type StatusDocument } from '../../../core/status/status.ts'
+import {
+  hasKubernetes,
+  osRolloutOf,
+  type StatusDocument,
+  settingsRolloutOf,
+} from '../../../core/status/status.ts'
 import { appPart, type Part } from './parts.ts'
 
 export interface Fault {
@@ -67,7 +72,7 @@ export function clusterHealth(status: StatusDocument): Pick<Health, 'rollout' | 
 
   const open: OpenRollout[] = []
   for (const part of ['settings', 'image'] as const) {
-    const rollout = part === 'image' ? osRolloutOf(status) : status.rollout
+    const rollout = part === 'image' ? osRolloutOf(status) : settingsRolloutOf(status)
     const { state, text: why } = rolloutOutcome(status, part === 'image' ? 'os' : 'distribution')
     // An operator ends an unwanted image rollout by aborting it.
     if (rollout === null || state === 'done' || (part === 'image' && rollout.state === 'aborted')) continue

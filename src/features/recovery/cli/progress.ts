@@ -105,7 +105,7 @@ export class Progress {
           `the rollout of the settings has halted: ${rollout.reason}`,
           'undo the settings change with `muster rollout rollback --settings`. Then run `muster snapshot recover --keep-settings` to restore the backup without its settings',
         )
-      if (rollout?.state === 'running')
+      if (rollout?.state === 'running' && rollout.isDeferred !== true)
         return [
           { what: 'the rollout', why: 'it changes one machine at a time' },
           ...rollout.nodes.flatMap(({ name, state }) =>

@@ -30,7 +30,7 @@ export const snapshotMissing = (kind: KubernetesKind, name: string, directory: s
   failure(
     `${kind}.snapshot-missing`,
     `the datastore must be restored from the snapshot ${name}, but ${directory} does not contain that snapshot`,
-    'copy the snapshot into that directory. Alternatively, cancel with `muster rollout abort`, so that the cluster resumes from another server’s data',
+    'copy the snapshot into that directory. Alternatively, cancel with `muster rollout abort --os`, so that the cluster resumes from another server’s data',
   )
 
 export const formerAddress = (kind: KubernetesKind, name: string, output: string): HostProblem =>

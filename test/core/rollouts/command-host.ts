@@ -1,0 +1,39 @@
+/** A fake host that runs the commands of `muster run --all` immediately. */
+import type { GuardedCommandOrder } from '../../../src/core/plan/command-rollout.ts'
+import type { Actor, TestWorld } from '../harness.ts'
+
+export const commandOrderOf = (actor: Actor): GuardedCommandOrder | null =>
+  actor.effects.findLast((effect) => effect.kind === 'errand-order')?.order ?? null
+
+/**
+ * Returns a function that lets one machine work on its command.
+ * @param run returns the command's error on a machine, null for success, or `runs` if it is still running
+ */
+export function commandHost(
+  world: TestWorld,
+  onBegin: (actor: Actor, order: GuardedCommandOrder) => void,
+  run: (actor: Actor, order: GuardedCommandOrder) => string | null | 'runs' = () => null,
+): (actor: Actor) => void {
+  const known = new Map<Actor, number>()
+  return (actor) => {
+    const order = commandOrderOf(actor)
+    if (!actor.isOn || order === null) return
+    const { attempt, reboots } = order
+    const process = `7 ${attempt}`
+    if (order.process === null) {
+      const request = `begin ${attempt} ${world.now}`
+      const isAsked = actor.state.errand.asking !== null
+      if (!isAsked) world.dispatch(actor, { kind: 'errand.begin', request, attempt, process, reboots })
+      return
+    }
+    if (known.get(actor) !== attempt) {
+      known.set(actor, attempt)
+      onBegin(actor, order)
+    }
+
+    const fault = run(actor, order)
+    if (fault === 'runs') return
+    world.dispatch(actor, { kind: 'errand.over', process, code: null })
+    world.dispatch(actor, { kind: 'errand.verdict', attempt, fault })
+  }
+}
