@@ -37,6 +37,7 @@ const MEANINGS: Readonly<Record<string, string>> = {
   'node.cloned': 'cloned disks found',
   'rollout.halted': 'rollouts halted',
   'rollout.done': 'rollouts done',
+  'rollout.deferred': 'rollouts deferred',
   'os.landed': 'reboots of servers',
   'os.halted': 'upgrades halted',
   'errand.over': 'guarded commands finished',

@@ -8,6 +8,7 @@ import type { ByzantinePlan } from '../actors/byzantine-node.ts'
 import type { Fault } from '../faults/list.ts'
 import type { AppPlan } from '../machine/pods.ts'
 import type { NetworkPlan } from '../network/network.ts'
+import { withAbsentAgents } from '../seeds/absent-agents.ts'
 import { withApps } from '../seeds/apps.ts'
 import { withCommandsForAll } from '../seeds/commands-for-all.ts'
 import { type OwnFile, withDifferingFiles } from '../seeds/differing-files.ts'
@@ -98,6 +99,7 @@ const EXTENSIONS: readonly ScheduleExtension[] = [
   withSealedSettings,
   withApps,
   withStolenKey,
+  withAbsentAgents,
 ]
 
 export function drawSchedule(seed: number): Schedule {

@@ -11,6 +11,7 @@ import { createMachine, type Machine } from '../machine/machine.ts'
 import { Pods } from '../machine/pods.ts'
 import { createDht, type Dht } from '../network/dht.ts'
 import { createNetwork, LARGE_FROM, type Network } from '../network/network.ts'
+import { workBlockedByAbsence } from '../oracles/absent-agents.ts'
 import { runningMachines } from '../oracles/agreement.ts'
 import { createOracles, type Oracles } from '../oracles/all.ts'
 import { contentOf } from '../oracles/contents.ts'
@@ -262,6 +263,7 @@ export async function runSchedule(
     const lacking =
       missing === undefined
         ? (outstandingWork(world) ??
+          workBlockedByAbsence(world) ??
           world.oracles.addresses.missing() ??
           world.oracles.initialLevel.missing())
         : notReady(missing)

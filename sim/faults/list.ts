@@ -1,6 +1,7 @@
 /** Every kind of fault. sim/README.md says how to add one. */
 
 import type { World } from '../engine/world.ts'
+import { agentOff } from './agent-off.ts'
 import { apiStall } from './api-stall.ts'
 import { bootstrapPowerCut } from './bootstrap-power-cut.ts'
 import { breakLink } from './break.ts'
@@ -100,6 +101,7 @@ const KINDS = {
   'api-stall': apiStall,
   'command-series': commandSeries,
   'delete-nodes': deleteNodes,
+  'agent-off': agentOff,
 }
 
 type Kinds = typeof KINDS

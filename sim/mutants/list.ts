@@ -3,6 +3,7 @@
  * are covered by the core's unit tests instead.
  */
 
+import { absentAgentMutants } from './absent-agents.ts'
 import { addressMutants } from './address.ts'
 import { diskMutants } from './disks.ts'
 import { drainMutants } from './drains.ts'
@@ -403,6 +404,7 @@ export const mutants: readonly Mutant[] = [
   ...sealedSettingMutants,
   ...revokedKeyMutants,
   ...guardedCommandMutants,
+  ...absentAgentMutants,
   ...statusMutants,
   ...diskMutants,
   // --- gossip, persistence

@@ -4,6 +4,7 @@ import type { NodeId } from '../../src/core/base/ids.ts'
 import type { Durable } from '../../src/core/state.ts'
 import type { World } from '../engine/world.ts'
 import type { Machine } from '../machine/machine.ts'
+import { createAbsentAgentOracle } from './absent-agents.ts'
 import { type AddressOracle, createAddressOracle } from './addresses.ts'
 import { createBootstrapOracle } from './bootstrap.ts'
 import { type BoundsOracle, createBounds } from './bounds.ts'
@@ -90,6 +91,7 @@ export function createOracles(
     createSealedSettingOracle(violate, world),
     createRevokedKeyOracle(violate, world),
     createDepartureOracle(violate),
+    createAbsentAgentOracle(violate, world, copies),
   ]
   const manifests = createManifestOracle(violate, world, copies, byzantineIds)
   const shutdowns = createShutdownOracle(violate, world, copies)
@@ -150,11 +152,14 @@ export function createOracles(
     datastoreJoined: (machine, datastore) => datastores.datastoreJoined?.(machine, datastore),
     datastoreServed: (machine, datastore) => restores.datastoreServed?.(machine, datastore),
     datastoreLeft: (machine, target) => datastores.datastoreLeft?.(machine, target),
-    k3sChanged: (machine, order, before, wasRunning) =>
-      rollouts.k3sChanged?.(machine, order, before, wasRunning),
+    k3sChanged: (machine, order, before, wasRunning) => {
+      for (const oracle of all) oracle.k3sChanged?.(machine, order, before, wasRunning)
+    },
     snapshotTaken: (machine, name) => rollouts.snapshotTaken?.(machine, name),
     rebooted: (machine, attempt) => os.rebooted?.(machine, attempt),
     trialBooted: (machine, attempt, awakeMs) => os.trialBooted?.(machine, attempt, awakeMs),
-    commandStarted: (machine, attempt) => os.commandStarted?.(machine, attempt),
+    commandStarted: (machine, attempt) => {
+      for (const oracle of all) oracle.commandStarted?.(machine, attempt)
+    },
   }
 }

@@ -1,0 +1,38 @@
+/** Planted bugs in rollouts that go on without an unreachable agent. */
+import type { Mutant } from './mutant.ts'
+
+export const absentAgentMutants: readonly Mutant[] = [
+  {
+    name: 'absent: a rollout is never deferred',
+    file: 'rollouts/deferral.ts',
+    from: "  if (!has(plan, 'cause.defer')) return false\n",
+    to: "  if (has(plan, 'cause.defer')) return false\n",
+  },
+  {
+    name: 'absent: an OS upgrade waits for deferred settings',
+    schedule: 'absent-a-rollout-is-never-deferred',
+    file: 'plan/deferral.ts',
+    from: "  isSettingsBlocking(plan) && plan.rollout?.state === 'running'\n",
+    to: "  plan.rollout?.state === 'running' && (plan.os !== null || isSettingsBlocking(plan))\n",
+  },
+  {
+    name: 'absent: a new command replaces a missed one',
+    file: 'plan/changes/command-rollout.ts',
+    from: '  return withQueue(begun, queued)\n',
+    to: '  return withQueue(begun, queued.slice(1))\n',
+  },
+  {
+    name: 'absent: missed commands run in reverse order',
+    schedule: 'absent-a-new-command-replaces-a-missed-one',
+    file: 'rollouts/command-rollout.ts',
+    from: '  const due = commands.find(',
+    to: '  const due = commands.findLast(',
+    also: { file: 'plan/changes/command-rollout.ts', from: ' || hasEarlierCommand(plan, node)', to: '' },
+  },
+  {
+    name: 'absent: the servers exceed the version skew',
+    file: 'plan/lagging-agents.ts',
+    from: '  if (wanted === null) return null\n',
+    to: '  if (wanted === null || layers.length > 0) return null\n',
+  },
+]
