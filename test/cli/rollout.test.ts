@@ -164,3 +164,34 @@ describe('muster rollout status --watch', () => {
     expect((await run(status('--watch', '--json'))).code).toBe(2)
   })
 })
+
+describe('while a settings rollout is deferred beside an OS upgrade,', () => {
+  const nodes: StatusRollout['nodes'] = [
+    { name: 'rack-1', role: 'server', state: 'done', detail: null },
+    {
+      name: 'rack-4',
+      role: 'agent',
+      state: 'waiting',
+      detail: 'is unreachable, and follows once it is back',
+    },
+  ]
+  const deferred: StatusRollout = {
+    ...running,
+    kind: 'distribution',
+    number: 7,
+    target: null,
+    isDeferred: true,
+    nodes,
+  }
+  const both: StatusDocument = { ...withRollout({}), otherRollouts: [deferred] }
+
+  it('`muster rollout status` says which machines the settings have yet to reach', () => {
+    expect(shown(both)).toContain('note: rollout 7 to settings: running, and still has to reach rack-4')
+  })
+
+  it('`muster rollout rollback` asks which of the two to roll back', async () => {
+    lab().daemon.current = both
+    const result = await run(['rollout', 'rollback', '--yes', '--socket', lab().socket])
+    expect(result).toMatchObject({ code: 2, stderr: expect.stringContaining('add --settings or --os') })
+  })
+})

@@ -2,10 +2,12 @@
  * Rejects a k3s or k0s downgrade before any prompt or upload. The leader repeats the check against the versions of all
  * machines.
  */
+
 import { isDeepStrictEqual } from 'node:util'
 import type { ClusterSettings } from '../../core/base/settings.ts'
 import { downgradeIn } from '../../core/kubernetes/version-change.ts'
 import { isStepBack } from '../../core/plan/revisions.ts'
+import { settingsRolloutOf } from '../../core/status/status.ts'
 import type { DaemonClient } from '../../host/api/client.ts'
 import { CliError } from '../framework/errors.ts'
 
@@ -28,8 +30,10 @@ export async function checkVersionChange(
   const isSame =
     current?.version === wanted?.version && isDeepStrictEqual(current?.artefacts, wanted?.artefacts)
   if (current === null || wanted === null || isSame) return { running: null, warnings: [] }
-  const { distribution, rollout } = await client.status()
-  const isUnderWay = rollout?.kind === 'distribution' && rollout.state !== 'done'
+  const status = await client.status()
+  const { distribution } = status
+  const rollout = settingsRolloutOf(status)
+  const isUnderWay = rollout !== null && rollout.state !== 'done'
   // If Kubernetes has never started, lowering the configured version is not a downgrade. The user may be fixing a typo.
   const hasBegun = distribution.version !== null || distribution.members.length > 0
   const running = [distribution.version, isUnderWay || !hasBegun ? null : current.version].filter(

@@ -35,13 +35,13 @@ export async function settingsToRollBack(
 }
 
 function concernsSettings(status: StatusDocument): boolean {
+  if (settingsRolloutOf(status)?.isDeferred !== true) return status.rollout?.kind === 'distribution'
+  if (osRolloutOf(status) === null) return true
   // A deferred rollout stays unfinished during later upgrades, so it is unknown which rollout is the latest.
-  if (settingsRolloutOf(status)?.isDeferred === true && osRolloutOf(status) !== null)
-    throw new UsageError(
-      'both the settings and the operating system could be rolled back',
-      'add --settings or --os',
-    )
-  return status.rollout?.kind === 'distribution'
+  throw new UsageError(
+    'both the settings and the operating system could be rolled back',
+    'add --settings or --os',
+  )
 }
 
 /** Rolls back the settings. Returns false without doing anything if the rollback concerns the operating system. */

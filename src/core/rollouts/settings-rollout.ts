@@ -82,8 +82,8 @@ export function settingsStrategy(view: StateAt, plan: Plan, rollout: Rollout): R
  */
 const isResumedAfterHalt = (plan: Plan, agent: NodeId): boolean =>
   has(plan, 'cause.turn-postponed') &&
-  plan.history.findLast(({ cause, node }) => node === agent && ['turn', 'halt'].includes(cause))?.cause !==
-    'turn'
+  plan.history.findLast(({ cause, node }) => node === agent && ['turn', 'halt'].includes(cause))?.cause ===
+    'halt'
 
 function isUpdated({ state, now }: StateAt, node: NodeId, { revision, settings }: Revision): boolean {
   const told = factsOf(state, node)?.distribution

@@ -181,7 +181,7 @@ const PROBLEM_TONES: Readonly<Record<StatusProblem['severity'], string>> = {
 }
 
 function workOf(
-  { act, rollout, beside, waitingFor }: StatusDocument,
+  { act, rollout, beside, otherRollouts = [], waitingFor }: StatusDocument,
   now: Date,
   actions: DashboardActions,
 ): Html {
@@ -191,18 +191,24 @@ function workOf(
 <h2 id="work-title">In progress</h2>
 ${act === null ? '' : html`<p>${act.node}: ${lockWord(act.kind)}, for ${durationText(act.ageMs)}</p>${actions.ofLock(act)}`}
 ${rollouts.map((shown) => rolloutOf(shown, actions))}
-<ul>${waitingFor.map((text) => html`<li>waiting for ${withCode(waitingText(text, now))}</li>`)}</ul></section>`
+<ul>${otherRollouts.map((other) => html`<li>${rolloutSummary(other)}</li>`)}${waitingFor.map((text) => html`<li>waiting for ${withCode(waitingText(text, now))}</li>`)}</ul></section>`
+}
+
+function rolloutSummary(rollout: StatusRollout): string {
+  const { done, all } = countDone(rollout)
+  const { target, command, state } = rollout
+  const to = target ?? (rolloutKind(rollout) === 'os' ? 'another OS image' : 'new settings')
+  const what =
+    command === undefined ? `Rollout ${rollout.number} to ${to}` : `Run ${command} on every machine`
+  return `${what}: ${state}, ${done} of ${all} machines done`
 }
 
 function rolloutOf(rollout: StatusRollout, actions: DashboardActions): Html {
   const { done, all } = countDone(rollout)
-  const { target, command, state, reason, nodes } = rollout
+  const { reason, nodes } = rollout
   const kind = rolloutKind(rollout)
-  const to = target ?? (kind === 'os' ? 'another OS image' : 'new settings')
-  const what =
-    command === undefined ? `Rollout ${rollout.number} to ${to}` : `Run ${command} on every machine`
   return html`<div class="rollout">
-<p><label for="rollout-${kind}">${what}: ${state}, ${done} of ${all} machines done</label></p>
+<p><label for="rollout-${kind}">${rolloutSummary(rollout)}</label></p>
 <progress id="rollout-${kind}" max="${Math.max(all, 1)}" value="${done}"></progress>
 ${reason === null ? '' : html`<p class="warn">${reason}</p>`}
 ${actions.ofRollout(rollout)}<details id="rollout-${kind}-machines"><summary>Machines</summary><ul>${nodes.map(

@@ -173,6 +173,24 @@ describe('an agent that misses commands', () => {
     expect(site.ran.get(site.absent)).toEqual(['first', 'second'])
   })
 
+  test('keeps its lock if it goes off in its step, and is deferred once an operator has broken the lock', async () => {
+    const site = await siteWithAbsentAgent(5)
+    const lost = defined(agentsIn(site.world)[1])
+    site.send(runAll('first'))
+    site.until(() => site.plan().act?.node === lost.id)
+    site.world.switchOff(lost)
+    site.until(() => site.plan().errand?.state === 'halted')
+    const { attempt } = defined(site.plan().act)
+    expect(site.send(ROTATE).hint).toContain(`\`muster lock break ${attempt}\``)
+
+    site.send({ verb: 'act-break', attempt })
+    site.complete(steering('resume'))
+    site.complete(runAll('second'))
+    site.bringBack(lost)
+    site.settle()
+    expect(site.ran.get(lost)?.slice(-2)).toEqual(['first', 'second'])
+  })
+
   test('is named once the queue is full, and its removal empties the queue', async () => {
     const site = await siteWithAbsentAgent()
     for (let count = 0; count < UNFINISHED_COMMANDS_MAX; count++) site.complete(runAll(`command-${count}`))

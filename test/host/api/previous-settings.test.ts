@@ -83,3 +83,15 @@ it('a rollback of the cluster settings restores the previous settings but keeps 
   }
   expect(before()).toEqual({ ...first, manifests: shop('3') })
 })
+
+it('a rollback undoes only the last of several changes that an absent agent kept unfinished', () => {
+  const before = startTracking()
+  planned(first)
+  before()
+  planned(second, first)
+  before()
+  planned(third, second)
+  before()
+  planned(third)
+  expect(before()).toEqual(second)
+})

@@ -100,7 +100,7 @@ function unsupportedError(
   return kind === 'command'
     ? refusal(
         `a \`muster run --all\` rollout does not support ${what}`,
-        '`muster rollout abort` cancels the rollout; add `--os` to select the last OS upgrade instead',
+        `\`muster rollout abort\` cancels the rollout${plan.os === null ? '' : '; add `--os` to select the last OS upgrade instead'}`,
       )
     : refusal(
         `a settings rollout does not support ${what}`,
