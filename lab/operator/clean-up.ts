@@ -24,9 +24,9 @@ export function hintsFor(view: LabView, isStalled: boolean): Fix[] {
     ...waiting.map(({ id }) => ['node', 'approve', id]),
     ...(isStalled && waiting.length > 0 ? [['config', 'unset', '--yes', 'max_nodes']] : []),
     ...(isStalled && act !== null ? [['lock', 'break', '--yes', String(act.attempt)]] : []),
-    ...[rollout, beside].filter(isOpen).flatMap(({ kind, state }) => {
+    ...[rollout, beside].filter(isOpen).flatMap(({ kind, state, command }) => {
       // Abort OS rollouts, because these machines have no slots. A rolling command does not need to finish either.
-      if (kind === 'os') return [['rollout', 'abort']]
+      if (kind === 'os') return [['rollout', 'abort', ...(command === undefined ? ['--os'] : [])]]
       if (state === 'paused') return [['rollout', 'resume']]
       const isStuck = state === 'halted' || (isStalled && act === null)
       return isStuck ? [['rollout', 'rollback', '--settings', '--yes', '--accept-downtime']] : []

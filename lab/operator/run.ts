@@ -112,6 +112,14 @@ export class RandomOperator {
         return this.#start(host)
       case 'join':
         return this.#join(host)
+      case 'off':
+        if ((await host.status())?.self.role === 'server') return
+        this.#started.delete(host)
+        return site.lab.powerOff(host)
+      case 'on':
+        if (this.#started.has(host)) return
+        await site.powerOn(host)
+        return this.#start(host)
     }
   }
 

@@ -91,6 +91,10 @@ export class OperatorSite {
 
   async cutPower(host: LabHost): Promise<void> {
     await this.lab.powerOff(host)
+    await this.powerOn(host)
+  }
+
+  async powerOn(host: LabHost): Promise<void> {
     await this.lab.powerOn(host)
     await this.shell(host, CONFINE)
   }

@@ -15,6 +15,8 @@ export type Step =
     }
   /** Joins the last machine, whose configuration contains only the token from `muster token pin`. */
   | { readonly kind: 'join'; readonly machine: number }
+  /** Powers the last machine off until its step `on`, unless it has become a server. */
+  | { readonly kind: 'off' | 'on'; readonly machine: number }
 
 export const INITIAL_MACHINES = MACHINES - 1
 /** The machines whose files are edited. Machine 1 keeps first-day.yaml, and machine 2 keeps token-only.yaml. */
@@ -24,6 +26,8 @@ const EDITED = [3, MACHINES]
 const EDITS = 4
 const RESTARTS = 3
 const CARELESS_CHANGES = 16
+/** The number of steps that the last machine gets to join, before it may be powered off. */
+const JOINING_STEPS = 10
 
 /** Creates a step for a cluster with the given number of machines. */
 type StepFactory = (machines: number) => Step
@@ -33,8 +37,16 @@ export async function drawSteps(seed: number, rounds: number): Promise<Step[]> {
   const subcommands = (await allSubcommands()).filter(({ name }) => !(name in NOT_DRAWN))
   const factories = Array.from({ length: rounds }, () => random.shuffled(round(subcommands, random))).flat()
   const joinsAt = random.below(factories.length / rounds / 2)
-  const steps = factories.map((factory, at) => factory(at < joinsAt ? INITIAL_MACHINES : MACHINES))
-  return steps.toSpliced(joinsAt, 0, { kind: 'join', machine: MACHINES })
+  // The last machine is off for a quarter of the run, so that rollouts go on without it.
+  const quarter = Math.floor(factories.length / 4)
+  const offAt = joinsAt + random.between(JOINING_STEPS, quarter)
+  const onAt = offAt + quarter
+  const isAway = (at: number): boolean => at < joinsAt || (at >= offAt && at < onAt)
+  return factories
+    .map((factory, at) => factory(isAway(at) ? INITIAL_MACHINES : MACHINES))
+    .toSpliced(onAt, 0, { kind: 'on', machine: MACHINES })
+    .toSpliced(offAt, 0, { kind: 'off', machine: MACHINES })
+    .toSpliced(joinsAt, 0, { kind: 'join', machine: MACHINES })
 }
 
 function round(subcommands: readonly CliCommand[], random: Random): StepFactory[] {
@@ -82,6 +94,10 @@ export function stepText(step: Step): string {
     }
     case 'join':
       return `${at}: joins with the pinned token`
+    case 'off':
+      return `${at}: is powered off, unless it is a server`
+    case 'on':
+      return `${at}: is powered on`
   }
 }
 

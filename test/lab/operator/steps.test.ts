@@ -35,6 +35,20 @@ describe('the CLI fuzzer', () => {
     expect(missing.toSorted()).toEqual(Object.keys(NOT_IN_FILES).toSorted())
   })
 
+  it.each([1, 2, 3])(
+    'keeps the last machine off for part of the run of seed %i, and gives it no step meanwhile',
+    async (seed) => {
+      const steps = await drawSteps(seed, 1)
+      const [join, off, on] = ['join', 'off', 'on'].map((kind) =>
+        steps.findIndex((step) => step.kind === kind),
+      )
+      const [powerOff, ...meanwhile] = steps.slice(off, on)
+      expect(off).toBeGreaterThan(join ?? 0)
+      expect(meanwhile.length).toBeGreaterThan(steps.length / 5)
+      expect(meanwhile.filter(({ machine }) => machine === powerOff?.machine)).toEqual([])
+    },
+  )
+
   it('generates the same commands from the same seed, and different commands from another seed', async () => {
     expect(await drawSteps(7, 1)).toEqual(await drawSteps(7, 1))
     expect(await drawSteps(7, 1)).not.toEqual(await drawSteps(8, 1))
