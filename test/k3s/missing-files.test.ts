@@ -54,9 +54,13 @@ describeNeeds(['fake'], 'a running server whose muster restarts', () => {
     await untilView([server], 'the server is ready', (view) => isReady(view, 1))
   }
 
+  /** muster can be ready before it has updated k3s' files. It then installs the binary for k3s' next start. */
   async function restartMuster(): Promise<void> {
+    const binary = `${STATE_PATH}/k3s/bin/k3s`
     await server.kill9()
+    await run(`rm ${binary}`)
     await startMuster()
+    await untilSeen([server], 'muster has updated the files', () => run(`ls ${binary}`))
   }
 
   async function whatRuns(): Promise<object> {
