@@ -77,3 +77,32 @@ it('the mesh prefers the cable, warns while it uses Wi-Fi, returns under load, a
   await untilUsing(wifiAddress(2))
   await untilWarnings(0)
 })
+
+it('the mesh does not warn about a cable that has never worked, and moves there when it answers a slow probe', async ({
+  onTestFinished,
+}) => {
+  const { lab, host } = await createCluster({ name: 'late-cable', hosts: 2, topology: await lanWithWifi() })
+  onTestFinished(() => lab.destroy())
+  // Probes come from another port than WireGuard's own packets.
+  const wall = `nft 'table inet wall { counter probes {}; chain in { type filter hook input priority 0
+    iifname eth0 udp sport != 51871 udp dport 51871 counter name probes; iifname eth0 udp dport 51871 drop; }; }'`
+  for (const machine of lab.hosts) await run(machine, wall)
+  await startAll(lab.hosts)
+
+  for (const machine of lab.hosts) {
+    await untilSeen(lab.hosts, 'the fast probes are over', async () => {
+      const counter = await run(machine, 'nft list counter inet wall probes')
+      return Number(/packets (\d+)/.exec(counter)?.[1]) >= 15
+    })
+  }
+  const view = await untilReady(lab.hosts)
+  expect([...view.values()].flatMap(({ problems }) => problems.map(({ code }) => code))).not.toContain(
+    'mesh.lesser-path',
+  )
+
+  for (const machine of lab.hosts) await run(machine, 'nft delete table inet wall')
+  await untilSeen(lab.hosts, 'the mesh uses the cable', async () => {
+    const used = await run(host(1), 'wg show muster0 dump | grep /32 | cut -f 3')
+    return used.startsWith(`${host(2).address}:`)
+  })
+})
