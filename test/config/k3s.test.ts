@@ -1,4 +1,5 @@
 import { afterAll, describe, expect, it } from 'vitest'
+import { applyEdits } from '../../src/config/cluster/cluster-edits.ts'
 import { type NodeConfig, printableConfig, printablePlan } from '../../src/config.ts'
 import { reservedFlag } from '../../src/core/kubernetes/reserved-flags.ts'
 import { plainKubernetes } from '../../src/core/kubernetes/settings.ts'
@@ -295,6 +296,26 @@ describe('validation of the configured k3s arguments', () => {
       errorAt('4 muster.distribution.args.0', '--with-node-id cannot be set', 'plan'),
     ])
     expect(settings.cluster.k3s?.server.args).toEqual(['--with-node-id'])
+  })
+
+  it('rejects a label that stops the kubelet, but an existing member with that label still starts', () => {
+    const line = 'agent: {args: ["--node-label=node-role.kubernetes.io/worker=true"]}'
+    const error = errorAt(
+      '4 muster.distribution.agent.args.0',
+      'the kubelet does not start',
+      'node-role.kubernetes.io/worker',
+    )
+    expect(errorsIn(line)).toEqual([error])
+    expect(read([write(line)], { mayBeMember: true }).newcomerErrors.map(short)).toEqual([error])
+  })
+
+  it('lets the owner remove one of two arguments that stop the kubelet', () => {
+    const file = write('args: ["--node-taint=a", "--node-taint=b"]')
+    const { cluster } = read([file], { mayBeMember: true }).settings
+    const { settings } = applyEdits(cluster, [
+      { kind: 'remove', key: 'distribution.args', value: '--node-taint=a' },
+    ])
+    expect(settings.k3s?.server.args).toEqual(['--node-taint=b'])
   })
 
   it('rejects the environment variable K3S_URL, because muster itself chooses the server to join', () => {

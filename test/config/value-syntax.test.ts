@@ -107,7 +107,7 @@ describe('editing a setting with `muster config`', () => {
   })
 
   it('adds a value to distribution.args as one literal argument, even if the value contains YAML syntax', () => {
-    const value = '--node-label=note: #1'
+    const value = '--write-kubeconfig-group=note: #1'
     expect(edited({ kind: 'add', key: 'distribution.args', value }).k3s?.server.args).toEqual([value])
   })
 

@@ -5,6 +5,7 @@
 
 import type { HostProblem } from '../../core/base/problem.ts'
 import type { KubernetesKind } from '../../core/base/settings.ts'
+import { refusedKubeletArguments } from '../../core/kubernetes/kubelet-arguments.ts'
 import {
   parseFlags,
   RESERVED,
@@ -60,6 +61,10 @@ export function startErrors(
     if (conflict === null) continue
     const message = `--${conflict.name} cannot be set here: ${conflict.why}`
     errors.push({ ...place, message, hint: 'remove it' })
+  }
+  for (const { index, message, hint } of refusedKubeletArguments(kind, args)) {
+    // A template may be checked before it is rendered. Its placeholders get the warning `config.template`.
+    if (!message.includes('{{')) errors.push({ ...places.argument(index), message, hint })
   }
   const variable = reservedVariable(kind, env)
   if (variable !== null) {

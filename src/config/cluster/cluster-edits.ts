@@ -69,9 +69,9 @@ function applyEdit(document: Document, edit: SettingEdit): void {
  */
 export function readClusterText(text: string, file: string | null, before: ClusterSettings): EditedSettings {
   const previous = read(clusterText(before), before)
-  const old = previous.errors.map(({ key, message }) => `${key} ${message}`)
+  const old = previous.errors.map(identityOf)
   const { cluster, manifests, errors, advice } = read(text, before)
-  const fresh = errors.filter(({ key, message }) => !old.includes(`${key} ${message}`))
+  const fresh = errors.filter((error) => !old.includes(identityOf(error)))
   // Accept the edited settings if they have no new errors. The Kubernetes section must not appear or disappear.
   if (cluster !== null && (cluster.k3s === null) === (before.k3s === null) && fresh.length === 0)
     return {
@@ -91,6 +91,9 @@ export function readClusterText(text: string, file: string | null, before: Clust
     })),
   )
 }
+
+/** Identifies an error without its position in a list, which changes when an earlier item is removed. */
+const identityOf = ({ key, message }: ConfigIssue): string => `${key?.replace(/\.\d+$/, '')} ${message}`
 
 interface Reading {
   readonly cluster: ClusterSettings | null
@@ -116,15 +119,18 @@ function read(text: string, before: ClusterSettings): Reading {
     if (error !== null) errors.push({ ...error, ...muster.place(key) })
   }
   const kairos = readKairosBlocks([], () => true, [])
+  // These errors leave the settings readable, so that a cluster that already has one of them can still be changed.
+  const bootstrapErrors: ConfigIssue[] = []
   const cluster = readCluster({
     muster,
     kairos,
     errors,
-    bootstrapErrors: errors,
+    bootstrapErrors,
     warnings: [],
     advice,
     localManifests,
   })
+  errors.push(...bootstrapErrors)
   if (cluster === null || cluster.k3s === null) return { cluster, manifests: localManifests, errors, advice }
   const k3s = { ...cluster.k3s, external: before.k3s?.external ?? false }
   return { cluster: { ...cluster, k3s }, manifests: localManifests, errors, advice }

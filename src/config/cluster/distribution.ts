@@ -1,7 +1,9 @@
 /** Defines the schema and defaults of the keys under `muster.distribution:`. */
+
 import ipaddr from 'ipaddr.js'
 import * as z from 'zod'
 import type { DistributionKind } from '../../core/base/settings.ts'
+import { isLabelName, isLabelValue, isTaint, TAINT_SYNTAX } from '../../core/kubernetes/labels.ts'
 import { FILE_NAME_PATTERN, k3sVersion } from '../../core/kubernetes/settings.ts'
 import { shown } from '../config-error.ts'
 import { externalDbError } from '../local/addresses.ts'
@@ -37,18 +39,11 @@ export const DISTRIBUTION_DEFAULTS = {
 const KINDS: readonly DistributionKind[] = ['k3s', 'k0s', 'etcd', 'none']
 
 const ARGUMENTS_MAX = 64
-const LABEL = /^([a-z0-9]([a-z0-9.-]{0,251}[a-z0-9])?\/)?[A-Za-z0-9]([A-Za-z0-9._-]{0,61}[A-Za-z0-9])?$/
-const LABEL_VALUE = /^([A-Za-z0-9]([A-Za-z0-9._-]{0,61}[A-Za-z0-9])?)?$/
-const TAINT = /^([^=:]+)(?:=([^=:]*))?:(NoSchedule|PreferNoSchedule|NoExecute)$/
 
-const labelError = (name: string): string | null => (LABEL.test(name) ? null : 'is not a valid label name')
+const labelError = (name: string): string | null => (isLabelName(name) ? null : 'is not a valid label name')
 
-function taintError(value: string): string | null {
-  const [, name = '', content = ''] = TAINT.exec(value) ?? []
-  return LABEL.test(name) && LABEL_VALUE.test(content)
-    ? null
-    : `must be key:Effect or key=value:Effect with NoSchedule, PreferNoSchedule or NoExecute, not ${shown(value)}`
-}
+const taintError = (value: string): string | null =>
+  isTaint(value) ? null : `must be ${TAINT_SYNTAX}, not ${shown(value)}`
 
 /** Expands the short form of a manifest entry: a path becomes `{file: …}`, and a URL becomes `{url: …}`. */
 export const manifestEntry = (value: unknown): unknown =>
@@ -124,7 +119,7 @@ export function distributionKeys() {
     role: oneOf(['server', 'agent'], 'server or agent'),
     labels: texts('a string', labelError).superRefine((labels, context) => {
       for (const [name, value] of Object.entries(labels)) {
-        if (!LABEL_VALUE.test(value)) {
+        if (!isLabelValue(value)) {
           context.addIssue({
             code: 'custom',
             path: [name],

@@ -20,23 +20,3 @@ export function labelsAndTaintsFor(rules: readonly K3sRule[], name: string, role
 
 /** Reduces a taint to `key:Effect`, which Kubernetes requires to be unique on a Node. */
 export const withoutValue = (taint: string): string => taint.replace(/=[^:]*/, '')
-
-/** Whether a kubelet may set the label itself. A kubelet refuses to start with most kubernetes.io labels (KEP 279). */
-export function isForKubelet(label: string): boolean {
-  const space = /^([^/]+)\//.exec(label)?.[1]
-  if (space === undefined || !/(^|\.)(kubernetes|k8s)\.io$/.test(space)) return true
-  return /(^|\.)(kubelet|node)\.kubernetes\.io$/.test(space) || KUBELET_LABELS.has(label)
-}
-
-const KUBELET_LABELS: ReadonlySet<string> = new Set([
-  'kubernetes.io/hostname',
-  'kubernetes.io/arch',
-  'kubernetes.io/os',
-  'beta.kubernetes.io/arch',
-  'beta.kubernetes.io/os',
-  'beta.kubernetes.io/instance-type',
-  'failure-domain.beta.kubernetes.io/region',
-  'failure-domain.beta.kubernetes.io/zone',
-  'topology.kubernetes.io/region',
-  'topology.kubernetes.io/zone',
-])

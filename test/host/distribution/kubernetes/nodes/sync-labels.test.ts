@@ -1,9 +1,7 @@
 import { describe, expect, it } from 'vitest'
+import { isForKubelet } from '../../../../../src/core/kubernetes/labels.ts'
 import { KubernetesApiError } from '../../../../../src/host/distribution/kubernetes/api.ts'
-import {
-  isForKubelet,
-  labelsAndTaintsFor,
-} from '../../../../../src/host/distribution/kubernetes/nodes/labels.ts'
+import { labelsAndTaintsFor } from '../../../../../src/host/distribution/kubernetes/nodes/labels.ts'
 import {
   labelPatch,
   parseTaint,
