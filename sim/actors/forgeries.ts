@@ -68,6 +68,7 @@ export function inventProposal(
     expect,
     { ...CLUSTER, distribution: 'etcd' },
     promises,
+    'size',
   )
   const genesis: Genesis = {
     ...content,

@@ -7,6 +7,7 @@ import type { Statement } from '../base/crypto.ts'
 import type { Digest, NodeId, Term } from '../base/ids.ts'
 import { FIRST_LEVEL } from '../base/levels.ts'
 import { drawSecret, type Step } from '../base/step.ts'
+import { presentRecords } from '../gossip/gossip.ts'
 import { settingsAt } from '../old-formats/settings.ts'
 import {
   bootstrapQuorum,
@@ -16,6 +17,7 @@ import {
   genesisWithoutSecrets,
   ROUNDS_MAX,
 } from '../plan/genesis.ts'
+import { rankingFor, type ServerRanking } from '../plan/server-choice.ts'
 import type { BootstrapPromise, Proposal, ProposalLayer } from '../protocol.ts'
 
 /** Whether the proposal has no room for another Paxos round. A node could neither send nor read a longer proposal. */
@@ -81,9 +83,16 @@ export function highestAccepted(
   return highest
 }
 
+/** The format level of the first release that accepts the ranking `minimum-first` in a proposal. */
+const MINIMUM_FIRST_LEVEL = 19
+
 export function newGenesis(step: Step, promises: readonly BootstrapPromise[]): Genesis {
   const { state, crypto } = step
-  const content = genesisContent(step, promises, settingsAt(FIRST_LEVEL, state.settings.cluster))
+  const { cluster } = state.settings
+  // @until 18: older releases reject a proposal whose servers were not ranked by size alone.
+  const hasOlderRelease = presentRecords(state, step.now).some(({ rules }) => rules < MINIMUM_FIRST_LEVEL)
+  const ranking = hasOlderRelease ? 'size' : rankingFor(cluster)
+  const content = genesisContent(step, promises, settingsAt(FIRST_LEVEL, cluster), ranking)
   const secret = drawSecret(step, 'servers')
   const secrets = content.voters.map((node) => {
     const key = content.members.find((member) => member.id === node)?.sealKey ?? new Uint8Array(32)
@@ -95,10 +104,15 @@ export function newGenesis(step: Step, promises: readonly BootstrapPromise[]): G
   return { ...content, secrets }
 }
 
-function genesisContent(step: Step, promises: readonly BootstrapPromise[], cluster: Genesis['settings']) {
+function genesisContent(
+  step: Step,
+  promises: readonly BootstrapPromise[],
+  cluster: Genesis['settings'],
+  ranking: ServerRanking,
+) {
   const { network, networkId, expect } = step.state.settings
   const founders = promises.map(({ node, claim }): Founder => ({ node, claim }))
-  return genesisWithoutSecrets(step.crypto, network, networkId, expect, cluster, founders)
+  return genesisWithoutSecrets(step.crypto, network, networkId, expect, cluster, founders, ranking)
 }
 
 /** Returns why a genesis proposal is invalid, or null if it is consistent with its Paxos promises. */
@@ -121,8 +135,10 @@ export function proposalError(step: Step, proposal: Proposal): string | null {
   const first = layers[0]
   if (first === undefined) return 'it has no promises'
   const { secrets, ...content } = genesis
-  const expected = genesisContent(step, first.promises, genesis.settings)
-  if (!sameBytes(encode(content), encode(expected))) return 'its genesis does not follow from its promises'
+  const followsFrom = (ranking: ServerRanking): boolean =>
+    sameBytes(encode(content), encode(genesisContent(step, first.promises, genesis.settings, ranking)))
+  if (!followsFrom(rankingFor(genesis.settings)) && !followsFrom('size'))
+    return 'its genesis does not follow from its promises'
   const sealedTo = secrets.map((secret) => secret.node)
   if (sealedTo.join() !== genesis.voters.join()) return 'its secrets are not sealed to its servers'
   return null

@@ -34,7 +34,7 @@ import {
   type RemoveLock,
 } from '../plan/plan.ts'
 import { isMajorityOf, quorumLackWithout } from '../plan/quorum.ts'
-import { byFitness, serverTarget } from '../plan/server-choice.ts'
+import { byFitness, rankingFor, serverTarget } from '../plan/server-choice.ts'
 import type { NodeState } from '../state.ts'
 import { downtimeMs, trackDowntime } from './downtime.ts'
 import { sealServerSecret } from './secrets.ts'
@@ -276,6 +276,7 @@ export function eligibleSpares(state: NodeState, plan: Plan, now: Millis): Membe
         ? []
         : [{ node: member.id, claim, member }]
     }),
+    rankingFor(plan.settings),
   )
     .map(({ member }) => member)
     .sort((a, b) => Number(b.mayServe) - Number(a.mayServe))

@@ -21,7 +21,7 @@ import { clusterSettingsSchema } from './cluster-settings.ts'
 import { addressFor, firstAddressNumber } from './mesh-addresses.ts'
 import { uniqueName } from './node-names.ts'
 import { majorityOf } from './quorum.ts'
-import { chooseServers } from './server-choice.ts'
+import { chooseServers, type ServerRanking } from './server-choice.ts'
 
 export const memberSchema = z.strictObject({
   id: nodeIdSchema,
@@ -112,10 +112,11 @@ export function genesisWithoutSecrets(
   expect: number,
   settings: ClusterSettings,
   founders: readonly Founder[],
+  ranking: ServerRanking,
 ): Omit<Genesis, 'secrets'> {
   const places = founders.map((founder) => ({ founder, rank: rankOf(crypto, networkId, founder.node) }))
   const ranked = sortedBy(places, ({ rank }) => rank).map(({ founder }) => founder)
-  const voters = chooseServers(ranked, settings.servers).sort(compareText)
+  const voters = chooseServers(ranked, settings.servers, ranking).sort(compareText)
   const names = new Set<string>()
   const members = ranked.map((founder, i): Member => {
     const name = uniqueName(founder.claim.name, founder.node, names)

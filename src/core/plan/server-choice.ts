@@ -1,7 +1,7 @@
 /** Decides how many servers a cluster has, and which machines are best suited. */
 import type { NodeId } from '../base/ids.ts'
 import type { Claim } from '../base/record.ts'
-import type { ServerTarget } from '../base/settings.ts'
+import { type ClusterSettings, isKubernetes, type ServerTarget } from '../base/settings.ts'
 
 const SIZES = [7, 5, 3, 1] as const
 
@@ -18,22 +18,43 @@ const sizeClass = (claim: Claim): number =>
 /** Returns floor(log2(value)), or -1 for 0. Math.log2 may round differently on another JavaScript engine. */
 const binaryMagnitude = (value: number): number => 31 - Math.clz32(value)
 
+/** A machine with 2 GB reports less, because the firmware and the kernel reserve up to about 350 MiB. */
+const SERVER_MEMORY_MIN_MIB = 1_600
+const SERVER_CORES_MIN = 2
+
+export const lacksMemory = ({ memoryMiB }: Claim): boolean => memoryMiB < SERVER_MEMORY_MIN_MIB
+export const lacksCores = ({ cpus }: Claim): boolean => cpus < SERVER_CORES_MIN
+
+/** Scores how far a machine is below the minimum for a Kubernetes server. Missing memory is worse than a missing core. */
+const shortfall = (claim: Claim): number => 2 * Number(lacksMemory(claim)) + Number(lacksCores(claim))
+
+/** With `minimum-first`, a machine below the minimum for a Kubernetes server ranks last within its preference. */
+export type ServerRanking = 'minimum-first' | 'size'
+
+export const rankingFor = ({ distribution }: ClusterSettings): ServerRanking =>
+  isKubernetes(distribution) ? 'minimum-first' : 'size'
+
 /** Chooses the servers of a new cluster. The result is never empty, because the proposing node is always eligible. */
 export function chooseServers(
   ranked: readonly { readonly node: NodeId; readonly claim: Claim }[],
   target: ServerTarget,
+  ranking: ServerRanking,
 ): NodeId[] {
   const able = ranked.filter(({ claim }) => claim.serverPreference !== 'never')
   const wanted = Math.min(serverTarget(target, ranked.length), able.length)
   const count = SIZES.find((size) => size <= wanted) ?? 1
-  return byFitness(able)
+  return byFitness(able, ranking)
     .slice(0, count)
     .map((founder) => founder.node)
 }
 
-export const byFitness = <T extends { readonly claim: Claim }>(ranked: readonly T[]): T[] =>
+export const byFitness = <T extends { readonly claim: Claim }>(
+  ranked: readonly T[],
+  ranking: ServerRanking,
+): T[] =>
   [...ranked].sort(
     (a, b) =>
       preferenceOrder[a.claim.serverPreference] - preferenceOrder[b.claim.serverPreference] ||
+      (ranking === 'minimum-first' ? shortfall(a.claim) - shortfall(b.claim) : 0) ||
       sizeClass(b.claim) - sizeClass(a.claim),
   )

@@ -81,7 +81,7 @@ describe('the number of servers:', () => {
     async (target, count, servers) => {
       const world: TestWorld = await createWorld({ count, expect: 9 })
       const ranked = world.actors.map(({ id, claim }) => ({ node: id, claim }))
-      expect(chooseServers(ranked, target)).toHaveLength(servers)
+      expect(chooseServers(ranked, target, 'minimum-first')).toHaveLength(servers)
     },
   )
 })
