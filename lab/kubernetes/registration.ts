@@ -229,7 +229,11 @@ export class Registration {
       status: {
         conditions: [ready()],
         images: importedFrom(images),
-        nodeInfo: { kubeletVersion: version, operatingSystem: 'linux', architecture: process.arch },
+        nodeInfo: {
+          kubeletVersion: version,
+          operatingSystem: 'linux',
+          architecture: process.arch === 'x64' ? 'amd64' : process.arch,
+        },
       },
     }
   }

@@ -216,9 +216,10 @@ export function createStatusOracle(
     const { cluster, problems, waitingFor } = machine.core.statusOf(state, machine.clock())
     // A missing leader is only a note while the cluster starts after a shutdown. Rule 15 limits that time.
     const isStarting = state.shutdown === 'returning'
-    const reported = problems.filter(
-      ({ severity, code }) => severity !== 'info' || (isStarting && code === 'leader.none'),
-    )
+    // A server's size does not explain a lost quorum.
+    const reported = problems
+      .filter(({ code }) => code !== 'servers.small')
+      .filter(({ severity, code }) => severity !== 'info' || (isStarting && code === 'leader.none'))
     const wallMs = machine.clock() + state.wallOffsetMs
     // The wait restarts whenever peers appear or disappear, so it may be too recent to be a problem.
     const isNew = waitingFor.some(

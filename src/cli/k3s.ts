@@ -1,11 +1,12 @@
 /** Implements `muster k3s upgrade` and `muster k0s upgrade`. */
 
+import { existsSync } from 'node:fs'
 import { resolve } from 'node:path'
 import type { Command as CliCommand } from 'commander'
 import { applyEdits, type SettingEdit } from '../config/cluster/cluster-edits.ts'
 import type { ClusterSettings, KubernetesKind } from '../core/base/settings.ts'
-import { k3sVersion } from '../core/kubernetes/settings.ts'
-import type { StatusDocument } from '../core/status/status.ts'
+import { k3sVersion, needsRollout } from '../core/kubernetes/settings.ts'
+import { type StatusDocument, type StatusRollout, settingsRolloutOf } from '../core/status/status.ts'
 import { inspectProgram, type ProgramFile } from '../host/distribution/kubernetes/program/inspect.ts'
 import {
   type ChangeOptions,
@@ -19,6 +20,7 @@ import type { Context } from './framework/context.ts'
 import { CliError, UsageError } from './framework/errors.ts'
 import { HELP_GROUPS } from './framework/help-groups.ts'
 import { retryIfOutdated } from './framework/outdated.ts'
+import { plain } from './terminal/plain.ts'
 
 const binaryText = (kind: KubernetesKind): string =>
   `Each machine then runs the new binary as /var/lib/muster/${kind}/bin/${kind}. A preinstalled binary, such as\n/usr/local/bin/${kind}, is left unchanged. Set distribution.bin_dir to use another directory.`
@@ -70,12 +72,13 @@ async function upgrade(
   const { settings } = await client.settings()
   if (settings.distribution !== kind) throw otherKind(kind, settings)
   const [first = ''] = words
-  const running = versionEverywhere(settings, await client.status())
+  const status = await client.status()
+  const running = versionEverywhere(settings, status)
+  const rollout = unfinishedRollout(status)
+  const isHalted = rollout?.state === 'halted'
   const change = async (wanted: ClusterSettings, prepare?: () => Promise<void>): Promise<void> => {
-    const unchanged =
-      running === null
-        ? `${kind} ${settings.k3s?.version} is already being rolled out: see \`muster rollout status\``
-        : `${settings.k3s?.version == null ? 'this machine runs' : 'the machines run'} ${kind} ${running} already: nothing to change`
+    if (isHalted && !needsRollout(settings.k3s, wanted.k3s)) throw haltedError(kind, settings, rollout)
+    const unchanged = unchangedText(kind, settings, status)
     await changeSettings(settings, wanted, options, context, { unchanged, ...(prepare && { prepare }) })
     const isSent = wanted.k3s?.version !== settings.k3s?.version && options.dryRun !== true
     if (isSent && options.json !== true) context.printNote(binaryText(kind).replace('\n', ' '))
@@ -83,6 +86,10 @@ async function upgrade(
   if (words.length === 1 && k3sVersion(first) !== null) {
     if (first === running) return await change(settings)
     const edits: SettingEdit[] = [{ kind: 'set', key: 'distribution.version', value: first }]
+    // Replace the files of a halted upgrade with the official release, which exists for every architecture.
+    const isFromFiles = settings.k3s?.artefacts.every(({ url }) => url === null) === true
+    if (kind === 'k3s' && isHalted && isFromFiles && first === settings.k3s?.version)
+      edits.push({ kind: 'unset', key: 'distribution.download' })
     const release = await downloadsOfRelease(settings, edits, context)
     if (release.note !== null && kind === 'k0s')
       throw new UsageError(
@@ -92,6 +99,7 @@ async function upgrade(
     if (release.note !== null && options.json !== true) context.printNote(release.note)
     return await change(applyEdits(settings, [...edits, ...release.edits]).settings)
   }
+  if (RELEASE_LIKE.test(first) && !existsSync(first)) throw incompleteRelease(kind, first)
   if (context.cluster() !== null)
     throw new UsageError(
       `${first} is a file on this computer, and the machines of ${context.cluster()} cannot download it`,
@@ -129,17 +137,56 @@ async function upgrade(
   await change(wanted, prepare)
 }
 
-/**
- * Returns the Kubernetes version that the whole cluster runs. Returns null if machines may run different versions:
- * during a Kubernetes rollout, or if the reported version differs from the configured version.
- */
-function versionEverywhere(
-  { k3s }: ClusterSettings,
-  { distribution, rollout }: StatusDocument,
-): string | null {
-  const isUnderWay = rollout?.kind === 'distribution' && rollout.state !== 'done'
-  const { version } = distribution
-  return isUnderWay || (k3s?.version ?? version) !== version ? null : version
+function unfinishedRollout(status: StatusDocument): StatusRollout | null {
+  const rollout = settingsRolloutOf(status)
+  return rollout?.state === 'done' ? null : rollout
+}
+
+/** Whether the status has the members' versions, which a daemon with 0.8.0 or earlier does not report. */
+const hasMemberVersions = ({ nodes }: StatusDocument): boolean =>
+  nodes.some(({ distributionVersion }) => distributionVersion !== undefined)
+
+/** Returns the Kubernetes version that the whole cluster runs, or null if some member may run another version. */
+function versionEverywhere({ k3s }: ClusterSettings, status: StatusDocument): string | null {
+  const { version } = status.distribution
+  if (unfinishedRollout(status) !== null) return null
+  if (k3s?.version != null) return k3s.version === version ? version : null
+  if (!hasMemberVersions(status)) return version
+  const members = status.nodes.filter(({ role }) => role !== 'pending')
+  return members.every(({ distributionVersion }) => distributionVersion === version) ? version : null
+}
+
+function unchangedText(kind: KubernetesKind, settings: ClusterSettings, status: StatusDocument): string {
+  const configured = settings.k3s?.version ?? null
+  const rollout = unfinishedRollout(status)
+  if (rollout?.state === 'paused')
+    return `the rollout of ${kind} ${configured} is paused: continue it with \`muster rollout resume\``
+  if (rollout !== null)
+    return `${kind} ${configured} is already being rolled out: see \`muster rollout status\``
+
+  const running = versionEverywhere(settings, status)
+  if (running === null) return `the settings specify ${kind} ${configured} already: nothing to change`
+  const who = configured === null && !hasMemberVersions(status) ? 'this machine runs' : 'the machines run'
+  return `${who} ${kind} ${running} already: nothing to change`
+}
+
+const haltedError = (kind: KubernetesKind, { k3s }: ClusterSettings, { reason }: StatusRollout): CliError =>
+  new CliError(
+    'MUSTER_E_REFUSED',
+    `the rollout of ${kind} ${k3s?.version} is halted${reason === null ? '' : `: ${plain(reason)}`}`,
+    'fix the error that `muster rollout status` shows, then run `muster rollout resume`',
+  )
+
+/** Matches what users type in place of a release name: a version without its suffix, or a release channel. */
+const RELEASE_LIKE = /^(v?\d+\.\d+[^/]*|stable|latest|testing)$/i
+
+function incompleteRelease(kind: KubernetesKind, word: string): UsageError {
+  const number = /\d+\.\d+\.\d+/.exec(word)?.[0] ?? '1.36.3'
+  const example = `v${number}+${kind === 'k3s' ? 'k3s1' : 'k0s.0'}`
+  return new UsageError(
+    `${JSON.stringify(word)} is neither a file nor the full name of a ${kind} release`,
+    `write the release name with its suffix, as in \`muster ${kind} upgrade ${example}\``,
+  )
 }
 
 async function inspectedBinary(kind: KubernetesKind, word: string): Promise<ProgramFile> {

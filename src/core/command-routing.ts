@@ -41,6 +41,7 @@ import {
 } from './plan/commands.ts'
 import { type CertifiedPlan, COMMANDS_MAX, isServer, memberOf, nameOf, type Plan } from './plan/plan.ts'
 import type { MessageOf } from './protocol.ts'
+import { imageArchitectureError } from './rollouts/architecture-check.ts'
 import { downgradeError } from './rollouts/downgrade-check.ts'
 import { osOutlook } from './rollouts/os-rollout.ts'
 import { restoreErrorNow, rollbackError, servingVersions } from './rollouts/rollback.ts'
@@ -391,7 +392,7 @@ function liveStateError(
 ): CommandAnswer | null {
   switch (command.verb) {
     case 'upgrade':
-      return missingSlotsError(step, plan)
+      return upgradeErrorNow(step, plan, command)
     case 'config':
       return configError(step, plan, command)
     case 'rollout':
@@ -422,7 +423,13 @@ function liveStateError(
   }
 }
 
-function missingSlotsError({ state }: Step, plan: Plan): CommandAnswer | null {
+function upgradeErrorNow(
+  { state }: Step,
+  plan: Plan,
+  { target }: Extract<Command, { verb: 'upgrade' }>,
+): CommandAnswer | null {
+  const mismatch = imageArchitectureError(state, plan, target)
+  if (mismatch !== null) return no(mismatch.message, mismatch.hint)
   if (plan.members.some(({ id }) => factsOf(state, id)?.os != null)) return null
   return no(
     'no machine in this cluster has A/B slots to upgrade',

@@ -41,6 +41,8 @@ export interface NodeStart {
   readonly settings: Settings
   readonly claim: Claim
   readonly version: string
+  /** This machine's CPU architecture, such as amd64. */
+  readonly architecture?: string
   /** A hash of this machine's unique ID. */
   readonly fingerprint: Digest | null
   /** This machine's hardware IDs, such as serial numbers. They reveal whether its disk came from another machine. */

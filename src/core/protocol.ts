@@ -100,6 +100,8 @@ const aliveSchema = z.object({
   os: osSeenSchema.nullable(),
   serving: servingReportSchema.optional(),
   slotless: z.boolean(),
+  /** The version of k3s or k0s that the node runs. Releases up to 0.8.0 omit it. */
+  distributionVersion: z.string().max(64).optional(),
 })
 export type NodeView = z.infer<typeof aliveSchema>
 
@@ -114,6 +116,8 @@ const factsSchema = z.object({
   stage: stageSchema,
   unready: unreadySchema,
   mesh: z.boolean(),
+  /** The node's CPU architecture, such as amd64. Releases up to 0.8.0 omit it. */
+  architecture: z.string().max(32).optional(),
   /** The state of the node's datastore member. `damaged` means that it crashes at every start. */
   datastore: datastoreViewSchema.extend({ damaged: z.literal(true).optional() }).nullable(),
   distribution: z

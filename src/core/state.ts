@@ -173,6 +173,7 @@ export interface NodeState extends StateOfGeneration {
   readonly settings: Settings
   readonly session: string
   readonly version: string
+  readonly architecture: string | null
   readonly fingerprint: Digest | null
   readonly signs: HardwareIds
   knownSigns: HardwareIds | null

@@ -2,7 +2,7 @@ import { join } from 'node:path'
 import { describe, expect, it } from 'vitest'
 import { CLUSTER } from '../../sim/engine/defaults.ts'
 import type { ClusterSettings } from '../../src/core/base/settings.ts'
-import { plainKubernetes } from '../../src/core/kubernetes/settings.ts'
+import { type KubernetesSettings, plainKubernetes } from '../../src/core/kubernetes/settings.ts'
 import { no } from '../../src/core/plan/commands.ts'
 import type { StatusRollout } from '../../src/core/status/status.ts'
 import { ownArchitecture } from '../../src/host/distribution/kubernetes/program/elf.ts'
@@ -84,6 +84,72 @@ describe('the Kubernetes upgrade command (`muster k3s upgrade` or `muster k0s up
     expect(stdout).toContain(`the machines run k3s ${version} already: nothing to change`)
     const changes = lab().daemon.orders.filter(({ command }) => !('dryRun' in command))
     expect([changes, lab().daemon.receivedFiles]).toEqual([[], []])
+  })
+
+  describe('in a cluster whose settings specify no version', () => {
+    const version = 'v1.36.3+k3s1'
+    function runOnLastMachine(other: string | undefined): void {
+      const status = readyStatus()
+      const nodes = status.nodes.map((node) => ({
+        ...node,
+        distributionVersion: node === status.nodes.at(-1) ? other : version,
+      }))
+      lab().daemon.current = {
+        ...status,
+        nodes,
+        distribution: { ...status.distribution, kind: 'k3s', version },
+      }
+    }
+
+    it.each(['v1.35.8+k3s1', undefined])(
+      'rolls out this machine’s version if another member’s version is %s',
+      async (other) => {
+        runOnLastMachine(other)
+        expect((await muster('k3s', 'upgrade', version, '--yes')).code).toBe(0)
+        expect(lab().daemon.orders[0]?.command).toMatchObject({ settings: { k3s: { version } } })
+      },
+    )
+
+    it('changes nothing if every member runs the requested version', async () => {
+      runOnLastMachine(version)
+      const { stdout } = await muster('k3s', 'upgrade', version, '--yes')
+      expect(stdout).toContain(`the machines run k3s ${version} already: nothing to change`)
+    })
+  })
+
+  describe('while the rollout of the same version is halted', () => {
+    const version = 'v1.36.3+k3s1'
+    function halt(artefacts: KubernetesSettings['artefacts']): void {
+      const rollout: StatusRollout = {
+        ...{ kind: 'distribution', state: 'halted', number: 1, reason: 'pi has no binary' },
+        ...{ target: version, isBack: false, nodes: [] },
+      }
+      lab().daemon.current = { ...readyStatus(), rollout }
+      const k3s = { ...plainKubernetes(), version, artefacts }
+      lab().daemon.planSettings = { index: 4, settings: { ...settings, k3s } }
+    }
+
+    it('exits with 1, and gives the reason for the halt', async () => {
+      halt([])
+      const { code, stderr } = await muster('k3s', 'upgrade', version, '--yes')
+      expect([code, stderr]).toEqual([1, expect.stringContaining('is halted: pi has no binary')])
+    })
+
+    it('switches from the files to the official release', async () => {
+      halt([{ arch: 'amd64', url: null, sha256: 'ab'.repeat(32) }])
+      expect((await muster('k3s', 'upgrade', version, '--yes')).code).toBe(0)
+      expect(lab().daemon.orders[0]?.command).toMatchObject({ settings: { k3s: { version, artefacts: [] } } })
+    })
+  })
+
+  it.each([
+    ['v1.37.1', 'v1.37.1+k3s1'],
+    ['1.37.1+k3s1', 'v1.37.1+k3s1'],
+    ['v1.37.1-k3s1', 'v1.37.1+k3s1'],
+    ['stable', 'v1.36.3+k3s1'],
+  ])('exits with 2 and shows a full release name if given %s', async (word, example) => {
+    const { code, stderr } = await muster('k3s', 'upgrade', word, '--yes')
+    expect([code, stderr]).toEqual([2, expect.stringContaining(`muster k3s upgrade ${example}`)])
   })
 
   it('prints the path at which the machines store the new k3s binary', async () => {

@@ -74,6 +74,7 @@ export interface WorldOptions {
   readonly cluster?: Partial<ClusterSettings>
   readonly settings?: (index: number) => Partial<Settings>
   readonly claim?: (index: number) => Partial<Claim>
+  readonly architecture?: (index: number) => string
   readonly ephemeral?: (index: number) => string | null
   /** Reports whether the machine booted its passive slot or recovery system. It is called at every start. */
   readonly standIn?: (index: number) => StandIn | null
@@ -126,6 +127,7 @@ export async function createWorld(options: WorldOptions): Promise<TestWorld> {
       claim: actor.claim,
       version: 'test',
       fingerprint: sha256(new TextEncoder().encode(`machine ${index}`)),
+      ...(options.architecture && { architecture: options.architecture(index) }),
       ephemeral: ephemeral(index),
       standIn: options.standIn?.(index) ?? null,
       damaged: null,

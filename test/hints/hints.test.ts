@@ -56,6 +56,8 @@ const TESTED_ELSEWHERE: Readonly<Record<string, readonly ProblemRow[]>> = {
   'test/core/gossip/release-compatibility.test.ts': ['release.below-level'],
   'test/core/generations/enter-generation.test.ts': ['era.conflict', 'era.leaving'],
   'test/core/membership/membership-problems.test.ts': ['servers.one', 'servers.two'],
+  'test/core/membership/small-servers.test.ts': ['servers.small'],
+  'test/core/datastore/member-versions.test.ts': ['distribution.mixed-versions'],
   'test/core/rollouts/command-rollout.test.ts': ['act.no-reboot'],
   'test/boot/encrypted-tang.test.ts': ['disk.unprotected.NAME'],
   'test/boot/encrypted-upgrades.test.ts': ['disk.locked-out.NAME'],

@@ -7,7 +7,7 @@ import { isDeepStrictEqual } from 'node:util'
 import type { ClusterSettings } from '../../core/base/settings.ts'
 import { downgradeIn } from '../../core/kubernetes/version-change.ts'
 import { isStepBack } from '../../core/plan/revisions.ts'
-import { settingsRolloutOf } from '../../core/status/status.ts'
+import { serverVersionsIn, settingsRolloutOf } from '../../core/status/status.ts'
 import type { DaemonClient } from '../../host/api/client.ts'
 import { CliError } from '../framework/errors.ts'
 
@@ -34,11 +34,14 @@ export async function checkVersionChange(
   const { distribution } = status
   const rollout = settingsRolloutOf(status)
   const isUnderWay = rollout !== null && rollout.state !== 'done'
+  // An agent may run a newer version than the servers, but it has no datastore that a downgrade could harm.
+  const ofDatastore = status.self.role === 'agent' ? serverVersionsIn(status).at(-1) : undefined
   // If Kubernetes has never started, lowering the configured version is not a downgrade. The user may be fixing a typo.
   const hasBegun = distribution.version !== null || distribution.members.length > 0
-  const running = [distribution.version, isUnderWay || !hasBegun ? null : current.version].filter(
-    (each) => each !== null,
-  )
+  const running = [
+    ofDatastore ?? distribution.version,
+    isUnderWay || !hasBegun ? null : current.version,
+  ].filter((each) => each !== null)
   const newer = running.find((each) => wanted.version !== null && isStepBack(each, wanted.version))
   if (newer !== undefined)
     throw new CliError(

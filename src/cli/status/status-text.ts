@@ -16,6 +16,7 @@ import {
   type StatusNode,
   type StatusProblem,
   type StatusRollout,
+  serverVersionsIn,
 } from '../../core/status/status.ts'
 import {
   ageText,
@@ -149,8 +150,10 @@ function nodesTable(status: StatusDocument, terminal: Terminal, isElsewhere: boo
     return (node: StatusNode): string => (isMixed ? (read(node) ?? '') : '')
   }
   const muster = whereMixed(({ version }) => version)
+  const kubernetes = whereMixed(({ distributionVersion }) => distributionVersion)
+  const { kind } = status.distribution
   const system = whereMixed(({ os }) => os?.version)
-  const header = ['node', 'id', 'address', 'role', 'stage', 'seen', 'path', 'muster', 'system', '']
+  const header = ['node', 'id', 'address', 'role', 'stage', 'seen', 'path', 'muster', kind, 'system', '']
   const rows = status.nodes.map((node) => [
     node.name,
     isAmbiguous ? shortId(node.id) : '',
@@ -160,6 +163,7 @@ function nodesTable(status: StatusDocument, terminal: Terminal, isElsewhere: boo
     seenWords(node, terminal),
     pathText(node),
     muster(node),
+    kubernetes(node),
     system(node),
     nodeMarks(status, node, isElsewhere),
   ])
@@ -261,8 +265,10 @@ function rolloutWords(rollout: StatusRollout, terminal: Terminal): string {
   return `${command === undefined ? 'to ' : 'of '}${target ?? 'new settings'}, ${how}${why}: ${done} of ${all} done`
 }
 
-function datastoreWords({ cluster, distribution, nodes }: StatusDocument, terminal: Terminal): string {
-  const { kind, version, healthy, members } = distribution
+function datastoreWords(status: StatusDocument, terminal: Terminal): string {
+  const { cluster, distribution, nodes } = status
+  const { kind, healthy, members } = distribution
+  const version = serverVersionsIn(status).join(' and ') || distribution.version
   if (kind === 'none') return 'none, mesh only'
   if (!healthy && members.length === 0) {
     // This machine cannot reach etcd. If another machine is ready, etcd must nevertheless have been created.

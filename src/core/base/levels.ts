@@ -79,6 +79,9 @@ export const SINCE = {
   'message.beat.answer.view.nodes.os.localTime': 16,
   'message.lead.view.nodes.os.localTime': 16,
   'message.trouble.problem.isSpaceAlarm': 16,
+  'message.beat.facts.architecture': 16,
+  'message.beat.answer.view.nodes.distributionVersion': 16,
+  'message.lead.view.nodes.distributionVersion': 16,
   'message.command.basis': 16,
   'message.command.answer.outdated': 16,
 

@@ -168,6 +168,8 @@ export const PROBLEMS = {
   'disk.small': 'A disk has too little free space for the software that this machine must run.',
   'disk.unprotected.NAME': 'A machine’s encrypted disk has no unlock server yet, so it unlocks itself.',
 
+  'distribution.mixed-versions':
+    'The machines run different versions of k3s or k0s, and the settings specify none.',
   'distribution.no-server': 'This agent cannot reach any server.',
   'distribution.not-ready.NAME': 'Kubernetes says that the machine NAME is not ready.',
   'distribution.version.NAME': 'The machine NAME does not run the version set for the cluster.',
@@ -314,6 +316,7 @@ export const PROBLEMS = {
 
   'servers.far': 'The latency between two servers is so high that writes to Kubernetes are slow.',
   'servers.one': 'There is only one server, and the cluster stops without it.',
+  'servers.small': 'A server has less memory or fewer CPU cores than Kubernetes needs.',
   'servers.two': 'There are only two servers, and the cluster stops if one fails.',
 
   'shutdown.failed': 'This machine did not power off when the cluster was shut down.',

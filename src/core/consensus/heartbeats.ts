@@ -184,9 +184,20 @@ function refreshView(step: Step, own: NodeFacts): void {
     const { serving, unready } = told ?? {}
     const hasSameChecks =
       known?.unready === unready && JSON.stringify(known?.serving) === JSON.stringify(serving)
-    if (isSame && isSameOs(known.os, os) && hasSameChecks) continue
+    const distributionVersion = told?.distribution?.version ?? undefined
+    const hasSameVersion = known?.distributionVersion === distributionVersion
+    if (isSame && isSameOs(known.os, os) && hasSameChecks && hasSameVersion) continue
     const checks = { ...(serving && { serving }), ...(unready && { unready }) }
-    view.nodes.set(id, { id, alive, stage, os, slotless, version, ...checks })
+    view.nodes.set(id, {
+      id,
+      alive,
+      stage,
+      os,
+      slotless,
+      version,
+      ...checks,
+      ...(distributionVersion && { distributionVersion }),
+    })
     changed = true
   }
   const datastore = datastoreOf(state, now)

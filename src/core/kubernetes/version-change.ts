@@ -42,6 +42,10 @@ export function downgradeIn(
   }
 }
 
+/** Sorts versions from the oldest to the newest. */
+export const sortedVersions = (versions: readonly string[]): string[] =>
+  [...versions].sort((a, b) => Number(isOlder(b, a)) - Number(isOlder(a, b)))
+
 /** Whether `version` is older than `other`. A release candidate is older than its release. */
 function isOlder(version: string, other: string): boolean {
   const a = k3sVersion(version)

@@ -182,6 +182,7 @@ export interface DistributionFacts {
     readonly name: string
     readonly ready: boolean
     readonly version: string | null
+    readonly architecture?: string
   }[]
   /** The settings revision with which k3s last started, as recorded on disk. */
   readonly revision: number | null

@@ -28,6 +28,7 @@ import {
   missingForQuorum,
   waitingForDistribution,
 } from '../datastore/distribution-problems.ts'
+import { mixedVersionProblems } from '../datastore/member-versions.ts'
 import { generationProblems } from '../generations/generation-problems.ts'
 import { cloneProblems } from '../gossip/clones.ts'
 import { presentRecords, recordOf } from '../gossip/gossip.ts'
@@ -35,6 +36,7 @@ import { levelProblems, releaseProblems } from '../gossip/release-compatibility.
 import { awaitedReboot, awaitsReboot } from '../guarded-commands/awaited-reboot.ts'
 import { downtimeMs } from '../membership/downtime.ts'
 import { membershipProblems } from '../membership/membership-problems.ts'
+import { smallServerProblems } from '../membership/small-servers.ts'
 import { osProblems } from '../os/os-problems.ts'
 import { bootstrapQuorum, ROUNDS_MAX } from '../plan/genesis.ts'
 import { isOutOfAddresses } from '../plan/mesh-addresses.ts'
@@ -70,6 +72,7 @@ const SOURCES: Readonly<Record<string, ProblemSource>> = {
   silence: reachabilityProblems,
   paths: ofMember(pathProblems),
   membership: ofMember(membershipProblems),
+  sizes: ofMember(smallServerProblems),
   latency: ofMember(latencyProblems),
   'pod-range': ofMember((_state, plan) => podRangeProblems(plan)),
   limits: lifetimeLimitProblems,
@@ -86,6 +89,7 @@ const SOURCES: Readonly<Record<string, ProblemSource>> = {
   clones: cloneProblems,
   others: problemsOfOthers,
   datastore: (state, now) => distributionProblems(state, now, now - sinceOf(state.since, QUORUMLESS, now)),
+  versions: ofMember((state, plan, now) => mixedVersionProblems({ state, now }, plan)),
   rollouts: (state, now) => {
     const plan = planOf(state)
     return plan === null ? [] : rolloutProblems({ state, now }, plan)

@@ -7,6 +7,7 @@ import { redactedAuthor } from '../base/redact.ts'
 import { isAlive, isInRecovery } from '../consensus/heartbeats.ts'
 import { pathTo as meshPathTo, relayTo as meshRelayTo, rttTo } from '../consensus/mesh-paths.ts'
 import { certifiedOf, planOf } from '../consensus/voters.ts'
+import { distributionVersionOf } from '../datastore/member-versions.ts'
 import { presentRecords, recordOf } from '../gossip/gossip.ts'
 import { lockLine, lockSince, rolloutStepAgeMs } from '../membership/membership-problems.ts'
 import { fromOldPlan } from '../old-formats/plan.ts'
@@ -233,6 +234,15 @@ function lanAddressOf(state: NodeState, id: NodeId): Pick<StatusNode, 'lanAddres
   return lanAddress == null ? {} : { lanAddress }
 }
 
+function kubernetesVersionOf(
+  state: NodeState,
+  plan: Plan,
+  id: NodeId,
+): Pick<StatusNode, 'distributionVersion'> {
+  const distributionVersion = distributionVersionOf(state, plan, id)
+  return distributionVersion === null ? {} : { distributionVersion }
+}
+
 function members(state: NodeState, plan: Plan, now: Millis): StatusNode[] {
   const listed = clusterMembers(state, now).map(
     (member): StatusNode => ({
@@ -245,6 +255,7 @@ function members(state: NodeState, plan: Plan, now: Millis): StatusNode[] {
       path: pathTo(state, plan, member.id, now),
       ...relayTo(state, plan, member.id),
       ...versionOf(state, member.id),
+      ...kubernetesVersionOf(state, plan, member.id),
       os: osSeen(state, member.id),
     }),
   )

@@ -1,6 +1,7 @@
 /** Defines the JSON status document (`muster/v1`). Users' scripts depend on it, so never remove or rename a field. */
 import * as z from 'zod'
 import type { Inferred } from '../base/inferred.ts'
+import { sortedVersions } from '../kubernetes/version-change.ts'
 import { slotLevelsSchema } from '../plan/os.ts'
 import { stageSchema, unreadySchema } from '../plan/vocabulary.ts'
 import { servingReportSchema } from '../serving/types.ts'
@@ -63,6 +64,8 @@ const nodeSchema = z.object({
   version: z.string().optional(),
   /** The highest data format level that the machine supports. Absent until its muster version is known. */
   level: z.number().optional(),
+  /** The version of k3s or k0s that the machine runs. Absent if unknown, and in releases up to 0.8.0. */
+  distributionVersion: z.string().optional(),
   os: z.object({
     slot: z.string().nullable(),
     version: z.string().nullable(),
@@ -117,6 +120,12 @@ export const settingsRolloutOf = ({ rollout, otherRollouts = [] }: StatusDocumen
 
 export const hasKubernetes = ({ distribution }: StatusDocument): boolean =>
   ['k3s', 'k0s'].includes(distribution.kind)
+
+/** Returns the distinct versions of k3s or k0s that the servers are known to run, oldest first. */
+export function serverVersionsIn({ nodes }: StatusDocument): string[] {
+  const servers = nodes.filter(({ role }) => role === 'server')
+  return sortedVersions([...new Set(servers.flatMap(({ distributionVersion }) => distributionVersion ?? []))])
+}
 
 export function countDone({ nodes }: StatusRollout): { readonly done: number; readonly all: number } {
   const count = (wanted: StatusRollout['nodes'][number]['state']): number =>

@@ -16,6 +16,7 @@ import { lackingIn } from '../observe/health/short-apps.ts'
 import { ownSecrets } from '../observe/journal/own-secrets.ts'
 import { runChecks } from '../observe/preflight/checks.ts'
 import { type Preflight, startPreflight } from '../observe/preflight/preflight.ts'
+import { platformArchitecture } from '../os/images/oci.ts'
 import {
   BOOTSTRAP_LEVELS_FILE,
   DOWNTIME_FILE,
@@ -66,6 +67,7 @@ export function startCore(base: DaemonContext, parts: OrderedParts, { prospect, 
     settings: { ...settings, cluster: withDefaults(settings.cluster), omittedKeys: config.omittedKeys },
     claim: machineClaim(identity, settings),
     version: base.version,
+    architecture: platformArchitecture(),
     fingerprint: machineFingerprint(),
     signs: machineHardwareIds('/', knownSigns?.board),
     knownSigns,

@@ -167,6 +167,7 @@ export function startDatastore(base: DaemonContext, { content }: FileParts): Dis
         bundled: () => base.features.flatMap((each) => each.bundledK3s?.() ?? []),
       },
       memberAddresses: () => core.driver.advertisedAddresses(base.identity.id),
+      skewContext: () => core.driver.skewContext(),
       isAway: () => network.now !== null && elsewhere.allServersRemote(network.now, core.driver.status()),
       backUp: async (rollout) => {
         for (const feature of base.features) await feature.beforeRollout?.(rollout)

@@ -19,6 +19,7 @@ import {
 } from '../../core/consensus/leader-record.ts'
 import type { BootstrapLevels } from '../../core/consensus/state.ts'
 import { certifiedOf, departureOf, planOf } from '../../core/consensus/voters.ts'
+import { skewContext } from '../../core/datastore/member-versions.ts'
 import {
   type DepartureCommand,
   type DeparturePreview,
@@ -132,6 +133,7 @@ export interface CoreDriver {
   /** Returns the newest cluster plan that has a certificate proving that it was committed. */
   plan(): Plan | null
   members(): ReturnType<typeof otherMembers>
+  skewContext(): ReturnType<typeof skewContext>
   /** The machines that gossip has found, or null unless this machine may still form a cluster. */
   knownWhileForming(): ReadonlySetLike<NodeId> | null
   clusterMembers(): readonly ClusterMember[]
@@ -490,6 +492,7 @@ export function startCoreDriver(crypto: Crypto, machine: CoreHost, given: NodeSt
     plan: () => planOf(state),
     clusterMembers: () => clusterMembers(state, clock()),
     members: () => otherMembers(state, clock()),
+    skewContext: () => skewContext({ state, now: clock() }),
     knownWhileForming: () => (mayPromise(state) ? state.gossip.records : null),
     isMember: (id) => {
       const plan = planOf(state)
@@ -555,6 +558,7 @@ export function startReadOnlyDriver(crypto: Crypto, bugs: Bugs, given: NodeStart
     history: () => [],
     settings: () => null,
     plan: () => null,
+    skewContext: () => ({ place: 'member', serverVersions: [] }),
     members: () => [],
     clusterMembers: () => [],
     knownWhileForming: () => null,

@@ -58,6 +58,17 @@ describe('an upgrade to a k3s release with etcd 3.6', () => {
 })
 
 describe('changing the k3s flags of an existing cluster', () => {
+  test('is refused if the kubelet refuses a new argument, but not if the cluster already has that argument', async () => {
+    const world = await running({ count: 3 }, withArgs('--node-taint=old'))
+    expect(requestChange(world, withArgs('--node-taint=old', '--node-taint=new'))).toMatchObject({
+      ok: false,
+      message: expect.stringContaining('invalid taint "new"'),
+    })
+    expect(requestChange(world, withArgs('--disable=traefik', '--node-taint=old'))).toMatchObject({
+      ok: true,
+    })
+  })
+
   test.each([
     ['--cluster-cidr=10.52.0.0/16', '--cluster-cidr'],
     ['--service-cidr=10.53.0.0/16', '--service-cidr'],

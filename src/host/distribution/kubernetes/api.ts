@@ -28,6 +28,8 @@ export interface KubernetesNode {
   readonly ready: boolean
   readonly isServer: boolean
   readonly version: string | null
+  /** The CPU architecture, such as amd64. Absent until the kubelet has reported it. */
+  readonly architecture?: string
   readonly resourceVersion: string | null
   readonly isCordoned: boolean
   readonly finalizers: readonly string[]
@@ -211,6 +213,7 @@ const nodeSummarySchema = nodeSchema.transform(
       (role) => `node-role.kubernetes.io/${role}` in metadata.labels,
     ),
     version: status.nodeInfo?.kubeletVersion ?? null,
+    ...(status.nodeInfo?.architecture && { architecture: status.nodeInfo.architecture }),
     resourceVersion: metadata.resourceVersion || null,
     isCordoned: spec.unschedulable,
     finalizers: metadata.finalizers,

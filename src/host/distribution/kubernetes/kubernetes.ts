@@ -4,6 +4,8 @@ import { existsSync } from 'node:fs'
 import { join } from 'node:path'
 import type { HostProblem } from '../../../core/base/problem.ts'
 import type { KubernetesKind } from '../../../core/base/settings.ts'
+import type { KubernetesSettings } from '../../../core/kubernetes/settings.ts'
+import type { SkewContext } from '../../../core/kubernetes/version-skew.ts'
 import type { DistributionFacts, KubernetesOrder } from '../../../core/plan/orders.ts'
 import { sha256Hex } from '../../base/files/checksum.ts'
 import { makeDirectoryDurably } from '../../base/files/durable-file.ts'
@@ -48,6 +50,7 @@ import { FallbackGuard, unlessOlderMinor } from './program/older-minor.ts'
 import { Preparations, type PreparedProgram } from './program/preparation.ts'
 import { fileIdentity, type InstalledProgram, install } from './program/program.ts'
 import { SharedFiles } from './program/shared-files.ts'
+import { type Replacement, replacementFor } from './program/skew-guard.ts'
 import { EMPTY_VERSION_REPORT, type VersionQuery, type VersionReport } from './program/version-query.ts'
 import { isHealthy, isReady, readinessProblems, unreadyPart } from './readiness.ts'
 import { ReadyMarker } from './ready-marker.ts'
@@ -83,6 +86,8 @@ export interface KubernetesOptions {
   readonly outbound?: Variables
   /** Whether all other servers are at a different site than this machine. */
   isAway?(): boolean
+  /** Returns the servers' versions, which limit the versions that this machine may start. */
+  skewContext?(): SkewContext
   /** The IP addresses that the other members advertise. */
   memberAddresses?(): readonly string[]
   /** Makes a full cluster backup before a rollout. `snapshot` names the rollout's etcd snapshot. Never throws. */
@@ -93,6 +98,8 @@ export interface KubernetesOptions {
 
 interface DesiredProgramStart extends DesiredStart {
   readonly program: InstalledProgram | null
+  /** Whether `program` runs in place of the machine's own binary. */
+  readonly isSubstitute: boolean
 }
 
 export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, DesiredProgramStart> {
@@ -269,6 +276,7 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
     const { role, revision, self } = order
     await this.#stalePods.adopt(order)
     const program = this.#programFor(order)
+    const isSubstitute = this.#replacementFor(order.settings)?.substitute != null
     const machine = readMachineNetwork(
       self.address,
       this.#options.memberAddresses?.(),
@@ -287,7 +295,7 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
     if (ready && last?.revision === revision && last.proxy !== proxy)
       this.#reconciler.loop.addProblem(proxyNotApplied(this.#paths.program.services[role]))
     const started = { role, name: self.name, revision, digest: digestWith(order.version), target }
-    return { ...context, program, started, alike: [null, context.version].map(digestWith) }
+    return { ...context, program, isSubstitute, started, alike: [null, context.version].map(digestWith) }
   }
 
   async whyRestart(order: KubernetesOrder, wanted: DesiredProgramStart): Promise<string | null> {
@@ -344,7 +352,8 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
     await makeDirectoryDurably(state)
     const { outbound = {} } = this.#options
     const proxy = runtimeProxyDigest(outbound, order)
-    await noteStart(state, order, { ...started, ...ran, proxy, k3s: program.version })
+    const substitute = wanted.isSubstitute ? { isSubstitute: true as const } : {}
+    await noteStart(state, order, { ...started, ...ran, ...substitute, proxy, k3s: program.version })
     await this.#certificates.noteStart(order)
     this.#readyAt = Number.NEGATIVE_INFINITY
     this.#wasReady.clear()
@@ -580,13 +589,30 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
     const last = readStarted(this.#paths.state)
     if (this.#supply?.mustChooseAgain(order) === true) this.#preparations.forget()
     const again = this.#fallback.hasRefused && last !== null ? [{ ...settings, version: last.k3s }] : []
-    const all = this.#preparations.want([settings, prepare.settings, ...again], performance.now())
+    const replacements = [settings, prepare.settings].map((each) => this.#replacementFor(each))
+    const substitutes = replacements.flatMap((each) => each?.substitute ?? [])
+    const all = this.#preparations.want(
+      [settings, prepare.settings, ...again, ...substitutes],
+      performance.now(),
+    )
     return all.slice(0, 2).map((prepared, at) => {
       const revision = at === 0 ? order : prepare
       const isOfSystem = last !== null && revision.settings.version === null
       const instead = isOfSystem ? this.#fallback.inPlaceOf(prepared, all[2], last) : null
-      return instead ?? unlessOlderMinor(kind, prepared, revision, last)
+      return instead ?? replacements[at]?.prepared ?? unlessOlderMinor(kind, prepared, revision, last)
     })
+  }
+
+  #replacementFor(settings: KubernetesSettings): Replacement | null {
+    const { skewContext } = this.#options
+    if (skewContext === undefined) return null
+    return replacementFor(
+      this.kind,
+      settings,
+      this.#preparations,
+      readStarted(this.#paths.state),
+      skewContext,
+    )
   }
 
   #programFor(order: KubernetesOrder): InstalledProgram | null {

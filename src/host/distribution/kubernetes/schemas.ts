@@ -124,7 +124,9 @@ export const nodeSchema = z.object({
     conditions,
     addresses: listOf(z.object({ type: z.string(), address: z.string() })),
     images: listOf(z.object({ names: listOf(z.string()) })),
-    nodeInfo: z.object({ kubeletVersion: z.string().max(64).optional() }).nullish(),
+    nodeInfo: z
+      .object({ kubeletVersion: z.string().max(64).optional(), architecture: z.string().max(32).optional() })
+      .nullish(),
   }),
 })
 export type NodeObject = z.infer<typeof nodeSchema>

@@ -65,7 +65,12 @@ export function factsOf<Order extends MemberOrder>(
       voter: !isLearner,
       healthy: isHealthy,
     })),
-    nodes: nodes.map((node) => ({ name: node.name, ready: node.ready, version: node.version })),
+    nodes: nodes.map(({ name, ready, version, architecture }) => ({
+      name,
+      ready,
+      version,
+      ...(architecture && { architecture }),
+    })),
   }
   const lacking = () => (order === null ? [] : backend.readinessProblems(order, observed, found))
   return [facts, [...found, ...guarded(onBug, 'status.problems.readiness', lacking, [])]]

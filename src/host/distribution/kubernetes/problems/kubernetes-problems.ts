@@ -34,7 +34,7 @@ export const noArtefact = (
   failure(
     `${kind}.no-artefact`,
     `muster.distribution.download lists no ${[kind, version].join(' ').trim()} for ${architecture}, and no server has offered that binary`,
-    `add muster.distribution.download.${architecture} with its checksum, and apply the change with \`muster config apply FILE\``,
+    `on a server, pass one file for each architecture, as in \`muster ${kind} upgrade ./${kind} ./${kind}-arm64\`. Or add muster.distribution.download.${architecture} with its checksum, and run \`muster config apply FILE\``,
   )
 
 /** Download errors that are caused by the local disk, not by the configuration or the network. */

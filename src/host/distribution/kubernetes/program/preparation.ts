@@ -56,7 +56,12 @@ export class Preparations {
         (task.result.program === null && task.endedAt !== null && now - task.endedAt >= POLL_BLOCKED_MS)
       if (isDue) this.#begin(key, settings, task?.result ?? NOTHING)
     }
-    return all.map((settings) => this.#tasks.get(keyOf(settings))?.result ?? NOTHING)
+    return all.map((settings) => this.result(settings))
+  }
+
+  /** Returns the result so far for these settings, without starting a download. */
+  result(settings: KubernetesSettings): PreparedProgram {
+    return this.#tasks.get(keyOf(settings))?.result ?? NOTHING
   }
 
   /**

@@ -22,6 +22,8 @@ const startedSchema = z.object({
   proxy: z.string().max(64).optional(),
   /** The version of k3s or k0s that was started. Despite its name, this field is used for both. */
   k3s: z.string().max(128),
+  /** Set if that version ran in place of the machine's own binary, which the servers' version ruled out. */
+  isSubstitute: z.literal(true).optional(),
   /** The address of the control plane server that k3s or k0s was told to join at its last start. */
   target: z.string().max(64).nullable(),
   /** The checksums of the binaries and image archives with which k3s or k0s was last started. */

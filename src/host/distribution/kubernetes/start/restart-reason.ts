@@ -46,6 +46,9 @@ export function restartReason(
   if (program === null) return null
   if (order.role === 'agent' && hasStalePods) return 'the datastore was restored or rebuilt'
   if (order.role === 'agent' && isCutOff) return 'its pod network is lost'
+  // An agent that ran the servers' version in place of its own follows them as soon as they are upgraded.
+  const isSubstituteOutdated = started?.isSubstitute === true && started.k3s !== program.version
+  if (order.role === 'agent' && isSubstituteOutdated) return 'the servers run another version now'
   if (started?.revision === order.revision) {
     // Restart a node that stays unready if it should now join through a different, reachable server. A node that has
     // never joined only retries the server address that it was started with.

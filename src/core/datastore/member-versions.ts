@@ -1,0 +1,109 @@
+/** Reads and compares the k3s or k0s versions of the members. */
+import type { NodeId } from '../base/ids.ts'
+import { joinNames } from '../base/join-names.ts'
+import type { HostProblem } from '../base/problem.ts'
+import type { StateAt } from '../base/step.ts'
+import { isAlive, isSlotless } from '../consensus/heartbeats.ts'
+import { planOf } from '../consensus/voters.ts'
+import { k3sVersion } from '../kubernetes/settings.ts'
+import { DOWNGRADE_FLAG, sortedVersions } from '../kubernetes/version-change.ts'
+import { minorsAhead, type SkewContext } from '../kubernetes/version-skew.ts'
+import { osLeft } from '../plan/os.ts'
+import { isServer, nameOf, type Plan } from '../plan/plan.ts'
+import { restartError, settingsUnderWay } from '../plan/revisions.ts'
+import type { NodeState } from '../state.ts'
+
+/** Returns the k3s or k0s version that a member runs, or null if it is unknown. */
+export function distributionVersionOf(state: NodeState, plan: Plan, id: NodeId): string | null {
+  if (plan.settings.k3s === null) return null
+  if (id === state.id) return state.distribution.version
+  const reported = state.heartbeats.view.nodes.get(id)?.distributionVersion
+  if (reported !== undefined) return reported
+
+  // A leader with 0.8.0 passes on no versions, and a new leader knows none for a machine that is off. A server can use
+  // the Kubernetes Node instead, except with k0s, whose kubelet does not report the full release name.
+  const name = nameOf(plan, id)
+  const ofNode = state.distribution.nodes.find((node) => node.name === name)?.version ?? ''
+  return k3sVersion(ofNode) === null ? null : ofNode
+}
+
+const liveServers = ({ state, now }: StateAt, plan: Plan): NodeId[] =>
+  plan.datastore.members.filter((id) => isAlive(state, id, now))
+
+const versionsOf = (state: NodeState, plan: Plan, ids: readonly NodeId[]): string[] =>
+  ids.flatMap((id) => distributionVersionOf(state, plan, id) ?? [])
+
+/** Returns the versions of the reachable servers in the datastore, oldest first. */
+export const serverVersions = (view: StateAt, plan: Plan): string[] =>
+  sortedVersions(versionsOf(view.state, plan, liveServers(view, plan)))
+
+/** Returns what limits the versions that this machine may start. */
+export function skewContext(view: StateAt): SkewContext {
+  const { state } = view
+  const plan = planOf(state)
+  if (plan === null || plan.datastore.members.length === 0) return { place: 'member', serverVersions: [] }
+
+  const { nodes, datastore } = state.heartbeats.view
+  const others = liveServers(view, plan).filter((id) => id !== state.id)
+  if (plan.datastore.members.includes(state.id)) {
+    // Only ready servers count, so that the servers never keep each other from starting after a power cut.
+    const ready = others.filter((id) => nodes.get(id)?.stage === 'ready')
+    return { place: 'member', serverVersions: versionsOf(state, plan, ready) }
+  }
+
+  const place = isServer(plan, state.id) ? 'joining-server' : 'agent'
+  const versions = versionsOf(state, plan, others)
+  // @until 18: an older leader passes on only the version of one server.
+  if (versions.length === 0 && datastore?.version != null) versions.push(datastore.version)
+  return { place, serverVersions: versions }
+}
+
+/** Returns the command that brings all reachable members to the servers' minor version, or null if that is unknown. */
+export function alignmentCommand(view: StateAt, plan: Plan): string | null {
+  const newestServer = serverVersions(view, plan).at(-1)
+  if (newestServer === undefined) return null
+
+  const live = plan.members.map(({ id }) => id).filter((id) => isAlive(view.state, id, view.now))
+  const all = sortedVersions(versionsOf(view.state, plan, live))
+  const target = all.findLast((version) => minorsAhead(version, newestServer) === 0) ?? newestServer
+  const words = ['muster', plan.settings.distribution, 'upgrade', target]
+  if (target !== all.at(-1)) words.push(DOWNGRADE_FLAG)
+  if (restartError(plan) !== null) words.push('--accept-downtime')
+  return words.join(' ')
+}
+
+/** Reports members that run different versions while the settings specify none, and no rollout explains it. */
+export function mixedVersionProblems(view: StateAt, plan: Plan): HostProblem[] {
+  const { state, now } = view
+  if (plan.settings.k3s?.version !== null || isUpgrading(view, plan)) return []
+
+  const names = new Map<string, string[]>()
+  for (const { id, name } of plan.members) {
+    const version = isAlive(state, id, now) ? distributionVersionOf(state, plan, id) : null
+    if (version === null) continue
+    const group = names.get(version) ?? []
+    group.push(name)
+    names.set(version, group)
+  }
+  const command = names.size > 1 ? alignmentCommand(view, plan) : null
+  if (command === null) return []
+
+  const kind = plan.settings.distribution
+  const versions = sortedVersions([...names.keys()])
+  const groups = versions.map((version) => `${version} on ${joinNames(names.get(version) ?? [])}`)
+  const hasOneMinor = minorsAhead(versions.at(-1) ?? '', versions[0] ?? '') === 0
+  return [
+    {
+      code: 'distribution.mixed-versions',
+      severity: hasOneMinor ? 'info' : 'warning',
+      message: `the machines run different versions of ${kind}: ${groups.join('; ')}`,
+      hint: `run \`${command}\`. If ${kind} is part of your OS image, give all machines the same image instead`,
+    },
+  ]
+}
+
+function isUpgrading({ state, now }: StateAt, plan: Plan): boolean {
+  if (settingsUnderWay(plan) !== null || plan.act?.kind === 'run') return true
+  if (plan.os === null || plan.os.state === 'aborted') return false
+  return osLeft(plan, plan.os).some((id) => isAlive(state, id, now) && !isSlotless(state, id))
+}

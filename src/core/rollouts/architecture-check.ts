@@ -1,0 +1,92 @@
+/** Rejects a rollout that has no k3s or k0s binary, or no OS image, for the CPU architecture of some member. */
+
+import { encode, sameBytes } from '../base/codec.ts'
+import type { NodeId } from '../base/ids.ts'
+import type { Explanation } from '../base/problem.ts'
+import { factsOf } from '../consensus/heartbeats.ts'
+import type { KubernetesSettings } from '../kubernetes/settings.ts'
+import type { OsRelease } from '../plan/os.ts'
+import { nameOf, type Plan } from '../plan/plan.ts'
+import { revisionsInUse } from '../plan/revisions.ts'
+import type { NodeState } from '../state.ts'
+
+/**
+ * Returns a member's architecture, or null if it is unknown. The Kubernetes Node covers a machine that runs 0.8.0, or
+ * that has been off since this node became the leader.
+ */
+function architectureOf(state: NodeState, plan: Plan, id: NodeId): string | null {
+  const name = nameOf(plan, id)
+  const ofNode = () => state.distribution.nodes.find((node) => node.name === name)?.architecture
+  return factsOf(state, id)?.architecture ?? ofNode() ?? null
+}
+
+/** Groups the names of the members by architecture. Members of unknown architecture are left out. */
+function namesByArchitecture(state: NodeState, plan: Plan, members: Plan['members']): Map<string, string[]> {
+  const names = new Map<string, string[]>()
+  for (const { id, name } of members) {
+    const architecture = architectureOf(state, plan, id)
+    if (architecture !== null) names.set(architecture, [...(names.get(architecture) ?? []), name])
+  }
+  return names
+}
+
+/** Names one machine for each architecture, because the leader's answer has a size limit. */
+function describe(names: ReadonlyMap<string, readonly string[]>, architectures: readonly string[]): string {
+  const texts = architectures.map((architecture) => {
+    const [first, ...others] = names.get(architecture) ?? []
+    return `${architecture} (${first}${others.length > 0 ? ` and ${others.length} more` : ''})`
+  })
+  return texts.join(' and ')
+}
+
+export function binaryArchitectureError(
+  state: NodeState,
+  plan: Plan,
+  wanted: KubernetesSettings,
+): Explanation | null {
+  const binaryOf = ({ version, artefacts }: KubernetesSettings): Uint8Array => encode([version, artefacts])
+  // A machine that joined without a binary for its architecture must not block changes of the other settings.
+  const isInUse = revisionsInUse(plan).some(({ settings }) => sameBytes(binaryOf(settings), binaryOf(wanted)))
+  if (wanted.artefacts.length === 0 || isInUse) return null
+
+  const names = namesByArchitecture(state, plan, plan.members)
+  const listed: string[] = wanted.artefacts.map(({ arch }) => arch)
+  const missing = [...names.keys()].filter((architecture) => !listed.includes(architecture))
+  if (missing.length === 0) return null
+
+  const kind = plan.settings.distribution
+  const files = [...names.keys()].sort().map((arch) => (arch === 'amd64' ? `./${kind}` : `./${kind}-${arch}`))
+  return {
+    message: `this change has no ${kind} binary for ${describe(names, missing)}`,
+    hint: `pass one file for each architecture, as in \`muster ${kind} upgrade ${files.join(' ')}\`, or add distribution.download.${missing[0]}`,
+  }
+}
+
+type Image = OsRelease['images'][number]
+
+/** Whether an image is one file, as opposed to a reference that each machine resolves for its own architecture. */
+const isFile = ({ size, source }: Image): boolean => size !== null || /^https?:/.test(source ?? '')
+
+export function imageArchitectureError(
+  state: NodeState,
+  plan: Plan,
+  { images }: OsRelease,
+): Explanation | null {
+  const withSlots = plan.members.filter(({ id }) => factsOf(state, id)?.os != null)
+  const names = namesByArchitecture(state, plan, withSlots)
+  const all = [...names.keys()].sort()
+  const imageFor = (architecture: string): Image | undefined =>
+    images.find(({ arch }) => arch === null || arch === architecture)
+  const hint = `pass one image for each architecture, as in ${all.map((arch) => `${arch}=IMAGE`).join(' ')}. For a container image, pass --arch ${all.join(' ')}`
+
+  const missing = all.filter((architecture) => imageFor(architecture) === undefined)
+  if (missing.length > 0)
+    return { message: `this upgrade has no image for ${describe(names, missing)}`, hint }
+
+  const sharing = all.filter((architecture) => {
+    const image = imageFor(architecture)
+    return image?.arch === null && isFile(image)
+  })
+  if (sharing.length < 2) return null
+  return { message: `this upgrade has a single image for ${describe(names, sharing)}`, hint }
+}

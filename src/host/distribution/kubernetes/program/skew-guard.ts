@@ -1,0 +1,47 @@
+/** Replaces this machine's own k3s or k0s binary with the servers' version if their version rules it out. */
+import type { KubernetesKind } from '../../../../core/base/settings.ts'
+import type { KubernetesSettings } from '../../../../core/kubernetes/settings.ts'
+import { chooseVersion, type SkewContext } from '../../../../core/kubernetes/version-skew.ts'
+import { failure } from '../../datastore-problems.ts'
+import type { LastStart } from '../start/last-start.ts'
+import type { Preparations, PreparedProgram } from './preparation.ts'
+
+export interface Replacement {
+  /** The settings whose binary must be obtained in place of the machine's own, if any. */
+  readonly substitute: KubernetesSettings | null
+  readonly prepared: PreparedProgram
+}
+
+/** Returns what to start for these settings in place of the machine's own binary, or null if that binary may start. */
+export function replacementFor(
+  kind: KubernetesKind,
+  settings: KubernetesSettings,
+  preparations: Pick<Preparations, 'result'>,
+  last: LastStart | null,
+  context: () => SkewContext,
+): Replacement | null {
+  if (settings.version !== null || settings.artefacts.length > 0) return null
+  const own = preparations.result(settings).program
+  if (own === null) return null
+
+  const lastVersion = last && { version: last.k3s, role: last.role, isSubstitute: last.isSubstitute === true }
+  const choice = chooseVersion(own.version, lastVersion, context())
+  switch (choice.kind) {
+    case 'own':
+      return null
+    case 'wait':
+      return { substitute: null, prepared: { program: null, problem: null } }
+    case 'substitute': {
+      const substitute = { ...settings, version: choice.version }
+      return { substitute, prepared: preparations.result(substitute) }
+    }
+    case 'refuse': {
+      const { problem } = failure(
+        `${kind}.wrong-version`,
+        `${own.path} is ${kind} ${own.version}, more than one minor version from ${choice.serverVersion}, which another server runs`,
+        `put ${kind} ${choice.serverVersion} at that path and restart muster, or boot the previous OS image. Then upgrade by one minor version at a time`,
+      )
+      return { substitute: null, prepared: { program: null, problem } }
+    }
+  }
+}
