@@ -6,8 +6,8 @@ import { etcdError } from './releases.ts'
 import { k3sVersion } from './settings.ts'
 import { sortedVersions } from './version-change.ts'
 
-/** How many minor versions a kubelet may be older than an API server. */
-const KUBELET_LAG_MAX = 3
+/** Returns by how many minor versions a kubelet of this version may be older than an API server. */
+export const kubeletLagMax = (version: string): number => ((k3sVersion(version)?.minor ?? 0) < 25 ? 2 : 3)
 
 export interface SkewContext {
   /** `member` is a server in the datastore, or any machine while no datastore exists. */
@@ -63,7 +63,7 @@ function conflictingServer(version: string, { place, serverVersions }: SkewConte
     const ahead = minorsAhead(version, server)
     switch (place) {
       case 'agent':
-        return ahead > 0 || ahead < -KUBELET_LAG_MAX
+        return ahead > 0 || ahead < -kubeletLagMax(version)
       case 'joining-server':
         // An older server might not read the datastore, and the existing kubelets would be newer than its API.
         return ahead > 1 || ahead < 0 || (ahead === 1 && etcdError(server, version) !== null)

@@ -4,16 +4,11 @@
  */
 import type { NodeId } from '../base/ids.ts'
 import type { Explanation } from '../base/problem.ts'
-import { k3sVersion } from '../kubernetes/settings.ts'
+import { kubeletLagMax, minorsAhead } from '../kubernetes/version-skew.ts'
 import { absentAgentsHint, agentNames } from './deferral.ts'
 import type { Plan } from './plan.ts'
-import { isSettingsDeferred, laggingLayers, minorStep, revisionsOfServers } from './revisions.ts'
+import { isSettingsDeferred, laggingLayers, revisionsOfServers } from './revisions.ts'
 import { LEFT_MAX } from './settings-rollout.ts'
-
-function minorsBetween(older: string, newer: string): number {
-  const [from, to] = [k3sVersion(older), k3sVersion(newer)]
-  return from === null || to === null ? 0 : minorStep(from, to)
-}
 
 /** Checks Kubernetes' version skew policy: a kubelet may be three minor versions behind, or two before 1.25. */
 function skewError(
@@ -22,8 +17,8 @@ function skewError(
   running: string,
   wanted: string,
 ): Explanation | null {
-  const allowed = (k3sVersion(running)?.minor ?? 0) < 25 ? 2 : 3
-  if (minorsBetween(running, wanted) <= allowed) return null
+  const allowed = kubeletLagMax(running)
+  if (minorsAhead(wanted, running) <= allowed) return null
   return {
     message: `cannot upgrade to ${wanted}: ${agentNames(plan, agents)} may still run ${running}, and Kubernetes allows an agent to be at most ${allowed} minor versions behind`,
     hint: absentAgentsHint(plan, agents),
@@ -33,7 +28,7 @@ function skewError(
 /** The plan does not know a preinstalled version, so the servers may move only one minor version away from it. */
 function unknownVersionError(plan: Plan, agents: readonly NodeId[], wanted: string): Explanation | null {
   const isFurther = revisionsOfServers(plan).some(
-    ({ settings: { version } }) => version !== null && minorsBetween(version, wanted) > 0,
+    ({ settings: { version } }) => version !== null && minorsAhead(wanted, version) > 0,
   )
   if (!isFurther) return null
   return {

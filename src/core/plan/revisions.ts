@@ -218,7 +218,7 @@ export function isStepBack(before: string, wanted: string): boolean {
 }
 
 /** Returns the distance between two minor versions. It is infinite if the major versions differ. */
-export function minorStep(
+function minorStep(
   from: { readonly major: number; readonly minor: number },
   to: { readonly major: number; readonly minor: number },
 ): number {
