@@ -26,10 +26,7 @@ export const NOT_RUN: Readonly<Record<string, readonly string[]>> = {
   'test/e2e/installed.slow.test.ts runs it with the kind etcd': ['cd /run/muster.run/etcd'],
   'test/e2e/installed.slow.test.ts runs it, where the tarball is installed': ['tar -tzf muster-'],
   'test/e2e/service.slow.test.ts runs it': ["sed 's|/usr/bin/env muster|"],
-  'test/host/os/engines/microos.slow.test.ts runs it': [
-    "echo 'export PATH=",
-    'install -D /opt/share/muster/',
-  ],
+  'test/host/os/engines/opt-installation.ts runs it': ["echo 'export PATH=", 'install -D /opt/share/muster/'],
 
   // Other tests run the same commands, with arguments of their own.
   'it needs a bucket and a webhook: test/pods/cluster-settings.test.ts': [

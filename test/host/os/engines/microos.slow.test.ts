@@ -1,40 +1,11 @@
 /** Runs the real transactional-update, snapper, zypper and health-checker from MICROOS_ROOT (see test/README.md). */
-import { constants, readFileSync } from 'node:fs'
-import { join } from 'node:path'
-import { beforeEach, describe, expect, it, onTestFinished } from 'vitest'
+import { constants } from 'node:fs'
 import { fileIn } from '../../../../lab/machines/real-program.ts'
-import { stagedImageError } from '../../../../src/host/os/rollout-step/staged-image-check.ts'
-import { putFile } from '../../../directories.ts'
 import { leaveOut } from '../../../left-out.ts'
-import { stageOn, type Version } from '../slot-engine.ts'
 import { microOsContract } from './microos.ts'
 import { INSTALL_MICROOS, RealMicroOs } from './microos-real.ts'
+import { optInstallationTests } from './opt-installation.ts'
 import { useInstalledSystem } from './real-systemd.ts'
-
-const ROOT = join(import.meta.dirname, '../../../..')
-
-/** A fake muster that cannot run in version v3 of the OS. */
-const MUSTER = `#!/bin/sh
-[ "$(cat /usr/share/os-version)" != v3 ] || { echo 'libstdc++.so.6 is missing' >&2; exit 127; }
-[ "$1" != up ] || { systemd-notify --ready; exec sleep infinity; }
-`
-
-/** Packs the fake muster with the real service and boot check, and installs it with the manual's commands. */
-async function installInOpt({ machine }: RealMicroOs): Promise<void> {
-  const read = (file: string): string => readFileSync(join(ROOT, file), 'utf8')
-  const put = (file: string, text: string): string => putFile(join(machine.directory, 'm', file), text, 0o755)
-  put('bin/muster', MUSTER)
-  put('lib/systemd/system/muster.service', read('config/muster.service'))
-  put('share/muster/boot-check.sh', read('config/boot-check.sh'))
-
-  const [, section = ''] = /^### Install in \/opt$(.*?)^### /ms.exec(read('docs/installing.md')) ?? []
-  const commands = Array.from(section.matchAll(/```sh\n(.*?)```/gs), ([, block]) => block).join('')
-  await machine.sh(
-    `cd /lab; tar -czf muster-1-linux-x64.tar.gz m\n${commands}\nsystemctl enable --now muster`,
-  )
-  // The test's engine keeps slots.json in /lab.
-  await machine.sh('ln -s /lab /var/lib/muster/os')
-}
 
 const root = fileIn(process.env, 'MICROOS_ROOT', constants.R_OK)
 
@@ -42,49 +13,5 @@ if (root === null) leaveOut('on the real transactional-update', 'MICROOS_ROOT')
 else {
   const start = useInstalledSystem(root, INSTALL_MICROOS, (installer) => new RealMicroOs(installer))
   microOsContract('the real transactional-update', start)
-
-  describe('muster that is installed in /opt as the manual says', () => {
-    let os: RealMicroOs
-    beforeEach(async () => {
-      os = await start()
-      onTestFinished(() => os.remove())
-      await installInOpt(os)
-    })
-
-    const imageError = async () =>
-      stagedImageError(await os.engine(), {
-        shell: os.shell,
-        point: '/mnt',
-        log: (...words) => expect.fail(JSON.stringify(words)),
-      })
-
-    async function stageAndArm(version: Version): Promise<void> {
-      await stageOn(os, os.target(version))
-      await (await os.engine()).arm({ attempt: 1, digest: os.target(version).digest })
-    }
-
-    it('starts again after a reboot and after an upgrade', async () => {
-      expect(await os.machine.sh('bash -lc "command -v muster"')).toBe('/opt/bin/muster\n')
-      await os.boot()
-      expect(await os.machine.sh('systemctl is-active muster')).toBe('active\n')
-
-      await stageOn(os, os.target('v2'))
-      expect(await imageError()).toBeNull()
-      await stageAndArm('v2')
-      expect(await os.boot()).toBe('v2')
-      expect(await os.machine.sh('systemctl is-active muster')).toBe('active\n')
-    })
-
-    it('rejects a snapshot in which it cannot run', async () => {
-      await stageOn(os, os.target('v3'))
-      expect((await imageError())?.message).toMatch(/its muster does not start.*libstdc/)
-    })
-
-    it('makes health-checker fall back from a snapshot in which it cannot run', async () => {
-      await stageAndArm('v3')
-      expect(await os.boot()).toBe('v1')
-      expect((await (await os.engine()).status()).fallback).toMatchObject({ attempt: 1, reason: 'died' })
-      expect(await os.machine.sh('systemctl is-active muster')).toBe('active\n')
-    })
-  })
+  optInstallationTests(start)
 }

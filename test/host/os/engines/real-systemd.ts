@@ -69,6 +69,7 @@ export class SystemdMachine extends RealMachine {
     execFileSync('findmnt', ['-fno', 'TARGET', '-t', 'cgroup2'], { encoding: 'utf8' }).trim(),
     basename(this.directory),
   )
+  #isRemoved = false
 
   copyDisk(installer: RealMachine): void {
     const [image, disk] = [join(installer.directory, 'disk-0.img'), this.addDisk(DISK_BYTES)]
@@ -83,6 +84,8 @@ export class SystemdMachine extends RealMachine {
     }
 
     for (let boots = 0; boots < REBOOTS_MAX; boots++) {
+      // A test that has timed out removes its machine, which looks like a reboot.
+      if (this.#isRemoved) throw new Error('the machine was removed')
       await this.start({
         mountRoot: `mkdir ${this.#cgroup}\necho 0 >${this.#cgroup}/cgroup.procs\n${mountRoot}`,
         init,
@@ -96,6 +99,11 @@ export class SystemdMachine extends RealMachine {
   override async stop(): Promise<void> {
     execFileSync('sh', ['-ec', REMOVE_CGROUP, this.#cgroup])
     await super.stop()
+  }
+
+  override async remove(): Promise<void> {
+    this.#isRemoved = true
+    await super.remove()
   }
 
   async #state(): Promise<'up' | 'off' | null> {
