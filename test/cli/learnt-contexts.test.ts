@@ -33,3 +33,15 @@ it('root leaves contexts.yaml and its new directories to the user in whose home 
     expect(paths.map((path) => statSync(path))).toMatchObject(paths.map(() => ({ uid: 1234, gid: 1235 })))
   }
 })
+
+it('root leaves the new directories of contexts.yaml to the user if the change is refused', {
+  tags: ['root'],
+}, async () => {
+  const home = testDirectory()
+  chownSync(home, 1234, 1235)
+  const refuse = (): never => {
+    throw new Error('there is no such context')
+  }
+  await expect(changeContexts(join(home, '.config/muster/contexts.yaml'), refuse)).rejects.toThrow()
+  for (const path of ['.config', '.config/muster']) expect(statSync(join(home, path)).uid).toBe(1234)
+})

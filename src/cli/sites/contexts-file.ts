@@ -326,6 +326,7 @@ export async function changeContexts(
   try {
     const owner = statSync(nearestExisting(path))
     const firstCreated = await mkdir(dirname(path), { recursive: true, mode: 0o700 })
+    if (firstCreated !== undefined) restoreOwner(dirname(path), firstCreated, owner)
     const unlock = await lockFile(path)
     try {
       const file = parsed(path)
@@ -352,7 +353,7 @@ export async function changeContexts(
       }
       writeOutBroken()
       writeDurablySync(path, document.toString({ lineWidth: 0 }))
-      if (process.geteuid?.() === 0) restoreOwner(path, firstCreated ?? path, owner)
+      restoreOwner(path, path, owner)
     } finally {
       unlock()
     }
@@ -368,8 +369,9 @@ export async function changeContexts(
 
 const nearestExisting = (path: string): string => (existsSync(path) ? path : nearestExisting(dirname(path)))
 
-/** Under `sudo -E`, root writes in the user's home. Gives the file and its new directories, up to `top`, to that user. */
+/** Under `sudo -E`, root writes in the user's home. Gives a path and its parents, up to `top`, to that user. */
 function restoreOwner(path: string, top: string, owner: Stats): void {
+  if (process.geteuid?.() !== 0) return
   lchownSync(path, owner.uid, owner.gid)
   if (resolve(path) !== resolve(top)) restoreOwner(dirname(path), top, owner)
 }
