@@ -144,7 +144,6 @@ export const toAppPod = ({ metadata, spec, status, ...pod }: Pod): AppPod => ({
     .map(({ key, tolerationSeconds }) => ({ key, seconds: tolerationSeconds ?? null })),
 })
 
-/** A ReplicaSet is named DEPLOYMENT-HASH, so the owning Deployment is known without reading the ReplicaSet. */
 /** A pod that a failover has detached from its ReplicaSet still belongs to the app. Any other pod is its own owner. */
 function formerControllerOf({
   name,
@@ -154,6 +153,7 @@ function formerControllerOf({
   return replicaSet === undefined ? { kind: 'Pod', name } : { kind: 'ReplicaSet', name: replicaSet }
 }
 
+/** A ReplicaSet is named DEPLOYMENT-HASH, so the owning Deployment is known without reading the ReplicaSet. */
 const ownerKeyOf = (namespace: string, { kind, name }: ReturnType<typeof formerControllerOf>): string =>
   kind === 'ReplicaSet'
     ? keyOf({ kind: 'Deployment', namespace, name: name.replace(/-[^-]+$/, '') })
