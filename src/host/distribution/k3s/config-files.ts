@@ -1,7 +1,9 @@
 /** Writes k3s' files: config.yaml, tokens, registry mirrors, kubelet settings, kube-vip. */
 import { stat, utimes } from 'node:fs/promises'
 import { join } from 'node:path'
+import { parse } from 'yaml'
 import type { KubernetesOrder } from '../../../core/plan/orders.ts'
+import { readTextOrNull } from '../../base/files/read.ts'
 import type { StartContext } from '../kubernetes/distro.ts'
 import { moveForeignAside, writeIfChanged } from '../kubernetes/managed-files.ts'
 import { configYaml, HEADER, type K3sConfig } from './arguments.ts'
@@ -26,6 +28,12 @@ export async function writeFiles(
   if (order.role === 'agent') return
   await writeKubeVip(order.settings, paths, machine.lanInterface)
   await backdatePasswd(join(paths.server, 'cred/passwd'))
+}
+
+/** Returns the URL of the external datastore from the config.yaml that muster has written, or null if it has none. */
+export function writtenEndpoint({ config }: K3sPaths): string | null {
+  const text = readTextOrNull(config)
+  return text?.startsWith(HEADER) ? (parse(text)?.['datastore-endpoint'] ?? null) : null
 }
 
 /**

@@ -32,7 +32,7 @@ import {
 } from './arguments.ts'
 import { K3sClients, kubeletApi } from './clients.ts'
 import { resetDatastore, SERVER_PASSWORD } from './cluster-reset.ts'
-import { writeFiles } from './config-files.ts'
+import { writeFiles, writtenEndpoint } from './config-files.ts'
 import { ensureNodePassword, syncCredentials } from './credentials.ts'
 import { readData } from './data.ts'
 import { reissueServingCertificate } from './future-certificates.ts'
@@ -64,8 +64,11 @@ export interface K3sOptions extends PathOptions {
 }
 
 export function k3sDistro(options: K3sOptions): Distro {
-  const { root, externalDatastore: endpoint } = options
+  const { root, externalDatastore } = options
   const paths = k3sPaths(options)
+  // While the file with the URL is missing, a server that has joined keeps the URL that it was started with.
+  const endpoint = ({ action }: KubernetesOrder): string | null =>
+    externalDatastore() ?? (action === 'run' ? writtenEndpoint(paths) : null)
   const clients = new K3sClients(paths)
   const departed = new DepartedNodes({
     // k3s itself removes the etcd member of a deleted Node, and a learner that has not started after five minutes.
@@ -74,7 +77,7 @@ export function k3sDistro(options: K3sOptions): Distro {
     unstartedMs: null,
   })
   const configure = (order: KubernetesOrder, context: StartContext): K3sConfig =>
-    k3sConfig(order, { ...context, paths, endpoint: endpoint(), isRooted: root !== '/' })
+    k3sConfig(order, { ...context, paths, endpoint: endpoint(order), isRooted: root !== '/' })
   const podNetwork = new PodNetwork()
   const strandedPods = new StrandedPods(root)
   const nameServers = new PodNameServers(root, paths.agent)
@@ -106,12 +109,12 @@ export function k3sDistro(options: K3sOptions): Distro {
     aside: () => asideOf(paths.server),
     repair: () => repair(paths),
     sync: () => syncCredentials(paths),
-    check: (order, machine) => checkOrder(order, machine, paths, endpoint()),
+    check: (order, machine) => checkOrder(order, machine, paths, endpoint(order)),
     checkPorts,
     async writeFiles(order, context) {
       config = configure(order, context)
       // Keep the files of a running k3s, because the service manager may restart k3s with them.
-      if (!lacksEndpoint(order, endpoint())) await writeFiles(order, config, paths, context)
+      if (!lacksEndpoint(order, endpoint(order))) await writeFiles(order, config, paths, context)
     },
     restartFingerprint: (order, context) =>
       restartFingerprint(order, configure(order, context), k3sEnvironment(order, PATH)),
@@ -133,7 +136,7 @@ export function k3sDistro(options: K3sOptions): Distro {
       const backend = order.settings.flannel === 'none' ? null : readFlannelBackend(paths.agent)
       podNetwork.check(backend, machine.interface, performance.now())
       const warnings = await k3sWarnings(order, paths, version)
-      if (lacksEndpoint(order, endpoint()))
+      if (lacksEndpoint(order, externalDatastore()))
         warnings.push({ ...noEndpoint('k3s').problem, severity: 'warning' })
       // Do not restart a server automatically to repair its pod network. Several servers may be affected at once, and
       // restarting them together could break the etcd quorum.
