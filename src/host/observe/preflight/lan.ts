@@ -40,17 +40,22 @@ export const checkRoutes = (listen: readonly string[]): Promise<CheckResult<Host
 export const checkOwnAddresses = (listen: readonly string[]): Promise<CheckResult<HostProblem>[]> =>
   checkLans(listen, 'address', duplicateProblems)
 
+const macsIn = (output: string): string[] => output.toLowerCase().match(/(?<=\[)[\da-f:]{17}(?=\])/g) ?? []
+
 /** Sends ARP probes (RFC 5227). The kernel's own requests would not do: Linux ignores a request from its own address. */
 async function duplicateProblems({ device, address }: LanAddress): Promise<HostProblem[]> {
   const { stdout, errno, why } = await runTool('arping', ['-D', '-c', '2', '-I', device, address], 10_000)
   if (errno === 'ENOENT') throw new Error('the arping of iputils is not installed')
   if (/^Received 0 /m.test(stdout)) return []
-  const mac = /\[([\da-f:]{17})\]/.exec(stdout.toLowerCase())?.[1]
-  if (mac === undefined) throw new Error(`arping failed: ${why.slice(0, 200)}`)
+  if (macsIn(stdout).length === 0) throw new Error(`arping failed: ${why.slice(0, 200)}`)
+
+  // `-D` ends at the first answer, which may come from this machine. The same probe without it shows all answers.
+  const all = await runTool('arping', ['-b', '-s', '0.0.0.0', '-c', '2', '-I', device, address], 10_000)
   // Node lists only interfaces that have an address, but a spare port without one answers too.
   const links = await runTool('ip', ['link'], 10_000)
   if (!links.ok) throw new Error('`ip link` failed')
-  if (links.stdout.includes(mac)) throw new Error('an interface of this machine answers the ARP probe')
+  const mac = macsIn(stdout + all.stdout).find((each) => !links.stdout.includes(each))
+  if (mac === undefined) throw new Error('an interface of this machine answers the ARP probe')
   // The gateways of some clouds and Wi-Fi networks answer for every address.
   const neighbours = readTextOrNull('/proc/net/arp')?.split('\n') ?? []
   const gateway = defaultGateway()
