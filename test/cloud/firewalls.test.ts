@@ -78,9 +78,9 @@ it.each([
     await shell(firewalled, `cat >/srv/k3s.yaml; systemctl stop muster; ${forbid}`, custom)
     const doctor = 'muster doctor --config /srv/k3s.yaml'
     await expectFixedByHint(firewalled, /9000\/udp.*pods \(172\.20\.0\.0\/16\)/, doctor)
-    expect(await shell(firewalled, `setpriv --reuid anna ${doctor} || true`)).toContain(
-      '??  firewall: not checked',
-    )
+    expect(await problemsOf(firewalled, 'firewall', `setpriv --reuid anna ${doctor}`)).toMatchObject([
+      { code: 'firewall.unknown' },
+    ])
     await shell(firewalled, stop)
     expect(await problemsOf(firewalled, 'firewall')).toBeUndefined()
   },

@@ -137,7 +137,7 @@ const TESTED_ELSEWHERE: Readonly<Record<string, readonly ProblemRow[]>> = {
     'address.own',
     'address.taken',
   ],
-  'test/cloud/firewalls.test.ts': ['firewall.blocks'],
+  'test/cloud/firewalls.test.ts': ['firewall.blocks', 'firewall.unknown'],
   'test/e2e/cloned-disks.slow.test.ts': ['node.cloned', 'node.cloned.NAME'],
   'test/sim/ageing.slow.test.ts': ['cluster.limit.NAME'],
   'test/e2e/starting-over.slow.test.ts': ['token.other-cluster', 'cluster.servers-wiped'],

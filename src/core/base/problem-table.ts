@@ -190,6 +190,7 @@ export const PROBLEMS = {
   'firewall.mesh-here': 'Packets from another machine through the mesh do not arrive here.',
   'firewall.udp': 'Packets from this machine do not reach another machine’s WireGuard port.',
   'firewall.udp-here': 'Packets from another machine do not reach this machine’s WireGuard port.',
+  'firewall.unknown': 'A firewall is active, but `muster doctor` cannot read its rules.',
 
   'founding.datastore-found': 'A machine has data of an unknown cluster, which blocks forming a new one.',
   'founding.exhausted': 'Forming the cluster was interrupted too often, and the machines must be reset.',

@@ -7,21 +7,19 @@ import { checkFirewalls } from '../../../../src/host/observe/preflight/firewall/
 import { checkOwnAddresses, checkRoutes } from '../../../../src/host/observe/preflight/lan.ts'
 
 const listen = ['0.0.0.0']
-const firewalls = (peers: readonly string[]) =>
+const firewalls = () =>
   checkFirewalls({
     cluster: { ...CLUSTER, vpnMode: 'wireguard', distribution: 'k3s', k3s: plainKubernetes() },
     interfaceName: 'muster0',
     meshPort: 51_871,
     listen,
-    discovery: { mdns: true, peers, rendezvous: [] },
+    discovery: { mdns: true, peers: [], rendezvous: [] },
   })
 
 for await (const message of getEachMessage()) {
-  const { name, script, peers } = z
-    .object({ name: z.string(), script: z.string(), peers: z.array(z.string()) })
-    .parse(message)
+  const { name, script } = z.object({ name: z.string(), script: z.string() }).parse(message)
   const { failed, stderr } = await execa('sh', ['-ec', script], { reject: false })
   const lanCheck = name.startsWith('route') ? checkRoutes : checkOwnAddresses
-  const checks = await (name.includes('tables') ? firewalls(peers) : lanCheck(listen))
+  const checks = await (name.includes('tables') ? firewalls() : lanCheck(listen))
   await sendMessage(JSON.stringify(failed ? { stderr } : (checks.find((check) => check.name === name) ?? {})))
 }

@@ -12,8 +12,8 @@ const machine = execa(
 )
 afterAll(() => void machine.kill())
 
-async function checkAfter(name: string, script: string, peers: string[] = []): Promise<CheckResult> {
-  const [answer] = await Promise.all([machine.getOneMessage(), machine.sendMessage({ name, script, peers })])
+async function checkAfter(name: string, script: string): Promise<CheckResult> {
+  const [answer] = await Promise.all([machine.getOneMessage(), machine.sendMessage({ name, script })])
   const check: CheckResult = JSON.parse(String(answer))
   expect(check.name, String(answer)).toBe(name)
   return check
@@ -62,8 +62,14 @@ describe('plain firewall rules', () => {
     [
       'iptables',
       'a REJECT of all forwarding',
-      iptables('-I FORWARD -j REJECT'),
+      iptables('-N KUBE-FORWARD', '-A FORWARD -j KUBE-FORWARD', '-I FORWARD -j REJECT'),
       /blocks forwarding for pods/,
+    ],
+    [
+      'nftables',
+      'a port that is missing from the rules of the manual',
+      nft(`policy drop; ${NFTABLES_OF_MANUAL.input.replace('tcp dport 7946 accept; ', '')}`),
+      /blocks muster \(7946\/tcp\);/,
     ],
     [
       'nftables',
@@ -137,6 +143,7 @@ describe('plain firewall rules', () => {
       iptables('-A INPUT -p tcp --sport 40000:50000 -j DROP'),
     ],
     ['nftables', 'a match that muster does not know', nft('meta mark 7 drop')],
+    ['iptables', 'a ban of Service addresses', iptables('-t raw -A PREROUTING -d 10.43.0.0/16 -j DROP')],
     [
       'nftables',
       'a rule for this machine’s own mesh address',
@@ -162,19 +169,17 @@ describe('plain firewall rules', () => {
       'forwarding that depends on the pods’ interface',
       forwarding('policy drop; iifname kube-bridge accept'),
     ],
+    ['iptables', 'a REJECT before which k3s will insert its chains', iptables('-A FORWARD -j REJECT')],
+    [
+      'iptables',
+      'an exception for a machine at another site',
+      iptables('-A INPUT -s 203.0.113.5 -j ACCEPT', '-A INPUT -i eth0 -j DROP'),
+    ],
     ['nftables', 'a closed port that only speeds up relayed paths', nft('udp dport 7946 drop')],
   ])('%s: %s is shown as not checked, with a note whose hint opens the firewall', async (name, _, script) => {
     const check = await checkAfter(name, script)
     expect(check).toMatchObject({ untested: true, problems: [{ code: 'firewall.blocks', severity: 'info' }] })
     await expectPass(name, commandOf(check))
-  })
-
-  it('raises no alarm about rules that admit only the configured peers at other sites', async () => {
-    const script = iptables('-A INPUT -s 203.0.113.5 -j ACCEPT', '-A INPUT -i eth0 -j DROP')
-    expect(await checkAfter('iptables', script, ['203.0.113.5'])).toMatchObject({
-      untested: true,
-      problems: [{ severity: 'info' }],
-    })
   })
 })
 
@@ -218,6 +223,17 @@ it('does not mistake a spare port on the same switch for another machine', async
     ...UNKNOWN,
     about: expect.stringContaining('an interface of this machine answers'),
   })
+})
+
+it('names another machine with the same address, even if a spare port answers first', async () => {
+  // The switch floods the probe to its newest port first.
+  const script = `ip netns add clone; ip -n other link add port up master br0 type veth peer name eth0 netns clone
+    ip -n clone link set eth0 address 02:00:00:00:00:03 up; ip -n clone address add 192.168.50.20/24 dev eth0
+    ip -n other link set eth1 nomaster; ip -n other link set eth1 master br0
+    until ip -n other link show port | grep -q 'state UP'; do sleep 0.1; done`
+  expect((await checkAfter('address of eth0', script)).problems).toMatchObject([
+    { code: 'network.duplicate-address', message: expect.stringContaining('02:00:00:00:00:03') },
+  ])
 })
 
 it.each([

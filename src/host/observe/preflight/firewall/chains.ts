@@ -1,9 +1,9 @@
 /** Follows the first packet of a connection through iptables or nftables chains, without guessing at unknown matches. */
 import { type ProgramOutcome, runProgram } from '../../../base/run-program.ts'
-import { covers, coversPort, type Traffic, type Verdict } from './rules.ts'
+import { covers, coversPort, overlaps, type Traffic, type Verdict } from './rules.ts'
 
 export type Field = 'protocol' | 'port' | 'input' | 'output' | 'from' | 'to' | 'state' | 'family'
-type Packet = Readonly<Record<Field, string | undefined>>
+type Packet = Readonly<Record<Field, string | undefined>> & Pick<Traffic, 'internal'>
 
 export interface Condition {
   /** Undefined for a match that muster cannot evaluate. */
@@ -28,6 +28,8 @@ export interface BaseChain {
   readonly name: string
   readonly hook: string
   readonly dropsByDefault: boolean
+  /** Whether Kubernetes will insert its own rules at the top of the chain when it starts. */
+  readonly awaitsKubernetes?: boolean
   /** Returns a command that accepts the traffic before the rule at this index sees it. */
   fix(traffic: Traffic, index: number): string
 }
@@ -45,7 +47,7 @@ const SAMPLE_PORTS = ['2380/tcp', '6443/tcp', '10250/tcp', '8472/udp']
 /** These chains implement Services and network policies, and are not part of the machine's firewall. */
 const KUBERNETES_CHAINS = /^(KUBE-|CNI-|CILIUM_|cali-)/
 
-function packetsOf({ direction, port, device = 'cni0', from, to }: Traffic): Packet[] {
+function packetsOf({ direction, port, device = 'cni0', from, to, internal }: Traffic): Packet[] {
   const isIncoming = direction === 'in' || (direction === 'routed' && from !== undefined)
   return (port === undefined ? SAMPLE_PORTS : [port]).map((each) => ({
     family: 'ipv4',
@@ -56,15 +58,16 @@ function packetsOf({ direction, port, device = 'cni0', from, to }: Traffic): Pac
     output: isIncoming ? undefined : device,
     from,
     to: each === '5353/udp' ? '224.0.0.251' : to,
+    internal,
   }))
 }
 
 /** Returns null if the value matches only a part of the traffic, or if the packet's address is unknown. */
-function matchesValue(field: Field, value: string, own: string | undefined): boolean | null {
+function matchesValue(field: Field, value: string, packet: Packet): boolean | null {
+  const own = packet[field]
   if (field === 'from' || field === 'to') {
     if (covers(value, own)) return true
-    // `covers` takes an unknown address for any address.
-    return value.includes('-') || covers(own, value) ? null : false
+    return value.includes('-') || overlaps(value, own, packet.internal) ? null : false
   }
   if (field === 'port') return coversPort(`${value}/any`, own)
   return /[+*]$/.test(value) ? own?.startsWith(value.slice(0, -1)) === true : own === value
@@ -72,7 +75,7 @@ function matchesValue(field: Field, value: string, own: string | undefined): boo
 
 function holds({ field, values, isNegated }: Condition, packet: Packet): boolean | null {
   if (field === undefined) return null
-  const results = values.map((value) => matchesValue(field, value, packet[field]))
+  const results = values.map((value) => matchesValue(field, value, packet))
   if (results.includes(true)) return !isNegated
   return results.includes(null) ? null : isNegated
 }
@@ -109,7 +112,7 @@ export function judgeChains(chains: readonly BaseChain[], traffic: Traffic, sent
   const commands: string[] = []
   let isCertain = !isOfPods
   let isUnknown = false
-  for (const { table, name, dropsByDefault, fix } of chains.filter(({ hook }) =>
+  for (const { table, name, dropsByDefault, awaitsKubernetes, fix } of chains.filter(({ hook }) =>
     HOOKS[sent.direction].includes(hook),
   )) {
     for (const packet of packetsOf(sent)) {
@@ -122,10 +125,12 @@ export function judgeChains(chains: readonly BaseChain[], traffic: Traffic, sent
 
       const index = Math.min(...outcomes.values())
       commands.push(fix(traffic, index))
-      isCertain ||= !table
-        .get(name)
-        ?.slice(0, index + 1)
-        .some(mayTreatPodsDifferently)
+      isCertain ||=
+        !awaitsKubernetes &&
+        !table
+          .get(name)
+          ?.slice(0, index + 1)
+          .some(mayTreatPodsDifferently)
     }
   }
   if (commands.length > 0) return { commands, isCertain }

@@ -54,7 +54,7 @@ function* neededTraffic(
   lan?: Lan,
 ): Generator<Traffic> {
   const hasMesh = cluster.vpnMode !== 'none'
-  // The Service range needs no rule, because its addresses are translated to those of pods before any filter.
+  // The Service range needs no rule, because its addresses are translated before a firewall's usual chains see them.
   const pods = clusterCidrs(cluster)['cluster-cidr'].filter((cidr) => !cidr.includes(':'))
   for (const direction of ['in', 'out'] as const) {
     const essential = { direction, isEssential: true }
@@ -97,24 +97,31 @@ function* neededTraffic(
     ]
 }
 
-function onLan(traffic: Traffic, lan: Lan | undefined, peers = lan?.cidr): Traffic {
+function onLan(traffic: Traffic, lan: Lan | undefined, internal: string[], peers = lan?.cidr): Traffic {
   if (traffic.port === undefined || lan === undefined) return traffic
   const own = lan.cidr.replace(/\/.*/, '')
   const addresses = traffic.direction === 'in' ? { from: peers, to: own } : { from: own, to: peers }
-  return { ...traffic, device: lan.interface, ...addresses }
+  return { ...traffic, device: lan.interface, internal, ...addresses }
 }
 
-/** Judges the needed traffic on the first LAN. A blockage is certain only if it affects every way to the other machines. */
+/**
+ * Judges the needed traffic on the first LAN. A blockage is certain only if it affects every LAN and every address,
+ * because a machine at another site can connect without being named in this machine's configuration.
+ */
 function judgeAll(judge: Judge, config: FirewallConfig, lans: readonly Lan[]): Judged[] {
-  const mayHaveRemotePeers = config.discovery.peers.length + config.discovery.rendezvous.length > 0
+  const internal = [
+    '127.0.0.0/8',
+    config.cluster.vpnCidr,
+    ...Object.values(clusterCidrs(config.cluster)).flat(),
+  ]
   return [...neededTraffic(config, lans[0])].map((traffic) => {
-    const verdict = judge(traffic, onLan(traffic, lans[0]))
+    const verdict = judge(traffic, onLan(traffic, lans[0], internal))
     if (typeof verdict === 'string') return { traffic, verdict }
 
     const isCertain =
       verdict.isCertain &&
       lans.every((lan) => {
-        const other = judge(traffic, onLan(traffic, lan, mayHaveRemotePeers ? '0.0.0.0/0' : lan.cidr))
+        const other = judge(traffic, onLan(traffic, lan, internal, '0.0.0.0/0'))
         return typeof other !== 'string' && other.isCertain
       })
     return { traffic, verdict: { ...verdict, isCertain } }
@@ -126,16 +133,22 @@ function checkManaged(
   config: FirewallConfig,
   lans: readonly Lan[],
 ): Result {
-  if (rules === null)
-    return notChecked('firewall', `muster cannot read the rules of ${name}, which needs root`)
+  if (rules === null) {
+    const message = `${name} is active, but muster cannot read its rules`
+    const hint = 'run `muster doctor` as root'
+    return {
+      ...notChecked('firewall', name),
+      problems: [{ code: 'firewall.unknown', severity: 'info', message, hint }],
+    }
+  }
 
   const judge: Judge = (traffic, sent) => {
     const rule = rules.find((each) => matches(each, sent))
     if (rule === undefined || rule.allows) return 'passes'
-    // A rule for certain addresses may be all that the other machines need.
+    // A rule for certain addresses, or for the pods' bridge, may be all that the cluster needs.
     const isPartlyOpen = rules
       .slice(0, rules.indexOf(rule))
-      .some((each) => each.allows && matches(each, sent, overlaps))
+      .some((each) => each.allows && matches(each, { device: 'cni0', ...sent }, overlaps))
     // The pod network's own forwarding rules come before the default policy of ufw.
     return { commands: rule.fix(traffic), isCertain: !isPartlyOpen && traffic.direction !== 'routed' }
   }

@@ -66,6 +66,7 @@ export function iptablesChains(program: string, saved: string): BaseChain[] {
           hook: name.toLowerCase(),
           // Docker sets the policy of FORWARD to DROP, which is harmless because the pod network appends its own rules.
           dropsByDefault: policy === 'DROP' && name !== 'FORWARD',
+          awaitsKubernetes: tableName === 'filter' && !text.includes('\n:KUBE-'),
           // At the top of the chain, the rule would bypass Kubernetes' network policies.
           fix: (traffic, index) => `${command} -I ${name} ${index + 1} ${matchOf(traffic)} -j ACCEPT`,
         }),

@@ -14,6 +14,8 @@ export interface Traffic {
   readonly device?: string
   readonly from?: string | undefined
   readonly to?: string | undefined
+  /** The ranges, such as that of the pods, which `from` and `to` do not include. */
+  readonly internal?: readonly string[] | undefined
 }
 
 interface Blockage {
@@ -65,19 +67,20 @@ export function coversPort(range: string, port = ''): boolean {
   )
 }
 
-/** Whether two addresses or ranges have an address in common. A missing one stands for any address. */
-export const overlaps = (one?: string, other?: string): boolean => covers(one, other) || covers(other, one)
+/** Whether a rule's range includes any of the traffic's addresses. A missing range stands for any address. */
+export const overlaps = (range?: string, addresses?: string, internal: readonly string[] = []): boolean =>
+  covers(range, addresses) || (covers(addresses, range) && !internal.some((cidr) => covers(cidr, range)))
 
 /** Whether the rule matches all of the traffic, or with `overlaps` any part of it. */
 export const matches = (
   { direction, device, ports, from, to }: Rule,
   traffic: Traffic,
-  compare = covers,
+  compare: typeof overlaps = covers,
 ): boolean =>
   (direction === undefined || direction === traffic.direction) &&
   (device === undefined ||
     device === traffic.device ||
     (device.endsWith('+') && traffic.device?.startsWith(device.slice(0, -1)) === true)) &&
   (ports?.some((range) => coversPort(range, traffic.port)) ?? true) &&
-  compare(from, traffic.from) &&
-  compare(to, traffic.to)
+  compare(from, traffic.from, traffic.internal) &&
+  compare(to, traffic.to, traffic.internal)
