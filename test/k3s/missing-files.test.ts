@@ -138,7 +138,7 @@ describeNeeds(['fake'], 'a running server whose muster restarts', () => {
     },
   )
 
-  it('without the URL of its database warns that k3s could not be started again, until the file is back', async () => {
+  it('without the URL of its database warns until the file is back', async () => {
     const file = `${FILES}/distribution.external_db_file`
     const noEndpoint = async () =>
       (await statusOf(server)).problems.find(({ code }) => code === 'k3s.no-endpoint')
@@ -148,5 +148,38 @@ describeNeeds(['fake'], 'a running server whose muster restarts', () => {
 
     await run(`mv ${FILES}/removed ${file}`)
     await untilSeen([server], 'the warning ends', async () => (await noEndpoint()) === undefined)
+  })
+})
+
+describeNeeds(['fake'], 'a running server that has no download for k3s', () => {
+  it('keeps its k3s and its files if muster restarts without distribution.bin', async ({
+    onTestFinished,
+  }) => {
+    const cluster = await createK3sCluster({
+      name: 'missing-bin',
+      hosts: 1,
+      settings: { bin: `${DISK_PATH}/k3s` },
+    })
+    onTestFinished(() => cluster.lab.destroy())
+    const server = cluster.host(1)
+    const run = (script: string): Promise<string> => outputOf(server.exec(['sh', '-ec', script]))
+    const whatRuns = async (): Promise<object> => ({
+      files: await run(`find -L /etc/rancher ${STATE_PATH}/k3s -type f | sort | xargs sha256sum`),
+      pids: await machineOf(cluster, server).pids(),
+    })
+    await run(`cp ${PROGRAM} ${DISK_PATH}/k3s`)
+    await server.startDaemon()
+    await untilView([server], 'the server is ready', (view) => isReady(view, 1))
+    const before = await whatRuns()
+
+    await server.kill9()
+    await run(`rm ${DISK_PATH}/k3s`)
+    await server.startDaemon()
+    await untilSeen([server], 'muster has found k3s running, and misses its binary', async () => {
+      const { problems } = await statusOf(server)
+      return problems.some(({ code }) => code === 'k3s.no-binary') && logged(server, 'k3s.ready').length > 1
+    })
+    expect(await whatRuns()).toEqual(before)
+    expect(logged(server, 'datastore.ending')).toEqual([])
   })
 })
