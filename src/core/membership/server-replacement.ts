@@ -21,7 +21,7 @@ import { isProposed, propose } from '../consensus/replication.ts'
 import { certifiedOf, isGenerationFull, isLeader, planOf } from '../consensus/voters.ts'
 import { recordOf } from '../gossip/gossip.ts'
 import type { Cause } from '../plan/causes.ts'
-import { inheritsName, isCounted, SERVERS_MAX } from '../plan/changes/membership.ts'
+import { inheritsName, isCounted, pendingName, SERVERS_MAX } from '../plan/changes/membership.ts'
 import type { Member } from '../plan/genesis.ts'
 import { osRolloutStepOf } from '../plan/os.ts'
 import {
@@ -267,6 +267,8 @@ export function eligibleSpares(state: NodeState, plan: Plan, now: Millis): Membe
       (member.mayServe || plan.settings.promote === 'any') &&
       // Skip an agent whose OS is being upgraded, because it is about to reboot.
       osRolloutStepOf(plan, member.id) === null &&
+      // A server cannot be renamed.
+      pendingName(plan, member.id) === null &&
       isReady(state, member.id, now),
   )
   return byFitness(
