@@ -246,6 +246,13 @@ describe('the shared address', () => {
     },
   )
 
+  it('makes the next daemon wait while this one is stopping for its update', async () => {
+    const { world, holder } = await held()
+    world.pass(10_000)
+    world.dispatch(holder, { kind: 'address.leave' })
+    expect(statusOf(holder.state, world.now).addressWaitsFor).toBe('this daemon to restart')
+  })
+
   it('makes neither an agent nor a single server wait after a restart', async () => {
     const { world } = await held(2)
     for (const actor of world.actors) {

@@ -89,6 +89,7 @@ class AddressController implements SharedAddress {
 
   async handOver(ask: () => void): Promise<void> {
     const order = this.#order
+    ask()
     // There is nothing to hand over if this server does not hold the virtual IP or is the only server.
     if (
       this.#held.placed === null ||
@@ -97,7 +98,6 @@ class AddressController implements SharedAddress {
       order.hold.until === NEVER
     )
       return
-    ask()
     const until = performance.now() + HAND_OVER_MS
     while (this.#held.placed !== null && performance.now() < until) await sleep(20)
     // Give the daemon time to tell the other servers that it has released the virtual IP. Otherwise they would have to
