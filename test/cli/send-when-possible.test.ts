@@ -18,6 +18,17 @@ it.each([
   expect(order.mock.lastCall?.[0]).toEqual({ verb, node: target })
 })
 
+it('`node reset` waits for a cluster change that has begun during its drain', async () => {
+  vi.spyOn(lab().daemon, 'order')
+    .mockResolvedValueOnce({ ...no('waits for web', 'repeat', true), draining: true })
+    .mockResolvedValueOnce(BUSY)
+    .mockResolvedValue(yes('done'))
+  expect(await run(at('reset', 'rack-1'))).toMatchObject({
+    code: 0,
+    stderr: expect.stringContaining('Waiting (at most 5 min): another server is leaving\n'),
+  })
+})
+
 it('`node demote` exits with 1 and prints the reason if another cluster change is still in progress at the timeout', async () => {
   lab().daemon.answer = BUSY
   const { code, stderr } = await run(at('demote', 'rack-1'), { timeout: AbortSignal.abort() })

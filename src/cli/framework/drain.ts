@@ -1,24 +1,44 @@
 /** Follows the drain that precedes a machine's removal, demotion or reset. */
 
+import { setTimeout as sleep } from 'node:timers/promises'
 import type { DrainMode } from '../../core/membership/drain-mode.ts'
-import type { CommandAnswer } from '../../core/plan/commands.ts'
+import { type CommandAnswer, isTemporaryRefusal } from '../../core/plan/commands.ts'
 import { plain } from '../terminal/plain.ts'
 import type { Context } from './context.ts'
 
 export const SKIP_DRAIN_HELP = 'do not wait for the machine’s pods to move; requests to them may fail'
 
-/** Repeats a request while the daemon answers that the drain is running. The daemon limits how long that lasts. */
+/** How long to retry a command while the cluster is busy. This is long enough for a new machine to start Kubernetes. */
+export const WAIT_MINUTES = 5
+export const RETRY_MS = 500
+
+/**
+ * Repeats a request while the daemon answers that the drain is running. The daemon limits how long that lasts. The drain
+ * holds no lock, so the request then also waits for an operation that has begun in the meantime.
+ */
 export async function afterDrain(
   request: (drain: DrainMode) => Promise<CommandAnswer>,
   { skipDrain }: { readonly skipDrain?: boolean | undefined },
   context: Context,
 ): Promise<CommandAnswer> {
   let shown: string | null = null
-  for (;;) {
+  let deadline: AbortSignal | null = null
+  const show = (note: string): void => {
+    if (note !== shown) context.printNote(plain(note))
+    shown = note
+  }
+
+  for (let hasDrained = false; ; hasDrained = true) {
     const answer = await request(skipDrain ? 'skip' : 'poll')
-    if (answer.draining !== true) return answer
-    if (answer.message !== shown)
-      context.printNote(plain(`Waiting (--skip-drain skips this): ${answer.message}`))
-    shown = answer.message
+    if (answer.draining) {
+      show(`Waiting (--skip-drain skips this): ${answer.message}`)
+      continue
+    }
+    if (!hasDrained || !isTemporaryRefusal(answer)) return answer
+
+    deadline ??= context.io.timeout(WAIT_MINUTES * 60_000)
+    if (deadline.aborted) return answer
+    show(`Waiting (at most ${WAIT_MINUTES} min): ${answer.message}`)
+    await sleep(RETRY_MS)
   }
 }

@@ -5,10 +5,7 @@ import type { StatusNode } from '../../core/status/status.ts'
 import { pollDaemon, tooOldError } from './ask-daemon.ts'
 import { type CommandOptions, machinesNamed, sendCommand, withMachines } from './cluster-command.ts'
 import type { Context } from './context.ts'
-
-/** How long to retry a command while the cluster is busy. This is long enough for a new machine to start Kubernetes. */
-const WAIT_MINUTES = 5
-const RETRY_MS = 500
+import { RETRY_MS, WAIT_MINUTES } from './drain.ts'
 
 export async function sendWhenPossible(
   command: Command,
@@ -17,8 +14,8 @@ export async function sendWhenPossible(
 ): Promise<CommandAnswer> {
   const client = context.connect(options)
   const { nodes } = await client.status()
-  let answer = await sendCommand(command, options, context)
   const deadline = context.io.timeout(WAIT_MINUTES * 60_000)
+  let answer = await sendCommand(command, options, context)
   if (!isTemporaryRefusal(answer) || deadline.aborted) return answer
   let shown: string | null = null
   // Poll the status instead of the command. A command whose answer is lost may have taken effect, and is not repeated.
