@@ -43,6 +43,11 @@ export interface DeparturePreview {
   readonly busy: CommandAnswer | null
 }
 
+/** How long a machine stays drained after the last request. */
+const LEASE_MS = 20_000
+/** How long it stays drained for its new name, which a Node that cannot be deleted withholds indefinitely. */
+const RENAME_WAIT_MS = 5 * 60_000
+
 const NO_DRAIN: DeparturePreview = { machines: [], busy: null }
 
 /** Runs the leader's checks on this node's copy of the plan, so that a command that will be refused drains nothing. */
@@ -57,7 +62,8 @@ export function previewDeparture(step: Step, given: DepartureCommand): Departure
   const resolved = basisError(plan, given.basis) ?? commandTargets(state, plan, command)
   if ('ok' in resolved) return NO_DRAIN
   const [target] = resolved.targets
-  if (target === undefined) return NO_DRAIN
+  // If the removal is under way, only the leader can tell whether this command is a repeated one.
+  if (target === undefined || isLeaving(plan, target)) return NO_DRAIN
 
   const index = operator?.index ?? certified.index
   const id = crypto.hash(
@@ -74,7 +80,7 @@ export function previewDeparture(step: Step, given: DepartureCommand): Departure
   }
   const nextIndex = Math.max(certified.index + 1, firstIndexForCommand(plan))
   const next = change(crypto, plan, { what, by: state.id, term: certified.term, index: nextIndex, at: 0 })
-  if (next === null) return NO_DRAIN
+  if (next === null || (isRefusal(next) && !next.later)) return NO_DRAIN
 
   const reachable = (isAffected: (id: NodeId) => boolean): Member[] =>
     plan.members.filter((member) => isAffected(member.id) && isAlive(state, member.id, now))
@@ -105,10 +111,11 @@ export function mayDrainForReset({ state, now }: Step): boolean {
  * Whether a drained machine stays out of service. It returns to service once the departure is complete, or if nobody
  * asks for the drain any more and no departure has begun.
  * @param drained the member as it was when its drain began
+ * @param idleMs the time since the last request
  */
-export function staysDrained(plan: Plan, drained: Member, isRequested: boolean): boolean {
+export function staysDrained(plan: Plan, drained: Member, idleMs: number): boolean {
   const { id, name, role } = drained
   const member = memberOf(plan, id)
   if (member?.name !== name || member.role !== role) return false
-  return isRequested || isLeaving(plan, id) || pendingName(plan, id) !== null
+  return isLeaving(plan, id) || idleMs < (pendingName(plan, id) === null ? LEASE_MS : RENAME_WAIT_MS)
 }

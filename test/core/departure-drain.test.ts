@@ -3,8 +3,9 @@ import { DISCOVERY_MS } from '../../src/core/base/timing.ts'
 import { mayDrainForReset, previewDeparture, staysDrained } from '../../src/core/departure-drain.ts'
 import type { Command } from '../../src/core/plan/commands.ts'
 import { isServer, memberOf } from '../../src/core/plan/plan.ts'
-import { defined } from '../defined.ts'
+import { atLeast, defined } from '../defined.ts'
 import { type Actor, followersOf, formed, leaderOf, planIn, runCommand, stepOf } from './harness.ts'
+import { agentsOf, reconcile, running } from './k3s-harness.ts'
 
 /** Five machines, of which three are servers. Commands are previewed on a follower, which knows less than the leader. */
 async function cluster() {
@@ -74,6 +75,21 @@ describe('the machines that are drained before a command', () => {
     world.pass(1_000)
     expect(preview({ verb: 'demote', node: leader.id })).toEqual({ drained: [leader.id], isBusy: true })
   })
+
+  it('are none if the removal is under way, so that the leader can recognise a repeated command', async () => {
+    const { world, leader, preview, server } = await cluster()
+    runCommand(world, leader, { verb: 'demote', node: server.id })
+    expect(preview({ verb: 'demote', node: server.id }, leader)).toEqual(NOTHING)
+  })
+
+  it('are none if the command is unauthorised and would also have to wait', async () => {
+    const { world, leader, preview, server, agent } = await cluster()
+    runCommand(world, server, { verb: 'act-run', node: server.id, acceptDowntime: false })
+    world.switchOff(server)
+    world.pass(10_000)
+    expect(preview({ verb: 'demote', node: leader.id }).isBusy).toBe(true)
+    expect(preview({ verb: 'demote', node: leader.id }, agent)).toEqual(NOTHING)
+  })
 })
 
 describe('`muster reset`', () => {
@@ -95,12 +111,25 @@ describe('a drained server', () => {
     const { world, leader, server } = await cluster()
     const { plan } = planIn(leader)
     const member = defined(memberOf(plan, server.id))
-    expect(staysDrained(plan, member, true)).toBe(true)
-    expect(staysDrained(plan, member, false)).toBe(false)
+    expect(staysDrained(plan, member, 0)).toBe(true)
+    expect(staysDrained(plan, member, 30_000)).toBe(false)
 
     runCommand(world, leader, { verb: 'demote', node: server.id })
-    expect(staysDrained(planIn(leader).plan, member, false)).toBe(true)
+    expect(staysDrained(planIn(leader).plan, member, 30_000)).toBe(true)
     world.until(() => !isServer(planIn(leader).plan, server.id))
-    expect(staysDrained(planIn(leader).plan, member, true)).toBe(false)
+    expect(staysDrained(planIn(leader).plan, member, 0)).toBe(false)
+  })
+})
+
+describe('a drained replacement', () => {
+  it('returns to service if the Node whose name it awaits is never deleted', async () => {
+    const world = await running({ count: 5 })
+    const leader = leaderOf(world)
+    const [old, successor] = atLeast(2, agentsOf(world))
+    const member = defined(memberOf(planIn(leader).plan, successor.id))
+    reconcile(world, () => ({ nodes: [{ name: old.claim.name, ready: true, version: null }] }))
+    runCommand(world, leader, { verb: 'replace', old: old.id, new: successor.id })
+    expect(staysDrained(planIn(leader).plan, member, 60_000)).toBe(true)
+    expect(staysDrained(planIn(leader).plan, member, 10 * 60_000)).toBe(false)
   })
 })

@@ -3,7 +3,7 @@
 import { departureKindOf } from '../../core/membership/vetoes.ts'
 import type { Command, CommandAnswer } from '../../core/plan/commands.ts'
 import type { ApiIssuer, DepartureOptions } from '../api/request-schemas.ts'
-import { drainFirst, signedRequest } from '../departure/drain-first.ts'
+import { type DrainCaller, drainFirst, signedRequest } from '../departure/drain-first.ts'
 import type { AskPeer } from '../net/rpc/peers.ts'
 import type { CoreDriver } from '../state/core-driver.ts'
 import type { DaemonContext } from './context.ts'
@@ -20,7 +20,7 @@ export function departuresOf(
   driver: CoreDriver,
   ask: AskPeer,
 ): Departures {
-  const cluster = { status: driver.status, ask }
+  const cluster: DrainCaller = { status: driver.status, ask, lastRequests: new Map() }
   /** Without Kubernetes or a shared address, a machine has nothing to hand over. */
   const servesClients = (): boolean => {
     const settings = driver.plan()?.settings

@@ -4,6 +4,7 @@
  */
 import { setTimeout as sleep } from 'node:timers/promises'
 import { errorText } from '../../core/base/error-text.ts'
+import type { NodeId } from '../../core/base/ids.ts'
 import { joinNames } from '../../core/base/join-names.ts'
 import type { DeparturePreview } from '../../core/departure-drain.ts'
 import type { DrainMode } from '../../core/membership/drain-mode.ts'
@@ -22,6 +23,12 @@ export interface PlannedDeparture extends DeparturePreview {
   execute(): Promise<CommandAnswer>
 }
 
+/** A daemon's connection to the machines that it drains. */
+export interface DrainCaller extends ClusterCaller {
+  /** Each machine's last request. Clients retry faster than a machine's RPC rate limit allows. */
+  readonly lastRequests: Map<NodeId, { readonly at: number; readonly report: Promise<DrainReport> }>
+}
+
 /** How long a request waits for the drain. Clients that do not poll give up after two minutes. */
 const WAIT_MS: Readonly<Record<DrainMode, number>> = { poll: 4_000, wait: 60_000, skip: 60_000 }
 /** How long to keep asking a machine that the cluster considers reachable, but that does not answer. */
@@ -33,18 +40,13 @@ const KEEP_MS = 4_000
 export const signedRequest = (command: Command, operator: SignedCommand | null): DrainRequest['signed'] =>
   operator && { ...operator, command, signature: Buffer.from(operator.signature).toString('base64') }
 
-export async function drainFirst(
-  cluster: ClusterCaller,
-  departure: PlannedDeparture,
-): Promise<CommandAnswer> {
+export async function drainFirst(cluster: DrainCaller, departure: PlannedDeparture): Promise<CommandAnswer> {
   const { machines, busy, mode, signed } = departure
   if (machines.length === 0) return await departure.execute()
 
   const until = performance.now() + WAIT_MS[mode]
   const keep = (): Promise<(DrainReport | null)[]> =>
-    Promise.all(
-      machines.map((machine) => ask(cluster, machine, { action: 'keep', signed }).catch(() => null)),
-    )
+    Promise.all(machines.map((machine) => keepDrained(cluster, machine, signed).catch(() => null)))
   const earlier = await keep()
   if (busy !== null) return busy
   if (earlier.some((report) => report?.state !== 'running')) {
@@ -89,7 +91,7 @@ function warningsOf({ name, waiting, warnings }: Progress): string[] {
 
 /** Asks a machine until its drain has ended, or until it reports progress after the time `until`. */
 async function follow(
-  cluster: ClusterCaller,
+  cluster: DrainCaller,
   machine: Member,
   request: DrainRequest,
   until: number,
@@ -115,7 +117,24 @@ async function follow(
   }
 }
 
-async function ask(cluster: ClusterCaller, { id }: Member, request: DrainRequest): Promise<DrainReport> {
+/** Renews a machine's lease, unless a recent request has done so. */
+function keepDrained(
+  cluster: DrainCaller,
+  machine: Member,
+  signed: DrainRequest['signed'],
+): Promise<DrainReport> {
+  const last = cluster.lastRequests.get(machine.id)
+  const isRecent = last !== undefined && performance.now() - last.at < KEEP_MS
+  return isRecent ? last.report : ask(cluster, machine, { action: 'keep', signed })
+}
+
+function ask(cluster: DrainCaller, { id }: Member, request: DrainRequest): Promise<DrainReport> {
+  const report = readReport(cluster, id, request)
+  cluster.lastRequests.set(id, { at: performance.now(), report })
+  return report
+}
+
+async function readReport(cluster: ClusterCaller, id: NodeId, request: DrainRequest): Promise<DrainReport> {
   for await (const item of await cluster.ask(id, DRAIN_CALL, request, AbortSignal.timeout(CALL_MS)))
     return DRAIN_CALL.item.parse(item)
   throw new Error('it does not answer')

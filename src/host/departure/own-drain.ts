@@ -31,8 +31,6 @@ export interface OwnDrainOptions {
   readonly log: WriteLog
 }
 
-/** How long the machine stays drained after the last request. */
-const LEASE_MS = 20_000
 /** How long a request waits for the drain to end. This keeps the caller within the RPC rate limit. */
 const ANSWER_MS = 2_000
 const CHECK_MS = 1_000
@@ -144,7 +142,7 @@ export class OwnDrain {
     this.#enforceLimits(departure, now)
 
     const plan = driver.plan()
-    if (plan !== null && staysDrained(plan, departure.member, now - departure.requestedAt < LEASE_MS)) return
+    if (plan !== null && staysDrained(plan, departure.member, now - departure.requestedAt)) return
     this.#departure = null
     clearInterval(departure.timer)
     departure.ending.abort(new Error('the drain was cancelled'))

@@ -30,7 +30,7 @@ async function departingAgent() {
   const steps: string[] = []
   const drained = Promise.withResolvers<boolean>()
   const kubernetes = { running: true, ready: true }
-  const cluster = { signedFor: [] as (typeof member)[], failure: null as Error | null }
+  const cluster = { signedFor: [] as (typeof member)[], failure: null as Error | null, calls: 0 }
   const own = new OwnDrain({
     self: agent.id,
     driver: {
@@ -61,12 +61,14 @@ async function departingAgent() {
   })
 
   const ask: AskPeer = async (_node, _call, request) => {
+    cluster.calls += 1
     if (cluster.failure !== null) throw cluster.failure
     const report = await own.answer(request as DrainRequest, server.id)
     return (async function* () {
       yield report
     })()
   }
+  const caller = { status: () => status, ask, lastRequests: new Map() }
   /** Sends one request, and advances the clock until it is answered. */
   async function remove(changes: Partial<PlannedDeparture> = {}): Promise<CommandAnswer> {
     const execute = async (): Promise<CommandAnswer> => {
@@ -74,7 +76,7 @@ async function departingAgent() {
       return yes('removed')
     }
     const departure = { machines: [member], busy: null, signed: null, veto: async () => null, execute }
-    const answer = drainFirst({ status: () => status, ask }, { ...departure, mode: 'wait', ...changes })
+    const answer = drainFirst(caller, { ...departure, mode: 'wait', ...changes })
     let isAnswered = false
     void answer.finally(() => {
       isAnswered = true
@@ -127,6 +129,17 @@ describe('the removal of a reachable machine', () => {
     expect(await remove({ veto: async () => refusal })).toBe(refusal)
     expect(await remove({ busy: refusal })).toBe(refusal)
     expect(steps).toEqual([])
+  })
+
+  it('leaves most of the RPC rate limit unused while it waits for the lock, and stays drained', async () => {
+    const { cluster, steps, remove, finishDrain } = await departingAgent()
+    await remove({ mode: 'poll' })
+    finishDrain()
+    cluster.calls = 0
+    const began = performance.now()
+    while (performance.now() - began < 60_000) await remove({ busy: no('not now', 'wait', true) })
+    expect(cluster.calls).toBeLessThan(30)
+    expect(steps).toEqual(['drain'])
   })
 
   it.each([
