@@ -12,15 +12,15 @@ export function addressProblems(state: NodeState, now: Millis): HostProblem[] {
   const address = plan?.settings.address
   if (plan === null || address === undefined || !isServer(plan, state.id)) return []
   const { facts } = state.address
-  return [
-    ...(facts?.problems ?? []),
-    ...(facts?.isLeased === true ? dhcpPoolWarning(state, address, now) : []),
-  ]
+  return [...(facts?.problems ?? []), ...(facts?.isLeased === true ? dhcpPoolNote(state, address, now) : [])]
 }
 
-/** Warns if the cluster's virtual IP lies between two DHCP-assigned addresses, and so probably in the DHCP pool. */
-function dhcpPoolWarning(state: NodeState, address: string, now: Millis): HostProblem[] {
-  // An IPv6 address converts to NaN, so it never causes a warning. That is intended: IPv6 addresses are not assigned
+/**
+ * Notes that the cluster's virtual IP lies between two DHCP-assigned addresses, and so probably in the DHCP pool. This
+ * is no warning, because the owner may have excluded the address from the pool.
+ */
+function dhcpPoolNote(state: NodeState, address: string, now: Millis): HostProblem[] {
+  // An IPv6 address converts to NaN, so it never causes a note. That is intended: IPv6 addresses are not assigned
   // sequentially, so the neighbouring addresses say nothing about the DHCP pool.
   const wanted = ipv4ToNumber(address)
   const given = presentRecords(state, now).flatMap(({ claim }) => claim.lanAddress ?? [])
@@ -31,7 +31,7 @@ function dhcpPoolWarning(state: NodeState, address: string, now: Millis): HostPr
   return [
     {
       code: 'address.dhcp',
-      severity: 'warning',
+      severity: 'info',
       message: `the shared address ${address} lies between ${low} and ${high}, which were leased by a DHCP server: that server may assign the shared address to another machine`,
       hint: 'exclude the address from the DHCP server’s range, or choose another one with `muster config set address IP`',
     },

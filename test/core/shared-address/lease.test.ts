@@ -278,7 +278,7 @@ describe('the shared address', () => {
     world.until(() => others().length > 0)
   })
 
-  it('is reported as a possible DHCP conflict (address.dhcp) if the address lies within the range of the machines’ own LAN addresses', async () => {
+  it('is noted, without a warning, as a possible DHCP conflict (address.dhcp) if the address lies within the range of the machines’ own LAN addresses', async () => {
     const problems = async (address: string) => {
       const world = await formed({
         count: 3,
@@ -286,9 +286,11 @@ describe('the shared address', () => {
         claim: (index) => ({ lanAddress: `192.168.0.${100 + 10 * index}` }),
       })
       world.pass(10_000)
-      return statusOf(world.actor(0).state, millis(world.now)).problems.map(({ code }) => code)
+      return statusOf(world.actor(0).state, millis(world.now)).problems.filter(
+        ({ code }) => code === 'address.dhcp',
+      )
     }
-    expect(await problems('192.168.0.115')).toContain('address.dhcp')
-    expect(await problems('192.168.0.10')).not.toContain('address.dhcp')
+    expect(await problems('192.168.0.115')).toMatchObject([{ severity: 'info' }])
+    expect(await problems('192.168.0.10')).toEqual([])
   })
 })
