@@ -135,6 +135,11 @@ export class K3osTool implements SlotTool {
     await runOrThrow(this.#shell, 'mount', ['-o', 'remount,rw', SYSTEM])
     for (const [component, version] of Object.entries({ kernel, k3s, k3os })) {
       if (version === null) continue
+      // k3os keeps VERSION.old when it installs a version for the second time, and then fails the third time.
+      const abandoned = await this.#link(`${component}/current`)
+      if (abandoned !== null && abandoned !== version)
+        await runOrThrow(this.#shell, 'rm', ['-rf', `${SYSTEM}/${component}/${abandoned}.old`])
+
       const current = `${SYSTEM}/${component}/current`
       await runOrThrow(this.#shell, 'ln', ['-sfn', version, `${current}.tmp`])
       await runOrThrow(this.#shell, 'mv', ['-T', `${current}.tmp`, current])

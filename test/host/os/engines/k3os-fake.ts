@@ -28,6 +28,7 @@ export class K3osFake extends FakeOs implements K3osMachine {
   readonly #links = new Map(
     Object.entries(RELEASES.v1 ?? {}).map(([name, version]) => [currentOf(name), version]),
   )
+  readonly #directories = new Set<string>()
   #isConnected = true
 
   constructor() {
@@ -46,6 +47,10 @@ export class K3osFake extends FakeOs implements K3osMachine {
       return { stderr: log.join('') }
     },
     readlink: ([path = '']) => (this.#links.has(path) ? `${this.#links.get(path)}\n` : failedWith('')),
+    rm: ([, path = '']) => {
+      this.#directories.delete(path)
+      return ''
+    },
     mount: () => '',
     sync: () => '',
     ln: ([, target = '', path = '']) => {
@@ -93,6 +98,11 @@ export class K3osFake extends FakeOs implements K3osMachine {
     if (before === version) return `level=info msg="skipping \\"${component}\\""\n`
     if (this.#links.has(`${current}.tmp`))
       return `level=error msg="symlink ${version} ${current}.tmp: file exists"\n`
+
+    // k3os renames an existing copy of the version, and never deletes it.
+    const directory = `${SYSTEM}/${component}/${version}`
+    if (this.#directories.has(`${directory}.old`)) return `level=error msg="rename ${directory}: file exists"\n`
+    this.#directories.add(this.#directories.has(directory) ? `${directory}.old` : directory)
     this.#links.set(`${SYSTEM}/${component}/previous`, before)
     this.#links.set(current, version)
     return ''
