@@ -30,7 +30,7 @@ const ENV = { PATH: '/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bi
 const NAMESPACES = ['--mount', '--net', '--uts', '--ipc', '--pid']
 const UNPRIVILEGED = ['setpriv', '--bounding-set=-sys_boot,-sys_time,-sys_module', '--inh-caps=-all']
 
-const OVERLAY = `
+export const OVERLAY = `
 mkdir -p "$LAB/upper" "$LAB/work"
 mount -t overlay -o "lowerdir=$LOWER,upperdir=$LAB/upper,workdir=$LAB/work" none "$ROOT"`
 
