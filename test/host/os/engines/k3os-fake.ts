@@ -101,7 +101,8 @@ export class K3osFake extends FakeOs implements K3osMachine {
 
     // k3os renames an existing copy of the version, and never deletes it.
     const directory = `${SYSTEM}/${component}/${version}`
-    if (this.#directories.has(`${directory}.old`)) return `level=error msg="rename ${directory}: file exists"\n`
+    if (this.#directories.has(`${directory}.old`))
+      return `level=error msg="rename ${directory}: file exists"\n`
     this.#directories.add(this.#directories.has(directory) ? `${directory}.old` : directory)
     this.#links.set(`${SYSTEM}/${component}/previous`, before)
     this.#links.set(current, version)
