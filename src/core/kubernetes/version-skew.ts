@@ -38,9 +38,12 @@ export function chooseVersion(own: string, last: LastVersion | null, context: Sk
   const conflict = conflictingServer(own, context)
 
   if (last?.isSubstitute === true) {
-    // Never return to an older minor version, which may be unable to read the substitute's data.
-    const isOwnUsable = oldest !== undefined && conflict === undefined && minorsAhead(own, last.version) >= 0
-    if (isOwnUsable) return { kind: 'own' }
+    // A member's datastore was written by the substitute, so its own binary must be a valid upgrade from that.
+    const mayLeaveSubstitute =
+      place === 'member'
+        ? mayFollow(own, last.version)
+        : oldest !== undefined && minorsAhead(own, last.version) >= 0
+    if (mayLeaveSubstitute && conflict === undefined) return { kind: 'own' }
     const keepsLast = place === 'member' || conflictingServer(last.version, context) === undefined
     return { kind: 'substitute', version: keepsLast ? last.version : (oldest ?? last.version) }
   }
@@ -65,12 +68,20 @@ function conflictingServer(version: string, { place, serverVersions }: SkewConte
       case 'agent':
         return ahead > 0 || ahead < -kubeletLagMax(version)
       case 'joining-server':
-        // An older server might not read the datastore, and the existing kubelets would be newer than its API.
-        return ahead > 1 || ahead < 0 || (ahead === 1 && etcdError(server, version) !== null)
+        return !mayFollow(version, server)
       default:
         return Math.abs(ahead) > 1
     }
   })
+}
+
+/**
+ * Whether a server with `version` may use a datastore that runs with `current`. An older server might not read it, and
+ * the existing kubelets would be newer than its API.
+ */
+function mayFollow(version: string, current: string): boolean {
+  const ahead = minorsAhead(version, current)
+  return ahead === 0 || (ahead === 1 && etcdError(current, version) === null)
 }
 
 /** Returns by how many minor versions `version` is newer than `other`, or 0 if one of them is not a release. */

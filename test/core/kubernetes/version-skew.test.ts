@@ -68,6 +68,22 @@ describe('a server in the datastore', () => {
     expect(choose('member', 35, [], ran(36, 'server', true))).toEqual(substitute(36))
   })
 
+  it('keeps its substitute after joining, if its own etcd cannot follow the substitute’s', () => {
+    const version = 'v1.36.1+k3s1'
+    const last = { version, role: 'server', isSubstitute: true } as const
+    const context = { place: 'member', serverVersions: [version] } as const
+    expect(chooseVersion(release(37), last, context)).toEqual({ kind: 'substitute', version })
+  })
+
+  it('does not skip a minor version when it leaves its substitute', () => {
+    expect(choose('member', 38, [37], ran(36, 'server', true))).toEqual(substitute(36))
+  })
+
+  it('leaves its substitute for the next minor version, also if no other server is ready', () => {
+    expect(choose('member', 37, [36], ran(36, 'server', true))).toEqual(OWN)
+    expect(choose('member', 37, [], ran(36, 'server', true))).toEqual(OWN)
+  })
+
   it('starts the next minor version, but refuses to skip one', () => {
     expect(choose('member', 37, [36], ran(36, 'server'))).toEqual(OWN)
     expect(choose('member', 38, [36], ran(36, 'server'))).toEqual({
