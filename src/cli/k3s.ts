@@ -88,7 +88,8 @@ async function upgrade(
     const edits: SettingEdit[] = [{ kind: 'set', key: 'distribution.version', value: first }]
     // Replace the files of a halted upgrade with the official release, which exists for every architecture.
     const isFromFiles = settings.k3s?.artefacts.every(({ url }) => url === null) === true
-    if (kind === 'k3s' && isHalted && isFromFiles && first === settings.k3s?.version)
+    const isPending = status.nodes.some(({ distributionVersion = first }) => distributionVersion !== first)
+    if (kind === 'k3s' && isHalted && isFromFiles && isPending && first === settings.k3s?.version)
       edits.push({ kind: 'unset', key: 'distribution.download' })
     const release = await downloadsOfRelease(settings, edits, context)
     if (release.note !== null && kind === 'k0s')

@@ -119,12 +119,16 @@ describe('the Kubernetes upgrade command (`muster k3s upgrade` or `muster k0s up
 
   describe('while the rollout of the same version is halted', () => {
     const version = 'v1.36.3+k3s1'
-    function halt(artefacts: KubernetesSettings['artefacts']): void {
+    const FILES = [{ arch: 'amd64', url: null, sha256: 'ab'.repeat(32) }] as const
+
+    function halt(artefacts: KubernetesSettings['artefacts'], distributionVersion = 'v1.35.8+k3s1'): void {
       const rollout: StatusRollout = {
         ...{ kind: 'distribution', state: 'halted', number: 1, reason: 'pi has no binary' },
         ...{ target: version, isBack: false, nodes: [] },
       }
-      lab().daemon.current = { ...readyStatus(), rollout }
+      const status = readyStatus()
+      const nodes = status.nodes.map((node) => ({ ...node, distributionVersion }))
+      lab().daemon.current = { ...status, nodes, rollout }
       const k3s = { ...plainKubernetes(), version, artefacts }
       lab().daemon.planSettings = { index: 4, settings: { ...settings, k3s } }
     }
@@ -135,8 +139,14 @@ describe('the Kubernetes upgrade command (`muster k3s upgrade` or `muster k0s up
       expect([code, stderr]).toEqual([1, expect.stringContaining('is halted: pi has no binary')])
     })
 
+    it('keeps the files if all machines run that version, and another setting caused the halt', async () => {
+      halt([...FILES], version)
+      const { code } = await muster('k3s', 'upgrade', version, '--yes')
+      expect([code, lab().daemon.orders]).toEqual([1, []])
+    })
+
     it('switches from the files to the official release', async () => {
-      halt([{ arch: 'amd64', url: null, sha256: 'ab'.repeat(32) }])
+      halt([...FILES])
       expect((await muster('k3s', 'upgrade', version, '--yes')).code).toBe(0)
       expect(lab().daemon.orders[0]?.command).toMatchObject({ settings: { k3s: { version, artefacts: [] } } })
     })
