@@ -155,6 +155,7 @@ function read(inputs: ConfigInputs, needsToken: boolean): NodeConfig | WithoutTo
     token,
     errors,
     bootstrapErrors,
+    mayBeMember,
     warnings,
     advice,
     localManifests,

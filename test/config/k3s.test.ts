@@ -298,7 +298,7 @@ describe('validation of the configured k3s arguments', () => {
     expect(settings.cluster.k3s?.server.args).toEqual(['--with-node-id'])
   })
 
-  it('rejects a label that stops the kubelet, but an existing member with that label still starts', () => {
+  it('rejects a label that stops the kubelet, but the daemon starts, because it may join a working cluster', () => {
     const line = 'agent: {args: ["--node-label=node-role.kubernetes.io/worker=true"]}'
     const error = errorAt(
       '4 muster.distribution.agent.args.0',
@@ -306,7 +306,7 @@ describe('validation of the configured k3s arguments', () => {
       'node-role.kubernetes.io/worker',
     )
     expect(errorsIn(line)).toEqual([error])
-    expect(read([write(line)], { mayBeMember: true }).newcomerErrors.map(short)).toEqual([error])
+    expect(read([write(line)], { mayBeMember: true }).newcomerErrors).toEqual([])
   })
 
   it('lets the owner remove one of two arguments that stop the kubelet', () => {

@@ -62,16 +62,22 @@ export function startErrors(
     const message = `--${conflict.name} cannot be set here: ${conflict.why}`
     errors.push({ ...place, message, hint: 'remove it' })
   }
-  for (const { index, message, hint } of refusedKubeletArguments(kind, args)) {
-    // A template may be checked before it is rendered. Its placeholders get the warning `config.template`.
-    if (!message.includes('{{')) errors.push({ ...places.argument(index), message, hint })
-  }
   const variable = reservedVariable(kind, env)
   if (variable !== null) {
     const message = `cannot be set here: ${variable.why}`
     errors.push({ ...places.variable(variable.name), message, hint: 'remove it' })
   }
   return errors
+}
+
+export function kubeletErrors(
+  kind: KubernetesKind,
+  args: readonly string[],
+  places: ArgumentLocations,
+): ConfigIssue[] {
+  // A template may be checked before it is rendered. Its placeholders get the warning `config.template`.
+  const refused = refusedKubeletArguments(kind, args).filter(({ message }) => !message.includes('{{'))
+  return refused.map(({ index, message, hint }) => ({ ...places.argument(index), message, hint }))
 }
 
 export function secretWarnings(

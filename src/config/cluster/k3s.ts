@@ -16,7 +16,13 @@ import { type ConfigIssue, type ConfigLocation, keyText, NOWHERE, shown } from '
 import type { KairosArguments } from '../kairos/types.ts'
 import { listenError } from '../local/addresses.ts'
 import { fileNameOf, readChecksum } from '../reading/checksums.ts'
-import { type ArgumentLocations, flagValue, secretWarnings, startErrors } from './argument-checks.ts'
+import {
+  type ArgumentLocations,
+  flagValue,
+  kubeletErrors,
+  secretWarnings,
+  startErrors,
+} from './argument-checks.ts'
 import { DISTRIBUTION_DEFAULTS } from './distribution.ts'
 import { type KubernetesInputs, readManifests } from './manifests.ts'
 import { KUBERNETES_RANGES, overlaps } from './mesh-range.ts'
@@ -75,7 +81,7 @@ function ingressWarnings(listen: readonly string[], { args }: K3sArguments): Hos
 }
 
 export function checkArguments(
-  { muster, kairos, bootstrapErrors, warnings }: KubernetesInputs,
+  { muster, kairos, bootstrapErrors, warnings, mayBeMember }: KubernetesInputs,
   kind: KubernetesKind,
   { server, agent }: KubernetesSettings,
 ): void {
@@ -95,6 +101,8 @@ export function checkArguments(
   ] as const
   for (const [given, where] of roles) {
     bootstrapErrors.push(...startErrors(kind, given, where))
+    // A new machine must still join from an image with such an argument, which the cluster has removed or does not use.
+    if (mayBeMember !== true) bootstrapErrors.push(...kubeletErrors(kind, given.args, where))
     warnings.push(...secretWarnings(kind, given, where))
   }
 }

@@ -250,6 +250,8 @@ export interface KubernetesInputs extends SectionInputs {
    * it uses the settings stored in the cluster.
    */
   readonly bootstrapErrors: ConfigIssue[]
+  /** Whether the files are read for a machine that may already be a member, as the daemon does. */
+  readonly mayBeMember?: boolean
   /**
    * Collects warnings that only the CLI shows, when a user checks or applies a configuration file. The daemon omits
    * them, so that they do not appear in `muster status` permanently.
