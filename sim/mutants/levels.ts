@@ -41,8 +41,8 @@ export const levelMutants: readonly Mutant[] = [
     seedKind: 'mixed',
     name: 'level: the genesis contains fields of a newer format level',
     file: 'bootstrap/proposal.ts',
-    from: 'settingsAt(FIRST_LEVEL, state.settings.cluster)',
-    to: 'state.settings.cluster',
+    from: 'settingsAt(FIRST_LEVEL, cluster)',
+    to: 'cluster',
   },
   {
     seedKind: 'mixed',
