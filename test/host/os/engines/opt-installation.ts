@@ -2,6 +2,7 @@
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { beforeEach, describe, expect, it, onTestFinished } from 'vitest'
+import { writeRolloutStep } from '../../../../src/host/os/rollout-step/record-file.ts'
 import { stagedImageError } from '../../../../src/host/os/rollout-step/staged-image-check.ts'
 import type { Shell } from '../../../../src/host/os/shell.ts'
 import { putFile } from '../../../directories.ts'
@@ -58,6 +59,8 @@ export function optInstallationTests(start: () => Promise<RealSystem>): void {
     async function stageAndArm(version: Version): Promise<void> {
       await stageOn(os, os.target(version))
       await (await os.engine()).arm({ attempt: 1, digest: os.target(version).digest })
+      const state = { kind: 'down', attempt: 1, bootId: null, undoes: null } as const
+      await writeRolloutStep(os.machine.directory, { state, image: null, isEmpty: true, retried: null })
     }
 
     it('starts again after a reboot and after an upgrade', async () => {
