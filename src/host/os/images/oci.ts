@@ -8,6 +8,7 @@ const blobDigestSchema = z.string().regex(/^sha256:[0-9a-f]{64}$/)
 
 const descriptorSchema = z.object({
   mediaType: z.string().max(256).optional(),
+  artifactType: z.string().max(256).optional().catch(undefined),
   digest: blobDigestSchema,
   size: z.number().int().min(0),
   platform: z
@@ -15,6 +16,7 @@ const descriptorSchema = z.object({
       architecture: z.string().max(64),
       os: z.string().max(64),
       variant: z.string().max(64).optional(),
+      'os.features': z.array(z.string()).optional().catch(undefined),
     })
     .optional(),
   annotations: z.record(z.string(), z.string()).optional(),
@@ -81,6 +83,17 @@ export function platformArchitecture(arch: string = process.arch): string {
 
 /** These annotations mark an index entry that belongs to another entry: its attestation, or its zstd-compressed copy. */
 const COMPANIONS = ['io.containerd.manifest.subject', 'io.github.containers.compression.zstd']
+/** Some tools give a container image the media type of its configuration as the artifact type. */
+const IMAGE_TYPES = [
+  'application/vnd.oci.image.config.v1+json',
+  'application/vnd.docker.container.image.v1+json',
+]
+
+/** Returns false for the entries that accompany an image, such as an SBOM or a copy for a special snapshotter. */
+function isPlainImage({ artifactType, platform, annotations = {} }: OciDescriptor): boolean {
+  if (artifactType !== undefined && !IMAGE_TYPES.includes(artifactType)) return false
+  return !platform?.['os.features']?.length && !COMPANIONS.some((name) => name in annotations)
+}
 
 /**
  * Selects the manifest for a CPU architecture from an OCI image index, and throws if different images could be meant.
@@ -95,7 +108,7 @@ export function chooseManifest(
     ({ platform }) =>
       platform === undefined || (platform.os === 'linux' && platform.architecture === architecture),
   )
-  const images = fitting.filter(({ annotations = {} }) => !COMPANIONS.some((name) => name in annotations))
+  const images = fitting.filter(isPlainImage)
   const chosen = images[0] ?? fitting.find(({ platform }) => platform !== undefined)
   if (chosen !== undefined) {
     // One image may have a manifest for each CPU variant, such as amd64 and amd64/v3.

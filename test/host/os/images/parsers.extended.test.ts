@@ -163,6 +163,10 @@ describe('parsing OCI documents', () => {
 
   it.each([
     ['both name their platform', [first, { ...second, platform: amd64 }]],
+    [
+      'both name the type of an image',
+      [first, { ...second, artifactType: 'application/vnd.oci.image.config.v1+json' }],
+    ],
     ['only the first names its platform', [first, second]],
     ['only the second names its platform', [second, first]],
   ])('refuses two versions of an image if %s', (_, manifests) => {
@@ -173,8 +177,13 @@ describe('parsing OCI documents', () => {
     ['a build for a newer CPU', { platform: { ...amd64, variant: 'v3' } }],
     ['its zstd copy', { platform: amd64, annotations: { 'io.github.containers.compression.zstd': 'true' } }],
     ['its attestation', { annotations: { 'io.containerd.manifest.subject': first.digest } }],
+    ['an SBOM', { artifactType: 'application/spdx+json' }],
+    ['its Nydus copy', { platform: { ...amd64, 'os.features': ['nydus.remoteimage.v1'] } }],
+    ['its SOCI index', { platform: amd64, artifactType: 'application/vnd.amazon.soci.index.v2+json' }],
   ])('accepts an image that is listed with %s', (_, companion) => {
-    expect(chooseManifest([first, { ...second, ...companion }], 'it', 'amd64')).toEqual(first)
+    const manifests = [first, { ...second, ...companion }]
+    const index = parseDocument(Buffer.from(JSON.stringify({ schemaVersion: 2, manifests })), 'it')
+    expect(chooseManifest(index.kind === 'index' ? index.manifests : [], 'it', 'amd64')).toEqual(first)
   })
 })
 
