@@ -290,9 +290,13 @@ export class RolloutChecks {
   async #measure(run: Run, image: string | null, workloads: Baseline['workloads'] | null): Promise<Outcomes> {
     const machine = this.#machine
     const system = comparePrerequisites(this.#baselineOf(run)?.prerequisites, await machine.prerequisites())
-    const withoutPods = (reason: string): Outcomes => ({ ...mapChecks(() => skipped(reason)), system })
-    if (image === null) return withoutPods('no built-in containerd')
-    if (!machine.canSurvey()) return withoutPods('all servers run muster 0.3.0 or older')
+    // Without the checks of pods, only a new image is checked, because the machine may have no Node to annotate.
+    const withoutPods = async (reason: string): Promise<Outcomes> => {
+      const isChecked = run.order.isTrial && !(system.state === 'failed' && (await this.#skipsSystemCheck()))
+      return { ...mapChecks(() => skipped(reason)), ...(isChecked && { system }) }
+    }
+    if (image === null) return await withoutPods('no built-in containerd')
+    if (!machine.canSurvey()) return await withoutPods('all servers run muster 0.3.0 or older')
 
     // Delete the test pod as soon as no check needs it, because it counts towards the Node's pod limit.
     const isRequired = (check: Check): boolean =>
@@ -300,7 +304,7 @@ export class RolloutChecks {
     const needsPod = POD_CHECKS.some((check) => isRequired(check) && !run.passed.has(check))
     this.#mayHavePod = true
     const survey = await machine.survey(needsPod ? { id: run.podId, image } : null)
-    if (survey === null) return withoutPods('the machine has no Node')
+    if (survey === null) return await withoutPods('the machine has no Node')
     const running = await machine.runningContainers()
     run.pods = survey.pods.map((pod) => withoutStaleStatus(pod, running))
     const [awaited] = awaitedPods(workloads, run.pods)
@@ -332,6 +336,13 @@ export class RolloutChecks {
       // The machine cannot run this check. If the check passed before, the change may have broken what it needs.
       return outcomeBefore(this.#baselineOf(run), check).state === 'passed' ? failed(reason) : skipped(reason)
     })
+  }
+
+  async #skipsSystemCheck(): Promise<boolean> {
+    if (!this.#machine.hasKubernetes()) return false
+    // Ignore an error, which a lost network would cause, so that the failed check is reported instead.
+    const survey = await this.#machine.survey(null).catch(() => null)
+    return isWaived(survey?.skipAnnotation ?? '', 'system')
   }
 
   async #checkPod(

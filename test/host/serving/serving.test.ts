@@ -355,6 +355,19 @@ test.each([
   expect((await round())?.failure).toBeNull()
 })
 
+test.each([
+  ['a new image, if its Node skips the check', { isTrial: true }, { skipAnnotation: 'system' }],
+  ['a command, which it cannot check with pods', { isTrial: false }, {}],
+])('a machine with its own container runtime may lose its gateway by %s', async (_, order, survey) => {
+  const before = start({ ...order, phase: 'before' }, survey)
+  Object.assign(before.machine, { sandboxImage: () => null, prerequisites: async () => ({ gateway: true }) })
+  await before.round()
+
+  const { machine, round } = start(order, survey, before.machine.saveBaseline.mock.lastCall?.[0])
+  machine.sandboxImage = () => null
+  expect((await round())?.failure).toBeNull()
+})
+
 test('a machine without Kubernetes accepts an upgrade from 0.8.0, which saved no baseline', async () => {
   const { machine, round } = start({}, {})
   Object.assign(machine, WITHOUT_KUBERNETES)
