@@ -112,6 +112,7 @@ beforeEach(async () => {
   member.daemon.image = (wanted) =>
     offeredImage(slots.offer(wanted, new AbortController().signal), wanted.source, content)
   member.daemon.imageWarnings = (offered) => slots.warnings(offered)
+  member.daemon.checkImageSize = (image) => withRefusal(slots.checkSize(image).then(() => ({})))
   member.daemon.uploads = {
     upload: (wanted) => uploadedBytes(slots.beginUpload(wanted, async () => false)),
     async uploadPiece({ body, ...piece }) {
@@ -190,7 +191,7 @@ describe('upgrading a remote cluster from a local file', () => {
     expect(stderr.text).toMatch(/building the image.*\nchecking the image\n/s)
   })
 
-  it('refuses an image that is larger than a slot before the upload, and an archive after its conversion', async () => {
+  async function restartWithSmallSlots(): Promise<void> {
     const state = join(work, 'run/initramfs/cos-state')
     mkdirSync(state, { recursive: true })
     execFileSync('mount', ['-t', 'tmpfs', '-o', 'size=32M', 'state', state])
@@ -199,6 +200,25 @@ describe('upgrading a remote cluster from a local file', () => {
     written('proc/sys/kernel/random/boot_id', 'boot')
     await stopDaemon()
     await startDaemon('kairos')
+  }
+
+  it('does not compare the image for another architecture with this machine’s slots', async () => {
+    await restartWithSmallSlots()
+    const other = process.arch === 'arm64' ? 'amd64' : 'arm64'
+    // The test image has a kernel for this machine, so the check of its content is left out.
+    member.daemon.image = async () => ({
+      ok: true,
+      version: null,
+      images: [{ digest: sumOf(system), size: system.length, arch: other, source: null, signature: null }],
+    })
+
+    const { code, stderr } = await upgrade(`${other}=${at('shop-12.img')}`, '--yes')
+    expect(code, stderr).toBe(0)
+    expect(await content.find(sumOf(system))).not.toBeNull()
+  })
+
+  it('refuses an image that is larger than a slot before the upload, and an archive after its conversion', async () => {
+    await restartWithSmallSlots()
     const refusal = { code: 1, stderr: expect.stringMatching(/has \d+ MiB, but a slot holds only \d+ MiB/) }
 
     expect(await upgrade(at('shop-12.img'), '--yes')).toMatchObject(refusal)

@@ -64,7 +64,8 @@ async function uploadImage(
   options: StartOptions,
   context: Context,
 ): Promise<OsRelease> {
-  const sent = await sendFile(file, wanted.signature !== null, client, context, measured)
+  const traits = { isSigned: wanted.signature !== null, arch: wanted.architectures[0] ?? null }
+  const sent = await sendFile(file, traits, client, context, measured)
   context.printNote(
     file.form === 'container' ? 'building the image, which can take several minutes' : 'checking the image',
   )

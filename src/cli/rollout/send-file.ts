@@ -8,7 +8,7 @@ import { DaemonApiError } from '../../host/api/errors.ts'
 import { inMebibytes } from '../../host/base/files/free-space.ts'
 import { UPLOAD_PIECE_BYTES } from '../../host/os/sources/upload-requests.ts'
 import { type ImageFile, measure, piecesOf } from '../../tools/disk-images/image-file.ts'
-import { pollDaemon, tooOldError } from '../framework/ask-daemon.ts'
+import { askDaemon, pollDaemon, tooOldError } from '../framework/ask-daemon.ts'
 import type { Context } from '../framework/context.ts'
 import { CliError } from '../framework/errors.ts'
 import { isDaemonAway } from '../status/daemon-away.ts'
@@ -25,7 +25,7 @@ const RETRY_MS = 2_000
  */
 export async function sendFile(
   file: ImageFile,
-  isSigned: boolean,
+  { isSigned, arch = null }: { readonly isSigned: boolean; readonly arch?: string | null },
   client: DaemonClient,
   context: Context,
   measured?: Awaited<ReturnType<typeof measure>>,
@@ -36,6 +36,13 @@ export async function sendFile(
       : `reading ${file.name}`,
   )
   const { sha256, size } = measured ?? (await measure(file))
+  if (file.form === 'file-system') {
+    // This check only saves the upload. Without an answer, the daemon checks the size afterwards.
+    const reply = await askDaemon(() => client.checkImageSize({ digest: sha256, size, arch }))
+    if (reply.kind === 'answered' && !reply.value.ok)
+      throw new CliError('MUSTER_E_REFUSED', `${file.name}: ${reply.value.message}`, reply.value.hint)
+  }
+
   const wanted = { sha256, size, form: file.form, isSigned }
   let bytes = arrived(await client.upload(wanted), file)
   if (bytes === wanted.size) context.printNote('skipping the upload: the cluster has this file already')

@@ -115,6 +115,7 @@ const handlersOver = (view: DaemonParts) =>
         ? errorResponse(403, FILES_OF_MACHINE)
         : view.image(wanted, signal),
     imageProgress: async ({ source }) => ({ step: await view.imageProgress(source) }),
+    checkImageSize: (image) => view.checkImageSize(image),
     imageWarnings: async (target) => ({ warnings: await view.imageWarnings(target) }),
     recover: ({ era, operator }) => view.recover(era, operator),
     cancelGuardedCommand({ attempt }) {

@@ -147,6 +147,14 @@ export const ROUTES = {
     request: z.strictObject({ source: boundedText(1_024) }),
     answer: z.object({ step: z.string().nullable() }),
   }),
+  /** Checks before an upload that a file system image fits in this machine's slots. `image` repeats the check. */
+  checkImageSize: post('/v1/images/size', 'prepare', {
+    request: z.object({ digest: boundedText(64), size: z.number().int(), arch: boundedText(32).nullable() }),
+    answer: z.discriminatedUnion('ok', [
+      z.object({ ok: z.literal(true) }),
+      z.object({ ok: z.literal(false), message: z.string(), hint: z.string() }),
+    ]),
+  }),
   /** Lists what is wrong with prepared OS images, and what this machine would lose by upgrading to them. */
   imageWarnings: post('/v1/images/warnings', 'prepare', {
     request: osReleaseSchema,

@@ -29,6 +29,9 @@ export interface DaemonParts {
   traffic(): Promise<Readonly<AnswerOf<'traffic'>>>
   image(wanted: ImageRequest, signal: AbortSignal): Promise<ImageAnswer>
   imageProgress(source: string): Promise<string | null>
+  checkImageSize(
+    image: Pick<OsRelease['images'][number], 'digest' | 'size' | 'arch'>,
+  ): Promise<AnswerOf<'checkImageSize'>>
   imageWarnings(target: OsRelease): Promise<readonly string[]>
   health(): Promise<ClusterHealth>
   /** Submits a cluster command. Resolves within a bounded time, once the command is committed or has failed. */

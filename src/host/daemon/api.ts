@@ -98,6 +98,7 @@ export function viewOf(base: DaemonContext, parts: Parts, ask: AskPeer): DaemonV
     image: async (wanted, signal) =>
       offeredImage((await parts.slots).offer(wanted, signal), wanted.source, content),
     imageProgress: async (source) => (await parts.slots).progressOf(source),
+    checkImageSize: async (image) => withRefusal((await parts.slots).checkSize(image).then(() => ({}))),
     imageWarnings: async (offered) => (await parts.slots).warnings(offered),
     upload: async (wanted) => {
       const isOnPeer = () => isOnAnotherMember(wanted.sha256, driver.status(), ask)

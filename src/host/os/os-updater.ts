@@ -74,6 +74,8 @@ export interface OsUpdaterOptions {
   readonly log: WriteLog
 }
 
+type SizedImage = Pick<ImageOffer['images'][number], 'digest' | 'size' | 'arch'>
+
 export interface OsUpdater {
   /** Requests the next action of an OS upgrade on this machine. The action waits until the slot status can be read. */
   apply(order: OsOrder): void
@@ -81,6 +83,8 @@ export interface OsUpdater {
   /** Describes the current step of the conversion of this source, or returns null if it is not being converted. */
   progressOf(source: string): string | null
   warnings(offered: ImageOffer): Promise<string[]>
+  /** Throws if the image is for this machine's architecture, and is larger than its slots. */
+  checkSize(image: SizedImage): Promise<void>
   conversions(): readonly Conversion[]
   /** Starts or resumes a file upload. Like `addToUpload`, returns the number of bytes received so far. */
   beginUpload(wanted: UploadRequest, isOnPeer: () => Promise<boolean>): Promise<number>
@@ -180,6 +184,11 @@ export async function startOsUpdater(options: OsUpdaterOptions): Promise<OsUpdat
     }
     return [...new Set(found)]
   }
+  const checkSize = async ({ digest, size, arch }: SizedImage): Promise<void> => {
+    await detected.promise
+    const isForThisMachine = arch === null || arch === platformArchitecture()
+    if (isForThisMachine && size !== null) await engine?.checkSize?.(digest, size)
+  }
   const progress = new Map<string, string>()
   const offers = new SerialQueue()
   const offer = async (wanted: OfferRequest, signal: AbortSignal): Promise<ImageOffer> => {
@@ -203,10 +212,9 @@ export async function startOsUpdater(options: OsUpdaterOptions): Promise<OsUpdat
       keys: keysOf(os),
       ...(BY_COMMIT.has(kind) ? { pin: (ref) => pinBranch(shell, ref) } : {}),
     })
-    for (const [index, { digest, size, arch }] of offered.images.entries()) {
-      const isForThisMachine = arch === null || arch === platformArchitecture()
-      if (isForThisMachine && size !== null) await engine?.checkSize?.(digest, size)
-      configs.set(digest, read[index])
+    for (const [index, image] of offered.images.entries()) {
+      await checkSize(image)
+      configs.set(image.digest, read[index])
     }
     await kept.offer(offered.images.map(({ digest }) => digest))
     log('info', 'slots.offered', { source: wanted.source, images: offered.images.length })
@@ -215,6 +223,7 @@ export async function startOsUpdater(options: OsUpdaterOptions): Promise<OsUpdat
   }
   return {
     warnings,
+    checkSize,
     apply: (order) => {
       ordered = order
       slots?.apply(order)
@@ -234,7 +243,6 @@ export async function startOsUpdater(options: OsUpdaterOptions): Promise<OsUpdat
         await detected.promise
         if (slotError !== null) throw slotError
         validateUpload(wanted, { kind, keys: keysOf(os) })
-        if (wanted.form === 'file-system') await engine?.checkSize?.(wanted.sha256, wanted.size)
       }
       log('info', 'slots.upload', { sha256: wanted.sha256, size: wanted.size })
       return await (await uploads()).begin(wanted, isOnPeer)

@@ -354,6 +354,7 @@ export class FakeDaemon implements DaemonView {
   })
 
   imageProgress: DaemonView['imageProgress'] = async () => null
+  checkImageSize: DaemonView['checkImageSize'] = async () => ({ ok: true })
   imageWarnings: DaemonView['imageWarnings'] = async () => []
   pastUpgrades: DaemonView['pastUpgrades'] = () => ({ underWay: null, failed: [] })
 

@@ -109,7 +109,7 @@ export async function bringImages(
   for (const { file, archive } of given) {
     // Do a dry run first, so that a rejection comes before an upload of several gigabytes.
     await confirmAndSend({ ...change(app, archive), dryRun: true }, null, options, context)
-    await sendFile(file, false, client, context, archive)
+    await sendFile(file, { isSigned: false }, client, context, archive)
     await confirmAndSend(change(app, archive), null, options, context)
   }
   for (const archive of reinstated) {
