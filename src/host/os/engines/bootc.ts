@@ -11,6 +11,7 @@ import { runOrThrow, type Shell, STAGE_MS } from '../shell.ts'
 import { type EngineTraits, NO_TRAITS, SlotError, type StageTarget } from '../slot-engine.ts'
 import { withLayout } from './oci-layout.ts'
 import { deploymentOf } from './ostree.ts'
+import { refusePendingChange, selectingNextBoot } from './pending-change.ts'
 import { deploymentFailure, GREENBOOT } from './rpm-ostree.ts'
 import type { ArmedSlot, FallbackCause, SlotTool, ToolFacts } from './tool.ts'
 import { parseToolOutput } from './tool-output.ts'
@@ -67,7 +68,7 @@ export class BootcTool implements SlotTool {
   }
 
   prefetch(): Promise<void> {
-    return rejectAutoRebooters(this.#shell)
+    return this.#requireUndisturbed()
   }
 
   async stage(target: StageTarget): Promise<string | null> {
@@ -79,9 +80,12 @@ export class BootcTool implements SlotTool {
         'for example: REGISTRY/NAME@DIGEST',
       )
     }
-    await rejectAutoRebooters(this.#shell)
-    if (ref !== null) await this.#switch(ref)
-    else await withLayout(this.#shell, target, (layout) => this.#switch('--transport', 'oci', layout))
+    await this.#requireUndisturbed()
+    await selectingNextBoot(this.#shell, this, () =>
+      ref === null
+        ? withLayout(this.#shell, target, (layout) => this.#switch('--transport', 'oci', layout))
+        : this.#switch(ref),
+    )
     const { booted, next } = await this.facts()
     return next.slot === booted ? null : next.slot
   }
@@ -114,13 +118,25 @@ export class BootcTool implements SlotTool {
     // first, a swap would select the wrong deployment, so only the staged image is discarded.
     const isOrderRight = (rollbackQueued === true) === (booted !== from)
     if (!isOrderRight) await runOrThrow(this.#shell, 'bootc', ['rollback'])
-    else if (staged !== null) await this.#dropStaged()
+    else if (staged !== null) {
+      const [program, ...args] = await this.#discardCommand()
+      await runOrThrow(this.#shell, program, args)
+    }
   }
 
-  async #dropStaged(): Promise<void> {
-    if ((await this.#shell.read(OSTREE_BOOTED)) === null)
-      await runOrThrow(this.#shell, 'rm', ['-f', COMPOSEFS_STAGED])
-    else await runOrThrow(this.#shell, 'ostree', ['admin', 'undeploy', '0'])
+  /** Throws if another program would reboot the machine, or has staged an image that `bootc switch` would discard. */
+  async #requireUndisturbed(): Promise<void> {
+    await rejectAutoRebooters(this.#shell)
+    const { staged } = await this.#status()
+    const slot = digestOf(staged)
+    if (slot === null || staged?.downloadOnly === true) return
+    const discardCommand = (await this.#discardCommand()).join(' ')
+    await refusePendingChange(this.#shell, { slot, noun: 'image', discardCommand })
+  }
+
+  async #discardCommand(): Promise<[string, ...string[]]> {
+    const isComposefs = (await this.#shell.read(OSTREE_BOOTED)) === null
+    return isComposefs ? ['rm', '-f', COMPOSEFS_STAGED] : ['ostree', 'admin', 'undeploy', '0']
   }
 
   async #switch(...image: readonly string[]): Promise<void> {

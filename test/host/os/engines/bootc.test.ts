@@ -52,3 +52,27 @@ describe.each(['ostree', 'composefs'] as const)(
     })
   },
 )
+
+it.each([
+  ['ostree', 'ostree admin undeploy 0'],
+  ['composefs', 'rm -f /run/composefs/staged-deployment'],
+] as const)(
+  'an upgrade of bootc with %s storage is refused while the owner’s image waits for a reboot, and works after `%s`',
+  async (storage, discardCommand) => {
+    const machine = new BootcFake(storage)
+    onTestFinished(() => machine.remove())
+    await machine.shell.run('bootc', ['switch', 'quay.io/os:v3'])
+    const engine = await machine.engine()
+    const owners = (await engine.status()).next
+    await expect(engine.stage(machine.target('v2'))).rejects.toMatchObject({
+      code: 'MUSTER_E_SLOT_LATER',
+      hint: expect.stringContaining(discardCommand),
+    })
+    expect((await engine.status()).next).toEqual(owners)
+
+    const [program = '', ...args] = discardCommand.split(' ')
+    await machine.shell.run(program, args)
+    await engine.stage(machine.target('v2'))
+    expect(await machine.boot()).toBe('v2')
+  },
+)
