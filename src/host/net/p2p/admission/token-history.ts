@@ -16,6 +16,8 @@ export class TokenHistory {
   readonly #networkId: Digest
   readonly #directory: string
   readonly #former: readonly NetworkKey[]
+  /** The keys of the rotations since the daemon started, oldest first. */
+  readonly #renewed: NetworkKey[] = []
   /** The latest token rotation, or null if there was none. `token` is null if this machine has not received it. */
   #rotated: { readonly generation: number; readonly token: Token | null } | null = null
   #network: KeyedNetwork | null = null
@@ -70,8 +72,9 @@ export class TokenHistory {
     const { token } = this.#rotated
     if (token === null) return this.#network?.markTokenOutdated()
     const { psk, mdnsTag } = keyOf(token)
+    this.#renewed.push({ psk, mdnsTag })
     // Ignore a failure to save the network keys. A disk problem is reported when the node's state file is saved.
-    void saveFormerKeys(this.#directory, [...this.#former, { psk, mdnsTag }]).catch(() => undefined)
+    void saveFormerKeys(this.#directory, [...this.#former, ...this.#renewed]).catch(() => undefined)
     await this.#network?.renew(psk, mdnsTag)
   }
 }

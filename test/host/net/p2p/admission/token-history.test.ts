@@ -5,7 +5,7 @@ import { deriveKeys, encodeToken, makeToken, rotatedToken } from '../../../../..
 import { readFormerKeys } from '../../../../../src/host/net/p2p/admission/former-keys.ts'
 import { FORMER_TOKEN } from '../../../../../src/host/net/p2p/admission/former-token.ts'
 import { TokenHistory } from '../../../../../src/host/net/p2p/admission/token-history.ts'
-import { useEmptyDirectory } from '../../../../directories.ts'
+import { testDirectory, useEmptyDirectory } from '../../../../directories.ts'
 import { eventually } from '../../../../eventually.ts'
 
 const genesis = digest('a'.repeat(64))
@@ -56,4 +56,17 @@ it('the p2p network derives its keys from the new network token if the token was
   const token = new TokenHistory(first, networkId, directory)
   token.rotate({ generation: 1, genesis, secret: new Secret(secret) })
   expect(token.keys().mdnsTag).toBe(deriveKeys(second).mdnsTag)
+})
+
+it('a daemon that sees several token rotations stores the key of each, for members that missed more than one', async () => {
+  // Another test's unfinished write would disturb the shared directory.
+  const own = testDirectory()
+  const token = new TokenHistory(first, networkId, own)
+  const tags = [deriveKeys(first).mdnsTag]
+  for (const generation of [1, 2, 3]) {
+    token.rotate({ generation, genesis, secret: new Secret(new Uint8Array(32).fill(10 + generation)) })
+    tags.push(deriveKeys(token.known()).mdnsTag)
+    await eventually(() => expect(readFormerKeys(own).at(-1)?.mdnsTag).toBe(tags.at(-1)))
+  }
+  expect(readFormerKeys(own).map((key) => key.mdnsTag)).toEqual(tags)
 })
