@@ -133,7 +133,7 @@ export function kubernetesChangeError(
   if (tooFew !== null && !acceptDowntime && !sameKubernetes(settings, current))
     return `${tooFew}: accept the downtime with --accept-downtime, or add servers first`
   const rollout = isSettingsDeferred(plan) ? null : settingsUnderWay(plan)
-  if (rollout?.rotates === true && !sameKubernetes(settings, current))
+  if (isRotatingServers(plan) && !sameKubernetes(settings, current))
     return 'the secrets are being rotated: let that finish first'
   if (rollout !== null && isNewestInUse(plan) && olderLayers(plan, rollout) >= LEFT_MAX) {
     return `${LEFT_MAX} rollouts are already unfinished: let one finish, or remove the nodes that hold it up`
@@ -141,14 +141,25 @@ export function kubernetesChangeError(
   return settings.version === null ? null : versionError(plan, settings.version)
 }
 
+/**
+ * Whether a token rotation rules out new settings. Once it has been deferred, every server has the new secret, and a
+ * returning agent may need a correction of the settings that it missed.
+ */
+const isRotatingServers = (plan: Plan): boolean =>
+  settingsUnderWay(plan)?.rotates === true && plan.rollout?.isDeferred !== true
+
+/** Returns the settings that the unfinished rollout replaces. A deferred token rotation must not hide the last change. */
+export function replacedSettings(plan: Plan): KubernetesSettings | null {
+  const rollout = settingsUnderWay(plan)
+  return rollout === null || (rollout.rotates && rollout.isDeferred === true) ? null : rollout.before.settings
+}
+
 /** Returns a hint on how to leave the unfinished settings rollout. A rollback is named only if it is possible. */
 export function settingsWayOut(plan: Plan): string {
-  const rollout = settingsUnderWay(plan)
-  if (rollout?.rotates === true)
+  if (isRotatingServers(plan))
     return 'remove the machine that holds up the token rotation with `muster node remove NAME`'
-  const back =
-    rollout && kubernetesChangeError(plan, { settings: rollout.before.settings, acceptDowntime: true })
-  return back === null
+  const settings = replacedSettings(plan)
+  return settings !== null && kubernetesChangeError(plan, { settings, acceptDowntime: true }) === null
     ? 'return all machines to the previous settings with `muster rollout rollback --settings`'
     : 'roll out corrected settings with `muster config edit`'
 }

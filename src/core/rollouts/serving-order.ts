@@ -10,7 +10,7 @@ import {
 import { ownLock } from '../locks/permits.ts'
 import { bootsWantedImage, osRolloutStepOf } from '../plan/os.ts'
 import type { Plan } from '../plan/plan.ts'
-import { revisionOf, revisionsInUse, runsNewest } from '../plan/revisions.ts'
+import { laggingLayers, revisionOf, revisionsInUse, runsNewest } from '../plan/revisions.ts'
 import { isSameOrder } from '../serving/state.ts'
 import type { ServingOrder } from '../serving/types.ts'
 import type { NodeState } from '../state.ts'
@@ -81,7 +81,12 @@ function forSettings(state: NodeState, plan: Plan): ServingOrder | null {
   const hasLock = act?.kind === 'upgrade'
   if (!hasLock && plan.rollout?.under.includes(state.id) !== true) return null
   // Skip the checks while the flannel backend is changing, because pods cannot reach machines with a different backend.
-  if (new Set(revisionsInUse(plan).map(({ settings }) => settings.flannel)).size > 1) return null
+  // Other agents that missed an earlier rollout do not count, because they can stay off for months.
+  const missed = laggingLayers(plan).filter(({ nodes }) => !nodes.includes(state.id))
+  const inUse = revisionsInUse(plan).filter((one) =>
+    missed.every(({ revision }) => revision !== one.revision),
+  )
+  if (new Set(inUse.map(({ settings }) => settings.flannel)).size > 1) return null
   const revision = revisionOf(plan)
   return {
     ...DEFAULTS,

@@ -52,7 +52,7 @@ import type {
 } from '../../core/plan/orders.ts'
 import type { OsOrder } from '../../core/plan/os.ts'
 import { type GenerationRoot, isServer, memberOf, type Plan } from '../../core/plan/plan.ts'
-import { settingsUnderWay } from '../../core/plan/revisions.ts'
+import { replacedSettings } from '../../core/plan/revisions.ts'
 import { decodeMessage, encodeMessage, type Message, ProtocolError } from '../../core/protocol.ts'
 import type { Lacking } from '../../core/rollouts/state.ts'
 import type { ServingOrder } from '../../core/serving/types.ts'
@@ -485,8 +485,8 @@ export function startCoreDriver(crypto: Crypto, machine: CoreHost, given: NodeSt
       if (certified === null) return null
       const { index } = certified
       const plan = fromOldPlan(certified.plan)
-      const k3s = settingsUnderWay(plan)?.before.settings
-      const before = k3s === undefined ? null : withoutHeartbeat({ ...plan.settings, k3s }).k3s
+      const k3s = replacedSettings(plan)
+      const before = k3s && withoutHeartbeat({ ...plan.settings, k3s }).k3s
       return { index, settings: withoutHeartbeat(plan.settings), before }
     },
     plan: () => planOf(state),

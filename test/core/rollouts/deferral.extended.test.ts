@@ -1,13 +1,18 @@
 import { describe, expect, test } from 'vitest'
 import { coreOf } from '../../../sim/engine/releases.ts'
 import { LEVEL } from '../../../src/core/base/levels.ts'
+import type { Step } from '../../../src/core/base/step.ts'
 import { plainKubernetes } from '../../../src/core/kubernetes/settings.ts'
+import { ownLock } from '../../../src/core/locks/permits.ts'
 import { UNFINISHED_COMMANDS_MAX } from '../../../src/core/plan/command-rollout.ts'
 import type { Command } from '../../../src/core/plan/commands.ts'
+import { replacedSettings } from '../../../src/core/plan/revisions.ts'
+import { tickServingOrder } from '../../../src/core/rollouts/serving-order.ts'
 import { clusterEventsOf } from '../../../src/core/status/cluster-events.ts'
 import { historyOf } from '../../../src/core/status/report.ts'
 import { rolloutOutcome } from '../../../src/core/status/rollout-outcome.ts'
 import { publicStatus } from '../../../src/features/dashboard/core/public-view.ts'
+import { isBusy } from '../../../src/features/fleet/core/guards.ts'
 import { defined } from '../../defined.ts'
 import { leaderOf } from '../harness.ts'
 import { orderOf } from '../k3s-harness.ts'
@@ -111,6 +116,41 @@ describe('an agent that misses settings changes', () => {
     expect(orderOf(site.absent).revision).toBe(7)
   })
 
+  test('can get corrected settings if it fails on them during a later token rotation', async () => {
+    const site = await siteWithAbsentAgent()
+    const good = changeK3s(site, {})
+    site.complete(addArgument(site, '--mistyped'))
+    site.complete(ROTATE)
+    // A rollback would otherwise return to the settings that are already in force.
+    expect(replacedSettings(site.plan())).toBeNull()
+    site.k3sFacts.set(site.absent, BROKEN)
+    site.bringBack()
+    site.until(() => site.plan().rollout?.state === 'halted')
+    const { hint } = defined(site.status().problems.find(({ code }) => code === 'rollout.halted'))
+
+    site.k3sFacts.delete(site.absent)
+    site.complete(good)
+    expect(hint).toContain('`muster config edit`')
+    const { revision, agentSecret } = orderOf(leaderOf(site.world))
+    expect(orderOf(site.absent)).toMatchObject({ revision, agentSecret })
+  })
+
+  test('does not turn off the serving checks of later rollouts by missing a change of the flannel backend', async () => {
+    const site = await siteWithAbsentAgent()
+    const phaseInNextStep = (command: Command): string | undefined => {
+      site.send(command)
+      const holder = () => site.world.actors.find((actor) => ownLock(actor.state)?.kind === 'upgrade')
+      site.until(() => holder() !== undefined)
+      const { state } = defined(holder())
+      const serving = { ...state.serving, isEnabled: true }
+      tickServingOrder({ state: { ...state, serving }, effects: [] } as unknown as Step)
+      site.settle()
+      return serving.order?.phase
+    }
+    expect(phaseInNextStep(changeK3s(site, { flannel: 'none' }))).toBeUndefined()
+    expect(phaseInNextStep(addArgument(site, '--debug'))).toBe('before')
+  })
+
   test('is named if it is the oldest of too many agents with different settings', async () => {
     const site = await siteWithAbsentAgent(7)
     for (const agent of agentsIn(site.world)) {
@@ -204,6 +244,7 @@ describe('beside a deferred rollout, the status and `muster rollout`', () => {
   test('select a later OS upgrade', async () => {
     const site = await siteWithAbsentAgent()
     site.complete(addArgument(site, '--debug'))
+    expect(isBusy(site.status())).toBe(false)
     site.send(upgradeOs('good-1', 1))
     site.until(() => site.plan().os?.state === 'paused')
     expect(site.status()).toMatchObject({
