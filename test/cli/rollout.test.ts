@@ -1,9 +1,11 @@
 import { describe, expect, it } from 'vitest'
+import { CLUSTER } from '../../sim/engine/defaults.ts'
 import { rolloutText } from '../../src/cli/rollout/rollout-text.ts'
 import { terminalOf } from '../../src/cli/terminal/terminal.ts'
 import { OS_ROLLOUT_STEP_MS } from '../../src/core/base/timing.ts'
 import type { StatusDocument, StatusRollout } from '../../src/core/status/status.ts'
-import { readyStatus } from '../host/api/fixtures.ts'
+import { defined } from '../defined.ts'
+import { historyOfThree, readyStatus } from '../host/api/fixtures.ts'
 import { useDaemon } from './daemon.ts'
 import { run, Screen } from './run.ts'
 
@@ -189,9 +191,21 @@ describe('while a settings rollout is deferred beside an OS upgrade,', () => {
     expect(shown(both)).toContain('note: rollout 7 to settings: running, and still has to reach rack-4')
   })
 
-  it('`muster rollout rollback` asks which of the two to roll back', async () => {
-    lab().daemon.current = both
-    const result = await run(['rollout', 'rollback', '--yes', '--socket', lab().socket])
-    expect(result).toMatchObject({ code: 2, stderr: expect.stringContaining('add --settings or --os') })
+  /** Returns the error output of `muster rollout rollback`, after the history has recorded these causes. */
+  async function rollBackAfter(...causes: string[]): Promise<string> {
+    const { daemon, socket } = lab()
+    daemon.current = both
+    daemon.planSettings = { index: 4, settings: CLUSTER }
+    daemon.history = () => causes.map((cause, index) => ({ ...defined(historyOfThree()[1]), index, cause }))
+    return (await run(['rollout', 'rollback', '--yes', '--socket', socket])).stderr
+  }
+
+  it('`muster rollout rollback` selects the settings if their rollout began later', async () => {
+    expect(await rollBackAfter('upgrade-begun', 'upgrade', 'defer')).toContain('the former settings')
+  })
+
+  it('`muster rollout rollback` otherwise asks which of the two to roll back', async () => {
+    expect(await rollBackAfter('upgrade', 'defer', 'upgrade-begun')).toContain('add --settings or --os')
+    expect(await rollBackAfter('admit')).toContain('add --settings or --os')
   })
 })

@@ -1,7 +1,7 @@
 /** Restores the previous cluster settings after their rollout has finished or halted. */
 
 import type { ClusterSettings } from '../../core/base/settings.ts'
-import { osRolloutOf, type StatusDocument, settingsRolloutOf } from '../../core/status/status.ts'
+import { osRolloutOf, settingsRolloutOf } from '../../core/status/status.ts'
 import type { DaemonClient } from '../../host/api/client.ts'
 import { type ChangeOptions, changeSettings } from '../config/change-settings.ts'
 import type { Context } from '../framework/context.ts'
@@ -24,7 +24,7 @@ export async function settingsToRollBack(
   flags: ReadonlySet<string>,
 ): Promise<SettingsRollback | null> {
   if (flags.has('os')) return null
-  if (!flags.has('settings') && !concernsSettings(await client.status())) return null
+  if (!flags.has('settings') && !(await concernsSettings(client))) return null
   const { settings: current, before } = await client.settings()
   if (before != null) return { current, wanted: { ...current, k3s: before } }
   throw new CliError(
@@ -34,10 +34,16 @@ export async function settingsToRollBack(
   )
 }
 
-function concernsSettings(status: StatusDocument): boolean {
+/** The history entries that show which kind of rollout came last. `upgrade` is a server's step in a settings rollout. */
+const ROLLOUT_CAUSES: readonly string[] = ['upgrade', 'upgrade-begun', 'rollback-begun']
+
+async function concernsSettings(client: DaemonClient): Promise<boolean> {
+  const status = await client.status()
   if (settingsRolloutOf(status)?.isDeferred !== true) return status.rollout?.kind === 'distribution'
   if (osRolloutOf(status) === null) return true
-  // A deferred rollout stays unfinished during later upgrades, so it is unknown which rollout is the latest.
+  // A deferred rollout stays unfinished during later upgrades, so only the history tells whether it is the latest.
+  const latest = (await client.history()).findLast(({ cause }) => ROLLOUT_CAUSES.includes(cause))
+  if (latest?.cause === 'upgrade') return true
   throw new UsageError(
     'both the settings and the operating system could be rolled back',
     'add --settings or --os',

@@ -1,5 +1,6 @@
 import { describe, expect, it } from 'vitest'
 import type { ClusterHealth } from '../../../src/core/status/health.ts'
+import type { StatusRollout } from '../../../src/core/status/status.ts'
 import { actionLinks } from '../../../src/features/dashboard/cli/action-links.ts'
 import { renderDashboard } from '../../../src/features/dashboard/render.ts'
 import { formingStatus, historyOfThree, node, readyStatus } from '../../host/api/fixtures.ts'
@@ -82,6 +83,24 @@ describe('the dashboard', () => {
     expect(words(own, 'apps')).toContain(
       'till down shop, 0 of 1 ready cannot get its image stock up shop, 1 of 1 ready',
     )
+  })
+
+  it('lists deferred rollouts, and names the settings in the link that rolls them back', async () => {
+    const rollout: StatusRollout = {
+      kind: 'distribution',
+      number: 7,
+      state: 'running',
+      reason: null,
+      target: null,
+      isBack: false,
+      isDeferred: true,
+      nodes: [{ name: 'rack-4', role: 'agent', state: 'waiting', detail: null }],
+    }
+    const command: StatusRollout = { ...rollout, kind: 'os', target: 'update', command: 'update' }
+    const status = { ...readyStatus(), rollout, otherRollouts: [command] }
+    const text = String(await renderDashboard({ status, health: null, history: [] }, NOW, actionLinks('')))
+    expect(words(text, 'work')).toContain('Run update on every machine: running, 0 of 1 machines done')
+    expect(text).toContain('do/rollout-rollback?settings=on')
   })
 
   it('reveals apps’ single points of failure and unresponsive Ingresses only to authenticated users', async () => {

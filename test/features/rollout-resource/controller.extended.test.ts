@@ -115,6 +115,17 @@ async function untilPhase(api: ApiServerFake, name: string, phase: string): Prom
 }
 
 describe('the Rollout controller', () => {
+  it('starts an upgrade although a settings rollout is deferred', async (test) => {
+    await using api = await ApiServerFake.start()
+    const cluster = new Cluster()
+    const deferred = { number: 7, reason: null, target: null, isBack: false, isDeferred: true, nodes: [] }
+    cluster.rollout = { ...deferred, kind: 'distribution', state: 'running' }
+    serverOf(cluster, api, 'a', test)
+    await create(api, 'os')
+    await untilPhase(api, 'os', 'Running')
+    expect(cluster.orders).toMatchObject([{ command: { verb: 'upgrade' } }])
+  })
+
   it('installs the Rollout CRD, and starts only one upgrade for a Rollout resource even if the leader changes', async (test) => {
     await using api = await ApiServerFake.start()
     const cluster = new Cluster()

@@ -69,7 +69,9 @@ function forRollout(rollout: StatusRollout): Link[] {
         ? []
         : [['rollout resume', 'resume', known]]
   const abort: Link[] = state === 'aborted' ? [] : [['rollout abort', 'abort', known]]
-  const back: Link[] = isBack ? [] : [['rollout rollback', 'roll back', known]]
+  const back: Link[] = isBack
+    ? []
+    : [['rollout rollback', 'roll back', kind === 'os' ? known : { settings: 'on' }]]
   if (kind === 'command') return [...pauseOrResume, ...abort]
   return kind === 'os' ? [...pauseOrResume, ...abort, ...back] : [...pauseOrResume, ...back]
 }

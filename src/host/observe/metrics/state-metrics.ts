@@ -98,7 +98,7 @@ function exposeProblems(registry: Registry, { problems }: StatusDocument): void 
   for (const { code, severity } of problems) each.set({ code, severity }, 1)
 }
 
-function exposeRollouts(registry: Registry, { rollout, beside }: StatusDocument): void {
+function exposeRollouts(registry: Registry, { rollout, beside, otherRollouts = [] }: StatusDocument): void {
   const state = new Gauge({
     name: 'muster_rollout_state',
     help: '1 for the state of the last rollout of its kind, 0 for all others',
@@ -111,7 +111,8 @@ function exposeRollouts(registry: Registry, { rollout, beside }: StatusDocument)
     labelNames: ['kind', 'state'],
     registers: [registry],
   })
-  for (const shown of [rollout, beside]) {
+  // The active command overwrites the queued ones, because it is listed before them.
+  for (const shown of [rollout, beside, ...otherRollouts].toReversed()) {
     if (shown === null) continue
     const kind = rolloutKind(shown)
     for (const name of ROLLOUT_STATES) state.set({ kind, state: name }, Number(shown.state === name))

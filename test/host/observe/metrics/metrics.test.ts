@@ -107,8 +107,20 @@ describe('Prometheus gauges', () => {
           isBack: false,
           nodes,
         },
+        otherRollouts: [
+          {
+            kind: 'distribution',
+            number: 2,
+            state: 'running',
+            reason: null,
+            target: null,
+            isBack: false,
+            nodes,
+          },
+        ],
       }),
     )
+    expect(text).toContain('muster_rollout_state{kind="distribution",state="running"} 1\n')
     expect(text).toContain('muster_problem{code="mesh.range-overlap",severity="error"} 1\n')
     expect(text).toContain('muster_rollout_state{kind="os",state="halted"} 1\n')
     expect(text).toContain('muster_rollout_state{kind="os",state="running"} 0\n')
