@@ -38,6 +38,8 @@ const RULES: readonly Rule[] = [
   { rule: 17, events: ['failed serving checks', 'only servers isolated by their image'], perMille: 11 },
   { rule: 27, events: ['sealed settings decrypted'], perMille: 148 },
   { rule: 28, events: ['ready pods evicted'], perMille: 20 },
+  // This rate is an estimate from the first 400 of those seeds.
+  { rule: 32, events: ['rollouts deferred'], perMille: 10 },
 ]
 
 /** Smaller campaigns have no minimum, because chance decides what they cover. */
