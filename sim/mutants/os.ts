@@ -194,7 +194,7 @@ export const osMutants: readonly Mutant[] = [
     name: 'os: a halted rollout continues',
     file: 'plan/changes/os.ts',
     from: "  if (os?.state !== 'running' || plan.act !== null || isSettingsRunning(plan)) return null\n",
-    to: "  if (os === null || plan.act !== null || isSettingsRunning(plan)) return null\n",
+    to: '  if (os === null || plan.act !== null || isSettingsRunning(plan)) return null\n',
     also: {
       file: 'rollouts/os-rollout.ts',
       from: "  if (os === null || rollout?.state !== 'running') return null\n",

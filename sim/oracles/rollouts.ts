@@ -46,7 +46,8 @@ export function createRolloutOracle(
     if (before !== null && isInUse) {
       const step = minorsBetween(before, version)
       // An agent has no datastore, so it may skip the versions that it missed (rule 32).
-      if (step > (order.role === 'agent' ? 3 : 1) || step < 0) violate(6, `${machine.name} goes from ${before} to ${version}`)
+      if (step > (order.role === 'agent' ? 3 : 1) || step < 0)
+        violate(6, `${machine.name} goes from ${before} to ${version}`)
     }
     if (order.role !== 'agent') return
     for (const member of members) {
