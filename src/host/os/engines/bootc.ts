@@ -127,9 +127,9 @@ export class BootcTool implements SlotTool {
   /** Throws if another program would reboot the machine, or has staged an image that `bootc switch` would discard. */
   async #requireUndisturbed(): Promise<void> {
     await rejectAutoRebooters(this.#shell)
-    const { staged } = await this.#status()
+    const { staged, booted } = await this.#status()
     const slot = digestOf(staged)
-    if (slot === null || staged?.downloadOnly === true) return
+    if (slot === null || slot === digestOf(booted) || staged?.downloadOnly === true) return
     const discardCommand = (await this.#discardCommand()).join(' ')
     await refusePendingChange(this.#shell, { slot, noun: 'image', discardCommand })
   }

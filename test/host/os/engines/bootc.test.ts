@@ -14,6 +14,17 @@ it('the bootc upgrade backend does not report a downloaded but unstaged image as
   expect(await machine.boot()).toBe('v2')
 })
 
+it('a bootc machine can be upgraded after muster has staged the running image again', async () => {
+  const machine = new BootcFake()
+  onTestFinished(() => machine.remove())
+  const engine = await machine.engine()
+  await engine.stage({ ...machine.target('v2'), ref: 'quay.io/os:v1', digest: 'the archive of v1' })
+  expect((await engine.status()).next.slot).toBe(named('v1'))
+
+  await engine.stage(machine.target('v2'))
+  expect(await machine.boot()).toBe('v2')
+})
+
 describe.each(['ostree', 'composefs'] as const)(
   'on a bootc machine with %s storage and a pending manual OS rollback,',
   (by) => {
