@@ -20,6 +20,7 @@ import {
   restoreFlatcarSettings,
   UPDATE_ENGINE,
 } from './flatcar-settings.ts'
+import { refusePendingChange, selectingNextBoot } from './pending-change.ts'
 import type { ArmedSlot, FallbackCause, SlotTool, ToolFacts, ToolSlot } from './tool.ts'
 
 const LABELS = ['USR-A', 'USR-B'] as const
@@ -84,6 +85,7 @@ export class FlatcarTool implements SlotTool {
 
   async prefetch(): Promise<void> {
     await this.#rejectOtherRebooters()
+    await this.#refuseOtherUpdate()
   }
 
   /** Writes a Flatcar release to the inactive partition. `ref` is its version, and `path` an optional payload file. */
@@ -97,12 +99,13 @@ export class FlatcarTool implements SlotTool {
       )
     }
     await this.#rejectOtherRebooters()
+    await this.#refuseOtherUpdate()
     await this.#discardPending()
     await this.undoStage()
 
     const settings = await readFlatcarSettings(this.#shell)
     await this.#save({ settings, spare: await this.#spare() })
-    await this.#update(to, path)
+    await selectingNextBoot(this.#shell, this, () => this.#update(to, path))
     await this.#save({ settings, spare: null })
     return (await this.facts()).next.slot ?? 'no partition'
   }
@@ -152,7 +155,9 @@ export class FlatcarTool implements SlotTool {
     }
     // Stop update_engine until the reboot, because it gives the booted partition top priority 45 s after it starts.
     if (previous !== booted) await runOrThrow(this.#shell, 'systemctl', ['stop', UPDATE_ENGINE])
-    await runOrThrow(this.#shell, 'cgpt', ['prioritize', previous.device])
+    await selectingNextBoot(this.#shell, this, () =>
+      runOrThrow(this.#shell, 'cgpt', ['prioritize', previous.device]),
+    )
     if (!previous.successful) await runOrThrow(this.#shell, 'cgpt', ['add', '-T', '1', previous.device])
     if (operation === NEEDS_REBOOT) await this.#forgetUpdate()
   }
@@ -182,7 +187,19 @@ export class FlatcarTool implements SlotTool {
     throw toolError('flatcar-update', args, ended)
   }
 
-  /** Discards an update that waits for a reboot, because update_engine accepts no other update until then. */
+  /** Throws if an update that muster has not installed waits for a reboot, because an upgrade would overwrite it. */
+  async #refuseOtherUpdate(): Promise<void> {
+    const { booted, partitions } = await this.#partitions()
+    const spare = partitions.find((partition) => partition !== booted)
+    if (booted === null || spare === undefined || (await this.#operation()) !== NEEDS_REBOOT) return
+    await refusePendingChange(this.#shell, {
+      slot: spare.label,
+      noun: 'updated partition',
+      discardCommand: `cgpt prioritize ${booted.device} && update_engine_client -reset_status`,
+    })
+  }
+
+  /** Discards muster's own update that waits for a reboot, because update_engine accepts no other update until then. */
   async #discardPending(): Promise<void> {
     const operation = await this.#operation()
     if (operation === IDLE) return

@@ -172,8 +172,17 @@ export function flatcarCases(make: () => Promise<FlatcarMachine>): void {
       expect(await machine.boot()).toBe('v1')
     })
 
-    it('the requested release replaces an update that already waits for a reboot', async () => {
+    it('an upgrade is refused while another update waits for a reboot, and works once that is discarded', async () => {
       await run('flatcar-update', '--to-version', RELEASES.v3)
+      const before = await status()
+      const refusal = await prepare('v2').catch((error) => error)
+      expect(refusal).toMatchObject({ code: 'MUSTER_E_SLOT_LATER' })
+      expect(await status()).toEqual(before)
+
+      for (const command of /`(.*)`/.exec(refusal.hint)?.[1]?.split(' && ') ?? []) {
+        const [program = '', ...args] = command.split(' ')
+        await run(program, ...args)
+      }
       await prepare('v2')
       expect(await machine.boot()).toBe('v2')
     })
