@@ -222,3 +222,6 @@ export function deriveKeys(token: Token): TokenKeys {
     networkId: token.networkId ?? digest(bytesToHex(derive('network id', 32))),
   }
 }
+
+/** How many token rotations in a row a member can miss, and still connect with its old token. */
+export const MISSED_ROTATIONS_MAX = 7

@@ -1,12 +1,13 @@
 /** Stores the keys of old network tokens, so that members that were off during a rotation can still connect. */
 import { join } from 'node:path'
 import * as z from 'zod'
+import { MISSED_ROTATIONS_MAX } from '../../../../core/base/token.ts'
 import { writeDurably } from '../../../base/files/durable-file.ts'
 import { readJsonFile } from '../../../base/files/json.ts'
 
 const FILE = 'former-keys.json'
 /** The number of old tokens' keys to keep. It is small, because an incoming connection may be tested against each. */
-const KEYS_MAX = 8
+export const KEYS_MAX = MISSED_ROTATIONS_MAX + 1
 
 export interface NetworkKey {
   /** The secret 32-byte pre-shared key of the libp2p private network. */

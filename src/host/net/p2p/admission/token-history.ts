@@ -5,7 +5,7 @@ import type { HostProblem } from '../../../../core/base/problem.ts'
 import { deriveKeys, encodeToken, rotatedToken, type Token } from '../../../../core/base/token.ts'
 import type { Effect } from '../../../../core/events.ts'
 import type { Network, NetworkOptions } from '../types.ts'
-import { type NetworkKey, readFormerKeys, saveFormerKeys } from './former-keys.ts'
+import { KEYS_MAX, type NetworkKey, readFormerKeys, saveFormerKeys } from './former-keys.ts'
 import { FORMER_TOKEN } from './former-token.ts'
 
 type Rotation = Omit<Extract<Effect, { kind: 'network-secret' }>, 'kind'>
@@ -16,8 +16,8 @@ export class TokenHistory {
   readonly #networkId: Digest
   readonly #directory: string
   readonly #former: readonly NetworkKey[]
-  /** The keys of the rotations since the daemon started, oldest first. */
-  readonly #renewed: NetworkKey[] = []
+  /** The keys to store, oldest first. Each rotation adds one. */
+  readonly #kept: NetworkKey[]
   /** The latest token rotation, or null if there was none. `token` is null if this machine has not received it. */
   #rotated: { readonly generation: number; readonly token: Token | null } | null = null
   #network: KeyedNetwork | null = null
@@ -26,7 +26,10 @@ export class TokenHistory {
     this.#configured = configured
     this.#networkId = networkId
     this.#directory = stateDirectory
-    this.#former = [...readFormerKeys(stateDirectory), keyOf(configured)]
+    const stored = readFormerKeys(stateDirectory)
+    this.#former = [...stored, keyOf(configured)]
+    // The configured token may be older than all stored keys, so it must not displace one of them.
+    this.#kept = stored.length < KEYS_MAX ? [...this.#former] : stored
   }
 
   newest(): Token | null {
@@ -72,9 +75,9 @@ export class TokenHistory {
     const { token } = this.#rotated
     if (token === null) return this.#network?.markTokenOutdated()
     const { psk, mdnsTag } = keyOf(token)
-    this.#renewed.push({ psk, mdnsTag })
+    this.#kept.push({ psk, mdnsTag })
     // Ignore a failure to save the network keys. A disk problem is reported when the node's state file is saved.
-    void saveFormerKeys(this.#directory, [...this.#former, ...this.#renewed]).catch(() => undefined)
+    void saveFormerKeys(this.#directory, this.#kept).catch(() => undefined)
     await this.#network?.renew(psk, mdnsTag)
   }
 }

@@ -2,7 +2,7 @@ import { expect, it, vi } from 'vitest'
 import { digest } from '../../../../../src/core/base/ids.ts'
 import { Secret } from '../../../../../src/core/base/secret.ts'
 import { deriveKeys, encodeToken, makeToken, rotatedToken } from '../../../../../src/core/base/token.ts'
-import { readFormerKeys } from '../../../../../src/host/net/p2p/admission/former-keys.ts'
+import { readFormerKeys, saveFormerKeys } from '../../../../../src/host/net/p2p/admission/former-keys.ts'
 import { FORMER_TOKEN } from '../../../../../src/host/net/p2p/admission/former-token.ts'
 import { TokenHistory } from '../../../../../src/host/net/p2p/admission/token-history.ts'
 import { testDirectory, useEmptyDirectory } from '../../../../directories.ts'
@@ -69,4 +69,20 @@ it('a daemon that sees several token rotations stores the key of each, for membe
     await eventually(() => expect(readFormerKeys(own).at(-1)?.mdnsTag).toBe(tags.at(-1)))
   }
   expect(readFormerKeys(own).map((key) => key.mdnsTag)).toEqual(tags)
+})
+
+it('after a restart, an outdated token in the configuration displaces none of the eight newest keys', async () => {
+  const own = testDirectory()
+  const secretOf = (generation: number): Uint8Array => new Uint8Array(32).fill(10 + generation)
+  const keys = [1, 2, 3, 4, 5, 6, 7, 8, 9].map((generation) => {
+    const { psk, mdnsTag } = deriveKeys(rotatedToken(first, secretOf(generation), genesis, networkId))
+    return { psk: psk.reveal(), mdnsTag }
+  })
+  const tags = keys.map(({ mdnsTag }) => mdnsTag)
+  await saveFormerKeys(own, keys.slice(0, 8))
+
+  const token = new TokenHistory(first, networkId, own)
+  token.rotate({ generation: 9, genesis, secret: new Secret(secretOf(9)) })
+  await eventually(() => expect(readFormerKeys(own).at(-1)?.mdnsTag).toBe(tags.at(-1)))
+  expect(readFormerKeys(own).map(({ mdnsTag }) => mdnsTag)).toEqual(tags.slice(1))
 })
