@@ -71,7 +71,7 @@ const EFFECTS: Readonly<Record<string, Effect>> = {
   'act-broken': { may: ['act', 'rollout', 'os', 'errand', 'datastore'] },
   configured: { may: ['settings', 'labels', 'revokedKeys', 'rollout', ...LOCK] },
   manifest: { may: ['settings'] },
-  rotated: { must: ['agentGeneration'], may: ['secrets', 'rollout'] },
+  rotated: { must: ['agentGeneration'], may: ['secrets', 'rollout', 'missedRotations'] },
   /** This changes whichever rollout is under way. */
   paused: { may: ['rollout', 'os', 'errand'] },
   resumed: { may: ['rollout', 'os', 'errand'] },

@@ -3,6 +3,7 @@
 import { statement } from './base/codec.ts'
 import type { Statement } from './base/crypto.ts'
 import { assertNever, type Digest, millis, type NodeId } from './base/ids.ts'
+import { has } from './base/levels.ts'
 import { redactedText } from './base/redact.ts'
 import { after, type Deadline, log, refuse, type Step, send } from './base/step.ts'
 import { COMMAND_RETRY_MS, COMMAND_WAIT_MS } from './base/timing.ts'
@@ -39,6 +40,7 @@ import {
   type OrderedCommand,
   yes,
 } from './plan/commands.ts'
+import { isDeferred } from './plan/deferral.ts'
 import { type CertifiedPlan, COMMANDS_MAX, isServer, memberOf, nameOf, type Plan } from './plan/plan.ts'
 import type { MessageOf } from './protocol.ts'
 import { imageArchitectureError } from './rollouts/architecture-check.ts'
@@ -49,6 +51,7 @@ import { settingsError } from './rollouts/settings-check.ts'
 import type { CommandState, NodeState, PendingCommand } from './state.ts'
 import { doneText } from './status/command-text.ts'
 import { latencyText } from './status/latency-problems.ts'
+import { rolloutsOf } from './status/rollout-status.ts'
 
 type CommandEvent = Extract<Event, { kind: 'command' }>
 
@@ -266,7 +269,7 @@ function execute(step: Step, to: NodeId, ordered: OrderedCommand, basis?: Basis)
   }
   const [first] = resolved.targets
   const far = ordered.command.verb === 'promote' && first !== undefined ? latencyText(state, plan, first) : ''
-  const done = `${doneText(plan, ordered.command, resolved)}${far}`
+  const done = `${doneText(plan, ordered.command, what)}${far}`
   proposals.set(ordered.id, { what, basis, done, to, term: state.replication.leaderTerm })
   propose(step, what)
 }
@@ -287,13 +290,32 @@ function causeOf(
     rotated: [],
     before: null,
   }
+  if (verb === 'rollout') return { ...cause, ...shownRollout(step, plan, ordered.command) }
   if (verb === 'config') return { ...cause, manifestsAtOnce: true }
   if (verb === 'upgrade') return { ...cause, before: servingVersions(step, plan)[0] ?? null }
-  if (verb === 'rotate') return { ...cause, rotated: rotatedSecrets(step, plan) ?? [] }
+  if (verb === 'rotate')
+    return { ...cause, rotated: rotatedSecrets(step, plan) ?? [], ...absentMembers(step, plan) }
   const member = plan.members.find(({ id }) => id === resolved.targets[0])
   if (verb === 'promote' && member !== undefined)
     return { ...cause, sealed: sealServerSecret(step, plan, member) }
   return cause
+}
+
+/** Makes an abort apply to the rollout that the status shows, if that is not the deferred command. */
+function shownRollout(step: Step, plan: Plan, command: Command): Pick<CommandCause, 'shown'> {
+  const isBareAbort = command.verb === 'rollout' && command.to === 'abort' && command.kind === undefined
+  if (!isBareAbort || !isDeferred(plan, 'command')) return {}
+  const { rollout } = rolloutsOf(step, plan)
+  if (rollout === null || rollout.command !== undefined) return {}
+  return { shown: rollout.kind === 'os' ? 'image' : 'settings' }
+}
+
+/** Lists the members that would miss a token rotation. A member counts as present only once it has reported. */
+function absentMembers({ state, now }: Step, plan: Plan): Pick<CommandCause, 'absent'> {
+  if (!has(plan, 'cause.command.absent')) return {}
+  const isPresent = (id: NodeId): boolean =>
+    id === state.id || (isAlive(state, id, now) && factsOf(state, id) !== undefined)
+  return { absent: plan.members.map(({ id }) => id).filter((id) => !isPresent(id)) }
 }
 
 /** Returns the answer to a valid dry run, or null if the command is not a dry run. */

@@ -167,6 +167,19 @@ describe('muster rollout status --watch', () => {
   })
 })
 
+it('`muster rollout status` says if a rollback has left the machines on different images', () => {
+  const problem = {
+    code: 'os.images-differ',
+    severity: 'warning',
+    since: '2026-01-01T00:00:00.000Z',
+    message: 'v0 on rack-4',
+    hint: 'run `muster upgrade`',
+  } as const
+  expect(shown({ ...withRollout({}), problems: [problem] })).toContain(
+    'note: v0 on rack-4. To fix this, run `muster upgrade`',
+  )
+})
+
 describe('while a settings rollout is deferred beside an OS upgrade,', () => {
   const nodes: StatusRollout['nodes'] = [
     { name: 'rack-1', role: 'server', state: 'done', detail: null },

@@ -151,6 +151,7 @@ const TESTED_ELSEWHERE: Readonly<Record<string, readonly ProblemRow[]>> = {
     'firewall.udp-here',
   ],
   'test/core/rollouts/apps-wait.extended.test.ts': ['rollout.apps', 'rollout.stopped-waiting'],
+  'test/core/rollouts/absent-agent-limits.extended.test.ts': ['os.images-differ'],
   'test/pods/bad-images.test.ts': ['ingress.unreachable'],
   'test/e2e/offline.slow.test.ts': ['datastore.not-fetched'],
   'test/e2e/rollout.slow.test.ts': ['os.fell-back', 'os.halted'],

@@ -34,6 +34,9 @@ export function rolloutText(status: StatusDocument, terminal: Terminal): string 
   )
   const underWay =
     act === null ? [] : [`under way  ${act.node}: ${lockWord(act.kind)}, for ${durationText(act.ageMs)}`]
+  const mixedImages = problems
+    .filter(({ code }) => code === 'os.images-differ')
+    .flatMap(({ message, hint }) => wrapped('note: ', `${message}. To fix this, ${hint}`, terminal.width))
   const hints = problems
     .filter(({ code }) => HELD_UP.has(code))
     .flatMap(({ hint }) => wrapped('hint: ', hint, terminal.width))
@@ -46,6 +49,7 @@ export function rolloutText(status: StatusDocument, terminal: Terminal): string 
     ...checkNotes(status, terminal),
     ...stoppedImageRollout(status, terminal),
     ...deferralNotes(status, terminal),
+    ...mixedImages,
     ...hints,
   ].join('\n')
 }

@@ -39,6 +39,8 @@ export const SINCE = {
   'cause.command.sealed.copies': 17,
   'cause.promote.sealed.copies.heartbeat': 18,
   'cause.command.sealed.copies.heartbeat': 18,
+  'cause.command.absent': 19,
+  'cause.command.shown': 19,
   'cause.defer': 19,
   'cause.turn-postponed': 19,
   'cause.errand-switch': 19,
@@ -58,6 +60,7 @@ export const SINCE = {
   'plan.rollout.isDeferred': 19,
   'plan.errand.isDeferred': 19,
   'plan.errand.queued': 19,
+  'plan.missedRotations': 19,
 
   'message.trouble.inRecovery': 16,
   'message.beat.facts.datastore.damaged': 16,

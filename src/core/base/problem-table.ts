@@ -266,6 +266,7 @@ export const PROBLEMS = {
   'os.datastore-returns': 'Rolling back the OS image also restores the datastore from a snapshot.',
   'os.fell-back': 'This machine fell back to the image that it ran before.',
   'os.halted': 'The rollout of a system image is halted.',
+  'os.images-differ': 'A rollback has left the machines on different OS images.',
   'os.kept-on-trial': 'This server postpones leaving an unhealthy image, because a quorum may depend on it.',
   'os.not-staged': 'This machine cannot prepare a system image.',
   'os.others-reboot': 'Another program reboots machines, without checking how many servers are left.',

@@ -88,6 +88,10 @@ const causeKinds = [
     before: z.string().max(64).nullable(),
     /** For a token rotation: the servers' new secret, encrypted for each server. */
     rotated: z.array(sealedSecretSchema).max(16),
+    /** For a token rotation: the members that the leader cannot reach. */
+    absent: z.array(nodeIdSchema).max(4_096).optional(),
+    /** For `muster rollout abort`: the rollout that the status shows instead of a deferred command. */
+    shown: z.enum(['image', 'settings']).optional(),
     /** If set, changed manifests take effect immediately instead of in a rollout. muster 0.1.0 did not set this. */
     manifestsAtOnce: z.literal(true).optional(),
   }),

@@ -163,6 +163,11 @@ export const planSchema = z.strictObject({
   datastore: datastoreSchema,
   /** Counts the token rotations. Each rotation creates a new secret for the agents. */
   agentGeneration: countSchema,
+  /** The members that were unreachable at the last token rotation, and how many rotations in a row they missed. */
+  missedRotations: z
+    .array(z.strictObject({ node: nodeIdSchema, count: countSchema }))
+    .max(4_096)
+    .optional(),
   rollout: settingsRolloutSchema.nullable(),
   /** The current or most recent OS image rollout. */
   os: osSchema.nullable(),

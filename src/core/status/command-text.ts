@@ -1,8 +1,8 @@
 /** Builds the confirmation message for each cluster command. */
-import { assertNever, type NodeId } from '../base/ids.ts'
+import { assertNever } from '../base/ids.ts'
 import { joinNames } from '../base/join-names.ts'
-import type { SignedRecord } from '../base/record.ts'
 import { changedManifests } from '../plan/backup.ts'
+import type { CommandCause } from '../plan/causes.ts'
 import { isCounted } from '../plan/changes/membership.ts'
 import { shownCommand } from '../plan/command-rollout.ts'
 import type { Command } from '../plan/commands.ts'
@@ -36,7 +36,7 @@ function cancelledRestoreText({ act, datastore, settings }: Plan, attempt: numbe
 export function doneText(
   plan: Plan,
   command: Command,
-  { targets, records }: { readonly targets: readonly NodeId[]; readonly records: readonly SignedRecord[] },
+  { targets, records, shown }: Pick<CommandCause, 'targets' | 'records' | 'shown'>,
 ): string {
   const [id, other] = targets.map(
     (target) =>
@@ -86,7 +86,7 @@ export function doneText(
     case 'rotate':
       return rotationText(plan)
     case 'rollout':
-      if (command.to === 'abort' && command.kind !== 'os' && plan.errand !== undefined)
+      if (command.to === 'abort' && command.kind !== 'os' && shown === undefined && plan.errand !== undefined)
         return 'no other machine runs the command'
       return ROLLOUT_TEXTS[command.to]
     case 'restore':

@@ -51,6 +51,7 @@ import { earlierInstallationProblems, withoutMisleadingHints } from './earlier-i
 import { guarded, type OnBug } from './guard.ts'
 import { bootstrapLatencyProblems, latencyProblems } from './latency-problems.ts'
 import { lifetimeLimitProblems } from './lifetime-limits.ts'
+import { mixedImageProblems } from './mixed-images.ts'
 import { memberNameProblems, placeholderNameProblems, unmatchedRuleProblems } from './name-problems.ts'
 import { podRangeProblems } from './pod-range.ts'
 import { rolloutProblems, waitingForRollouts } from './rollout-problems.ts'
@@ -96,6 +97,7 @@ const SOURCES: Readonly<Record<string, ProblemSource>> = {
   },
   reboot: ofMember(awaitedReboot),
   os: osProblems,
+  images: ofMember((state, plan, now) => mixedImageProblems({ state, now }, plan)),
   serving: entryPointProblems,
   host: ({ mesh, distribution }) => [...mesh.problems, ...distribution.problems],
   address: addressProblems,

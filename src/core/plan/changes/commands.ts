@@ -37,6 +37,7 @@ import {
 import type { SealedSecret } from '../genesis.ts'
 import { labelsOfKeys } from '../key-labels.ts'
 import { laggingAgentsError } from '../lagging-agents.ts'
+import { countMissedRotation, missedRotationsError } from '../missed-rotations.ts'
 import { isOsUnderWay } from '../os.ts'
 import {
   COMMANDS_MAX,
@@ -172,9 +173,9 @@ function execute(
     case 'upgrade':
       return upgrade(plan, what, command)
     case 'rollout':
-      return clusterWide(ROLLOUT_CAUSES[command.to], steer(plan, command))
+      return clusterWide(ROLLOUT_CAUSES[command.to], steer(plan, command, what.shown))
     case 'rotate':
-      return rotate(plan, what.rotated, command.acceptDowntime)
+      return rotate(plan, what, command.acceptDowntime)
     default:
       return assertNever(command)
   }
@@ -557,11 +558,14 @@ const guardedCommandFirst = (plan: Plan, { words }: CommandRollout): CommandRefu
   )
 
 /** Rotates the cluster's secrets. Each server gets the new secret encrypted, and k3s adopts it in a rolling restart. */
-function rotate(plan: Plan, rotated: readonly SealedSecret[], acceptDowntime: boolean): Outcome {
+function rotate(plan: Plan, { rotated, absent = [] }: CommandCause, acceptDowntime: boolean): Outcome {
+  const stranded = missedRotationsError(plan, absent)
+  if (stranded !== null) return refusal(stranded.message, stranded.hint)
+
   const { distribution } = plan.settings
-  const agentGeneration = plan.agentGeneration + 1
+  const counters = { agentGeneration: plan.agentGeneration + 1, ...countMissedRotation(plan, absent) }
   // Do not rotate the servers' secret in an etcd-only cluster, because etcd's CA is derived from that secret.
-  if (distribution === 'etcd') return clusterWide('rotated', { agentGeneration })
+  if (distribution === 'etcd') return clusterWide('rotated', counters)
   const servers = plan.members.filter(({ role }) => role === 'server').map(({ id }) => id)
   if (rotated.map(({ node }) => node).join() !== servers.join())
     return refusal(
@@ -573,7 +577,7 @@ function rotate(plan: Plan, rotated: readonly SealedSecret[], acceptDowntime: bo
     ...plan.secrets.find(({ node }) => node === secret.node),
     ...secret,
   }))
-  const secrets = { agentGeneration, secrets: withCopies }
+  const secrets = { ...counters, secrets: withCopies }
   if (distribution === 'none') return clusterWide('rotated', secrets)
   if (plan.act !== null) return lockHeld(plan)
   const command = blockingCommand(plan)

@@ -24,8 +24,9 @@ export type SteeringCommand = Steering['to']
 export function steer(
   plan: Plan,
   { kind: named, to, limits, restoreSnapshot }: Steering,
+  shown?: RolloutKind,
 ): Partial<Plan> | CommandRefusal {
-  const kind = targetKind(plan, named, to)
+  const kind = shown ?? targetKind(plan, named, to)
   const asked = withoutUndefined(limits ?? {})
   if (kind === 'settings' && to !== 'rollback' && rolloutOf(plan, kind) === null)
     return refuse('no rollout is under way')
