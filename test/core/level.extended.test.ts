@@ -390,6 +390,9 @@ test.each([
     [
       'message.beat.facts.serving',
       'message.beat.facts.unready',
+      'message.beat.facts.architecture',
+      'message.beat.answer.view.nodes.distributionVersion',
+      'message.lead.view.nodes.distributionVersion',
       'message.beat.answer.view.nodes.unready',
       'message.lead.view.nodes.unready',
       'message.beat.answer.view.apps',
