@@ -74,7 +74,7 @@ const measure = (
 ): Promise<Cost[]> =>
   shop.withoutPolling(async () => {
     await sleep(settleMs)
-    const costs = await Promise.all(shop.servers.map((host) => costOf(host, idleSeconds)))
+    const costs = await Promise.all(shop.machines.map((host) => costOf(host, idleSeconds)))
     say(`idle, ${name}: ${JSON.stringify(costs).replaceAll(/(\.\d\d)\d+/g, '$1')}`)
     return costs
   })

@@ -34,16 +34,16 @@ export async function soak(shop: Shop, { soakMinutes, say }: Bench): Promise<Fig
   while (rounds.length < 2 || performance.now() - from < totalMs) {
     await shop.apply('shop', EXAMPLE_APP.replace('Welcome', `Welcome ${rounds.length}`))
     await shop.muster('snapshot', 'save')
-    await restartK3s(shop.serverCalled(shop.servers[rounds.length % 3]?.name))
+    await restartK3s(shop.serverCalled(shop.machines[rounds.length % 3]?.name))
     await shop.untilWell()
     await sleep(Math.max(0, from + ((rounds.length + 1) * totalMs) / ROUNDS - performance.now()))
-    rounds.push(await Promise.all(shop.servers.map(usageOf)))
+    rounds.push(await Promise.all(shop.machines.map(usageOf)))
     say(`soak, round ${rounds.length}: ${JSON.stringify(rounds.at(-1))}`)
   }
   // Compare the lowest values of the last two quarters, which ignores work in progress.
   const quarter = Math.ceil(rounds.length / 4)
   return LIMITS.map(([key, unit, limit]) => {
-    const growth = shop.servers.map((_, i) => {
+    const growth = shop.machines.map((_, i) => {
       const values = rounds.map((round) => round[i]?.[key] ?? Number.NaN)
       return Math.min(...values.slice(-quarter)) - Math.min(...values.slice(-2 * quarter, -quarter))
     })

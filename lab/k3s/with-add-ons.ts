@@ -62,9 +62,9 @@ export async function supplyBuild(folder: string, program: string, images: strin
 }
 
 /** Installs the add-on images before the daemons start. Each machine needs its own /etc and /var/lib. */
-export async function supplyAddOns(lab: Lab, images: string): Promise<void> {
+export async function supplyAddOns(lab: Lab, images: string, hosts = lab.hosts): Promise<void> {
   const archives = await archivesFor(images, lab.directory)
-  for (const host of lab.hosts) {
+  for (const host of hosts) {
     const script = `mkdir -p ${IMAGES_PATH} $(dirname ${CONTAINERD_PATH})
       cat >${CONTAINERD_PATH}
       echo nameserver ${host.address} >${RESOLVER_PATH}

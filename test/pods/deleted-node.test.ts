@@ -48,7 +48,7 @@ itNeeds(
     await withShop({ program: await findProgram() }, parts, async (shop) => {
       await shop.open()
       const host = shop.serverCalled((await shop.machinesOf('app=till'))[0])
-      const other = shop.servers.find((server) => server !== host) ?? host
+      const other = shop.machines.find((server) => server !== host) ?? host
       const deletedAt = Date.now()
       await kubectl(other, `delete node ${host.name} --wait=false`)
       await eventually('the server leaves etcd', () => logged(host, 'datastore.moved-aside').length > 0)

@@ -12,7 +12,7 @@ export async function cutsInARow(shop: Shop, count: number, say: Say): Promise<F
   const outages = new Map(sites.map((site) => [site, [] as number[]]))
   const spread: number[] = []
   for (let run = 0; run < count; run++) {
-    const host = shop.serverCalled(shop.servers[run % 3]?.name)
+    const host = shop.serverCalled(shop.machines[run % 3]?.name)
     say(`power cut of ${host.name}, which has ${await rolesOf(shop, host)}`)
     const hasSingle = (await shop.machinesOf('app=single')).includes(host.name)
     const from = Date.now()

@@ -17,7 +17,7 @@ export async function saveAndMove(shop: Shop, say: Say): Promise<Figure[]> {
   const savedFrom = Date.now()
   const calls = await callsDuring(
     (...words) => shop.kubectl(words),
-    shop.servers.map(({ name }) => name),
+    shop.machines.map(({ name }) => name),
     () => shop.muster('volume', 'save', 'till').then(say),
   )
   if (calls.ok + calls.failed === 0) throw new Error('no calls were made during the backup')

@@ -49,7 +49,7 @@ export async function holderOf(shop: Shop, lease: string): Promise<string | unde
   return spec.holderIdentity.split('_')[0]
 }
 
-export async function rolesOf(shop: Shop, { name }: LabHost): Promise<string> {
+export async function rolesOf(shop: Shop, { name }: Pick<LabHost, 'name'>): Promise<string> {
   const { cluster, nodes } = shop.status()
   const roles = {
     'a replica': (await shop.machinesOf('app=shop')).includes(name),

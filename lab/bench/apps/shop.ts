@@ -15,7 +15,7 @@ import { isReady } from '../../machines/view.ts'
 import { type Bench, type Setting, startAll, withLab } from '../setting.ts'
 import type { Request } from './client.ts'
 
-const ADDRESS = '10.77.0.100'
+export const ADDRESS = '10.77.0.100'
 export const TRAEFIK = 'app.kubernetes.io/name=traefik'
 const TIMEOUT_MS = 900_000
 export const eventually = <T>(what: string, look: () => T | Promise<T>) =>
@@ -43,6 +43,8 @@ kind: PersistentVolumeClaim
 metadata: {name: till, namespace: default}
 spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 2Gi}}}
 `
+
+const APPS: Readonly<Record<Site, string>> = { shop: EXAMPLE_APP, single: onePod('single'), till: TILL }
 
 export interface RealParts {
   readonly k3s: string
@@ -74,7 +76,8 @@ const Pods = z.object({
 })
 
 export class Shop {
-  readonly servers: readonly LabHost[]
+  /** The machines that run muster. The client has a machine of its own. */
+  readonly machines: readonly LabHost[]
   /** The completed requests, in order of completion. */
   readonly requests: Request[] = []
   readonly sites: Site[] = []
@@ -83,7 +86,7 @@ export class Shop {
   readonly #parts: RealParts
 
   constructor(setting: Setting, parts: RealParts) {
-    this.servers = [...setting.lab.hosts]
+    this.machines = [...setting.lab.hosts]
     this.lab = setting.lab
     this.#setting = setting
     this.#parts = parts
@@ -97,9 +100,8 @@ export class Shop {
   }
 
   /** Applies the apps and starts the client. */
-  async open(): Promise<void> {
-    await this.apply('shop', [EXAMPLE_APP, onePod('single'), TILL].join('---\n'))
-    const sites = ['shop', 'single', 'till'] as const
+  async open(sites: readonly Site[] = ['shop', 'single', 'till']): Promise<void> {
+    await this.apply('shop', sites.map((site) => APPS[site]).join('---\n'))
     const customer = await this.lab.addHost()
     this.lab.boostCpu(customer)
     const script = [process.execPath, join(import.meta.dirname, 'client.ts')]
@@ -120,7 +122,7 @@ export class Shop {
   }
 
   serverCalled(name: string | undefined): LabHost {
-    const found = this.servers.find((host) => host.name === name)
+    const found = this.machines.find((host) => host.name === name)
     if (found === undefined) throw new Error(`no server is called ${name}`)
     return found
   }
@@ -154,7 +156,7 @@ export class Shop {
     program: MusterProgram | null,
     env: Readonly<Record<string, string>> = {},
   ): Promise<void> {
-    for (const host of this.servers) {
+    for (const host of this.machines) {
       await host.stop()
       if (program !== null) host.install(program)
       await host.startDaemon({ env })
@@ -174,9 +176,9 @@ export class Shop {
     await host.startDaemon()
   }
 
-  /** Waits until all machines are ready and schedulable, all apps are healthy, and requests succeed. */
-  async untilWell(): Promise<void> {
-    await this.#untilReady()
+  /** Waits until the running machines are ready and schedulable, all apps are healthy, and requests succeed. */
+  async untilWell(running = this.machines.length): Promise<void> {
+    await this.#untilReady(running)
     await eventually('all apps are healthy', async () => {
       const { items } = await this.read('/apis/apps/v1/deployments', Workloads)
       const isHealthy = items.every(
@@ -208,14 +210,17 @@ export class Shop {
     await until('the apps answer', isQuiet, { timeoutMs: TIMEOUT_MS, everyMs: 500, describe })
   }
 
-  #untilReady(): Promise<number> {
-    return this.#setting.watch.until('all ready', (view) => isReady(view, this.servers.length), TIMEOUT_MS)
+  #untilReady(running = this.machines.length): Promise<number> {
+    return this.#setting.watch.until('all ready', (view) => isReady(view, running), TIMEOUT_MS)
   }
 
   /** Waits for a ready server, because heavy disk writes can briefly fail the health checks of all servers. */
   #anyServer(): Promise<LabHost> {
     return eventually('a server is ready', () =>
-      this.servers.find(({ index }) => this.#setting.watch.view.get(index)?.self.stage === 'ready'),
+      this.machines.find(({ index }) => {
+        const self = this.#setting.watch.view.get(index)?.self
+        return self?.role === 'server' && self.stage === 'ready'
+      }),
     )
   }
 }

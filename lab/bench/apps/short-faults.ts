@@ -46,7 +46,7 @@ async function measure(
 
 async function placeAppsOn(shop: Shop, { name }: LabHost): Promise<void> {
   const isThere = async (selector: string) => (await shop.machinesOf(selector)).includes(name)
-  const others = shop.servers.flatMap((host) => (host.name === name ? [] : host.name))
+  const others = shop.machines.flatMap((host) => (host.name === name ? [] : host.name))
   await shop.kubectl(['cordon', ...others])
   for (const selector of ['app=shop', 'app=single', TRAEFIK]) {
     if (await isThere(selector)) continue
