@@ -19,6 +19,7 @@ const NODE = {
   version: null,
   resourceVersion: null,
   isCordoned: false,
+  isTerminating: false,
   finalizers: [],
   labels: {},
   annotations: {},

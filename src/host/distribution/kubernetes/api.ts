@@ -32,6 +32,8 @@ export interface KubernetesNode {
   readonly architecture?: string
   readonly resourceVersion: string | null
   readonly isCordoned: boolean
+  /** Whether the Node has been deleted, and only waits for its finalizers. */
+  readonly isTerminating: boolean
   readonly finalizers: readonly string[]
   readonly labels: Readonly<Record<string, string>>
   readonly annotations: Readonly<Record<string, string>>
@@ -216,6 +218,7 @@ const nodeSummarySchema = nodeSchema.transform(
     ...(status.nodeInfo?.architecture && { architecture: status.nodeInfo.architecture }),
     resourceVersion: metadata.resourceVersion || null,
     isCordoned: spec.unschedulable,
+    isTerminating: metadata.deletionTimestamp != null,
     finalizers: metadata.finalizers,
     labels: metadata.labels,
     annotations: metadata.annotations,

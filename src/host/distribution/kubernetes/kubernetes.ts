@@ -393,6 +393,8 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
       await this.#wasReady.set()
       return observed
     }
+    // A kubelet adopts a terminating Node, and so needs the same restart as after the deletion of a ready Node.
+    if (order.role === 'agent' && observed.self?.isTerminating === true) await this.#wasReady.set()
     if (!this.#wasReady.isSet) return observed
     const unready = { ...observed, unready: unreadyPart(order, observed) }
     const isDeleted = hasNode && (await isNodeDeleted(order, unready, this.#distro.currentApi()))

@@ -29,7 +29,8 @@ export function isHealthy(order: KubernetesOrder, observed: ClusterObservation):
 /** Whether the node is fully ready. Voter status comes from etcd, as k3s' EtcdIsVoter condition lags by up to 15 s. */
 export function isReady(order: KubernetesOrder, observed: ClusterObservation, hasNode: boolean): boolean {
   const { self, apiReady } = observed
-  if (order.role === 'agent') return self?.ready ?? false
+  // The Node of a demoted server can outlast the demotion by about a minute. Pods that start on it would be lost.
+  if (order.role === 'agent') return self?.ready === true && !self.isTerminating
   const isNode = !hasNode || (self?.ready ?? false)
   return isHealthy(order, observed) && apiReady && isNode
 }

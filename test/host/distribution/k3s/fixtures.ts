@@ -21,6 +21,7 @@ export const plainNode = (name: string, isServer: boolean): KubernetesNode => ({
   version: null,
   resourceVersion: null,
   isCordoned: false,
+  isTerminating: false,
   finalizers: [],
   addresses: [],
   labels: {},

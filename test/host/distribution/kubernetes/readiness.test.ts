@@ -23,6 +23,12 @@ const VOTER: ClusterObservation = {
 const SERVING: ClusterObservation = { ...VOTER, apiReady: true, nodes: [NODE], self: NODE }
 
 describe('the Kubernetes health check of an agent', () => {
+  it('fails while its Node is terminating, which the Node of a demoted server can be for a minute', () => {
+    const order = k3sOrder({ role: 'agent', clusterId: CA_HASH })
+    expect(isReady(order, SERVING, true)).toBe(true)
+    expect(isReady(order, { ...SERVING, self: { ...NODE, isTerminating: true } }, true)).toBe(false)
+  })
+
   it('reports only a warning if the agent can reach no server, so that the outage does not halt a rollout', () => {
     const servers = [member('bob', '10.86.0.2'), member('cy', '10.86.0.3')]
     const order = k3sOrder({ role: 'agent', clusterId: CA_HASH, members: servers, servers })
