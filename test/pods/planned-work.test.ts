@@ -40,14 +40,9 @@ const OPERATIONS: readonly Operation[] = [
     },
   },
   {
+    // If the agent took part in forming the cluster, muster then promotes it automatically.
     name: 'muster node demote',
     run: (cluster, holder) => cluster.changeRole(holder, 'agent'),
-  },
-  {
-    // Only a server can hold the address, so this operation changes the holder's voters instead of the holder.
-    name: 'muster node promote',
-    servers: 2,
-    run: async (cluster) => cluster.changeRole(await cluster.find('agent'), 'server'),
   },
   {
     name: 'muster node remove',
@@ -56,6 +51,12 @@ const OPERATIONS: readonly Operation[] = [
       await cluster.nodeCommand('remove', holder)
       await cluster.powerOffOnceRemoved(holder, id)
     },
+  },
+  {
+    // Only a server can hold the address, so this operation changes the holder's voters instead of the holder.
+    name: 'muster node promote',
+    servers: 2,
+    run: async (cluster) => cluster.changeRole(await cluster.find('agent'), 'server'),
   },
   {
     name: 'muster node reset',
