@@ -1,17 +1,17 @@
 /** A server without a configured k3s version, joined by machines with other k3s binaries. The tests run in order. */
 import { join } from 'node:path'
-import { afterAll, beforeAll, describe, expect, it } from 'vitest'
+import { afterAll, beforeAll, expect, it } from 'vitest'
 import { installK3s } from '../../lab/k3s/install.ts'
 import { isReady } from '../../lab/machines/view.ts'
 import { type Cluster, statusOf, untilView } from '../e2e/cluster.ts'
 import { createK3sCluster, PROGRAM, settings } from './clusters.ts'
 import { FIRST_VERSION, TIMEOUT_MS } from './machines.ts'
-import { testedK3s } from './tested-program.ts'
+import { describeNeeds } from './tested-program.ts'
 
 const OLDER = 'v1.32.11+k3s3'
 const NEWER = 'v1.35.8+k3s1'
 
-describe.skipIf(testedK3s.binary !== null)('in a cluster whose machines have different k3s binaries,', () => {
+describeNeeds(['fake'], 'in a cluster whose machines have different k3s binaries,', () => {
   let cluster: Cluster
   const muster = (...args: string[]) => cluster.host(1).muster(args)
 
