@@ -25,7 +25,7 @@ export const diskMutants: readonly Mutant[] = [
     'the last binding is dropped before the clear key is stored',
     'binder',
     'await this.#luks.addClearKey(places.passphrase)',
-    '{ await this.#luks.drop(drop.map(({ slot }) => slot)); await this.#luks.addClearKey(places.passphrase) }',
+    '{ await this.#luks.drop(obsolete.map(({ slot }) => slot)); await this.#luks.addClearKey(places.passphrase) }',
   ),
   bug(
     'a binding is dropped before its replacement works',
