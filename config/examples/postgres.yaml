@@ -5,7 +5,7 @@ kind: Cluster
 metadata: {name: books, namespace: default}
 spec:
   instances: 3
-  # The latest 15.x on Debian 13. Read docs/updating-muster.md before you change the image of an existing database.
+  # The latest 15.x on Debian 13. Read docs/earlier-releases.md before you change the image of an existing database.
   imageName: ghcr.io/cloudnative-pg/postgresql:15-standard-trixie
   storage: {size: 10Gi}
   resources:

@@ -169,7 +169,7 @@ export function testMixedCluster(commit: string, level: number): void {
         await until('k3s is downloaded or deleted', () => isDeleted() || hosts.some(hasFetched), {
           timeoutMs: 120_000,
         })
-        // Earlier releases can delete the binary that they have just offered. docs/updating-muster.md advises a restart.
+        // Earlier releases can delete the binary that they have just offered. docs/earlier-releases.md advises a restart.
         if (isDeleted()) {
           console.log('the earlier release deleted its shared copy of k3s, and is restarted')
           await old.stop()
