@@ -30,8 +30,14 @@ export async function replaceData(
   const part = `${directory}.part`
   await rm(part, { recursive: true, force: true })
   await makeDirectoryDurably(part)
-  await make(part)
-  await syncTree(part)
+  try {
+    await make(part)
+    await syncTree(part)
+  } catch (error) {
+    // Remove the partial data: the disk may be full, and the old datastore needs the space if it resumes.
+    await rm(part, { recursive: true, force: true }).catch(() => undefined)
+    throw error
+  }
   const aside = existsSync(directory) ? await moveAside(directory, epoch) : null
   await rename(part, directory)
   await syncDirectory(dirname(directory))
