@@ -33,8 +33,8 @@ export function openrc(paths: KubernetesPaths, root: string): InitSystem {
     unitText: (launch) => openrcScript(unitSettings(paths, launch, environmentPath(launch.role))),
     reload: async () => undefined,
     async status(role) {
-      const exitCode = await statusOf(services[role])
-      const isStarted = exitCode === 0 && (await exists(services[role]))
+      const exitCode = await statusOf(kind, services[role])
+      const isStarted = exitCode === 0 && (await exists(kind, services[role]))
       const pid = isStarted ? await pidByOutput(log) : null
       if (pid !== null) {
         if (last !== null && last !== pid) restarts += 1
@@ -49,16 +49,16 @@ export function openrc(paths: KubernetesPaths, root: string): InitSystem {
       await mkdir(dirname(paths.log), { recursive: true, mode: 0o700 })
       // After a boot, the OpenRC service stays in the state "starting" until muster permits k3s or k0s to run. It then
       // continues by itself, so it needs no second start command.
-      if ((await statusOf(services[role])) === STARTING) return
+      if ((await statusOf(kind, services[role])) === STARTING) return
       await tool(kind, 'rc-service', services[role], 'start')
     },
     async stop(role) {
       last = null
-      if (await exists(services[role])) await tool(kind, 'rc-service', services[role], 'stop')
+      if (await exists(kind, services[role])) await tool(kind, 'rc-service', services[role], 'stop')
     },
     enable: (role) => tool(kind, 'rc-update', 'add', services[role], 'default'),
     async disable(role) {
-      if (await exists(services[role]))
+      if (await exists(kind, services[role]))
         await runProgram('rc-update', ['del', services[role], 'default'], { timeoutMs: TOOL_MS })
     },
     output: async () => log.tail(offset),
@@ -76,16 +76,17 @@ const TOOL_MS = 120_000
 /** openrc-run's exit code for a service that is starting. */
 const STARTING = 8
 
-async function statusOf(name: string): Promise<number | null> {
-  const args = ['--ifexists', name, 'status']
-  return (await runProgram('rc-service', args, { timeoutMs: TOOL_MS })).exitCode
-}
+const statusOf = (kind: KubernetesKind, name: string): Promise<number> =>
+  query(kind, '--ifexists', name, 'status')
 
-async function exists(name: string): Promise<boolean> {
-  const { exitCode } = await runProgram('rc-service', ['--exists', name], {
-    timeoutMs: TOOL_MS,
-  })
-  return exitCode === 0
+const exists = async (kind: KubernetesKind, name: string): Promise<boolean> =>
+  (await query(kind, '--exists', name)) === 0
+
+/** Returns the exit code of `rc-service`. Throws if there is none, because the service may still be running. */
+async function query(kind: KubernetesKind, ...args: string[]): Promise<number> {
+  const { exitCode, why } = await runProgram('rc-service', args, { timeoutMs: TOOL_MS })
+  if (exitCode === null) throw serviceFailed(kind, ['rc-service', ...args].join(' '), why)
+  return exitCode
 }
 
 async function tool(kind: KubernetesKind, program: string, ...args: string[]): Promise<void> {

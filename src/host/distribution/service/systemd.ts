@@ -4,7 +4,7 @@ import { totalmem } from 'node:os'
 import { join } from 'node:path'
 import type { KubernetesKind } from '../../../core/base/settings.ts'
 import { ResidentShell } from '../../base/resident-shell.ts'
-import { runProgram } from '../../base/run-program.ts'
+import { type ProgramOutcome, runProgram } from '../../base/run-program.ts'
 import type { KubernetesPaths } from '../kubernetes/paths.ts'
 import { serviceFailed } from '../kubernetes/problems/kubernetes-problems.ts'
 import type { NodeRole } from '../kubernetes/program/program-info.ts'
@@ -26,9 +26,9 @@ const SLICE_DROP_IN = 'system.slice.d/00-muster.conf'
 
 const shell = new ResidentShell()
 
-async function show(units: readonly string[], properties: string): Promise<string> {
+function show(units: readonly string[], properties: string): Promise<ProgramOutcome> {
   const args = ['show', ...units, `--property=${properties}`]
-  return (await shell.run('systemctl', args, { ...process.env }, TOOL_MS)).stdout
+  return shell.run('systemctl', args, { ...process.env }, TOOL_MS)
 }
 
 /** A unit's memory protection and limit in bytes. They are NaN if systemd did not report them. */
@@ -77,7 +77,7 @@ export function systemd(paths: KubernetesPaths, root: string): InitSystem {
   let memory: { readonly shown: string; readonly expiresAt: number } | null = null
   const showMemory = async (services: readonly string[]): Promise<string> => {
     if (memory !== null && performance.now() < memory.expiresAt) return memory.shown
-    const shown = await show([...services, 'system.slice', 'kubepods.slice'], MEMORY_PROPERTIES)
+    const { stdout: shown } = await show([...services, 'system.slice', 'kubepods.slice'], MEMORY_PROPERTIES)
     if (shown !== '') memory = { shown, expiresAt: performance.now() + MEMORY_SETTINGS_MS }
     return shown
   }
@@ -92,7 +92,12 @@ export function systemd(paths: KubernetesPaths, root: string): InitSystem {
       { path: sliceDropIn, text: systemdSlice(placed(launch), totalmem()) },
     ],
     reload: () => systemctl(kind, 'daemon-reload'),
-    status: async (role) => parseShow(await show([unit(role)], PROPERTIES.join())),
+    async status(role) {
+      const result = await show([unit(role)], PROPERTIES.join())
+      // Without an answer, the unit must not count as stopped, or its data could be moved while it runs.
+      if (!result.ok) throw serviceFailed(kind, `systemctl show ${unit(role)}`, result.why)
+      return parseShow(result.stdout)
+    },
     // Use --no-block, because systemd would otherwise wait until the server is ready.
     start(role) {
       sinceS = nowS()
