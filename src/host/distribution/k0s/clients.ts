@@ -49,14 +49,22 @@ export class K0sClients {
     return readCredentials(join(pki, 'ca.crt'), join(pki, 'admin.crt'), join(pki, 'admin.key'))
   }
 
-  /** Connects with the kubelet's credentials to the first API server that accepts them. */
+  /**
+   * Connects with the kubelet's credentials to the first API server that accepts them. Throws if none does, because
+   * null would tell a drain that this machine has no Node.
+   */
   async kubelet(order: KubernetesOrder): Promise<KubernetesApi | null> {
     const known = await this.#kubeletCredentials(order)
     const addresses = order.role === 'server' ? [OWN] : order.members.map(({ address }) => address)
     for (const address of known === null ? [] : addresses) {
       const api = connectKubernetes(serverUrl(address), known)
-      if ((await nullOnApiError(api.node(order.self.name))) !== null) return api
-      api.close()
+      try {
+        await api.node(order.self.name)
+        return api
+      } catch (error) {
+        api.close()
+        if (address === addresses.at(-1)) throw error
+      }
     }
     return null
   }
