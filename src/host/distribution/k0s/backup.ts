@@ -1,9 +1,9 @@
 /** Runs `k0s backup` and `k0s restore`. Their archive contains the datastore and the CA keys (k0s: docs/backup.md). */
-import { mkdir, readdir, readFile, rm, stat } from 'node:fs/promises'
+import { mkdir, readdir, readFile, rm, rmdir, stat } from 'node:fs/promises'
 import { join } from 'node:path'
 import type { Digest } from '../../../core/base/ids.ts'
 import type { KubernetesOrder } from '../../../core/plan/orders.ts'
-import { makeDirectoryDurably, syncTree, writeDurably } from '../../base/files/durable-file.ts'
+import { makeDirectoryDurably, removeDurably, syncTree, writeDurably } from '../../base/files/durable-file.ts'
 import { runProgram } from '../../base/run-program.ts'
 import { namesIn } from '../data-directory.ts'
 import { foreignData, restoreFailed } from '../datastore-problems.ts'
@@ -79,11 +79,19 @@ export async function undoRestore(paths: K0sPaths, { genesis }: Pick<Marker, 'ge
   for (const epoch of epochs.map(Number)) {
     const note = restoreRecordPath(paths, epoch)
     const hasEnded = marker?.genesis === genesis && marker.epoch >= epoch
-    if (!hasEnded) await takeBack(paths, await readFile(note, 'utf8'))
-    await rm(note, { force: true })
+    if (hasEnded) await rm(note, { force: true })
+    else await rollBack(paths, note)
     isUndone ||= !hasEnded
   }
   return isUndone
+}
+
+async function rollBack(paths: K0sPaths, recordPath: string): Promise<void> {
+  const aside = await readFile(recordPath, 'utf8')
+  await takeBack(paths, aside)
+  await removeDurably(recordPath)
+  // Each attempt creates a new directory. This call fails if the directory still has any data, which is then kept.
+  await rmdir(aside).catch(() => undefined)
 }
 
 /** Restores a backup. `k0s restore` needs empty directories, so old data is moved aside, and put back on failure. */
@@ -113,8 +121,10 @@ export async function restoreBackup(
   })
   await rm(temporary, { recursive: true, force: true })
   if (!result.ok || !readData(paths).hasLog) {
-    await takeBack(paths, aside)
-    await rm(recordPath, { force: true })
+    // These directories now have only the restore's partial data. On a server that had lost its own data, nothing would
+    // replace them, and they would block the next attempt as the data of an unknown cluster.
+    for (const partial of [paths.etcd, paths.pki]) await rm(partial, { recursive: true, force: true })
+    await rollBack(paths, recordPath)
     throw restoreFailed(result.why || result.stderr || result.stdout)
   }
   const why = await renewClusterId(paths.etcd, order)
