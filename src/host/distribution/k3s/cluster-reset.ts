@@ -41,8 +41,12 @@ export async function resetDatastore(
   // Roll back any interrupted restore, which may have left partial data.
   await undoRestore(server, readData(paths).marker, order)
   const kept = copyNameBeforeRestore(order)
+  // A backup needs no local data. The marker identifies the partial data that an interrupted restore leaves.
+  if (backup !== null && !readData(paths).isPresent)
+    await writeMarker(paths.marker, { genesis: order.genesis, epoch: order.epoch - 1 })
   const { hasLog, marker } = readData(paths)
-  if (marker === null || (!hasLog && order.source === null)) throw noData(server, order)
+  const hasSource = hasLog || order.source !== null || backup !== null
+  if (marker === null || !hasSource) throw noData(server, order)
   if (context.machine.interface === null) throw addressMissing('k3s', order.self.address)
   if (!isEarlierEpoch(marker, order, order.made)) throw foreignData(server, marker, order)
   const saved = order.source === null ? null : await findSnapshot(order.source, paths)
