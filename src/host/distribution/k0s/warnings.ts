@@ -1,6 +1,6 @@
 /** Collects warnings about k0s: an old version, expiring certificates and outdated network settings. */
 import { join } from 'node:path'
-import { parse } from 'yaml'
+import { parseDocument } from 'yaml'
 import * as z from 'zod'
 import type { HostProblem } from '../../../core/base/problem.ts'
 import { type ReleaseFeature, releasesWith } from '../../../core/kubernetes/releases.ts'
@@ -55,8 +55,9 @@ async function isOutdated(
 ): Promise<boolean> {
   const text = await readIfExists(config)
   if (text === null || !text.startsWith(HEADER)) return false
-  const [has, wanted] = [parse(text), k0sClusterConfig(order, context)].map((one) => {
-    const { network } = networkSchema.parse(one).spec
+  // An edit may have broken the file. That must not fail the reconcile pass, which goes on to rewrite the file.
+  const [has, wanted] = [parseDocument(text).toJS(), k0sClusterConfig(order, context)].map((one) => {
+    const network = networkSchema.safeParse(one).data?.spec.network
     // Ignore the MTU when comparing k0s.yaml with the desired network settings. A changed MTU does not deserve a
     // warning, and takes effect at k0s' next start.
     return JSON.stringify(network, (key, value: unknown) => (/^(mtu|autoMTU)$/.test(key) ? undefined : value))

@@ -1,7 +1,7 @@
 /** Writes k3s' files: config.yaml, tokens, registry mirrors, kubelet settings, kube-vip. */
 import { stat, utimes } from 'node:fs/promises'
 import { join } from 'node:path'
-import { parse } from 'yaml'
+import { parseDocument } from 'yaml'
 import type { KubernetesOrder } from '../../../core/plan/orders.ts'
 import { readTextOrNull } from '../../base/files/read.ts'
 import type { StartContext } from '../kubernetes/distro.ts'
@@ -33,7 +33,10 @@ export async function writeFiles(
 /** Returns the URL of the external datastore from the config.yaml that muster has written, or null if it has none. */
 export function writtenEndpoint({ config }: K3sPaths): string | null {
   const text = readTextOrNull(config)
-  return text?.startsWith(HEADER) ? (parse(text)?.['datastore-endpoint'] ?? null) : null
+  if (!text?.startsWith(HEADER)) return null
+  // Unlike `parse`, this does not throw if an edit has broken the file, so that muster goes on to rewrite the file.
+  const endpoint = parseDocument(text).get('datastore-endpoint')
+  return typeof endpoint === 'string' ? endpoint : null
 }
 
 /**
