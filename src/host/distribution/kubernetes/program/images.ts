@@ -4,9 +4,9 @@ import { open, rename } from 'node:fs/promises'
 import { join } from 'node:path'
 import type { KubernetesSettings } from '../../../../core/kubernetes/settings.ts'
 import type { KubernetesPaths } from '../paths.ts'
-import { notHere, wrongChecksum } from '../problems/kubernetes-problems.ts'
+import { notHere } from '../problems/kubernetes-problems.ts'
 import { type FetchOptions, fetchArtefact } from './fetch.ts'
-import { type ProgramSources, replaceFile } from './program.ts'
+import { type ProgramSources, placeCopy } from './program.ts'
 
 /** The file extensions from which k3s detects an archive's format. They must be in lower case. */
 const KNOWN_EXTENSION = /\.(?:tar\.(?:bz2|gz|lz4|zst)|tbz|tgz|tzst|txt)$/
@@ -28,9 +28,10 @@ const plain = (name: string): string => (name.endsWith('.tar') ? name : `${name}
 
 export async function placeImages(
   settings: KubernetesSettings,
-  { paths, store, checksums }: ProgramSources,
+  sources: ProgramSources,
   fetching: FetchOptions,
 ): Promise<void> {
+  const { paths, store, checksums } = sources
   const { kind } = paths.program
   for (const [index, image] of settings.images.entries()) {
     const path = imagePath(paths, image.name)
@@ -38,9 +39,7 @@ export async function placeImages(
       if (store === null) throw notHere(kind, image.name, image.sha256, path)
       const key = `muster.distribution.images.${index}`
       const source = await fetchArtefact(kind, store, { ...image, size: null }, key, fetching)
-      await replaceFile(source, path, 0o600)
-      const found = await checksums.sha256(path)
-      if (found !== image.sha256) throw wrongChecksum(kind, source, found ?? 'of nothing', image.sha256)
+      await placeCopy(source, { path, mode: 0o600, sha256: image.sha256 }, sources)
     }
     if (kind === 'k3s' && !KNOWN_EXTENSION.test(image.name))
       await rename(path, await pathWithExtension(paths, image.name, path))

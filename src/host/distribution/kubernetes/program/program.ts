@@ -106,13 +106,23 @@ export async function placeProgram(
 ): Promise<InstalledProgram> {
   const { kind } = sources.paths.program
   const path = join(dirname(sources.paths.binary), fetchedName(kind, sha256))
-  if ((await sources.checksums.sha256(path)) !== sha256) {
-    const source = await fetch()
-    await replaceFile(source, path, 0o755)
-    const found = await sources.checksums.sha256(path)
-    if (found !== sha256) throw wrongChecksum(kind, source, found ?? 'of nothing', sha256)
-  }
+  if ((await sources.checksums.sha256(path)) !== sha256)
+    await placeCopy(await fetch(), { path, mode: 0o755, sha256 }, sources)
   return verified(path, version, sources)
+}
+
+/** Copies a file into place. A copy with a wrong checksum is deleted, because it would later be run or imported. */
+export async function placeCopy(
+  source: string,
+  { path, mode, sha256 }: { readonly path: string; readonly mode: number; readonly sha256: string },
+  { paths, checksums }: ProgramSources,
+): Promise<void> {
+  await replaceFile(source, path, mode)
+  const found = await checksums.sha256(path)
+  if (found === sha256) return
+
+  await rm(path, { force: true })
+  throw wrongChecksum(paths.program.kind, source, found ?? 'of nothing', sha256)
 }
 
 export async function fetchedEarlier(
@@ -133,7 +143,7 @@ export async function fromServers(
   sources: ProgramSources,
   { signal, onProblem }: FetchOptions,
 ): Promise<InstalledProgram | null> {
-  const { paths, store, checksums, ask } = sources
+  const { paths, store, ask } = sources
   const { kind, version } = request
   const directory = dirname(paths.binary)
   const given = ask === undefined || store === null ? null : await ask(request, signal)
@@ -149,8 +159,7 @@ export async function fromServers(
     onProblem(problem && notFromServers(kind, problem))
   }
   const stored = await store.ensure(artefact, { signal, progress }).finally(() => clearInterval(repeat))
-  await replaceFile(stored, path, 0o755)
-  if ((await checksums.sha256(path)) !== sha256) return null
+  await placeCopy(stored, { path, mode: 0o755, sha256 }, sources)
   return verified(path, version, sources)
 }
 

@@ -1,0 +1,266 @@
+/** Tests what muster does if a binary or an image archive cannot be obtained, or is damaged. */
+import { createHash } from 'node:crypto'
+import { readdirSync, readFileSync } from 'node:fs'
+import { dirname, join } from 'node:path'
+import { describe, expect, it, onTestFinished, vi } from 'vitest'
+import { plainKubernetes } from '../../../../../src/core/kubernetes/settings.ts'
+import type { SkewContext } from '../../../../../src/core/kubernetes/version-skew.ts'
+import { PATH } from '../../../../../src/host/distribution/kubernetes/paths.ts'
+import { ownArchitecture } from '../../../../../src/host/distribution/kubernetes/program/elf.ts'
+import {
+  type ArtefactStore,
+  ChecksumCache,
+} from '../../../../../src/host/distribution/kubernetes/program/fetch.ts'
+import { placeImages } from '../../../../../src/host/distribution/kubernetes/program/images.ts'
+import { inspectProgram } from '../../../../../src/host/distribution/kubernetes/program/inspect.ts'
+import { Preparations } from '../../../../../src/host/distribution/kubernetes/program/preparation.ts'
+import {
+  fetchedEarlier,
+  findProgram,
+  install,
+  type ProgramSources,
+  replaceFile,
+} from '../../../../../src/host/distribution/kubernetes/program/program.ts'
+import { ReleaseDownloads } from '../../../../../src/host/distribution/kubernetes/program/release-downloads.ts'
+import { SharedFiles } from '../../../../../src/host/distribution/kubernetes/program/shared-files.ts'
+import { replacementFor } from '../../../../../src/host/distribution/kubernetes/program/skew-guard.ts'
+import { POLL_BLOCKED_MS } from '../../../../../src/host/distribution/timing.ts'
+import { ContentError } from '../../../../../src/host/downloads/errors.ts'
+import { putFile, useEmptyDirectory } from '../../../../directories.ts'
+import { afterTimeout, HANGS, problem, putScript } from '../../faults.ts'
+import { pathsIn } from '../../k3s/fixtures.ts'
+
+const root = useEmptyDirectory()
+const paths = pathsIn(root)
+const bin = dirname(paths.binary)
+const local = join(root, 'k3s')
+const arch = ownArchitecture() ?? 'amd64'
+const version = 'v1.33.10+k3s1'
+const K3S = `#!/bin/sh\necho 'k3s version ${version}'\n`
+const sha256 = createHash('sha256').update(K3S).digest('hex')
+const downloaded = { ...plainKubernetes(), version, artefacts: [{ arch, url: null, sha256 }] }
+const fetching = { signal: new AbortController().signal, onProblem: () => undefined }
+
+const storeOf = (content: string, more: Partial<ArtefactStore> = {}): ArtefactStore => ({
+  ensure: async () => putFile(join(root, 'stored'), content),
+  offer: async () => undefined,
+  find: async () => null,
+  keep: async () => [],
+  ...more,
+})
+
+const sourcesOf = (store: ArtefactStore | null, more: Partial<ProgramSources> = {}): ProgramSources => ({
+  paths,
+  local,
+  store,
+  checksums: new ChecksumCache(),
+  path: PATH,
+  ...more,
+})
+
+describe('a copy with a wrong checksum', () => {
+  const damaged = storeOf(`${K3S}# damaged`)
+
+  it.each([
+    ['the download in the settings', downloaded],
+    ['a server', { ...plainKubernetes(), version }],
+  ])('of a binary from %s is deleted, so that no later attempt runs it', async (_, settings) => {
+    const sources = sourcesOf(damaged, { ask: async () => ({ version, sha256 }) })
+    await expect(findProgram(settings, sources, fetching)).rejects.toMatchObject(
+      problem('k3s.wrong-checksum'),
+    )
+    expect(await fetchedEarlier(version, sources)).toBeNull()
+  })
+
+  it('of an image archive is deleted, so that k3s does not import it', async () => {
+    const settings = { ...plainKubernetes(), images: [{ name: 'shop.tar', url: null, sha256 }] }
+    await expect(placeImages(settings, sourcesOf(damaged), fetching)).rejects.toMatchObject(
+      problem('k3s.wrong-checksum'),
+    )
+    expect(readdirSync(paths.images)).toEqual([])
+  })
+})
+
+it('a damaged earlier download is skipped in favour of an intact one', async () => {
+  putFile(join(bin, `k3s-${'0'.repeat(16)}`), '', 0o755)
+  const intact = putFile(join(bin, `k3s-${'1'.repeat(16)}`), K3S, 0o755)
+  expect(await findProgram(plainKubernetes(), sourcesOf(null), fetching)).toMatchObject({ path: intact })
+})
+
+it('another machine supplies the binary if the installed one has a wrong checksum', async () => {
+  putScript(local, 'exit 1')
+  expect(await findProgram(downloaded, sourcesOf(storeOf(K3S)), fetching)).toMatchObject({ version })
+})
+
+it('a binary that hangs is reported as unusable after a minute', async () => {
+  putScript(local, HANGS)
+  const found = afterTimeout(local, 60_000, () => findProgram(plainKubernetes(), sourcesOf(null), fetching))
+  await expect(found).rejects.toMatchObject(problem('k3s.unusable-binary', 'timed out'))
+})
+
+it('the inspection of a user’s binary explains a missing file and a binary that hangs', async () => {
+  expect(await inspectProgram('k3s', local)).toMatchObject({ message: `cannot read the file ${local}` })
+  putScript(local, HANGS)
+  expect(await afterTimeout(local, 60_000, () => inspectProgram('k3s', local))).toMatchObject({
+    message: expect.stringContaining('does not report a k3s version'),
+  })
+})
+
+it('a copy that cannot be moved into place leaves no temporary file', async () => {
+  putFile(join(bin, 'k3s/in-the-way'), '')
+  await expect(replaceFile(putFile(local, K3S), paths.binary, 0o755)).rejects.toMatchObject({
+    code: 'EISDIR',
+  })
+  expect(readdirSync(bin)).toEqual(['k3s'])
+})
+
+it('the link to a download keeps a user’s binary at its path, and replaces the link of an interrupted attempt', async () => {
+  putFile(paths.binary, 'of the user')
+  putFile(`${paths.binary}.new`, '')
+  await install(await findProgram(downloaded, sourcesOf(storeOf(K3S)), fetching), paths, new Set())
+  expect(readFileSync(`${paths.binary}.before-muster`, 'utf8')).toBe('of the user')
+  expect(readFileSync(paths.binary, 'utf8')).toBe(K3S)
+})
+
+describe('the preparation of k3s', () => {
+  function preparationsWith(store: ArtefactStore | null) {
+    const offerErrors: unknown[] = []
+    const preparations = new Preparations(
+      sourcesOf(store),
+      () => undefined,
+      (error) => offerErrors.push(error),
+    )
+    onTestFinished(() => preparations.stop())
+    return { preparations, offerErrors }
+  }
+
+  it('is repeated after a pause, and shows its last problem until it succeeds', async () => {
+    const { preparations } = preparationsWith(null)
+    const settings = plainKubernetes()
+    preparations.want([settings], 0)
+    await expect.poll(() => preparations.result(settings)).toMatchObject(problem('k3s.no-binary'))
+
+    putFile(local, K3S, 0o755)
+    expect(preparations.want([settings], performance.now() + POLL_BLOCKED_MS + 1)).toMatchObject([
+      problem('k3s.no-binary'),
+    ])
+    await expect
+      .poll(() => preparations.result(settings))
+      .toMatchObject({ program: { version }, problem: null })
+  })
+
+  it('succeeds although the binary cannot be shared with other machines', async () => {
+    const offer = () => Promise.reject(new Error('no space left'))
+    const { preparations, offerErrors } = preparationsWith(storeOf(K3S, { offer }))
+    preparations.want([downloaded], 0)
+    await expect.poll(() => offerErrors).toHaveLength(1)
+    expect(preparations.result(downloaded)).toMatchObject({ program: { version }, problem: null })
+  })
+
+  it('cancels the download for settings that were withdrawn', async () => {
+    const ensure = vi.fn<ArtefactStore['ensure']>(() => new Promise(() => undefined))
+    const { preparations } = preparationsWith(storeOf(K3S, { ensure }))
+    preparations.want([downloaded], 0)
+    await expect.poll(() => ensure.mock.calls).toHaveLength(1)
+    preparations.want([], 0)
+    expect(ensure.mock.calls[0]?.[1]?.signal?.aborted).toBe(true)
+  })
+
+  it.each<[string, SkewContext, object]>([
+    [
+      'an agent gets the servers’ older version',
+      { place: 'agent', serverVersions: ['v1.31.1+k3s1'] },
+      { substitute: { version: 'v1.31.1+k3s1' } },
+    ],
+    [
+      'an agent waits for the servers’ version',
+      { place: 'agent', serverVersions: [] },
+      { substitute: null, prepared: { program: null, problem: null } },
+    ],
+    [
+      'a member refuses to skip a minor version',
+      { place: 'member', serverVersions: ['v1.31.1+k3s1'] },
+      { substitute: null, prepared: problem('k3s.wrong-version') },
+    ],
+  ])('does not start the machine’s own binary while %s', async (_, context, replacement) => {
+    putFile(local, K3S, 0o755)
+    const { preparations } = preparationsWith(null)
+    const settings = plainKubernetes()
+    preparations.want([settings], 0)
+    await expect
+      .poll(() => replacementFor('k3s', settings, preparations, null, () => context))
+      .toMatchObject(replacement)
+  })
+})
+
+it('a failure to delete unused downloads is counted', async () => {
+  const counters: string[] = []
+  const store = storeOf('', { keep: () => Promise.reject(new Error('EIO')) })
+  new SharedFiles(store, (counter) => counters.push(counter)).keep([])
+  await expect.poll(() => counters).toEqual(['content.not-cleared'])
+})
+
+describe('the download of a k3s release', () => {
+  const file = { version, arch }
+
+  function downloadsWith(ensure: ArtefactStore['ensure']): ReleaseDownloads {
+    vi.useFakeTimers()
+    const source = { address: null, tested: { version: 'v1.30.1+k3s1', sha256: {} } }
+    const downloads = new ReleaseDownloads(source, { caFile: null, env: {} }, { ensure })
+    onTestFinished(() => {
+      downloads.stop()
+      vi.useRealTimers()
+    })
+    return downloads
+  }
+
+  const retriesForever: ArtefactStore['ensure'] = (_, { signal, progress } = {}) =>
+    new Promise((_resolve, reject) => {
+      signal?.addEventListener('abort', () => reject(signal.reason))
+      const error = new ContentError('MUSTER_E_CONTENT_ORIGIN', 'HTTP status 503', 'wait')
+      progress?.({ bytes: 0, size: null, from: { origin: 0, peers: 0 }, problem: error })
+    })
+
+  it('is repeated 30 s after a failure', async () => {
+    const ensure = vi
+      .fn<ArtefactStore['ensure']>()
+      .mockRejectedValueOnce(new Error('EIO'))
+      .mockResolvedValue('stored')
+    const downloads = downloadsWith(ensure)
+    await downloads.want(file, sha256).ended
+    vi.advanceTimersByTime(29_999)
+    expect(downloads.want(file, sha256).failure?.message).toContain('EIO')
+    vi.advanceTimersByTime(1)
+    await downloads.want(file, sha256).ended
+    expect(downloads.peek(file)).toMatchObject({ path: 'stored', failure: null })
+  })
+
+  it('starts again at once when a server supplies the checksum that this machine could not look up', async () => {
+    const downloads = downloadsWith(async () => 'stored')
+    await downloads.want(file, null).ended
+    expect(downloads.peek(file)?.failure?.code).toBe('MUSTER_E_CONTENT_NOBODY')
+    await downloads.want(file, sha256).ended
+    expect(downloads.peek(file)?.path).toBe('stored')
+  })
+
+  it('is cancelled once nobody has asked for it for a minute', async () => {
+    const downloads = downloadsWith(retriesForever)
+    const { ended } = downloads.want(file, sha256)
+    vi.advanceTimersByTime(59_000)
+    downloads.want(file, sha256)
+    vi.advanceTimersByTime(59_000)
+    expect(downloads.checksums()).toEqual([sha256])
+    vi.advanceTimersByTime(1_000)
+    await ended
+    expect(downloads.checksums()).toEqual([])
+  })
+
+  it('for another machine’s architecture ends at its first error', async () => {
+    const download = downloadsWith(retriesForever).want(
+      { version, arch: arch === 'arm64' ? 'amd64' : 'arm64' },
+      sha256,
+    )
+    await download.ended
+    expect(download.failure?.message).toBe('HTTP status 503')
+  })
+})
