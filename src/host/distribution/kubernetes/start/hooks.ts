@@ -44,6 +44,7 @@ export async function runHooks(
     const result = await runProgram('/bin/sh', ['-c', command], {
       stdio: ['ignore', 'ignore', outputFile],
       timeoutMs: HOOK_MS,
+      killDescendants: true,
       env: {
         PATH: process.env.PATH,
         MUSTER_ROLE: order.role,
