@@ -100,6 +100,8 @@ async function unpack(archive: string, directory: string): Promise<void> {
   }
   if (!(await readdir(staging)).includes('etcd')) throw new Error('it does not contain etcd')
   await syncTree(staging)
+  // The directory still exists if only its etcd binary was deleted.
+  await rm(directory, { recursive: true, force: true })
   await rename(staging, directory)
   await syncDirectory(dirname(directory))
   for (const name of await readdir(dirname(directory)))
