@@ -228,3 +228,11 @@ describe('preparing the configuration files before k0s starts', () => {
     expect(existsSync(join(asideIn(paths)[0] ?? '', 'kubelet-pki/kubelet-client-current.pem'))).toBe(true)
   })
 })
+
+it('a failed download of the k0s cluster CA is repeated', async () => {
+  const ensure = vi.fn<ArtefactStore['ensure']>()
+  ensure.mockResolvedValueOnce(join(root, 'vanished')).mockResolvedValue(put(join(root, 'fetched'), CA))
+  const authority = new ClusterCa(paths, artefactStore(ensure))
+  await eventually(() => expect(authority.text(orderOf({ clusterId: CA_SUM }))).toBe(CA))
+  expect(ensure).toHaveBeenCalledTimes(2)
+})

@@ -8,6 +8,8 @@ import {
   noteRestore,
 } from '../../../../src/host/distribution/k3s/restored-token.ts'
 import type { KubernetesApi, KubernetesNode } from '../../../../src/host/distribution/kubernetes/api.ts'
+import { testDirectory } from '../../../directories.ts'
+import { answering, apiServer, problem, type Routes } from '../faults.ts'
 import { k3sOrder, member, pathsIn, plainNode } from './fixtures.ts'
 
 const nodeAt = (name: string, address: string): KubernetesNode => ({
@@ -42,4 +44,23 @@ it('muster deletes the k3s node password Secrets after restoring a snapshot of t
     '/api/v1/nodes/cyd/status': null,
   })
   expect(isRestoreUnfinished(paths, order)).toBe(false)
+})
+
+it('the token of a restored backup is remembered until its rotation has succeeded', async () => {
+  const paths = pathsIn(testDirectory())
+  mkdirSync(paths.state)
+  const order = k3sOrder()
+  await noteRestore(paths, order, 'of-the-backup')
+  const routes: Routes = {
+    'GET /api/v1/nodes': { items: [] },
+    'GET /v1-k3s/server-bootstrap': 401,
+    'PUT /v1-k3s/token': 503,
+  }
+  const { api } = await apiServer(answering(routes))
+
+  await expect(finishRestore(order, api, paths)).rejects.toMatchObject(problem('k3s.token-not-rotated'))
+  expect(hasFormerToken(paths, order)).toBe(true)
+
+  routes['PUT /v1-k3s/token'] = 200
+  expect([await finishRestore(order, api, paths), hasFormerToken(paths, order)]).toEqual([false, false])
 })

@@ -9,6 +9,7 @@ import {
   RestoredNodes,
 } from '../../../../../src/host/distribution/kubernetes/restore/restored-nodes.ts'
 import { podSchema } from '../../../../../src/host/distribution/kubernetes/schemas.ts'
+import { answering, apiServer } from '../../faults.ts'
 import { k3sOrder, plainNode } from '../../k3s/fixtures.ts'
 
 const restored = (name: string): KubernetesNode => ({
@@ -63,4 +64,18 @@ it('a datastore restore finishes even if Kubernetes keeps rejecting muster’s r
   const refusing = { ...api, nodes: async () => [ADA], request: () => Promise.reject(error) }
   expect(await nodes.annotate(LEADER, refusing, 0)).toBe(false)
   expect(await nodes.annotate(LEADER, refusing, 30_000)).toBe(true)
+})
+
+it('after a datastore restore, a lost Node is released although it cannot be cordoned and one of its pods cannot be deleted', async () => {
+  const routes = {
+    'PATCH /api/v1/nodes/old': 500,
+    'GET /api/v1/pods': {
+      items: ['guarded', 'web'].map((name) => ({ metadata: { name, namespace: 'shop' } })),
+    },
+    'DELETE /api/v1/namespaces/shop/pods/guarded': 500,
+    'DELETE /api/v1/namespaces/shop/pods/web': 200,
+  }
+  const { api, requests } = await apiServer(answering(routes))
+  expect(await setUp().nodes.release(LEADER, [ADA, BOB, OLD], api, 0)).toEqual(['old'])
+  expect(requests).toEqual(Object.keys(routes))
 })

@@ -1,0 +1,83 @@
+/** Tests failed recoveries from quorum loss, with a shell script as etcd. */
+import { spawn } from 'node:child_process'
+import { once } from 'node:events'
+import { existsSync, readFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { beforeEach, expect, it, onTestFinished, vi } from 'vitest'
+import { digest } from '../../../../src/core/base/ids.ts'
+import { forceNewClusterFailed } from '../../../../src/host/distribution/datastore-problems.ts'
+import {
+  dataDirectory,
+  etcdDirectory,
+  markerPath,
+  readData,
+} from '../../../../src/host/distribution/etcd/data.ts'
+import {
+  type ForceNewClusterOptions,
+  forceNewCluster,
+} from '../../../../src/host/distribution/etcd/force-new-cluster.ts'
+import { PATH } from '../../../../src/host/distribution/kubernetes/paths.ts'
+import { writeMarker } from '../../../../src/host/distribution/marker.ts'
+import { RESET_MS } from '../../../../src/host/distribution/timing.ts'
+import { putFile, useEmptyDirectory } from '../../../directories.ts'
+import { linesOf, problem, putScript, reconcilerFor, untilExited } from '../faults.ts'
+import { k3sOrder } from '../k3s/fixtures.ts'
+
+const root = useEmptyDirectory()
+const order = k3sOrder({ action: 'reset', epoch: 2 })
+const binary = join(root, 'etcd')
+const wal = join(etcdDirectory(root), 'member/wal/0.wal')
+const RUNS = 'echo $$ >"$0.pid"; exec sleep 600'
+
+function recover(script: string, isAlone: () => Promise<boolean>): Promise<void> {
+  const options: ForceNewClusterOptions = {
+    data: { path: dataDirectory(root), changed: dataDirectory(root), markerPath: markerPath(root) },
+    dataDirectory: etcdDirectory(root),
+    binary: putScript(binary, script),
+    args: [],
+    environment: { PATH },
+    log: join(root, 'etcd.log'),
+    isAlone,
+    failed: ({ text }) => forceNewClusterFailed(text),
+  }
+  return forceNewCluster(order, readData(root), options, reconcilerFor(order))
+}
+
+beforeEach(async () => {
+  putFile(wal, 'old')
+  await writeMarker(markerPath(root), { genesis: order.genesis, epoch: 1 })
+})
+
+it('a recovery in which etcd exits reports etcd’s error, keeps a copy, and is not recorded as complete', async () => {
+  const recovered = recover(`echo half >${wal}; echo 'panic: broken' >&2`, async () => false)
+  await expect(recovered).rejects.toMatchObject(problem('datastore.keeps-failing', 'panic: broken'))
+  expect(readData(root).marker?.epoch).toBe(1)
+  expect(readFileSync(join(root, 'data.aside-1-before-2/etcd/member/wal/0.wal'), 'utf8')).toBe('old')
+})
+
+it('a recovery stops an etcd that has not become a single member by the deadline', async () => {
+  const deadline = new AbortController()
+  using timeout = vi.spyOn(AbortSignal, 'timeout').mockReturnValue(deadline.signal)
+  const isAlone = async (): Promise<boolean> => {
+    if (linesOf(`${binary}.pid`)[0]) deadline.abort()
+    return false
+  }
+  await expect(recover(RUNS, isAlone)).rejects.toMatchObject(problem('datastore.keeps-failing'))
+  await untilExited(Number(linesOf(`${binary}.pid`)[0]))
+  expect(timeout).toHaveBeenCalledWith(RESET_MS)
+  expect(readData(root).marker?.epoch).toBe(1)
+})
+
+it('a recovery first stops the etcd that an interrupted recovery has left running', async () => {
+  const left = spawn('/bin/sh', ['-c', 'read line', `--data-dir=${etcdDirectory(root)}`], { argv0: 'etcd' })
+  onTestFinished(() => void left.kill('SIGKILL'))
+  const exited = once(left, 'exit')
+  await recover(RUNS, async () => true)
+  expect([await exited, readData(root).marker?.epoch]).toEqual([[null, 'SIGTERM'], 2])
+})
+
+it('a recovery does not start etcd on another cluster’s data', async () => {
+  await writeMarker(markerPath(root), { genesis: digest('b2'.repeat(32)), epoch: 1 })
+  await expect(recover(RUNS, async () => true)).rejects.toMatchObject(problem('datastore.foreign-data'))
+  expect(existsSync(`${binary}.pid`)).toBe(false)
+})

@@ -1,0 +1,46 @@
+import { expect, it, onTestFinished } from 'vitest'
+import { LOST } from '../../../src/core/kubernetes/tolerations.ts'
+import { startFailoverCleanup } from '../../../src/host/distribution/failover/aftercare.ts'
+import { RELEASED } from '../../../src/host/distribution/failover/released-pods.ts'
+import { readyStatus } from '../api/fixtures.ts'
+import { answering, apiServer, type Routes } from './faults.ts'
+
+const DELETION = 'DELETE /api/v1/namespaces/shop/pods/web'
+
+/** Starts the leader's cleanup in a cluster with one failed machine, whose detached pod has been replaced. */
+async function cleanUp(faults: Routes) {
+  const routes: Routes = {
+    'GET /api/v1/nodes': { items: [{ metadata: { name: 'lost', labels: { [LOST]: 'true' } } }] },
+    'GET /api/v1/pods': {
+      items: [{ metadata: { name: 'web', namespace: 'shop', labels: { [RELEASED]: 'c84' } } }],
+    },
+    [DELETION]: 200,
+  }
+  const working = { ...routes }
+  const { api, kubeconfig, requests } = await apiServer(answering(Object.assign(routes, faults)))
+  const status = readyStatus()
+  const errors: unknown[] = []
+  const loop = startFailoverCleanup(
+    {
+      kubeconfig,
+      distribution: () => ({ kind: 'k3s', index: 1 }),
+      status: () => ({ ...status, cluster: { ...status.cluster, leader: status.self.id } }),
+      log(_level, _event, fields) {
+        errors.push(fields?.message)
+        Object.assign(routes, working)
+      },
+    },
+    (use) => use(api),
+  )
+  onTestFinished(() => loop.stop())
+  return { requests, errors }
+}
+
+it.each([
+  ['is repeated after the API server has failed', 'GET /api/v1/nodes'],
+  ['continues if the Helm pods cannot be ended', 'GET /api/v1/nodes/lost'],
+])('the cleanup after a failover %s', async (_, route) => {
+  const { requests, errors } = await cleanUp({ [route]: 503 })
+  await expect.poll(() => requests).toContain(DELETION)
+  expect(errors).toContain('HTTP status 503')
+})
