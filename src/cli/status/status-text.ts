@@ -198,7 +198,13 @@ export function healthLines(
   const isUnknown = hasKubernetes(status) && status.distribution.members.length > 0 && health.apps === null
   const unknown = isUnknown ? [['apps up', warn('unknown: Kubernetes has not responded yet')] as const] : []
   const down = (health.apps ?? []).filter((app) => !isUp(app))
-  const { unanswered = [], risks = [], pressures = [], oomKills = [] } = health.remarks ?? {}
+  const {
+    unanswered = [],
+    risks = [],
+    pressures = [],
+    oomKills = [],
+    interruptedJobs = [],
+  } = health.remarks ?? {}
   const known = factsOf(status, health, now, true).filter(([label]) => label !== 'machines alive')
   return [
     ...unknown,
@@ -214,6 +220,7 @@ export function healthLines(
     ...unanswered.map((text) => ['no answer', warn(text)] as const),
     ...pressures.map((text) => ['pressure', warn(text)] as const),
     ...oomKills.map((text) => ['out of memory', warn(text)] as const),
+    ...interruptedJobs.map((text) => ['failed Job', warn(text)] as const),
     ...heavyPodLines(status, health).map((text) => ['heavy pod', warn(text)] as const),
     ...risks.map((text) => ['at risk', text] as const),
     ...health.machines.flatMap((machine) => {

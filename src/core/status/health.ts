@@ -108,6 +108,8 @@ export const appWarningsSchema = z.object({
   pressures: linesSchema.optional(),
   /** The pods that recently ran out of memory, by machine. Absent if there are none. */
   oomKills: linesSchema.optional(),
+  /** The Jobs that have failed after losing a pod. Absent if there are none, and in releases up to 0.8.0. */
+  interruptedJobs: linesSchema.optional(),
   /** How many volumes there are. */
   volumes: z.number(),
   /** The number of volumes with a backup, and the volumes with the oldest backups. Absent if there are none. */
@@ -156,7 +158,7 @@ export const healthSchema = z.object({
 export type ClusterHealth = Inferred<typeof healthSchema>
 
 const OF_MACHINE =
-  /^(config\.file-unusable|disk\.(filling|noexec)|network\.(duplicate-address|policy-route))$/
+  /^(config\.file-unusable|disk\.(filling|noexec)|firewall\.blocks|network\.(duplicate-address|policy-route))$/
 export const isOfMachine = ({ code, severity }: StatusProblem): boolean =>
   severity !== 'info' && OF_MACHINE.test(code)
 

@@ -230,7 +230,13 @@ ${shared === undefined ? '' : html`<p><small>The cluster’s shared address is <
 }
 
 function warningsOf(status: StatusDocument, health: ClusterHealth, showsNames: boolean): Html {
-  const { unanswered = [], risks = [], pressures = [], oomKills = [] } = health.remarks ?? {}
+  const {
+    unanswered = [],
+    risks = [],
+    pressures = [],
+    oomKills = [],
+    interruptedJobs = [],
+  } = health.remarks ?? {}
   if (!showsNames)
     return risks.length === 0 ? html`` : html`<p><small>Some apps depend on a single machine.</small></p>`
   const card = (tone: string, label: string) => (text: string) =>
@@ -239,6 +245,7 @@ function warningsOf(status: StatusDocument, health: ClusterHealth, showsNames: b
     ...unanswered.map(card('warn', 'no answer')),
     ...pressures.map(card('warn', 'pressure')),
     ...oomKills.map(card('warn', 'out of memory')),
+    ...interruptedJobs.map(card('warn', 'failed Job')),
     ...heavyPodLines(status, health).map(card('warn', 'heavy pod')),
     ...risks.map(card('plain', 'at risk')),
   ]

@@ -2,6 +2,7 @@
 
 import type { KubernetesSettings } from '../../../core/kubernetes/settings.ts'
 import { endpointsOf } from '../../../core/status/apps/endpoints.ts'
+import { interruptedJobsOf } from '../../../core/status/apps/interrupted-jobs.ts'
 import { judgeApps } from '../../../core/status/apps/judge.ts'
 import { oomKillsOf, pressuresOf } from '../../../core/status/apps/pressure.ts'
 import { machinesLackingImages, risksOf } from '../../../core/status/apps/risks.ts'
@@ -20,7 +21,7 @@ import type { ReadReplicatedVolumes } from '../../distribution/kubernetes/replic
 import { PeerCallError } from '../../net/rpc/protocol.ts'
 import { APPS_MAX, type MachineHealthReport } from './health-poller.ts'
 import { machineHealth } from './machine.ts'
-import { observe, readVolumes, readWorkloads } from './read-workloads.ts'
+import { observe, readJobs, readVolumes, readWorkloads } from './read-workloads.ts'
 
 /**
  * Reads the health of this machine, and of the cluster's apps and volumes. All methods except `machine` need a working
@@ -94,13 +95,16 @@ export function localHealth({
       return apps.map((app) => ({ ...app, endpoints: endpoints.get(keyOf(app)) }))
     },
     async appWarnings() {
-      const index = indexOf(await readAll())
+      const [workloads, jobs] = await Promise.all([readAll(), readForPeer(own, ({ api }) => readJobs(api))])
+      const index = indexOf(workloads)
+      const interruptedJobs = interruptedJobsOf(jobs, workloads.placement?.pods ?? [])
       const pressures = pressuresOf(index)
       const oomKills = oomKillsOf(index)
       const lackingImages = machinesLackingImages(index).slice(0, LACKING_IMAGES_MAX)
       return {
         ...(pressures.length > 0 && { pressures }),
         ...(oomKills.length > 0 && { oomKills }),
+        ...(interruptedJobs.length > 0 && { interruptedJobs }),
         unanswered: unansweredOf(index, own.status(), settings(), Date.now()),
         risks: risksOf(index),
         ...(lackingImages.length > 0 && { lackingImages }),

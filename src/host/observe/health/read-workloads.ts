@@ -5,6 +5,7 @@
 
 import type * as z from 'zod'
 import { errorText } from '../../../core/base/error-text.ts'
+import type { AppJob } from '../../../core/status/apps/interrupted-jobs.ts'
 import type { Volume } from '../../../core/status/apps/volumes.ts'
 import type { AppPod, Observation, Placement, Workloads } from '../../../core/status/apps/workloads.ts'
 import { type LocalControlPlane, type OwnClient, ownClient } from '../../distribution/control-plane.ts'
@@ -16,6 +17,7 @@ import {
   appNodeSchema,
   ingressClassSchema,
   ingressSchema,
+  jobSchema,
   persistentVolumeSchema,
   serviceSchema,
   toAppPod,
@@ -77,6 +79,9 @@ export const readPods = async (api: Requests, options: PodListOptions): Promise<
 
 export const readVolumes = (api: Requests): Promise<Volume[]> =>
   listObjects(api, VOLUMES, persistentVolumeSchema)
+
+export const readJobs = (api: Requests): Promise<AppJob[]> =>
+  listObjects(api, '/apis/batch/v1/jobs', jobSchema)
 
 async function readPlacement(api: Requests, list: ListCollection): Promise<Placement> {
   const [pods, nodes, leases, volumes] = await Promise.all([

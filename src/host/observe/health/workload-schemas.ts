@@ -2,6 +2,7 @@
 import * as z from 'zod'
 import { nodeSelectorTermsSchema } from '../../../core/kubernetes/node-affinity.ts'
 import { tolerationsSchema } from '../../../core/kubernetes/tolerations.ts'
+import type { AppJob } from '../../../core/status/apps/interrupted-jobs.ts'
 import type { Volume } from '../../../core/status/apps/volumes.ts'
 import {
   type AppIngress,
@@ -100,6 +101,20 @@ export const workloadSchema = (kind: Workload['kind']): z.ZodType<Workload> =>
         failure: conditionOf(status.conditions, 'ReplicaFailure', 'True')?.message ?? null,
       }
     })
+
+export const jobSchema: z.ZodType<AppJob> = z
+  .object({
+    metadata: metadataSchema,
+    spec: section({ template: section({ spec: section({ restartPolicy: text }) }) }),
+    status: section({ failed: tally, conditions }),
+  })
+  .transform(({ metadata, spec, status }) => ({
+    ...identityOf(metadata),
+    cronJob: metadata.ownerReferences.find(({ kind }) => kind === 'CronJob')?.name ?? null,
+    failedPods: status.failed,
+    isOutOfRetries: conditionOf(status.conditions, 'Failed', 'True')?.reason === 'BackoffLimitExceeded',
+    keepsFailedPods: spec.template.spec.restartPolicy === 'Never',
+  }))
 
 export const toAppPod = ({ metadata, spec, status, ...pod }: Pod): AppPod => ({
   ...identityOf(metadata),

@@ -23,6 +23,13 @@ function namesOf(pods: readonly Pod[]): string {
   return `${names.join(', ')}${more}`
 }
 
+function jobWarningOf({ metadata, controller, isTerminating }: Pod): string[] {
+  if (controller?.kind !== 'Job' || isTerminating) return []
+  return [
+    `interrupts the Job ${metadata.namespace}/${controller.name}, which fails if it has no retries left`,
+  ]
+}
+
 export class Evictions {
   /** Whether the last pass left a pod running, because it was held back or its eviction was refused. */
   isBlocked = false
@@ -49,7 +56,7 @@ export class Evictions {
     const holds = guard && pods.some(isServing) ? await guard.holds(signal) : NO_HOLDS
     signal.throwIfAborted()
     const decision = drainPass(holds, { machine, waitedMs: askedAt - this.#cordonedAt, timeoutMs })
-    this.#report(decision)
+    this.#report({ ...decision, warnings: [...decision.warnings, ...pods.flatMap(jobWarningOf)] })
     this.isBlocked = false
     for (const pod of pods) {
       const { uid } = pod.metadata

@@ -173,6 +173,20 @@ describe('draining a Node', () => {
     ])
   })
 
+  test('names a running Job whose pod it evicts, in the status and once in the log', async () => {
+    cluster.pods = [pod('import-x7k2p', { controller: { kind: 'Job', name: 'import' } }), pod('web')]
+    const notes: (string | null)[] = []
+    const logged: unknown[] = []
+    await drainer({
+      guard: { holds: async () => ({ state: 'known', value: [] }), show: (note) => notes.push(note) },
+      log: (level, _, fields) => level === 'warn' && logged.push(fields?.message),
+    }).drain(signal)
+
+    const warning = 'interrupts the Job default/import, which fails if it has no retries left'
+    expect(notes.at(-1)).toBe(`the drain ${warning}`)
+    expect(logged).toEqual([warning])
+  })
+
   test('cordons the Node but evicts no pods if the drain timeout is zero', async () => {
     cluster.pods = [pod('web')]
     expect(await drainer({ timeoutMs: 0 }).drain(signal)).toBe(true)
