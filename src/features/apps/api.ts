@@ -114,6 +114,17 @@ export type Readiness = z.infer<typeof readinessSchema>
 
 export const workloadKindSchema = z.enum(['Deployment', 'StatefulSet', 'DaemonSet'])
 
+export const terminatingSchema = z.object({
+  namespaces: z.array(
+    z.object({
+      name: z.string().max(253),
+      /** The conditions that are true, which say why the deletion has not finished. */
+      conditions: z.array(z.object({ type: z.string().max(512), message: z.string().max(REASON_MAX) })),
+    }),
+  ),
+})
+export type TerminatingNamespace = z.infer<typeof terminatingSchema>['namespaces'][number]
+
 export const WORKLOAD_ROUTES = {
   /** Returns the readiness of one app, or of all apps for `*`. An app is omitted if its readiness is unknown. */
   readiness: get('/v1/apps/readiness', 'read', {
@@ -124,6 +135,12 @@ export const WORKLOAD_ROUTES = {
   /** Lists the kinds that Kubernetes serves. The list is empty if no server can tell. */
   servedKinds: get('/v1/apps/kinds', 'read', {
     answer: z.object({ kinds: z.array(servedKindSchema) }),
+    timeoutMs: COMMAND_MS,
+  }),
+  /** Lists those of the comma-separated namespaces that are being deleted. Releases up to 0.8.0 lack the route. */
+  terminatingNamespaces: get('/v1/apps/terminating-namespaces', 'read', {
+    request: z.object({ names: boundedText(4_096) }),
+    answer: terminatingSchema,
     timeoutMs: COMMAND_MS,
   }),
   /** Returns a container's last log lines. Logs may contain secrets, so this needs the same right as the kubeconfig. */

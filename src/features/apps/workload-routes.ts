@@ -10,10 +10,11 @@ import type { Requests } from '../../host/distribution/kubernetes/objects.ts'
 import { podPath } from '../../host/distribution/kubernetes/pods.ts'
 import { handleCall, peerCall } from '../../host/net/rpc/call.ts'
 import { itemsFromAnyServer } from '../../host/net/rpc/collect.ts'
-import { LISTED_MAX, type Readiness, readinessSchema, WORKLOAD_ROUTES } from './api.ts'
+import { LISTED_MAX, type Readiness, readinessSchema, terminatingSchema, WORKLOAD_ROUTES } from './api.ts'
 import { ALL_APPS, REASON_MAX, servedKindSchema } from './app-report.ts'
 import { type Apps, noApiHere, rethrowForClient } from './apps.ts'
 import { ClusterObjects } from './cluster-objects.ts'
+import { terminatingNamespaces } from './namespaces.ts'
 import { readCluster, readinessOf } from './readiness.ts'
 import { replaceStuckPods, restartIfUsing } from './rollback-pods.ts'
 
@@ -34,6 +35,13 @@ const KINDS_CALL = peerCall({
   item: servedKindSchema,
   itemsMax: 10_000,
   timeoutMs: 30_000,
+  isRoutine: true,
+})
+
+const NAMESPACES_CALL = peerCall({
+  about: 'terminating-namespaces',
+  request: WORKLOAD_ROUTES.terminatingNamespaces.request,
+  item: terminatingSchema,
   isRoutine: true,
 })
 
@@ -86,12 +94,20 @@ export function workloadRoutes(
     peerCalls: [
       handleCall(READINESS_CALL, readHere),
       handleCall(KINDS_CALL, () => withApi((api) => new ClusterObjects(api, null).servedKinds())),
+      handleCall(NAMESPACES_CALL, async ({ names }) => [
+        { namespaces: await withApi((api) => terminatingNamespaces(api, names.split(','))) },
+      ]),
     ],
     routes: bindRoutes(WORKLOAD_ROUTES, {
       readiness: async (request) => ({
         apps: (await itemsFromAnyServer(context, READINESS_CALL, request)) ?? [],
       }),
       servedKinds: async () => ({ kinds: (await itemsFromAnyServer(context, KINDS_CALL, {})) ?? [] }),
+      async terminatingNamespaces(request) {
+        const [answer] = (await itemsFromAnyServer(context, NAMESPACES_CALL, request)) ?? []
+        if (answer === undefined) throw noApiHere('no server can list the namespaces')
+        return answer
+      },
       async containerLog({ namespace, pod, container, previous }) {
         const query = new URLSearchParams({
           container,

@@ -9,6 +9,7 @@ import type { Context } from '../../../cli/framework/context.ts'
 import { CliError } from '../../../cli/framework/errors.ts'
 import { nearest } from '../../../cli/framework/nearest.ts'
 import { parseDuration } from '../../../cli/terminal/duration.ts'
+import { joinNames } from '../../../core/base/join-names.ts'
 import {
   backupLines,
   claimsToBackUp,
@@ -24,14 +25,17 @@ import { isChartApp, releaseOf } from './charts/release.ts'
 import { fateOf } from './deletions.ts'
 import { checked, presentApps, requireManifestAccepted, sendManifest } from './manifest-requests.ts'
 import { settled } from './wait-applied.ts'
+import { waitForNamespaces } from './wait-namespaces.ts'
 
 const HELP = `
 All objects of the app are deleted together with their volumes, on both k3s and k0s. The command lists them, asks for
 confirmation, and backs up the volumes first. \`muster app rollback\` brings the app back.
 
-If the command is interrupted, \`muster app list\` shows the app as "removing"; run the command again to finish.
+If the command is interrupted, \`muster app list\` shows the app as "removing"; run the command again to finish. It
+waits up to a minute for the app's namespaces to be deleted, and says why if one remains.
 ${COMMAND_HELP} The output also contains "name" and "deleted". "deleted" is a list of {"group", "kind", "namespace",
-"name"}, or null if unknown.`
+"name"}, or null if unknown. After a removal, "remainingNamespaces" lists the namespaces that are still terminating, or
+is null if unknown.`
 
 export function addAppRemove(app: CliCommand, context: Context): void {
   withAppOptions(app.command('remove'))
@@ -73,8 +77,17 @@ async function remove(name: string, options: AppOptions, context: Context): Prom
     return print(`${name} would be removed`, removal.deleted, removal.warnings)
   }
   await warnAndAsk(removal.warnings, options, context)
-  await executeRemoval(removal, options, context)
-  print(`${name} is removed`, removal.deleted)
+  const remainingNamespaces = await executeRemoval(removal, options, context)
+  const message = removedText(name, remainingNamespaces ?? [])
+  if (options.json)
+    context.printJson({ ok: true, message, name, deleted: removal.deleted, remainingNamespaces })
+  else context.print(shown(message))
+}
+
+function removedText(name: string, remainingNamespaces: readonly string[]): string {
+  if (remainingNamespaces.length === 0) return `${name} is removed`
+  const noun = remainingNamespaces.length === 1 ? 'namespace' : 'namespaces'
+  return `${name} is removed, except for the ${noun} ${joinNames(remainingNamespaces)}`
 }
 
 function unknownApp(name: string, apps: readonly AppReport[]): CliError {
@@ -116,12 +129,15 @@ export async function readRemoval(
   }
 }
 
-/** Performs a confirmed removal, and waits until the app's objects and claims are gone. */
+/**
+ * Performs a confirmed removal, and waits until the app's objects and claims are gone.
+ * @returns the app's namespaces that are still terminating, or null if that is unknown
+ */
 export async function executeRemoval(
-  { app, isChart, claims }: Removal,
+  { app, isChart, claims, deleted }: Removal,
   options: AppOptions,
   context: Context,
-): Promise<void> {
+): Promise<string[] | null> {
   const { name, sha256, objects } = app
   const hasBegun = sha256 === NO_OBJECTS_SHA256
   if (!hasBegun)
@@ -147,6 +163,8 @@ export async function executeRemoval(
   if (mayBeChart) await requireUninstalled(name, isChart, options, context)
   await sendManifest(name, null, NO_OBJECTS_SHA256, options, context)
   await untilClaimsDeleted(claims, parseDuration(options.timeout), options, context)
+  if (deleted === null || hasBegun) return null
+  return await waitForNamespaces(deleted, options, context)
 }
 
 /** Throws if the app's Helm release remains. k3s' Helm job also completes if `helm uninstall` fails. */

@@ -1,0 +1,61 @@
+/** Waits for the deletion of a removed app's namespaces, because nothing can be applied to them until they are gone. */
+import { pollDaemon } from '../../../cli/framework/ask-daemon.ts'
+import type { Context } from '../../../cli/framework/context.ts'
+import { parseDuration } from '../../../cli/terminal/duration.ts'
+import { joinNames } from '../../../core/base/join-names.ts'
+import { type TerminatingNamespace, WORKLOAD_ROUTES } from '../api.ts'
+import type { AppObject } from '../app-report.ts'
+import { type AppOptions, shown } from './app-options.ts'
+
+const POLL_INTERVAL_MS = 1_500
+/** Twice the default grace period of a pod. A namespace that takes longer is reported as remaining. */
+const DELETION_TIMEOUT_MS = 60_000
+/** Kubernetes deletes no namespace while an aggregated API, such as metrics-server, is unavailable. */
+const DISCOVERY_FAILURE = 'NamespaceDeletionDiscoveryFailure'
+
+const isBlocked = ({ conditions }: TerminatingNamespace): boolean =>
+  conditions.some(({ type }) => type === DISCOVERY_FAILURE)
+
+/** Warns about the namespaces that remain, and returns their names. Returns null if the daemon cannot tell. */
+export async function waitForNamespaces(
+  deleted: readonly AppObject[],
+  options: AppOptions,
+  context: Context,
+): Promise<string[] | null> {
+  const names = deleted
+    .filter(({ group, kind }) => group === '' && kind === 'Namespace')
+    .map(({ name }) => name)
+  if (names.length === 0) return []
+
+  const routes = context.connect(options).routes(WORKLOAD_ROUTES)
+  const until = context.io.timeout(Math.min(DELETION_TIMEOUT_MS, parseDuration(options.timeout)))
+  const request = () => routes.terminatingNamespaces({ names: names.join() }, until)
+  let remaining: TerminatingNamespace[] | null = null
+  for await (const reply of pollDaemon(request, { intervalMs: POLL_INTERVAL_MS, until })) {
+    if (reply.kind === 'too-old') break
+    if (reply.kind === 'cannot-tell') continue
+    remaining = reply.value.namespaces
+    if (remaining.every(isBlocked)) break
+  }
+
+  if (remaining === null) {
+    context.printNote(
+      `warning: muster cannot tell whether Kubernetes has finished deleting ${joinNames(names)}: see \`kubectl get namespaces\``,
+    )
+    return null
+  }
+  for (const namespace of remaining) context.printNote(warningLines(namespace).map(shown).join('\n'))
+  return remaining.map(({ name }) => name)
+}
+
+function warningLines(namespace: TerminatingNamespace): string[] {
+  const { name, conditions } = namespace
+  const remedy = isBlocked(namespace)
+    ? 'repair or delete the APIService that `kubectl get apiservices` shows as unavailable'
+    : `wait for the objects that \`kubectl describe namespace ${name}\` lists, or remove their finalizers if their controller is gone`
+  return [
+    `warning: the namespace ${name} is still terminating, and nothing can be applied to it until it is gone`,
+    ...conditions.map(({ type, message }) => `  ${type}: ${message}`),
+    `  hint: ${remedy}. Kubernetes then finishes the deletion`,
+  ]
+}
