@@ -41,9 +41,10 @@ export function startWatches(base: DaemonContext): void {
     fillingDiskProblems(await usedDisks(machine()), core.settings().distribution, before)
   const addresses: Check = async () => firstProblem(await checkOwnAddresses(listen))
   const firewalls: Check = async () => {
-    const { cluster, nodes } = core.driver.status()
+    const { cluster, nodes, self } = core.driver.status()
     if (cluster.id !== null && nodes.length === 1) return []
-    const problems = (await checkFirewalls(machine())).flatMap((check) => check.problems)
+    const checks = await checkFirewalls({ ...machine(), ...(cluster.id !== null && { nodeName: self.name }) })
+    const problems = checks.flatMap((check) => check.problems)
     // A machine that only opens connections itself can partly work, so the cluster is not marked as degraded.
     const certain = problems.find(({ severity }) => severity === 'error')
     return certain === undefined ? [] : [{ ...certain, severity: 'warning' }]
@@ -52,8 +53,10 @@ export function startWatches(base: DaemonContext): void {
     watch(base, POLL_MS, disks),
     watch(base, SLOW_POLL_MS, async () => noexecProblems(machine())),
     watch(base, SLOW_POLL_MS, async () => firstProblem(await checkRoutes(listen))),
-    // RFC 5227 forbids routine ARP probes, and reading a firewall can take seconds.
-    ...[addresses, firewalls].map((check) => watch(base, SLOW_POLL_MS, onSymptoms(symptoms, check))),
+    // RFC 5227 forbids routine ARP probes.
+    watch(base, SLOW_POLL_MS, onSymptoms(symptoms, addresses, Number.POSITIVE_INFINITY)),
+    // Reading a firewall can take seconds, but an agent that cannot forward has no symptom.
+    watch(base, SLOW_POLL_MS, onSymptoms(symptoms, firewalls, REST_MAX_MS)),
     watchStoppedDaemons(base),
   )
 }
@@ -79,18 +82,24 @@ function watch({ opened, bugs }: DaemonContext, everyMs: number, check: Check): 
   return () => problems
 }
 
-/** Runs a check once, and again when the symptoms change. While symptoms or findings last, it repeats ever more rarely. */
-function onSymptoms(symptoms: () => string, check: Check): Check {
+/**
+ * Runs a check once, and again when the symptoms change. While symptoms or findings last, it repeats ever more rarely.
+ * @param routineIntervalMs how often the check runs without symptoms and findings
+ */
+function onSymptoms(symptoms: () => string, check: Check, routineIntervalMs: number): Check {
   let known: string | null = null
   let changedAt = 0
-  let dueAt = 0
+  let checkedAt = 0
   return async (before) => {
     const current = symptoms()
     const now = performance.now()
-    if (current !== known) changedAt = now
-    else if (now < dueAt || (current === '' && before.length === 0)) return before
+    const isQuiet = current === '' && before.length === 0
+    const intervalMs = isQuiet ? routineIntervalMs : Math.min(REST_MAX_MS, (checkedAt - changedAt) / 10)
+    if (current === known && now < checkedAt + intervalMs) return before
+
+    if (current !== known || isQuiet) changedAt = now
     known = current
-    dueAt = now + Math.min(REST_MAX_MS, (now - changedAt) / 10)
+    checkedAt = now
     return await check(before)
   }
 }

@@ -63,13 +63,19 @@ describe('plain firewall rules', () => {
       'iptables',
       'a REJECT of all forwarding',
       iptables('-N KUBE-FORWARD', '-A FORWARD -j KUBE-FORWARD', '-I FORWARD -j REJECT'),
-      /blocks forwarding for pods/,
+      /blocks forwarding for pods .* with the rule "-A FORWARD -j REJECT/,
+    ],
+    [
+      'iptables',
+      'a REJECT of all forwarding after the chain for network policies',
+      iptables('-N KUBE-ROUTER-FORWARD', '-A FORWARD -j KUBE-ROUTER-FORWARD', '-A FORWARD -j REJECT'),
+      /blocks forwarding for pods .* with the rule "-A FORWARD -j REJECT/,
     ],
     [
       'nftables',
       'a port that is missing from the rules of the manual',
       nft(`policy drop; ${NFTABLES_OF_MANUAL.input.replace('tcp dport 7946 accept; ', '')}`),
-      /blocks muster \(7946\/tcp\);/,
+      /blocks muster \(7946\/tcp\) with the chain inet \w+ \w+;/,
     ],
     [
       'nftables',
@@ -85,7 +91,7 @@ describe('plain firewall rules', () => {
         '-A own -j DROP',
         '-A INPUT -p udp --dport 50000:60000 -m comment --comment "no -j ACCEPT" -j own',
       ),
-      /blocks WireGuard \(51871\/udp\);/,
+      /blocks WireGuard \(51871\/udp\) with the rule "-A INPUT -p udp .* -j own";/,
     ],
     [
       'nftables',
@@ -102,7 +108,7 @@ describe('plain firewall rules', () => {
         'jump more',
         'set closed { type inet_service; elements = { 7946 }; }; chain more { tcp dport @closed counter drop; };',
       ),
-      /blocks muster \(7946\/tcp\);/,
+      /blocks muster \(7946\/tcp\) with the chain inet \w+ \w+;/,
     ],
   ])('%s: %s is reported, and the hint opens the ports', async (name, _, script, blocked) => {
     const check = await checkAfter(name, script)

@@ -30,6 +30,8 @@ export interface BaseChain {
   readonly dropsByDefault: boolean
   /** Whether Kubernetes will insert its own rules at the top of the chain when it starts. */
   readonly awaitsKubernetes?: boolean
+  /** Names the rule at this index, or the chain's policy if the index is past its rules. */
+  describe(index: number): string
   /** Returns a command that accepts the traffic before the rule at this index sees it. */
   fix(traffic: Traffic, index: number): string
 }
@@ -103,16 +105,22 @@ function outcomesOf(table: BaseChain['table'], name: string, packet: Packet): Ma
 
 const END_OF_CHAIN: ChainRule = { conditions: [], action: 'return' }
 
+/** k3s' network policy controller keeps moving this chain to the top. It accepts no new forwarded connection. */
+const NETWORK_POLICY_CHAIN = 'KUBE-ROUTER-FORWARD'
+
 /** muster only assumes the names of the pods' interfaces, and does not follow the chains of Kubernetes. */
-const mayTreatPodsDifferently = ({ action, conditions }: ChainRule): boolean =>
-  typeof action !== 'string' || conditions.some(({ field }) => field === 'input' || field === 'output')
+function mayTreatPodsDifferently({ action, conditions }: ChainRule): boolean {
+  if (typeof action !== 'string') return action.chain !== NETWORK_POLICY_CHAIN
+  return conditions.some(({ field }) => field === 'input' || field === 'output')
+}
 
 export function judgeChains(chains: readonly BaseChain[], traffic: Traffic, sent: Traffic): Verdict {
   const isOfPods = (traffic.port ?? traffic.device) === undefined
   const commands: string[] = []
+  const culprits: string[] = []
   let isCertain = !isOfPods
   let isUnknown = false
-  for (const { table, name, dropsByDefault, awaitsKubernetes, fix } of chains.filter(({ hook }) =>
+  for (const { table, name, dropsByDefault, awaitsKubernetes, describe, fix } of chains.filter(({ hook }) =>
     HOOKS[sent.direction].includes(hook),
   )) {
     for (const packet of packetsOf(sent)) {
@@ -125,6 +133,7 @@ export function judgeChains(chains: readonly BaseChain[], traffic: Traffic, sent
 
       const index = Math.min(...outcomes.values())
       commands.push(fix(traffic, index))
+      culprits.push(describe(index))
       isCertain ||=
         !awaitsKubernetes &&
         !table
@@ -133,6 +142,6 @@ export function judgeChains(chains: readonly BaseChain[], traffic: Traffic, sent
           .some(mayTreatPodsDifferently)
     }
   }
-  if (commands.length > 0) return { commands, isCertain }
+  if (commands.length > 0) return { commands, isCertain, culprits }
   return isUnknown ? 'unknown' : 'passes'
 }

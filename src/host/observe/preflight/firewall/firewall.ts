@@ -1,5 +1,6 @@
 /** Checks whether this machine's firewalls let the cluster's traffic pass. */
 
+import { joinNames } from '../../../../core/base/join-names.ts'
 import type { HostProblem } from '../../../../core/base/problem.ts'
 import type { ProgramOutcome } from '../../../base/run-program.ts'
 import { clusterCidrs } from '../../../distribution/cluster-cidrs.ts'
@@ -15,6 +16,8 @@ import { readUfw } from './ufw.ts'
 
 interface FirewallConfig extends Pick<PreflightConfig, 'cluster' | 'interfaceName' | 'meshPort'> {
   readonly listen: readonly string[]
+  /** This machine's name in Kubernetes. Absent if it is not known to be in a cluster. */
+  readonly nodeName?: string | undefined
   readonly discovery: {
     readonly mdns: boolean
     readonly peers: readonly string[]
@@ -152,7 +155,7 @@ function checkManaged(
     // The pod network's own forwarding rules come before the default policy of ufw.
     return { commands: rule.fix(traffic), isCertain: !isPartlyOpen && traffic.direction !== 'routed' }
   }
-  const result = resultOf(name, judgeAll(judge, config, lans), reload)
+  const result = resultOf(name, judgeAll(judge, config, lans), { reload })
   return { ...result, name: 'firewall', about: result.about || name }
 }
 
@@ -165,12 +168,8 @@ async function checkPlain(config: FirewallConfig, lans: readonly Lan[]): Promise
     try {
       const chains = parse(listing.stdout)
       const judged = judgeAll((traffic, sent) => judgeChains(chains, traffic, sent), config, lans)
-      return resultOf(
-        name,
-        judged,
-        [],
-        '; to survive a reboot, the fix must also be added to the saved rules',
-      )
+      const note = '; to survive a reboot, the fix must also be added to the saved rules'
+      return resultOf(name, judged, { note, nodeName: config.nodeName })
     } catch {
       return notChecked(name, 'muster does not understand the list of rules')
     }
@@ -194,8 +193,22 @@ function trafficText(judged: readonly Pick<Judged, 'traffic'>[]): string {
   return [...new Set(texts)].join(', ')
 }
 
+interface HintDetails extends Pick<FirewallConfig, 'nodeName'> {
+  /** The commands that activate changed rules. */
+  readonly reload?: readonly string[]
+  readonly note?: string
+}
+
+/** Kubernetes keeps sending clients to such a machine's pods, because the kubelet's probes are not forwarded. */
+const drainHint = (nodeName: string): string =>
+  `. If the rule must stay for now, move the pods off this machine with \`kubectl drain ${nodeName} --ignore-daemonsets --delete-emptydir-data\``
+
 /** The check fails if essential traffic is certainly blocked, and passes if all traffic does. Otherwise it was not made. */
-function resultOf(name: string, judged: readonly Judged[], reload: readonly string[], note = ''): Result {
+function resultOf(
+  name: string,
+  judged: readonly Judged[],
+  { reload = [], note = '', nodeName }: HintDetails,
+): Result {
   const doubted = judged.filter(({ verdict }) => verdict !== 'passes')
   const blocked = judged.flatMap(({ traffic, verdict }) =>
     typeof verdict === 'string' ? [] : { traffic, ...verdict },
@@ -211,11 +224,17 @@ function resultOf(name: string, judged: readonly Judged[], reload: readonly stri
   if (blocked.length === 0) return check
 
   const commands = [...new Set(blocked.flatMap((each) => each.commands)), ...reload]
+  const culprits = [...new Set(blocked.flatMap((each) => each.culprits ?? []))]
+  const cause = culprits.length === 0 ? '' : ` with ${joinNames(culprits)}`
+  const blocksForwarding = blocked.some(
+    ({ traffic, isCertain }) => traffic.direction === 'routed' && isCertain,
+  )
+  const alternative = blocksForwarding && nodeName !== undefined ? drainHint(nodeName) : ''
   const problem: HostProblem = {
     code: 'firewall.blocks',
     severity: isFailed ? 'error' : 'info',
-    message: `${name} ${isFailed ? 'blocks' : 'may block'} ${trafficText(blocked)}${note}`,
-    hint: `run \`${commands.join(' && ')}\``,
+    message: `${name} ${isFailed ? 'blocks' : 'may block'} ${trafficText(blocked)}${cause}${note}`,
+    hint: `run \`${commands.join(' && ')}\`${alternative}`,
     commands,
   }
   return { ...check, problems: [problem] }

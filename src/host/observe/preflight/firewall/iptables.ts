@@ -26,6 +26,8 @@ const MANAGED = /^(ufw-before-(input|output|forward)|(INPUT|FORWARD)_(IN_)?ZONES
 /** The match extensions whose options say everything that they match. */
 const PLAIN_MODULES = /-m (tcp|udp|multiport|state|conntrack|comment --comment ("(\\.|[^"\\])*"|\S+))/g
 
+const RULE_LENGTH_MAX = 160
+
 function ruleOf(line: string, tableText: string): ChainRule {
   const [matches = '', jump, target = ''] = line.replace(PLAIN_MODULES, '').split(/ -([jg]) (\S+)/)
   const conditions = [...matches.matchAll(/(! )?(-\S+)(?: ([^-!\s]\S*))?/g)].map(
@@ -67,6 +69,12 @@ export function iptablesChains(program: string, saved: string): BaseChain[] {
           // Docker sets the policy of FORWARD to DROP, which is harmless because the pod network appends its own rules.
           dropsByDefault: policy === 'DROP' && name !== 'FORWARD',
           awaitsKubernetes: tableName === 'filter' && !text.includes('\n:KUBE-'),
+          describe(index) {
+            const rule = lines.get(name)?.[index]?.[0]
+            return rule === undefined
+              ? `the policy of ${name}`
+              : `the rule "${rule.slice(0, RULE_LENGTH_MAX)}"`
+          },
           // At the top of the chain, the rule would bypass Kubernetes' network policies.
           fix: (traffic, index) => `${command} -I ${name} ${index + 1} ${matchOf(traffic)} -j ACCEPT`,
         }),

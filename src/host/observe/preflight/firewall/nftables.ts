@@ -137,6 +137,7 @@ export function nftablesChains(json: string, iptablesTables: readonly string[]):
       name,
       hook,
       dropsByDefault: policy === 'drop',
+      describe: () => `the chain ${family} ${chain.table} ${name}`,
       fix: (traffic) => `${insert} ${matchOf(traffic)} accept`,
     }
   })

@@ -23,6 +23,8 @@ interface Blockage {
   readonly commands: readonly string[]
   /** False if the traffic may still pass, for example from certain senders or on another interface. */
   readonly isCertain: boolean
+  /** Names the rules or policies that stop the traffic. The commands for ufw and firewalld need no such name. */
+  readonly culprits?: readonly string[]
 }
 
 export type Verdict = Blockage | 'passes' | 'unknown'
