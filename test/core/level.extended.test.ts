@@ -145,32 +145,35 @@ describe('after a power cut between bootstrap and the first Raft log entry,', ()
 
 test.each([
   [
-    'suggests that its muster may be too old if the cluster formed at the newest format level',
+    'suggests that muster may be too old if the cluster formed at the newest format level',
     CURRENT_CORE,
     false,
     true,
   ],
   [
-    'suggests that its muster may be too old if the cluster was raised to the newest format level',
+    'suggests that muster may be too old if the cluster was raised to the newest format level',
     OLDEST,
     true,
     true,
   ],
-  ['does not suggest that its muster is too old if the cluster has format level 15', OLDEST, false, false],
-])('the hint about an unreachable machine %s', async (_, core, isRaised, isNamed) => {
-  const world = await running({ count: 3, core: () => core })
-  install(world, world.actors)
-  if (isRaised) expect(resultOf(world, RAISE)).toBe('ok')
-  const codesAfterLossOf = (index: number): string[] => {
-    world.switchOff(world.actor(index))
-    reconcile(world, () => ({ healthy: false }))
-    world.pass(60_000)
-    const { problems } = statusIn(world, world.actor(0))
-    return problems.filter(({ hint }) => hint.includes('too old for format level')).map(({ code }) => code)
-  }
-  expect(codesAfterLossOf(2).includes('node.silent.host-2')).toBe(isNamed)
-  expect(codesAfterLossOf(1).sort()).toEqual(isNamed ? ['datastore-lost', 'leader.none'] : [])
-})
+  ['does not suggest that muster is too old if the cluster has format level 15', OLDEST, false, false],
+])(
+  'the hint about a lost quorum, unlike that about one unreachable machine, %s',
+  async (_, core, isRaised, isNamed) => {
+    const world = await running({ count: 3, core: () => core })
+    install(world, world.actors)
+    if (isRaised) expect(resultOf(world, RAISE)).toBe('ok')
+    const codesAfterLossOf = (index: number): string[] => {
+      world.switchOff(world.actor(index))
+      reconcile(world, () => ({ healthy: false }))
+      world.pass(60_000)
+      const { problems } = statusIn(world, world.actor(0))
+      return problems.filter(({ hint }) => hint.includes('too old for format level')).map(({ code }) => code)
+    }
+    expect(codesAfterLossOf(2)).not.toContain('node.silent.host-2')
+    expect(codesAfterLossOf(1).sort()).toEqual(isNamed ? ['datastore-lost', 'leader.none'] : [])
+  },
+)
 
 test.each(['0.6.0', '0.5.0', 'oldest'] as const)(
   'an updated server forms a quorum with a server that still runs the %s release of muster',

@@ -93,7 +93,7 @@ it('a cluster that was updated from muster 0.2.0 and raised to the newest format
   expect(downgraded.exitCode).not.toBe(0)
   expect(downgraded.stderr).toContain('start the newer muster')
   expect(stored()).toEqual(storedBefore)
-  await untilReported(server, /is unreachable.*too old for format level 19: boot its newer system/)
+  await untilReported(server, /muster there is stopped.*too old for format level 19: boot its newer system/)
   await update(agent)
 
   await late.startDaemon()

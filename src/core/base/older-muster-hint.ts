@@ -2,7 +2,8 @@ import { FIRST_LEVEL, type Levelled, levelOf } from './levels.ts'
 
 /**
  * Returns a hint that an unreachable machine may run a muster release that is too old for the cluster. Such a release
- * exits at startup, so the machine cannot report this cause itself.
+ * exits at startup, so the machine cannot report this cause itself. The hint is for a machine that is on without its
+ * daemon, and for a lost quorum. A single unreachable machine is far more often just switched off.
  */
 export const olderMusterHint = (cluster: Levelled): string =>
   levelOf(cluster) === FIRST_LEVEL

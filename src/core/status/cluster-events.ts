@@ -4,7 +4,6 @@
  */
 
 import * as z from 'zod'
-import { olderMusterHint } from '../base/older-muster-hint.ts'
 import { lockKindSchema, restartsHolder } from '../plan/lock-kinds.ts'
 import { majorityOf } from '../plan/quorum.ts'
 import {
@@ -462,7 +461,7 @@ function unreachableMachines(
           role === 'server'
             ? clusterEventOf({ ...details, severity: 'error' }, 'server.lost', clusterEventId, true)
             : clusterEventOf(
-                stopped ?? agentWarning(details.message, cluster),
+                stopped ?? agentWarning(details.message),
                 'problem.appeared',
                 clusterEventId,
                 true,
@@ -472,13 +471,10 @@ function unreachableMachines(
 }
 
 /** An unreachable agent is only a warning, because agents may be laptops or be switched off at night. */
-const agentWarning = (
-  message: string,
-  cluster: StatusDocument['cluster'],
-): Pick<StatusProblem, 'message' | 'hint' | 'severity'> => ({
+const agentWarning = (message: string): Pick<StatusProblem, 'message' | 'hint' | 'severity'> => ({
   severity: 'warning',
   message: `${message}: the machine is off, asleep or disconnected`,
-  hint: `nothing needs to be done if the machine was switched off on purpose; otherwise check its power and network${olderMusterHint(cluster)}`,
+  hint: 'nothing needs to be done if the machine was switched off on purpose; otherwise check its power and network',
 })
 
 const clusterEventOf = (

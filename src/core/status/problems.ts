@@ -352,7 +352,7 @@ function reachabilityProblems(state: NodeState, now: Millis): HostProblem[] {
         code: `node.silent.${member.name}`,
         severity: 'warning',
         message: `${member.name} (${member.role}, ${member.address}) is unreachable`,
-        hint: `check the machine’s power and network; it rejoins automatically. If the machine was moved to another site, configure \`muster.discovery\` on all machines${olderMusterHint(plan)}`,
+        hint: 'check the machine’s power and network; it rejoins automatically. If the machine was moved to another site, configure `muster.discovery` on all machines',
       })
     }
   }

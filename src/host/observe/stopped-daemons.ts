@@ -1,4 +1,5 @@
 /** Tells a member that is off from one on which only muster has stopped. */
+import { olderMusterHint } from '../../core/base/older-muster-hint.ts'
 import type { HostProblem } from '../../core/base/problem.ts'
 import type { StatusDocument } from '../../core/status/status.ts'
 import { ETCD_PEER_PORT, KUBELET_PORT } from '../distribution/kubernetes/paths.ts'
@@ -8,6 +9,7 @@ const PROBED_MAX = 32
 
 /** Probes the members that the status reports as unreachable, servers first. */
 export async function stoppedDaemonProblems({
+  cluster,
   nodes,
   problems,
   distribution,
@@ -29,7 +31,7 @@ export async function stoppedDaemonProblems({
         code: `node.no-daemon.${name}`,
         severity: 'warning',
         message: `${name} is on and its ${answers[0] === 'open' ? 'etcd' : 'kubelet'} answers, but muster there is stopped or unreachable`,
-        hint: `run \`systemctl start muster\` on ${name}. If muster already runs or does not start, run \`muster doctor\` there`,
+        hint: `run \`systemctl start muster\` on ${name}. If muster already runs or does not start, run \`muster doctor\` there${olderMusterHint(cluster)}`,
       },
     ]
   })
