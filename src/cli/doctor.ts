@@ -26,7 +26,7 @@ import { checkOwnAddresses, checkRoutes } from '../host/observe/preflight/lan.ts
 import { checkListenAddresses } from '../host/observe/preflight/listen-addresses.ts'
 import { meshTrafficProblems } from '../host/observe/preflight/mesh-traffic.ts'
 import { missingDiskProblem } from '../host/observe/preflight/state-disks.ts'
-import { noexecProblems, usedDisks } from '../host/observe/preflight/storage.ts'
+import { noexecProblems, readOnlyEtcProblems, usedDisks } from '../host/observe/preflight/storage.ts'
 import { nodeName } from '../host/state/identity/claim.ts'
 import {
   type ConfigOption,
@@ -136,6 +136,7 @@ async function mountCheck(config: NodeConfig): Promise<CheckResult> {
   const problems = [
     missingDiskProblem(config) ?? [],
     noexecProblems(machine),
+    readOnlyEtcProblems(machine),
     fillingDiskProblems(disks, machine.cluster.distribution),
   ].flat()
   if (disks.length === 0) return { ...notChecked('mounts', 'muster finds no writable disk'), problems }

@@ -188,11 +188,20 @@ export const spaceAlarm = (kind: 'etcd' | KubernetesKind): HostProblem => ({
  * Reports that the datastore's disk rejects writes. The hint suggests a reboot, because after an I/O error the kernel
  * keeps the file system read-only until the file system is checked at boot.
  */
-export const unwritable = (output: string): DatastoreError =>
-  failure(
+export function unwritable(output: string): DatastoreError {
+  if (output.includes('/etc/rancher') && /read-only file system/i.test(output)) return readOnlyEtc(output)
+  return failure(
     'datastore.directory-unusable',
     `the datastore cannot write to its disk: ${output}`,
     'reboot this machine to run a file system check; if the problem returns, replace the disk or SD card (`dmesg` shows disk errors)',
+  )
+}
+
+export const readOnlyEtc = (reason: string): DatastoreError =>
+  failure(
+    'datastore.directory-unusable',
+    `k3s cannot start unless /etc/rancher is writable: ${reason}`,
+    'mount a writable, persistent directory at /etc/rancher. If /etc is not meant to be read-only, look for disk errors with `dmesg`, and reboot',
   )
 
 export const damagedData = (output: string, cluster: ServerAndPeers): DatastoreError =>

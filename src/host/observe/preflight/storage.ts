@@ -1,4 +1,4 @@
-/** Checks that the file systems that the cluster uses can run its programs, and are not filling up. */
+/** Checks that the file systems that the cluster uses can run its programs, are writable, and are not filling up. */
 import { existsSync } from 'node:fs'
 import { delimiter, join } from 'node:path'
 import type { HostProblem } from '../../../core/base/problem.ts'
@@ -6,6 +6,7 @@ import { isKubernetes } from '../../../core/base/settings.ts'
 import type { DiskHealth } from '../../../core/status/health.ts'
 import { noexecMountOf, readMounts } from '../../base/files/declared-disks.ts'
 import { mountOf, withoutLinks } from '../../base/files/mounts.ts'
+import { readOnlyEtc } from '../../distribution/datastore-problems.ts'
 import { DEFAULT_DATA_DIRECTORY, IMAGE_FOLDER, PATH } from '../../distribution/kubernetes/paths.ts'
 import { usedOf } from '../health/machine.ts'
 import type { DaemonPaths } from '../left-running.ts'
@@ -55,6 +56,18 @@ export function noexecProblems(
   if (!needsDownload) problems.push(...problemAt(installed, 'Or move the binary, set distribution.bin'))
   problems.push(...problemAt(downloaded, 'Or set distribution.bin_dir', needsDownload ? 'error' : 'info'))
   return problems.slice(0, 1)
+}
+
+/** k3s keeps its configuration and its node password in these directories. */
+const K3S_ETC_DIRECTORIES = ['/etc/rancher/k3s', '/etc/rancher/node']
+
+export function readOnlyEtcProblems({ cluster }: Pick<StorageConfig, 'cluster'>, root = '/'): HostProblem[] {
+  if (cluster.distribution !== 'k3s') return []
+  const mounts = readMounts(root)
+  const readOnly = K3S_ETC_DIRECTORIES.map((path) => mountOf(mounts, withoutLinks(path))).find(
+    (mount) => mount?.isReadOnly,
+  )
+  return readOnly ? [readOnlyEtc(`${readOnly.point} is mounted read-only`).problem] : []
 }
 
 /** Measures the file systems that hold muster's state, the datastore, images, pods, local volumes and logs. */

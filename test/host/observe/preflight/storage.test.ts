@@ -1,8 +1,9 @@
 import { expect, it } from 'vitest'
 import type { HostProblem } from '../../../../src/core/base/problem.ts'
 import { withNoexecCause } from '../../../../src/core/status/known-causes.ts'
+import { problemOf } from '../../../../src/host/distribution/datastore-problems.ts'
 import { unusableBinary } from '../../../../src/host/distribution/kubernetes/problems/kubernetes-problems.ts'
-import { noexecProblems } from '../../../../src/host/observe/preflight/storage.ts'
+import { noexecProblems, readOnlyEtcProblems } from '../../../../src/host/observe/preflight/storage.ts'
 import { read, TOKEN, testFiles } from '../../../config/config-files.ts'
 
 function withNoexec(point: string, distribution: string): HostProblem[] {
@@ -42,4 +43,33 @@ it('blames the k3s binary only if no mount keeps it from running', () => {
   const { problem } = unusableBinary('k3s', '/var/k3s', 'EACCES')
   expect(withNoexecCause(problem, () => withNoexec('/var', '')).hint).toContain('remount,bind,exec /var`')
   expect(withNoexecCause(problem, () => withNoexec('/media', ''))).toBe(problem)
+})
+
+function withReadOnlyEtc(moreMounts = ''): HostProblem[] {
+  const files = testFiles()
+  files.write(
+    'proc/self/mountinfo',
+    `1 0 8:1 / / rw - ext4 /dev/sda1 rw\n2 1 8:1 /etc /etc ro - ext4 /dev/sda1 rw\n${moreMounts}`,
+  )
+  const { settings } = read([files.write('muster.yaml', `muster: {token: ${TOKEN}}`)])
+  return readOnlyEtcProblems(settings, files.directory)
+}
+
+it('reports a read-only /etc, unless /etc/rancher is a writable mount', () => {
+  expect(withReadOnlyEtc()).toMatchObject([
+    {
+      severity: 'error',
+      message: 'k3s cannot start unless /etc/rancher is writable: /etc is mounted read-only',
+    },
+  ])
+  expect(withReadOnlyEtc('3 2 8:2 / /etc/rancher rw - ext4 /dev/sda2 rw\n')).toEqual([])
+})
+
+it('suggests a new disk for a read-only data directory, but not for a read-only /etc/rancher', () => {
+  const hintFor = (path: string): string => {
+    const error = Object.assign(new Error(`EROFS: read-only file system, mkdir '${path}'`), { code: 'EROFS' })
+    return problemOf(error, '/var/lib/muster').hint
+  }
+  expect(hintFor('/etc/rancher')).toMatch(/^mount a writable, persistent directory at \/etc\/rancher/)
+  expect(hintFor('/var/lib/rancher/k3s')).toContain('replace the disk')
 })
