@@ -43,7 +43,7 @@ read_settings() {
   while IFS= read -rd '' setting; do export "$setting"; done < <(perl -e '${PROXY_SETTINGS_SCRIPT}' /etc/environment /etc/default/muster)
   [ -n "$CURL_CA_BUNDLE$SSL_CERT_FILE$NODE_EXTRA_CA_CERTS" ] || return 0
   sed -s '$G' /etc/ssl/certs/ca-certificates.crt "$CURL_CA_BUNDLE" "$SSL_CERT_FILE" "$NODE_EXTRA_CA_CERTS" 2>/dev/null >ca.pem
-  export CURL_CA_BUNDLE=$work/ca.pem
+  export CURL_CA_BUNDLE=ca.pem
 }
 # Code 2 means that waiting for the network will not help.
 fail() { echo "$2" | sed -E 's,//[^/ ]*@,//,g' >cause; exit "$1"; }
@@ -55,7 +55,17 @@ apt_install() {
 }
 # A reboot may have interrupted dpkg.
 apt_prepare() { dpkg --force-confold --configure -a; apt-get -q update 2>&1 | tee update; }
-fetch() { status=$(curl -fsSLg --connect-timeout 20 --speed-time 60 -w '%{http_code} %{http_connect}' -o muster.deb "$url" 2>errors); }
+# AppArmor's profile for curl allows only the files in home and temporary directories.
+fetch() {
+  local tmp code
+  tmp=$(mktemp -dp /var/tmp 2>errors) || return
+  [ ! -e ca.pem ] || cp ca.pem $tmp
+  status=$(cd $tmp && curl -fsSLg --connect-timeout 20 --speed-time 60 -w '%{http_code} %{http_connect}' -o muster.deb "$url" 2>errors)
+  code=$?
+  mv $tmp/* .
+  rm -r $tmp
+  return $code
+}
 download() {
   command -v curl >/dev/null || { apt_prepare; apt_install curl ca-certificates; }
   local scheme=\${url%%:*} apt_proxy
