@@ -5,7 +5,7 @@
  */
 
 import { createWriteStream, existsSync } from 'node:fs'
-import { glob } from 'node:fs/promises'
+import { glob, stat } from 'node:fs/promises'
 import { join } from 'node:path'
 import { pipeline } from 'node:stream/promises'
 import { createGzip } from 'node:zlib'
@@ -72,12 +72,23 @@ export async function packInstalled(
 ): Promise<void> {
   const sources: TarSource[] = []
   for await (const entry of glob(INSTALLED, { cwd: prefix, withFileTypes: true })) {
-    // Omit directories, because unpacking them would change the owner and mode of directories such as /usr/local/bin.
-    if (!entry.isFile()) continue
     const source = join(entry.parentPath, entry.name)
-    const target = join(name, source.slice(prefix.length + 1))
     // Make root the owner, because root runs these files on the target machine.
-    sources.push({ type: 'file', source, target, uid: 0, gid: 0 })
+    const header = { target: join(name, source.slice(prefix.length + 1)), uid: 0, gid: 0 }
+    if (entry.isFile()) sources.push({ ...header, type: 'file', source })
+    // The patterns match only muster's own directories, so unpacking changes no directory such as /usr/local/bin.
+    // Without an entry, a directory would get the umask of the user who unpacks it.
+    if (entry.isDirectory()) {
+      const { mtime } = await stat(source)
+      sources.push({
+        ...header,
+        type: 'content',
+        content: null,
+        target: `${header.target}/`,
+        mode: 0o755,
+        mtime,
+      })
+    }
   }
   sources.sort((a, b) => (a.target < b.target ? -1 : 1))
   // Use a low compression level: most of the data is the Node binary, on which higher levels save little.
