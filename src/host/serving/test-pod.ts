@@ -16,6 +16,7 @@ const LABEL = 'muster.dev/serving-check'
 const NAMESPACE = '/api/v1/namespaces/kube-system'
 const POLICIES = '/apis/networking.k8s.io/v1/namespaces/kube-system/networkpolicies'
 const ACCOUNT = 'muster-check'
+const REASON_MAX = 300
 /** The kubelet keeps ConfigMaps on its disk, and Secrets and tokens in a tmpfs. The test pod needs both to work. */
 const VOLUMES = [
   { name: 'disk', emptyDir: {} },
@@ -32,7 +33,7 @@ export const testPodSchema = z.object({
   /** The test pod's state. `refused` means that the API server rejected it, and `full` that the Node is at max-pods. */
   state: z.enum(['starting', 'running', 'failing', 'refused', 'full']),
   container: z.string().max(128).optional(),
-  reason: z.string().max(300),
+  reason: z.string().max(REASON_MAX),
 })
 export type TestPod = z.infer<typeof testPodSchema>
 
@@ -55,8 +56,17 @@ export async function reconcileTestPod(
     return STARTING
   } catch (error) {
     if (!(error instanceof KubernetesApiError) || error.status === null) throw error
-    return { state: 'refused', reason: error.message }
+    return { state: 'refused', reason: withPolicyHint(error.message) }
   }
+}
+
+/** Matches the refusals of an admission policy and of an admission webhook. */
+const POLICY_DENIAL = /denied (the )?request/
+const POLICY_HINT = '; exempt the pods muster-check-* in kube-system'
+
+function withPolicyHint(refusal: string): string {
+  if (!POLICY_DENIAL.test(refusal)) return refusal
+  return `${refusal.slice(0, REASON_MAX - POLICY_HINT.length)}${POLICY_HINT}`
 }
 
 /** Returns the IP address of the Node's test pod, or null if none is ready. */
