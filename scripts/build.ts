@@ -11,6 +11,7 @@
  *     share/doc/muster/     the README, the manual, example configurations and licences
  *
  * The tarball gets the tools if this computer has them. `--tools` requires them, and `--no-tools` leaves them out.
+ * The tarball's software bill of materials is written beside it, as muster-*.cdx.json.
  */
 import { chmodSync, copyFileSync, mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -24,6 +25,7 @@ import { carry, whyNoTools } from './carried.ts'
 import { debianPackage } from './debian.ts'
 import { nodeLicence } from './licences.ts'
 import { manualFiles } from './manual.ts'
+import { sbomOf } from './sbom.ts'
 
 const name = `muster-${packageJson.version}-${process.platform}-${process.arch}`
 
@@ -39,7 +41,7 @@ if (obstacle !== null) {
 }
 const hasTools = tools !== false && obstacle === null
 
-await bundle()
+const npmDirectories = await bundle()
 const work = mkdtempSync(join(tmpdir(), 'muster-build-'))
 try {
   const made = [BUNDLE, tarball(join(work, name)), debianPackage(join(work, 'debian'), assemble)]
@@ -50,7 +52,11 @@ try {
 
 function tarball(directory: string): string {
   const files = assemble(directory, '/usr/local')
-  if (hasTools) files.push(...carry(directory, join(directory, LICENCES_PLACE)))
+  const carried = hasTools ? carry(directory, join(directory, LICENCES_PLACE)) : { files: [], packages: [] }
+  files.push(...carried.files)
+  const sbom = sbomOf({ version: packageJson.version, npmDirectories, debianPackages: carried.packages })
+  replaceFile(join(ROOT, `dist/${name}.cdx.json`), (file) => writeFileSync(file, sbom))
+
   // List only muster's own directories, because an entry would change the owner and mode of /usr/local/bin when unpacked.
   // Without an entry, a directory gets the umask of the user who unpacks it.
   const ownDirectories = new Set(

@@ -19,7 +19,7 @@ import { type BuildOptions, build, type Metafile, type Plugin } from 'esbuild'
 import type * as Cli from '../src/cli/command.ts'
 import { NODE_OPTIONS } from '../src/tools/system/node-options.ts'
 import { commitOf } from './commit.ts'
-import { licencesOf } from './licences.ts'
+import { licencesOf, npmDirectoriesOf } from './licences.ts'
 import { cacheOf, loadBundle, WRAPPER } from './load-bundle.ts'
 
 export const ROOT = join(import.meta.dirname, '..')
@@ -110,14 +110,17 @@ const AS_SCRIPT: BuildOptions = {
 const inAscii = (code: string): string =>
   code.replace(/[\u0080-\uffff]/g, (unit) => `\\u${unit.charCodeAt(0).toString(16).padStart(4, '0')}`)
 
-export async function bundle(): Promise<void> {
+/** @returns the directories of the npm packages in the bundles */
+export async function bundle(): Promise<string[]> {
   const inputs: Metafile['inputs'] = {}
   for (const file of BUNDLES) Object.assign(inputs, await makeBundle(file))
   // Bundles of earlier builds must not get into a package.
   for (const name of globSync('muster-*.{mjs,cjs}', { cwd: dirname(BUNDLE) }))
     if (!BUNDLES.includes(inDist(name))) rmSync(inDist(name), { force: true })
-  const licences = licencesOf(ROOT, Object.keys(inputs))
+  const npmDirectories = npmDirectoriesOf(ROOT, Object.keys(inputs))
+  const licences = licencesOf(npmDirectories)
   replaceFile(LICENCES, (next) => writeFileSync(next, licences))
+  return npmDirectories
 }
 
 /** @returns the files that went into the bundle, by their paths below the root */

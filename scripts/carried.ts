@@ -76,12 +76,20 @@ export function whyNoTools(directories: readonly string[] = SYSTEM_DIRECTORIES):
   return `to run on Kairos or Alpine, the tarball needs programs that this computer lacks. Run: sudo apt install ${missing.join(' ')}`
 }
 
+export interface DebianPackage {
+  readonly name: string
+  readonly version: string
+  /** The name and version by which `apt-get source` finds the package. */
+  readonly source: string
+  readonly sourceVersion: string
+}
+
 /**
- * Adds the tools, and returns the added files. Call {@link whyNoTools} first.
+ * Adds the tools, and returns the added files with their packages. Call {@link whyNoTools} first.
  * @param directory the tarball's files, with Node in lib/muster/node
  * @param licences the tarball's file of third-party licences, which is extended
  */
-export function carry(directory: string, licences: string): string[] {
+export function carry(directory: string, licences: string): { files: string[]; packages: DebianPackage[] } {
   const found = Object.values(TOOLS)
     .flat()
     .map((tool) => locate(tool, SYSTEM_DIRECTORIES) ?? tool)
@@ -122,12 +130,12 @@ export function carry(directory: string, licences: string): string[] {
   }
   write(byLoader('../node', '/node'), `${HOME}/node`, 0o755)
   write(CHOOSE, `${HOME}/choose`, 0o644)
-  appendFileSync(licences, `${LINE}${licencesOf([loader, ...libraries, ...found])}`)
-  return files
+  const packages = packagesOf([loader, ...libraries, ...found])
+  appendFileSync(licences, `${LINE}${licencesOf(packages)}`)
+  return { files, packages }
 }
 
-/** Licences of these files' Debian packages, with the versions by which `apt-get source` finds them. */
-function licencesOf(files: readonly string[]): string {
+function packagesOf(files: readonly string[]): DebianPackage[] {
   // dpkg knows some files by their paths from before Debian's usr-merge.
   const paths = files.map((file) => [realpathSync(file), realpathSync(file).replace(/^\/usr/, ''), file])
   // dpkg reads all package lists on each call, so one call for all files saves most of the build time.
@@ -142,11 +150,18 @@ function licencesOf(files: readonly string[]): string {
       throw new Error(`no Debian package has ${names[0]}, so that its licence is not known`)
     packages.add(owner)
   }
-  const texts = [...packages].sort().map((name) => {
-    const format = `\${source:Package}=\${source:Version}`
-    const { stdout: version } = execaSync('dpkg-query', ['-W', '-f', format, name])
+  return [...packages].sort().map((name) => {
+    const format = `\${Version} \${source:Package} \${source:Version}\n`
+    const { stdout } = execaSync('dpkg-query', ['-W', '-f', format, name])
+    const [version = '', source = '', sourceVersion = ''] = stdout.split(/\s/)
+    return { name, version, source, sourceVersion }
+  })
+}
+
+function licencesOf(packages: readonly DebianPackage[]): string {
+  const texts = packages.map(({ name, source, sourceVersion }) => {
     const text = readFileSync(`/usr/share/doc/${name}/copyright`, 'utf8')
-    return `${name}\nsource: apt-get source ${version}\n\n${text}`
+    return `${name}\nsource: apt-get source ${source}=${sourceVersion}\n\n${text}`
   })
   // Debian's files name the usual licences by their paths, and other systems do not have these.
   const usual = new Set(texts.join('').match(/\/usr\/share\/common-licenses\/[\w.-]*\w/g))

@@ -3,15 +3,15 @@ import { existsSync, readdirSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 
 /** @param inputs files below `root` that went into the bundle */
-export function licencesOf(root: string, inputs: readonly string[]): string {
+export function npmDirectoriesOf(root: string, inputs: readonly string[]): string[] {
   const packages = new Set(
     inputs.flatMap((path) => /^(.*node_modules\/(?:@[^/]+\/)?[^/]+)\//.exec(path)?.[1] ?? []),
   )
-  return [...packages]
-    .sort()
-    .map((path) => licenceOf(join(root, path)))
-    .join(`\n${'-'.repeat(80)}\n\n`)
+  return [...packages].sort().map((path) => join(root, path))
 }
+
+export const licencesOf = (npmDirectories: readonly string[]): string =>
+  npmDirectories.map(licenceOf).join(`\n${'-'.repeat(80)}\n\n`)
 
 function licenceOf(directory: string): string {
   const { name, version, license } = JSON.parse(readFileSync(join(directory, 'package.json'), 'utf8'))

@@ -9,7 +9,6 @@ permissions:
 
 jobs:
   full:
-    if: github.ref_type == 'tag'
     uses: ./.github/workflows/stages.yaml
     with:
       scope: full
@@ -36,10 +35,9 @@ jobs:
         env:
           DEBFULLNAME: ${{ vars.DEBFULLNAME }}
           DEBEMAIL: ${{ vars.DEBEMAIL }}
-      - name: SBOM and checksums
+      - name: Checksums
         run: |
-          mkdir packages && cp dist/*.deb dist/*.tar.gz packages/
-          npm sbom --package-lock-only --sbom-format cyclonedx --sbom-type application >"packages/muster-$ARCH.cdx.json"
+          mkdir packages && cp dist/*.deb dist/*.tar.gz dist/*.cdx.json packages/
           cd packages && sha256sum muster* >"SHA256SUMS-$ARCH"
         env:
           ARCH: ${{ matrix.arch }}
