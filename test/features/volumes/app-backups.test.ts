@@ -2,6 +2,7 @@ import { expect, it, vi } from 'vitest'
 import { randomFrom } from '../../../sim/engine/random.ts'
 import { SimulatedServer } from '../../../sim/volumes/server.ts'
 import { FULL_BYTES, Host, MINUTE, World } from '../../../sim/volumes/world.ts'
+import { AppBackups } from '../../../src/features/volumes/backup-server/app-backups.ts'
 
 const metadata = { name: 'till', namespace: 'shop' }
 
@@ -69,4 +70,29 @@ it('a change to a custom resource triggers a datastore backup, unless a controll
     await world.run(11 * MINUTE)
     expect(world.datastoreBackups.at(-1)?.objects.get('helmcharts/menu')).toBe(stored)
   }
+})
+
+it('after a datastore restore, the restored list of what the off-site backups contain is discarded', async () => {
+  const world = await settledWorld()
+  const { server } = new SimulatedServer(world, new Host('b', true), new Map())
+  const apps = new AppBackups({ settings: () => ({}), destinations: () => [] } as never)
+  expect(world.kubernetes.objects.has('configmaps/muster-saved-apps')).toBe(true)
+
+  apps.noteRestore()
+  const pass = apps.pass(server, [])
+  await world.run(2_000)
+  await pass
+  expect(world.kubernetes.objects.has('configmaps/muster-saved-apps')).toBe(false)
+})
+
+it('a datastore backup is repeated if it is deleted before it has reached the bucket', async () => {
+  const world = await settledWorld()
+  world.isBucketUp = false
+  const stored = world.kubernetes.put('secrets', { metadata, data: { value: 'new' } })
+  await world.run(11 * MINUTE)
+  expect(world.datastoreBackups.splice(1)).toMatchObject([{ isInBucket: false }])
+
+  world.isBucketUp = true
+  await world.run(3 * MINUTE)
+  expect(world.datastoreBackups.at(-1)?.objects.get('secrets/till')).toBe(stored)
 })

@@ -1,55 +1,11 @@
 /** Runs the real scheduler and jobs in the simulated world of sim/volumes, in fixed scenarios. */
 import { describe, expect, it } from 'vitest'
-import { randomFrom } from '../../../sim/engine/random.ts'
-import { ClaimDeletion } from '../../../sim/volumes/claim-deletion.ts'
-import { SimulatedServer } from '../../../sim/volumes/server.ts'
-import { BUCKET, FULL_BYTES, Host, MINUTE, World } from '../../../sim/volumes/world.ts'
+import { BUCKET, MINUTE } from '../../../sim/volumes/world.ts'
 import { removedMachines } from '../../../src/features/volumes/core/claims.ts'
-import {
-  backupsNeedingDisk,
-  deletedVolumeProblems,
-} from '../../../src/features/volumes/core/deleted-volumes.ts'
-import { volumeProblems } from '../../../src/features/volumes/core/problems.ts'
-import type { ClusterView } from '../../../src/features/volumes/core/record.ts'
 import { departureVeto } from '../../../src/features/volumes/departure-veto.ts'
+import { readInventory } from '../../../src/features/volumes/kubernetes/inventory.ts'
 import { defined } from '../../defined.ts'
-
-/** Forms a cluster of the servers a, b and c and the agent d. The app has written on `machine` since its last backup. */
-async function clusterWithApp(machine: string, view: Partial<ClusterView> = {}) {
-  const world = new World(randomFrom(1, 'volumes'))
-  const servers = new Map<Host, SimulatedServer>()
-  const deletion = new ClaimDeletion(world, servers)
-  world.everyMs = 60 * MINUTE
-  world.hosts = [...'abcd'].map((name, i) => new Host(name, i < 3))
-  for (const host of world.hosts.slice(0, 3)) {
-    const simulated = new SimulatedServer(world, host, servers)
-    const own = simulated.server.view
-    simulated.server.view = () => ({ ...own(), ...view })
-    servers.set(host, simulated)
-  }
-  world.install(defined(world.host(machine)), FULL_BYTES)
-  world.every(1_000, () => world.runApp())
-  world.every(1_000, () => deletion.runKubernetes())
-  await world.run(2 * MINUTE)
-  const { server, scheduler } = defined(servers.get(defined(world.host('b'))))
-  return {
-    world,
-    async deleteClaim(): Promise<void> {
-      await deletion.begin()
-      await world.run(4 * MINUTE)
-    },
-    placesWithLastWrite: () =>
-      [...world.repositories].flatMap(([place, all]) =>
-        all.some(({ data }) => data.writtenAt === world.lastWrite) ? place : [],
-      ),
-    problems: () => [
-      ...volumeProblems(scheduler.volumes ?? [], server.view()),
-      ...deletedVolumeProblems(scheduler.deleted, server.view()),
-    ],
-    protectedMachines: () =>
-      [...'abcd'].filter((id) => backupsNeedingDisk(id, scheduler.deleted, server.view())),
-  }
-}
+import { clusterWithApp } from './simulated-cluster.ts'
 
 describe('the final backup of a deleted claim', () => {
   it('is copied after a bucket outage, and until then is reported and keeps its server in the cluster', async () => {
@@ -145,4 +101,24 @@ it.each([
     signal,
   )
   expect(veto && { isUnknown: veto.isUnknown }).toEqual(expected)
+})
+
+it('if no server can read the volumes, a server stays if it was last known to have the only backup of a deleted claim', async () => {
+  const { world, server, deleteClaim } = await clusterWithApp('d', { external: [] })
+  await deleteClaim()
+  const inventory = readInventory(server.api)
+  await world.run(MINUTE)
+
+  const context = {
+    settings: () => ({ distribution: 'k3s' }),
+    status: () => ({ self: { id: 'b' }, nodes: [] }),
+  }
+  const volumes = { lastSeen: { ...(await inventory), view: server.view() }, hadNoVolumes: false }
+  const { signal } = new AbortController()
+  expect(
+    await departureVeto(context as never, volumes, { kind: 'reset', node: 'a' as never }, signal),
+  ).toMatchObject({
+    isUnknown: true,
+    message: expect.stringContaining('a stores the last backup of the deleted claim shop/till'),
+  })
 })

@@ -3,9 +3,10 @@ import { randomFrom } from '../../../sim/engine/random.ts'
 import { SimulatedServer } from '../../../sim/volumes/server.ts'
 import { BUCKET, Host, World } from '../../../sim/volumes/world.ts'
 import type { BackupServer } from '../../../src/features/volumes/backup-server/backup-server.ts'
-import { maintain } from '../../../src/features/volumes/backup-server/repositories.ts'
+import { maintain, makingRoom } from '../../../src/features/volumes/backup-server/repositories.ts'
 import { DAY_MS, type Snapshot } from '../../../src/features/volumes/core/snapshots.ts'
-import { DamagedRepository } from '../../../src/features/volumes/restic.ts'
+import { DamagedRepository, IncompleteListing } from '../../../src/features/volumes/restic.ts'
+import { NoRoom } from '../../../src/features/volumes/room.ts'
 
 /** Runs the daily check and pruning of the bucket, in the cluster `first`. */
 function maintainBucket(tools: Partial<BackupServer['tools']>) {
@@ -41,4 +42,36 @@ it('after disaster recovery, the new cluster prunes only its own volume backups 
   const forgetAndPrune = vi.fn<BackupServer['tools']['forgetAndPrune']>()
   await maintainBucket({ listSnapshots: async () => daily, forgetAndPrune })
   expect(new Set(forgetAndPrune.mock.lastCall?.[1])).toEqual(new Set(['first']))
+})
+
+it('nothing is pruned from a repository in which some backups cannot be read', async () => {
+  const forgetAndPrune = vi.fn<BackupServer['tools']['forgetAndPrune']>()
+  await maintainBucket({
+    listSnapshots: () => Promise.reject(new IncompleteListing('bad file', [])),
+    forgetAndPrune,
+  })
+  expect(forgetAndPrune).not.toHaveBeenCalled()
+})
+
+it('a bucket that forbids deletion still counts as a checked copy', async () => {
+  const copy = await maintainBucket({ forgetAndPrune: () => Promise.reject(new Error('Access Denied')) })
+  expect(copy).toEqual({ place: BUCKET, fault: null, damage: null, checkedAt: expect.any(Number) })
+})
+
+it('a server whose disk is full starts no backup, and prunes without repacking', async () => {
+  const host = Object.assign(new Host('a', true), { isFull: true })
+  const { server } = new SimulatedServer(new World(randomFrom(1, '')), host, new Map())
+  const forgetAndPrune = vi.fn<BackupServer['tools']['forgetAndPrune']>()
+  const repository = { address: 'a', password: '' }
+  const work = { signal: new AbortController().signal, isUrgent: false, report: () => undefined }
+
+  const saving = makingRoom(
+    { ...server, tools: { ...server.tools, forgetAndPrune } },
+    server.own,
+    repository,
+    work,
+    () => expect.fail('the backup has started'),
+  )
+  await expect(saving).rejects.toThrow(NoRoom)
+  expect(forgetAndPrune).toHaveBeenCalledExactlyOnceWith(repository, [], true, work)
 })
