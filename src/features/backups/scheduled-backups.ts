@@ -61,12 +61,13 @@ export class ScheduledBackups {
   async reconcile(): Promise<void> {
     const cluster = this.#options.cluster()
     if (cluster !== null) await this.#defaultSchedule.noteCluster(cluster.isFounder)
+    // An agent has an unpacked backup too if it was demoted after it opened one.
+    if (cluster !== null && !cluster.isRestoring) await deleteStaleUnpacked(this.#options)
     if (cluster === null || !isServer(cluster)) {
       this.#state = null
       return
     }
     this.#wasReady ||= cluster.isReady
-    if (!cluster.isRestoring) await deleteStaleUnpacked(this.#options)
     if (this.#clock.monotonic() - this.#peers.caughtUpAt >= CATCH_UP_MS) await this.#peers.catchUp()
     // Retry failed uploads in the background, so that they cannot delay a scheduled backup. Skip this while a backup is
     // being saved, because saving also retries the uploads.

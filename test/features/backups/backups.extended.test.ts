@@ -1,5 +1,15 @@
 import { createHash } from 'node:crypto'
-import { copyFileSync, existsSync, globSync, mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import {
+  copyFileSync,
+  existsSync,
+  globSync,
+  mkdirSync,
+  readdirSync,
+  readFileSync,
+  rmSync,
+  utimesSync,
+  writeFileSync,
+} from 'node:fs'
 import { join } from 'node:path'
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import { CLUSTER } from '../../../sim/engine/defaults.ts'
@@ -8,6 +18,7 @@ import { type Manifest, plainKubernetes, withManifests } from '../../../src/core
 import { backupProblems } from '../../../src/features/backups/backup-problems.ts'
 import { type BackupSettings, type Backups, startBackups } from '../../../src/features/backups/backups.ts'
 import { prepareRestore } from '../../../src/features/backups/node-backups.ts'
+import type { BackupCluster, BackupOptions } from '../../../src/features/backups/types.ts'
 import { SYSTEM_CLOCK } from '../../../src/host/base/clock.ts'
 import { putFile, testDirectory } from '../../directories.ts'
 import { eventually } from '../../eventually.ts'
@@ -39,6 +50,9 @@ function setUp(
     id = GENESIS,
     images = [] as string[],
     clock = SYSTEM_CLOCK,
+    cluster = {} as Partial<BackupCluster>,
+    options = {} as Partial<BackupOptions>,
+    afterSnapshot = (): void => undefined,
   } = {},
 ): TestServer {
   const snapshot = snapshotIn(directory)
@@ -66,6 +80,7 @@ function setUp(
     distribution: {
       save: async (into) => {
         copyFileSync(snapshot, join(into, 'taken'))
+        afterSnapshot()
         return { path: join(into, 'taken'), secrets: SECRETS, version: null, status: null }
       },
       checkBackup: async ({ path }) => void checked.push(path),
@@ -107,10 +122,12 @@ function setUp(
       isOwnDatastore,
       isFounder: true,
       servers: [SELF],
+      ...cluster,
     }),
     tokens: () => [token()],
     log: () => undefined,
     count: () => undefined,
+    ...options,
   })
   onTestFinished(() => backups.stop())
   return { directory, backups, checked, adopted }
@@ -361,6 +378,31 @@ describe('backups of uploaded container images', () => {
     ])
   })
 
+  it('are taken from the backup folder if they are not next to the backup file', async () => {
+    const { folder } = await savedWithImage()
+    const file = putFile(join(testDirectory(), 'a.backup'), readFileSync(join(folder, 'a.backup')))
+    expect((await setUp().backups.openWithImages(file, null)).lostImages).toMatchObject([
+      { why: expect.stringContaining('has no copy of the image') },
+    ])
+
+    const { backups, adopted, directory } = setUp({ folder })
+    expect((await backups.openWithImages(file, null)).lostImages).toEqual([])
+    expect([adopted, existsSync(join(directory, 'backups/image-work'))]).toEqual([['image:1'], false])
+  })
+
+  it('are reported as lost if the server had a damaged image when it made the backup', async () => {
+    const folder = testDirectory()
+    const damaged = putFile(join(testDirectory(), 'image'), 'image:damaged')
+    const content = { find: async () => null, ensure: async () => damaged } as never
+    await setUp({ folder }, 'k3s', testDirectory(), {
+      images: ['image:1'],
+      options: { content },
+    }).backups.save('a')
+    expect((await setUp({ folder }).backups.openWithImages('a', null)).lostImages).toMatchObject([
+      { why: expect.stringContaining('wrong checksum') },
+    ])
+  })
+
   it('can be restored in a disaster recovery drill without any write to the backup folder', async () => {
     const { folder, images } = await savedWithImage()
     const before = globSync(`${folder}/**`)
@@ -383,3 +425,148 @@ it.each(['3613af61', 'with-settings', 'level-16'])(
     expect(checked).toHaveLength(1)
   },
 )
+
+const filesIn = ({ directory }: TestServer): string[] => readdirSync(join(directory, 'backups')).sort()
+
+function failSnapshot(): void {
+  throw new Error('etcd is down')
+}
+
+describe('a failed datastore backup', () => {
+  it('leaves no unencrypted snapshot, and deletes no earlier backup', async () => {
+    const afterSnapshot = vi.fn()
+    const server = setUp({ keep: 1 }, 'k3s', testDirectory(), { afterSnapshot })
+    await server.backups.save('first')
+    const before = filesIn(server)
+
+    afterSnapshot.mockImplementationOnce(failSnapshot)
+    await expect(server.backups.save('second')).rejects.toThrow('etcd is down')
+    expect(filesIn(server)).toEqual(before)
+  })
+
+  it('does not block a rollout, and is repeated at the rollout’s next request', async () => {
+    const afterSnapshot = vi.fn().mockImplementationOnce(failSnapshot)
+    const { backups } = setUp({}, 'k3s', testDirectory(), { afterSnapshot })
+    await backups.beforeChange('muster-1-abc')
+    expect(await namesOf(backups)).toEqual([])
+    await backups.beforeChange('muster-1-abc')
+    expect(await namesOf(backups)).toHaveLength(1)
+  })
+})
+
+it('of two simultaneous backups with the same name, the second does not overwrite the first', async () => {
+  const { backups } = setUp()
+  const results = await Promise.allSettled([backups.save('same'), backups.save('same')])
+  const saved = results.flatMap((result) => (result.status === 'fulfilled' ? result.value.id : []))
+  expect(saved).toHaveLength(1)
+  expect((await backups.open('same', null)).id).toBe(saved[0])
+})
+
+it('a datastore backup is saved without its list of volumes if Kubernetes cannot list them', async () => {
+  const volumeIndex = () => Promise.reject(new Error('connection refused'))
+  const { backups } = setUp({}, 'k3s', testDirectory(), { options: { volumeIndex } })
+  await backups.save('first')
+  expect(await backups.openWithImages('first', null)).toMatchObject({ volumes: undefined })
+})
+
+it('a starting daemon deletes the partial backup files of an earlier run, and no backup', async () => {
+  const first = setUp()
+  await first.backups.save('monday.part')
+  await first.backups.stop()
+  const before = filesIn(first)
+  for (const name of ['next.backup.part', 'monday.part.backup.back'])
+    putFile(join(first.directory, 'backups', name), '')
+
+  const again = setUp({}, 'k3s', first.directory)
+  await eventually(() => expect(filesIn(again)).toEqual(before))
+})
+
+describe('a restore is refused', () => {
+  it('and leaves no download if every copy of the backup is damaged', async () => {
+    const folder = testDirectory()
+    const server = setUp({ folder })
+    await server.backups.save('first')
+    const before = filesIn(server)
+    for (const place of [folder, join(server.directory, 'backups')])
+      writeFileSync(join(place, 'first.backup'), 'x', { flag: 'a' })
+
+    await expect(server.backups.open('first', null)).rejects.toThrow('from any of its storage locations')
+    expect(filesIn(server)).toEqual(before)
+  })
+
+  it.for([
+    ['on an agent', { cluster: { servers: [] } }, 'is not a server'],
+    [
+      'without the backup’s token',
+      { options: { tokens: () => [token(2)] as const } },
+      'a token that this machine',
+    ],
+  ] as const)('before anything is decrypted %s', async ([, circumstances, message]) => {
+    const { backups, directory } = setUp()
+    await backups.save('first')
+    const other = setUp({}, 'k3s', testDirectory(), circumstances)
+    await expect(other.backups.open(join(directory, 'backups/first.backup'), null)).rejects.toThrow(message)
+    expect(existsSync(join(other.directory, 'backups/open'))).toBe(false)
+  })
+
+  it.for([
+    ['the list of its manifests is missing', 'manifests.json', rmSync],
+    [
+      'one of its manifests is damaged',
+      sumOf('the shop'),
+      (path: string) => writeFileSync(path, 'image:other'),
+    ],
+  ] as const)('if the backup is unpacked, but %s', async ([, file, damage]) => {
+    const { backups, directory } = setUp()
+    await backups.save('first')
+    const { id } = await backups.open('first', null)
+    damage(join(directory, 'backups/open', id, file))
+    const here = { self: SELF, manifests: [], isSigned: false }
+    expect(await prepareRestore({ verb: 'restore', node: SELF.id, backup: id }, here, backups)).toMatchObject(
+      { ok: false },
+    )
+  })
+})
+
+/** Starts a machine that has two decrypted backups: `stale` from two hours ago, and `fresh`. */
+function withDecrypted(cluster: Partial<BackupCluster>) {
+  const directory = testDirectory()
+  const open = join(directory, 'backups/open')
+  for (const name of ['fresh', 'stale']) putFile(join(open, name, 'secrets.json'), '{}')
+  const then = new Date(Date.now() - 2 * 3_600_000)
+  utimesSync(join(open, 'stale'), then, then)
+  return { ...setUp({}, 'k3s', directory, { cluster }), decrypted: () => readdirSync(open).sort() }
+}
+
+it('a decrypted backup is deleted after an hour, even by a server that was demoted since, but not during a restore', async () => {
+  const server = withDecrypted({})
+  const demoted = withDecrypted({ servers: [] })
+  const restoring = withDecrypted({ isRestoring: true })
+
+  await eventually(() => expect([server.decrypted(), demoted.decrypted()]).toEqual([['fresh'], ['fresh']]))
+  await eventually(() => expect(restoring.backups.newest()).not.toBeNull())
+  expect(restoring.decrypted()).toEqual(['fresh', 'stale'])
+})
+
+it('a drill refuses a backup whose kube-vip would take an address in this machine’s network', {
+  tags: ['iproute2'],
+}, async () => {
+  const kubevip = {
+    eip: '127.0.0.1',
+    interface: null,
+    mode: 'manifest',
+    version: 'v1',
+    image: 'kube-vip',
+  } as const
+  const k3s = { ...plainKubernetes(), kubevip }
+  const settings = { ...CLUSTER, distribution: 'k3s', k3s } as const
+  const live = setUp({}, 'k3s', testDirectory(), {
+    cluster: { setup: { settings, configured: settings, archives: [] } },
+  })
+  await live.backups.save('first')
+
+  const drill = setUp({ isDrill: true }).backups
+  await expect(drill.openWithImages(join(live.directory, 'backups/first.backup'), null)).rejects.toThrow(
+    'would take the address 127.0.0.1',
+  )
+})
