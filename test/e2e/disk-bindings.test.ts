@@ -10,7 +10,13 @@ import { Binder } from '../../src/features/disk-encryption/binder.ts'
 import { diskProblems } from '../../src/features/disk-encryption/core/lock-out.ts'
 import type { UnlockServer } from '../../src/features/disk-encryption/core/unlock-servers.ts'
 import { Luks } from '../../src/features/disk-encryption/luks.ts'
-import { checkDisk, openByRecoveryKey, unlockWithServers } from '../../src/features/disk-encryption/unlock.ts'
+import { TangKeys } from '../../src/features/disk-encryption/tang-keys.ts'
+import {
+  checkDisk,
+  formatDisk,
+  openByRecoveryKey,
+  unlockWithServers,
+} from '../../src/features/disk-encryption/unlock.ts'
 import { SYSTEM_CLOCK } from '../../src/host/base/clock.ts'
 import { type DiskPlaces, diskPlaces } from '../../src/host/os/encrypted-layout/paths.ts'
 import { newRecoveryKey, recoveryPair } from '../../src/host/os/encrypted-layout/recovery-key.ts'
@@ -162,4 +168,39 @@ it('a LUKS header written by an earlier muster release still unlocks with its re
     stderr: expect.stringContaining('this disk needs 1210ca'),
   })
   expect(await type(KEY.slice(1))).toMatchObject({ code: 1, stderr: expect.stringContaining('typing error') })
+})
+
+it('an unlock server replaces a member’s key pair only if it is incomplete, and deletes only a revoked member’s keys', async () => {
+  mkdirSync(places.tang, { recursive: true })
+  const keys = new TangKeys(places)
+  const [first, other] = [await keys.offerFor('a'), await keys.offerFor('ab')]
+  expect((await keys.offerFor('a')).key).toBe(first.key)
+
+  const exchange = join(places.tang, `${first.key}.exchange.jwk`)
+  rmSync(exchange)
+  mkdirSync(exchange)
+  await expect(keys.offerFor('a')).rejects.toThrow('EISDIR')
+  rmSync(exchange, { recursive: true })
+  const second = await keys.offerFor('a')
+  writeFileSync(join(places.tang, `${second.key}.exchange.jwk`), '{"trunc')
+  expect([first.key, second.key]).not.toContain((await keys.offerFor('a')).key)
+  expect(second.key).not.toBe(first.key)
+
+  await keys.forget('a')
+  expect(readdirSync(places.tang).sort()).toEqual([`${other.key}.exchange.jwk`, `${other.key}.sign.jwk`])
+  expect(readdirSync(places.run).filter((name) => name.startsWith('work-'))).toEqual([])
+})
+
+it('a new disk is not formatted while its recovery key cannot be used, and afterwards opens with that key', async () => {
+  const before = readFileSync(places.device)
+  mkdirSync(dirname(places.recovery), { recursive: true })
+  writeFileSync(places.recovery, '{"trunc')
+  await expect(formatDisk(places)).rejects.toThrow('jose failed')
+  expect(readFileSync(places.device).equals(before)).toBe(true)
+
+  const key = newRecoveryKey()
+  writeFileSync(places.recovery, recoveryPair(key).publicHalf)
+  await formatDisk(places)
+  await openByRecoveryKey(places.device, key, null)
+  expect(await unlocks()).toBe(true)
 })

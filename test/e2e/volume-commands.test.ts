@@ -3,22 +3,18 @@
  * Kubernetes API and the transport of peer calls are fakes.
  */
 import { readFileSync } from 'node:fs'
-import { createServer } from 'node:https'
-import { text } from 'node:stream/consumers'
 import { execa } from 'execa'
 import { expect, it, onTestFinished } from 'vitest'
-import { createAuthority, sign } from '../../lab/kubernetes/pki.ts'
-import { listenOnLoopback } from '../../lab/machines/free-port.ts'
 import { FakeKubernetes } from '../../sim/volumes/kubernetes.ts'
 import { volumesFeature } from '../../src/features/volumes/feature.ts'
 import { recordName } from '../../src/features/volumes/kubernetes/records.ts'
 import { SYSTEM_CLOCK } from '../../src/host/base/clock.ts'
 import type { Feature } from '../../src/host/daemon/feature.ts'
-import type { KubernetesApiError } from '../../src/host/distribution/kubernetes/api-error.ts'
 import { type PeerClient, startPeers } from '../../src/host/net/rpc/peers.ts'
 import { useDaemon } from '../cli/daemon.ts'
 import { run } from '../cli/run.ts'
 import { eventually } from '../eventually.ts'
+import { serveKubernetes } from '../features/served-kubernetes.ts'
 import { bucketWith } from '../features/volumes/served-repository.ts'
 import { readyStatus } from '../host/api/fixtures.ts'
 import { localVolume } from '../host/observe/health/kubernetes.ts'
@@ -34,39 +30,13 @@ const fails = async (line: string, message: string) =>
   expect(await muster(line)).toMatchObject({ code: 1, stderr: expect.stringContaining(message) })
 const sh = async (script: string) => (await execa('sh', ['-ec', script], { cwd: lab().directory })).stdout
 
-/** Serves the fake Kubernetes API over HTTPS, and returns a kubeconfig for it. */
-async function serve(kubernetes: FakeKubernetes): Promise<string> {
-  const authority = await createAuthority('volumes')
-  const { crt, key } = await sign(authority, {
-    commonName: 'test',
-    hosts: ['127.0.0.1'],
-    uses: ['server', 'client'],
-  })
-  const server = createServer({ cert: crt, key }, (request, response) => {
-    text(request)
-      .then((body) => kubernetes.handle(request.method ?? '', request.url ?? '', JSON.parse(body || 'null')))
-      .then(
-        (result) => response.end(JSON.stringify(result)),
-        ({ status }: KubernetesApiError) => response.writeHead(status ?? 500).end('{}'),
-      )
-  })
-  onTestFinished(() => server.close().closeAllConnections())
-  const port = await listenOnLoopback(server)
-  const cluster = {
-    server: `https://127.0.0.1:${port}`,
-    'certificate-authority-data': btoa(authority.crt),
-  }
-  const user = { 'client-certificate-data': btoa(crt), 'client-key-data': btoa(key) }
-  return JSON.stringify({ clusters: [{ cluster }], users: [{ user }] })
-}
-
 /** Starts the servers `a` and `b`, and returns `a`, which receives the commands. `s3` enables a recovery drill. */
 async function startServers(
   kubernetes: FakeKubernetes,
   kind = 'k3s',
   s3: object | null = null,
 ): Promise<Feature> {
-  const kubeconfig = await serve(kubernetes)
+  const kubeconfig = await serveKubernetes(kubernetes)
   const members = ['a', 'b'].map((id) => ({
     id,
     name: id,

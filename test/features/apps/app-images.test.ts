@@ -12,6 +12,7 @@ import { plainKubernetes } from '../../../src/core/kubernetes/settings.ts'
 import { openArchive } from '../../../src/features/apps/cli/image-archive.ts'
 import { checkImages } from '../../../src/features/apps/cli/image-checks.ts'
 import { AppImages } from '../../../src/features/apps/images/app-images.ts'
+import type { Containerd, StoredImage } from '../../../src/features/apps/images/containerd.ts'
 import { restartIfUsing } from '../../../src/features/apps/rollback-pods.ts'
 import { imageWarnings } from '../../../src/features/backups/takeover.ts'
 import { SYSTEM_CLOCK } from '../../../src/host/base/clock.ts'
@@ -314,4 +315,41 @@ it('`app apply --image --dry-run` sends the request to add the container image t
 
 it('`app apply --image` keeps waiting for the images if the daemon is briefly unavailable', async () => {
   expect(await apply('shop:2', await saved(['shop:2']), { outages: 1 })).toMatchObject({ code: 0 })
+})
+
+it('a machine deletes an uploaded image that has left the plan, but no image that a container uses or that muster did not import', async () => {
+  const named = (name: string, digest: string, archive: string | null = 'gone'): StoredImage => ({
+    name,
+    digest,
+    archive,
+  })
+  const unwanted = [named('shop:0', 'zero'), named('sha256:zero', 'zero', null), named('till:0', 'shared')]
+  const kept = [
+    named('docker.io/library/shop:1', 'one', FORMER.sha256),
+    named('shop:running', 'running'),
+    named('shop:alias', 'running'),
+    named('redis:7', 'shared', null),
+    named('sha256:shared', 'shared', null),
+  ]
+  let stored = [...unwanted, ...kept]
+  const containerd: Containerd = {
+    images: async () => stored,
+    used: async () => new Set(['shop:running']),
+    import: () => expect.fail('the planned image is already there'),
+    async remove(names) {
+      stored = stored.filter(({ name }) => !names.includes(name))
+    },
+  }
+
+  const images = new AppImages({
+    architecture: 'amd64',
+    clock: SYSTEM_CLOCK,
+    log: () => undefined,
+    runsPods: () => true,
+    containerd: () => containerd,
+    driver: { plan: () => ({ archives: [FORMER] }) } as never,
+    content: { keep: async () => [], find: async () => 'archive' } as never,
+  })
+  onTestFinished(() => images.stop())
+  await expect.poll(() => stored).toEqual(kept)
 })

@@ -58,6 +58,25 @@ beforeEach(async () => {
   await lab().start()
 })
 
+describe('`muster app remove`', () => {
+  it('warns that all volumes are deleted, and needs confirmation, if no server knows the app’s objects', async () => {
+    lab().daemon.appsNow = [appWith('shop', null)]
+    const { code, stderr } = await app(['remove', 'shop'])
+    expect([code, stderr]).toEqual([2, expect.stringContaining('deletes all of them, with their volumes')])
+    expect(lab().daemon.orders).toEqual([])
+  })
+
+  it('keeps the app in the plan if Kubernetes refuses to delete its objects', async () => {
+    lab().daemon.appsNow = [appWith('shop', [hours])]
+    setNextState('refused', 'a webhook denies the deletion')
+    const { code, stderr } = await app(['remove', 'shop', '--yes'])
+    expect([code, stderr]).toEqual([1, expect.stringContaining('a webhook denies the deletion')])
+    expect(lab().daemon.orders).toMatchObject([
+      { command: { verb: 'manifest', file: { sha256: expect.any(String) } } },
+    ])
+  })
+})
+
 describe('muster app apply', () => {
   it('requires confirmation if objects of a removed app with the same name still exist', async () => {
     lab().daemon.leftovers = ['shop']

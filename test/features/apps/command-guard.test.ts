@@ -25,13 +25,15 @@ interface Circumstances {
   readonly isKubernetesDown?: boolean
   readonly allowUnchecked?: boolean
   readonly strays?: readonly Stray[]
+  /** Whether this machine lacks the app's current manifest. */
+  readonly lacksManifest?: boolean
 }
 
 /** Sends the app "cafe" through the guard as an API client would. `before` is null for a new app. */
 async function change(
   before: string | null,
   after: string,
-  { isKubernetesDown, allowUnchecked, strays }: Circumstances = {},
+  { isKubernetesDown, allowUnchecked, strays, lacksManifest }: Circumstances = {},
 ) {
   const directory = testDirectory()
   const fileOf = (text: string) => {
@@ -49,7 +51,10 @@ async function change(
   const send = vi.fn(async () => yes('done'))
   const guard = guardCommands({
     context: {
-      content: { find: async (sha256: string) => join(directory, sha256) } as never,
+      content: {
+        find: async (sha256: string) =>
+          lacksManifest && sha256 !== sha256Hex(after) ? null : join(directory, sha256),
+      } as never,
       log: () => undefined,
       settings: () => ({ ...CLUSTER, maxNodes: 9, distribution: 'k3s', k3s, volumeBackupsMs: 3_600_000 }),
     },
@@ -140,4 +145,22 @@ describe('a manifest change from an API client', () => {
     const strays = objects.map((taken): Stray => ({ object: taken, fate: 'taken' }))
     expect(await change(ORDERS + MOUNTS_ORDERS, MOUNTS_ORDERS, { strays })).toMatchObject({ ok: true })
   })
+})
+
+it('a server that lacks an app’s current manifest protects all of the app’s claims', async () => {
+  const { holdClaimsOf } = await change(MENU + ORDERS, ORDERS, { lacksManifest: true })
+  expect(holdClaimsOf).toHaveBeenCalledWith(wholeApp('cafe'))
+})
+
+it.for<[string, () => Promise<ReadonlySet<string> | null>, number]>([
+  ['is ignored if a kept version needs the image', async () => new Set(['upload']), 0],
+  ['is ignored if this machine has no history', async () => null, 0],
+  ['is ignored if Kubernetes is unreachable', () => Promise.reject(new Error('connection refused')), 0],
+  ['is passed on if nothing needs the image', async () => new Set<string>(), 1],
+])('an older client’s request to delete an uploaded image %s', async ([, needed, deletions]) => {
+  const guard = guardCommands({ context: { log: () => undefined }, history: { needed } } as never)
+  const send = vi.fn(async () => yes('done'))
+  const by = { who: 'test', why: null, operator: null }
+  const answer = await guard({ verb: 'archives', app: 'cafe', add: null, drop: ['upload'] }, by, send)
+  expect([answer.ok, send.mock.calls.length]).toEqual([true, deletions])
 })

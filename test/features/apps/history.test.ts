@@ -254,6 +254,19 @@ describe('the stored app history', () => {
     )
   })
 
+  it('deletes the Secrets of a version only after the history has stopped listing it', async () => {
+    const api = fakeKubeSystem()
+    await changeHistory(api, () => history, manifest)
+    const before = [...api.objects.keys()]
+    const request: typeof api.request = (method, path, body) =>
+      method === 'PATCH' ? Promise.reject(new Error('connection reset')) : api.request(method, path, body)
+
+    await expect(changeHistory({ request }, () => NO_HISTORY, manifest)).rejects.toThrow('connection reset')
+    expect([...api.objects.keys()]).toEqual(before)
+    await changeHistory(api, () => NO_HISTORY, manifest)
+    expect([...api.objects.keys()]).toEqual([PATH])
+  })
+
   it('is neither taken for an empty history nor overwritten if it is damaged', async () => {
     const api = await rewritten((text) => text.slice(0, 50))
     await expect(changeHistory(api, () => SIX, manifest)).rejects.toThrow('is damaged')

@@ -32,3 +32,24 @@ it.for([
     expect(await replaceStuckPods({ request }, SYSTEM_CLOCK, owner, keepCurrent)).toEqual(pods)
   },
 )
+
+const DATABASE = { namespace: 'shop', name: 'db' }
+
+/** Returns an API that has only this StatefulSet. Any request for its pods fails the test. */
+const apiWith = (set: object) => ({
+  request: async (_method: string, path: string): Promise<string> =>
+    path.includes('/statefulsets/') ? JSON.stringify(set) : expect.fail('the pods were requested'),
+})
+
+it.for([
+  ['the strategy OnDelete', { type: 'OnDelete' }],
+  ['a partition', { type: 'RollingUpdate', rollingUpdate: { partition: 1 } }],
+] as const)('a rollback deletes no pod of a StatefulSet with %s', async ([, updateStrategy]) => {
+  expect(await replaceStuckPods(apiWith({ spec: { updateStrategy } }), SYSTEM_CLOCK, DATABASE)).toEqual([])
+})
+
+it('a rollback deletes no pod of a StatefulSet whose new revision Kubernetes never reports', async () => {
+  const api = apiWith({ metadata: { generation: 2 }, status: { observedGeneration: 1 } })
+  const clock = { ...SYSTEM_CLOCK, sleep: async () => undefined }
+  await expect(replaceStuckPods(api, clock, DATABASE)).rejects.toThrow('has not processed the StatefulSet')
+})

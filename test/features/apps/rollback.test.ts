@@ -101,8 +101,15 @@ beforeEach(async () => {
     ),
     ...daemon.featureRoutes(),
     ...bindRoutes(
-      { ...HISTORY_ROUTES, createNamespace: WORKLOAD_ROUTES.createNamespace },
       {
+        ...HISTORY_ROUTES,
+        createNamespace: WORKLOAD_ROUTES.createNamespace,
+        finishRollback: WORKLOAD_ROUTES.finishRollback,
+      },
+      {
+        finishRollback() {
+          throw noApiHere()
+        },
         appHistory: () => ({ versions: versions(), names: ['till'], rollback: history.apps[0]?.rollback }),
         appManifest: ({ number }) => ({
           text: texts.get(versions().find((each) => each.number === number)?.sha256 ?? '') ?? null,
@@ -228,6 +235,21 @@ describe('muster app rollback', () => {
     canMark = false
     expect([(await app('rollback', 'till')).code, currentPrice()]).toEqual([1, 'new'])
     expect([(await app('rollback', 'till', '--to', '1')).code, currentPrice()]).toEqual([0, 'old'])
+  })
+
+  it('fails, and says which pods to delete, if it cannot replace the pods of a StatefulSet', async () => {
+    const database = '---\napiVersion: apps/v1\nkind: StatefulSet\nmetadata: {name: db, namespace: cafe}\n'
+    for (const price of ['old', 'new']) record(manifestOf(price) + database, 'steady')
+    const { code, stderr } = await app('rollback', 'till')
+    expect([code, currentPrice()]).toEqual([1, 'old'])
+    expect(stderr).toMatch(/the StatefulSet db may keep pods of the newer version.*delete those pods/s)
+  })
+
+  it('changes nothing if the kept manifest cannot be parsed', async () => {
+    for (const price of ['old', 'new']) record(manifestOf(price), 'steady')
+    texts.set(sha256Hex(manifestOf('old')), 'kind: [')
+    expect((await app('rollback', 'till')).stderr).toContain('choose another version with --to')
+    expect(currentPrice()).toBe('new')
   })
 
   it('creates the namespace that the earlier version uses but does not define', async () => {

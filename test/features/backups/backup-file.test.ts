@@ -1,6 +1,6 @@
 import { execFileSync } from 'node:child_process'
 import { randomBytes } from 'node:crypto'
-import { readdirSync, readFileSync, writeFileSync } from 'node:fs'
+import { existsSync, readdirSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { gunzipSync } from 'node:zlib'
 import { describe, expect, it } from 'vitest'
@@ -115,5 +115,24 @@ describe('a datastore backup file', () => {
     writeFileSync(path, corrupt(readFileSync(path)))
     await expect(checkBackup(path, 'first')).rejects.toThrow(BackupError)
     await expect(checkBackup(path, 'first')).rejects.toThrow(/first is damaged/)
+  })
+})
+
+describe('a full disk leaves no partial file', () => {
+  it('when a backup is written', async () => {
+    const directory = testDirectory()
+    symlinkSync('/dev/full', join(directory, 'first.sealed.part'))
+    await expect(backupIn(directory)).rejects.toThrow('ENOSPC')
+    expect(readdirSync(directory)).toEqual(['snapshot'])
+  })
+
+  it('when a backup is decrypted', async () => {
+    const { path } = await backupIn(testDirectory())
+    const directory = testDirectory()
+    symlinkSync('/dev/full', join(directory, 'snapshot.part'))
+    await expect(openBackup(path, [token()], directory, 'first')).rejects.toThrow(
+      /could not unpack first: .*ENOSPC/,
+    )
+    expect(existsSync(directory)).toBe(false)
   })
 })

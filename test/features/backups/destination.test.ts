@@ -1,6 +1,6 @@
 import { mkdirSync, readdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { describe, expect, it } from 'vitest'
+import { describe, expect, it, vi } from 'vitest'
 import { type BackupDestination, BackupFolder } from '../../../src/features/backups/destination.ts'
 import { listBackups } from '../../../src/features/backups/list-backups.ts'
 import { putFile, testDirectory } from '../../directories.ts'
@@ -69,6 +69,21 @@ describe.each([
     expect((await listBackups([destination, other], [])).unreadable).toEqual([])
   })
 
+  it.for([
+    ['was damaged on this server', /damaged/],
+    ['is a different backup', /differs from the original/],
+  ] as const)('verifies no copy and leaves no temporary file if the source %s', async ([fault, message]) => {
+    const { destination } = await make()
+    const own = testDirectory()
+    const { path, ...backup } = await backupIn(own)
+    if (fault === 'is a different backup') await backupIn(own)
+    else writeFileSync(path, 'x', { flag: 'a' })
+
+    await expect(destination.put(backup, path)).rejects.toThrow(message)
+    expect((await destination.list()).filter(({ verifiedAt }) => verifiedAt !== null)).toEqual([])
+    expect(readdirSync(own).sort()).toEqual(['first.sealed', 'snapshot'])
+  })
+
   it('returns a corrupted backup file as it is, and leaves verification to the caller', async () => {
     const { destination, corrupt } = await make()
     const { path, ...backup } = await backupIn(testDirectory())
@@ -81,6 +96,18 @@ describe.each([
 })
 
 describe('a backup folder', () => {
+  it('keeps its copy of a backup, and no partial file, if storing that backup again fails', async () => {
+    const directory = testDirectory()
+    const place = new BackupFolder('usb', directory, false)
+    const { path, ...backup } = await backupIn(testDirectory())
+    await place.put(backup, path)
+    writeFileSync(path, 'x', { flag: 'a' })
+
+    await expect(place.put(backup, path)).rejects.toThrow('damaged')
+    expect(readdirSync(directory).sort()).toEqual(['first.backup', 'first.backup.verified'])
+    expect((await place.verify('first')).id).toBe(backup.id)
+  })
+
   it('is reported as unreadable, and is not created, if its path does not exist (for example, on an unmounted disk)', async () => {
     const directory = join(testDirectory(), 'not-mounted')
     const place = new BackupFolder(directory, directory, false)
@@ -110,3 +137,16 @@ it('a backup folder that is a mount point takes no backup until its disk is moun
   await destination.put(backup, path)
   expect(await destination.list()).toHaveLength(1)
 })
+
+it.for([
+  ['list', 'unlisted'],
+  ['read', 'forbidden'],
+] as const)(
+  'the test of a bucket deletes its object even if the credentials cannot %s it',
+  async ([verb, state]) => {
+    const { bucket, s3: destination } = await bucketAt()
+    vi.spyOn(bucket[state], 'has').mockReturnValue(true)
+    await expect(destination.probe()).rejects.toThrow(`cannot ${verb} a test object`)
+    expect(bucket.objects.size).toBe(0)
+  },
+)

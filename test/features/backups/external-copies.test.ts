@@ -35,7 +35,7 @@ async function setUp(names: readonly string[], keep = 8) {
   )
   const problems = () => backupProblems(null, null, externalCopies.lacking)
   const copiedNames = async () => (await place.list()).map(({ about }) => about.name).sort()
-  return { directory, place, backups, externalCopies, problems, copiedNames }
+  return { directory, place, local, backups, externalCopies, problems, copiedNames }
 }
 
 it('if an off-site backup destination is unavailable, muster warns, and copies all missed datastore backups once the destination is available again', async () => {
@@ -89,4 +89,24 @@ it('an unreachable server’s datastore backups are copied off site by the reach
     ['rack-2'],
     ['rack-2'],
   ])
+})
+
+it('a backup that retention has deleted from the server is no longer reported as missing off site', async () => {
+  const { directory, local, backups, externalCopies, problems, copiedNames } = await setUp(['a', 'b'])
+  for (const backup of backups) await externalCopies.put(CLUSTER, backup)
+  await local.remove('a')
+  mkdirSync(directory)
+  await externalCopies.retryMissing(CLUSTER)
+  expect([await copiedNames(), problems()]).toEqual([['b'], []])
+})
+
+it('a new backup counts as copied even if an expired backup cannot be deleted from the destination', async () => {
+  const { directory, backups, externalCopies, problems, copiedNames } = await setUp(['a', 'b'], 1)
+  mkdirSync(directory)
+  await externalCopies.put(CLUSTER, backups[0] ?? expect.fail())
+  rmSync(join(directory, 'a.backup.verified'))
+  mkdirSync(join(directory, 'a.backup.verified'))
+
+  await externalCopies.put(CLUSTER, backups[1] ?? expect.fail())
+  expect([await copiedNames(), problems()]).toEqual([['a', 'b'], []])
 })

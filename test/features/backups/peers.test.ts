@@ -1,15 +1,17 @@
-import { copyFileSync, existsSync, mkdirSync, readFileSync } from 'node:fs'
+import { copyFileSync, existsSync, mkdirSync, readdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { beforeEach, describe, expect, it, onTestFinished } from 'vitest'
 import type { NodeId } from '../../../src/core/base/ids.ts'
 import { BackupFolder } from '../../../src/features/backups/destination.ts'
+import { PeerCopies } from '../../../src/features/backups/peer-copies.ts'
 import { BackupPeer, serveBackups } from '../../../src/features/backups/peers.ts'
 import { SYSTEM_CLOCK } from '../../../src/host/base/clock.ts'
+import { SerialQueue } from '../../../src/host/base/serial-queue.ts'
 import { ByteRateLimit } from '../../../src/host/downloads/byte-rate-limit.ts'
 import type { Streams } from '../../../src/host/net/p2p/streams/streams.ts'
 import { testDirectory } from '../../directories.ts'
 import { makePeers } from '../../host/net/p2p/peers.ts'
-import { backupIn } from './fixtures.ts'
+import { backupIn, GENESIS } from './fixtures.ts'
 
 let directory: string
 let asking: Streams
@@ -72,4 +74,31 @@ describe('over peer RPC, a server', { timeout: 60_000 }, () => {
     await expect(server.fetch('first', copy)).rejects.toThrow()
     expect(existsSync(copy) && readFileSync(copy).length > 0).toBe(false)
   })
+})
+
+it('a server keeps nothing of another server’s damaged backup, and copies that backup from a third server', async () => {
+  const made = await backupIn(testDirectory())
+  writeFileSync(join(directory, 'first.backup'), Buffer.concat([readFileSync(made.path), Buffer.from('x')]))
+  const [local, third] = [
+    new BackupFolder('here', testDirectory(), true),
+    new BackupFolder('rack-3', testDirectory(), true),
+  ]
+  const work = testDirectory()
+  const self = { id: 'self' }
+  const options = {
+    settings: { keep: 2 },
+    clock: SYSTEM_CLOCK,
+    log: () => undefined,
+    cluster: () => ({ id: GENESIS, self, servers: [self] }),
+  }
+  const places = { local, work, jobs: new SerialQueue(), peersOf: () => [server, third] }
+  const copies = new PeerCopies(options as never, places as never, {} as never, new AbortController().signal)
+
+  await copies.catchUp()
+  expect([await local.list(), readdirSync(work)]).toEqual([[], []])
+  expect(copies.lacking.get('first')?.message).toContain('checksum is wrong')
+
+  await third.put(made, made.path)
+  await copies.catchUp()
+  expect([(await local.verify('first')).id, copies.lacking.size]).toEqual([made.id, 0])
 })

@@ -1,6 +1,14 @@
 import { execFileSync } from 'node:child_process'
 import { once } from 'node:events'
-import { mkdirSync, readFileSync, rmSync, symlinkSync, truncateSync, writeFileSync } from 'node:fs'
+import {
+  existsSync,
+  mkdirSync,
+  readFileSync,
+  rmSync,
+  symlinkSync,
+  truncateSync,
+  writeFileSync,
+} from 'node:fs'
 import { createServer, type Server } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { join } from 'node:path'
@@ -373,7 +381,7 @@ describe('muster bundle load', () => {
 })
 
 describe('muster bundle fetch', () => {
-  it('extracts a loaded bundle’s file by name or checksum, and never overwrites a file', async () => {
+  it('extracts a loaded bundle’s file by name or checksum, never overwrites a file, and leaves no partial file on a full disk', async () => {
     await lab().start()
     const config = configure()
     const name = `muster_${VERSION}_${ARCH}.deb`
@@ -393,6 +401,9 @@ describe('muster bundle fetch', () => {
     rmSync(file)
     expect(await get(word)).toMatchObject({ code: 0 })
     rmSync(file)
+    symlinkSync('/dev/full', `${file}.part`)
+    expect((await get(word)).stderr).toMatch(/cannot write .*ENOSPC/)
+    expect([existsSync(file), existsSync(`${file}.part`)]).toEqual([false, false])
     expect((await get('muster_1.0.0_amd64.deb')).stderr).toContain('no bundle loaded on this machine')
     expect(await get('../etc/passwd')).toMatchObject({ code: 2 })
   })

@@ -1,5 +1,5 @@
 import { createHash } from 'node:crypto'
-import { createWriteStream, readdirSync, statSync } from 'node:fs'
+import { createWriteStream, readdirSync, statSync, truncateSync } from 'node:fs'
 import { join } from 'node:path'
 import { pipeline } from 'node:stream/promises'
 import { packTar } from 'modern-tar/fs'
@@ -93,4 +93,16 @@ it('fetching a file from one offline bundle does not evict the cached files of a
   for (const name of ['first', 'second'])
     expect(await bundles.load(await bundleOf(directory, name), signal)).toMatchObject({ ok: true })
   expect(await content.find(sumOf(textOf('second')))).not.toBeNull()
+})
+
+it('a truncated offline bundle evicts no earlier bundle', async () => {
+  const { signal } = new AbortController()
+  const { directory, content, bundles } = await startSmall(9 * SIZE)
+  for (const name of ['first', 'second']) await bundles.load(await bundleOf(directory, name), signal)
+  const truncated = await bundleOf(directory, 'third')
+  truncateSync(truncated, SIZE / 2)
+
+  expect(await bundles.load(truncated, signal)).toMatchObject({ ok: false })
+  const isStored = async (name: string) => (await content.find(sumOf(textOf(name)))) !== null
+  expect(await Promise.all(['first', 'second', 'third'].map(isStored))).toEqual([true, true, false])
 })

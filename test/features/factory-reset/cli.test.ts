@@ -65,6 +65,16 @@ describe('muster node reset', () => {
     expect(lab().daemon.orders).toEqual([])
   })
 
+  it('refuses to erase the only server', async () => {
+    const { daemon } = lab()
+    const nodes = daemon.current.nodes.map(
+      (node) => ({ ...node, role: node.id === id ? 'server' : 'agent' }) as const,
+    )
+    daemon.current = { ...daemon.current, nodes }
+    expect((await reset(['rack-2', '--yes'])).stderr).toContain('rack-2 is the only server')
+    expect([marks, daemon.orders]).toEqual([[], []])
+  })
+
   it('fails without sending a reset request if there is neither a terminal nor --yes, or if the machine name is unknown', async () => {
     expect((await reset(['rack-2'])).code).toBe(2)
     expect((await reset(['rakc-2', '--yes'])).stderr).toContain('no machine is called rakc-2')

@@ -1,10 +1,14 @@
 import { randomBytes } from 'node:crypto'
-import { existsSync, mkdirSync, readdirSync, rmSync } from 'node:fs'
+import { existsSync, mkdirSync, readdirSync, rmSync, symlinkSync } from 'node:fs'
 import { join } from 'node:path'
-import { afterEach, beforeEach, describe, expect, it } from 'vitest'
+import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest'
 import { encodeToken, makeToken, pinToken, type Token } from '../../../src/core/base/token.ts'
 import { MARK_FORGOTTEN } from '../../../src/core/membership/factory-reset.ts'
-import { type FactoryReset, startFactoryReset } from '../../../src/features/factory-reset/factory-reset.ts'
+import {
+  type FactoryReset,
+  type FactoryResetOptions,
+  startFactoryReset,
+} from '../../../src/features/factory-reset/factory-reset.ts'
 import { systemShell } from '../../../src/host/os/shell.ts'
 import { rejoinToken } from '../../../src/host/state/rejoin.ts'
 import { putFile, testDirectory } from '../../directories.ts'
@@ -38,7 +42,11 @@ beforeEach(() => {
 })
 afterEach(() => part?.stop())
 
-async function start(files: readonly string[], bootId = 'first boot'): Promise<FactoryReset> {
+async function start(
+  files: readonly string[],
+  bootId = 'first boot',
+  changes: Partial<FactoryResetOptions> = {},
+): Promise<FactoryReset> {
   await part?.stop()
   for (const file of files) {
     putFile(join(root, file), '')
@@ -61,6 +69,7 @@ async function start(files: readonly string[], bootId = 'first boot'): Promise<F
     cluster: () => (removedWith === null ? { id: CLUSTER, token: ROTATED } : null),
     reboot: async () => void done.push('reboot'),
     log: () => undefined,
+    ...changes,
   })
   return part
 }
@@ -114,6 +123,34 @@ describe('a machine with a pending factory reset', () => {
     expect(reset.problems()).toMatchObject([{ code: 'reset.failed' }])
   })
 
+  it('reports reset.failed while its reboot fails, and tries again', async () => {
+    const reboot = vi.fn(() => Promise.reject<void>(new Error('systemd is busy')))
+    const reset = await start(MUSTER_IMAGE, 'first boot', { reboot })
+    await reset.prepare(MARK)
+    removedWith = MARK
+    await reset.reconcileOnce()
+    expect(reset.problems()).toMatchObject([{ message: expect.stringContaining('systemd is busy') }])
+
+    reboot.mockImplementation(async () => void done.push('reboot'))
+    await reset.reconcileOnce()
+    expect([done, reset.problems()]).toEqual([['reboot'], []])
+    expect(inOem()).toContain('factory-reset')
+  })
+
+  it('does not reboot if Kairos cannot select its reset entry', async () => {
+    const run = async () => ({ exitCode: 1, stdout: '', stderr: 'no such entry' })
+    const reset = await start(KAIROS, 'first boot', {
+      shell: { ...systemShell({ env: {}, notes: root }), run },
+    })
+    await reset.prepare(MARK)
+    removedWith = MARK
+    await reset.reconcileOnce()
+    expect([done, reset.problems()]).toMatchObject([
+      [],
+      [{ message: expect.stringContaining('no such entry') }],
+    ])
+  })
+
   it('reboots into the `statereset` boot entry if its OS is Kairos', async () => {
     await runReset(KAIROS)
     expect(done).toEqual(['kairos-agent bootentry --select statereset', 'reboot'])
@@ -136,6 +173,7 @@ describe('a machine with a pending factory reset', () => {
 it.each([
   ['a package-based Linux distribution', [], /no factory reset.*deletes nothing/],
   ['an OS image from muster 0.1', ['run/cos/active_mode'], /upgrade the machine/],
+  ['an image without a "persistent" partition', MUSTER_IMAGE.slice(0, 2), /no partition named/],
   ['the recovery system', [...MUSTER_IMAGE, 'run/cos/recovery_mode'], /boot menu/],
   [
     'Kairos on a disk built by muster 0.1',
@@ -152,3 +190,38 @@ it.each([
     expect(existsSync(join(stateDirectory(), 'factory-reset'))).toBe(false)
   },
 )
+
+describe('a machine stores no request for a factory reset', () => {
+  const isStored = (): boolean => existsSync(join(stateDirectory(), 'factory-reset'))
+
+  it('in a dry run', async () => {
+    expect(await (await start(MUSTER_IMAGE)).prepare(null)).toBe('muster')
+    expect(isStored()).toBe(false)
+  })
+
+  it('if the reset would erase its cloud-config', async () => {
+    rmSync(join(root, 'oem'), { recursive: true })
+    await expect((await start(MUSTER_IMAGE)).prepare(MARK)).rejects.toThrow('no /oem partition')
+    expect(isStored()).toBe(false)
+  })
+
+  it('if its identity is on a file system that the reset does not erase', async () => {
+    rmSync(stateDirectory(), { recursive: true })
+    symlinkSync('/proc', stateDirectory())
+    await expect((await start(MUSTER_IMAGE)).prepare(MARK)).rejects.toThrow('which a reset does not erase')
+  })
+
+  it('while it holds a disruption lock', async () => {
+    const { self } = readyStatus()
+    const status = () => ({ self, act: { node: self.name } as never, turns: [] })
+    await expect((await start(MUSTER_IMAGE, 'first boot', { status })).prepare(MARK)).rejects.toThrow(
+      'disruption lock',
+    )
+    expect(isStored()).toBe(false)
+  })
+})
+
+it('a machine without a pending factory reset cancels an erase that is scheduled for its next boot', async () => {
+  await (await start([...MUSTER_IMAGE, 'oem/factory-reset', 'oem/muster-rejoin'])).reconcileOnce()
+  expect([done, inOem()]).toEqual([[], ['muster-cluster']])
+})

@@ -67,6 +67,12 @@ it.for([
   expect([a, b, c].map(({ settings }) => settings.operators.includes(stolen))).toEqual([false, false, true])
 })
 
+it('`sites apply` revokes nothing without confirmation if the folder has an error', async () => {
+  const { a, stolen, write, apply } = await withStolenKey()
+  write('fleet.yaml', `${FLEET}sites: {b: {settings: missing.yaml}}\nrevoked: [${stolen}]\n`)
+  expect([await apply('--why stolen'), commandsOf(a)]).toEqual([exits(2, 'add --yes'), ''])
+})
+
 it('`sites apply` warns that it revokes nothing if the list of revoked keys is itself damaged', async () => {
   const { a, stolen, write, apply } = await withStolenKey()
   write('fleet.yaml', `revoked: [${stolen}\n${FLEET}`)

@@ -1,7 +1,8 @@
-import { expect, it } from 'vitest'
+import { expect, it, vi } from 'vitest'
 import { fullImageName, hasRoomForImages } from '../../../src/core/status/apps/images.ts'
 import { risksOf } from '../../../src/core/status/apps/risks.ts'
 import { nextPull, PULL_POD, type TriedPulls } from '../../../src/features/placement/core/image-pulls.ts'
+import { carryOutPull } from '../../../src/features/placement/pull-images.ts'
 import {
   indexOf,
   kubernetesNode,
@@ -106,4 +107,27 @@ it.each([
   ['localhost/till:3', 'localhost/till:3'],
 ])('the image name %s is normalised to %s, as in containerd', (image, name) => {
   expect(fullImageName(image)).toBe(name)
+})
+
+it('the pod of a failed pre-pull is deleted without a grace period, and its error is logged', async () => {
+  const request = vi.fn(async (..._request: unknown[]) => '{}')
+  const log = vi.fn()
+  const failed = {
+    namespace: 'shop',
+    name: PULL_POD,
+    uid: '1',
+    machine: 'rack-3',
+    images: [],
+    failure: 'not found',
+  }
+  await carryOutPull({ request }, { kind: 'end', pod: failed as never }, { log } as never)
+
+  expect(request.mock.calls).toMatchObject([
+    ['DELETE', `/api/v1/namespaces/shop/pods/${PULL_POD}`, { gracePeriodSeconds: 0 }],
+  ])
+  expect(log).toHaveBeenCalledWith(
+    'warn',
+    'image.not-pulled',
+    expect.objectContaining({ message: 'not found' }),
+  )
 })

@@ -10,7 +10,7 @@ import { backupIn } from '../backups/fixtures.ts'
 
 const lab = useDaemon()
 
-async function recover(preview: RecoveryPreview | null, options: CliRunOptions = {}) {
+async function recover(preview: RecoveryPreview | null, options: CliRunOptions = {}, flags: string[] = []) {
   const { daemon, socket } = lab()
   daemon.featureRoutes = () =>
     bindRoutes(RECOVERY_ROUTES, {
@@ -25,12 +25,12 @@ async function recover(preview: RecoveryPreview | null, options: CliRunOptions =
       }),
     })
   await lab().start()
-  const result = await run(['snapshot', 'recover', '--socket', socket], {
+  const result = await run(['snapshot', 'recover', ...flags, '--socket', socket], {
     isInteractive: true,
     timeout: AbortSignal.abort(),
     ...options,
   })
-  expect([result.code, daemon.orders]).toEqual([1, []])
+  expect([result.code, daemon.orders]).toEqual([flags.includes('--dry-run') ? 0 : 1, []])
   return result.stderr
 }
 
@@ -86,5 +86,12 @@ it('`snapshot recover` shows the age and origin of each volume’s backup, and s
   const takeover = { manifests: [], isKnown: true, present: [], remarks: [] }
   expect(await recover({ ...shown, takeover, volumes }, { stdin: 'n\n' })).toMatch(
     /shop\/till: .+ old .+ consistent, from node-1 of the lost cluster \w{8}, in \/mnt\/usb\n +waits for .* much newer/,
+  )
+})
+
+it('`snapshot recover --dry-run` shows the changes and sends no command, even with --yes', async () => {
+  running('v1.33.10+k3s1')
+  expect(await recover(await preview(), {}, ['--dry-run', '--yes'])).toContain(
+    'address: not set → 192.0.2.10',
   )
 })

@@ -1,5 +1,5 @@
 /** Runs the commands for the sealed settings against the real routes, a fake S3 server and a real receiver. */
-import { readFileSync } from 'node:fs'
+import { existsSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { describe, expect, it } from 'vitest'
 import { S3_CREDENTIALS, S3_REGION } from '../../../lab/s3/bucket.ts'
@@ -266,6 +266,18 @@ describe('`muster events webhook`', () => {
     const { code, stderr } = await muster(`events webhook set http://127.0.0.1:1/${TOPIC}`)
     expect([code, stderr]).toEqual([2, expect.stringContaining('--url-file')])
     expect(stderr).not.toContain(TOPIC)
+  })
+
+  it('is deleted from an agent’s disk after it was removed', async () => {
+    const { startAgent } = await startCluster()
+    const { set } = await receiver()
+    await set(TOPIC)
+    const copy = join(startAgent().context.config.stateDirectory, 'webhook.json')
+    await expect.poll(() => existsSync(copy)).toBe(true)
+
+    expect(await muster('events webhook remove --yes')).toMatchObject({ code: 0 })
+    startAgent()
+    await expect.poll(() => existsSync(copy)).toBe(false)
   })
 
   it('gives an agent an encrypted copy, which it can use after a restart without asking a server', async () => {

@@ -35,3 +35,10 @@ it('on a machine without systemd, muster powers off by running `poweroff` or the
   expect(ran()).toBe('poweroff\nown\n')
   expect(await powerSwitch({ PATH: root, MUSTER_POWEROFF: 'missing' }, root).off(30_000)).toContain('ENOENT')
 })
+
+it('muster powers off even if it cannot write systemd’s stop timeouts', async () => {
+  mkdirSync(join(root, 'run/systemd/system'), { recursive: true })
+  writeFileSync(join(root, 'run/systemd/system/poweroff.target.d'), 'a file in place of the directory')
+  expect(await powerSwitch({ PATH: root }, root).off(30_000)).toBeNull()
+  expect(ran()).toBe('systemctl poweroff --ignore-inhibitors\n')
+})

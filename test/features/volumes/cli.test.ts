@@ -1,10 +1,16 @@
-import { beforeEach, expect, it, vi } from 'vitest'
+import { readdirSync, readFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { beforeEach, describe, expect, it, vi } from 'vitest'
+import type { FileLine } from '../../../src/features/volumes/api.ts'
 import { withClaimBackups } from '../../../src/features/volumes/cli/claim-deletion.ts'
 import { parseTime } from '../../../src/features/volumes/cli/text.ts'
 import type { ListedVolume, VolumeRequest } from '../../../src/features/volumes/core/listing.ts'
+import { forwardError } from '../../../src/features/volumes/errors.ts'
 import { connectTo } from '../../../src/host/api/client.ts'
+import { jsonLines } from '../../../src/host/api/routing.ts'
 import { useDaemon } from '../../cli/daemon.ts'
 import { run } from '../../cli/run.ts'
+import { putFile, testDirectory } from '../../directories.ts'
 
 const lab = useDaemon()
 const muster = (line: string, stdin = '') =>
@@ -113,4 +119,55 @@ it('a command that deletes a claim sends nothing if the claim’s only repositor
   const send = vi.fn()
   await expect(withClaimBackups(['shop/till'], {}, context as never, send)).rejects.toThrow('is damaged')
   expect(send).not.toHaveBeenCalled()
+})
+
+describe('`volume get` leaves no partial file', () => {
+  const backup = {
+    ...BACKUP,
+    id: 'a'.repeat(64),
+    machine: '',
+    volume: '',
+    cluster: '',
+    server: '',
+    store: 'server',
+    place: '',
+  } as const
+
+  /** Downloads five bytes into an empty directory. The daemon calls `afterData` before it ends the response. */
+  async function get(tarDepth: number | null, afterData: (output: string) => void) {
+    const directory = testDirectory()
+    const output = join(directory, 'books')
+    async function* lines(): AsyncGenerator<FileLine> {
+      yield { backup, warnings: [], tarDepth }
+      yield { data: btoa('books') }
+      afterData(output)
+    }
+    lab().daemon.volumeFile = () => jsonLines(lines())
+    const { code, stderr } = await muster(`volume get shop/till books --output ${output}`)
+    expect(code).toBe(1)
+    return { stderr, output, files: readdirSync(directory) }
+  }
+
+  it('if the server fails during the download', async () => {
+    const result = await get(null, () => forwardError(new Error('restic failed')))
+    expect(result).toMatchObject({ files: [], stderr: expect.stringContaining('restic failed') })
+  })
+
+  it('if a folder cannot be extracted', async () => {
+    expect(await get(1, () => undefined)).toMatchObject({ files: [], stderr: expect.stringContaining('tar') })
+  })
+
+  it('and overwrites nothing, if another program creates the output during the download', async () => {
+    const { stderr, output, files } = await get(null, (path) => putFile(path, 'mine'))
+    expect(stderr).toContain('already exists')
+    expect([files, readFileSync(output, 'utf8')]).toEqual([['books'], 'mine'])
+  })
+})
+
+it('`volume discard` deletes nothing if the user declines', async () => {
+  const discardCopy = vi.fn(() => ({ ok: true }) as const)
+  lab().daemon.discardCopy = discardCopy
+  const { code, stderr } = await muster('volume discard rack-2 /storage/till.aside-1', 'n\n')
+  expect([code, stderr]).toEqual([1, expect.stringContaining('permanently deletes')])
+  expect(discardCopy).not.toHaveBeenCalled()
 })
