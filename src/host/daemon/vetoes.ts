@@ -23,7 +23,8 @@ async function collectVetoes(
   disruption: Disruption,
   signal: AbortSignal,
 ): Promise<Veto[]> {
-  const ended = aborted(signal, signal)
+  // `aborted` resolves to the abort event, which must not be mistaken for a veto.
+  const ended = aborted(signal, signal).then(() => null)
   const vetoes = features.map(async (feature): Promise<Veto | []> => {
     try {
       const veto = await Promise.race([feature.veto?.(disruption, signal), ended])
