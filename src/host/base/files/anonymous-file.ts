@@ -11,19 +11,24 @@ import { join } from 'node:path'
 export const MEMORY = '/dev/shm'
 
 export async function anonymousFile(text = ''): Promise<FileHandle> {
-  // Fall back to the temporary directory, because /dev/shm is missing or read-only in some containers.
-  const file = await openIn(MEMORY).catch(() => openIn(tmpdir()))
-  const bytes = Buffer.from(text)
-  // Write at an explicit position (pwrite), so that the file offset stays 0 and a child process reads the whole text.
-  if (bytes.length > 0) await file.write(bytes, 0, bytes.length, 0)
-  return file
+  // Fall back to the temporary directory, because /dev/shm is missing, read-only or small in some containers.
+  return await createIn(MEMORY, text).catch(() => createIn(tmpdir(), text))
 }
 
 /** Like `anonymousFile`, but never on a disk, so it suits secrets. */
-export async function memoryFile(text: string): Promise<FileHandle> {
-  const file = await openIn(MEMORY)
+export const memoryFile = (text: string): Promise<FileHandle> => createIn(MEMORY, text)
+
+async function createIn(directory: string, text: string): Promise<FileHandle> {
+  const file = await openIn(directory)
+  const bytes = Buffer.from(text)
+
   try {
-    await file.writeFile(text)
+    // Write at an explicit position (pwrite), so that the file offset stays 0 and a child process reads the whole text.
+    // A write that fills the file system is short, and only the next write fails.
+    for (let position = 0; position < bytes.length; ) {
+      const { bytesWritten } = await file.write(bytes, position, bytes.length - position, position)
+      position += bytesWritten
+    }
     return file
   } catch (error) {
     await file.close()

@@ -1,5 +1,5 @@
 /** Writes files atomically and durably: after a power cut, a file has either its old or its new content. */
-import { closeSync, fsyncSync, openSync, renameSync, writeFileSync } from 'node:fs'
+import { closeSync, fsyncSync, openSync, renameSync, rmSync, writeFileSync } from 'node:fs'
 import { mkdir, open, readdir, rename, rm, stat } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
 
@@ -55,8 +55,17 @@ export function writeDurablySync(path: string, content: string, mode = 0o600): v
       closeSync(file)
     }
   }
-  synced(temporary, 'w', (file) => writeFileSync(file, content))
-  renameSync(temporary, path)
+  try {
+    synced(temporary, 'w', (file) => writeFileSync(file, content))
+    renameSync(temporary, path)
+  } catch (error) {
+    try {
+      rmSync(temporary, { force: true })
+    } catch {
+      // The caller needs the error of the write, not that of the clean-up.
+    }
+    throw error
+  }
   synced(dirname(path), 'r')
 }
 

@@ -91,7 +91,7 @@ export function sinkTo(descriptor: number): (line: string) => void {
     try {
       file.rotate(FILE_BYTES)
     } catch {
-      // The log file was removed, so there is nothing to rotate.
+      // The log file cannot be truncated, for example because it is append-only. Logging must go on.
     }
   }
 }

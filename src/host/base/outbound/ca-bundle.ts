@@ -1,6 +1,6 @@
 /** Writes all CAs that muster trusts to one file, for programs that read only one: containerd, restic and Helm. */
 import { randomUUID } from 'node:crypto'
-import { existsSync, openSync, rmSync, writeFileSync } from 'node:fs'
+import { closeSync, existsSync, openSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { errorCode, errorText } from '../../../core/base/error-text.ts'
@@ -48,13 +48,16 @@ export function temporaryCaBundle(env: Variables): string {
 function writeTemporary(pem: string): string {
   let failure: unknown
   for (const directory of [MEMORY, tmpdir()]) {
+    let descriptor: number | undefined
     try {
       const path = join(directory, `muster-${randomUUID()}`)
-      const descriptor = openSync(path, 'wx', 0o600)
+      descriptor = openSync(path, 'wx', 0o600)
       rmSync(path)
       writeFileSync(descriptor, pem)
       return `/proc/${process.pid}/fd/${descriptor}`
     } catch (error) {
+      // A partial file keeps its space for as long as it is open.
+      if (descriptor !== undefined) closeSync(descriptor)
       failure = error
     }
   }

@@ -1,7 +1,11 @@
-import { statSync } from 'node:fs'
+import { readFileSync, statSync } from 'node:fs'
 import { join } from 'node:path'
 import { describe, expect, it } from 'vitest'
-import { makeDirectoryDurably } from '../../../../src/host/base/files/durable-file.ts'
+import {
+  makeDirectoryDurably,
+  writeDurably,
+  writeDurablySync,
+} from '../../../../src/host/base/files/durable-file.ts'
 import { putFile, useSharedDirectory } from '../../../directories.ts'
 
 const root = useSharedDirectory()
@@ -31,3 +35,13 @@ describe('makeDirectoryDurably', () => {
     await expect(makeDirectoryDurably('/proc/muster/state')).rejects.toMatchObject({ code: 'ENOENT' })
   })
 })
+
+it.each([writeDurably, writeDurablySync])(
+  '$name reports the error of the write if it cannot remove the temporary file either',
+  async (write) => {
+    const path = putFile(join(root, write.name), 'old')
+    putFile(join(`${path}.new`, 'obstacle'), '')
+    await expect(async () => write(path, 'new')).rejects.toMatchObject({ code: 'EISDIR', syscall: 'open' })
+    expect(readFileSync(path, 'utf8')).toBe('old')
+  },
+)

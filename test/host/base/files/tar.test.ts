@@ -18,3 +18,18 @@ it('the tar reader returns all bytes of a 300 kB file after the caller skips the
   }
   expect(length).toBe(last.length)
 })
+
+it.each([
+  ['is truncated', null, /truncated/i],
+  ['cannot be read to its end', new Error('input/output error'), /input\/output error/],
+])('the tar reader fails, and closes its input, if the archive %s', async (_, readError, message) => {
+  const archive = await packTar([{ header: { name: 'file', size: 2_000 }, body: 'x'.repeat(2_000) }])
+  async function* firstPart(): AsyncGenerator<Uint8Array> {
+    yield archive.subarray(0, 1_024)
+    if (readError !== null) throw readError
+  }
+  const input = Readable.from(firstPart())
+
+  await expect(Array.fromAsync(tarEntries(input))).rejects.toThrow(message)
+  expect(input.destroyed).toBe(true)
+})
