@@ -112,8 +112,10 @@ async function* followed(readers: readonly LogReader[], signal: AbortSignal): As
     while (!signal.aborted) {
       yield* waiting.splice(0)
       if (missed > 0) {
-        yield { at: null, source: 'muster', level: 'warn', text: 'log.missed', fields: { lines: missed } }
+        // Reset the count first, because more lines may be dropped while the client reads this one.
+        const fields = { lines: missed }
         missed = 0
+        yield { at: null, source: 'muster', level: 'warn', text: 'log.missed', fields }
       }
       if (waiting.length > 0 || signal.aborted) continue
       await new Promise<void>((resolve) => {

@@ -1,6 +1,6 @@
 import { appendFileSync, copyFileSync, truncateSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { afterEach, beforeEach, describe, expect, it } from 'vitest'
+import { afterEach, beforeEach, describe, expect, it, onTestFinished } from 'vitest'
 import { createLog, type Log } from '../../../../src/host/base/log/log.ts'
 import {
   type Journal,
@@ -9,6 +9,7 @@ import {
 } from '../../../../src/host/observe/journal/journal.ts'
 import { type LogLine, logLineSchema } from '../../../../src/host/observe/journal/log-line.ts'
 import { startLogRingBuffer } from '../../../../src/host/observe/journal/log-ring-buffer.ts'
+import { outputReader } from '../../../../src/host/observe/journal/output-reader.ts'
 import { testDirectory } from '../../../directories.ts'
 import { eventually } from '../../../eventually.ts'
 
@@ -140,4 +141,32 @@ describe('the log reader', () => {
     await following
     expect(seen.toSorted()).toEqual(['3', 'event.one', 'event.zero', 'one', 'two', 'zero'])
   })
+})
+
+it('a slow client that follows the log is told how many lines were dropped, each time that it falls behind', async () => {
+  log.write('info', 'first')
+  const lines = journal.read({ ...query, of: 'muster', follow: true }, new AbortController().signal)
+  await lines.next()
+  log.write('info', 'second')
+  await lines.next()
+
+  for (let count = 0; count < 2_005; count++) log.write('info', 'flood')
+  expect((await lines.next()).value).toMatchObject({ text: 'log.missed', fields: { lines: 5 } })
+
+  // The buffer is still full.
+  for (let count = 0; count < 3; count++) log.write('info', 'flood')
+  for (let count = 0; count < 2_000; count++) await lines.next()
+  log.write('info', 'last')
+  expect((await lines.next()).value).toMatchObject({ text: 'log.missed', fields: { lines: 3 } })
+  await lines.return()
+})
+
+it('a followed log file that is missing at first is read once the program has created it', async () => {
+  const seen: string[] = []
+  const reader = outputReader('k3s', file)
+  expect(await reader.recent({ since: null, lines: 10 })).toEqual([])
+
+  onTestFinished(reader.follow(({ text }) => seen.push(text)))
+  writeFileSync(file, 'started\n')
+  await eventually(() => expect(seen).toEqual(['started']))
 })

@@ -1,12 +1,14 @@
 /** Uses a fake journalctl that behaves like the journalctl of systemd 252. */
+
 import { readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { delimiter, join } from 'node:path'
-import { afterEach, beforeEach, expect, it } from 'vitest'
+import { afterEach, beforeEach, expect, it, vi } from 'vitest'
 import { startJournal } from '../../../../src/host/observe/journal/journal.ts'
 import { journalReader } from '../../../../src/host/observe/journal/journald.ts'
 import type { LogLine } from '../../../../src/host/observe/journal/log-line.ts'
 import { testDirectory } from '../../../directories.ts'
 import { eventually } from '../../../eventually.ts'
+import { useFakeClock } from '../../base/faults.ts'
 
 const PATH = process.env.PATH ?? ''
 let directory: string
@@ -74,4 +76,17 @@ it('the journald reader returns no lines if journalctl is missing', async () => 
   rmSync(join(directory, 'journalctl'))
   process.env.PATH = directory
   expect(await journalReader('k3s', ['k3s.service']).recent({ since: null, lines: 7 })).toEqual([])
+})
+
+it('the journald reader returns the complete lines so far if journalctl hangs for 15 seconds', async () => {
+  const printed = join(directory, 'printed')
+  const output = `${entry('c2', 'newest')}\n${entry('c1', 'older')}\n{"__CURSOR":`
+  const program = `#!/bin/sh\nprintf %s '${output}'; : >${printed}; exec sleep 1000\n`
+  writeFileSync(join(directory, 'journalctl'), program, { mode: 0o755 })
+  useFakeClock()
+  const reading = journalReader('k3s', ['k3s.service']).recent({ since: null, lines: 7 })
+  await eventually(() => readFileSync(printed))
+
+  await vi.advanceTimersByTimeAsync(15_000)
+  expect((await reading).map(({ text }) => text)).toEqual(['older', 'newest'])
 })
