@@ -14,7 +14,7 @@ import {
 import { programLogOf, secretPathsOf } from '../journal/program-logs.ts'
 import { Redactor } from '../journal/redactor.ts'
 import type { DaemonPaths } from '../left-running.ts'
-import { CHECK_NAMES, runCheck } from '../preflight/checks.ts'
+import { CHECK_NAMES, reportCheck } from '../preflight/checks.ts'
 import { checkEnvironment, type PreflightConfig } from '../preflight/environment.ts'
 import { type SupportFilePiece, supportFiles } from './support-files.ts'
 
@@ -50,11 +50,7 @@ export async function* offlineSupportFiles(
     program: () => (kind === undefined ? null : programLogOf(kind, config)),
     secrets: async () => secrets,
   })
-  const checkResults = CHECK_NAMES.map(async (name) => ({
-    name,
-    about: '',
-    problems: await runCheck(name, { ...config, cluster, mayServe: true }),
-  }))
+  const checkResults = CHECK_NAMES.map((name) => reportCheck(name, { ...config, cluster, mayServe: true }))
   const parts = {
     version,
     status: null,

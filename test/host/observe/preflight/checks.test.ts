@@ -1,18 +1,25 @@
 import { createSocket } from 'node:dgram'
 import { once } from 'node:events'
 import { mkdtempSync, rmSync, symlinkSync } from 'node:fs'
+import fs from 'node:fs/promises'
+import { syncBuiltinESMExports } from 'node:module'
 import { createServer } from 'node:net'
 import { networkInterfaces, tmpdir } from 'node:os'
 import { join } from 'node:path'
+import { gunzipSync } from 'node:zlib'
 import { execa } from 'execa'
-import { afterEach, describe, expect, it, vi } from 'vitest'
+import { unpackTar } from 'modern-tar'
+import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest'
 import { listenOnLoopback } from '../../../../lab/machines/free-port.ts'
 import { CLUSTER } from '../../../../sim/engine/defaults.ts'
 import type { ClusterSettings } from '../../../../src/core/base/settings.ts'
 import { plainKubernetes } from '../../../../src/core/kubernetes/settings.ts'
 import { answersTcp, isUdpRefused } from '../../../../src/host/net/reachability.ts'
-import { type CheckName, runCheck } from '../../../../src/host/observe/preflight/checks.ts'
+import { type CheckName, reportCheck, runCheck } from '../../../../src/host/observe/preflight/checks.ts'
 import type { PreflightConfig } from '../../../../src/host/observe/preflight/environment.ts'
+import { run } from '../../../cli/run.ts'
+import { putFile } from '../../../directories.ts'
+import { useOnlyPrograms } from '../../base/faults.ts'
 
 const SETTINGS: ClusterSettings = { ...CLUSTER, maxNodes: 10 }
 const configWith = (
@@ -110,5 +117,42 @@ describe('the firewall probe', () => {
     server.close()
     await once(server, 'close')
     expect(await answersTcp('127.0.0.1', port)).toBe(true)
+  })
+})
+
+describe('a preflight check that throws', () => {
+  const config = configWith({ vpnMode: 'none', distribution: 'none' })
+  beforeEach(() => {
+    const statfs = vi.spyOn(fs, 'statfs').mockRejectedValue(new Error('input/output error'))
+    syncBuiltinESMExports()
+    cleanups.push(() => statfs.mockRestore(), syncBuiltinESMExports)
+  })
+  const UNCHECKED = {
+    name: 'disk',
+    untested: true,
+    about: 'not checked, because of an error: input/output error',
+  }
+
+  it('does not delay the bootstrap, and is shown as not checked in a report', async () => {
+    expect(await runCheck('disk', config)).toEqual([])
+    expect(await reportCheck('disk', config)).toMatchObject(UNCHECKED)
+  })
+
+  it('is shown as not checked in the support archive of a machine without a daemon', async () => {
+    const directory = useOnlyPrograms({})
+    const token = (await run(['token', 'new', '--expect', '1', '--network', 'shop'])).stdout.trim()
+    const settings = `muster: {token: ${token}, state: ${directory}/state, vpn: {mode: none}, distribution: {kind: none}}`
+    const archive = join(directory, 'archive.tar.gz')
+    const env = { MUSTER_SOCKET: join(directory, 'nobody.sock') }
+    await run(['support', archive, '--config', putFile(join(directory, 'muster.yaml'), settings, 0o600)], {
+      env,
+    })
+
+    const entries = await unpackTar(gunzipSync(await fs.readFile(archive)))
+    const checks = entries.find(({ header }) => header.name.endsWith('/checks.json'))
+    expect(JSON.parse(Buffer.from(checks?.data ?? []).toString())).toContainEqual({
+      ...UNCHECKED,
+      problems: [],
+    })
   })
 })

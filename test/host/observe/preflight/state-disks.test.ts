@@ -1,12 +1,14 @@
-import { readdirSync, symlinkSync } from 'node:fs'
+import { readdirSync, rmSync, symlinkSync } from 'node:fs'
 import { join } from 'node:path'
-import { expect, it } from 'vitest'
+import { expect, it, vi } from 'vitest'
 import {
   type DiskConfig,
   missingDiskProblem,
   rememberStateDisks,
+  waitForDisks,
 } from '../../../../src/host/observe/preflight/state-disks.ts'
 import { putFile, useEmptyDirectory } from '../../../directories.ts'
+import { failureOf, useFakeClock } from '../../base/faults.ts'
 
 const root = useEmptyDirectory()
 const put = (path: string, text: string): string => putFile(join(root, path), text)
@@ -82,4 +84,30 @@ it('muster also waits for an unlisted disk that has held the datastore', async (
   expect(missingDiskProblem(configWith(), root)?.message).toContain('at /nvme ')
   mount('/nvme')
   expect(missingDiskProblem(configWith(), root)?.message).toContain('at /ssd ')
+})
+
+it('muster logs a failure to record a disk, and starts anyway', async () => {
+  mount('/ssd')
+  put('etc/muster/.muster-state-disk.new/obstacle', '')
+  const events: string[] = []
+  await rememberStateDisks(configWith(), (_, event) => events.push(event), root)
+  expect(new Set(events)).toEqual(new Set(['state.disk-not-recorded']))
+})
+
+it('the daemon waits 30 seconds for a missing disk, and then fails to start', async () => {
+  put('etc/muster/.muster-state-disk', join(root, 'ssd'))
+  useFakeClock()
+  const failure = failureOf(waitForDisks(configWith(join(root, 'ssd/muster')), () => undefined))
+  await vi.advanceTimersByTimeAsync(30_000)
+  expect(await failure).toMatchObject({ code: 'MUSTER_E_STATE_NOT_MOUNTED' })
+})
+
+it('a daemon that waits for a missing disk starts as soon as an operator has made muster forget the disk', async () => {
+  const record = put('etc/muster/.muster-state-disk', join(root, 'ssd'))
+  useFakeClock()
+  const waiting = waitForDisks(configWith(join(root, 'ssd/muster')), () => undefined)
+  await vi.advanceTimersByTimeAsync(5_000)
+  rmSync(record)
+  await vi.advanceTimersByTimeAsync(500)
+  await expect(waiting).resolves.toBeUndefined()
 })

@@ -26,12 +26,16 @@ export async function readFirewalld(): Promise<Firewall | null> {
     ...zones.flatMap((zone) => field(zone, 'sources').map((from) => zoneRules(zone, { from }))),
     ...zones.flatMap((zone) => field(zone, 'interfaces').map((device) => zoneRules(zone, { device }))),
     ...zones.filter((zone) => nameOf(zone) === standard.stdout).map((zone) => zoneRules(zone, {})),
-  ])
-  return { ...firewall, rules: bound.flat() }
+  ]).catch(() => null)
+  return { ...firewall, rules: bound?.flat() ?? null }
 }
 
-const portsOf = async (service: string): Promise<string[]> =>
-  field((await query(`--info-service=${service}`)).stdout, 'ports')
+/** Throws if the query fails, because the service's ports would otherwise look closed. */
+async function portsOf(service: string): Promise<string[]> {
+  const { ok, stdout, why } = await query(`--info-service=${service}`)
+  if (!ok) throw new Error(why)
+  return field(stdout, 'ports')
+}
 
 /** Returns only incoming rules, because a zone that accepts all traffic also forwards it. */
 async function zoneRules(zone: string, binding: Pick<Rule, 'from' | 'device'>): Promise<Rule[]> {
