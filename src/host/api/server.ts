@@ -22,8 +22,6 @@ export interface LocalApiServer {
   close(): Promise<void>
 }
 
-/** How long to wait for a connection when checking whether another daemon is using the socket. */
-const PROBE_TIMEOUT_MS = 2_000
 const GROUP = 'muster'
 
 export async function startLocalApi(options: ApiServerOptions): Promise<LocalApiServer> {
@@ -99,7 +97,7 @@ async function removeStaleSocket(socketPath: string): Promise<void> {
   unlinkSync(socketPath)
 }
 
-/** Checks whether a daemon is listening on the socket. A timeout counts as yes, because the daemon may be busy. */
+/** Checks whether a daemon is listening on the socket. A busy daemon whose backlog is full causes EAGAIN at once. */
 function answers(socketPath: string): Promise<boolean> {
   return new Promise((resolve) => {
     const socket = connect(socketPath)
@@ -107,7 +105,6 @@ function answers(socketPath: string): Promise<boolean> {
       socket.destroy()
       resolve(alive)
     }
-    socket.setTimeout(PROBE_TIMEOUT_MS, () => done(true))
     socket.once('connect', () => done(true))
     socket.once('error', (error: NodeJS.ErrnoException) =>
       done(error.code !== 'ECONNREFUSED' && error.code !== 'ENOENT'),

@@ -1,3 +1,5 @@
+import { mkdirSync } from 'node:fs'
+import { join } from 'node:path'
 import { afterEach, beforeEach, expect, it } from 'vitest'
 import type { ClusterSettings } from '../../../src/core/base/settings.ts'
 import { type KubernetesSettings, plainKubernetes } from '../../../src/core/kubernetes/settings.ts'
@@ -94,4 +96,22 @@ it('a rollback undoes only the last of several changes that an absent agent kept
   before()
   planned(third)
   expect(before()).toEqual(second)
+})
+
+it('a rollback still finds the previous settings if they cannot be saved, and the error is reported', async () => {
+  mkdirSync(join(directory, 'settings-before.json'))
+  const errors: unknown[] = []
+  const { known, stop } = trackPreviousSettings(
+    directory,
+    () => plan,
+    (error) => errors.push(error),
+  )
+  planned(first)
+  known()
+  planned(second)
+  const before = known()?.before
+  await stop()
+
+  expect(before).toEqual(first)
+  expect(errors).toMatchObject([{ code: 'EISDIR' }, { code: 'EISDIR' }])
 })

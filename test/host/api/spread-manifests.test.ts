@@ -1,6 +1,8 @@
-import { expect, test } from 'vitest'
+import { once } from 'node:events'
+import { expect, test, vi } from 'vitest'
 import { spreadManifest } from '../../../src/host/api/spread-manifests.ts'
 import { unreachableError } from '../../../src/host/net/rpc/client.ts'
+import { useFakeClock } from '../base/faults.ts'
 import { readyStatus } from './fixtures.ts'
 
 const SHOP = { name: 'shop', sha256: 'a'.repeat(64) }
@@ -42,4 +44,24 @@ test('a manifest that is not stored on a majority of the servers is rejected, an
 
 test('a manifest that is submitted on an agent is accepted without waiting for the servers to store it', async () => {
   expect(await spreadTo(['hangs'], 'agent')).toMatchObject({ ok: true })
+})
+
+test('a manifest is rejected after 90 seconds if the other server is still fetching it', async () => {
+  useFakeClock()
+  const { self, nodes } = readyStatus()
+  async function* slowFetch(signal: AbortSignal): AsyncGenerator<unknown> {
+    await once(signal, 'abort')
+    yield* []
+  }
+  const status = { self, nodes: nodes.slice(0, 2) }
+  const spreading = spreadManifest(SHOP, {
+    status,
+    ask: async (_id, _call, _file, signal) => slowFetch(signal),
+  })
+
+  await vi.advanceTimersByTimeAsync(90_000)
+  expect(await spreading).toMatchObject({
+    ok: false,
+    message: expect.stringContaining('rack-2 did not get it in time'),
+  })
 })

@@ -1,0 +1,177 @@
+/** Tests the API client against daemons that hang, break off or are older. */
+import { once } from 'node:events'
+import { createServer, type IncomingMessage, type ServerResponse } from 'node:http'
+import { join } from 'node:path'
+import { json } from 'node:stream/consumers'
+import { describe, expect, it, onTestFinished, vi } from 'vitest'
+import { yes } from '../../../src/core/plan/commands.ts'
+import { connectTo, type DaemonClient } from '../../../src/host/api/client.ts'
+import type { ApiIssuer } from '../../../src/host/api/request-schemas.ts'
+import { get } from '../../../src/host/api/route.ts'
+import { startLocalApi } from '../../../src/host/api/server.ts'
+import { PeerCallError } from '../../../src/host/net/rpc/protocol.ts'
+import { useDaemon } from '../../cli/daemon.ts'
+import { testDirectory } from '../../directories.ts'
+import { failureOf, startFrozenListener, useFakeClock } from '../base/faults.ts'
+import { FakeDaemon, logEvent } from './fixtures.ts'
+
+async function startDaemon(respond: (response: ServerResponse, request: IncomingMessage) => unknown) {
+  const socketPath = join(testDirectory(), 'muster.sock')
+  const server = createServer((request, response) => respond(response, request))
+  onTestFinished(() => server.close().closeAllConnections())
+  await once(server.listen(socketPath), 'listening')
+  return { server, client: connectTo(socketPath) }
+}
+
+const TUNNEL_ROUTES = { tunnel: get('/v1/tunnel', 'forward', { isTunnel: true }) }
+const LOG_LINE = { at: null, source: 'k3s', level: null, text: 'started', fields: {} }
+const breakOffAfter = (text: string) => (response: ServerResponse) =>
+  response.write(text, () => response.destroy())
+
+describe('a request to a daemon that hangs', () => {
+  it.each([
+    ['before its response', () => undefined, (client: DaemonClient) => client.status()],
+    [
+      'within its response',
+      (response: ServerResponse) => response.write('{'),
+      (client: DaemonClient) => client.status(),
+    ],
+    [
+      'before opening a tunnel',
+      () => undefined,
+      (client: DaemonClient) => client.routes(TUNNEL_ROUTES).tunnel(),
+    ],
+  ])('%s fails after ten seconds, and closes its connection', async (_, respond, send) => {
+    const { server, client } = await startDaemon(respond)
+    useFakeClock()
+    const failure = failureOf(send(client))
+    const [, response] = await once(server, 'request')
+    const closed = once(response, 'close')
+    await new Promise(setImmediate)
+
+    await vi.advanceTimersByTimeAsync(10_000)
+    expect(await failure).toMatchObject({
+      code: 'MUSTER_E_API_TIMEOUT',
+      message: 'the daemon did not answer within 10 s',
+    })
+    await closed
+  })
+
+  it('fails with the caller’s reason if the caller cancels it', async () => {
+    const { server, client } = await startDaemon(() => undefined)
+    const cancel = new AbortController()
+    const failure = failureOf(client.status(cancel.signal))
+    await once(server, 'request')
+    cancel.abort('interrupted')
+    expect(await failure).toBe('interrupted')
+  })
+
+  it('gives no health report instead of failing, so that the status can be shown without one', async () => {
+    const { server, client } = await startDaemon(() => undefined)
+    useFakeClock()
+    const health = client.health()
+    await once(server, 'request')
+    await vi.advanceTimersByTimeAsync(10_000)
+    expect(await health).toBeNull()
+  })
+})
+
+describe('a connection that breaks', () => {
+  it('within a response counts as an unreachable daemon, also for the health report', async () => {
+    const { client } = await startDaemon(breakOffAfter('{'))
+    await expect(client.health()).rejects.toMatchObject({
+      code: 'MUSTER_E_NO_DAEMON',
+      message: 'the connection broke while the daemon was responding',
+    })
+  })
+
+  it('within a log is an error, so that a partial log does not look complete', async () => {
+    const { client } = await startDaemon(breakOffAfter(`${JSON.stringify(LOG_LINE)}\n`))
+    await expect(Array.fromAsync(client.logs({}))).rejects.toMatchObject({ code: 'MUSTER_E_NO_DAEMON' })
+  })
+
+  it('ends the endless stream of events without an error', async () => {
+    const event = logEvent('events.opened')
+    const { server, client } = await startDaemon((response) => response.write(`${JSON.stringify(event)}\n`))
+    const events = client.events()
+    expect((await events.next()).value).toEqual(event)
+    server.closeAllConnections()
+    expect((await events.next()).done).toBe(true)
+  })
+})
+
+describe('a log that the daemon fetches from another machine', () => {
+  const fixture = useDaemon({ isStarted: true })
+
+  it('ends with that machine’s error, after the lines that have arrived', async () => {
+    fixture().daemon.answers.set('rack-2', async function* () {
+      yield LOG_LINE
+      throw new PeerCallError('MUSTER_E_REFUSED', 'rack-2 is shutting down', 'try again')
+    })
+    const lines = connectTo(fixture().socket).logs({ node: 'rack-2' })
+    expect((await lines.next()).value).toEqual(LOG_LINE)
+    await expect(lines.next()).rejects.toMatchObject({ message: 'rack-2 is shutting down' })
+  })
+})
+
+describe('a command for an older daemon', () => {
+  const NEWER_FIELDS = ['drain', 'listsSettings', 'basis', 'allowUnchecked']
+  const issuer = {
+    who: 'root',
+    why: null,
+    operator: null,
+    drain: 'poll',
+    listsSettings: true,
+    basis: { index: 1 },
+    allowUnchecked: true,
+  } as unknown as ApiIssuer
+
+  /** Starts a daemon that rejects the given fields, and records the newer fields of each request. */
+  async function startOlderDaemon(unknownFields: readonly string[], code = 'MUSTER_E_API_BODY') {
+    const requests: string[][] = []
+    const { client } = await startDaemon(async (response, request) => {
+      const fields = Object.keys((await json(request)) as object)
+      requests.push(NEWER_FIELDS.filter((field) => fields.includes(field)))
+      if (fields.some((field) => unknownFields.includes(field))) {
+        response.writeHead(400).end(JSON.stringify({ error: { code, message: 'rejected', hint: '' } }))
+      } else {
+        response.end(JSON.stringify(yes('done')))
+      }
+    })
+    return { client, requests }
+  }
+
+  it.each([
+    ['0.8.0', 1],
+    ['0.6.0', 2],
+    ['0.4.0', 3],
+    ['0.3.0', 4],
+  ])('is sent again with all the fields that %s knows', async (_, unknownCount) => {
+    const { client, requests } = await startOlderDaemon(NEWER_FIELDS.slice(0, unknownCount))
+    expect(await client.order({ verb: 'remove', node: 'rack-2' }, issuer)).toEqual(yes('done'))
+    expect(requests.at(-1)).toEqual(NEWER_FIELDS.slice(unknownCount))
+  })
+
+  it('keeps --allow-unchecked for a reset if the daemon cannot drain', async () => {
+    const { client, requests } = await startOlderDaemon(['drain'])
+    expect(await client.reset(true, 'poll')).toEqual(yes('done'))
+    expect(requests).toEqual([['drain', 'allowUnchecked'], ['allowUnchecked']])
+  })
+
+  it.each([
+    ['MUSTER_E_API_BODY', 5],
+    ['MUSTER_E_API_INTERNAL', 1],
+  ])('fails with %s after %i attempts if the daemon rejects the command itself', async (code, attempts) => {
+    const { client, requests } = await startOlderDaemon(['node'], code)
+    await expect(client.order({ verb: 'remove', node: 'rack-2' }, issuer)).rejects.toMatchObject({ code })
+    expect(requests).toHaveLength(attempts)
+  })
+})
+
+it('a second daemon does not take over the socket of a daemon that is too busy to accept connections', async () => {
+  const socketPath = join(testDirectory(), 'muster.sock')
+  await startFrozenListener(socketPath)
+  await expect(startLocalApi({ socketPath, view: new FakeDaemon() })).rejects.toMatchObject({
+    code: 'MUSTER_E_SOCKET_IN_USE',
+  })
+})
