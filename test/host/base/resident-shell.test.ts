@@ -1,5 +1,7 @@
 import { expect, it } from 'vitest'
+import { startTimeOf } from '../../../src/host/base/processes.ts'
 import { ResidentShell } from '../../../src/host/base/resident-shell.ts'
+import { eventually } from '../../eventually.ts'
 
 const shell = new ResidentShell()
 const run = (program: string, args: string[], timeoutMs = 20_000) =>
@@ -31,5 +33,18 @@ it('the persistent shell through which the daemon runs programs still works afte
   expect([hung.isTimedOut, other.ok]).toEqual([true, true])
   const killed = await run('sh', ['-c', `kill -KILL ${await parent()}`])
   expect(killed).toMatchObject({ exitCode: null, isTimedOut: false })
+  expect((await run('echo', ['again'])).stdout).toBe('again')
+})
+
+it('the persistent shell is replaced, and the old one exits, if the environment changes', async () => {
+  const before = await parent()
+  const outcome = await shell.run('sh', ['-c', 'echo $WORD'], { PATH: '/usr/bin:/bin', WORD: 'new' }, 20_000)
+  expect(outcome.stdout).toBe('new')
+  await eventually(() => expect(startTimeOf(before)).toBeNull())
+})
+
+it('a failure to start the persistent shell is reported as the program’s failure, and the next call works', async () => {
+  const env = { PATH: '/usr/bin:/bin', TOO_LONG: 'x'.repeat(4 * 2 ** 20) }
+  expect(await shell.run('true', [], env, 20_000)).toMatchObject({ ok: false, errno: 'E2BIG' })
   expect((await run('echo', ['again'])).stdout).toBe('again')
 })

@@ -1,7 +1,8 @@
+import { once } from 'node:events'
 import { Readable } from 'node:stream'
 import { text } from 'node:stream/consumers'
 import { expect, it } from 'vitest'
-import { runProgram, streamProgram } from '../../../src/host/base/run-program.ts'
+import { runProgram, runProgramSync, streamProgram } from '../../../src/host/base/run-program.ts'
 import { startProgram } from '../../../src/host/base/start-program.ts'
 
 const shell = (script: string, options = {}) => runProgram('/bin/sh', ['-c', script], options)
@@ -86,4 +87,17 @@ it('startProgram reports the exit code, the signal after an abort, or why the pr
     { signal: 'SIGTERM', startError: null },
     { startError: { code: 'ENOENT' } },
   ])
+})
+
+it('a program that ignores SIGTERM is killed after the grace period', async () => {
+  const cancel = new AbortController()
+  const script = 'trap "" TERM; echo ready; exec sleep 600'
+  const { output, ended } = streamProgram('sh', ['-c', script], { signal: cancel.signal, graceMs: 50 })
+  await once(output, 'data')
+  cancel.abort()
+  expect(await ended).toMatchObject({ ok: false, why: expect.stringContaining('forcefully terminated') })
+})
+
+it('runProgramSync ends a hung program after its timeout', () => {
+  expect(runProgramSync('sleep', ['600'], { timeoutMs: 50 })).toMatchObject({ ok: false, isTimedOut: true })
 })

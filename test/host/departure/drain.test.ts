@@ -84,7 +84,7 @@ async function departingAgent() {
     while (!isAnswered) await vi.advanceTimersByTimeAsync(500)
     return await answer
   }
-  return { own, member, steps, kubernetes, cluster, remove, finishDrain: () => drained.resolve(true) }
+  return { own, member, status, steps, kubernetes, cluster, remove, finishDrain: () => drained.resolve(true) }
 }
 
 describe('the removal of a reachable machine', () => {
@@ -151,6 +151,15 @@ describe('the removal of a reachable machine', () => {
     expect(await remove()).toEqual(yes(`removed; ${member.name} was not drained: ${reason}`))
   })
 
+  it('asks the machine again after a short interruption, and then has no warning', async () => {
+    const { cluster, steps, remove, finishDrain } = await departingAgent()
+    cluster.failure = new Error('the connection broke')
+    setTimeout(() => Object.assign(cluster, { failure: null }), 10_000)
+    finishDrain()
+    expect(await remove()).toEqual(yes('removed'))
+    expect(steps).toEqual(['drain', 'remove'])
+  })
+
   it.each([
     [{ running: false }, 'was not drained: Kubernetes does not run on it'],
     [{ ready: false }, 'was not fully drained: Kubernetes is not ready on it'],
@@ -158,6 +167,30 @@ describe('the removal of a reachable machine', () => {
     const { member, kubernetes, remove } = await departingAgent()
     Object.assign(kubernetes, facts)
     expect(await remove()).toEqual(yes(`removed; ${member.name} ${warning}`))
+  })
+})
+
+describe('the removal of the machine that holds the shared address', () => {
+  it.each([
+    ['waits until another server has taken the address', 'rack-2', ''],
+    [
+      'goes ahead with a warning if no server takes the address',
+      null,
+      'found no other server that takes the shared address',
+    ],
+  ])('%s', async (_, nextHolder, warning) => {
+    const { member, status, steps, remove, finishDrain } = await departingAgent()
+    const address = { holder: member.name as string | null }
+    Object.assign(status.cluster, { address })
+    expect((await remove({ mode: 'poll' })).message).toContain(
+      'waits for another server to take the shared address',
+    )
+    expect(steps).toEqual([])
+
+    address.holder = nextHolder
+    finishDrain()
+    expect(await remove()).toEqual(yes(warning === '' ? 'removed' : `removed; ${member.name} ${warning}`))
+    expect(steps).toEqual(['drain', 'remove'])
   })
 })
 

@@ -9,7 +9,7 @@ import {
 } from '../../../src/core/serving/verdict.ts'
 import { watchEntryPoint } from '../../../src/host/serving/entry-point-watch.ts'
 import { wholePodNetwork } from '../../../src/host/serving/pod-probes.ts'
-import { probeVolumes } from '../../../src/host/serving/probes.ts'
+import { probeEntryPoint, probeVolumes } from '../../../src/host/serving/probes.ts'
 import { type CheckedMachine, RolloutChecks } from '../../../src/host/serving/rollout-checks.ts'
 import { isSandboxImage } from '../../../src/host/serving/serving.ts'
 import type { Survey } from '../../../src/host/serving/survey.ts'
@@ -372,4 +372,39 @@ test('a machine without Kubernetes accepts an upgrade from 0.8.0, which saved no
   const { machine, round } = start({}, {})
   Object.assign(machine, WITHOUT_KUBERNETES)
   expect(await round()).toMatchObject({ failure: null, skipped: null })
+})
+
+test('a machine with its own container runtime reports its lost network, although Kubernetes is then unreachable too', async () => {
+  const before = start({ phase: 'before' }, {})
+  Object.assign(before.machine, { sandboxImage: () => null, prerequisites: async () => ({ gateway: true }) })
+  await before.round()
+
+  const { machine, round } = start({}, {}, before.machine.saveBaseline.mock.lastCall?.[0])
+  machine.survey = () => Promise.reject(new Error('timeout'))
+  expect((await round())?.failure).toMatch(/^the system check fails: .*gateway/)
+})
+
+test('the pause image from before the reboot is used while containerd has no configuration yet', async () => {
+  const { machine, round } = start(
+    {},
+    {},
+    { change: 'a', image: 'pause:3.6', outcomes: { pod: PASSED }, workloads: [] },
+  )
+  machine.sandboxImage = () => null
+  const survey = vi.spyOn(machine, 'survey')
+  expect(await round()).toMatchObject({ failure: null })
+  expect(survey.mock.calls).toEqual([[{ id: expect.any(String), image: 'pause:3.6' }], [null]])
+})
+
+test('the Ingress controller gets twelve probes instead of three while its load balancer pod is starting', async () => {
+  const changes: (string | null)[] = []
+  const round = watchEntryPoint({
+    find: async () => ({ host: '127.0.0.1', port: 80, nodePort: 30_080, balancer: { host: null } }),
+    probe: (entryPoint) => probeEntryPoint(entryPoint, null),
+    onChange: (failure) => changes.push(failure),
+  })
+  for (let count = 0; count < 11; count++) await round()
+  expect(changes).toEqual([])
+  await round()
+  expect(changes).toEqual(['the load balancer pod (svclb) is not ready'])
 })

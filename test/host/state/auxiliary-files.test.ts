@@ -23,3 +23,11 @@ it('reading reached-members.json returns the saved members, or null if the file 
   writeFileSync(join(directory, 'reached-members.json'), '{"members":[]}')
   expect(REACHED_MEMBERS_FILE.read(directory)).toBeNull()
 })
+
+it('a failed save of an auxiliary file names the file, and has a hint for the status', async () => {
+  const missing = join(testDirectory(), 'missing')
+  await expect(BOOTSTRAP_LEVELS_FILE.save(missing, [])).rejects.toMatchObject({
+    code: 'MUSTER_E_STATE_IO',
+    message: expect.stringContaining(join(missing, 'founder-levels.json')),
+  })
+})

@@ -3,12 +3,13 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { performance } from 'node:perf_hooks'
 import fc from 'fast-check'
-import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest'
+import { afterEach, beforeEach, describe, expect, it, onTestFinished, vi } from 'vitest'
 import { CLUSTER } from '../../../sim/engine/defaults.ts'
 import { digest, type NodeId, term } from '../../../src/core/base/ids.ts'
-import { ISOLATED_MS } from '../../../src/core/base/timing.ts'
+import { DISCOVERY_MS, ISOLATED_MS } from '../../../src/core/base/timing.ts'
 import type { NodeStart } from '../../../src/core/events.ts'
 import { DEFAULT_POLICY, type OsOrder } from '../../../src/core/plan/os.ts'
+import { isServer } from '../../../src/core/plan/plan.ts'
 import { decodeMessage } from '../../../src/core/protocol.ts'
 import type { Durable } from '../../../src/core/state.ts'
 import { createBugs } from '../../../src/host/base/bugs.ts'
@@ -22,7 +23,7 @@ import { createCrypto, type Identity } from '../../../src/host/state/identity/cr
 import { loadOrCreateIdentity } from '../../../src/host/state/identity/identity.ts'
 import { openStateStore } from '../../../src/host/state/store.ts'
 import { StoreError } from '../../../src/host/state/store-errors.ts'
-import { FIRST_START, leaderOf, NODE_SETTINGS } from '../../core/harness.ts'
+import { FIRST_START, formed, leaderOf, NODE_SETTINGS, planIn } from '../../core/harness.ts'
 import { slotCluster, upgrading } from '../../core/os-harness.ts'
 import { atLeast, defined } from '../../defined.ts'
 import { eventually } from '../../eventually.ts'
@@ -348,6 +349,68 @@ describe('the daemon’s consensus event loop', () => {
     expect(codes).toEqual(['state.no-fingerprint', 'bug.status.problems.machine'])
   })
 
+  it('answers the waiting requests when it is stopped, and later ones at once', async () => {
+    const by = { who: 'root', why: null, operator: null }
+    const node = run()
+    const ask = () =>
+      Promise.all([node.command({ verb: 'remove', node: 'node-2' }, by), node.survey(null, by)])
+    const waiting = ask()
+    await node.stop()
+
+    const message = expect.stringContaining('the daemon stopped before')
+    for (const answers of [await waiting, await ask()]) {
+      expect(answers).toMatchObject([{ ok: false, message }, { refused: { message } }])
+    }
+  })
+
+  /** Restarts an agent whose messages reach no server. `passTime` also runs the timers that become due. */
+  async function runIsolatedAgent() {
+    const world = await formed({ count: 4 })
+    const leader = leaderOf(world)
+    const agent = defined(world.actors.find(({ id }) => !isServer(planIn(leader).plan, id)))
+    const realNow = performance.now.bind(performance)
+    let skippedMs = 0
+    const clock = vi.spyOn(performance, 'now').mockImplementation(() => realNow() + skippedMs)
+    onTestFinished(() => clock.mockRestore())
+
+    const { id, disk: durable, settings } = agent
+    const node = startCoreDriver(agent.keys.crypto, machine, { ...nodeStart(), id, settings, durable })
+    driver = node
+    const passTime = (ms: number): void => {
+      skippedMs += ms
+      node.handle({ kind: 'timer' })
+    }
+    return { node, leader, agent, passTime }
+  }
+
+  it('looks up the leader again after a lookup has failed', async () => {
+    const lookup = vi.fn(() => Promise.reject(new Error('no peers')))
+    machine.lookup = lookup
+    const { passTime } = await runIsolatedAgent()
+    await eventually(() => {
+      passTime(10_000)
+      expect(lookup.mock.calls.length).toBeGreaterThan(1)
+    })
+    expect(machine.logged).toContain('leader-record.lookup-failed')
+    expect(machine.failures).toEqual([])
+  })
+
+  it('lets an agent’s reset continue after five seconds if the leader does not confirm the departure', async () => {
+    const { node, leader, agent, passTime } = await runIsolatedAgent()
+    passTime(DISCOVERY_MS)
+    node.handle({ kind: 'connected', peer: leader.id })
+    for (const { to, message } of leader.outbox) {
+      if (to === agent.id) node.handle({ kind: 'message', from: leader.id, message })
+    }
+    await eventually(() => expect(node.status().cluster.leader).toBe(leader.id))
+
+    const leaving = node.leaveCluster()
+    await eventually(() => expect(sent()).toContain(`sent leave to ${leader.id}`))
+    passTime(5_000)
+    await leaving
+    expect(node.isMember(agent.id)).toBe(true)
+  })
+
   it('sends nothing after it was stopped', async () => {
     const node = run()
     await eventually(() => expect(machine.saved).not.toEqual([]))
@@ -383,4 +446,13 @@ describe('a machine that lost its saved cluster state', () => {
     expect(status.waitingFor[0]).toMatch(/an operator/)
     await node.stop()
   })
+})
+
+it('a machine that lost its saved cluster state refuses commands and recoveries with the reason', async () => {
+  const damaged = { message: 'the state cannot be read', hint: 'reset' }
+  const node = startReadOnlyDriver(createCrypto(own), new RecordingHost().bugs, nodeStart({ damaged }))
+  const by = { who: 'root', why: null, operator: null }
+  expect(await node.command({ verb: 'remove', node: 'node-2' }, by)).toMatchObject({ ok: false, ...damaged })
+  expect(await node.recover(digest('1'.repeat(64)), null)).toMatchObject({ ok: false, ...damaged })
+  expect(await node.survey(null, by)).toMatchObject({ proposal: null, refused: damaged })
 })

@@ -7,6 +7,7 @@ import { afterEach, beforeEach, describe, expect, it } from 'vitest'
 import { loadOrCreateIdentity } from '../../../src/host/state/identity/identity.ts'
 import { resetDirectory } from '../../../src/host/state/reset.ts'
 import { openStateStore } from '../../../src/host/state/store.ts'
+import { putFile, testDirectory } from '../../directories.ts'
 
 const format = { version: 1, parse: (value: unknown) => value }
 let directory: string
@@ -85,4 +86,14 @@ describe('resetting the state directory', () => {
     const outcome = await resetDirectory(directory)
     expect(outcome.moved).toEqual(['etcd'])
   })
+})
+
+it('a reset moves nothing if a service cannot be stopped, and can be repeated', async () => {
+  const stateDirectory = testDirectory()
+  putFile(join(stateDirectory, 'state'), 'votes')
+  const stopServices = () => Promise.reject(new Error('etcd keeps running'))
+  await expect(resetDirectory(stateDirectory, new Date(), stopServices)).rejects.toThrow('etcd keeps running')
+
+  expect(readdirSync(stateDirectory).sort()).toEqual(['lock', 'state'])
+  expect((await resetDirectory(stateDirectory)).moved).toEqual(['state'])
 })

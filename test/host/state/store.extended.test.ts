@@ -1,6 +1,15 @@
 import { execFileSync, spawn } from 'node:child_process'
 import { once } from 'node:events'
-import { chmodSync, existsSync, mkdirSync, readdirSync, readFileSync, statSync, writeFileSync } from 'node:fs'
+import {
+  chmodSync,
+  existsSync,
+  mkdirSync,
+  readdirSync,
+  readFileSync,
+  statSync,
+  truncateSync,
+  writeFileSync,
+} from 'node:fs'
 import { mkdtemp, rm, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -312,3 +321,39 @@ function startWriter(path: string) {
   cleanups.push(() => child.kill('SIGKILL'))
   return { process: child, lines: createInterface({ input: child.stdout }) }
 }
+
+describe('after a crash or a disk fault, the store', () => {
+  it('discards a half-written state, and loads the last complete one', async () => {
+    const store = await open()
+    await store.save({ n: 1 })
+    await store.close()
+    writeFileSync(join(directory, 'state.new'), 'half')
+
+    expect((await open()).load()).toMatchObject({ value: { n: 1 } })
+    expect(readdirSync(directory)).not.toContain('state.new')
+  })
+
+  it('sets a state file aside that is too large to be read', async () => {
+    await (await open()).close()
+    truncateSync(join(directory, 'state'), 2 ** 27)
+    const loaded = (await open()).load()
+
+    expect(loaded).toMatchObject({ kind: 'damaged', what: expect.stringContaining('too large') })
+    expect(statSync(String('keptAs' in loaded && loaded.keptAs)).size).toBe(2 ** 27)
+  })
+
+  it('does not mistake an unreadable identity for another node’s state, and refuses to save', async () => {
+    const store = await open()
+    mkdirSync(join(directory, 'identity'))
+    expect(store.holdsOtherState()).toBe(false)
+    expect((await failure(store.save({ n: 1 }))).code).toBe('MUSTER_E_STATE_IO')
+    expect((await failure(loadOrCreateIdentity(store))).code).toBe('MUSTER_E_STATE_IO')
+  })
+
+  it('releases the lock if the state cannot be read, so that the next attempt succeeds', async () => {
+    mkdirSync(join(directory, 'state'), { recursive: true })
+    expect((await failure(open())).code).toBe('MUSTER_E_STATE_IO')
+    await rm(join(directory, 'state'), { recursive: true })
+    expect((await open()).load().kind).toBe('fresh')
+  })
+})

@@ -1,4 +1,4 @@
-import { readFileSync } from 'node:fs'
+import { mkdirSync, readFileSync, rmSync } from 'node:fs'
 import { createServer } from 'node:https'
 import { join } from 'node:path'
 import { execa } from 'execa'
@@ -7,6 +7,7 @@ import { createAuthority, sign } from '../../../../lab/kubernetes/pki.ts'
 import { maintainCaBundle, temporaryCaBundle } from '../../../../src/host/base/outbound/ca-bundle.ts'
 import { goVariables } from '../../../../src/host/base/outbound/proxies.ts'
 import { putFile, testDirectory } from '../../../directories.ts'
+import { useFakeClock } from '../faults.ts'
 import { listen } from './tinyproxy.ts'
 
 it('restic trusts the CA of every setting at once, also from a file in UTF-16', {
@@ -59,4 +60,32 @@ it('the daemon’s CA bundle follows a renewed CA without a restart', async () =
   vi.advanceTimersByTime(120_000)
   expect(readFileSync(env.ORIGIN_CA_BUNDLE, 'utf8')).toContain(renewed.crt.trim())
   expect(readFileSync(env.ORIGIN_CA_BUNDLE, 'utf8')).not.toContain(old.crt.trim())
+})
+
+it('the daemon’s CA bundle is written at the next refresh if the first attempt fails', () => {
+  const directory = join(testDirectory(), 'not-mounted-yet')
+  const env = { ORIGIN_CA_BUNDLE: join(directory, 'bundle') }
+  const log = vi.fn()
+  useFakeClock()
+  onTestFinished(maintainCaBundle(env, log))
+  expect(log).toHaveBeenCalledWith('warn', 'ca-bundle.not-written', expect.anything())
+
+  mkdirSync(directory)
+  vi.advanceTimersByTime(120_000)
+  expect(readFileSync(env.ORIGIN_CA_BUNDLE, 'utf8')).toContain('BEGIN CERTIFICATE')
+})
+
+it('the daemon’s CA bundle keeps a configured CA while its file is missing', async () => {
+  const directory = testDirectory()
+  const { crt } = await createAuthority('shop')
+  const env = {
+    SSL_CERT_FILE: putFile(join(directory, 'ca.pem'), crt),
+    ORIGIN_CA_BUNDLE: join(directory, 'bundle'),
+  }
+  useFakeClock()
+  onTestFinished(maintainCaBundle(env, vi.fn()))
+
+  rmSync(env.SSL_CERT_FILE)
+  vi.advanceTimersByTime(120_000)
+  expect(readFileSync(env.ORIGIN_CA_BUNDLE, 'utf8')).toContain(crt.trim())
 })

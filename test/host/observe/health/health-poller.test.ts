@@ -1,7 +1,8 @@
-import { expect, it } from 'vitest'
+import { expect, it, vi } from 'vitest'
 import { PeerCallError, type PeerRequest } from '../../../../src/host/net/rpc/protocol.ts'
 import { startHealthPoller } from '../../../../src/host/observe/health/health-poller.ts'
 import { node, readyStatus } from '../../api/fixtures.ts'
+import { useFakeClock } from '../../base/faults.ts'
 import { STOCK } from './fixtures.ts'
 
 const MACHINE = { load: 0.2, memory: 0.5, disks: [], backup: null }
@@ -90,4 +91,29 @@ it('the health poller explains missing images by a full disk only for a machine 
     'missing',
     'muster pre-pulls no images on rack-3, where the disk for images is at least 80 % full: free some space',
   ])
+})
+
+it('the health poller answers without a machine that hangs, and later gets the apps from the second server', async () => {
+  useFakeClock()
+  const status = { ...readyStatus(), distribution: { ...readyStatus().distribution, kind: 'k3s' } }
+  const answers: Record<string, unknown[]> = { health: [MACHINE], apps: [STOCK] }
+  const health = startHealthPoller({
+    status: () => status,
+    async ask(id, { about }) {
+      if (id === node(0).id) await new Promise(() => undefined)
+      return (async function* () {
+        yield* answers[about] ?? []
+      })()
+    },
+  })
+
+  const early = health.poll()
+  await vi.advanceTimersByTimeAsync(3_000)
+  expect((await early).machines.map(({ id }) => id)).toEqual([1, 2, 3].map((at) => node(at).id))
+  expect((await early).apps).toBeNull()
+
+  await vi.advanceTimersByTimeAsync(17_000)
+  const late = health.poll()
+  await vi.advanceTimersByTimeAsync(700)
+  expect((await late).apps).toEqual([STOCK])
 })

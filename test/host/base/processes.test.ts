@@ -1,0 +1,29 @@
+import { spawn } from 'node:child_process'
+import { once } from 'node:events'
+import { expect, it, onTestFinished } from 'vitest'
+import { endProcess, signalIfThere, startTimeOf } from '../../../src/host/base/processes.ts'
+import { defined } from '../../defined.ts'
+
+async function startSleeper(prefix: string) {
+  const child = spawn('sh', ['-c', `${prefix} echo ready; exec sleep 600`])
+  onTestFinished(() => void child.kill('SIGKILL'))
+  await once(child.stdout, 'data')
+  return { pid: defined(child.pid), exit: once(child, 'exit') }
+}
+
+it.each([
+  ['SIGTERM', 'exits on SIGTERM', '', 600_000],
+  ['SIGKILL', 'still runs after the grace period', 'trap "" TERM;', 50],
+])('endProcess uses %s for a process that %s', async (signal, _, prefix, graceMs) => {
+  const { pid, exit } = await startSleeper(prefix)
+  await endProcess(pid, () => startTimeOf(pid) !== null, graceMs)
+  expect(startTimeOf(pid)).toBeNull()
+  expect(await exit).toEqual([null, signal])
+})
+
+it('endProcess returns after its time limit if the process seems to survive SIGKILL', async () => {
+  const { pid, exit } = await startSleeper('trap "" TERM;')
+  await endProcess(pid, () => true, 0, 50)
+  expect(await exit).toEqual([null, 'SIGKILL'])
+  expect(() => signalIfThere(pid, 'SIGCONT')).not.toThrow()
+})

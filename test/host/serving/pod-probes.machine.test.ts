@@ -1,0 +1,58 @@
+/** Runs the probes of the test pod in a network namespace that has only a loopback interface. */
+import { join } from 'node:path'
+import { execa } from 'execa'
+import { expect, it } from 'vitest'
+import { failed, PASSED, unknown } from '../../../src/core/serving/verdict.ts'
+import type { Survey } from '../../../src/host/serving/survey.ts'
+import { putFile, testDirectory } from '../../directories.ts'
+
+/** Probes from a process that stands for the pod. `before` is JavaScript that may change `pid` or start servers. */
+async function probe(targets: Partial<Survey>, before = ''): Promise<unknown> {
+  const survey = { service: null, dns: null, peers: [], entryPoint: null, ...targets }
+  const script = `
+    import { createSocket } from 'node:dgram'
+    import { createServer } from 'node:net'
+    import { probeFromPod } from '${join(import.meta.dirname, '../../../src/host/serving/pod-probes.ts')}'
+    let pid = String(process.pid)
+    ${before}
+    console.log(JSON.stringify(await probeFromPod(pid, ${JSON.stringify(survey)})))
+    process.exit()`
+  const node = [process.execPath, putFile(join(testDirectory(), 'probe.mjs'), script)]
+  const { stdout } = await execa('unshare', [
+    '--net',
+    'sh',
+    '-c',
+    'ip link set lo up && exec "$@"',
+    'sh',
+    ...node,
+  ])
+  return JSON.parse(stdout)
+}
+
+const peers = [1, 2].map((port) => ({ host: '127.0.0.1', port }))
+
+it('the cross-node check passes if only the second pod accepts connections', async () => {
+  expect(await probe({ peers }, 'createServer().listen(2)')).toMatchObject({ 'cross-node': PASSED })
+})
+
+it('each check names its own cause if pods refuse connections and the cluster DNS hangs', async () => {
+  const hungDns = `createSocket('udp4').bind(53); createServer().listen(9153)`
+  expect(await probe({ peers, dns: '127.0.0.10' }, hungDns)).toMatchObject({
+    'cross-node': failed('a new pod cannot reach pods on other machines, such as 127.0.0.1 (ECONNREFUSED)'),
+    dns: failed('a new pod gets no answer from the cluster DNS at 127.0.0.10 (timeout)'),
+    'packet-size': { state: 'failed', reason: expect.stringMatching(/wrong MTU \(timeout\)$/) },
+    egress: unknown('no router answers this machine'),
+  })
+})
+
+it('the checks are unknown if nsenter is missing', async () => {
+  expect(await probe({ peers }, `process.env.PATH = '/nowhere'`)).toMatchObject({
+    'cross-node': unknown('nsenter is not installed'),
+  })
+})
+
+it('the checks fail if the pod’s process has exited', async () => {
+  expect(await probe({ peers }, `pid = '99999999'`)).toMatchObject({
+    'cross-node': { state: 'failed', reason: expect.stringContaining('the probe did not run: nsenter') },
+  })
+})
