@@ -2,38 +2,38 @@
 
 import { errorText } from '../../core/base/error-text.ts'
 import { hasRoomForImages, type MissingImage } from '../../core/status/apps/images.ts'
+import type { AppPod } from '../../core/status/apps/workloads.ts'
+import type { WriteLog } from '../../host/base/log/log.ts'
 import type { FeatureContext } from '../../host/daemon/feature.ts'
 import type { Requests } from '../../host/distribution/kubernetes/objects.ts'
 import { deletePod } from '../../host/distribution/kubernetes/pods.ts'
 import { itemFrom } from '../../host/net/rpc/collect.ts'
 import { HEALTH_CALL } from '../../host/observe/health/health-poller.ts'
-import { PULL_MS, PULL_POD, type PullAction } from './core/image-pulls.ts'
+import { PULL_MS, PULL_POD } from './core/image-pulls.ts'
 
-export async function carryOutPull(
-  api: Requests,
-  action: PullAction,
-  { ask, log }: Pick<FeatureContext, 'ask' | 'log'>,
-): Promise<void> {
-  if (action.kind === 'end') {
-    const { failure, machine, images } = action.pod
-    if (failure !== null)
-      log('warn', 'image.not-pulled', { machine, image: images[0]?.name ?? '', message: failure })
-    // Skip the grace period: the pod runs nothing, and its deletion must not wait for a machine that is down.
-    await deletePod(api, action.pod, { gracePeriodSeconds: 0 })
-  }
-  if (action.kind !== 'begin') return
-  const { pod, machine, image } = action.missing
-  const fields = { machine, image: image.name }
-  const failed = (message: string): void => log('warn', 'image.not-pulled', { ...fields, message })
+/** Returns why no image may be pre-pulled onto the machine now, or null if one may. */
+export async function obstacleOn(machine: string, ask: FeatureContext['ask']): Promise<string | null> {
   const health = await itemFrom(ask, machine, HEALTH_CALL, {})
-  if (health === null) return failed('the machine does not report its disk usage')
-  if (!hasRoomForImages(health)) return failed('the machine’s disk for images is too full')
+  if (health === null) return 'the machine does not report its disk usage'
+  return hasRoomForImages(health) ? null : 'the machine’s disk for images is too full'
+}
+
+export async function beginPull(api: Requests, missing: MissingImage, log: WriteLog): Promise<void> {
+  const fields = { machine: missing.machine, image: missing.image.name }
   await api
-    .request('POST', `/api/v1/namespaces/${encodeURIComponent(pod.namespace)}/pods`, pullPod(action.missing))
+    .request('POST', `/api/v1/namespaces/${encodeURIComponent(missing.pod.namespace)}/pods`, pullPod(missing))
     .then(
       () => log('info', 'image.pulling', fields),
-      (error: unknown) => failed(errorText(error)),
+      (error: unknown) => log('warn', 'image.not-pulled', { ...fields, message: errorText(error) }),
     )
+}
+
+export async function endPull(api: Requests, pod: AppPod, log: WriteLog): Promise<void> {
+  const { failure, machine, images } = pod
+  if (failure !== null)
+    log('warn', 'image.not-pulled', { machine, image: images[0]?.name ?? '', message: failure })
+  // Skip the grace period: the pod runs nothing, and its deletion must not wait for a machine that is down.
+  await deletePod(api, pod, { gracePeriodSeconds: 0 })
 }
 
 /**

@@ -1,6 +1,7 @@
 /** Runs on the leader, and spreads the apps and their images as core/spreading.ts and core/image-pulls.ts decide. */
 
 import { errorText } from '../../core/base/error-text.ts'
+import type { MissingImage } from '../../core/status/apps/images.ts'
 import { fullName, type NotSpread, WorkloadIndex } from '../../core/status/apps/workloads.ts'
 import { ControllerLoop } from '../../host/base/controller-loop.ts'
 import type { WriteLog } from '../../host/base/log/log.ts'
@@ -10,9 +11,9 @@ import type { KubernetesApi } from '../../host/distribution/kubernetes/api.ts'
 import { podPath } from '../../host/distribution/kubernetes/pods.ts'
 import { readWorkloads } from '../../host/observe/health/read-workloads.ts'
 import { NOT_SPREAD_NOTE } from '../../host/observe/health/workload-schemas.ts'
-import { nextPull, type TriedPulls } from './core/image-pulls.ts'
+import { nextPull, postponePull, type TriedPulls } from './core/image-pulls.ts'
 import { isSpreading, mayRebalance, NOT_SPREADING, type SpreadAction, spreadApps } from './core/spreading.ts'
-import { carryOutPull } from './pull-images.ts'
+import { beginPull, endPull, obstacleOn } from './pull-images.ts'
 
 const POLL_MS = { idle: 30_000, spreading: 3_000 } as const
 /** The minimum delay between pod rebalancing checks, as a multiple of a check's duration. It limits the API load. */
@@ -23,6 +24,8 @@ export function startSpreadingApps(context: FeatureContext, isWanted: () => bool
   let state = NOT_SPREADING
   let tried: TriedPulls = new Map()
   let isPulling = false
+  /** The result of each machine's last check, so that a lasting obstacle is logged only once. */
+  const obstacles = new Map<string, string | null>()
   const mayAct = (): boolean => isWanted() && leadsControlPlane(context) && mayRebalance(status())
 
   /** Uses watched lists only to find that there is nothing to do. Every action follows from a fresh read. */
@@ -46,7 +49,20 @@ export function startSpreadingApps(context: FeatureContext, isWanted: () => bool
     tried = pull.tried
     isPulling = pull.action.kind !== 'none'
     if (mayAct()) await spread(api, index)
-    await carryOutPull(api, pull.action, context)
+    if (pull.action.kind === 'end') await endPull(api, pull.action.pod, log)
+    if (pull.action.kind === 'begin') await pullOrPostpone(api, pull.action.missing)
+  }
+
+  const pullOrPostpone = async (api: KubernetesApi, missing: MissingImage): Promise<void> => {
+    const { machine, image } = missing
+    const previous = obstacles.get(machine)
+    const obstacle = await obstacleOn(machine, context.ask)
+    obstacles.set(machine, obstacle)
+    if (obstacle === null) return await beginPull(api, missing, log)
+
+    tried = postponePull(tried, missing, clock.monotonic())
+    if (obstacle !== previous)
+      log('warn', 'image.not-pulled', { machine, image: image.name, message: obstacle })
   }
 
   const spread = async (api: KubernetesApi, index: WorkloadIndex): Promise<void> => {

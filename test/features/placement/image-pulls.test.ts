@@ -1,8 +1,13 @@
 import { expect, it, vi } from 'vitest'
 import { fullImageName, hasRoomForImages } from '../../../src/core/status/apps/images.ts'
 import { risksOf } from '../../../src/core/status/apps/risks.ts'
-import { nextPull, PULL_POD, type TriedPulls } from '../../../src/features/placement/core/image-pulls.ts'
-import { carryOutPull } from '../../../src/features/placement/pull-images.ts'
+import {
+  nextPull,
+  PULL_POD,
+  postponePull,
+  type TriedPulls,
+} from '../../../src/features/placement/core/image-pulls.ts'
+import { endPull } from '../../../src/features/placement/pull-images.ts'
 import {
   indexOf,
   kubernetesNode,
@@ -35,6 +40,23 @@ it('muster pre-pulls an app’s container image onto a machine that lacks the im
     return next.action.kind === 'begin' ? next.action.missing.machine : null
   })
   expect(machines).toEqual(['rack-3', null, null, 'rack-3'])
+})
+
+it('a machine whose disk was too full for an image is checked again after a minute, and other machines get the image meanwhile', async () => {
+  const index = await indexOf({
+    ...TILL,
+    nodes: ['rack-1', 'rack-2', 'rack-3'].map((name) => nodeWith(name)),
+  })
+  let tried: TriedPulls = new Map()
+  const machines = [0, 3, 59, 60].map((seconds) => {
+    const next = nextPull(tried, index, true, seconds * 1_000)
+    tried = next.tried
+    if (next.action.kind !== 'begin') return null
+    const { missing } = next.action
+    if (missing.machine === 'rack-2') tried = postponePull(tried, missing, seconds * 1_000)
+    return missing.machine
+  })
+  expect(machines).toEqual(['rack-2', 'rack-3', null, 'rack-2'])
 })
 
 const crowdedNode = nodeWith('rack-3', ...Array.from({ length: 49 }, (_, n) => `large-${n}`))
@@ -120,7 +142,7 @@ it('the pod of a failed pre-pull is deleted without a grace period, and its erro
     images: [],
     failure: 'not found',
   }
-  await carryOutPull({ request }, { kind: 'end', pod: failed as never }, { log } as never)
+  await endPull({ request }, failed as never, log)
 
   expect(request.mock.calls).toMatchObject([
     ['DELETE', `/api/v1/namespaces/shop/pods/${PULL_POD}`, { gracePeriodSeconds: 0 }],

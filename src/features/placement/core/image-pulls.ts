@@ -13,11 +13,13 @@ export const PULL_POD = 'muster-image-pull'
 /** The timeout for pre-pulling an image. It allows for several gigabytes on a slow uplink. */
 export const PULL_MS = 60 * 60_000
 const RETRY_MS = 60 * 60_000
+/** How soon a machine that could not take an image is checked again. That check does not contact the registry. */
+const RECHECK_MS = 60_000
 
-/** The time of the last pull attempt, keyed by machine and image. */
+/** The earliest time of the next pull attempt, keyed by machine and image, or by machine for all its images. */
 export type TriedPulls = ReadonlyMap<string, number>
 
-export type PullAction =
+type PullAction =
   | { readonly kind: 'none' | 'wait' }
   | { readonly kind: 'begin'; readonly missing: MissingImage }
   | { readonly kind: 'end'; readonly pod: AppPod }
@@ -32,17 +34,25 @@ export function nextPull(
   mayPull: boolean,
   now: number,
 ): { readonly tried: TriedPulls; readonly action: PullAction } {
-  const tried = new Map([...before].filter(([, at]) => now - at < RETRY_MS))
+  const tried = new Map([...before].filter(([, retryAt]) => now < retryAt))
   const pod = index.read.placement?.pods.find(({ name, parent }) => name === PULL_POD && parent === null)
   if (pod !== undefined) {
     const isAway = index.working.every(({ name }) => name !== pod.machine)
     const isOver = !mayPull || isAway || pod.isOver || pod.failure !== null
     return { tried, action: isOver ? { kind: 'end', pod } : { kind: 'wait' } }
   }
-  const keyOf = ({ machine, image }: MissingImage): string => `${machine} ${image.name}`
   const missing = (mayPull ? index.read.workloads : [])
     .flatMap((app) => missingImagesOf(app, index))
-    .find((each) => each.image.policy !== 'Never' && !tried.has(keyOf(each)))
+    .find((each) => each.image.policy !== 'Never' && !tried.has(each.machine) && !tried.has(keyOf(each)))
   if (missing === undefined) return { tried, action: { kind: 'none' } }
-  return { tried: tried.set(keyOf(missing), now), action: { kind: 'begin', missing } }
+  return { tried: tried.set(keyOf(missing), now + RETRY_MS), action: { kind: 'begin', missing } }
 }
+
+/** Takes back an attempt for which the machine was not ready, and skips that machine for a short time. */
+export function postponePull(before: TriedPulls, missing: MissingImage, now: number): TriedPulls {
+  const tried = new Map(before)
+  tried.delete(keyOf(missing))
+  return tried.set(missing.machine, now + RECHECK_MS)
+}
+
+const keyOf = ({ machine, image }: MissingImage): string => `${machine} ${image.name}`
