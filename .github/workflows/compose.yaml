@@ -21,4 +21,7 @@ jobs:
       - uses: actions/setup-node@v7
         with:
           node-version: 20
+      # A runner's disk can start 82 % full. muster pre-pulls no images from 80 %, and the kubelet deletes images at 85 %.
+      - name: Free disk space
+        run: sudo rm -rf /usr/local/lib/android /usr/local/.ghcup /usr/share/dotnet /usr/share/swift && df -h /
       - run: npm run test:compose -- --official
