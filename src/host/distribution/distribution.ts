@@ -3,6 +3,7 @@
  * With kind `none`, the running program is stopped and its data is kept.
  */
 import { resolve } from 'node:path'
+import { setTimeout as sleep } from 'node:timers/promises'
 import { type DistributionKind, isKubernetes, type KubernetesKind } from '../../core/base/settings.ts'
 import type { DistributionFacts, DistributionOrder } from '../../core/plan/orders.ts'
 import type { OnBug } from '../../core/status/guard.ts'
@@ -23,7 +24,7 @@ import type { NodeDrainer } from './node-drainer.ts'
 import type { DatastoreSnapshot, OpenedBackup } from './opened-backup.ts'
 import { DatastoreReconciler, type Distribution } from './reconciler/reconciler.ts'
 import { serviceManager } from './service/service.ts'
-import { KUBERNETES_POLL_FAST_MS, POLL_FAST_MS } from './timing.ts'
+import { KUBERNETES_POLL_FAST_MS, POLL_BLOCKED_MS, POLL_FAST_MS } from './timing.ts'
 
 export interface DistributionOptions {
   /** The distribution (k3s, k0s or etcd) to assume when muster looks for data on disk before the plan is known. */
@@ -163,9 +164,19 @@ class SwitchingDistribution implements Distribution {
   }
 
   async #changeTo(kind: Kind): Promise<void> {
-    await this.#reconciler.stop()
-    this.#kind = kind
-    this.#reconciler = this.#start(kind)
+    const hasEnded = await this.#reconciler.stop().then(
+      () => true,
+      () => false,
+    )
+    if (hasEnded) this.#kind = kind
+    this.#reconciler = this.#start(this.#kind)
+
+    if (!hasEnded && this.#order !== null) {
+      // The old distribution's reconciler reports why its program cannot be stopped, until the switch is tried again.
+      this.#reconciler.apply(this.#order)
+      await sleep(POLL_BLOCKED_MS, null, { signal: this.#stopping.signal }).catch(() => undefined)
+    }
+
     this.#change = null
     if (this.#isStopped) return
     this.#options.onFacts(this.#reconciler.facts())
