@@ -11,6 +11,7 @@ import { credentialPaths } from '../../../../src/host/distribution/etcd/credenti
 import { issueCredentials } from '../../../../src/host/distribution/etcd/pki.ts'
 import {
   MemberListResponseSchema,
+  SnapshotResponseSchema,
   StatusResponseSchema,
 } from '../../../../src/host/distribution/etcd/rpc_pb.ts'
 import { saveSnapshot } from '../../../../src/host/distribution/etcd/snapshot.ts'
@@ -241,4 +242,16 @@ describe('an error response from etcd', () => {
     await refusing('member not found', (client, url) => client.remove(url, '7'))
     await expect(refusing('unhealthy cluster', (client, url) => client.remove(url, '7'))).rejects.toThrow()
   })
+})
+
+const snapshotOf = (blob: Uint8Array): Uint8Array =>
+  toBinary(SnapshotResponseSchema, create(SnapshotResponseSchema, { blob }))
+
+it.each([
+  ['sends no data', () => snapshotOf(new Uint8Array()), 'empty snapshot'],
+  ['sends damaged data', () => snapshotOf(new Uint8Array(100)), 'does not match its checksum'],
+  ['refuses', () => 'etcdserver: no leader', 'no leader'],
+])('saving a snapshot fails if etcd %s', async (_, answer, message) => {
+  const url = await listening(etcd(answer))
+  await expect(saveSnapshot(url, keys, join(directory, 'failed'))).rejects.toThrow(message)
 })

@@ -4,12 +4,15 @@ import type { DatastoreMember } from '../../../../src/core/plan/orders.ts'
 import { type EtcdClient, EtcdError, type EtcdMember } from '../../../../src/host/distribution/etcd/client.ts'
 import {
   addAsLearner,
+  flushCommitIndex,
   type JoiningMember,
   OrphanedMembers,
   promote,
   removeStaleLearner,
 } from '../../../../src/host/distribution/etcd/membership.ts'
 import { hostOf } from '../../../../src/host/distribution/etcd/observe.ts'
+import { promoteLearner } from '../../../../src/host/distribution/kubernetes/promote-learner.ts'
+import { NOTHING_OBSERVED } from '../../../../src/host/distribution/reconciler/observation.ts'
 
 const member = (n: number, more: Partial<EtcdMember> = {}): EtcdMember => ({
   id: `${n}`,
@@ -207,5 +210,50 @@ describe('the clean-up of stale etcd members', () => {
     const members = [member(1), member(2, { name: 'node-3' }), member(3), member(4)]
     const removed = await watch([[0, members]], { gone: ['node-1', 'node-3'], known: others })
     expect(removed).toEqual(['datastore.removed node-3 at 0'])
+  })
+})
+
+describe('while some etcd members are down', () => {
+  const down = (url: string): Promise<never> =>
+    Promise.reject(new EtcdError('MUSTER_E_ETCD_UNREACHABLE', `${url} is down`))
+  const members = [1, 2, 3].map((n) => ({ name: `node-${n}`, clientUrl: `url-${n}` }))
+
+  it('a machine joins through the third member if the first hangs and the second is down', async () => {
+    const { api } = cluster([member(1)])
+    const asked: string[] = []
+    const client: EtcdClient = {
+      ...api,
+      async linearizableRead(url) {
+        if (url === 'url-1') await new Promise(() => undefined)
+        if (url === 'url-2') await down(url)
+      },
+      addLearner(url, peerUrl) {
+        asked.push(url)
+        return api.addLearner(url, peerUrl)
+      },
+    }
+    await addAsLearner(client, { ...joining(4), members })
+    expect(asked).toEqual(['url-3'])
+  })
+
+  it('a machine that reaches no member reports the error of each', async () => {
+    const client = { ...cluster([]).api, linearizableRead: down }
+    await expect(addAsLearner(client, { ...joining(4), members })).rejects.toMatchObject({
+      problem: {
+        code: 'datastore.no-member-reachable',
+        message: expect.stringContaining('url-1 is down; url-2 is down; url-3 is down'),
+      },
+    })
+  })
+
+  it('a membership change does not fail because its commit index cannot be flushed', async () => {
+    await expect(flushCommitIndex({ deleteAll: down }, 'url-1')).resolves.toBeUndefined()
+  })
+
+  it('a k3s or k0s server whose request for promotion fails stays a learner without an error', async () => {
+    const own = { ...member(3, { isLearner: true }), node: 'node-3', isOwn: true, isHealthy: true }
+    expect(
+      await promoteLearner({ ...NOTHING_OBSERVED, members: [own] }, { promote: down }, '10.86.0.1'),
+    ).toBe(false)
   })
 })

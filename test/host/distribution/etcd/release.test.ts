@@ -5,6 +5,7 @@ import { gzipSync } from 'node:zlib'
 import { expect, it, vi } from 'vitest'
 import { EtcdRelease } from '../../../../src/host/distribution/etcd/release.ts'
 import { POLL_BLOCKED_MS } from '../../../../src/host/distribution/timing.ts'
+import { ContentError } from '../../../../src/host/downloads/errors.ts'
 import { putFile, useEmptyDirectory } from '../../../directories.ts'
 
 const root = useEmptyDirectory()
@@ -62,4 +63,24 @@ it('a new etcd release removes earlier and partly unpacked releases, but no data
   await attempt(newRelease())
   expect(readdirSync(state)).toEqual(['data', `program-${'a'.repeat(16)}`])
   expect(readFileSync(join(state, 'data/etcd'), 'utf8')).toBe('data')
+})
+
+it('the error of an etcd download is shown while the download retries, and the download ends with the daemon', async () => {
+  const problem = new ContentError('MUSTER_E_CONTENT_ORIGIN', 'HTTP status 503', 'wait')
+  const cancelled = Promise.withResolvers<string>()
+  const release = new EtcdRelease(
+    state,
+    { arch: 'amd64', url: null, sha256: 'a'.repeat(64) },
+    {
+      ensure(_, { signal, progress } = {}) {
+        signal?.addEventListener('abort', () => cancelled.reject(signal.reason))
+        progress?.({ bytes: 0, size: null, from: { origin: 0, peers: 0 }, problem })
+        return cancelled.promise
+      },
+    },
+  )
+  await attempt(release)
+  release.stop()
+  await expect(cancelled.promise).rejects.toThrow('aborted')
+  expect(release.problem).toMatchObject({ code: 'datastore.not-fetched', message: 'HTTP status 503' })
 })

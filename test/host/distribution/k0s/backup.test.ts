@@ -1,12 +1,14 @@
 /** Tests backups and restores with a shell script as k0s. */
+
 import { existsSync, readdirSync, readFileSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
-import { beforeEach, describe, expect, it } from 'vitest'
+import { beforeEach, describe, expect, it, vi } from 'vitest'
 import { digest } from '../../../../src/core/base/ids.ts'
 import type { KubernetesOrder } from '../../../../src/core/plan/orders.ts'
 import { keptClusterIdWarning } from '../../../../src/host/distribution/etcd/kept-cluster-id.ts'
 import { ensureBackup, restoreBackup, undoRestore } from '../../../../src/host/distribution/k0s/backup.ts'
 import { asideIn, readData } from '../../../../src/host/distribution/k0s/data.ts'
+import { forceNewK0sCluster } from '../../../../src/host/distribution/k0s/force-new-cluster.ts'
 import { k0sPaths } from '../../../../src/host/distribution/k0s/paths.ts'
 import { PATH } from '../../../../src/host/distribution/kubernetes/paths.ts'
 import { readSnapshot } from '../../../../src/host/distribution/kubernetes/start/last-start.ts'
@@ -141,4 +143,21 @@ describe('the k0s backup before a rollout', () => {
     const saved = afterTimeout(binary, SNAPSHOT_MS, () => backUp(HANGS))
     await expect(saved).rejects.toMatchObject(problem('k0s.snapshot-failed', 'timed out'))
   })
+})
+
+it.each([
+  ['the etcd that k0s has extracted', ['data/bin/etcd', 'path/etcd']],
+  ['the system’s etcd if k0s embeds none', ['path/etcd']],
+])('the recovery of k0s from quorum loss runs %s, and reports that etcd’s error', async (_, programs) => {
+  // etcd's health check has a fixed port, which another program on this computer may have.
+  using _fetch = vi.spyOn(globalThis, 'fetch').mockRejectedValue(new Error('connection refused'))
+  for (const program of programs) putScript(join(root, program), `echo 'panic: in ${program}' >&2`)
+  openBackup(root)
+  putFile(join(paths.etcd, 'member/snap/db'), 'old')
+  await writeMarker(paths.marker, { genesis, epoch: 1 })
+
+  const context = { ...reconcilerFor(order), install: async () => binary }
+  const recovered = forceNewK0sCluster(order, paths, { PATH: join(root, 'path') }, context)
+  await expect(recovered).rejects.toMatchObject(problem('k0s.reset-failed', `in ${programs[0]}`))
+  expect([readData(paths).marker?.epoch, asideIn(paths)]).toEqual([1, [`${paths.etcd}.aside-1-before-2`]])
 })

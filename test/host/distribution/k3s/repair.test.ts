@@ -17,9 +17,10 @@ import {
 import { dirname, join, relative } from 'node:path'
 import { beforeEach, describe, expect, it } from 'vitest'
 import { createAuthority } from '../../../../lab/kubernetes/pki.ts'
+import { discardTornCredentials } from '../../../../src/host/distribution/k3s/credentials.ts'
 import { repair } from '../../../../src/host/distribution/k3s/repair.ts'
 import { removeBlankCniState } from '../../../../src/host/distribution/kubernetes/power-cut/torn-files.ts'
-import { putFile, useEmptyDirectory } from '../../../directories.ts'
+import { putFile, testDirectory, useEmptyDirectory } from '../../../directories.ts'
 import { pathsIn } from './fixtures.ts'
 
 const [one, other] = await Promise.all([createAuthority('one'), createAuthority('other')])
@@ -185,4 +186,12 @@ it('the clean-up of /var/lib/cni deletes empty state files, but keeps the empty 
   })
   expect(await removeBlankCniState(at(''))).toHaveLength(2)
   expect(readdirSync(at(network))).toEqual(['10.42.0.2', 'lock'])
+})
+
+it('a certificate that looks complete but cannot be parsed is discarded, so that k3s issues a new one', async () => {
+  const machine = pathsIn(testDirectory())
+  const { crt, key } = await createAuthority('ada')
+  putFile(join(machine.agent, 'client-kubelet.key'), key)
+  const certificate = putFile(join(machine.agent, 'client-kubelet.crt'), crt.replace(/\n.{64}/, '\n'))
+  expect(await discardTornCredentials(machine)).toEqual([certificate])
 })

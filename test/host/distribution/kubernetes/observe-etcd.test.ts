@@ -1,7 +1,9 @@
 /** Tests observing a local etcd that serves no clients, like a new etcd 3.6 voter in its first fifteen seconds. */
+
 import { expect, it } from 'vitest'
 import { type EtcdClient, EtcdError, type EtcdMember } from '../../../../src/host/distribution/etcd/client.ts'
-import { observeEtcd } from '../../../../src/host/distribution/kubernetes/observe-etcd.ts'
+import { observeEtcd, readCredentials } from '../../../../src/host/distribution/kubernetes/observe-etcd.ts'
+import { testDirectory } from '../../../directories.ts'
 import { k3sOrder, member } from '../k3s/fixtures.ts'
 
 const bob = member('bob', '10.86.0.2')
@@ -60,4 +62,22 @@ it('a server recognises its own etcd member as a learner, even though a learner 
 
 it('the etcd member state is unknown if the local etcd refuses connections', async () => {
   expect(await poll(null, refused)).toMatchObject({ memberState: 'unknown', isEarly: false, members: [] })
+})
+
+it.each([
+  ['gets the member list from the second member if the first is down', [member('cyd', '10.86.0.3'), bob], 2],
+  ['knows no members if no other member answers', [member('cyd', '10.86.0.3')], 0],
+])('a learner %s', async (_, members, count) => {
+  const seen = await observeEtcd(
+    { ...order, members },
+    etcdOfBob(true, refused),
+    String,
+    async () => 'learner',
+  )
+  expect([seen.memberState, seen.members.length]).toEqual(['learner', count])
+})
+
+it('credentials that cannot be read count as missing', async () => {
+  const directory = testDirectory()
+  expect(await readCredentials(directory, directory, directory)).toBeNull()
 })

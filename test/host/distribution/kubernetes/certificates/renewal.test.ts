@@ -1,11 +1,13 @@
+import { rmSync } from 'node:fs'
 import { join } from 'node:path'
-import { beforeEach, describe, expect, it } from 'vitest'
+import { beforeEach, describe, expect, it, onTestFinished, vi } from 'vitest'
 import { createAuthority, sign } from '../../../../../lab/kubernetes/pki.ts'
 import type { DistributionOrder } from '../../../../../src/core/plan/orders.ts'
 import { CertificateRenewal } from '../../../../../src/host/distribution/kubernetes/certificates/renewal.ts'
 import { InvalidCertificateWatch } from '../../../../../src/host/distribution/kubernetes/certificates/void-watch.ts'
 import type { ServiceManager } from '../../../../../src/host/distribution/service/service.ts'
 import { putFile, useEmptyDirectory } from '../../../../directories.ts'
+import { linesOf, putScript, stubPath } from '../../faults.ts'
 import { k3sOrder } from '../../k3s/fixtures.ts'
 
 const DAY_MS = 24 * 60 * 60 * 1_000
@@ -122,4 +124,46 @@ describe('Kubernetes certificates that a clock change has made invalid', () => {
     }
     expect(restarts).toEqual([true, false, false, true])
   })
+})
+
+it('the hourly certificate renewal continues after an unreadable certificate and after a failed restart', async () => {
+  const certificate = join(data, 'agent/client-kubelet.crt')
+  const pem = (await sign(await createAuthority('ca'), { commonName: 'ada', uses: ['client'] })).crt
+  const systemctl = putScript(join(data, 'bin/systemctl'), 'echo "$*" >>"$0.calls"; [ -e "$0.works" ]')
+  stubPath(join(data, 'bin'))
+  vi.useFakeTimers({
+    now: Date.now() + 340 * DAY_MS,
+    toFake: ['Date', 'setTimeout', 'clearTimeout'],
+    fakeNodeBuiltins: true,
+  })
+  const stopping = new AbortController()
+  onTestFinished(() => {
+    stopping.abort()
+    vi.useRealTimers()
+  })
+
+  let logged = Promise.withResolvers<string>()
+  const renewal = new CertificateRenewal({
+    manager: 'systemd',
+    socketPath: join(data, 'muster.sock'),
+    order: () => k3sOrder({ role: 'agent' }),
+    dataOf: () => data,
+    log: (_level, event) => void (event.endsWith('renewed') && logged.resolve(event)),
+  })
+  const afterAnHour = async (): Promise<string> => {
+    logged = Promise.withResolvers()
+    await vi.advanceTimersByTimeAsync(0)
+    vi.advanceTimersByTime(DAY_MS / 24)
+    return logged.promise
+  }
+
+  putFile(join(certificate, 'in-the-way'), '')
+  void renewal.live(stopping.signal)
+  expect(await afterAnHour()).toBe('certificates.not-renewed')
+  rmSync(certificate, { recursive: true })
+  putFile(certificate, pem)
+  expect(await afterAnHour()).toBe('certificates.not-renewed')
+  putFile(`${systemctl}.works`, '')
+  expect(await afterAnHour()).toBe('certificates.renewed')
+  expect(linesOf(`${systemctl}.calls`)).toEqual(['restart k3s-agent', 'restart k3s-agent'])
 })

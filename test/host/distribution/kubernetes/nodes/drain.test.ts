@@ -1,5 +1,5 @@
 import fc from 'fast-check'
-import { beforeEach, describe, expect, test } from 'vitest'
+import { beforeEach, describe, expect, test, vi } from 'vitest'
 import {
   type KubernetesApi,
   KubernetesApiError,
@@ -17,6 +17,7 @@ import {
   type DrainGuard,
   type NodeDrainer,
 } from '../../../../../src/host/distribution/node-drainer.ts'
+import { answering, apiServer } from '../../faults.ts'
 import { plainNode } from '../../k3s/fixtures.ts'
 
 const signal = new AbortController().signal
@@ -288,4 +289,25 @@ describe('the selection of pods to evict in a Node drain', () => {
       }),
     )
   })
+})
+
+test('a drain gives up with the API server’s error after a minute without an answer', async () => {
+  const { api } = await apiServer(answering({ 'GET /api/v1/nodes/ada': 503 }))
+  let elapsedMs = 0
+  using _now = vi.spyOn(performance, 'now').mockImplementation(() => elapsedMs)
+  const options = {
+    connect: async () => api,
+    name: () => 'ada',
+    timeoutMs: 0,
+    pauseMs: 0,
+    log: () => undefined,
+  }
+  const drained = nodeDrainer(options).drain(new AbortController().signal, () => {
+    elapsedMs += 20_000
+  })
+  await expect(drained).rejects.toMatchObject({
+    name: 'DrainError',
+    message: expect.stringContaining('HTTP status 503'),
+  })
+  expect(elapsedMs).toBe(60_000)
 })

@@ -1,4 +1,5 @@
 /** Tests what muster does if a binary or an image archive cannot be obtained, or is damaged. */
+
 import { createHash } from 'node:crypto'
 import { readdirSync, readFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
@@ -6,6 +7,7 @@ import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import { plainKubernetes } from '../../../../../src/core/kubernetes/settings.ts'
 import type { SkewContext } from '../../../../../src/core/kubernetes/version-skew.ts'
 import { PATH } from '../../../../../src/host/distribution/kubernetes/paths.ts'
+import { noBinary } from '../../../../../src/host/distribution/kubernetes/problems/kubernetes-problems.ts'
 import { ownArchitecture } from '../../../../../src/host/distribution/kubernetes/program/elf.ts'
 import {
   type ArtefactStore,
@@ -13,10 +15,12 @@ import {
 } from '../../../../../src/host/distribution/kubernetes/program/fetch.ts'
 import { placeImages } from '../../../../../src/host/distribution/kubernetes/program/images.ts'
 import { inspectProgram } from '../../../../../src/host/distribution/kubernetes/program/inspect.ts'
+import { K3sSupply } from '../../../../../src/host/distribution/kubernetes/program/k3s-supply.ts'
 import { Preparations } from '../../../../../src/host/distribution/kubernetes/program/preparation.ts'
 import {
   fetchedEarlier,
   findProgram,
+  fromServers,
   install,
   type ProgramSources,
   replaceFile,
@@ -28,7 +32,7 @@ import { POLL_BLOCKED_MS } from '../../../../../src/host/distribution/timing.ts'
 import { ContentError } from '../../../../../src/host/downloads/errors.ts'
 import { putFile, useEmptyDirectory } from '../../../../directories.ts'
 import { afterTimeout, HANGS, problem, putScript } from '../../faults.ts'
-import { pathsIn } from '../../k3s/fixtures.ts'
+import { k3sOrder, pathsIn } from '../../k3s/fixtures.ts'
 
 const root = useEmptyDirectory()
 const paths = pathsIn(root)
@@ -263,4 +267,43 @@ describe('the download of a k3s release', () => {
     await download.ended
     expect(download.failure?.message).toBe('HTTP status 503')
   })
+})
+
+it('a stalled download from a server continues although the repeated request fails', async () => {
+  vi.useFakeTimers({ toFake: ['setInterval', 'clearInterval'] })
+  onTestFinished(() => void vi.useRealTimers())
+  const ask = vi.fn().mockResolvedValueOnce({ version, sha256 }).mockRejectedValue(new Error('no route'))
+  const ensure = async (): Promise<string> => {
+    await vi.advanceTimersByTimeAsync(30_000)
+    return putFile(join(root, 'stored'), K3S)
+  }
+  const sources = sourcesOf(storeOf(K3S, { ensure }), { ask })
+  expect(await fromServers({ kind: 'k3s', arch, version }, sources, fetching)).toMatchObject({ version })
+  expect(ask).toHaveBeenCalledTimes(3)
+})
+
+it('a machine reports its missing k3s if a server has the binary, but has not shared it for 30 s', async () => {
+  using now = vi.spyOn(performance, 'now').mockReturnValue(0)
+  const server = {
+    id: 'bob',
+    name: 'bob',
+    isServer: true,
+    versionReport: { has: version, chose: null, sha256: null },
+  }
+  const options = {
+    source: { address: null, tested: { version, sha256: {} } },
+    origin: { caFile: null, env: {} },
+    queryVersions: async () => [server],
+    bundled: () => [],
+  }
+  const store = storeOf(K3S)
+  const supply = new K3sSupply(
+    options,
+    { ...sourcesOf(store, { local: null, ask: async () => null }), store },
+    k3sOrder,
+  )
+  const find = () => supply.find(version, arch, noBinary('k3s', [local]), fetching)
+  await expect(find()).rejects.toMatchObject(problem('k3s.on-its-way'))
+  now.mockReturnValue(30_000)
+  await expect(find()).rejects.toMatchObject(problem('k3s.no-binary', local))
 })

@@ -79,3 +79,17 @@ it('after a datastore restore, a lost Node is released although it cannot be cor
   expect(await setUp().nodes.release(LEADER, [ADA, BOB, OLD], api, 0)).toEqual(['old'])
   expect(requests).toEqual(Object.keys(routes))
 })
+
+it('a datastore restore uncordons the Node that muster had cordoned at the time of the backup, but not a user’s', async () => {
+  const annotations = { [RESTORED]: 'unchecked' }
+  const items = [
+    {
+      metadata: { name: 'rebooting', annotations: { ...annotations, 'muster.dev/cordoned': 'for a reboot' } },
+    },
+    { metadata: { name: 'of-a-user', annotations }, spec: { unschedulable: true } },
+  ]
+  const routes = { 'GET /api/v1/nodes': { items }, 'PATCH /api/v1/nodes/rebooting': 200 }
+  const { api, requests } = await apiServer(answering(routes))
+  expect(await setUp().nodes.annotate(LEADER, api, 0)).toBe(true)
+  expect(requests).toEqual(Object.keys(routes))
+})

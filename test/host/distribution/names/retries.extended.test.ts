@@ -2,6 +2,7 @@ import { readFileSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, it, onTestFinished, vi } from 'vitest'
 import { startPodNames } from '../../../../src/host/distribution/names/coredns.ts'
+import { corefileBlock } from '../../../../src/host/distribution/names/corefile.ts'
 import { startMachineNames } from '../../../../src/host/distribution/names/machine-names.ts'
 import { putFile, testDirectory } from '../../../directories.ts'
 import { readyStatus } from '../../api/fixtures.ts'
@@ -44,5 +45,24 @@ it('the leader logs that CoreDNS cannot be updated, and updates it a minute late
 
   routes[`GET ${path}`] = { metadata: { resourceVersion: '1' }, data: { Corefile: '.:53 {}\n' } }
   now.mockReturnValue(60_000)
+  await expect.poll(() => requests).toContain(`PATCH ${path}`)
+})
+
+it('with names turned off, the leader removes the CoreDNS entries that a former server has left', async () => {
+  const path = '/api/v1/namespaces/kube-system/configmaps/coredns'
+  const configMap = { metadata: { resourceVersion: '1' }, data: { Corefile: corefileBlock(NAMES, 'former') } }
+  const { kubeconfig, requests } = await apiServer(
+    answering({ [`GET ${path}`]: configMap, [`PATCH ${path}`]: 200 }),
+  )
+  const status = readyStatus()
+  const names = startPodNames({
+    isOn: false,
+    names: () => [],
+    kubeconfig,
+    distribution: () => ({ kind: 'k0s', index: 1 }),
+    status: () => ({ ...status, cluster: { ...status.cluster, leader: status.self.id } }),
+    log: () => undefined,
+  })
+  onTestFinished(names.stop)
   await expect.poll(() => requests).toContain(`PATCH ${path}`)
 })
