@@ -11,7 +11,7 @@ import { backOffMs } from '../../../../core/base/back-off.ts'
 import { errorCode, errorText } from '../../../../core/base/error-text.ts'
 import { sha256Hex } from '../../../base/files/checksum.ts'
 import { reasonOf } from '../../../base/outbound/failure-reason.ts'
-import { SlotError } from '../../slot-engine.ts'
+import { SlotError, type SlotErrorCode } from '../../slot-engine.ts'
 import { hexDigestOf, type OciDescriptor } from '../oci.ts'
 import { authenticatedRequests, RegistryError, readBounded, settingsOf } from './authentication.ts'
 import { checkFile, damaged, type ImageBlobs, requireSmall } from './blobs.ts'
@@ -40,6 +40,11 @@ const BACKOFF_MS = 1_000
 /** The longest Retry-After to wait for. A longer delay is reported as an error: Docker Hub's can last for hours. */
 const DELAY_MAX_MS = 5 * 60_000
 
+const BAD_RESPONSE_CODES: ReadonlySet<SlotErrorCode> = new Set([
+  'MUSTER_E_SLOT_DIGEST',
+  'MUSTER_E_SLOT_SOURCE',
+])
+
 /** Talos and containerd write a mirror as HOST/v2/PROJECT, but a project can also have the name v2. */
 const mirrorPaths = (mirror: string): ReadonlySet<string> =>
   new Set([mirror.replace(/^([^/]+)\/v2(?=\/|$)/, '$1'), mirror])
@@ -55,12 +60,15 @@ export function registryBlobs(options: RegistryOptions): ImageBlobs {
   /** The `ns` query parameter tells a mirror which upstream registry has the image, as in containerd. */
   const original = `?ns=${registry === DOCKER_HUB ? 'docker.io' : registry}`
 
+  /** Whether a mirror accepted the latest request, so that a broken or wrong response body is the mirror's fault. */
+  let isFromMirror = false
+
   const withoutDamagedMirror = async <T>(action: () => Promise<T>): Promise<T> => {
     try {
       return await action()
     } catch (error) {
-      const isDamaged = error instanceof SlotError && error.code === 'MUSTER_E_SLOT_DIGEST'
-      if (!isDamaged || hosts.length === 1) throw error
+      const isDamaged = error instanceof SlotError && BAD_RESPONSE_CODES.has(error.code)
+      if (!isDamaged || !isFromMirror) throw error
       hosts.splice(0, hosts.length - 1)
       return await action()
     }
@@ -71,6 +79,7 @@ export function registryBlobs(options: RegistryOptions): ImageBlobs {
     const delays: number[] = []
     let isFinal = true
     let isRateLimited = false
+    isFromMirror = false
     for (const host of hosts) {
       try {
         // A mirror may serve images under a path prefix, as Harbor's proxy projects do.
@@ -78,7 +87,9 @@ export function registryBlobs(options: RegistryOptions): ImageBlobs {
         const name = [...below, repository].join('/')
         const scheme = settingsOf(registries, domain).isPlainHttp ? 'http' : 'https'
         const url = `${scheme}://${domain}/v2/${name}/${path}${host === registry ? '' : original}`
-        return await send(url, headers, name)
+        const response = await send(url, headers, name)
+        isFromMirror = host !== registry
+        return response
       } catch (error) {
         if (!(error instanceof RegistryError)) throw error
         isFinal &&= error.isFinal
@@ -134,6 +145,7 @@ export function registryBlobs(options: RegistryOptions): ImageBlobs {
       await rm(part)
       got = 0
     }
+    const isResumed = got > 0
     await withRetries(
       `a layer of ${name}`,
       async () => {
@@ -153,6 +165,8 @@ export function registryBlobs(options: RegistryOptions): ImageBlobs {
       await checkFile(part, descriptor)
     } catch (error) {
       await rm(part, { force: true })
+      // The earlier part may come from a damaged mirror, or may have been corrupted by a power cut.
+      if (isResumed) return await file(descriptor, onBytes)
       throw error
     }
     await rename(part, path)
