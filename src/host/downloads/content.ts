@@ -109,7 +109,7 @@ export async function startContent(options: ContentOptions): Promise<Content> {
   const withheld = new Set<string>()
   const stopping = new AbortController()
   const throttle = new LogThrottle()
-  const queue: (() => void)[] = []
+  const queue = new Set<() => void>()
   let active = 0
   const wanted = new Map<ArtefactOwner, readonly string[]>()
   let network: ContentNetwork | null = null
@@ -137,14 +137,23 @@ export async function startContent(options: ContentOptions): Promise<Content> {
     if (throttle.mayLog(peer, performance.now())) options.log('warn', 'content.breach', { peer, why })
   }
 
-  const acquire = async (): Promise<void> => {
-    if (active >= ACTIVE_MAX) await new Promise<void>((resolve) => queue.push(resolve))
-    else active += 1
-  }
+  /** Waits until a download may start. A cancelled download leaves the queue at once, and then ends by itself. */
+  const acquire = (signal: AbortSignal): Promise<void> =>
+    new Promise((resolve) => {
+      const start = (): void => {
+        signal.removeEventListener('abort', start)
+        queue.delete(start)
+        active += 1
+        resolve()
+      }
+      if (active < ACTIVE_MAX) return start()
+      queue.add(start)
+      signal.addEventListener('abort', start)
+    })
   const release = (): void => {
-    const next = queue.shift()
-    if (next === undefined) active -= 1
-    else next()
+    active -= 1
+    const [next] = queue
+    if (active < ACTIVE_MAX) next?.()
   }
 
   const pin = (sha256: string, keptMs = Number.POSITIVE_INFINITY): void => {
@@ -193,7 +202,7 @@ export async function startContent(options: ContentOptions): Promise<Content> {
       count: (...what) => options.count(...what),
     })
     const run = async (): Promise<string> => {
-      await acquire()
+      await acquire(controller.signal)
       try {
         return await download.run()
       } finally {
@@ -299,7 +308,6 @@ export async function startContent(options: ContentOptions): Promise<Content> {
       stopping.abort(reason)
       const all = [...downloads.values()]
       for (const { controller } of all) controller.abort(reason)
-      for (const next of queue.splice(0)) next()
       await Promise.allSettled(all.map(({ path }) => path))
       await store.close()
     },

@@ -411,9 +411,9 @@ export class Download {
   async #onDiskError(error: unknown): Promise<false> {
     this.#signal.throwIfAborted()
     const failure = diskError(error, `cannot store ${this.artefact.name}`)
-    // After a disk error other than a full disk, the partial file may not contain what was written to it. Close it, so
-    // that the next attempt reopens it and recomputes its checksum from the data on disk.
-    if (failure.code !== 'MUSTER_E_CONTENT_SPACE') {
+    // After a failed fsync or a disk error other than a full disk, the partial file may not contain what was written to
+    // it. Close it, so that the next attempt reopens it and recomputes its checksum from the data on disk.
+    if (failure.code !== 'MUSTER_E_CONTENT_SPACE' || this.#part?.hasSyncFailed === true) {
       await this.#part?.close().catch(() => undefined)
       this.#part = null
     }

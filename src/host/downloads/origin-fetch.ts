@@ -3,7 +3,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { backOffMs } from '../../core/base/back-off.ts'
 import { ARTEFACT_BYTES_MAX, type Artefact } from '../../core/file-sources.ts'
 import { sizeMismatch } from './errors.ts'
-import { OriginError, type OriginOptions, openOrigin, originContentError } from './origin.ts'
+import { OriginError, type OriginOptions, openOrigin, originContentError, redactedUrl } from './origin.ts'
 
 /** After this many consecutive failures, this machine stops downloading so that another machine can try the URL. */
 const TRIES_MAX = 4
@@ -28,12 +28,13 @@ export async function* fetchFromOrigin(
     try {
       const { size, pieces } = await openOrigin(url, at, options, signal)
       const isOther = artefact.size !== null && size !== artefact.size
-      if (size !== null && (isOther || size > ARTEFACT_BYTES_MAX)) throw sizeMismatch(artefact, url, size)
+      if (size !== null && (isOther || size > ARTEFACT_BYTES_MAX))
+        throw sizeMismatch(artefact, redactedUrl(url), size)
       onSize(size)
       for await (const piece of pieces) {
         signal.throwIfAborted()
         at += piece.length
-        if (at > (artefact.size ?? ARTEFACT_BYTES_MAX)) throw sizeMismatch(artefact, url, at)
+        if (at > (artefact.size ?? ARTEFACT_BYTES_MAX)) throw sizeMismatch(artefact, redactedUrl(url), at)
         yield piece
       }
       return

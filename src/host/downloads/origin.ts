@@ -131,7 +131,6 @@ async function* from(response: IncomingMessage, skipped: number): AsyncGenerator
   } catch (error) {
     throw new OriginError(reasonOf(asError(error)), false, { cause: error })
   }
-  if (!response.complete) throw new OriginError('the connection broke', false)
 }
 
 function sizeOf(text: string | undefined, least: number): number | null {

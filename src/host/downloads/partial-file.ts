@@ -21,6 +21,7 @@ export class PartialFile implements ServedFile {
   #syncing: Promise<void> = Promise.resolve()
   #isWhole = false
   #isGone = false
+  #hasSyncFailed = false
 
   private constructor(path: string, file: FileHandle, sum: Hash, bytes: number) {
     this.source = path
@@ -57,6 +58,11 @@ export class PartialFile implements ServedFile {
     return this.#isGone
   }
 
+  /** Whether a background fsync has failed. Such a file cannot be completed until it is closed and opened again. */
+  get hasSyncFailed(): boolean {
+    return this.#hasSyncFailed
+  }
+
   watch(onChange: () => void): () => void {
     this.#watchers.add(onChange)
     return () => this.#watchers.delete(onChange)
@@ -77,7 +83,9 @@ export class PartialFile implements ServedFile {
     this.#bytes = end
     if (isDue) {
       this.#syncing = this.#file.datasync()
-      this.#syncing.catch(() => undefined)
+      this.#syncing.catch(() => {
+        this.#hasSyncFailed = true
+      })
     }
     this.#notify()
   }

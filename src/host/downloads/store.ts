@@ -213,6 +213,8 @@ export class ContentStore {
         syncedAt = at
         await syncing
         syncing = to.datasync()
+        // A failure is thrown where the promise is awaited. Until then, it must not count as unhandled.
+        syncing.catch(() => undefined)
       }
       await syncing
       const found = sum.digest('hex')

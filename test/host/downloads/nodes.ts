@@ -52,6 +52,8 @@ export interface Nodes {
   readonly peers: TestPeers
   start(options?: Partial<ContentOptions>): Promise<ContentNode>
   origin(content: Uint8Array): Promise<TestOrigin>
+  /** Starts a member that does not serve the file protocol yet. All nodes that start later dial it. */
+  startMember(): Promise<TestPeer>
   /** Starts a peer that serves these bytes as the artefact. All nodes that start later dial it. */
   startCorruptPeer(artefact: string, bytes: Uint8Array): Promise<NodeId>
   /** Creates a directory that is removed after the test. */
@@ -77,8 +79,16 @@ export function makeNodes(): Nodes {
     cleanups.push(() => rm(path, { recursive: true, force: true }))
     return path
   }
+  const startMember = async (): Promise<TestPeer> => {
+    const peer = await peers.start()
+    members.add(peer.id)
+    dialled.push(peer.address)
+    cleanups.unshift(() => peer.network.stop())
+    return peer
+  }
   return {
     peers,
+    startMember,
     revoked,
     agents,
     directory,
@@ -139,7 +149,7 @@ export function makeNodes(): Nodes {
       return origin
     },
     async startCorruptPeer(artefact, bytes) {
-      const peer = await peers.start()
+      const peer = await startMember()
       const path = join(await directory(), 'file')
       await writeFile(path, bytes)
       const given = wholeFile(path, bytes.length)
@@ -151,9 +161,6 @@ export function makeNodes(): Nodes {
         mayHave: () => true,
         onBreach: () => undefined,
       })
-      members.add(peer.id)
-      dialled.push(peer.address)
-      cleanups.unshift(() => peer.network.stop())
       return peer.id
     },
     async end() {
