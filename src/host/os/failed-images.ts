@@ -40,10 +40,19 @@ export function trackFailedImages(
 ): { known(): FailedImage[]; stop(): void } {
   const file = join(stateDirectory, 'failed-images.json')
   let failed = readJsonFile(file, z.array(failedImageSchema)) ?? []
+  let saved = failed
   const record = (): void => {
     const before = failed
     failed = failedImagesAfter(before, plan()?.os ?? null, () => osRolloutOf(status())?.state === 'done')
-    if (!isDeepStrictEqual(before, failed)) writeDurablySync(file, `${JSON.stringify(failed)}\n`)
+    if (isDeepStrictEqual(saved, failed)) return
+
+    try {
+      writeDurablySync(file, `${JSON.stringify(failed)}\n`)
+      saved = failed
+    } catch (error) {
+      // Each poll repeats the write, but only the first failure after a change is reported.
+      if (!isDeepStrictEqual(before, failed)) throw error
+    }
   }
   const known = (): FailedImage[] => {
     guarded((_part, error) => onError(error), 'failed images', record, undefined)

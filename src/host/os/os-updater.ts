@@ -127,7 +127,7 @@ export async function startOsUpdater(options: OsUpdaterOptions): Promise<OsUpdat
       directory,
       content,
       similar: () => slotFiles(options.root),
-      keep: (sha256s) => void keep('uploads', sha256s),
+      keep: (sha256s) => keep('uploads', sha256s),
     })
   let opening = openUploads()
   await opening.catch(() => keep('uploads', []))

@@ -45,8 +45,9 @@ export class KeptImages {
   async #change(kept: z.infer<typeof keptSchema>): Promise<void> {
     if (isDeepStrictEqual(kept, this.#kept)) return
     this.#kept = kept
-    await writeDurably(this.#path, `${JSON.stringify(kept)}\n`)
+    // Notify first, because a full disk fails the write, and releasing the older images is what frees space.
     this.#notify()
+    await writeDurably(this.#path, `${JSON.stringify(kept)}\n`)
   }
 
   #notify(): void {

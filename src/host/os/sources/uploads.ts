@@ -42,8 +42,8 @@ type Upload = z.infer<typeof uploadSchema>
 export interface UploadsOptions {
   readonly directory: string
   readonly content: Pick<Content, 'find' | 'adoptPart' | 'ensure'>
-  /** Protects the uploaded files with these checksums from garbage collection. */
-  keep(sha256s: readonly string[]): void
+  /** Protects the uploaded files with these checksums from garbage collection, and deletes the others. */
+  keep(sha256s: readonly string[]): Promise<void>
   /** Returns the paths of installed images, whose blocks the client does not need to upload. */
   readonly similar?: () => readonly string[]
   readonly now?: () => number
@@ -74,8 +74,14 @@ export class Uploads {
 
   static async open(options: UploadsOptions): Promise<Uploads> {
     const uploads = new Uploads(options, await ContentStore.open(join(options.directory, 'uploads')))
-    await uploads.sweep()
-    return uploads
+    try {
+      await uploads.sweep()
+      return uploads
+    } catch (error) {
+      // Stop the timer, which would otherwise delete the uploads of the instance that is opened next.
+      await uploads.stop()
+      throw error
+    }
   }
 
   /**
@@ -194,7 +200,11 @@ export class Uploads {
   }
 
   async #partOf(sha256: string): Promise<PartialFile> {
-    const part = this.#open.get(sha256) ?? (await this.#parts.partial(sha256))
+    const known = this.#open.get(sha256)
+    if (known?.hasSyncFailed === false) return known
+
+    await known?.close()
+    const part = await this.#parts.partial(sha256)
     this.#open.set(sha256, part)
     return part
   }
@@ -243,7 +253,7 @@ export class Uploads {
       await part.close()
     }
     await this.#parts.collect(wanted)
-    this.#options.keep([...wanted])
+    await this.#options.keep([...wanted])
     const text = JSON.stringify(uploads)
     const isSame = text === JSON.stringify(this.#uploads)
     this.#uploads = uploads

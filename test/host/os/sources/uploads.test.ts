@@ -22,7 +22,7 @@ const open = () =>
   Uploads.open({
     directory,
     content,
-    keep: (sums) => {
+    keep: async (sums) => {
       kept = sums
     },
     now: () => now,
