@@ -28,8 +28,8 @@ export async function withLayout<T>(
   place = CACHE_DIRECTORY,
 ): Promise<T> {
   const layout = layoutPath(target, place)
-  await runOrThrow(shell, 'sh', ['-c', UNPACK, target.path ?? '', layout], { timeoutMs: STAGE_MS })
   try {
+    await runOrThrow(shell, 'sh', ['-c', UNPACK, target.path ?? '', layout], { timeoutMs: STAGE_MS })
     return await action(layout)
   } finally {
     await runOrThrow(shell, 'rm', ['-rf', layout])

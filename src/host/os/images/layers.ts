@@ -19,6 +19,9 @@ import { SlotError } from '../slot-engine.ts'
 import { type ExtractedLayer, type HardLink, mergeLayer, WHITEOUT } from './layer-merge.ts'
 import { decompressZstdFrames } from './zstd.ts'
 
+/** If the disk fills up in the middle of a write, tar reports only how many bytes it wrote. */
+const DISK_FULL = /no space left on device|wrote only \d+ of \d+ bytes/i
+
 interface LayerListing extends Pick<ExtractedLayer, 'directories' | 'links'> {
   /** The entries that tar cannot extract: `links`, whose targets it does not see, and whiteouts below a file. */
   readonly skipped: readonly string[]
@@ -43,7 +46,7 @@ export async function extractLayer(
     await mergeLayer({ upper, lower: tree, directories, links })
   } catch (error) {
     signal?.throwIfAborted()
-    if (/no space left on device/i.test(errorText(error)))
+    if (DISK_FULL.test(errorText(error)))
       throw new SlotError(
         'MUSTER_E_SLOT_SPACE',
         `${tree} does not have enough free space to extract the image`,

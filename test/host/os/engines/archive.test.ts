@@ -1,5 +1,5 @@
 import { execFileSync } from 'node:child_process'
-import { existsSync, mkdirSync, readFileSync, statSync } from 'node:fs'
+import { existsSync, mkdirSync, readdirSync, readFileSync, statSync, truncateSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, it, onTestFinished } from 'vitest'
 import { withLayout } from '../../../../src/host/os/engines/oci-layout.ts'
@@ -57,4 +57,27 @@ it('an OS upgrade from an OCI archive unpacks the archive into a private directo
   const nobody = Number(execFileSync('id', ['-u', 'nobody'], { encoding: 'utf8' }))
   expect(seen).toMatchObject({ text: '{}', mode: 0o700, uid: nobody })
   expect([existsSync(seen.layout), existsSync(join(place, 'os-before'))]).toEqual([false, false])
+})
+
+it.each([
+  ['the archive is truncated', 20_000, /exited with code 2/],
+  ['the update tool fails', null, /the tool fails/],
+])('an OS upgrade leaves no unpacked files behind if %s', { tags: ['root'] }, async (_, bytes, error) => {
+  const directory = testDirectory()
+  const archive = join(directory, 'os.tar')
+  putFile(join(directory, 'image/layer'), Buffer.alloc(100_000))
+  execFileSync('tar', ['-cf', archive, '-C', join(directory, 'image'), '.'])
+  if (bytes !== null) truncateSync(archive, bytes)
+  const shell = systemShell({ env: process.env, notes: directory })
+  const cache = join(directory, 'cache')
+
+  const installed = withLayout(
+    shell,
+    by(null, 'v2', archive),
+    () => Promise.reject(new Error('the tool fails')),
+    cache,
+  )
+
+  await expect(installed).rejects.toThrow(error)
+  expect(readdirSync(cache)).toEqual([])
 })

@@ -2,7 +2,7 @@ import { execFileSync } from 'node:child_process'
 import { mkdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { zstdCompressSync } from 'node:zlib'
-import { expect, it } from 'vitest'
+import { expect, it, vi } from 'vitest'
 import { namesInUki } from '../../../../src/host/os/images/uki.ts'
 import { stagedImageError } from '../../../../src/host/os/rollout-step/staged-image-check.ts'
 import { systemShell } from '../../../../src/host/os/shell.ts'
@@ -83,4 +83,18 @@ it('searching a file’s initrd fails with "not a unified kernel image" if the f
   await expect(namesInUki(programWith({ '.linux': Buffer.from('x') }), ['x'])).rejects.toThrow(
     /not a unified kernel image/,
   )
+})
+
+it('a unified kernel image with a truncated initrd is not rejected, because it cannot be inspected', async () => {
+  const path = programWith({ '.initrd': zstdCompressSync('070701') })
+  const log = vi.fn()
+  const shell = systemShell({ env: {}, notes: directory })
+
+  const error = await stagedImageError(
+    { stagedRoot: async () => ({ path, tool: null }) },
+    { shell, point: directory, log },
+  )
+
+  expect(error).toBeNull()
+  expect(log).toHaveBeenCalledWith('warn', 'slots.not-looked-into', { message: 'the archive ends too early' })
 })

@@ -111,7 +111,7 @@ async function copy(from: string, to: string): Promise<string> {
 
 async function digestOfSame(from: string, to: string): Promise<string> {
   const hash = createHash('sha256')
-  const source = chunksOf(from)
+  await using source = chunksOf(from)
   for await (const chunk of chunksOf(to)) {
     const { value } = await source.next()
     if (value === undefined || !chunk.equals(value)) throw verificationError(to)

@@ -1,9 +1,10 @@
-import { execFileSync } from 'node:child_process'
+import { execFileSync, spawnSync } from 'node:child_process'
 import { mkdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { expect, it, onTestFinished, vi } from 'vitest'
-import { slotDisk } from '../../../../../src/host/os/engines/kairos/slot-disk.ts'
-import { testDirectory } from '../../../../directories.ts'
+import { beforeEach, describe, expect, it, onTestFinished, vi } from 'vitest'
+import { slotDisk, whileMounted } from '../../../../../src/host/os/engines/kairos/slot-disk.ts'
+import { putFile, testDirectory, useEmptyDirectory } from '../../../../directories.ts'
+import { shortenSleeps } from '../../../downloads/clocks.ts'
 
 const BLOCK = 4_096
 
@@ -39,4 +40,96 @@ it('GRUB reads either the old or the new file if the power fails while a rename 
     seen.add(readWithBlock(after, before, start))
   }
   expect(seen).toEqual(new Set(['old', 'new']))
+})
+
+describe('the partition with the OS images', () => {
+  const directory = useEmptyDirectory()
+  const image = join(directory, 'disk')
+  const point = join(directory, 'state')
+  const disk = slotDisk({ mountPoint: point, oemPoint: join(directory, 'oem'), recoveryPoint: point })
+  const failing = (): Promise<never> => Promise.reject(new Error('no room'))
+
+  /** Returns `ro` or `rw` for each mount on the mount point. */
+  const mountModes = (): string[] =>
+    readFileSync('/proc/self/mounts', 'utf8')
+      .split('\n')
+      .filter((line) => line.includes(` ${point} `))
+      .map((line) => line.split(/[ ,]/)[3] ?? '')
+
+  beforeEach(() => {
+    vi.unstubAllEnvs()
+    execFileSync('mke2fs', ['-q', '-t', 'ext4', image, '8M'])
+    mkdirSync(point)
+    onTestFinished(() => {
+      vi.unstubAllEnvs()
+      if (mountModes().length === 0) return
+      spawnSync('fsfreeze', ['--unfreeze', point])
+      execFileSync('umount', ['--lazy', point])
+    })
+  })
+
+  it.each(['writable', 'withRecovery'] as const)(
+    'is read-only again after an action in `%s` fails',
+    async (method) => {
+      execFileSync('mount', ['-o', 'loop', image, point])
+      execFileSync('mount', ['-o', 'remount,ro', point])
+
+      const written = disk[method](async () => {
+        await disk.write(join(point, 'file'), Buffer.from('text'))
+        await failing()
+      })
+
+      await expect(written).rejects.toThrow('no room')
+      expect(mountModes()).toEqual(['ro'])
+      expect(readFileSync(join(point, 'file'), 'utf8')).toBe('text')
+    },
+  )
+
+  it('is reported as unwritable, without running the action, if its device is write-protected', async () => {
+    execFileSync('mount', ['-o', 'loop,ro', image, point])
+
+    await expect(disk.writable(failing)).rejects.toThrow(`cannot remount ${point} for writing`)
+  })
+
+  it('is unfrozen before a write if a killed daemon has left it frozen', async () => {
+    execFileSync('mount', ['-o', 'loop', image, point])
+    execFileSync('fsfreeze', ['--freeze', point])
+
+    const isStillFrozen = await disk.writable(
+      async () => spawnSync('fsfreeze', ['--unfreeze', point]).status === 0,
+    )
+
+    expect(isStillFrozen).toBe(false)
+  })
+
+  it('is unfrozen if the flush of its journal times out', async () => {
+    execFileSync('mount', ['-o', 'loop', image, point])
+    // Hang after the real freeze, until the timeout has killed the calling shell.
+    const hang = '[ "$1" != --freeze ] || while kill -0 $PPID; do sleep 0.1; done'
+    putFile(join(directory, 'bin/fsfreeze'), `#!/bin/sh\n/sbin/fsfreeze "$@" || exit\n${hang}\n`, 0o755)
+    vi.stubEnv('PATH', `${directory}/bin:${process.env.PATH}`)
+    shortenSleeps()
+
+    await disk.write(join(point, 'file'), Buffer.from('text'))
+
+    expect(spawnSync('/sbin/fsfreeze', ['--unfreeze', point]).status).not.toBe(0)
+  })
+
+  it('replaces a stale mount, and is unmounted after an action fails', async () => {
+    execFileSync('mount', ['-o', 'loop,ro', image, point])
+
+    const done = whileMounted(image, point, 'rw', async () => {
+      expect(mountModes()).toEqual(['rw'])
+      await failing()
+    })
+
+    await expect(done).rejects.toThrow('no room')
+    expect(mountModes()).toEqual([])
+  })
+
+  it('is reported as unmountable, without running the action, if its file system is damaged', async () => {
+    writeFileSync(image, Buffer.alloc(8 * BLOCK))
+
+    await expect(whileMounted(image, point, 'ro', failing)).rejects.toThrow(`cannot mount ${image}`)
+  })
 })

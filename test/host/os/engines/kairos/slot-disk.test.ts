@@ -1,9 +1,11 @@
 // @module-tag e2fsprogs
 import { execFileSync } from 'node:child_process'
+import { readdirSync } from 'node:fs'
+import { readlink } from 'node:fs/promises'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
-import { slotDisk } from '../../../../../src/host/os/engines/kairos/slot-disk.ts'
-import { testDirectory } from '../../../../directories.ts'
+import { seal, slotDisk } from '../../../../../src/host/os/engines/kairos/slot-disk.ts'
+import { putFile, testDirectory } from '../../../../directories.ts'
 
 const SEAL = { label: 'COS_ACTIVE', uuid: '01234567-89ab-cdef-0123-456789abcdef' }
 
@@ -23,4 +25,27 @@ test('muster can change the file system label of an ext4 OS image even if the im
 
   expect(await disk.superblock(image)).toEqual(SEAL)
   execFileSync('e2fsck', ['-f', '-n', image], { stdio: 'ignore' })
+})
+
+test('labelling fails with the error of tune2fs if fsck cannot repair the image either', async () => {
+  const image = putFile(join(testDirectory(), 'image.img'), 'no file system')
+
+  await expect(seal(image, SEAL)).rejects.toMatchObject({
+    code: 'MUSTER_E_SLOT_IMAGE',
+    message: expect.stringContaining('tune2fs cannot label'),
+  })
+})
+
+test('a copy that differs from its source fails, and leaves no file open that could block an unmount', async () => {
+  const directory = testDirectory()
+  const disk = slotDisk({ mountPoint: directory, oemPoint: directory, recoveryPoint: directory })
+  // This file has content, but its size is 0, so its copy is empty.
+  const source = '/proc/version'
+
+  await expect(disk.copy(source, join(directory, 'copy'))).rejects.toThrow('verification failed')
+
+  const openFiles = await Promise.all(
+    readdirSync('/proc/self/fd').map((fd) => readlink(`/proc/self/fd/${fd}`).catch(() => null)),
+  )
+  expect(openFiles).not.toContain(source)
 })
