@@ -1,7 +1,8 @@
+import { join } from 'node:path'
 import { expect, it } from 'vitest'
 import { FIRST_LEVEL, LEVEL } from '../../../src/core/base/levels.ts'
 import { trackSlotLevels } from '../../../src/host/os/slot-levels.ts'
-import { testDirectory } from '../../directories.ts'
+import { putFile, testDirectory } from '../../directories.ts'
 
 /** Builds a slot status from the digests of the active (running), passive and recovery slots. */
 const slots = (...digests: (string | null)[]) => ({
@@ -31,4 +32,12 @@ it('muster assumes that the fallback and recovery images support the current for
     fallback: LEVEL,
     recovery: LEVEL,
   })
+})
+
+it('muster reports the format levels of the OS slots even if it cannot save them', async () => {
+  const notADirectory = putFile(join(testDirectory(), 'os'), '')
+
+  const levels = await trackSlotLevels(notADirectory, false)(slots('a', null, 'a'))
+
+  expect(levels).toEqual({ fallback: FIRST_LEVEL, recovery: LEVEL })
 })

@@ -77,3 +77,15 @@ it('muster rejects an OS image, without retrying the detection of an update mech
   await expect(offered).rejects.toMatchObject({ code: 'MUSTER_E_SLOT_SOURCE' })
   expect([...facts, ...logged]).toEqual([null])
 })
+
+it('an upload is refused while the OS update mechanism cannot be detected, and the retries end when the daemon stops', async () => {
+  await start({ slots: 'exec', exec: join(directory, 'missing'), talosNode: null })
+  const upload = { sha256: 'a'.repeat(64), size: 1, form: 'other', isSigned: false } as const
+
+  await expect(updater.beginUpload(upload, async () => false)).rejects.toMatchObject({
+    code: 'MUSTER_E_SLOT_ADAPTER',
+  })
+  await updater.stop()
+
+  expect(facts).toMatchObject([{ problem: expect.stringContaining('slots cannot be read') }])
+})

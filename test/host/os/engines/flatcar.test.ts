@@ -75,6 +75,34 @@ describe.each(disks)('on Flatcar with %s,', (_, make) => {
     expect(await machine.settings()).toBe(settings)
   })
 
+  it('muster replaces its own update that still waits for a reboot', async () => {
+    const machine = start()
+    const settings = await machine.settings()
+    const engine = await machine.engine()
+    await engine.stage(machine.target('v2'))
+
+    await engine.stage(machine.target('v3'))
+
+    expect(await engine.status()).toMatchObject({ staged: { digest: machine.target('v3').digest } })
+    await engine.unstage?.()
+    expect([await machine.settings(), await machine.boot()]).toEqual([settings, 'v1'])
+  })
+
+  it('a rollback makes the previous partition bootable even if it is not marked as successful', async () => {
+    const disk = make()
+    const machine = start(disk)
+    const engine = await machine.engine()
+    await engine.stage(machine.target('v2'))
+    await engine.arm({ attempt: 1, digest: machine.target('v2').digest })
+    await machine.boot()
+    await machine.awaitBootMark()
+    output(disk, 'add', '-S', '0', '-T', '0', partitionOn(disk, 3))
+
+    await engine.rollback(1, 'sick')
+
+    expect(await machine.boot()).toBe('v1')
+  })
+
   it('muster refuses to stage an OS image while the Flatcar Linux Update Operator is running', async () => {
     const machine = start()
     machine.hasOperator = true

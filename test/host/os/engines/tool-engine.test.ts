@@ -1,7 +1,8 @@
 import { writeFileSync } from 'node:fs'
-import { afterEach, beforeEach, expect, it } from 'vitest'
+import { afterEach, beforeEach, expect, it, onTestFinished } from 'vitest'
 import type { Shell } from '../../../../src/host/os/shell.ts'
-import { RaucFake } from './fakes.ts'
+import { RpmOstreeFake } from './deployments.ts'
+import { RaucFake, SnapFake } from './fakes.ts'
 
 let machine: RaucFake
 beforeEach(() => {
@@ -76,4 +77,80 @@ it('muster refuses to select an OS slot for the next boot if another program has
 it('the OS upgrade backend fails with MUSTER_E_SLOT_LAYOUT if its state file is corrupt', async () => {
   writeFileSync(machine.record, '{"version":1')
   await expect((await machine.engine()).status()).rejects.toMatchObject({ code: 'MUSTER_E_SLOT_LAYOUT' })
+})
+
+it('a rollback that the OS update tool refuses leaves the trial boot running, and can be repeated', async () => {
+  const engine = await machine.engine()
+  await engine.stage(machine.target('v2'))
+  await engine.arm({ attempt: 1, digest })
+  await machine.boot()
+  const { run } = machine.shell
+  cutBefore('mark-active')
+  await expect(engine.rollback(1, 'sick')).rejects.toThrow('cut')
+  Object.assign(machine.shell, { run })
+  expect(await engine.status()).toMatchObject({ trial: { attempt: 1, isBooted: true }, fallback: null })
+
+  await engine.rollback(1, 'sick')
+
+  expect(await machine.boot()).toBe('v1')
+})
+
+it('a rollback that a power cut interrupts is repeated if the rejected image boots again', async () => {
+  await (await machine.engine()).stage(machine.target('v2'))
+  await (await machine.engine()).arm({ attempt: 1, digest })
+  await machine.boot()
+  const { run } = machine.shell
+  const cut = Promise.withResolvers<void>()
+  machine.shell.run = (program, args) => {
+    if (!args.includes('mark-active')) return run(program, args)
+    cut.resolve()
+    return new Promise(() => undefined)
+  }
+  void (await machine.engine()).rollback(1, 'sick')
+  await cut.promise
+  machine.shell.run = run
+  expect(await machine.boot()).toBe('v2')
+  const engine = await machine.engine()
+  expect(await engine.status()).toMatchObject({ trial: { attempt: 1, isBooted: true }, fallback: null })
+
+  await engine.rollback(1, 'sick')
+
+  expect(await machine.boot()).toBe('v1')
+})
+
+it.each([
+  ['the power was cut before the shutdown', null, /the staged deployment was lost/],
+  ['OSTree could not finalise it', 'no space in /boot', /could not be written at shutdown: no space in/],
+])('an rpm-ostree deployment counts as never booted if %s', async (_, stamp, evidence) => {
+  const host = new RpmOstreeFake()
+  onTestFinished(() => host.remove())
+  const engine = await host.engine()
+  await engine.stage(host.target('v2'))
+  await engine.arm({ attempt: 1, digest: host.target('v2').digest })
+  await host.shell.run('rpm-ostree', ['cleanup', '--pending'])
+  if (stamp !== null) host.files.set('/boot/ostree/finalize-failure.stamp', stamp)
+
+  expect(await host.boot()).toBe('v1')
+
+  expect((await engine.status()).fallback).toMatchObject({
+    reason: 'never-armed',
+    evidence: expect.stringMatching(evidence),
+  })
+})
+
+it.each([
+  ['succeeds if snapd stops responding because it reboots', 'cannot communicate with server', null],
+  ['fails with any other error of snap', 'no such revision', expect.stringContaining('no such revision')],
+])('a kernel refresh on Ubuntu Core %s', async (_, stderr, error) => {
+  const host = new SnapFake(true)
+  onTestFinished(() => host.remove())
+  const engine = await host.engine()
+  await engine.stage(host.target('v2'))
+  const { run } = host.shell
+  host.shell.run = async (program, args) =>
+    args[0] === 'refresh' ? { exitCode: 1, stdout: '', stderr } : await run(program, args)
+
+  const armed = engine.arm({ attempt: 1, digest: host.target('v2').digest })
+
+  expect(await armed.then(() => null, String)).toEqual(error)
 })

@@ -1,8 +1,10 @@
+import { existsSync } from 'node:fs'
 import { join } from 'node:path'
-import { expect, it, onTestFinished } from 'vitest'
+import { expect, it, onTestFinished, vi } from 'vitest'
 import { DrainError, type NodeDrainer } from '../../../../src/host/distribution/node-drainer.ts'
 import { startGuardedCommandDrain } from '../../../../src/host/os/guarded-commands/drain.ts'
-import { testDirectory } from '../../../directories.ts'
+import { putFile, testDirectory } from '../../../directories.ts'
+import { shortenSleeps } from '../../downloads/clocks.ts'
 
 function machine(drain: NodeDrainer['drain'] = async () => true) {
   const directory = testDirectory()
@@ -70,4 +72,20 @@ it('a drain for a guarded command is refused unless the machine holds the disrup
   const { node, start } = machine()
   expect(start().ask(8)).toMatchObject({ ok: false, later: false })
   expect(node.isCordoned).toBe(false)
+})
+
+it('uncordoning after a guarded command is retried until the API server responds', async () => {
+  shortenSleeps()
+  const mark = putFile(join(testDirectory(), 'emptied'), '')
+  const uncordon = vi.fn(async () => undefined).mockRejectedValueOnce(new Error('connection refused'))
+
+  const service = startGuardedCommandDrain({
+    mark,
+    drainer: { drain: async () => true, uncordon },
+    heldLock: () => null,
+  })
+  onTestFinished(service.stop)
+
+  await expect.poll(() => existsSync(mark)).toBe(false)
+  expect(uncordon).toHaveBeenCalledTimes(2)
 })

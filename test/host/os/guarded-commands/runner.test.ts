@@ -11,6 +11,7 @@ import {
 import { startHealthChecks } from '../../../../src/host/os/rollout-step/health-checks.ts'
 import { testDirectory } from '../../../directories.ts'
 import { eventually } from '../../../eventually.ts'
+import { shortenSleeps } from '../../downloads/clocks.ts'
 
 const YES: CommandAnswer = { ok: true, message: 'go', hint: null, later: false }
 const NOT_YET: CommandAnswer = { ok: false, message: 'not yet', hint: null, later: true }
@@ -199,5 +200,32 @@ it('a machine refuses to run a rollout’s guarded command if `os.keys` restrict
   const { part, verdicts, asked } = start({ takesSignedOnly: true })
   part.apply(order(`echo began >${note()}`))
   await expect.poll(() => verdicts).toEqual([[7, expect.stringContaining('os.keys')]])
+  expect(asked).toEqual([])
+})
+
+it('a guarded command runs once if the permission arrives only after a retry', async () => {
+  shortenSleeps()
+  const answers = [NOT_YET, NOT_YET]
+  const { part, verdicts } = start({ begin: async () => answers.shift() ?? YES })
+
+  part.apply(order(`echo ran >>${note()}`))
+
+  await expect.poll(() => verdicts).toEqual([[7, null]])
+  expect([answers, readFileSync(note(), 'utf8')]).toEqual([[], 'ran\n'])
+})
+
+it.each<[string, Partial<GuardedCommandRunnerOptions>, string]>([
+  [
+    'the machine would not return from a reboot',
+    { beforeReboot: () => Promise.reject(new Error('locked')) },
+    'locked',
+  ],
+  ['its shell cannot be started', { env: { LARGE: 'x'.repeat(4_000_000) } }, 'E2BIG'],
+])('a guarded command is reported as not started if %s', async (_, options, reason) => {
+  const { part, verdicts, asked } = start(options)
+
+  part.apply(order('true', { reboots: true }))
+
+  await expect.poll(() => verdicts).toEqual([[7, expect.stringMatching(`cannot be started: .*${reason}`)]])
   expect(asked).toEqual([])
 })

@@ -11,6 +11,7 @@ import {
 } from '../../../../src/host/os/guarded-commands/watch.ts'
 import { bootId } from '../../../../src/host/state/identity/fingerprint.ts'
 import { eventually } from '../../../eventually.ts'
+import { shortenSleeps } from '../../downloads/clocks.ts'
 
 let root = ''
 let watch: GuardedCommandWatch | null = null
@@ -145,4 +146,16 @@ describe('reading the kernel’s boot ID', () => {
     writeFileSync(join(root, 'proc/sys/kernel/random/boot_id'), 'not an ID\n')
     expect(bootId(root)).toBeNull()
   })
+})
+
+it('a machine counts as shutting down if logind and systemd do not respond', async () => {
+  mkdirSync(join(root, 'run/systemd/system'), { recursive: true })
+  mkdirSync(join(root, 'bin'))
+  for (const program of ['busctl', 'systemctl'])
+    writeFileSync(join(root, 'bin', program), '#!/bin/sh\nexec /bin/sleep 600\n', { mode: 0o755 })
+  vi.stubEnv('PATH', join(root, 'bin'))
+  onTestFinished(() => void vi.unstubAllEnvs())
+  shortenSleeps()
+
+  expect(await isShuttingDown(root)).toBe(true)
 })

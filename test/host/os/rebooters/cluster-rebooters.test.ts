@@ -1,9 +1,12 @@
-import { expect, it } from 'vitest'
+import { expect, it, onTestFinished, vi } from 'vitest'
 import {
   DEFINITION,
   DEFINITIONS_PATH,
 } from '../../../../src/features/rollout-resource/resource-definition.ts'
-import { findClusterRebooters } from '../../../../src/host/os/rebooters/cluster-rebooters.ts'
+import {
+  findClusterRebooters,
+  watchClusterRebooters,
+} from '../../../../src/host/os/rebooters/cluster-rebooters.ts'
 import { watchRebooters } from '../../../../src/host/os/rebooters/rebooters.ts'
 import { systemShell } from '../../../../src/host/os/shell.ts'
 import { eventually } from '../../../eventually.ts'
@@ -105,4 +108,34 @@ it('the leader reports Kubernetes controllers and systemd services that reboot m
   } finally {
     await watching.stop()
   }
+})
+
+it('the leader logs a failed scan of the cluster, and scans again ten minutes later', async () => {
+  await using api = await ApiServerFake.start()
+  await api.request(
+    'POST',
+    '/apis/apps/v1/namespaces/kube-system/daemonsets',
+    daemonSet('kured', { image: 'kured' }),
+  )
+  const ready = readyStatus()
+  const distribution = { ...ready.distribution, healthy: true }
+  const status = () => ({ ...ready, cluster: { ...ready.cluster, leader: ready.self.id }, distribution })
+  const kubeconfig = vi.fn(async () => api.kubeconfig()).mockRejectedValueOnce(new Error('no kubeconfig yet'))
+  const log = vi.fn()
+  vi.useFakeTimers({ toFake: ['performance'] })
+  onTestFinished(() => void vi.useRealTimers())
+  const watching = watchClusterRebooters({
+    distribution: () => ({ kind: 'k3s', index: 1 }),
+    status,
+    kubeconfig,
+    log,
+  })
+  onTestFinished(watching.stop)
+  await eventually(() =>
+    expect(log).toHaveBeenCalledWith('warn', 'rebooter.unknown', { message: 'no kubeconfig yet' }),
+  )
+
+  vi.advanceTimersByTime(10 * 60_000)
+
+  await eventually(() => expect(watching.found()).toMatchObject([{ unit: 'kube-system/kured' }]))
 })

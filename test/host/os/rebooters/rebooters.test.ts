@@ -1,10 +1,11 @@
 import { execFileSync } from 'node:child_process'
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { describe, expect, it, vi } from 'vitest'
+import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import { findRebooters, watchRebooters } from '../../../../src/host/os/rebooters/rebooters.ts'
-import type { Shell } from '../../../../src/host/os/shell.ts'
+import { type Shell, systemShell } from '../../../../src/host/os/shell.ts'
 import { putFile, testDirectory } from '../../../directories.ts'
+import { shortenSleeps } from '../../downloads/clocks.ts'
 
 interface MachineSetup {
   readonly active: readonly string[]
@@ -244,5 +245,39 @@ describe('a service that reboots the machine on its own', () => {
       unit: 'locksmithd.service',
       message: 'Failed to mask unit: Read-only file system',
     })
+  })
+})
+
+describe('if a program of the scan for automatic reboots is missing,', () => {
+  /** Builds a machine on which these units are active, and only `systemctl is-active` is installed. */
+  function shellWith(...active: string[]): Shell {
+    const { shell } = machineWith({ active, files: { '/proc/cmdline': 'snapd_recovery_mode=run' } })
+    const withoutPrograms = systemShell({ env: { PATH: testDirectory() }, notes: '/nowhere' })
+    return {
+      ...shell,
+      run: (program, args) => (args[0] === 'is-active' ? shell : withoutPrograms).run(program, args),
+    }
+  }
+
+  it('a service is judged by its default setting', async () => {
+    const found = await findRebooters(
+      shellWith('apt-daily-upgrade.timer', 'kairos-agent-phonehome.service', 'snapd.service'),
+    )
+
+    expect(found.map(({ unit }) => unit)).toEqual(['kairos-agent-phonehome.service', 'snapd.service'])
+  })
+
+  it('the error is logged, and the next scan finds the service', async () => {
+    const delays = shortenSleeps(10_000)
+    const { shell } = machineWith({ active: ['locksmithd.service'] })
+    vi.spyOn(shell, 'run').mockRejectedValueOnce(new Error('systemctl is missing'))
+    const log = vi.fn()
+    const watching = watchRebooters({ shell, isAllowed: false, log })
+    onTestFinished(watching.stop)
+
+    await expect.poll(() => watching.problems()).toHaveLength(1)
+
+    expect(log).toHaveBeenCalledWith('warn', 'rebooter.unknown', { message: 'Error: systemctl is missing' })
+    expect(delays[0]).toBe(10 * 60_000)
   })
 })

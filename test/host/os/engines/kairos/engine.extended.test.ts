@@ -1,8 +1,9 @@
 // @module-tag e2fsprogs
-import { appendFileSync, readdirSync, writeFileSync } from 'node:fs'
+import { appendFileSync, existsSync, readdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { beforeAll, describe, expect, it, onTestFinished } from 'vitest'
 import type { PreparedImage } from '../../../../../src/host/os/slot-engine.ts'
+import { putFile } from '../../../../directories.ts'
 import { type Grub, imageBuilder, KairosTestMachine } from './machines.ts'
 import { cutInEveryStep, upgrade } from './upgrades.ts'
 
@@ -245,4 +246,28 @@ it('the Kairos cloud-config hooks for before, during and after an OS upgrade eac
   for (let i = 0; i < 2; i++) await machine.engine({ stages }).arm({ attempt: 1, digest: v2.digest })
   expect(calls).toEqual(['before', 'inside', 'after'])
   expect(await machine.boot()).toEqual({ slot: 'active', version: 'v2' })
+})
+
+it('an image that a power cut left in the active slot, without booting it, is staged from that slot', async () => {
+  const machine = await machineOn('muster')
+  await machine.engine().stage(v2)
+  // The cut comes just after the rename of the new image.
+  await machine.isCut(4, false, () => machine.engine().arm({ attempt: 1, digest: v2.digest }))
+  expect(machine.steps.at(-1)).toBe('move')
+  expect(await machine.boot()).toEqual({ slot: 'passive', version: 'v1' })
+
+  await machine.engine().stage({ ...v2, path: null, size: null })
+  await machine.engine().arm({ attempt: 2, digest: v2.digest })
+
+  expect(await machine.boot()).toEqual({ slot: 'active', version: 'v2' })
+  expect(await machine.loads('passive')).toMatchObject({ name: 'v1' })
+})
+
+it('the error of a failed boot is deleted after the next normal boot', async () => {
+  const machine = await machineOn('muster')
+  putFile(machine.layout.bootError, 'cannot mount the root file system')
+
+  await machine.engine().cameUp()
+
+  expect(existsSync(machine.layout.bootError)).toBe(false)
 })
