@@ -7,7 +7,7 @@
  *
  *     10.86.0.2 rack-2.shop-12.muster # muster0
  */
-import { open, readFile, realpath, rename, rm, stat, writeFile } from 'node:fs/promises'
+import { chmod, open, readFile, realpath, rename, rm, stat, writeFile } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
 import { errorCode } from '../../core/base/error-text.ts'
 import type { MeshName } from '../../core/mesh-order.ts'
@@ -38,6 +38,9 @@ function isManagedLine(interfaceName: string, line: string): boolean {
 
 /** How often a write to the hosts file is attempted, per update, if other programs keep modifying the file. */
 const TRIES_MAX = 5
+
+/** Every user's programs must be able to read the hosts file, whatever the daemon's umask is. */
+const DEFAULT_MODE = 0o644
 
 /** Another program wrote the hosts file since muster read it, as cloud-init does at boot. */
 class ChangedError extends Error {
@@ -72,7 +75,8 @@ async function tryWrite(path: string, interfaceName: string, names: readonly Mes
   if (text === null) {
     // Create the missing hosts file. With `wx`, the write fails if another program has just created the file, or if the
     // path is a dangling symbolic link.
-    await writeFile(path, wanted, { flag: 'wx', mode: 0o644 })
+    await writeFile(path, wanted, { flag: 'wx', mode: DEFAULT_MODE })
+    await chmod(path, DEFAULT_MODE)
     return true
   }
   // Write the target of a symbolic link, and keep the link.
@@ -86,7 +90,11 @@ async function tryWrite(path: string, interfaceName: string, names: readonly Mes
     // In a container the hosts file is a bind mount and cannot be replaced, so overwrite it in place instead.
     if (!['EBUSY', 'EROFS'].includes(errorCode(error) ?? '')) throw error
     await assertUnchanged()
-    await overwrite(target, wanted)
+    await overwrite(target, wanted).catch(async (writeError: unknown) => {
+      // A full disk leaves a partial line, which muster would not recognise as its own. The old text still fits.
+      await overwrite(target, text)
+      throw writeError
+    })
   }
   return true
 }
@@ -113,8 +121,9 @@ async function replaceAtomically(
   const temporary = join(dirname(path), name)
   try {
     // Start from a copy to preserve the owner, mode and SELinux label. If `cp` fails, the new file gets the defaults.
-    await runProgram('cp', ['-a', path, temporary])
-    await writeFile(temporary, text, { encoding: ENCODING, mode: 0o644, flush: true })
+    const copied = await runProgram('cp', ['-a', path, temporary])
+    await writeFile(temporary, text, { encoding: ENCODING, mode: DEFAULT_MODE, flush: true })
+    if (!copied.ok) await chmod(temporary, DEFAULT_MODE)
     await assertUnchanged()
     await rename(temporary, path)
   } catch (error) {
@@ -128,6 +137,6 @@ async function replaceAtomically(
 async function overwrite(path: string, text: string): Promise<void> {
   await using file = await open(path, 'r+')
   const bytes = Buffer.from(text, ENCODING)
-  await file.write(bytes, 0, bytes.length, 0)
+  await file.writeFile(bytes)
   await file.truncate(bytes.length)
 }

@@ -14,6 +14,7 @@ import { execa } from 'execa'
 import fc from 'fast-check'
 import { afterEach, beforeEach, describe, expect, it, onTestFinished, vi } from 'vitest'
 import { withNames, writeHostNames } from '../../../src/host/net/hosts-file.ts'
+import { fakePrograms } from './fake-programs.ts'
 
 const RACKS = [
   { name: 'rack-1.shop-12.muster', address: '10.86.0.1' },
@@ -94,6 +95,44 @@ describe('when muster writes the cluster’s machine names to /etc/hosts, the fi
     vi.stubEnv('PATH', `${tools}:${process.env.PATH}`)
     expect(await writeHostNames(path, 'muster0', RACKS)).toBe(true)
     expect(text()).toBe(`${USUAL}192.0.2.1 printer\n${LINES}`)
+  })
+
+  it('is left to another program that changes it during each of five attempts', async () => {
+    writeFileSync(path, USUAL)
+    fakePrograms({ cp: 'echo 192.0.2.1 printer >>"$2"' })
+    await expect(writeHostNames(path, 'muster0', RACKS)).rejects.toThrow('another program keeps writing')
+    expect(text()).toBe(USUAL + '192.0.2.1 printer\n'.repeat(5))
+    expect(readdirSync(directory)).toEqual(['hosts'])
+  })
+
+  it.each([
+    ['`cp` is missing', true],
+    ['it did not exist', false],
+  ])('is readable by all users under a strict umask if %s', async (_, exists) => {
+    if (exists) writeFileSync(path, '', { mode: 0o644 })
+    fakePrograms({})
+    const umask = process.umask(0o077)
+    onTestFinished(() => void process.umask(umask))
+
+    await writeHostNames(path, 'muster0', RACKS)
+    expect([text(), statSync(path).mode & 0o777]).toEqual([LINES, 0o644])
+  })
+
+  it.each([
+    ['is a regular file', 'true', 'disk/hosts'],
+    ['is a bind mount', 'mount --bind disk/hosts hosts', 'hosts'],
+  ])('keeps its content if the disk is full and the file %s', { tags: ['root'] }, async (_, mount, file) => {
+    writeFileSync(path, USUAL + LINES)
+    const module = join(import.meta.dirname, '../../../src/host/net/hosts-file.ts')
+    const work = `import { writeHostNames } from '${module}'
+      const names = Array(3000).fill(${JSON.stringify(RACKS[1])})
+      await writeHostNames('${file}', 'muster0', names).catch(({ code }) => console.log(code))`
+    const script = `mkdir disk; mount -t tmpfs -o size=1 none disk; cp hosts disk; ${mount}
+      "$0" --input-type=module -e "$1"; ls -A disk; cat disk/hosts`
+
+    const run = execa({ cwd: directory, stripFinalNewline: false })
+    const { stdout } = await run('unshare', ['--mount', 'sh', '-ec', script, process.execPath, work])
+    expect(stdout).toBe(`ENOSPC\nhosts\n${USUAL}${LINES}`)
   })
 
   it('is not rewritten if it is already correct', async () => {
