@@ -19,7 +19,10 @@ export async function isUdpRefused(address: string, port: number, bytes = 6): Pr
     })
   })
   try {
-    await new Promise<void>((resolve) => socket.connect(port, address, () => resolve()))
+    const noRoute = await new Promise<Error | undefined>((resolve) =>
+      socket.connect(port, address, (error?: Error) => resolve(error)),
+    )
+    if (noRoute) return false
     for (let n = 0; n < TRIES; n++) {
       // Send again on each attempt. A datagram may be lost, and the kernel may report the ICMP "port unreachable" for
       // one datagram only when the next one is sent.

@@ -42,8 +42,8 @@ export class KernelRoutes {
   #nextAt = Number.NEGATIVE_INFINITY
   /** How many consecutive attempts to restore a missing kernel route for the mesh have failed. */
   #failedRepairs = 0
-  /** Whether the kernel supports multiple routing tables (policy routing), or null until that has been checked. */
-  #hasTables: boolean | null = null
+  /** Whether the kernel supports multiple routing tables (policy routing). A failed check is repeated. */
+  #hasTables = false
 
   constructor(ports: KernelRoutesOptions) {
     this.#ports = ports
@@ -57,7 +57,7 @@ export class KernelRoutes {
     const isDue = isNew || now >= this.#nextAt
     if (!isDue && (this.#failedRepairs >= FAILED_REPAIRS_MAX || (await this.#routesExist(order)))) return
     this.#nextAt = now + REPAIR_INTERVAL_MS
-    this.#hasTables ??= (await runNetworkTool('ip', ['rule', 'show'])).ok
+    this.#hasTables ||= (await runNetworkTool('ip', ['rule', 'show'])).ok
     if (this.#hasTables) await this.#repair(order)
     this.#failedRepairs = (await this.#routesExist(order)) ? 0 : this.#failedRepairs + 1
   }

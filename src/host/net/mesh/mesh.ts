@@ -269,11 +269,11 @@ class MeshReconciler implements Mesh {
   async #reconcile(order: MeshOrder): Promise<void> {
     const now = performance.now()
     const none = order.mode === 'none'
-    const interfaces = networkInterfaces()
-    if (this.#applied === order && !none && !isInterfaceUp(this.#name, order.address, interfaces))
-      this.#onInterfaceLost(now)
-    const isRerouted = !none && this.#refreshRoutes(order)
     try {
+      const interfaces = networkInterfaces()
+      if (this.#applied === order && !none && !isInterfaceUp(this.#name, order.address, interfaces))
+        this.#onInterfaceLost(now)
+      const isRerouted = !none && this.#refreshRoutes(order)
       const localAddresses = addressesOutsideMesh(this.#name, interfaces, this.#options.isInside)
       if (!none && this.#roaming.isDue(localAddresses, this.#paths.connected, now))
         await this.#queue.run(() => this.#sendKeepalives())

@@ -6,6 +6,7 @@
 import type { RelayFacts } from '../../../core/plan/orders.ts'
 import type { WriteLog } from '../../base/log/log.ts'
 import { isUdpRefused } from '../reachability.ts'
+import { toolFailed } from './mesh-problems.ts'
 import { MTU_DEFAULT, MTU_MIN } from './mesh-timing.ts'
 import { runNetworkTool } from './network-tools.ts'
 import { podRoutesIn, readKernelRoutes } from './pod-routes.ts'
@@ -74,6 +75,7 @@ export class PathMtu {
       pathKey === before ? this.#setPodMtu() : this.#probe(pathKey, before === null, by === 'relay')
     done.catch((error: Error) => {
       this.#ports.log('warn', 'mesh.path.untried', { address: this.#address, message: error.message })
+      this.#retry(pathKey, REPROBE_MS)
     })
   }
 
@@ -129,7 +131,8 @@ export class PathMtu {
     const [address, name] = [this.#address, this.#ports.interfaceName]
     if (this.#tried !== pathKey) return
     this.#ports.log('info', 'mesh.path.narrow', { address, mtu: MTU_MIN })
-    await runNetworkTool('ip', ['route', 'replace', `${address}/32`, 'dev', name, ...LOW_MTU])
+    const added = await runNetworkTool('ip', ['route', 'replace', `${address}/32`, 'dev', name, ...LOW_MTU])
+    if (!added.ok) throw toolFailed('ip route replace', added.stderr)
     this.#lowMtuRanges = ''
     await this.#setPodMtu()
   }

@@ -20,6 +20,8 @@ export async function freeMeshRange(order: MeshOrder, name: string, ownKey: stri
   const { device } = conflict.use
   if (device === undefined || !(await isOwn(device, ownKey))) throw rangeOverlap(conflict)
   await removeInterface(device)
+  // The interface stays if its wireguard-go is not visible to muster, for example in another PID namespace.
+  if (linkNamed(await surveyNetwork(), device) !== null) throw rangeOverlap(conflict)
   // Also remove the host names that muster added to /etc/hosts for the mesh interface that it just deleted.
   await writeHostNames(HOSTS_FILE, device, []).catch(() => undefined)
   return await freeMeshRange(order, name, ownKey)

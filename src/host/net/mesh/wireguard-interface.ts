@@ -83,7 +83,10 @@ export async function removeInterface(name: string): Promise<void> {
   const kind = link?.linkinfo?.info_kind
   const pid = await findUserspace(name)
   if (kind === 'wireguard' || (kind === 'tun' && pid !== null)) {
-    await runNetworkTool('ip', ['link', 'delete', 'dev', name])
+    const deleted = await runNetworkTool('ip', ['link', 'delete', 'dev', name])
+    // A TUN device disappears with its wireguard-go, so only a kernel interface can be left behind.
+    if (!deleted.ok && kind === 'wireguard' && linkNamed(await surveyNetwork(), name) !== null)
+      throw toolFailed('ip link delete', deleted.stderr)
     for (const { family, local, prefixlen } of link?.addr_info ?? [])
       if (family === 'inet')
         await runNetworkTool('ip', ['rule', 'delete', ...policyRuleFor(`${local}/${prefixlen}`)])

@@ -68,6 +68,8 @@ export interface MeshHost {
   freeze(isFrozen: boolean): void
   exec(command: string): Promise<string>
   pings(address: string): Promise<boolean>
+  /** PID of the mesh process. */
+  pid(): number | undefined
   /** PID of the host's wireguard-go. */
   userspace(): number | null
 }
@@ -186,6 +188,7 @@ function makeHost(
         () => true,
         () => false,
       ),
+    pid: () => agent?.child.pid,
     userspace,
     async end() {
       await kill()

@@ -151,3 +151,41 @@ it('a machine sends only one probe and one reply if a peer repeats the same hole
   expect(sent).toHaveLength(2)
   expect(probe).toHaveBeenCalledTimes(2)
 })
+
+/** Starts an attempt with a peer that never answers. */
+function beginAlone(probe: (endpoints: readonly string[], back: string) => Promise<void>) {
+  vi.useFakeTimers()
+  onTestFinished(() => void vi.useRealTimers())
+  const tunnel = { endpoint: TUNNEL, isOpen: true, send: vi.fn(), hold: vi.fn(), release: vi.fn() }
+  const onOver = vi.fn()
+  const wireguard = { probe, answer: async () => undefined, endpoint: async () => TUNNEL }
+  const punching = new HolePunching(tunnel, wireguard, () => [], onOver)
+  punching.begin()
+  return { punching, tunnel, onOver }
+}
+
+it('hole punching returns to the tunnel and delivers the buffered datagrams if the peer does not answer for 2 s', async () => {
+  const probe = vi.fn(async () => undefined)
+  const { punching, tunnel, onOver } = beginAlone(probe)
+  await vi.advanceTimersByTimeAsync(1_999)
+  expect(punching.isUnderWay).toBe(true)
+
+  probe.mockClear()
+  await vi.advanceTimersByTimeAsync(1)
+  expect(probe).toHaveBeenCalledExactlyOnceWith([], TUNNEL)
+  expect(tunnel.release).toHaveBeenCalledExactlyOnceWith(true)
+  expect(onOver).toHaveBeenCalledExactlyOnceWith({ direct: false, heard: false })
+  expect(punching.isUnderWay).toBe(false)
+})
+
+it('hole punching stops buffering if `wg` fails, and can start again', async () => {
+  const probe = vi.fn(async () => undefined).mockRejectedValueOnce(new Error('wg failed'))
+  const { punching, tunnel } = beginAlone(probe)
+  await vi.advanceTimersByTimeAsync(1_000)
+  expect(punching.isUnderWay).toBe(false)
+  expect(tunnel.release).toHaveBeenCalledOnce()
+
+  punching.begin()
+  await vi.advanceTimersByTimeAsync(0)
+  expect(tunnel.send).toHaveBeenCalledExactlyOnceWith({ kind: 'turn', turn: 1, heard: false })
+})

@@ -67,3 +67,45 @@ it('the WireGuard-over-TCP tunnel closes when its underlying connection is dead'
   await eventually(() => expect(lost).toHaveBeenCalledOnce())
   expect(tunnel.isOpen).toBe(false)
 })
+
+it.for([
+  ['an empty frame', [0, 0]],
+  ['a frame that is not a WireGuard message', [0, 1, 9]],
+] as const)(
+  'the WireGuard-over-TCP tunnel resets its stream after %s',
+  async ([, bytes], { tunnel, lost }) => {
+    const [stream, remote] = await streamPair()
+    tunnel.use(stream)
+    remote.send(Uint8Array.from(bytes))
+    await eventually(() => expect(remote.status).toBe('reset'))
+    expect(lost).toHaveBeenCalledOnce()
+  },
+)
+
+it('WireGuard keeps using a TCP tunnel for 8 s after the peer has closed a working stream', async ({
+  tunnel,
+  lost,
+}) => {
+  const [stream, remote] = await streamPair()
+  tunnel.use(stream)
+  remote.send(Uint8Array.of(0, 2, 0, 1))
+  const before = performance.now()
+  await remote.close()
+
+  await eventually(() => expect(lost).toHaveBeenCalledExactlyOnceWith(true))
+  expect(tunnel.isUsable(before + 7_999)).toBe(true)
+  expect(tunnel.isUsable(performance.now() + 8_000)).toBe(false)
+})
+
+it('the WireGuard-over-TCP tunnel drops the oldest frames when its queue is full', async ({ tunnel }) => {
+  const [stream, remote] = await streamPair()
+  const frames = received(remote)
+  tunnel.send({ kind: 'please' })
+  // Each ping has three bytes, and the queue holds 256 KiB.
+  const capacity = Math.floor((256 * 1024) / 3)
+  for (let i = 0; i < capacity; i++) tunnel.send({ kind: 'ping', token: 7 })
+  tunnel.use(stream)
+
+  await eventually(() => expect(frames.length).toBeGreaterThan(0))
+  expect(frames[0]).toEqual([0, 4, 7])
+})

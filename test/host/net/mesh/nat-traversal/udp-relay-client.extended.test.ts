@@ -1,5 +1,8 @@
-import { afterEach, expect, it, vi } from 'vitest'
+import { createSocket } from 'node:dgram'
+import { once } from 'node:events'
+import { afterEach, expect, it, onTestFinished, vi } from 'vitest'
 import { UdpRelayClient } from '../../../../../src/host/net/mesh/nat-traversal/udp-relay-client.ts'
+import { pongTo } from '../../../../../src/host/net/mesh/nat-traversal/udp-relay-pings.ts'
 import { makePeers, type TestPeer } from '../../p2p/peers.ts'
 
 const SOON = { timeout: 120_000, interval: 20 }
@@ -73,4 +76,29 @@ it('a machine gets no credentials for relaying UDP to a peer to which it is dire
   const a = await peers.start({ listen: [], peers: [relay.address] })
   await vi.waitFor(() => expect(a.network.connected()).toHaveLength(1), SOON)
   expect(await a.network.relayTicket(relay.id)).toBeNull()
+})
+
+it('a UDP relay client stops using a relay that drops its pings, and returns once the relay answers again', async () => {
+  let isDropping = false
+  const relay = createSocket('udp4').bind(0, '127.0.0.1')
+  onTestFinished(() => void relay.close())
+  relay.on('message', (ping, { port, address }) => {
+    if (!isDropping) relay.send(pongTo(ping), port, address)
+  })
+  await once(relay, 'listening')
+
+  const states: boolean[] = []
+  const client: UdpRelayClient = new UdpRelayClient({
+    ticket: async () => ({ host: '127.0.0.1', port: relay.address().port, ticket: new Uint8Array(16) }),
+    onTry: () => undefined,
+    onChange: () => {
+      states.push(client.isOpen)
+      isDropping = client.isOpen
+      client.send(datagram(1))
+    },
+    onDatagram: () => undefined,
+    count: () => undefined,
+  })
+  clients.push(client)
+  await vi.waitFor(() => expect(states.slice(0, 3)).toEqual([true, false, true]), SOON)
 })

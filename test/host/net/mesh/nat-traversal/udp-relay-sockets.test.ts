@@ -65,3 +65,25 @@ it('the UDP relay replies from the address that each client contacted, including
   await once(other, 'listening')
   other.close()
 })
+
+it('the UDP relay reports a port that is in use, skips a missing address, and binds the port once it is free', async ({
+  onTestFinished,
+}) => {
+  const other = createSocket('udp4').bind(0, '127.0.0.1')
+  await once(other, 'listening')
+  const { port } = other.address()
+  const count = (): void => undefined
+  const relay = new UdpRelay({ allowance: new RelayBudget(), perOwner: 64, isBlocked: () => false, count })
+  const listeners = [multiaddr('/ip6/2001:db8::dead/tcp/7946'), multiaddr(`/ip4/127.0.0.1/tcp/${port}`)]
+  const sockets = await openUdpRelaySockets(listeners, { relay, count })
+  onTestFinished(sockets.close)
+
+  expect(await sockets.renew()).toBeNull()
+  expect(sockets.problems).toMatchObject([
+    { code: 'network.relay-port-taken', message: expect.stringContaining(`port ${port} `) },
+  ])
+
+  await once(other.close(), 'close')
+  expect(await sockets.renew()).toBe(port)
+  expect(sockets.problems).toEqual([])
+})
