@@ -87,8 +87,12 @@ export class HeldAddress {
   }
 
   announce(): void {
-    if (this.#placed !== null && this.isOn)
-      announce(this.#placed.address, this.#placed.card).catch(() => undefined)
+    // Timers call this method, so an exception would end the daemon. A failed announcement is repeated later.
+    this.#announceIfAssigned().catch(() => undefined)
+  }
+
+  async #announceIfAssigned(): Promise<void> {
+    if (this.#placed !== null && this.isOn) await announce(this.#placed.address, this.#placed.card)
   }
 
   async remove(): Promise<void> {

@@ -171,11 +171,11 @@ export class Renewals {
 export async function removeAddress(address: string, device: string): Promise<void> {
   const { ok, stderr } = await runNetworkTool('ip', ['address', 'delete', asRange(address), 'dev', device])
   if (ok) return
-  // `ip address delete` also fails if the address has already expired or the interface is gone. Treat the failure as an
-  // error only if the address is still assigned.
-  const held =
-    (await queryIp(addressesSchema, 'address', 'show', 'to', asRange(address), 'dev', device)) ?? []
-  if (held.some(({ addr_info }) => addr_info.length > 0)) throw new Error(stderr.trim())
+  // `ip address delete` also fails if the address has already expired or the interface is gone. Ignore the failure
+  // only if the address is known to be gone.
+  const held = await queryIp(addressesSchema, 'address', 'show', 'to', asRange(address))
+  if (held === null || held.some(({ ifname, addr_info }) => ifname === device && addr_info.length > 0))
+    throw new Error(stderr.trim())
 }
 
 /** The timeout for resolving a MAC address. It allows for two ARP or neighbour discovery requests, one second apart. */

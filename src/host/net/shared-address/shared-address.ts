@@ -132,10 +132,19 @@ class AddressController implements SharedAddress {
       this.#report({
         address,
         canHold: false,
-        isSet: this.#held.isOn,
+        isSet: this.#mayBeSet(),
         done: this.#reported?.done ?? 0,
         problems,
       })
+    }
+  }
+
+  /** Never throws, although listing the interfaces fails if the daemon is out of file descriptors. */
+  #mayBeSet(): boolean {
+    try {
+      return this.#held.isOn
+    } catch {
+      return true
     }
   }
 
@@ -165,11 +174,12 @@ class AddressController implements SharedAddress {
   /** Finds the network interface whose subnet contains the address. */
   async #findInterface(address: string): Promise<void> {
     if (this.#checkedAddress !== address) this.#conflicts.forgetStranger()
+    const before = this.#place
+    const place = await placeOf(address)
+    // Record the check only now. After a failed lookup, `#place` may still describe the previous address.
     this.#checkedAddress = address
     this.#checkedAt = performance.now()
     this.#fails = false
-    const before = this.#place
-    const place = await placeOf(address)
     this.#place = place
     if (place.kind === 'card' && (before.kind !== 'card' || before.card !== place.card))
       this.#isDhcp = await isLeased(place.card)

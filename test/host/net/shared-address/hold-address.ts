@@ -1,5 +1,10 @@
-/** Holds a shared address in its network namespace, as the core would request. Prints each change as a JSON line. */
+/**
+ * Holds a shared address in its network namespace, as the core would request. Prints each change as a JSON line. Each
+ * line of standard input is a JSON object that overrides fields of the desired state.
+ */
+import { createInterface } from 'node:readline'
 import { millis } from '../../../../src/core/base/ids.ts'
+import type { AddressOrder } from '../../../../src/core/plan/orders.ts'
 import { startSharedAddress } from '../../../../src/host/net/shared-address/shared-address.ts'
 
 const [, , stateDirectory = '', address = '', isNew = ''] = process.argv
@@ -14,6 +19,7 @@ const shared = startSharedAddress({
   onFacts: (facts) => console.log(JSON.stringify(facts)),
 })
 let number = 0
+let overrides: Partial<AddressOrder> = {}
 const renew = (): void => {
   number += 1
   shared.apply({
@@ -21,7 +27,12 @@ const renew = (): void => {
     address,
     hold: { until: millis(performance.now() + LEASE_MS) },
     isNew: isNew === 'new',
+    ...overrides,
   })
 }
 renew()
 setInterval(renew, RENEW_MS)
+createInterface({ input: process.stdin }).on('line', (line) => {
+  overrides = JSON.parse(line)
+  renew()
+})

@@ -1,5 +1,11 @@
 import { expect, test } from 'vitest'
-import { neighboursOf } from '../../../../src/host/net/shared-address/network-interface.ts'
+import {
+  neighboursOf,
+  Renewals,
+  removeAddress,
+} from '../../../../src/host/net/shared-address/network-interface.ts'
+import { eventually } from '../../../eventually.ts'
+import { fakePrograms } from '../fake-programs.ts'
 
 test.each([
   ['in a /24 network', '192.0.2.10', ['192.0.2.20/24'], '192.0.2.9', '192.0.2.11'],
@@ -19,3 +25,49 @@ test.each([
     expect(neighboursOf(address, own).slice(0, 2)).toEqual([first, second])
   },
 )
+
+/** An `ip` that fails to delete addresses, and runs `show` for every query. */
+const failingIp = (show: string): string =>
+  `case "$*" in *delete*) echo 'Cannot allocate memory' >&2; exit 2 ;; *) ${show} ;; esac`
+const listed = (ifname: string): string =>
+  `echo '[{"ifname":"${ifname}","addr_info":[{"local":"192.0.2.9"}]}]'`
+
+test.each([
+  ['the address is still assigned', listed('eth0')],
+  ['`ip` cannot list the addresses either', 'exit 1'],
+])('a failure to remove the shared address is an error if %s', async (_, show) => {
+  fakePrograms({ ip: failingIp(show) })
+  await expect(removeAddress('192.0.2.9', 'eth0')).rejects.toThrow('Cannot allocate memory')
+})
+
+test.each([
+  ['the address has expired', 'echo "[{}]"'],
+  ['only another interface has the address', listed('eth1')],
+])('a failure to remove the shared address is ignored if %s', async (_, show) => {
+  fakePrograms({ ip: failingIp(show) })
+  await expect(removeAddress('192.0.2.9', 'eth0')).resolves.toBeUndefined()
+})
+
+test('renewals of the shared address continue in a new `ip` process after the first has died', async () => {
+  const calls = fakePrograms({ ip: 'read -r line; echo "$line" >>"$PATH/calls"; exit 1' })
+  const renewals = new Renewals()
+
+  await eventually(() => {
+    renewals.renew('192.0.2.9', 'eth0', 3)
+    const renewed = calls().filter((line) =>
+      line.startsWith('address replace 192.0.2.9/32 dev eth0 valid_lft 3'),
+    )
+    expect(renewed.length).toBeGreaterThan(1)
+  })
+  await renewals.stop()
+})
+
+test('an `ip` process that hangs is killed when renewals of the shared address stop', async () => {
+  const calls = fakePrograms({ ip: 'echo $$ >>"$PATH/calls"; exec /bin/sleep 600' })
+  const renewals = new Renewals()
+  renewals.renew('192.0.2.9', 'eth0', 3)
+  await eventually(() => expect(calls()).toHaveLength(2))
+
+  await renewals.stop()
+  expect(() => process.kill(Number(calls()[1]), 0)).toThrow('ESRCH')
+})

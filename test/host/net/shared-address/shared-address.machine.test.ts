@@ -1,9 +1,11 @@
-import { writeFileSync } from 'node:fs'
+import { existsSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { execa } from 'execa'
 import { expect, it, onTestFinished } from 'vitest'
-import type { AddressFacts } from '../../../../src/core/plan/orders.ts'
+import { NEVER } from '../../../../src/core/base/step.ts'
+import type { AddressFacts, AddressOrder } from '../../../../src/core/plan/orders.ts'
 import { testDirectory } from '../../../directories.ts'
+import { withoutFileDescriptors } from '../file-descriptors.ts'
 
 const NETWORK = `set -e
 ip link add eth0 type veth peer name cable
@@ -54,6 +56,9 @@ function startServer({
         if (holds(JSON.parse(String(value)))) return true
       }
     },
+    directory,
+    pid: server.pid,
+    order: (overrides: Partial<AddressOrder>) => server.stdin.write(`${JSON.stringify(overrides)}\n`),
     run,
     ip: (...args: readonly string[]) => run('ip', ...args),
     /** Captures the next ARP requests whose sender is 192.0.2.9. */
@@ -124,3 +129,91 @@ it.each([
     await expect.poll(ports, { timeout: 10_000 }).toEqual(['1003', '1004', '1005'])
   },
 )
+
+const hasProblem =
+  (code: string) =>
+  ({ problems }: AddressFacts): boolean =>
+    problems.some((problem) => problem.code === code)
+
+/** A script for `ip` whose matching commands fail while the file `ip.broken` exists. */
+const failingAt = (pattern: string, error: string): string =>
+  `[ -e "$0.broken" ] && case "$*" in ${pattern}) echo '${error}' >&2; exit 2 ;; esac\nexec "$IP" "$@"`
+
+it('a server that fails to assign the shared address reports the error, and assigns it once `ip` works', async () => {
+  const ip = failingAt("'address replace'*", 'Cannot allocate memory')
+  const server = startServer({ ip, since: 'moved', before: 'touch "$1/ip.broken"' })
+  await server.until((facts) => hasProblem('address.not-set')(facts) && !facts.canHold)
+
+  rmSync(join(server.directory, 'ip.broken'))
+  await expect(
+    server.until(({ isSet, canHold, problems }) => isSet && canHold && problems.length === 0),
+  ).resolves.toBe(true)
+}, 120_000)
+
+it('a server confirms the release of the shared address only after a failed removal has been repeated successfully', async () => {
+  const ip = failingAt("'address delete'*", 'Cannot allocate memory')
+  const server = startServer({ ip, since: 'moved', before: 'touch "$1/ip.broken"' })
+  await server.until(({ isSet }) => isSet)
+  server.order({ hold: { until: NEVER } })
+  await expect
+    .poll(async () => (await server.ip('-4', 'address', 'show', 'to', '192.0.2.9')).stdout, {
+      timeout: 60_000,
+    })
+    .toContain('valid_lft forever')
+
+  server.order({ hold: 'no' })
+  await server.until((facts) => hasProblem('address.not-set')(facts) && facts.isSet && facts.done === 0)
+  expect(existsSync(join(server.directory, 'address.json'))).toBe(true)
+
+  rmSync(join(server.directory, 'ip.broken'))
+  await server.until(({ isSet, done }) => !isSet && done > 0)
+  expect(existsSync(join(server.directory, 'address.json'))).toBe(false)
+}, 120_000)
+
+it.each([
+  ['is still assigned', 'eth0', 'ip address add 192.0.2.8/32 dev eth0'],
+  ['was on an interface that no longer exists', 'eth7', 'true'],
+])(
+  'a server forgets and removes the shared address of an earlier plan that %s',
+  async (_, card, assign) => {
+    const record = `echo '${JSON.stringify({ address: '192.0.2.8', card })}' >"$1/address.json"`
+    const server = startServer({ since: 'moved', before: `${assign}; ${record}` })
+    await server.until(({ isSet }) => isSet)
+
+    expect((await server.ip('address')).stdout).not.toContain('192.0.2.8')
+    expect(existsSync(join(server.directory, 'address.json'))).toBe(false)
+  },
+  120_000,
+)
+
+it('a server assigns a changed shared address to the right interface even if the first lookup of that interface fails', async () => {
+  const before = 'ip address add 198.51.100.1/24 dev cable'
+  const ip = failingAt('*fibmatch*', 'Operation not permitted')
+  const server = startServer({ ip, before, since: 'moved' })
+  await server.until(({ isSet }) => isSet)
+
+  writeFileSync(join(server.directory, 'ip.broken'), '')
+  server.order({ address: '198.51.100.9' })
+  await server.until(hasProblem('address.not-set'))
+  rmSync(join(server.directory, 'ip.broken'))
+
+  await server.until(({ isSet }) => isSet)
+  expect((await server.ip('-brief', 'address', 'show', 'to', '198.51.100.9')).stdout).toMatch(/^cable/)
+}, 120_000)
+
+it('a server gives up the shared address while it is out of file descriptors, and can hold it again afterwards', async () => {
+  const server = startServer({ since: 'moved' })
+  await server.until(({ isSet }) => isSet)
+
+  await withoutFileDescriptors(server.pid, () => server.until(({ canHold }) => !canHold))
+  await expect(server.until(({ isSet, canHold }) => isSet && canHold)).resolves.toBe(true)
+}, 120_000)
+
+it('the only server reports a conflict if its permanent IPv6 shared address fails duplicate address detection', async () => {
+  const before = `${CONFLICTING_HOST}\nip address add 2001:db8::9/128 dev eth0 preferred_lft 0`
+  const server = startServer({ address: '2001:db8::9', since: 'moved', before })
+  server.order({ hold: { until: NEVER } })
+  await expect(server.until((facts) => hasProblem('address.taken')(facts) && !facts.canHold)).resolves.toBe(
+    true,
+  )
+}, 120_000)
