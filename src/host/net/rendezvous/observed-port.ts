@@ -87,9 +87,9 @@ export async function requestObservedPort(
     await mesh.beacon(key, endpoint)
     return await conversation.receive(textSchema, signal)
   } finally {
-    await mesh.beacon(key, null)
     // Close the stream, because a rendezvous server allows only one open port discovery request per connection.
     conversation.stream.abort(new Error('answered'))
+    await mesh.beacon(key, null)
   }
 }
 

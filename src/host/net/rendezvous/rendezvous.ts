@@ -27,6 +27,8 @@ const today = (): number => Math.floor(Date.now() / DAY_MS)
 /** The grace period before a rendezvous failure is reported, to ignore brief uplink outages. */
 const FAILURE_REPORTED_MS = 15_000
 const POLL_MS = 2_500
+/** The pause before a background loop restarts after an error, such as a lack of file descriptors. */
+const RESTART_DELAY_MS = 10_000
 /**
  * The maximum number of discovered machines to dial. It can be low, because one connected machine supplies the
  * addresses of the others.
@@ -139,12 +141,21 @@ export function startRendezvous(options: RendezvousOptions): Rendezvous {
     )
     return now
   }
+  const logFailure = (error: unknown): void => {
+    if (!ending.signal.aborted) options.log('warn', 'rendezvous.failed', { message: String(error) })
+  }
+  const keepRunning = async (loop: () => Promise<void>): Promise<void> => {
+    while (!ending.signal.aborted) {
+      await loop().catch(logFailure)
+      await sleep(RESTART_DELAY_MS, null, { signal: ending.signal }).catch(() => undefined)
+    }
+  }
   const run = async (): Promise<void> => {
     while (!ending.signal.aborted) {
       const [isPublished, isReached] = await visit().then(
         ({ keepers, statuses }) => [keepers > 0, statuses.some(({ failure }) => failure === null)] as const,
         (error: unknown) => {
-          options.log('warn', 'rendezvous.failed', { message: String(error) })
+          logFailure(error)
           return [false, true] as const
         },
       )
@@ -157,8 +168,8 @@ export function startRendezvous(options: RendezvousOptions): Rendezvous {
     }
   }
   const running = Promise.all([
-    run().catch(() => undefined),
-    watchObservedPort({ ...options, rooms }, ending.signal),
+    keepRunning(run),
+    keepRunning(() => watchObservedPort({ ...options, rooms }, ending.signal)),
   ])
 
   return {

@@ -14,6 +14,7 @@ import { createLibp2p } from 'libp2p'
 import { backOffMs } from '../../../core/base/back-off.ts'
 import { nodeId } from '../../../core/base/ids.ts'
 import { type Token, tableName } from '../../../core/base/token.ts'
+import { asError } from '../../base/as-error.ts'
 import { shuffled } from '../../base/shuffled.ts'
 import type { Mesh } from '../mesh/mesh.ts'
 import { type RelayTicket, requestTicket } from '../mesh/nat-traversal/udp-relay-tickets.ts'
@@ -361,7 +362,11 @@ class RoomSession {
   async #open(signal: AbortSignal): Promise<OpenSession> {
     const node = await this.#node
     const connection = await node.dial([...this.#addresses], { signal })
-    const stream = await connection.newStream(ROOM_PROTOCOL, { signal })
+    const stream = await connection.newStream(ROOM_PROTOCOL, { signal }).catch((error: unknown) => {
+      // The connection may be dead, and libp2p would return it again for the next dial.
+      connection.abort(asError(error))
+      throw error
+    })
     const opened: OpenSession = {
       connection,
       conversation: new TypedStream(stream, { ...RELAY_CODEC, frameBytesMax: OTHERS_BYTES_MAX }),

@@ -37,7 +37,7 @@ export interface RendezvousLab {
     tokens: Token | RendezvousOptions['tokens'],
     addresses: readonly string[],
     options?: Parameters<TestPeers['start']>[0],
-    parts?: Partial<Pick<RendezvousOptions, 'mesh' | 'outside'>>,
+    parts?: Partial<Pick<RendezvousOptions, 'mesh' | 'outside' | 'status' | 'log'>>,
   ): Promise<RendezvousMachine>
   end(): Promise<void>
 }

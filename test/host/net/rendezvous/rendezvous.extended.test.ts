@@ -98,3 +98,46 @@ it('a DHT server does not learn the machines’ listening addresses through the 
     await server.stop()
   }
 })
+
+it('machines meet through the second rendezvous while the first is down, and report the outage', async () => {
+  const down = await lab.open()
+  const rendezvous = [addressOf(down), addressOf(await lab.open())]
+  await down.stop()
+  const token = makeToken(randomBytes(32), 3, 'shop-12', null)
+  const first = await machine(token, rendezvous)
+  await eventually(() => expect(codesOf(first)).toEqual(['rendezvous.alone']))
+
+  const second = await machine(token, rendezvous)
+  await eventually(() => expect(second.network.connected()).toEqual([first.id]))
+  await eventually(() => expect(codesOf(first)).toEqual(['rendezvous.shut']))
+})
+
+it('a machine keeps looking for its cluster after a lookup and the following status check have thrown', async () => {
+  const failOnce = (): (() => void) =>
+    vi.fn().mockImplementationOnce(() => {
+      throw new Error('too many open files')
+    })
+  const checkStatus = failOnce()
+  const seenAt = vi.fn(failOnce())
+  const events: string[] = []
+  const token = makeToken(randomBytes(32), 3, 'shop-12', null)
+  const lonely = await machine(token, [addressOf(await lab.open())], undefined, {
+    outside: { seenAt, sighted: () => undefined },
+    log: (_, event) => events.push(event),
+    status: () => {
+      checkStatus()
+      return { cluster: { leader: null }, nodes: [] }
+    },
+  })
+
+  await expect.poll(() => codesOf(lonely), { timeout: 60_000 }).toEqual(['rendezvous.alone'])
+  expect(events.slice(0, 3)).toEqual(['rendezvous.failed', 'rendezvous.failed', 'rendezvous.visit'])
+})
+
+it('stopping a machine during a rendezvous lookup logs no failure', async () => {
+  const log = vi.fn()
+  const token = makeToken(randomBytes(32), 3, 'shop-12', null)
+  const { rendezvous } = await machine(token, [addressOf(await lab.open())], undefined, { log })
+  await rendezvous.stop()
+  expect(log).not.toHaveBeenCalled()
+})
