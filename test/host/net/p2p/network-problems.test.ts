@@ -1,6 +1,10 @@
-import { expect, it } from 'vitest'
+import { expect, it, onTestFinished, vi } from 'vitest'
 import type { DialFailure } from '../../../../src/host/net/p2p/dialling/dial-failure.ts'
-import { type ExpectedMachines, peerProblems } from '../../../../src/host/net/p2p/network-problems.ts'
+import {
+  type ExpectedMachines,
+  peerProblems,
+  watchNetworkProblems,
+} from '../../../../src/host/net/p2p/network-problems.ts'
 
 const NOW = Date.parse('2030-01-01T00:01:00Z')
 const NO_ANSWER: DialFailure = { kind: 'unreachable', text: 'no answer' }
@@ -42,4 +46,37 @@ it('a peer with a different network token causes the warning network.peer-refuse
   expect(problemsOf({ isWhole: () => true }, { failure })).toMatchObject([
     { code: 'network.peer-refused', severity: 'warning' },
   ])
+})
+
+it('a machine reopens a failed mDNS socket once a minute, and reports the failure until that succeeds', async () => {
+  vi.useFakeTimers()
+  let isPortTaken = true
+  let error: Error | null = new Error('bind EADDRINUSE')
+  const renew = vi.fn(async () => {
+    if (!isPortTaken) error = null
+  })
+  const nothing = async (): Promise<void> => undefined
+  const problems = watchNetworkProblems({
+    addresses: () => [],
+    labels: () => [],
+    multicast: { begin: nothing, retag: nothing, end: nothing, renew, error: () => error },
+    redial: { failing: () => [] },
+    cluster: ALONE,
+    onAddresses: () => undefined,
+    onMoved: () => undefined,
+  })
+  onTestFinished(() => {
+    problems.stop()
+    vi.useRealTimers()
+  })
+  const codes = (): string[] => problems.all().map(({ code }) => code)
+
+  await vi.advanceTimersByTimeAsync(100_000)
+  expect(renew).toHaveBeenCalledOnce()
+  expect(codes()).toEqual(['network.no-mdns-socket'])
+
+  isPortTaken = false
+  await vi.advanceTimersByTimeAsync(200_000)
+  expect(renew).toHaveBeenCalledTimes(2)
+  expect(codes()).not.toContain('network.no-mdns-socket')
 })

@@ -1,3 +1,4 @@
+import { join } from 'node:path'
 import { expect, it, vi } from 'vitest'
 import { digest } from '../../../../../src/core/base/ids.ts'
 import { Secret } from '../../../../../src/core/base/secret.ts'
@@ -5,7 +6,7 @@ import { deriveKeys, encodeToken, makeToken, rotatedToken } from '../../../../..
 import { readFormerKeys, saveFormerKeys } from '../../../../../src/host/net/p2p/admission/former-keys.ts'
 import { FORMER_TOKEN } from '../../../../../src/host/net/p2p/admission/former-token.ts'
 import { TokenHistory } from '../../../../../src/host/net/p2p/admission/token-history.ts'
-import { testDirectory, useEmptyDirectory } from '../../../../directories.ts'
+import { putFile, testDirectory, useEmptyDirectory } from '../../../../directories.ts'
 import { eventually } from '../../../../eventually.ts'
 
 const genesis = digest('a'.repeat(64))
@@ -85,4 +86,14 @@ it('after a restart, an outdated token in the configuration displaces none of th
   token.rotate({ generation: 9, genesis, secret: new Secret(secretOf(9)) })
   await eventually(() => expect(readFormerKeys(own).at(-1)?.mdnsTag).toBe(tags.at(-1)))
   expect(readFormerKeys(own).map(({ mdnsTag }) => mdnsTag)).toEqual(tags.slice(1))
+})
+
+it('a token rotation takes effect even if its key cannot be saved', async () => {
+  const token = new TokenHistory(first, networkId, putFile(join(testDirectory(), 'not-a-directory'), ''))
+  const network = { renew: vi.fn(async () => undefined), markTokenOutdated: vi.fn() }
+  await token.join(network)
+
+  token.rotate({ generation: 1, genesis, secret: new Secret(secret) })
+  const { psk, mdnsTag } = deriveKeys(second)
+  await eventually(() => expect(network.renew).toHaveBeenCalledWith(psk.reveal(), mdnsTag))
 })

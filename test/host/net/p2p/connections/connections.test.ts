@@ -1,6 +1,10 @@
+import type { Connection } from '@libp2p/interface'
 import fc from 'fast-check'
-import { describe, expect, it } from 'vitest'
-import { preferredConnection } from '../../../../../src/host/net/p2p/connections/connections.ts'
+import { describe, expect, it, vi } from 'vitest'
+import {
+  closeGracefully,
+  preferredConnection,
+} from '../../../../../src/host/net/p2p/connections/connections.ts'
 
 describe('with duplicate connections between two peers,', () => {
   const connection = fc.record({ byA: fc.boolean(), at: fc.nat(2_000) })
@@ -44,4 +48,11 @@ describe('with duplicate connections between two peers,', () => {
       expect(preferredConnection(self, peer, [{ ...direct, status: 'closed' }, relayed])).toBe(relayed)
     }
   })
+})
+
+it('a connection that cannot be closed gracefully is reset', async () => {
+  const timeout = new Error('the peer does not read')
+  const abort = vi.fn()
+  await closeGracefully({ close: () => Promise.reject(timeout), abort } as unknown as Connection)
+  expect(abort).toHaveBeenCalledExactlyOnceWith(timeout)
 })

@@ -1,5 +1,6 @@
 import { afterEach, describe, expect, it, vi } from 'vitest'
 import { freePort } from '../../../../../lab/machines/free-port.ts'
+import { startCloneDetector } from '../../../../../src/host/net/p2p/discovery/clone-detector.ts'
 import { makePeers, newKey } from '../peers.ts'
 
 const peers = makePeers()
@@ -30,4 +31,19 @@ describe('the detection of cloned machines', () => {
     await vi.waitFor(() => expect(alone.count('network.stranger')).toBeGreaterThan(0), SOON)
     expect(detected).toEqual([])
   })
+})
+
+it.each([
+  ['is dropped after three failed dials', 'connection refused', 3],
+  ['is dialled every 10 s while it has this machine’s key', 'Can not dial self', 7],
+])('the address of a suspected clone %s', async (_, error, dials) => {
+  vi.useFakeTimers()
+  const dial = vi.fn(() => Promise.reject(new Error(error)))
+  const detector = startCloneDetector({ dial, getMultiaddrs: () => [] })
+  detector.seek(['/ip4/192.0.2.1/tcp/7946'])
+
+  await vi.advanceTimersByTimeAsync(62_000)
+  detector.stop()
+  vi.useRealTimers()
+  expect(dial).toHaveBeenCalledTimes(dials)
 })

@@ -1,4 +1,4 @@
-import { readFileSync, writeFileSync } from 'node:fs'
+import { mkdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { describe, expect, it } from 'vitest'
 import {
@@ -31,6 +31,17 @@ describe('the peer addresses that the daemon caches on disk', () => {
   ])('are read as an empty list if peers.json %s', async (_label, text) => {
     writeFileSync(join(directory, 'peers.json'), text)
     expect(readRememberedPeers(directory)).toEqual([])
+  })
+
+  it('are saved by the next write after a write has failed', async () => {
+    const known = [{ id: 'peer', addresses: ['/ip4/192.0.2.1/tcp/7946'] }]
+    const late = join(directory, 'late')
+    const file = keepPeersFile(late, () => known)
+    await file.stop()
+
+    mkdirSync(late)
+    await file.stop()
+    expect(readRememberedPeers(late)).toEqual(known)
   })
 
   it('stay unsaved, without an error, if the daemon cannot write peers.json', async () => {

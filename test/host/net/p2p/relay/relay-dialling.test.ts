@@ -69,3 +69,42 @@ it('a machine prefers relays that it dialled itself, tries the one with the lowe
   expect(new Set(tries.flat())).toEqual(new Set(relays))
   expect(rankRelays([near])).toEqual([near])
 })
+
+it('a machine tries each member and then the rendezvous as a relay, and repeats that until one of them works', async () => {
+  vi.useFakeTimers()
+  const members = new Map(['near', 'far'].map((id) => [id, { ...relay, id }]))
+  const asked: string[] = []
+  let isConnected = false
+  const targets = new PeerStore(
+    'a',
+    () => isConnected,
+    () => false,
+  )
+  targets.want('b', Number.POSITIVE_INFINITY)
+
+  const relayDialling = startRelayDialling({
+    self: 'a',
+    connections: {
+      to: () => null,
+      has: () => isConnected,
+      direct: (peer) => members.get(peer) ?? null,
+      peers: () => [...members.keys()],
+    },
+    targets,
+    relay: {
+      hasRendezvous: true,
+      connect: async (_, through) => {
+        asked.push(through?.id ?? 'rendezvous')
+        if (asked.length < 5) throw new Error('the relay refused')
+        isConnected = true
+      },
+    },
+    isBlocked: () => false,
+    roundTripOf: ({ id }) => (id === 'near' ? 1 : 100),
+    isGreeting: () => false,
+  })
+  await vi.advanceTimersByTimeAsync(60_000)
+  relayDialling.stop()
+
+  expect(asked).toEqual(['near', 'far', 'rendezvous', 'near', 'far'])
+})
