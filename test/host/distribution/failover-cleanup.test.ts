@@ -1,19 +1,22 @@
 import { expect, it, onTestFinished } from 'vitest'
 import { LOST } from '../../../src/core/kubernetes/tolerations.ts'
 import { startFailoverCleanup } from '../../../src/host/distribution/failover/aftercare.ts'
-import { RELEASED } from '../../../src/host/distribution/failover/released-pods.ts'
+import { RELEASED, replacePod } from '../../../src/host/distribution/failover/released-pods.ts'
+import { podSchema } from '../../../src/host/distribution/kubernetes/schemas.ts'
 import { readyStatus } from '../api/fixtures.ts'
 import { answering, apiServer, type Routes } from './faults.ts'
 
 const DELETION = 'DELETE /api/v1/namespaces/shop/pods/web'
+const DETACHED = {
+  metadata: { name: 'web', namespace: 'shop', uid: 'lost', labels: { [RELEASED]: 'c84' } },
+  spec: { nodeName: 'lost' },
+}
 
 /** Starts the leader's cleanup in a cluster with one failed machine, whose detached pod has been replaced. */
 async function cleanUp(faults: Routes) {
   const routes: Routes = {
     'GET /api/v1/nodes': { items: [{ metadata: { name: 'lost', labels: { [LOST]: 'true' } } }] },
-    'GET /api/v1/pods': {
-      items: [{ metadata: { name: 'web', namespace: 'shop', labels: { [RELEASED]: 'c84' } } }],
-    },
+    'GET /api/v1/pods': { items: [DETACHED] },
     [DELETION]: 200,
   }
   const working = { ...routes }
@@ -33,7 +36,7 @@ async function cleanUp(faults: Routes) {
     (use) => use(api),
   )
   onTestFinished(() => loop.stop())
-  return { requests, errors }
+  return { requests, errors, routes }
 }
 
 it.each([
@@ -43,4 +46,28 @@ it.each([
   const { requests, errors } = await cleanUp({ [route]: 503 })
   await expect.poll(() => requests).toContain(DELETION)
   expect(errors).toContain('HTTP status 503')
+})
+
+it('the cleanup keeps a detached pod until a replacement serves, and then deletes it', async () => {
+  const route = 'GET /apis/discovery.k8s.io/v1/endpointslices'
+  const sliceOf = (...nodes: string[]) => ({
+    items: [
+      {
+        metadata: { name: 'web' },
+        endpoints: nodes.map((nodeName) => ({ nodeName, targetRef: { uid: nodeName } })),
+      },
+    ],
+  })
+  const { requests, routes } = await cleanUp({ [route]: sliceOf('lost') })
+  await expect.poll(() => requests.filter((request) => request === route).length).toBeGreaterThan(1)
+  expect(requests).not.toContain(DELETION)
+
+  routes[route] = sliceOf('lost', 'other')
+  await expect.poll(() => requests).toContain(DELETION)
+})
+
+it('a repeated failover does not delete a pod that it has detached', async () => {
+  const { api, requests } = await apiServer(answering({}))
+  await replacePod(api, podSchema.parse(DETACHED), true)
+  expect(requests).toEqual([])
 })

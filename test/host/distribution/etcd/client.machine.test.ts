@@ -8,6 +8,7 @@ import { afterAll, beforeAll, describe, expect, it, vi } from 'vitest'
 import { listenOnLoopback } from '../../../../lab/machines/free-port.ts'
 import { connectEtcd, type EtcdClient } from '../../../../src/host/distribution/etcd/client.ts'
 import { credentialPaths } from '../../../../src/host/distribution/etcd/credentials.ts'
+import { EtcdBackend } from '../../../../src/host/distribution/etcd/etcd.ts'
 import { issueCredentials } from '../../../../src/host/distribution/etcd/pki.ts'
 import {
   MemberListResponseSchema,
@@ -17,7 +18,8 @@ import {
 import { saveSnapshot } from '../../../../src/host/distribution/etcd/snapshot.ts'
 import type { ClientCredentials } from '../../../../src/host/distribution/kubernetes/api.ts'
 import { useSharedDirectory } from '../../../directories.ts'
-import { EtcdLab } from './etcd-lab.ts'
+import { putScript, reconcilerFor } from '../faults.ts'
+import { CLIENT_PORT, EtcdLab, PEER_PORT } from './etcd-lab.ts'
 
 vi.mock('../../../../src/host/distribution/timing.ts', async (original) => ({
   ...(await original<object>()),
@@ -205,6 +207,28 @@ describe('the etcd client, against a real etcd,', () => {
     await node.etcdctl('put', 'motto', 'one token')
     const path = join(directory, 'snapshot')
     await saveSnapshot(node.clientUrl, await lab.keys(), path)
+    expect(await node.etcdctl('snapshot', 'status', path)).toMatch(/^[0-9a-f]+, \d+, \d+/)
+  })
+
+  it('saves a backup without its revision and key count if etcdutl fails', async () => {
+    putScript(join(directory, 'broken/etcdutl'), 'exit 1')
+    const paths = {
+      directory: node.directory,
+      runDirectory: node.runDirectory,
+      etcdBinary: join(directory, 'broken/etcd'),
+    }
+    const options = {
+      ...paths,
+      release: null,
+      clientPort: CLIENT_PORT,
+      peerPort: PEER_PORT,
+      log: () => undefined,
+    }
+    const { path, status } = await new EtcdBackend(options, reconcilerFor(null)).save(
+      node.order('run'),
+      directory,
+    )
+    expect(status).toBeNull()
     expect(await node.etcdctl('snapshot', 'status', path)).toMatch(/^[0-9a-f]+, \d+, \d+/)
   })
 

@@ -1,6 +1,6 @@
 /** Runs the Kubernetes client against servers that are down, hang or answer nonsense. */
 import type { RequestListener, ServerResponse } from 'node:http'
-import { describe, expect, it, onTestFinished, vi } from 'vitest'
+import { beforeEach, describe, expect, it, onTestFinished, vi } from 'vitest'
 import * as z from 'zod'
 import { freePort } from '../../../../lab/machines/free-port.ts'
 import { answersPing } from '../../../../src/host/distribution/k3s/supervisor-api.ts'
@@ -16,6 +16,11 @@ const EVENT = '{"type": "ADDED", "object": {}}\n'
 const oversized = (): Buffer => Buffer.alloc(33 * 2 ** 20, ' ')
 
 describe('a request to the Kubernetes API', () => {
+  beforeEach(() => {
+    vi.useFakeTimers({ toFake: ['setTimeout', 'clearTimeout'] })
+    onTestFinished(() => void vi.useRealTimers())
+  })
+
   it.each<[string, RequestListener, string, string]>([
     ['is cut off', (_, response) => response.write('{', () => response.destroy()), UNREACHABLE, 'aborted'],
     ['is too large', (_, response) => response.end(oversized()), UNREACHABLE, 'too large'],
@@ -34,8 +39,6 @@ describe('a request to the Kubernetes API', () => {
   it('times out and closes its connection if the server stops in the middle of the response', async () => {
     const begun = Promise.withResolvers<ServerResponse>()
     const { api } = await apiServer((_, response) => response.write('{', () => begun.resolve(response)))
-    vi.useFakeTimers({ toFake: ['setTimeout', 'clearTimeout'] })
-    onTestFinished(() => void vi.useRealTimers())
 
     const failure = api.version().catch((error: unknown) => error)
     const response = await begun.promise
@@ -95,5 +98,12 @@ describe('a watch', () => {
     const watch = await watching.promise
     watch.destroy()
     await expect.poll(() => list('/pods', item)).toEqual([2])
+  })
+})
+
+it('an eviction whose connection breaks is an error, not a refusal or a success', async () => {
+  const { api } = await apiServer((request) => request.socket.destroy())
+  await expect(api.evict({ namespace: 'shop', name: 'web', uid: '1' })).rejects.toMatchObject({
+    code: UNREACHABLE,
   })
 })

@@ -1,4 +1,5 @@
 /** Tests when muster restarts a k3s that runs but does not work. */
+
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, it, onTestFinished, vi } from 'vitest'
@@ -7,6 +8,7 @@ import { k3sDistro } from '../../../../src/host/distribution/k3s/k3s.ts'
 import { agentPassword, passwordOf, serverPassword } from '../../../../src/host/distribution/k3s/tokens.ts'
 import { HUNG_MS } from '../../../../src/host/distribution/kubernetes/hang-watch.ts'
 import { KubernetesBackend } from '../../../../src/host/distribution/kubernetes/kubernetes.ts'
+import { restartReason } from '../../../../src/host/distribution/kubernetes/start/restart-reason.ts'
 import { TokenChoice } from '../../../../src/host/distribution/kubernetes/start/token-choice.ts'
 import {
   type ClusterObservation,
@@ -159,4 +161,22 @@ it('a k3s binary that was replaced after its version was checked is not started'
   const order = k3sOrder({ self: member('ada', '127.0.0.1') })
   const { backend, wanted } = runningK3s(order)
   expect(await backend.start(order, wanted)).toBeNull()
+})
+
+it.each([
+  ['agent is', 'agent', 'its pod network is lost'],
+  ['server is not', 'server', null],
+] as const)('a k3s %s restarted automatically if its pod network is lost', (_, role, reason) => {
+  const order = k3sOrder({ role })
+  const { wanted } = runningK3s(order)
+  const started = { ...wanted.started, k3s: wanted.program.version, artefacts: [], before: [] }
+  const found = {
+    started,
+    authority: null,
+    hasLog: true,
+    sinceReadyMs: 0,
+    hasStalePods: false,
+    answers: () => true,
+  }
+  expect(restartReason(order, wanted, wanted.program, { ...found, isCutOff: true })).toBe(reason)
 })
