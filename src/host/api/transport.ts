@@ -97,7 +97,6 @@ async function* linesOf<T>(
       if (errorSchema.safeParse(value).success) throw refusal(value)
       yield parse(value, schema)
     }
-    if (!isEndless && !response.complete && !signal.aborted) throw connectionLost()
   } catch (error) {
     // A stream marked `isEndless`, such as the event log, runs until the daemon exits. A closed connection is the
     // normal end of such a stream, so it is not reported as an error.

@@ -1,6 +1,8 @@
 /** Tests the API client against daemons that hang, break off or are older. */
+
 import { once } from 'node:events'
 import { createServer, type IncomingMessage, type ServerResponse } from 'node:http'
+import { connect, Socket } from 'node:net'
 import { join } from 'node:path'
 import { json } from 'node:stream/consumers'
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
@@ -9,10 +11,11 @@ import { connectTo, type DaemonClient } from '../../../src/host/api/client.ts'
 import type { ApiIssuer } from '../../../src/host/api/request-schemas.ts'
 import { get } from '../../../src/host/api/route.ts'
 import { startLocalApi } from '../../../src/host/api/server.ts'
+import { joinSockets } from '../../../src/host/api/tunnel.ts'
 import { PeerCallError } from '../../../src/host/net/rpc/protocol.ts'
 import { useDaemon } from '../../cli/daemon.ts'
 import { testDirectory } from '../../directories.ts'
-import { failureOf, startFrozenListener, useFakeClock } from '../base/faults.ts'
+import { failureOf, startFrozenListener, startHungServer, useFakeClock } from '../base/faults.ts'
 import { FakeDaemon, logEvent } from './fixtures.ts'
 
 async function startDaemon(respond: (response: ServerResponse, request: IncomingMessage) => unknown) {
@@ -88,6 +91,16 @@ describe('a connection that breaks', () => {
   it('within a log is an error, so that a partial log does not look complete', async () => {
     const { client } = await startDaemon(breakOffAfter(`${JSON.stringify(LOG_LINE)}\n`))
     await expect(Array.fromAsync(client.logs({}))).rejects.toMatchObject({ code: 'MUSTER_E_NO_DAEMON' })
+  })
+
+  it('at the end of a line is an error too', async () => {
+    const { server, client } = await startDaemon((response) =>
+      response.write(`${JSON.stringify(LOG_LINE)}\n`),
+    )
+    const lines = client.logs({})
+    expect((await lines.next()).value).toEqual(LOG_LINE)
+    server.closeAllConnections()
+    await expect(lines.next()).rejects.toMatchObject({ code: 'MUSTER_E_NO_DAEMON' })
   })
 
   it('ends the endless stream of events without an error', async () => {
@@ -174,4 +187,13 @@ it('a second daemon does not take over the socket of a daemon that is too busy t
   await expect(startLocalApi({ socketPath, view: new FakeDaemon() })).rejects.toMatchObject({
     code: 'MUSTER_E_SOCKET_IN_USE',
   })
+})
+
+it('a tunnel closes its target if the client has left while the target was being connected', async () => {
+  const server = await startHungServer()
+  const target = connect(server.port, '127.0.0.1')
+  await once(target, 'connect')
+  joinSockets(new Socket().destroy(), target)
+  await server.closed
+  expect(target.destroyed).toBe(true)
 })
