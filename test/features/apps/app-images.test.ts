@@ -3,18 +3,21 @@ import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { gzipSync, zstdCompressSync } from 'node:zlib'
 import { packTar } from 'modern-tar'
-import { beforeEach, expect, it, onTestFinished } from 'vitest'
+import { beforeEach, describe, expect, it, onTestFinished } from 'vitest'
 import { CLUSTER } from '../../../sim/engine/defaults.ts'
 import { LEVEL } from '../../../src/core/base/levels.ts'
 import type { ClusterSettings } from '../../../src/core/base/settings.ts'
 import { archivesInUse } from '../../../src/core/kubernetes/app-archives.ts'
 import { plainKubernetes } from '../../../src/core/kubernetes/settings.ts'
+import { HISTORY_ROUTES } from '../../../src/features/apps/api.ts'
+import { noApiHere } from '../../../src/features/apps/apps.ts'
 import { openArchive } from '../../../src/features/apps/cli/image-archive.ts'
 import { checkImages } from '../../../src/features/apps/cli/image-checks.ts'
 import { AppImages } from '../../../src/features/apps/images/app-images.ts'
 import type { Containerd, StoredImage } from '../../../src/features/apps/images/containerd.ts'
 import { restartIfUsing } from '../../../src/features/apps/rollback-pods.ts'
 import { imageWarnings } from '../../../src/features/backups/takeover.ts'
+import { bindRoutes } from '../../../src/host/api/routing.ts'
 import { SYSTEM_CLOCK } from '../../../src/host/base/clock.ts'
 import { PeerCallError } from '../../../src/host/net/rpc/protocol.ts'
 import { useDaemon } from '../../cli/daemon.ts'
@@ -352,4 +355,64 @@ it('a machine deletes an uploaded image that has left the plan, but no image tha
   })
   onTestFinished(() => images.stop())
   await expect.poll(() => stored).toEqual(kept)
+})
+
+describe('for an app that has only uploaded images, `app remove`', () => {
+  const ABANDONED = { ...FORMER, sha256: 'b'.repeat(64) }
+  const VERSION = {
+    number: 1,
+    sha256: '',
+    content: '',
+    sequence: 1,
+    index: 1,
+    at: null,
+    who: null,
+    why: null,
+  }
+
+  /** A kept version needs the upload FORMER, and nothing needs ABANDONED. Returns the deleted uploads too. */
+  async function remove({ flags = [] as string[], isHistoryReadable = true, isUsedByPod = false } = {}) {
+    const { daemon, socket } = lab()
+    const dropped = () =>
+      daemon.orders.flatMap(({ command }) => (command.verb === 'archives' ? command.drop : []))
+    daemon.appImages = () => ({
+      archives: [FORMER, ABANDONED].filter(({ sha256 }) => isUsedByPod || !dropped().includes(sha256)),
+      machines: [],
+    })
+    const appHistory = () => {
+      if (!isHistoryReadable) throw noApiHere()
+      return { versions: [{ ...VERSION, archives: [FORMER] }], names: ['shop'] }
+    }
+    const routes = [
+      ...daemon.featureRoutes(),
+      ...bindRoutes({ appHistory: HISTORY_ROUTES.appHistory }, { appHistory }),
+    ]
+    daemon.featureRoutes = () => routes
+    await lab().stop()
+    await lab().start()
+    return { ...(await run(['app', 'remove', 'shop', '--socket', socket, ...flags])), dropped: dropped() }
+  }
+
+  it('deletes the uploads that no kept version needs', async () => {
+    expect(await remove()).toMatchObject({
+      stdout: 'the images of shop are removed\n',
+      dropped: [ABANDONED.sha256],
+    })
+  })
+
+  it('deletes nothing with --dry-run', async () => {
+    expect(await remove({ flags: ['--dry-run'] })).toMatchObject({ code: 0, dropped: [] })
+  })
+
+  it('deletes nothing if the history cannot be read', async () => {
+    expect(await remove({ isHistoryReadable: false })).toMatchObject({
+      stderr: expect.stringContaining('a kept version needs the images of shop'),
+      dropped: [],
+    })
+  })
+
+  it('does not report an upload as removed if the daemon has kept it', async () => {
+    const { code, stdout } = await remove({ isUsedByPod: true })
+    expect([code, stdout]).toEqual([0, expect.not.stringContaining('are removed')])
+  })
 })

@@ -1,10 +1,12 @@
-import { mkdirSync, readdirSync, readFileSync, writeFileSync } from 'node:fs'
+import { mkdirSync, readdirSync, readFileSync, renameSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { describe, expect, it, vi } from 'vitest'
 import { type BackupDestination, BackupFolder } from '../../../src/features/backups/destination.ts'
+import { applyRetention } from '../../../src/features/backups/external-copies.ts'
 import { listBackups } from '../../../src/features/backups/list-backups.ts'
+import { SYSTEM_CLOCK } from '../../../src/host/base/clock.ts'
 import { putFile, testDirectory } from '../../directories.ts'
-import { backupIn } from './fixtures.ts'
+import { backupIn, GENESIS } from './fixtures.ts'
 import { bucketAt } from './served-bucket.ts'
 
 interface TestDestination {
@@ -96,6 +98,23 @@ describe.each([
 })
 
 describe('a backup folder', () => {
+  it('keeps a backup that a user has renamed, although retention would delete it', async () => {
+    const directory = testDirectory()
+    const place = new BackupFolder('usb', directory, false)
+    for (const [at, name] of ['a', 'b', 'c'].entries()) {
+      const { path, ...backup } = await backupIn(testDirectory(), name, at, 100)
+      await place.put(backup, path)
+    }
+    renameSync(join(directory, 'a.backup'), join(directory, 'mine.backup'))
+
+    await applyRetention(place, { id: GENESIS }, 1, { clock: SYSTEM_CLOCK, log: vi.fn(), count: vi.fn() })
+    expect(
+      readdirSync(directory)
+        .filter((name) => name.endsWith('.backup'))
+        .sort(),
+    ).toEqual(['c.backup', 'mine.backup'])
+  })
+
   it('keeps its copy of a backup, and no partial file, if storing that backup again fails', async () => {
     const directory = testDirectory()
     const place = new BackupFolder('usb', directory, false)

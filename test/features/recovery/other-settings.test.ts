@@ -41,6 +41,7 @@ it.each<[string, Partial<NewCluster>, string[], string[]]>([
   ],
   ['keeps the new cluster’s own webhook', withWebhook('https://ntfy.sh/new'), ['config'], ['the webhook']],
   ['does not restore the same webhook twice', withWebhook(WEBHOOK.url), ['config'], []],
+  ['leaves out the webhook with --keep-settings', { keepsSettings: true }, ['config'], ['the webhook']],
   ['gives a drill no webhook', { isDrill: true }, ['config'], ['the webhook']],
   [
     'names what format level 16 cannot store',

@@ -9,6 +9,7 @@ import { HOW } from '../../../src/features/volumes/core/policy.ts'
 import type { VolumeRecord } from '../../../src/features/volumes/core/record.ts'
 import { recordName } from '../../../src/features/volumes/kubernetes/records.ts'
 import { discardCopy } from '../../../src/features/volumes/leftovers.ts'
+import { IncompleteListing } from '../../../src/features/volumes/restic.ts'
 import { KubernetesApiError } from '../../../src/host/distribution/kubernetes/api-error.ts'
 import { defined } from '../../defined.ts'
 import { localVolume } from '../../host/observe/health/kubernetes.ts'
@@ -219,6 +220,23 @@ it('a restore runs once if Kubernetes stores its request, but the response is lo
   expect(planned).toMatchObject({ id: world.record?.outcome?.id })
   expect(world.record?.outcome?.ok).toBe(true)
   expect(world.trace.filter((line) => line.includes('volume.order-ended'))).toHaveLength(1)
+})
+
+it('a readable backup is restored from the bucket, with a warning, even if other backups are unreadable', async () => {
+  const { world, servers, order } = await startCluster()
+  world.repositories.delete('a')
+  for (const { tools } of servers) {
+    const list = tools.listSnapshots
+    tools.listSnapshots = async (...args) => {
+      throw new IncompleteListing('a snapshot is truncated', await list(...args))
+    }
+  }
+
+  expect(await order({ kind: 'restore' })).toMatchObject({
+    backup: { place: BUCKET },
+    warnings: [expect.stringContaining('a snapshot is truncated')],
+  })
+  expect(world.record?.outcome?.ok).toBe(true)
 })
 
 it('a move without rsync goes through a backup, and loses no write', async () => {

@@ -7,10 +7,11 @@ import { createRig, PACE, type Rig } from '../../../lab/volumes/rig.ts'
 import { directoryStore } from '../../../src/features/volumes/backup-server/stores.ts'
 import { copyConsistently } from '../../../src/features/volumes/machine/consistent-copy.ts'
 import { patchBuffers, patchFile } from '../../../src/features/volumes/machine/patch-file.ts'
+import { whilePaused } from '../../../src/features/volumes/machine/pause.ts'
 import { readTree } from '../../../src/features/volumes/machine/tree.ts'
 import { VolumeMachine } from '../../../src/features/volumes/machine/volume-machine.ts'
 import { writersOf } from '../../../src/features/volumes/machine/writers.ts'
-import { listSnapshots, saveDirectory } from '../../../src/features/volumes/restic.ts'
+import { listSnapshots, readFromSnapshot, saveDirectory } from '../../../src/features/volumes/restic.ts'
 import { SYSTEM_CLOCK } from '../../../src/host/base/clock.ts'
 import { defined } from '../../defined.ts'
 import { putFile, testDirectory } from '../../directories.ts'
@@ -210,6 +211,32 @@ describe('the staging copy of a volume', () => {
     expect(await rig.sh('ls; cat books', (await copy(rig)).path)).toBe('books\nnew')
   })
 
+  it('gets a whole new copy of a large file that is replaced just before it would be patched', async () => {
+    await using rig = await createRig(SMALL)
+    await rig.sh('yes old | head -c 5M >disk/till/books; yes new | head -c 5M >disk/next')
+    await copy(rig)
+
+    const next = `${rig.scratch}/disk/next`
+    replaceProgram(
+      rig,
+      'find',
+      `real "$@"; if [ -e ${next} ] && [ . -ef ${rig.path} ]; then mv ${next} books; fi`,
+    )
+    await rig.sh('touch books', rig.path)
+    expect(await rig.sh('uniq books', (await copy(rig)).path)).toBe('new')
+  })
+
+  it('does not count as patched if its disk fills up', async () => {
+    await using rig = await createRig(SMALL)
+    await rig.sh(
+      'yes | head -c 1M >till/books; mkdir small; mount -t tmpfs -o size=64k small small; touch small/copy',
+      `${rig.scratch}/disk`,
+    )
+    const entry = defined((await readTree(rig.path, PACE)).get('books'))
+    const [source, target] = [Buffer.from(`${rig.path}/books`), Buffer.from(`${rig.scratch}/disk/small/copy`)]
+    await expect(patchFile(source, target, entry, patchBuffers(), signal)).rejects.toThrow('the disk is full')
+  })
+
   it('is not patched from a file that was deleted, replaced or truncated after the scan', async () => {
     await using rig = await createRig(SMALL)
     const [source, target] = [join(rig.path, 'books'), putFile(join(rig.scratch, 'copy'), 'old')]
@@ -233,6 +260,31 @@ describe('the staging copy of a volume', () => {
       expect([isPatched, readFileSync(target, 'utf8')], change).toEqual([false, 'old'])
     }
   })
+})
+
+it('a copy counts as inconsistent if its pod cannot be frozen, or was thawed before the copy ended', async () => {
+  const pod = testDirectory()
+  const note = join(testDirectory(), 'paused')
+  const pause = (job: () => unknown) => whilePaused([pod], 60_000, note, SYSTEM_CLOCK, async () => void job())
+  await expect(pause(() => expect.fail('the copy has started'))).rejects.toThrow('the kernel cannot pause')
+
+  const freezer = putFile(join(pod, 'cgroup.freeze'), '0')
+  const events = putFile(join(pod, 'cgroup.events'), 'frozen 1')
+  await expect(pause(() => putFile(events, 'frozen 0'))).rejects.toThrow('could not be copied in a pause')
+  expect([readFileSync(freezer, 'utf8').trim(), existsSync(note)]).toEqual(['0', false])
+})
+
+it('reading a file from a damaged backup fails, instead of ending early', async () => {
+  await using rig = await createRig(SMALL)
+  await rig.sh('head -c 200K /dev/urandom >books', rig.path)
+  const { snapshot } = await rig.save()
+  await rig.sh(
+    'for pack in $(find data -size +100k); do dd if=/dev/zero of=$pack count=8 conv=notrunc; done',
+    rig.repository.address,
+  )
+  await expect(
+    Array.fromAsync(readFromSnapshot(rig.repository, snapshot, '/till/books', PACE)),
+  ).rejects.toThrow('restic failed')
 })
 
 it('a daemon that starts after a crash thaws the pods that a backup had frozen, even if one of them is gone', async () => {
