@@ -2,17 +2,20 @@
 
 import { existsSync, readdirSync, readFileSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
-import { beforeEach, describe, expect, it, vi } from 'vitest'
+import { beforeEach, describe, expect, it, onTestFinished, vi } from 'vitest'
 import { digest } from '../../../../src/core/base/ids.ts'
 import type { KubernetesOrder } from '../../../../src/core/plan/orders.ts'
 import { keptClusterIdWarning } from '../../../../src/host/distribution/etcd/kept-cluster-id.ts'
 import { ensureBackup, restoreBackup, undoRestore } from '../../../../src/host/distribution/k0s/backup.ts'
 import { asideIn, readData } from '../../../../src/host/distribution/k0s/data.ts'
 import { forceNewK0sCluster } from '../../../../src/host/distribution/k0s/force-new-cluster.ts'
+import { k0sDistro } from '../../../../src/host/distribution/k0s/k0s.ts'
 import { k0sPaths } from '../../../../src/host/distribution/k0s/paths.ts'
+import { KubernetesBackend } from '../../../../src/host/distribution/kubernetes/kubernetes.ts'
 import { PATH } from '../../../../src/host/distribution/kubernetes/paths.ts'
 import { readSnapshot } from '../../../../src/host/distribution/kubernetes/start/last-start.ts'
 import { writeMarker } from '../../../../src/host/distribution/marker.ts'
+import { DatastoreReconciler } from '../../../../src/host/distribution/reconciler/reconciler.ts'
 import { RESET_MS, SNAPSHOT_MS } from '../../../../src/host/distribution/timing.ts'
 import { putFile, useEmptyDirectory } from '../../../directories.ts'
 import { afterTimeout, BACKUP, HANGS, openBackup, problem, putScript, reconcilerFor } from '../faults.ts'
@@ -160,4 +163,35 @@ it.each([
   const recovered = forceNewK0sCluster(order, paths, { PATH: join(root, 'path') }, context)
   await expect(recovered).rejects.toMatchObject(problem('k0s.reset-failed', `in ${programs[0]}`))
   expect([readData(paths).marker?.epoch, asideIn(paths)]).toEqual([1, [`${paths.etcd}.aside-1-before-2`]])
+})
+
+it('a server whose interrupted k0s restore was cancelled gets its old data back', async () => {
+  const aside = join(paths.data, 'server.aside-1-1')
+  await writeMarker(join(aside, 'pki/muster.json'), { genesis, epoch: 1 })
+  putFile(join(aside, 'pki/ca.key'), 'old')
+  putFile(join(paths.state, 'restoring-2'), aside)
+  putFile(join(paths.pki, 'ca.key'), 'of the backup')
+
+  const quiet = { onFacts: () => undefined, log: () => undefined, count: () => undefined }
+  const options = {
+    ...quiet,
+    root,
+    binary,
+    hooks: { before: [], after: [] },
+    content: null,
+    serviceManager: 'own' as const,
+    drainTimeoutMs: 0,
+    clusterName: 'shop',
+  }
+  const distro = k0sDistro({ ...directoriesIn(root), content: null })
+  const reconciler = new DatastoreReconciler(
+    { ...quiet, directory: paths.state, pollFastMs: 500 },
+    (handle) => new KubernetesBackend(options, distro, handle),
+  )
+  onTestFinished(() => reconciler.stop())
+  reconciler.apply({ ...order, action: 'join', epoch: 3 })
+
+  // The server joins the newer datastore, so its own data is then moved aside again.
+  await expect.poll(() => reconciler.facts().dataEpoch).toBe(3)
+  expect(asideIn(paths).map((path) => readFileSync(join(path, 'pki/ca.key'), 'utf8'))).toEqual(['old'])
 })

@@ -20,6 +20,7 @@ import { k3sOrder, member } from '../k3s/fixtures.ts'
 /** A fake k3s. Like recent releases, it exits if etcd has a write-ahead log but no stored CAs. */
 const K3S = (log: string, starts: string): string => `#!/bin/sh
 [ "$1" = --version ] && echo 'k3s version v1.35.1+k3s1 (c5b15879)' && exit
+[ "$1" = ctr ] && exit
 echo "$*" >>${starts}
 echo 'time="x" level=info msg="Starting k3s v1.35.1+k3s1 (c5b15879)"' >&2
 if [ -d ${log} ]; then
@@ -104,12 +105,13 @@ it('a k3s bootstrap that never became healthy starts over after a reboot, even i
   const first = interruptedMachine('unfinished')
   rmSync(first.data, { recursive: true })
   first.distribution.apply(order({ action: 'initialise' }))
-  await until('it has a log', () => first.distribution.facts().dataBegun)
+  await until('it has a log', () => existsSync(join(first.data, 'server/db/etcd/member/wal')))
   await first.distribution.stop()
   const { distribution, starts, data } = interruptedMachine('unfinished')
   distribution.apply(order({ action: 'initialise' }))
   await until('it is started again', () => starts().length > 1)
   await distribution.stop()
+  expect(starts()[0]).toContain('--cluster-init')
   expect(starts()[1]).toContain('--cluster-init')
   expect(existsSync(join(data, 'server.aside-1-1/db/etcd/member/wal'))).toBe(true)
 })
