@@ -31,6 +31,8 @@ export class HeldAddress {
   readonly #kept: ReturnType<typeof keptFile>
   readonly #renewals = new Renewals()
   #announcements: NodeJS.Timeout[] = []
+  /** Whether the virtual IP was assigned too late to be announced. The next renewal then announces it. */
+  #isUnannounced = false
   #placed: PlacedAddress | null
 
   constructor(stateDirectory: string, bundledTools: string, log: WriteLog) {
@@ -68,6 +70,7 @@ export class HeldAddress {
     else if (seconds < 1) return { kind: 'unchanged' }
     if (wasOn || this.isOn) {
       this.#renewals.renew(address, card, seconds)
+      if (this.#isUnannounced) this.#startServing(address)
       return { kind: 'unchanged' }
     }
     const error = await setAddress(address, card, seconds)
@@ -76,14 +79,20 @@ export class HeldAddress {
     this.#log('info', 'address.set', { address, card })
     // If this server's lease on the virtual IP expired while `ip` was running, send no ARP announcement, because
     // another server may hold the address now.
-    if (performance.now() >= until) return { kind: 'set', isLate: true }
+    this.#isUnannounced = performance.now() >= until
+    if (this.#isUnannounced) return { kind: 'set', isLate: true }
+    this.#startServing(address)
+    return { kind: 'set', isLate: false }
+  }
+
+  #startServing(address: string): void {
+    this.#isUnannounced = false
     this.announce()
     this.#endAnnouncements()
     this.#announcements = AGAIN_MS.map((ms) => setTimeout(() => this.announce(), ms).unref())
     // Stale conntrack entries can appear until the address is assigned. Their clients retransmit after a second.
     void deleteStaleConnections(address, 'tcp', this.#bundledTools)
     void deleteStaleConnections(address, 'udp', this.#bundledTools)
-    return { kind: 'set', isLate: false }
   }
 
   announce(): void {

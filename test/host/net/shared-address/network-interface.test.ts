@@ -1,8 +1,14 @@
+import { existsSync } from 'node:fs'
+import { join } from 'node:path'
+import { putFile, testDirectory } from '../../../directories.ts'
+import { removeKeptAddress } from '../../../../src/host/net/shared-address/kept-address.ts'
+import { startSharedAddress } from '../../../../src/host/net/shared-address/shared-address.ts'
 import { expect, test } from 'vitest'
 import {
   neighboursOf,
   Renewals,
   removeAddress,
+  setAddress,
 } from '../../../../src/host/net/shared-address/network-interface.ts'
 import { eventually } from '../../../eventually.ts'
 import { fakePrograms } from '../fake-programs.ts'
@@ -70,4 +76,26 @@ test('an `ip` process that hangs is killed when renewals of the shared address s
 
   await renewals.stop()
   expect(() => process.kill(Number(calls()[1]), 0)).toThrow('ESRCH')
+})
+
+test('a permanent shared address that the daemon fails to remove stays recorded, so that a reset removes it', async () => {
+  const stateDirectory = testDirectory()
+  const record = putFile(join(stateDirectory, 'address.json'), '{"address":"192.0.2.9","card":"eth0"}')
+  const failed = fakePrograms({ ip: failingIp(listed('eth0')) })
+  const ignore = (): void => undefined
+  const shared = startSharedAddress({ stateDirectory, bundledTools: '', expected: null, log: ignore, onFacts: ignore })
+  await shared.stop(false)
+  // The daemon tries once when it starts, and once when it stops.
+  expect(failed().filter((call) => call.includes('delete'))).toHaveLength(2)
+  expect(existsSync(record)).toBe(true)
+
+  const calls = fakePrograms({ ip: '' })
+  expect(await removeKeptAddress(stateDirectory)).toBe('192.0.2.9')
+  expect(calls()).toEqual(['ip address delete 192.0.2.9/32 dev eth0'])
+})
+
+test('an IPv6 shared address is assigned even if ndisc_notify cannot be enabled', async () => {
+  const calls = fakePrograms({ ip: '' })
+  expect(await setAddress('2001:db8::9', 'missing0', 3)).toBeNull()
+  expect(calls()).toEqual(['ip address replace 2001:db8::9/128 dev missing0 valid_lft 3 preferred_lft 0'])
 })

@@ -217,3 +217,43 @@ it('the only server reports a conflict if its permanent IPv6 shared address fail
     true,
   )
 }, 120_000)
+
+/** Starts a server whose `ip` needs longer to assign the address than the lease lasts, and records its announcements. */
+async function startSlowServer() {
+  const server = startServer({
+    ip: 'case "$*" in "address replace"*) : >"$0.started"; sleep 4 ;; esac\nexec "$IP" "$@"',
+    since: 'moved',
+    before: `printf '#!/bin/sh\n: >"$0.ran"\n' >"$1/arping"; chmod +x "$1/arping"`,
+  })
+  const exists = (name: string): boolean => existsSync(join(server.directory, name))
+  await expect.poll(() => exists('ip.started'), { timeout: 60_000 }).toBe(true)
+  return { server, hasAnnounced: () => exists('arping.ran') }
+}
+
+it('a server does not announce a shared address whose lease ended while `ip` was assigning it', async () => {
+  const { server, hasAnnounced } = await startSlowServer()
+  server.order({ hold: 'no' })
+  await server.until(({ done }) => done > 0)
+  expect(hasAnnounced()).toBe(false)
+}, 120_000)
+
+it('a server announces a shared address that was assigned late once its lease has been renewed', async () => {
+  const { hasAnnounced } = await startSlowServer()
+  // The periodic announcement would follow only after 30 s.
+  await expect.poll(hasAnnounced, { timeout: 20_000 }).toBe(true)
+}, 120_000)
+
+it('a restarted server removes a shared address that the previous daemon assigned', async () => {
+  const before = 'ip address add 192.0.2.9/32 dev eth0 valid_lft 600 preferred_lft 0'
+  const server = startServer({ since: 'moved', before })
+  server.order({ hold: 'no' })
+  await server.until(({ done }) => done > 0)
+  expect((await server.ip('address')).stdout).not.toContain('192.0.2.9')
+}, 120_000)
+
+it('announcing a shared address that has just expired causes no error', async () => {
+  const module = join(import.meta.dirname, '../../../../src/host/net/shared-address/network-interface.ts')
+  const work = `import { announce } from '${module}'; await announce('192.0.2.9', 'lo'); console.log('done')`
+  const { stdout } = await execa('unshare', ['--net', process.execPath, '--input-type=module', '-e', work])
+  expect(stdout).toBe('done')
+})
