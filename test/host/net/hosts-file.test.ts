@@ -1,4 +1,5 @@
 import {
+  mkdirSync,
   mkdtempSync,
   readdirSync,
   readFileSync,
@@ -133,6 +134,15 @@ describe('when muster writes the cluster’s machine names to /etc/hosts, the fi
     const run = execa({ cwd: directory, stripFinalNewline: false })
     const { stdout } = await run('unshare', ['--mount', 'sh', '-ec', script, process.execPath, work])
     expect(stdout).toBe(`ENOSPC\nhosts\n${USUAL}${LINES}`)
+  })
+
+  it('keeps its content if a directory is in the place of the temporary file', async () => {
+    writeFileSync(path, USUAL)
+    mkdirSync(join(directory, '.hosts.muster0'))
+    await expect(writeHostNames(path, 'muster0', RACKS)).rejects.toThrow(
+      'EISDIR: illegal operation on a directory, open',
+    )
+    expect(text()).toBe(USUAL)
   })
 
   it('is not rewritten if it is already correct', async () => {

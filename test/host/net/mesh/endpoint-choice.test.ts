@@ -255,3 +255,10 @@ it('WireGuard endpoint selection never picks an endpoint that the peer has not a
     }),
   )
 })
+
+it('WireGuard moves straight to the new TCP tunnel if it still uses the tunnel of an earlier daemon', () => {
+  const counters = { keepaliveS: 25, receivedBytes: 500, sentBytes: 500 }
+  const seen = { ...counters, endpoint: '127.0.0.1:40001', allowedIps: [], handshakeS: 1 }
+  const choice = chooseEndpoint(null, ['192.0.2.1:51871'], '127.0.0.1:40002', seen, 0, 1_000, false)
+  expect(choice).toMatchObject({ path: 'none', endpoint: '127.0.0.1:40002' })
+})

@@ -1,11 +1,16 @@
 /** The mesh address is on loopback, so nothing leaves this machine. */
-import { expect, it } from 'vitest'
+
+import { expect, it, onTestFinished, vi } from 'vitest'
 import { nodeId } from '../../../../src/core/base/ids.ts'
+import type { MeshOrder } from '../../../../src/core/plan/orders.ts'
+import type { TunnelNetwork } from '../../../../src/host/net/mesh/nat-traversal/peer-tunnel.ts'
 import type { DatagramRoute } from '../../../../src/host/net/mesh/path-mtu.ts'
-import { PeerPath } from '../../../../src/host/net/mesh/peer-path.ts'
+import { PeerPath, type PeerPathOptions } from '../../../../src/host/net/mesh/peer-path.ts'
+import { PeerPaths } from '../../../../src/host/net/mesh/peer-paths.ts'
 import { EndpointProbes } from '../../../../src/host/net/mesh/preferred-path/endpoint-probes.ts'
 import type { WireguardPeer } from '../../../../src/host/net/mesh/wg.ts'
 import { RoundTrips } from '../../../../src/host/net/p2p/latency/round-trips.ts'
+import { defined } from '../../../defined.ts'
 
 const [A, B] = ['192.0.2.1:51871', '192.0.2.2:51871'] as const
 const WALL_S = 1_800_000_000
@@ -106,4 +111,70 @@ it('the connection history of a mesh peer stays within a size limit even if the 
   for (let i = 0; i < 500; i++) path.recordRoute(i % 2 === 0 ? DIRECT : RELAYED)
   expect(path.changes.length).toBeLessThan(100)
   expect(path.changes.at(-1)?.by).toBe('relay')
+})
+
+/** Creates the paths to `count` peers on a fake clock. */
+function startPaths(count: number, options: Partial<PeerPathOptions> = {}) {
+  vi.useFakeTimers({ toFake: ['performance'] })
+  onTestFinished(() => void vi.useRealTimers())
+  const nothing = async (): Promise<void> => undefined
+  const paths = new PeerPaths({
+    interfaceName: 'none0',
+    wireguardPort: 51_871,
+    setEndpoint: nothing,
+    endpoint: async () => null,
+    move: nothing,
+    onNews: nothing,
+    routes: () => '',
+    uplinks: () => '',
+    log: nothing,
+    count: nothing,
+    ...options,
+  })
+  const dial = vi.fn()
+  paths.network = { dial } as unknown as TunnelNetwork
+
+  const peers = Array.from({ length: count }, (_, index) => ({
+    id: nodeId(`node-${index}`),
+    publicKey: `key-${index}`,
+    address: '127.0.0.1',
+    candidates: [],
+  }))
+  paths.admit(peers, { peers: [] } as unknown as MeshOrder)
+  return { paths, dial }
+}
+
+it('if many TCP tunnels cannot be opened, 32 peers are dialled at once, and then one a second in order of waiting', () => {
+  const { paths, dial } = startPaths(34)
+  for (const path of paths.all) paths.onUnconnected(path)
+  expect(dial).toHaveBeenCalledTimes(32)
+
+  dial.mockClear()
+  vi.advanceTimersByTime(1_000)
+  paths.onUnconnected(defined(paths.all[0]))
+  expect(dial).toHaveBeenCalledExactlyOnceWith('node-32', [])
+})
+
+it('a failed move to a better network is logged and attempted again', async () => {
+  const move = vi.fn(async () => undefined).mockRejectedValueOnce(new Error('wg failed'))
+  const log = vi.fn()
+  const { paths } = startPaths(1, { move, log })
+  const path = defined(paths.all[0])
+  path.peer = { ...path.peer, candidates: [A, '198.51.100.1:51871'] }
+  vi.spyOn(paths.probes, 'firstAnswering').mockResolvedValue(A)
+  const lans = [
+    { name: 'eth0', cidrs: ['192.0.2.9/24'], isListening: true },
+    { name: 'wlan0', cidrs: ['198.51.100.9/24'], isListening: true },
+  ]
+  const counters = { keepaliveS: 25, receivedBytes: 0, sentBytes: 0 }
+  const seen = { ...counters, endpoint: '198.51.100.1:51871', allowedIps: [], handshakeS: WALL_S }
+
+  for (let second = 0; second <= 22; second += 2) {
+    const now = performance.now()
+    path.take(path.next(seen, new Set(), false, now, WALL_S * 1_000), lans, now)
+    await new Promise(setImmediate)
+    vi.advanceTimersByTime(2_000)
+  }
+  expect(log).toHaveBeenCalledWith('warn', 'mesh.path.move-failed', { id: 'node-0', message: 'wg failed' })
+  expect(move).toHaveBeenLastCalledWith(path, { endpoint: A, drainMs: 250 })
 })

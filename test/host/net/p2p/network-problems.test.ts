@@ -80,3 +80,27 @@ it('a machine reopens a failed mDNS socket once a minute, and reports the failur
   expect(renew).toHaveBeenCalledTimes(2)
   expect(codes()).not.toContain('network.no-mdns-socket')
 })
+
+it('a machine announces its addresses at a later check if listing them fails', async () => {
+  vi.useFakeTimers()
+  const onAddresses = vi.fn()
+  const problems = watchNetworkProblems({
+    addresses: vi
+      .fn(() => [])
+      .mockImplementationOnce(() => {
+        throw new Error('too many open files')
+      }),
+    labels: () => [],
+    multicast: null,
+    redial: { failing: () => [] },
+    cluster: ALONE,
+    onAddresses,
+    onMoved: () => undefined,
+  })
+  problems.refresh()
+
+  await vi.advanceTimersByTimeAsync(75_000)
+  problems.stop()
+  vi.useRealTimers()
+  expect(onAddresses).toHaveBeenCalledOnce()
+})

@@ -1,8 +1,10 @@
 // @module-tag tinyproxy-bin
+
+import { createServer } from 'node:net'
 import { expect, it, onTestFinished } from 'vitest'
 import { freePort } from '../../../../lab/machines/free-port.ts'
 import { testRendezvous } from '../../../../src/host/net/rendezvous/dht-visit.ts'
-import { behindFirewall, startTinyproxy } from '../../base/outbound/tinyproxy.ts'
+import { behindFirewall, listen, PROXY_SOURCE, startTinyproxy } from '../../base/outbound/tinyproxy.ts'
 import { addressOf, makeRendezvousServers, PROTOCOL } from './rendezvous-lab.ts'
 
 it('a machine connects to a rendezvous through HTTPS_PROXY only if the direct connection fails', async () => {
@@ -22,4 +24,20 @@ it('a machine connects to a rendezvous through HTTPS_PROXY only if the direct co
   expect(await contact(blocked, dead)).toMatchObject([
     { failure: `cannot connect to the proxy ${dead} (HTTPS_PROXY): connection refused` },
   ])
+})
+
+it('a tunnel through HTTPS_PROXY is closed if the server behind it is not a libp2p server', async () => {
+  const closed = Promise.withResolvers<void>()
+  const port = await listen(
+    createServer((client) => {
+      client.on('error', () => undefined).resume()
+      if (client.remoteAddress !== PROXY_SOURCE) return void client.destroy()
+      client.on('close', closed.resolve).write('HTTP/1.1 400 Bad Request\r\n'.repeat(100))
+    }),
+  )
+  const address = `/ip4/127.0.0.1/tcp/${port}/p2p/12D3KooWDpJ7As7BWAwRMfu1VU2WCqNjvq387JEYKDBj4kx6nXTN`
+
+  const [status] = await testRendezvous([address], PROTOCOL, { HTTPS_PROXY: await startTinyproxy() })
+  expect(status).toMatchObject({ failure: expect.any(String), relays: false })
+  await closed.promise
 })

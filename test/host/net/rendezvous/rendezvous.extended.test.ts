@@ -1,11 +1,13 @@
 import { randomBytes } from 'node:crypto'
 import { generateKeyPair } from '@libp2p/crypto/keys'
-import { afterEach, describe, expect, it, vi } from 'vitest'
+import { multiaddr } from '@multiformats/multiaddr'
+import { afterEach, describe, expect, it, onTestFinished, vi } from 'vitest'
 import { freePort } from '../../../../lab/machines/free-port.ts'
 import { makeToken } from '../../../../src/core/base/token.ts'
-import { testRendezvous } from '../../../../src/host/net/rendezvous/dht-visit.ts'
+import { testRendezvous, visitDht } from '../../../../src/host/net/rendezvous/dht-visit.ts'
 import { startPublicNode } from '../../../../src/host/net/rendezvous/public-node.ts'
 import type { Rendezvous } from '../../../../src/host/net/rendezvous/rendezvous.ts'
+import { rendezvousProblems } from '../../../../src/host/net/rendezvous/rendezvous-problems.ts'
 import { eventually } from '../../../eventually.ts'
 import { addressOf, makeRendezvousServers, PROTOCOL } from './rendezvous-lab.ts'
 
@@ -140,4 +142,31 @@ it('stopping a machine during a rendezvous lookup logs no failure', async () => 
   const { rendezvous } = await machine(token, [addressOf(await lab.open())], undefined, { log })
   await rendezvous.stop()
   expect(log).not.toHaveBeenCalled()
+})
+
+it('a lookup in a DHT that never answers ends at its deadline, and is reported as rendezvous.unkept', async () => {
+  const server = await startPublicNode({
+    privateKey: await generateKeyPair('Ed25519'),
+    addresses: { listen: ['/ip4/127.0.0.1/tcp/0'] },
+    dht: { protocol: '/other/kad/1.0.0', clientMode: true },
+  })
+  onTestFinished(async () => server.stop())
+  const deadline = new AbortController()
+  await server.handle(PROTOCOL, () => deadline.abort())
+
+  const place = randomBytes(32)
+  const result = await visitDht({
+    rendezvous: server.getMultiaddrs().map(String),
+    env: {},
+    protocol: PROTOCOL,
+    key: await generateKeyPair('Ed25519'),
+    former: [],
+    place,
+    places: [place],
+    own: [multiaddr('/ip4/127.0.0.1/tcp/7946')],
+    isInside: () => false,
+    signal: deadline.signal,
+  })
+  expect(result).toMatchObject({ statuses: [{ failure: null }], keepers: 0, found: [] })
+  expect(rendezvousProblems({ ...result, met: 0 }, false)).toMatchObject([{ code: 'rendezvous.unkept' }])
 })

@@ -1,5 +1,5 @@
 import { streamPair } from '@libp2p/utils'
-import { expect, it } from 'vitest'
+import { expect, it, onTestFinished, vi } from 'vitest'
 import * as z from 'zod'
 import { nodeId } from '../../../../src/core/base/ids.ts'
 import { closedByPeer, jsonCodec } from '../../../../src/host/net/p2p/streams/typed-stream.ts'
@@ -7,6 +7,7 @@ import { type DedicatedCall, handleDedicated } from '../../../../src/host/net/rp
 import { askMember } from '../../../../src/host/net/rpc/client.ts'
 import { sendLongRequest, serveDedicated } from '../../../../src/host/net/rpc/dedicated.ts'
 import { respond, sendRequest } from '../../../../src/host/net/rpc/exchange.ts'
+import { startPeers } from '../../../../src/host/net/rpc/peers.ts'
 import { eventually } from '../../../eventually.ts'
 
 const CALL: DedicatedCall<null, string> = {
@@ -64,4 +65,34 @@ it('a peer RPC fails with MUSTER_E_BROKE_OFF if the member closes the stream wit
   ).rejects.toMatchObject({
     code: 'MUSTER_E_BROKE_OFF',
   })
+})
+
+it('a request returns its response even if its stream cannot be closed, and resets that stream', async () => {
+  const [near, far] = await streamPair()
+  const call = { ...CALL, timeoutMs: 120_000 }
+  void respond(far, call, () => 'done')
+  vi.spyOn(near, 'close').mockRejectedValue(new Error('the peer does not read'))
+
+  expect(await sendRequest(async () => near, call, null)).toBe('done')
+  expect(near.status).toBe('aborted')
+})
+
+it('a dedicated RPC dials a disconnected member, and fails if the member has not connected after 5 s', async () => {
+  vi.useFakeTimers({ fakeNodeBuiltins: true })
+  onTestFinished(() => void vi.useRealTimers())
+  const rpc = startPeers({
+    self: nodeId('a'),
+    nodes: () => [],
+    isMember: () => true,
+    isServer: () => true,
+    handlers: () => [],
+    log: () => undefined,
+  })
+  const dial = vi.fn()
+  await rpc.join({ dial, connected: () => [], streams: { open: vi.fn(), handle: vi.fn() } })
+
+  const failure = rpc.send('b', CALL, null, NEVER_ABORTED).catch((error: Error) => error.message)
+  await vi.advanceTimersByTimeAsync(5_200)
+  expect(await failure).toBe('it is not connected')
+  expect(dial).toHaveBeenCalledExactlyOnceWith('b', [])
 })

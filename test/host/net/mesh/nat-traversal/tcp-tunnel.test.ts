@@ -4,8 +4,13 @@ import { setImmediate as turn } from 'node:timers/promises'
 import type { Stream } from '@libp2p/interface'
 import { streamPair } from '@libp2p/utils'
 import { expect, test, vi } from 'vitest'
+import { freePort } from '../../../../../lab/machines/free-port.ts'
 import { TcpTunnel } from '../../../../../src/host/net/mesh/nat-traversal/tcp-tunnel.ts'
-import { FrameReader } from '../../../../../src/host/net/mesh/nat-traversal/tunnel-frames.ts'
+import {
+  encodeTunnelMessage,
+  FrameReader,
+  joinFrames,
+} from '../../../../../src/host/net/mesh/nat-traversal/tunnel-frames.ts'
 import { eventually } from '../../../../eventually.ts'
 
 const it = test.extend<{ tunnel: TcpTunnel; lost: () => void }>({
@@ -108,4 +113,43 @@ it('the WireGuard-over-TCP tunnel drops the oldest frames when its queue is full
 
   await eventually(() => expect(frames.length).toBeGreaterThan(0))
   expect(frames[0]).toEqual([0, 4, 7])
+})
+
+test('the WireGuard-over-TCP tunnel survives a closed WireGuard port, and delivers buffered datagrams only on request', async ({
+  onTestFinished,
+}) => {
+  const wireguardPort = await freePort()
+  const [count, onControlMessage] = [vi.fn(), vi.fn()]
+  const tunnel = await TcpTunnel.open({
+    wireguardPort,
+    onControlMessage,
+    onLost: vi.fn(),
+    onUdp: vi.fn(),
+    count,
+  })
+  onTestFinished(() => tunnel.close())
+  const [stream, remote] = await streamPair()
+  tunnel.use(stream)
+  /** Sends a datagram, and waits until the tunnel has read it. */
+  const arrive = async (mark: number): Promise<void> => {
+    onControlMessage.mockClear()
+    remote.send(
+      joinFrames([new Uint8Array(32).fill(4).fill(mark, -1), encodeTunnelMessage({ kind: 'please' })]),
+    )
+    await eventually(() => expect(onControlMessage).toHaveBeenCalled())
+  }
+  await arrive(1)
+  await eventually(() => expect(count).toHaveBeenCalledWith('mesh.relay.refused'))
+
+  const marks: number[] = []
+  const wireguard = createSocket('udp4').bind(wireguardPort, '127.0.0.1')
+  onTestFinished(() => void wireguard.close())
+  wireguard.on('message', (datagram) => marks.push(datagram.at(-1) ?? 0))
+  await once(wireguard, 'listening')
+  for (const mark of [2, 3]) {
+    tunnel.hold()
+    await arrive(mark)
+    tunnel.release(mark === 3)
+  }
+  await eventually(() => expect(marks).toEqual([3]))
 })

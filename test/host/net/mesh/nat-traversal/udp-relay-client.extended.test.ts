@@ -78,7 +78,7 @@ it('a machine gets no credentials for relaying UDP to a peer to which it is dire
   expect(await a.network.relayTicket(relay.id)).toBeNull()
 })
 
-it('a UDP relay client stops using a relay that drops its pings, and returns once the relay answers again', async () => {
+it('a UDP relay client retries after an unusable ticket, leaves a relay that drops its pings, and returns later', async () => {
   let isDropping = false
   const relay = createSocket('udp4').bind(0, '127.0.0.1')
   onTestFinished(() => void relay.close())
@@ -88,8 +88,13 @@ it('a UDP relay client stops using a relay that drops its pings, and returns onc
   await once(relay, 'listening')
 
   const states: boolean[] = []
+  const unusablePorts = [0]
   const client: UdpRelayClient = new UdpRelayClient({
-    ticket: async () => ({ host: '127.0.0.1', port: relay.address().port, ticket: new Uint8Array(16) }),
+    ticket: async () => ({
+      host: '127.0.0.1',
+      port: unusablePorts.pop() ?? relay.address().port,
+      ticket: new Uint8Array(16),
+    }),
     onTry: () => undefined,
     onChange: () => {
       states.push(client.isOpen)

@@ -2,12 +2,14 @@ import type { Connection, Stream } from '@libp2p/interface'
 import { streamPair } from '@libp2p/utils'
 import { expect, it, onTestFinished, vi } from 'vitest'
 import { RelayBudget } from '../../../../../src/host/net/p2p/relay/relay-budget.ts'
+import { startRelayLatency } from '../../../../../src/host/net/p2p/relay/relay-latency.ts'
 import {
   acceptOrReject,
   relayStream,
   requestRelay,
 } from '../../../../../src/host/net/p2p/relay/relay-protocol.ts'
 import { textSchema } from '../../../../../src/host/net/p2p/relay/relay-requests.ts'
+import type { Swarm } from '../../../../../src/host/net/p2p/swarm.ts'
 import { eventually } from '../../../../eventually.ts'
 
 const connectionWith = (newStream: () => Promise<Stream>): Connection =>
@@ -72,4 +74,20 @@ it('a relay resets the other end and frees its capacity if one end of a relayed 
 
   await eventually(() => expect(atTarget.status).toBe('reset'))
   expect(ended).toHaveBeenCalledOnce()
+})
+
+it('the latency through a relay is unknown if the relay does not answer the request', async () => {
+  const latencyFrom = await startRelayLatency({
+    node: { handle: async () => undefined } as unknown as Swarm,
+    connections: { direct: () => null },
+    roundTripOf: () => null,
+  })
+  const [stream, atRelay] = await streamPair()
+  atRelay.abort(new Error('unsupported'))
+  expect(
+    await latencyFrom(
+      'b',
+      connectionWith(async () => stream),
+    ),
+  ).toBeNull()
 })

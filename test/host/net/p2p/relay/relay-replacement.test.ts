@@ -1,7 +1,10 @@
 import type { Connection } from '@libp2p/interface'
 import { expect, it, onTestFinished, vi } from 'vitest'
 import { replaceRelays } from '../../../../../src/host/net/p2p/relay/relay-replacement.ts'
-import { rendezvousAddress } from '../../../../../src/host/net/p2p/relay/relayed-connection.ts'
+import {
+  relayedAddress,
+  rendezvousAddress,
+} from '../../../../../src/host/net/p2p/relay/relayed-connection.ts'
 
 it('a connection through a rendezvous moves to the first member that can relay it, and is retried with backoff until then', async () => {
   vi.useFakeTimers()
@@ -47,4 +50,41 @@ it('a connection through a rendezvous moves to the first member that can relay i
   ableMember = 'middle'
   await vi.advanceTimersByTimeAsync(300_000)
   expect(asked).toEqual(['near', 'middle'])
+})
+
+it('a connection moves to another relay after a minute if its relay forwards no UDP, even if the other is slower', async () => {
+  vi.useFakeTimers()
+  const current = '12D3KooWDpJ7As7BWAwRMfu1VU2WCqNjvq387JEYKDBj4kx6nXTN'
+  const latencies: Readonly<Record<string, number | null>> = { [current]: 1, unmeasured: null, slower: 30 }
+  const members = new Map(
+    Object.keys(latencies).map((id) => [id, { id, remotePeer: id, direct: true } as unknown as Connection]),
+  )
+  const relayed = { direct: false, remoteAddr: relayedAddress(current, current) } as Connection
+  const asked: string[] = []
+
+  const stop = replaceRelays({
+    self: 'a',
+    connections: {
+      to: (peer) => (peer === 'b' ? relayed : null),
+      has: () => true,
+      direct: (peer) => members.get(peer) ?? null,
+      peers: () => ['b', ...members.keys()],
+    },
+    relay: {
+      latencyFrom: async (_, { id }) => latencies[id] ?? null,
+      connect: async (_, through) => void asked.push(through?.id ?? ''),
+    },
+    isBlocked: () => false,
+    isOverTcp: () => true,
+    roundTripOf: () => 1,
+  })
+  onTestFinished(() => {
+    stop()
+    vi.useRealTimers()
+  })
+
+  await vi.advanceTimersByTimeAsync(60_000)
+  expect(asked).toEqual([])
+  await vi.advanceTimersByTimeAsync(45_000)
+  expect(asked).toEqual(['slower'])
 })

@@ -52,3 +52,30 @@ it('a relay resets both streams if the receiver reads nothing for 30 s', async (
     expect([incoming.far.status, outgoing.near.status]).toEqual(['aborted', 'aborted'])
   })
 })
+
+it('a relay forwards all data once a receiver that had stopped reading continues', async () => {
+  const incoming = await openStream()
+  const outgoing = await openStream()
+  let receivedBytes = 0
+  outgoing.far.addEventListener('message', ({ data }) => {
+    receivedBytes += data.byteLength
+  })
+  outgoing.far.pause()
+  splice(incoming.far, outgoing.near, new RelayBudget().share('a,b'))
+  incoming.near.send(MORE_THAN_A_WINDOW)
+  await eventually(() => expect(incoming.far.readStatus).toBe('paused'))
+
+  outgoing.far.resume()
+  await eventually(() => expect(receivedBytes).toBe(MORE_THAN_A_WINDOW.length))
+})
+
+it('a relay resets the sender’s stream if the receiver’s stream accepts no more data', async () => {
+  const incoming = await openStream()
+  const outgoing = await openStream()
+  closeTogether(incoming.far, outgoing.near)
+  splice(incoming.far, outgoing.near, new RelayBudget().share('a,b'))
+  await outgoing.near.close()
+
+  incoming.near.send(Uint8Array.of(1))
+  await eventually(() => expect(incoming.near.status).toBe('reset'))
+})
