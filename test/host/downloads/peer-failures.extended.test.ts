@@ -1,6 +1,6 @@
 /** Tests how a download recovers from a failing peer, and how a machine ends the transfers that it serves. */
 import { readFileSync } from 'node:fs'
-import { beforeEach, describe, expect, it } from 'vitest'
+import { beforeEach, describe, expect, it, vi } from 'vitest'
 import type { Artefact } from '../../../src/core/file-sources.ts'
 import { ByteRateLimit } from '../../../src/host/downloads/byte-rate-limit.ts'
 import {
@@ -93,14 +93,17 @@ const expectBytes = ({ content }: ContentNode, bytes: number): Promise<void> =>
 describe('a download continues from a second peer, at the same offset,', () => {
   it.each<[string, (first: TestPeer) => unknown]>([
     ['disconnects', (first) => first.network.stop()],
-    ['is slow', () => skip(10_000)],
+    // The clock stops after one measurement, because a second one would find the transfer stalled.
+    ['is slow', () => vi.mocked(performance.now).mockReturnValue(performance.now() + 10_000)],
   ])('if the first peer %s', async (_, fail) => {
     const first = await startSender(goodFile, FIRST_BYTES)
-    const node = await startNode()
+    const second = await startHolder()
+    const node = await startNode(2)
+    nodes.revoked.add(second.peer.id)
     const stored = download(node, { ...artefact, url: null })
     await expectBytes(node, FIRST_BYTES)
-    await startHolder()
 
+    nodes.revoked.clear()
     await fail(first)
 
     expect(await stored).toBe(artefact.sha256)
