@@ -18,6 +18,7 @@ export type MeshCommand =
   | { readonly kind: 'join'; readonly key: string; readonly peers: readonly string[] }
   | { readonly kind: 'apply'; readonly order: MeshOrder }
   | { readonly kind: 'submit-probe-key'; readonly to: NodeId; readonly hexKey: string }
+  | { readonly kind: 'read-traffic' }
   | { readonly kind: 'stop'; readonly keep: boolean }
 
 /** Encodes a command as JSON, with keys in base64. */
@@ -78,6 +79,8 @@ if (process.argv[1] === import.meta.filename) {
       await mesh?.join(network, () => null)
     } else if (command.kind === 'apply') {
       mesh?.apply(command.order)
+    } else if (command.kind === 'read-traffic') {
+      emit({ event: `traffic of ${(await mesh?.traffic())?.length} peers` })
     } else if (command.kind === 'submit-probe-key') {
       const request = { key: command.hexKey, reached: null }
       const response =

@@ -1,11 +1,11 @@
-import { readFileSync } from 'node:fs'
+import { readFileSync, rmSync } from 'node:fs'
 import { createServer } from 'node:net'
 import { join } from 'node:path'
 import { describe, expect, vi } from 'vitest'
 import { putFile } from '../../../directories.ts'
 import { withoutFileDescriptors } from '../file-descriptors.ts'
 import type { MeshHost } from './lab.ts'
-import { it, problem, start, WAIT, withoutKernelWireguard } from './meshes.ts'
+import { fakePeer, it, problem, start, WAIT, withoutKernelWireguard } from './meshes.ts'
 
 const comesUp = (host: MeshHost): Promise<void> =>
   vi.waitFor(() => expect(host.facts()).toMatchObject({ up: true, problems: [] }), WAIT)
@@ -58,6 +58,27 @@ describe.concurrent('the mesh', () => {
 
     await vi.waitFor(() => expect(host.userspace() ?? frozen).not.toBe(frozen), WAIT)
     await vi.waitFor(async () => expect(await host.exec('ip -brief address')).toContain(host.mesh), WAIT)
+  })
+
+  it('reports no traffic while `wg` fails, and recovers afterwards', async ({ lab, toolsOf }) => {
+    const host = lab.host(1)
+    const { path } = toolsOf([])
+    const script = `#!/bin/sh
+      [ -e "$0.broken" ] && echo 'Operation not permitted' >&2 && exit 1
+      PATH='${process.env.PATH}' exec wg "$@"`
+    const program = putFile(join(path, 'wg'), script, 0o755)
+    start(host, [fakePeer(1)], { path: `${path}:${process.env.PATH}` })
+    await comesUp(host)
+
+    putFile(`${program}.broken`, '')
+    await problem(host, 'mesh.not-permitted')
+    host.readTraffic()
+    await vi.waitFor(() => expect(host.events()).toContain('traffic of 0 peers'), WAIT)
+
+    rmSync(`${program}.broken`)
+    await comesUp(host)
+    host.readTraffic()
+    await vi.waitFor(() => expect(host.events()).toContain('traffic of 1 peers'), WAIT)
   })
 
   it('does not replace another program’s TUN device that has the same name', async ({ lab }) => {

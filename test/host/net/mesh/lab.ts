@@ -58,6 +58,8 @@ export interface MeshHost {
   apply(peers: readonly MeshPeer[], changes?: Partial<MeshOrder>): void
   /** Submits this host's real WireGuard key as a probe key. The event `probe-key.accepted` reports success. */
   submitOwnKeyAsProbeKey(to: MeshHost): void
+  /** Reads WireGuard's counters. The event `traffic of N peers` reports the result. */
+  readTraffic(): void
   facts(): MeshFacts
   /** The logged events, oldest first. */
   events(): readonly string[]
@@ -172,6 +174,7 @@ function makeHost(
         to: to.peer().id,
         hexKey: Buffer.from(keys.publicKey).toString('hex'),
       }),
+    readTraffic: () => send({ kind: 'read-traffic' }),
     facts: () => agent?.facts() ?? none,
     events: () => agent?.events ?? [],
     output: () => agent?.lines.join('\n') ?? '',

@@ -1,15 +1,15 @@
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
-import { putFile, testDirectory } from '../../../directories.ts'
-import { removeKeptAddress } from '../../../../src/host/net/shared-address/kept-address.ts'
-import { startSharedAddress } from '../../../../src/host/net/shared-address/shared-address.ts'
 import { expect, test } from 'vitest'
+import { removeKeptAddress } from '../../../../src/host/net/shared-address/kept-address.ts'
 import {
   neighboursOf,
   Renewals,
   removeAddress,
   setAddress,
 } from '../../../../src/host/net/shared-address/network-interface.ts'
+import { startSharedAddress } from '../../../../src/host/net/shared-address/shared-address.ts'
+import { putFile, testDirectory } from '../../../directories.ts'
 import { eventually } from '../../../eventually.ts'
 import { fakePrograms } from '../fake-programs.ts'
 
@@ -83,7 +83,13 @@ test('a permanent shared address that the daemon fails to remove stays recorded,
   const record = putFile(join(stateDirectory, 'address.json'), '{"address":"192.0.2.9","card":"eth0"}')
   const failed = fakePrograms({ ip: failingIp(listed('eth0')) })
   const ignore = (): void => undefined
-  const shared = startSharedAddress({ stateDirectory, bundledTools: '', expected: null, log: ignore, onFacts: ignore })
+  const shared = startSharedAddress({
+    stateDirectory,
+    bundledTools: '',
+    expected: null,
+    log: ignore,
+    onFacts: ignore,
+  })
   await shared.stop(false)
   // The daemon tries once when it starts, and once when it stops.
   expect(failed().filter((call) => call.includes('delete'))).toHaveLength(2)
