@@ -123,8 +123,9 @@ function read(inputs: ConfigInputs, needsToken: boolean): NodeConfig | WithoutTo
   const documents = readDocuments(files, env.MUSTER_CONFIG, root, tokenFile !== undefined, errors, texts)
   const isPartial = errors.length > 0
   // If no file is readable, report only that error instead of one error for each missing setting.
-  if (documents.length === 0 && isPartial)
+  if (documents.length === 0 && isPartial) {
     throw new ConfigError(errors.map((error) => withPasteHint(error, texts)))
+  }
   const blocks = documents.flatMap((document) => readMusterBlock(document, errors) ?? [])
   const muster = mergeBlocks(blocks, isPartial, errors)
   const hasTokenFile = tokenFile !== undefined || muster.isNamed('token_file')
@@ -135,8 +136,9 @@ function read(inputs: ConfigInputs, needsToken: boolean): NodeConfig | WithoutTo
     isNamed('token') || kairos.draft.token !== null || kairos.meant('p2p.network_token') !== null
   const skipsToken = !needsToken && !hasToken
   const text = skipsToken ? null : tokenText(tokenFile, documents, muster, kairos, errors, warnings)
-  if (text === null && files.length === 0 && !env.MUSTER_CONFIG)
+  if (text === null && files.length === 0 && !env.MUSTER_CONFIG) {
     errors.push(...ignoredUserData(root, documents))
+  }
   const token = text === null ? null : readToken(text, kairos, errors, warnings)
   warnings.push(...publicFileWarnings(documents, blocks, kairos))
   warnings.push(...documents.flatMap(templateWarnings))
@@ -172,7 +174,7 @@ function read(inputs: ConfigInputs, needsToken: boolean): NodeConfig | WithoutTo
   const fatalErrors = errors.filter((error) => !isForOthers || !isAbsence(error))
   if (!mayBeMember || fatalErrors.length > 0) fatalErrors.push(...bootstrapErrors)
   const ignored = isForOthers ? ignoredKeys(muster, kairos) : []
-  if (fatalErrors.length === 0 && cluster !== null)
+  if (fatalErrors.length === 0 && cluster !== null) {
     return {
       cluster,
       token: null,
@@ -181,6 +183,7 @@ function read(inputs: ConfigInputs, needsToken: boolean): NodeConfig | WithoutTo
       advice,
       ignored,
     }
+  }
   if (fatalErrors.length > 0 || token === null || settings === null) {
     throw new ConfigError(sortedByLocation(fatalErrors).map((error) => withPasteHint(error, texts)))
   }

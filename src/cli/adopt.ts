@@ -32,12 +32,13 @@ export function addAdopt(program: Command, context: Context): void {
 
 async function adopt(options: JsonOption & SocketOption, context: Context): Promise<void> {
   const { ok, message, hint } = await context.connect(options).adopt()
-  if (!ok)
+  if (!ok) {
     throw new CliError(
       'MUSTER_E_REFUSED',
       message,
       hint ?? '`muster status` shows what this node is waiting for',
     )
+  }
   if (options.json) context.printJson({ ok, message })
   else context.print(plain(message))
 }

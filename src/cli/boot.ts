@@ -78,8 +78,9 @@ async function up({ print }: Context): Promise<void> {
     print('rebooting to retry the OS image that failed to boot')
     if ((await runProgram('systemctl', ['reboot'])).ok) return
   }
-  if (standIn?.code === 'boot.recovery')
+  if (standIn?.code === 'boot.recovery') {
     await show(standIn).catch(warn('cannot show the recovery notice on the console'))
+  }
 }
 
 /** Shows above the login prompt and in the MOTD that the machine has booted its recovery system. Needs no daemon. */

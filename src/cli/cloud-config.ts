@@ -24,11 +24,12 @@ export function addCloudConfig(program: Command, context: Context): void {
       'reuse the network configuration of the last boot, after netplan rejected the new one',
     )
     .action(async ({ network, lastNetwork }: { readonly network?: true; readonly lastNetwork?: true }) => {
-      if (!appliesCloudConfig('/'))
+      if (!appliesCloudConfig('/')) {
         throw new UsageError(
           'this command only runs during the boot of an image from `muster image build`',
           'to validate a cloud-config, run `muster config check FILE`',
         )
+      }
       const machine = {
         root: '/',
         takesLastNetwork: lastNetwork,

@@ -84,13 +84,15 @@ async function doctor(options: ConfigOption & JsonOption & SocketOption, context
   const cluster = status === null ? [stoppedDaemonCheck(config)] : await clusterChecks(status)
   const checks = [...checked, ...unread, ...machine, ...cluster]
   const isOk = !checks.some(({ problems }) => problems.some(({ severity }) => severity === 'error'))
-  if (options.json) printJson({ ok: isOk, checks })
-  else
+  if (options.json) {
+    printJson({ ok: isOk, checks })
+  } else {
     print(
       plainly(checks)
         .flatMap((check) => linesOf(check, terminal))
         .join('\n'),
     )
+  }
   if (!isOk) end(EXIT.failed)
 }
 

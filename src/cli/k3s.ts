@@ -89,41 +89,47 @@ async function upgrade(
     // Replace the files of a halted upgrade with the official release, which exists for every architecture.
     const isFromFiles = settings.k3s?.artefacts.every(({ url }) => url === null) === true
     const isPending = status.nodes.some(({ distributionVersion = first }) => distributionVersion !== first)
-    if (kind === 'k3s' && isHalted && isFromFiles && isPending && first === settings.k3s?.version)
+    if (kind === 'k3s' && isHalted && isFromFiles && isPending && first === settings.k3s?.version) {
       edits.push({ kind: 'unset', key: 'distribution.download' })
+    }
     const release = await downloadsOfRelease(settings, edits, context)
-    if (release.note !== null && kind === 'k0s')
+    if (release.note !== null && kind === 'k0s') {
       throw new UsageError(
         `the download URL of ${first} is unknown, because ${kind} was installed as a file on each machine`,
         `pass the binary of that release as a file: \`muster ${kind} upgrade ./${kind}\``,
       )
+    }
     if (release.note !== null && options.json !== true) context.printNote(release.note)
     return await change(applyEdits(settings, [...edits, ...release.edits]).settings)
   }
   if (RELEASE_LIKE.test(first) && !existsSync(first)) throw incompleteRelease(kind, first)
-  if (context.cluster() !== null)
+  if (context.cluster() !== null) {
     throw new UsageError(
       `${first} is a file on this computer, and the machines of ${context.cluster()} cannot download it`,
       `copy the file to a server, and run the command there`,
     )
+  }
   const programs = await Promise.all(words.map((word) => inspectedBinary(kind, word)))
   const version = programs.map((program) => program.version).find((found) => found !== null)
-  if (version === undefined || version === null)
+  if (version === undefined || version === null) {
     throw new UsageError(
       'cannot detect the version, because none of the specified binaries can run on this machine',
       'also pass the binary for this machine’s architecture',
     )
+  }
   const artefacts = settings.k3s?.artefacts ?? []
   const isNamed = ({ arch, sha256 }: ProgramFile): boolean =>
     artefacts.some((named) => named.arch === arch && named.sha256 === sha256)
-  if (version === running && (artefacts.length === 0 || programs.every(isNamed)))
+  if (version === running && (artefacts.length === 0 || programs.every(isNamed))) {
     return await change(settings)
+  }
   const missing = artefacts.find(({ arch }) => programs.every((program) => program.arch !== arch))
-  if (missing !== undefined)
+  if (missing !== undefined) {
     throw new UsageError(
       `the cluster has machines with ${missing.arch}, and none of these files is built for that architecture`,
       `add a binary for that architecture: \`muster ${kind} upgrade ./${kind} ./${kind}-${missing.arch}\``,
     )
+  }
   const download = Object.fromEntries(programs.map(({ arch, sha256 }) => [arch, { checksum: sha256 }]))
   const { settings: wanted } = applyEdits(settings, [
     { kind: 'set', key: 'distribution.version', value: version },
@@ -160,10 +166,12 @@ function versionEverywhere({ k3s }: ClusterSettings, status: StatusDocument): st
 function unchangedText(kind: KubernetesKind, settings: ClusterSettings, status: StatusDocument): string {
   const configured = settings.k3s?.version ?? null
   const rollout = unfinishedRollout(status)
-  if (rollout?.state === 'paused')
+  if (rollout?.state === 'paused') {
     return `the rollout of ${kind} ${configured} is paused: continue it with \`muster rollout resume\``
-  if (rollout !== null)
+  }
+  if (rollout !== null) {
     return `${kind} ${configured} is already being rolled out: see \`muster rollout status\``
+  }
 
   const running = versionEverywhere(settings, status)
   if (running === null) return `the settings specify ${kind} ${configured} already: nothing to change`

@@ -52,8 +52,9 @@ async function show(options: CommandOptions, context: Context): Promise<void> {
   if (status.cluster.era === null) throw notInClusterError()
   const level = levelOf(status.cluster)
   const older = status.nodes.filter((node) => levelOf(node) < LEVEL).map(({ name }) => name)
-  if (options.json)
+  if (options.json) {
     return context.printJson({ level, highest: LEVEL, older, olderSlots: olderSlots(status, LEVEL) })
+  }
   const next =
     level < LEVEL ? `\`muster level raise\` raises it to ${LEVEL}` : 'this muster supports no higher level'
   const lines = [

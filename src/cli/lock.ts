@@ -64,8 +64,9 @@ async function list(options: JsonOption & SocketOption, context: Context): Promi
   const status = await context.connect(options).status()
   const acts = locksOf(status)
   if (options.json) return context.printJson({ apiVersion: 'muster/v1', acts })
-  if (acts.length === 0)
+  if (acts.length === 0) {
     return context.print('no disruption lock is held: no machine has reserved a reboot or other downtime')
+  }
   context.print(acts.map((act) => plain(lineOf(act, status))).join('\n'))
 }
 
@@ -108,11 +109,12 @@ export function lockBreakCommand(
       '`muster history` shows how the last lock was released',
     )
   }
-  if (number === undefined && others.length > 0)
+  if (number === undefined && others.length > 0) {
     throw new UsageError(
       'cannot tell which lock to break: several machines each hold a disruption lock (a permission to go offline)',
       'give the number of the lock to break: `muster lock list` shows the numbers',
     )
+  }
   const attempt = number === undefined ? first.attempt : Number(number)
   const act = acts.find((one) => one.attempt === attempt) ?? first
   const question = `${act.node} has held lock ${act.attempt} (${lockWord(act.kind)}) for ${durationText(act.ageMs)}. This releases the lock, and another disruptive operation may start immediately.`

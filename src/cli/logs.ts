@@ -75,16 +75,18 @@ function queryOf(
   node: string | undefined,
   { follow, since, lines, k3s, all }: Options,
 ): Parameters<DaemonClient['logs']>[0] {
-  if (k3s && all)
+  if (k3s && all) {
     throw new UsageError(
       '--k3s and --all cannot be used together',
       'use --k3s for only the k3s log, or --all for the logs of both muster and k3s',
     )
-  if (lines !== undefined && !(/^\d{1,5}$/.test(lines) && Number(lines) <= LINES_MAX))
+  }
+  if (lines !== undefined && !(/^\d{1,5}$/.test(lines) && Number(lines) <= LINES_MAX)) {
     throw new UsageError(
       `--lines ${lines}: must be a number up to ${LINES_MAX}`,
       `for example, use --lines ${LINES}`,
     )
+  }
   return {
     node,
     of: all ? 'all' : k3s ? 'program' : 'muster',

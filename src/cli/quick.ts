@@ -19,7 +19,8 @@ export function runCommand(argv: readonly string[], version: string): Promise<nu
 async function loadOverview(): Promise<(program: Command) => void> {
   const { OVERVIEW } = await import('./overview.ts')
   return (program) => {
-    for (const { term, summary, group } of OVERVIEW)
+    for (const { term, summary, group } of OVERVIEW) {
       program.addCommand(program.createCommand(term).summary(summary).helpGroup(group))
+    }
   }
 }

@@ -84,8 +84,9 @@ async function recover(options: Options, context: Context): Promise<void> {
   }
   if (isAsked) await confirm(questionOf(proposal), context.io)
   const { ok, message, hint } = await client.recover(proposal.id, key?.signEra(proposal.id) ?? null)
-  if (!ok)
+  if (!ok) {
     throw new CliError('MUSTER_E_REFUSED', message, hint ?? '`muster status` shows the state of the cluster')
+  }
   if (options.json) context.printJson({ survey, ok, message, hint })
   else context.print([message, ...(hint === null ? [] : [`  ${hint}`])].map(plain).join('\n'))
 }

@@ -82,8 +82,9 @@ export function addRendezvous(program: Command, context: Context): void {
     )
     .addHelpText('after', HELP)
     .action((options: Options) => rendezvous(options, context))
-  for (const name of Object.keys(LIMITS) as LimitName[])
+  for (const name of Object.keys(LIMITS) as LimitName[]) {
     command.option(`${flagOf(name)} <n>`, LIMITS[name], wholeNumber(1, 1_000_000), DEFAULT_LIMITS[name])
+  }
 }
 
 async function rendezvous(
@@ -121,7 +122,8 @@ async function rendezvous(
     'add one of these addresses to muster.discovery.rendezvous; behind NAT, replace the IP address with the public address:',
   )
   print(point.addresses().map(String).join('\n'))
-  if (!leaving.aborted)
+  if (!leaving.aborted) {
     await new Promise((resolve) => leaving.addEventListener('abort', resolve, { once: true }))
+  }
   await point.stop()
 }

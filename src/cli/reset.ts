@@ -143,14 +143,16 @@ async function resetByDaemon(
   if (!yes && self.role === 'server') await beforeDeparture(client, self.name, context)
   // Warn about the consequences of the reset, for example for encrypted disks that this machine unlocks. Only an agent
   // is passed as leaving the cluster, because a server stays in the member list after a reset.
-  for (const line of await featureWarnings(client, self.role === 'agent' ? [self.id] : []))
+  for (const line of await featureWarnings(client, self.role === 'agent' ? [self.id] : [])) {
     context.printNote(line)
+  }
   // Skip the volume check if this machine has not joined yet. Volumes are looked up by machine name, so the check could
   // find the volumes of another machine with the same name.
   const volumes =
     self.role === 'pending' ? [] : await previewDeparture(client, status, 'reset', self, allowUnchecked)
-  if (yes) for (const line of volumes) context.printNote(line)
-  else {
+  if (yes) {
+    for (const line of volumes) context.printNote(line)
+  } else {
     const place = self.address === null ? self.role : `${self.role}, ${self.address}`
     const question = `${self.name} (${place}) of the network ${cluster.network} becomes a new machine: its daemon stops what it runs, moves its state aside and exits. Nothing is deleted.`
     await confirm([question, ...volumes].join('\n'), context.io)

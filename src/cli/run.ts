@@ -124,11 +124,12 @@ async function runAll(words: string[], options: Options, context: Context): Prom
     return
   }
   const [issue] = parsed.error.issues
-  if (issue?.path[0] === 'timeoutMs')
+  if (issue?.path[0] === 'timeoutMs') {
     throw new UsageError(
       `--timeout ${options.timeout} is out of range`,
       'with --all, the timeout for each machine must be from 1m to 24h',
     )
+  }
   throw new UsageError(
     issue?.message ?? 'this is not a valid command',
     'put a long command into a script on the machines',
@@ -143,12 +144,13 @@ async function run(words: readonly string[], options: Options, context: Context)
   const { self } = await client.status()
   // With --json, the command's output goes to stderr, so that stdout contains only the JSON document.
   const gated = await startGatedProcess(words, ['inherit', options.json === true ? 2 : 'inherit', 'inherit'])
-  if (gated === null)
+  if (gated === null) {
     throw new CliError(
       'MUSTER_E_NOT_RUN',
       'the shell for the command exited immediately',
       'check that /bin/sh exists and works',
     )
+  }
   const stop = new AbortController()
   let hasStarted = false
   const unlisten = context.io.onSignal((name) => {
@@ -173,8 +175,9 @@ async function run(words: readonly string[], options: Options, context: Context)
     const exitCode = await gated.ended
     await client.endGuardedCommand({ process: gated.process, code: exitCode }).catch(ignoreAbsence)
     const isGone = reboots && exitCode === 0
-    if (isGone)
+    if (isGone) {
       context.printNote(`this machine holds disruption lock ${attempt} until it has booted and is healthy`)
+    }
     const end: LockEnd = isGone
       ? { returned: false }
       : await waitUntilReleased(request, attempt, settleMs, context)
@@ -184,8 +187,9 @@ async function run(words: readonly string[], options: Options, context: Context)
     context.end(exitCode === 0 && failedCheck !== undefined ? CHECK_FAILED : exitCode)
   } catch (error) {
     if (!(error instanceof Interrupted)) throw error
-    if (options.json)
+    if (options.json) {
       context.printJson({ error: { code: 'MUSTER_E_NOT_RUN', message: error.message, hint: '' } })
+    }
     context.printNote(`muster: ${error.message}`)
     context.end(INTERRUPTED)
   } finally {
@@ -201,8 +205,9 @@ function isReboot(words: readonly string[]): boolean {
     const at = names.indexOf(name)
     return at < 0 ? [] : words.slice(at + 1)
   }
-  if (names[0] === 'reboot' || after('systemctl').some((word) => word === 'reboot' || word === 'kexec'))
+  if (names[0] === 'reboot' || after('systemctl').some((word) => word === 'reboot' || word === 'kexec')) {
     return true
+  }
   return after('shutdown').some((word) => word === '-r' || word === '--reboot')
 }
 
@@ -233,8 +238,11 @@ async function waitForPermission(
     if (reply.kind === 'cannot-tell') {
       ignoreAbsence(reply.error)
       await explainWait(request, null)
-    } else if (reply.value.kind === 'permitted') return reply.value.attempt
-    else if (reply.value.kind === 'blocked') await explainWait(request, reply.value.answer)
+    } else if (reply.value.kind === 'permitted') {
+      return reply.value.attempt
+    } else if (reply.value.kind === 'blocked') {
+      await explainWait(request, reply.value.answer)
+    }
   }
   gated.shut()
   await releaseLock(request, gated)

@@ -68,8 +68,9 @@ async function support(
     .connect(options)
     .status()
     .catch((error: unknown) => {
-      if (error instanceof NoDaemonError && options.socket === undefined && context.cluster() === null)
+      if (error instanceof NoDaemonError && options.socket === undefined && context.cluster() === null) {
         return null
+      }
       throw error
     })
   if (status === null) {

@@ -74,14 +74,17 @@ function sendCommand(step: Step, given: CommandEvent): CommandAnswer | null {
   const { commands } = state
   const { request, operator, basis } = given
   const certified = certifiedOf(state)
-  if (certified === null)
+  if (certified === null) {
     return no('this node is not in a cluster yet', '`muster status` shows what the node is waiting for')
-  if (commands.waiting.size >= COMMANDS_MAX)
+  }
+  if (commands.waiting.size >= COMMANDS_MAX) {
     return no('too many commands are pending', 'wait for earlier commands to finish, then try again')
+  }
   // A node that is excluded from the cluster (`blocked`) refuses commands, unless they are signed with an operator key.
   // A machine that has booted its recovery OS refuses signed commands too, because it must not send them to peers.
-  if (state.blocked !== null && (operator === null || state.blocked.code === 'boot.recovery'))
+  if (state.blocked !== null && (operator === null || state.blocked.code === 'boot.recovery')) {
     return no(state.blocked.message, state.blocked.hint)
+  }
   // Host names in a signed command are not resolved, because any change would invalidate the signature.
   const command = operator === null ? resolveHostNames(state, certified.plan, given.command) : given.command
   const index = operator?.index ?? given.once?.index ?? certified.index
@@ -100,8 +103,9 @@ function sendCommand(step: Step, given: CommandEvent): CommandAnswer | null {
   if (unauthorized !== null) return no(unauthorized.message, unauthorized.hint)
   const tooNew = levelError(state, certified.plan, command)
   if (tooNew !== null) return tooNew
-  if (commands.waiting.has(ordered.id))
+  if (commands.waiting.has(ordered.id)) {
     return no('the same command is already under way', 'wait for that command to finish')
+  }
   const until = after(step, COMMAND_WAIT_MS)
   commands.waiting.set(ordered.id, { request, ordered, basis, until, askAt: step.now, asked: null })
   log(step, 'info', 'command.given', { verb: command.verb, who: ordered.who })
@@ -293,11 +297,13 @@ function causeOf(
   if (verb === 'rollout') return { ...cause, ...shownRollout(step, plan, ordered.command) }
   if (verb === 'config') return { ...cause, manifestsAtOnce: true }
   if (verb === 'upgrade') return { ...cause, before: servingVersions(step, plan)[0] ?? null }
-  if (verb === 'rotate')
+  if (verb === 'rotate') {
     return { ...cause, rotated: rotatedSecrets(step, plan) ?? [], ...absentMembers(step, plan) }
+  }
   const member = plan.members.find(({ id }) => id === resolved.targets[0])
-  if (verb === 'promote' && member !== undefined)
+  if (verb === 'promote' && member !== undefined) {
     return { ...cause, sealed: sealServerSecret(step, plan, member) }
+  }
   return cause
 }
 
@@ -330,11 +336,12 @@ function refusalNow(step: Step, certified: CertifiedPlan, what: CommandCause): C
   const { plan } = certified
   const index = Math.max(certified.index + 1, firstIndexForCommand(plan))
   const result = change(crypto, plan, { what, by: state.id, term: state.durable.voting.term, index, at: 0 })
-  if (result === null)
+  if (result === null) {
     return no(
       'the command cannot be applied in the cluster’s current state',
       'check `muster status`, then repeat the command',
     )
+  }
   return isRefusal(result) ? no(result.refused, result.hint, result.later) : null
 }
 
@@ -395,12 +402,13 @@ function renameRefusal(plan: Plan, command: Command): CommandAnswer | null {
   if (command.verb !== 'promote') return null
   for (const { id, name } of plan.members) {
     const next = pendingName(plan, id)
-    if (next !== null && ([name, next].includes(command.node) || id.startsWith(command.node)))
+    if (next !== null && ([name, next].includes(command.node) || id.startsWith(command.node))) {
       return no(
         `${name} is about to be renamed to ${next}, and cannot be promoted until then`,
         `another node still uses the name ${next}. Repeat the command when that node has left the cluster and \`kubectl get nodes\` no longer lists it`,
         true,
       )
+    }
   }
   return null
 }
@@ -496,11 +504,12 @@ export function removalErrorNow(
   const isVoter = plan.voters.includes(id)
   if (isVoter && isGenerationFull(state)) return no(GENERATION_FULL.message, GENERATION_FULL.hint)
   // A revoked server can no longer sign. With two servers, the remaining one could never commit the removal.
-  if (verb === 'revoke' && isVoter && plan.voters.length === 2)
+  if (verb === 'revoke' && isVoter && plan.voters.length === 2) {
     return no(
       `${name} is one of two servers, and the remaining server would lose its majority without it`,
       `first run \`muster node demote ${name}\`; if that server is permanently lost, run \`muster recover\``,
     )
+  }
   const isUnderWay = plan.act?.kind === 'remove' && plan.act.node === id
   if (isUnderWay || !isCounted(plan, id)) return null
   const obstacle = removalObstacle(state, plan, id, now)
@@ -515,17 +524,19 @@ export function removalErrorNow(
 function promotionErrorNow({ state, now }: Step, plan: Plan, id: NodeId): CommandAnswer | null {
   if (isGenerationFull(state)) return no(GENERATION_FULL.message, GENERATION_FULL.hint)
   const error = promotionError(state, plan, now)
-  if (error !== null)
+  if (error !== null) {
     return no(
       `no node can be promoted now: ${error}`,
       'resolve that problem or wait until it clears, then repeat the command',
       plan.act !== null,
     )
-  if (recordOf(state, id)?.claim.serverPreference === 'never')
+  }
+  if (recordOf(state, id)?.claim.serverPreference === 'never') {
     return no(
       `${nameOf(plan, id)} is configured never to be a server`,
       'change `role` in that machine’s configuration first',
     )
+  }
   if (memberOf(plan, id)?.role !== 'agent' || isCaughtUp(state, id, now)) return null
   return no(
     `${nameOf(plan, id)} is not ready, or has not received the latest cluster state yet`,
@@ -538,11 +549,12 @@ function rotationError({ state }: Step, plan: Plan): CommandAnswer | null {
   for (const { id, name } of plan.members.filter(({ role }) => role === 'server')) {
     const version = factsOf(state, id)?.distribution?.version ?? null
     const releases = releasesWith('token-rotation', version)
-    if (releases !== null)
+    if (releases !== null) {
       return no(
         `${name} runs k3s ${version}, which cannot change its tokens`,
         `upgrade k3s first: ${releases} can rotate tokens`,
       )
+    }
   }
   return null
 }

@@ -92,11 +92,12 @@ export function commandTargets(
     const found = candidates(state, plan, word)
     const [id] = found
     if (id === undefined) return no(`no node is called ${word}`, suggestion(state, plan, word))
-    if (found.length > 1)
+    if (found.length > 1) {
       return no(
         `${word} is ambiguous: it could mean the node ${found.join(' or ')}`,
         'use a longer prefix of the node ID',
       )
+    }
     resolved.targets.push(id)
     const nonMember = memberOf(plan, id) === undefined ? state.gossip.records.get(id)?.signed : undefined
     if (nonMember !== undefined) resolved.records.push(nonMember)
@@ -114,8 +115,9 @@ const SUGGESTED_MAX = 5
 
 function suggestion(state: NodeState, plan: Plan, word: string): string {
   const left = formerMembers(plan, word)
-  if (left.length > 0)
+  if (left.length > 0) {
     return `that node has left the cluster; if it was stolen, run ${left.map((id) => `\`muster node revoke ${id}\``).join(' or ')}`
+  }
   const same = new Set(byHostName(state, plan, word))
   const stem = word.replace(/-?[0-9]*$/, '')
   const isAlike = (name: string): boolean =>

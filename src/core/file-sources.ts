@@ -105,8 +105,9 @@ export function chooseSource(view: SourceView): FileSource {
   const level = others.filter((other) => other.wants && !other.isWhole && other.bytes === bytes)
 
   if (best !== undefined) {
-    if (best.followers > 0 && expectsIdleSource(view))
+    if (best.followers > 0 && expectsIdleSource(view)) {
       return none('an idle machine will soon have more of the file')
+    }
     // If only a remote site has the file, stagger the downloads of the local machines. The first machine then fetches
     // the file over the WAN, and the others copy it from that machine.
     const rivals = isHere || best.id === source ? [] : level.filter(({ isFar }) => !isFar)
@@ -114,15 +115,18 @@ export function chooseSource(view: SourceView): FileSource {
     return { kind: 'member', id: best.id, others: Math.min(best.followers, FOLLOWERS_MAX - 1) }
   }
   if (source === 'origin') return { kind: 'origin' }
-  if (ahead.length > 0 && now - idleSince < CONTENT_STALL_MS)
+  if (ahead.length > 0 && now - idleSince < CONTENT_STALL_MS) {
     return none('all machines that have more are busy sending it to others')
+  }
   if (originAt === null) return none('no reachable machine has more')
   if (originAt > now) return none('the download from the origin failed')
-  if (!view.isComplete && now - idleSince < CONTENT_SETTLE_MS)
+  if (!view.isComplete && now - idleSince < CONTENT_SETTLE_MS) {
     return none('the others have not reported yet what they have')
+  }
   // Avoid downloading the file from its URL twice. If a peer is already doing so, wait and copy the data from it.
-  if (level.some((other) => other.asks && !isStalled(other)))
+  if (level.some((other) => other.asks && !isStalled(other))) {
     return none('another machine is asking the origin')
+  }
   const rivals = level.filter(({ asks }) => !asks)
   return mayStartNow(view, rivals) ? { kind: 'origin' } : none('another machine asks the origin first')
 }

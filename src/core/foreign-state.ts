@@ -74,8 +74,9 @@ const isHardwareInState = ({ hardware, certified }: Durable): boolean =>
 /** Saves this machine's hardware IDs, which reveal a moved disk, unless the format level has no field for them. */
 export function storeHardware(step: Step): void {
   const { knownSigns, durable } = step.state
-  if (knownSigns !== null && knownSigns !== durable.hardware && isHardwareInState(durable))
+  if (knownSigns !== null && knownSigns !== durable.hardware && isHardwareInState(durable)) {
     persist(step, { hardware: knownSigns })
+  }
 }
 
 /** Implements `muster adopt`, which binds the state of a moved disk to this machine. */

@@ -59,9 +59,11 @@ function orderMeshAndDistribution(step: Step): void {
   if (!sameItems(lastOrders.distributionBasis, distributionBasis)) {
     lastOrders.distributionBasis = distributionBasis
     const order = distributionOrder(step, mayRestart)
-    if (ownLock(state)?.kind !== 'upgrade') lastOrders.permittedRevision = null
-    else if (isPermitted(state) && order !== null && 'revision' in order)
+    if (ownLock(state)?.kind !== 'upgrade') {
+      lastOrders.permittedRevision = null
+    } else if (isPermitted(state) && order !== null && 'revision' in order) {
       lastOrders.permittedRevision = order.revision
+    }
     const text = asText(order)
     if (order !== null && text !== lastOrders.distribution) {
       lastOrders.distribution = text

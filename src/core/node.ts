@@ -234,8 +234,9 @@ function handleEvent(step: Step, event: Event): void {
       const message = fromOldMessage(event.message)
       if (isAboutRecovery(step, event.from, message)) return
       noteAlive(step, event.from)
-      if (isCompatibleMessage(state, event.from, message) && acceptsMessageFrom(step, event.from, message))
+      if (isCompatibleMessage(state, event.from, message) && acceptsMessageFrom(step, event.from, message)) {
         handleMessage(step, event.from, message, factsNow)
+      }
       return
     }
     case 'connected':
@@ -448,8 +449,9 @@ function enterCluster(step: Step): void {
     members: genesis.genesis.members.length,
     servers: genesis.genesis.voters.length,
   })
-  if (isOwn)
+  if (isOwn) {
     for (const peer of state.links.keys()) send(step, peer, { kind: 'genesis.share', certified: genesis })
+  }
   renewRecord(step)
   announce(step)
   // The node that proposed the cluster starts the first election at once. If that node is an agent, the first server

@@ -40,8 +40,9 @@ function requestLock(step: Step, plan: Plan): void {
   const { id, errand, replication } = step.state
   const { leader } = replication
   if (leader === null) return
-  if (errand.restart?.leader !== leader)
+  if (errand.restart?.leader !== leader) {
     errand.restart = { leader, tries: 0, askAt: after(step, leader === id ? LEADER_DELAY_MS : 0) }
+  }
   if (step.now < errand.restart.askAt) return
   errand.restart.tries += 1
   errand.restart.askAt = after(step, backOffMs(errand.restart.tries, RETRY_MS.min, RETRY_MS.max))

@@ -500,8 +500,9 @@ export const encodeMessage = (message: Message): Uint8Array => encode(message)
 
 /** @throws ProtocolError if the message is too large or malformed */
 export function decodeMessage(bytes: Uint8Array): Message {
-  if (bytes.length > MESSAGE_BYTES_MAX)
+  if (bytes.length > MESSAGE_BYTES_MAX) {
     throw new ProtocolError(`the peer’s message of ${bytes.length} bytes is too large`)
+  }
   let value: unknown
   try {
     value = decode(bytes)

@@ -81,8 +81,9 @@ async function apply(files: ClusterFiles, options: ApplyOptions, context: Contex
   const { settings: current } = await context.connect(options).settings()
   const { kept, wanted } = settingsFromFiles(current, files, options)
   warningAdvice(advice, context)
-  if (!options.keep && omittedKeys.includes('k3s.version') && wanted.k3s?.version != null)
+  if (!options.keep && omittedKeys.includes('k3s.version') && wanted.k3s?.version != null) {
     context.printNote(`No file sets distribution.version: it stays ${wanted.k3s.version}.`)
+  }
   const changes = changesBetween(current, wanted, options.secrets)
   const fromFile = changesBetween(current, kept, options.secrets)
   const resets = changes.filter((change) => !fromFile.some((other) => isDeepStrictEqual(other, change)))
@@ -91,10 +92,11 @@ async function apply(files: ClusterFiles, options: ApplyOptions, context: Contex
       resets.some(({ key }) => key === change.key) ? RESET_NOTE : ''
     const more = { changes: plannedChanges(current, wanted, omittedKeys, options.secrets) }
     await changeSettings(current, wanted, options, context, { about, more, manifests })
-    if (resets.length > 0 && options.dryRun !== true)
+    if (resets.length > 0 && options.dryRun !== true) {
       context.printNote(
         `Reset to defaults, because no file sets them: ${resets.flatMap(settingChangeLines).join('; ')}`,
       )
+    }
     return
   }
   for (const each of [wanted, kept]) {
@@ -155,16 +157,18 @@ export async function refuseForeignToken(
 ): Promise<void> {
   const { cluster } = await context.connect(options).status()
   const foreign = foreignCluster(token, cluster)
-  if (foreign !== null)
+  if (foreign !== null) {
     throw new CliError(
       'MUSTER_E_REFUSED',
       `the configuration has the token of ${foreign}, but this cluster is ${cluster.network}; nothing was changed`,
       'check the file name and --cluster; to apply the same settings to several clusters, use a file without a token',
     )
-  if (cluster.networkId === undefined && token.token.pin === null)
+  }
+  if (cluster.networkId === undefined && token.token.pin === null) {
     context.printNote(
       'The daemon is too old to verify that the token belongs to this cluster, so only the token’s network name was checked.',
     )
+  }
 }
 
 export const RESET_NOTE = ' (reset to the default: no file sets it)'

@@ -116,7 +116,9 @@ export async function changeSettings(
       context.io,
     )
     await raiseFor(command, options, context)
-  } else for (const line of deletions) context.printNote(line)
+  } else {
+    for (const line of deletions) context.printNote(line)
+  }
   await uploadManifests(manifests, options, context)
   await prepare()
   await sendAndPrintSettings(current, wanted, protect, options, context)
@@ -206,10 +208,11 @@ export async function sendAndPrintSettings(
   const settings = changesBetween(current, wanted, options.secrets)
   if (options.json === true) return context.printJson({ ok: true, message, changed: true, settings })
   context.print(plain(message))
-  if (wanted.k3s !== null && wanted.address !== undefined && wanted.address !== current.address)
+  if (wanted.k3s !== null && wanted.address !== undefined && wanted.address !== current.address) {
     context.printNote(
       `Kubernetes’ certificates will include ${wanted.address} once ${wanted.distribution} has restarted on each server. You can use the kubeconfig from \`muster kubeconfig\` without waiting for the restarts.`,
     )
+  }
   if (!isRollout(current, wanted)) return
   if (options.wait) return context.print('the rollout is done')
   const back = isPermanent || options.isRollback ? '' : ', and `muster rollout rollback --settings` undoes it'

@@ -75,15 +75,17 @@ async function openEditor(file: string, { io: { env } }: Context): Promise<void>
   const named = env.VISUAL || env.EDITOR || 'vi'
   const [program = '', ...words] = splitShellWords(named) ?? []
   const { ok, errno, exitCode } = await runProgram(program, [...words, file], { stdio: 'inherit' })
-  if (errno === 'ENOENT')
+  if (errno === 'ENOENT') {
     throw new UsageError(
       `the editor ${named} is not installed`,
       'set EDITOR to an installed editor, such as `EDITOR=nano muster config edit`',
     )
-  if (!ok)
+  }
+  if (!ok) {
     throw new CliError(
       'MUSTER_E_DECLINED',
       `${named} failed (${exitCode ?? errno}): nothing was changed`,
       `your edits are saved in ${file}`,
     )
+  }
 }

@@ -43,12 +43,13 @@ export async function checkVersionChange(
     isUnderWay || !hasBegun ? null : current.version,
   ].filter((each) => each !== null)
   const newer = running.find((each) => wanted.version !== null && isStepBack(each, wanted.version))
-  if (newer !== undefined)
+  if (newer !== undefined) {
     throw new CliError(
       'MUSTER_E_REFUSED',
       `${wanted.version} is an older minor version than ${newer}: a downgrade requires restoring an earlier snapshot`,
       `an older minor version may be unable to read the current datastore: stay with ${newer}, or use a later release`,
     )
+  }
   const back = downgradeIn(current, wanted, running)
   if (back !== null && !isAllowed) throw new CliError('MUSTER_E_REFUSED', back.message, back.hint)
   return { running: distribution.version, warnings: back === null ? [] : [`Note that ${back.message}.`] }

@@ -15,12 +15,13 @@ export const mergeSettings = (
 function merge(base: unknown, ours: unknown, theirs: unknown): unknown {
   if (isDeepStrictEqual(ours, base)) return theirs
   if (isDeepStrictEqual(theirs, base) || isDeepStrictEqual(theirs, ours)) return ours
-  if (!isRecord(base) || !isRecord(ours) || !isRecord(theirs))
+  if (!isRecord(base) || !isRecord(ours) || !isRecord(theirs)) {
     throw new CliError(
       'MUSTER_E_REFUSED',
       'somebody else changed the same setting in the meantime',
       'see `muster history`, and run `muster config edit` again',
     )
+  }
   const names = Object.keys({ ...ours, ...theirs })
   return withoutUndefined(
     Object.fromEntries(names.map((name) => [name, merge(base[name], ours[name], theirs[name])])),

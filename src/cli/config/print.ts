@@ -53,16 +53,18 @@ function lastSource(inputs: ConfigInputs): string | undefined {
 async function print(options: Options, isNamedCluster: boolean, context: Context): Promise<void> {
   const { env } = context.io
   const inputs = { files: options.config ?? [], env, flags: {} }
-  if (options.plan !== true && !(isNamedCluster && inputs.files.length === 0))
+  if (options.plan !== true && !(isNamedCluster && inputs.files.length === 0)) {
     return context.printData(printableConfig(readConfig(inputs)).trimEnd())
+  }
   context.printData((await readableSettings(context.connect(options))).text.trimEnd())
   if (context.cluster() !== null) return
   const last = lastSource(inputs)
   if (last === undefined) return
-  if (last === `/${USER_DATA_COPY}`)
+  if (last === `/${USER_DATA_COPY}`) {
     return context.printNote(
       `Copy the \`muster:\` block of ${last} to /etc/muster/muster.yaml, and save the output above as /etc/muster/zz-plan.yaml.`,
     )
+  }
   const file = join(dirname(last), 'zz-plan.yaml')
   const isNamed = inputs.files.length > 0 || (env.MUSTER_CONFIG ?? '') !== ''
   const after = isNamed ? 'and list it after' : 'where it is read after'

@@ -17,8 +17,14 @@ export function restartLines(
   if (from === null || to === null) return []
   const differs = (key: keyof KubernetesSettings): boolean => !isDeepStrictEqual(from[key], to[key])
   const isOtherVersion = to.version !== null && to.version !== (from.version ?? running)
-  if (isOtherVersion || differs('registry') || differs('flannel') || (differs('server') && differs('agent')))
+  if (
+    isOtherVersion ||
+    differs('registry') ||
+    differs('flannel') ||
+    (differs('server') && differs('agent'))
+  ) {
     return [`${kind} restarts on one machine after another.`]
+  }
   const isUnknown = differs('version') || (to.version === null && differs('artefacts'))
   const where = [
     ...(differs('server') ? ['on the servers'] : []),

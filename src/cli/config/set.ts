@@ -84,8 +84,9 @@ export function addConfigSet(config: CliCommand, context: Context): void {
       .addHelpText('after', LIST_HELP)
     command.action((key: string, options: ChangeOptions) => {
       const items = command.args.slice(1)
-      if (items.length === 0)
+      if (items.length === 0) {
         throw new UsageError('no list item was specified', `use \`muster config ${kind} KEY ITEM\``)
+      }
       return change(
         items.map((value) => ({ kind, key: withoutPrefix(key), value })),
         options,
@@ -102,14 +103,17 @@ const withoutPrefix = (key: string): string => key.replace(/^muster\./, '')
 function keyValuePairs(words: readonly string[]): SettingEdit[] {
   const [first, ...rest] = words
   if (first === undefined) return []
-  if (first.startsWith('-'))
+  if (first.startsWith('-')) {
     throw new UsageError(`unknown option '${first}'`, '`muster help config set` lists the options')
+  }
   const [, key, value] = /^([\w.]+)=([\s\S]*)$/.exec(first) ?? []
-  if (key !== undefined && value !== undefined)
+  if (key !== undefined && value !== undefined) {
     return [{ kind: 'set', key: withoutPrefix(key), value }, ...keyValuePairs(rest)]
+  }
   const [next, ...others] = rest
-  if (next !== undefined)
+  if (next !== undefined) {
     return [{ kind: 'set', key: withoutPrefix(first), value: next }, ...keyValuePairs(others)]
+  }
   throw new UsageError(
     `${first} has no value`,
     `specify the value after the key; \`muster config unset ${first}\` resets the key to its default`,

@@ -37,8 +37,9 @@ interface Both {
  */
 function differing(key: string, real: Both, shown: Both): SettingChange[] {
   if (isDeepStrictEqual(real.from, real.to)) return []
-  if (!isRecord(real.from ?? real.to) || !isRecord(real.to ?? real.from))
+  if (!isRecord(real.from ?? real.to) || !isRecord(real.to ?? real.from)) {
     return [{ key, from: shown.from ?? null, to: shown.to ?? null }]
+  }
   const at = ({ from, to }: Both, name: string): Both => ({ from: inside(from, name), to: inside(to, name) })
   const names = new Set([...Object.keys(real.from ?? {}), ...Object.keys(real.to ?? {})])
   return [...names].flatMap((name) =>

@@ -148,10 +148,11 @@ export async function requireAccepted(
   data: CliError['data'] = {},
 ): Promise<void> {
   const missing = await missingLevel(command, context.connect(options))
-  if (missing !== null)
+  if (missing !== null) {
     context.printNote(
       `This needs format level ${missing}. Without --dry-run, muster asks whether to raise the cluster’s format level.`,
     )
+  }
   const checked = missing === null ? command : ({ verb: 'raise', level: missing } as const)
   const answer = await sendCommand({ ...checked, dryRun: true }, options, context)
   if (!answer.ok) throw refusedError(answer, data)
@@ -183,12 +184,13 @@ export async function checkRaise(
 ): Promise<string[]> {
   const status = await context.connect(options).status()
   // A daemon that reports no format level is too old to raise the format level. @until 15
-  if (status.cluster.era !== null && status.cluster.level === undefined)
+  if (status.cluster.era !== null && status.cluster.level === undefined) {
     throw new CliError(
       'MUSTER_E_OLDER',
       `muster on ${status.self.name} is too old for format level ${level}`,
       'update muster on that machine first',
     )
+  }
   await requireAccepted({ verb: 'raise', level }, options, context)
   return raiseLines(status, level)
 }
@@ -211,8 +213,9 @@ export async function levelLines(
  */
 export async function raiseFor(command: Command, options: CommandOptions, context: Context): Promise<void> {
   const level = await missingLevel(command, context.connect(options))
-  if (level !== null)
+  if (level !== null) {
     context.printNote(plain(await confirmAndSend({ verb: 'raise', level }, null, options, context)))
+  }
 }
 
 /** The maximum number of machine names that a hint lists. */
@@ -275,13 +278,15 @@ export function withMachines(command: Command, idFor: (word: string) => string):
 
 /** Throws a usage error if the text of --why is blank or too long. */
 export function validateReason(why: string, maxLength = WHY_MAX): void {
-  if (why.trim() === '')
+  if (why.trim() === '') {
     throw new UsageError('the reason given with --why is blank', 'specify a reason, or omit --why')
-  if (why.length > maxLength)
+  }
+  if (why.length > maxLength) {
     throw new UsageError(
       `--why has ${why.length} characters, but the limit is ${maxLength}`,
       'shorten the reason',
     )
+  }
 }
 
 /** Validates --why and loads the operator key. Call this before prompting, so that errors appear first. */

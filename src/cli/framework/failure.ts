@@ -23,8 +23,9 @@ const OWN_EXIT_CODES: Partial<Record<CliErrorCode, number>> = {
 
 /** Converts an expected error to a failure. Returns null for an unexpected error, which indicates a bug. */
 export function failureOf(error: unknown): Failure | null {
-  if (error instanceof CliError)
+  if (error instanceof CliError) {
     return failure(OWN_EXIT_CODES[error.code] ?? exitCodeOf(error), error, error.data)
+  }
   if (error instanceof UsageError || error instanceof TokenError) return failure(EXIT.usage, error)
   if (error instanceof ConfigError) {
     const explanations = error.faults.map((issue) => ({

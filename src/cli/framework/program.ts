@@ -141,8 +141,9 @@ export async function programOf(
   for (const [name, load] of loadersNeededFor(argv, [
     loaders,
     ...context.features.map(({ commands }) => commands),
-  ]))
-    (await load())(program.commands.find((each) => each.name() === name) ?? program, context)
+  ])) {
+    ;(await load())(program.commands.find((each) => each.name() === name) ?? program, context)
+  }
   addHelp(program)
   return program
 }

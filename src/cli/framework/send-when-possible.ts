@@ -20,8 +20,9 @@ export async function sendWhenPossible(
   let shown: string | null = null
   // Poll the status instead of the command. A command whose answer is lost may have taken effect, and is not repeated.
   for await (const reply of pollDaemon(() => client.status(), { intervalMs: RETRY_MS, until: deadline })) {
-    if (answer.message !== shown)
+    if (answer.message !== shown) {
       context.printNote(`Waiting (at most ${WAIT_MINUTES} min): ${answer.message}`)
+    }
     shown = answer.message
     if (reply.kind === 'too-old') throw tooOldError('report its status')
     if (reply.kind === 'cannot-tell') continue

@@ -21,8 +21,9 @@ export function lockedOut(config: NodeConfig, hasLogin: boolean): string | null 
   if (
     hasLogin ||
     (namesOperators(config) && (config.remote.port !== 0 || config.remote.rendezvous.length > 0))
-  )
+  ) {
     return null
+  }
   const fix = namesOperators(config)
     ? 'add `remote: {}` below `muster:`'
     : 'run `muster operator new me.pem`, and add `remote: {}` and `operators: [WHAT IT PRINTS]` below `muster:`'
@@ -52,11 +53,12 @@ export async function admit(person: Person, config: NodeConfig, text: string): P
   const isNew = known === undefined && !existsSync(keyFile)
   const { operator } = isNew ? newKey(person, keyFile) : readOperatorKey(keyFile)
   const admitted = withOperators(text, [operator, ...writtenKeys(cluster)])
-  if (admitted === null)
+  if (admitted === null) {
     throw new UsageError(
       'cannot add your operator key to the `muster:` block automatically, because of the block’s YAML layout',
       `add \`remote: {}\` and \`operators: [${operator}]\` to that block manually`,
     )
+  }
   const whose = person.behindSudo === null ? 'you' : person.behindSudo.name
   const warnings = [
     isNew

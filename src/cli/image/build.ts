@@ -90,11 +90,12 @@ async function build(file: string, options: BuildOptions, context: Context): Pro
   const issues: ConfigIssue[] = [...disk.machineErrors]
   const releases = readReleaseSource(env, issues)
   if (issues.length > 0) throw new ConfigError(issues)
-  if (options.recoveryKey !== undefined && !disk.isEncrypted)
+  if (options.recoveryKey !== undefined && !disk.isEncrypted) {
     throw new UsageError(
       `--recovery-key is for encrypted disks, but ${file} does not enable encryption`,
       'add `disk_encryption: true` to that file',
     )
+  }
   const run = new DiskRun(disk, options, context)
   for (const note of recipe.warnings) run.warn(errorLine(note))
   const archive = options.oci === undefined ? null : await archivePath(options.oci, recipe, run.output)
@@ -102,19 +103,22 @@ async function build(file: string, options: BuildOptions, context: Context): Pro
 
   // Check all prerequisites first, because the build takes minutes.
   const { node } = CPU_ARCHITECTURES[arch]
-  if (recipe.from === null)
+  if (recipe.from === null) {
     needDiskTools(node, buildTools(arch), [...missingKeyring(), ...missingEmulator(arch)])
-  else needDiskTools(node, { unshare: 'util-linux' }, missingEmulator(arch))
+  } else {
+    needDiskTools(node, { unshare: 'util-linux' }, missingEmulator(arch))
+  }
   refuseWithoutRoot(context)
   await refuseAllButDisk(run.output)
   await rm(await workBeside(run.output), { recursive: true })
   const recovery = disk.isEncrypted
     ? await recoveryKeyFor(config.settings, options.recoveryKey, context)
     : undefined
-  if (config.settings.expect === 1 && disk.review.config.disk_encryption?.tang.length === 0)
+  if (config.settings.expect === 1 && disk.review.config.disk_encryption?.tang.length === 0) {
     run.warn(
       'warning: encryption does not protect a single machine, because the key is stored on the same disk. To protect it, set `disk_encryption.tang` to a Tang server',
     )
+  }
   const person = await personOf(context.io)
   const admitted = namesOperators(config) ? null : await admit(person, config, disk.text)
   if (admitted === null) run.warn(lockedOut(config, disk.hasLogin))
@@ -166,15 +170,18 @@ async function build(file: string, options: BuildOptions, context: Context): Pro
 /** Checks the value of --oci, and returns its absolute path. */
 async function archivePath(file: string, { from }: SystemRecipe, disk: string): Promise<string> {
   const path = resolve(file)
-  if (from !== null)
+  if (from !== null) {
     throw new UsageError(
       '--oci exports muster’s Debian system, but image.from names another',
       'omit one of them',
     )
-  if (path === disk)
+  }
+  if (path === disk) {
     throw new UsageError('--oci names the disk image', 'choose another file, such as base.tar')
-  if (existsSync(path))
+  }
+  if (existsSync(path)) {
     throw new UsageError(`${path} already exists`, 'remove the file, or pass another to --oci')
+  }
   await rm(await workBeside(path), { recursive: true })
   return path
 }

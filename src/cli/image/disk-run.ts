@@ -70,10 +70,11 @@ export class DiskRun {
     this.arch = options.arch === undefined ? null : architectureOf(options.arch)
     this.output = resolve(options.output ?? `${disk.config.settings.network}.img`)
     for (const { message, hint } of disk.config.warnings) this.warn(`${message}; ${hint}`)
-    if (disk.config.backups.s3 !== null && !options.oneMachine)
+    if (disk.config.backups.s3 !== null && !options.oneMachine) {
       this.warn(
         'every machine with this image gets the credentials of `backups.s3`, including agents; remove the bucket from the image, and run `muster snapshot bucket set` after the installation',
       )
+    }
   }
 
   /** A signal that is aborted when the user presses Ctrl-C. */
@@ -149,28 +150,31 @@ export class DiskRun {
       return end(EXIT.failed)
     }
     const { version, digest, bytes } = made
-    if (this.#isJson)
+    if (this.#isJson) {
       return printJson({ file: output, system: { version, digest }, bytes, remarks: this.#remarks })
+    }
     const { network } = this.#disk.config.settings
     print(
       plain(`${output}: ${version ?? 'the system'} for ${network}, for disks of ${sizeText(bytes)} or more`),
     )
     printNote('The disk image contains the token: anyone who has the file can join the cluster.')
-    if (this.#disk.isEncrypted)
+    if (this.#disk.isEncrypted) {
       printNote(
         'Each machine encrypts its disk at its first boot. This file and any USB stick made from it contain all secrets in clear text.',
       )
-    else if (this.#disk.config.manifests.length + this.#disk.manifests.length > 0)
+    } else if (this.#disk.config.manifests.length + this.#disk.manifests.length > 0) {
       printNote(
         'The image’s manifests are in clear text on every machine. Keep Secrets out of these manifests, and apply them later with `muster app apply`.',
       )
+    }
     if (
       [...this.#disk.config.os.registries.values()].some(({ passwords }) => passwords?.current != null) ||
       /passw|PRIVATE KEY/i.test(
         JSON.stringify(this.#disk.review.written).replaceAll(/lock.passwd|NOPASSWD/g, ''),
       )
-    )
+    ) {
       printNote('All passwords and keys that the cloud-config refers to are copied to every machine.')
+    }
     const file = plain(shellWord(nearby(output)))
     const next = [
       [`sudo muster image serve ${file}`, 'installs machines over the network'],

@@ -45,20 +45,22 @@ export function addImageExtract(image: Command, context: Context): void {
 
 async function extract(disk: string, file: string, options: Options, context: Context): Promise<void> {
   const system = await openImageFile(disk)
-  if (!system.isInDisk)
+  if (!system.isInDisk) {
     throw new UsageError(
       `${disk} is not a disk image with partitions, so there is nothing to extract`,
       '`muster upgrade` accepts this file directly, without extraction',
     )
+  }
   const { read } = options.withConfig ? await withConfig(system) : system
   try {
     await pipeline(read(), createWriteStream(file, { flags: 'wx', mode: options.withConfig ? 0o600 : 0o666 }))
   } catch (error) {
-    if (errorCode(error) === 'EEXIST')
+    if (errorCode(error) === 'EEXIST') {
       throw new UsageError(
         `${file} already exists`,
         'move the existing file, or choose a different output file',
       )
+    }
     await rm(file, { force: true })
     if (error instanceof DiskError) throw error
     throw new CliError(
@@ -69,12 +71,13 @@ async function extract(disk: string, file: string, options: Options, context: Co
   }
   const sha256 = await sha256Of(file)
   if (options.json) return context.printJson({ file, sha256 })
-  if (options.withConfig)
+  if (options.withConfig) {
     return context.print(
       plain(
         `${file} contains the OS image and the cloud-config’s passwords: delete the file after you have signed it.`,
       ),
     )
+  }
   context.print(
     plain(
       `${file} contains the OS image. Publish the file on a web server, and pass this URL to \`muster upgrade\`:`,

@@ -36,8 +36,9 @@ export function addImageFinish(image: Command, context: Context): void {
     .addHelpText('after', HELP)
     .action(async ({ named, persistent = [], kernelArgs = [] }: Options) => {
       await finishImage(named ?? null, { persistent, kernelArguments: kernelArgs })
-      for (const warning of await finishWarnings('/', Object.keys(context.io.env)))
+      for (const warning of await finishWarnings('/', Object.keys(context.io.env))) {
         context.printNote(`warning: ${warning}`)
+      }
       context.printNote(
         'note: machines ignore VOLUME, CMD and ENTRYPOINT, which this step cannot see: use --persistent and systemd units',
       )

@@ -87,10 +87,11 @@ export class FirstContext {
     const { token, keys, port, rendezvous } = this.#cluster
     const name = token.network
     if (this.#heard.size === 0) return []
-    if ((port === 0 && rendezvous.length === 0) || keys.length === 0)
+    if ((port === 0 && rendezvous.length === 0) || keys.length === 0) {
       return [
         `${name} cannot be reached from here: its image lacks \`remote\` or \`operators\` (docs/remote-access.md)`,
       ]
+    }
     try {
       if (this.#failure !== null) throw this.#failure
       return this.#adviceFor(name)
@@ -102,8 +103,9 @@ export class FirstContext {
   #adviceFor(name: string): readonly string[] {
     const site = this.#site()
     const known = Object.keys(site?.members ?? {})
-    if ([...this.#heard.keys()].some((id) => known.includes(id)))
+    if ([...this.#heard.keys()].some((id) => known.includes(id))) {
       return [`You can reach it now, without sudo: muster --cluster ${name} status`]
+    }
     const key = this.#key()
     const why =
       known.length > 0
@@ -165,8 +167,9 @@ export class FirstContext {
     const isComplete =
       own.filter(({ role }) => role === 'server').length > 1 ||
       own.length >= (token.expect ?? Number.POSITIVE_INFINITY)
-    if (rendezvous.length === 0 || this.#trusted.size === 0 || !isComplete || this.#site()?.seen !== null)
+    if (rendezvous.length === 0 || this.#trusted.size === 0 || !isComplete || this.#site()?.seen !== null) {
       return
+    }
     const seen = new Date().toISOString()
     await changeContextsOf(this.#person, () => ({ sites: new Map([[token.network, { seen }]]) }))
   }
@@ -211,8 +214,9 @@ export async function saveRelayedContext(
   }
   const key = keyFile ?? findKey(person, known, keys)
   const site = siteIdOf(deriveKeys(token).psk.reveal())
-  if (key === null)
+  if (key === null) {
     return `None of the image’s operator keys is next to ${person.contexts}. To reach the site, add this under \`contexts:\` in that file: ${network}: {key: YOUR-KEY.pem, rendezvous: ${JSON.stringify(rendezvous)}, site: ${site}}`
+  }
   const addresses = address && port !== 0 ? [memberAddressText({ host: address, port })] : []
   await save({ ...(known === undefined && { addresses }), rendezvous: [...rendezvous], site, key, network })
   const replaced =

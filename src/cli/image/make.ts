@@ -41,11 +41,12 @@ export function addImageMake(image: Command, context: Context): void {
 
 async function make(system: string, file: string, options: DiskOptions, context: Context): Promise<void> {
   const disk = readDiskConfig(file, options.oneMachine === true, context.io.env)
-  if (disk.isEncrypted || disk.machineErrors.some(({ key }) => key?.startsWith('disk_encryption')))
+  if (disk.isEncrypted || disk.machineErrors.some(({ key }) => key?.startsWith('disk_encryption'))) {
     throw new UsageError(
       '`disk_encryption` works only with `muster image build`',
       'name the system in `image.from` and run `muster image build`, or remove `disk_encryption` from the cloud-config',
     )
+  }
   const run = new DiskRun(disk, options, context)
   // Do not warn that nobody can log in if muster merely failed to parse the cloud-config's `users`. A Kairos image
   // accepts entries that muster does not, such as SSH keys from GitHub.

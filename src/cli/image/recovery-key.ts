@@ -62,11 +62,12 @@ function inFile(file: string, person: Person): string {
 }
 
 async function typedBack(network: string, io: Io): Promise<string> {
-  if (io.stdin.isTTY !== true)
+  if (io.stdin.isTTY !== true) {
     throw new UsageError(
       '`disk_encryption` needs a recovery key, and there is no terminal to display the key',
       'add --recovery-key FILE to save the key to a file',
     )
+  }
   const key = newRecoveryKey()
   const name = recoveryName(recoveryPair(key).publicHalf)
   for (;;) {
@@ -75,12 +76,13 @@ async function typedBack(network: string, io: Io): Promise<string> {
     await ask(`The recovery key ${name} of ${network}:\n\n    ${key}\n\n${use}`, io)
     io.stderr.write(CLEAR_SCREEN)
     const typed = await ask('Type the recovery key, or an earlier one that you want to keep:', io)
-    if (typed === '')
+    if (typed === '') {
       throw new CliError(
         'MUSTER_E_DECLINED',
         'no recovery key was entered, so nothing was built',
         'enter the recovery key at the prompt, or add --recovery-key FILE',
       )
+    }
     try {
       return recoveryPair(typed).publicHalf
     } catch (error) {

@@ -115,10 +115,11 @@ async function serve(path: string, options: Options, context: Context): Promise<
     })
     .finally(() => questions?.close())
   printNote('ended')
-  if (begun.size > 0)
+  if (begun.size > 0) {
     printNote(
       `these machines are not installed yet: ${[...begun].join(', ')}. Run the command again to restart their installation`,
     )
+  }
   await advise()
 }
 

@@ -68,9 +68,9 @@ async function make(
     return end(EXIT.failed)
   }
   if (json) return context.printJson({ file: output, bytes })
-  if (output.startsWith('/dev/'))
+  if (output.startsWith('/dev/')) {
     context.print(plain(`${output} is ready: machines that boot from it are installed`))
-  else {
+  } else {
     context.print(plain(`${output}: for USB sticks of ${sizeText(bytes)} or more`))
     context.print(`  dd if=${plain(shellWord(output))} of=/dev/sdX bs=4M conv=fsync status=progress`)
   }

@@ -23,25 +23,28 @@ export interface WithConfig extends ImageFile, FileToken {
 export async function withConfig(system: ImageFile): Promise<WithConfig> {
   const { name } = system
   const disk = system.isInDisk ? await readDiskImage(resolve(name)) : null
-  if (disk === null || !(await carriesConfig(disk)))
+  if (disk === null || !(await carriesConfig(disk))) {
     throw new DiskError(
       'MUSTER_E_DISK_FILE',
       `${name} is not a disk image that supports --with-config`,
       'build the image with `muster image build` of this release, or omit --with-config',
     )
+  }
   const { path: work } = await temporaryDirectory('muster-config-')
   try {
     const file = await copyCloudConfig(disk, work)
     const issues: ConfigIssue[] = []
     const { config, written } = readMachineFile(file, issues)
-    if (issues.length > 0)
+    if (issues.length > 0) {
       throw new ConfigError(issues.map((issue) => ({ ...issue, file: `the cloud-config in ${name}` })))
-    if ([keysText(written), ...(config.write_files ?? []).map(contentOf)].some(holdsToken))
+    }
+    if ([keysText(written), ...(config.write_files ?? []).map(contentOf)].some(holdsToken)) {
       throw new DiskError(
         'MUSTER_E_DISK_FILE',
         `a file or command in the cloud-config of ${name} contains a token, which must not be uploaded to the cluster with the OS image`,
         'keep the token only in the `muster:` block, and rebuild the image',
       )
+    }
     // Fail early: an encrypted machine would also reject this configuration, but only after the upload.
     const exposure = config.disk_encryption === undefined ? null : exposureOf(config)
     if (exposure !== null) throw new DiskError('MUSTER_E_DISK_FILE', exposure, EXPOSURE_HINT)

@@ -111,15 +111,17 @@ async function add(key: NodeId, options: AddOptions, context: Context): Promise<
   const { operators, readers } = before
   const isThere = readOnly ? readers.includes(key) : operators.includes(key)
   const labels = await newLabels(key, options, context)
-  if (isThere && labels !== undefined)
+  if (isThere && labels !== undefined) {
     return await change({ before, after: before, labels }, null, 'labelled', key, options, context)
-  if (isThere)
+  }
+  if (isThere) {
     return await printUnchanged(
       before,
       `${key} is ${readOnly ? 'a read-only key' : 'an operator'} already`,
       options,
       context,
     )
+  }
   const after = {
     operators: readOnly ? operators.filter((other) => other !== key) : [...operators, key],
     readers: readOnly ? [...readers, key] : readers.filter((other) => other !== key),
@@ -138,10 +140,11 @@ async function add(key: NodeId, options: AddOptions, context: Context): Promise<
   const reinstate = revoked.find((each) => each === key)
   if (reinstate) context.printNote('warning: this key was revoked, and adding it lifts the revocation')
   await change({ before, after, labels, reinstate }, question, 'added', key, options, context)
-  if (options.why !== undefined && labels === undefined && !(await keepsLabels(options, context)))
+  if (options.why !== undefined && labels === undefined && !(await keepsLabels(options, context))) {
     context.printNote(
       'The key loses its label after 64 changes to the cluster, unless you run `muster level raise`.',
     )
+  }
 }
 
 const keepsLabels = async (options: SocketOption, context: Context): Promise<boolean> =>
@@ -196,12 +199,13 @@ export function refuseLockout(
   options: OwnKeyOptions,
   context: Context,
 ): void {
-  if (context.cluster() !== null && before.length > 0 && after.length === 0)
+  if (context.cluster() !== null && before.length > 0 && after.length === 0) {
     throw new CliError(
       'MUSTER_E_REFUSED',
       'cannot remove the last operator’s key remotely, because that would disable remote management of the cluster',
       'add another operator first, or remove this key on a server',
     )
+  }
   // With --key, one key signs the command and the context's key opens the connection.
   const own = [context.keyFor(options)?.operator, context.keyFor({})?.operator]
   const lost = before.find((key) => own.includes(key) && !after.includes(key))
@@ -277,8 +281,9 @@ async function list(options: JsonOption & SocketOption, context: Context): Promi
   const { labels: inPlan, revoked } = await keyRecords(client)
   const labels = labelsOfKeys(keys, [...inHistory, ...inPlan])
   if (options.json) return context.printJson({ apiVersion: 'muster/v1', operators, readers, labels, revoked })
-  if (operators.length + readers.length + revoked.length === 0)
+  if (operators.length + readers.length + revoked.length === 0) {
     return context.print('no keys are authorized, so only root on the servers can manage the cluster')
+  }
   const own = context.keyFor({})?.operator
   const mark = (key: string): string => {
     const label = labels.filter((each) => each.key === key).map((each) => plain(each.label))

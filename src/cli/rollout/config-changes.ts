@@ -27,18 +27,20 @@ export async function configChanges(
   const { cluster, nodes } = await client.status()
   for (const file of files) {
     const foreign = foreignCluster(file, cluster)
-    if (foreign !== null)
+    if (foreign !== null) {
       throw new UsageError(
         `${file.name} contains the accounts and network settings of ${foreign}, but this cluster’s network is ${cluster.network}`,
         'build an image from this cluster’s cloud-config, or omit --with-config',
       )
+    }
   }
   const [after = [], ...others] = files.map(({ config }) => outlineOf(config))
-  if (others.some((other) => changesBetween(other, after).length > 0))
+  if (others.some((other) => changesBetween(other, after).length > 0)) {
     throw new UsageError(
       'the specified images were built from different cloud-configs',
       'build all images from the same cloud-config',
     )
+  }
   const limited = limitConcurrency(CONCURRENCY)
   const ask = async (node: string) =>
     Array.fromAsync(await client.machineFile({ node }, AbortSignal.timeout(ANSWER_MS)))

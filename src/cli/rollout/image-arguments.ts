@@ -36,11 +36,12 @@ export async function parseImageArguments(
   const source = words.length === 1 && first !== undefined && needsDaemon(first) ? first : null
   const files = words.some(isPath) ? await filesToSend(words, signatures, options) : []
   const isGiven = source === null && files.length === 0
-  if (source === null && files.length !== 1 && options.arch !== undefined)
+  if (source === null && files.length !== 1 && options.arch !== undefined) {
     throw new UsageError(
       '--arch requires a container image',
       'omit --arch, and write the architecture before each image file or URL, such as arm64=os.img',
     )
+  }
   const images = isGiven ? words.map((word, i) => parseImage(word, signatures[i] ?? null)) : []
   return { images, source, signature: signatures[0] ?? null, files }
 }
@@ -63,11 +64,12 @@ export async function filesToSend(
   if (
     words.length > 1 &&
     (!words.every(isPath) || named.includes(undefined) || new Set(named).size < words.length)
-  )
+  ) {
     throw new UsageError(
       'multiple images must be either all files or all URLs, with one image per architecture',
       'for example: amd64=shop-12.img arm64=shop-12-arm64.img',
     )
+  }
   const files: FileToSend[] = []
   for (const [i, word] of words.entries()) {
     const file = await openImageFile(word.replace(ARCHITECTURE, ''))
@@ -94,16 +96,18 @@ const RELEASE = /^v?\d+\.\d+(\.\d+)?(\+k[03]s\S*)?$/
 export function parseImage(word: string, signature: string | null): Image {
   const image = imageOf(word, signature)
   if (image !== null) return image
-  if (RELEASE.test(word))
+  if (RELEASE.test(word)) {
     throw new UsageError(
       `${JSON.stringify(word)} is a version of Kubernetes, not an image of an operating system`,
       'use `muster k3s upgrade VERSION` or `muster k0s upgrade VERSION`',
     )
-  if (needsDaemon(word))
+  }
+  if (needsDaemon(word)) {
     throw new UsageError(
       `${JSON.stringify(word)} must be the only image, because this kind of source cannot be combined with others`,
       'remove the other images from the command; for a multi-architecture container image, select the architectures with --arch',
     )
+  }
   throw new UsageError(
     `${JSON.stringify(word)} is not an image`,
     'specify the path of a file on this computer, or docker://REGISTRY/NAME:TAG for a container image. For a download, use [ARCH=]URL@sha256:DIGEST with the digest that `sha256sum IMAGE` prints. To pass a version or name to the OS’s own update tool, use ref:WORDS',

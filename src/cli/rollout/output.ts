@@ -72,8 +72,9 @@ async function outputOf(name: string, client: DaemonClient): Promise<MachineOutp
   let run: Run | null = null
   try {
     for await (const item of client.guardedCommandOutput({ node: name })) {
-      if (item.kind === 'line') run?.lines.push(item.text)
-      else
+      if (item.kind === 'line') {
+        run?.lines.push(item.text)
+      } else {
         run = {
           command: item.command,
           exitCode: item.exitCode,
@@ -81,6 +82,7 @@ async function outputOf(name: string, client: DaemonClient): Promise<MachineOutp
           isCut: item.isCut,
           lines: [],
         }
+      }
     }
     return { name, ...run }
   } catch (error) {
@@ -91,8 +93,9 @@ async function outputOf(name: string, client: DaemonClient): Promise<MachineOutp
 
 function linesOf(machine: MachineOutput, { terminal }: Context): string[] {
   const head = (text: string): string => `${terminal.strong(plain(machine.name))}: ${plain(text)}`
-  if (!('lines' in machine))
+  if (!('lines' in machine)) {
     return [head(machine.error ? `${machine.error.message}; ${machine.error.hint}` : 'has run no command')]
+  }
   const { command, exitCode, ageMs, isCut, lines } = machine
   const end = exitCode === null ? 'has not ended' : `exit code ${exitCode}`
   return [

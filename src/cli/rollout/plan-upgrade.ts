@@ -33,11 +33,12 @@ export async function planUpgrade(
 /** For --with-config, attaches the cloud-config to each file and prints the changes before the upload. */
 export async function withConfigs(planned: PlannedUpgrade, options: UpgradeOptions, context: Context) {
   if (options.withConfig !== true) return { planned }
-  if (planned.files.length === 0)
+  if (planned.files.length === 0) {
     throw new UsageError(
       '--with-config requires a disk image on this computer',
       'pass the path of a disk image created by `muster image build`',
     )
+  }
   const files = await Promise.all(
     planned.files.map(async (one) => ({ ...one, file: await withConfig(one.file) })),
   )

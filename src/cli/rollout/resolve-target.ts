@@ -47,11 +47,13 @@ export async function prepareTarget(
   const client = context.connect(options)
   const made: OsRelease[] = []
   for (const file of files) made.push(await uploadImage(file, client, options, context))
-  if (made[0] !== undefined)
+  if (made[0] !== undefined) {
     return { version: options.named ?? made[0].version, images: made.flatMap(({ images }) => images) }
+  }
   if (source === null) return target
-  if (!source.startsWith('ref:'))
+  if (!source.startsWith('ref:')) {
     context.printNote(`resolving ${source} and building the image, which can take several minutes`)
+  }
   const wanted = { source, architectures: options.arch ?? [], signature }
   const answer = await requestImage(wanted, client, options, context)
   if (!answer.ok) throw new CliError('MUSTER_E_REFUSED', answer.message, answer.hint)
@@ -70,8 +72,9 @@ async function uploadImage(
     file.form === 'container' ? 'building the image, which can take several minutes' : 'checking the image',
   )
   const answer = await requestImage({ ...wanted, source: sent }, client, options, context)
-  if (answer.ok)
+  if (answer.ok) {
     return { version: answer.version ?? basename(file.name).slice(0, VERSION_MAX), images: answer.images }
+  }
   // The daemon's error names its own copy of the uploaded image. Show the user's file name instead.
   const copy = answer.uploadPath ?? uploadPathInOldMessage(answer.message)
   const message = copy === undefined ? answer.message : answer.message.replaceAll(copy, () => file.name)

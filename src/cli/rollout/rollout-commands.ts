@@ -70,11 +70,12 @@ export const ROLLOUT_COMMANDS: Readonly<Record<string, CommandSpec>> = {
         context,
       ),
     command(_, flags) {
-      if (flags.has('restore-snapshot') && flags.has('keep-datastore'))
+      if (flags.has('restore-snapshot') && flags.has('keep-datastore')) {
         throw new UsageError(
           '--restore-snapshot and --keep-datastore cannot be used together',
           'specify only one of these options',
         )
+      }
       return {
         verb: 'rollout',
         to: 'rollback',

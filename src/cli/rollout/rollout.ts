@@ -112,11 +112,12 @@ function limitsOf(options: LimitOptions): z.infer<typeof limitsSchema> {
     ...(window !== undefined && { window: window === false ? null : window }),
     ...(acceptDowntime !== undefined && { acceptDowntime }),
   }
-  if (Object.keys(given).length === 0)
+  if (Object.keys(given).length === 0) {
     throw new UsageError(
       'no rollout limit was given',
       'pass an option such as --no-window or --max-unavailable 3',
     )
+  }
   const limits = limitsSchema.safeParse(given)
   if (limits.success) return limits.data
   throw outOfRange(limits.error)
@@ -124,11 +125,12 @@ function limitsOf(options: LimitOptions): z.infer<typeof limitsSchema> {
 
 async function status(options: StatusOptions, context: Context): Promise<void> {
   const { json, watch: isWatching, os = false } = options
-  if (isWatching && json)
+  if (isWatching && json) {
     throw new UsageError(
       '--json cannot be combined with --watch',
       'to monitor from a script, run the command repeatedly with only --json',
     )
+  }
   const client = context.connect(options)
   if (isWatching) return throwUnlessDone(await watch(client, context, os ? OS_ROLLOUT : ROLLOUT), os)
   const document = withOsRollout(await client.status(), os)
@@ -178,19 +180,21 @@ function isOver({ rollout, act, turns, nodes }: StatusDocument): boolean {
 function throwUnlessDone(last: StatusDocument | null, isOs: boolean): void {
   const { rollout } = last === null ? { rollout: null } : withOsRollout(last, isOs)
   if (rollout?.state !== 'halted' && rollout?.state !== 'aborted') return
-  if (rollout.state === 'aborted' && rollout.command !== undefined)
+  if (rollout.state === 'aborted' && rollout.command !== undefined) {
     throw new CliError(
       'MUSTER_E_NOT_REACHED',
       'the rollout is aborted, so the command will not run on the remaining machines',
       '`muster run --all` starts a new rollout',
     )
-  if (rollout.kind === 'distribution')
+  }
+  if (rollout.kind === 'distribution') {
     throw new CliError(
       'MUSTER_E_NOT_REACHED',
       'the rollout is halted, and has not finished',
       last?.problems.find(({ code }) => code === 'rollout.halted')?.hint ??
         'to continue, fix the cause and run `muster rollout resume`',
     )
+  }
   const isAmbiguous = rollout.command === undefined && last?.otherRollouts !== undefined
   const flag = isOs || isAmbiguous ? ' --os' : ''
   const back = rollout.isBack ? 'upgrade' : `rollout rollback${flag}`

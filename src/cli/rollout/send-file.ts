@@ -39,8 +39,9 @@ export async function sendFile(
   if (file.form === 'file-system') {
     // This check only saves the upload. Without an answer, the daemon checks the size afterwards.
     const reply = await askDaemon(() => client.checkImageSize({ digest: sha256, size, arch }))
-    if (reply.kind === 'answered' && !reply.value.ok)
+    if (reply.kind === 'answered' && !reply.value.ok) {
       throw new CliError('MUSTER_E_REFUSED', `${file.name}: ${reply.value.message}`, reply.value.hint)
+    }
   }
 
   const wanted = { sha256, size, form: file.form, isSigned }
@@ -58,12 +59,13 @@ export async function sendFile(
       offset += piece.length
       if (bytes !== offset) break
     }
-    if (bytes === offset && bytes < wanted.size)
+    if (bytes === offset && bytes < wanted.size) {
       throw new CliError(
         'MUSTER_E_REFUSED',
         `${file.name} changed while it was being uploaded`,
         'wait until the file is completely written, then run the command again',
       )
+    }
   }
   return `upload:${wanted.sha256}`
 }

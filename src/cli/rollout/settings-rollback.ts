@@ -59,11 +59,12 @@ export async function rollBackSettings(
   const back = await settingsToRollBack(context.connect(options), flags)
   if (back === null) return false
   const other = ['restore-snapshot', 'keep-datastore'].find((flag) => flags.has(flag))
-  if (other !== undefined)
+  if (other !== undefined) {
     throw new UsageError(
       `--${other} applies only to operating system rollouts, but the last rollout changed settings`,
       'remove that option, or select the operating system rollout with --os',
     )
+  }
   await changeSettings(back.current, back.wanted, { ...options, ...ROLLBACK }, context)
   return true
 }

@@ -52,13 +52,15 @@ async function checkRepeat(
   options: StartOptions,
   context: Context,
 ): Promise<UpgradeResult | null> {
-  if (runsImage(await context.connect(options).status(), planned.target))
+  if (runsImage(await context.connect(options).status(), planned.target)) {
     return { message: 'the machines run this image already: nothing to change', changed: false }
+  }
   const past = await askDaemon(() => context.connect(options).pastUpgrades())
   if (past.kind === 'cannot-tell') throw past.error
   if (past.kind === 'too-old') {
-    if (planned.latest !== null)
+    if (planned.latest !== null) {
       context.printNote('The daemon is too old to tell whether this image has failed before.')
+    }
     return null
   }
   const answer = answerToRepeat(past.value, planned, options.retry === true)
@@ -92,8 +94,9 @@ export async function dryRun(
   const answer = await sendCommand(asked, options, context)
   if (answer.ok) return { message: answer.message, changed: true }
   // Only the image's digest tells whether the rollout in the way is this same upgrade.
-  if (!isResolved && answer.later && latest?.nodes.some(({ state }) => state === 'changing'))
+  if (!isResolved && answer.later && latest?.nodes.some(({ state }) => state === 'changing')) {
     return { message: `the rollout of ${latest.target} is under way`, changed: false }
+  }
   throw refusedError(answer, { order, target })
 }
 
@@ -106,8 +109,9 @@ export async function untilUpgraded(
   await untilDone(
     (status) => {
       const rollout = osRolloutOf(status)
-      if (hasStarted && (rollout?.number ?? 0) <= (latest?.number ?? 0))
+      if (hasStarted && (rollout?.number ?? 0) <= (latest?.number ?? 0)) {
         return { state: 'running', text: 'the rollout has not reached this member' }
+      }
       if (runsImage(status, target)) return { state: 'done', text: '' }
       const outcome = rolloutOutcome(status, 'os')
       // A machine that has just booted may not have reported its image yet.

@@ -44,11 +44,12 @@ export async function chooseCluster(
       'omit --cluster, or log in to the machine where the command should run',
     )
   }
-  if (named !== undefined && socket !== undefined)
+  if (named !== undefined && socket !== undefined) {
     throw new UsageError(
       '--cluster and --socket cannot be used together',
       'specify only one of these options',
     )
+  }
   if (asksDaemon) context.useLocalDaemon(command.opts())
   if (!asksDaemon || socket !== undefined || here === 'always') return
   const asked = named ?? (env.MUSTER_CLUSTER || undefined)
@@ -88,8 +89,9 @@ export async function chooseCluster(
   // cannot be looked up at a rendezvous server either.
   if (Object.keys(site.members).length === 0 && !(site.site && site.rendezvous?.length)) {
     const add = ['muster context add', name, ...site.addresses.map(shellWord), '--key', shellWord(site.key)]
-    if (site.rendezvous?.length)
+    if (site.rendezvous?.length) {
       add.push(...site.rendezvous.map((at) => `--rendezvous ${shellWord(at)}`), '--member ID')
+    }
     throw new CliError(
       'MUSTER_E_NOT_REACHED',
       `cannot connect to the cluster ${name}, because none of its machines is registered on this computer yet`,

@@ -88,11 +88,12 @@ async function withConfiguredSite(name: string, options: Options, { io }: Contex
   if (options.config === undefined) return options
   const { token, remote } = readConfig({ files: options.config, env: {}, flags: {}, isForOthers: true })
   const rendezvous = options.rendezvous ?? remote.rendezvous.map(memberAddressText)
-  if (rendezvous.length === 0)
+  if (rendezvous.length === 0) {
     throw new UsageError(
       'the configuration has no `remote.rendezvous` at which to find the site',
       'add --rendezvous, or pass a member’s address instead of --config',
     )
+  }
   const member =
     options.member ??
     (await lookUpSite(
@@ -110,11 +111,12 @@ async function add(
   options: Options,
   context: Context,
 ): Promise<void> {
-  if (!CONTEXT_NAME.test(name))
+  if (!CONTEXT_NAME.test(name)) {
     throw new UsageError(
       `${JSON.stringify(name)} is not a valid name`,
       'use up to 64 characters from A-Z, a-z, 0-9, ., _ and -',
     )
+  }
   const addresses = words.map(parseMemberAddress)
   const rendezvous = (options.rendezvous ?? []).map(parseRendezvous)
   checkPaths(words, options)
@@ -162,16 +164,18 @@ async function add(
   // Refuse before the prompt, and check again while the file is locked.
   entryFor(name, site, readContexts(path), options)
   if (!options.json) context.print(membersTable(status, id, site.reached ?? address))
-  if (isAsked && context.io.stdin.isTTY !== true)
+  if (isAsked && context.io.stdin.isTTY !== true) {
     throw new UsageError(
       'this command requires confirmation, but there is no terminal to prompt on',
       `check that the machine’s console shows the same node ID, then add --member ${id}. To skip this check, add --yes`,
     )
-  if (isAsked)
+  }
+  if (isAsked) {
     await confirm(
       `From now on you trust these machines as ${name}, and those that they let join.`,
       context.io,
     )
+  }
   await changeContexts(path, (saved) => ({ sites: new Map([[name, entryFor(name, site, saved, options)]]) }))
   if (options.json) context.printJson({ ok: true, name, ...site })
   else context.print(plain(`added: try \`muster --cluster ${name} status\``))
@@ -197,22 +201,25 @@ function entryFor(
 }
 
 function checkPaths(addresses: readonly string[], { rendezvous = [], member = [] }: Options): void {
-  if (rendezvous.length > RENDEZVOUS_MAX)
+  if (rendezvous.length > RENDEZVOUS_MAX) {
     throw new UsageError(
       `--rendezvous can be given at most ${RENDEZVOUS_MAX} times`,
       'pass only the rendezvous servers that the cluster lists in its `remote.rendezvous` setting',
     )
-  if (addresses.length + rendezvous.length === 0)
+  }
+  if (addresses.length + rendezvous.length === 0) {
     throw new UsageError(
       'the address of a cluster member to connect to is missing',
       'add HOST or HOST:PORT, or --rendezvous for a site behind NAT',
     )
+  }
   const isInvalid = member.some((id) => publicKeyOf(nodeId(id)) === null)
-  if (rendezvous.length > 0 && (isInvalid || addresses.length + member.length === 0))
+  if (rendezvous.length > 0 && (isInvalid || addresses.length + member.length === 0)) {
     throw new UsageError(
       '--rendezvous needs the complete ID of a cluster server to connect to, which begins with 12D3KooW',
       'add --member ID; `muster node list --json` shows the IDs. Or pass the site’s configuration with --config',
     )
+  }
 }
 
 function membersTable({ cluster, nodes }: StatusDocument, id: string, address: string): string {

@@ -56,10 +56,13 @@ function list({ json }: JsonOption, { io, terminal, print, printJson, printNote 
   const { current, all, faulty } = readContexts(existingContextsPath(io))
   for (const { message } of faulty.values()) printNote(plain(message))
   const shown = [...all].map(([name, site]) => ({ name, isCurrent: name === current, ...site }))
-  if (json) printJson({ apiVersion: 'muster/v1', contexts: shown })
-  else if (shown.length === 0)
+  if (json) {
+    printJson({ apiVersion: 'muster/v1', contexts: shown })
+  } else if (shown.length === 0) {
     print('no clusters are registered: add one with `muster context add NAME ADDRESS --key FILE`')
-  else print(listed(all, current, terminal))
+  } else {
+    print(listed(all, current, terminal))
+  }
 }
 
 function listed(

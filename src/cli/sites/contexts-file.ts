@@ -242,15 +242,17 @@ function mistakeIn({ issues }: z.ZodError, under: readonly string[]): [place: Pr
 function keepNamesAsWritten(document: Document): void {
   const clusters = document.get('contexts', true)
   const names = isMap(clusters) ? clusters.items.map(({ key }) => key) : []
-  for (const name of [...names, document.get('current', true)])
+  for (const name of [...names, document.get('current', true)]) {
     if (isScalar(name) && typeof name.value === 'number') name.value = name.source ?? String(name.value)
+  }
 }
 
 /** Replaces a YAML alias such as `b: *a` with a copy, so that b can be changed without changing a. */
 function expandAliasedEntries(document: Document): void {
   const clusters = document.get('contexts', true)
-  for (const entry of isMap(clusters) ? clusters.items : [])
+  for (const entry of isMap(clusters) ? clusters.items : []) {
     if (isAlias(entry.value)) entry.value = document.createNode(entry.value.toJS(document))
+  }
 }
 
 /** Indexes the entries by name. `document.get` is a linear search, which is too slow for thousands of entries. */
@@ -302,11 +304,12 @@ function textOf(path: string): string | null {
   }
   try {
     const { mode, size } = fstatSync(file)
-    if ((mode & 0o022) !== 0)
+    if ((mode & 0o022) !== 0) {
       throw new UsageError(
         `${path} is writable by other users, who could add their own machines as trusted cluster members`,
         `chmod 600 ${path}`,
       )
+    }
     if (size > BYTES_MAX) throw unusableFile(path, 'it is too large')
     const { text, brokenLine } = decodeText(readFileSync(file))
     if (text === null) throw unusableFile(path, `line ${brokenLine}: this is not text`)
@@ -345,9 +348,10 @@ export async function changeContexts(
         }
         const { shared, ...keys } = site
         const entry = known.get(name) ?? new YAMLMap()
-        for (const [key, item] of Object.entries(keys))
+        for (const [key, item] of Object.entries(keys)) {
           if (item === undefined) entry.delete(key)
           else entry.set(key, document.createNode(item))
+        }
         if (shared !== undefined) setShared(addressListOf(entry, document), shared, document)
         if (!known.has(name)) document.setIn(['contexts', name], entry)
       }

@@ -101,10 +101,11 @@ export function remoteClusterOf(
     const servers = await lookUpSite(name, site.site, routes, await key.credentials())
     known = { ...known, members: unnamedServers(servers) }
     await refresh(signal)
-    if (knowsMembers)
+    if (knowsMembers) {
       warn(
         `warning: no saved member of ${name} answers, so this computer now trusts these machines, which have its token: ${Object.keys(known.members).join(', ')}`,
       )
+    }
   }
   let hasMembers: Promise<void> | null = null
   const client = clientOver({
@@ -149,8 +150,9 @@ export function remoteClusterOf(
   /** Sends a command. If the command changes the cluster's virtual IP, also saves the new address in contexts.yaml. */
   const order: DaemonClient['order'] = async (command, by) => {
     const answer = await client.order(command, by)
-    if (answer.ok && command.verb === 'config' && !command.dryRun && command.settings.address !== undefined)
+    if (answer.ok && command.verb === 'config' && !command.dryRun && command.settings.address !== undefined) {
       await learn(withShared(known, command.settings.address))
+    }
     return withHints(answer)
   }
   const health: DaemonClient['health'] = async (signal) => withHints(await client.health(signal))
@@ -193,9 +195,11 @@ export async function saveLearnt(
   env: Variables = {},
 ): Promise<void> {
   const warnUnsaved = (why: string): void => {
-    for (const { name, before } of learnt)
-      if (before.site !== undefined && before.seen === null)
+    for (const { name, before } of learnt) {
+      if (before.site !== undefined && before.seen === null) {
         warn(`warning: ${path} ${why}, so this computer keeps trusting any machine with the token of ${name}`)
+      }
+    }
   }
   if (env.MUSTER_KEY_FILE) return warnUnsaved('is not updated while MUSTER_KEY_FILE is set')
   await changeContexts(path, ({ all }) => ({
@@ -249,8 +253,9 @@ export function withStatus(
  */
 function withShared(site: ClusterContext, address: string | null): ClusterContext {
   const isIt = (known: string): boolean => parseMemberAddress(known).host === address
-  if (address === null || isIP(address) === 0 || site.addresses.length === 0 || site.addresses.some(isIt))
+  if (address === null || isIP(address) === 0 || site.addresses.length === 0 || site.addresses.some(isIt)) {
     return { ...site, shared: null }
+  }
   if (site.shared !== null && isIt(site.shared)) return site
   // Use the port of a known member for the virtual IP too, assuming that all members listen on the same port.
   const direct = site.reached?.includes(' via ') ? site.addresses[0] : site.reached

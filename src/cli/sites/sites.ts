@@ -93,11 +93,12 @@ export interface SiteSummary {
 }
 
 async function sites({ json, watch, maxOffline }: Options, context: Context): Promise<void> {
-  if (watch && (json || maxOffline !== undefined))
+  if (watch && (json || maxOffline !== undefined)) {
     throw new UsageError(
       `${json ? '--json' : '--max-offline'} cannot be combined with --watch`,
       'specify only one of these options',
     )
+  }
   const { io, print, printJson, terminal } = context
   const leaving = io.leaving()
   const show = watch && io.stdout.isTTY === true ? redrawing(context) : print

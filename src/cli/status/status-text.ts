@@ -248,11 +248,13 @@ export function factLines(
     const { address, holder } = cluster.address
     items.push(['address', `${address}, ${holder === null ? terminal.warn('not assigned') : `at ${holder}`}`])
   }
-  if (act !== null)
+  if (act !== null) {
     items.push(['under way', `${act.node}: ${lockWord(act.kind)}, for ${durationText(act.ageMs)}`])
+  }
   if (rollout !== null && rollout.state !== 'done') items.push(['rollout', rolloutWords(rollout, terminal)])
-  if (beside?.state === 'halted' || beside?.state === 'paused')
+  if (beside?.state === 'halted' || beside?.state === 'paused') {
     items.push(['rollout', rolloutWords(beside, terminal)])
+  }
   for (const other of status.otherRollouts ?? []) items.push(['rollout', rolloutWords(other, terminal)])
   for (const [label, text] of more) items.push([label, text])
   for (const text of waitingFor) items.push(['waiting for', terminal.warn(waitingText(text, now))])

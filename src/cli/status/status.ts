@@ -68,8 +68,9 @@ async function status(options: Options, context: Context): Promise<void> {
   if (timeout !== undefined && wait === undefined) {
     throw new UsageError('--timeout needs --wait', 'add --wait ready')
   }
-  if (watch && wait !== undefined)
+  if (watch && wait !== undefined) {
     throw new UsageError('--watch and --wait cannot be used together', 'specify only one of these options')
+  }
   if (watch && json) {
     throw new UsageError('--json cannot be combined with --watch', 'poll `muster status --json` instead')
   }

@@ -71,8 +71,9 @@ export class QuestionLine {
   above(print: () => void): void {
     this.#erase()
     print()
-    if (this.#shown !== null)
+    if (this.#shown !== null) {
       this.#keyboard.output.write(this.#shown.waiting.prompt + this.#shown.editor.line)
+    }
   }
 
   /** Discards all pending prompts and restores the terminal. */

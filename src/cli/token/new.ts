@@ -49,10 +49,11 @@ function makeNew({ expect, network, json }: Options, context: Context): void {
   if (json) context.printJson({ token: text, expect: machines, network })
   else context.print(text)
   context.printNote('--expect must count every machine that starts together, including agents.')
-  if (machines === 2)
+  if (machines === 2) {
     context.printNote(
       'Two machines cannot tolerate a failure: the cluster stops if a server fails. Fault tolerance needs three machines, one of which can be small and run no apps.',
     )
+  }
   context.printNote(
     'This is a secret: anyone who has the token can join the cluster. Put it into the configuration of every machine.',
   )

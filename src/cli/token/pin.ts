@@ -58,9 +58,11 @@ async function pin(options: Options, context: Context): Promise<void> {
     )
   }
   const text = encodeToken(pinned)
-  if (options.json)
+  if (options.json) {
     context.printJson({ token: text, expect: pinned.expect, network: pinned.network, pin: pinned.pin })
-  else context.print(text)
+  } else {
+    context.print(text)
+  }
   context.printNote(
     `This is a secret. The token can only join cluster ${genesis.slice(0, 12)} of ${token.network}.`,
   )
@@ -74,18 +76,20 @@ async function currentToken(options: Options, context: Context): Promise<Token> 
   if (options.genesis === undefined) {
     const { generation, token } = await context.connect(options).networkToken()
     if (token !== null) return parseToken(token)
-    if (generation > 0)
+    if (generation > 0) {
       throw new CliError(
         'MUSTER_E_REFUSED',
         'the token was rotated, and this machine does not know the new token',
         'run the command on a server of the cluster',
       )
-    if (context.cluster() !== null)
+    }
+    if (context.cluster() !== null) {
       throw new CliError(
         'MUSTER_E_REFUSED',
         'the daemon cannot provide the token remotely: until the first `muster token rotate`, the token is stored only in the machines’ configuration files',
         'run the command on a machine of the cluster, or use --token-file',
       )
+    }
   }
   return configuredToken(options.config ?? [], context)
 }

@@ -76,8 +76,9 @@ function clusterLines(seen: TopData, state: TopState, room: ScreenSize): string[
     terminal.width,
   )
   const machines = machineLines(seen, state, terminal)
-  if (room.rows < ROWS_LEAST)
+  if (room.rows < ROWS_LEAST) {
     return [clusterWords(status, terminal), ...linesAroundChosen(machines, total - 1, seen, state, terminal)]
+  }
   const problems = shortened(problemsOf(seen, room), Math.max(2, Math.floor(total / 3)))
   const taken = head.length + problems.length + Math.min(machines.length, MACHINE_ROWS_LEAST) + 2
   const work = shortened(workOf(seen, room), Math.max(2, total - taken))

@@ -44,8 +44,9 @@ export function addTop(program: Command, context: Context): void {
 
 async function top(options: SocketOption, context: Context): Promise<void> {
   const { io } = context
-  if (io.stdin.isTTY !== true || io.stdout.isTTY !== true)
+  if (io.stdin.isTTY !== true || io.stdout.isTTY !== true) {
     throw new UsageError('there is no terminal, which `muster top` requires', 'use `muster status --watch`')
+  }
   const client = context.connect(options)
   // Fetch the status before switching to full-screen mode, so that an unreachable daemon causes a normal error message.
   const status = await client.status()

@@ -24,8 +24,9 @@ const ARGUMENT_MAX = 512
 export function argumentError(argument: string): string | null {
   if (argument.length > ARGUMENT_MAX) return `has more than ${ARGUMENT_MAX} characters`
   // Reject control characters, because text after a line break would become a separate line in the service file.
-  if (/\p{Cc}/u.test(argument))
+  if (/\p{Cc}/u.test(argument)) {
     return 'contains a line break or another control character: write it on one line'
+  }
   const flag = /^--?([A-Za-z][A-Za-z0-9-]*)\s/.exec(argument)?.[1]
   return flag === undefined
     ? null

@@ -30,11 +30,12 @@ export function readChartEntry(
   kind: 'k3s' | 'k0s',
 ): string | ManifestIssue {
   if (kind === 'k0s') return NEEDS_K3S
-  if (/^traefik(-crd)?$/.test(name))
+  if (/^traefik(-crd)?$/.test(name)) {
     return {
       message: 'this Helm chart has the same name as one of k3s’ own charts',
       hint: 'give the entry a different name, such as `name: ingress`',
     }
+  }
   const [bytes, download] =
     archive instanceof Uint8Array ? [archive, undefined] : [null, archive ?? undefined]
   const isValid =
@@ -45,16 +46,18 @@ export function readChartEntry(
       : (bytes === null ? CHART_ARCHIVE.test(download?.url ?? '') : isGzip(bytes)) &&
         repo === undefined &&
         version === ''
-  if (!isValid || (checksum !== undefined && download === undefined))
+  if (!isValid || (checksum !== undefined && download === undefined)) {
     return {
       message: 'this is not a valid entry for a Helm chart',
       hint: 'write {file: CHART.tgz}, {url: https://…/CHART.tgz, checksum: …}, {chart: oci://…, version: …}, or {chart: NAME, repo: https://…, version: …}; only these entries can have values and a namespace',
     }
-  if (archive === null && !EXACT_VERSION.test(version))
+  }
+  if (archive === null && !EXACT_VERSION.test(version)) {
     return {
       message: 'this Helm chart entry has no exact chart version',
       hint: 'add a version such as 1.5.0',
     }
+  }
   // k3s' Helm job replaces %{KUBERNETES_API}% with the address of the Kubernetes API.
   const served = download && `https://%{KUBERNETES_API}%/${STATIC_CHARTS}/${download.sha256}.tgz`
   const source = bytes ?? { chart: served ?? chart, repo, version }

@@ -56,8 +56,9 @@ function applyEdit(document: Document, edit: SettingEdit): void {
   }
   for (let depth = 1; depth < path.length; depth++) {
     const parent = path.slice(0, depth)
-    if (document.hasIn(parent) && !isMap(document.getIn(parent)))
+    if (document.hasIn(parent) && !isMap(document.getIn(parent))) {
       refuse(edit.key, `${keyText(parent)} is not a map`, `set ${keyText(parent)} as a whole`)
+    }
   }
   if (edit.kind === 'set') document.setIn(path, nodeFor(edit.key, edit.value))
   else document.setIn(path, listWith(edit.kind, edit.key, edit.value, document.getIn(path, true)))
@@ -73,7 +74,7 @@ export function readClusterText(text: string, file: string | null, before: Clust
   const { cluster, manifests, errors, advice } = read(text, before)
   const fresh = errors.filter((error) => !old.includes(identityOf(error)))
   // Accept the edited settings if they have no new errors. The Kubernetes section must not appear or disappear.
-  if (cluster !== null && (cluster.k3s === null) === (before.k3s === null) && fresh.length === 0)
+  if (cluster !== null && (cluster.k3s === null) === (before.k3s === null) && fresh.length === 0) {
     return {
       // If the user deleted a setting while editing, reset that setting to its default.
       settings: withDefaults(
@@ -83,6 +84,7 @@ export function readClusterText(text: string, file: string | null, before: Clust
       manifests,
       advice: advice.filter(({ code }) => previous.advice.every((known) => known.code !== code)),
     }
+  }
   throw new ConfigError(
     (fresh.length > 0 ? fresh : errors).map((error) => ({
       ...error,
@@ -155,17 +157,20 @@ function keyError(key: string, { distribution }: ClusterSettings): ConfigIssue |
   })
   const below = known.filter((each) => each.startsWith(`${key}.`))
   const above = known.find((each) => key.startsWith(`${each}.`))
-  if (!known.includes(key) && below.length === 0 && (above === undefined || !/\.env$/.test(above)))
+  if (!known.includes(key) && below.length === 0 && (above === undefined || !/\.env$/.test(above))) {
     return above === undefined
       ? error('unknown key', suggestion(key.split('.'), known, 'muster').hint)
       : error('unknown key', `muster.${above} is a single value: set it as a whole`)
-  if (FIXED_KEYS.includes(key))
+  }
+  if (FIXED_KEYS.includes(key)) {
     return error(
       'cannot change after the cluster has formed',
       'create a new cluster with the new value, and migrate your apps',
     )
-  if (distribution === 'etcd' && key.startsWith('distribution.download'))
+  }
+  if (distribution === 'etcd' && key.startsWith('distribution.download')) {
     return { ...error('', ''), ...localKeyError(key) }
+  }
   if (isClusterKey(key)) return null
   const [example] = below.filter(isClusterKey).filter((each) => !FIXED_KEYS.includes(each))
   if (example !== undefined) return error('is a group of settings', `name one of them, such as ${example}`)
@@ -175,17 +180,20 @@ function keyError(key: string, { distribution }: ClusterSettings): ConfigIssue |
 function localKeyError(key: string): Pick<ConfigIssue, 'message' | 'hint'> {
   const message = 'is set on each machine, not for the whole cluster'
   const [first = ''] = key.split('.')
-  if (first.startsWith('token'))
+  if (first.startsWith('token')) {
     return { message, hint: '`muster token rotate` gives the cluster a new token' }
+  }
   const command = separateCommandFor(key)
   if (command !== null) return { message: 'has a command of its own', hint: command }
-  if (BOOTSTRAP_KEYS.includes(first))
+  if (BOOTSTRAP_KEYS.includes(first)) {
     return {
       message: 'this setting applies only when a cluster is first formed, so changing it has no effect',
       hint: 'nothing needs to be done',
     }
-  if (key === 'distribution.bin')
+  }
+  if (key === 'distribution.bin') {
     return { message, hint: '`muster k3s upgrade FILE` installs a different binary on all machines' }
+  }
   return {
     message,
     hint: 'set this key in the machine’s local configuration, such as /etc/muster/muster.yaml, then run `systemctl restart muster` there',

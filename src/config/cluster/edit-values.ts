@@ -41,8 +41,9 @@ function yamlOf(key: string, word: string): Node {
   if (isWhole && contents !== null && !isAlias(contents) && !isScalar(contents)) {
     visit(contents, {
       Alias(_, alias): void {
-        if (alias.resolve(document) === undefined)
+        if (alias.resolve(document) === undefined) {
           refuse(key, `YAML reads *${alias.source} as an alias`, 'put that item in double quotes')
+        }
       },
     })
     return contents
@@ -53,8 +54,9 @@ function yamlOf(key: string, word: string): Node {
 }
 
 export function listWith(kind: 'add' | 'remove', key: string, word: string, before: unknown): YAMLSeq {
-  if (!acceptsType(key, []))
+  if (!acceptsType(key, [])) {
     return refuse(key, 'is not a list', `use \`muster config set ${key} VALUE\` to change this setting`)
+  }
   const items = isSeq(before) ? (before.items as Node[]) : []
   const isText = !acceptsType(key, [{}]) && !word.trimStart().startsWith('[')
   const node = isText ? new Scalar(word) : yamlOf(key, word)
@@ -67,12 +69,13 @@ export function listWith(kind: 'add' | 'remove', key: string, word: string, befo
   const names = items.map((item) => nameOf(key, item))
   const gone = given.map((item) => nameOf(key, item))
   const missing = gone.find((name) => !names.includes(name))
-  if (missing !== undefined)
+  if (missing !== undefined) {
     return refuse(
       key,
       `does not contain ${missing === '' ? shown(word) : missing}`,
       items.length === 0 ? 'the list is empty' : `it contains ${names.join(', ')}`,
     )
+  }
   list.items = items.filter((item) => !gone.includes(nameOf(key, item)))
   return list
 }

@@ -12,10 +12,12 @@ export const BOOTSTRAP_KEYS = ['expect', 'founders', 'settle']
 
 /** Returns how to set a key for the whole cluster, if a separate command does that. */
 export function separateCommandFor(key: string): string | null {
-  if (key.startsWith('backups.s3'))
+  if (key.startsWith('backups.s3')) {
     return 'set the bucket for the whole cluster with `muster snapshot bucket set`'
-  if (key.startsWith('events.'))
+  }
+  if (key.startsWith('events.')) {
     return 'set the webhook for the whole cluster with `muster events webhook set`'
+  }
   return null
 }
 

@@ -341,8 +341,9 @@ function checkRanges(
       ipv6Range === undefined ||
       place === null ||
       (mode === 'none' && own.every((range) => range.includes(':')))
-    )
+    ) {
       continue
+    }
     const message = `--${flag} contains ${shown(ipv6Range)}, but muster gives k3s nodes only IPv4 addresses`
     bootstrapErrors.push({ ...place, message, hint: 'use only IPv4 ranges' })
   }

@@ -59,12 +59,13 @@ export function readManifests(inputs: KubernetesInputs, kind: 'k3s' | 'k0s'): { 
     return readEntry(entry, inputs, kind) ?? []
   })
   const duplicate = all.find(({ name }, index) => all.some((other, at) => at < index && other.name === name))
-  if (duplicate !== undefined)
+  if (duplicate !== undefined) {
     errors.push({
       ...muster.place('distribution.manifests'),
       message: `this key lists the manifest name ${shown(duplicate.name)} twice`,
       hint: 'give each manifest a unique name; to update an existing manifest, use `muster app apply FILE`',
     })
+  }
   return all.length === 0 ? {} : { manifests: all }
 }
 
@@ -77,16 +78,18 @@ function refuse(errors: ConfigIssue[], place: ConfigLocation, message: string, h
 function nameEntry(entry: Entry, errors: ConfigIssue[]): NamedEntry | null {
   const { item, place } = entry
   const sources = [item.url, item.file, item.content, item.chart].filter((each) => each !== undefined)
-  if (sources.length > 1)
+  if (sources.length > 1) {
     return refuse(
       errors,
       place,
       'this manifest entry has more than one source',
       'keep only one of url, file, content and chart',
     )
+  }
   const givenName = item.name ?? sourceName(entry)
-  if (givenName === undefined)
+  if (givenName === undefined) {
     return refuse(errors, place, 'this manifest entry has no name', 'add a short name, such as shop')
+  }
   const name = manifestName(givenName)
   if (name !== '') return { ...entry, givenName, name }
   const message = `this manifest entry cannot be named ${shown(givenName)}`
@@ -207,8 +210,9 @@ function advise(
   { key }: ConfigLocation,
   { advice }: KubernetesInputs,
 ): void {
-  for (const { message, hint } of warnings)
+  for (const { message, hint } of warnings) {
     advice.push({ code: 'config.manifest', severity: 'warning', message: `${key}: ${message}`, hint })
+  }
 }
 
 /**

@@ -28,13 +28,15 @@ export function cidrError(text: string): string | null {
   const prefix = read(text)
   if (prefix === null) return `must be an IPv4 prefix such as 10.86.0.0/16, not ${shown(text)}`
   const [, bits] = prefix
-  if (bits < BITS_MIN || bits > BITS_MAX)
+  if (bits < BITS_MIN || bits > BITS_MAX) {
     return `must be a prefix from /${BITS_MIN} to /${BITS_MAX}, not /${bits}`
+  }
   const network = ipaddr.IPv4.networkAddressFromCIDR(text).toString()
   if (`${network}/${bits}` !== text) return `must begin with its network address: ${network}/${bits}`
   const special = overlapping(prefix, RESERVED_RANGES)
-  if (special !== null)
+  if (special !== null) {
     return `overlaps with ${special}, which is reserved: no host can have an address there`
+  }
   return null
 }
 

@@ -110,12 +110,13 @@ export function readToken(
   if (foreign === null) {
     try {
       const token = parseToken(text)
-      if (isExample(token))
+      if (isExample(token)) {
         warn(
           'config.weak-token',
           'this token is copied from the examples, so it is publicly known',
           NEW_TOKEN_HINT,
         )
+      }
       return { token, isForeign: false, former: [] }
     } catch (error) {
       if (!(error instanceof TokenError)) throw error

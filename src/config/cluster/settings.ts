@@ -128,12 +128,13 @@ function withoutOldVariables(
   k3s: ClusterSettings['k3s'],
 ): ClusterSettings['k3s'] {
   if (k3s === null) return null
-  for (const name of OLD_VARIABLES.filter((each) => each in k3s.server.env))
+  for (const name of OLD_VARIABLES.filter((each) => each in k3s.server.env)) {
     bootstrapErrors.push({
       ...muster.place('distribution.env'),
       message: `this key sets the environment variable ${name}, which is reserved for muster`,
       hint: 'remove this variable. If you set it to tune failover, use muster.failover_after instead',
     })
+  }
   const { etcdHeartbeatMs: _, ...written } = fromOldKubernetes(k3s)
   return written
 }

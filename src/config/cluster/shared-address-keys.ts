@@ -15,8 +15,9 @@ const withoutPrefix = (value: string): string =>
   ipaddr.isValidCIDR(value) ? value.replace(/\/\d+$/, '') : value
 
 function addressError(value: string): string | null {
-  if (!isShareable(withoutPrefix(value)))
+  if (!isShareable(withoutPrefix(value))) {
     return `must be a free IP address on the LAN, such as 192.168.1.10, not ${shown(value)}`
+  }
   if (!value.includes('/')) return null
   const [address, bits] = ipaddr.parseCIDR(value)
   const family = address.kind() === 'ipv4' ? ipaddr.IPv4 : ipaddr.IPv6

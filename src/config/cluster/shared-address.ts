@@ -28,26 +28,29 @@ export function readSharedAddress(
   if (address === null || values.backups?.drill) return {}
   const place = values.address === undefined ? kairos.place('kubevip.eip') : muster.place('address')
   const hint = 'use a free address on the network through which clients reach the servers'
-  if (overlaps(`${address}/32`, cluster.vpnCidr))
+  if (overlaps(`${address}/32`, cluster.vpnCidr)) {
     errors.push({
       ...place,
       message: `this address is in ${cluster.vpnCidr}, the range of the mesh, and must be outside that range`,
       hint,
     })
+  }
   const taken = rangesOf(cluster).find(({ range }) => overlaps(`${address}/32`, range))
-  if (taken !== undefined)
+  if (taken !== undefined) {
     bootstrapErrors.push({
       ...place,
       message: `this address is in ${taken.range}, which ${cluster.kind} uses for ${taken.what}, and must be outside that range`,
       hint,
     })
-  if (isIP(address) === 6 && isKubernetes(cluster.kind))
+  }
+  if (isIP(address) === 6 && isKubernetes(cluster.kind)) {
     advice.push({
       code: 'config.address-ipv6',
       severity: 'warning',
       message: `${place.key}: an IPv6 shared address works for kubectl but not for apps, because pods and Services have IPv4 only`,
       hint: 'for apps, use an IPv4 address',
     })
+  }
   return { address }
 }
 

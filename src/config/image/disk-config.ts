@@ -96,10 +96,11 @@ export function readDiskConfig(
   if (errors.length > 0) throw new ConfigError(errors)
   const ours = ['muster', ...KAIROS_BLOCKS]
   const { config: machine, faults: machineErrors } = review
-  if (machine.network !== undefined && !isAlone)
+  if (machine.network !== undefined && !isAlone) {
     checkAddresses(machine.network, config.settings.cluster.address ?? null, (at, message, hint) => {
       machineErrors.push({ ...document.place(['network', ...at]), message, hint })
     })
+  }
   return {
     machineErrors: machineErrors.toSorted((a, b) => (a.line ?? 0) - (b.line ?? 0)),
     review,
@@ -122,8 +123,9 @@ export function readDiskConfig(
 function hintForLocalFile(at: readonly PropertyKey[]): string {
   if (isTokenFile(at)) return 'replace token_file with the token itself: `token: muster1…`'
   if (isManifest(at)) return 'write the entry out in the list itself, without a YAML alias'
-  if (isRegistryFile(at))
+  if (isRegistryFile(at)) {
     return 'check that the file exists and has the password or certificate, and write its path without a YAML alias'
+  }
   return 'put the file into the operating system, and write its absolute path there, such as /etc/muster/password'
 }
 

@@ -128,9 +128,11 @@ function readFrom(
     void errors.push({ ...document.place(at), message, hint })
   const conflict = 'cannot be combined with image.from'
   if (packages?.length) refuse(['packages'], conflict, 'install the packages in the Dockerfile')
-  for (const key of ['files', 'virtual', 'mirror'] as const)
-    if (image[key] !== undefined)
+  for (const key of ['files', 'virtual', 'mirror'] as const) {
+    if (image[key] !== undefined) {
       refuse(['image', key], conflict, 'remove this key, because the Dockerfile defines the system')
+    }
+  }
   const path = resolve(dirname(document.file), image.from)
   if (existsSync(isFolder(path) ? resolve(path, 'oci-layout') : path)) return path
   const bare = image.from.replace(/^(docker|oci):(\/\/)?/, '')

@@ -34,8 +34,9 @@ export const argumentsEntry = (key: string, becomes: string, role: Role): Kairos
   becomes,
   isIdle: ({ k3s }) => role(k3s) === null,
   validate: (value) => {
-    if (!Array.isArray(value) || !value.every(isScalar))
+    if (!Array.isArray(value) || !value.every(isScalar)) {
       return `must be a list of arguments, not ${shown(value)}`
+    }
     const words = allWords(value)
     if (words === null) return 'has an unclosed quote'
     if (words.some((word) => holdsToken(word))) return 'contains a network token'
@@ -115,8 +116,9 @@ export const environmentEntry = (key: string, becomes: string, role: Role): Kair
   becomes,
   isIdle: ({ k3s }) => role(k3s) === null,
   validate: (value) => {
-    if (!isRecord(value) || !Object.values(value).every((each) => each === null || isScalar(each)))
+    if (!isRecord(value) || !Object.values(value).every((each) => each === null || isScalar(each))) {
       return `must be a map of strings, not ${shown(value)}`
+    }
     const texts = textsOf(value)
     if (Object.values(texts).some((each) => holdsToken(each))) return 'contains a network token'
     for (const name of Object.keys(texts)) {

@@ -75,15 +75,17 @@ export function readKairosBlocks(
     if (becomes !== null && named(becomes)) continue
     const place = found?.place ?? { file: null, line: null, key }
     if (entry.isIdle?.(draft)) {
-      if (!isEmptyOrFalse(found?.value))
+      if (!isEmptyOrFalse(found?.value)) {
         warn(place, 'config.ignored', 'is ignored, as in Kairos', 'set k3s-agent.enabled to true')
+      }
       continue
     }
     // Treat an empty string as unset, as Kairos does.
     const isSet = found !== undefined && found.value !== ''
     const message = isSet ? entry.validate(found.value) : null
-    if (message !== null)
+    if (message !== null) {
       errors.push({ ...place, message, hint: 'see the Kairos documentation for this key' })
+    }
     const value = isSet && message === null ? found.value : undefined
     entry.take(value, draft, (code, text, hint) => warn(place, code, text, hint))
   }
@@ -167,8 +169,9 @@ class Collector {
       this.#given.set(key, { value: mergeValues(this.#given.get(key)?.value, value), place })
     } else if (KAIROS_TABLE.some((candidate) => candidate.key.startsWith(`${key}.`))) {
       this.section(value, path)
-    } else if (this.#reported === REPORTED_KEYS_MAX) this.passedOver += 1
-    else {
+    } else if (this.#reported === REPORTED_KEYS_MAX) {
+      this.passedOver += 1
+    } else {
       this.#reported += 1
       // An unknown key is not an error, because Kairos ignores unknown keys and its files must also work with muster.
       const [block = '', ...rest] = path

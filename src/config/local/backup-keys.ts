@@ -29,8 +29,9 @@ export const backupKeys = () => ({
 export const regionOf = (url: string): string => regionIn(url) ?? 'us-east-1'
 
 export function bucketUrlError(value: string): string | null {
-  if (!/^https?:\/\/[^/?#@]+(\/[^?#]*)?$/i.test(value) || !isBucketUrl(value))
+  if (!/^https?:\/\/[^/?#@]+(\/[^?#]*)?$/i.test(value) || !isBucketUrl(value)) {
     return 'is not the URL of a bucket: write https://HOST/BUCKET or https://HOST/BUCKET/PREFIX, and any % in it as %25'
+  }
   const host = new URL(value).hostname.replace(/^\[|\]$/g, '')
   const isLinkLocal = ipaddr.isValid(host) && ipaddr.process(host).range() === 'linkLocal'
   return isLinkLocal

@@ -44,36 +44,41 @@ export function readBackups({ muster, errors, optionalFiles }: FileInputs): Back
   const addError = (key: string, message: string, hint: string): void => {
     errors.push({ ...muster.place(`backups.${key}`), message, hint })
   }
-  if (at !== undefined && (every === 0 || (DAY_MS % every !== 0 && every % DAY_MS !== 0)))
+  if (at !== undefined && (every === 0 || (DAY_MS % every !== 0 && every % DAY_MS !== 0))) {
     addError(
       'at',
       'requires an `every` interval that divides a day evenly or is a number of whole days',
       'set `every` to a value such as 24h, 12h, 8h, 6h or 48h',
     )
-  if (s3 !== undefined && s3_credentials_file === undefined)
+  }
+  if (s3 !== undefined && s3_credentials_file === undefined) {
     addError(
       's3',
       'needs credentials',
       'set s3_credentials_file to a file (0600) with aws_access_key_id = … and aws_secret_access_key = …',
     )
-  if (!muster.isNamed('backups.s3') && (s3_credentials_file ?? s3_region) !== undefined)
+  }
+  if (!muster.isNamed('backups.s3') && (s3_credentials_file ?? s3_region) !== undefined) {
     addError(
       s3_credentials_file === undefined ? 's3_region' : 's3_credentials_file',
       'has no effect without s3',
       'also set s3 to the URL of the bucket',
     )
-  if (drill && muster.values.distribution?.kubevip !== undefined)
+  }
+  if (drill && muster.values.distribution?.kubevip !== undefined) {
     addError(
       'drill',
       'cannot keep kube-vip from taking the live cluster’s address',
       'remove distribution.kubevip for the drill',
     )
+  }
   const credentialsFile =
     s3_credentials_file && besideFile(muster.place('backups.s3_credentials_file').file, s3_credentials_file)
-  if (credentialsFile !== undefined)
+  if (credentialsFile !== undefined) {
     optionalFiles.add('to reach the bucket', ({ warnings }) =>
       warnings.push(...keysWarnings(credentialsFile)),
     )
+  }
   return {
     schedule: every === 0 ? null : { everyMs: every, atMs: at ?? 0 },
     usesDefault: given === undefined && at === undefined,
@@ -95,16 +100,18 @@ export function readBackups({ muster, errors, optionalFiles }: FileInputs): Back
 function keysWarnings(file: string): HostProblem[] {
   if (!existsSync(file)) return []
   const warnings: HostProblem[] = []
-  if ((statSync(file).mode & 0o004) !== 0)
+  if ((statSync(file).mode & 0o004) !== 0) {
     warnings.push(readableSecretWarning(file, 'the credentials for the backups’ bucket'))
+  }
   const warning = warningOn(file)
-  if (warning !== null)
+  if (warning !== null) {
     warnings.push({
       code: 'config.backup-keys',
       severity: 'warning',
       message: warning,
       hint: 'create a separate file (0600) for muster, with aws_access_key_id = … and aws_secret_access_key = …',
     })
+  }
   return warnings
 }
 

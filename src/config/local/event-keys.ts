@@ -14,8 +14,9 @@ export const eventKeys = () => ({
 export function webhookError(value: string): string | null {
   if (value.length > URL_MAX) return `has more than ${URL_MAX} characters`
   const url = URL.canParse(value) ? new URL(value) : null
-  if (url === null || !['http:', 'https:'].includes(url.protocol))
+  if (url === null || !['http:', 'https:'].includes(url.protocol)) {
     return 'must be a URL that begins with https:// or http://'
+  }
   return url.username === '' && url.password === ''
     ? null
     : 'must not contain a user name or password. ntfy expects them in ?auth=, into which `muster events webhook set --format ntfy` converts them'

@@ -36,8 +36,9 @@ export function readExternalDb({
     })
     return null
   }
-  if (named !== undefined)
+  if (named !== undefined) {
     return optionalFiles.add('to start k3s as a server', (findings) => readFrom(named, place, findings))
+  }
   const text = own ?? kairos.draft.k3s.externalDb
   return text === null ? null : { current: new Secret(text) }
 }

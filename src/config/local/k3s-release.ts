@@ -35,8 +35,9 @@ function readMirror(text: string, place: ConfigLocation, errors: ConfigIssue[]):
 function readTested(text: string, place: ConfigLocation, errors: ConfigIssue[]): ReleaseSource['tested'] {
   const [version = '', ...words] = text.split(/\s+/)
   const pins = words.map((word) => /^(amd64|arm64|arm)=([0-9a-f]{64})$/.exec(word))
-  if (k3sVersion(version)?.kind === 'k3s' && pins.every((pin) => pin !== null))
+  if (k3sVersion(version)?.kind === 'k3s' && pins.every((pin) => pin !== null)) {
     return { version, sha256: Object.fromEntries(pins.map(([, arch, sha256]) => [arch, sha256])) }
+  }
   errors.push({
     ...place,
     message: 'the value must be a release of k3s, followed by its checksums if they are known',

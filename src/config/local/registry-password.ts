@@ -52,8 +52,9 @@ export function readPasswords(
       errors.push({ file, line: null, key: null, message, hint: 'write only the password into the file' })
       return null
     }
-    if (key === null && (STRUCTURED.test(password) || password.startsWith(`${login.username}:`)))
+    if (key === null && (STRUCTURED.test(password) || password.startsWith(`${login.username}:`))) {
       warn('seems to contain more than a password, but muster uses the whole line as the password')
+    }
     passwords = new Map([['', new Secret(password)]])
   }
   if (source.isPublic) warnings.push(readableSecretWarning(file, 'the password of a registry'))

@@ -103,8 +103,9 @@ export function updateUnencryptedCopy(root: string): void {
   const name = basename(CLOUD_CONFIG)
   const now = unencryptedPart(readMachineFile(join(root, CLOUD_CONFIG), errors))
   const last = errors.length > 0 && readMachineFile(join(clear, name), []).written
-  for (const [file, text] of [[name, yamlFor({ users: [], ...last, ...now })], clearRecord(root)] as const)
+  for (const [file, text] of [[name, yamlFor({ users: [], ...last, ...now })], clearRecord(root)] as const) {
     if (readPart(join(clear, file), 0).toString() !== text) writeDurablySync(join(clear, file), text)
+  }
 }
 
 /**
@@ -169,8 +170,9 @@ function rename({ root, interfaces, isKnown }: Machine, config: MachineConfig): 
   const name = nameOf(config, id, interfaces)
   const isGenerated = readFileSync(join(root, 'etc/hostname'), 'utf8').trim() === `node-${id.slice(0, 4)}`
   if (name === null || !isGenerated || isKnown()) return
-  for (const file of [PERSISTENT_HOSTNAME, 'etc/hostname'])
+  for (const file of [PERSISTENT_HOSTNAME, 'etc/hostname']) {
     writeDurablySync(join(root, file), `${name}\n`, 0o644)
+  }
 }
 
 export const accountsIn = (root: string, config: MachineConfig) =>

@@ -57,20 +57,21 @@ export function checkCommands(config: Commands, refuse: Refuse, warn: Refuse): v
   for (const key of ['bootcmd', 'runcmd'] as const) {
     for (const [index, command] of (config[key] ?? []).entries()) {
       const line = [command].flat().join(' ').trim()
-      if (SHUTDOWN_COMMAND.test(line))
+      if (SHUTDOWN_COMMAND.test(line)) {
         refuse([key, index], 'runs at every boot, so the machine would never stay up', 'remove this command')
-      else if (APT_COMMAND.test(line))
+      } else if (APT_COMMAND.test(line)) {
         warn(
           [key, index],
           'cannot install packages at boot, because the root file system is read-only',
           'list the packages under `packages:` to install them when the image is built',
         )
-      else if (STARTS_KUBERNETES.test(line))
+      } else if (STARTS_KUBERNETES.test(line)) {
         warn(
           [key, index],
           'would start another cluster at every boot',
           'remove this command, because muster starts Kubernetes itself',
         )
+      }
     }
   }
 }

@@ -86,13 +86,15 @@ const hostName = matching(
 const commonName = text.transform((given) => given.replace(KAIROS_SUFFIX, '')).pipe(hostName)
 const namesByInterface = named(interfaceAddress, hostName).superRefine((names, context) => {
   const all = Object.entries(names)
-  for (const [index, [mac, name]] of all.entries())
-    if (all.findIndex(([, other]) => other === name) < index)
+  for (const [index, [mac, name]] of all.entries()) {
+    if (all.findIndex(([, other]) => other === name) < index) {
       refusing(context)(
         [mac],
         'has the same name as another MAC address',
         'list only one MAC address for each machine',
       )
+    }
+  }
 })
 
 /** The writable directories. config/debian/initramfs-tools/scripts/slots mounts everything else read-only. */
@@ -111,8 +113,9 @@ const writtenFile = mapOf({
   append: flag.optional(),
   defer: flag.optional(),
 }).superRefine(({ content, permissions }, context) => {
-  if (typeof content === 'string' && holdsToken(content) && !isPrivateMode(permissions))
+  if (typeof content === 'string' && holdsToken(content) && !isPrivateMode(permissions)) {
     refusing(context)([], 'has the token in a file that every account can read', 'add `permissions: "0600"`')
+  }
 })
 
 /** Whether the `permissions` of a `write_files` entry deny read access to other users. */
@@ -175,13 +178,15 @@ export function readMachineFile(path: string, errors: ConfigIssue[]): MachinePar
  * part of it, such as half of a command list, could do harm.
  */
 function readMachineConfig(document: ConfigDocument, errors: ConfigIssue[]): MachinePart {
-  for (const { key, fix } of otherKeys(document))
-    if (fix !== null)
+  for (const { key, fix } of otherKeys(document)) {
+    if (fix !== null) {
       errors.push({
         ...document.place([key]),
         message: UNSUPPORTED_KEYS.has(key) ? 'cannot work in muster’s image' : UNREAD,
         hint: fix,
       })
+    }
+  }
   const written = Object.fromEntries(
     Object.entries(KEYS).flatMap(([key, schema]) => {
       const given = document.texts(key, errors)
@@ -217,21 +222,28 @@ export function reviewMachineConfig(document: ConfigDocument): MachineReview {
   for (const [key, why] of IGNORED_CLOUD_KEYS) if (document.topKeys().includes(key)) warnIgnored([key], why)
   for (const key of unread) warnIgnored([key], 'use `packages`, `write_files` or `runcmd` instead')
   const defaultIndex = [written.users].flat().indexOf('default')
-  if (defaultIndex !== -1)
+  if (defaultIndex !== -1) {
     warnIgnored(
       ['users', defaultIndex],
       'there is no default account; `ssh_authorized_keys` at the top level are root’s',
     )
-  if (config.chpasswd?.expire === true)
+  }
+  if (config.chpasswd?.expire === true) {
     warnIgnored(['chpasswd', 'expire'], 'a changed password lasts only until the next reboot')
-  if (flag.safeParse(document.texts('disable_root', [])).data === true && config.ssh_authorized_keys?.length)
+  }
+  if (
+    flag.safeParse(document.texts('disable_root', [])).data === true &&
+    config.ssh_authorized_keys?.length
+  ) {
     into(errors)(
       ['disable_root'],
       'contradicts `ssh_authorized_keys` at the top level, which are root’s',
       'give those keys to an account in `users:`',
     )
-  if (document.topKeys().includes('disk_encryption') && document.texts('disk_encryption', []) == null)
+  }
+  if (document.topKeys().includes('disk_encryption') && document.texts('disk_encryption', []) == null) {
     into(errors)(['disk_encryption'], 'is empty', 'write true or false')
+  }
   checkPasswords(written, into(errors), into(warnings))
   checkCommands(config, into(errors), into(warnings))
   return { document, config, written, faults: errors, warnings, unread }

@@ -150,15 +150,17 @@ function checkNames(entries: readonly NetworkEntry[], refuse: Refuse): void {
   const names = entries.map(({ name }) => name)
   for (const [index, { section, name, mac, lower, settings }] of entries.entries()) {
     const earlier = entries.slice(0, index)
-    if (earlier.some((other) => other.name === name))
+    if (earlier.some((other) => other.name === name)) {
       refuse([section, name], 'is also the name of another entry', 'give each entry a unique name')
+    }
     const same = earlier.find((other) => mac !== null && other.mac === mac)
-    if (same !== undefined)
+    if (same !== undefined) {
       refuse(
         [section, name, 'match', 'macaddress'],
         `is also the MAC address of ${same.name}`,
         'use each MAC address in only one entry',
       )
+    }
     for (const [place, each] of lower.entries()) {
       if (each !== name && names.includes(each)) continue
       const path = settings.link === undefined ? ['interfaces', place] : ['link']
@@ -177,8 +179,9 @@ function checkGateways({ section, name, settings, addresses }: NetworkEntry, ref
   const missingGateway = routes.findIndex(
     ({ to, via, from }) => to === 'default' && (via ?? from) === undefined,
   )
-  if (missingGateway !== -1)
+  if (missingGateway !== -1) {
     refuse([section, name, 'routes', missingGateway], 'has no gateway', 'add `via`, or write `to: 0.0.0.0/0`')
+  }
   if (dhcp4 === true || section === 'vrfs') return
   const onLink = routes.flatMap(({ to = '', via = '0.0.0.0' }) => (via === '0.0.0.0' ? [to, `${to}/32`] : []))
   const ranges = [...addresses, ...onLink]
@@ -191,8 +194,9 @@ function checkGateways({ section, name, settings, addresses }: NetworkEntry, ref
     refuse([section, name, ...path], 'is outside the subnets of this entry’s addresses', hint)
   }
   check(gateway4, 'gateway4')
-  for (const [index, each] of routes.entries())
+  for (const [index, each] of routes.entries()) {
     if (each['on-link'] !== true) check(each.via, 'routes', index, 'via')
+  }
 }
 
 /**
@@ -208,14 +212,15 @@ export function checkAddresses(network: Network, shared: string | null, refuse: 
       const path = [section, name, 'addresses', index]
       const address = ipaddr.parseCIDR(range)[0].toString()
       const holder = holders.get(address)
-      if (everywhere.has(name))
+      if (everywhere.has(name)) {
         refuse(
           path,
           'would be the address of every machine',
           'give each machine its own entry, and select it by MAC address: `match: {macaddress: …}`',
         )
-      else if (holder !== undefined)
+      } else if (holder !== undefined) {
         refuse(path, `is also the address of ${holder}`, 'choose an unused address')
+      }
       holders.set(address, name)
     }
   }

@@ -61,8 +61,9 @@ export function netplanOf(network: Network, interfaces: readonly NetworkInterfac
     if (section === 'wifis' && mac !== null) entry.match = undefined
     if (link !== undefined) entry.link = below[0]
     else if (below.length > 0) entry.interfaces = below
-    if (parameters?.primary !== undefined && lower.includes(parameters.primary))
+    if (parameters?.primary !== undefined && lower.includes(parameters.primary)) {
       entry.parameters = { ...parameters, primary: names.get(parameters.primary) }
+    }
     sections[section] = { ...sections[section], [called]: entry }
   }
   const own = { version: 2, ...besideEntries(network), ...sections }

@@ -56,18 +56,19 @@ const change = z
     'must be a map of `name`, `password` and `type`',
   )
   .transform(({ name, password, type }, context) => {
-    if (password === undefined || type === 'RANDOM')
+    if (password === undefined || type === 'RANDOM') {
       refusing(context)(
         [],
         'would show a new random password on the screen at each boot',
         'write a password, or its hash',
       )
-    else if (type !== 'text' && !isShadowField(password))
+    } else if (type !== 'text' && !isShadowField(password)) {
       refusing(context)(
         [],
         'is not the hash of a password',
         'generate a hash with `openssl passwd -6`, or add `type: text`',
       )
+    }
     const { hashed_passwd: hash = LOCKED, plain_text_passwd: plain } =
       passwordOf(isShadowField(password ?? '') ? { passwd: password } : { plain_text_passwd: password }) ?? {}
     return { name, password: plain ?? hash, type: plain === undefined ? 'hash' : 'text' }
@@ -114,15 +115,19 @@ export function checkPasswords(written: unknown, refuse: Refuse, warn: Refuse): 
     )
   for (const [index, { passwd }] of users.entries()) {
     const path = ['users', index, 'passwd']
-    if (isAmbiguous(passwd)) refuseAmbiguous(path, '`plain_text_passwd`')
-    else if (!isShadowField(passwd))
+    if (isAmbiguous(passwd)) {
+      refuseAmbiguous(path, '`plain_text_passwd`')
+    } else if (!isShadowField(passwd)) {
       warn(
         path,
         'is not a hash, so it is read as a clear-text password',
         'write the output of `openssl passwd -6`, or use `plain_text_passwd`',
       )
+    }
   }
-  for (const [index, entry] of chpasswd.list.entries())
-    if (isAmbiguous(passwordInLine(entry)))
+  for (const [index, entry] of chpasswd.list.entries()) {
+    if (isAmbiguous(passwordInLine(entry))) {
       refuseAmbiguous(['chpasswd', 'list', index], '`chpasswd.users` with `type: text`')
+    }
+  }
 }

@@ -58,16 +58,18 @@ export const isGzip = (bytes: Uint8Array): boolean => bytes[0] === 0x1f && bytes
 export function chartError({ source, values }: Chart, mayPullInCluster = true): ManifestIssue | null {
   const alternative =
     ', or let the cluster download the chart: `muster app apply CHART --repo URL --version VERSION --pull-in-cluster`'
-  if (source instanceof Uint8Array && source.length > CHART_BYTES_MAX)
+  if (source instanceof Uint8Array && source.length > CHART_BYTES_MAX) {
     return {
       message: 'the chart’s archive is larger than 768 KiB, the most that k3s can store',
       hint: `list unneeded files in .helmignore${mayPullInCluster ? alternative : ''}`,
     }
-  if (Buffer.byteLength(values.join('')) > VALUES_BYTES_MAX)
+  }
+  if (Buffer.byteLength(values.join('')) > VALUES_BYTES_MAX) {
     return {
       message: 'the Helm values are larger than the limit of 512 KiB',
       hint: 'keep only the values that differ from the Helm chart’s defaults',
     }
+  }
   for (const [index, text] of values.entries()) {
     const error = valuesError(text, values.length === 1 ? 'the values file' : `values file ${index + 1}`)
     if (error !== null) return error

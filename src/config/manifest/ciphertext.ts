@@ -110,8 +110,9 @@ export function withoutValues(message: string, values: readonly string[]): strin
 export function redactedCopy(data: unknown, values: readonly string[]): unknown {
   if (values.length === 0) return data
   if (Array.isArray(data)) return data.map((each) => redactedCopy(each, values))
-  if (isRecord(data))
+  if (isRecord(data)) {
     return Object.fromEntries(Object.entries(data).map(([key, each]) => [key, redactedCopy(each, values)]))
+  }
   if (values.includes(String(data))) return REDACTED
   return typeof data === 'string' ? withoutValues(data, values) : data
 }

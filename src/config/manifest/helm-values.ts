@@ -8,13 +8,14 @@ import { pasteError, WARNINGS_MAX } from './read-manifest.ts'
 export function valuesError(text: string, file: string): ManifestIssue | null {
   for (const document of yamlDocuments(text, file)) {
     if ('error' in document) return pasteError(text, file) ?? document.error
-    if (document.value !== null && !isRecord(document.value))
+    if (document.value !== null && !isRecord(document.value)) {
       return (
         pasteError(text, file) ?? {
           message: `${file} is not a YAML map`,
           hint: 'write lines such as `replicaCount: 2`',
         }
       )
+    }
     const encrypted = ciphertextError(document.value, text, file)
     if (encrypted !== null) return encrypted
   }

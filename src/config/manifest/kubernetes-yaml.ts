@@ -48,9 +48,11 @@ export function* yamlDocuments(text: string, file = 'the manifest'): Generator<Y
   for (const part of partsOf(text)) {
     const read = readDocument(part.text, line, file)
     const json = part.isTakenForJson ? jsonOrNull(part.text) : null
-    if (json !== null)
+    if (json !== null) {
       yield { value: json, line, warnings: 'error' in read ? [] : read.keyWarnings, isMistakenForJson: false }
-    else yield 'error' in read ? read : { ...read, isMistakenForJson: part.isTakenForJson }
+    } else {
+      yield 'error' in read ? read : { ...read, isMistakenForJson: part.isTakenForJson }
+    }
     line += part.text.split('\n').length - 1
   }
 }
@@ -90,8 +92,9 @@ export function insertNamespace(
       const metadata = object.items.findLast(({ key }) => String(key) === 'metadata')?.value
       if (!isMap(metadata) || !isSelected(reader.valueOfMap(object))) continue
       const value = reader.valueOfMap(metadata)
-      if (isRecord(value) && !value.namespace)
+      if (isRecord(value) && !value.namespace) {
         source = withNamespace(source, metadata, namespace, originalOffset)
+      }
     }
     return source
   }
@@ -107,8 +110,9 @@ function withNamespace(
   originalOffset: (offset: number) => number,
 ): string {
   const [emptyStart, emptyEnd] = metadata.get('namespace', true)?.range?.map(originalOffset) ?? []
-  if (emptyStart !== undefined)
+  if (emptyStart !== undefined) {
     return `${source.slice(0, emptyStart)} "${namespace}" ${source.slice(emptyEnd)}`
+  }
   const first = originalOffset(metadata.range?.[0] ?? 0)
   const start = (metadata.flow ? first : source.lastIndexOf('\n', first)) + 1
   const pair = `"namespace": "${namespace}"`

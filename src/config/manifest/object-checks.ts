@@ -15,29 +15,33 @@ export function objectWarnings(
 ): ManifestIssue[] {
   const called = name === '' ? `a ${kind.slice(0, 63)}` : `${kind.slice(0, 63)} ${name.slice(0, 253)}`
   const warnings: ManifestIssue[] = []
-  if (name === '')
+  if (name === '') {
     warnings.push({
       message: `${file} has ${called} without a name, which Kubernetes will reject`,
       hint: 'set metadata.name to a string',
     })
-  if ((at(value, 'metadata', 'resourceVersion') ?? '') !== '')
+  }
+  if ((at(value, 'metadata', 'resourceVersion') ?? '') !== '') {
     warnings.push({
       message: `${file} has a resourceVersion in ${called}, probably copied from \`kubectl get\`: Kubernetes will refuse to create the object`,
       hint: 'remove resourceVersion, uid and status from each object',
     })
-  if (/test|delete|rollback/.test(String(at(value, 'metadata', 'annotations', 'helm.sh/hook'))))
+  }
+  if (/test|delete|rollback/.test(String(at(value, 'metadata', 'annotations', 'helm.sh/hook')))) {
     warnings.push({
       message: `${file} has ${called}, a Helm hook for tests, deletion or rollback: muster applies manifests without Helm, so the object is created immediately`,
       hint: 'pass the chart itself to `muster app apply`, or remove the object',
     })
+  }
   if (
     apiVersion === 'helm.cattle.io/v1' &&
     (at(value, 'spec', 'failurePolicy') || 'reinstall') === 'reinstall'
-  )
+  ) {
     warnings.push({
       message: `${file} has ${called} with the failure policy reinstall: after a failed upgrade, k3s uninstalls the release and deletes its volumes`,
       hint: 'set spec.failurePolicy to abort, or pass the chart itself to `muster app apply`',
     })
+  }
   const containers = containersOf(value)
   const maps = [...TEXT_MAPS, ...(apiVersion === 'v1' ? (DATA.get(kind) ?? []) : [])]
   const texts = [
@@ -47,17 +51,19 @@ export function objectWarnings(
       .map((variable) => ({ key: String(at(variable, 'name')), text: at(variable, 'value') })),
   ]
   const noText = texts.find(({ text }) => typeof text === 'number' || typeof text === 'boolean')
-  if (noText !== undefined)
+  if (noText !== undefined) {
     warnings.push({
       message: `${file} has a ${typeof noText.text} for ${keyText([noText.key])} in ${called}: Kubernetes requires a string there`,
       hint: 'put the value in quotes',
     })
+  }
   const words = [name, at(value, 'metadata', 'namespace'), ...containers.map((each) => at(each, 'image'))]
-  if (words.some((word) => typeof word === 'string' && /\$\{|\{\{/.test(word)))
+  if (words.some((word) => typeof word === 'string' && /\$\{|\{\{/.test(word))) {
     warnings.push({
       message: `${file} has a template’s placeholder in the name, the namespace or an image of ${called}: muster does not render templates`,
       hint: 'render the template before you apply the manifest',
     })
+  }
   return warnings
 }
 

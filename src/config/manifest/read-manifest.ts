@@ -40,8 +40,9 @@ export type ManifestReading =
 /** Parses and validates a manifest. `file` is the manifest's path or URL, and is the prefix of every message. */
 export function readManifest(bytes: Uint8Array, file: string): ManifestReading {
   const refuse = (issue: ManifestIssue): ManifestReading => ({ kind: 'error', ...issue })
-  if (bytes.length > MANIFEST_BYTES_MAX)
+  if (bytes.length > MANIFEST_BYTES_MAX) {
     return refuse({ ...TOO_LARGE, message: `${file} ${TOO_LARGE.message}` })
+  }
   const { text, brokenLine } = decodeYaml(bytes)
   if (text === null) {
     const [message, hint] = notText(bytes, brokenLine)
@@ -52,8 +53,9 @@ export function readManifest(bytes: Uint8Array, file: string): ManifestReading {
   const warnings: ManifestIssue[] = [pasteError(text, file) ?? []].flat()
   let number = 0
   for (const document of yamlDocuments(text, file)) {
-    if ('error' in document)
+    if ('error' in document) {
       return refuse(wrongFileType(text, file) ?? pasteError(text, file) ?? document.error)
+    }
     if (document.isMistakenForJson) warnings.push(notJson(file, document.line))
     warnings.push(...document.warnings.slice(0, WARNINGS_MAX))
     if (document.value === null) continue
@@ -64,10 +66,11 @@ export function readManifest(bytes: Uint8Array, file: string): ManifestReading {
       if (isKustomization(item)) return refuse(kustomizeError(file))
       const object = objectOf(item)
       if (object === null && isRecord(at(item, 'services'))) return refuse(composeError(file))
-      if (object === null)
+      if (object === null) {
         return refuse(
           wrongFileType(text, file) ?? pasteError(text, file) ?? noObject(file, number, document.line),
         )
+      }
       objects.push(object)
       warnings.push(...embeddedFileWarnings(item, file))
       // Put HelmChart warnings first, because they can be about data loss and only the first WARNINGS_MAX warnings are
@@ -76,8 +79,9 @@ export function readManifest(bytes: Uint8Array, file: string): ManifestReading {
       else if (warnings.length < WARNINGS_MAX) warnings.push(...objectWarnings(item, object, file))
     }
   }
-  if (number === 0)
+  if (number === 0) {
     return refuse({ message: `${file} is empty`, hint: 'add at least one Kubernetes object to the manifest' })
+  }
   return { kind: 'manifest', text, objects, warnings: warnings.slice(0, WARNINGS_MAX) }
 }
 
@@ -177,11 +181,12 @@ const ODD_SYNTAX = new RegExp(`^[ -]*(?:\\w[\\w./-]*:)?(?:${ODD_SPACE.source}|[\
 export function pasteError(text: string, file: string): ManifestIssue | null {
   const lineAt = (offset: number): number => text.slice(0, offset).split('\n').length
   const [fence, space] = [text.search(CODE_FENCE), text.search(ODD_SYNTAX)]
-  if (fence >= 0)
+  if (fence >= 0) {
     return {
       message: `${file} has a code fence at line ${lineAt(fence)}`,
       hint: 'delete the Markdown ``` lines, because they are not YAML',
     }
+  }
   if (space < 0) return null
   return {
     message: `${file} has a no-break space or another unusual space at line ${lineAt(space)}`,

@@ -93,8 +93,9 @@ class Scanner {
 
   scan(): { text: string; edits: readonly Edit[]; mistakes: readonly Mistake[] } {
     const control = this.#text.search(CONTROL_CHARACTER)
-    if (control >= 0)
+    if (control >= 0) {
       this.#reject(control, 'a control character', 'delete it, or write it as an escape such as "\\x1b"')
+    }
     for (this.#skipSpaces(); this.#at < this.#text.length; this.#skipSpaces()) {
       if (this.#depth > 0) this.#flowToken()
       else this.#blockToken()
@@ -120,8 +121,9 @@ class Scanner {
       if (start > this.#indent) this.#indents.push(start)
       this.#keyColumn = null
       this.#take(character)
-    } else if (character === '|' || character === '>') this.#blockScalar(column)
-    else {
+    } else if (character === '|' || character === '>') {
+      this.#blockScalar(column)
+    } else {
       this.#keyColumn ??= column
       this.#valueToken()
     }
@@ -130,11 +132,14 @@ class Scanner {
   #flowToken(): void {
     const character = this.#text.charAt(this.#at)
     // Inside brackets, these two are indicators even without a space after them.
-    if (character === '?' || character === ':') this.#take(character, `${character} `)
-    else if (',]}'.includes(character)) {
+    if (character === '?' || character === ':') {
+      this.#take(character, `${character} `)
+    } else if (',]}'.includes(character)) {
       if (character !== ',') this.#depth -= 1
       this.#take(character)
-    } else this.#valueToken()
+    } else {
+      this.#valueToken()
+    }
   }
 
   #valueToken(): void {
@@ -142,10 +147,15 @@ class Scanner {
     if (character === '[' || character === '{') {
       this.#depth += 1
       this.#take(character)
-    } else if (character === '"' || character === "'") this.#quotedScalar()
-    else if (character === '&' || character === '*') this.#anchorOrAlias()
-    else if (character === '!') this.#tag()
-    else this.#plainScalar()
+    } else if (character === '"' || character === "'") {
+      this.#quotedScalar()
+    } else if (character === '&' || character === '*') {
+      this.#anchorOrAlias()
+    } else if (character === '!') {
+      this.#tag()
+    } else {
+      this.#plainScalar()
+    }
   }
 
   #skipSpaces(): void {
@@ -185,8 +195,9 @@ class Scanner {
 
   #anchorOrAlias(): void {
     const token = this.#peek(ANCHOR_OR_ALIAS)
-    if (!/^.[\w-]*$/.test(token))
+    if (!/^.[\w-]*$/.test(token)) {
       this.#reject(this.#at, 'an anchor with a special character', 'use only letters, digits, _ and -')
+    }
     this.#take(token, this.#text.charAt(this.#at + token.length) === ':' ? `${token} ` : token)
   }
 
@@ -199,19 +210,21 @@ class Scanner {
   #plainScalar(): void {
     const token = this.#text.slice(this.#at, this.#plainScalarEnd())
     const isInFlow = this.#depth > 0
-    if (isInFlow && token.includes('?'))
+    if (isInFlow && token.includes('?')) {
       this.#reject(
         this.#at,
         'a question mark in an unquoted value inside brackets',
         'put the value in quotes',
       )
-    if (TYPOGRAPHIC.test(token))
+    }
+    if (TYPOGRAPHIC.test(token)) {
       this.#warn({
         offset: this.#at,
         what: 'a typographic quotation mark or dash',
         effect: 'which becomes part of the value',
         hint: 'retype it as a plain " or -, or put the whole value in plain quotes',
       })
+    }
     const kept = this.#withSeparators(token)
     // Before a comma or a bracket, YAML 1.2 takes a lone dash for a list item, and a colon for the end of a key.
     const isAmbiguous = token === '-' || token.endsWith(':') || kept !== token

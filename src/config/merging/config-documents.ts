@@ -46,8 +46,9 @@ export function readDocuments(
   const ours = documents.filter((document) => document.topKeys().some((key) => KNOWN_BLOCKS.includes(key)))
   if (errors.length === before) {
     if (explicit.length > 0) {
-      for (const document of documents.filter((one) => !ours.includes(one)))
+      for (const document of documents.filter((one) => !ours.includes(one))) {
         errors.push(withoutBlock(document))
+      }
     } else if (
       !ours.some((document) => document.topKeys().some((key) => key === 'muster' || key === 'p2p'))
     ) {
@@ -61,8 +62,9 @@ export function readDocuments(
         overlooked.length > 0
           ? 'correct the files that muster ignores'
           : `${SETUP_HINT}; for an example see ${inManual('config/minimal.yaml')}`
-      if (!hasToken || overlooked.length > 0)
+      if (!hasToken || overlooked.length > 0) {
         errors.push({ ...NOWHERE, message, hint }, ...overlooked, ...unreadable)
+      }
     }
   }
   return ours
@@ -101,8 +103,9 @@ function readSource(
   text: string | undefined,
   errors: ConfigIssue[],
 ): ConfigFile | null {
-  if (text !== undefined && !existsSync(file))
+  if (text !== undefined && !existsSync(file)) {
     return { file, text, isFound, isPublic: false, brokenLine: null }
+  }
   const source = readConfigFile(file, true, [], NOWHERE, MANIFEST_BYTES_MAX)
   return source !== null && hasOnlyObjects(source)
     ? { ...source, isFound }
@@ -144,8 +147,9 @@ export function checkTopKeys(document: ConfigDocument, errors: ConfigIssue[]): v
 function hintForStray(key: string, needsHeader: string): string {
   if (isMuster(key)) return 'did you mean `muster:`?'
   if (KAIROS_BLOCKS.includes(key)) return `a file with Kairos’ blocks ${needsHeader}`
-  if ([...RECIPE_KEYS, ...MACHINE_KEYS].includes(key))
+  if ([...RECIPE_KEYS, ...MACHINE_KEYS].includes(key)) {
     return `a file with \`${key}:\` at the top ${needsHeader}`
+  }
   return `put it under \`muster:\`; a file that other programs read too ${needsHeader}`
 }
 

@@ -95,8 +95,9 @@ function errorsOf(issue: z.core.$ZodIssue, document: ConfigDocument): ConfigIssu
     const reported = issue.keys.slice(0, REPORTED_KEYS_MAX).map((key): ConfigIssue => {
       const path = [...issue.path.map(String), key]
       const place = document.place(['muster', ...path])
-      if (isInList)
+      if (isInList) {
         return { ...place, message: issue.message, hint: 'correct the key’s name, or remove the key' }
+      }
       return { ...place, kind: 'unknown-key', message: 'unknown key', ...suggestion(path, known, 'muster') }
     })
     const next = issue.keys[REPORTED_KEYS_MAX]

@@ -66,8 +66,9 @@ export function forOtherProvider(document: ConfigDocument, root: string): Config
   if (!document.isCloudConfig) return null
   for (const key of document.topKeys()) {
     const other = otherProvider(root, { [key]: document.block(key, []) })
-    if (other !== null)
+    if (other !== null) {
       return { ...document.place([key]), ...otherProviderProblem(other), kind: 'other-provider' }
+    }
   }
   return null
 }

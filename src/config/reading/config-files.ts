@@ -170,8 +170,9 @@ const errorOf = (file: string, place: ConfigLocation, message: string, hint: str
     : { ...place, message: `${file} ${message}`, hint }
 
 export function notText(bytes: Uint8Array, line: number): readonly [message: string, hint: string] {
-  if (bytes[0] === 0x1f && bytes[1] === 0x8b)
+  if (bytes[0] === 0x1f && bytes[1] === 0x8b) {
     return ['is compressed with gzip', 'unpack it: `gunzip < FILE > FILE.yaml`']
+  }
   const [message, hint] = otherEncoding(line)
   // NUL bytes indicate a binary file, so try to identify its format.
   const first = bytes.includes(0) ? Buffer.from(bytes.subarray(0, 64)).toString('latin1') : ''

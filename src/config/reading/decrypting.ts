@@ -43,8 +43,9 @@ export function plainContent(bytes: Buffer): Buffer | Undecrypted {
   const result = scope.results.get(checksum) ?? decrypt(bytes, scope)
   if (result === bytes) return bytes
   scope.results.set(checksum, result)
-  if (!('hint' in result))
+  if (!('hint' in result)) {
     scope.secrets.push(...decryptedValues(decodeText(bytes).text ?? '', decodeText(result).text ?? ''))
+  }
   return result
 }
 

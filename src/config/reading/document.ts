@@ -112,8 +112,9 @@ export class ConfigDocument {
     if (root === null || (isScalar(root) && root.value === null)) {
       return refuse(null, 'is empty', formHint ?? 'add a `muster:` block')
     }
-    if (!isMap(root))
+    if (!isMap(root)) {
       return refuse(1, 'is not a map of settings', formHint ?? 'start the file with a `muster:` block')
+    }
     return new ConfigDocument(source, isCloudConfig, document, lines)
   }
 
@@ -178,7 +179,9 @@ export function lineAt(document: Document, lines: LineCounter, path: readonly Pr
     } else if (isSeq(node)) {
       node = node.items[Number(step)]
       offset = offsetOf(node) ?? offset
-    } else break
+    } else {
+      break
+    }
   }
   return offset === undefined ? null : lines.linePos(offset).line
 }

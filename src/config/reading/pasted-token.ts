@@ -56,8 +56,9 @@ function edgevpnToken(text: string): string | null {
   const runs: string[] = []
   let run = ''
   for (const line of [...lines, '']) {
-    if (BASE64.test(line)) run += line
-    else if (run !== '') {
+    if (BASE64.test(line)) {
+      run += line
+    } else if (run !== '') {
       runs.push(run)
       run = ''
     }

@@ -8,12 +8,14 @@ export const OWN_FILE = 'let cloud-init write muster’s part into /etc/muster/m
 
 /** Returns an error if a configuration file is a MIME message or a Jinja template, which only cloud-init can read. */
 export function otherForm(text: string): Cause | null {
-  if (/^Content-Type: *multipart\//im.test(text.split('\n\n', 1)[0] ?? ''))
+  if (/^Content-Type: *multipart\//im.test(text.split('\n\n', 1)[0] ?? '')) {
     return [
       'is a multipart MIME message, which muster cannot read',
       `name a file with only the part that begins with #cloud-config, or ${OWN_FILE}`,
     ]
-  if (isTemplate(text) || /^\s*\{%/m.test(text))
+  }
+  if (isTemplate(text) || /^\s*\{%/m.test(text)) {
     return ['is a Jinja template, which muster does not fill in', `specify the rendered file, or ${OWN_FILE}`]
+  }
   return null
 }

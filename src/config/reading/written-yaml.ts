@@ -22,8 +22,9 @@ export class WrittenYaml {
     visit(document, {
       Scalar(role, scalar) {
         const spelling = scalar.source ?? ''
-        if (scalar.type !== 'PLAIN' || scalar.tag !== undefined || !/^(-?[\w.+~][\w.+-]*)?$/.test(spelling))
+        if (scalar.type !== 'PLAIN' || scalar.tag !== undefined || !/^(-?[\w.+~][\w.+-]*)?$/.test(spelling)) {
           return
+        }
         scalar.value = role === 'key' ? spelling : new Unquoted(spelling || 'null')
       },
     })

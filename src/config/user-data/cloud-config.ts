@@ -60,8 +60,9 @@ export function parseCloudConfig(file: string, text: string): CloudConfig {
   if (error === undefined) return input
   const [offset] = error.pos
   if (error.code === 'MULTIPLE_DOCS') {
-    if (!/^(?! *(--- *)?(#.*)?$)/m.test(input.text.slice(offset)))
+    if (!/^(?! *(--- *)?(#.*)?$)/m.test(input.text.slice(offset))) {
       return { ...input, ...parse(input.text.slice(0, offset)) }
+    }
     refuse(input, offset, null, 'contains more than one YAML document', 'remove the `---` between the keys')
   }
   const hint = `check indentation, quotes and brackets at this line${hasPlaceholder(text) ? ', or fill in the template first' : ''}`
@@ -83,9 +84,11 @@ function parse(original: string): Pick<CloudConfig, 'text' | 'document'> {
     )
     // PyYAML accepts no tab between tokens, as in JSON that is indented with tabs.
     const characters = original.split('')
-    for (const { type, start, end } of tokens(copy))
-      for (let at = start; type === 'space' && at < end; at++)
+    for (const { type, start, end } of tokens(copy)) {
+      for (let at = start; type === 'space' && at < end; at++) {
         if (characters[at] === '\t') characters[at] = ' '
+      }
+    }
     return { text: characters.join(''), document }
   }
   const lines = masked(original.replace(/[\u2028\u2029]/g, '\n'), STATEMENT_LINE, '\n')
@@ -159,8 +162,9 @@ export function checkReadable(input: CloudConfig, nodes: readonly Node[]): void 
     const at = startOf(node)
     if (isCollection(node) && node.flow) flowEnd = Math.max(flowEnd, node.range?.[1] ?? 0)
     if (plainSource(node).includes('\t')) reject(at, 'a tab', quote)
-    if (at < flowEnd && /^:|\?/.test(plainSource(node)))
+    if (at < flowEnd && /^:|\?/.test(plainSource(node))) {
       reject(at, 'a `?` or a leading `:` inside brackets', quote)
+    }
     if (plainSource(node) === '=') reject(at, 'a single `=`', quote)
     if (!KNOWN_TAG.test(node.tag ?? '!')) reject(at, 'an unknown YAML tag', quote)
     if (isAlias(node) && !anchors.has(node.source)) reject(at, 'a YAML alias without an anchor', quote)

@@ -88,7 +88,7 @@ function blockEnd(input: CloudConfig, start: number, value: Node): number {
   )
   if (last !== undefined) end = nextLine(text, end + last.index)
   while (openStatements(text.slice(start, end)) > 0 && end < following) end = nextLine(text, end)
-  if (end > following || openStatements(text.slice(start, end)) !== 0)
+  if (end > following || openStatements(text.slice(start, end)) !== 0) {
     refuse(
       input,
       start,
@@ -96,6 +96,7 @@ function blockEnd(input: CloudConfig, start: number, value: Node): number {
       'has a value here that is partly inside a condition or loop',
       'fill in the template first',
     )
+  }
   return end
 }
 
@@ -173,7 +174,7 @@ function prepend(input: CloudConfig, entry: Entry, items: readonly ListItem[]): 
         (map === document.contents &&
           text.slice(lineStart(text, startOf(value)), startOf(value)).trim() === '')) &&
       nodesIn(value).every((node) => node === value || node.anchor === undefined)
-    if (!canCopy)
+    if (!canCopy) {
       refuse(
         input,
         start,
@@ -181,18 +182,20 @@ function prepend(input: CloudConfig, entry: Entry, items: readonly ListItem[]): 
         'shares its list with another key',
         'replace the YAML aliases with their values',
       )
+    }
     return expandAlias(input, alias, value, alias === written ? items : [])
   })
   if (isAlias(written)) return copies
-  if (isSeq(value) && value.flow)
+  if (isSeq(value) && value.flow) {
     return [...copies, insertion(startOf(value) + 1, beforeFlowItems(value, items))]
+  }
   if (isSeq(value)) {
     // The items go directly below the key and its anchor or tag, which is outside of any loop of a template.
     const head = /^.*\n((\s|#.*\n)*[&!].*\n)*/.exec(text.slice(start))?.[0] ?? ''
     return [...copies, insertion(start + head.length, blockItems(items, indentAt(text, startOf(value))))]
   }
   const isGenerated = text.slice(endOf(value)).trimStart().search(PLACEHOLDER) === 0
-  if (!isEmpty(value) || isGenerated)
+  if (!isEmpty(value) || isGenerated) {
     refuse(
       input,
       start,
@@ -200,6 +203,7 @@ function prepend(input: CloudConfig, entry: Entry, items: readonly ListItem[]): 
       'must be a list',
       'begin each entry with "- ". If a placeholder stands for the list, fill it in first',
     )
+  }
   const list = map.flow ? ` [${flowItems(items)}]` : `\n${blockItems(items, `${indentAt(text, start)}  `)}`
   return [{ start, end: endOf(value), text: `${key}:${list}` }]
 }
@@ -224,10 +228,11 @@ export function replaceWithItems(
         : `${indent}${key}:\n${blockItems(items, `${indent}  `)}`
       continue
     }
-    if (entry.map !== map)
+    if (entry.map !== map) {
       refuse(input, entry.start, key, 'is merged in with `<<`', `move it next to \`${removed.key}:\``)
-    for (const { start, key: name } of [entry, removed])
-      if (openStatements(text.slice(0, start)) > 0 && openStatements(text.slice(start)) < 0)
+    }
+    for (const { start, key: name } of [entry, removed]) {
+      if (openStatements(text.slice(0, start)) > 0 && openStatements(text.slice(start)) < 0) {
         refuse(
           input,
           start,
@@ -235,6 +240,8 @@ export function replaceWithItems(
           'is inside a condition or loop of the template',
           'move the key out of it, and keep only its entries inside',
         )
+      }
+    }
     edits.push(...prepend(input, entry, items))
   }
   return [...edits, { ...extract(input, removed), text: replacement }]

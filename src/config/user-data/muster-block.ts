@@ -30,8 +30,9 @@ export function checkMusterBlock(source: ConfigFile): string[] {
       inImage: new Map(),
     })
     const notes = warnings.map(({ severity, message, hint }) => `${severity}: ${message}; ${hint}`)
-    if (settings.expect === 1 && token.pin === null)
+    if (settings.expect === 1 && token.pin === null) {
       notes.push('warning: the token expects one machine, so give this user data to only one machine.')
+    }
     return notes
   } catch (error) {
     if (!(error instanceof ConfigError) || document === null) throw error
@@ -59,7 +60,8 @@ function localFileErrors(input: ConfigDocument): ConfigIssue[] {
 
 function localFileHint(key: PropertyKey | undefined, value: string): string | null {
   if (key === 'token_file') return 'replace token_file with the token itself: `token: muster1…`'
-  if (key === 'checksum')
+  if (key === 'checksum') {
     return /[0-9a-f]{40}/i.test(value) ? null : 'replace the path with the checksum’s 64 hexadecimal digits'
+  }
   return isAbsolute(value) ? null : 'add the file to `write_files`, and write its absolute path here'
 }

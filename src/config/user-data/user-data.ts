@@ -41,8 +41,9 @@ export function makeUserData(path: string, packageSource: PackageSource): UserDa
   const input = parseCloudConfig(path, exactText(source))
   const muster = musterEntry(input)
   // The configuration reader explains a misspelled block or header.
-  if (muster === null || (!hasHeader(input.text) && muster.map === input.document.contents))
+  if (muster === null || (!hasHeader(input.text) && muster.map === input.document.contents)) {
     checkMusterBlock(source)
+  }
   if (muster === null) refuse(input, 0, null, 'there is no `muster:` block in this file', 'add that block')
   checkOtherKeys(input, muster)
   const block = extract(input, muster).text
@@ -93,7 +94,7 @@ function musterEntry(input: CloudConfig): Entry | null {
   if (autoinstall === null && !isBareAutoinstall) return entryOf(input, root, 'muster')
   const installer = autoinstall?.value ?? root
   const misplaced = entryOf(input, root, 'muster') ?? entryOf(input, installer, 'muster')
-  if (misplaced !== null)
+  if (misplaced !== null) {
     refuse(
       input,
       misplaced.start,
@@ -101,6 +102,7 @@ function musterEntry(input: CloudConfig): Entry | null {
       'would configure Ubuntu’s temporary installer (`autoinstall:`), and not the installed system',
       `move the \`muster:\` block under \`${autoinstall === null ? '' : 'autoinstall.'}user-data\``,
     )
+  }
   return entryOf(input, entryOf(input, installer, 'user-data')?.value, 'muster')
 }
 
@@ -111,7 +113,7 @@ function checkOtherKeys(input: CloudConfig, { map, start, written }: Entry): voi
   const nodes = nodesIn(input.document)
   const own = new Set<unknown>(nodesIn(written))
   const anchors = new Set(nodesIn(written).map(({ anchor }) => anchor))
-  if (nodes.some((node) => isAlias(node) && own.has(node) !== anchors.has(node.source)))
+  if (nodes.some((node) => isAlias(node) && own.has(node) !== anchors.has(node.source))) {
     refuse(
       input,
       start,
@@ -119,11 +121,12 @@ function checkOtherKeys(input: CloudConfig, { map, start, written }: Entry): voi
       'becomes a separate file, so it cannot share YAML anchors with other keys',
       'replace the YAML aliases with their values',
     )
+  }
   checkReadable(
     input,
     nodes.filter((node) => !own.has(node)),
   )
-  for (const block of KAIROS_BLOCKS.flatMap((key) => entryOf(input, map, key) ?? []))
+  for (const block of KAIROS_BLOCKS.flatMap((key) => entryOf(input, map, key) ?? [])) {
     refuse(
       input,
       block.start,
@@ -131,14 +134,16 @@ function checkOtherKeys(input: CloudConfig, { map, start, written }: Entry): voi
       'is a Kairos block, which cloud-init does not accept',
       'move its settings into `muster:`',
     )
+  }
   // With a template's conditions, the key may appear more than once.
   const commands = input.text.search(PLACEHOLDER) < 0 ? entryOf(input, map, 'runcmd') : null
-  if (isScalar(commands?.value) && !isEmpty(commands.value) && !hasPlaceholder(input.text))
+  if (isScalar(commands?.value) && !isEmpty(commands.value) && !hasPlaceholder(input.text)) {
     refuse(input, commands.start, 'runcmd', 'must be a list', 'begin each entry with "- "')
+  }
   const files = entryOf(input, map, 'write_files')
   if (files === null) return
   for (const file of itemsOf(input, files)) {
-    if (isEmpty(file))
+    if (isEmpty(file)) {
       refuse(
         input,
         files.start,
@@ -146,8 +151,9 @@ function checkOtherKeys(input: CloudConfig, { map, start, written }: Entry): voi
         'has an empty entry, so cloud-init would write no files',
         'remove the empty entry',
       )
+    }
     const path = isMap(file) ? posix.resolve('/', String(file.get('path'))) : ''
-    if (path === CONFIG_PATH || path === INSTALL_SCRIPT_PATH)
+    if (path === CONFIG_PATH || path === INSTALL_SCRIPT_PATH) {
       refuse(
         input,
         files.start,
@@ -155,6 +161,7 @@ function checkOtherKeys(input: CloudConfig, { map, start, written }: Entry): voi
         `already writes ${path}`,
         'remove that entry, and keep muster’s settings in the `muster:` block',
       )
+    }
   }
 }
 
@@ -185,13 +192,14 @@ function needsBootCommand(input: CloudConfig, { map, start }: Entry): boolean {
       `add \`- ${module}\` to this list`,
     )
   }
-  if (modules.slice(positionOf('write_files')).some((name) => /^scripts_(per_instance|user)$/.test(name)))
+  if (modules.slice(positionOf('write_files')).some((name) => /^scripts_(per_instance|user)$/.test(name))) {
     return false
+  }
   positionOf('bootcmd')
   const commands = entryOf(input, map, 'bootcmd')
   const isCommand = (item: unknown): boolean =>
     isSeq(item) || (isScalar(item) && typeof (item.value ?? '') === 'string')
-  if (commands !== null && !itemsOf(input, commands).every(isCommand))
+  if (commands !== null && !itemsOf(input, commands).every(isCommand)) {
     refuse(
       input,
       commands.start,
@@ -199,18 +207,22 @@ function needsBootCommand(input: CloudConfig, { map, start }: Entry): boolean {
       'has an entry that is not text, so cloud-init would run none',
       'put each command in quotes',
     )
+  }
   return true
 }
 
 function* warnings(input: CloudConfig, { map }: Entry, bytes: number): Generator<string> {
-  if (input.isPasted)
+  if (input.isPasted) {
     yield `warning: ${input.file} has no-break spaces or code fences from a web page, which the output replaces; check the embedded files`
+  }
   const hasAptProxy = ['proxy', 'http_proxy', 'https_proxy'].some((key) => map.hasIn(['apt', key]))
-  if (hasAptProxy && !/https_proxy=/i.test(input.text))
+  if (hasAptProxy && !/https_proxy=/i.test(input.text)) {
     yield 'warning: the proxy in `apt:` covers only the installation; if k3s and its images need it too, write HTTPS_PROXY into /etc/default/muster with `write_files`'
+  }
   const exceeded = Object.entries(SIZE_LIMITS).flatMap(([cloud, limit]) =>
     bytes > limit ? `${cloud} (${limit})` : [],
   )
-  if (exceeded.length > 0)
+  if (exceeded.length > 0) {
     yield `warning: the user data has ${bytes} bytes, which is too large for ${exceeded.join(', ')}; compress it with gzip, or apply large manifests later with \`muster app apply\``
+  }
 }

@@ -52,8 +52,9 @@ export function makeToken(
   network: string,
   pin: Digest | null,
 ): Token {
-  if (secret.length !== SECRET_BYTES)
+  if (secret.length !== SECRET_BYTES) {
     throw new TokenError('truncated', 'the token’s secret must have 32 bytes', 'make a new token')
+  }
   if (expect !== null && (!Number.isInteger(expect) || expect < 1 || expect > EXPECT_MAX)) {
     throw new TokenError(
       'expect',

@@ -172,8 +172,9 @@ function advanceCandidacy(step: Step, candidacy: Candidacy): void {
   candidacy.retryAt = after(step, candidacy.retryMs)
   // Back off once this node has accepted a proposal for the new cluster, because the Paxos messages then carry that
   // large proposal. Resending it every 400 ms would congest a 32 kbit/s link until all replies arrive too late.
-  if (state.durable.founding.accepted !== null)
+  if (state.durable.founding.accepted !== null) {
     candidacy.retryMs = nextBackOffMs(candidacy.retryMs, BOOTSTRAP_BACKOFF_MAX_MS)
+  }
   const prepare: MessageOf<'prepare'> = {
     kind: 'prepare',
     term: candidacy.term,

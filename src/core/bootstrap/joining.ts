@@ -80,8 +80,9 @@ function noteClaim(step: Step, shown: Digest): void {
 export function handleGenesisPull(step: Step, from: NodeId): void {
   const { durable, joining } = step.state
   const own = durable.genesis === null ? [] : [durable.genesis]
-  for (const certified of [...own, ...joining.proven.values()])
+  for (const certified of [...own, ...joining.proven.values()]) {
     send(step, from, { kind: 'genesis.share', certified })
+  }
 }
 
 export function handleGenesisShare(
@@ -119,7 +120,8 @@ function joinRefusal(step: Step, id: Digest, { genesis }: CertifiedGenesis): str
   const { state, now } = step
   const { pin, expect } = state.settings
   if (pin !== null) return pin === id ? null : 'the token is pinned to another cluster'
-  if (genesis.expect !== expect)
+  if (genesis.expect !== expect) {
     return `it expects ${genesis.expect} machine${genesis.expect === 1 ? '' : 's'}, this node ${expect}`
+  }
   return visibleGeneses(state, now).some((other) => other !== id) ? 'two clusters are in sight' : null
 }

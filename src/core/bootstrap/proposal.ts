@@ -137,8 +137,9 @@ export function proposalError(step: Step, proposal: Proposal): string | null {
   const { secrets, ...content } = genesis
   const followsFrom = (ranking: ServerRanking): boolean =>
     sameBytes(encode(content), encode(genesisContent(step, first.promises, genesis.settings, ranking)))
-  if (!followsFrom(rankingFor(genesis.settings)) && !followsFrom('size'))
+  if (!followsFrom(rankingFor(genesis.settings)) && !followsFrom('size')) {
     return 'its genesis does not follow from its promises'
+  }
   const sealedTo = secrets.map((secret) => secret.node)
   if (sealedTo.join() !== genesis.voters.join()) return 'its secrets are not sealed to its servers'
   return null

@@ -200,8 +200,9 @@ export function handleVote(step: Step, from: NodeId, message: MessageOf<'poll.an
   const { replication } = state
   const asked = message.pre ? 'pre-candidate' : 'candidate'
   if (!message.granted || replication.role !== asked) return
-  if (message.pre) replication.votes.set(from, new Uint8Array())
-  else {
+  if (message.pre) {
+    replication.votes.set(from, new Uint8Array())
+  } else {
     const { era, signature } = message
     if (signature === null || !crypto.verify(from, voteStatement(era, message.term, state.id), signature)) {
       refuse(step, from, 'vote', 'not signed by the voter')
@@ -241,8 +242,9 @@ export function checkQuorum(step: Step): void {
   // A voter that has not responded yet gets the full timeout, measured from the start of this leadership.
   const isUnreachable = (id: NodeId): boolean => now - (acked.get(id) ?? leadership.since) >= LEADER_QUORUM_MS
   const unreachable = votersOf(state).filter((id) => id !== state.id && isUnreachable(id))
-  if (voteOutcome(jointConfigOf(state), new Set([state.id]), new Set(unreachable)) === 'lost')
+  if (voteOutcome(jointConfigOf(state), new Set([state.id]), new Set(unreachable)) === 'lost') {
     stepDown(step, 'no majority answers')
+  }
 }
 
 /** Records that a voter has responded, for Raft's check-quorum. */

@@ -351,8 +351,9 @@ function isLeaderUpToDate({ state, now }: Step, leader: NodeId, facts: NodeFacts
   if (
     now >= told.at + agentHeartbeatMs(state) - MEMBER_HEARTBEAT_MS / 2 ||
     told.planIndex !== certifiedOf(state)?.index
-  )
+  ) {
     return false
+  }
   return told.facts === textOf(state, leader, facts)
 }
 

@@ -21,8 +21,9 @@ import { certifiedOf, generationOf, isAfter, isLargeCluster, isMember, isOldCopy
 
 export function handlePlanPull(step: Step, from: NodeId, message: MessageOf<'plan.pull'>): void {
   const certified = certifiedOf(step.state)
-  if (certified === null || message.era !== generationOf(step.state) || certified.index <= message.index)
+  if (certified === null || message.era !== generationOf(step.state) || certified.index <= message.index) {
     return
+  }
   sharePlan(step, from, message.index)
 }
 
@@ -95,8 +96,9 @@ function verifyAndAdopt(step: Step, from: NodeId, certified: CertifiedPlan): voi
   adoptCertified(step, certified)
   // Tell a few peers about the new plan, in case they do not hear of it from the leader soon. That is likely if this
   // node did not get it from the leader either, or if the cluster is so large that heartbeats are infrequent.
-  if (from !== state.replication.leader || memberHeartbeatMs(state) > IDLE_MEMBER_HEARTBEAT_MS)
+  if (from !== state.replication.leader || memberHeartbeatMs(state) > IDLE_MEMBER_HEARTBEAT_MS) {
     announce(step, GOSSIP_FANOUT)
+  }
 }
 
 function enterConflict(step: Step, message: string): void {
@@ -141,8 +143,9 @@ export function adoptCertified(step: Step, certified: CertifiedPlan): void {
     durable.certified !== null &&
     memberOf(durable.certified.plan, state.id) === undefined &&
     isMember(state)
-  )
+  ) {
     state.heartbeats.nextAt = step.now
+  }
   const { leadership } = replication
   // Drop the leader's pending entry, because it is based on the cluster state that has just been superseded.
   if (leadership !== null) leadership.pending = null
@@ -167,8 +170,9 @@ function rebaseEntry(
   let plan: Plan | null = before.plan
   for (let i = 0; i <= accepted.causes.length; i++) {
     if (plan === null) break
-    if (planHashOf(crypto, plan) === target)
+    if (planHashOf(crypto, plan) === target) {
       return { ...accepted, base: target, causes: accepted.causes.slice(i) }
+    }
     const cause = accepted.causes[i]
     if (cause !== undefined) plan = applyCause(crypto, plan, cause)
   }

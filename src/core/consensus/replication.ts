@@ -370,8 +370,9 @@ function countSignatures(step: Step): void {
   const { state } = step
   const { leadership } = state.replication
   const pending = leadership?.pending
-  if (leadership == null || pending == null || voteOutcome(pending.config, pending.signatures) !== 'won')
+  if (leadership == null || pending == null || voteOutcome(pending.config, pending.signatures) !== 'won') {
     return
+  }
   const { entry } = pending
   const signatures = sortedBy(pending.signatures, ([id]) => id).map(([node, signature]) => ({
     node,

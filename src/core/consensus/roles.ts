@@ -62,9 +62,11 @@ export function becomeFollower(step: Step, { leader, leaderTerm }: KnownLeader, 
 
 export function becomeFollowerOf(step: Step, leader: NodeId, leaderTerm: Term): void {
   const { replication } = step.state
-  if (replication.role !== 'idle')
+  if (replication.role !== 'idle') {
     becomeFollower(step, { leader, leaderTerm }, electionDue(step, ELECTION_TIMEOUT_MS))
-  else become(step, { role: 'idle', leader, leaderTerm, leadership: null })
+  } else {
+    become(step, { role: 'idle', leader, leaderTerm, leadership: null })
+  }
   replication.heardLeader = step.now
   replication.askedLeader = null
   replication.reconnectBy = null

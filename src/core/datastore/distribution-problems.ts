@@ -181,11 +181,12 @@ export function waitingForDistribution(
     }
   }
   const name = awaitedName(state, plan)
-  if (name !== null)
+  if (name !== null) {
     items.push({
       key: 'name',
       text: `the old Node ${name} to be deleted, so that this machine can take its name`,
     })
+  }
   if (lacksSecret(state)) items.push({ key: 'secret', text: 'a server to send the agents’ secret' })
   if (items.length > 0 || isDistributed(state)) return items
   const { distribution: kind } = plan.settings

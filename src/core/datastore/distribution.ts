@@ -153,8 +153,9 @@ function ownJoinSettings({ state, now }: Step, plan: Plan): JoinSettings | null 
   // server has etcd data and runs the newest settings.
   if (voter || (dataBegun && revision === newestSettings(plan)?.revision)) return null
   const joining = joinSettingsOf(plan, (id) => isAlive(state, id, now))
-  if (joining === null || !dataBegun || revision === null || revision <= joining.revision.revision)
+  if (joining === null || !dataBegun || revision === null || revision <= joining.revision.revision) {
     return joining
+  }
   // The k3s version of a later revision may have migrated the etcd data, so keep the server off an earlier version.
   const started = revisionsInUse(plan).find((one) => one.revision === revision)
   return started?.settings.version === joining.revision.settings.version ? joining : null

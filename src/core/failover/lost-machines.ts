@@ -131,8 +131,9 @@ function suspectAt(state: NodeState, id: NodeId, now: Millis): number {
 export function noteDirectPaths({ state, now }: Step, facts: MeshFacts): void {
   const { directUntil } = state.failover
   const paths = new Map(facts.peers.map(({ id, path }) => [id, path]))
-  for (const { id, path } of state.mesh.peers)
+  for (const { id, path } of state.mesh.peers) {
     if (path === 'direct' && paths.get(id) !== 'direct') directUntil.set(id, now)
+  }
   for (const id of directUntil.keys()) if (!paths.has(id)) directUntil.delete(id)
 }
 

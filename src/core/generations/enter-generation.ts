@@ -70,7 +70,9 @@ export function handleGenerationShare(step: Step, from: NodeId, { era }: Message
   if (known === undefined) {
     log(step, 'warn', 'era.seen', { era: next.id, proof: next.proof })
     setBounded(state.eras.next, next.id, next, NEXT_MAX)
-  } else state.eras.next.set(next.id, next)
+  } else {
+    state.eras.next.set(next.id, next)
+  }
 }
 
 function entersUnattended(state: NodeState, { era, proof }: NextGeneration): boolean {
@@ -108,8 +110,9 @@ function saveConsent(step: Step, era: ClusterGeneration): void {
   const { state } = step
   // Stop voting until `muster recover` completes. If the node is already stopped for an unrelated reason, such as a
   // disk from another machine, keep reporting that reason.
-  if (state.blocked === null || ENDS_WITH_GENERATION.has(state.blocked.code))
+  if (state.blocked === null || ENDS_WITH_GENERATION.has(state.blocked.code)) {
     state.blocked = leavingBlock(state)
+  }
 }
 
 /** Switches to a new cluster generation and resets the consensus state. `durable.eras` keeps the history. */
@@ -137,8 +140,9 @@ export function enterGeneration(step: Step, era: ClusterGeneration, begun: Gener
   state.recover.words.clear()
   // Let the node take part in the cluster again if `muster recover` has fixed what stopped it. That includes a removed
   // node, because the recovered plan may still list it as a member.
-  if (blocked !== null && (ENDS_WITH_GENERATION.has(blocked.code) || blocked.code === 'node.removed'))
+  if (blocked !== null && (ENDS_WITH_GENERATION.has(blocked.code) || blocked.code === 'node.removed')) {
     state.blocked = null
+  }
   blockIfRemoved(step)
   log(step, 'warn', 'era.entered', {
     era: begun.id,
@@ -160,12 +164,14 @@ export function tickGenerations(step: Step): void {
   const { state, now } = step
   const { consent } = state.durable
   const { others } = state.eras
-  for (const [id, { at }] of others)
+  for (const [id, { at }] of others) {
     if (now - at >= GENERATION_SHOWN_MS && !state.links.has(id)) others.delete(id)
+  }
   if (consent === null || now < state.eras.resendConsentAt) return
   state.eras.resendConsentAt = after(step, GENERATION_RETRY_MS)
-  for (const id of consent.start.survivors)
+  for (const id of consent.start.survivors) {
     if (state.links.has(id)) send(step, id, { kind: 'era.share', era: consent })
+  }
 }
 
 export const generationDeadlines = ({ durable, eras }: NodeState): Deadline[] =>

@@ -210,8 +210,9 @@ export function proofOf(
     operator !== null &&
     operators.includes(operator.operator) &&
     crypto.verify(operator.operator, signed, operator.signature)
-  )
+  ) {
     return 'operator'
+  }
   const signers = confirmedBy(crypto, id, start, confirmations)
   if (signers.size === 0) return null
   return signers.size === start.survivors.length ? 'confirmed' : 'proposed'

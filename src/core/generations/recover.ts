@@ -211,12 +211,13 @@ function propose(
   const sources = isHealthy ? [] : sourcesOf(plan, survivors, replies, certified)
   const chosen =
     from === null ? undefined : sources.find((id) => nameOf(plan, id) === from || id.startsWith(from))
-  if (from !== null && isHealthy)
+  if (from !== null && isHealthy) {
     return {
       message:
         '--from selects the server to rebuild the datastore from, but the datastore works, and does not need to be rebuilt',
       hint: 'run the command without --from',
     }
+  }
   if (from !== null && chosen === undefined) {
     const names = sources.map((id) => nameOf(plan, id)).join(', ') || 'none that answers'
     return {
@@ -243,11 +244,12 @@ function propose(
     at: wallNow(step),
   }
   const root = rootOf(crypto, start)
-  if (root === null)
+  if (root === null) {
     return {
       message: 'cannot recover: muster cannot build a valid cluster state without the lost servers',
       hint: 'form a new cluster, and restore a backup into it (docs/recovery.md)',
     }
+  }
   const era: ClusterGeneration = { start, operator: null, confirmations: [] }
   setBounded(state.recover.drafts, root.id, { era, root, isForPlan }, DRAFTS_MAX)
   return proposalOf(root.id, era, 'new', uncommittedWarnings(plan, certified, replies))
@@ -289,8 +291,9 @@ function recoverError(
   isForPlan: boolean,
 ): Explanation | null {
   const { blocked } = state
-  if (blocked !== null && !ENDS_WITH_GENERATION.has(blocked.code))
+  if (blocked !== null && !ENDS_WITH_GENERATION.has(blocked.code)) {
     return { message: blocked.message, hint: blocked.hint }
+  }
   const otherToken = otherTokenProblem(state)
   if (otherToken?.severity === 'error') return { message: otherToken.message, hint: otherToken.hint }
   if (!maySurvive(plan, state.id)) {
@@ -300,11 +303,12 @@ function recoverError(
       hint: `run the command on one of these servers that still works: ${names}. If all of them were wiped or are permanently lost, ${startOverHint(state, now)}`,
     }
   }
-  if (state.durable.eras.length >= GENERATIONS_MAX)
+  if (state.durable.eras.length >= GENERATIONS_MAX) {
     return {
       message: `this cluster has already been recovered ${GENERATIONS_MAX} times, which is the maximum`,
       hint: `copy your backups to a safe place, and ${startOverHint(state, now)}`,
     }
+  }
   // Refuse to recover from this node's plan if another server has a newer one, because that server would reject the
   // recovery. Agents are ignored, because the reported version cannot be verified.
   const ahead = [...replies].find(
@@ -371,21 +375,25 @@ function proposalOf(
     `changes after plan ${base.index} that only the lost servers know, such as a revocation, are lost`,
     ...more,
   ]
-  if (dropped.length > 0)
+  if (dropped.length > 0) {
     consequences.push(
       `${dropped.join(', ')} will leave the cluster: after \`muster reset\`, dropped servers can join again as new nodes${plan.agentGeneration > 0 ? ', once their configuration has the token that `muster token pin` prints here: theirs was replaced' : ''}`,
     )
-  if (first !== undefined)
+  }
+  if (first !== undefined) {
     consequences.push(
       `the datastore continues from the data of ${name(first)}: what that server had not received is lost`,
     )
+  }
   if (first !== undefined && isKubernetes(plan.settings.distribution)) consequences.push('all pods restart')
-  if (first === undefined && plan.settings.distribution !== 'none' && !isThereDatastore(plan))
+  if (first === undefined && plan.settings.distribution !== 'none' && !isThereDatastore(plan)) {
     consequences.push('no datastore is known: if only the lost servers have one, it is lost')
-  if (others.length > 0)
+  }
+  if (others.length > 0) {
     consequences.push(
       `the datastore’s data on ${others.map(name).join(', ')} is moved aside; ${others.length === 1 ? 'that server then rejoins' : 'those servers then rejoin'} the datastore`,
     )
+  }
   return {
     id,
     kind,
@@ -417,29 +425,33 @@ function recover(step: Step, { era: id, operator }: Extract<Event, { kind: 'reco
     blocked === null || ENDS_WITH_GENERATION.has(blocked.code) || (isBegun && blocked.code === 'node.removed')
   if (!mayGo) return no(blocked.message, blocked.hint)
   const target = draft ?? fromOthers(step, next)
-  if (target === null || target.era.start.base.plan.era !== generationOf(state))
+  if (target === null || target.era.start.base.plan.era !== generationOf(state)) {
     return no(
       'this node does not know the recovery proposal that you confirmed',
       'run `muster recover --dry-run` again to get a current proposal, then confirm it with `muster recover`',
     )
+  }
   const known = certifiedOf(state)?.index ?? 0
-  if (known > target.era.start.base.index && !isBegun)
+  if (known > target.era.start.base.index && !isBegun) {
     return no(
       `the recovery proposal is outdated, because the cluster state has changed (it is now at revision ${known})`,
       'run `muster recover --dry-run` again to get a current proposal',
     )
-  if (target.isForPlan && state.replication.leader !== null && next?.proof !== 'operator')
+  }
+  if (target.isForPlan && state.replication.leader !== null && next?.proof !== 'operator') {
     return no(
       'the servers have elected a leader in the meantime: there is nothing to recover',
       'run `muster status` to check the cluster’s health',
     )
+  }
   const proposed: ClusterGeneration = { ...target.era, operator: operator ?? target.era.operator }
   const proof = proofOf(crypto, id, proposed)
-  if (operator !== null && proof !== 'operator')
+  if (operator !== null && proof !== 'operator') {
     return no(
       'no operator of this cluster signed this recovery',
       'sign the command with a key listed in the cluster’s `operators`',
     )
+  }
   if (proof === 'operator') return begin(step, proposed, target.root)
   const { survivors } = proposed.start
   const own = { node: state.id, signature: crypto.sign(generationStatement(id)) }

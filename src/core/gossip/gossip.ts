@@ -140,8 +140,9 @@ export function handleConnected(step: Step, peer: NodeId): void {
   if (own !== undefined) {
     // A restarted server asks the peer which addresses it had before, and only then announces its new addresses. If a
     // machine with the same node key still answers at the old addresses, this server is a clone.
-    if (recall.until !== null)
+    if (recall.until !== null) {
       send(step, peer, { kind: 'inventory', seqs: [], parts: [bucketOf(own.rank)], pull: false })
+    }
     send(step, peer, { kind: 'records', records: [own.signed] })
   }
   // Start a gossip exchange with the newly connected peer. In larger clusters only the node with the lower ID starts
@@ -292,8 +293,9 @@ function storeRecord(step: Step, signed: SignedRecord): boolean {
   addToBucket(gossip, rank, signed)
   // A peer that starts or stops running a much older release can change the level that this node advertises.
   const concernsOldRelease = [signed.record, known].some((record) => record && isFarBehind(record.rules))
-  if (concernsOldRelease && ownLevel(step) !== recordOf(step.state, step.state.id)?.rules)
+  if (concernsOldRelease && ownLevel(step) !== recordOf(step.state, step.state.id)?.rules) {
     gossip.renewAt = step.now
+  }
   if (known !== undefined && isNewRun) checkForClone(step, id)
   return true
 }

@@ -83,8 +83,9 @@ export function cancelGuardedCommand(
   { attempt }: Extract<Event, { kind: 'errand.cancel' }>,
 ): void {
   const { errand } = step.state
-  if (errand.asking?.attempt === attempt)
+  if (errand.asking?.attempt === attempt) {
     answerPending(step, no('the command was cancelled', 'run the command again'))
+  }
   errand.wanted = { attempt, at: LONG_AGO }
 }
 
@@ -94,9 +95,11 @@ export function noteGuardedCommandExit(step: Step, ended: Extract<Event, { kind:
   const { errand } = state.durable
   if (errand === null || errand.process !== ended.process) return
   const isFailed = ended.code !== null && ended.code !== 0
-  if (!errand.reboots || isFailed) endWithoutReboot(step, errand)
-  else if (state.errand.ended?.attempt !== errand.attempt)
+  if (!errand.reboots || isFailed) {
+    endWithoutReboot(step, errand)
+  } else if (state.errand.ended?.attempt !== errand.attempt) {
     state.errand.ended = { attempt: errand.attempt, at: now }
+  }
 }
 
 /** Ends a command, and persists that no reboot is expected, because a restarted daemon may not learn the exit code. */
@@ -118,7 +121,7 @@ export function tickGuardedCommand(step: Step): void {
   const plan = planOf(state)
   const act = ownLock(state)
   const holds = act?.kind === 'run' && plan !== null && state.blocked === null && !isRecalling(state)
-  if (errand.asking !== null && !holds)
+  if (errand.asking !== null && !holds) {
     answerPending(
       step,
       no(
@@ -126,6 +129,7 @@ export function tickGuardedCommand(step: Step): void {
         'check in `muster history` why the lock was released, then run the command again',
       ),
     )
+  }
   if (!holds) {
     errand.wanted = null
     errand.waitsSince = null
@@ -144,14 +148,15 @@ export function tickGuardedCommand(step: Step): void {
   else if (errand.ordered === attempt) cancelGuardedCommand(step, { kind: 'errand.cancel', attempt })
   const begun = guardedCommandDecision(state, plan, attempt) ?? decide(step, plan, attempt)
   if (begun === null) return
-  if (!begun.began) signResult(step, plan, begun)
-  else if (
+  if (!begun.began) {
+    signResult(step, plan, begun)
+  } else if (
     !isOver(state, begun) ||
     !isHealthyAgain(state, plan) ||
     (isOrdered && verdictOn(state, attempt) === null)
-  )
+  ) {
     errand.wellSince = null
-  else {
+  } else {
     errand.wellSince ??= now
     if (now - errand.wellSince >= OS_STEADY_MS && !awaitsChecks(state)) signResult(step, plan, begun)
   }
@@ -193,11 +198,12 @@ function decide(step: Step, { era }: Plan, attempt: number): GuardedCommandDecis
   if (asking !== null && now < asking.until) return null
   // If the servers do not approve the `muster run` command in time, release the disruption lock for other operations.
   const isKeptWaiting = asking !== null && waitsSince !== null && now - waitsSince.at >= DECLINE_MS
-  if (asking !== null)
+  if (asking !== null) {
     answerPending(
       step,
       no(noPermitReason(state), 'wait, then try again; `muster run` retries automatically', true),
     )
+  }
   const isAbandoned = asking === null && wanted !== null && now - wanted.at >= GUARDED_COMMAND_ABANDONED_MS
   const isImpossible = asking === null && verdictOn(state, attempt) !== null
   if (!isKeptWaiting && !isAbandoned && !isImpossible) return null
@@ -216,8 +222,9 @@ function decide(step: Step, { era }: Plan, attempt: number): GuardedCommandDecis
 function noPermitReason(state: NodeState): string {
   const plan = planOf(state)
   if (awaitsBaseline(state)) return TAKING_BASELINE
-  if (state.os.facts?.armed != null)
+  if (state.os.facts?.armed != null) {
     return 'this machine must first cancel the pending boot into another OS image'
+  }
   const missing = plan?.voters.filter((id) => !state.acts.asking?.signers.has(id) && id !== state.id) ?? []
   const names = plan === null ? [] : missing.map((id) => nameOf(plan, id))
   return `a majority of the servers must approve the command; still waiting for ${names.join(', ')}`
@@ -298,8 +305,9 @@ export function rememberBoot(step: Step): void {
 /** Tells the host layer to resume watching a running command's process after the daemon restarts. */
 export function resumeGuardedCommand({ state, effects }: Step): void {
   const { errand } = state.durable
-  if (errand?.began === true && !isOver(state, errand))
+  if (errand?.began === true && !isOver(state, errand)) {
     effects.push({ kind: 'errand', process: errand.process })
+  }
 }
 
 export function guardedCommandDeadlines(state: NodeState): Deadline[] {

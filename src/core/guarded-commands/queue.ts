@@ -55,19 +55,21 @@ function forgetStale({ lockQueue }: NodeState, now: Millis): void {
 function errorNow(step: Step, plan: Plan, node: NodeId, acceptDowntime: boolean): GuardedCommandError | null {
   const { state, now } = step
   const { act, datastore, settings } = plan
-  if (act !== null)
+  if (act !== null) {
     return {
       ...waitError(holderText(state, plan, act, now)),
       hint: `wait until the lock is released; if the lock holder is stuck, run \`muster lock break ${act.attempt}\``,
     }
+  }
   const error = guardedCommandError(plan, { node, origin: node, acceptDowntime })
   if (error !== null) return error
   if (serversChange(step, plan) !== null) return waitError('a lost server is being replaced')
   // The node may not become healthy before the restore, and would then keep the lock that the restore needs.
   if (isRestoreDue(plan)) return waitError('a rollback is about to restore the datastore from a snapshot')
   if (!isServer(plan, node)) return null
-  if (settings.distribution !== 'none' && !datastore.members.includes(node))
+  if (settings.distribution !== 'none' && !datastore.members.includes(node)) {
     return waitError(`${nameOf(plan, node)} is not a member of the datastore yet`)
+  }
   if (hasUncountedVoter(step, plan)) return waitError('another server is joining the datastore')
   const lack = acceptDowntime ? null : whyNotSpared(step, plan, node)
   return lack === null

@@ -78,10 +78,12 @@ export function etcdError(before: string, wanted: string): string | null {
   if (from === null || to === null) return null
   // etcd 3.6 reads its members from a different store. Before 3.5.26, that store may still list removed members, or
   // voters as learners, so the datastore could lose its quorum.
-  if (ownEtcd(from) === 'old' && ownEtcd(to) === 'newer')
+  if (ownEtcd(from) === 'old' && ownEtcd(to) === 'newer') {
     return `${wanted} has etcd 3.6, which may bring back datastore members that were removed under ${before}: upgrade every server to ${OWN_ETCD[to.kind].between} first`
+  }
   // Every release of k0s 1.36 has etcd 3.6.12 or later.
-  if (to.kind === 'k3s' && to.minor >= 37 && !isFrom(from.minor, from.patch, [36, 2]))
+  if (to.kind === 'k3s' && to.minor >= 37 && !isFrom(from.minor, from.patch, [36, 2])) {
     return `${wanted} has etcd 3.7, which requires etcd 3.6.11 or later on all servers: upgrade every server to v1.36.2+k3s1 or a later v1.36 first`
+  }
   return null
 }

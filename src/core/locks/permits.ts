@@ -180,8 +180,9 @@ export function handlePermit(step: Step, from: NodeId, message: MessageOf<'permi
 
 function countPermits(step: Step, plan: Plan, act: OwnLock): boolean {
   const { acts } = step.state
-  if (acts.asking === null || voteOutcome(simpleConfig(plan.voters), acts.asking.signers) !== 'won')
+  if (acts.asking === null || voteOutcome(simpleConfig(plan.voters), acts.asking.signers) !== 'won') {
     return false
+  }
   acts.permitted = act.attempt
   acts.permittedAt = step.now
   acts.asking = null

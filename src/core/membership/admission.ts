@@ -96,10 +96,13 @@ export function handleJoin(step: Step, from: NodeId, message: MessageOf<'join'>)
     return
   }
   const isBack = departedOf(plan, from) !== undefined
-  if (isBack && !mayReturn(state, plan, from)) notifyRemoved(step, from)
-  else if (plan.settings.admission === 'approve' && !isBack) answer('pending')
-  else if (plan.members.length >= plan.settings.maxNodes) answer('full')
-  else {
+  if (isBack && !mayReturn(state, plan, from)) {
+    notifyRemoved(step, from)
+  } else if (plan.settings.admission === 'approve' && !isBack) {
+    answer('pending')
+  } else if (plan.members.length >= plan.settings.maxNodes) {
+    answer('full')
+  } else {
     const isKnown = isProposed(state, (what) => what.kind === 'admit' && what.record.record.id === from)
     if (!isKnown && !isQueueFull(state)) {
       log(step, 'info', 'node.joining', { id: from, name: record.claim.name })
@@ -127,8 +130,9 @@ export function handleJoinAnswer(step: Step, from: NodeId, message: MessageOf<'j
     leader === null ||
     leader === state.id ||
     !plan.voters.includes(leader)
-  )
+  ) {
     return
+  }
   const own = state.gossip.records.get(state.id)
   const isNew: boolean = !isMember(state)
   if (own !== undefined && isNew && state.links.has(leader)) {

@@ -59,8 +59,9 @@ export function disconnectRevoked(step: Step, connected: NodeId | null = null): 
   state.lastOrders.shunned = text
   // Send the plan before disconnecting, so that the node learns that it was revoked.
   const certified = certifiedOf(state)
-  for (const id of connected === null ? peers : [])
+  for (const id of connected === null ? peers : []) {
     if (certified !== null && state.links.has(id)) send(step, id, { kind: 'plan.share', certified })
+  }
   step.effects.push({ kind: 'shun', peers })
 }
 
@@ -72,8 +73,9 @@ export function askToLeave(step: Step): void {
   const { state, now } = step
   const plan = planOf(state)
   const { leader } = state.replication
-  if (plan !== null && leader !== null && mayLeave(state, now))
+  if (plan !== null && leader !== null && mayLeave(state, now)) {
     send(step, leader, { kind: 'leave', era: plan.era })
+  }
 }
 
 export function mayLeave(state: NodeState, now: Millis): boolean {

@@ -55,8 +55,9 @@ export function tickMembership(step: Step): void {
   const certified = certifiedOf(state)
   if (!isLeader(state)) membership.removal = null
   if (certified === null) return
-  if (state.replication.leader !== null && isServer(certified.plan, state.id))
+  if (state.replication.leader !== null && isServer(certified.plan, state.id)) {
     trackDowntime(step, certified.plan)
+  }
   if (!isLeader(state) || now < membership.checkAt) return
   membership.checkAt = after(step, MEMBERSHIP_MS)
   if (membership.term !== state.replication.leaderTerm) {
@@ -117,9 +118,11 @@ function watchDropped({ state, now }: Step, plan: Plan): void {
   const isKnown = isDatastoreInternal(plan) && datastore?.healthy === true && datastore.members.length > 0
   for (const { id, name } of plan.members) {
     const isIn = !isKnown || !plan.datastore.members.includes(id) || isListed(state, name)
-    if (isIn || !isAlive(state, id, now) || factsOf(state, id)?.datastore?.healthy === true)
+    if (isIn || !isAlive(state, id, now) || factsOf(state, id)?.datastore?.healthy === true) {
       droppedSince.delete(id)
-    else if (!droppedSince.has(id)) droppedSince.set(id, now)
+    } else if (!droppedSince.has(id)) {
+      droppedSince.set(id, now)
+    }
   }
 }
 
@@ -159,8 +162,9 @@ function nextChange(state: NodeState, plan: Plan, now: Millis): NextChange | nul
   if (isOver) return null
   const spares = eligibleSpares(state, plan, now)
   const spare = spares.find(({ id }) => isCaughtUp(state, id, now))
-  if (spare !== undefined && wantsAnother(plan, spares.length) && promotionError(state, plan, now) === null)
+  if (spare !== undefined && wantsAnother(plan, spares.length) && promotionError(state, plan, now) === null) {
     return { kind: 'promote', spare }
+  }
   // If promoting an agent has just made the number of servers even, wait briefly so that a second promotion can make it
   // odd again.
   if (servers(plan).length % 2 === 0 && now < state.membership.growingUntil) return { kind: 'wait' }
@@ -329,17 +333,20 @@ export function removalObstacle(
   // Also check that enough servers are still sending heartbeats, which reveals a failure seconds earlier than Raft.
   const heard = quorumMembersOf(plan, plan.voters, (voter) => isAlive(state, voter, now))
   const shortfall = few ?? quorumLackWithout(nameOf(plan, id), { voters: heard, datastore: null }, true)
-  if (shortfall !== null)
+  if (shortfall !== null) {
     return { message: `without it only ${shortfall.well} of ${shortfall.all} servers answer` }
+  }
   const { datastore } = state.heartbeats.view
   // etcd may have made the server a voter before its join was aborted, and then need it to regain the quorum.
-  if (plan.datastore.aborted.includes(id) && datastore?.healthy !== true)
+  if (plan.datastore.aborted.includes(id) && datastore?.healthy !== true) {
     return { message: 'the datastore is not healthy, and may need this server to finish joining' }
+  }
   if (!plan.datastore.members.includes(id)) return null
   if (datastore === null || !datastore.healthy) return { message: 'the datastore is not healthy' }
   const name = nameOf(plan, id)
-  if (datastore.members.some((member) => member.name !== name && !member.voter))
+  if (datastore.members.some((member) => member.name !== name && !member.voter)) {
     return { message: 'another server is still joining the datastore', isLearnerPending: true }
+  }
   const members = datastore.members.map((member) => ({ name: member.name, isWell: member.healthy }))
   const lack = quorumLackWithout(name, { voters: null, datastore: members }, true)
   if (lack === null) return null

@@ -6,8 +6,9 @@ import { FIRST_LEVEL, upToLevel } from '../base/levels.ts'
 import type { Message } from '../protocol.ts'
 
 export function fromOldMessage(message: Message): Message {
-  if (message.kind === 'trouble' && message.problem?.code === 'boot.recovery')
+  if (message.kind === 'trouble' && message.problem?.code === 'boot.recovery') {
     return { ...message, inRecovery: true }
+  }
   if (message.kind !== 'beat' || message.facts?.datastore?.healthy !== false) return message
   const { members, ...datastore } = message.facts.datastore
   if (members.length !== 1 || members[0]?.voter !== false) return message

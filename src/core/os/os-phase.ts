@@ -149,8 +149,9 @@ function isCalledOff(
 
 function trialPhase(state: NodeState, plan: Plan, facts: OsFacts, now: Millis): OsPhase {
   const isUnwanted = isByPowerCut(facts, plan)
-  if (isSteady(state, now) && reachesMajority(state) && !facts.isLeaving && !isUnwanted)
+  if (isSteady(state, now) && reachesMajority(state) && !facts.isLeaving && !isUnwanted) {
     return isWithdrawn(state, plan, facts) ? 'trial' : 'proven'
+  }
   if (osRolloutStepOf(plan, state.id) === null) return isUnwanted ? 'disowned' : 'trial'
   return trialError(state, plan, now) === null ? 'trial' : 'failed'
 }
@@ -177,10 +178,11 @@ export function trialError(state: NodeState, plan: Plan, now: Millis): string | 
   if (os === null || facts === null || rolloutStep === null) return null
   const isUnwanted = isByPowerCut(facts, plan)
   const isOver = facts.isLeaving || isUnwanted
-  if (isLeftover(os, rolloutStep.attempt, { ...facts.booted, trial: facts.trial }))
+  if (isLeftover(os, rolloutStep.attempt, { ...facts.booted, trial: facts.trial })) {
     return isOver || wellSince === null || !hasServed(state)
       ? 'its turn was ended, and another image is to run'
       : null
+  }
   if (isUnwanted) return ROLLOUT_ABORTED_REASON
   if (!isOver && !isOverdue(trialSince, os, now)) return null
   const minutes = Math.round(os.policy.healthDeadlineMs / 60_000)

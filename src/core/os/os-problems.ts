@@ -45,7 +45,7 @@ function restoring(plan: Plan, os: OsRollout): HostProblem[] {
   if (restore === null) return []
   const holder = nameOf(plan, restore.node)
   const code = 'os.datastore-returns'
-  if (!restore.isBegun)
+  if (!restore.isBegun) {
     return [
       {
         code,
@@ -54,7 +54,8 @@ function restoring(plan: Plan, os: OsRollout): HostProblem[] {
         hint: `${imageRolloutCommandText(plan, 'abort')} cancels the restore`,
       },
     ]
-  if (snapshotToTake(plan) !== null)
+  }
+  if (snapshotToTake(plan) !== null) {
     return [
       {
         code,
@@ -63,6 +64,7 @@ function restoring(plan: Plan, os: OsRollout): HostProblem[] {
         hint: `\`muster status\` on ${holder} shows what delays the restore; ${imageRolloutCommandText(plan, 'abort')} cancels the restore and rebuilds the datastore from another server’s data`,
       },
     ]
+  }
   const left = plan.members.filter(({ id }) => isLeftBehind(plan, id)).map(({ name }) => name)
   if (left.length === 0) return []
   return [
@@ -122,8 +124,9 @@ function localProblems(state: NodeState, plan: Plan, now: Millis): HostProblem[]
  */
 function strayTrialProblems(state: NodeState, plan: Plan, now: Millis): HostProblem[] {
   const { facts } = state.os
-  if (facts === null || facts.trial === null || osRolloutStepOf(plan, state.id)?.attempt === facts.trial)
+  if (facts === null || facts.trial === null || osRolloutStepOf(plan, state.id)?.attempt === facts.trial) {
     return []
+  }
   const phase = osPhase(state, plan, now)
   const isRejected = plan.os?.isBack === true || facts.isLeaving || phase === 'failed' || phase === 'disowned'
   return [

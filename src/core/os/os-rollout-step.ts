@@ -34,8 +34,9 @@ export function takeOsFacts({ state, now }: Step, facts: OsFacts | null): void {
     facts?.isLeaving === true &&
     plan !== null &&
     osRolloutStepOf(plan, state.id) !== null
-  )
+  ) {
     os.selfRollbackAt = now
+  }
   os.facts = facts
   os.slotless = facts === null
   os.trialSince = facts?.trial == null ? null : (os.trialSince ?? millis(now - facts.trialForMs))
@@ -157,8 +158,9 @@ function signReboot({ state, now, crypto }: Step): void {
   const landed = plan === null ? null : rebootResultNow(state, plan, now)
   if (plan === null || landed === null) {
     if (signed !== null) acts.result = null
-  } else if (signed?.attempt !== landed.attempt || signed.number !== landed.number)
+  } else if (signed?.attempt !== landed.attempt || signed.number !== landed.number) {
     acts.result = { kind: 'landed', landing: signRebootResult(crypto, plan.era, landed) }
+  }
 }
 
 function rebootResultNow(state: NodeState, plan: Plan, now: Millis): Omit<RebootResult, 'signature'> | null {
@@ -176,8 +178,9 @@ export function osDeadlines(state: NodeState, now: Millis): Deadline[] {
   const { facts, wellSince } = state.os
   if (facts?.trial == null) return []
   const due = isolatedDeadlines(state, now)
-  if (wellSince !== null && now < wellSince + OS_STEADY_MS)
+  if (wellSince !== null && now < wellSince + OS_STEADY_MS) {
     due.push({ at: millis(wellSince + OS_STEADY_MS), why: 'a trial proves healthy' })
+  }
   const overdue = trialEnd(state, now)
   if (now < overdue) due.push({ at: millis(overdue), why: 'a trial’s deadline' })
   return due

@@ -51,12 +51,13 @@ export function answerToRepeat(
 ): (CommandAnswer & { readonly needsRetry?: true }) | null {
   if (underWay !== null && target.images.every(({ digest }) => isImageOf(underWay.target, digest))) {
     const start = `the upgrade to ${underWay.target.version ?? 'this image'} is already under way`
-    if (sameBytes(encode([target.images, policy]), encode([underWay.target.images, underWay.policy])))
+    if (sameBytes(encode([target.images, policy]), encode([underWay.target.images, underWay.policy]))) {
       return yes(
         underWay.isPaused
           ? `${start}, but paused: \`muster rollout resume --os\` continues it`
           : `${start}: see \`muster rollout status\``,
       )
+    }
     // Between two machines, a corrected URL or other options replace the rollout.
     return underWay.isChanging
       ? no(

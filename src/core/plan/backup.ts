@@ -50,26 +50,30 @@ export const changedManifests = (
 
 export function backupError(plan: Plan, node: NodeId): Explanation | null {
   const { settings, datastore } = plan
-  if (settings.distribution === 'none')
+  if (settings.distribution === 'none') {
     return {
       message: 'cannot restore the backup: this cluster has no datastore',
       hint: 'restore the backup into a cluster that runs k3s, k0s or etcd',
     }
-  if (settings.k3s?.external === true)
+  }
+  if (settings.k3s?.external === true) {
     return {
       message: 'cannot restore the backup: the cluster uses an external datastore',
       hint: 'restore the external datastore with its own tools',
     }
-  if (isSettingsBlocking(plan) || isOsUnderWay(plan) || plan.os?.restore != null)
+  }
+  if (isSettingsBlocking(plan) || isOsUnderWay(plan) || plan.os?.restore != null) {
     return {
       message: 'cannot restore the backup while a rollout is under way',
       hint: rolloutHint(plan),
     }
-  if (datastore.clusterId === null && datastore.remains === null)
+  }
+  if (datastore.clusterId === null && datastore.remains === null) {
     return {
       message: 'there is no datastore yet that the backup could replace',
       hint: 'wait until `muster status` shows that the cluster is ready, then repeat the command',
     }
+  }
   const having = havingData(plan)
   if (isServer(plan, node) && having.includes(node)) return null
   return {

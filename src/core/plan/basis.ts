@@ -35,12 +35,15 @@ const outdated = (what: string): CommandAnswer => ({
 export function basisError(plan: Plan, basis: Basis | undefined): CommandAnswer | null {
   if (basis === undefined) return null
   const { manifests, member, osRollout } = basis
-  if (manifests && !sameManifests(manifests, manifestsOf(plan.settings.k3s)))
+  if (manifests && !sameManifests(manifests, manifestsOf(plan.settings.k3s))) {
     return outdated('changed an app')
-  if (member && plan.members.some(({ name, id }) => name === member.name && id !== member.id))
+  }
+  if (member && plan.members.some(({ name, id }) => name === member.name && id !== member.id)) {
     return outdated(`replaced the machine ${member.name}`)
-  if (osRollout !== undefined && osRollout !== (plan.os?.number ?? 0))
+  }
+  if (osRollout !== undefined && osRollout !== (plan.os?.number ?? 0)) {
     return outdated('started an OS rollout')
+  }
   return settingsBasisError(withoutHeartbeat(settingsOf(plan)), basis)
 }
 
@@ -49,8 +52,9 @@ export function settingsBasisError(
   now: ClusterSettings,
   { settings = {}, app }: Basis,
 ): CommandAnswer | null {
-  if (app && app.sha256 !== (manifestsOf(now.k3s).find(({ name }) => name === app.name)?.sha256 ?? null))
+  if (app && app.sha256 !== (manifestsOf(now.k3s).find(({ name }) => name === app.name)?.sha256 ?? null)) {
     return outdated(`changed ${app.name}`)
+  }
   const read = changedSettings(now, fromOldChange(settings))
   const changed = Object.keys(settingsChange({ readers: [], ...now }, { readers: [], ...read }))
   if (changed.length === 0) return null

@@ -63,8 +63,9 @@ export function blockingHint(plan: Plan, kind: DeferrableKind): string {
   const state = kind === 'settings' ? plan.rollout?.state : plan.errand?.state
   const abort = kind === 'command' ? '; `muster rollout abort` cancels the command' : ''
   if (state === 'paused') return `continue the paused rollout with \`muster rollout resume\`${abort}`
-  if (state === 'halted')
+  if (state === 'halted') {
     return `\`muster rollout status\` shows why the rollout has halted. Fix the cause, and run \`muster rollout resume\`${abort}`
+  }
   const agents = has(plan, 'cause.defer') ? [] : onlyAgentsLeft(plan, kind)
   if (agents.length === 0) return `let the rollout finish: see \`muster rollout status\`${abort}`
   return `the rollout has only ${agentNames(plan, agents)} left. If it waits for a machine that is off, ${absentAgentsHint(plan, agents)}${abort}. From format level ${SINCE['cause.defer']} on, unreachable agents block no other work`
@@ -72,7 +73,8 @@ export function blockingHint(plan: Plan, kind: DeferrableKind): string {
 
 /** Returns the hint for work that is refused during a settings rollout or an OS upgrade. */
 export function rolloutHint(plan: Plan): string {
-  if (isOsUnderWay(plan))
+  if (isOsUnderWay(plan)) {
     return `wait until the machine is back; if it never comes back, run ${osBreakText(plan)}`
+  }
   return isSettingsBlocking(plan) ? blockingHint(plan, 'settings') : 'see `muster rollout status --os`'
 }

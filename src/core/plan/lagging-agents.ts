@@ -42,11 +42,12 @@ export function laggingAgentsError(plan: Plan, wanted: string | null): Explanati
   const layers = laggingLayers(plan)
   const oldest = layers.at(-1)?.nodes ?? []
   // Keep one layer free, so that the operator can still correct or roll back the new settings.
-  if (isSettingsDeferred(plan) && layers.length >= LEFT_MAX)
+  if (isSettingsDeferred(plan) && layers.length >= LEFT_MAX) {
     return {
       message: `cannot start another rollout: unreachable agents are on ${layers.length} different revisions of the settings, and ${agentNames(plan, oldest)} on the oldest one`,
       hint: absentAgentsHint(plan, oldest),
     }
+  }
   if (wanted === null) return null
 
   for (const { nodes, settings } of layers.toReversed()) {

@@ -340,8 +340,9 @@ export function signersOf(
 ): Set<NodeId> {
   const signers = new Set<NodeId>()
   for (const { node, signature } of signatures) {
-    if (voters.includes(node) && !signers.has(node) && crypto.verify(node, signed, signature))
+    if (voters.includes(node) && !signers.has(node) && crypto.verify(node, signed, signature)) {
       signers.add(node)
+    }
   }
   return signers
 }
@@ -387,8 +388,9 @@ export function withoutDetours(
   const nextAfter = (voters: readonly NodeId[]): VoterChange | undefined =>
     chain[(lastBy.get(voters.join()) ?? -1) + 1]
   const path: VoterChange[] = []
-  for (let change = nextAfter(first.plan.voters); change !== undefined; change = nextAfter(change.voters))
+  for (let change = nextAfter(first.plan.voters); change !== undefined; change = nextAfter(change.voters)) {
     path.push(change)
+  }
   return path
 }
 

@@ -127,14 +127,17 @@ export function kubernetesChangeError(
   const { clusterId, remains } = plan.datastore
   if (remains !== null) return 'the datastore is being rebuilt'
   if (clusterId === null) return null
-  if (settings.external !== current.external)
+  if (settings.external !== current.external) {
     return 'an existing cluster cannot switch between an embedded and an external datastore'
+  }
   const tooFew = restartError(plan)
-  if (tooFew !== null && !acceptDowntime && !sameKubernetes(settings, current))
+  if (tooFew !== null && !acceptDowntime && !sameKubernetes(settings, current)) {
     return `${tooFew}: accept the downtime with --accept-downtime, or add servers first`
+  }
   const rollout = isSettingsDeferred(plan) ? null : settingsUnderWay(plan)
-  if (isRotatingServers(plan) && !sameKubernetes(settings, current))
+  if (isRotatingServers(plan) && !sameKubernetes(settings, current)) {
     return 'the secrets are being rotated: let that finish first'
+  }
   if (rollout !== null && isNewestInUse(plan) && olderLayers(plan, rollout) >= LEFT_MAX) {
     return `${LEFT_MAX} rollouts are already unfinished: let one finish, or remove the nodes that hold it up`
   }
@@ -156,8 +159,9 @@ export function replacedSettings(plan: Plan): KubernetesSettings | null {
 
 /** Returns a hint on how to leave the unfinished settings rollout. A rollback is named only if it is possible. */
 export function settingsWayOut(plan: Plan): string {
-  if (isRotatingServers(plan))
+  if (isRotatingServers(plan)) {
     return 'remove the machine that holds up the token rotation with `muster node remove NAME`'
+  }
   const settings = replacedSettings(plan)
   return settings !== null && kubernetesChangeError(plan, { settings, acceptDowntime: true }) === null
     ? 'return all machines to the previous settings with `muster rollout rollback --settings`'
@@ -216,10 +220,12 @@ export function stepError(before: string, wanted: string): string | null {
   const [from, to] = [k3sVersion(before), k3sVersion(wanted)]
   if (from === null || to === null) return null
   const step = minorStep(from, to)
-  if (step > 1)
+  if (step > 1) {
     return `${wanted} skips a minor version: upgrade from ${before} to ${from.major}.${from.minor + 1} first`
-  if (step < 0)
+  }
+  if (step < 0) {
     return `${wanted} is an older minor version than ${before}: a downgrade requires restoring an earlier snapshot`
+  }
   return null
 }
 

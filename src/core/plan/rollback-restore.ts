@@ -34,8 +34,9 @@ export function isDistributionHeldBack(
   const rolloutStep = osRolloutStepOf(plan, id)
   // The etcd snapshot is not restored yet, so keep Kubernetes stopped if this server has already rolled back its OS.
   // Check the booted image, because repeating the rollback command resets the progress recorded in the plan.
-  if (rolloutStep === null && !os.moved.includes(id))
+  if (rolloutStep === null && !os.moved.includes(id)) {
     return facts !== null && bootsWantedImage(os, facts.booted)
+  }
   // Until the etcd snapshot is restored, run Kubernetes only on the newer OS image, which can read the current data.
   if (facts === null || !isImageOf(os.target, facts.booted.digest)) return true
   // Disable Kubernetes just before rebooting into the previous OS image. Otherwise the older Kubernetes in that image

@@ -109,8 +109,9 @@ export function storeRollout(plan: Plan, changed: Rollout): Partial<Pick<Plan, '
   switch (kind) {
     case 'settings': {
       if (rollout === null || state === 'aborted') return {}
-      if (state === 'done')
+      if (state === 'done') {
         return { rollout: { ...rollout, state, reason, before: null, left: [], moved: [], under: [] } }
+      }
       return { rollout: { ...rollout, ...common, state, under: under.map(({ node }) => node) } }
     }
     case 'image': {

@@ -76,8 +76,9 @@ function follow(step: Step, plan: Plan, rollout: Rollout): void {
   const moved = rollout.moved.length
   // Before its first machine, the rollout cannot have degraded any app.
   if (moved === 0) wait.excused ??= 'next'
-  if (wait.gap?.moved !== moved)
+  if (wait.gap?.moved !== moved) {
     wait.gap = { moved, since: now, askedAt: null, askAt: now, answeredAt: now, short: null, rebuilding: [] }
+  }
   askWhenDue(step, wait.gap)
 }
 

@@ -80,8 +80,9 @@ export function imageArchitectureError(
   const hint = `pass one image for each architecture, as in ${all.map((arch) => `${arch}=IMAGE`).join(' ')}. For a container image, pass --arch ${all.join(' ')}`
 
   const missing = all.filter((architecture) => imageFor(architecture) === undefined)
-  if (missing.length > 0)
+  if (missing.length > 0) {
     return { message: `this upgrade has no image for ${describe(names, missing)}`, hint }
+  }
 
   const sharing = all.filter((architecture) => {
     const image = imageFor(architecture)

@@ -43,11 +43,12 @@ export function tickDecline(step: Step): void {
   }
   // Release the disruption lock only once the machine is healthy and the new OS image is no longer selected for the
   // next boot. Otherwise a power cut would upgrade the machine while it does not hold the lock.
-  if (worksAsBefore(state, act) && (state.os.facts?.armed ?? null) === null)
+  if (worksAsBefore(state, act) && (state.os.facts?.armed ?? null) === null) {
     acts.result ??= {
       kind: 'declined',
       decline: signDecline(crypto, plan.era, { act: act.kind, node, attempt }),
     }
+  }
 }
 
 /** Represents an agent's rollout step as a disruption lock, so that the same code handles agents and servers. */

@@ -46,10 +46,11 @@ export function drainPass(
 ): DrainPass {
   const limitMs = Math.max(APPS_OVERDUE_MS, timeoutMs)
   const waits = `waits up to ${Math.round(limitMs / 60_000)} min for`
-  if (holds.state === 'unknown')
+  if (holds.state === 'unknown') {
     return waitedMs < limitMs
       ? { mayEvict: () => false, waiting: `${waits} ${APPS_STATUS}`, warnings: [] }
       : { mayEvict: () => true, waiting: null, warnings: [`stopped waiting for ${APPS_STATUS}`] }
+  }
 
   const isActive = ({ cause }: Hold): boolean =>
     waitedMs < (cause === 'last-replica' ? limitMs : DRAIN_NOTICE_MS)
@@ -60,8 +61,9 @@ export function drainPass(
   const stranded = appsIn(holds.value, ['cordon'])
   const warnings: string[] = []
   if (abandoned !== '') warnings.push(`stopped waiting for another ready replica of ${abandoned}`)
-  if (stranded !== '')
+  if (stranded !== '') {
     warnings.push(`evicts ${stranded}, which cannot return until you run \`kubectl uncordon ${machine}\``)
+  }
   return {
     mayEvict: (uid) => !active.some((hold) => hold.uid === uid),
     waiting: awaited === '' ? null : `${waits} another ready replica of ${awaited}`,

@@ -115,7 +115,8 @@ export function heldLockDeadlines(state: NodeState, now: Millis): Deadline[] {
   const act = ownLock(state)
   if (act === null || state.blocked !== null || isRecalling(state) || isObsoleteJoin(state, act)) return []
   const plan = planOf(state)
-  if (state.acts.permitted === act.attempt || plan === null || stepWanted(state, plan, act, now) === null)
+  if (state.acts.permitted === act.attempt || plan === null || stepWanted(state, plan, act, now) === null) {
     return []
+  }
   return [{ at: state.acts.askAt, why: 'asking for permits' }]
 }

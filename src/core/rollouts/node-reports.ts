@@ -24,13 +24,14 @@ export function nodeReport(view: StateAt, plan: Plan, id: NodeId): NodeReport | 
   const { state, now } = view
   if (isLeader(state)) return factsOf(state, id)
   const datastore = datastoreSeen(view, plan, id)
-  if (id === state.id)
+  if (id === state.id) {
     return {
       stage: stageOf(state, now),
       unready: state.distribution.unready,
       datastore,
       os: osReport(state, now),
     }
+  }
   const reported = state.heartbeats.view.nodes.get(id)
   if (reported === undefined || !hasReported(state, id)) return undefined
   const { stage, unready, os } = reported

@@ -65,14 +65,15 @@ export function osOutlook(view: StateAt, plan: Plan, { acceptDowntime }: Rollout
   const { act, members, voters } = plan
   const without = members.filter(({ id }) => isSlotless(view.state, id)).length
   const notes: string[] = []
-  if (without > 0)
+  if (without > 0) {
     notes.push(
       `${without} of ${members.length} machines ${without === 1 ? 'has' : 'have'} no A/B slots, and will not be upgraded`,
     )
+  }
   const isWell = (id: NodeId): boolean => isReady(view, plan, id)
-  if (act !== null)
+  if (act !== null) {
     notes.push(`the upgrade first waits for ${nameOf(plan, act.node)} (${lockWord(act.kind)})`)
-  else if (!acceptDowntime && !voters.some((id) => isWell(id) && whyNotSpared(view, plan, id) === null)) {
+  } else if (!acceptDowntime && !voters.some((id) => isWell(id) && whyNotSpared(view, plan, id) === null)) {
     const unwell = voters.filter((id) => !isWell(id)).map((id) => nameOf(plan, id))
     notes.push(`no server reboots until the following are healthy: ${unwell.join(', ') || 'the datastore'}`)
   }
@@ -156,15 +157,21 @@ function lacksFor(view: StateAt, plan: Plan, os: OsRollout): RolloutStrategy['la
     const reported = osReportOf(view, plan, id)
     if (reported === null) return 'has not reported which image it runs'
     // An OS upgrade waits until the node is ready. An OS rollback does not, because it may be what repairs the node.
-    if (!isBack && reported.trial === null && !isReady(view, plan, id))
+    if (!isBack && reported.trial === null && !isReady(view, plan, id)) {
       return `is not ready: ${stageText(view, plan, id)}`
-    if (awaitsWindow(view, plan, os, id))
+    }
+    if (awaitsWindow(view, plan, os, id)) {
       return `waits for its maintenance window, ${policy.window}${localTimeText(reported)}`
+    }
     if (!reported.open) return 'has just started'
     // Do not reboot a healthy machine that is test-booting an OS image. It is about to make that image its default.
     if (reported.trial !== null && reported.healthy) return 'keeps the image that it has on trial'
-    if (reported.trial === null && (reported.staged !== number || (isBack && bootsWantedImage(os, reported))))
+    if (
+      reported.trial === null &&
+      (reported.staged !== number || (isBack && bootsWantedImage(os, reported)))
+    ) {
       return 'is not prepared yet'
+    }
     return isServer(plan, id) ? ofServer(id) : null
   }
 }

@@ -40,16 +40,18 @@ const restoreText = (plan: Plan, os: OsRollout): string =>
 
 export function restoreErrorNow({ state, now }: StateAt, plan: Plan): Explanation | null {
   const holder = plan.os?.snapshot?.node ?? null
-  if (plan.settings.distribution === 'k0s')
+  if (plan.settings.distribution === 'k0s') {
     return {
       message: 'with k0s, a rollback cannot restore the datastore’s snapshot',
       hint: 'add --keep-datastore to roll back only the OS. To restore the datastore separately, use `muster snapshot restore`',
     }
-  if (holder !== null && !isAlive(state, holder, now))
+  }
+  if (holder !== null && !isAlive(state, holder, now)) {
     return {
       message: `${nameOf(plan, holder)} has the snapshot that the rollback must restore, but is unreachable`,
       hint: 'bring that server back online, then repeat the command',
     }
+  }
   const servers = plan.members.filter(({ id }) => isServer(plan, id) && isAlive(state, id, now))
   const refusal = (name: string, why: string): Explanation => ({
     message: `cannot restore the snapshot: the server ${name} ${why}, so it could not rejoin the restored datastore`,

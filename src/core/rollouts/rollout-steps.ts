@@ -64,8 +64,9 @@ function othersFirst(plan: Plan, { next, rollout }: RolloutStrategy, areServers:
   const { under, isCanaryPassed, maxUnavailable } = rollout
   const atOnce = isCanaryPassed ? maxUnavailable : 1
   if (act !== null) return `waits for ${nameOf(plan, act.node)} (${lockWord(act.kind)})`
-  if (areServers !== (next === 'servers'))
+  if (areServers !== (next === 'servers')) {
     return areServers ? 'waits for an agent to go first' : 'waits for the servers'
+  }
   if (under.length < (areServers ? 1 : atOnce)) return null
   return `waits for ${under.map(({ node }) => nameOf(plan, node)).join(', ')}`
 }
@@ -119,8 +120,9 @@ function haltIfFailed(step: Step, plan: Plan, strategy: RolloutStrategy, id: Nod
 }
 
 function unfinishedText(view: StateAt, plan: Plan, id: NodeId): string {
-  if (awaitsReboot(view.state, plan, id, view.now))
+  if (awaitsReboot(view.state, plan, id, view.now)) {
     return `the command has ended, but ${nameOf(plan, id)} has not rebooted`
+  }
   const reboot = plan.errand?.reboots === true ? 'has not rebooted, or ' : ''
   return `the command is still running, or the machine ${reboot}is not healthy`
 }

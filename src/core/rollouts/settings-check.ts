@@ -73,8 +73,9 @@ function versionError(view: StateAt, plan: Plan, wanted: string): Explanation | 
     const isHere = isAlive(state, id, now)
     const version = isHere ? (factsOf(state, id)?.distribution?.version ?? null) : null
     const step = version === null ? null : stepError(version, wanted)
-    if (version !== null && step !== null)
+    if (version !== null && step !== null) {
       return { message: `${name}: ${step}`, hint: stepHint(view, plan, version, wanted) }
+    }
     if (plan.settings.k3s?.external === true || !plan.datastore.members.includes(id)) continue
     // An unreachable server reports no Kubernetes version, so use the version that the plan assigns to it.
     const last = version ?? revisionFor(plan, id)?.settings.version ?? null
@@ -86,8 +87,9 @@ function versionError(view: StateAt, plan: Plan, wanted: string): Explanation | 
 
 function stepHint(view: StateAt, plan: Plan, version: string, wanted: string): string {
   const differsFromServers = minorsAhead(version, serverVersions(view, plan).at(-1) ?? version) !== 0
-  if (differsFromServers && plan.settings.k3s?.version === null)
+  if (differsFromServers && plan.settings.k3s?.version === null) {
     return `first bring all machines to the servers’ version: \`${alignmentCommand(view, plan)}\``
+  }
   return isStepBack(version, wanted) ? DOWNGRADE_HINT : SKIPPED_VERSION_HINT
 }
 

@@ -23,8 +23,9 @@ export function nextSettings(step: Step, plan: Plan): string | null {
   if (rollout === null) return null
   const { number, state, left } = rollout
   const due = 'the new settings to be everywhere'
-  if (isSettingsDeferred(plan) && left.length > 0 && !left.some((id) => isAlive(step.state, id, step.now)))
+  if (isSettingsDeferred(plan) && left.length > 0 && !left.some((id) => isAlive(step.state, id, step.now))) {
     return null
+  }
   const ifRunning = state === 'running' ? due : null
   if (plan.datastore.clusterId === null || isOsUnderWay(plan)) return ifRunning
   if (left.length === 0) {
@@ -104,8 +105,9 @@ export function watchJoiner(step: Step, plan: Plan, { node }: DisruptionLock): s
   // A server that joins etcd with older settings switches to the newest ones while it still holds the lock.
   const hasSwitched = reported?.revision === revisionOf(plan)
   const isNewest = hasSwitched || joinSettings === null || joinSettings.revision.revision === revisionOf(plan)
-  if (error !== null && rollout?.state === 'running' && isNewest)
+  if (error !== null && rollout?.state === 'running' && isNewest) {
     halt(step, plan, settingsStrategy(step, plan, rollout), node, error)
+  }
   return error
 }
 

@@ -173,8 +173,9 @@ function nextAskAt(state: NodeState, now: Millis): Millis {
   const own = state.address
   if (own.dropping !== null || !mayHold(state)) return NEVER
   const fitness = fitnessOf(state, now)
-  if (own.heldUntil !== null)
+  if (own.heldUntil !== null) {
     return fitness === own.askedAs ? millis(own.askedAt + ADDRESS_RENEW_MS) : millis(own.askedAt + 1)
+  }
   if (fitness === GOES_DOWN) return NEVER
   const { promise } = own
   if (promise?.to === state.id && own.granted.size > 0) return own.askAt
@@ -351,8 +352,9 @@ export function handleAddressRelease(
 
 function expire(step: Step): void {
   const { heldUntil } = step.state.address
-  if (heldUntil !== null && (step.now >= heldUntil || hasSlept(step.state, step.now)))
+  if (heldUntil !== null && (step.now >= heldUntil || hasSlept(step.state, step.now))) {
     drop(step, 'the lease is over')
+  }
 }
 
 /** Whether the lease on the virtual IP expired while the machine was suspended. Only the wall clock shows that. */

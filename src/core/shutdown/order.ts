@@ -87,8 +87,9 @@ export function takeOrder(
   // forward the shutdown request to the other machines.
   const stage = order.stage === 'off' ? 'servers' : order.stage
   const news = order.ids.filter((id) => record?.ids.includes(id) !== true)
-  if (record?.phase !== 'going')
+  if (record?.phase !== 'going') {
     return news.length === 0 ? record : { ...order, stage, phase: 'going', expected: alive, failure: null }
+  }
   // Only a new shutdown request may bring the power-off deadline forward. Each forwarded copy of a known request has a
   // slightly earlier deadline, so accepting copies would keep shortening the time.
   const { until, timeoutMs } = news.length > 0 && order.until < record.until ? order : record

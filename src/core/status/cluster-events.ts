@@ -220,8 +220,9 @@ function mergeAgentEvents(
 ): ClusterEvent[] {
   const agents = all.filter(isAgent)
   const [first] = agents
-  if (first === undefined || agents.length <= SEPARATE_AGENTS_MAX)
+  if (first === undefined || agents.length <= SEPARATE_AGENTS_MAX) {
     return all.map(({ clusterEvent }) => clusterEvent)
+  }
   const names = agents.slice(0, SEPARATE_AGENTS_MAX).map(({ about }) => about.replace(IS_BACK, ''))
   const message = `${names.join(', ')} and ${agents.length - names.length} other agents ${what}`
   return [
@@ -311,12 +312,15 @@ function eventsOfEntry(entry: HistoryEntry, known: EventContext, at: string): Cl
   const { index, cause, text } = entry
   const { status } = known
   const common = { id: `${status.cluster.era}:plan:${index}`, at, isShared: true }
-  if (cause === 'replace-dead')
+  if (cause === 'replace-dead') {
     return [{ ...common, event: 'server.replaced', severity: 'warning', message: text, hint: '' }]
-  if (isManualReplacement(entry, known))
+  }
+  if (isManualReplacement(entry, known)) {
     return [{ ...common, event: 'server.replaced', severity: 'info', message: text, hint: '' }]
-  if (endsBlackout(entry, known))
+  }
+  if (endsBlackout(entry, known)) {
     return [{ ...common, event: 'quorum.regained', severity: 'warning', message: BLACKOUT, hint: '' }]
+  }
   const kind = HALTS.get(cause)
   if (kind === undefined) return []
   const halted = [status.rollout, status.beside, ...(status.otherRollouts ?? [])].find(

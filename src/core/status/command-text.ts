@@ -86,8 +86,14 @@ export function doneText(
     case 'rotate':
       return rotationText(plan)
     case 'rollout':
-      if (command.to === 'abort' && command.kind !== 'os' && shown === undefined && plan.errand !== undefined)
+      if (
+        command.to === 'abort' &&
+        command.kind !== 'os' &&
+        shown === undefined &&
+        plan.errand !== undefined
+      ) {
         return 'no other machine runs the command'
+      }
       return ROLLOUT_TEXTS[command.to]
     case 'restore':
       return `${id} rebuilds the datastore from the backup, and the other servers then join it${restoredManifestsText(plan, command)}`

@@ -240,8 +240,9 @@ export function verdictOf(
     const what = cluster.id === null ? 'There is no cluster yet' : 'This machine is not in its cluster yet'
     return { tone: 'warn', text: `${what}: ${nodes.length} of ${cluster.expect} machines were found.` }
   }
-  if (cluster.state === 'conflict')
+  if (cluster.state === 'conflict') {
     return { tone: 'bad', text: 'Two clusters are in conflict: an operator has to decide.' }
+  }
   if (status.restore !== undefined) {
     const text = `A restore is under way: waiting for ${joinNames(status.restore.waitsFor)}.`
     return { tone: cluster.state === 'degraded' ? 'bad' : 'warn', text }
@@ -263,8 +264,9 @@ export function verdictOf(
     const alone = error === unreachable ? error : capital(error)
     return { tone: 'bad', text: isRunning ? `All apps are up, but ${error}.` : `${alone}.` }
   }
-  if ((health?.remarks?.unanswered.length ?? 0) > 0)
+  if ((health?.remarks?.unanswered.length ?? 0) > 0) {
     return { tone: 'warn', text: 'The cluster works, but apps may not answer from outside.' }
+  }
   const works = apps === null ? 'The cluster works' : 'Everything works'
   const need = pressureOf(status, health) ?? warningText(status)
   return need === null

@@ -18,16 +18,19 @@ export function imageStepText(view: StateAt, plan: Plan, os: OsRollout, id: Node
   const { stage, unready, os: seen } = known
   if (seen.problem !== null) return seen.problem
   const deadline = `${Math.round(os.policy.healthDeadlineMs / 60_000)} min after its boot`
-  if (seen.trial !== null && isLeftover(os, osRolloutStepOf(plan, id)?.attempt ?? 0, seen))
+  if (seen.trial !== null && isLeftover(os, osRolloutStepOf(plan, id)?.attempt ?? 0, seen)) {
     return 'discards the image that an earlier rollout step left on trial, then reboots'
-  if (seen.trial !== null)
+  }
+  if (seen.trial !== null) {
     return `${osTargetText(os)} is on trial, ${stageWord(stage, unready)}: it has to stay healthy, or falls back ${deadline}`
+  }
   if (bootsWantedImage(os, seen)) return `runs ${osTargetText(os)}, ${stageWord(stage, unready)}`
   const cause = causeInRolloutReason(os.reason, nameOf(plan, id))
   if (os.state === 'halted' && cause !== null) return cause
   const { window } = os.policy
-  if (!seen.open && window !== null)
+  if (!seen.open && window !== null) {
     return `missed its maintenance window, ${window}, and postpones its rollout step`
+  }
   return 'is being drained, then reboots'
 }
 
@@ -36,8 +39,9 @@ export function imagePreparation(view: StateAt, plan: Plan, os: OsRollout, id: N
   const seen = nodeReport(view, plan, id)?.os
   if (seen == null) return 'has not reported which image it runs; if this persists, check the machine’s log'
   if (seen.problem !== null) return seen.problem
-  if (seen.trial !== null)
+  if (seen.trial !== null) {
     return 'still has an image on trial, although its rollout step was cancelled: the image is kept if it stays healthy, or rolled back in the next step'
+  }
   if (os.isBack && bootsWantedImage(os, seen)) return `runs ${osTargetText(os)}, and has to stay healthy`
   if (seen.staged === os.number) return null
   if (seen.fetched === null) return 'is preparing the image'

@@ -80,8 +80,9 @@ const SOURCES: Readonly<Record<string, ProblemSource>> = {
   config: ofMember((state, plan) => configDiffers(state.settings, plan)),
   names: (state) => {
     const plan = planOf(state)
-    if (plan === null || memberOf(plan, state.id) === undefined)
+    if (plan === null || memberOf(plan, state.id) === undefined) {
       return placeholderNameProblems(state.claim.name)
+    }
     return memberNameProblems(plan.members, ({ id }) => recordOf(state, id)?.claim.name)
   },
   rules: ofMember((_state, { settings, members }) =>
@@ -392,13 +393,14 @@ export function waitingFor(state: NodeState, now: Millis): { readonly key: strin
       const text = `room in the cluster, which has reached \`max_nodes\` (${plan.settings.maxNodes}): \`muster node remove NAME\` on a server removes a lost or reinstalled machine`
       return [{ key: 'admission', text }]
     }
-    if (plan !== null && isOutOfAddresses(plan.settings, plan.nextAddress))
+    if (plan !== null && isOutOfAddresses(plan.settings, plan.nextAddress)) {
       return [
         {
           key: 'admission',
           text: `a mesh address, but the cluster has used all of ${plan.settings.vpnCidr}`,
         },
       ]
+    }
     const pending = plan?.settings.admission === 'approve' || state.admission.answer === 'pending'
     const text = pending
       ? `an operator to approve this node: \`muster node approve ${state.claim.name}\` on a server`
@@ -409,15 +411,17 @@ export function waitingFor(state: NodeState, now: Millis): { readonly key: strin
   if (isRecalling(state)) {
     items.push({ key: 'recall', text: 'the other nodes to return the votes that this server signed before' })
   }
-  if (!state.mesh.up)
+  if (!state.mesh.up) {
     items.push({ key: 'mesh', text: `the mesh interface with ${memberOf(plan, state.id)?.address}` })
+  }
   const unreachable = unreachablePeers(state, now)
   if (state.mesh.up && !state.meshed && unreachable.length > 0) {
     const names = unreachable.map((id) => memberOf(plan, id)?.name ?? id)
     items.push({ key: 'paths', text: `mesh paths to ${names.join(', ')}` })
   }
-  if (plan.settings.distribution !== 'none' || plan.act !== null)
+  if (plan.settings.distribution !== 'none' || plan.act !== null) {
     items.push(...waitingForDistribution(state, plan, now).map((item) => withReboot(state, plan, now, item)))
+  }
   items.push(...waitingForRollouts({ state, now }, plan))
   return items
 }
@@ -426,16 +430,18 @@ type Wait = ReturnType<typeof waitingFor>[number]
 
 function withReboot(state: NodeState, plan: Plan, now: Millis, item: Wait): Wait {
   const { act } = plan
-  if (act === null || item.key !== `act.${act.attempt}` || !awaitsReboot(state, plan, act.node, now))
+  if (act === null || item.key !== `act.${act.attempt}` || !awaitsReboot(state, plan, act.node, now)) {
     return item
+  }
   return { ...item, text: `${memberOf(plan, act.node)?.name} to reboot: its command has ended` }
 }
 
 function bootstrapWait(state: NodeState, now: Millis): { key: string; text: string } {
   const { expect, pin } = state.settings
   if (pin !== null) return { key: 'pin', text: `cluster ${pin.slice(0, 12)}, which the token is pinned to` }
-  if (visibleGeneses(state, now).length > 0)
+  if (visibleGeneses(state, now).length > 0) {
     return { key: 'genesis', text: 'the discovered cluster to admit this node' }
+  }
   const eligible = eligibleFounders(state, now)
   if (eligible.length > 0 && eligible.every(({ claim }) => claim.serverPreference === 'never')) {
     return { key: 'servers', text: 'a machine that may be a server: all that were found have `role: agent`' }
@@ -455,14 +461,16 @@ function bootstrapWait(state: NodeState, now: Millis): { key: string; text: stri
       text: `${missing} more machine${missing === 1 ? '' : 's'}: ${here} of ${expect} are here`,
     }
   }
-  if (missing > 0)
+  if (missing > 0) {
     return {
       key: 'settle',
       text: `late machines: ${here} of ${expect} are here, enough to form a cluster soon`,
     }
+  }
   const isDiscovering = state.founding.firstCandidacyAt === null && now < discoveryEndsAt(state, here)
-  if (isDiscovering && expect > 1)
+  if (isDiscovering && expect > 1) {
     return { key: 'newcomers', text: `any further machines: ${here} are here, enough to form a cluster soon` }
+  }
   return { key: 'founding', text: 'the cluster to form' }
 }
 
@@ -502,9 +510,11 @@ function noteProblems(step: Step, onBug: OnBug): void {
     ...unreachablePeers(state, now).map(noPathKey),
   ])
   const { appeared, gone } = noteSeen(state.since, 'core', current, (key) => beganAt(state, key, now))
-  for (const { code, severity, message } of problems)
-    if (appeared.includes(code))
+  for (const { code, severity, message } of problems) {
+    if (appeared.includes(code)) {
       log(step, severity === 'info' ? 'info' : 'warn', 'problem.appeared', { code, message })
+    }
+  }
   for (const code of gone) if (!code.startsWith('waiting.')) log(step, 'info', 'problem.gone', { code })
 }
 

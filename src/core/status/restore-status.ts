@@ -36,9 +36,10 @@ export function trackRestore(step: Step): void {
   }
   const toJoin = serversToJoin(state, plan, now)
   const isRebuilding = toJoin.length > 0 && plan.datastore.remains !== null
-  for (const { id } of isRebuilding ? plan.members : toJoin)
+  for (const { id } of isRebuilding ? plan.members : toJoin) {
     if (isAlive(state, id, now)) state.restoring.set(id, after(step, READY_WAIT_MS))
     else if (isRebuilding) state.restoring.delete(id)
+  }
 }
 
 function isReady(state: NodeState, plan: Plan, { id, name, role }: Member, now: Millis): boolean {

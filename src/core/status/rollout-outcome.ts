@@ -21,8 +21,9 @@ export function rolloutOutcome(status: StatusDocument, kind: StatusRollout['kind
   if (latest === null || latest.state === 'done') return { state: 'done', text: 'the rollout is done' }
   const { state, reason, target, nodes } = latest
   const what = `the rollout of ${kind === 'os' ? target : 'the settings'}`
-  if (state !== 'running')
+  if (state !== 'running') {
     return { state: 'stopped', text: `${what} is ${state}${reason === null ? '' : `: ${reason}`}` }
+  }
   const changing = nodes.find((node) => node.state === 'changing')
   const scheduled = nodes.find(({ isScheduled, detail }) => isScheduled ?? isOldWindowWait(detail))
   const shown = changing ?? scheduled

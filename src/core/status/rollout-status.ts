@@ -32,8 +32,9 @@ export function rolloutsOf(
   const [first, ...others] = unfinished.sort((a, b) => urgencyOf(b) - urgencyOf(a))
   if (first !== undefined) {
     const otherRollouts = [...others, ...queuedCommands(view, plan)]
-    if (first.isDeferred === true && image !== null && isImageAhead(view, plan, image))
+    if (first.isDeferred === true && image !== null && isImageAhead(view, plan, image)) {
       return { rollout: image, beside: null, otherRollouts: [first, ...otherRollouts] }
+    }
     return { rollout: first, beside: image, ...(otherRollouts.length > 0 && { otherRollouts }) }
   }
   const last = image?.state === 'running' ? null : lastCommandRollout(plan)
@@ -77,30 +78,35 @@ function contentOf(
   { settings, os, errand }: Plan,
   kind: RolloutKind,
 ): Pick<StatusRollout, 'kind' | 'target' | 'command' | 'digests' | 'isBack'> {
-  if (kind === 'settings')
+  if (kind === 'settings') {
     return { kind: 'distribution', target: settings.k3s?.version ?? null, isBack: false }
-  if (kind === 'image')
+  }
+  if (kind === 'image') {
     return {
       kind: 'os',
       target: os === null ? null : osTargetText(os),
       isBack: os?.isBack === true,
       ...(os?.isBack === false && { digests: os.target.images.map(({ digest }) => digest) }),
     }
+  }
   const command = shownCommand(errand?.words ?? [])
   return { kind: 'os', target: command, command, isBack: false }
 }
 
 function machineIn(view: StateAt, plan: Plan, strategy: RolloutStrategy, id: NodeId): Machine {
   const { kind, left, holder, under, failed } = strategy.rollout
-  if (holder === id || under.some(({ node }) => node === id))
+  if (holder === id || under.some(({ node }) => node === id)) {
     return { state: 'changing', detail: rolloutStepText(view, plan, kind, id) }
+  }
   // Strip the machine's name from the reason, because the status line already begins with it.
   const failure = failed.findLast(({ node }) => node === id)?.reason
-  if (failure !== undefined)
+  if (failure !== undefined) {
     return { state: 'failed', detail: causeInRolloutReason(failure, nameOf(plan, id)) ?? failure }
+  }
   if (!left.includes(id)) return { state: 'done', detail: null }
-  if (kind === 'image' && isSlotless(view.state, id))
+  if (kind === 'image' && isSlotless(view.state, id)) {
     return { state: 'skipped', detail: 'has no A/B slots that muster knows: it stays as it is' }
+  }
   const detail = waitText(view, plan, strategy, id)
   return { state: 'waiting', detail, ...(isScheduled(view, plan, strategy, id) && { isScheduled: true }) }
 }
@@ -116,10 +122,12 @@ function rolloutStepText(view: StateAt, plan: Plan, kind: RolloutKind, id: NodeI
   const waiting = servingReportOf(view.state, id)?.waiting
   if (waiting !== undefined && isReady(view, plan, id)) return waiting
   if (kind === 'image' && plan.os !== null) return imageStepText(view, plan, plan.os, id)
-  if (!isAlive(view.state, id, view.now))
+  if (!isAlive(view.state, id, view.now)) {
     return kind === 'command' ? 'is down: it is rebooting, or does not come up' : 'is unreachable'
-  if (kind === 'command' && awaitsReboot(view.state, plan, id, view.now))
+  }
+  if (kind === 'command' && awaitsReboot(view.state, plan, id, view.now)) {
     return 'has finished the command, and has to reboot'
+  }
   const does = kind === 'command' ? 'is running the command' : 'is changing to the new settings'
   return isReady(view, plan, id)
     ? `${does}, and has to be healthy afterwards`
@@ -134,8 +142,9 @@ function waitText(view: StateAt, plan: Plan, strategy: RolloutStrategy, id: Node
   const image = kind === 'image' ? plan.os : null
   const preparation = image === null ? null : imagePreparation(view, plan, image, id)
   if (preparation !== null) return preparation
-  if (state === 'paused')
+  if (state === 'paused') {
     return `waits for ${image === null ? '`muster rollout resume`' : imageRolloutCommandText(plan, 'resume')}`
+  }
   const has = image === null ? '' : image.isBack ? 'can roll back, and ' : 'has the image, and '
   const waits = waitsFor(view, plan, strategy, id)
   if (waits !== null) return `${has}${waits}`

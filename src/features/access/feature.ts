@@ -94,12 +94,13 @@ function forRemoteClient<Request, Result>(
     _isLocal: boolean,
     client: RemoteClient | null,
   ): Promise<Result | Response> => {
-    if (client === null)
+    if (client === null) {
       return errorResponse(403, {
         code,
         message: 'this request needs an authorized key',
         hint: 'run the command with --cluster NAME, which sends it with your key',
       })
+    }
     try {
       return await handle(client, request)
     } catch (error) {

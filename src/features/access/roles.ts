@@ -42,8 +42,9 @@ export async function ensureBinding(api: Requests, role: RemoteCaller): Promise<
   )
   const binding = existing ?? bindingOf(name, CLUSTER_ROLES[role])
   if (existing === null) await nullOnStatus(409, api.request('POST', `${RBAC}/clusterrolebindings`, binding))
-  if (binding.roleRef.name === READER_ROLE && binding.subjects.some((subject) => subject.name === name))
+  if (binding.roleRef.name === READER_ROLE && binding.subjects.some((subject) => subject.name === name)) {
     await grantView(api, name)
+  }
 }
 
 /**
@@ -59,11 +60,12 @@ async function grantView(api: Requests, group: string): Promise<void> {
       resources: rule.resources.filter((resource) => !MAY_QUOTE_SECRETS.includes(resource)),
     }))
     .filter(({ resources }) => resources.length > 0)
-  if (!isDeepStrictEqual(rules, await rulesOf(READER_ROLE)))
+  if (!isDeepStrictEqual(rules, await rulesOf(READER_ROLE))) {
     await nullOnStatus(
       409,
       api.request('PUT', `${RBAC}/clusterroles/${READER_ROLE}`, { metadata: { name: READER_ROLE }, rules }),
     )
+  }
   const list = (path: string, fieldSelector: string) => listObjects(api, path, namedSchema, { fieldSelector })
   const bound = (await list(`${RBAC}/rolebindings`, `metadata.name=${group}`)).map(
     ({ metadata }) => metadata.namespace,

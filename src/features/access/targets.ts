@@ -23,11 +23,12 @@ export class TargetError extends HintedError {
 
 export function machineAddress(members: readonly ClusterMember[], name: string, port: number): HostPort {
   const member = members.find((each) => each.name === name)
-  if (member === undefined)
+  if (member === undefined) {
     throw new TargetError(
       `the cluster has no machine named ${name}`,
       'use a name from `muster node list`, or svc/NAME for a Service',
     )
+  }
   // Refuse to connect to an unreachable machine, because DHCP may have given its LAN address to another device.
   if (!member.alive) throw new TargetError(`${name} is unreachable`, 'see `muster status`')
   return { host: member.address, port }
@@ -58,18 +59,20 @@ export async function serviceAddresses(
   const labelSelector = Object.entries(service.spec.selector)
     .map((pair) => pair.join('='))
     .join(',')
-  if (service.spec.type === 'ExternalName' || labelSelector === '')
+  if (service.spec.type === 'ExternalName' || labelSelector === '') {
     throw refuse(
       'does not select pods, so it may lead out of the cluster',
       'use a Service that has a selector and is not of type ExternalName',
     )
+  }
   const ports = service.spec.ports.filter(({ protocol }) => protocol === 'TCP')
   const target = ports.find((each) => each.port === port)?.targetPort
-  if (target === undefined)
+  if (target === undefined) {
     throw refuse(
       `has no TCP port ${port}`,
       `its TCP ports are: ${ports.map((each) => each.port).join(', ') || 'none'}`,
     )
+  }
   const addresses = (await listPods(api, { namespace, labelSelector }))
     .filter(({ isReady, isTerminating, status }) => isReady && !isTerminating && status.podIP !== '')
     .flatMap(({ spec, status }) => {

@@ -143,8 +143,9 @@ export function startEventDelivery(options: EventDeliveryOptions): EventDelivery
     let askedMs = 0
     try {
       let answer = await postEvent(hook, documentOf(event), clock.now(), ending.signal)
-      if (failures >= SHORT_AFTER && CONTENT_ERRORS.includes(answer.status))
+      if (failures >= SHORT_AFTER && CONTENT_ERRORS.includes(answer.status)) {
         answer = await postEvent(hook, documentOf({ ...event, ...SHORT }), clock.now(), ending.signal)
+      }
       askedMs = Math.min(answer.retryAfterMs ?? 0, timings.retryMaxMs)
       const refusal = refusalIn(answer)
       if (refusal !== null) throw new Error(refusal)
@@ -199,10 +200,13 @@ export function startEventDelivery(options: EventDeliveryOptions): EventDelivery
       if (waiting.id !== notice.id) waiting = { id: notice.id, since: now, askAt: now + jitterMs }
       const isDue = shouldSend(next, now)
       const isPast = isOver(notice)
-      if (notice.isShared && (await wasSentByOthers(next, isDue || isPast, now)))
+      if (notice.isShared && (await wasSentByOthers(next, isDue || isPast, now))) {
         await outbox.sent(number, 'another')
-      else if (isPast) await outbox.sent(number, 'nobody')
-      else if (!isDue || !(await send(hook, next))) return
+      } else if (isPast) {
+        await outbox.sent(number, 'nobody')
+      } else if (!isDue || !(await send(hook, next))) {
+        return
+      }
     }
   }
 
@@ -234,11 +238,12 @@ export function startEventDelivery(options: EventDeliveryOptions): EventDelivery
         .map(({ notice }) => notice.id),
     async test(given) {
       const hook = given ?? webhook()
-      if (hook === null)
+      if (hook === null) {
         throw new TestError(
           'no event webhook is configured on this machine',
           'set a webhook for the whole cluster with `muster events webhook set`',
         )
+      }
       const { name } = status().self
       const now = new Date(clock.now()).toISOString()
       const event = documentOf({

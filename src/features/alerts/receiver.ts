@@ -71,11 +71,12 @@ export async function testResult(
 }
 
 export function refuseInDrill({ isDrill }: { readonly isDrill: boolean }): void {
-  if (isDrill)
+  if (isDrill) {
     throw new TestError(
       'this machine sends no alerts, because `backups.drill` marks its cluster as a copy for testing restores',
       'run the command on the production cluster instead',
     )
+  }
 }
 
 /** Redacts the parts of the URL after the host, which a receiver may quote in its response. */

@@ -54,9 +54,11 @@ export class ClusterObjects {
     for (const { groupVersion: apiVersion } of [
       { groupVersion: 'v1' },
       ...groups.flatMap(({ versions }) => versions),
-    ])
-      for (const { kind, namespaced } of await this.#resourcesOf(apiVersion).catch(() => []))
+    ]) {
+      for (const { kind, namespaced } of await this.#resourcesOf(apiVersion).catch(() => [])) {
         kinds.push({ apiVersion, kind, namespaced })
+      }
+    }
     return kinds
   }
 
@@ -87,8 +89,12 @@ export class ClusterObjects {
     if ('reason' in place) return { ...place, reason: `${about}: ${place.reason}` }
     const isNew = (await this.stored(object)) === null
     // Check for resourceVersion here, because the API server rejects it in a real create but not in a dry run.
-    if (isNew && (Reflect.get(Object(Reflect.get(object.value, 'metadata')), 'resourceVersion') ?? '') !== '')
+    if (
+      isNew &&
+      (Reflect.get(Object(Reflect.get(object.value, 'metadata')), 'resourceVersion') ?? '') !== ''
+    ) {
       return { reason: `${about}: resourceVersion should not be set on objects to be created` }
+    }
     try {
       if (isNew) await this.#api.request('POST', `${place.list}?dryRun=All`, object.value)
       else await this.#api.request('PATCH', `${place.object}?dryRun=All`, Object(patchOf(last, object.value)))
@@ -114,8 +120,9 @@ export class ClusterObjects {
         const path = `${pathOf(apiVersion)}/${name}`
         const items = await listObjects(this.#api, path, storedSchema, { labelSelector: label })
         const left = items.find(({ metadata }) => metadata.ownerReferences.length === 0)?.metadata
-        if (left !== undefined)
+        if (left !== undefined) {
           return objectText({ kind, namespace: left.namespace || null, name: left.name })
+        }
       }
     }
     return null
@@ -130,8 +137,9 @@ export class ClusterObjects {
     const resource = (await this.#resourcesOf(apiVersion)).find((each) => each.kind === kind)
     if (resource === undefined) return { reason: `no matches for kind "${kind}" in version "${apiVersion}"` }
     const inside = namespace ?? this.#defaultNamespace
-    if (resource.namespaced && inside === null)
+    if (resource.namespaced && inside === null) {
       return { reason: 'it names no namespace, and k0s needs one', omission: 'namespace' }
+    }
     if (/^\.{0,2}$/.test(name)) return { reason: 'it has no name', omission: 'name' }
     const scope = resource.namespaced ? `/namespaces/${encodeURIComponent(inside ?? '')}` : ''
     const list = `${pathOf(apiVersion)}${scope}/${resource.name}`

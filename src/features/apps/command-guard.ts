@@ -42,8 +42,9 @@ export function guardCommands(guarded: Guarded): Required<Feature>['aroundComman
     context.log('warn', 'app.not-protected', { message: errorText(error) })
   return async (command, { allowUnchecked }, send) => {
     if ('dryRun' in command && command.dryRun) return await send(command)
-    if (command.verb === 'archives')
+    if (command.verb === 'archives') {
       return (await answerIfImagesStay(guarded, command)) ?? (await send(command))
+    }
     const before = manifestsOf(context.settings().k3s)
     const after = manifestsAfter(command, before)
     if (after === null) return await send(command)

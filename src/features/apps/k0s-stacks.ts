@@ -33,14 +33,16 @@ export async function readStack(check: ManifestCheck): Promise<Verdict> {
   const distinct = new Map(objects.map((each) => [objectKey(each), each]))
   for (const object of distinct.values()) {
     const last = lastApplied(await cluster.stored(object))
-    if (!isDeepStrictEqual(withoutNamespace(last), withoutNamespace(object.value)))
+    if (!isDeepStrictEqual(withoutNamespace(last), withoutNamespace(object.value))) {
       missing.push({ object, last })
+    }
   }
   if (missing.length === 0) return { kind: 'applied' }
   if (check.stalledMs(String(missing.length)) < STALL_MS) return { kind: 'missing', reason: null }
   const refusals = []
-  for (const { object, last } of missing.slice(0, DRY_RUNS_MAX))
+  for (const { object, last } of missing.slice(0, DRY_RUNS_MAX)) {
     refusals.push(await cluster.refusalOf(object, last))
+  }
   if (refusals.includes(null) || missing.length > DRY_RUNS_MAX) await check.touch()
   return { kind: 'missing', reason: null, ...refusals.find((refusal) => refusal !== null) }
 }

@@ -24,8 +24,9 @@ export function neededObjects(dropped: readonly AppObject[], wanted: readonly De
   for (const object of dropped) {
     const neededBy = users.get(objectKey(object))
     const mayBeGenerated = hasGenerator && GENERATED_KINDS.includes(object.kind)
-    if (neededBy !== undefined && !defined.has(objectKey(object)) && !mayBeGenerated)
+    if (neededBy !== undefined && !defined.has(objectKey(object)) && !mayBeGenerated) {
       needs.push({ object, neededBy })
+    }
   }
   return needs
 }
@@ -48,8 +49,9 @@ function referencesOf({ group, kind, namespace, value }: DefinedObject): AppObje
   add('Namespace', namespace)
   if (kind === 'HelmChart') add('Namespace', at(value, 'spec', 'targetNamespace'))
   if (kind === 'PersistentVolumeClaim') add('PersistentVolume', at(value, 'spec', 'volumeName'))
-  for (const plural of pluralsOf(kind))
+  for (const plural of pluralsOf(kind)) {
     add('CustomResourceDefinition', `${plural}.${group}`, 'apiextensions.k8s.io')
+  }
   for (const path of POD_SPECS) {
     const spec = at(value, ...path)
     const account = at(spec, 'serviceAccountName')
@@ -94,10 +96,11 @@ function* sourcesIn(spec: unknown): Generator<[kind: string, name: unknown]> {
       .flatMap((container) => listAt(container, 'env'))
       .map((variable) => at(variable, 'valueFrom')),
   ]
-  for (const holder of holders)
+  for (const holder of holders) {
     for (const [field, kind] of SOURCE_FIELDS) {
       const source = at(holder, field)
       if (source === undefined || at(source, 'optional') === true) continue
       yield [kind, at(source, 'claimName') ?? at(source, 'secretName') ?? at(source, 'name')]
     }
+  }
 }

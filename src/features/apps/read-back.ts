@@ -203,9 +203,11 @@ export class ReadBack {
     const failed = (error: unknown): void => void errors.push(error)
     const gone = this.#gone
     this.#gone = []
-    if (server.kind === 'k3s')
-      for (const { name, sha256 } of gone)
+    if (server.kind === 'k3s') {
+      for (const { name, sha256 } of gone) {
         await forgetAddon(server.api, placeOf('k3s', name).owner, sha256).catch(failed)
+      }
+    }
     for (const app of this.#tracked.filter(({ dueAt }) => dueAt <= clock.monotonic())) {
       await this.#checkApp(app, server).catch(failed)
       const isSlow = clock.monotonic() - (app.missingSince ?? clock.monotonic()) >= SLOW_AFTER_MS
@@ -235,10 +237,13 @@ export class ReadBack {
     if (found.kind === 'applied' && ofChart === null) return markApplied(app)
     app.missingSince ??= clock.monotonic()
     const isOverdue = clock.monotonic() - app.missingSince >= PENDING_MAX_MS
-    if (ofChart !== null) app.verdict = verdictOfChart(ofChart, isOverdue)
-    else if (found.kind === 'missing' && found.reason !== null)
+    if (ofChart !== null) {
+      app.verdict = verdictOfChart(ofChart, isOverdue)
+    } else if (found.kind === 'missing' && found.reason !== null) {
       app.verdict = verdictOfError(found.reason, found.omission, await check.content(), isOverdue)
-    else app.verdict = verdictWithoutError(app.verdict, kind, isOverdue)
+    } else {
+      app.verdict = verdictWithoutError(app.verdict, kind, isOverdue)
+    }
   }
 
   /** Whether the directory of k3s or k0s has this version of the manifest. */

@@ -75,9 +75,11 @@ export async function readCluster(server: Requests, { nodes, cluster }: StatusDo
   const index = new WorkloadIndex(await readWorkloads(api, false), nodes, wallMs)
   const objects: LiveObject[] = []
   // List the objects of each kind. HelmCharts get a small page size, because each can embed a whole chart archive.
-  for (const [kind, path] of Object.entries(COLLECTIONS))
-    for (const object of await listObjects(api, path, liveSchema, kind === 'HelmChart' ? { limit: 4 } : {}))
+  for (const [kind, path] of Object.entries(COLLECTIONS)) {
+    for (const object of await listObjects(api, path, liveSchema, kind === 'HelmChart' ? { limit: 4 } : {})) {
       objects.push({ ...object, kind, key: keyOf(kind, object.metadata) })
+    }
+  }
   const events = await listObjects(api, '/api/v1/events', eventSchema, {
     fieldSelector: 'involvedObject.kind=PersistentVolumeClaim',
   })
@@ -235,13 +237,16 @@ function objectsOf(manifest: readonly AppObject[], all: readonly LiveObject[]): 
     const job = helmJobOf(metadata)
     releases.add(`${namespace}/${metadata.name}`)
     keys.add(job)
-    if (all.some(({ key, status }) => key === job && conditionOf(status.conditions, 'Complete', 'True')))
+    if (all.some(({ key, status }) => key === job && conditionOf(status.conditions, 'Complete', 'True'))) {
       continue
+    }
     // Helm's hook objects have no annotation that names their release. While the Helm job runs, treat every install or
     // upgrade hook in the release's namespace as part of this app.
-    for (const { key, metadata: other } of all)
-      if (other.namespace === namespace && /install|upgrade/.test(other.annotations['helm.sh/hook'] ?? ''))
+    for (const { key, metadata: other } of all) {
+      if (other.namespace === namespace && /install|upgrade/.test(other.annotations['helm.sh/hook'] ?? '')) {
         keys.add(key)
+      }
+    }
   }
   return all.filter(
     ({ key, metadata: { annotations } }) =>
@@ -281,11 +286,12 @@ function whyNotReady(object: LiveObject, cluster: ClusterState): string | null {
     case 'Ingress': {
       const group = ingressGroupsOf(index).find(({ ingresses }) => ingresses.some(isThis))
       if (!group?.isKnown) return null
-      if (group.controllers.length === 0)
+      if (group.controllers.length === 0) {
         return (
           traefikInstallation(index, group.className) ??
           `the cluster has no Ingress controller for the class ${group.className ?? '(default)'}`
         )
+      }
       // Find the Ingress controller's LoadBalancer Services. The Ingress is unreachable until one of them has an
       // address.
       const balancers = index.read.services.filter(

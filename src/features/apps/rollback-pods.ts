@@ -45,8 +45,9 @@ export async function replaceStuckPods(
     set === null ||
     set.spec.updateStrategy.type === 'OnDelete' ||
     set.spec.updateStrategy.rollingUpdate.partition > 0
-  )
+  ) {
     return []
+  }
   const kept = [set.status.updateRevision, ...(keepCurrent ? [set.status.currentRevision] : [])]
   const labelSelector = kept.map((hash) => `controller-revision-hash!=${hash}`).join()
   const stuck = (await listPods(api, { namespace: owner.namespace, labelSelector })).filter(
@@ -66,8 +67,9 @@ export async function restartIfUsing(
 ): Promise<boolean> {
   const path = pathOf('/apis/apps/v1', `${workload.kind.toLowerCase()}s`, workload)
   const containers = containersOf(await readObject(api, path, z.unknown()))
-  if (!containers.some((container) => images.includes(fullImageName(String(at(container, 'image'))))))
+  if (!containers.some((container) => images.includes(fullImageName(String(at(container, 'image')))))) {
     return false
+  }
   const annotations = { 'kubectl.kubernetes.io/restartedAt': new Date(clock.now()).toISOString() }
   await api.request('PATCH', path, { spec: { template: { metadata: { annotations } } } })
   return true

@@ -108,8 +108,9 @@ export function parseHeader(
 ): { about: BackupHeader; id: Digest; length: number } {
   const text = Buffer.from(bytes.subarray(0, HEADER_MAX)).toString('latin1')
   const length = text.indexOf('\n', MAGIC.length) + 1
-  if (![MAGIC, OLD_MAGIC].includes(text.slice(0, MAGIC.length)) || length === 0)
+  if (![MAGIC, OLD_MAGIC].includes(text.slice(0, MAGIC.length)) || length === 0) {
     throw damaged(what, 'it does not start with a backup header')
+  }
   const head = bytes.subarray(0, length)
   try {
     const about = backupHeaderSchema.parse(

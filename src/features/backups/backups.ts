@@ -152,9 +152,11 @@ export function startBackups(options: BackupOptions): Backups {
 }
 
 export function refusalOf(error: unknown): Explanation | null {
-  if (error instanceof BackupError || error instanceof ContentError)
+  if (error instanceof BackupError || error instanceof ContentError) {
     return { message: error.message, hint: error.hint }
-  if (error instanceof TokenError)
+  }
+  if (error instanceof TokenError) {
     return { message: `the token cannot be read: ${error.message}`, hint: error.hint }
+  }
   return error instanceof DatastoreError ? error.problem : null
 }

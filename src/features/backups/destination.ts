@@ -80,8 +80,9 @@ export class BackupFolder implements BackupDestination {
       .filter((file) => file.endsWith(BACKUP_EXTENSION))
       .map((file) => file.slice(0, -BACKUP_EXTENSION.length))
     const all = await Promise.all(found.map((name) => this.#readHeader(name)))
-    for (const [i, name] of found.entries())
+    for (const [i, name] of found.entries()) {
       if (all[i] === null && existsSync(this.path(name))) onUnreadable?.(name)
+    }
     return all.filter((kept) => kept !== null)
   }
 
@@ -102,8 +103,9 @@ export class BackupFolder implements BackupDestination {
       await rm(part, { force: true })
     }
     const listed = await this.list()
-    if (!listed.some(({ id }) => id === backup.id))
+    if (!listed.some(({ id }) => id === backup.id)) {
       throw new Error(`${this.#directory} does not list the stored copy, so a recovery would not find it`)
+    }
     await this.verified(name)
   }
 

@@ -82,8 +82,9 @@ export class ExternalCopies {
           verifiedAt !== null && sendsBackup(about.node, cluster.self.name, cluster.servers),
       )
       const names = new Set(own.map(({ about }) => about.name))
-      for (const lacks of this.lacking.values())
+      for (const lacks of this.lacking.values()) {
         for (const name of lacks.keys()) if (!names.has(name)) lacks.delete(name)
+      }
       await Promise.all(this.places.map((place) => this.#upload(place, cluster, own)))
     } catch (error) {
       this.#context.log('warn', 'backup.not-copied', { message: errorText(error) })
@@ -112,9 +113,9 @@ export class ExternalCopies {
       for (let [backup] = left; backup !== undefined; [backup] = left) {
         const { id, about } = backup
         const there = kept.find((one) => one.about.name === about.name)
-        if (there !== undefined && there.id !== id)
+        if (there !== undefined && there.id !== id) {
           this.#recordFailure(place, left.splice(0, 1), namesake(there.about, cluster))
-        else {
+        } else {
           if (!gone.has(id) && (there?.verifiedAt ?? null) === null) {
             await place.put(backup, this.#local.path(about.name))
             isChanged = true

@@ -55,8 +55,9 @@ export function backupsFeature(
       const manifests = manifestsOf(context.settings().k3s)
       const given = await prepareRestore(command, { self, manifests, isSigned: operator !== null }, backups)
       if ('ok' in given) return given
-      if (given.verb === 'restore' && self !== undefined)
+      if (given.verb === 'restore' && self !== undefined) {
         await backups.beforeRestore(given.backup, driver.status().cluster.planIndex ?? 0)
+      }
       return await withReminder(given, send)
     },
   }

@@ -34,13 +34,14 @@ export async function findBackup(
     ({ id, about }) => about.name === from || (from.length >= 8 && id.startsWith(from)),
   )
   const [backup] = meant
-  if (backup === undefined || meant.length > 1)
+  if (backup === undefined || meant.length > 1) {
     throw new BackupError(
       backup === undefined
         ? `no backup is called ${from}`
         : `${from} is ambiguous: it matches ${meant.length} backups`,
       `see \`muster snapshot list\`${silent.length === 0 ? '' : `; no answer from ${silent.map(({ name }) => name).join(', ')}`}`,
     )
+  }
   const { name } = backup.about
   const own = { name: cluster.self.name, take: async () => local.path(name) }
   const others = [...places.peersOf(cluster), ...places.offSite].map((source) => ({
@@ -69,10 +70,11 @@ async function fetchFromS3(s3: S3Destination | null, from: string, path: string)
       : error
   }
   const name = (await s3?.nameIn(from).catch(unreached)) ?? null
-  if (s3 === null || name === null)
+  if (s3 === null || name === null) {
     throw new BackupError(
       `cannot download the backup ${from}: this server has ${s3 === null ? 'no bucket' : `another bucket, ${s3.name}`}`,
       'set the backup’s bucket with `muster snapshot bucket set`, or download the backup and restore the file',
     )
+  }
   await s3.fetch(name, path).catch(unreached)
 }

@@ -74,8 +74,9 @@ export class ImageCopies {
     if (stored.length === 0) return
     const unreadable: string[] = []
     const backups = await place.list((name) => unreadable.push(name))
-    if (unreadable.length > 0)
+    if (unreadable.length > 0) {
       throw new Error(`all images are kept, because the unreadable backup ${unreadable[0]} may need them`)
+    }
     const needed = backups.flatMap(({ about }) => about.images ?? [])
     for (const { about } of stored) if (!needed.includes(about.name)) await folder.remove(about.name)
   }
@@ -105,8 +106,9 @@ export class ImageCopies {
           await folder.fetch(name, sealed)
           const { path } = await openBackup(sealed, [token], join(work, 'open'), 'the image')
           await rm(sealed)
-          if ((await content.adoptLocal(path)).sha256 !== image.sha256)
+          if ((await content.adoptLocal(path)).sha256 !== image.sha256) {
             throw new Error('the image has a wrong checksum')
+          }
         })
         return null
       } catch (error) {

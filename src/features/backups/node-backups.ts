@@ -33,11 +33,12 @@ export async function prepareRestore(
     )
   }
   const fitting = await backups.hold(command.backup)
-  if (fitting === null)
+  if (fitting === null) {
     return no(
       'cannot restore: this machine no longer has the unpacked backup',
       'run `muster snapshot restore` again, and confirm within an hour',
     )
+  }
   const { manifests = fitting, ...plain } = command
   if (!isSigned) return isSameSet(manifests, present) ? plain : { ...plain, manifests: [...manifests] }
   if (command.manifests !== undefined || isSameSet(fitting, present)) return command

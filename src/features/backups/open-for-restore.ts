@@ -34,21 +34,23 @@ export async function openForRestore(
 ): Promise<RecoverableBackup> {
   const { directory, distribution, log } = options
   const cluster = places.cluster()
-  if (!isServer(cluster))
+  if (!isServer(cluster)) {
     throw new BackupError(
       'cannot restore a backup: this node is not a server',
       `run this on a server: ${cluster.servers.map(({ name }) => name).join(', ')}`,
     )
+  }
   try {
     const path = await findBackup(from, cluster, places, log)
     const tokens = [given, ...options.tokens()].filter((token) => token !== null)
     const checked = await checkBackup(path, from)
     const { about, id } = checked
-    if (about.kind !== cluster.kind)
+    if (about.kind !== cluster.kind) {
       throw new BackupError(
         `${from} is a backup of ${about.kind}, but this cluster runs ${cluster.kind}`,
         `create a cluster with \`distribution: {kind: ${about.kind}}\`, and restore the backup there`,
       )
+    }
     const token = tokens.find((one) => isEncryptedWith(one, about))
     if (token === undefined) throw otherToken(from)
     await makeDirectoryDurably(directory)
@@ -101,11 +103,12 @@ export async function openForRestore(
  */
 async function refuseKubeVip(setup: Setup | null): Promise<void> {
   const address = setup?.settings.k3s?.kubevip?.eip
-  if (address !== undefined && (await placeOf(address)).kind !== 'none')
+  if (address !== undefined && (await placeOf(address)).kind !== 'none') {
     throw new BackupError(
       `the backup contains kube-vip, which would take the address ${address} from the live cluster`,
       'run this test restore in a different network than the live cluster',
     )
+  }
 }
 
 export async function holdOpened(id: Digest, options: BackupOptions): Promise<readonly Manifest[] | null> {

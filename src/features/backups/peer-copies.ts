@@ -86,8 +86,9 @@ export class PeerCopies {
       for (const { peer, kept } of lists) {
         for (const backup of kept) {
           const isWanted = backup.about.cluster === cluster.id && !gone.includes(backup.id)
-          if (isWanted && !this.#stopped.aborted && !existsSync(local.path(backup.about.name)))
+          if (isWanted && !this.#stopped.aborted && !existsSync(local.path(backup.about.name))) {
             await this.#copy(peer, backup)
+          }
         }
       }
       await applyRetention(local, cluster, settings.keep, this.#options)

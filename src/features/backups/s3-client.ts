@@ -97,8 +97,9 @@ export function openBucket(options: BucketOptions): BucketClient {
   client.middlewareStack.add(
     (next) => (args) => {
       const { request } = args as { request: { body?: unknown; headers: Record<string, string> } }
-      if (request.body instanceof Uint8Array)
+      if (request.body instanceof Uint8Array) {
         request.headers['content-md5'] = createHash('md5').update(request.body).digest('base64')
+      }
       return next(args)
     },
     { step: 'build', name: 'contentMd5' },

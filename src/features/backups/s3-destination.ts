@@ -83,8 +83,9 @@ export class S3Destination implements BackupDestination {
       const wanted = `${this.#at.prefix}${key}`
       const matches = (object: BucketObject): boolean =>
         key.endsWith('/') ? object.key !== wanted : object.key === wanted
-      for await (const { objects } of this.#pages(bucket, key))
+      for await (const { objects } of this.#pages(bucket, key)) {
         if (objects.some(matches)) return { ...this.#at, isThere: true }
+      }
       return { ...this.#at, isThere: false }
     })
   }
@@ -132,11 +133,12 @@ export class S3Destination implements BackupDestination {
       const refused = this.#refused.get(this.#keyOf(name))
       if (refused !== undefined) {
         if (!isArchived(refused.error)) throw refused.error
-        if (refused.size !== backup.bytes)
+        if (refused.size !== backup.bytes) {
           throw new BackupError(
             `there is already an archived backup called ${name}`,
             'choose a different name for the new backup',
           )
+        }
         // An archived backup counts only if it was verified before the bucket's lifecycle rule archived it.
         const marker = await this.locate(`${name}${BACKUP_EXTENSION}${VERIFIED_EXTENSION}`)
         if (!marker.isThere) throw refused.error
@@ -160,11 +162,12 @@ export class S3Destination implements BackupDestination {
   async #requireListed(name: string): Promise<void> {
     const fresh = new S3Destination(this.#options, this.#candidates)
     const { objects } = await fresh.#withBucket((bucket) => fresh.#listAll(bucket, ''))
-    if (!objects.some(({ key }) => key === fresh.#keyOf(name)))
+    if (!objects.some(({ key }) => key === fresh.#keyOf(name))) {
       throw new BackupError(
         `${name} was uploaded, but the bucket does not list it, so a recovery would not find it`,
         'check the bucket’s URL, and allow the credentials to list all objects under its prefix',
       )
+    }
   }
 
   remove(name: string): Promise<void> {
@@ -201,8 +204,9 @@ export class S3Destination implements BackupDestination {
         if (!(await this.locate(name)).isThere) throw new Error('the listing lacks the object')
       })
       await attempt('read', async (bucket) => {
-        if (String(await firstBytes(bucket, key(), name.length)) !== name)
+        if (String(await firstBytes(bucket, key(), name.length)) !== name) {
           throw new Error('its content differs')
+        }
       })
     } catch (error) {
       await remove().catch(() => undefined)

@@ -85,12 +85,13 @@ export function toBackupError(error: unknown, asked: Asked): BackupError {
     )
   }
   const refusal = error as Refusal
-  if (isFromWebPage(refusal, status))
+  if (isFromWebPage(refusal, status)) {
     return new BackupError(
       `${asked.host} returned HTTP status ${status}, but does not answer like an S3 API`,
       `check the scheme, host and port in ${settingNames(asked.target).url}. Use the S3 endpoint, not the web console: with MinIO, that is usually port 9000 instead of 9001`,
       { cause: error },
     )
+  }
   const texts = [refusal.name, errorText(refusal)].filter((part) => part !== '' && part !== 'UnknownError')
   return new BackupError(
     `${asked.host} returned HTTP status ${status}, ${withoutKeys([...new Set(texts)].join(': '), asked.target)}`,

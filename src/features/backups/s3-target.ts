@@ -14,8 +14,9 @@ export const keysOf = (target: S3Target): S3Keys =>
 
 /** Names the places where the user has set the parts of a bucket, for hints. */
 export function settingNames(target: S3Target): Record<'keysFile' | 'region' | 'url', string> {
-  if ('credentialsFile' in target)
+  if ('credentialsFile' in target) {
     return { keysFile: target.credentialsFile, region: 'backups.s3_region', url: 'backups.s3' }
+  }
   return {
     keysFile: 'the input of `muster snapshot bucket set`',
     region: '--region, or `region` in fleet.yaml',

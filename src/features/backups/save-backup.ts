@@ -64,11 +64,12 @@ export class BackupSaver {
     const { local, work } = this.#places
     const cluster = this.#places.cluster()
     const [token] = this.#options.tokens()
-    if (token === null)
+    if (token === null) {
       throw new BackupError(
         'cannot encrypt the backup: this node does not know the network’s token yet',
         'try again in a moment',
       )
+    }
     const at = clock.now()
     const isUsersName = given !== null && !isScheduled
     const name = isUsersName ? given : this.#unusedName(given ?? `${cluster.network}-${timeText(at)}`)
@@ -127,8 +128,9 @@ export class BackupSaver {
   /** A generated name has the time in seconds, so a second backup within that second gets a number. */
   #unusedName(generated: string): string {
     let name = generated
-    for (let number = 2; existsSync(this.#places.local.path(name)); number += 1)
+    for (let number = 2; existsSync(this.#places.local.path(name)); number += 1) {
       name = `${generated}-${number}`
+    }
     return name
   }
 

@@ -104,8 +104,12 @@ export class ScheduledBackups {
     await this.#peers.catchUp()
     const due = dueSince(schedule, await this.#stored(cluster), this.#clock.now())
     const alive = cluster.servers.filter((server) => server.alive).map(({ id }) => id)
-    if (due === null || !isOwnWindow(schedule, due, this.#since(), cluster.self.id, alive, this.#clock.now()))
+    if (
+      due === null ||
+      !isOwnWindow(schedule, due, this.#since(), cluster.self.id, alive, this.#clock.now())
+    ) {
       return
+    }
     try {
       await this.#saver.save(null, true)
     } catch (error) {

@@ -140,16 +140,19 @@ export async function imageWarnings(
     if (packed === null) continue
     const named = new Set<string>()
     for await (const object of manifestObjects(await promisify(gunzip)(Buffer.from(packed, 'base64')))) {
-      if (at(object, 'kind') === 'HelmChart')
+      if (at(object, 'kind') === 'HelmChart') {
         warnings.push(`The images of the Helm chart in ${name} cannot be checked before the restore.`)
-      for (const image of containersOf(object).map((container) => at(container, 'image')))
+      }
+      for (const image of containersOf(object).map((container) => at(container, 'image'))) {
         if (typeof image === 'string') named.add(fullImageName(image))
+      }
     }
     const absent = [...named.difference(uploaded)]
-    if (absent.length > 0)
+    if (absent.length > 0) {
       warnings.push(
         `The backup has no upload of these images of ${name}, so the machines must have or pull them: ${absent.join(', ')}.`,
       )
+    }
   }
   return warnings
 }
@@ -161,9 +164,11 @@ export async function unpackManifests(
   { manifests }: Takeover,
   opened: string,
 ): Promise<void> {
-  for (const { sha256, packed } of saved?.manifests ?? [])
-    if (packed !== null)
+  for (const { sha256, packed } of saved?.manifests ?? []) {
+    if (packed !== null) {
       await writeDurably(join(opened, sha256), await promisify(gunzip)(Buffer.from(packed, 'base64')))
+    }
+  }
   await writeDurably(join(opened, LIST), JSON.stringify(manifests))
 }
 

@@ -25,16 +25,18 @@ export function findIncompatibility(
 ): Explanation | null {
   const { distribution, files } = manifest
   const programs = files.filter(({ what }) => what === 'program')
-  if (programs.length > 0 && distribution.kind !== settings.distribution)
+  if (programs.length > 0 && distribution.kind !== settings.distribution) {
     return {
       message: `the bundle contains ${distribution.kind}, but this cluster runs ${settings.distribution}`,
       hint: 'create the bundle from the configuration that this cluster’s machines use',
     }
-  if (programs.length > 0 && !programs.some((file) => file.arch === arch))
+  }
+  if (programs.length > 0 && !programs.some((file) => file.arch === arch)) {
     return {
       message: `the bundle contains ${distribution.kind} for ${programs.map((file) => file.arch).join(', ')}, but this machine is ${arch ?? process.arch}`,
       hint: `make a bundle with \`--arch ${arch ?? process.arch}\`, or load this bundle on a machine with a matching architecture`,
     }
+  }
   if (isFormed || !files.some(isForDistribution)) return null
   const wanted = settings.k3s === null ? releaseFor(etcd, arch) : wantedBy(settings.k3s, arch)
   const missing = wanted.filter(({ sha256 }) => !has(files, sha256))

@@ -38,11 +38,12 @@ export async function readBundle(path: string, reader: BundleReader): Promise<Bu
     if (file === undefined || seen.has(name)) continue
     // Reject a size that differs from the bundle's manifest, because free disk space was checked only
     // for the listed size.
-    if (length !== file.size)
+    if (length !== file.size) {
       throw damaged(
         path,
         new Error(`${name} has ${length} bytes, but the bundle’s manifest lists ${file.size}`),
       )
+    }
     const found = await reader.take(file, pieces)
     if (found !== file.sha256) throw checksumMismatch(file, path, found)
     seen.add(name)

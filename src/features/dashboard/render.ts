@@ -237,8 +237,9 @@ function warningsOf(status: StatusDocument, health: ClusterHealth, showsNames: b
     oomKills = [],
     interruptedJobs = [],
   } = health.remarks ?? {}
-  if (!showsNames)
+  if (!showsNames) {
     return risks.length === 0 ? html`` : html`<p><small>Some apps depend on a single machine.</small></p>`
+  }
   const card = (tone: string, label: string) => (text: string) =>
     html`<li class="${tone}"><p><strong>${label}</strong> ${withCode(text)}</p></li>`
   const cards = [
@@ -333,8 +334,9 @@ const stateOf = (node: StatusNode): Html =>
     : html`<strong class="bad">${node.lastSeenMs === null ? 'not seen yet' : `unreachable for ${durationText(node.lastSeenMs)}`}</strong>`
 
 function meters(machine: MachineHealth | null, isAlive: boolean): Html {
-  if (machine === null)
+  if (machine === null) {
     return html`<td colspan="3" class="unknown">${isAlive ? html`<small>usage unknown</small>` : ''}</td>`
+  }
   const disk = machine.disks.toSorted((a, b) => b.used - a.used)[0]
   return html`${meter('load', machine.load, isBusy(machine))}${meter('memory', machine.memory, isMemoryNearlyFull(machine))}${
     disk === undefined ? html`<td></td>` : meter('disk', disk.used, isDiskNearlyFull(disk), disk.path)

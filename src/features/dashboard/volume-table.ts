@@ -9,8 +9,9 @@ const UNKNOWN = html`<span class="warn">unknown</span>`
 
 /** Renders the table of volumes. `listing` is null if the daemon could not list them. */
 export function volumeTable(listing: Listing | null, now: Date): Html {
-  if (listing === null)
+  if (listing === null) {
     return html`<p>The state of the volume backups is ${UNKNOWN}. Run <code>muster volume list</code> on a server.</p>`
+  }
   const ago = (at: number): Html => html`${agoText(now.getTime() - at)}`
   const offSiteCopy = ({ offSite, places }: ListedVolume): Html => {
     // Daemons up to 0.3.0 do not report off-site copies.

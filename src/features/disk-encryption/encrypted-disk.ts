@@ -143,12 +143,13 @@ export class EncryptedDisk {
       new Map<string, boolean>(members().map((one) => [one.id, one.alive])),
     ]
     const leaver = all.find((one) => one.id === id)
-    if (leaver?.keeps === null && current.get(id) && !this.#unencrypted.has(id))
+    if (leaver?.keeps === null && current.get(id) && !this.#unencrypted.has(id)) {
       return {
         isUnknown: true,
         message: `${leaver.name} did not report which encrypted disks depend on it to be unlocked at boot`,
         hint: 'try again',
       }
+    }
     const rest = all.filter(
       (one) => one !== leaver && current.has(one.id) && !(act?.kind === 'remove' && act.node === one.id),
     )
@@ -157,8 +158,9 @@ export class EncryptedDisk {
 
   /** Returns a warning about the unlock servers that can still unlock the disk of a just-revoked machine, or null. */
   afterRevocation(id: string): string | null {
-    if (this.#binder.report?.keepers.some(isTang))
+    if (this.#binder.report?.keepers.some(isTang)) {
       return 'your Tang servers can still unlock its disk until you rotate their keys (docs/encryption.md)'
+    }
     const unreachable = this.#clusterView().others.filter((one) => !one.isAlive && one.id !== id)
     if (unreachable.length === 0) return null
     return `${joinNames(unreachable.map(({ name }) => name))} may still unlock its disk until reconnected to the cluster`

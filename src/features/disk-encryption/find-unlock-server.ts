@@ -44,16 +44,19 @@ export async function findUnlockServer(key: string, signal: AbortSignal): Promis
     // Ignore socket errors: an interface may have no route yet, or the kernel may lack IPv6.
     socket.on('error', () => undefined)
     socket.on('message', (response, { address }) => {
-      if (response.toString() === key && found.size < ANSWERS_MAX)
+      if (response.toString() === key && found.size < ANSWERS_MAX) {
         found.add(socket === six ? `[${address}]` : address)
+      }
     })
   }
   four.bind(() => four.setBroadcast(true))
   for (let call = 0; call < BROADCASTS && found.size === 0; call++) {
     for (const { family, name, address, cidr } of lanAddresses()) {
-      if (family === 'IPv4' && cidr !== null)
+      if (family === 'IPv4' && cidr !== null) {
         four.send(key, UNLOCK_SERVER_PORT, ipaddr.IPv4.broadcastAddressFromCIDR(cidr).toString())
-      else if (address.startsWith('fe80:')) six.send(key, UNLOCK_SERVER_PORT, `ff02::1%${name}`)
+      } else if (address.startsWith('fe80:')) {
+        six.send(key, UNLOCK_SERVER_PORT, `ff02::1%${name}`)
+      }
     }
     await sleep(PAUSE_MS, undefined, { signal })
   }

@@ -122,12 +122,15 @@ export class Luks {
     const { keyslots, tokens } = await this.#metadata()
     const staying: number[] = []
     for (const [id, token] of Object.entries(tokens)) {
-      if (token.keyslots.some((slot) => slots.includes(slot)))
+      if (token.keyslots.some((slot) => slots.includes(slot))) {
         await this.#run(['token', 'remove', '--token-id', id])
-      else staying.push(...token.keyslots)
+      } else {
+        staying.push(...token.keyslots)
+      }
     }
-    for (const slot of OWN_SLOTS)
+    for (const slot of OWN_SLOTS) {
       if (slot in keyslots && !staying.includes(slot)) await this.#run(['luksKillSlot'], String(slot))
+    }
   }
 
   #addToken(slot: number, token: Token): Promise<string> {

@@ -76,8 +76,9 @@ export class TangKeys {
       await runTool('tangd-keygen', [folder, ...PARTS])
       // Make the key files world-readable, because tangd does not run as root. The permissions of the parent
       // directories prevent other users from reaching the files.
-      for (const part of PARTS)
+      for (const part of PARTS) {
         await writeDurably(this.#path(key, part), await readFile(join(folder, `${part}.jwk`)), 0o644)
+      }
       return key
     })
   }

@@ -52,17 +52,19 @@ export async function unlockWithServers(
 export async function openByRecoveryKey(device: string, typed: string, name: string | null): Promise<void> {
   const luks = new Luks(device)
   const { recovery } = await luks.read()
-  if (recovery === undefined)
+  if (recovery === undefined) {
     throw new EncryptionError(
       `${device} was not encrypted by muster`,
       'specify the device of the partition named "persistent"',
     )
+  }
   const { publicHalf, privateHalf } = recoveryPair(typed)
-  if (recoveryName(publicHalf) !== recovery.name)
+  if (recoveryName(publicHalf) !== recovery.name) {
     throw new EncryptionError(
       `you entered the recovery key ${recoveryName(publicHalf)}, but this disk needs ${recovery.name}`,
       'use the recovery key of the image that this machine was installed from',
     )
+  }
   const passphrase = await runTool('jose', ['jwe', 'dec', '-k', '-', '-i', '-'], {
     input: privateHalf + recovery.jwe,
   })

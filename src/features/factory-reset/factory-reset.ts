@@ -102,10 +102,11 @@ export function startFactoryReset(options: FactoryResetOptions): FactoryReset {
 
   const carryOut = async ({ mark, orderedIn }: Note): Promise<void> => {
     if (isRebooting || !isDue()) return
-    if (orderedIn === null && options.resetMark() !== mark)
+    if (orderedIn === null && options.resetMark() !== mark) {
       throw new Error(
         'the machine was offline for so long that the cluster no longer knows whether its removal was part of a reset',
       )
+    }
     const erasing = resetMethodOf(options)
     if (orderedIn !== null && orderedIn !== bootId) {
       // The machine has rebooted but was not erased. Cancel the erase, because scheduling it again
@@ -153,11 +154,12 @@ export function startFactoryReset(options: FactoryResetOptions): FactoryReset {
       queue.run(async () => {
         const { kind } = resetMethodOf(options)
         const { self, act, turns } = options.status()
-        if ([act, ...turns].some((each) => each?.node === self.name))
+        if ([act, ...turns].some((each) => each?.node === self.name)) {
           throw new NoResetError(
             'the machine holds a disruption lock (permission to go offline) for another operation, so it cannot be reset now',
             'wait until `muster lock list` no longer shows the machine',
           )
+        }
         if (mark === null) return kind
         await keepCluster()
         await save({ mark, orderedIn: null })

@@ -37,49 +37,56 @@ const KAIROS_ENTRY = 'statereset'
 /** Returns this system's reset method. Throws a NoResetError that names an alternative if there is none. */
 export function resetMethodOf({ root, stateDirectory, shell }: EngineContext): ResetMethod {
   const at = (path: string): string => join(root, path)
-  if (existsSync(at('run/cos/recovery_mode')))
+  if (existsSync(at('run/cos/recovery_mode'))) {
     throw new NoResetError(
       'the machine is running its recovery system, where this command cannot reset it',
       'reboot the machine, and choose "factory reset" in its boot menu',
     )
+  }
   const isOwn = existsSync(at(SCRIPT))
-  if (!existsSync(at('run/cos')))
+  if (!existsSync(at('run/cos'))) {
     throw new NoResetError(
       'the machine’s OS has no separate data partition, so it has no factory reset',
       WITHOUT_ERASING,
     )
-  if (!isOwn && !existsSync(at('etc/kairos-release')))
+  }
+  if (!isOwn && !existsSync(at('etc/kairos-release'))) {
     throw new NoResetError(
       'the machine’s OS has no factory reset',
       `upgrade the machine to an image from \`muster image build\` first; or ${WITHOUT_ERASING}`,
     )
-  if (!existsSync(at('oem')))
+  }
+  if (!existsSync(at('oem'))) {
     throw new NoResetError(
       'the machine has no /oem partition, so a reset would erase its cloud-config',
       WITHOUT_ERASING,
     )
-  if (statSync(stateDirectory).dev !== statSync(at('usr/local')).dev)
+  }
+  if (statSync(stateDirectory).dev !== statSync(at('usr/local')).dev) {
     throw new NoResetError(
       `cannot reset the machine: its node identity is in ${stateDirectory}, which a reset does not erase`,
       WITHOUT_ERASING,
     )
+  }
   if (isOwn) {
-    if (!existsSync(at('dev/disk/by-partlabel/persistent')))
+    if (!existsSync(at('dev/disk/by-partlabel/persistent'))) {
       throw new NoResetError(
         'the machine’s disk has no partition named "persistent", which a factory reset must erase',
         WITHOUT_ERASING,
       )
+    }
     return {
       kind: 'muster',
       order: () => writeDurably(at(ORDER), ''),
       withdraw: () => removeDurably(at(ORDER)),
     }
   }
-  if (!hasKairosEntry(at(KAIROS_PATHS.state)))
+  if (!hasKairosEntry(at(KAIROS_PATHS.state))) {
     throw new NoResetError(
       'the machine’s boot menu was written by muster 0.1, and has no entry for a Kairos factory reset',
       `reinstall the machine with \`muster image serve --wipe\`; or ${WITHOUT_ERASING}`,
     )
+  }
   return {
     kind: 'kairos',
     async order() {

@@ -47,12 +47,13 @@ export function resetHandlers(
     if (from !== self) {
       // Only servers may request a factory reset (rule 9 of docs/protocol.md). This is checked here instead of in the
       // RPC layer, so that the caller gets a helpful error message.
-      if (!members().some(({ id, role }) => id === from && role === 'server'))
+      if (!members().some(({ id, role }) => id === from && role === 'server')) {
         return {
           ok: false,
           message: 'only a server may ask another machine to perform a factory reset',
           hint: 'run the command on a server',
         }
+      }
       log('info', 'reset.asked', { peer: from })
     }
     try {
@@ -93,8 +94,9 @@ export const resetCaller =
       .then((result) => (result.ok ? result : { ...result, message: `${name}: ${result.message}` }))
       .catch(async (error: unknown) => {
         if (!isUnsupportedCall(error)) throw error
-        for await (const item of await ask(id, LEGACY, { mark }, signal))
+        for await (const item of await ask(id, LEGACY, { mark }, signal)) {
           return { ok: true as const, way: way.parse(item) }
+        }
         throw error
       })
       .catch((error: unknown): ResetResponse => {

@@ -39,12 +39,13 @@ export const longhornFeature = (context: FeatureContext): Feature => ({
     const machine = usable.find(({ id }) => id === node)?.name
     if (machine === undefined) return null
     const volumes = await askVolumes(context)
-    if (volumes !== null)
+    if (volumes !== null) {
       return lastReplicaVeto(
         volumes,
         machine,
         usable.map(({ name }) => name),
       )
+    }
     // Longhorn's replicas could not be listed, so this machine might have a volume's last replica. Allow its removal
     // only if it has never run Longhorn and its disk will not be erased.
     const isHarmless = kind !== 'erase' && (await itemFrom(context.ask, node, IS_INSTALLED, {})) === false

@@ -30,8 +30,9 @@ export async function beginPull(api: Requests, missing: MissingImage, log: Write
 
 export async function endPull(api: Requests, pod: AppPod, log: WriteLog): Promise<void> {
   const { failure, machine, images } = pod
-  if (failure !== null)
+  if (failure !== null) {
     log('warn', 'image.not-pulled', { machine, image: images[0]?.name ?? '', message: failure })
+  }
   // Skip the grace period: the pod runs nothing, and its deletion must not wait for a machine that is down.
   await deletePod(api, pod, { gracePeriodSeconds: 0 })
 }

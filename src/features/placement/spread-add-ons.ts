@@ -43,15 +43,18 @@ export function startSpreading(context: FeatureContext): ControllerLoop {
     await withOwnApi(context, async (api) => {
       const names = new Set(context.members().map(({ name }) => name))
       const nodes = (await api.nodes()).filter(({ name }) => names.has(name))
-      for (const spread of failoverAfterMs ? [spreadDns, spreadIngress] : [])
+      for (const spread of failoverAfterMs ? [spreadDns, spreadIngress] : []) {
         for (const fields of await spread(api, nodes)) context.log('info', 'add-on.spread', fields)
+      }
       const keys = address ? repellingKeys(serversOf(nodes)) : []
-      for (const service of await letBalancersTolerate(api, keys))
+      for (const service of await letBalancersTolerate(api, keys)) {
         context.log('info', 'balancer.tolerates', { service, taints: keys.join() })
+      }
       // Consider the add-ons up to date only once every member has a Kubernetes Node. A new member's Node appears with
       // a delay, and can change the number of replicas that the add-ons need.
-      if (nodes.length >= context.members().length)
+      if (nodes.length >= context.members().length) {
         done = { index, until: clock.monotonic() + (keys.length > 0 ? TAINTED_MS : AGAIN_MS) }
+      }
     })
     return POLL_MS
   }
@@ -177,13 +180,15 @@ export async function spreadIngress(api: Requests, nodes: Nodes): Promise<Change
   if (found?.spec.valuesContent === valuesContent && found.spec.failurePolicy === failurePolicy) return []
   const metadata = { name: 'traefik', annotations: { [WRITTEN]: digestOf(valuesContent) } }
   const config = { metadata, spec: { valuesContent, failurePolicy } }
-  if (found !== null) await patchObject(api, path, found, config)
-  else
+  if (found !== null) {
+    await patchObject(api, path, found, config)
+  } else {
     await api.request('POST', `${HELM}/helmchartconfigs`, {
       apiVersion: 'helm.cattle.io/v1',
       kind: 'HelmChartConfig',
       ...config,
     })
+  }
   return [{ name: 'traefik', replicas }]
 }
 

@@ -61,8 +61,9 @@ export function startSpreadingApps(context: FeatureContext, isWanted: () => bool
     if (obstacle === null) return await beginPull(api, missing, log)
 
     tried = postponePull(tried, missing, clock.monotonic())
-    if (obstacle !== previous)
+    if (obstacle !== previous) {
       log('warn', 'image.not-pulled', { machine, image: image.name, message: obstacle })
+    }
   }
 
   const spread = async (api: KubernetesApi, index: WorkloadIndex): Promise<void> => {

@@ -50,9 +50,10 @@ export async function letBalancersTolerate(api: Requests, keys: readonly string[
       annotations[TOLERATIONS] !== wanted &&
       [undefined, annotations[WRITTEN]].includes(annotations[TOLERATIONS]),
   )
-  for (const service of due)
+  for (const service of due) {
     await patchObject(api, pathOf('/api/v1', 'services', service.metadata), service, {
       metadata: { annotations: { [TOLERATIONS]: wanted, [WRITTEN]: wanted } },
     })
+  }
   return due.map(({ metadata }) => `${metadata.namespace}/${metadata.name}`)
 }

@@ -19,8 +19,9 @@ const formedAtOf = ({ driver }: Pick<FeatureContext, 'driver'>) =>
 /** Whether this server's cluster might be replacing a lost one: it was formed recently, and has restored no backup. */
 export function mayBeReplacement({ driver, self, clock }: FeatureContext): boolean {
   const plan = driver.plan()
-  if (plan === null || !isServer(plan, self) || (lastRestore(plan)?.state ?? 'cancelled') !== 'cancelled')
+  if (plan === null || !isServer(plan, self) || (lastRestore(plan)?.state ?? 'cancelled') !== 'cancelled') {
     return false
+  }
   const formedAt = formedAtOf({ driver })
   return formedAt != null && clock.now() - formedAt < NEW_MS
 }
@@ -74,40 +75,46 @@ export function newestOfLostCluster(
 ): ListedBackup {
   const byName = 'choose a backup from `muster snapshot list`, and run `muster snapshot recover BACKUP`'
   const unlisted = silent.find(({ name }) => !context.members().some((member) => member.name === name))
-  if (unlisted !== undefined)
+  if (unlisted !== undefined) {
     throw new BackupError(
       `cannot list the backups in ${unlisted.name}: ${unlisted.why}`,
       `make that backup location available, or ${byName}`,
     )
+  }
   const [first, ...others] = candidatesOf(context, backups, token === null ? context.token.all() : [token])
-  if (first === undefined)
+  if (first === undefined) {
     throw new BackupError(
       'found no backup of an earlier cluster',
       'set the lost cluster’s bucket with `muster snapshot bucket set` or its folder with `backups.folder`, or run `muster snapshot recover FILE`',
     )
-  if (others.length > 0)
+  }
+  if (others.length > 0) {
     throw new BackupError(
       ['cannot tell which cluster to recover:', ...[first, ...others].map(describe)].join('\n'),
       byName,
     )
+  }
   const { id } = context.status().cluster
   const own = backups.filter(({ about }) => about.cluster === id)
   const since = Math.min(formedAtOf(context) ?? Number.POSITIVE_INFINITY, ...own.map(({ about }) => about.at))
-  if (own[0] !== undefined && own[0].about.at - since >= NEW_MS)
+  if (own[0] !== undefined && own[0].about.at - since >= NEW_MS) {
     throw new BackupError(
       `this cluster is over a week old and has its own backups, so muster does not assume that it replaces ${describe(first)}`,
       byName,
     )
+  }
   const skipped = unreadable.find(({ name }) => isNamedMuchNewer(name, first.about.at))
-  if (skipped !== undefined)
+  if (skipped !== undefined) {
     throw new BackupError(
       `${unreadableText(skipped)}; by its name, it is much newer than ${first.about.name}`,
       `make that file readable, or ${byName}`,
     )
-  if (isMisdated(first, backups, context.clock.now()))
+  }
+  if (isMisdated(first, backups, context.clock.now())) {
     throw new BackupError(
       `cannot tell which backup is the newest, because ${first.about.name} is dated in the future`,
       `correct this machine’s clock if it is wrong; otherwise ${byName}`,
     )
+  }
   return first
 }

@@ -42,8 +42,9 @@ export function restoreOtherSettings(saved: OtherSettings, cluster: NewCluster):
 function restoreLabels({ labels = [] }: OtherSettings, { plan }: NewCluster): Command | Missing | null {
   const lacking = labels.filter(({ key }) => !plan.labels?.some((known) => known.key === key))
   if (lacking.length === 0) return null
-  if (has(plan, 'plan.labels'))
+  if (has(plan, 'plan.labels')) {
     return { verb: 'config', settings: {}, acceptDowntime: false, labels: lacking }
+  }
   return {
     what: 'the labels of the keys',
     why: 'the format level is too low; run `muster level raise`, and `muster operator add KEY --why LABEL`',
@@ -75,10 +76,11 @@ function restoreReceiver<Value>(
   if (cluster.keepsSettings) return missing('--keep-settings was given')
   if (setting.value() !== null) return missing(`this cluster has a different ${name}, which takes precedence`)
   const value = setting.schema.safeParse(saved).data
-  if (value === undefined || levelOf(cluster.plan) < levelOfSealed(name))
+  if (value === undefined || levelOf(cluster.plan) < levelOfSealed(name)) {
     return missing(
       'this cluster’s format level is too low for it; run `muster level raise`, and set it again',
     )
+  }
   return { verb: 'sealed-setting', ...setting.changeTo(value) }
 }
 

@@ -40,11 +40,12 @@ export async function prepareRecovery(
   signal: AbortSignal,
 ): Promise<{ preview: RecoveryPreview | null; missing: Missing[] }> {
   const { self, cluster } = context.status()
-  if (self.role !== 'server')
+  if (self.role !== 'server') {
     throw new BackupError(
       'cannot recover the cluster from here, because this machine is not a server',
       'run the command on a server that `muster status` shows as ready',
     )
+  }
   const listing = await backups.list()
   const isRepeated = hasRestored(context, listing.backups)
   if (request.from === null && isRepeated) return { preview: null, missing: notRecovered.read() }
@@ -70,11 +71,12 @@ export async function prepareRecovery(
           mayBeOutdated: isRepeated || newer !== undefined,
           obstacles: await obstaclesTo(context, saved, opened, request),
         })
-  for (const { name, why } of lostImages)
+  for (const { name, why } of lostImages) {
     missing.push({
       what: `the image ${name}`,
       why: `${why}; upload it with \`muster app apply FILE --image ARCHIVE\``,
     })
+  }
   const plan: NewCluster['plan'] = context.driver.plan() ?? {}
   // The cluster that made the backup may have lifted a revocation since.
   const revokedKeys = about.cluster === cluster.id ? [] : (opened.other.revokedKeys ?? [])
@@ -131,11 +133,12 @@ async function requireUniformDrill({ members, ask, config }: FeatureContext): Pr
   const differing = all
     .filter((_, i) => (answers[i] ?? false) !== config.backups.isDrill)
     .map(({ name }) => name)
-  if (differing.length > 0)
+  if (differing.length > 0) {
     throw new BackupError(
       `${joinNames(differing)} did not report the same value of \`backups.drill\` as this machine`,
       'to rehearse disaster recovery, set `backups.drill` on all machines of the test cluster, and give them a different network token than the live cluster',
     )
+  }
 }
 
 async function obstaclesTo(

@@ -35,10 +35,12 @@ export async function recoveryProgress(
       ],
     }
   }
-  if (backups.isDueAfterRestore())
+  if (backups.isDueAfterRestore()) {
     waiting.push({ what: 'a backup of the restored cluster', why: 'it has not been saved yet' })
-  if (cluster.address?.holder === null)
+  }
+  if (cluster.address?.holder === null) {
     waiting.push({ what: `the shared address ${cluster.address.address}`, why: 'no server holds it' })
+  }
   const machines = context.members().map(async ({ id, name, alive, stage }): Promise<Missing[]> => {
     const what = `the machine ${name}`
     if (!alive || stage !== 'ready') return [{ what, why: alive ? 'it is not ready' : 'it is unreachable' }]

@@ -59,8 +59,9 @@ export class Registration {
   }
 
   problems(): HostProblem[] {
-    if (this.#failure === null || this.#context.clock.monotonic() - this.#failure.since < REPORT_AFTER_MS)
+    if (this.#failure === null || this.#context.clock.monotonic() - this.#failure.since < REPORT_AFTER_MS) {
       return []
+    }
     return [
       {
         code: 'remote.rendezvous',
@@ -109,8 +110,9 @@ export class Registration {
       }
       const why = await this.#stayRegistered(signal).catch(errorText)
       if (signal.aborted || !this.#shouldRegister()) continue
-      if (this.#failure === null)
+      if (this.#failure === null) {
         log('warn', 'remote.unregistered', { rendezvous: hostPortText(this.#at), why })
+      }
       this.#failure = { since: this.#failure?.since ?? clock.monotonic(), why }
       const pauseMs = Math.min(RETRY_MIN_MS + clock.monotonic() - this.#failure.since, RETRY_MAX_MS)
       await clock.sleep(pauseMs * (0.5 + Math.random() / 2), signal).catch(() => undefined)
@@ -126,9 +128,11 @@ export class Registration {
     cleanup.use(addAbortListener(signal, () => socket.destroy()))
     const update = (): void => {
       const state = this.#state()
-      if (!this.#shouldRegister()) socket.end()
-      else if (state.token !== announced.token || !isDeepStrictEqual(state.keys, announced.keys))
+      if (!this.#shouldRegister()) {
+        socket.end()
+      } else if (state.token !== announced.token || !isDeepStrictEqual(state.keys, announced.keys)) {
         sendMessage(socket, { announcement: this.#announcement() })
+      }
       announced = state
     }
     cleanup.defer(pollEvery(POLL_MS, update))

@@ -112,8 +112,9 @@ class LeaderTerm {
       const { items, metadata } = listSchema.parse(JSON.parse(await api.request('GET', ROLLOUTS_PATH)))
       this.#resources.clear()
       for (const item of items) this.#updateCache('ADDED', item)
-      for await (const { type, object } of api.watch(ROLLOUTS_PATH, metadata.resourceVersion, this.#signal))
+      for await (const { type, object } of api.watch(ROLLOUTS_PATH, metadata.resourceVersion, this.#signal)) {
         this.#updateCache(type, object)
+      }
     }
   }
 
@@ -121,9 +122,11 @@ class LeaderTerm {
     const read = resourceSchema.safeParse(object)
     if (!read.success) return
     const { name } = read.data.metadata
-    if (type === 'DELETED') this.#resources.delete(name)
-    else if (this.#resources.has(name) || this.#resources.size < RESOURCES_MAX)
+    if (type === 'DELETED') {
+      this.#resources.delete(name)
+    } else if (this.#resources.has(name) || this.#resources.size < RESOURCES_MAX) {
       this.#resources.set(name, read.data)
+    }
   }
 
   async #reconcileWhileLeading(api: KubernetesApi): Promise<void> {
@@ -161,8 +164,9 @@ class LeaderTerm {
       const work = this.#workOn(resource)
       const { status: reconciled, next } = reconcileRollout(resource, seen, work)
       // The status gets the image's warnings before the upgrade starts.
-      if (next?.kind === 'order' && next.command.verb === 'upgrade')
+      if (next?.kind === 'order' && next.command.verb === 'upgrade') {
         work.warnings ??= [...(await this.#options.imageWarnings(next.command.target))]
+      }
       const status = work.warnings === undefined ? reconciled : { ...reconciled, warnings: work.warnings }
       const isWritten = isDeepStrictEqual(status, resource.status)
       if (!isWritten && !(await this.#write(api, resource, status))) return
@@ -180,7 +184,9 @@ class LeaderTerm {
       } else if (next?.kind === 'image') {
         if (!work.isMaking) this.#prepareImage(name, work, next.wanted)
         return
-      } else if (isWritten) return
+      } else if (isWritten) {
+        return
+      }
     }
   }
 
@@ -203,8 +209,9 @@ class LeaderTerm {
     }
     void prepareImage().then((image) => {
       const now = this.#work.get(name)
-      if (now?.uid === work.uid && now.generation === work.generation)
+      if (now?.uid === work.uid && now.generation === work.generation) {
         this.#work.set(name, { ...now, image, isMaking: false })
+      }
     })
   }
 

@@ -81,27 +81,31 @@ export function reconcileRollout(
   const spec = read.data
   const { answer } = known
   const noted = status.order?.generation === generation ? status.order : null
-  if (noted !== null && (answer?.ok === true || isCarriedOut(resource, seen, noted.index)))
+  if (noted !== null && (answer?.ok === true || isCarriedOut(resource, seen, noted.index))) {
     return observed(begun(resource, spec, seen), seen)
+  }
   if (answer !== null && !answer.ok && !answer.later) return refuse(textOf(answer))
 
   const action = wantedAction(status, spec, seen)
   // Wait while a Kubernetes rollout is running, because muster's status does not report the OS rollout meanwhile.
-  if (action === null && status.rollout !== undefined && isDistributionBusy(seen))
+  if (action === null && status.rollout !== undefined && isDistributionBusy(seen)) {
     return { status: wait(DISTRIBUTION_BUSY), next: null }
-  if (action === null)
+  }
+  if (action === null) {
     return observed(
       withoutPhase({ ...status, ...observedFields(spec), observedGeneration: generation }),
       seen,
     )
+  }
   const command = commandOf(action, spec, known.image)
   if ('refused' in command) return refuse(command.refused)
   const isRetry = action === 'upgrade' && spec.resume > (status.resume ?? 0)
-  if ('source' in command)
+  if ('source' in command) {
     return {
       status: wait(`preparing ${command.source}`),
       next: { kind: 'image', wanted: isRetry ? { ...command, retry: true } : command },
     }
+  }
   if (noted === null) {
     const busy = busyText(action, seen)
     if (busy !== null) return { status: wait(busy), next: null }
@@ -227,24 +231,28 @@ const millisecondsOf = (text: string): number => Number(text.slice(0, -1)) * (UN
 
 function targetOf(spec: RolloutSpec, image: ImageAnswer | null): OsRelease | ImageRequest | Refused {
   const { images: references, signatures, architectures, version = null } = spec
-  if (signatures.length > 0 && signatures.length !== references.length)
+  if (signatures.length > 0 && signatures.length !== references.length) {
     return {
       refused: `the spec has ${references.length} images but ${signatures.length} signatures: specify one signature per image`,
     }
+  }
   const source = references.find((word) => /^(?:docker|ref):/.test(word))
   if (source === undefined) {
     const images = references.flatMap((word, i) => imageOf(word, signatures[i] ?? null) ?? [])
-    if (images.length < references.length)
+    if (images.length < references.length) {
       return { refused: 'one of the images is not valid: write [ARCH=]URL@sha256:DIGEST' }
-    if (architectures.length > 0)
+    }
+    if (architectures.length > 0) {
       return { refused: '`architectures` is only for container images: write ARCH= before each other image' }
+    }
     return { version, images }
   }
-  if (references.length > 1)
+  if (references.length > 1) {
     return {
       refused:
         'an image with docker: or ref: must be the only one; for several architectures, set `architectures`',
     }
+  }
   if (image === null) return { source, architectures, signature: signatures[0] ?? null }
   if (!image.ok && image.needsRetry) return { refused: `${image.message}: ${retryHint('raise `resume`')}` }
   if (!image.ok) return { refused: `${textOf(image)}; then raise \`resume\`` }
@@ -308,12 +316,13 @@ function followed(status: RolloutStatus, seen: RolloutClusterState): RolloutStat
   const own = ownOf(status, seen)
   if (own === null) {
     if (status.phase === 'Refused') return status
-    if (status.rollout === undefined)
+    if (status.rollout === undefined) {
       return {
         ...status,
         phase: 'Paused',
         message: 'this Rollout has not started: set `state: Running` in its spec to start it',
       }
+    }
     const isOver = status.phase === 'Done' || status.phase === 'Aborted'
     if (isOver || seen.rollout?.kind !== 'os' || seen.rollout.number <= status.rollout) return status
     return {

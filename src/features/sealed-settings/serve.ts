@@ -54,11 +54,12 @@ export function serveSetting<Value>(
   const servers = () => context.members().filter(({ role }) => role === 'server')
 
   const serverError = (): Explanation | null => {
-    if (servers().length === 0)
+    if (servers().length === 0) {
       return {
         message: 'this machine is not in a cluster yet',
         hint: '`muster status` shows what the machine is waiting for',
       }
+    }
     if (servers().some(({ id }) => id === context.self)) return null
     return {
       message: `only servers manage the cluster’s ${name}, and this machine is an agent`,

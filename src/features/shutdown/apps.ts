@@ -71,10 +71,11 @@ export async function stopApps(
   await Promise.all(
     left.filter((pod) => !pod.isTerminating).map((pod) => deletePod(api, pod.metadata, { anyUid: true })),
   )
-  if (left.length > 0)
+  if (left.length > 0) {
     return left.map(
       ({ metadata, spec }) => `the pod ${metadata.namespace}/${metadata.name} on ${spec.nodeName}`,
     )
+  }
   return await volumesToDetach(
     api,
     ready.map(({ name }) => name),

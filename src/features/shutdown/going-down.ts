@@ -133,20 +133,22 @@ export class GoingDown {
       const going = this.progress().machines.flatMap(({ name, state }) => (state === 'going' ? name : []))
       try {
         this.#appsLeft = await withApi((api) => stopApps(api, going, asked))
-        if (this.#appsLeft.length === 0)
+        if (this.#appsLeft.length === 0) {
           return this.#recordOutcome(
             'apps',
             `the apps have stopped: ${asked.size} pod${asked.size === 1 ? '' : 's'}`,
           )
+        }
       } catch (error) {
         log('warn', 'shutdown.apps-not-stopped', { message: errorText(error) })
       }
       await clock.sleep(APPS_POLL_MS)
     }
-    if (this.#appsLeft.length > 0)
+    if (this.#appsLeft.length > 0) {
       log('warn', 'shutdown.apps-not-stopped', {
         message: `stopped waiting for ${joinNames(this.#appsLeft)}`,
       })
+    }
   }
 
   async #backUp(): Promise<void> {
@@ -164,8 +166,9 @@ export class GoingDown {
       const error = await power.off(this.#record.current().until - uptime().now)
       this.#isPoweringOff = error === null
       if (error === null || this.#ending.signal.aborted) return
-      if (tries === POWER_TRIES)
+      if (tries === POWER_TRIES) {
         return this.#record.change(stayingOn(this.#record.current(), error, uptime().now))
+      }
       await clock.sleep(POWER_PAUSE_MS)
     }
   }

@@ -34,8 +34,9 @@ export function powerSwitch(env: NodeJS.ProcessEnv, root = '/'): PowerSwitch {
     return ok ? null : why
   }
   const own = env.MUSTER_POWEROFF || null
-  if (own !== null || serviceManager(root) !== 'systemd')
+  if (own !== null || serviceManager(root) !== 'systemd') {
     return { off: () => run(own ?? 'poweroff'), undo: async () => undefined }
+  }
 
   const pathOf = (name: string): string => join(root, 'run/systemd', name)
   const limit = async (withinMs: number): Promise<void> => {

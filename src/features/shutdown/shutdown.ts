@@ -70,8 +70,9 @@ export class Shutdown {
   begin(request: ShutdownRequest): CommandAnswer | AsyncIterable<ShutdownProgress> {
     const { id } = this.#machine
     const plan = this.#machine.plan()
-    if (plan === null || memberOf(plan, id) === undefined)
+    if (plan === null || memberOf(plan, id) === undefined) {
       return no('this machine is not in a cluster', 'run `poweroff` to shut down only this machine')
+    }
     if (!mayOrder(plan, id)) {
       const servers = plan.members.flatMap(({ name, role }) => (role === 'server' ? name : []))
       return no(

@@ -50,12 +50,13 @@ export async function departureVeto(
   if (reasons !== null) return reasons[0] ?? null
   const seen = volumes.lastSeen
   const [known] = seen === null ? [] : reasonsToStay(node, seen, seen.view)
-  if (known !== undefined)
+  if (known !== undefined) {
     return {
       ...known,
       isUnknown: true,
       message: `Kubernetes does not respond; its last known state is that ${known.message}`,
     }
+  }
   // `muster reset` deletes nothing, and is the way out of a cluster whose Kubernetes cannot be repaired.
   if (kind === 'reset' || volumes.hadNoVolumes) return null
   const plan = context.driver.plan()

@@ -84,19 +84,21 @@ function* gaugesOf(volumes: readonly VolumeAge[]): Generator<FeatureGauge> {
   const late = volumes.filter(({ isLate }) => isLate)
   if (volumes.length > 0) yield ['muster_volumes_late', 'Volumes whose backup is overdue', late.length]
   const exposed = volumes.filter(({ offSiteAt }) => offSiteAt === null)
-  if (volumes.length > 0)
+  if (volumes.length > 0) {
     yield [
       'muster_volumes_not_off_site',
       'Volumes without an off-site backup that includes their app',
       exposed.length,
     ]
+  }
   const oldest = Math.min(...volumes.flatMap(({ at }) => at ?? [])) / 1_000
-  if (Number.isFinite(oldest))
+  if (Number.isFinite(oldest)) {
     yield [
       'muster_volume_backup_timestamp_seconds',
       'Last backup time of the least recently backed-up volume',
       oldest,
     ]
+  }
 }
 
 /** Turns any error into an API response, so that operators see what Kubernetes, restic or a peer reported. */

@@ -94,8 +94,9 @@ export class FinalBackups {
       for (const stored of claims) {
         const { claim, metadata, volumeName, isDeleted } = stored
         const volume = volumes.find((each) => each.claim === claim)
-        if (policyOf(metadata.annotations).method === null || !(volume || erased.includes(volumeName)))
+        if (policyOf(metadata.annotations).method === null || !(volume || erased.includes(volumeName))) {
           continue
+        }
         const pods = isDeleted ? await podsUsing(api, claim) : []
         states.push({
           claim,
@@ -113,8 +114,9 @@ export class FinalBackups {
   /** Adds or removes the finalizer of these claims. */
   hold(claims: readonly string[], isHeld: boolean): Promise<void> {
     return this.#volumes.withServer(async ({ api, clock }) => {
-      for (const stored of await readClaims(api))
+      for (const stored of await readClaims(api)) {
         if (claims.includes(stored.claim)) await setHeld(api, stored, isHeld)
+      }
       this.#heldAt = clock.monotonic()
       this.#loop.wake()
     })

@@ -65,17 +65,20 @@ async function openBackup(server: BackupServer, ask: AskPeer, request: FileReque
   const { backups, silent } = await findBackups(server, claim, signal)
   const backup = chooseSnapshot(backups, request, cluster, now)
   const warnings = silent.map(({ name, why }) => `cannot list all backups on ${name}: ${why}`)
-  if (backup === null)
+  if (backup === null) {
     throw new VolumeError(
       [`no backup of ${claim} ${backups.length > 0 ? 'is that old' : 'was found'}`, ...warnings].join('; '),
       `see \`muster volume list${backups.length > 0 ? ` ${claim}` : ''}\``,
     )
+  }
   if (request.at === null) warnings.push(...Object.values(alternativesTo(backup, backups)).flat())
-  if (chooseSnapshot(backups, { ...request, live: true }, cluster, now) !== backup)
+  if (chooseSnapshot(backups, { ...request, live: true }, cluster, now) !== backup) {
     warnings.push('there is a newer live copy, which you can select with --live')
+  }
   const { store } = backup
-  if (backup.server === self || store === 'bucket')
+  if (backup.server === self || store === 'bucket') {
     return { backup, warnings, repository: await localRepository(server, claim, store) }
+  }
   // Ask the backup server for access to its restic repository. Keep the RPC stream open, as closing it ends access.
   const items = await ask(backup.server, LEND, { claim, store, follow: true }, signal)
   return { backup, warnings, repository: LEND.item.parse((await items[Symbol.asyncIterator]().next()).value) }
@@ -94,16 +97,18 @@ export async function* getFile(
       openBackup(server, ask, request, pace.signal),
     )
     const node = await findInSnapshot(repository, backup.id, join('/', request.path), pace)
-    if (node?.type !== 'file' && node?.type !== 'dir')
+    if (node?.type !== 'file' && node?.type !== 'dir') {
       throw new VolumeError(
         node === null
           ? `the backup of ${new Date(backup.at).toISOString()} does not contain ${request.path}`
           : `${request.path} is a ${node.type}, not a regular file or a directory`,
         "specify the path of a file or folder relative to the volume, without the pod's mount path; --at selects an earlier backup",
       )
+    }
     yield { backup, warnings, tarDepth: node.type === 'dir' ? node.path.split('/').length - 1 : null }
-    for await (const chunk of readFromSnapshot(repository, backup.id, node.path, pace))
+    for await (const chunk of readFromSnapshot(repository, backup.id, node.path, pace)) {
       yield { data: Buffer.from(chunk).toString('base64') }
+    }
   } catch (error) {
     forwardError(error)
   } finally {

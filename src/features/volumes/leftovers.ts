@@ -35,8 +35,9 @@ const DISCARD = peerCall({
 export const leftoverHandlers = (volumes: Volumes): PeerCallHandler[] => [
   handleCall(CLAIMS, () => volumes.withServer(claimsHere).catch(forwardError)),
   handleCall(COPIES, async function* (_, signal) {
-    for (const path of await volumes.machine.setAside.scan())
+    for (const path of await volumes.machine.setAside.scan()) {
       yield { path, bytes: await sizeOf(path, 'allocated', { signal, isUrgent: true }) }
+    }
   }),
   handleCall(DISCARD, ({ path }, signal) =>
     volumes.machine.discard(path, signal).then(() => [], forwardError),
@@ -60,9 +61,11 @@ async function askAll<Item>(ask: AskPeer, machines: readonly Machine[], call: Pe
   const silent: NamedWhy[] = []
   const collect = async ({ id, name, alive }: Machine): Promise<void> => {
     if (!alive) throw new Error('it is unreachable')
-    for await (const item of await ask(id, call, {}, signal))
-      if (items.push({ machine: name, item: call.item.parse(item) }) > ITEMS_MAX)
+    for await (const item of await ask(id, call, {}, signal)) {
+      if (items.push({ machine: name, item: call.item.parse(item) }) > ITEMS_MAX) {
         throw new Error('the list is too long')
+      }
+    }
     signal.throwIfAborted()
   }
   await Promise.all(
@@ -80,9 +83,10 @@ export async function deletedClaims({ api, view }: BackupServer, ask: AskPeer) {
     CLAIMS,
   )
   const claims = new Set<string>()
-  for (const { item } of items)
+  for (const { item } of items) {
     if (typeof item === 'string') claims.add(item)
     else if (silent.every(({ name }) => name !== item.name)) silent.push(item)
+  }
   for (const { claim } of (await readInventory(api)).volumes) claims.delete(claim)
   return { claims: [...claims].sort(), silent }
 }
@@ -99,18 +103,20 @@ export async function discardCopy(
   signal: AbortSignal,
 ): Promise<object> {
   for (const volume of (await readInventory(api)).volumes) {
-    if (isWithin(volume.path, path))
+    if (isWithin(volume.path, path)) {
       throw new VolumeError(
         `cannot discard the directory: ${path} contains the volume of ${volume.claim}`,
         'delete that PersistentVolumeClaim first',
       )
+    }
     // Refuse while an operation runs on the volume, because the renamed old directory may then be the
     // only copy of the data.
-    if (volume.record?.order && path.startsWith(`${volume.path}.`))
+    if (volume.record?.order && path.startsWith(`${volume.path}.`)) {
       throw new VolumeError(
         `cannot discard the directory while a backup, restore or move job is running on ${volume.claim}`,
         'wait until `muster volume list` shows that the job has ended, then try again',
       )
+    }
   }
   await Array.fromAsync(await ask(machine, DISCARD, { path }, signal))
   signal.throwIfAborted()

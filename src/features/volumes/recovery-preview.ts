@@ -39,13 +39,14 @@ export function previewVolumes(
   signal: AbortSignal,
 ): Promise<VolumePreview[]> {
   const preview = async ({ claim, cluster }: VolumeIndex['claims'][number]): Promise<VolumePreview> => {
-    if (key === null || cluster === null)
+    if (key === null || cluster === null) {
       return {
         claim,
         backup: null,
         doubts: ['the volume had no backup when the datastore was saved'],
         notes: [],
       }
+    }
     const { backups, silent } = await backupsHere(
       { ...server, key: async () => key },
       { claim, isLocal: false },

@@ -42,11 +42,12 @@ const NETWORK_ERROR =
 /** Throws unless restic 0.14 or later is installed. restic can restore sparse files from 0.15 on. */
 export async function requireRestic(pace: Pace): Promise<{ restoresSparse: boolean }> {
   const [version, minor = '15'] = /^restic 0\.(\d+)/.exec(await runTool('restic', ['version'], pace)) ?? []
-  if (Number(minor) < 14)
+  if (Number(minor) < 14) {
     throw new VolumeError(
       `${version} is too old for volume backups`,
       'install restic 0.14 or later on the affected machine',
     )
+  }
   return { restoresSparse: Number(minor) >= 15 }
 }
 
@@ -79,8 +80,9 @@ async function restic(repository: Repository, args: readonly string[], given: To
     return await runTool('restic', [...run.flags, ...args], options)
   } catch (error) {
     const pid = /already locked.*? by PID (\d+)/.exec(errorText(error))?.[1]
-    if (pid === undefined || (await readFile(`/proc/${pid}/comm`, 'utf8').catch(() => '')) === 'restic\n')
+    if (pid === undefined || (await readFile(`/proc/${pid}/comm`, 'utf8').catch(() => '')) === 'restic\n') {
       throw error
+    }
     // `unlock` removes the locks of this host's dead processes, and locks older than 30 minutes. It probes a PID with
     // SIGHUP, and after a reboot that PID can belong to any process, so it runs in an empty PID namespace.
     await runTool('unshare', ['--pid', '--kill-child', 'restic', ...run.flags, 'unlock'], options)
@@ -145,12 +147,13 @@ export async function restoreSnapshot(
   const large = [target, '-type', 'f', '-size', '+1M']
   if (restoresSparse || (await runTool('find', [...large, '-print', '-quit'], pace)) === '') return
   const [{ bytes = 0, diskBytes = 0 } = {}] = await listSnapshots(repository, pace, [id])
-  if (diskBytes < bytes)
+  if (diskBytes < bytes) {
     await runTool(
       'find',
       [...large, '-exec', 'sh', '-ec', DIG_HOLES, `${target}.attributes`, '{}', '+'],
       pace,
     )
+  }
 }
 
 const nodeSchema = z.object({ path: z.string(), type: z.string() })

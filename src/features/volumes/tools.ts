@@ -65,8 +65,9 @@ export async function runTool(tool: string, args: readonly string[], options: To
     result.ok
       ? !failsOn?.test(result.stderr)
       : isLive && result.exitCode === PARTIAL_EXIT_CODES[tool] && serious.length === 0
-  )
+  ) {
     return result.stdout
+  }
   if (result.exitCode === 127 || isFromBusyBox(result)) {
     const why = isFromBusyBox(result) ? 'does not work with BusyBox’s programs' : 'is not installed'
     const install = installHint(['restic', 'rsync', 'coreutils', 'findutils', 'util-linux'])

@@ -253,8 +253,9 @@ export class Volumes {
       volumes !== null &&
       this.#options.datastore.destinations().length > 0 &&
       runsControlPlane(this.#options)
-    )
+    ) {
       await this.withServer((server) => this.#apps.pass(server, volumes))
+    }
     return IDLE_MS
   }
 
@@ -298,16 +299,18 @@ export class Volumes {
     const { stateDirectory, status, kubeconfig, log, clock } = this.#options
     const { address } = status().self
     const kind = this.#options.distribution()?.kind
-    if (kind !== undefined && !isKubernetes(kind))
+    if (kind !== undefined && !isKubernetes(kind)) {
       throw new VolumeError(
         'this cluster does not run Kubernetes, so it has no volumes',
         'volumes need a cluster with k3s or k0s',
       )
-    if (address === null || !this.#isBackupServer())
+    }
+    if (address === null || !this.#isBackupServer()) {
       throw new VolumeError(
         'this machine does not run the Kubernetes API',
         'run the command on a server that `muster status` shows as ready',
       )
+    }
     return await withOwnApi(this.#options, (api) =>
       use({
         ...this.#stores(),

@@ -66,8 +66,9 @@ async function withNewerFields<T>(fields: object, send: (fields: object) => Prom
   try {
     return await send(Object.fromEntries(given))
   } catch (error) {
-    if (given.length === 0 || !(error instanceof DaemonApiError) || error.code !== 'MUSTER_E_API_BODY')
+    if (given.length === 0 || !(error instanceof DaemonApiError) || error.code !== 'MUSTER_E_API_BODY') {
       throw error
+    }
     return await withNewerFields(Object.fromEntries(given.slice(1)), send)
   }
 }

@@ -57,7 +57,7 @@ export const orderSchemaOf = (verb: Command['verb']) =>
   orderSchema.transform(
     ({ who, why, operator, once, basis, listsSettings, allowUnchecked, drain, ...rest }, context) => {
       const command = commandSchema.safeParse({ ...rest, verb })
-      if (command.success)
+      if (command.success) {
         return {
           command: command.data,
           who,
@@ -69,8 +69,10 @@ export const orderSchemaOf = (verb: Command['verb']) =>
           ...(allowUnchecked && { allowUnchecked }),
           ...(drain && { drain }),
         }
-      for (const { path, message } of command.error.issues)
+      }
+      for (const { path, message } of command.error.issues) {
         context.addIssue({ code: 'custom', path, message })
+      }
       return z.NEVER
     },
   )

@@ -86,13 +86,15 @@ export function serve(routes: Routes, route: BoundRoute, caller: RemoteCaller | 
   const { method, path, bytesMax = BODY_MAX } = route
   const isPost = method === 'POST'
   const schema = route.request ?? (isPost ? NO_BODY : z.unknown())
-  if (isPost)
+  if (isPost) {
     routes.post(path, bodyLimit({ maxSize: bytesMax, onError: () => errorResponse(413, tooLarge(bytesMax)) }))
+  }
   routes.on(method, path, async (context) => {
     const request = schema.safeParse(await requestInput(context, route))
     if (!request.success) return errorResponse(400, (isPost ? badBody : badQuery)(request.error))
-    if (caller !== null && isUnsigned(caller, route, request.data))
+    if (caller !== null && isUnsigned(caller, route, request.data)) {
       return errorResponse(403, UNSIGNED_COMMAND)
+    }
     if (route.isTunnel && !isTunnelRequest(context.env.incoming)) return errorResponse(426, upgradeRequired)
     const reply = (await route.handle(
       request.data as never,

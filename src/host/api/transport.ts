@@ -64,13 +64,14 @@ export function requestOf(route: Route, given: object): ApiRequest {
       body,
     }
   }
-  if (route.method === 'POST')
+  if (route.method === 'POST') {
     return {
       route,
       path: route.path,
       headers: { 'content-type': 'application/json' },
       body: JSON.stringify(given),
     }
+  }
   return { route, path: withQuery(route, given), headers: {} }
 }
 

@@ -58,8 +58,9 @@ export class ResidentShell {
       }
       shell.on('error', forget).on('exit', forget).unref()
       if (shell.pid === undefined) return null
-      for (const pipe of shell.stdio)
+      for (const pipe of shell.stdio) {
         if (pipe instanceof Socket) pipe.setEncoding('utf8').on('error', forget).unref()
+      }
       this.#running = { shell, env }
       return shell
     } catch {
@@ -75,13 +76,15 @@ export class ResidentShell {
   ): Promise<ProgramOutcome> {
     const ended = Promise.withResolvers<ProgramOutcome>()
     const output = { stdout: '', stderr: '' }
-    for (const name of ['stdout', 'stderr'] as const)
+    for (const name of ['stdout', 'stderr'] as const) {
       shell[name].on('data', (text: string) => {
         output[name] += text
         const [stdout = '', code] = output.stdout.split('\0')
-        if (code?.endsWith('\n') && output.stderr.endsWith('\0'))
+        if (code?.endsWith('\n') && output.stderr.endsWith('\0')) {
           ended.resolve(outcomeOf(Number(code), stdout, output.stderr.slice(0, -1)))
+        }
       })
+    }
     const onClose = (): void =>
       ended.resolve(outcomeOf(null, '', 'the shell that ran the program was killed'))
     const timer = setTimeout(() => {

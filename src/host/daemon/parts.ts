@@ -129,10 +129,11 @@ export async function startFileParts(base: DaemonContext): Promise<FileParts> {
   opened.defer(() => manifests.stop())
   base.problems.push(() => manifests.problems())
   // Add the locally configured manifests to the files that this machine serves, so that the servers can fetch them.
-  for (const { name, text } of config.manifests)
+  for (const { name, text } of config.manifests) {
     await content.adoptText(name, text).catch((error: unknown) => {
       report.log('warn', 'manifest.not-stored', { name, message: stackOf(error) })
     })
+  }
   return { content, manifests }
 }
 

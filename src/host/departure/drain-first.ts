@@ -84,8 +84,9 @@ function progressOf(running: readonly Progress[]): CommandAnswer {
 }
 
 function warningsOf({ name, waiting, warnings }: Progress): string[] {
-  if (waiting !== null)
+  if (waiting !== null) {
     return [`${name} was not fully drained: the request’s time ran out, and the drain still ${waiting}`]
+  }
   return warnings.map((warning) => `${name} ${warning}`)
 }
 
@@ -103,8 +104,9 @@ async function follow(
       const report = await ask(cluster, machine, request)
       answeredAt = performance.now()
       if (report.state === 'ended') return { name, waiting: null, warnings: report.warnings }
-      if (report.state === 'running' && answeredAt >= until)
+      if (report.state === 'running' && answeredAt >= until) {
         return { name, waiting: report.waiting, warnings: [] }
+      }
     } catch (error) {
       const isOlder = error instanceof PeerCallError && error.code === 'MUSTER_E_OLDER'
       const isAlive = cluster.status().nodes.some((node) => node.id === id && node.alive)
@@ -135,7 +137,8 @@ function ask(cluster: DrainCaller, { id }: Member, request: DrainRequest): Promi
 }
 
 async function readReport(cluster: ClusterCaller, id: NodeId, request: DrainRequest): Promise<DrainReport> {
-  for await (const item of await cluster.ask(id, DRAIN_CALL, request, AbortSignal.timeout(CALL_MS)))
+  for await (const item of await cluster.ask(id, DRAIN_CALL, request, AbortSignal.timeout(CALL_MS))) {
     return DRAIN_CALL.item.parse(item)
+  }
   throw new Error('it does not answer')
 }

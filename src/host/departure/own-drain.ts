@@ -97,8 +97,9 @@ export class OwnDrain {
     const { self, driver } = this.#options
     const plan = driver.plan()
     const member = plan === null ? undefined : memberOf(plan, self)
-    if (plan === null || member === undefined || driver.status().self.stage === 'blocked')
+    if (plan === null || member === undefined || driver.status().self.stage === 'blocked') {
       throw new PeerCallError('MUSTER_E_REFUSED', 'it takes no part in the cluster', 'see `muster status`')
+    }
     if (from === self || isServer(plan, from)) return member
 
     if (signed !== null) {
@@ -158,8 +159,9 @@ export class OwnDrain {
 
     // The drain's own limits apply to each pod. This one also ends a drain whose pods keep returning to the machine.
     const limitMs = Math.max(APPS_OVERDUE_MS, drainTimeoutMs) + Math.max(drainTimeoutMs, UNREADY_MS)
-    if (now - begunAt >= limitMs)
+    if (now - begunAt >= limitMs) {
       ending.abort(new Error(`after ${Math.round(limitMs / 60_000)} min, the drain still ${waiting}`))
+    }
   }
 
   /** A rollout's drain uses the same cordon, and an uncordon needs a Kubernetes that is ready. */

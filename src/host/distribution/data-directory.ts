@@ -80,8 +80,9 @@ export async function bytesIn(path: string): Promise<number> {
   const found = await lstat(path)
   if (!found.isDirectory()) return found.size
   let bytes = 0
-  for (const entry of await readdir(path, { recursive: true, withFileTypes: true }))
+  for (const entry of await readdir(path, { recursive: true, withFileTypes: true })) {
     if (entry.isFile()) bytes += (await lstat(join(entry.parentPath, entry.name))).size
+  }
   return bytes
 }
 
@@ -107,8 +108,9 @@ export async function undoRestore(directory: string, found: Marker | null, wante
   const isOther = found === null ? existsSync(directory) : found.genesis !== wanted.genesis
   if (isOther) return
   const last = found?.epoch ?? wanted.epoch - 1
-  for (let { epoch } = wanted; epoch > last; epoch--)
+  for (let { epoch } = wanted; epoch > last; epoch--) {
     await restoreCopy(directory, copyNameBeforeRestore({ ...wanted, epoch }))
+  }
 }
 
 export function asideOf(directory: string): string[] {

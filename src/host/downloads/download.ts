@@ -146,8 +146,9 @@ export class Download {
       this.#ports.onProgress(this.progress)
     }
     const isLost = this.artefact.url === null && clock() - this.#progressAt > NO_SOURCE_MS
-    if (isLost && this.#others().every((other) => !other.isWhole && other.bytes <= bytes))
+    if (isLost && this.#others().every((other) => !other.isWhole && other.bytes <= bytes)) {
       this.#fail(nobodyHas(this.artefact, this.#peers.hasOlder))
+    }
     this.poll()
   }
 
@@ -269,8 +270,9 @@ export class Download {
     let measuredAt = Number.NEGATIVE_INFINITY
     for await (const piece of pieces) {
       signal.throwIfAborted()
-      if (part.bytes + piece.length > (size ?? ARTEFACT_BYTES_MAX))
+      if (part.bytes + piece.length > (size ?? ARTEFACT_BYTES_MAX)) {
         throw new ProtocolViolation('the source sent more data than the file’s size')
+      }
       try {
         if (part.bytes - measuredAt >= SPACE_CHECK_BYTES) {
           measuredAt = part.bytes
@@ -320,8 +322,11 @@ export class Download {
     if (got < Math.min(STALLED_BYTES, had)) {
       this.#peers.failed(source, new Error('it sends nothing'))
       transfer.leaving.abort()
-    } else if (got < Math.min(SLOW_BYTES, had)) this.#peers.slow(source)
-    else this.#peers.gave(source)
+    } else if (got < Math.min(SLOW_BYTES, had)) {
+      this.#peers.slow(source)
+    } else {
+      this.#peers.gave(source)
+    }
     transfer.trial = { since: clock(), from: part.bytes, sent: this.#peers.sentBytes }
   }
 
@@ -332,8 +337,9 @@ export class Download {
       const { found } = await this.#ports.store.adopt(path, this.artefact.sha256, this.#signal)
       if (found !== this.artefact.sha256) throw checksumMismatch(this.artefact, path, found)
     } catch (error) {
-      if (!this.#signal.aborted)
+      if (!this.#signal.aborted) {
         this.#originFailed(diskError(error, `cannot read ${this.artefact.name} at ${url}`))
+      }
     }
   }
 
@@ -348,8 +354,9 @@ export class Download {
     const { url } = this.artefact
     // Report a corrupt origin before deleting the file, which takes seconds on a busy disk. Without the report, the
     // peers that were copying the file would ban this machine, and download the file from the origin themselves.
-    if (url !== null && senders.every((each) => each === 'origin'))
+    if (url !== null && senders.every((each) => each === 'origin')) {
       this.#originFailed(checksumMismatch(this.artefact, redactedUrl(url), found), found)
+    }
     await this.#restart(part)
     await this.#banSenders(senders, found)
     return false

@@ -46,12 +46,13 @@ export async function releaseChecksum(
   if (pinned !== null) return pinned
   const name = `the checksum of k3s ${version}`
   const url = releaseUrl(source, version, `sha256sum-${arch}.txt`)
-  if (url === null)
+  if (url === null) {
     throw new ContentError(
       'MUSTER_E_CONTENT_NOBODY',
       `cannot get ${name}, because MUSTER_K3S_MIRROR is off`,
       'unset that variable, or set it to the URL of a mirror',
     )
+  }
   const limit = AbortSignal.any([signal, AbortSignal.timeout(LIST_MS)])
   const list = await fetchText(url, { ...origin, staysSecure: true }, limit).catch((error: unknown) => {
     throw originContentError(name, url, asError(asError(error).cause))

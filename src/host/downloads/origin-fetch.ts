@@ -28,8 +28,9 @@ export async function* fetchFromOrigin(
     try {
       const { size, pieces } = await openOrigin(url, at, options, signal)
       const isOther = artefact.size !== null && size !== artefact.size
-      if (size !== null && (isOther || size > ARTEFACT_BYTES_MAX))
+      if (size !== null && (isOther || size > ARTEFACT_BYTES_MAX)) {
         throw sizeMismatch(artefact, redactedUrl(url), size)
+      }
       onSize(size)
       for await (const piece of pieces) {
         signal.throwIfAborted()
@@ -41,8 +42,9 @@ export async function* fetchFromOrigin(
     } catch (error) {
       if (signal.aborted || !(error instanceof OriginError)) throw error
       failures = at > begin ? 1 : failures + 1
-      if (error.isFinal || failures >= TRIES_MAX || error.restMs > RETRY_AFTER_MAX_MS)
+      if (error.isFinal || failures >= TRIES_MAX || error.restMs > RETRY_AFTER_MAX_MS) {
         throw originContentError(name, url, error)
+      }
       await sleep(Math.max(error.restMs, backOffMs(failures + 1, BACKOFF_MS)), undefined, { signal })
     }
   }

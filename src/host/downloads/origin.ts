@@ -60,13 +60,15 @@ export async function openOrigin(
     if ([301, 302, 303, 307, 308].includes(statusCode) && headers.location !== undefined) {
       response.destroy()
       const next = parseUrl(headers.location, at)
-      if (options.staysSecure === true && at.protocol === 'https:' && next.protocol !== 'https:')
+      if (options.staysSecure === true && at.protocol === 'https:' && next.protocol !== 'https:') {
         throw new OriginError('the server redirects to a URL without https', true)
+      }
       at = next
       continue
     }
-    if (statusCode === 200)
+    if (statusCode === 200) {
       return { size: sizeOf(headers['content-length'], 0), pieces: from(response, start) }
+    }
     if (statusCode === 206) {
       const range = /^bytes (\d+)-\d+\/(\d+|\*)$/.exec(headers['content-range'] ?? '')
       if (Number(range?.[1]) === start) return { size: sizeOf(range?.[2], 0), pieces: from(response, 0) }
@@ -135,7 +137,8 @@ async function* from(response: IncomingMessage, skipped: number): AsyncGenerator
 
 function sizeOf(text: string | undefined, least: number): number | null {
   const size = text === undefined || text === '*' ? null : Number(text)
-  if (size === null || (Number.isSafeInteger(size) && size >= least && size <= ARTEFACT_BYTES_MAX))
+  if (size === null || (Number.isSafeInteger(size) && size >= least && size <= ARTEFACT_BYTES_MAX)) {
     return size
+  }
   throw new OriginError(`the server reports an invalid size, ${text} bytes`, true)
 }

@@ -173,8 +173,9 @@ async function sendFile(
       const piece =
         typeof source === 'string' ? await readAt(file, at, length) : source.subarray(at, at + length)
       lacks = null
-      for await (const data of inBlocks ? asBlocks(piece, () => until(() => lacks)) : [piece])
+      for await (const data of inBlocks ? asBlocks(piece, () => until(() => lacks)) : [piece]) {
         await send(data)
+      }
       at += piece.length
     }
     await asked.frames.write(new Uint8Array())
@@ -186,7 +187,8 @@ async function sendFile(
 
 async function readAt(file: FileHandle | null, at: number, length: number): Promise<Uint8Array> {
   const read = await file?.read(Buffer.allocUnsafe(length), 0, length, at)
-  if (read === undefined || read.bytesRead === 0)
+  if (read === undefined || read.bytesRead === 0) {
     throw new Error('the file was truncated during the transfer')
+  }
   return read.buffer.subarray(0, read.bytesRead)
 }

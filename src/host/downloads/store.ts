@@ -50,8 +50,9 @@ export class ContentStore {
     const journals = names.filter((name) => JOURNAL.test(name))
     const holed = journals.map((name) => name.replace(JOURNAL, '$1.part'))
     const others = names.filter((name) => !NAME.test(name) && !journals.includes(name))
-    for (const name of [...holed, ...others, ...journals])
+    for (const name of [...holed, ...others, ...journals]) {
       await rm(join(directory, name), { force: true, recursive: true })
+    }
     await truncateAfterReboot(directory)
     return new ContentStore(directory)
   }
@@ -241,8 +242,9 @@ async function truncateAfterReboot(directory: string): Promise<void> {
   const note = join(directory, 'boot')
   const now = bootId() ?? ''
   if (now !== '' && (await readFile(note, 'utf8').catch(() => '')) === now) return
-  for (const name of await readdir(directory))
+  for (const name of await readdir(directory)) {
     if (name.endsWith('.part')) await PartialFile.cut(join(directory, name))
+  }
   // Save the boot ID, so that a daemon restart within this boot does not truncate the partial downloads again. Ignore a
   // write error, because a full disk must not block startup.
   await writeDurably(note, now).catch(() => undefined)

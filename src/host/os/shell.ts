@@ -103,12 +103,13 @@ export function toolError(
 ): SlotError {
   // Some programs report errors on stdout (kairos-agent).
   const output = (stderr.trim() || stdout.trim()).slice(-QUOTE_MAX)
-  if (RATE_LIMITED.test(output))
+  if (RATE_LIMITED.test(output)) {
     return new SlotError(
       'MUSTER_E_SLOT_SOURCE',
       `the registry is rate-limiting image pulls by ${program}: ${output}`,
       `wait, then run \`muster rollout resume\`. To avoid the limit, configure ${program} with registry credentials or a local mirror`,
     )
+  }
   return new SlotError(
     'MUSTER_E_SLOT_ADAPTER',
     `${[program, ...args].join(' ')} exited with code ${exitCode}: ${output}`,

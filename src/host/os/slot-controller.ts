@@ -82,8 +82,9 @@ export class SlotController {
       reconcile: async (signal) => {
         const order = this.#order
         await this.#begin()
-        if (order !== null)
+        if (order !== null) {
           await steps.carryOut(order, { signal, fetch: (target) => this.#fetch(target, signal) })
+        }
         this.#problem = null
         await this.#report(record, order)
         return pollMs

@@ -111,8 +111,9 @@ export async function probeFromPod(
   const [errors, ofMachine = {}] = [inPod, onMachine].map(
     (run) => errorsSchema.safeParse(jsonOrNull(run?.stdout ?? '')).data,
   )
-  if (errors === undefined)
+  if (errors === undefined) {
     return wholePodNetwork(failed(`the probe did not run: ${inPod.why.slice(0, 100)}`))
+  }
   const outcome = (probe: string, what: string): Outcome => {
     if (errors[probe] === NO_METRICS) return skipped(NO_METRICS)
     return errors[probe] === null ? PASSED : failed(`a new pod ${what} (${errors[probe]})`)

@@ -137,7 +137,7 @@ export class RolloutChecks {
     if (this.#run?.isDone === false) return 'a rollout is checking this machine'
     const image = this.#machine.sandboxImage()
     if (image === null) return null
-    if (this.#requested?.order.change !== id)
+    if (this.#requested?.order.change !== id) {
       this.#requested = newRun({
         change: id,
         phase: 'after',
@@ -146,6 +146,7 @@ export class RolloutChecks {
         baselineMs: 0,
         deadlineMs: 0,
       })
+    }
     const outcomes = await this.#round(this.#requested, image, null)
     const check = CHECKS.find(
       (each) => !POLICY_CHECKS.includes(each) && ['failed', 'unknown'].includes(outcomes[each].state),

@@ -119,16 +119,20 @@ export async function findEntryPoint(api: Requests, node: KubernetesNode): Promi
   const services = await listObjects(api, '/api/v1/services', serviceSchema, { labelSelector: CONTROLLERS })
   for (const { metadata, spec } of services) {
     const web = spec.ports.find(({ port }) => port === 80 || port === 443)
-    if (host === undefined || web?.nodePort === undefined || spec.loadBalancerSourceRanges.length > 0)
+    if (host === undefined || web?.nodePort === undefined || spec.loadBalancerSourceRanges.length > 0) {
       continue
+    }
     const labelSelector = Object.entries(spec.selector)
       .map(([key, value]) => `${key}=${value}`)
       .join()
     const controllers = (await activePods(api, { namespace: metadata.namespace, labelSelector })).filter(
       (pod) => pod.isReady,
     )
-    if (!controllers.some((pod) => spec.externalTrafficPolicy !== 'Local' || pod.spec.nodeName === node.name))
+    if (
+      !controllers.some((pod) => spec.externalTrafficPolicy !== 'Local' || pod.spec.nodeName === node.name)
+    ) {
       continue
+    }
     const [pod] = await activePods(api, {
       labelSelector: `${BALANCER}name=${metadata.name},${BALANCER}namespace=${metadata.namespace}`,
       fieldSelector: `spec.nodeName=${node.name}`,

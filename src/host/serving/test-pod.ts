@@ -48,8 +48,9 @@ export async function reconcileTestPod(
 ): Promise<TestPod> {
   const own = pods.filter(({ metadata }) => metadata.namespace === 'kube-system' && LABEL in metadata.labels)
   const found = own.find(({ metadata }) => metadata.labels[LABEL] === wanted?.id)
-  for (const pod of own)
+  for (const pod of own) {
     if (pod !== found || pod.isFinished) await deletePod(api, pod.metadata, { anyUid: true })
+  }
   if (found !== undefined) return await stateOf(api, found)
   try {
     if (wanted !== null) await create(api, node, wanted)

@@ -265,8 +265,9 @@ export function startCoreDriver(crypto: Crypto, machine: CoreHost, given: NodeSt
   const ask = (eventOf: (request: string) => Event): Promise<CommandAnswer> =>
     new Promise((resolve) => {
       if (!running) return resolve(STOPPED)
-      if (storeProblem !== null)
+      if (storeProblem !== null) {
         return resolve({ ok: false, ...refusalWhileDiskFull(storeProblem), later: true })
+      }
       requests += 1
       const request = String(requests)
       asked.set(request, resolve)
@@ -290,8 +291,9 @@ export function startCoreDriver(crypto: Crypto, machine: CoreHost, given: NodeSt
       noteWallClock(state)
       const batch = queue.splice(0, BATCH_MAX)
       shown = null
-      for (const [i, event] of batch.entries())
+      for (const [i, event] of batch.entries()) {
         effects.push(...step(crypto, state, now, event, i < batch.length - 1))
+      }
       await carryOut(effects)
       runDuePolls()
     }
@@ -515,8 +517,9 @@ export function startCoreDriver(crypto: Crypto, machine: CoreHost, given: NodeSt
     survey: (from, { who, why }) =>
       new Promise((resolve) => {
         if (!running) return resolve(UNSURVEYED)
-        if (storeProblem !== null)
+        if (storeProblem !== null) {
           return resolve({ ...UNSURVEYED, refused: refusalWhileDiskFull(storeProblem) })
+        }
         requests += 1
         const request = String(requests)
         surveys.set(request, resolve)
@@ -526,8 +529,9 @@ export function startCoreDriver(crypto: Crypto, machine: CoreHost, given: NodeSt
       if (!mayLeave(state, clock())) return
       handle({ kind: 'leave' })
       const until = clock() + LEAVE_MS
-      while (running && departureOf(state) === undefined && clock() < until)
+      while (running && departureOf(state) === undefined && clock() < until) {
         await new Promise((resolve) => setTimeout(resolve, LEAVE_POLL_MS))
+      }
     },
     resetMark: () => {
       const plan = planOf(state)

@@ -18,8 +18,9 @@ export type OpenedEnvelope =
   | { readonly kind: 'damaged'; readonly what: string }
 
 export function envelop(magic: string, version: number, body: Uint8Array): Uint8Array {
-  if (body.length > BODY_MAX)
+  if (body.length > BODY_MAX) {
     throw new RangeError(`${body.length} bytes exceed the size limit of a state file`)
+  }
   const prefix = Buffer.alloc(PREFIX_LENGTH)
   prefix.write(magic, 'latin1')
   prefix.writeUInt32BE(version, MAGIC_LENGTH)

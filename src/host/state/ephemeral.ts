@@ -24,8 +24,9 @@ export function whyEphemeral(directory: string, root = '/'): string | null {
   if (mount === null) return null
   if (VOLATILE.has(mount.type)) return `${mount.point} is a ${mount.type}`
   if (mount.type !== 'overlay') return null
-  if (LIVE_BOOT.test(readTextOrNull(join(root, 'proc/cmdline')) ?? ''))
+  if (LIVE_BOOT.test(readTextOrNull(join(root, 'proc/cmdline')) ?? '')) {
     return `${mount.point} is the overlay of a live system`
+  }
   const upper = mount.upper === null ? null : mountOf(mounts, mount.upper)
   // An overlay file system loses its data at reboot if its upper directory is in memory. If that directory's mount is
   // not visible, as in a container, assume that it is on disk.

@@ -41,7 +41,7 @@ async function flock(fd: number): Promise<boolean> {
     env: { PATH: process.env.PATH ?? '/usr/sbin:/usr/bin:/sbin:/bin', LC_ALL: 'C' },
   })
   const { exitCode, startError: error } = await child.ended
-  if (error !== null)
+  if (error !== null) {
     throw new StoreError(
       'MUSTER_E_STATE_LOCK',
       `cannot lock the state directory: the command flock does not run (${error.code ?? error.message})`,
@@ -49,6 +49,7 @@ async function flock(fd: number): Promise<boolean> {
       {},
       { cause: error },
     )
+  }
   if (exitCode === 0) return true
   if (exitCode === 1) return false
   throw new StoreError(

@@ -48,12 +48,13 @@ export async function bootProgramsOf(system: string, work: string): Promise<Boot
   const found = await findInode(system, '/boot/vmlinuz')
   const kernel = Buffer.from(found === null ? [] : await headOf(system, found.path))
   const arch = kernelArchitecture(kernel)
-  if (arch !== 'x64' && arch !== 'arm64')
+  if (arch !== 'x64' && arch !== 'arm64') {
     throw new DiskError(
       'MUSTER_E_DISK_SYSTEM',
       `the OS image has an unsupported architecture: ${arch ?? 'an unknown kind'}`,
       'use an OS image for x86-64 or arm64',
     )
+  }
   const copies = await mkdtemp(join(work, 'boot-'))
   const { uefi, hasBios } = ARCHITECTURES[arch]
   const platforms = hasBios ? [BIOS, uefi] : [uefi]
@@ -62,8 +63,12 @@ export async function bootProgramsOf(system: string, work: string): Promise<Boot
     const folder = join(GRUB_MODULES, platform)
     // Extract GRUB modules from the OS image only if the build host has none for this platform. The host's modules are
     // preferred, because they have the same version as the host's grub-mkimage.
-    if (existsSync(join(folder, 'normal.mod')) || (await findInode(system, `${folder}/normal.mod`)) === null)
+    if (
+      existsSync(join(folder, 'normal.mod')) ||
+      (await findInode(system, `${folder}/normal.mod`)) === null
+    ) {
       continue
+    }
     await copyTree(system, folder, copies)
     modules.set(platform, join(copies, platform))
   }

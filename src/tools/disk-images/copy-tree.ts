@@ -24,12 +24,13 @@ async function checkNames(image: string, directory: string): Promise<void> {
       const names = new Set<string>()
       for (const [, inode = '', mode = '', name = ''] of listing.matchAll(ENTRY)) {
         if (name === '.' || name === '..') continue
-        if (/^$|\/|\\x00/.test(name) || names.has(name) || seen.has(inode))
+        if (/^$|\/|\\x00/.test(name) || names.has(name) || seen.has(inode)) {
           throw new DiskError(
             'MUSTER_E_DISK_SYSTEM',
             `the file system of the OS image is damaged: the name "${name}" is invalid or repeated`,
             'build the image again',
           )
+        }
         names.add(name)
         if (!DIRECTORY_MODE.test(mode)) continue
         seen.add(inode)

@@ -48,11 +48,12 @@ const fileError = (message: string, hint: string): DiskError =>
 export async function openImageFile(name: string): Promise<ImageFile> {
   const path = resolve(name)
   try {
-    if (!(await stat(path)).isFile())
+    if (!(await stat(path)).isFile()) {
       throw fileError(
         `${name} is not a file`,
         `${SUPPORTED_FORMATS_HINT}; to use a directory, pass dir:PATH on a cluster member`,
       )
+    }
     const outer = await imageFormAt(path)
     const read = outer === 'disk' ? await systemInDisk(path) : await unpackedReader(path)
     return {
@@ -70,8 +71,9 @@ export async function openImageFile(name: string): Promise<ImageFile> {
 export async function unpackedReader(path: string): Promise<ImageFile['read']> {
   const outer = await imageFormAt(path)
   const plain = () => createReadStream(path, { highWaterMark: READ_BYTES })
-  if (outer === 'gzip')
+  if (outer === 'gzip') {
     return () => pipeline(plain(), createGunzip({ chunkSize: READ_BYTES }), () => undefined)
+  }
   return outer === 'zstd' ? () => decompressZstdFrames(plain()) : plain
 }
 
@@ -79,8 +81,9 @@ async function formOf(name: string, bytes: AsyncIterable<Uint8Array>): Promise<I
   for await (const head of piecesOf(bytes, FORM_BYTES)) {
     const form = imageFormOf(head)
     if (form === 'file-system' || form === 'container' || form === 'other') return form
-    if (form === 'text')
+    if (form === 'text') {
       throw fileError(`${name} is a text file, not an operating system`, SUPPORTED_FORMATS_HINT)
+    }
     throw fileError(`${name} is a compressed disk image, or is compressed twice`, 'unpack it first')
   }
   throw fileError(`${name} is empty`, SUPPORTED_FORMATS_HINT)
@@ -89,17 +92,20 @@ async function formOf(name: string, bytes: AsyncIterable<Uint8Array>): Promise<I
 async function systemInDisk(path: string): Promise<ImageFile['read']> {
   // Add the sbin directories, because usually only root has them in PATH.
   process.env.PATH = `${process.env.PATH}:/usr/sbin:/sbin`
-  for (const program of ['sfdisk', 'debugfs'])
-    if ((await runProgram(program, ['-V'])).errno === 'ENOENT')
+  for (const program of ['sfdisk', 'debugfs']) {
+    if ((await runProgram(program, ['-V'])).errno === 'ENOENT') {
       throw new DiskError(
         'MUSTER_E_DISK_TOOLS',
         `${program} is required to read a disk image, but is not installed`,
         'on Debian and Ubuntu: `apt install fdisk e2fsprogs`',
       )
+    }
+  }
   const state = `${path}?offset=${(await readDiskImage(path)).begins.get('state')}`
   const system = await findInode(state, SYSTEM_IN_STATE)
-  if (system?.type !== 'regular')
+  if (system?.type !== 'regular') {
     throw fileError(`the disk image ${path} contains no operating system`, SUPPORTED_FORMATS_HINT)
+  }
   return async function* () {
     const debugfs = streamProgram('debugfs', ['-R', `cat ${SYSTEM_IN_STATE}`, state])
     let bytes = 0
@@ -113,8 +119,9 @@ async function systemInDisk(path: string): Promise<ImageFile['read']> {
       debugfs.stop()
     }
     // Check that the whole OS image was read, because debugfs exits with 0 even if its output is incomplete.
-    if (bytes !== system.size)
+    if (bytes !== system.size) {
       throw new Error(`the OS image on the disk is truncated after ${bytes} of ${system.size} bytes`)
+    }
   }
 }
 
@@ -129,11 +136,12 @@ async function* withReadErrors(name: string, bytes: AsyncIterable<Uint8Array>): 
 function unreadable(name: string, error: unknown): Error {
   if (error instanceof HintedError) return error
   if (errorCode(error) === 'ENOENT') return fileError(`${name} does not exist`, SUPPORTED_FORMATS_HINT)
-  if (errorCode(error) === 'EACCES')
+  if (errorCode(error) === 'EACCES') {
     return fileError(
       `no permission to read ${name}`,
       `if root owns the file, run \`sudo chown "$USER" ${name}\``,
     )
+  }
   return fileError(
     `${name} cannot be read: ${errorText(error)}`,
     'the file may be damaged: build or copy it again',

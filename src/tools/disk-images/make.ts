@@ -86,8 +86,9 @@ export async function makeDisk(system: string, options: MakeDiskOptions): Promis
     needDiskTools(arch)
     onStep(source.startsWith('dir:') ? 'making the file system' : 'unpacking the operating system')
     const image = await slotImageOf(source, arch, join(work, 'system'), options)
-    for (const warning of await checkSystemRequirements(image.path, options.wanted, arch))
+    for (const warning of await checkSystemRequirements(image.path, options.wanted, arch)) {
       options.onWarning(warning)
+    }
     await options.checkSystem(async (path, bytesMax) =>
       headOf(image.path, (await findInode(image.path, path))?.path ?? path, bytesMax),
     )
@@ -121,12 +122,13 @@ export function needDiskTools(
   more: Readonly<Record<string, string>> = {},
   lacks: readonly Lack[] = [],
 ): void {
-  if (!Object.hasOwn(ARCHITECTURES, arch))
+  if (!Object.hasOwn(ARCHITECTURES, arch)) {
     throw new DiskError(
       'MUSTER_E_DISK_SYSTEM',
       `muster cannot build disk images for ${arch}`,
       'use an OS image for x86-64 or arm64',
     )
+  }
   needTools([], more, lacks)
 }
 
@@ -140,12 +142,13 @@ function refuseWithoutRoot(): void {
 }
 
 function sizesFor(bytes: number, { slotBytes, oemFiles }: MakeDiskOptions): PartitionSizes {
-  if (slotBytes !== null && slotBytes < bytes)
+  if (slotBytes !== null && slotBytes < bytes) {
     throw new DiskError(
       'MUSTER_E_DISK_SPACE',
       `the operating system needs ${Math.ceil(bytes / MIB)} MiB, and --slot allows only ${Math.floor(slotBytes / MIB)}`,
       'omit --slot to use the default size, or increase --slot and leave space for larger future OS images',
     )
+  }
   const slot = (slotBytes ?? bytes * GROWTH) / MIB
   const holding = (count: number): number => Math.ceil(count * slot * OVERHEAD.factor + OVERHEAD.mebibytes)
   const further = [...oemFiles.values()].reduce((sum, text) => sum + Buffer.byteLength(text), 0)
@@ -172,16 +175,18 @@ async function fillPartitions(
     layout.record,
     formatRecord({ ...EMPTY_RECORD, images: [{ uuid, digest, version }], recovery: digest }),
   )
-  if (container !== undefined)
+  if (container !== undefined) {
     await writeFile(
       layout.conversion,
       JSON.stringify({ container, digest, size, version } satisfies Conversion),
     )
+  }
   await writeFile(join(trees.oem, '90_custom.yaml'), cloudConfig, { mode: 0o600 })
   // Detect whether the OS image supports `muster upgrade --with-config` by looking for /usr/lib/muster/judge, a script
   // that was added in the same release as that option.
-  if ((await findInode(layout.active, '/usr/lib/muster/judge')) !== null)
+  if ((await findInode(layout.active, '/usr/lib/muster/judge')) !== null) {
     await writeFile(join(trees.oem, CARRIES_MARK), '')
+  }
   for (const [name, text] of oemFiles) {
     await mkdir(dirname(join(trees.oem, name)), { recursive: true })
     // Use mode 600, because these files include Kubernetes manifests, which may contain Secrets.
@@ -191,12 +196,14 @@ async function fillPartitions(
 
 /** Converts an error of the OS upgrade code, which image builds reuse, to a DiskError. */
 function toDiskError({ code, message, hint, cause }: SlotError): DiskError {
-  if (/Operation not permitted|cannot create symlink/i.test(message))
+  if (/Operation not permitted|cannot create symlink/i.test(message)) {
     return new DiskError('MUSTER_E_DISK_FILE', message, OUTPUT_LOCATION_HINT, { cause })
-  if (code === 'MUSTER_E_SLOT_ARCHITECTURE')
+  }
+  if (code === 'MUSTER_E_SLOT_ARCHITECTURE') {
     return new DiskError('MUSTER_E_DISK_SYSTEM', message, 'specify the machines’ architecture with --arch', {
       cause,
     })
+  }
   const kind = code === 'MUSTER_E_SLOT_SPACE' ? 'MUSTER_E_DISK_SPACE' : 'MUSTER_E_DISK_SYSTEM'
   return new DiskError(kind, message, hint, { cause })
 }

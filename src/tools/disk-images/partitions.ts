@@ -52,8 +52,9 @@ const GRUB: Grub = {
 export async function makePartitionTrees(work: string): Promise<PartitionTrees> {
   const at = (name: Ext4Partition): string => join(work, name)
   const trees = { oem: at('oem'), recovery: at('recovery'), state: at('state'), persistent: at('persistent') }
-  for (const tree of [trees.oem, join(trees.recovery, 'cOS'), join(trees.state, 'cOS'), trees.persistent])
+  for (const tree of [trees.oem, join(trees.recovery, 'cOS'), join(trees.state, 'cOS'), trees.persistent]) {
     await mkdir(tree, { recursive: true })
+  }
   await writeFile(join(trees.state, 'grub.cfg'), GRUB_CONFIG)
   await writeFile(join(trees.state, 'boot_assessment'), formatEnvBlock(new Map()))
   await writeFile(join(trees.oem, 'grubenv'), formatEnvBlock(new Map()))

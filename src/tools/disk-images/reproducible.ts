@@ -46,8 +46,9 @@ export async function makeReproducible(image: string): Promise<void> {
 /** Sets the UUID of the active slot. In a reproducible image nothing else changes, so `restoreUuid` can undo it. */
 export async function sealActive(image: string, uuid: string): Promise<void> {
   const found = await readSuperblock(image)
-  if (found?.uuid !== FIXED_UUID || found.label !== LABELS.active)
+  if (found?.uuid !== FIXED_UUID || found.label !== LABELS.active) {
     return await seal(image, { label: LABELS.active, uuid })
+  }
   await using file = await open(image, 'r+')
   await file.write(bytesOf(uuid), { position: AT.uuid })
 }

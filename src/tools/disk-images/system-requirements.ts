@@ -66,11 +66,12 @@ export async function checkSystemRequirements(
     '/etc/runlevels/default/muster',
   ]
   const isStarted = await Promise.all(starts.map((path) => hasName(image, path)))
-  if (!isKairos && !isStarted.includes(true))
+  if (!isKairos && !isStarted.includes(true)) {
     throw unusableImage(
       'the muster service is not enabled',
       'add `RUN systemctl enable muster` to the image’s Dockerfile',
     )
+  }
   if (isKairos) await refuseOtherProvider(image, blocks)
   const warnings = program === null ? [] : await requireProgram(image, program, arch)
   for (const path of files) {
@@ -129,10 +130,11 @@ async function requireProgram(
     )
   }
   const where = path ?? `${PROGRAM_DIRECTORIES.join(', ')}`
-  if (name === 'k3s' && path === null)
+  if (name === 'k3s' && path === null) {
     return [
       `this OS image has no k3s (${where}), so the machines need internet access or an offline bundle to get k3s`,
     ]
+  }
   throw unusableImage(
     path?.startsWith(PERSISTENT_MOUNT) === true
       ? `the configuration expects ${name} at ${path}, but the machine’s data partition is mounted over that directory`

@@ -33,12 +33,13 @@ export async function sourceOf(system: string, work: string): Promise<string> {
   if (/^(docker|oci):/.test(system)) return system
   let path = resolve(system)
   const found = await stat(path).catch(() => null)
-  if (found === null)
+  if (found === null) {
     throw new DiskError(
       'MUSTER_E_DISK_SYSTEM',
       `${path} does not exist`,
       'specify an archive created by `docker save`, or an image in a registry: docker://REGISTRY/NAME:TAG',
     )
+  }
   if (found.isDirectory()) return existsSync(join(path, 'oci-layout')) ? `ocidir:${path}` : `dir:${path}`
   if (['disk', 'gzip', 'zstd'].includes(await imageFormAt(path))) {
     const { read } = await openImageFile(path)
@@ -74,8 +75,9 @@ export async function slotImageOf(
     { source, digest: null, signature: null, version: null },
     { directory, keys: [], registries, env, signal, ensure, arch, onUnpacked, onConfig },
   )
-  if (config !== undefined)
+  if (config !== undefined) {
     for (const warning of await instructionWarnings(config, filesInImage(image.path))) onWarning(warning)
+  }
   if (!source.startsWith('file:')) {
     await makeReproducible(image.path)
     // A system with additions differs from the result of an upgrade to its container image.

@@ -48,13 +48,15 @@ export async function withConfigUrl(
   const end = performance.now() + (known === null ? patienceMs : 0)
   for (;;) {
     const there = typeof url === 'string' ? await fetchCloudConfig(url, root).catch(errorText) : {}
-    if (typeof there !== 'string')
+    if (typeof there !== 'string') {
       return {
         config: deepMerge(merged, there) as CloudConfig,
         fromUrl: { ...difference(there, files), config_url: url },
       }
-    if (known !== null)
+    }
+    if (known !== null) {
       return { config: deepMerge(known, merged) as CloudConfig, fromUrl: known, error: there }
+    }
     if (performance.now() >= end) return { config: merged, fromUrl: null, error: there }
     await sleep(REQUEST_TIMEOUT_MS)
   }

@@ -155,14 +155,17 @@ async function startSystemd(machine: ProviderMachine): Promise<PluginResponse> {
   const { root, muster } = machine
   const unit = UNITS.map((directory) => join(root, directory, UNIT)).find((path) => existsSync(path))
   const program = unit === undefined ? null : programIn(await readFile(unit, 'utf8'))
-  if (unit === undefined) await installFile(machine, RUN_UNIT, unitText(muster), 0o644)
+  if (unit === undefined) {
+    await installFile(machine, RUN_UNIT, unitText(muster), 0o644)
+  }
   // Override ExecStart in muster.service if it points to a missing binary. This happens if the OS image installs muster
   // in /usr/local, because Kairos mounts its data partition over that directory.
   else if (program !== null && !isFound(root, program)) {
     await installFile(machine, RUN_DROP_IN, `[Service]\nExecStart=\nExecStart=${muster} up\n`, 0o644)
   }
-  if (unit === undefined || existsSync(join(root, RUN_DROP_IN)))
+  if (unit === undefined || existsSync(join(root, RUN_DROP_IN))) {
     await runOrThrow(machine, 'systemctl', ['daemon-reload'])
+  }
   await runOrThrow(machine, 'systemctl', ['start', '--no-block', UNIT])
   return { ...EMPTY_RESPONSE, state: 'success', log: 'muster is started' }
 }
@@ -179,14 +182,16 @@ async function startOpenRc(machine: ProviderMachine): Promise<PluginResponse> {
   }
   // Install this release's OpenRC script, unless the user wrote their own. /etc/init.d survives OS upgrades, so it may
   // still have the script of an older release.
-  if (shipped !== null && shipped !== found && (found === null || found.includes(OPENRC_MARKER)))
+  if (shipped !== null && shipped !== found && (found === null || found.includes(OPENRC_MARKER))) {
     await installFile(machine, service, shipped, 0o755)
+  }
   const command = /^command="\$\{MUSTER_COMMAND:-([^}]+)\}"/m.exec(
     await readFile(join(root, service), 'utf8'),
   )?.[1]
   const program = command?.startsWith('/') === false ? 'muster' : command
-  if (program !== undefined && !isFound(root, program) && !existsSync(join(root, SETTINGS)))
+  if (program !== undefined && !isFound(root, program) && !existsSync(join(root, SETTINGS))) {
     await installFile(machine, SETTINGS, `MUSTER_COMMAND=${muster}\n`, 0o644)
+  }
   await runOrThrow(machine, 'rc-service', ['muster', 'start'])
   return { ...EMPTY_RESPONSE, state: 'success', log: 'muster is started' }
 }

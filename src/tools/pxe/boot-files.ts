@@ -53,8 +53,9 @@ export async function writeBootPrograms(
   const grubWith = (driver: string) => ({ early, modules: `tftp ${driver} ${installerModules(arch)}` })
   if (hasBios) await makeGrub(at(BOOT_FILES.bios), `${BIOS}-pxe`, programs, grubWith('pxe'))
   await makeGrub(at(BOOT_FILES.unsigned), uefi, programs, grubWith('efinet'))
-  if (signed === null) await copyFile(at(BOOT_FILES.unsigned), at(BOOT_FILES.uefi))
-  else {
+  if (signed === null) {
+    await copyFile(at(BOOT_FILES.unsigned), at(BOOT_FILES.uefi))
+  } else {
     await writeFile(at(BOOT_FILES.uefi), signed.shim)
     await writeFile(at(`grub${suffix}.efi`), signed.networkGrub)
     if (signed.mokManager !== null) await writeFile(at(`mm${suffix}.efi`), signed.mokManager)
@@ -115,6 +116,7 @@ export async function writeBootFiles(
   await writeFile(join(tftp, 'grub.cfg'), config.join('\n'))
   // dnsmasq runs as the user `nobody`, so the files must be world-readable regardless of the umask.
   await chmod(tftp, 0o755)
-  for (const entry of await readdir(tftp, { recursive: true, withFileTypes: true }))
+  for (const entry of await readdir(tftp, { recursive: true, withFileTypes: true })) {
     await chmod(join(entry.parentPath, entry.name), entry.isDirectory() ? 0o755 : 0o644)
+  }
 }

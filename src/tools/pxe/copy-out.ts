@@ -18,12 +18,13 @@ export async function copyOut(
   signal?: AbortSignal,
 ): Promise<void> {
   for (const [from, to] of files) {
-    if (!isPlainPath(from))
+    if (!isPlainPath(from)) {
       throw new DiskError(
         'MUSTER_E_DISK_SYSTEM',
         `the OS image names the invalid path ${JSON.stringify(from.slice(0, 200))}`,
         'build the image again',
       )
+    }
     await mkdir(dirname(to), { recursive: true })
   }
   const requests = files.map(([from, to]) => `dump "${from}" "${to}"\n`)

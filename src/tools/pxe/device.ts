@@ -27,18 +27,20 @@ export async function openStick(path: string, bytes: number, mayOverwrite: boole
   })
   try {
     const size = await sizeOf(path)
-    if (size < bytes)
+    if (size < bytes) {
       throw new DiskError(
         'MUSTER_E_DISK_SPACE',
         `${path} has only ${Math.floor(size / MIB)} MiB, but the installer needs ${Math.ceil(bytes / MIB)} MiB`,
         'use a larger USB stick',
       )
-    if (!mayOverwrite && !(await isBlank(device, size)))
+    }
+    if (!mayOverwrite && !(await isBlank(device, size))) {
       throw new DiskError(
         'MUSTER_E_DISK_FILE',
         `${path} is not blank`,
         `\`lsblk -f ${path}\` shows the device’s contents; to erase them, add --overwrite`,
       )
+    }
     return device
   } catch (error) {
     await device.close()

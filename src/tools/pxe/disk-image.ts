@@ -53,8 +53,9 @@ export async function readDiskImage(path: string): Promise<DiskImage> {
   const begins = new Map(table?.partitions.map(({ name, start }) => [name ?? '', start * SECTOR_BYTES]))
   const at = begins.get('state')
   const state = at === undefined ? null : await readSuperblock(path, at)
-  if (table === null || state?.label !== 'COS_STATE')
+  if (table === null || state?.label !== 'COS_STATE') {
     throw notADisk(`${path} is not a disk image that muster built`)
+  }
   // `lastlba` is the zero-based index of the last usable sector. The disk ends after 33 more, for the backup GPT.
   const size = Math.ceil(((table.lastlba + 34) * SECTOR_BYTES) / MIB)
   return {

@@ -94,12 +94,13 @@ export function dnsmasqArguments({
     ...['--enable-tftp', `--tftp-root=${join(directory, 'tftp')}`],
     `--dhcp-leasefile=${isDhcp ? leases : join(directory, 'leases')}`,
   ]
-  if (!isDhcp)
+  if (!isDhcp) {
     return [
       ...usual,
       `--dhcp-range=${address},proxy`,
       ...[...files].map(([kind, file]) => `--pxe-service=${kind},muster,${file}`),
     ]
+  }
   const [first, last] = rangeBeside(address, netmask)
   return [
     ...usual,

@@ -41,16 +41,18 @@ export async function addDrivers(system: string, root: string, kernel: string): 
   const read = (name: string): Promise<string> => readFile(join(to, name), 'utf8').catch(() => '')
   const needs = needsIn(await read('modules.dep'), await read('modules.softdep'), await read('modules.alias'))
   const chosen = new Set<string>()
-  for (const [path, others] of needs)
+  for (const [path, others] of needs) {
     if (WANTED.test(path) && !UNWANTED.test(path)) for (const each of [path, ...others]) chosen.add(each)
+  }
   await copyOut(
     system,
     [...chosen].map((path) => [`${from}/${path}`, join(to, path)]),
   )
   await unpack([...chosen].map((path) => join(to, path)))
   const firmware = new Set<string>()
-  for (const path of chosen)
+  for (const path of chosen) {
     for (const name of firmwareIn(await readFile(join(to, plain(path))))) firmware.add(name)
+  }
   await addFirmware(system, root, firmware)
 
   const rows = [...chosen].map((path) => `${plain(path)}: ${(needs.get(path) ?? []).map(plain).join(' ')}`)

@@ -173,7 +173,9 @@ export class Machines {
       Object.assign(machine, { state: named, leaves: SKIPS_INSTALLER[named] })
       machine.percent = Math.min(100, Number(text))
       this.#onChange(machine)
-    } else this.#change(machine, named, text, now)
+    } else {
+      this.#change(machine, named, text, now)
+    }
   }
 
   /**
@@ -184,9 +186,11 @@ export class Machines {
     const machine = this.all.get(macAddressOf(address) ?? '')
     if (machine === undefined) return null
     machine.address = address
-    if (place === null) this.#change(machine, 'runs', 'runs muster, and is looking for the others', now)
-    else
+    if (place === null) {
+      this.#change(machine, 'runs', 'runs muster, and is looking for the others', now)
+    } else {
       this.#change(machine, 'member', `is in the cluster: ${place.name}, ${place.role} ${place.address}`, now)
+    }
     return machine
   }
 
@@ -194,13 +198,16 @@ export class Machines {
   expire(now: number): void {
     for (const machine of this.all.values()) {
       const { state, text, heardAt } = machine
-      if (state === 'asked' && now - heardAt > DOWNLOAD_TIMEOUT_MS)
+      if (state === 'asked' && now - heardAt > DOWNLOAD_TIMEOUT_MS) {
         this.#change(machine, 'ignores', NO_DOWNLOAD_TEXT, now)
+      }
       const stuck = state === 'loading' ? STUCK.get(text) : undefined
-      if (stuck !== undefined && now - heardAt > DOWNLOAD_TIMEOUT_MS)
+      if (stuck !== undefined && now - heardAt > DOWNLOAD_TIMEOUT_MS) {
         this.#change(machine, 'stuck', stuck, now)
-      if (state === 'loading' && text === STEPS.initrd && now - heardAt > INSTALLER_TIMEOUT_MS)
+      }
+      if (state === 'loading' && text === STEPS.initrd && now - heardAt > INSTALLER_TIMEOUT_MS) {
         this.#change(machine, 'silent', NO_REPORT_TEXT, now)
+      }
     }
   }
 

@@ -33,18 +33,20 @@ export function chooseInterface(name: string | null): BootInterface {
   const [chosen, ...others] = fitting
   if (chosen !== undefined && others.length === 0) return chosen
   const known = all.map((nic) => `${nic.name} (${nic.address})`).join(', ') || 'none'
-  if (name !== null)
+  if (name !== null) {
     throw new ServeError(
       'MUSTER_E_SERVE_CARD',
       `the network interface ${name} has no IPv4 address`,
       `interfaces with an IPv4 address: ${known}. On an isolated network, assign an address with \`ip address add 192.0.2.1/24 dev ${name}\``,
     )
-  if (all.length === 0)
+  }
+  if (all.length === 0) {
     throw new ServeError(
       'MUSTER_E_SERVE_CARD',
       'no network interface of this computer has an IPv4 address',
       'connect this computer to the machines by cable. On an isolated network, assign an address with `ip address add 192.0.2.1/24 dev INTERFACE`',
     )
+  }
   throw new ServeError(
     'MUSTER_E_SERVE_CARD',
     `cannot determine which network interface is connected to the machines: ${known}`,
@@ -57,8 +59,9 @@ export function sharedAddressWarning(
   shared: string,
   { name, address, netmask }: BootInterface,
 ): string | null {
-  if (shared === address)
+  if (shared === address) {
     return `the shared address ${shared} is in use by this computer (${name}): the servers cannot claim the address until this computer releases it`
+  }
   const wanted = ipaddr.parse(shared)
   const prefix = ipaddr.IPv4.parse(netmask).prefixLengthFromSubnetMask() ?? 0
   if (wanted.kind() === 'ipv6' || wanted.match(ipaddr.parse(address), prefix)) return null

@@ -30,8 +30,9 @@ export async function piecesOf(path: string, size: number, signal: AbortSignal):
   const zeros = Buffer.alloc(MIB)
   let begun: { at: number; hash: ReturnType<typeof createHash> | null } | null = null
   const end = (at: number): void => {
-    if (begun !== null)
+    if (begun !== null) {
       pieces.push({ at: begun.at, size: at - begun.at, sha256: begun.hash?.digest('hex') ?? null })
+    }
     begun = null
   }
   for (let at = 0; at < size; ) {

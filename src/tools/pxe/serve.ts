@@ -181,16 +181,18 @@ async function checkDhcp(
   { isDhcp, signal, onStep }: ServeOptions,
 ): Promise<void> {
   const server = await findDhcpServer(nic, work, signal)
-  if (isDhcp && server !== null)
+  if (isDhcp && server !== null) {
     throw new ServeError(
       'MUSTER_E_SERVE_DHCP',
       `${nic.name} has a DHCP server already, ${server}: a second DHCP server would disrupt the network`,
       'omit --dhcp, so that muster works alongside the existing DHCP server. Alternatively, connect the machines to a separate switch',
     )
-  if (!isDhcp && server === null)
+  }
+  if (!isDhcp && server === null) {
     onStep(
       `no DHCP server answers on ${nic.name}, but the machines need DHCP to boot: check the cable, or use --dhcp on a separate switch`,
     )
+  }
 }
 
 /** Builds the installer, writes it to the TFTP root, and reads the image's cluster settings. */

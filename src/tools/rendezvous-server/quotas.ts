@@ -48,8 +48,9 @@ export class RelayQuotas {
   }
 
   take(names: readonly string[], now: number): RelayQuota {
-    for (const [name, budget] of this.#each)
+    for (const [name, budget] of this.#each) {
       if (budget.isFull(now) && this.#byName.get(name).size === 0) this.#each.delete(name)
+    }
     const budgets = names.map((name) => {
       const budget = this.#each.get(name) ?? newBudget(this.#limits.maxMbitsPerSite, now)
       this.#each.set(name, budget)

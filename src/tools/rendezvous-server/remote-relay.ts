@@ -113,8 +113,9 @@ export class RemoteRelay {
     const evict = (server: Registration): void => this.#unregister(server, new Error('was replaced'))
     // A server may reconnect before its dead connection times out. At a limit, the new registration replaces the old.
     const [oldest, ...newer] = this.#online.get(id)
-    if (oldest && (newer.length + 1 >= REGISTRATIONS_PER_SERVER || pool.makeRoom(address, evict)))
+    if (oldest && (newer.length + 1 >= REGISTRATIONS_PER_SERVER || pool.makeRoom(address, evict))) {
       evict(oldest)
+    }
     const exceeded = pool.makeRoom(address, evict)
     const seenAt = performance.now()
     if (exceeded !== null) {
@@ -149,8 +150,9 @@ export class RemoteRelay {
         this.#refuse(caller, 'maxConnectionRate')
         throw new Error('the server has exceeded the rate limit on signature checks')
       }
-      if (!isSiteProof(site, caller.id, proof))
+      if (!isSiteProof(site, caller.id, proof)) {
         throw new Error('the server does not have the key of this site')
+      }
     }
     return announcement
   }
@@ -211,15 +213,17 @@ export class RemoteRelay {
       const forMs = last?.announcement.keys?.includes(client.id)
         ? Math.round(performance.now() - last.seenAt)
         : null
-      if (last?.limit && forMs !== null && forMs < HEARTBEAT_TIMEOUT_MS)
+      if (last?.limit && forMs !== null && forMs < HEARTBEAT_TIMEOUT_MS) {
         return finish(client, { kind: 'limit', limit: last.limit })
+      }
       return finish(client, { kind: 'offline', forMs })
     }
     const { announcement, clients, address, pool } = server
     if (announcement.keys === null) return finish(client, { kind: 'no-cluster' })
     if (!announcement.keys.includes(client.id)) return finish(client, { kind: 'unknown-key' })
-    if ([...clients].filter((other) => other.id === client.id).length >= limits.maxConnectionsPerKey)
+    if ([...clients].filter((other) => other.id === client.id).length >= limits.maxConnectionsPerKey) {
       return this.#refuse(client, 'maxConnectionsPerKey')
+    }
     const limit = pool.exceededBy(server)
     if (limit !== null) return this.#refuse(client, limit)
     // Count the connection against the server's IP only, because one operator may connect to many sites at once.

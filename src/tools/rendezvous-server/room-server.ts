@@ -74,8 +74,9 @@ export async function serveRooms(
   const exceededBy = ({ table, client }: RoomMember): LimitName | null => {
     const all = [...members.values()]
     if (all.length >= limits.maxMachines) return 'maxMachines'
-    if (all.filter((member) => member.table === table).length >= limits.maxMachinesPerCluster)
+    if (all.filter((member) => member.table === table).length >= limits.maxMachinesPerCluster) {
       return 'maxMachinesPerCluster'
+    }
     return all.filter((member) => member.client === client).length >= limits.maxMachinesPerAddress
       ? 'maxMachinesPerAddress'
       : null
@@ -165,8 +166,9 @@ export async function serveRooms(
   await node.handle(TICKET_REQUEST.protocol, ticket, streamLimits(TICKET_REQUEST))
   const servePort = async (stream: Stream, connection: Connection): Promise<void> => {
     const member = memberOf(connection)
-    if (member === undefined || (await sockets.renew()) === null)
+    if (member === undefined || (await sockets.renew()) === null) {
       throw new Error('no session or no UDP socket')
+    }
     await portObserver.serve(stream, member.client)
   }
   await node.handle(
@@ -177,8 +179,9 @@ export async function serveRooms(
 
   const idleTimer = setInterval(() => {
     const idleSince = performance.now() - IDLE_MS
-    for (const [stream, { quota }] of relayed)
+    for (const [stream, { quota }] of relayed) {
       if (quota.passedAt < idleSince) stream.abort(new Error('the relayed stream is idle'))
+    }
   }, IDLE_CHECK_MS)
   return () => {
     clearInterval(idleTimer)

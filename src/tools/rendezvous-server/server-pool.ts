@@ -43,8 +43,9 @@ export class ServerPool<T extends Server> {
    * evicting the newest server of the network that has the most servers.
    */
   makeRoom(address: string, evict: (server: T) => void): LimitName | null {
-    if (this.#byAddress.get(address).size >= this.#limits.maxMachinesPerAddress)
+    if (this.#byAddress.get(address).size >= this.#limits.maxMachinesPerAddress) {
       return 'maxMachinesPerAddress'
+    }
     if (this.#all.size < this.#limits.maxMachines) return null
     const fairShare = Math.max(GUARANTEED_SERVERS, this.#byNetwork.get(networkOf(address)).size + 1)
     const newest = [...this.#byNetwork.largest()].slice(fairShare).at(-1)

@@ -25,12 +25,13 @@ export async function addBootSettings(root: string, wanted: BootSettings): Promi
   const present = await readBootSettings(files)
   const { persistent, kernelArguments } = missingSettings(wanted, present)
   if (persistent.length > 0) {
-    if (!(await files.text(SLOTS_SCRIPT)).includes(PERSISTENT_LIST.slice(1)))
+    if (!(await files.text(SLOTS_SCRIPT)).includes(PERSISTENT_LIST.slice(1))) {
       throw new DiskError(
         'MUSTER_E_DISK_SYSTEM',
         `the boot scripts of this OS image cannot make ${persistent.join(', ')} persistent`,
         `install this release of muster in the image, and ${FINISH_HINT}`,
       )
+    }
     // The root is read-only at boot, so the mount points must exist.
     for (const path of persistent) await makeDirectoryIn(root, path)
     const all = [...new Set([...present.persistent, ...persistent])]
@@ -38,12 +39,13 @@ export async function addBootSettings(root: string, wanted: BootSettings): Promi
     await writeIn(root, PERSISTENT_LIST, `${outermost.sort().join('\n')}\n`)
   }
   if (kernelArguments.length === 0) return
-  if ([...present.kernelArguments, ...kernelArguments].join(' ').length > ARGUMENTS_LENGTH_MAX)
+  if ([...present.kernelArguments, ...kernelArguments].join(' ').length > ARGUMENTS_LENGTH_MAX) {
     throw new DiskError(
       'MUSTER_E_DISK_SYSTEM',
       `the kernel arguments are longer than ${ARGUMENTS_LENGTH_MAX} characters`,
       'move the options of kernel modules to /etc/modprobe.d',
     )
+  }
   const before = (await files.text(BOOT_ARGS)) || BOOT_ARGS_HEADER
   await writeIn(root, BOOT_ARGS, `${before.trimEnd()}\n${kernelArguments.map(kernelArgumentLine).join('')}`)
 }
@@ -67,12 +69,13 @@ async function makeDirectoryIn(root: string, path: string): Promise<void> {
   await makeDirectoryIn(root, dirname(path))
   const found = lstatSync(join(root, path), { throwIfNoEntry: false })
   if (found?.isDirectory()) return
-  if (found !== undefined)
+  if (found !== undefined) {
     throw new DiskError(
       'MUSTER_E_DISK_SYSTEM',
       `${path} in the OS image is a file or a symbolic link`,
       'make it a directory, or name the directory that it links to',
     )
+  }
   await mkdir(join(root, path))
   await chmod(join(root, path), 0o755)
 }

@@ -56,31 +56,36 @@ export class BuildLog {
     const text = this.#lines.join('\n')
     const first = (sign: RegExp): string | undefined => sign.exec(text)?.[0]
     const unknown = [...text.matchAll(/Depends: (\S+) but it is not installable/g)].map(([, name]) => name)
-    if (unknown.length > 0)
+    if (unknown.length > 0) {
       return [
         `Debian 13 has no package ${[...new Set(unknown)].join(', ')} for this architecture`,
         'correct `packages:` in the cloud-config; you can look up package names at packages.debian.org',
       ]
-    if (/No space left on device|enough free space/.test(text))
+    }
+    if (/No space left on device|enough free space/.test(text)) {
       return ['the disk is full', 'free up space in /var/tmp, or set TMPDIR to another directory']
+    }
     const denied = first(/^unshare: .*|^.*mounted with noexec or nodev.*/m)
-    if (denied !== undefined)
+    if (denied !== undefined) {
       return [
         `an OS image cannot be built on this computer: ${denied}`,
         'if you build in a container, the container must be privileged. Also check that TMPDIR (by default /var/tmp) is not mounted with noexec or nodev',
       ]
+    }
     const unsigned = first(/^.*(NO_PUBKEY|Missing key|is not signed).*/m)
-    if (unsigned !== undefined)
+    if (unsigned !== undefined) {
       return [
         `the Debian repository’s signature cannot be verified: ${unsigned}`,
         'update debian-archive-keyring to a version that contains the signing keys for Debian 12 or 13',
       ]
+    }
     const unreached = first(/^[EW]: (Failed to fetch|The repository|Release file) .*/m)
-    if (unreached !== undefined)
+    if (unreached !== undefined) {
       return [
         `Debian’s packages cannot be downloaded: ${unreached.slice(3).replace(/\/\/[^/\s]*@/g, '//')}`,
         'check this computer’s clock and internet connection. If necessary, set a proxy with `sudo http_proxy=URL …`, or a mirror in image.mirror',
       ]
+    }
     // Everything after mmdebstrap's first error is cleanup output.
     const end = this.#lines.findIndex((line) => /^E: (setup|command|mmdebstrap) failed/.test(line))
     const output = this.#lines.slice(0, end === -1 ? undefined : end).filter((line) => line !== '')

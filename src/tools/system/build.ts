@@ -102,12 +102,13 @@ async function workIn(folder: string, bytes: number): Promise<string> {
     )
   }
   const free = await freeBytes(folder).catch(unusable)
-  if (free < bytes)
+  if (free < bytes) {
     throw new DiskError(
       'MUSTER_E_DISK_SPACE',
       `${folder} has ${inMebibytes(free)} free, but the build needs ${inMebibytes(bytes)}`,
       `free up disk space in that directory, or ${hint}`,
     )
+  }
   const work = await mkdtemp(join(folder, 'muster-system-')).catch(unusable)
   // apt downloads as an unprivileged user, who must be able to enter this directory.
   await chmod(work, 0o711)

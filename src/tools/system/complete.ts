@@ -22,20 +22,22 @@ export async function completeSystem(
   const { boot, isEncrypted } = options
   const files = filesInRoot(root)
   const missing = isEncrypted ? await missingPrograms(files, ENCRYPTION_PROGRAMS) : []
-  if (missing.length > 0)
+  if (missing.length > 0) {
     throw new DiskError(
       'MUSTER_E_DISK_SYSTEM',
       `this OS image cannot encrypt its disk, because it lacks ${missing.join(', ')}`,
       'install the programs before `RUN muster image finish`, or remove `disk_encryption`',
     )
+  }
   const { persistent, kernelArguments } = missingSettings(boot, await readBootSettings(files))
   const settings = [...persistent, ...kernelArguments]
-  if (isFinal && settings.length > 0)
+  if (isFinal && settings.length > 0) {
     throw new DiskError(
       'MUSTER_E_DISK_SYSTEM',
       `the system of a disk image is reused unchanged, so muster cannot add ${settings.join(', ')}`,
       'add these settings when you build that disk image, or name a container image in `image.from`',
     )
+  }
   await addBootSettings(root, boot)
   const isAdded = await completeKubernetes({ root, isFinal }, options)
   return isAdded || settings.length > 0
@@ -50,9 +52,10 @@ async function completeKubernetes(
   if (kubernetes === null || (await hasWantedKubernetes(root, arch, kubernetes.cluster, signal))) return false
   if (!isFinal) return await addKubernetes(root, kubernetes, options)
   const { distribution } = kubernetes.cluster
-  if ((await findProgram(filesInRoot(root), distribution)) !== null)
+  if ((await findProgram(filesInRoot(root), distribution)) !== null) {
     options.onWarning(
       `the system of a disk image is reused unchanged, and has another ${distribution} than the cloud-config names, so the machines must download it`,
     )
+  }
   return false
 }

@@ -25,12 +25,13 @@ export async function finishImage(version: string | null, settings: BootSettings
     isEnvWhole: true,
     stdio: 'inherit',
   })
-  if (!ok)
+  if (!ok) {
     throw new DiskError(
       'MUSTER_E_DISK_BUILD',
       'the image cannot be finished',
       'fix the error that is shown above',
     )
+  }
   await addBootSettings('/', settings)
   // Every finding is an error here, because Docker hides the output of a successful step.
   const [finding] = await contentFindings(filesInRoot('/'))
@@ -48,29 +49,33 @@ export async function finishWarnings(root: string, variables: readonly string[])
 export async function checkBase(root: string): Promise<void> {
   const has = (path: string): boolean => existsSync(join(root, path))
   const namespace = await readlink(join(root, 'proc/self/ns/pid')).catch(() => null)
-  if (namespace === null || namespace === HOST_NAMESPACE || SERVICE_MANAGERS.some(has))
+  if (namespace === null || namespace === HOST_NAMESPACE || SERVICE_MANAGERS.some(has)) {
     throw new DiskError(
       'MUSTER_E_DISK_SYSTEM',
       'this command runs only in a container build, because it replaces the initrd and deletes the SSH host keys',
       'write `RUN muster image finish` in a Dockerfile',
     )
-  if (has('etc/kairos-release'))
+  }
+  if (has('etc/kairos-release')) {
     throw new DiskError(
       'MUSTER_E_DISK_SYSTEM',
       'this is a Kairos image, which has its own initrd',
       'remove this command, and follow config/kairos/Dockerfile',
     )
-  if (!has(SCRIPT))
+  }
+  if (!has(SCRIPT)) {
     throw new DiskError(
       'MUSTER_E_DISK_SYSTEM',
       'muster is not installed in /usr, and the machines’ data partition hides /usr/local',
       'unpack the tarball with `tar -C /usr --strip-components=1 -xzf FILE`',
     )
+  }
   const missing = await missingPrograms(filesInRoot(root), [...INITRD_PROGRAMS, ...SYSTEM_PROGRAMS])
-  if (missing.length > 0)
+  if (missing.length > 0) {
     throw new DiskError(
       'MUSTER_E_DISK_TOOLS',
       `the base image lacks ${missing.join(', ')}`,
       'install a kernel and the packages with these files earlier in the Dockerfile',
     )
+  }
 }

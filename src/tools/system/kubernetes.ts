@@ -46,12 +46,13 @@ export async function kubernetesFor(
   if (k3s === null || k3s.artefacts.length === 0) return null
   const name = `${kind} ${k3s.version ?? ''}`.trim()
   const artefact = k3s.artefacts.find((each) => each.arch === arch)
-  if (artefact === undefined)
+  if (artefact === undefined) {
     throw new ContentError(
       'MUSTER_E_CONTENT_NOBODY',
       `distribution.download has no ${kind} binary for ${arch}`,
       'add a download for that architecture, or build for another architecture with --arch',
     )
+  }
   const { sha256, url } = artefact
   const file = kind === 'k3s' ? K3S_FILES[arch] : kind
   const beside = join(folder, file)
@@ -68,8 +69,9 @@ export async function kubernetesFor(
     if (url === null) throw new ContentError('MUSTER_E_CONTENT_CHECKSUM', differs, `${hint}; ${own}`)
     onStep(`${differs}, so it is not used; ${own}`)
   }
-  if (url === null)
+  if (url === null) {
     throw new ContentError('MUSTER_E_CONTENT_NOBODY', `there is no download URL for ${name}`, hint)
+  }
   onStep(`downloading ${name}`)
   const content = await startContent({
     directory: join(work, 'downloads'),

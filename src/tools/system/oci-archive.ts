@@ -67,8 +67,9 @@ export async function writeOciArchive(
       'index.json': { schemaVersion: 2, manifests: [{ ...manifest, annotations }] },
       'manifest.json': [{ Config: pathOf(config), RepoTags: [EXPORTED_NAME], Layers: [pathOf(layer)] }],
     }
-    for (const [name, document] of Object.entries(documents))
+    for (const [name, document] of Object.entries(documents)) {
       await writeFile(join(work, name), JSON.stringify(document))
+    }
     // Only the owner may read the archive, because `image.files` may include private files.
     await writeFile(next, '', { mode: 0o600 })
     await runDiskTool('tar', ['-cf', next, '-C', work, ...Object.keys(documents), 'blobs'], { signal })

@@ -43,12 +43,13 @@ function installedFiles(prefix: string): PackageFile[] {
 }
 
 async function projectFiles(root: string, signal: AbortSignal): Promise<PackageFile[]> {
-  if (!existsSync(join(root, 'config/debian/install.sh')))
+  if (!existsSync(join(root, 'config/debian/install.sh'))) {
     throw new DiskError(
       'MUSTER_E_DISK_TOOLS',
       `this installation of muster is missing the image build scripts: there is no config/debian in ${root}`,
       'install muster from its Debian package or tarball, and run the command again',
     )
+  }
   const script = join(root, 'scripts/bundle.ts')
   if (existsSync(script)) {
     // Build as the owner of dist (or the checkout), so that the user is not left with files owned by root.
@@ -58,12 +59,13 @@ async function projectFiles(root: string, signal: AbortSignal): Promise<PackageF
       cwd: root,
       signal,
     })
-    if (!ok)
+    if (!ok) {
       throw new DiskError(
         'MUSTER_E_DISK_TOOLS',
         `muster’s source checkout in ${root} cannot be built: ${stderr.slice(-500)}`,
         'run `npm run bundle` in the checkout to see the full error',
       )
+    }
   }
   return packageFiles(root)
 }

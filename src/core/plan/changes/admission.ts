@@ -63,8 +63,9 @@ export function admissionError(crypto: Crypto, plan: Plan, signed: SignedRecord)
   if (memberOf(plan, record.id) !== undefined) return 'it is already a member'
   if (!verifyRecord(crypto, signed)) return 'its record is not signed by it'
   if (isTooOld(plan, signed)) return `its muster is too old for the cluster’s format level ${plan.level}`
-  if (plan.members.length >= plan.settings.maxNodes)
+  if (plan.members.length >= plan.settings.maxNodes) {
     return `the cluster already has its maximum of ${plan.settings.maxNodes} node${plan.settings.maxNodes === 1 ? '' : 's'}`
+  }
   const isFull = isOutOfAddresses(plan.settings, plan.nextAddress)
   return isFull ? `all addresses of ${plan.settings.vpnCidr} have been assigned` : null
 }

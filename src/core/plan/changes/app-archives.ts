@@ -9,11 +9,12 @@ export function changeArchives(
   { settings, archives = [] }: Plan,
   { app, add, drop }: Extract<Command, { verb: 'archives' }>,
 ): Pick<Plan, 'archives'> | CommandRefusal {
-  if (settings.k3s === null)
+  if (settings.k3s === null) {
     return refusal(
       `the distribution is ${settings.distribution}, which cannot run containers`,
       'create a cluster with k3s or k0s to run apps',
     )
+  }
   const staying = archives.filter((one) => one.app !== app || ![...drop, add?.sha256].includes(one.sha256))
   const changed = add === null ? staying : [...staying, { ...add, app }]
   if (appArchivesSchema.safeParse(changed).success) return { archives: changed }

@@ -34,25 +34,28 @@ export function runAllError(plan: Plan, { words, acceptDowntime }: RunAll): Guar
   const { voters } = plan
   const earlier = earlierCommands(plan, words)
   const blocking = earlier.find((command) => !isCommandDeferred(plan, command))
-  if (blocking !== undefined)
+  if (blocking !== undefined) {
     return {
       message: `cannot start another \`muster run --all\`: the earlier command ${shownCommand(blocking.words)} is ${blocking.state === 'running' ? 'still being run on all machines' : blocking.state}`,
       hint: blockingHint(plan, 'command'),
       later: blocking.state === 'running',
     }
+  }
   const [oldest] = earlier
-  if (oldest !== undefined && earlier.length >= UNFINISHED_COMMANDS_MAX)
+  if (oldest !== undefined && earlier.length >= UNFINISHED_COMMANDS_MAX) {
     return {
       message: `cannot start another \`muster run --all\`: ${earlier.length} earlier commands already wait for unreachable agents, the oldest for ${agentNames(plan, oldest.left)}`,
       hint: absentAgentsHint(plan, oldest.left),
       later: false,
     }
-  if (isSettingsBlocking(plan))
+  }
+  if (isSettingsBlocking(plan)) {
     return {
       message: 'cannot run a command on all machines while a rollout of new settings is under way',
       hint: blockingHint(plan, 'settings'),
       later: true,
     }
+  }
   const tooFew = tooFewServers(voters.length, 'the cluster has no quorum while one is down')
   return tooFew === null || acceptDowntime
     ? null

@@ -113,8 +113,9 @@ export function firstIndexForCommand({ commands }: Plan): number {
 }
 
 function timeError(plan: Plan, { ordered }: CommandCause, at: number): CommandRefusal | null {
-  if (plan.commands.some(({ id }) => id === ordered.id))
+  if (plan.commands.some(({ id }) => id === ordered.id)) {
     return refusal('this command was already carried out', 'run `muster history` to see the result')
+  }
   if (ordered.index > at || at > ordered.index + COMMAND_WINDOW) {
     return refusal(
       `the command has expired or does not match the cluster state: it was issued for revision ${ordered.index} of that state, but the current revision is ${at}`,
@@ -258,11 +259,12 @@ function restore(plan: Plan, id: NodeId, command: Extract<Command, { verb: 'rest
   if (
     command.manifests !== undefined &&
     !kubernetesSettingsSchema.nullable().safeParse(changes.settings.k3s).success
-  )
+  ) {
     return refusal(
       'the names and URLs of the backup’s manifests would exceed the size limit of the cluster’s settings',
       'make room in the settings by shortening distribution.args or distribution.rules with `muster config edit`, then restore again',
     )
+  }
   return { changes, node: id, name: 'restore' }
 }
 
@@ -294,8 +296,9 @@ function approve(
   const member = memberOf(plan, id)
   const name = as === 'server' ? 'approved-server' : 'approved'
   if (member !== undefined) {
-    if (as === 'agent' || member.mayServe)
+    if (as === 'agent' || member.mayServe) {
       return refusal(`${member.name} is already a member`, 'nothing needs to be done')
+    }
     return { changes: { members: replaceMember(plan, { ...member, mayServe: true }) }, node: id, name }
   }
   if (record === undefined) return unknown(id)
@@ -362,8 +365,9 @@ function serverRemoval(
 
 function remove(plan: Plan, id: NodeId, successor: NodeId | null, reset?: string): Outcome {
   const member = memberOf(plan, id)
-  if (member === undefined)
+  if (member === undefined) {
     return refusal('the node is not a member of the cluster', 'nothing needs to be done')
+  }
   const why = successor === null ? 'removed' : 'replaced'
   if (member.role === 'server') {
     const changes = serverRemoval(plan, id, why, successor, reset)
@@ -389,17 +393,19 @@ function replace(
   record: SignedRecord | undefined,
 ): Outcome {
   const before = memberOf(plan, old)
-  if (before === undefined)
+  if (before === undefined) {
     return refusal(
       'the node to be replaced is not a member of the cluster',
       'check the node’s name with `muster node list`',
     )
+  }
   const member = memberOf(plan, by)
-  if (old === by || member?.role === 'server')
+  if (old === by || member?.role === 'server') {
     return refusal(
       'only an agent can replace another node',
       'specify a replacement node that is not a server yet',
     )
+  }
   let prepared: Plan = plan
   if (member === undefined) {
     if (record === undefined) return unknown(by)
@@ -416,16 +422,18 @@ function replace(
 }
 
 function promoteAgent(plan: Plan, sealed: SealedSecret): Outcome {
-  if (!hasCurrentCopies(plan, sealed))
+  if (!hasCurrentCopies(plan, sealed)) {
     return refusal('the bucket or the webhook changed during the promotion', 'repeat the command', true)
+  }
   const changes = promote(plan, sealed)
   return changes === null ? notPromoted(plan, sealed.node) : { changes, node: sealed.node, name: 'promoted' }
 }
 
 function notPromoted(plan: Plan, id: NodeId): CommandRefusal {
   if (plan.act !== null) return lockHeld(plan)
-  if (plan.voters.length >= SERVERS_MAX)
+  if (plan.voters.length >= SERVERS_MAX) {
     return refusal(`the cluster already has the maximum of ${SERVERS_MAX} servers`, 'demote a server first')
+  }
   return memberOf(plan, id) === undefined
     ? refusal(
         'the node is not a member of the cluster',
@@ -438,13 +446,15 @@ function notPromoted(plan: Plan, id: NodeId): CommandRefusal {
 function breakLock(plan: Plan, attempt: number): Outcome {
   const { act, datastore } = plan
   const rolloutStep = breakRolloutStep(plan, attempt)
-  if (rolloutStep !== null)
+  if (rolloutStep !== null) {
     return { changes: rolloutStep.changes, node: rolloutStep.node, name: 'act-broken' }
-  if (act === null || act.attempt !== attempt)
+  }
+  if (act === null || act.attempt !== attempt) {
     return refusal(
       `lock ${attempt} is not held by any machine, so there is nothing to release`,
       'run `muster lock list` to see the current locks',
     )
+  }
   const aborted = act.kind === 'join' ? abortedWith(plan, act.node) : datastore.aborted
   // `muster lock break` cancels a running restore from backup, except with k0s, where the restore is retried. The
   // exception matches older muster releases, because servers of all releases must compute the same plan.
@@ -490,34 +500,39 @@ function configureAtOnce(plan: Plan, command: ConfigCommand, seen: number): Outc
 function configure(plan: Plan, command: ConfigCommand): Outcome {
   const { settings: changed, acceptDowntime, labels: given = [] } = command
   const fixed = FIXED.filter((key) => changed[key] !== undefined && changed[key] !== plan.settings[key])
-  if (fixed.length > 0)
+  if (fixed.length > 0) {
     return refusal(
       `${fixed.join(' and ')} cannot change after the cluster has formed`,
       'create a new cluster with the new value, and migrate your apps',
     )
+  }
   const written = changedSettings(plan.settings, changed)
   // Keep the current etcd heartbeat interval, which settings from an operator do not include.
   const settings = settingsWithHeartbeat(plan, written, heartbeatIn(settingsOf(plan))) ?? written
-  if ((settings.k3s !== null) !== isKubernetes(settings.distribution))
+  if ((settings.k3s !== null) !== isKubernetes(settings.distribution)) {
     return refusal(
       'the new settings do not match the cluster’s distribution: a k3s or k0s cluster must have Kubernetes settings, and any other cluster must have none',
       'run `muster config edit` to start from the cluster’s current settings, and make your change there',
     )
-  if (writtenKeys(settings).length > KEYS_MAX)
+  }
+  if (writtenKeys(settings).length > KEYS_MAX) {
     return refusal(
       `a cluster can have at most ${KEYS_MAX} operator and read-only keys in total`,
       'remove an existing key first',
     )
-  if (settings.maxNodes < plan.members.length)
+  }
+  if (settings.maxNodes < plan.members.length) {
     return refusal(
       `max_nodes is too low: the cluster already has ${plan.members.length} nodes`,
       'remove some nodes, or set a larger max_nodes',
     )
-  if (settings.admission === 'open' && revokedWithSecrets(plan).length > 0)
+  }
+  if (settings.admission === 'open' && revokedWithSecrets(plan).length > 0) {
     return refusal(
       'cannot admit nodes without approval: a revoked node still has the token, and could rejoin with a new identity',
       'run `muster token rotate` first; until then, approve new nodes one by one',
     )
+  }
   const revoked = changeRevokedKeys(plan, settings, command)
   if (isRefusal(revoked)) return revoked
   const rolled = rollOut(plan, settings.k3s, acceptDowntime)
@@ -537,14 +552,16 @@ function rollOut(
   const change = { settings: k3s, acceptDowntime }
   const command = blockingCommand(plan)
   if (command !== undefined) return guardedCommandFirst(plan, command)
-  if (isOsUnderWay(plan))
+  if (isOsUnderWay(plan)) {
     return refusal(
       'cannot change the Kubernetes settings while a node is rebooting into a different OS image',
       rolloutHint(plan),
     )
+  }
   const error = kubernetesChangeError(plan, change)
-  if (error !== null)
+  if (error !== null) {
     return refusal(error, isSettingsBlocking(plan) ? rolloutHint(plan) : 'nothing was changed')
+  }
   const lagging = laggingAgentsError(plan, k3s.version)
   if (lagging !== null) return refusal(lagging.message, lagging.hint)
   return changeKubernetes(plan, change) ?? {}
@@ -567,11 +584,12 @@ function rotate(plan: Plan, { rotated, absent = [] }: CommandCause, acceptDownti
   // Do not rotate the servers' secret in an etcd-only cluster, because etcd's CA is derived from that secret.
   if (distribution === 'etcd') return clusterWide('rotated', counters)
   const servers = plan.members.filter(({ role }) => role === 'server').map(({ id }) => id)
-  if (rotated.map(({ node }) => node).join() !== servers.join())
+  if (rotated.map(({ node }) => node).join() !== servers.join()) {
     return refusal(
       'servers were added or removed after the token rotation was requested',
       'repeat the command',
     )
+  }
   // Each server keeps its copies of the bucket and the webhook, which do not depend on the rotated secret.
   const withCopies = rotated.map((secret) => ({
     ...plan.secrets.find(({ node }) => node === secret.node),
@@ -582,13 +600,15 @@ function rotate(plan: Plan, { rotated, absent = [] }: CommandCause, acceptDownti
   if (plan.act !== null) return lockHeld(plan)
   const command = blockingCommand(plan)
   if (command !== undefined) return guardedCommandFirst(plan, command)
-  if (isSettingsBlocking(plan) || isOsUnderWay(plan))
+  if (isSettingsBlocking(plan) || isOsUnderWay(plan)) {
     return refusal('cannot rotate the tokens while a rollout is under way', rolloutHint(plan))
+  }
   const lagging = laggingAgentsError(plan, null)
   if (lagging !== null) return refusal(lagging.message, lagging.hint)
   const tooFew = restartError(plan)
-  if (plan.datastore.clusterId !== null && tooFew !== null && !acceptDowntime)
+  if (plan.datastore.clusterId !== null && tooFew !== null && !acceptDowntime) {
     return refusal(tooFew, 'accept the downtime with --accept-downtime, or add servers first')
+  }
   return clusterWide('rotated', { ...secrets, ...rotateK3s(plan, acceptDowntime) })
 }
 

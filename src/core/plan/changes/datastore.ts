@@ -13,8 +13,9 @@ import { movedBy, withSnapshot } from './settings-rollout.ts'
 
 /** Assigns a server to initialise the datastore. It may replace an earlier server that never finished. */
 export function initialise(plan: Plan, node: NodeId, next: NextPlan): Plan | null {
-  if (plan.datastore.clusterId !== null || plan.datastore.remains !== null || !isServer(plan, node))
+  if (plan.datastore.clusterId !== null || plan.datastore.remains !== null || !isServer(plan, node)) {
     return null
+  }
   if (plan.act !== null && plan.act.kind !== 'initialise') return null
   const acts = plan.acts + 1
   const datastore = { ...plan.datastore, epoch: plan.datastore.epoch + 1, initialiser: node }
@@ -39,8 +40,9 @@ export function rebuild(plan: Plan, node: NodeId, next: NextPlan): Plan | null {
  */
 export function restore(plan: Plan, node: NodeId, next: NextPlan): Plan | null {
   const { datastore, os } = plan
-  if (os?.state !== 'running' || os.restore === null || os.restore.isBegun || os.restore.node !== node)
+  if (os?.state !== 'running' || os.restore === null || os.restore.isBegun || os.restore.node !== node) {
     return null
+  }
   if (!os.moved.includes(node) || !isServer(plan, node) || isOsUnderWay(plan)) return null
   if (plan.act !== null || datastore.clusterId === null) return null
   const acts = plan.acts + 1

@@ -6,7 +6,8 @@ export function deferRollout(plan: Plan, kind: DeferrableKind, number: number, n
   const { rollout, errand } = plan
   const [agent] = onlyAgentsLeft(plan, kind)
   if (agent === undefined || isDeferred(plan, kind)) return null
-  if (kind === 'settings')
+  if (kind === 'settings') {
     return rollout?.number === number ? next({ rollout: { ...rollout, isDeferred: true } }, agent) : null
+  }
   return errand?.number === number ? next({ errand: { ...errand, isDeferred: true } }, agent) : null
 }

@@ -37,27 +37,32 @@ export function guardedCommandError(
   { node, origin, acceptDowntime }: GuardedCommand,
 ): GuardedCommandError | null {
   const { act, voters } = plan
-  if (memberOf(plan, node) === undefined)
+  if (memberOf(plan, node) === undefined) {
     return permanentError(
       'the node is not a member of the cluster',
       '`muster status` shows what the node is waiting for',
     )
-  if (origin !== node)
+  }
+  if (origin !== node) {
     return permanentError(
       'a machine can request the disruption lock only for a command that it runs itself',
       'run the command on the target machine',
     )
+  }
   const tooFew = tooFewServers(voters.length, 'the cluster has no quorum while one is down')
-  if (isServer(plan, node) && tooFew !== null && !acceptDowntime)
+  if (isServer(plan, node) && tooFew !== null && !acceptDowntime) {
     return permanentError(tooFew, 'accept the downtime with --accept-downtime, or add servers first')
-  if (act !== null)
+  }
+  if (act !== null) {
     return waitError(
       `${nameOf(plan, act.node)} holds the disruption lock: act ${act.attempt} (${lockWord(act.kind)})`,
     )
+  }
   // Wait for the datastore to avoid a deadlock. The command keeps the disruption lock until its node is healthy, which
   // needs a datastore, and creating the datastore needs the same lock.
-  if (plan.settings.distribution !== 'none' && plan.datastore.clusterId === null)
+  if (plan.settings.distribution !== 'none' && plan.datastore.clusterId === null) {
     return waitError('there is no datastore yet')
+  }
   const changing = [
     ...(plan.os?.under ?? []).map((rolloutStep) => rolloutStep.node),
     ...(settingsUnderWay(plan)?.under ?? []),

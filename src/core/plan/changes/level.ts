@@ -12,24 +12,28 @@ import { type CommandRefusal, refusal } from './refusal.ts'
 /** Applies `muster level raise`. */
 export function raiseLevel(plan: Plan, level: number): Plan | CommandRefusal {
   const { os } = plan
-  if (level <= levelOf(plan))
+  if (level <= levelOf(plan)) {
     return refusal(`the cluster has format level ${levelOf(plan)} already`, 'nothing needs to be done')
-  if (level > LEVEL)
+  }
+  if (level > LEVEL) {
     return refusal(
       `the leader’s muster version supports no format level above ${LEVEL}`,
       'update muster on the leader first',
     )
-  if (isOsUnderWay(plan))
+  }
+  if (isOsUnderWay(plan)) {
     return refusal(
       'cannot raise the format level during an OS upgrade: a machine may still roll back to an older muster version',
       `wait until the machine is back; if it never comes back, run ${osBreakText(plan)}`,
       true,
     )
-  if (os?.isBack === true && os.state !== 'aborted' && osLeft(plan, os).length > 0)
+  }
+  if (os?.isBack === true && os.state !== 'aborted' && osLeft(plan, os).length > 0) {
     return refusal(
       'cannot raise the format level: machines are rolling back to their previous image, which may have an older muster version',
       'let the rollback finish, or end it with `muster rollout abort --os`',
     )
+  }
   const raised = { ...fromOldPlan(plan), level, raisedFrom: levelOf(plan) }
   return has(raised, 'plan.labels') && !has(plan, 'plan.labels') ? withLabelsOfHistory(raised) : raised
 }

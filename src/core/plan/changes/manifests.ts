@@ -33,11 +33,12 @@ export function changeManifests(
   seen: number,
 ): Plan['settings'] | CommandRefusal {
   if (sameManifests(manifests, manifestsOf(plan.settings.k3s))) return plan.settings
-  if (plan.history.some(({ cause, index }) => cause === 'manifest' && index > seen))
+  if (plan.history.some(({ cause, index }) => cause === 'manifest' && index > seen)) {
     return refusal(
       'somebody else changed a manifest in the meantime',
       'run the command again to apply your change to the latest version',
     )
+  }
   return settingsWith(plan, manifests)
 }
 
@@ -45,17 +46,19 @@ function settingsWith(
   { settings, datastore }: Plan,
   manifests: readonly Manifest[],
 ): Plan['settings'] | CommandRefusal {
-  if (settings.k3s === null)
+  if (settings.k3s === null) {
     return refusal(
       `the distribution is ${settings.distribution}, which does not support manifests`,
       'create a cluster with k3s or k0s to run apps',
     )
-  if (datastore.remains !== null)
+  }
+  if (datastore.remains !== null) {
     return refusal(
       'cannot change manifests while the datastore is being rebuilt',
       'wait until `muster status` shows that the cluster is ready, then repeat the command',
       true,
     )
+  }
   const k3s = withManifests(settings.k3s, manifests)
   if (kubernetesSettingsSchema.safeParse(k3s).success) return { ...settings, k3s }
   return refusal(

@@ -29,13 +29,15 @@ export interface ImageUpgrade {
 
 export function upgradeError(plan: Plan, { target, policy }: ImageUpgrade): string | null {
   const names = osRolloutSteps(plan).map(({ node }) => nameOf(plan, node))
-  if (names.length > 0)
+  if (names.length > 0) {
     return `${names.join(', ')} ${names.length === 1 ? 'is' : 'are'} changing to another image: wait until that is done, or end it with ${osBreakText(plan)}`
+  }
   if (isSettingsRunning(plan)) return 'a rollout of Kubernetes settings is under way'
   const error = restoreError(plan) ?? downtimeError(plan, policy)
   if (error !== null) return error
-  if (policy.snapshot && !hasSnapshots(plan))
+  if (policy.snapshot && !hasSnapshots(plan)) {
     return 'muster cannot take a snapshot of this cluster’s datastore: leave out --snapshot'
+  }
   const digests = target.images.map(({ digest }) => digest)
   if (new Set(digests).size < digests.length) return 'two of the images have the same digest'
   return null
@@ -93,12 +95,15 @@ export function beginOsRollback(plan: Plan, withDatastore: boolean): OsRollout |
   // the first restore.
   if (os.isBack && restore?.isBegun === true) return { ...back, restore }
   if (!withDatastore) return back
-  if (snapshot?.node == null)
+  if (snapshot?.node == null) {
     return 'there is no snapshot from before the rollout: none was requested, or none has been taken yet'
-  if (snapshot.generation !== plan.agentGeneration)
+  }
+  if (snapshot.generation !== plan.agentGeneration) {
     return 'the secrets have been rotated since the snapshot was taken, so the snapshot can no longer be read'
-  if (!isServer(plan, snapshot.node))
+  }
+  if (!isServer(plan, snapshot.node)) {
     return `the snapshot is on ${nameOf(plan, snapshot.node)}, which is no longer a server`
+  }
   return { ...back, restore: { name: snapshot.name, node: snapshot.node, isBegun: false } }
 }
 
@@ -127,8 +132,9 @@ export function rebootAgent(plan: Plan, node: NodeId, next: NextPlan): Plan | nu
 
 export function movedImage(plan: Plan, node: NodeId, number: number, next: NextPlan): Plan | null {
   const rollout = rolloutOf(plan, 'image')
-  if (rollout?.number !== number || memberOf(plan, node) === undefined || rollout.moved.includes(node))
+  if (rollout?.number !== number || memberOf(plan, node) === undefined || rollout.moved.includes(node)) {
     return null
+  }
   return next(storeRollout(plan, completed(plan, rollout, node)), node)
 }
 

@@ -15,15 +15,17 @@ export function changeRevokedKeys(
   const kept = (plan.revokedKeys ?? []).filter((key) => key !== reinstate)
   const revokedKeys = [...new Set([...kept, ...revoke])]
   const [listed] = authorizedAmong(settings, revokedKeys)
-  if (listed !== undefined)
+  if (listed !== undefined) {
     return refusal(
       `the key ${listed} has been revoked`,
       `remove it from \`operators\`. If the key is safe, \`muster operator add ${listed}\` lifts the revocation`,
     )
-  if (revokedKeys.length > REVOKED_KEYS_MAX)
+  }
+  if (revokedKeys.length > REVOKED_KEYS_MAX) {
     return refusal(
       `a cluster can remember at most ${REVOKED_KEYS_MAX} revoked keys`,
       'remove the key with `muster operator remove` instead',
     )
+  }
   return { revokedKeys }
 }

@@ -8,19 +8,21 @@ export function changeSealedSetting(
   plan: Plan,
   { name, replaces, value }: SealedChange,
 ): Pick<Plan, 'secrets'> | CommandRefusal {
-  if (replaces !== sealedIdOf(plan, name))
+  if (replaces !== sealedIdOf(plan, name)) {
     return refusal(
       `somebody else changed the ${name} in the meantime`,
       'see `muster history`, and run the command again',
     )
+  }
   const secrets: ServerSecrets[] = []
   for (const { copies: before = {}, ...server } of plan.secrets) {
     const { [name]: _, ...others } = before
     const copy = value?.copies.find(({ node }) => node === server.node)
-    if (value === null) secrets.push({ ...server, copies: others })
-    else if (copy === undefined)
+    if (value === null) {
+      secrets.push({ ...server, copies: others })
+    } else if (copy === undefined) {
       return refusal(`a server was added while the ${name} was being tested`, 'run the command again')
-    else {
+    } else {
       const copies = { ...others, [name]: { id: value.id, sealed: hexToBytes(copy.sealed) } }
       secrets.push({ ...server, copies })
     }

@@ -118,8 +118,9 @@ export function startAgentStep(plan: Plan, node: NodeId, next: NextPlan): Plan |
 
 export function completeAgentStep(plan: Plan, node: NodeId, number: number, next: NextPlan): Plan | null {
   const rollout = rolloutOf(plan, 'settings')
-  if (rollout?.number !== number || !rollout.under.some((rolloutStep) => rolloutStep.node === node))
+  if (rollout?.number !== number || !rollout.under.some((rolloutStep) => rolloutStep.node === node)) {
     return null
+  }
   return next(storeRollout(plan, completed(plan, rollout, node)), node)
 }
 

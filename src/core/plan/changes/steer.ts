@@ -28,15 +28,17 @@ export function steer(
 ): Partial<Plan> | CommandRefusal {
   const kind = shown ?? targetKind(plan, named, to)
   const asked = withoutUndefined(limits ?? {})
-  if (kind === 'settings' && to !== 'rollback' && rolloutOf(plan, kind) === null)
+  if (kind === 'settings' && to !== 'rollback' && rolloutOf(plan, kind) === null) {
     return refuse('no rollout is under way')
+  }
   const unknown = kind === 'image' ? null : unsupportedError(plan, kind, to, asked)
   if (unknown !== null) return unknown
   const on = kind === 'image' ? withLimits(plan, asked) : plan
   const rollout = rolloutOf(on, kind)
   if (rollout === null) return refuse('no rollout is under way')
-  if (rollout.state === 'aborted' && (to === 'resume' || to === 'limit'))
+  if (rollout.state === 'aborted' && (to === 'resume' || to === 'limit')) {
     return refuse('the rollout was aborted: start a new one')
+  }
   switch (to) {
     case 'pause':
     case 'resume': {

@@ -20,8 +20,9 @@ export function shortWorkloads(index: WorkloadIndex): Omit<Lacking, 'rebuilding'
  */
 export function holdsOn(machine: string, index: WorkloadIndex, inMaintenance: readonly string[]): Hold[] {
   const draining = new Set([machine])
-  for (const { name, cordon } of index.nodes.values())
+  for (const { name, cordon } of index.nodes.values()) {
     if (cordon === 'drain' || (cordon === 'owner' && inMaintenance.includes(name))) draining.add(name)
+  }
 
   function causeOf(pod: AppPod, app: Workload): Hold['cause'] | null {
     const pods = index.podsOf(app).filter(({ isOver }) => !isOver)

@@ -18,8 +18,9 @@ export function endpointsOf(index: WorkloadIndex, sharedAddress: string | undefi
   const endpoints = new Map<string, string[]>()
   const add = (service: AppService, endpoint: string): void => {
     if (endpoint.length > ENDPOINT_LENGTH_MAX) return
-    for (const key of index.behind(service).map(keyOf))
+    for (const key of index.behind(service).map(keyOf)) {
       endpoints.set(key, [...new Set(endpoints.get(key)).add(endpoint)].slice(0, ENDPOINTS_MAX))
+    }
   }
   const servicesByName = new Map(services.map((service) => [fullName(service), service]))
   for (const { namespace, routes, addresses } of ingresses) {
@@ -34,9 +35,11 @@ export function endpointsOf(index: WorkloadIndex, sharedAddress: string | undefi
     if (host) for (const port of service.ports) add(service, portEndpoint(host, port))
   }
   const machine = hostOf([...machineAddresses]) ?? (sharedAddress?.includes(':') ? undefined : sharedAddress)
-  for (const service of services.filter(({ type }) => type === 'NodePort'))
-    for (const port of service.ports)
+  for (const service of services.filter(({ type }) => type === 'NodePort')) {
+    for (const port of service.ports) {
       if (machine && port.nodePort) add(service, portEndpoint(machine, port, port.nodePort))
+    }
+  }
   return endpoints
 }
 
@@ -46,9 +49,11 @@ function portEndpoint(
   { port, protocol, label }: AppService['ports'][number],
   exposed = port,
 ): string {
-  if (protocol === 'TCP' && (/^(https|websecure)\b/.test(label) || [443, 8443].includes(port)))
+  if (protocol === 'TCP' && (/^(https|websecure)\b/.test(label) || [443, 8443].includes(port))) {
     return `https://${host}${exposed === 443 ? '' : `:${exposed}`}/`
-  if (protocol === 'TCP' && (/^(http|web)\b/.test(label) || [80, 8080].includes(port)))
+  }
+  if (protocol === 'TCP' && (/^(http|web)\b/.test(label) || [80, 8080].includes(port))) {
     return `http://${host}${exposed === 80 ? '' : `:${exposed}`}/`
+  }
   return `${host}:${exposed}/${protocol}`
 }

@@ -40,7 +40,8 @@ export function interruptedJobsOf(jobs: readonly AppJob[], pods: readonly AppPod
 }
 
 function rerunHint({ namespace, name, cronJob, createdAt }: AppJob): string {
-  if (cronJob === null)
+  if (cronJob === null) {
     return `run \`kubectl -n ${namespace} delete job ${name}\`, and apply its manifest again`
+  }
   return `wait for its next run, or run \`kubectl -n ${namespace} create job --from=cronjob/${cronJob} ${cronJob}-${Math.floor(createdAt / 1_000)}\``
 }

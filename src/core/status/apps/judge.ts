@@ -120,11 +120,12 @@ function reasonOf(pod: AppPod, workload: Workload, index: WorkloadIndex, wallMs:
   if (pod.isOver) return pod.failure === null ? null : { cause: 'over', text: pod.failure }
   const volumeMachine = index.localVolumeOf(pod)?.machine ?? null
   const volumeMachineError = volumeMachine === null ? null : machineError(volumeMachine, index)
-  if (volumeMachineError !== null)
+  if (volumeMachineError !== null) {
     return {
       cause: 'lost',
       text: `its volume is on ${volumeMachine}, which ${volumeMachineError}; if it is lost, use \`muster volume restore\``,
     }
+  }
   const error = pod.machine === null ? null : machineError(pod.machine, index)
   if (error !== null) {
     const text = `on ${pod.machine}, which ${error}${evictionText(pod, kind, index, wallMs)}`
@@ -134,32 +135,37 @@ function reasonOf(pod: AppPod, workload: Workload, index: WorkloadIndex, wallMs:
     return { cause: isReplaced ? 'left-behind' : 'lost', text }
   }
   const place = pod.machine === null ? '' : ` on ${pod.machine}`
-  if (pod.isLeaving)
+  if (pod.isLeaving) {
     return {
       cause: wallMs - (pod.graceEndsAt ?? wallMs) < START_MS ? 'over' : 'stuck',
       text: `the pod ${pod.name}${place} is terminating`,
     }
+  }
   const pressure = pod.machine === null ? pressureText(index.nodes.get(volumeMachine ?? '')) : null
-  if (pressure !== null)
+  if (pressure !== null) {
     return { cause: 'stuck', text: `its volume is on ${volumeMachine}, which ${pressure}` }
+  }
   const cordoned = pod.machine === null ? cordonedHomeOf(pod, workload, index) : null
-  if (cordoned !== null)
+  if (cordoned !== null) {
     return {
       cause: 'stuck',
       text: `it needs ${cordoned}, which is cordoned: run \`kubectl uncordon ${cordoned}\``,
     }
+  }
   const isYoung = wallMs - pod.createdAt < START_MS
   if (pod.sandboxError !== undefined) return { cause: isYoung ? 'starting' : 'stuck', text: pod.sandboxError }
   if (pod.failure !== null) return { cause: 'stuck', text: withRestarts(pod.failure, pod) }
-  if (pod.isRunning)
+  if (pod.isRunning) {
     return {
       cause: isYoung && pod.restarts === 0 ? 'starting' : 'stuck',
       text: withRestarts(`it is running${place}, but not ready`, pod),
     }
+  }
   const [, local, hostPath] = NO_DIRECTORY.exec(pod.mountError ?? '') ?? []
   const gone = local ?? hostPath
-  if (gone !== undefined)
+  if (gone !== undefined) {
     return { cause: 'lost', text: `the directory of its volume is gone from ${pod.machine}: ${gone}` }
+  }
   return { cause: isYoung ? 'starting' : 'stuck', text: pod.mountError ?? `it is starting${place}` }
 }
 

@@ -70,10 +70,11 @@ export function balancedByK3s({ read }: WorkloadIndex): (service: AppService) =>
 function atSharedAddress(index: WorkloadIndex, status: StatusDocument, args: readonly string[]): string[] {
   if (status.cluster.address === undefined) return []
   const { address, holder } = status.cluster.address
-  if (address.includes(':'))
+  if (address.includes(':')) {
     return [
       `any app at ${address}: an IPv6 address serves only Kubernetes’ API; for apps, use an IPv4 address`,
     ]
+  }
   const { services } = index.read
   const ports = joinNames(services.filter(({ type }) => type === 'NodePort').map(fullName))
   const proxyError = ports === '' ? null : nodePortError(args)
@@ -103,8 +104,9 @@ function atSharedAddress(index: WorkloadIndex, status: StatusDocument, args: rea
  */
 function nodePortError(args: readonly string[]): string | null {
   const flags = parseFlags(args, {})
-  if (flags.some(({ name, value }) => name === 'disable-kube-proxy' && value !== 'false'))
+  if (flags.some(({ name, value }) => name === 'disable-kube-proxy' && value !== 'false')) {
     return 'without kube-proxy the port may be closed on that address, because Cilium serves only one address of a network interface'
+  }
   const ofProxy = (wanted: string): string | undefined =>
     flags
       .flatMap(({ name, value }) => (name === 'kube-proxy-arg' ? [(value ?? '').replace(/^-+/, '')] : []))

@@ -54,8 +54,9 @@ function parseTarget(text: string, namespace: string): ForwardTarget {
 
 async function forward(text: string, { port = '0', namespace }: Options, context: Context): Promise<void> {
   const target = parseTarget(text, namespace)
-  if (!/^\d{1,5}$/.test(port) || Number(port) > 65_535)
+  if (!/^\d{1,5}$/.test(port) || Number(port) > 65_535) {
     throw new UsageError(`--port ${port} is not a port number`, 'specify a number up to 65535')
+  }
   const cluster = remoteClusterName(context)
   const open = (signal?: AbortSignal): Promise<Socket> =>
     requestAccess(() =>

@@ -41,8 +41,9 @@ const cannotKeep = (): CliError =>
   )
 
 async function kubectl(args: readonly string[], context: Context): Promise<void> {
-  if (/^config (set|unset|rename|delete)\b(?!.* (--kubeconfig|--help|-h)\b)/.test(args.join(' ')))
+  if (/^config (set|unset|rename|delete)\b(?!.* (--kubeconfig|--help|-h)\b)/.test(args.join(' '))) {
     throw cannotKeep()
+  }
   const [node = '', ...words] = ownCommandLine()
   const kubeconfig = await execKubeconfig(context, null, [resolve(node), ...words])
   const { path: directory } = await temporaryDirectory('muster-kubectl-')
@@ -51,12 +52,13 @@ async function kubectl(args: readonly string[], context: Context): Promise<void>
     await inTemporaryDirectory(writeFile(env.KUBECONFIG, kubeconfig))
     const child = startProgram('kubectl', args, { env, stdio: ['inherit', 'inherit', 'inherit'] })
     const { exitCode, startError } = await child.ended.finally(context.io.onSignal(child.kill))
-    if (startError !== null)
+    if (startError !== null) {
       throw new CliError(
         'MUSTER_E_REFUSED',
         `cannot run kubectl (${errorCode(startError)})`,
         'install kubectl in a directory on the PATH',
       )
+    }
     // Plugins such as `kubectl ns` write to the kubeconfig too.
     if ((await readFile(env.KUBECONFIG, 'utf8')) !== kubeconfig) throw cannotKeep()
     context.end(exitCode ?? EXIT.failed)

@@ -80,8 +80,9 @@ function addTest(events: Command, context: Context): void {
 async function events(options: Options, context: Context): Promise<void> {
   const { io, terminal, print, printJson } = context
   const { node, all, follow, json } = options
-  if (node !== undefined && all)
+  if (node !== undefined && all) {
     throw new UsageError('--node and --all cannot be used together', 'use either --node or --all')
+  }
   const client = context.connect(options)
   const leaving = io.leaving()
   const show = (event: ClusterEvent): void => print(json ? jsonText(event, 0) : textOf(event, terminal))

@@ -23,11 +23,12 @@ export const withUrlOption = (name: Name, command: Command): Command =>
 
 export async function readOrAskUrl(name: Name, command: Command, context: Context): Promise<string> {
   const { variable, prompt } = SOURCES[name]
-  if (command.args.length > 0)
+  if (command.args.length > 0) {
     throw new UsageError(
       `the ${name}’s URL cannot be an argument, because other users can see arguments`,
       `run the command without the URL, and paste it when asked. In a script, use --url-file or ${variable}`,
     )
+  }
   const { urlFile } = command.opts<{ urlFile?: string }>()
   const { stdin, env } = context.io
   const isAsked = urlFile === undefined && !env[variable] && stdin.isTTY === true

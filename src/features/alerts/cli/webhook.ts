@@ -101,33 +101,37 @@ function withNtfyAuth(pasted: string, format: EventFormat | undefined): string {
 async function webhookAt(pasted: string, given: GivenWebhook, context: Context): Promise<WebhookSetting> {
   const url = withNtfyAuth(pasted, given.format)
   const error = webhookError(url)
-  if (error !== null)
+  if (error !== null) {
     throw new UsageError(
       `the webhook’s URL ${error}`,
       'copy the URL from the receiver, such as https://ntfy.sh/TOPIC',
     )
+  }
   const key =
     given.keyFile === undefined
       ? context.io.env.MUSTER_WEBHOOK_KEY?.trim() || null
       : await lineIn(given.keyFile, 'the webhook’s key', context)
   const format = given.format ?? formatAt(url, key !== null)
-  if (lacksTopic(url, format))
+  if (lacksTopic(url, format)) {
     throw new UsageError(
       'the webhook’s URL has no ntfy topic after the host name',
       'write the URL as in the ntfy app on your phone: https://ntfy.sh/TOPIC',
     )
+  }
   const unsupported = unsupportedAt(url)
-  if (key === null && format === 'json')
+  if (key === null && format === 'json') {
     throw new UsageError(
       'a webhook in the format json needs a key that signs the events',
       unsupported ??
         'for a self-hosted ntfy or a Slack-compatible receiver, add `--format ntfy` or `--format slack` (`format` in a fleet folder). Otherwise generate a key with `openssl rand -hex 32`, and name its file or set MUSTER_WEBHOOK_KEY',
     )
-  if (key !== null && key.length < KEY_MIN)
+  }
+  if (key !== null && key.length < KEY_MIN) {
     throw new UsageError(
       `the webhook’s key has fewer than ${KEY_MIN} characters`,
       '`openssl rand -hex 32` generates a suitable key',
     )
+  }
   if (unsupported !== null) context.printNote(`warning: ${unsupported}`)
   return { url: endpointAt(url, format), key, format }
 }

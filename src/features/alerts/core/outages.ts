@@ -84,8 +84,9 @@ export function watchApps(
         outage.up !== null ||
         outage.isRisk ||
         outage.apps.some((key) => down.has(key) || incomplete.has(key))
-      )
+      ) {
         return outage
+      }
       const since = before.recovering.get(outage.down.id) ?? wallMs
       recovering.set(outage.down.id, since)
       const back = outage.apps.filter((key) => !isWhole || wanted.has(key))

@@ -90,8 +90,9 @@ export async function chartProgress(chart: HelmChart, check: Check): Promise<Cha
     }
   }
   const failed = own.filter(({ status }) => status === 'failed')
-  if (check.isLeader)
+  if (check.isLeader) {
     await paceRetries(job, own[0]?.status === 'failed' && failed.length >= PAUSE_AFTER_FAILURES, check)
+  }
   const message = failed[0]?.content().info.description
   if (message !== undefined && !INTERRUPTED.test(message)) return { kind: 'failed', message }
   return await podProgress(check.api, job, own[0]?.status?.startsWith('pending') === true)
@@ -106,8 +107,9 @@ async function paceRetries(job: Job, isFailing: boolean, { api, stalledMs }: Che
   const { metadata, spec } = job
   if (isComplete(job)) {
     const path = `${jobPath(metadata.name)}?propagationPolicy=Background`
-    if (stalledMs(`${metadata.uid} complete`) >= REPEAT_MS)
+    if (stalledMs(`${metadata.uid} complete`) >= REPEAT_MS) {
       await nullOnStatus(404, api.request('DELETE', path))
+    }
     return
   }
   const isDue =
@@ -147,10 +149,12 @@ async function podProgress(api: Requests, job: Job, isDeploying: boolean): Promi
       .split(/^\++ /m)
       .filter((command) => /^helm (install|upgrade|repo add) /.test(command))
       .flatMap((command) => /^Error: (.*)/ms.exec(command)?.[1] ?? [])[0]
-    if (NO_ARCHIVE.test(message ?? ''))
+    if (NO_ARCHIVE.test(message ?? '')) {
       return { kind: 'pending', reason: 'a server does not have the chart archive yet' }
-    if (message !== undefined && !/cluster unreachable/i.test(message))
+    }
+    if (message !== undefined && !/cluster unreachable/i.test(message)) {
       return { kind: 'failed', message: message.trim() }
+    }
   }
   // The container of a pod on a dead machine keeps the state "running".
   const isRunning = isDeploying && pods.some(({ container, isReady }) => container !== null && isReady)

@@ -65,16 +65,18 @@ export async function archivesFor(
   const architectures = [...new Set(known?.machines.flatMap(({ report }) => report?.architecture ?? []))]
   const all = await Promise.all(paths.map(openArchive))
   const text = manifest ?? `# ${all.flatMap(({ archive }) => archive.images).join(' ')}`
-  for (const warning of checkImages(all, text, { architectures, isUpdate }))
+  for (const warning of checkImages(all, text, { architectures, isUpdate })) {
     context.printNote(`warning: ${warning}`)
+  }
   for (const { archive } of all) {
     const used = archive.images.filter((name) => named.has(name))
     const isOther = ({ sha256, images }: Archive) =>
       sha256 !== archive.sha256 && images.some((one) => used.includes(one))
-    if (known?.archives.some(isOther))
+    if (known?.archives.some(isOther)) {
       context.printNote(
         `The cluster already has ${joinNames(used)} from a different archive. Running pods keep the old image until they restart.`,
       )
+    }
   }
   return all
 }
@@ -102,10 +104,11 @@ export async function bringImages(
   }
   const client = context.connect(options)
   const history = await askDaemon(() => client.routes(HISTORY_ROUTES).appHistory({ app }))
-  if (history.kind === 'too-old')
+  if (history.kind === 'too-old') {
     context.printNote(
       `warning: earlier uploads of ${app} stay on the machines’ disks until you update muster on the servers`,
     )
+  }
   for (const { file, archive } of given) {
     // Do a dry run first, so that a rejection comes before an upload of several gigabytes.
     await confirmAndSend({ ...change(app, archive), dryRun: true }, null, options, context)
@@ -164,8 +167,9 @@ export async function requireImagesKept(
 ): Promise<void> {
   if (uploads.length === 0) return
   const { archives } = await context.connect(options).routes(APP_ROUTES).appImages({})
-  if (!uploads.every(({ archive }) => archives.some(({ sha256 }) => sha256 === archive.sha256)))
+  if (!uploads.every(({ archive }) => archives.some(({ sha256 }) => sha256 === archive.sha256))) {
     throw changedMeanwhile(name)
+  }
 }
 
 /** Removes the uploads of an app whose first `apply` was interrupted. Returns the result, or null if there are none. */
@@ -178,8 +182,9 @@ export async function dropAbandonedImages(
   const own = (await readArchives(client)).filter((archive) => archive.app === app)
   if (own.length === 0) return null
   const history = await askDaemon(() => client.routes(HISTORY_ROUTES).appHistory({ app }))
-  if (history.kind === 'cannot-tell')
+  if (history.kind === 'cannot-tell') {
     throw cannotTellError(`a kept version needs the images of ${app}`, history.error)
+  }
   const versions = history.kind === 'too-old' ? [] : history.value.versions
   const kept = versions.flatMap(({ archives }) => archives.map(({ sha256 }) => sha256))
   const drop = own.map(({ sha256 }) => sha256).filter((sum) => !kept.includes(sum))

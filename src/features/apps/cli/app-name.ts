@@ -25,8 +25,9 @@ export function appNameOf(
   }
   const whole = manifestName(fileName ?? '')
   // Require --name if the file name makes no sense as an app name, as with /dev/stdin or /dev/fd/63 from `<(…)`.
-  if (/^(\d*|stdin)$/.test(whole))
+  if (/^(\d*|stdin)$/.test(whole)) {
     throw new UsageError('the app needs a name', 'add --name, such as --name shop')
+  }
   if (present.includes(whole)) return whole
   const withoutVersion = (fileName ?? '').replace(/\.(ya?ml|json)$/i, '').replace(VERSION, '')
   const stem = manifestName(withoutVersion) || whole
@@ -62,10 +63,12 @@ function difference(stored: readonly AppObject[], wanted: readonly AppObject[]):
   if (dropped.length === 0) return null
   if (common.length === 0) return 'has no objects in common with this manifest'
   if (sharesOnlyGenericObjects(changes)) return `has only ${objectsText(common)} in common with this manifest`
-  if (replacesData(changes))
+  if (replacesData(changes)) {
     return `has ${objectsText(dropped.filter(isDistinctive))}, which this manifest lacks`
-  if (swaps(changes, isWorkload) && !mayBeRenamedWorkload(changes))
+  }
+  if (swaps(changes, isWorkload) && !mayBeRenamedWorkload(changes)) {
     return `has ${objectsText(dropped.filter(isWorkload))} instead of ${objectsText(added.filter(isWorkload))}`
+  }
   return null
 }
 
@@ -117,8 +120,9 @@ function wasNeverCreated({
 function whyAnotherApp(old: AppReport, { objects, chart }: Target): string | null {
   const stored = old.objects
   if (stored?.length === 0) return null
-  if (chart?.release.chartName && chart.release.chartName !== chart.name)
+  if (chart?.release.chartName && chart.release.chartName !== chart.name) {
     return `is a release of the chart ${chart.release.chartName}`
+  }
   if (wasNeverCreated(old)) return null
   const inManifest = difference(stored ?? [], objects)
   if (inManifest !== null) return inManifest
@@ -127,23 +131,26 @@ function whyAnotherApp(old: AppReport, { objects, chart }: Target): string | nul
 
 /** Throws if a derived name would replace a different app, or make a second app of an existing one. */
 export function refuseMistakenName({ name, old, others }: Present, target: Target): void {
-  if (old?.objects === null && old.sha256 !== sha256Hex(target.text))
+  if (old?.objects === null && old.sha256 !== sha256Hex(target.text)) {
     throw new UsageError(
       unknownDeletions(name),
       `if this manifest is an update of that app, pass \`--name ${name}\``,
     )
+  }
   const why = old && whyAnotherApp(old, target)
-  if (why)
+  if (why) {
     throw new UsageError(
       `an app named ${name} already exists, and ${why}`,
       `to update the app, pass the same --namespace as before; to add a separate app, choose a different --name. Passing \`--name ${name}\` replaces the existing app, and deletes its objects`,
     )
+  }
   const owner = old === undefined ? others.find((app) => sharedWith(app, target.objects) !== null) : undefined
-  if (owner !== undefined)
+  if (owner !== undefined) {
     throw new UsageError(
       `${sharedWith(owner, target.objects)}`,
       `\`--name ${owner.name}\` updates that app; \`--name ${name}\` adds a second one anyway`,
     )
+  }
 }
 
 /** Warns if another app defines the same objects. Namespace objects do not count, because apps often share them. */

@@ -60,16 +60,18 @@ export function fileSourceOf(word: string, directory?: string): FileSource {
 
 export function appSourceOf(word: string, options: SourceOptions): AppSource {
   const { repo, directory } = options
-  if (repo !== undefined && !isChartName(word))
+  if (repo !== undefined && !isChartName(word)) {
     throw new UsageError(
       `with ${optionName('repo', options)}, the source must be the name of a chart, not a path or URL`,
       `write only the chart’s name, or omit ${optionName('repo', options)}`,
     )
+  }
   const inRepository = { form: 'repository', chart: word, repo, isChart: true } as const
   if (repo !== undefined || word.startsWith('oci://')) return inRepository
   const file = fileSourceOf(word, directory)
-  if (file.form === 'file' && isFolder(file.path))
+  if (file.form === 'file' && isFolder(file.path)) {
     return { form: 'folder', path: file.path, isChart: existsSync(join(file.path, 'Chart.yaml')) }
+  }
   return isAddedRepository(word, options) ? inRepository : { ...file, isChart: CHART_ARCHIVE.test(word) }
 }
 

@@ -54,11 +54,13 @@ Examples:
 
 export function addAppApply(app: CliCommand, context: Context): void {
   const command = withAppOptions(app.command('apply'))
-  for (const [names, hint] of Object.entries(HELM_OPTIONS))
-    for (const name of names.split(' '))
+  for (const [names, hint] of Object.entries(HELM_OPTIONS)) {
+    for (const name of names.split(' ')) {
       command.addOption(new Option(`--${name} [value]`).hideHelp()).on(`option:${name}`, () => {
         throw new UsageError(`muster does not have Helm’s option --${name}`, hint)
       })
+    }
+  }
   command
     .argument('<source...>', 'files, folders, URLs, - for stdin, or one Helm chart')
     .option(

@@ -144,8 +144,9 @@ export function resultText(
   const isChanged = !isSameManifest || hasNewImages
   if (isChanged && isPreview) return `would be ${old ? 'updated' : 'added'}: ${target.summary}`
   if (isChanged) return `is applied: ${target.summary}`
-  if (missing.length > 0 && isPreview)
+  if (missing.length > 0 && isPreview) {
     return `is unchanged, and applying it would recreate ${objectsText(missing)}`
+  }
   if (missing.length > 0) return `is applied, and got back ${objectsText(missing)}`
   const result = isPreview ? 'is unchanged' : 'is applied, and is unchanged'
   return target.chart ? `${result}: ${target.summary}` : result

@@ -53,13 +53,15 @@ const addsClaim = ({ added }: AppChange): boolean =>
 async function prepare(change: AppChange, options: DeployOptions, context: Context): Promise<void> {
   const { name, target, isSameManifest } = change
   await bringImages(change, { ...options, basis: basisOf(change) }, context)
-  for (const namespace of namespacesToCreate(target, options))
+  for (const namespace of namespacesToCreate(target, options)) {
     await createNamespace(namespace, options, context)
-  if (target.chart && !isSameManifest)
+  }
+  if (target.chart && !isSameManifest) {
     await releaseOf(
       { name, namespace: target.chart.release.namespace, protect: true },
       context.connect(options),
     )
+  }
 }
 
 async function send(
@@ -133,8 +135,9 @@ async function finishRollback(
         images,
       })
       if (isRestarted) context.printNote(`Restarting the ${kind} ${name} with the earlier build.`)
-      for (const pod of pods)
+      for (const pod of pods) {
         context.printNote(`Replacing the pod ${pod}, which is not ready and would block the rollback.`)
+      }
     } catch (error) {
       throw new CliError(
         'MUSTER_E_NOT_REACHED',
@@ -158,10 +161,11 @@ async function deployedObjects(
   // If the chart could not be rendered locally, check the --image archives against the objects that Helm deployed.
   if (rendered === null) await archivesFor(options.image ?? [], after.rendered, false, options, context)
   const unused = without(after.withData, after.objects)
-  if (unused.length > 0)
+  if (unused.length > 0) {
     context.printNote(
       `The chart no longer has ${objectsText(unused)}. muster keeps the data until you delete it with kubectl.`,
     )
+  }
   return after.objects
 }
 
@@ -172,12 +176,13 @@ async function deployedObjects(
 function requireDeployed({ name, state, reason }: AppReport, { isDeployed, error }: ReleaseReport): void {
   if (state === 'applied' && isDeployed) return
   const why = error ?? reason
-  if (why === null)
+  if (why === null) {
     throw new CliError(
       'MUSTER_E_NOT_REACHED',
       `Helm has not deployed ${name} yet`,
       'run the command again to wait longer',
     )
+  }
   throw new CliError(
     'MUSTER_E_REFUSED',
     `Helm cannot deploy ${name}: ${why}`,
@@ -215,8 +220,9 @@ async function applyAgain(app: AppReport, options: AppOptions, context: Context)
   const reply = await askDaemon(() =>
     context.connect(options).routes(APP_ROUTES).applyAgain({ name, sha256 }),
   )
-  if (reply.kind === 'answered' && reply.value.hasBegun)
+  if (reply.kind === 'answered' && reply.value.hasBegun) {
     return context.printNote(`Waiting for Kubernetes to apply ${name} again.`)
+  }
   const missing = straysOf(app, 'deleted')
   if (missing.length === 0) return
   const cause = reply.kind === 'cannot-tell' ? reply.error : undefined
@@ -241,12 +247,13 @@ async function requireWhole(
 ): Promise<void> {
   const { name, state, reason } = app
   const missing = mayLack ? straysOf(await checked(app, options, context), 'deleted') : []
-  if (missing.length > 0)
+  if (missing.length > 0) {
     throw new CliError(
       'MUSTER_E_NOT_REACHED',
       `the app ${name} is still missing ${objectsText(missing)}, which Kubernetes has not finished deleting`,
       'run the command again after the deletion has finished; Kubernetes deletes a PersistentVolumeClaim only when no pod uses it, so delete that pod. `muster volume restore` then brings the data back',
     )
+  }
   if (state === 'applied') return
   const fix = options.isRollback ? 'choose another version with --to' : fixOfRefusal(name, reason)
   throw new CliError(

@@ -26,8 +26,9 @@ export async function expand(
   options: SourceOptions,
   context: Context,
 ): Promise<ManifestPart[]> {
-  if (source.form === 'file' && (await isForKustomize(source.path)))
+  if (source.form === 'file' && (await isForKustomize(source.path))) {
     return [{ form: 'kustomization', path: dirname(source.path) }]
+  }
   if (source.form !== 'folder') return [source]
   const { path } = source
   const recursive = options.recursive === true
@@ -37,19 +38,23 @@ export async function expand(
     .filter((entry) => !entry.isDirectory() && !SOPS_RULES.test(entry.name))
     .map(({ parentPath, name }) => join(parentPath, name))
     .sort()
-  for (const file of files.filter((each) => RENAMED_BY_ENCRYPTION.test(each)))
-    if (!files.includes(file.replace(/\.\w+$/, '')))
+  for (const file of files.filter((each) => RENAMED_BY_ENCRYPTION.test(each))) {
+    if (!files.includes(file.replace(/\.\w+$/, ''))) {
       context.printNote(`warning: ${file} is skipped, because its name does not end in .yaml, .yml or .json`)
+    }
+  }
   const manifests = files.filter((file) => MANIFEST_FILE.test(file))
   const toInclude =
     options.directory === undefined ? 'add --recursive' : 'list their files in a kustomization.yaml'
-  if (manifests.length === 0)
+  if (manifests.length === 0) {
     throw new UsageError(
       `${path} contains no .yaml, .yml or .json files`,
       `specify the folder that has the manifests. To include subfolders, ${toInclude}`,
     )
-  if (!recursive && top.some((entry) => entry.isDirectory() && !entry.name.startsWith('.')))
+  }
+  if (!recursive && top.some((entry) => entry.isDirectory() && !entry.name.startsWith('.'))) {
     context.printNote(`The subfolders of ${path} are skipped. To include them, ${toInclude}.`)
+  }
   return manifests.map((file) => ({ form: 'file', path: file, isInFolder: true }))
 }
 

@@ -83,12 +83,13 @@ export async function historyOf(
   if (reply.kind === 'cannot-tell') throw reply.error
   const { versions, names, rollback } = reply.value
   const app = apps.find((each) => each.name === name && each.sha256 !== NO_OBJECTS_SHA256)
-  if (app !== undefined && app.sha256 !== versions.at(-1)?.sha256)
+  if (app !== undefined && app.sha256 !== versions.at(-1)?.sha256) {
     throw new CliError(
       'MUSTER_E_NOT_REACHED',
       `the servers have not recorded the current version of ${name} yet, or somebody else has just changed the app`,
       'try again in a moment; `muster status` shows whether they can get its manifest',
     )
+  }
   if (versions.length > 0) return { versions, current: app && versions.at(-1), rollback }
   throw new CliError(
     'MUSTER_E_REFUSED',
@@ -163,6 +164,7 @@ async function list(name: string, options: JsonOption & SocketOption, context: C
   context.print(
     table(['VERSION', 'OUTCOME', 'APPLIED', 'BY', 'CHECKSUM', 'UPLOADED IMAGES', 'WHY'], rows).join('\n'),
   )
-  if (history.current === undefined)
+  if (history.current === undefined) {
     context.printNote(`${name} is removed. \`muster app rollback ${name}\` brings it back.`)
+  }
 }

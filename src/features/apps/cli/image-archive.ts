@@ -43,21 +43,24 @@ export async function openArchive(name: string): Promise<GivenArchive> {
   for (const { image, configs } of named) {
     const complete = configs.flatMap((config) => configSchema.safeParse(config).data ?? [])
     // An image needs at least one real platform. Entries with the OS `unknown` are only buildx attestations.
-    if (complete.every(({ os }) => os === 'unknown'))
+    if (complete.every(({ os }) => os === 'unknown')) {
       throw unfit(
         `is incomplete: it lacks the configuration or the layers of ${image}`,
         'pull or build the image again, and then save it again',
       )
-    for (const { architecture } of complete.filter(({ os }) => os === 'linux'))
+    }
+    for (const { architecture } of complete.filter(({ os }) => os === 'linux')) {
       platforms.set(image, [...(platforms.get(image) ?? []), architecture])
+    }
   }
   const unnamed = named.length === 0 ? images[0]?.image : undefined
   if (unnamed === '') throw unfit('has an image without a name')
-  if (unnamed !== undefined)
+  if (unnamed !== undefined) {
     throw unfit(
       `names its image ${unnamed}, but Kubernetes needs the full name`,
       'save the image with its registry and tag, such as docker.io/library/shop:1.5',
     )
+  }
   if (platforms.size === 0) throw unfit('has no image for Linux')
   const file: ImageFile = { name, form: 'app', isInDisk: false, read }
   const content = {
@@ -65,8 +68,9 @@ export async function openArchive(name: string): Promise<GivenArchive> {
     architectures: [...new Set([...platforms.values()].flat())],
   }
   const archive = archiveSchema.safeParse({ ...content, ...(await measure(file)) }).data
-  if (archive === undefined)
+  if (archive === undefined) {
     throw unfit(`has more than ${ARCHIVE_IMAGES_MAX} images, or a name that is not valid`)
+  }
   return { file, archive, platforms }
 }
 

@@ -36,41 +36,47 @@ export function checkImages(
         const similar = archive.images.find((each) => repositoryOf(each) === repositoryOf(image))
         return similar === undefined ? [] : `${file.name} has ${similar}, but ${label} uses ${image}`
       })
-    if (mismatches[0] !== undefined && !archive.images.some((image) => used.has(image)))
+    if (mismatches[0] !== undefined && !archive.images.some((image) => used.has(image))) {
       throw new UsageError(mismatches[0], 'use the same tag in the manifest and in `docker save`')
+    }
     warnings.push(...mismatches)
     for (const [image, built] of platforms) {
       if (!used.has(image) || architectures.length === 0) continue
-      if (!architectures.some((each) => built.includes(each)))
+      if (!architectures.some((each) => built.includes(each))) {
         throw new UsageError(
           `${image} in ${file.name} is built for ${joinNames(built)}, but the cluster’s machines are ${joinNames(architectures)}`,
           `build the image with \`docker build --platform linux/${architectures[0]}\``,
         )
+      }
       const missing = architectures.filter(
         (each) => !given.some((one) => one.platforms.get(image)?.includes(each)),
       )
-      if (missing.length > 0)
+      if (missing.length > 0) {
         warnings.push(`these archives lack ${image} for the ${joinNames(missing)} machines`)
+      }
     }
-    if (!archive.images.some((image) => used.has(image)))
+    if (!archive.images.some((image) => used.has(image))) {
       throw new UsageError(
         `${file.name} contains ${joinNames(archive.images)}, which the manifest does not reference`,
         'correct the image name or tag. If an operator generates the image name, add the name and tag to the manifest as a comment',
       )
+    }
   }
   for (const { label, image, policy } of supplied) {
     if (policy === 'Always') warnings.push(`${label} cannot start without its registry: ${SET_POLICY}`)
-    if (policy === null && image.endsWith(':latest'))
+    if (policy === null && image.endsWith(':latest')) {
       throw new UsageError(
         `${label} would still pull ${image} from a registry instead of using the uploaded image`,
         SET_POLICY,
       )
+    }
     // Warn that an existing workload may still have `imagePullPolicy: Always`. Kubernetes sets that default if the
     // workload is created with the tag `latest`, and keeps it when the tag changes.
-    if (policy === null && isUpdate)
+    if (policy === null && isUpdate) {
       warnings.push(
         `if ${label} was created with the tag latest, it still pulls from a registry: ${SET_POLICY}`,
       )
+    }
   }
   return warnings
 }

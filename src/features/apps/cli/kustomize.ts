@@ -80,8 +80,9 @@ function decryptedObject(text: string, folder: string, env: Context['io']['env']
   const object = document !== undefined && 'value' in document ? document.value : null
   const label = `${at(object, 'kind')} ${at(object, 'metadata', 'name')} of ${folder}`
   const isGenerated = at(object, 'kind') === 'Secret' && at(object, 'sops') === undefined
-  if (!isGenerated || !isRecord(object) || !isRecord(object.data))
+  if (!isGenerated || !isRecord(object) || !isRecord(object.data)) {
     return decryptedFile(label, Buffer.from(text), { env, isRewritten: true })
+  }
   const stored = Object.entries(object.data).map(
     ([key, value]): Entry => [key, Buffer.from(String(value ?? ''), 'base64')],
   )

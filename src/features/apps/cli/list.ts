@@ -54,8 +54,9 @@ export function addAppList(app: CliCommand, context: Context): void {
         app.reason = release?.error ?? app.reason
       }
       if (options.json) return context.printJson({ apps })
-      if (apps.length === 0)
+      if (apps.length === 0) {
         return context.print('no apps are installed: add one with `muster app apply FILE`')
+      }
       const rows = apps.map(({ name, state, sha256, reason, ready, urls, waitingFor }) =>
         [
           name,
@@ -78,8 +79,9 @@ function readyText(ready: boolean | null): string {
 function rowOf(app: AppReport) {
   const { name, sha256, state, reason } = app
   const missing = straysOf(app, 'deleted')
-  if (missing.length === 0)
+  if (missing.length === 0) {
     return { name, sha256, state: sha256 === NO_OBJECTS_SHA256 ? 'removing' : state, reason }
+  }
   return {
     name,
     sha256,

@@ -91,13 +91,15 @@ function isReordered({ from, to }: FieldChange): boolean {
 /** Lists the scalars and empty maps in a value. A list's items go by their names, if each has a different one. */
 function fieldsOf(value: unknown, path: string): [string, string][] {
   const below = (key: unknown, each: unknown) => fieldsOf(each, `${path}${SEPARATOR}${key}`)
-  if (isRecord(value) && Object.keys(value).length > 0)
+  if (isRecord(value) && Object.keys(value).length > 0) {
     return Object.entries(value).flatMap(([key, each]) => below(key, each))
+  }
   // A list of scalars is one field, which keeps an argument such as `--password` next to its value.
   if (!Array.isArray(value) || !value.some(isRecord)) return [[path, JSON.stringify(value)]]
   const names = value.map((item) => (isRecord(item) && typeof item.name === 'string' ? item.name : null))
-  if (!names.includes(null) && new Set(names).size === names.length)
+  if (!names.includes(null) && new Set(names).size === names.length) {
     return [...below(ORDER, names), ...value.flatMap((item, index) => below(names[index], item))]
+  }
   // The name stays in the path, because it can mark the item's value as secret.
   return value.flatMap((item, index) => below(names[index] ? `${index}.${names[index]}` : index, item))
 }

@@ -38,8 +38,9 @@ export async function manifestFrom(
 ): Promise<GivenManifest> {
   const parts = (await Promise.all(sources.map((source) => expand(source, options, context)))).flat()
   const checksum = optionName('checksum', options)
-  if (options.checksum !== undefined && parts.length > 1)
+  if (options.checksum !== undefined && parts.length > 1) {
     throw new UsageError(`${checksum} applies to a single file`, `omit ${checksum}, or pass one file`)
+  }
   let joined = ''
   let isDecrypted = false
   const found: (readonly ManifestObject[])[] = []
@@ -51,20 +52,26 @@ export async function manifestFrom(
     const isReadable = text !== null && bytes.length <= MANIFEST_BYTES_MAX
     const reading = readManifest(isReadable ? Buffer.from(readableByK3s(text)) : bytes, label)
     if (reading.kind === 'error') throw new UsageError(reading.message, reading.hint)
-    for (const { message, hint } of [...reading.warnings, ...exposureWarnings(reading.text, secrets, label)])
+    for (const { message, hint } of [
+      ...reading.warnings,
+      ...exposureWarnings(reading.text, secrets, label),
+    ]) {
       context.printNote(`warning: ${message} (${hint})`)
+    }
     joined += `${joined === '' ? '' : joined.endsWith('\n') ? '---\n' : '\n---\n'}${reading.text}`
-    if (Buffer.byteLength(joined) > MANIFEST_BYTES_MAX)
+    if (Buffer.byteLength(joined) > MANIFEST_BYTES_MAX) {
       throw new UsageError(`the app ${TOO_LARGE.message}`, 'split its files into several apps')
+    }
     found.push(reading.objects)
     isDecrypted ||= secrets.length > 0
   }
   const objects = found.flat()
-  if (objects.length === 0)
+  if (objects.length === 0) {
     throw new UsageError(
       'the manifest contains no Kubernetes objects',
       'to delete an app, use `muster app remove NAME`',
     )
+  }
   const [only, ...others] = sources
   const named = parts.find(({ form }) => form === 'kustomization') ?? only
   const fileName = named === undefined || others.length > 0 ? null : nameOf(named)

@@ -65,10 +65,11 @@ export async function manifestWarnings(
     if (release.rendered === null) continue
     warnings.push(`Helm upgrades the release ${name}, and deletes the objects that its chart no longer has.`)
     atRisk.push(...unknownPreview('', release).atRisk)
-    if (release.hasValues && !hasValues(chartOfManifest(name, text)?.values ?? []))
+    if (release.hasValues && !hasValues(chartOfManifest(name, text)?.values ?? [])) {
       warnings.push(
         `The entry of ${name} has no values, so Helm keeps the previous ones. To reset them, set one value to its default.`,
       )
+    }
   }
   if (changed.length === 0) return { warnings, atRisk }
   const kinds = await servedKinds(client)
@@ -90,8 +91,9 @@ export async function manifestWarnings(
       const after = objectsOf(successor.sha256)
       if (before === null || after === null) atRisk.push(...(before ?? wholeApp(name)))
       if (before === null) return [unknownDeletions(name)]
-      if (after === null)
+      if (after === null) {
         return [`Objects that are no longer in the manifest ${name} will be deleted, with their volumes.`]
+      }
       const app = apps.find((each) => each.name === name)
       const { deleted, lines } = fateOf(without(before, after), app, staying, lacksHeading(name))
       atRisk.push(...deleted)
@@ -105,11 +107,12 @@ export async function manifestWarnings(
       renamed === undefined
         ? []
         : [`If ${renamed.name} is the next version of ${name}, set \`name: ${name}\` in its entry.`]
-    if (current.distribution !== 'k0s')
+    if (current.distribution !== 'k0s') {
       return [
         `The manifest ${name} is removed, and k3s leaves its objects. \`muster app remove ${name}\` would delete them.`,
         ...keep,
       ]
+    }
     atRisk.push(...(before ?? wholeApp(name)))
     const lines = deletionLines(before ?? [], staying)
     return [

@@ -14,25 +14,28 @@ export async function readApp(
   context: Context,
 ): Promise<GivenChart | GivenManifest> {
   const chart = sources.find((source) => source.isChart)
-  if (chart !== undefined && sources.length > 1)
+  if (chart !== undefined && sources.length > 1) {
     throw new UsageError(
       'a Helm chart cannot be combined with other files',
       `${FORMS}; pass its values with --values, and the release’s name with --name`,
     )
+  }
   const repositoryOptions = {
     version: options.version,
     'plain-http': options.plainHttp,
     'pull-in-cluster': options.pullInCluster,
   }
   const [misplaced] = Object.entries(repositoryOptions).find(([, value]) => value !== undefined) ?? []
-  if (chart?.form !== 'repository' && misplaced !== undefined)
+  if (chart?.form !== 'repository' && misplaced !== undefined) {
     throw new UsageError(
       `${optionName(misplaced, options)} is only for charts in a repository or registry`,
       'omit the option',
     )
+  }
   if (chart !== undefined) return await chartFrom(chart, options, context)
-  if (options.values !== undefined)
+  if (options.values !== undefined) {
     throw new UsageError('--values is only for Helm charts', `pass manifests without -f, or ${FORMS}`)
+  }
   const manifests = sources.filter((source) => !source.isChart)
   return await manifestFrom(manifests, options, context)
 }

@@ -72,16 +72,19 @@ async function remove(name: string, options: AppOptions, context: Context): Prom
   }
   const removal = await readRemoval(app, apps, options, context)
   if (options.dryRun) {
-    if (app.sha256 !== NO_OBJECTS_SHA256)
+    if (app.sha256 !== NO_OBJECTS_SHA256) {
       await requireManifestAccepted(name, NO_OBJECTS_SHA256, options, context)
+    }
     return print(`${name} would be removed`, removal.deleted, removal.warnings)
   }
   await warnAndAsk(removal.warnings, options, context)
   const remainingNamespaces = await executeRemoval(removal, options, context)
   const message = removedText(name, remainingNamespaces ?? [])
-  if (options.json)
+  if (options.json) {
     context.printJson({ ok: true, message, name, deleted: removal.deleted, remainingNamespaces })
-  else context.print(shown(message))
+  } else {
+    context.print(shown(message))
+  }
 }
 
 function removedText(name: string, remainingNamespaces: readonly string[]): string {
@@ -140,10 +143,11 @@ export async function executeRemoval(
 ): Promise<string[] | null> {
   const { name, sha256, objects } = app
   const hasBegun = sha256 === NO_OBJECTS_SHA256
-  if (!hasBegun)
+  if (!hasBegun) {
     await withClaimBackups(claims, options, context, () =>
       sendManifest(name, NO_OBJECTS, sha256, options, context),
     )
+  }
   context.printNote(`Waiting for Kubernetes to delete the objects of ${name}.`)
   const doing = `deleted the objects of ${name}`
   const { state, reason } = await settled(
@@ -152,13 +156,14 @@ export async function executeRemoval(
     options,
     context,
   )
-  if (state === 'refused')
+  if (state === 'refused') {
     throw new CliError(
       'MUSTER_E_REFUSED',
       `Kubernetes has not ${doing}: ${reason}`,
       `Kubernetes keeps trying; run \`muster app remove ${name}\` again after you have fixed the cause`,
       { name, reason },
     )
+  }
   const mayBeChart = isChart || objects === null || hasBegun
   if (mayBeChart) await requireUninstalled(name, isChart, options, context)
   await sendManifest(name, null, NO_OBJECTS_SHA256, options, context)
@@ -184,10 +189,11 @@ async function requireUninstalled(
     )
     return null
   })
-  if (release?.orphanNamespace)
+  if (release?.orphanNamespace) {
     throw new CliError(
       'MUSTER_E_REFUSED',
       `Helm could not uninstall the release ${name}`,
       `run \`helm uninstall ${name} --namespace ${release.orphanNamespace}\` against this cluster, with --no-hooks if a hook fails. Then remove the app again`,
     )
+  }
 }

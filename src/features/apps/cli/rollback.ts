@@ -67,8 +67,9 @@ async function rollBack(name: string, options: RollbackOptions, context: Context
   const { number, storedAs } = await chooseVersion(name, history, options, context)
   const { text, archives } = await storedVersion(name, history.versions, storedAs, client)
   const reading = readManifest(Buffer.from(text), `version ${number} of ${name}`)
-  if (reading.kind === 'error')
+  if (reading.kind === 'error') {
     throw new CliError('MUSTER_E_REFUSED', reading.message, 'choose another version with --to')
+  }
   const chart = chartOfManifest(name, text)
   const source = chart ? await identified(chart) : { text, objects: reading.objects.map(appObjectOf) }
   const why = options.why ?? `rollback to version ${number}`
@@ -80,7 +81,7 @@ async function rollBack(name: string, options: RollbackOptions, context: Context
   const beforeChange = async ({ sha256 }: AppChange): Promise<void> => {
     const reply = await mark({ from: history.versions.at(-1)?.number ?? 0, to: number, sha256 })
     // With --to, a repeated command is safe without the mark. An older daemon leaves only the hint to pass --to.
-    if (reply.kind === 'cannot-tell' && options.to === undefined)
+    if (reply.kind === 'cannot-tell' && options.to === undefined) {
       throw new CliError(
         'MUSTER_E_NOT_REACHED',
         `cannot record the rollback: ${reply.error.message}`,
@@ -88,6 +89,7 @@ async function rollBack(name: string, options: RollbackOptions, context: Context
         {},
         reply.error,
       )
+    }
     hasBegun = true
   }
   try {
@@ -103,10 +105,11 @@ async function rollBack(name: string, options: RollbackOptions, context: Context
   }
   if (!hasBegun) return
   const ended = await mark(null)
-  if (ended.kind === 'cannot-tell')
+  if (ended.kind === 'cannot-tell') {
     context.printNote(
       `warning: cannot record that the rollback has finished, so the next one needs --to: ${ended.error.message}`,
     )
+  }
 }
 
 interface Choice {
@@ -134,8 +137,9 @@ async function chooseVersion(
   const target = rollbackTarget(versions, current, readiness)
   if (target === undefined) throw noTarget(name, versions.length > 1 || current === undefined)
   const skipped = versions.filter((version) => version !== current && version.number > target.number)
-  for (const version of skipped)
+  for (const version of skipped) {
     context.printNote(`Skipping version ${version.number}, which ${whySkipped(version, current, failing)}.`)
+  }
   return { number: target.number, storedAs: target.number }
 }
 

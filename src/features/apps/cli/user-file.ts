@@ -63,12 +63,13 @@ export async function readAsStored(
 /** `fileName` selects the line if the checksum option names a list of checksums. */
 export function verifyChecksum({ label, bytes }: StoredFile, fileName: string, options: SourceOptions): void {
   const wanted = checksumOf(fileName, options)
-  if (wanted !== null && wanted !== sha256Hex(bytes))
+  if (wanted !== null && wanted !== sha256Hex(bytes)) {
     throw new CliError(
       'MUSTER_E_REFUSED',
       `${label} has the checksum ${sha256Hex(bytes)}, not ${wanted}`,
       'check that the checksum is for this version of the manifest',
     )
+  }
 }
 
 export function fileNameIn(source: FileSource): string | null {
@@ -81,16 +82,18 @@ function labelOf(source: FileSource, options: SourceOptions): string {
   if (source.form === 'stdin') return 'the standard input'
   if (source.form === 'file') return source.path
   const url = URL.parse(source.url)
-  if (url === null || !['http:', 'https:'].includes(url.protocol))
+  if (url === null || !['http:', 'https:'].includes(url.protocol)) {
     throw new UsageError(
       'the manifest source is not a valid https:// or http:// URL',
       'specify a valid URL or a file path',
     )
-  if (url.protocol === 'http:' && options.checksum === undefined)
+  }
+  if (url.protocol === 'http:' && options.checksum === undefined) {
     throw new UsageError(
       'an http:// URL requires a checksum, because the download can be modified in transit',
       `add ${optionName('checksum', options)} with the SHA-256 of the file, or use https://`,
     )
+  }
   return `${url.origin}${url.pathname}`
 }
 

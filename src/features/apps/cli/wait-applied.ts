@@ -46,11 +46,12 @@ export async function settled(
       if (isBehind) continue
       throw changedMeanwhile(name)
     }
-    if (app.isStalled)
+    if (app.isStalled) {
       throw new CliError('MUSTER_E_NOT_REACHED', `Kubernetes has not ${doing}: ${app.reason}`, STALLED_HINT, {
         name,
         reason: app.reason,
       })
+    }
     if (app.state !== 'pending') return app
     if (app.reason !== null && app.reason !== last?.reason) context.printNote(`not yet: ${app.reason}`)
     last = app

@@ -41,12 +41,13 @@ export async function untilReady(
   context.printNote(`Waiting for ${name} to become ready.`)
   const read = () => routes.readiness({ app: name }, over)
   for await (const reply of pollDaemon(read, { intervalMs: POLL_MS, until: over })) {
-    if (reply.kind === 'too-old')
+    if (reply.kind === 'too-old') {
       throw new CliError(
         'MUSTER_E_OLDER',
         `${name} is applied, but the daemon is too old for --wait`,
         'update muster on the machines',
       )
+    }
     if (reply.kind === 'cannot-tell') {
       lastError = reply.error
       continue
@@ -65,13 +66,14 @@ export async function untilReady(
     )
     for (const { reason } of app.blockers) printed.add(reason)
     const failed = app.blockers.find(({ isFinal }) => isFinal)?.reason
-    if (failed !== undefined)
+    if (failed !== undefined) {
       throw new CliError(
         'MUSTER_E_REFUSED',
         `${name} is applied, but a Job has failed: ${failed}`,
         'correct the Job or delete it, and apply the app again',
         { name, reasons: [failed] },
       )
+    }
   }
   if (lastError !== null) throw cannotTellError(`${name} is ready`, lastError)
   const reasons = last?.blockers.map(({ reason }) => reason) ?? ['no server reports its readiness']

@@ -122,8 +122,9 @@ export function failingVersions<V extends Judged>(
   if (hasWorked(current) && !isFailingNow) return []
   const accepted = versions.filter(({ outcome }) => outcome !== 'refused')
   if (now?.crashingRevision === 'only') return [current, ...accepted.slice(-1)]
-  if (now?.crashingRevision === 'previous')
+  if (now?.crashingRevision === 'previous') {
     return [current, ...accepted.slice(0, -1).filter(wasReady).slice(-1)]
+  }
   return [current]
 }
 

@@ -110,13 +110,14 @@ export class HistoryRecorder {
       }))
     })
     const trimmed = apps.flatMap(({ name, isTrimmed }) => (isTrimmed ? name : []))
-    if (trimmed.length > 0)
+    if (trimmed.length > 0) {
       problems.push({
         code: 'app.history-trimmed',
         severity: 'warning',
         message: `muster deleted the oldest versions of ${joinNames(trimmed)} with their images, because a disk or the list of uploaded images was nearly full`,
         hint: 'free up disk space; `muster app history NAME` lists the remaining versions. This warning ends after a day, or with the app’s next version',
       })
+    }
     return problems
   }
 

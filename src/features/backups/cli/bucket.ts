@@ -89,17 +89,19 @@ export async function readBucket(
 ): Promise<SourcedBucket> {
   const error = bucketUrlError(url)
   // The URL is not quoted, because a wrong one may contain credentials.
-  if (error !== null)
+  if (error !== null) {
     throw new UsageError(
       `the bucket’s URL ${error}`,
       'write a URL such as https://s3.eu-central-1.amazonaws.com/backups/shop-12',
     )
+  }
   const { keys, source } =
     credentials === undefined ? keysInEnvironment(context) : await keysInFile(credentials, context)
-  if (isTemporary(keys))
+  if (isTemporary(keys)) {
     context.printNote(
       `warning: the credentials in ${source} are temporary, and off-site backups stop when they expire`,
     )
+  }
   return { url: url.replace(/\/+$/, ''), region: region ?? regionOf(url), keys, source }
 }
 
@@ -113,12 +115,13 @@ export function wantedBucket(bucket: SourcedBucket | null, options: TemporaryOpt
     guard(before) {
       // 0.6.0 does not say whether its credentials are temporary, so they count as permanent.
       const mayBePermanent = before !== null && before.credentials !== 'temporary'
-      if (mayBePermanent && isTemporary(value.keys) && !options.allowTemporaryCredentials)
+      if (mayBePermanent && isTemporary(value.keys) && !options.allowTemporaryCredentials) {
         throw new CliError(
           'MUSTER_E_REFUSED',
           `the temporary credentials in ${source} would replace the bucket’s key`,
           'name a file with a permanent key, or add --allow-temporary-credentials',
         )
+      }
     },
   }
 }
@@ -128,8 +131,9 @@ type SourcedKeys = Pick<SourcedBucket, 'keys' | 'source'>
 function keysInEnvironment({ io: { env } }: Context): SourcedKeys {
   const [id, secret] = [env.AWS_ACCESS_KEY_ID?.trim(), env.AWS_SECRET_ACCESS_KEY?.trim()]
   const sessionToken = env.AWS_SESSION_TOKEN?.trim() || null
-  if (id && secret)
+  if (id && secret) {
     return { keys: { id, secret, sessionToken }, source: 'the environment (AWS_ACCESS_KEY_ID)' }
+  }
   throw new UsageError(
     `the bucket has no credentials: no file is given, and ${id ? 'AWS_SECRET_ACCESS_KEY' : 'AWS_ACCESS_KEY_ID'} is not set`,
     'name a credentials file, or set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY. sudo does not pass these variables on',

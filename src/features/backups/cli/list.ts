@@ -42,17 +42,20 @@ async function list(options: JsonOption & SocketOption, context: Context): Promi
   const forbidden = found.silent.filter(({ isForbidden, why }) => isForbidden ?? isOldOnlyServersReason(why))
   const servers = forbidden.map(({ name }) => name)
   const silent = found.silent.filter((source) => !forbidden.includes(source))
-  if (rows.length > 0) context.print(tableText(header, rows, terminal))
-  else if (servers.length === 0)
+  if (rows.length > 0) {
+    context.print(tableText(header, rows, terminal))
+  } else if (servers.length === 0) {
     context.print(
       `no backups${silent.length === 0 ? '' : ' on the reachable servers'}: \`muster snapshot save\` creates a backup`,
     )
-  if (servers.length > 0)
+  }
+  if (servers.length > 0) {
     context.print(
       plain(
         `backups are on the servers, and this machine is an agent: run \`muster snapshot list\` on ${servers.join(' or ')}`,
       ),
     )
+  }
   for (const { name, why } of silent) context.print(plain(`${name} does not answer: ${why}`))
   for (const file of found.unreadable ?? []) context.print(plain(unreadableText(file)))
 }

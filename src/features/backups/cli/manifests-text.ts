@@ -18,10 +18,11 @@ export function manifestsText({ manifests, isKnown, present }: TakeoverDocument,
       `warning: ${namesOf(others)} will be applied to the restored data, which may have been created by a different manifest version. Restored objects that are not in the current manifests are deleted, with their volumes`,
     ]
   }
-  if (!isKnown && dropped.length > 0)
+  if (!isKnown && dropped.length > 0) {
     return [
       `this backup does not contain its manifests, and applying different versions could delete restored objects and their volumes. So muster stops applying ${namesOf(dropped)}. The restored objects are kept. After the restore, run \`muster app apply FILE\` with manifests that are at least as new as the backup`,
     ]
+  }
   return [
     ...(changed.length === 0
       ? []

@@ -16,8 +16,9 @@ export async function copyServer(server: string, copy: string, isSqlite: boolean
     await mkdir(join(copy, 'db'), { recursive: true, mode: 0o700 })
     // Require three times the database's size: for its copy, for its conversion to etcd, and for the etcd snapshot.
     await needSpace(copy, 3 * (await bytesBehind(data.map(({ from }) => from))), `a copy of ${server}/db`)
-    for (const { name, from } of [...data, ...keys])
+    for (const { name, from } of [...data, ...keys]) {
       await cp(from, join(copy, name), { recursive: true, dereference: true, preserveTimestamps: true })
+    }
   } catch (error) {
     if (!['ENOENT', 'ELOOP'].includes(errorCode(error) ?? '')) throw error
     throw new BackupError(
@@ -27,11 +28,12 @@ export async function copyServer(server: string, copy: string, isSqlite: boolean
   }
   const entries = await readdir(copy, { recursive: true, withFileTypes: true })
   const link = entries.find((entry) => entry.isSymbolicLink())
-  if (link !== undefined)
+  if (link !== undefined) {
     throw new BackupError(
       `the copy of ${server} still contains the symbolic link ${link.name}, through which k3s could change the original data`,
       'copy k3s’ data directory with `cp -aL`, and pass the copy with --data-dir',
     )
+  }
 }
 
 /** Lists k3s' SQLite files (`state.db`, `state.db-wal` and so on). If `state.db` is a symlink, it is resolved first. */

@@ -69,11 +69,12 @@ export async function snapshotExistingK3s(existing: ExistingK3s): Promise<K3sSna
   const { server } = paths
   await checkReadable(server)
   const { marker, hasLog } = readData(paths)
-  if (marker !== null)
+  if (marker !== null) {
     throw new BackupError(
       `the k3s in ${server} is already managed by muster`,
       'use `muster snapshot save` to back up this cluster',
     )
+  }
   const sqlite = join(server, 'db/state.db')
   const isSqlite = !hasLog && existsSync(sqlite)
   if (!hasLog && !isSqlite) throw noDatastore(server)
@@ -83,11 +84,12 @@ export async function snapshotExistingK3s(existing: ExistingK3s): Promise<K3sSna
     version: program.version,
   })
   if (await isOpen(isSqlite ? sqlite : join(paths.etcd, 'member/snap/db'))) {
-    if (isSqlite)
+    if (isSqlite) {
       throw new BackupError(
         'k3s is running, and muster can copy its SQLite database only while k3s is stopped',
         'stop it with `systemctl stop k3s`, then run this command again; pods keep running meanwhile',
       )
+    }
     return save(server, [])
   }
   for (const port of [API_PORT, ETCD_CLIENT_PORT, ETCD_PEER_PORT]) await checkPortFree('127.0.0.1', port)
@@ -103,8 +105,9 @@ async function checkReadable(server: string): Promise<void> {
   try {
     await readdir(server)
   } catch (error) {
-    if (errorCode(error) === 'EACCES')
+    if (errorCode(error) === 'EACCES') {
       throw new BackupError(`no permission to read ${server}`, 'run this as root')
+    }
     throw new BackupError(
       `there is no k3s server in ${server}`,
       'run this on a server of the old cluster, or specify the k3s data directory with --data-dir',
@@ -140,11 +143,12 @@ async function takeSnapshot(
   const token = await readFile(join(server, 'token'), 'utf8').catch(() => '')
   // Strip the token's `K10HASH::USER:` prefix instead of splitting at colons, because the password may contain colons.
   const password = token.trim().replace(/^K10[0-9a-f]*::[^:]*:/, '')
-  if (keys === null || authority === null || password === '')
+  if (keys === null || authority === null || password === '') {
     throw new BackupError(
       `${server} has no ${password === '' ? 'token' : 'certificates'}`,
       'run this on a working server of the old cluster',
     )
+  }
   const etcd = connectEtcd(keys)
   try {
     for (const prefix of dropped) await etcd.deleteAll(URL, prefix)

@@ -27,8 +27,9 @@ export function serverArgumentsIn(nodes: readonly Uint8Array[]): readonly string
 }
 
 function annotationIn(node: Buffer): string | null {
-  if (node[0] === BRACE)
+  if (node[0] === BRACE) {
     return nodeSchema.parse(JSON.parse(node.toString('utf8'))).metadata.annotations[KEY] ?? null
+  }
   const at = node.indexOf(KEY) + KEY.length
   const isThere = at >= KEY.length && node[at] === VALUE_TAG
   return isThere ? new BinaryReader(node.subarray(at + 1)).string() : null

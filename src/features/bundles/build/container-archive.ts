@@ -35,8 +35,9 @@ export async function archiveContainer(
   put(root.digest, { content: bytes })
   const document = parseDocument(bytes, blobs.name)
   const manifests: Extract<OciDocument, { kind: 'manifest' }>['manifest'][] = []
-  if (document.kind === 'manifest') manifests.push(document.manifest)
-  else {
+  if (document.kind === 'manifest') {
+    manifests.push(document.manifest)
+  } else {
     for (const architecture of architectures) {
       const chosen = chooseManifest(document.manifests, blobs.name, architecture)
       const content = await blobs.document(chosen)
@@ -49,8 +50,9 @@ export async function archiveContainer(
     const content = await blobs.document(config)
     if (document.kind === 'manifest') {
       const platform = parseConfig(content, `the configuration of ${blobs.name}`)
-      for (const architecture of architectures)
+      for (const architecture of architectures) {
         chooseManifest([{ ...config, platform }], blobs.name, architecture)
+      }
     }
     put(config.digest, { content })
     for (const layer of layers) {

@@ -56,10 +56,11 @@ export function musterParts({ version, architectures, folders, program }: Packag
       continue
     }
     parts.push(part(tarball, { kind: 'installed', prefix }))
-    if (!existsSync(join(prefix, 'lib/muster/carried')))
+    if (!existsSync(join(prefix, 'lib/muster/carried'))) {
       remarks.push(
         `the bundle includes this computer’s muster installation, without the tools ip and wg: if the machines lack them, put ${tarball} beside the configuration`,
       )
+    }
   }
   return { parts, remarks }
 }

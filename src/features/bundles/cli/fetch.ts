@@ -59,14 +59,17 @@ async function fetchFile(word: string, options: Options, context: Context): Prom
   }
   const file = resolve(options.output ?? name)
   const there = await checksumOf(file)
-  if (there === null) await download({ name, sha256 }, file, context, options)
+  if (there === null) {
+    await download({ name, sha256 }, file, context, options)
+  }
   // Accept an existing file with the same checksum, so that users can rerun `bundle fetch` after a failed installation.
-  else if (there !== sha256)
+  else if (there !== sha256) {
     throw new CliError(
       'MUSTER_E_REFUSED',
       `${file} already exists`,
       'move the existing file, or choose a different path with --output',
     )
+  }
   if (options.json) context.printJson({ file })
   else context.print(plain(file))
 }
@@ -92,8 +95,9 @@ async function download(
     await rename(beside, file)
   } catch (error) {
     await rm(beside, { force: true })
-    if (leaving.aborted)
+    if (leaving.aborted) {
       throw new CliError('MUSTER_E_REFUSED', 'interrupted: nothing was written', 'run the command again')
+    }
     const why = errorText(error)
     throw new CliError(
       'MUSTER_E_REFUSED',

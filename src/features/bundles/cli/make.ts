@@ -82,11 +82,12 @@ async function make(files: readonly string[], options: Options, context: Context
   const origin = originOptionsOf(config)
   const architectures = architecturesIn(options)
   const leaving = io.leaving()
-  if (options.k3s && config.settings.cluster.distribution !== 'k3s')
+  if (options.k3s && config.settings.cluster.distribution !== 'k3s') {
     throw new UsageError(
       `--k3s is only valid for k3s clusters, but distribution.kind is ${config.settings.cluster.distribution}`,
       'omit --k3s, and specify the release in distribution.download',
     )
+  }
   const cluster = options.k3s
     ? await withRelease(config.settings.cluster, architectures, config.origin.k3s.reveal(), origin, leaving)
     : config.settings.cluster
@@ -136,8 +137,9 @@ async function make(files: readonly string[], options: Options, context: Context
   if (options.json) return context.printJson({ file: output, bundle, remarks })
   context.print(bundleTable(bundle).join('\n'))
   context.print(`${plain(output)}: ${sizeText(bundleBytes(bundle))}`)
-  if (bundleBytes(bundle) > FAT_MAX)
+  if (bundleBytes(bundle) > FAT_MAX) {
     printNote('This file is too large for a USB stick with FAT32: format the stick with exFAT or ext4.')
+  }
 }
 
 /** The largest bundle that fits on FAT32, which most new USB sticks use and which limits files to 4 GiB. */
@@ -173,11 +175,12 @@ function partsToBundle(
   })
   const all = [...named.parts, ...charts.parts, ...systems, ...muster.parts]
   const twice = systems.find((part) => all.some((other) => other !== part && other.name === part.name))
-  if (twice !== undefined)
+  if (twice !== undefined) {
     throw new UsageError(
       `two files in the bundle have the same name, ${twice.name}`,
       'rename one of the files, or put it into another bundle',
     )
+  }
   if (all.length > 0) return { parts: all, remarks: [...named.remarks, ...charts.remarks, ...muster.remarks] }
   throw new UsageError(
     'there is nothing to put into a bundle: the configuration lists no downloads, and --os was not specified',

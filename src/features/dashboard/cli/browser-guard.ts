@@ -46,8 +46,9 @@ export function guardForOneBrowser(onOpened: () => void): BrowserGuard {
     return context.html(refuse('Wrong host name', 'The dashboard is only available at 127.0.0.1.'), 421)
   })
   routes.get('/open/:secret', (context) => {
-    if (!isSame(context.req.param('secret'), secret))
+    if (!isSame(context.req.param('secret'), secret)) {
       return context.html(refuse('This URL was already used', 'The terminal shows a new URL.'), 403)
+    }
     secret = random()
     setCookie(context, COOKIE, session, { path, httpOnly: true, sameSite: 'Strict' })
     onOpened()

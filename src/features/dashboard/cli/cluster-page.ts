@@ -105,10 +105,11 @@ export function clusterRoutes({ base, token, options, answers, leaving, ...site 
       const isIncomplete = action.fields.some(
         ({ name, isOptional }) => !isOptional && !given.get(name)?.trim(),
       )
-      if (isIncomplete)
+      if (isIncomplete) {
         return request.html(
           frame(action.title, entryForm(action, given, path, (await client.status()).nodes)),
         )
+      }
       const status = await client.status()
       const prepared = await action.prepare(given, options, context)
       return request.html(
@@ -155,11 +156,12 @@ ${confirmationForm(action, prepared, given, formFor(path, status))}`
 
   routes.get(`${base}/answers/:id`, (request) => {
     const answer = answers.get(request.req.param('id'))
-    if (answer === undefined)
+    if (answer === undefined) {
       return request.html(
         frame('This result is no longer available', html`<p>The history shows what was done.</p>`),
         404,
       )
+    }
     if (answer.result !== null) return request.html(frame(answer.title, answer.result))
     return request.html(frame(answer.title, html`<p role="status">In progress.</p>`, true))
   })

@@ -72,8 +72,9 @@ async function serveDashboard(
   const guard = guardForOneBrowser(() =>
     printNote(`to sign in from another browser: ${guard.address(opened)}`),
   )
-  if (isList) addClusters(guard, options, leaving, context)
-  else {
+  if (isList) {
+    addClusters(guard, options, leaving, context)
+  } else {
     const { path: base, token } = guard
     const answers: ActionResults = new Map()
     guard.routes.route('/', clusterRoutes({ base, token, context, options, answers, leaving }))

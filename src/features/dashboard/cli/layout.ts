@@ -44,8 +44,9 @@ ${body}
 </html>`
 
 export function addAssets(routes: Hono, base: string, ...assets: readonly Asset[]): void {
-  for (const { name, type, text } of assets)
+  for (const { name, type, text } of assets) {
     routes.get(`${base}/${name}`, (request) => request.body(text, 200, { 'content-type': type }))
+  }
 }
 
 export function addErrorPages(routes: Hono, base: string, cluster: string | null = null): void {

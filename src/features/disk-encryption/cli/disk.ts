@@ -92,8 +92,9 @@ async function check({ json }: JsonOption, { io, print, printJson, end }: Contex
   print(
     `${isProtected ? 'protected: the disk is encrypted' : 'not yet protected: the disk unlocks itself'}; the name of its recovery key is ${recoveryKey}`,
   )
-  for (const { name, fault } of keepers)
+  for (const { name, fault } of keepers) {
     print(plain(fault === null ? `${name} unlocks it` : `${name}: ${fault}`))
+  }
 }
 
 async function open(named: string | undefined, { test, json }: OpenOptions, context: Context): Promise<void> {

@@ -41,7 +41,7 @@ function unlockServerProblems(name: string, report: DiskReport, alive: ReadonlyS
   const { hasClearKey, keepers, fault } = report
   const why = fault === null ? '' : ` (${fault})`
   const names = (some: typeof keepers): string => joinNames(some.map((server) => server.name))
-  if (hasClearKey)
+  if (hasClearKey) {
     return [
       {
         code: `disk.unprotected.${name}`,
@@ -50,6 +50,7 @@ function unlockServerProblems(name: string, report: DiskReport, alive: ReadonlyS
         hint: 'check that a Tang server in `disk_encryption.tang` is reachable. If none is configured, add another encrypted machine on the same LAN to act as the unlock server',
       },
     ]
+  }
   if (!keepers.some(({ opens }) => opens)) {
     const message = `${name} could not unlock its disk if it rebooted now: it needs one of ${names(keepers) || 'its unlock servers'}${why}`
     return [{ code: `disk.locked-out.${name}`, severity: 'error', message, hint: CHECK_UNLOCK_SERVERS }]
@@ -93,11 +94,12 @@ export function lockOutRefusal(leaver: MemberDisk, rest: readonly MemberDisk[]):
     (disk) => !disk.report?.hasClearKey && mayUnlock(leaver, disk) && !hasAlternative(disk),
   )
   const names = (disks: readonly MemberDisk[]): string => joinNames(disks.map(({ name }) => name))
-  if (stranded.length > 0)
+  if (stranded.length > 0) {
     return {
       message: `without ${leaver.name}, no reachable server could unlock the disk of ${names(stranded)} at boot`,
       hint: 'first bring back or add another encrypted machine, or configure an unlock server in `disk_encryption.tang`',
     }
+  }
   if (atRisk.length === 0) return null
   return {
     isUnknown: true,
@@ -130,13 +132,15 @@ export function departureWarnings(
   const unknown = namesWhere((disk) => disk === 'unknown')
   const usesEncryption = ownDisk !== 'unencrypted' || remaining.some(({ disk }) => typeof disk === 'object')
   const warnings: string[] = []
-  if (exposed !== '')
+  if (exposed !== '') {
     warnings.push(
       `This leaves the disk of ${exposed} UNPROTECTED: its last unlock server leaves, so muster stores the key on the disk, and anyone who takes the machine can read it. To protect it, add another encrypted machine or a server in \`disk_encryption.tang\`.`,
     )
-  if (unknown !== '' && usesEncryption)
+  }
+  if (unknown !== '' && usesEncryption) {
     warnings.push(
       `The disk of ${unknown} could not be checked. If its last unlock server leaves, it needs the recovery key or becomes unprotected.`,
     )
+  }
   return warnings
 }

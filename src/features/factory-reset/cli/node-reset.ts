@@ -61,20 +61,23 @@ async function reset(word: string, options: CommandOptions, context: Context): P
   const machine = memberNamed(word, status)
   const { id, name, role } = machine
   const servers = status.nodes.filter((each) => each.role === 'server').length
-  if (role === 'server' && servers === 1)
+  if (role === 'server' && servers === 1) {
     throw new CliError(
       'MUSTER_E_REFUSED',
       `${name} is the only server, so a factory reset would destroy the cluster`,
       'make another machine a server first, with `muster node promote NAME`. To erase the whole cluster instead, select the reset entry in each machine’s boot menu',
     )
+  }
   const { way } = await prepare(machine, null, client)
   if (options.yes !== true) await beforeDeparture(client, name, context)
   const volumes = await previewDeparture(client, status, 'erase', machine, options.allowUnchecked)
-  if (volumes.length === 0 && hasKubernetes(status))
+  if (volumes.length === 0 && hasKubernetes(status)) {
     volumes.push('Kubernetes reports no volumes that are stored only on this machine.')
+  }
   const effects = [...volumes, ...(await featureWarnings(client, [id]))]
-  if (options.yes === true) for (const line of effects) context.printNote(line)
-  else {
+  if (options.yes === true) {
+    for (const line of effects) context.printNote(line)
+  } else {
     const question = [
       `${name} (${role}) leaves the cluster permanently, and ALL ITS DATA IS ERASED, including its backups. Then it joins as a new agent.`,
       ...(way === 'kairos' ? ['Kairos also goes back to the system in its recovery slot.'] : []),

@@ -145,12 +145,13 @@ export const compareRetired =
         refuseVolumeLoss(name, lost, isKnown ? null : 'No server can list the app’s objects', site),
       async send() {
         const stillOwned = inBoth(atRisk, needed)
-        if (stillOwned.length > 0)
+        if (stillOwned.length > 0) {
           throw new CliError(
             'MUSTER_E_REFUSED',
             `removing the app ${name} would delete ${objectsText(stillOwned)}, which the folder’s apps need`,
             'change the app that needs them, for example by adding a comment, so that it takes them over',
           )
+        }
         await executeRemoval(removal, options, context)
         return null
       },

@@ -66,12 +66,14 @@ function selectionOf(
   { only, skip = [] }: FleetOptions,
 ): (name: string) => boolean {
   const names = waves.flatMap(({ sites }) => sites.map(({ name }) => name))
-  for (const selector of [...(only ?? []), ...skip])
-    if (!names.some((name) => selects(selector, name, groups)))
+  for (const selector of [...(only ?? []), ...skip]) {
+    if (!names.some((name) => selects(selector, name, groups))) {
       throw new UsageError(
         `${selector || 'an empty name'} matches no site in the folder’s waves`,
         nearest(selector, names, 'sites'),
       )
+    }
+  }
   const matchesAny = (selectors: readonly string[], name: string): boolean =>
     selectors.some((selector) => selects(selector, name, groups))
   const isSelected = (name: string): boolean => matchesAny(only ?? ['*'], name) && !matchesAny(skip, name)
@@ -157,8 +159,9 @@ class FleetRun {
     const state = this.#runner.stateOf(site)
     const { waves } = this.#runner
     const isPilot = waves.length > 1 && waves[0]?.sites.includes(site)
-    if (isPilot && wasSeenRecently(state))
+    if (isPilot && wasSeenRecently(state)) {
       site.notes.add('the later waves wait until it returns or is skipped')
+    }
     if (site.isSkipped && site.site.revoked.length > 0) await site.survey()
     if (!this.#isInRun(site) || state.phase === 'offline') return
     if (this.#options.dryRun || state.pending.some(isApp)) await site.inspect()
@@ -168,8 +171,9 @@ class FleetRun {
     const sites = this.#reports()
     const [first] = this.#runner.waves
     if (first === undefined || inState(sites, 'failed').length > 0) throw refusalError(sites)
-    if (first.sites.every((site) => this.#runner.stateOf(site).phase === 'offline'))
+    if (first.sites.every((site) => this.#runner.stateOf(site).phase === 'offline')) {
       throw haltError({ kind: 'unreachable', wave: first.name }, sites)
+    }
     const differs = sites.some(({ differences }) => differences.length > 0)
     this.#report(sites, differs, differs ? EXIT.drift : EXIT.fine)
   }
@@ -219,10 +223,11 @@ class FleetRun {
     const states = this.#sites.map((site) => this.#runner.stateOf(site))
     for (const { name, oldFaults, failedImage, phase } of states) {
       const image = phase !== 'failed' && failedImage !== null ? [failedImage.problem.reason] : []
-      for (const why of new Set([...oldFaults.map((fault) => fault.why), ...image]))
+      for (const why of new Set([...oldFaults.map((fault) => fault.why), ...image])) {
         this.#context.printNote(
           withClusterOption(`${name} has a fault that is older than the release: ${why}`, name),
         )
+      }
     }
     this.#warnAboutUnrevoked()
     if (this.#runner.waves.length === 0) throw refusalError(sites)
@@ -237,8 +242,9 @@ class FleetRun {
     const { printNote } = this.#context
     const unrevoked = this.#urgent.unrevoked()
     if (unrevoked !== null) printNote(`warning: ${unrevoked.text}`)
-    if (this.#unplaced.length > 0 && this.#sites.some(({ site }) => site.revoked.length > 0))
+    if (this.#unplaced.length > 0 && this.#sites.some(({ site }) => site.revoked.length > 0)) {
       printNote(`warning: no key is revoked at contexts in no wave: ${this.#unplaced.join(', ')}`)
+    }
   }
 
   /** Denied access overrides `exitCode`, because CI jobs accept the codes for differences and for waiting reboots. */
@@ -246,13 +252,14 @@ class FleetRun {
     const { denied } = this.#runner
     const result = { ok: denied.length === 0, changed, sites, unplaced: this.#unplaced }
     if (!this.#options.json) this.#context.print(resultLines(sites, changed).map(shown).join('\n'))
-    if (denied.length > 0)
+    if (denied.length > 0) {
       throw new CliError(
         'MUSTER_E_SITES_DENIED',
         `the folder cannot reach every site, because your key gives no access to ${denied.join(', ')}`,
         `use a key that these sites authorize, or leave them out with --skip ${denied.join()}`,
         result,
       )
+    }
     if (this.#options.json) this.#context.printJson(result)
     this.#context.end(exitCode)
   }

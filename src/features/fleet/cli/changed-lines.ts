@@ -15,10 +15,11 @@ export async function replacementLines(app: WantedApp, change: AppChange, site: 
   const versions = history?.kind === 'answered' ? history.value.versions : []
   const version = versions.findLast(({ sha256 }) => sha256 === old?.sha256)
   const lines: string[] = []
-  if (version?.who != null)
+  if (version?.who != null) {
     lines.push(
       `it replaces version ${version.number} by ${version.who}${version.why ? `: ${version.why}` : ''}`,
     )
+  }
 
   const wanted = 'text' in app.source ? [] : app.source.values
   const deployed = target.chart?.release.values ?? []

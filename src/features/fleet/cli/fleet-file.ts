@@ -167,23 +167,26 @@ function nameIssues(fleet: FleetFile['fleet'], document: ConfigDocument): Config
   const add = (path: readonly PropertyKey[], message: string, hint: string): void =>
     void issues.push({ ...document.place(path), message, hint })
   const listed = new Set<string>()
-  for (const [index, wave] of fleet.waves.entries())
+  for (const [index, wave] of fleet.waves.entries()) {
     for (const [at, name] of wave.sites.entries()) {
-      if (listed.has(name))
+      if (listed.has(name)) {
         add(['waves', index, 'sites', at], `${name} is listed twice`, 'keep each site in one wave')
+      }
       listed.add(name)
     }
+  }
   const isDefined = (name: string): boolean =>
     [fleet, ...Object.values(fleet.sites)].some(({ apps, retire }) => apps[name] || retire.includes(name))
   const checkApps = ({ apps, retire }: SiteEntry, under: readonly string[]): void => {
     for (const [name, entry] of Object.entries(apps)) {
       const path = [...under, 'apps', name]
-      if (!appName.safeParse(name).success)
+      if (!appName.safeParse(name).success) {
         add(path, 'is not a valid name', 'use up to 40 lowercase letters, digits and dashes')
-      else if (!isDefined(name))
+      } else if (!isDefined(name)) {
         add(path, 'leaves out an app that the folder does not have', 'correct its name')
-      else if (entry !== null && retire.includes(name))
+      } else if (entry !== null && retire.includes(name)) {
         add(path, 'is also listed under `retire`', 'remove one of the two entries')
+      }
     }
   }
   checkApps(fleet, [])

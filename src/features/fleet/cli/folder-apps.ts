@@ -80,10 +80,12 @@ async function appOf(name: string, layers: readonly AppLayer[], reader: FolderRe
     key,
   ]
   const { source: word, namespace, values: _, ...keys } = layers.map(({ entry }) => entry).reduce(overlaid)
-  if (word === undefined)
+  if (word === undefined) {
     throw reader.mistake(lastPath, 'has no source', 'add `source`, or correct the app’s name')
-  if (namespace !== undefined)
+  }
+  if (namespace !== undefined) {
     await reader.load(placeOf('namespace'), namespace, () => namespaceName(namespace))
+  }
 
   const options = { ...withoutUndefined(keys), directory: reader.directory }
   const origin = await reader.load(placeOf('source'), [word, options], () => appSourceOf(word, options))
@@ -131,12 +133,13 @@ async function valuesOf(
   const texts: string[] = []
   for (const [index, item] of (entry.values ?? []).entries()) {
     const place = written.itemPath([...path, 'values'], index)
-    if (!origin.isChart)
+    if (!origin.isChart) {
       throw reader.mistake(
         place,
         'only a Helm chart has values',
         'give the site a kustomize overlay as its `source`',
       )
+    }
     if (typeof item !== 'string') {
       const text = `${written.textAt(place)}\n`
       texts.push(valuesIn(text).some((value) => reader.secrets.includes(value)) ? markDecrypted(text) : text)

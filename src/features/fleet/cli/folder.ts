@@ -68,10 +68,11 @@ export async function readRevocations(
   context: Context,
 ): Promise<Folder | null> {
   const file = readRevocationsFile(fleetFileIn(path), context.io.env)
-  if (file === 'unreadable')
+  if (file === 'unreadable') {
     context.printNote(
       'warning: no key is revoked, because `revoked`, `waves` or `groups` is invalid or encrypted. You can apply a plain file that has only these keys',
     )
+  }
   if (file === 'unreadable' || file === null || file.fleet.revoked.length === 0) return null
   const reader = new FolderReader(file, [], context)
   const folder = await folderOf(layoutOf(reader, contexts), reader)
@@ -163,8 +164,9 @@ function withoutManifests(files: ClusterFiles): ClusterFiles {
 function warnAboutSettings(all: readonly (ClusterFiles | null)[], context: Context): void {
   const advice = all.flatMap((files) => files?.advice ?? [])
   warningAdvice([...new Map(advice.map((each) => [each.message, each])).values()], context)
-  for (const line of new Set(all.flatMap((files) => files?.ignored ?? [])))
+  for (const line of new Set(all.flatMap((files) => files?.ignored ?? []))) {
     context.printNote(`warning: ${line}`)
+  }
 }
 
 /** Merges the keys of a section over all layers. `none` discards those of the earlier layers. */
@@ -192,8 +194,9 @@ async function bucketOf(
   const isOwn = layers.some((layer) => layer.path[1] === name && layer.entry.bucket?.url !== undefined)
   const ownUrl = isOwn ? bucket.url : `${bucket.url}/${name}`
   const other = users.get(ownUrl)
-  if (other !== undefined)
+  if (other !== undefined) {
     throw reader.mistake(path, `${name} and ${other} have the same url`, 'give each site its own prefix')
+  }
   users.set(ownUrl, name)
   return { ...bucket, url: ownUrl }
 }
@@ -222,12 +225,13 @@ async function heartbeatOf(
   const template = await reader.load(path, keys, () => readHeartbeat(urlFile, reader.context))
   const url = template.url.replaceAll('{site}', name)
   const other = users.get(url)
-  if (other !== undefined)
+  if (other !== undefined) {
     throw reader.mistake(
       path,
       `${name} and ${other} have the same URL`,
       'write {site} in the URL for the site’s name, or give each site its own url_file',
     )
+  }
   users.set(url, name)
   return { url }
 }

@@ -49,8 +49,12 @@ class Files {
 }
 
 export async function initFolder(folder: string, options: JsonOption, context: Context): Promise<void> {
-  if (existsSync(folder) && writing(folder, () => readdirSync(folder)).some((name) => !name.startsWith('.')))
+  if (
+    existsSync(folder) &&
+    writing(folder, () => readdirSync(folder)).some((name) => !name.startsWith('.'))
+  ) {
     throw new UsageError(`${folder} is not empty`, 'name a new folder')
+  }
   const contextsPath = existingContextsPath(context.io)
   const { all, faulty } = readContexts(contextsPath)
   const connections = new Connections(context)
@@ -69,8 +73,9 @@ export async function initFolder(folder: string, options: JsonOption, context: C
   })
   const sites = (await Promise.all(reads)).flat()
   await connections.save(contextsPath)
-  if (files.contents.size > 0)
+  if (files.contents.size > 0) {
     warnings.push('encrypt the files that contain secrets with SOPS before you commit them')
+  }
   for (const warning of warnings) context.printNote(`warning: ${warning}`)
   if (sites.length === 0) throw new NoDaemonError('no site is reachable', 'see `muster sites`')
 
@@ -103,15 +108,18 @@ async function snapshotOf(name: string, files: Files, context: Context): Promise
     const version = (await routes.appHistory({ app })).versions.findLast((each) => each.sha256 === sha256)
     const text = version && (await routes.appManifest({ app, number: version.number })).text
     const entry = text ? appEntry(app, text, name, files) : null
-    if (entry !== null) apps[app] = entry
-    else
+    if (entry !== null) {
+      apps[app] = entry
+    } else {
       context.printNote(`the app ${app} is left out, because a folder cannot reproduce its present version`)
+    }
   }
   const { distribution, ...others } = clusterKeys(settings, (given) => given)
   const { manifests: _, ...kept }: Keys = Object(distribution)
   const hasSecrets = settings.k3s !== null && [settings.k3s.server, settings.k3s.agent].some(holdsSecrets)
-  if (!hasSecrets)
+  if (!hasSecrets) {
     return { name, network, apps, settings: { ...others, distribution: kept }, secretSettings: null }
+  }
   const text = stringify({ muster: { distribution: kept } })
   const secretSettings = files.add('settings/secret', name, '.yaml', text)
   return { name, network, apps, settings: others, secretSettings }
@@ -120,8 +128,9 @@ async function snapshotOf(name: string, files: Files, context: Context): Promise
 /** Returns null if reading the files back would give another manifest. A folder's files always get Unix line endings. */
 function appEntry(app: string, text: string, site: string, files: Files): Keys | null {
   const chart = chartOfManifest(app, text)
-  if (chart === null)
+  if (chart === null) {
     return text.includes('\r\n') ? null : { source: files.add(`apps/${app}`, site, '.yaml', text) }
+  }
   const { source, namespace, timeout, values } = chart
   if ('chart' in source || timeout !== undefined || values.join().includes('\r\n')) return null
   return {

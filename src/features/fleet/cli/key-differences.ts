@@ -18,10 +18,11 @@ export const compareRevoked: Compare = async ({ revoked, options: given, context
   const unrecorded = [...new Set([...present, ...revoked])].filter((key) => !recorded.includes(key))
   const canRecord = has(status.cluster, 'plan.revokedKeys')
   const revoke = canRecord ? unrecorded.slice(0, REVOKED_KEYS_MAX - recorded.length) : []
-  if (!canRecord)
+  if (!canRecord) {
     note('an older folder can authorize revoked keys again, until you run `muster sites raise-level`')
-  else if (revoke.length < unrecorded.length)
+  } else if (revoke.length < unrecorded.length) {
     note(`the site cannot remember more than ${REVOKED_KEYS_MAX} revoked keys`)
+  }
   if (present.length + revoke.length === 0) return null
 
   const wanted = withoutKeys(current, revoked)

@@ -65,8 +65,9 @@ export function layoutOf(reader: LayoutReader, { all, faulty }: ClusterContexts)
 }
 
 function noContextError(name: string, invalid: Error | undefined): CliError {
-  if (invalid !== undefined)
+  if (invalid !== undefined) {
     return new CliError('MUSTER_E_CONTEXTS', invalid.message, 'correct the contexts file')
+  }
   const hint = 'run `muster context add`, or correct or remove the name in fleet.yaml'
   return new CliError('MUSTER_E_CONTEXTS', `no context is called ${name}`, hint, { isMissing: true })
 }
@@ -89,8 +90,9 @@ export function checkLayout(
   const unmatched = [...selectors].filter((each) => !selectsAny(each, [...placed, ...unplaced], groups))
   for (const key of written.keysAt(['sites'])) {
     if (selectsAny(key, placed, groups) || unmatched.includes(key)) continue
-    if (selectsAny(key, unplaced, groups))
+    if (selectsAny(key, unplaced, groups)) {
       throw reader.mistake(['sites', key], 'is in no wave', 'add the site to a wave')
+    }
     const hint = `${nearest(key, placed, 'sites')}. If the site has no context yet, list its name in a wave too`
     throw reader.mistake(['sites', key], 'is in no wave, and matches no context', hint)
   }
@@ -102,8 +104,9 @@ const selectsAny = (selector: string, names: readonly string[], groups: Groups):
 
 function checkGroups(groups: Groups, contexts: readonly string[], reader: LayoutReader): void {
   for (const [group, members] of groups) {
-    if (contexts.includes(group) || isPattern(group))
+    if (contexts.includes(group) || isPattern(group)) {
       throw reader.mistake(['groups', group], 'is also a context or a pattern', 'rename the group')
+    }
     const nested = members.findIndex((member) => groups.has(member))
     if (nested < 0) continue
     const path = reader.file.written.itemPath(['groups', group], nested)
@@ -118,8 +121,9 @@ function checkGroupMembers(groups: Groups, contexts: readonly string[], reader: 
     for (const [index, member] of members.entries()) {
       if (selectsAny(member, contexts, groups) || hasEntry(member, reader)) continue
       const meant = similarName(member, others)
-      if (meant !== undefined || hasEntry(group, reader))
+      if (meant !== undefined || hasEntry(group, reader)) {
         throw typoError(reader.file.written.itemPath(['groups', group], index), member, meant, reader)
+      }
     }
   }
 }
@@ -130,22 +134,25 @@ function checkWaveMembers(groups: Groups, contexts: readonly string[], reader: L
   const listed = fleet.waves.flatMap(({ sites }) => sites)
   const others = [...contexts, ...groups.keys()].filter((name) => !listed.includes(name))
   const unusedGroups = others.filter((name) => groups.has(name) && !hasEntry(name, reader))
-  for (const [wave, { sites }] of fleet.waves.entries())
+  for (const [wave, { sites }] of fleet.waves.entries()) {
     for (const [index, name] of sites.entries()) {
       if (selectsAny(name, contexts, groups)) continue
       // If the typo is in a group's definition, the wave and the entry agree with each other.
       const group = similarName(name, unusedGroups)
-      if (group !== undefined)
+      if (group !== undefined) {
         throw reader.mistake(
           ['groups', group],
           `is unused, but a wave lists ${name}`,
           'correct one of the two names',
         )
+      }
       if (hasEntry(name, reader)) continue
       const meant = similarName(name, others)
-      if (meant !== undefined)
+      if (meant !== undefined) {
         throw typoError(written.itemPath(['waves', wave, 'sites'], index), name, meant, reader)
+      }
     }
+  }
 }
 
 /** An entry under `sites` confirms a name that has no context, because a typo is unlikely to occur twice. */

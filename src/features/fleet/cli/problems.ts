@@ -13,8 +13,9 @@ export function problemOf(error: unknown, { options }: Pick<Site, 'options'>): P
   if (failure === null) throw error
   const reason = withKeyNames(failure.explanations[0]?.message ?? failure.message)
   // An earlier run of this release may have removed the key, and the site's soak is then unknown.
-  if (options.removeOwnKey && failure.code === 'MUSTER_E_API_KEY')
+  if (options.removeOwnKey && failure.code === 'MUSTER_E_API_KEY') {
     return { reason, hint: 'continue with a key that the folder lists' }
+  }
   const hint = withKeyNames(failure.hint)
   if (!isNoAccess(failure.code)) return { reason, hint }
   return { reason, hint, cause: failure.data.isMissing === true ? 'no-context' : 'no-access' }

@@ -54,8 +54,9 @@ export async function raiseLevels(
 
   const possible = checked.filter((site) => 'send' in site)
   const preview = groupedLines(possible, ({ warnings }) => warnings).join('\n')
-  if (possible.length > 0 && options.yes) io.stderr.write(`${preview}\n`)
-  else if (possible.length > 0) {
+  if (possible.length > 0 && options.yes) {
+    io.stderr.write(`${preview}\n`)
+  } else if (possible.length > 0) {
     requireTerminalOrYes(io)
     await confirm(preview, io)
   }
@@ -68,8 +69,9 @@ export async function raiseLevels(
 function selected(names: readonly string[], patterns: readonly string[]): string[] {
   if (names.length === 0) throw new UsageError('there are no sites yet', 'add one with `muster context add`')
   const unknown = patterns.find((pattern) => !names.some((name) => matches(pattern, name)))
-  if (unknown !== undefined)
+  if (unknown !== undefined) {
     throw new UsageError(`${unknown} matches no context`, nearest(unknown, names, 'sites'))
+  }
   return names.filter((name) => patterns.length === 0 || patterns.some((pattern) => matches(pattern, name)))
 }
 

@@ -38,8 +38,9 @@ export function groupedLines<Site extends { readonly name: string }>(
 ): string[] {
   const textOf = (site: Site): string => linesOf(site).join('\n').replaceAll(`/${site.name} (`, '/SITE (')
   return [...Map.groupBy(sites, textOf)].flatMap(([text, group]) => {
-    if (text === '' || group.length === 1)
+    if (text === '' || group.length === 1) {
       return group.flatMap((site) => linesOf(site).map((line) => `  ${site.name}: ${line}`))
+    }
     return [
       `  ${group.map(({ name }) => name).join(', ')}:`,
       ...text.split('\n').map((line) => `    ${line}`),

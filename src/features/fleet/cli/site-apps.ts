@@ -47,8 +47,9 @@ async function replaceStuckPods(
   )
   // 0.4.0 lacks the route. After any failure the app stays unready, which the soak reports.
   if (reply.kind === 'too-old' || reply.kind === 'cannot-tell') return
-  for (const pod of reply.value.pods)
+  for (const pod of reply.value.pods) {
     context.printNote(`replacing the outdated pod ${pod}, which is not ready`)
+  }
 }
 
 /** Describes the fields of the folder's apps that were changed with kubectl. `unknown` says what was not checked. */

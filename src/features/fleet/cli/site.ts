@@ -124,8 +124,9 @@ export class RemoteSite implements SiteAccess {
       const { error } = reply
       if (!isAway(error)) throw error
       const why = errorText(error)
-      if (status === null && relayAnswerIn(error)?.kind !== 'limit')
+      if (status === null && relayAnswerIn(error)?.kind !== 'limit') {
         return { kind: 'unreachable', why, lastSeenMs: this.isChanged ? 0 : lastSeenMs(error, this.site) }
+      }
       if (status !== null && clusterHealth(status).rollout !== null) return { ...NO_LEADER, why }
       if (attempts === SURVEY_ATTEMPTS) throw error
     }
@@ -150,9 +151,9 @@ export class RemoteSite implements SiteAccess {
       const { difference, error } = await this.#compareAndCheck(compare, status)
       if (error instanceof ConfigError) this.mistakes.push(...error.faults)
       const refusal = error === null ? null : problemOf(error, this.site)
-      if (refusal !== null && needsRetry(error))
+      if (refusal !== null && needsRetry(error)) {
         failedImage = { problem: refusal, record: (await this.readRecord()) ?? NO_RECORD }
-      else if (difference !== null || refusal !== null) {
+      } else if (difference !== null || refusal !== null) {
         changes.push({ part: difference?.part ?? part, sensitive: difference?.sensitive ?? [], refusal })
         lines.push(...(difference?.lines ?? []))
       }
@@ -220,8 +221,9 @@ export class RemoteSite implements SiteAccess {
   #unreportedRollout(status: StatusDocument): OpenRollout | null {
     if (this.#started === null) return null
     const { part, planIndex } = this.#started
-    if ((status.cluster.planIndex ?? 0) < planIndex)
+    if ((status.cluster.planIndex ?? 0) < planIndex) {
       return { part, state: 'running', why: 'the change has not reached this member' }
+    }
     const release = this.site.image?.release
     if (part !== 'image' || release === undefined || !awaitsImageReport(status, release)) return null
     return { part, state: 'running', why: 'the rollout has ended, but not all machines report this image' }

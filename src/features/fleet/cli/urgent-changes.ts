@@ -38,10 +38,13 @@ export class UrgentChanges {
     for (const site of sites.filter((each) => each.site.revoked.length > 0)) {
       const { phase, pending } = this.#runner.stateOf(site)
       const hasContext = !(site.site.saved instanceof Error)
-      if (!hasContext) this.#unrevoked.set(site, 'no-context')
-      else if (!site.isSkipped && phase === 'offline') this.#unrevoked.set(site, 'offline')
-      else if (site.isSkipped || phase === 'failed' || pending.includes('revoked'))
+      if (!hasContext) {
+        this.#unrevoked.set(site, 'no-context')
+      } else if (!site.isSkipped && phase === 'offline') {
+        this.#unrevoked.set(site, 'offline')
+      } else if (site.isSkipped || phase === 'failed' || pending.includes('revoked')) {
         revocations.push(this.#limit(() => this.#revokeAt(site, isConfirmed, URGENT_ATTEMPTS)))
+      }
     }
     await Promise.all(revocations)
   }

@@ -198,8 +198,9 @@ export class WaveRunner {
   async #recheckFirstWave(nextIndex: number): Promise<Outcome | null> {
     const [first] = this.#waves
     if (first === undefined || this.#pendingIn(this.#waves.slice(nextIndex)).length === 0) return null
-    for (const site of first.sites.filter((each) => hasSoaked(this.stateOf(each))))
+    for (const site of first.sites.filter((each) => hasSoaked(this.stateOf(each)))) {
       this.#set(site, { ...this.stateOf(site), phase: 'current', problem: null, soak: NEW_SOAK })
+    }
     const rules = { ...this.#rulesOf(first, false), soakMs: 0 }
     return await this.#runWave(`recheck of wave 1 (${first.name})`, first, [], rules)
   }
@@ -284,10 +285,11 @@ export class WaveRunner {
     const changing = sites.filter((site) => !isFirst && needsMark(this.stateOf(site)))
     if (changing.length === 0) return
     const isStored = await this.#addMarks(changing.map(siteKey))
-    if (!isStored && !isLast)
+    if (!isStored && !isLast) {
       this.#options.progress.warn(
         'a later run will not halt for sites that this wave cuts off, because no site of the first wave can write its release record',
       )
+    }
   }
 
   async #survey(site: SiteAccess): Promise<void> {

@@ -67,8 +67,9 @@ export function clusterHealth(status: StatusDocument): Pick<Health, 'rollout' | 
     why: `the machine ${name} is down`,
     part: null,
   }))
-  if (isKubernetesDown(status))
+  if (isKubernetesDown(status)) {
     faults.push({ id: KUBERNETES_FAULT, kind: 'latent', why: 'Kubernetes is not healthy', part: null })
+  }
 
   const open: OpenRollout[] = []
   for (const part of ['settings', 'image'] as const) {
@@ -76,10 +77,13 @@ export function clusterHealth(status: StatusDocument): Pick<Health, 'rollout' | 
     const { state, text: why } = rolloutOutcome(status, part === 'image' ? 'os' : 'distribution')
     // An operator ends an unwanted image rollout by aborting it.
     if (rollout === null || state === 'done' || (part === 'image' && rollout.state === 'aborted')) continue
-    if (state === 'stopped') faults.push({ id: `${part}.${rollout.number}`, kind: 'broken', why, part })
-    else if (waitsForRepair(rollout, down))
+    if (state === 'stopped') {
+      faults.push({ id: `${part}.${rollout.number}`, kind: 'broken', why, part })
+    } else if (waitsForRepair(rollout, down)) {
       for (const name of down) faults.push({ id: `machine.${name}`, kind: 'unknown', why, part })
-    else open.push({ part, state, why })
+    } else {
+      open.push({ part, state, why })
+    }
   }
   return { rollout: open[0] ?? null, faults }
 }
@@ -122,8 +126,9 @@ export function appHealth(
 type Finding = Pick<Fault, 'kind' | 'why'> | null
 
 function applyFault({ name, state, reason }: ObservedApp): Finding {
-  if (state === 'refused')
+  if (state === 'refused') {
     return { kind: 'broken', why: `Kubernetes cannot apply the app ${name}: ${reason}` }
+  }
   return state === 'pending' ? { kind: 'unknown', why: `the app ${name} is not applied yet` } : null
 }
 
@@ -131,8 +136,9 @@ function readinessFault(name: string, found: ObservedReadiness | undefined): Fin
   const app = `the app ${name}`
   if (found === undefined) return { kind: 'unknown', why: `the readiness of ${app} is unknown` }
   const blocker = found.blockers.find(({ isFinal }) => isFinal) ?? found.blockers[0]
-  if (blocker !== undefined)
+  if (blocker !== undefined) {
     return { kind: blocker.isFinal ? 'broken' : 'unready', why: `${app} is not ready: ${blocker.reason}` }
+  }
   if (found.isUnreadable) return { kind: 'unknown', why: `the Helm release of ${app} cannot be read` }
   const why = `${app} has custom resources and no pods, so its readiness is unknown: list it under \`unchecked\``
   return found.isUnknown ? { kind: 'broken', why } : null

@@ -300,8 +300,9 @@ function mustPrecede(part: Part | null, next: Part): boolean {
 
 function beforeChange(site: SiteState, next: Part, newFaults: readonly Fault[], rules: SiteRules): SiteState {
   const { rollout } = site
-  if (rollout?.state === 'running' && mustPrecede(rollout.part, next))
+  if (rollout?.state === 'running' && mustPrecede(rollout.part, next)) {
     return waiting(site, rollout.why, rules)
+  }
   const stuck = newFaults.find(({ part }) => mustPrecede(part, next))
   if (stuck?.kind === 'broken') return failed(site, releaseProblem(site, stuck.why))
   if (stuck !== undefined) return waiting(site, stuck.why, rules)
@@ -320,11 +321,12 @@ function waitingForKubernetes(site: SiteState, outage: Fault, rules: SiteRules):
 /** Lets the site wait, or fails it if it has made no progress for too long. */
 function waiting(site: SiteState, reason: string, { timeoutMs }: SoakRules): SiteState {
   const { at, reasons } = site.progress
-  if (!reasons.includes(reason))
+  if (!reasons.includes(reason)) {
     return {
       ...inPhase(site, 'waiting', reason),
       progress: { at: site.checkedAt, reasons: [...reasons, reason] },
     }
+  }
   if (site.checkedAt - at <= timeoutMs) return inPhase(site, 'waiting', reason)
   return failed(site, releaseProblem(site, `no progress: ${reason}`))
 }
@@ -394,8 +396,9 @@ export function afterChange(site: SiteState, result: ChangeResult, now: number, 
 /** A soak proves nothing about this folder if another run has replaced the release meanwhile. */
 export function afterFinalSurvey(site: SiteState, found: Survey): SiteState {
   if (found.kind === 'failed') return failed(site, found.problem)
-  if (found.kind === 'unreachable')
+  if (found.kind === 'unreachable') {
     return failed({ ...site, absence: found }, { reason: `went offline: ${found.why}`, hint: LOST_HINT })
+  }
   const replaced = found.changes.find(({ part }) => !site.withheld?.parts.includes(part))
   if (replaced === undefined) return site
   const reason = `no longer matches the folder in ${partText(replaced.part)}`

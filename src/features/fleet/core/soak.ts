@@ -51,8 +51,9 @@ const INTERRUPTIONS_MAX = 1
 export function soakAfter(soak: Soak, seen: Observation, elapsedMs: number, rules: SoakRules): Soak {
   if (seen.kind === 'broken') return failed(soak, seen.why)
   const interruption = interruptionOf(soak, seen)
-  if (interruption !== null && soak.interruptions >= INTERRUPTIONS_MAX)
+  if (interruption !== null && soak.interruptions >= INTERRUPTIONS_MAX) {
     return failed(soak, `the soak was interrupted twice: ${interruption}`)
+  }
   const timed = interruption === null ? countTime(soak, seen, elapsedMs) : startAgain(soak, elapsedMs)
   if (seen.kind !== 'ready') return waitForReadiness(timed, seen, rules)
   const steadyMs = soak === NEW_SOAK ? steadyBefore(seen.apps, rules) : confirmedSteadyMs(timed, seen.apps)
@@ -97,8 +98,9 @@ function judgeSteadyTime(
 ): Soak {
   const progressMs = Math.min(soak.steadyMs, rules.soakMs)
   const lostMs = soak.lostMs + Math.max(0, progressMs - steadyMs)
-  if (lostMs > rules.soakMs + rules.timeoutMs)
+  if (lostMs > rules.soakMs + rules.timeoutMs) {
     return failed(soak, 'timed out: the apps’ pods or the cluster’s plan keep changing')
+  }
   const verdict = steadyMs >= rules.soakMs ? 'passed' : 'soaking'
   return { ...soak, steadyMs, lostMs, apps, verdict }
 }

@@ -99,19 +99,21 @@ export class Progress {
       const status = await this.#client.status()
       const { rollout, restore } = status
       if (restore !== undefined) return []
-      if (rollout?.kind === 'distribution' && rollout.state === 'halted')
+      if (rollout?.kind === 'distribution' && rollout.state === 'halted') {
         throw new CliError(
           'MUSTER_E_REFUSED',
           `the rollout of the settings has halted: ${rollout.reason}`,
           'undo the settings change with `muster rollout rollback --settings`. Then run `muster snapshot recover --keep-settings` to restore the backup without its settings',
         )
-      if (rollout?.state === 'running' && rollout.isDeferred !== true)
+      }
+      if (rollout?.state === 'running' && rollout.isDeferred !== true) {
         return [
           { what: 'the rollout', why: 'it changes one machine at a time' },
           ...rollout.nodes.flatMap(({ name, state }) =>
             state === 'done' ? [] : { what: `the rollout on ${name}`, why: state },
           ),
         ]
+      }
       return awaited(status).map((node) => ({
         what: `the machine ${node.name}`,
         why: errorOfMachine(node, status) ?? 'it is not ready',
@@ -124,12 +126,13 @@ export class Progress {
     const run = randomUUID()
     return this.#until(2, async () => {
       const { state, waiting } = await this.#client.routes(RECOVERY_ROUTES).recoveryProgress({ run })
-      if (state === 'cancelled')
+      if (state === 'cancelled') {
         throw new CliError(
           'MUSTER_E_REFUSED',
           'the restore was cancelled',
           'see `muster history`, and run the command again',
         )
+      }
       return state === 'running' ? waiting : [...(await this.#awaitedVolumes()), ...waiting]
     })
   }
@@ -183,12 +186,13 @@ export class Progress {
 
   async #require(look: () => Promise<readonly Pending[]>): Promise<void> {
     const left = await this.#until(1, look)
-    if (left.length > 0)
+    if (left.length > 0) {
       throw new CliError(
         'MUSTER_E_NOT_REACHED',
         ['timed out waiting for:', ...missingLines(left)].join('\n'),
         'see `muster status`, and run the command again',
       )
+    }
   }
 
   /**

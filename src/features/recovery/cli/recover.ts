@@ -88,9 +88,11 @@ async function recover(from: string | undefined, options: Options, context: Cont
   })
   if (!answer.ok) throw new CliError('MUSTER_E_REFUSED', answer.message, answer.hint)
   const { preview } = answer
-  if (preview === null)
+  if (preview === null) {
     context.printNote('This cluster has already begun a restore, so no backup is restored again.')
-  else await showAndAsk(preview, answer.missing, options, context)
+  } else {
+    await showAndAsk(preview, answer.missing, options, context)
+  }
   if (options.dryRun) {
     const message = 'Nothing was changed.'
     return options.json
@@ -104,13 +106,14 @@ async function recover(from: string | undefined, options: Options, context: Cont
     missing.length === 0
       ? ['Everything in the backup came back.']
       : ['Did not come back:', ...missingLines(missing)]
-  if (broken.length > 0)
+  if (broken.length > 0) {
     throw new CliError(
       'MUSTER_E_NOT_REACHED',
       ['the recovery is incomplete', ...list].join('\n'),
       'the recovery continues in the background. Fix the listed problems, and run `muster snapshot recover` to check again',
       { missing },
     )
+  }
   const message = 'The cluster is recovered: all machines and apps have passed their checks.'
   if (options.json) context.printJson({ ok: true, message, missing })
   else context.print([message, ...list].join('\n'))
@@ -162,15 +165,17 @@ async function showAndAsk(
 
 function requireReadable(saved: string | null, running: string | null, result: string): void {
   const step = versionStep(saved, running)
-  if (step !== null)
+  if (step !== null) {
     throw new CliError('MUSTER_E_REFUSED', step, `${result}; see \`muster help k3s upgrade\``)
+  }
 }
 
 function volumeLines(volumes: RecoveryPreview['volumes'], lostCluster: string, now: Date): string[] {
-  if (volumes === undefined)
+  if (volumes === undefined) {
     return [
       'The backups of the volumes cannot be shown until the datastore is restored. `muster volume list CLAIM` lists them then.',
     ]
+  }
   const lines = volumes.flatMap(({ claim, backup, doubts, notes }) => [
     backup === null
       ? `  ${claim}: no backup`
@@ -193,14 +198,16 @@ async function begin(
   options: Options,
   context: Context,
 ): Promise<void> {
-  if (changesBetween(current, wanted).length > 0)
+  if (changesBetween(current, wanted).length > 0) {
     await progress.commit(() => sendSettings(current, wanted, { ...options, acceptDowntime: true }, context))
+  }
   for (const command of commands) await progress.commit(() => confirmAndSend(command, null, options, context))
   await progress.untilReady()
-  for (const { app, ...add } of archives)
+  for (const { app, ...add } of archives) {
     await progress.commit(() =>
       confirmAndSend({ verb: 'archives', app, add, drop: [] }, null, options, context),
     )
+  }
   const { self, distribution } = await context.connect(options).status()
   // A server that needed the backup's settings may have reported no version for the preview.
   requireReadable(backup.version, distribution.version, 'the datastore was not restored')

@@ -54,8 +54,9 @@ export function mergeSettings(inputs: MergeInputs): { wanted: ClusterSettings; m
 }
 
 function obstacleTo(name: SettingName, inputs: MergeInputs): string | null {
-  if (SETTINGS[name].isFixed || SETTINGS[name].isOfMachine)
+  if (SETTINGS[name].isFixed || SETTINGS[name].isOfMachine) {
     return 'it cannot change after a cluster has formed'
+  }
   const isChosen =
     !inputs.isInPlace &&
     isExplicit(name, inputs) &&
@@ -82,12 +83,14 @@ function mergeKeys(inputs: MergeInputs) {
     const wasRemoved =
       (inAnyFile.includes(key) && isExplicit('operators', inputs)) || keys.some((each) => each.endsWith(id))
     const add = `muster operator add ${id}${id === key ? '' : ' --read-only'}`
-    if (isInPlace || mayBeOutdated || wasRemoved)
+    if (isInPlace || mayBeOutdated || wasRemoved) {
       missing.push({
         what: `the key ${key}`,
         why: `it may have been removed after the backup; if not, run \`${add}\``,
       })
-    else keys.push(key)
+    } else {
+      keys.push(key)
+    }
   }
   return { keys, missing }
 }

@@ -59,11 +59,12 @@ export function addShutdown(program: CliCommand, context: Context): void {
 
 async function shutDown(options: Options, context: Context): Promise<void> {
   const timeoutMs = Math.round(parseDuration(options.timeout))
-  if (timeoutMs < SHUTDOWN_MIN_MS || timeoutMs > SHUTDOWN_MAX_MS)
+  if (timeoutMs < SHUTDOWN_MIN_MS || timeoutMs > SHUTDOWN_MAX_MS) {
     throw new UsageError(
       `--timeout ${options.timeout} is out of range: it must be from 10s to 1h`,
       'specify the time within which all machines must be off, such as the runtime of the UPS battery',
     )
+  }
   const { why } = reasonAndKeyOf(options, context)
   if (options.yes !== true) requireTerminalOrYes(context.io)
   const client = context.connect(options)
@@ -73,20 +74,22 @@ async function shutDown(options: Options, context: Context): Promise<void> {
   let last: ShutdownProgress | null = null
   try {
     const late = context.io.timeout(timeoutMs + LATE_MS)
-    for await (last of client.routes(SHUTDOWN_ROUTES).shutdown({ timeoutMs, who: whoAmI(), why }, late))
+    for await (last of client.routes(SHUTDOWN_ROUTES).shutdown({ timeoutMs, who: whoAmI(), why }, late)) {
       for (const line of options.json ? [] : linesOf(last)) {
         if (!printed.has(line)) context.print(plain(line))
         printed.add(line)
       }
+    }
   } catch (error) {
     if (last === null || !(error instanceof NoDaemonError)) throw error
   }
-  if (last === null || !hasReached(last.stage, 'servers'))
+  if (last === null || !hasReached(last.stage, 'servers')) {
     throw new CliError(
       'MUSTER_E_NOT_REACHED',
       'the server stopped responding before the shutdown was complete',
       'machines that received the request continue to shut down; to be sure, run the command again on another server',
     )
+  }
   const staying = stayingLines(last)
   if (options.json) context.printJson({ ok: staying.length === 0, ...last })
   else context.print([...staying, ...unreachableLines(last), POWER_ON].map(plain).join('\n'))

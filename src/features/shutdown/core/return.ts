@@ -35,7 +35,7 @@ export const mayStartApps = (
 
 export function shutdownProblems(record: ShutdownRecord | null, status: RestartView | null): HostProblem[] {
   if (record === null || record.phase === 'over') return []
-  if (record.phase === 'going')
+  if (record.phase === 'going') {
     return [
       {
         code: 'shutdown.under-way',
@@ -44,7 +44,8 @@ export function shutdownProblems(record: ShutdownRecord | null, status: RestartV
         hint: 'when all machines are off, power them on in any order',
       },
     ]
-  if (record.failure !== null)
+  }
+  if (record.failure !== null) {
     return [
       {
         code: 'shutdown.failed',
@@ -53,6 +54,7 @@ export function shutdownProblems(record: ShutdownRecord | null, status: RestartV
         hint: 'power this machine off manually, or power the other machines back on. If the machine needs a different poweroff command, set MUSTER_POWEROFF',
       },
     ]
+  }
   const names = status === null ? [] : missing(record, status)
   const off = status?.nodes
     .filter(({ name, alive }) => !alive && names.includes(name))

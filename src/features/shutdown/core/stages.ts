@@ -106,10 +106,11 @@ export const mayStopApps = (record: ShutdownRecord, view: ShutdownView, now: num
 export function advance(record: ShutdownRecord, view: ShutdownView, now: number): ShutdownRecord {
   const { stage, remarks } = record
   if (stage === 'off') return record
-  if (view.self.role !== 'server')
+  if (view.self.role !== 'server') {
     return hasReached(stage, 'agents') || now >= endOfStage(record, 'apps')
       ? { ...record, stage: 'off' }
       : record
+  }
   const next = (changes: Partial<ShutdownRecord>) => advance({ ...record, ...changes }, view, now)
   const leftMs = endOfStage(record, stage) - now
   const until = (isDone: (peer: ShutdownPeer) => boolean, then: ShutdownStage): ShutdownRecord =>
@@ -123,8 +124,9 @@ export function advance(record: ShutdownRecord, view: ShutdownView, now: number)
     }
     case 'agents':
       if (leftMs > 0 && view.peers.some((peer) => peer.role !== 'server' && isAwaited(peer))) return record
-      if (!view.hasDatastore || endOfStage(record, 'backup') - now >= BACKUP_MIN_MS)
+      if (!view.hasDatastore || endOfStage(record, 'backup') - now >= BACKUP_MIN_MS) {
         return next({ stage: 'backup' })
+      }
       return next({ stage: 'servers', remarks: { ...remarks, backup: 'no backup: there was no time' } })
     case 'backup': {
       const backup = view.hasDatastore ? (remarks.backup ?? whyNoBackup(view, leftMs)) : null

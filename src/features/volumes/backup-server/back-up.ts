@@ -42,8 +42,9 @@ export async function backUp(
     work.signal,
     (signal) => saveHere(server, volume, method, { ...work, signal }),
   ).catch(async (error: unknown) => {
-    if (!work.signal.aborted)
+    if (!work.signal.aborted) {
       await changeIfCurrent(server, volume, () => ({ triedAt, fault: errorOf(error) }))
+    }
     throw error
   })
   const before = volume.record?.copies ?? []
@@ -68,8 +69,9 @@ export async function backUp(
   const checked = await maintain(server, server.own, repository, own, work, isFinal)
   const copied = await copyOffSite(server, { ...volume, record }, [checked, ...before], work)
   const damage = damageOf(copied)
-  if (isFinal && damage !== null)
+  if (isFinal && damage !== null) {
     throw new VolumeError(damage, 'move the damaged repository aside (docs/volumes.md gives its path)')
+  }
 }
 
 const copyIn = (store: Store, copies: readonly Copy[]): Copy => ({
@@ -104,21 +106,25 @@ export async function copyOffSite(
   const copyTo = async (store: Store, signal: AbortSignal): Promise<Copy> => {
     const limited = { ...work, signal }
     const from = await findNewest(server.own, limited)
-    if (from === null)
+    if (from === null) {
       throw new VolumeError(
         `${server.own.place()} no longer has the volume’s newest backup`,
         `run \`muster volume save ${claim}\` to create a new backup`,
       )
+    }
     const to = await store.findOrCreate(key, claim, limited, from)
     const copy = (signal: AbortSignal) => tools.copySnapshots(from, to, [], { ...work, signal })
-    if (store.kind === 'bucket') await copy(signal)
-    else
+    if (store.kind === 'bucket') {
+      await copy(signal)
+    } else {
       await makingRoom(server, store, to, limited, () => tools.withinRoom(to.address, 'backup', signal, copy))
-    if ((await findNewest(store, limited)) === null)
+    }
+    if ((await findNewest(store, limited)) === null) {
       throw new VolumeError(
         'the backup was copied, but is not listed there, so a recovery would not find it',
         'check that the folder or bucket keeps and lists all files under `volumes/`',
       )
+    }
     const isLastCopy = record?.order?.isFinal === true && !copies.some(isSound)
     return await maintain(server, store, to, copyIn(store, before), limited, isLastCopy)
   }
@@ -145,15 +151,17 @@ export async function sourceOf(
   const source = livingMachine(server, machine)
   const state = await server.call(source, 'look', { path }, signal)
   const restore = `run \`muster volume restore ${claim}\``
-  if (state === 'missing')
+  if (state === 'missing') {
     throw new VolumeError(`cannot back up the volume: ${machine} has no directory ${path}`, restore)
+  }
   // Refuse if the volume's directory has been replaced since the last backup. After a disk swap, for example, the
   // kubelet creates an empty directory, which must not become the newest backup.
-  if (state === 'unknown' && record?.backup)
+  if (state === 'unknown' && record?.backup) {
     throw new VolumeError(
       `${path} on ${machine} is not the directory that was saved before, so muster does not back it up: an empty replacement directory must not become the volume’s newest backup`,
       `${restore}. If the directory already has the correct data, reset its backup record instead with \`muster kubectl -n kube-system delete configmap ${recordName(name)}\` (on a server, plain kubectl)`,
     )
+  }
   return source
 }
 

@@ -54,6 +54,7 @@ export function livingMachine({ view }: BackupServer, name: string): Machine {
 
 /** Tells all servers that a volume's record has changed. A server that misses the call notices at its next poll. */
 export function wakeServers({ view, call }: BackupServer): void {
-  for (const peer of view().machines.filter(({ isServer, alive }) => isServer && alive))
+  for (const peer of view().machines.filter(({ isServer, alive }) => isServer && alive)) {
     void call(peer, 'wake', null, new AbortController().signal).catch(() => undefined)
+  }
 }

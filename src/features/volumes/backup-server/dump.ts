@@ -14,10 +14,11 @@ export async function dump(
   signal: AbortSignal,
 ): Promise<Method> {
   const [container] = (await podsUsing(api, claim, method.container)).flatMap(({ writer }) => writer ?? [])
-  if (container === undefined)
+  if (container === undefined) {
     throw new VolumeError(
       `no running container ${method.container ? `named ${method.container} ` : ''}can write a dump to the volume before the backup`,
       `start the app, or ${method.container ? `correct the annotation ${CONTAINER}` : `remove the annotation ${COMMAND}`}`,
     )
+  }
   return { ...method, printedBytes: await exec(container, method.command, signal) }
 }

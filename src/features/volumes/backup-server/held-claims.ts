@@ -46,7 +46,7 @@ export class HeldClaims {
       const [pod] = placedPodNames(await podsUsing(api, claim))
       const isOverdue = pod !== undefined && now - (this.#deletedAt.get(uid) ?? now) >= PODS_END_MS
       const failure = isOverdue ? `the pod ${pod} still uses it` : failureOf(volume, uid)
-      if (failure !== null)
+      if (failure !== null) {
         problems.push({
           code: `volume.not-deleted.${claim}`,
           severity: 'warning',
@@ -55,6 +55,7 @@ export class HeldClaims {
             ? 'delete that pod. If it is already terminating, check its machine with `muster status`'
             : heldClaimHint(claim),
         })
+      }
       // Kubernetes starts no new pod with a terminating claim, so the volume cannot change after this check.
       if (volume.record?.order || pod !== undefined) continue
       if (failure !== null && hasJustFoundDamage(server, volume)) continue
@@ -89,8 +90,9 @@ async function orderFinalBackup(
   const view = server.view()
   // Retry on this server, because 0.4.0 ignores `isFinal` and would run a dump command without a pod.
   const by = (failureOf(volume, id) === null && backupServerOf(volume, view)?.id) || view.self
-  for (const peer of view.machines.filter((each) => each.id === by))
+  for (const peer of view.machines.filter((each) => each.id === by)) {
     await server.call(peer, 'wake', null, signal)
+  }
   const order: Order = {
     id,
     kind: 'save',

@@ -62,23 +62,26 @@ export async function placeOrder(
       : { backup: null, warnings: [] as string[] }
   const pods = kind === 'save' ? [] : await podsUsing(server.api, claim)
   const bare = pods.find(({ isBare, machine }) => isBare && machine !== null && isAlive(view, machine))
-  if (bare !== undefined && !awaitsRecovery(volume, view))
+  if (bare !== undefined && !awaitsRecovery(volume, view)) {
     throw new VolumeError(
       `the pod ${bare.name} uses ${claim}, and has no controller that would recreate it after muster stops it to replace or move the volume`,
       'delete that pod first',
     )
+  }
   const apart = volumes.filter(
     (other) =>
       other !== volume && other.machine !== to && pods.some(({ claims }) => claims.includes(other.claim)),
   )
-  if (apart.length > 0)
+  if (apart.length > 0) {
     warnings.push(
       `its app also needs ${joinNames(apart.map((other) => other.claim))} on ${to}, and cannot start until all its volumes are there`,
     )
-  if (machineCalled(view, volume.machine)?.alive === false)
+  }
+  if (machineCalled(view, volume.machine)?.alive === false) {
     warnings.push(
       `if ${volume.machine} is only disconnected, the app keeps running there on the old data until it reconnects`,
     )
+  }
   const running = volume.record?.order
   if (running?.kind === 'move') warnings.push(`the restore cancels the running move to ${running.to}`)
 
@@ -95,8 +98,9 @@ export async function placeOrder(
   const by = backup?.server ?? backupServerOf(volume, view)?.id ?? view.self
   // Notify the executing server first, because it discards a stored request as stale unless it was just notified. The
   // call also fails early if that server's muster version is too old.
-  for (const peer of view.machines.filter(({ id }) => id === by))
+  for (const peer of view.machines.filter(({ id }) => id === by)) {
     await server.call(peer, 'wake', null, signal)
+  }
   const order: Order = {
     id: planned.id,
     kind,
@@ -119,11 +123,12 @@ export async function placeOrder(
     if (
       record.outcome?.id !== outcome?.id &&
       !(replaced?.kind === 'save' && record.outcome?.id === replaced.id)
-    )
+    ) {
       throw new VolumeError(
         `another backup, restore or move of the volume ${claim} finished while this command was being prepared`,
         'try again',
       )
+    }
     if (record.order === null) return { order }
     const message = `the ${record.order.kind} of ${claim} was cancelled by a restore`
     return {
@@ -182,18 +187,20 @@ function requireIdle({ kind, claim }: VolumeRequest, order: Order | null, view: 
 
 function requireData(kind: 'save' | 'move', volume: LocalVolume, view: ClusterView): void {
   const cannot = `cannot ${kind} ${volume.claim}`
-  if (awaitsRecovery(volume, view))
+  if (awaitsRecovery(volume, view)) {
     throw new VolumeError(
       `${cannot}: the volume’s data has not been restored yet from its backup`,
       'see `muster volume list`',
     )
+  }
   const away = absence(volume, view)
   if (away !== null) throw new VolumeError(`${cannot}: ${away.message}`, away.hint)
-  if (kind === 'save' && volume.policy.method === null)
+  if (kind === 'save' && volume.policy.method === null) {
     throw new VolumeError(
       `${cannot}: backups are disabled, because the claim has the annotation ${HOW}: none`,
       'remove that annotation',
     )
+  }
 }
 
 async function targetOf(
@@ -211,28 +218,33 @@ async function targetOf(
     .map(({ name }) => name)
   const stays = kind === 'restore' && isAlive(view, volume.machine)
   const target = to ?? (stays ? volume.machine : homeFor(volume, all, usable))
-  if (target === null)
+  if (target === null) {
     throw new VolumeError('no other machine is ready to run the volume’s pods', 'see `kubectl get nodes`')
-  if (kind === 'move' && target === volume.machine)
+  }
+  if (kind === 'move' && target === volume.machine) {
     throw new VolumeError(`the volume of ${volume.claim} is already on ${target}`, 'see `muster volume list`')
-  if (machineCalled(view, target) === null)
+  }
+  if (machineCalled(view, target) === null) {
     throw new VolumeError(`no machine is called ${target}`, 'see `muster node list`')
+  }
   // Check that no other volume uses the same path on the target machine, as manually created volumes often do.
   const there = all.find(
     (other) =>
       other !== volume && other.path === volume.path && (other.record?.order?.to ?? other.machine) === target,
   )
-  if (there !== undefined)
+  if (there !== undefined) {
     throw new VolumeError(
       `the path ${volume.path} on ${target} is already used by the volume of ${there.claim}`,
       'choose another machine',
     )
+  }
   livingMachine(server, target)
-  if (!ready.some(({ name }) => name === target))
+  if (!ready.some(({ name }) => name === target)) {
     throw new VolumeError(
       `the target machine ${target} is not ready for pods`,
       'check the machine’s state with `kubectl get nodes`, or choose another machine',
     )
+  }
   return target
 }
 
@@ -257,35 +269,40 @@ async function backupFor(
   const { backups, silent } = found
   const backup = choose(found)
   const warnings = silent.map(({ name, why }) => `the backups on ${name} could not be listed: ${why}`)
-  if (backup === null)
+  if (backup === null) {
     throw new VolumeError(
       [`no backup of ${claim} ${backups.length > 0 ? 'is that old' : 'was found'}`, ...warnings].join('; '),
       backups.length + silent.length > 0
         ? `see \`muster volume list ${claim}\`, and make any missing backup location available`
         : 'check that the servers have the folder or bucket in their configuration. To start with an empty volume instead, delete the claim',
     )
+  }
   const { doubts, notes } = alternativesTo(
     backup,
     request.at === null ? backups : [],
     record?.cluster ?? cluster,
   )
-  if (isAutomatic && (doubts.length > 0 || silent.some(({ isMissing }) => !isMissing)))
+  if (isAutomatic && (doubts.length > 0 || silent.some(({ isMissing }) => !isMissing))) {
     throw new VolumeError(
       `muster cannot determine which backup to restore: ${[...doubts, ...warnings].join('; ')}`,
       `choose a backup from \`muster volume list ${claim}\`, and restore it with \`muster volume restore ${claim}\``,
     )
-  if (fresh.length > 0)
+  }
+  if (fresh.length > 0) {
     warnings.push(
       `${claim} was recently recreated, so this backup is of the deleted claim. To restore the new volume instead, pass --at with a time from \`muster volume list ${claim}\``,
     )
+  }
   if (request.at === null) {
     const earlier = deleted.filter((each) => each.claim === claim).map((each) => each.record)
     for (const each of [record, ...earlier]) warnings.push(...missingBackupWarning(each, listed.backups))
-    if (hasShrunk(backup))
+    if (hasShrunk(backup)) {
       warnings.push('this backup is almost empty compared with the volume’s earlier backups')
+    }
   }
-  if (choose(found, true) !== backup)
+  if (choose(found, true) !== backup) {
     warnings.push('there is a newer live copy, which you can select with --live')
+  }
   return { backup, warnings: [...warnings, ...doubts, ...notes] }
 }
 

@@ -37,18 +37,20 @@ export async function ownRepository(
   const existing = await own.find(key, claim)
   if (existing !== null) return existing
   try {
-    if (record?.template)
+    if (record?.template) {
       return await withTemplate(record.template, (like) => own.findOrCreate(key, claim, work, like))
+    }
   } catch (error) {
     log('info', 'volume.chunker-unknown', { claim, place: own.place(), message: errorOf(error).message })
   }
   for (const store of external.toReversed()) {
     try {
       const like = await findWithin(server, store, claim, PROBE_MS, work.signal)
-      if (like !== null)
+      if (like !== null) {
         return await withDeadline(server, 6 * PROBE_MS, work.signal, (signal) =>
           own.findOrCreate(key, claim, { ...work, signal }, like),
         )
+      }
     } catch (error) {
       log('info', 'volume.chunker-unknown', { claim, place: store.place(), message: errorOf(error).message })
     }
@@ -128,8 +130,9 @@ export async function maintain(
   } catch (error) {
     work.signal.throwIfAborted()
     const { message, hint } = errorOf(error)
-    if (store.kind === 'server' || error instanceof DamagedRepository)
+    if (store.kind === 'server' || error instanceof DamagedRepository) {
       return { ...copy, checkedAt, damage: message }
+    }
     throw new VolumeError(`the copy of the volume’s backup could not be checked for damage: ${message}`, hint)
   }
   await prune(server, store, repository, work)

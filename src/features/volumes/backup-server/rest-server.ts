@@ -91,14 +91,16 @@ class Loan {
     const { method, url = '', headers } = request
     if (
       !timingSafeEqual(sha256(headers.authorization ?? ''), sha256(`Basic ${btoa(`muster:${this.secret}`)}`))
-    )
+    ) {
       return 401
+    }
     const [known, type, id] = PATH.exec(url) ?? []
     if (known === undefined) return 404
-    if (method === 'GET' || method === 'HEAD')
+    if (method === 'GET' || method === 'HEAD') {
       return type !== undefined && id === undefined
         ? await this.#list(type, response)
         : await this.#send(this.#pathOf(type ?? 'config', id ?? ''), request, response)
+    }
     // Accept restic's lock files without storing them. They are not needed, because a repository has one job at a time.
     if (type === 'locks') return 200
     if (
@@ -107,8 +109,9 @@ class Loan {
       type === undefined ||
       type === 'keys' ||
       id === undefined
-    )
+    ) {
       return 403
+    }
     return await this.#take(type, id, request)
   }
 
@@ -129,8 +132,9 @@ class Loan {
         ? []
         : await readdir(join(this.#directory, type), { recursive: true, withFileTypes: true })
     const files: object[] = []
-    for (const { name, parentPath } of entries.filter((entry) => entry.isFile()))
+    for (const { name, parentPath } of entries.filter((entry) => entry.isFile())) {
       files.push({ name, size: (await stat(join(parentPath, name))).size })
+    }
     response.writeHead(200, { 'content-type': LIST_TYPE }).end(JSON.stringify(files))
     return null
   }

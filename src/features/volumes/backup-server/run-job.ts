@@ -36,12 +36,13 @@ export async function runJob(
       return await retire(server, volume, signal)
     case 'recover':
       return await recover(server, volume, signal).catch(async (error: unknown) => {
-        if (!signal.aborted)
+        if (!signal.aborted) {
           await changeRecord(server, volume, () => ({
             triedAt: server.clock.now(),
             fault: errorOf(error),
             restoreFailedIn: error instanceof NodeNotReady ? undefined : server.view().cluster,
           }))
+        }
       })
     default:
       if (record?.order) await new OrderRun(server, volume, record.order, signal).run(job)
@@ -87,11 +88,12 @@ async function recover(server: BackupServer, volume: LocalVolume, signal: AbortS
   // Wait until all Nodes are Ready. Otherwise all volumes would be restored onto the first Node that becomes Ready.
   const ready = new Set((await server.api.nodes()).flatMap(({ name, ready }) => (ready ? name : [])))
   const awaited = view.machines.find(({ name, alive }) => alive && !ready.has(name))
-  if (awaited !== undefined)
+  if (awaited !== undefined) {
     throw new NodeNotReady(
       `the automatic restore is waiting for the node ${awaited.name} to become Ready`,
       `to restore the volume now, run \`muster volume restore ${claim}\``,
     )
+  }
   await placeOrder(
     server,
     { kind: 'restore', claim, to: null, at: null, live: false, dryRun: false },

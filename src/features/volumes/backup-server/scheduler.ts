@@ -106,16 +106,18 @@ export class Scheduler {
     const orders = volumes.filter(({ record }) => record?.order).length
     for (const volume of volumes.toSorted((a, b) => (a.record?.triedAt ?? 0) - (b.record?.triedAt ?? 0))) {
       const running = this.#running.get(volume.claim)
-      if (running !== undefined && mustGiveWay(running, volume))
+      if (running !== undefined && mustGiveWay(running, volume)) {
         running.ending.abort(new Error('an operator’s command has cancelled the scheduled backup'))
+      }
       if (running !== undefined) continue
       const job = nextJob(volume, view, {
         sinceRenewal: now - (this.#renewals.get(renewalOf(volume)) ?? now),
         sinceAnnouncement: now - this.#announcedAt,
         sinceJob: this.#sinceJob(volume),
       })
-      if (job !== null && (job !== 'recover' || orders < RECOVERIES_MAX))
+      if (job !== null && (job !== 'recover' || orders < RECOVERIES_MAX)) {
         this.#start(job, volume, (own, signal) => runJob(own, job, volume, signal))
+      }
     }
     this.#copyLastBackups(
       deleted.filter((volume) => needsCopy(volume, view)),
@@ -124,9 +126,11 @@ export class Scheduler {
     if (orders > 0) return BUSY_MS
     // Read the backup encryption key for its side effect, which saves a copy of the key on this server's disk.
     if (volumes.some(({ record }) => record !== null)) await server.key()
-    for (const { name, record, isRetained } of deleted)
-      if (!isRetained && mayDropRecord(record, view))
+    for (const { name, record, isRetained } of deleted) {
+      if (!isRetained && mayDropRecord(record, view)) {
         await dropRecord(server.api, name, (current) => mayDropRecord(current, view))
+      }
+    }
     return volumes.some((volume) => awaitsRecovery(volume, view)) ? BUSY_MS : IDLE_MS
   }
 
@@ -169,8 +173,9 @@ export class Scheduler {
     withServer((server) => run(server, ending.signal)).then(
       () => end(true),
       (error: unknown) => {
-        if (!ending.signal.aborted)
+        if (!ending.signal.aborted) {
           log('warn', 'volume.failed', { claim, job, message: errorOf(error).message })
+        }
         end(ending.signal.aborted)
       },
     )

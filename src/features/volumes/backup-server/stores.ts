@@ -75,11 +75,13 @@ export function directoryStore(
       checking = null
     })
     const found = await checking
-    if (found === null)
+    if (found === null) {
       throw new MissingFolder(`${root} does not exist`, 'create that folder, or mount its disk')
+    }
     const disk = unmountedDiskOf(found, systemRoot)
-    if (disk !== null)
+    if (disk !== null) {
       throw new VolumeError(`the disk at ${disk.point} is not mounted`, `mount the disk, or ${disk.removal}`)
+    }
     const repository = at(key, claim)
     return (await nullIfMissing(stat(repository.address))) === null ? null : repository
   }
@@ -159,7 +161,8 @@ export function bucketStore(options: S3Options): Store {
 
 async function twoLevels(foldersIn: (path: string) => Promise<string[]>): Promise<string[]> {
   const paths: string[] = []
-  for (const first of await foldersIn(''))
+  for (const first of await foldersIn('')) {
     for (const second of await foldersIn(`${first}/`)) paths.push(`${first}/${second}`)
+  }
   return paths
 }

@@ -47,10 +47,11 @@ async function listClaims(
   const owners = deleted.filter(
     (object) => mayOwnClaims(object) && !/^(PersistentVolumeClaim|Namespace)$/.test(object.kind),
   )
-  if (owners.length > 0 && volumes.length > 0)
+  if (owners.length > 0 && volumes.length > 0) {
     context.printNote(
       'warning: this server’s muster is too old to find claims outside the namespaces of the deleted objects',
     )
+  }
   return volumes
     .filter(({ isScheduled }) => isScheduled)
     .map(({ claim }) => ({
@@ -128,9 +129,11 @@ export async function withClaimBackups(
     client.routes(CLAIM_ROUTES).holdClaims({ claims: [...claims], isHeld: true }),
   )
   if (held.kind === 'cannot-tell') throw noBackup(joinNames(claims), held.error)
-  if (held.kind === 'too-old')
+  if (held.kind === 'too-old') {
     context.printNote('warning: this server’s muster is too old to back up what the pods write from now on')
-  else if (!held.value.ok) throw noBackup(joinNames(claims), held.value.message)
+  } else if (!held.value.ok) {
+    throw noBackup(joinNames(claims), held.value.message)
+  }
   await send()
 }
 
@@ -159,8 +162,9 @@ export async function untilClaimsDeleted(
     const failed = left.find(({ error }) => error !== null)
     if (failed?.error) throw new CliError('MUSTER_E_NOT_REACHED', failed.error, heldClaimHint(failed.claim))
     if (left.some(({ isDeleted, isInUse }) => polls <= CASCADE_POLLS || (isDeleted && !isInUse))) continue
-    for (const { claim } of left.filter(({ isInUse }) => isInUse))
+    for (const { claim } of left.filter(({ isInUse }) => isInUse)) {
       context.printNote(`A pod still uses ${claim}. When that pod ends, the claim is backed up and deleted.`)
+    }
     return await warnIfNotCopied(claims, options, context)
   }
   throw new CliError(
@@ -175,12 +179,14 @@ async function warnIfNotCopied(claims: readonly string[], options: Options, cont
     context.connect(options).routes(VOLUME_ROUTES).localVolumes({ brief: '1' }),
   )
   const notCopied = reply.kind === 'answered' && reply.value.ok ? reply.value.notCopied : undefined
-  if (notCopied === undefined)
+  if (notCopied === undefined) {
     return context.printNote(
       'muster cannot tell whether the final backup is off site: see `muster volume list --deleted`.',
     )
-  for (const { message, hint } of notCopied.filter(({ claim }) => claims.includes(claim)))
+  }
+  for (const { message, hint } of notCopied.filter(({ claim }) => claims.includes(claim))) {
     context.printNote(`warning: ${message}\n  hint: ${hint}`)
+  }
 }
 
 /** Throws while the final backup of a deleted claim may still need the bucket. */
@@ -231,8 +237,9 @@ export async function possibleRestoreHints(namespace: string, client: DaemonClie
     .routes(VOLUME_ROUTES)
     .deletedClaims(AbortSignal.timeout(HINT_MS))
     .catch(() => null)
-  if (!deleted?.ok)
+  if (!deleted?.ok) {
     return ['A volume that the chart creates again starts empty: see `muster volume list --deleted`.']
+  }
   const hints = await restoreHints(
     deleted.claims.filter((claim) => claim.startsWith(`${namespace}/`)),
     client,

@@ -61,11 +61,13 @@ export function addVolumeGet(volume: Command, context: Context): void {
         .volumeFile({ claim, path, at, live: options.live === true }, signal)
       const { backup, warnings } = await download(lines, output, signal)
       for (const warning of warnings) context.printNote(`warning: ${warning}`)
-      if (options.json) context.printJson({ ok: true, output, backup })
-      else
+      if (options.json) {
+        context.printJson({ ok: true, output, backup })
+      } else {
         context.print(
           plain(`wrote ${output} from the backup of ${timeText(backup.at)} (${KIND_TEXT[backup.kind]})`),
         )
+      }
     })
 }
 

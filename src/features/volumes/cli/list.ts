@@ -43,19 +43,21 @@ interface Options extends JsonOption, SocketOption {
 }
 
 async function list(word: string | undefined, options: Options, context: Context): Promise<void> {
-  if ([word, options.deleted, options.setAside].filter(Boolean).length > 1)
+  if ([word, options.deleted, options.setAside].filter(Boolean).length > 1) {
     throw new UsageError(
       'a claim name, --deleted and --set-aside cannot be combined',
       'specify only one of these arguments',
     )
+  }
   const api = context.connect(options).routes(VOLUME_ROUTES)
   const show = <T>(found: T, lines: (found: T, now: number) => string[]): void =>
     options.json
       ? context.printJson(found)
       : context.print(lines(plainly(found), context.io.now().getTime()).join('\n'))
-  if (word !== undefined)
+  if (word !== undefined) {
     return show(accepted(await api.volumeBackups({ claim: parseClaim(word) })), backupLines)
-  if (options.setAside)
+  }
+  if (options.setAside) {
     return show(accepted(await api.setAsideCopies()), ({ copies, silent }) => {
       const rows = copies.map(({ machine, bytes, path }) => [machine, sizeText(bytes), path])
       return [
@@ -63,6 +65,7 @@ async function list(word: string | undefined, options: Options, context: Context
         ...silent.map(gapLine),
       ]
     })
+  }
   if (!options.deleted) return show(accepted(await api.localVolumes({})), volumeLines)
   const deleted = accepted(await api.deletedClaims())
   const withBackups = async (claim: string) => ({ claim, ...accepted(await api.volumeBackups({ claim })) })

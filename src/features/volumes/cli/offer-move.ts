@@ -18,8 +18,9 @@ export async function offerMove(client: DaemonClient, machine: string, context: 
   if (
     claims.length === 0 ||
     !(await client.status()).nodes.some(({ name, alive }) => alive && name !== machine)
-  )
+  ) {
     return
+  }
   const question = `${machine} has the data of ${joinNames(claims)}.\nMove it to another machine first? Each app is restarted. [y/N]`
   if (!isYes(await ask(question, context.io))) return
   for (const claim of claims) {

@@ -84,7 +84,9 @@ async function transfer(
         .routes(VOLUME_ROUTES)
         .orderVolume({ ...request, to: planned.to, at: planned.backup?.at ?? null }),
     )
-  } else for (const line of lines) context.printNote(line)
+  } else {
+    for (const line of lines) context.printNote(line)
+  }
   const { message } = await followOrder(client, claim, planned.id, context)
   if (options.json) context.printJson({ ok: true, message })
   else context.print(plain(message))

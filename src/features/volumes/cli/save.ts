@@ -49,8 +49,9 @@ async function save(claim: string, options: Options, context: Context): Promise<
     backup === null
       ? message
       : `${message}: ${sizeText(backup.bytes)}, ${KIND_TEXT[backup.kind]}${paused}; on ${places.join(', ')}`
-  if (problem !== undefined)
+  if (problem !== undefined) {
     throw new CliError('MUSTER_E_REFUSED', `${saved}; but ${problem.message}`, problem.hint, { volume })
+  }
   if (options.json) context.printJson({ ok: true, volume })
   else context.print(plain(saved))
 }

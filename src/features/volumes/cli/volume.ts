@@ -33,7 +33,8 @@ export function addVolume(program: Command, context: Context): Command {
     addVolumeMove,
     addVolumeCancel,
     addVolumeDiscard,
-  ])
+  ]) {
     add(volume, context)
+  }
   return volume
 }

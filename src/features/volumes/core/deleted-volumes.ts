@@ -75,18 +75,20 @@ function whyNotCopied(record: VolumeRecord, view: ClusterView): Reason {
   const name = backupServerName(record, view)
   const server = backupServer(record, view)
   if (!server?.alive) return { message: `it is on ${name}, which is unreachable`, hint: `bring ${name} back` }
-  if (!server.isServer)
+  if (!server.isServer) {
     return {
       message: `it is on ${name}, which is no longer a server`,
       hint: `run \`muster node promote ${name}\``,
     }
+  }
   const failed = record.copies.slice(1).find((copy) => !isSound(copy))
   if (failed?.fault) return failed.fault
-  if (failed?.damage)
+  if (failed?.damage) {
     return {
       message: failed.damage,
       hint: 'move the damaged repository aside (docs/volumes.md gives its path)',
     }
+  }
   return {
     message: `${name} has not copied it yet`,
     hint: `check that ${name} is configured for that location`,

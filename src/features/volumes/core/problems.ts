@@ -56,12 +56,13 @@ export function problemsOf(volume: LocalVolume, view: ClusterView): HostProblem[
   }
   const annotate = `kubectl annotate --overwrite pvc -n ${claim.replace('/', ' ')}`
   const save = `\`muster volume save ${claim}\``
-  if (policy.mistake !== null)
+  if (policy.mistake !== null) {
     warn(
       `volume.annotation.${claim}`,
       `muster ignores an annotation of ${claim}: ${policy.mistake}`,
       `correct the annotation with \`${annotate} KEY=VALUE\``,
     )
+  }
   if (record === null || policy.method === null) return found
   const { backup, fault, copies } = record
   if (isLate(volume, view)) {
@@ -71,66 +72,75 @@ export function problemsOf(volume: LocalVolume, view: ClusterView): HostProblem[
       `the backup of ${claim} is overdue${why === null ? '' : `: ${why.message}`}`,
       why?.hint ?? `${save} makes a backup now, or shows why it fails`,
     )
-  } else if (fault !== null)
+  } else if (fault !== null) {
     warn(`volume.failed.${claim}`, `the last backup of ${claim} failed: ${fault.message}`, fault.hint)
+  }
   if (
     isBackupOnOwnMachine(volume) &&
     view.machines.some(({ name, isServer }) => isServer && name !== volume.machine)
-  )
+  ) {
     warn(
       `volume.same-machine.${claim}`,
       `no other server has the newest backup of ${claim}: it is on ${volume.machine}, like the volume`,
       `check that another server is ready and has free disk space; ${view.everyMs ? 'muster then repeats the backup there within five minutes' : `then run ${save}`}`,
     )
-  if (backup?.isTooSparse)
+  }
+  if (backup?.isTooSparse) {
     warn(
       `volume.sparse.${claim}`,
       `${volume.machine} has too little disk space to restore the sparse files of ${claim}`,
       SPARSE_HINT,
     )
-  if (backup?.misfit && policy.method.kind === 'dump')
+  }
+  if (backup?.misfit && policy.method.kind === 'dump') {
     warn(
       `volume.unfit.${claim}`,
       `the backup of ${claim} contains no new database dump: ${backup.misfit}`,
       `make ${COMMAND} write a file in the volume, and set ${DUMP_FILE} to its path relative to the volume`,
     )
-  if (backup?.misfit && policy.method.kind === 'paused')
+  }
+  if (backup?.misfit && policy.method.kind === 'paused') {
     warn(
       `volume.unfit.${claim}`,
       `${claim} was backed up while its app was running, so a database in the backup may be inconsistent: ${backup.misfit}`,
       `free up space on the volume’s disk, or allow a longer pause with \`${annotate} ${PAUSE}=10s\`. To back up a database dump instead, annotate the claim with ${COMMAND}. If the volume has only plain files, use ${HOW}=live (docs/volumes.md)`,
     )
-  if (backup?.isShrunk)
+  }
+  if (backup?.isShrunk) {
     warn(
       `volume.shrunk.${claim}`,
       `${claim} is almost empty compared with its earlier backups, so a restore defaults to an earlier backup`,
       `if data was lost, run \`muster volume restore ${claim}\`; otherwise run \`muster volume save ${claim} --accept-size\``,
     )
+  }
   const withApp = view.placesWithApp(volume)
   if (
     withApp !== null &&
     !isLate(volume, view) &&
     isOverdue(offSiteOf(volume, view)?.at ?? record.since, view)
-  )
+  ) {
     warn(
       `volume.not-off-site.${claim}`,
       `${claim} has no recent off-site backup: ${withApp.length > 0 ? 'its last usable copy in the folder or bucket is too old' : 'no datastore backup in the folder or bucket contains its app'}`,
       'fix the other backup problems that `muster status` shows on the servers; muster then catches up automatically',
     )
+  }
   const lacking = copies.find((copy) => copy.fault !== null)
-  if (lacking?.fault)
+  if (lacking?.fault) {
     warn(
       `volume.not-copied.${claim}`,
       `${lacking.place} lacks the newest backup of ${claim}: ${lacking.fault.message}`,
       `${lacking.fault.hint}; muster then copies the backup automatically`,
     )
+  }
   const damaged = copies.find(({ damage }) => damage !== null)
-  if (damaged !== undefined)
+  if (damaged !== undefined) {
     warn(
       `volume.damaged.${claim}`,
       `the backups of ${claim} on ${damaged.place} cannot be read back: ${damaged.damage}`,
       `run ${save} to verify the backups again. If that fails too, check the disk, move the repository aside (docs/volumes.md gives its path), and create a new backup`,
     )
+  }
   return found
 }
 

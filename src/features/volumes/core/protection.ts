@@ -12,8 +12,9 @@ import {
 export function copiedTimes(record: VolumeRecord): Record<string, number> {
   const { backup, copiedAt, copies } = record
   const times = { ...copiedAt }
-  if (backup !== null && backup.kind !== 'unfit' && !backup.isShrunk)
+  if (backup !== null && backup.kind !== 'unfit' && !backup.isShrunk) {
     for (const place of placesOf(record).slice(1)) times[place] = backup.at
+  }
   for (const { place, damage } of copies) if (damage !== null) delete times[place]
   return times
 }

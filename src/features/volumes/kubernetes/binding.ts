@@ -38,14 +38,15 @@ export async function withdrawVolume(api: Requests, object: unknown, confirm: Co
     await confirm()
     try {
       // Set the reclaim policy to Retain before deleting the PersistentVolume, so that its data is not deleted too.
-      if (now.spec.persistentVolumeReclaimPolicy !== 'Retain')
+      if (now.spec.persistentVolumeReclaimPolicy !== 'Retain') {
         await patchObject(api, path, now, { spec: { persistentVolumeReclaimPolicy: 'Retain' } })
-      else if (now.metadata.deletionTimestamp)
+      } else if (now.metadata.deletionTimestamp) {
         await patchObject(api, path, now, { metadata: { finalizers: null } })
-      else
+      } else {
         await api.request('DELETE', path, {
           preconditions: { resourceVersion: now.metadata.resourceVersion },
         })
+      }
     } catch (error) {
       // Kubernetes removes the finalizer itself if the volume is not bound, so the object can disappear at any step.
       if (!hasStatus(error, 404, 409)) throw error

@@ -49,9 +49,11 @@ export async function readAncestors(api: Requests): Promise<Map<string, Ancestor
   for (const [kind, path] of Object.entries({
     Namespace: '/api/v1/namespaces',
     StatefulSet: '/apis/apps/v1/statefulsets',
-  }))
-    for (const { metadata } of await listObjects(api, path, z.object({ metadata: ownedSchema })))
+  })) {
+    for (const { metadata } of await listObjects(api, path, z.object({ metadata: ownedSchema }))) {
       ancestors.set(parentKey({ ...metadata, kind }), metadata)
+    }
+  }
   return ancestors
 }
 

@@ -58,8 +58,9 @@ export async function execInContainer(
       const end = statusSchema.safeParse(jsonOrNull(data.toString('utf8', 1))).data
       if (end?.status === 'Success') return printedBytes
       // Report only the exit code. Kubernetes' error message quotes the command, which may contain a password.
-      if (end !== undefined)
+      if (end !== undefined) {
         throw failed(/exit code:? \d+/.exec(end.message)?.[0] ?? 'it could not be started with sh')
+      }
     }
     throw failed('the connection closed before the command finished')
   } finally {

@@ -47,11 +47,11 @@ export async function readInventory(api: Requests): Promise<Inventory> {
     const { claim, machine, path } = persistentVolumeSchema.parse(object)
     const record = records.get(name)
     const why = whyUnsaved(detailsSchema.parse(object))
-    if (claim === null || !(annotations.has(claim) || record?.order))
+    if (claim === null || !(annotations.has(claim) || record?.order)) {
       unsaved.push({ name, why: 'no claim uses it' })
-    else if (why !== null || machine === null || path === null)
+    } else if (why !== null || machine === null || path === null) {
       unsaved.push({ name: claim, why: why ?? 'it is not a directory on one machine' })
-    else
+    } else {
       volumes.push({
         name,
         claim,
@@ -61,6 +61,7 @@ export async function readInventory(api: Requests): Promise<Inventory> {
         policy: policyOf(annotations.get(claim) ?? {}),
         record: record?.claim === claim ? record : null,
       })
+    }
   }
   // A volume whose job has outlived its claim is in both lists.
   for (const { name, claim } of volumes) if (annotations.has(claim)) records.delete(name)

@@ -111,8 +111,9 @@ export async function dropRecord(
   if (!stored?.record || stored.record.order || !mayDrop(stored.record)) return
   if (
     (await readObject(api, `/api/v1/persistentvolumes/${encodeURIComponent(volume)}`, z.object({}))) !== null
-  )
+  ) {
     return
+  }
   const preconditions = { resourceVersion: stored.metadata.resourceVersion }
   await nullOnStatus(404, api.request('DELETE', recordPath(volume), { preconditions }))
 }

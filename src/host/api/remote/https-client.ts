@@ -113,8 +113,9 @@ export function overHttps(site: ClusterAccess): DaemonTransport {
       }
       const { address, id, socket } = reached
       const response = await ask(socket, `${site.name} at ${memberAddressText(address)}`, request, signal)
-      if (request.route.isFirstStep && response.statusCode !== UNKNOWN_KEY)
+      if (request.route.isFirstStep && response.statusCode !== UNKNOWN_KEY) {
         bound = { id, address: memberAddressText(address) }
+      }
       refused?.destroy()
       left = left.filter((other) => other !== address)
       const isNotReady = request.route.method === 'GET' && response.statusCode === NOT_READY
@@ -292,13 +293,15 @@ async function connectTls(
       if (id === null) return fail('is not muster: its TLS certificate has an unexpected key type')
       // Reject a server whose TLS key belongs to no cluster member. The user is warned of a possible attack, except
       // when the cluster has reported the address: another site's cluster may simply use the same private IP.
-      if (!isMember(id))
+      if (!isMember(id)) {
         return fail(
           `identifies itself as ${id}, which is not a known member`,
           address.isReported ? null : 'stranger',
         )
-      if (bound !== null && id !== bound.id)
+      }
+      if (bound !== null && id !== bound.id) {
         return fail('is not the member that handled the previous request', 'another')
+      }
       const unwanted = whyNot(id)
       if (unwanted !== null) return fail(unwanted)
       clearTimeout(timer)
@@ -332,8 +335,9 @@ function unreachableError(
   // If relaying through the rendezvous failed, report that error and ignore the direct attempts. Their errors can
   // mislead, because the cluster's private IPs may belong to unrelated machines on the user's LAN.
   const wasRelayed = errors.some((error) => error instanceof AddressError && error.isRelayed)
-  if (!wasRelayed && errors.some((error) => error instanceof RelayError))
+  if (!wasRelayed && errors.some((error) => error instanceof RelayError)) {
     return relayFailure(bound === null ? name : `the server of ${name} that began this command`, errors)
+  }
   const texts = errors.filter((error) => !(error instanceof RelayError && error.answer)).map(errorText)
   const isStranger = errors.some((error) => error instanceof AddressError && error.who === 'stranger')
   if (isStranger) {

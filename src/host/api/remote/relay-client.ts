@@ -87,8 +87,9 @@ export async function lookUpSite(
     socket.destroy()
     if (answer.kind !== 'servers') throw new RelayError(at, answer)
     if (answer.servers.length === 0) throw new RelayError(at, { kind: 'offline', forMs: null })
-    if (!answer.servers.every(({ id, proof }) => isSiteProof(site, id, proof)))
+    if (!answer.servers.every(({ id, proof }) => isSiteProof(site, id, proof))) {
       throw new RelayError(at, null, 'lists a machine that does not have the token of this site')
+    }
     return answer.servers.map(({ id }) => id)
   })
   try {
@@ -144,11 +145,12 @@ export function relayFailure(name: string, errors: readonly unknown[]): Error {
       )
     }
     default:
-      if (relayed.some((error) => error instanceof UnansweredError))
+      if (relayed.some((error) => error instanceof UnansweredError)) {
         return failure(
           `${name} has just lost its connection, or the rendezvous is overloaded or restarting`,
           `try again in half a minute; if only this site is affected, ${SITE_HINT}`,
         )
+      }
       return failure(
         `the rendezvous is unavailable, so the state of ${name} is unknown`,
         `check this computer’s ${errors.some(isCausedByProxy) ? 'proxy, which must allow CONNECT to the port' : 'network'}, and that \`muster rendezvous\` 0.4.0 or later runs there with its --remote-port (default ${REMOTE_RELAY_PORT}/tcp) open`,

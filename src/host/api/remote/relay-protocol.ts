@@ -95,8 +95,9 @@ export function readMessage<T>(socket: Socket, schema: z.ZodType<T>, timeoutMs: 
       reject(failureOf(socket))
     }
     const onReadable = (): void => {
-      for (let chunk = socket.read(); chunk !== null; chunk = socket.read())
+      for (let chunk = socket.read(); chunk !== null; chunk = socket.read()) {
         bytes = Buffer.concat([bytes, chunk])
+      }
       const end = bytes.subarray(0, LINE_BYTES_MAX).indexOf('\n')
       if (end < 0 && bytes.length < LINE_BYTES_MAX) return
       try {

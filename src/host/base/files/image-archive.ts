@@ -62,13 +62,14 @@ const INDEX_DEPTH_MAX = 3
  * index.json and a Docker manifest.json, index.json is used, as in containerd.
  */
 export function imagesIn(files: ReadonlyMap<string, unknown>): { image: string; configs: unknown[] }[] {
-  if (!files.has('index.json'))
+  if (!files.has('index.json')) {
     return dockerManifestSchema.parse(files.get('manifest.json') ?? []).flatMap(({ Config, RepoTags }) =>
       (RepoTags?.length ? RepoTags.map(fullImageName) : ['']).map((image) => ({
         image,
         configs: [files.get(Config)],
       })),
     )
+  }
   const blobOf = ({ digest }: Descriptor): unknown => files.get(`blobs/${digest.replace(':', '/')}`)
   // Collect the image config of each platform that an OCI descriptor refers to. Skip platforms whose layers are
   // missing, because a multi-platform index also lists platforms that were not saved to the archive.

@@ -43,8 +43,9 @@ export const fstabMountPoints = (text: string): string[] =>
 export function mountOf(mounts: readonly Mount[], path: string): Mount | null {
   let found: Mount | null = null
   for (const mount of mounts) {
-    if (isWithin(path, mount.point) && (found === null || mount.point.length >= found.point.length))
+    if (isWithin(path, mount.point) && (found === null || mount.point.length >= found.point.length)) {
       found = mount
+    }
   }
   return found
 }

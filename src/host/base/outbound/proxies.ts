@@ -86,14 +86,16 @@ const variableFor = (scheme: string, env: Variables): string | undefined =>
 
 function readProxy(variable: string, env: Variables): HttpProxy | ProxyError {
   const url = parseProxyUrl(env[variable])
-  if (url === null)
+  if (url === null) {
     return new ProxyError(
       `${variable} is not a valid proxy URL: write http://HOST:PORT, and percent-encode special characters in a password`,
     )
-  if (url.protocol !== 'http:' && url.protocol !== 'https:')
+  }
+  if (url.protocol !== 'http:' && url.protocol !== 'https:') {
     return new ProxyError(
       `${variable} names a ${url.protocol}// proxy, but muster supports only http:// and https:// proxies`,
     )
+  }
   return { url, name: `the proxy ${url.hostname}:${endpointOf(url).port} (${variable})` }
 }
 

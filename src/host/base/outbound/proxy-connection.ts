@@ -74,8 +74,9 @@ export async function openTunnel(
 
 function refusalOf(status: number): string {
   // tinyproxy responds to a wrong password with 401.
-  if (status === 407 || status === 401)
+  if (status === 407 || status === 401) {
     return 'it requires a valid user name and password for Basic authentication'
+  }
   return status >= 500 ? 'it cannot reach that host' : 'it does not allow this client, host or port'
 }
 

@@ -27,8 +27,9 @@ export function trustedCas(env: Variables, caFile: string | null = null): Secure
   for (const name of CA_FILE_VARIABLES) if (env[name]) checkCaFile(env[name], name)
   const pem = trustedPem(env, caFile)
   // Like curl, accept an intermediate CA as a trust anchor.
-  if (cached?.pem !== pem)
+  if (cached?.pem !== pem) {
     cached = { pem, context: createSecureContext({ ca: certificatesIn(pem), allowPartialTrustChain: true }) }
+  }
   return cached.context
 }
 

@@ -48,15 +48,17 @@ export function parseKeys(text: string, path: string, wanted?: string): ParsedKe
   const isNamed = wanted !== undefined && wanted !== 'default'
   // A default profile often has only a region, and must not hide the file's keys.
   const chosen = (isNamed ? all : withKeys).findLast(({ name }) => name === wanted)
-  if (isNamed && chosen === undefined && withKeys.length > 1)
+  if (isNamed && chosen === undefined && withKeys.length > 1) {
     throw new Error(`${path} lacks the profile ${wanted}, which AWS_PROFILE names`)
+  }
   const { name, keys } = chosen
     ? firstWithKeys([chosen], `the profile ${wanted} of ${path}`)
     : firstWithKeys(all, path)
 
   const result = (warning: string | null): ParsedKeys => ({ keys, profile: name, warning })
-  if (isTemporary(keys) && keys.sessionToken === null)
+  if (isTemporary(keys) && keys.sessionToken === null) {
     return result(`${path} has a key that AWS accepts only with its aws_session_token, which is missing`)
+  }
   if (chosen !== undefined || name === null) return result(null)
   if (isNamed) return result(`${path} lacks the profile ${wanted}, so muster uses its only key: ${name}`)
   if (withKeys.length === 1 || name === 'default') return result(null)
@@ -92,10 +94,11 @@ function firstWithKeys(profiles: readonly Profile[], path: string): { name: stri
   }
   const has = (pattern: RegExp): boolean =>
     profiles.some(({ values }) => [...values.keys()].some((name) => pattern.test(name)))
-  if (has(/^(sso|rolearn|credentialprocess|loginsession)/))
+  if (has(/^(sso|rolearn|credentialprocess|loginsession)/)) {
     throw new Error(
       `${path} configures SSO, a role or a credential process, but muster needs a static access key`,
     )
+  }
   const lacking = has(/^accesskeyid$/) ? [] : ['aws_access_key_id']
   if (!has(/^secretaccesskey$/)) lacking.push('aws_secret_access_key')
   throw new Error(`${path} lacks ${lacking.join(' and ')}`)

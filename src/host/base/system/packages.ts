@@ -45,8 +45,9 @@ export function installHint(packages: readonly string[], root = '/'): string {
   const ids = distributionIds(root)
   const manager = MANAGERS.find((each) => each.ids.test(ids))
   const names = packages.map((name) => manager?.names[name] ?? name)
-  if (IMAGE_MARKERS.some((path) => existsSync(join(root, path))))
+  if (IMAGE_MARKERS.some((path) => existsSync(join(root, path)))) {
     return `add ${names.join(', ')} to the OS image`
+  }
   if (manager === undefined) return `install ${names.join(', ')}`
 
   const command = `run \`${manager.install} ${names.join(' ')}\`${manager.needsReboot ? ' and reboot' : ''}`

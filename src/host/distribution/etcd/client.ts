@@ -168,8 +168,9 @@ export function connectEtcd(credentials: ClientCredentials, name?: string): Etcd
     async *snapshot(url) {
       const connection = connectionTo(url)
       try {
-        for await (const { blob } of connection.maintenance.snapshot({}, { timeoutMs: SNAPSHOT_MS }))
+        for await (const { blob } of connection.maintenance.snapshot({}, { timeoutMs: SNAPSHOT_MS })) {
           yield blob
+        }
       } catch (error) {
         throw connection.failed(error)
       }

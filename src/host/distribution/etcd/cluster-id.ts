@@ -43,8 +43,9 @@ async function readLog(wal: string): Promise<{ name: string; records: WalRecord[
     names.map(async (name) => ({ name, records: parseSegment(await readFile(join(wal, name))).records })),
   )
   const records = files.flatMap((file) => file.records)
-  if (!records.some(({ type }) => type === METADATA))
+  if (!records.some(({ type }) => type === METADATA)) {
     throw new Error('etcd’s write-ahead log has no cluster ID')
+  }
   let crc = 0
   for (const record of records) {
     crc = crc32c(crc, record.data)

@@ -150,8 +150,9 @@ export class EtcdBackend implements DatastoreBackend<EtcdOrder, EtcdMemberConfig
     const { directory, etcdBinary, peerPort } = this.#options
     const { loop, note, end } = this.#reconciler
     const { isPresent, marker } = this.readData()
-    if (isPresent && !isEarlierEpoch(marker, order, order.made))
+    if (isPresent && !isEarlierEpoch(marker, order, order.made)) {
       throw foreignData(this.data.path, marker, order)
+    }
     const { path } = await readOpenedBackup(directory, backup)
     await end('a backup replaces its data')
     loop.throwIfSuperseded(order)
@@ -347,8 +348,12 @@ export class EtcdBackend implements DatastoreBackend<EtcdOrder, EtcdMemberConfig
    * and creates a new client.
    */
   async #connect({ self, secret }: EtcdOrder): Promise<EtcdClient> {
-    if (this.#opened !== null && isDeepStrictEqual([this.#opened.self, this.#opened.secret], [self, secret]))
+    if (
+      this.#opened !== null &&
+      isDeepStrictEqual([this.#opened.self, this.#opened.secret], [self, secret])
+    ) {
       return this.#opened.etcd
+    }
     this.close()
     const { issueCredentials } = await import('./pki.ts')
     const etcd = connectEtcd(await issueCredentials(this.#keyDirectory, secret, self))

@@ -148,8 +148,9 @@ export function nodeOfMember(
   known: readonly DatastoreMember[],
   names: readonly string[],
 ): string {
-  if (memberName !== null && (names.includes(memberName) || known.some(({ name }) => name === memberName)))
+  if (memberName !== null && (names.includes(memberName) || known.some(({ name }) => name === memberName))) {
     return memberName
+  }
   const hosts = peerUrls.map(hostOf)
   return known.find(({ address }) => hosts.includes(address))?.name ?? memberName ?? hosts[0] ?? id
 }

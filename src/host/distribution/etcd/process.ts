@@ -32,8 +32,9 @@ export async function etcdVersion(binary: string): Promise<string> {
   if (result.errno === 'ENOENT' && !existsSync(binary)) throw noEtcd(binary)
   if (result.isTimedOut) throw slowEtcd(binary, VERSION_MS / 1_000)
   const version = /^etcd Version: (\S{1,32})/m.exec(result.stdout)?.[1]
-  if (!result.ok || version === undefined)
+  if (!result.ok || version === undefined) {
     throw await whyUnusable(binary, result.stderr || result.stdout || result.why)
+  }
   const series = version.split('.').slice(0, 2).join('.')
   if (!KNOWN_SERIES.includes(series)) throw unknownEtcd(binary, version, KNOWN_SERIES)
   return version
@@ -44,11 +45,12 @@ export async function whyUnusable(binary: string, output: string): Promise<Datas
   const program = await readProgramFormat(binary).catch(() => null)
   if (program?.kind === 'none') return brokenEtcd(binary, 'not a program: the file is damaged')
   const own = ownArchitecture()
-  if (program?.kind === 'elf' && own !== null && program.architecture !== own)
+  if (program?.kind === 'elf' && own !== null && program.architecture !== own) {
     return brokenEtcd(
       binary,
       `built for ${program.architecture === 'other' ? 'another architecture' : program.architecture}, but this machine is ${own}`,
     )
+  }
   return unusableEtcd(binary, output)
 }
 

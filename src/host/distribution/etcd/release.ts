@@ -95,8 +95,9 @@ async function unpack(archive: string, directory: string): Promise<void> {
   pipeline(bytes, plain).catch((error: Error) => plain.destroy(error))
   for await (const { header, body } of tarEntries(plain)) {
     const name = basename(header.name)
-    if (header.type === 'file' && PROGRAMS.has(name))
+    if (header.type === 'file' && PROGRAMS.has(name)) {
       await pipeline(body, createWriteStream(join(staging, name), { mode: 0o755 }))
+    }
   }
   if (!(await readdir(staging)).includes('etcd')) throw new Error('it does not contain etcd')
   await syncTree(staging)
@@ -104,7 +105,13 @@ async function unpack(archive: string, directory: string): Promise<void> {
   await rm(directory, { recursive: true, force: true })
   await rename(staging, directory)
   await syncDirectory(dirname(directory))
-  for (const name of await readdir(dirname(directory)))
-    if (/^program-[0-9a-f]{16}(\.new)?$/.test(name) && name !== basename(directory) && !(await isInUse(name)))
+  for (const name of await readdir(dirname(directory))) {
+    if (
+      /^program-[0-9a-f]{16}(\.new)?$/.test(name) &&
+      name !== basename(directory) &&
+      !(await isInUse(name))
+    ) {
       await rm(join(dirname(directory), name), { recursive: true, force: true })
+    }
+  }
 }

@@ -41,8 +41,9 @@ export function startFailoverCleanup(
       return await withApi(async (api) => {
         const tainted = await untaintReturned(api, isAlive)
         const { cluster, self } = options.status()
-        if (cluster.leader === self.id)
+        if (cluster.leader === self.id) {
           for (const name of tainted) await endHelmPods(api, name).catch(logError)
+        }
         const waiting = await resolveReleasedPods(api, (node) => isAlive(node) && !tainted.includes(node))
         polls = waiting === 0 ? 0 : polls + 1
         if (waiting > 0 && polls < FAST_POLLS_MAX) return FAST_POLL_MS

@@ -21,6 +21,7 @@ export async function endHelmPods(api: Requests, machine: string): Promise<void>
   if (!node?.spec.taints.some(({ key }) => key === UNREACHABLE)) return
   const pods = await listPods(api, { fieldSelector: `spec.nodeName=${machine}` })
   // Hooks go first. Helm 4 can take an old hook's terminating pod for its new one, and then waits until its timeout.
-  for (const { metadata, isFinished } of [...pods.filter(isHook), ...pods.filter(runsHelm)])
+  for (const { metadata, isFinished } of [...pods.filter(isHook), ...pods.filter(runsHelm)]) {
     if (!isFinished) await deletePod(api, metadata, { gracePeriodSeconds: 0 })
+  }
 }

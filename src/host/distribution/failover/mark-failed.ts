@@ -143,8 +143,9 @@ async function releaseLeases(api: Requests, { hostName }: LostMachine): Promise<
     CONTROLLERS.map(async (name) => {
       const lease = await readObject(api, `${LEASES}/${name}`, leaseSchema)
       const holder = /^([^._]+)(?:\.[^_]*)?_[^_]+$/.exec(lease?.spec.holderIdentity ?? '')?.[1]?.toLowerCase()
-      if (lease !== null && holder === hostName)
+      if (lease !== null && holder === hostName) {
         await patchObject(api, `${LEASES}/${name}`, lease, { spec: { holderIdentity: '' } })
+      }
     }),
   )
 }
@@ -161,6 +162,7 @@ async function moveReplicatedPods(
   const claims = new Set(elsewhere.map(({ claim }) => claim))
   // Use a grace period of 1 s instead of 0, because Longhorn releases a pod's volume only if it sees the pod in the
   // Terminating state.
-  for (const pod of candidates.filter((one) => claimsOf(one).every((claim) => claims.has(claim))))
+  for (const pod of candidates.filter((one) => claimsOf(one).every((claim) => claims.has(claim)))) {
     await deletePod(api, pod.metadata, { gracePeriodSeconds: 1 })
+  }
 }

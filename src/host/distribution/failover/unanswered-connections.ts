@@ -18,8 +18,9 @@ const POLL_MS = 10_000
 export const shortenConntrackTimeout = (isWanted: () => boolean, sysctlPath = SYSCTL_PATH): ControllerLoop =>
   new ControllerLoop({
     async reconcile() {
-      if (isWanted() && (await readFile(sysctlPath, 'utf8')).trim() === KERNEL_SECONDS)
+      if (isWanted() && (await readFile(sysctlPath, 'utf8')).trim() === KERNEL_SECONDS) {
         await writeFile(sysctlPath, SECONDS)
+      }
       return POLL_MS
     },
     // Ignore a failure to lower the conntrack timeout, for example if /proc/sys is read-only in a container. The lower

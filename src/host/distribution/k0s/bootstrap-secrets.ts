@@ -28,9 +28,11 @@ export async function ensureBootstrapSecrets(order: KubernetesOrder, api: Kubern
     for (const desired of wanted) {
       const found = existing.find(({ metadata }) => metadata.name === desired.metadata.name)
       // HTTP 409 means that another server has just created the Secret.
-      if (found === undefined) await nullOnStatus(409, api.request('POST', secretPath(NAMESPACE), desired))
-      else if (!isDeepStrictEqual(found.data, desired.data))
+      if (found === undefined) {
+        await nullOnStatus(409, api.request('POST', secretPath(NAMESPACE), desired))
+      } else if (!isDeepStrictEqual(found.data, desired.data)) {
         await api.request('PUT', secretPath(NAMESPACE, desired.metadata.name), desired)
+      }
     }
     const names = wanted.map(({ metadata }) => metadata.name)
     for (const { metadata } of existing) {

@@ -16,12 +16,13 @@ export function checkOrder(order: KubernetesOrder, machine: MachineNetwork): voi
   checkReservedSettings('k0s', order)
   if (role === 'agent' && agentSecret === null) throw noAgentSecret('k0s')
   const overlap = findCidrOverlap(order, machine)
-  if (overlap !== null)
+  if (overlap !== null) {
     throw rangesOverlap(
       'k0s',
       overlap,
       'change vpn.cidr or the address range of the conflicting network, because the pod and service ranges are fixed in a k0s cluster',
     )
+  }
 }
 
 /**

@@ -42,8 +42,9 @@ export async function resetDatastore(
   await undoRestore(server, readData(paths).marker, order)
   const kept = copyNameBeforeRestore(order)
   // A backup needs no local data. The marker identifies the partial data that an interrupted restore leaves.
-  if (backup !== null && !readData(paths).isPresent)
+  if (backup !== null && !readData(paths).isPresent) {
     await writeMarker(paths.marker, { genesis: order.genesis, epoch: order.epoch - 1 })
+  }
   const { hasLog, marker } = readData(paths)
   const hasSource = hasLog || order.source !== null || backup !== null
   if (marker === null || !hasSource) throw noData(server, order)

@@ -16,12 +16,13 @@ export async function checkDropIns(config: string): Promise<void> {
     try {
       keys = Object.keys(schema.parse(parse((await readIfExists(path)) ?? '')) ?? {})
     } catch (error) {
-      if (error instanceof z.ZodError)
+      if (error instanceof z.ZodError) {
         throw unreadableConfiguration(
           'k3s',
           path,
           'the file must be a YAML map with one key for each flag, such as `disable: traefik`',
         )
+      }
       throw unreadableConfiguration(
         'k3s',
         path,

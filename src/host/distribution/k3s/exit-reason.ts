@@ -67,8 +67,9 @@ export function k3sExitReason(output: string): ExitReason {
   if (began.cause === 'never-began') return began
   // Check for a webhook first, because its error quotes a network or certificate error that matches other causes.
   const webhook = fatalLineIn(last)?.match(WEBHOOK)?.[0]
-  if (webhook !== undefined)
+  if (webhook !== undefined) {
     return { cause: 'webhook', text: shortened(webhook.replaceAll(/\\+(?=")|[\\"]+$/g, '')) }
+  }
   const reason = findExitReason(CAUSES, output)
   if (reason.cause === 'other-settings') return { ...reason, text: mismatched(last) ?? reason.text }
   // If the log shows no known cause for the exit, or only a network error, report k3s' fatal message. A disconnected

@@ -136,8 +136,9 @@ export function k3sDistro(options: K3sOptions): Distro {
       const backend = order.settings.flannel === 'none' ? null : readFlannelBackend(paths.agent)
       podNetwork.check(backend, machine.interface, performance.now())
       const warnings = await k3sWarnings(order, paths, version)
-      if (lacksEndpoint(order, externalDatastore()))
+      if (lacksEndpoint(order, externalDatastore())) {
         warnings.push({ ...noEndpoint('k3s').problem, severity: 'warning' })
+      }
       // Do not restart a server automatically to repair its pod network. Several servers may be affected at once, and
       // restarting them together could break the etcd quorum.
       const needsManualRestart = podNetwork.isLost && order.role === 'server'

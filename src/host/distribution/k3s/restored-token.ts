@@ -61,8 +61,9 @@ export async function noteRestore(
 export function checkTokenCanChange(paths: K3sPaths, password: string): void {
   const version = readStarted(paths.state)?.k3s ?? null
   const releases = releasesWith('token-rotation', version)
-  if (releases !== null && passwordOf(readFileSync(paths.serverToken, 'utf8')) !== password)
+  if (releases !== null && passwordOf(readFileSync(paths.serverToken, 'utf8')) !== password) {
     throw tooOldForBackup(`${version}`, releases)
+  }
 }
 
 export const isRestoreUnfinished = (paths: K3sPaths, order: WithEpoch): boolean =>

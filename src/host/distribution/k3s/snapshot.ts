@@ -31,11 +31,12 @@ export async function ensureSnapshot(
   })
   if (!result.ok) throw snapshotFailed('k3s', result.why)
   const file = await newestOf(name, paths)
-  if (file === null)
+  if (file === null) {
     throw snapshotFailed(
       'k3s',
       `k3s reported success, but ${directoryOf(paths)} has no snapshot called ${name}`,
     )
+  }
   await writeSnapshot(paths.state, name, file)
 }
 

@@ -61,17 +61,19 @@ function hostFor(address: string, order: KubernetesOrder, machine: MachineNetwor
       return order.self.address
     case 'vip': {
       const address = order.address ?? order.settings.kubevip?.eip
-      if (address === undefined)
+      if (address === undefined) {
         throw noSuchAddress(
           order.kind,
           'vip',
           'set a virtual IP address with `muster config set address IP`, or use lan, mesh or a host name',
         )
+      }
       return address
     }
     default:
-      if (isIP(address) === 0 && !HOST.test(address))
+      if (isIP(address) === 0 && !HOST.test(address)) {
         throw noSuchAddress(order.kind, address, 'use lan, mesh, vip, or a server’s host name or IP address')
+      }
       return address
   }
 }

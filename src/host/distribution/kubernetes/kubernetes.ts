@@ -197,8 +197,9 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
 
   #exitProblem(reason: ExitReason, how: string, failures: number): HostProblem | null {
     const own = this.#ownOrder()
-    if (own?.kind === 'k3s' && own.role === 'server')
+    if (own?.kind === 'k3s' && own.role === 'server') {
       this.#heartbeat.onExit(reason, own.self.name, own.servers)
+    }
     if (isTokenError(reason) && !this.#distro.hasFormerToken(own)) this.#tokens.switchToken()
     // Remember the first error of a crash loop, which may show the root cause. `failures === 1` marks a new crash loop,
     // except during cluster bootstrap (`initialise`), where every retry resets the counter.
@@ -286,14 +287,16 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
     const { ready } = this.#reconciler.facts()
     const target = await this.#target.choose(order, last?.target ?? null, ready, performance.now())
     const context: StartContext = { machine, target, version: program?.version ?? last?.k3s ?? null }
-    for (const warning of await this.#distro.warnings(order, context))
+    for (const warning of await this.#distro.warnings(order, context)) {
       this.#reconciler.loop.addProblem(warning)
+    }
     this.#reconciler.loop.addProblem(await keptClusterIdWarning(this.#paths.state, order))
     const digestWith = (version: string | null): string =>
       sha256Hex(this.#distro.restartFingerprint({ ...order, version }, context))
     const proxy = runtimeProxyDigest(this.#options.outbound ?? {}, order)
-    if (ready && last?.revision === revision && last.proxy !== proxy)
+    if (ready && last?.revision === revision && last.proxy !== proxy) {
       this.#reconciler.loop.addProblem(proxyNotApplied(this.#paths.program.services[role]))
+    }
     const started = { role, name: self.name, revision, digest: digestWith(order.version), target }
     return { ...context, program, isSubstitute, started, alike: [null, context.version].map(digestWith) }
   }
@@ -340,8 +343,9 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
     const binary = await this.#repairAndInstall(order, program)
     await this.#stalePods.clear(order, () => this.#stopPods(order, wanted))
     const isJoiningWithoutData = order.action === 'join' && !hasLog && target !== null
-    if (isJoiningWithoutData && (await this.#distro.removeStaleLearner?.(order, target)) === true)
+    if (isJoiningWithoutData && (await this.#distro.removeStaleLearner?.(order, target)) === true) {
       this.#reconciler.note('datastore.evicted', { name: order.self.name })
+    }
     const isNew = order.action === 'initialise' && !hasLog && !order.settings.external
     loop.throwIfSuperseded(order)
     const ran = artefactsToNote(order.settings, readStarted(state), this.#supply?.checksumFor(order.settings))
@@ -419,10 +423,12 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
     observed: ClusterObservation,
   ): Promise<string | null> {
     const isAgent = order.role === 'agent'
-    if (order.action !== 'reset' && (await this.#certificates.mustRestart(order)))
+    if (order.action !== 'reset' && (await this.#certificates.mustRestart(order))) {
       return 'its certificates are not valid by this machine’s clock, and a start renews them'
-    if (!isAgent && this.#hang.isHung(observed, performance.now()))
+    }
+    if (!isAgent && this.#hang.isHung(observed, performance.now())) {
       return 'it hangs: neither its API nor its datastore has answered for minutes'
+    }
     if (wanted.program !== null) await this.#updateFiles(order, wanted, wanted.program)
     if (!this.#isRenewed && (isAgent || isHealthy(order, observed))) {
       this.#isRenewed = isAgent || (await this.#distro.renewToken(order))
@@ -434,8 +440,9 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
       return null
     }
     if (observed.restartToRegister !== undefined) {
-      if (observed.restartToRegister === 'at-once' || order.mayRestart)
+      if (observed.restartToRegister === 'at-once' || order.mayRestart) {
         return 'its Node was deleted, and a start registers the Node again'
+      }
       this.#reconciler.loop.addProblem(nodeDeleted(this.kind, observed.restartToRegister === 'under-lock'))
     }
     const reason = await this.#outputErrors.read(this.service, performance.now())
@@ -447,20 +454,25 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
       this.#isRemoved = true
       return 'the datastore has removed its member'
     }
-    if (reason?.cause === 'no-etcd' && !this.readData().hasLog)
+    if (reason?.cause === 'no-etcd' && !this.readData().hasLog) {
       return 'its etcd could not start, and it kept running without one'
+    }
     // Restart k3s if it is stuck on an expired certificate. Its etcd member is not running, so the restart cannot break
     // the quorum and needs no coordination with the other servers (rule 6 of docs/protocol.md).
-    if (reason?.cause === 'expired-port' && observed.memberState === 'unknown')
+    if (reason?.cause === 'expired-port' && observed.memberState === 'unknown') {
       return 'it has renewed its certificate, but still serves the expired certificate'
+    }
     const problem = reason && this.#distro.exitProblem(reason, STILL_RUNS, FAILURES_SHOWN, order)
     const { loop } = this.#reconciler
     // k3s or k0s is still running and may recover, so report its logged error as a warning, which fails no rollout.
-    if (problem !== null) loop.addProblem({ ...problem, severity: 'warning' })
+    if (problem !== null) {
+      loop.addProblem({ ...problem, severity: 'warning' })
+    }
     // Keep reporting why k3s or k0s last exited, so that a crash loop halts a rollout. The report ends when the node is
     // ready or, during a join, when the local etcd responds.
-    else if (!(order.action === 'join' && observed.memberState !== 'unknown'))
+    else if (!(order.action === 'join' && observed.memberState !== 'unknown')) {
       loop.addProblem(this.service.failure)
+    }
     return null
   }
 
@@ -569,8 +581,9 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
     const program = this.#preparationsFor(order).find(fits)?.program ?? null
     const sha256 = program && (await this.#checksums.sha256(program.path))
     // Do not offer a binary that was replaced after its version was checked.
-    if (program === null || sha256 === null || (await fileIdentity(program.path)) !== program.identity)
+    if (program === null || sha256 === null || (await fileIdentity(program.path)) !== program.identity) {
       return null
+    }
     this.#offeredSha256 = sha256
     await this.#shared.offer([{ sha256, path: program.path }])
     return { version: program.version, sha256 }
@@ -690,8 +703,9 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
     const now = performance.now()
     const lost = api === null ? [] : await this.#restoredNodes.release(order, observed.nodes, api, now)
     const gone = [...new Set([...order.gone, ...lost])]
-    for (const { event, name } of await this.#distro.removeDepartedNodes({ ...order, gone }, observed, now))
+    for (const { event, name } of await this.#distro.removeDepartedNodes({ ...order, gone }, observed, now)) {
       note(event, { name })
+    }
     for (const name of await this.#distro.syncLabels(order, observed)) note('node.marked', { name })
     const { snapshot, settings } = order
     if (snapshot === null || settings.external || program === null) return

@@ -52,8 +52,9 @@ export async function readIfExists(path: string): Promise<string | null> {
     const isSettled = Math.abs(Date.now() - found.ctimeMs) > SETTLED_MS
     const text = await readFile(path, 'utf8')
     // Files in /proc and /sys change without a new timestamp, and report a false size.
-    if (isSettled && text !== '' && Buffer.byteLength(text) === found.size)
+    if (isSettled && text !== '' && Buffer.byteLength(text) === found.size) {
       texts.set(path, { identity, text })
+    }
     return text
   } catch (error) {
     if (['ENOENT', 'ENOTDIR'].includes(errorCode(error) ?? '')) return null

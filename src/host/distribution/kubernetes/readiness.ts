@@ -39,8 +39,9 @@ export function isReady(order: KubernetesOrder, observed: ClusterObservation, ha
 export function unreadyPart(order: KubernetesOrder, observed: ClusterObservation): UnreadyPart {
   const { apiReady, nodes, self } = observed
   if (!apiReady) return 'api'
-  if (order.role === 'server' && !isHealthy(order, observed))
+  if (order.role === 'server' && !isHealthy(order, observed)) {
     return observed.clusterId === null ? 'api' : 'datastore'
+  }
   // An API server can pass its readiness check, and then fail to list the Nodes in time.
   return self === null && nodes.length === 0 ? 'api' : 'node'
 }
@@ -77,12 +78,14 @@ function whyNotReady(
 
 function notReadyReason(order: KubernetesOrder, observed: ClusterObservation): string {
   const { self } = observed
-  if (order.role === 'agent')
+  if (order.role === 'agent') {
     return self === null ? 'the cluster has no Node for this machine yet' : 'its Node is not ready'
-  if (observed.memberState === 'unknown')
+  }
+  if (observed.memberState === 'unknown') {
     return order.action === 'join'
       ? 'it has not joined the datastore yet: servers join one at a time'
       : 'its datastore does not answer'
+  }
   if (observed.memberState === 'learner') return 'its datastore member is still a learner'
   if (!observed.apiReady) return 'its API server is not ready'
   if (self === null) return 'the API server has no Node for this machine yet'

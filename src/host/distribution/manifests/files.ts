@@ -59,8 +59,9 @@ export async function placeManifest(
 ): Promise<void> {
   const entry = entryOf(directory, name)
   await makeDirectoryDurably(directory.path)
-  if (directory.kind === 'k3s' || existsSync(entry))
+  if (directory.kind === 'k3s' || existsSync(entry)) {
     return await replaceFile(source, manifestPath(directory, name), 0o600)
+  }
   // Build the manifest's directory elsewhere and rename it into place. If k0s saw the directory while it was still
   // empty, k0s would delete all of the app's Kubernetes objects.
   const beside = join(dirname(directory.path), `${PREFIX}stack.new`)

@@ -125,8 +125,9 @@ export class ManifestReconciler {
       abort.abort()
       this.#fetches.delete(key)
     }
-    for (const sha256 of this.#encrypted.keys())
+    for (const sha256 of this.#encrypted.keys()) {
       if (!wanted.some((manifest) => manifest.sha256 === sha256)) this.#encrypted.delete(sha256)
+    }
     for (const [index, manifest] of wanted.entries()) {
       const { name, sha256 } = manifest
       if (placed.has(name) || this.#encrypted.has(sha256)) continue

@@ -39,8 +39,9 @@ export function startPodNames(options: PodNamesOptions): { stop(): Promise<void>
     async reconcile() {
       const names = options.names()
       const isDue = names !== written || performance.now() >= again
-      if (names === null || !isDue || !(options.isOn ? leadsControlPlane : runsControlPlane)(options))
+      if (names === null || !isDue || !(options.isOn ? leadsControlPlane : runsControlPlane)(options)) {
         return POLL_MS
+      }
       const problem = await withOwnApi(options, (api) => syncNames(api, options, names)).catch(errorText)
       if (problem !== null && problem !== last) options.log('warn', 'names.pods', { message: problem })
       last = problem ?? ''
@@ -94,8 +95,9 @@ export async function updateCoreDns(
 
   const wanted = withBlock(corefile, hasImport ? '' : block)
   if (wanted !== corefile) await write(api, 'coredns', main, { Corefile: wanted })
-  if (custom !== null && own !== block)
+  if (custom !== null && own !== block) {
     await write(api, CUSTOM, custom, { [KEY]: block === '' ? null : block })
+  }
   if (hasImport && custom === null && block !== '') {
     const metadata = { name: CUSTOM, namespace: 'kube-system' }
     await api.request('POST', PATH, { apiVersion: 'v1', kind: 'ConfigMap', metadata, data: { [KEY]: block } })

@@ -215,8 +215,9 @@ export class DatastoreReconciler<Order extends MemberOrder, Desired> implements 
 
   #isBootstrapBroken(order: Order): boolean {
     const backend = this.#backend
-    if (backend.isBootstrapBroken?.(order) === true)
+    if (backend.isBootstrapBroken?.(order) === true) {
       return performance.now() >= this.#bootstrapRetries.notBefore
+    }
     // Discard the data of an interrupted bootstrap or join only before this daemon first starts the datastore, and
     // never while it runs. Discarded data is kept on disk, so discarding it after every crash would fill the disk.
     if (this.#hasStarted || backend.service.isRunning) return false
@@ -229,8 +230,9 @@ export class DatastoreReconciler<Order extends MemberOrder, Desired> implements 
     const observed = await backend.observe(order)
     this.#observed = observed
     const { clusterId, memberState } = observed
-    if (clusterId !== null && order.clusterId !== null && clusterId !== order.clusterId)
+    if (clusterId !== null && order.clusterId !== null && clusterId !== order.clusterId) {
       throw backend.wrongCluster(order, clusterId, order.clusterId)
+    }
     if (order.action === 'join' && memberState === 'learner') {
       this.#loop.throwIfSuperseded(order)
       if (await backend.promote(order, desired, observed)) {
@@ -273,12 +275,14 @@ export class DatastoreReconciler<Order extends MemberOrder, Desired> implements 
     if (facts === null) return
     const { healthy, ready, members } = facts
     if (ready && !before.ready) this.#backend.service.forgetFailures()
-    if (healthy !== before.healthy)
+    if (healthy !== before.healthy) {
       this.#note(healthy ? 'datastore.healthy' : 'datastore.unhealthy', { members: members.length })
+    }
     // Log readiness changes only for k3s and k0s. For standalone etcd, they would duplicate the health log entries.
     const { kind } = this.#backend
-    if (isKubernetes(kind) && ready !== before.ready)
+    if (isKubernetes(kind) && ready !== before.ready) {
       this.#note(`${kind}.${ready ? 'ready' : 'not-ready'}`, {})
+    }
     this.#options.onFacts(facts)
   }
 

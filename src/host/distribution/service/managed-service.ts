@@ -69,16 +69,18 @@ export function managedService(manager: InitSystem, run: string, owner: ServiceO
   const writeUnit = async (launch: Launch): Promise<void> => {
     const unit = { path: manager.unitPath(launch.role), text: manager.unitText(launch) }
     let isChanged = false
-    for (const { path, text } of [...manager.dropIns(launch), unit])
+    for (const { path, text } of [...manager.dropIns(launch), unit]) {
       if (await writeIfChanged(path, text, manager.unitMode)) isChanged = true
+    }
     if (isChanged) await manager.reload()
   }
 
   /** Disables and deletes a unit and its environment file, which contains secrets. The next start rewrites both. */
   const retire = async (which: NodeRole): Promise<void> => {
     await manager.disable(which)
-    for (const path of [manager.unitPath(which), manager.environmentPath(which)])
+    for (const path of [manager.unitPath(which), manager.environmentPath(which)]) {
       await rm(path, { force: true })
+    }
     await manager.reload()
   }
 
@@ -145,8 +147,9 @@ export function managedService(manager: InitSystem, run: string, owner: ServiceO
       // init system would consider muster's service already started and keep the other process.
       for (const each of ROLES) {
         const isForeign = existsSync(manager.unitPath(each)) && !(await isOurUnit(each))
-        if (isForeign && (await manager.status(each)).pid !== null)
+        if (isForeign && (await manager.status(each)).pid !== null) {
           throw existingInstallation(program.kind, [program.services[each]], null)
+        }
       }
       const other = launch.role === 'server' ? 'agent' : 'server'
       if (await isOurUnit(other)) {

@@ -39,7 +39,9 @@ export function openrc(paths: KubernetesPaths, root: string): InitSystem {
       if (pid !== null) {
         if (last !== null && last !== pid) restarts += 1
         last = pid
-      } else if (last !== null) inPause = log.tail(offset)
+      } else if (last !== null) {
+        inPause = log.tail(offset)
+      }
       return { pid, isActive: isStarted, restarts }
     },
     async start(role) {
@@ -58,8 +60,9 @@ export function openrc(paths: KubernetesPaths, root: string): InitSystem {
     },
     enable: (role) => tool(kind, 'rc-update', 'add', services[role], 'default'),
     async disable(role) {
-      if (await exists(kind, services[role]))
+      if (await exists(kind, services[role])) {
         await runProgram('rc-update', ['del', services[role], 'default'], { timeoutMs: TOOL_MS })
+      }
     },
     output: async () => log.tail(offset),
     async endedRun() {

@@ -160,8 +160,9 @@ const TOOL_MS = 120_000
 async function systemctl(kind: KubernetesKind, action: string, ...args: string[]): Promise<void> {
   const result = await runProgram('systemctl', [action, ...args], { timeoutMs: TOOL_MS })
   const isMissing = /not loaded|does not exist|No such file/.test(result.stderr)
-  if (!result.ok && !((action === 'stop' || action === 'disable') && isMissing))
+  if (!result.ok && !((action === 'stop' || action === 'disable') && isMissing)) {
     throw serviceFailed(kind, `systemctl ${action} ${args.join(' ')}`, result.why)
+  }
 }
 
 function propertiesIn(text: string): Map<string, string> {

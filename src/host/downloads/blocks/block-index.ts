@@ -43,8 +43,9 @@ export class BlockIndex {
       for (let at = 0; signal?.aborted !== true; at += STEP_BLOCKS) {
         const { bytesRead } = await file.read(step, 0, step.length, at * BLOCK_BYTES)
         if (bytesRead === 0) return
-        for (const [i, block] of blocksOf(step.subarray(0, bytesRead)).entries())
+        for (const [i, block] of blocksOf(step.subarray(0, bytesRead)).entries()) {
           index.#add(crc32(block), base + at + i)
+        }
       }
     })
     return index
@@ -72,8 +73,9 @@ export class BlockIndex {
         if (place < base || place >= base + FILE_BLOCKS) continue
         const part = bytes.subarray(first * BLOCK_BYTES, (first + count) * BLOCK_BYTES)
         await file.read(part, 0, part.length, (place - base) * BLOCK_BYTES)
-        for (const [i, block] of blocksOf(part).entries())
+        for (const [i, block] of blocksOf(part).entries()) {
           if (idOf(block).equals(idAt(first + i))) gaps.delete(first + i)
+        }
       }
     })
     return new PieceWithGaps(bytes, [...gaps])

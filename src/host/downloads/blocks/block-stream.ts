@@ -27,8 +27,9 @@ export async function* asBlocks(
   head.writeUInt32BE(piece.length)
   yield await message(head)
   const lacking = lackingIn(piece, await receiveMissing())
-  for (let at = 0; at < lacking.length; at += BATCH_BYTES)
+  for (let at = 0; at < lacking.length; at += BATCH_BYTES) {
     yield await message(lacking.subarray(at, at + BATCH_BYTES))
+  }
 }
 
 /** Decodes a delta transfer on the receiver, and yields the bytes of the reconstructed file. */
@@ -45,7 +46,9 @@ export async function* fromBlocks(
       piece = length > PIECE_BYTES ? null : await index.pieceOf(bytes.subarray(LENGTH_BYTES), length)
       if (piece === null) throw new ProtocolViolation('the peer sent the wrong number of block IDs')
       await sendMissing(piece.lacks)
-    } else if (!piece.fill(bytes)) throw new ProtocolViolation('the peer sent blocks that were not requested')
+    } else if (!piece.fill(bytes)) {
+      throw new ProtocolViolation('the peer sent blocks that were not requested')
+    }
     yield* piece.take()
   }
 }

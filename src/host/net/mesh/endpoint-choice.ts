@@ -121,8 +121,9 @@ function classifyPath(
 ): Pick<EndpointChoice, 'path' | 'why'> {
   if (isTunnelGone) return { path: 'none', why: 'its tunnel is gone' }
   if (stampS === null) return { path: 'none', why: 'no handshake yet' }
-  if (now - handshakeAt >= HANDSHAKE_FRESH_MS)
+  if (now - handshakeAt >= HANDSHAKE_FRESH_MS) {
     return { path: 'none', why: `no handshake for ${HANDSHAKE_FRESH_MS / 1_000} s` }
+  }
   if (isRelayed) return { path: 'relayed', why: 'handshakes succeed' }
   if (cutBytes !== null) return { path: 'none', why: 'nothing received since its tunnel was lost' }
   return { path: 'direct', why: 'handshakes succeed' }

@@ -174,8 +174,9 @@ class MeshReconciler implements Mesh {
   }
 
   apply(order: MeshOrder): void {
-    for (const { id, session } of order.peers)
+    for (const { id, session } of order.peers) {
       this.#paths.to(id)?.noteSession(session, this.#address !== null)
+    }
     if (this.#order !== null && interfaceOrderKey(order) === interfaceOrderKey(this.#order)) return
     this.#order = order
     this.#retryAt = 0
@@ -271,12 +272,14 @@ class MeshReconciler implements Mesh {
     const none = order.mode === 'none'
     try {
       const interfaces = networkInterfaces()
-      if (this.#applied === order && !none && !isInterfaceUp(this.#name, order.address, interfaces))
+      if (this.#applied === order && !none && !isInterfaceUp(this.#name, order.address, interfaces)) {
         this.#onInterfaceLost(now)
+      }
       const isRerouted = !none && this.#refreshRoutes(order)
       const localAddresses = addressesOutsideMesh(this.#name, interfaces, this.#options.isInside)
-      if (!none && this.#roaming.isDue(localAddresses, this.#paths.connected, now))
+      if (!none && this.#roaming.isDue(localAddresses, this.#paths.connected, now)) {
         await this.#queue.run(() => this.#sendKeepalives())
+      }
       if (this.#applied !== order || this.#problem !== null) {
         if (now < this.#retryAt) return
         await (none ? this.#tearDown(order) : this.#bringUp(order))
@@ -373,8 +376,9 @@ class MeshReconciler implements Mesh {
 
   async #poll(): Promise<void> {
     const dump = await readDump(this.#name)
-    if (dump === null)
+    if (dump === null) {
       throw toolFailed(`wg show ${this.#name}`, 'there is no WireGuard interface of that name')
+    }
     const now = performance.now()
     const wall = Date.now()
     this.#polledAt = now

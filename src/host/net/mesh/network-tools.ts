@@ -53,8 +53,9 @@ export async function runNetworkTool(
   if (result.errno === 'EACCES') throw permissionError(tool, tool, result.errno)
   const what = `${tool} ${args.slice(0, 3).join(' ')}`.trim()
   if (result.isTimedOut) throw toolFailed(what, `no answer in ${TOOL_TIMEOUT_MS / 1_000} s`)
-  if (/Operation not permitted|Permission denied/.test(result.stderr))
+  if (/Operation not permitted|Permission denied/.test(result.stderr)) {
     throw permissionError(tool, what, result.stderr)
+  }
   return result
 }
 

@@ -147,8 +147,9 @@ export class PathMtu {
     const ranges = podRoutesIn(this.#ports.routes(), name, `${address}/32`).get(address) ?? []
     if (size === LOW_MTU && ranges.join() === this.#lowMtuRanges) return
     this.#lowMtuRanges = ranges.join()
-    for (const range of ranges)
+    for (const range of ranges) {
       await runNetworkTool('ip', ['route', 'change', range, 'via', address, 'dev', name, ...size])
+    }
   }
 }
 

@@ -193,12 +193,13 @@ export class PeerPath {
     const { via, rttMs } = this.#shared.network?.routeTo(id) ?? { via: null, rttMs: null }
     // For a direct WireGuard path, reuse the round-trip time of the libp2p connection if that connection is direct too.
     // A relayed libp2p connection takes a different route, so in that case measure through WireGuard.
-    if (kind === 'direct')
+    if (kind === 'direct') {
       return {
         id,
         path: kind,
         rttMs: via === null ? rttMs : this.#shared.roundTrips.of(this.#rttKey, performance.now()),
       }
+    }
     const udp = this.#tcpTunnel?.isByUdp ?? false
     // Diagnose why traffic to the peer needs a relay. If WireGuard cannot reach the relaying machine directly either,
     // the likely cause is a local firewall that blocks WireGuard's UDP port.
@@ -271,7 +272,9 @@ export class PeerPath {
       // Only the machine with the smaller ID, here the peer, may start hole punching. Ask the peer to start, because it
       // may not have noticed that the direct path broke, for example when its router got a new public IP.
       else if (isUnanswered || health.failures === 0) tcp.send({ kind: 'please' })
-    } else if (health.path === 'direct' && tcp?.isIdle(now) === true) this.endTunnel()
+    } else if (health.path === 'direct' && tcp?.isIdle(now) === true) {
+      this.endTunnel()
+    }
   }
 
   #routeOf(kind: PathKind, endpoint: string | null, why: string): DatagramRoute {

@@ -85,8 +85,9 @@ export function interfaceMetrics(table: string = readTextOrNull(ROUTES) ?? ''): 
   const defaults = routes.filter(({ mask }) => mask === '00000000')
   const subnets = routes.filter(({ gateway, metric }) => isZero(gateway) && metric > 0)
   const metrics = new Map<string, number>()
-  for (const { device, metric } of [...defaults, ...subnets])
+  for (const { device, metric } of [...defaults, ...subnets]) {
     if (!metrics.has(device)) metrics.set(device, metric)
+  }
   return metrics
 }
 

@@ -115,8 +115,9 @@ export function wgSetArguments(wanted: WantedInterface, actual: WireguardDump): 
 }
 
 function peerChange(wanted: WantedPeer, actual: WireguardPeer | undefined): string[] {
-  if (wanted.isAnew === true && wanted.endpoint !== null && actual !== undefined)
+  if (wanted.isAnew === true && wanted.endpoint !== null && actual !== undefined) {
     return ['peer', wanted.publicKey, 'remove', ...peerChange(wanted, undefined)]
+  }
   const args: string[] = []
   const allowed = [`${wanted.address}/32`, ...wanted.behind]
   if (actual === undefined || !isSame(allowed, actual.allowedIps)) args.push('allowed-ips', allowed.join())

@@ -85,11 +85,14 @@ export async function removeInterface(name: string): Promise<void> {
   if (kind === 'wireguard' || (kind === 'tun' && pid !== null)) {
     const deleted = await runNetworkTool('ip', ['link', 'delete', 'dev', name])
     // A TUN device disappears with its wireguard-go, so only a kernel interface can be left behind.
-    if (!deleted.ok && kind === 'wireguard' && linkNamed(await surveyNetwork(), name) !== null)
+    if (!deleted.ok && kind === 'wireguard' && linkNamed(await surveyNetwork(), name) !== null) {
       throw toolFailed('ip link delete', deleted.stderr)
-    for (const { family, local, prefixlen } of link?.addr_info ?? [])
-      if (family === 'inet')
+    }
+    for (const { family, local, prefixlen } of link?.addr_info ?? []) {
+      if (family === 'inet') {
         await runNetworkTool('ip', ['rule', 'delete', ...policyRuleFor(`${local}/${prefixlen}`)])
+      }
+    }
   }
   if (pid !== null) await endUserspace(name, pid)
 }

@@ -14,8 +14,9 @@ export function localNetworks(
     .filter(([device]) => !isOfCluster(device))
     .flatMap(([device, infos = []]) =>
       infos.map(({ address, cidr }): AddressUse => {
-        if (cidr === null || device === 'lo' || isVirtualOrTunnel(device))
+        if (cidr === null || device === 'lo' || isVirtualOrTunnel(device)) {
           return { kind: 'route', role: 'local address', cidr: asCidr(address), device }
+        }
         return { kind: 'network', role: 'local network', cidr, device }
       }),
     )
@@ -24,8 +25,9 @@ export function localNetworks(
 }
 
 function usesOfRoute({ dst, dev: device, gateway, table = 'main' }: IpRoute): AddressUse[] {
-  if (dst === 'default')
+  if (dst === 'default') {
     return gateway === undefined ? [] : [{ kind: 'network', role: 'gateway', cidr: asCidr(gateway), device }]
+  }
   // A route in a VPN's own table does not divert mesh traffic (kernel-routes.ts).
   return [{ kind: table === 'main' ? 'route' : 'optional', role: 'local route', cidr: asCidr(dst), device }]
 }

@@ -83,8 +83,9 @@ export async function visitDht(options: VisitOptions): Promise<VisitResult> {
   })
   try {
     const statuses = await contactAll(node, options.rendezvous, options.protocol, signal)
-    if (statuses.every(({ failure }) => failure !== null))
+    if (statuses.every(({ failure }) => failure !== null)) {
       return { statuses, seen: null, keepers: 0, found: [] }
+    }
     const views = new Map(statuses.map((status) => [peerIdOf(multiaddr(status.address)), status.seen]))
     const outside = observedIps([...views.values()].flatMap((ip) => ip ?? []))
     const { seen } = outside
@@ -185,8 +186,9 @@ const cidOf = (dhtKey: Uint8Array): CID => CID.createV1(raw.code, Digest.create(
 async function provide(dht: KadDHT, dhtKey: Uint8Array, signal: AbortSignal): Promise<number> {
   let keepers = 0
   try {
-    for await (const event of dht.provide(cidOf(dhtKey), { signal }))
+    for await (const event of dht.provide(cidOf(dhtKey), { signal })) {
       if (event.name === 'PEER_RESPONSE' && event.messageName === 'ADD_PROVIDER') keepers += 1
+    }
   } catch {
     // Publishing to the DHT timed out. Return the number of DHT nodes that have stored the record so far.
   }
@@ -201,10 +203,13 @@ async function providers(
 ): Promise<(readonly Multiaddr[])[]> {
   const found: (readonly Multiaddr[])[] = []
   try {
-    for await (const event of dht.findProviders(cidOf(dhtKey), { signal }))
-      if (event.name === 'PROVIDER')
-        for (const { id, multiaddrs } of event.providers)
+    for await (const event of dht.findProviders(cidOf(dhtKey), { signal })) {
+      if (event.name === 'PROVIDER') {
+        for (const { id, multiaddrs } of event.providers) {
           if (!selves.some((self) => id.equals(self))) found.push(multiaddrs)
+        }
+      }
+    }
   } catch {
     // The DHT lookup timed out. Return the addresses that were found so far.
   }

@@ -163,8 +163,9 @@ export function startRendezvous(options: RendezvousOptions): Rendezvous {
       schedule.visited(isPublished, isReached, since)
       // Add jitter, so that machines that boot together do not all query at the same time.
       const jitter = 0.75 + Math.random() / 2
-      for (let now = since; now - since < schedule.pauseMs(now) * jitter; now = updateSchedule())
+      for (let now = since; now - since < schedule.pauseMs(now) * jitter; now = updateSchedule()) {
         await sleep(POLL_MS, null, { signal: ending.signal })
+      }
     }
   }
   const running = Promise.all([
@@ -204,8 +205,9 @@ async function dialDiscovered(
   let met = found.length - others.length
   const waiting = shuffled(others).slice(0, DIALS_MAX)
   const work = async (): Promise<void> => {
-    for (let next = waiting.pop(); next !== undefined && !signal.aborted; next = waiting.pop())
+    for (let next = waiting.pop(); next !== undefined && !signal.aborted; next = waiting.pop()) {
       if (await network.dialUnverified(next, signal)) met += 1
+    }
   }
   await Promise.all(Array.from({ length: DIALS_AT_ONCE }, work))
   return met

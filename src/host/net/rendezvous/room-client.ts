@@ -85,8 +85,9 @@ export class RoomClient implements RendezvousRelay {
   }
 
   joinAt(addresses: readonly string[]): void {
-    for (const [id, each] of groupByRendezvous(addresses))
+    for (const [id, each] of groupByRendezvous(addresses)) {
       if (this.#rendezvous.size < RENDEZVOUS_MAX) this.#rendezvous.set(id, each)
+    }
     this.joinNewRooms()
   }
 
@@ -192,9 +193,11 @@ class Room {
 
   joinAt(rendezvous: ReadonlyMap<string, readonly Multiaddr[]>): void {
     const place = { table: tableName(this.token, null), seat: tableName(this.token, this.#network.id) }
-    for (const [id, addresses] of rendezvous)
-      if (!this.#sessions.has(id))
+    for (const [id, addresses] of rendezvous) {
+      if (!this.#sessions.has(id)) {
         this.#sessions.set(id, new RoomSession(this.#node, addresses, place, this.#ending.signal))
+      }
+    }
   }
 
   async meet(): Promise<number> {
@@ -290,9 +293,11 @@ class RoomSession {
     } catch (error) {
       // The rendezvous server did not answer, so a NAT may have dropped our connection to it. Test the connection by
       // requesting the list of other machines. If that request fails too, the client reconnects.
-      if (!(error instanceof RelayRefusedError)) void this.others().catch(() => undefined)
-      else if (error.limit !== null)
+      if (!(error instanceof RelayRefusedError)) {
+        void this.others().catch(() => undefined)
+      } else if (error.limit !== null) {
         this.#refusal = { limit: error.limit, until: performance.now() + REFUSAL_REPORTED_MS }
+      }
       throw error
     }
   }

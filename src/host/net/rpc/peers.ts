@@ -65,8 +65,9 @@ export function startPeers(options: PeersOptions): Peers {
       const request = { about, ...(fields as object) }
       const member = node === null ? null : nodeNamed(node, options.nodes())
       if (member === null || member.id === self) return answerLocally(request, signal)
-      if (network === null || !(await connectSoon(network, member.id, signal)))
+      if (network === null || !(await connectSoon(network, member.id, signal))) {
         throw unreachableError(member.name)
+      }
       return askMember(network.streams, member, request, signal)
     },
     async send(id, call, request, signal) {
@@ -82,8 +83,9 @@ export function startPeers(options: PeersOptions): Peers {
     async join(joined) {
       network = joined
       await joined.streams.handle(PEER_CALLS.protocol, PEER_CALLS.streamsMax, served.take)
-      for (const handler of dedicated())
+      for (const handler of dedicated()) {
         await serveDedicated(joined.streams, handler, handler.isForServers ? isServer : isMember)
+      }
     },
     stop: async () => served.stop(),
   }

@@ -99,8 +99,9 @@ export function servePeerCalls(options: PeerCallServerOptions): PeerCallServer {
       await dispatch(from, conversation, ending)
       await ended(stream)
     } catch (error) {
-      if (!(error instanceof PeerCallError) && !ending.signal.aborted)
+      if (!(error instanceof PeerCallError) && !ending.signal.aborted) {
         warnOnce(from, 'inquiry.failed', { message: errorText(error) })
+      }
       await refuse(conversation, error)
     } finally {
       clearInterval(membershipCheck)

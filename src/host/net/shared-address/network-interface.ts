@@ -112,8 +112,9 @@ export async function setAddress(
 ): Promise<string | null> {
   // Enable `ndisc_notify`, so that the kernel sends an unsolicited neighbour advertisement (IPv6's gratuitous ARP) for
   // the new address once duplicate address detection has passed.
-  if (isIPv6(address))
+  if (isIPv6(address)) {
     await writeFile(`/proc/sys/net/ipv6/conf/${device}/ndisc_notify`, '1').catch(() => undefined)
+  }
   const { ok, stderr } = await runNetworkTool('ip', commandLine(address, device, seconds))
   return ok ? null : stderr.trim()
 }
@@ -174,8 +175,9 @@ export async function removeAddress(address: string, device: string): Promise<vo
   // `ip address delete` also fails if the address has already expired or the interface is gone. Ignore the failure
   // only if the address is known to be gone.
   const held = await queryIp(addressesSchema, 'address', 'show', 'to', asRange(address))
-  if (held === null || held.some(({ ifname, addr_info }) => ifname === device && addr_info.length > 0))
+  if (held === null || held.some(({ ifname, addr_info }) => ifname === device && addr_info.length > 0)) {
     throw new Error(stderr.trim())
+  }
 }
 
 /** The timeout for resolving a MAC address. It allows for two ARP or neighbour discovery requests, one second apart. */

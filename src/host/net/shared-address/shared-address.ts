@@ -96,8 +96,9 @@ class AddressController implements SharedAddress {
       order === null ||
       typeof order.hold === 'string' ||
       order.hold.until === NEVER
-    )
+    ) {
       return
+    }
     const until = performance.now() + HAND_OVER_MS
     while (this.#held.placed !== null && performance.now() < until) await sleep(20)
     // Give the daemon time to tell the other servers that it has released the virtual IP. Otherwise they would have to
@@ -151,8 +152,9 @@ class AddressController implements SharedAddress {
   async #reconcile({ address, hold: wanted, isNew, number }: AddressOrder): Promise<void> {
     const { placed } = this.#held
     if (placed !== null && placed.address !== address) await this.#remove()
-    if (address === null)
+    if (address === null) {
       return this.#report({ address, canHold: false, isSet: false, done: number, problems: [] })
+    }
     const isStale = performance.now() - this.#checkedAt >= CHECK_MS && !isOn(address)
     if (this.#checkedAddress !== address || isStale) await this.#findInterface(address)
     if (wanted === 'no') await this.#remove()
@@ -181,12 +183,14 @@ class AddressController implements SharedAddress {
     this.#checkedAt = performance.now()
     this.#fails = false
     this.#place = place
-    if (place.kind === 'card' && (before.kind !== 'card' || before.card !== place.card))
+    if (place.kind === 'card' && (before.kind !== 'card' || before.card !== place.card)) {
       this.#isDhcp = await isLeased(place.card)
-    if (place.kind === 'none')
+    }
+    if (place.kind === 'none') {
       this.#problems = [outside(address, await divertingRoute(address).catch(() => null))]
-    else if (place.kind === 'own') this.#problems = [ownAddress(address, place.card)]
-    else {
+    } else if (place.kind === 'own') {
+      this.#problems = [ownAddress(address, place.card)]
+    } else {
       this.#problems = this.#conflicts.strangerProblems
       if (place.isSet) this.#held.adopt({ address, card: place.card })
     }

@@ -30,8 +30,9 @@ export class Redactor {
 
   redactLine(stream: string, text: string): string {
     const left = this.#keys.get(stream) ?? 0
-    if (KEY_BEGINS.test(text)) this.#keys.set(stream, KEY_LINES_MAX)
-    else if (left > 0) {
+    if (KEY_BEGINS.test(text)) {
+      this.#keys.set(stream, KEY_LINES_MAX)
+    } else if (left > 0) {
       this.#keys.set(stream, KEY_ENDS.test(text) ? 0 : left - 1)
       return REDACTED
     }

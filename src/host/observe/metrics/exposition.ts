@@ -12,8 +12,9 @@ export function expose(
   const part = (name: string, add: () => void): void => guarded(onBug, `metrics.${name}`, add, undefined)
   for (const [name, all] of counters) part('counters', () => exposeCounter(registry, name, [...all.values()]))
   part('process', () => exposeProcess(registry))
-  if (state !== null)
+  if (state !== null) {
     for (const [name, add] of Object.entries(STATE_METRICS)) part(name, () => add(registry, state))
+  }
   return registry.metrics()
 }
 

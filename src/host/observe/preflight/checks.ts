@@ -80,11 +80,13 @@ const asProblem = (error: unknown): HostProblem[] =>
 async function meshPrograms({ cluster }: PreflightConfig): Promise<HostProblem[]> {
   if (cluster.vpnMode === 'none') return []
   const missing: HostProblem[] = []
-  for (const tool of ['ip', 'wg'] as const)
+  for (const tool of ['ip', 'wg'] as const) {
     if (!(await isInPath(tool)) || (await isBusyBox(tool))) missing.push(toolMissing(tool).problem)
+  }
   const hasUserspace = await isInPath('wireguard-go')
-  if ((!hasUserspace || !existsSync('/dev/net/tun')) && (await lacksKernelWireguard()))
+  if ((!hasUserspace || !existsSync('/dev/net/tun')) && (await lacksKernelWireguard())) {
     missing.push((hasUserspace ? noTun('ENOENT') : noWireguard()).problem)
+  }
   return missing
 }
 

@@ -129,8 +129,9 @@ const FULL_PROGRAMS = {
 
 async function checkBusyBox(root: string): Promise<CheckResult[]> {
   const packageOf = new Map<string, string>()
-  for (const [name, programs] of Object.entries(FULL_PROGRAMS))
+  for (const [name, programs] of Object.entries(FULL_PROGRAMS)) {
     for (const program of programs) if (await isBusyBox(program)) packageOf.set(program, name)
+  }
   if (packageOf.size === 0) return []
   const problem: HostProblem = {
     code: 'programs.busybox',
@@ -176,12 +177,13 @@ async function checkPeer(text: string): Promise<CheckResult> {
   const name = `way to ${text}`
   const answer = await probeTcp(host, port)
   if (answer === 'open') return { name, about: `${port}/tcp answers`, problems: [] }
-  if (answer === 'refused')
+  if (answer === 'refused') {
     return {
       name,
       about: `${port}/tcp refuses connections: muster is not running there yet, or a router does not forward the port`,
       problems: [],
     }
+  }
   const problem: HostProblem = {
     code: 'peer.unanswered',
     severity: 'warning',
@@ -201,8 +203,9 @@ export async function checkRendezvous(wanted: {
   const statuses = await testRendezvous(wanted.rendezvous, wanted.rendezvousProtocol, wanted.env)
   return statuses.map(({ address, failure, seen }) => {
     const name = `way to ${address}`
-    if (failure === null)
+    if (failure === null) {
       return { name, about: `the rendezvous answers, and sees this machine at ${seen}`, problems: [] }
+    }
     const problem: HostProblem = {
       code: 'rendezvous.shut',
       severity: 'warning',

@@ -74,8 +74,9 @@ export async function checkKubernetesProgram(
   } catch (error) {
     const problem = problemOf(error, paths.state)
     const { address, tested } = config.origin.k3s.reveal()
-    if (address === null || !mayDownload(problem, kubernetes.binary))
+    if (address === null || !mayDownload(problem, kubernetes.binary)) {
       return [{ name: kind, about: '', problems: [problem] }]
+    }
     const about =
       settings.version === null
         ? `not installed: muster copies it from a server, or else downloads ${tested.version}`

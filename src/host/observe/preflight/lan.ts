@@ -59,8 +59,9 @@ async function duplicateProblems({ device, address }: LanAddress): Promise<HostP
   // The gateways of some clouds and Wi-Fi networks answer for every address.
   const neighbours = readTextOrNull('/proc/net/arp')?.split('\n') ?? []
   const gateway = defaultGateway()
-  if (neighbours.some((line) => line.startsWith(`${gateway} `) && line.includes(mac)))
+  if (neighbours.some((line) => line.startsWith(`${gateway} `) && line.includes(mac))) {
     throw new Error('the gateway answers the ARP probe')
+  }
   return [
     {
       code: 'network.duplicate-address',

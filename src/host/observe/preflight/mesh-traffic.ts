@@ -9,8 +9,9 @@ import { answersTcp } from '../../net/reachability.ts'
 export async function meshTrafficProblems({ self, nodes }: StatusDocument): Promise<HostProblem[]> {
   if (!addressesOn(isTunnelDevice).has(self.address ?? '')) return []
   const results = nodes.map(async ({ name, address, alive, path }): Promise<HostProblem[]> => {
-    if (!alive || path === 'self' || address === null || (await answersTcp(address, ETCD_PEER_PORT)))
+    if (!alive || path === 'self' || address === null || (await answersTcp(address, ETCD_PEER_PORT))) {
       return []
+    }
     return [
       {
         code: 'firewall.mesh',

@@ -41,8 +41,9 @@ export class Neighbours {
 
   /** Clears the probe failures of disconnected peers, which may reconnect over a different route. */
   retainOnly(connected: ReadonlySet<string>): void {
-    for (const key of this.#failures.keys())
+    for (const key of this.#failures.keys()) {
       if (!connected.has(key.slice(0, key.indexOf(' ')))) this.#failures.delete(key)
+    }
   }
 
   /** Clears a peer's probe failures after it reconnected or this machine's IP addresses changed. */
@@ -80,7 +81,7 @@ export class Neighbours {
       const hint = (where: string): string =>
         `allow this traffic ${where}: with ufw \`ufw ${rules[path]}\`; \`muster doctor\` there prints all commands for ufw or firewalld, including those for the pod range`
       const there = names((peer) => this.lostTo(peer, now).includes(path))
-      if (there.length > 0)
+      if (there.length > 0) {
         problems.push({
           code: path === 'udp' ? 'firewall.udp' : 'firewall.mesh',
           severity: 'warning',
@@ -88,8 +89,9 @@ export class Neighbours {
           machines: there,
           hint: hint(`on ${there.join(', ')}`),
         })
+      }
       const senders = names((_, { word }) => word.lost.includes(path))
-      if (senders.length > 0)
+      if (senders.length > 0) {
         problems.push({
           code: path === 'udp' ? 'firewall.udp-here' : 'firewall.mesh-here',
           severity: 'warning',
@@ -97,22 +99,25 @@ export class Neighbours {
           machines: senders,
           hint: hint('on this machine'),
         })
+      }
     }
     for (const [, { word, aheadMs, apartSince, heardAt }] of known) {
-      if (apartSince !== null && heardAt - apartSince >= REPORT_AFTER_MS)
+      if (apartSince !== null && heardAt - apartSince >= REPORT_AFTER_MS) {
         problems.push({
           code: `clock.differs.${word.name}`,
           severity: 'warning',
           message: `the clock of ${word.name} is ${Math.round(Math.abs(aheadMs) / 1_000)} s ${aheadMs > 0 ? 'ahead of' : 'behind'} this machine's`,
           hint: 'certificates issued by one machine may not be valid on the other: synchronise both clocks, for example with `timedatectl set-ntp true`',
         })
-      for (const { code, message, hint } of word.problems)
+      }
+      for (const { code, message, hint } of word.problems) {
         problems.push({
           code: codeOfNeighbour(code, word.name),
           severity: 'warning',
           message: `${word.name}: ${message}`,
           hint: `on ${word.name}: ${hint}`,
         })
+      }
     }
     return problems
   }

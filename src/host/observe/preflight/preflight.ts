@@ -93,8 +93,9 @@ export function startPreflight(options: PreflightOptions): Preflight {
   let round = 0
 
   const setProblems = (found: readonly HostProblem[]): void => {
-    for (const { code, message } of found)
+    for (const { code, message } of found) {
       if (!own.some((known) => known.code === code)) log('warn', 'preflight.problem', { code, message })
+    }
     own = found
   }
   const reportProblems = (more: readonly string[] = []): void =>

@@ -63,11 +63,12 @@ export async function formedClusterRangeProblems(
   const conflicts = findConflicts(rangesOf(cluster), await readUses(config), 'formed')
   const unintended = conflicts.filter((conflict) => !isIntended(conflict, cluster, members))
   return worstOfEachRange(unintended).flatMap((conflict) => {
-    if (conflict.range.purpose !== 'mesh' || !conflict.cutsOff || conflict.use.kind === 'server')
+    if (conflict.range.purpose !== 'mesh' || !conflict.cutsOff || conflict.use.kind === 'server') {
       return warning(
         conflict,
         'give that host or network another address, because a cluster’s ranges cannot change',
       )
+    }
     // While its interface is down, the mesh reports the conflict itself.
     return interfaceName in networkInterfaces() ? rangeTaken(conflict).problem : []
   })

@@ -36,10 +36,11 @@ export function noexecProblems(
     ]
   }
   const kind = cluster.distribution
-  if (!isKubernetes(kind))
+  if (!isKubernetes(kind)) {
     return etcd.length === 0
       ? []
       : problemAt(join(stateDirectory, 'etcd'), 'On a new machine, you can instead set muster.state')
+  }
   const unpacked = join(k3s.dataDirectory ?? DEFAULT_DATA_DIRECTORY[kind], kind === 'k3s' ? 'data' : 'bin')
   const downloaded = k3s.binDirectory ?? join(stateDirectory, kind, 'bin')
   const installed =

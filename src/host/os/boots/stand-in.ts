@@ -90,16 +90,19 @@ function inRecovery(why: string | null, partitions: readonly Partition[]): Stand
 
 function hintOf(hasFallen: boolean, partitions: readonly Partition[]): string {
   const reinstall = 'replace the disk, and install the machine again'
-  if (partitions.some(({ state }) => state === 'missing'))
+  if (partitions.some(({ state }) => state === 'missing')) {
     return `log in, and look for disk errors in \`dmesg\`; then \`reboot\`, or ${reinstall}`
+  }
   const repairs = partitions
     .filter(({ state }) => state === 'damaged')
     .map(({ device }) => `\`e2fsck ${device}\``)
-  if (repairs.length > 0)
+  if (repairs.length > 0) {
     return `log in, and run ${repairs.join(' and ')}, which asks before it deletes damaged files; then \`reboot\`. If that fails, ${reinstall}`
+  }
   const restore = '`muster boot restore`, which reinstalls the system and keeps all data'
-  if (partitions.some(({ state }) => state === 'shut'))
+  if (partitions.some(({ state }) => state === 'shut')) {
     return `log in, unlock the disk with \`muster disk open\` and the recovery key, and check it with \`e2fsck /dev/mapper/${MAPPED_NAME}\`. If the system does not start, run ${restore}`
+  }
   return hasFallen
     ? `log in, and run ${restore}; then \`reboot\``
     : `\`reboot\` starts the system; if it does not start, first run ${restore}`

@@ -25,11 +25,12 @@ export const newRecoveryKey = (): string =>
 export function recoveryPair(typed: string): { readonly publicHalf: string; readonly privateHalf: string } {
   const letters = typed.toLowerCase().replace(/[^a-z]/g, '')
   const secret = letters.slice(0, SECRET_LETTERS)
-  if (formatKey(secret).replaceAll('-', '') !== letters)
+  if (formatKey(secret).replaceAll('-', '') !== letters) {
     throw new EncryptionError(
       'the recovery key is invalid, or has a typing error',
       `a recovery key consists of eight groups of five letters from ${LETTERS}`,
     )
+  }
   const [curve, d] = [createECDH('prime256v1'), hash('sha256', `key ${secret}`, 'buffer')]
   curve.setPrivateKey(d)
   const point = curve.getPublicKey()

@@ -117,8 +117,9 @@ export class BootcTool implements SlotTool {
     // `bootc rollback` swaps the boot order of the two installed deployments. If the rollback target already comes
     // first, a swap would select the wrong deployment, so only the staged image is discarded.
     const isOrderRight = (rollbackQueued === true) === (booted !== from)
-    if (!isOrderRight) await runOrThrow(this.#shell, 'bootc', ['rollback'])
-    else if (staged !== null) {
+    if (!isOrderRight) {
+      await runOrThrow(this.#shell, 'bootc', ['rollback'])
+    } else if (staged !== null) {
       const [program, ...args] = await this.#discardCommand()
       await runOrThrow(this.#shell, program, args)
     }

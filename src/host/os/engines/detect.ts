@@ -38,13 +38,15 @@ export async function detectSlots(machine: EngineContext, settings: SlotsSetting
   if (settings.slots !== 'auto') return settings.slots
   if (settings.exec !== null) return 'exec'
   const commandLine = (await shell.read('/proc/cmdline')) ?? ''
-  if ((await shell.read('/etc/kairos-release')) !== null)
+  if ((await shell.read('/etc/kairos-release')) !== null) {
     return isUki(commandLine) ? 'kairos-agent' : 'kairos'
+  }
   // A non-Kairos system that boots with muster's GRUB configuration uses the Kairos slot layout too.
   if (bootedSlot(commandLine) !== null) return 'kairos'
   if ((await shell.has('rauc')) && (await shell.read('/etc/rauc/system.conf')) !== null) return 'rauc'
-  if ((await shell.has('bootc')) && (await isImageBased(shell)) && !(await isByRpmOstree(machine)))
+  if ((await shell.has('bootc')) && (await isImageBased(shell)) && !(await isByRpmOstree(machine))) {
     return 'bootc'
+  }
   const hasOstree = (await shell.read(OSTREE_BOOTED)) !== null
   if (hasOstree && (await shell.has('rpm-ostree'))) return 'rpm-ostree'
   if (hasOstree && (await shell.has('atomic'))) return 'atomic'

@@ -118,8 +118,9 @@ export class FlatcarTool implements SlotTool {
     // update_engine verifies a payload only after writing it, and leaves the partition's flags unchanged if that fails.
     const spare = saved.spare === null ? null : await this.#spare()
     const isChanged = spare !== null && spare.label === saved.spare?.label && spare.hash !== saved.spare.hash
-    if (isChanged && (await this.facts()).next.slot !== spare.label)
+    if (isChanged && (await this.facts()).next.slot !== spare.label) {
       await runOrThrow(this.#shell, 'cgpt', ['add', '-P0', '-S0', '-T0', pathOf(spare.label)])
+    }
     await removeDurably(this.#savedPath)
   }
 
@@ -219,8 +220,9 @@ export class FlatcarTool implements SlotTool {
   /** Withdraws the request for a reboot that a completed update has made. */
   async #forgetUpdate(): Promise<void> {
     await runOrThrow(this.#shell, 'update_engine_client', ['-reset_status'])
-    if (readJsonFile(this.#savedPath, savedSchema)?.settings.isRebootRequired !== true)
+    if (readJsonFile(this.#savedPath, savedSchema)?.settings.isRebootRequired !== true) {
       await runOrThrow(this.#shell, 'rm', ['-f', REBOOT_REQUIRED])
+    }
   }
 
   async #spare(): Promise<Saved['spare']> {

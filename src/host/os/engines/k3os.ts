@@ -106,8 +106,9 @@ export class K3osTool implements SlotTool {
     await this.#copy(image, ['--rootfs'])
 
     const next = await this.#link('k3os/current')
-    if (next !== release)
+    if (next !== release) {
       throw notCopied(`the next boot is set to ${next ?? 'nothing'} instead of ${release}`)
+    }
   }
 
   async #copy(image: string, components: readonly string[]): Promise<void> {
@@ -137,8 +138,9 @@ export class K3osTool implements SlotTool {
       if (version === null) continue
       // k3os keeps VERSION.old when it installs a version for the second time, and then fails the third time.
       const abandoned = await this.#link(`${component}/current`)
-      if (abandoned !== null && abandoned !== version)
+      if (abandoned !== null && abandoned !== version) {
         await runOrThrow(this.#shell, 'rm', ['-rf', `${SYSTEM}/${component}/${abandoned}.old`])
+      }
 
       const current = `${SYSTEM}/${component}/current`
       await runOrThrow(this.#shell, 'ln', ['-sfn', version, `${current}.tmp`])

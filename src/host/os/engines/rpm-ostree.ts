@@ -68,8 +68,9 @@ export class RpmOstreeTool implements SlotTool {
 
   async prefetch(target: StageTarget): Promise<void> {
     const command = await this.#commandFor(target)
-    if (command !== null && target.ref !== null && this.#command.length === 1)
+    if (command !== null && target.ref !== null && this.#command.length === 1) {
       await this.#deploy(command, '--download-only')
+    }
   }
 
   async stage(target: StageTarget): Promise<string | null> {

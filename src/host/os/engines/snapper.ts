@@ -210,8 +210,9 @@ export class SnapperTool implements SlotTool {
   async rollback({ from }: ArmedSlot): Promise<void> {
     // Skip the rollback if the previous btrfs snapshot is already the default, because snapper treats that as an error
     // (snapper: cmd-rollback.cc).
-    if (from === null || (await this.facts()).next.slot !== from)
+    if (from === null || (await this.facts()).next.slot !== from) {
       await selectingNextBoot(this.#shell, this, () => this.#makeDefault(from))
+    }
     if (this.declares.confirmsItself) await runOrThrow(this.#shell, 'sh', ['-c', MARK_WORKING, STATE])
   }
 

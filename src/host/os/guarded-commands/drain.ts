@@ -71,11 +71,12 @@ export function startGuardedCommandDrain({
   return {
     drain,
     ask(attempt) {
-      if (heldLock() !== attempt)
+      if (heldLock() !== attempt) {
         return no(
           `cannot drain this node, because it does not hold the permission to go offline (disruption lock ${attempt})`,
           'repeat the `muster run` command to request a new lock',
         )
+      }
       if (local?.attempt === attempt) return local.answer
       local?.over.abort()
       const own = { attempt, over: new AbortController(), answer: DRAINING }

@@ -22,7 +22,8 @@ export async function missingPrograms(files: ImageFiles, wanted: readonly string
   const has = async (name: string): Promise<boolean> =>
     name.startsWith('/') ? await hasFile(files, name) : (await findProgram(files, name)) !== null
   const missing: string[] = []
-  for (const entry of wanted)
+  for (const entry of wanted) {
     if (!(await Promise.all(entry.split(' or ').map(has))).includes(true)) missing.push(entry)
+  }
   return missing
 }

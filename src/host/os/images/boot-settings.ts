@@ -67,8 +67,9 @@ export const kernelArgumentsSchema = z
   )
   .transform((text): string[] => text.match(/\S+/g) ?? [])
   .superRefine((words, context) => {
-    for (const word of words.filter((each) => RESERVED_ARGUMENT.test(each)))
+    for (const word of words.filter((each) => RESERVED_ARGUMENT.test(each))) {
       context.addIssue(`cannot contain ${word}, which would break the fallback to the other slot`)
+    }
   })
 
 export const kernelArgumentLine = (word: string): string => `set kernelcmd="$kernelcmd ${word}"\n`

@@ -63,9 +63,11 @@ async function hiddenPrograms(files: ImageFiles): Promise<Explanation | null> {
   const paths: string[] = []
   for (const name of (await files.names('/usr/local')).toSorted()) {
     const path = `/usr/local/${name}`
-    if (LOCAL_PROGRAM_DIRECTORIES.includes(name) && (await files.isDirectory(path)))
+    if (LOCAL_PROGRAM_DIRECTORIES.includes(name) && (await files.isDirectory(path))) {
       paths.push(...(await files.names(path)).map((program) => `${path}/${program}`))
-    else if (!LOCAL_DATA_DIRECTORIES.includes(name) && (await containsFile(files, path))) paths.push(path)
+    } else if (!LOCAL_DATA_DIRECTORIES.includes(name) && (await containsFile(files, path))) {
+      paths.push(path)
+    }
   }
   if (paths.length === 0) return null
   const more = paths.length > NAMES_SHOWN ? ` and ${paths.length - NAMES_SHOWN} more` : ''
@@ -98,15 +100,18 @@ export async function upgradeWarnings(running: ImageFiles, next: ImageFiles): Pr
   warnings.push(...(await fileWarnings(next)))
   if (!(await hasFile(running, SLOTS_SCRIPT))) return warnings
   warnings.push(...(await accountWarnings(running, next)))
-  if (!(await hasFile(next, SLOTS_SCRIPT)) && !(await isKairos(next)))
+  if (!(await hasFile(next, SLOTS_SCRIPT)) && !(await isKairos(next))) {
     warnings.push(`the new image lacks muster’s script for mounting A/B slots: ${FINISH_HINT}`)
+  }
   const dropped = missingSettings(await readBootSettings(running), await readBootSettings(next))
-  for (const path of dropped.persistent)
+  for (const path of dropped.persistent) {
     warnings.push(
       `${path} is not persistent in the new image: its data stays in /usr/local/.state${path}, and returns with an image that lists the directory`,
     )
-  if (dropped.kernelArguments.length > 0)
+  }
+  if (dropped.kernelArguments.length > 0) {
     warnings.push(`the new image drops these kernel arguments: ${dropped.kernelArguments.join(' ')}`)
+  }
   for (const name of await distributionsIn(running)) {
     if ((await findProgram(next, name)) !== null) continue
     warnings.push(

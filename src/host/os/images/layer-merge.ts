@@ -45,8 +45,9 @@ async function addHardLink(layer: ExtractedLayer, { path, target, namesakes }: H
     .findLast((each) => mergedDirectory(layer, dirname(each)) === directory)
   const file = written === undefined ? locate(lower, encoded(target)) : locate(upper, written)
   const found = statOf(file)
-  if (found === undefined || found.isDirectory())
+  if (found === undefined || found.isDirectory()) {
     throw new Error(`${path} is a hard link to ${target}, which is not a file in the image`)
+  }
   await makeParents(upper, encoded(path))
   await link(file, locate(upper, encoded(path)))
 }
@@ -94,8 +95,9 @@ async function applyWhiteouts(layer: ExtractedLayer, directory: string, hasLower
 
 async function deleteHidden(lower: string, directory: string, whiteout: string): Promise<void> {
   const hidden = whiteout.slice(WHITEOUT.length)
-  if (['', '.', '..'].includes(hidden))
+  if (['', '.', '..'].includes(hidden)) {
     throw new Error(`the whiteout ${decoded(join(directory, whiteout))} names no file`)
+  }
   const parent = resolveDirectory(lower, directory)
   if (parent === null) return
   const names = whiteout === OPAQUE ? await readdir(onHost(lower, parent), 'latin1') : [hidden]
@@ -120,8 +122,9 @@ async function mergeDirectory(layer: ExtractedLayer, directory: string): Promise
   if (!layer.directories.has(decoded(directory))) return await rmdir(own)
   // Node cannot copy extended attributes, so the layer's directory takes over the contents and replaces the lower one.
   const merged = requireDirectory(lower, directory)
-  for (const name of await readdir(onHost(lower, merged), 'latin1'))
+  for (const name of await readdir(onHost(lower, merged), 'latin1')) {
     await rename(onHost(lower, merged, name), onHost(upper, directory, name))
+  }
   await utimes(own, atime, mtime)
   await rename(own, onHost(lower, merged))
 }
@@ -150,7 +153,9 @@ function resolveDirectory(root: string, path: string): string | null {
       const target = readlinkSync(onHost(root, next), 'latin1')
       if (target.startsWith('/')) at = '/'
       ahead.unshift(...target.split('/'))
-    } else return null
+    } else {
+      return null
+    }
   }
   return at
 }

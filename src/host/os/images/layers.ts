@@ -46,12 +46,13 @@ export async function extractLayer(
     await mergeLayer({ upper, lower: tree, directories, links })
   } catch (error) {
     signal?.throwIfAborted()
-    if (DISK_FULL.test(errorText(error)))
+    if (DISK_FULL.test(errorText(error))) {
       throw new SlotError(
         'MUSTER_E_SLOT_SPACE',
         `${tree} does not have enough free space to extract the image`,
         'free some space on that file system',
       )
+    }
     throw new SlotError(
       'MUSTER_E_SLOT_IMAGE',
       `a layer of ${name} cannot be extracted: ${errorText(error).slice(0, 500)}`,
@@ -70,8 +71,9 @@ async function listLayer(headers: AsyncIterable<TarHeader>): Promise<LayerListin
   const links = new Map<string, HardLink>()
   const skipped: string[] = []
   for await (const { name, type, linkname = '' } of headers) {
-    if (normalize(name).split('/').includes('..'))
+    if (normalize(name).split('/').includes('..')) {
       throw new Error(`an entry leads outside the image’s root directory: ${name}`)
+    }
     const path = resolve('/', name)
     const target = resolve('/', linkname)
     if (type === 'directory') {
@@ -146,7 +148,8 @@ async function untar(
     signal,
   })
   // Fail if AppArmor stopped tar from setting file capabilities. tar only warns, but the OS image would be broken.
-  if (result.ok && likelyDenial('tar', result.stderr)?.module === 'AppArmor')
+  if (result.ok && likelyDenial('tar', result.stderr)?.module === 'AppArmor') {
     throw new Error(explainDenial('tar', result.stderr))
+  }
   if (!result.ok) throw new Error(result.why)
 }

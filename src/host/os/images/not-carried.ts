@@ -20,17 +20,19 @@ export async function fileWarnings(files: ImageFiles): Promise<string[]> {
   const warnings: string[] = []
   const local = LOCAL_DATA_DIRECTORIES.map((name) => `/usr/local/${name}`)
   const hidden = await uncopiedFiles(files, [...local, '/oem'])
-  if (hidden.length > 0)
+  if (hidden.length > 0) {
     warnings.push(
       `machines will not see ${listed(hidden)}, because partitions are mounted on /usr/local and /oem: use /etc, /opt or /usr/share instead, and add CA certificates before \`muster image finish\``,
     )
+  }
   const { persistent } = await readBootSettings(files)
   const data = ALWAYS_PERSISTENT.filter((path) => path.startsWith('/var/lib/'))
   const initial = await uncopiedFiles(files, [...persistent, ...data])
-  if (initial.length > 0)
+  if (initial.length > 0) {
     warnings.push(
       `upgrades will not add or update ${listed(initial)}, because a persistent directory gets the image’s files only once: put files that must follow the image into /etc, /opt or /usr/share`,
     )
+  }
   return warnings
 }
 
@@ -38,11 +40,12 @@ export async function fileWarnings(files: ImageFiles): Promise<string[]> {
 async function uncopiedFiles(files: ImageFiles, directories: readonly string[]): Promise<string[]> {
   const copied = await files.text(COPIED_LIST)
   const found: string[] = []
-  for (const directory of directories)
+  for (const directory of directories) {
     for await (const path of filesUnder(files, directory)) {
       if (!copied.includes(`  ${path.slice(1)}\n`)) found.push(path)
       if (found.length > NAMES_SHOWN) return found
     }
+  }
   return found
 }
 
@@ -60,13 +63,15 @@ export async function instructionWarnings({ config }: ImageConfig, files: ImageF
   const warnings = variableWarnings((config?.Env ?? []).map((variable) => variable.replace(/=.*/s, '')))
   const { persistent } = await readBootSettings(files)
   const volumes = Object.keys(config?.Volumes ?? {}).filter((path) => !isPersistent(path, persistent))
-  if (volumes.length > 0)
+  if (volumes.length > 0) {
     warnings.push(
       `VOLUME does not make ${listed(volumes)} persistent: use \`muster image finish --persistent\``,
     )
+  }
   const command = [...(config?.Entrypoint ?? []), ...(config?.Cmd ?? [])].join(' ')
-  if (command !== '' && !/^(\S*\/)?(sh|bash|init|systemd)$/.test(command))
+  if (command !== '' && !/^(\S*\/)?(sh|bash|init|systemd)$/.test(command)) {
     warnings.push('machines do not run the image’s CMD or ENTRYPOINT: enable a systemd unit instead')
+  }
   return warnings
 }
 

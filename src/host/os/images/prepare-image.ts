@@ -113,19 +113,21 @@ function refuseUnsigned({ signature }: PrepareRequest, source: ImageSource, { ke
 async function requireLocalSource(source: ImageSource): Promise<void> {
   if (!('path' in source)) return
   const found = await stat(source.path).catch(() => null)
-  if (found === null)
+  if (found === null) {
     throw new SlotError(
       'MUSTER_E_SLOT_SOURCE',
       `${source.path} does not exist`,
       'check the path; it must be on the machine that runs the daemon',
     )
+  }
   const needsDirectory = source.kind === 'directory' || source.kind === 'layout'
-  if (found.isDirectory() !== needsDirectory || (source.kind === 'file' && !found.isFile()))
+  if (found.isDirectory() !== needsDirectory || (source.kind === 'file' && !found.isFile())) {
     throw new SlotError(
       'MUSTER_E_SLOT_SOURCE',
       `${source.path} is not a ${needsDirectory ? 'directory' : 'file'}`,
       'use ocifile: for a container archive, file: for a file system image, ocidir: for an OCI layout, and dir: for a root directory',
     )
+  }
 }
 
 async function download(

@@ -85,8 +85,9 @@ async function growPartition(partition: Partition, point: string): Promise<numbe
   if (entry === null || entry.bytes <= partition.bytes) return partition.bytes
   await run('partx', ['--update', '--nr', number, disk])
   // Verify the size, because partx exits with 0 even if it skips an entry that it considers invalid.
-  if (partitionAt(point)?.bytes !== entry.bytes)
+  if (partitionAt(point)?.bytes !== entry.bytes) {
     throw new Error(`the kernel did not apply the new size of ${partition.device}`)
+  }
   return entry.bytes
 }
 

@@ -153,8 +153,9 @@ export async function findRebooters(shell: Shell, among = REBOOTERS): Promise<re
   const states = stdout.split('\n')
   const found: Rebooter[] = []
   for (const [i, rebooter] of among.entries()) {
-    if (/^activ(e|ating)$/.test(states[i] ?? '') && (await rebooter.isHarmless?.(shell)) !== true)
+    if (/^activ(e|ating)$/.test(states[i] ?? '') && (await rebooter.isHarmless?.(shell)) !== true) {
       found.push(rebooter)
+    }
   }
   return found
 }

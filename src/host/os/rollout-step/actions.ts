@@ -75,10 +75,13 @@ export class RolloutStepActions {
       case 'drain':
         if (isOnTrial(state) || hasFailed(state, step.attempt)) return
         if (drainedFor(state, status, engine.declares) === step.attempt) return
-        if (state.kind === 'up' && state.attempt === step.attempt && state.bootId !== status.bootId)
+        if (state.kind === 'up' && state.attempt === step.attempt && state.bootId !== status.bootId) {
           await this.#refuse(step.attempt, target === null ? SAME_AGAIN : NOT_BOOTED)
-        else if (target === null) await this.#prepareRollback(step.attempt, status, ordered)
-        else await this.#prepare(number, step.attempt, target, status, ordered)
+        } else if (target === null) {
+          await this.#prepareRollback(step.attempt, status, ordered)
+        } else {
+          await this.#prepare(number, step.attempt, target, status, ordered)
+        }
         return
       case 'refuse':
         if (isOnTrial(state)) return
@@ -99,8 +102,9 @@ export class RolloutStepActions {
         if (!engine.declares.rollbackReboots) await this.#failTrial(step.attempt, step.reason, status)
         return
       case 'rollback':
-        if (await this.#failTrial(step.attempt, step.reason, status))
+        if (await this.#failTrial(step.attempt, step.reason, status)) {
           await this.#rebooter.order(step.attempt, engine.declares.rollbackReboots)
+        }
         return
     }
   }
@@ -112,12 +116,13 @@ export class RolloutStepActions {
     const isUnfinished = isEmpty || before.trial !== null || ['staging', 'ready', 'down'].includes(state.kind)
     if (isUnfinished) await this.#withdraw()
     const status = isUnfinished ? await this.#booted.status() : before
-    if (isLeftArmed(status, engine.declares))
+    if (isLeftArmed(status, engine.declares)) {
       throw new SlotError(
         'MUSTER_E_SLOT_LATER',
         'the upgrade was cancelled, but the new image is still set to boot next, because this OS cannot undo an upgrade without rebooting',
         'to keep the current OS version, reinstall it with `muster upgrade`. Until then, any reboot starts the new image',
       )
+    }
     this.#keepCarried(before)
     await this.#renewal.renew(status)
   }
@@ -139,8 +144,9 @@ export class RolloutStepActions {
     if (stagedIn(status, recorded, stageArms) === number || isImageOf(target, status.booted.digest)) return
     const image = (stageArms ? null : inSlot(status, target)) ?? (await fetch(target))
     if (image.path !== null) this.#options.carried?.admit(image.path)
-    if (stageArms) await engine.prefetch?.(image)
-    else {
+    if (stageArms) {
+      await engine.prefetch?.(image)
+    } else {
       if ((await this.#booted.stage(image)) === 'running') return
       const imageError = await stagedImageError()
       if (imageError !== null) throw imageError
@@ -159,12 +165,13 @@ export class RolloutStepActions {
     const { engine } = this.#options
     const { stageArms, armReboots, rollbackReboots } = engine.declares
     const image = recordedImageOf(target, this.#record.image)
-    if (image?.number !== number)
+    if (image?.number !== number) {
       throw new SlotError(
         'MUSTER_E_SLOT_NOT_STAGED',
         'cannot boot the new OS yet, because the image is not staged on this machine',
         'wait for the machine to download the image: `muster rollout status` shows the progress',
       )
+    }
     // On some systems, installing an image also selects it for the next boot (`stageArms`). Install it before the
     // drain, so that the node does not sit drained during a long download. But if undoing the installation needs a
     // reboot (`rollbackReboots`), drain first, because the drain may fail.
@@ -208,8 +215,9 @@ export class RolloutStepActions {
     } catch (error) {
       // If the tool has not changed the next boot, leave nothing to cancel. A pending update then belongs to the owner.
       const { next } = await this.#booted.status()
-      if (!isResumed && next.slot === before.next.slot)
+      if (!isResumed && next.slot === before.next.slot) {
         await this.#record.move(this.#offTrial(), { kind: 'withdrawn', attempt })
+      }
 
       // An image that the tool has rejected would be downloaded and rejected again.
       if (!(error instanceof SlotError) || error.code !== 'MUSTER_E_SLOT_IMAGE') throw error
@@ -297,10 +305,13 @@ export class RolloutStepActions {
       await this.#record.move(state, { kind: 'withdrawn', attempt })
       if (status.trial !== null) await engine.rollback(attempt, 'the rollout step ended before the reboot')
       log('info', 'slots.disarmed', { attempt })
-    } else if (state.kind === 'staging' || state.kind === 'ready')
+    } else if (state.kind === 'staging' || state.kind === 'ready') {
       await this.#record.move(state, withdrawn(state))
+    }
     // A reboot that was already requested (state `down`) cannot be cancelled, so mark the rollout step as finished.
-    else if (state.kind === 'down') await this.#record.move(state, { ...state, kind: 'up' })
+    else if (state.kind === 'down') {
+      await this.#record.move(state, { ...state, kind: 'up' })
+    }
   }
 
   async #refuse(attempt: number, reason: string): Promise<void> {
@@ -318,8 +329,9 @@ export class RolloutStepActions {
     if (state.undoes === null) {
       if (armReboots) await engine.arm({ attempt, digest: image?.digest ?? '' })
       await this.#rebooter.order(attempt, armReboots)
-    } else if (!rollbackReboots || (await this.#rollBack(attempt, status.reversible ?? state.undoes)))
+    } else if (!rollbackReboots || (await this.#rollBack(attempt, status.reversible ?? state.undoes))) {
       await this.#rebooter.order(attempt, rollbackReboots)
+    }
   }
 
   /**
@@ -339,10 +351,11 @@ export class RolloutStepActions {
 
   #offTrial(): OffTrial {
     const { state } = this.#record
-    if (isOnTrial(state))
+    if (isOnTrial(state)) {
       throw new RangeError(
         `OS upgrade attempt ${state.attempt} is still in its trial boot: no other rollout step can begin`,
       )
+    }
     return state
   }
 }

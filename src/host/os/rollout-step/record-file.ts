@@ -128,8 +128,9 @@ function decodeState(done: Done, tried: SecondTry | null): RolloutStepState {
   if (refused?.attempt === attempt) return { kind: 'refused', attempt, reason: refused.reason }
   if (givenUp?.attempt === attempt) return { kind: 'leaving', attempt, bootId: givenUp.bootId, isOrdered }
   if (takenBack === attempt) return { kind: 'withdrawn', attempt }
-  if (tried?.ran === attempt && tried.again !== attempt)
+  if (tried?.ran === attempt && tried.again !== attempt) {
     return { kind: 'trial', attempt, digest: tried.digest, isOrdered, isCounted: false }
+  }
   if (emptied?.attempt === attempt) {
     const { bootId, isBack } = emptied
     // If this step is a rollback (`isBack`), `undoes` is the number of the upgrade that it reverts. It defaults to 0,

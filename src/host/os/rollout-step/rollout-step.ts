@@ -90,24 +90,28 @@ export class RolloutStepRecord {
     from: Extract<RolloutStepState, { readonly kind: Before[To['kind']] }>,
     to: To,
   ): Promise<void> {
-    if (from !== this.state)
+    if (from !== this.state) {
       throw new RangeError(`the rollout step is already ${this.state.kind}, so it cannot become ${to.kind}`)
+    }
     await this.#setState(to)
   }
 
   async observe(status: SlotStatus): Promise<void> {
     const { state, retried } = this.#known
     const { trial, fallback } = status
-    if (trial?.isBooted === true) await this.#setState(onTrial(state, trial))
-    else if (fallback !== null && isNewFallback(state, fallback, status.bootId)) {
+    if (trial?.isBooted === true) {
+      await this.#setState(onTrial(state, trial))
+    } else if (fallback !== null && isNewFallback(state, fallback, status.bootId)) {
       const { attempt, from: digest, reason } = fallback
-      if (retried?.digest === digest || !mayRepeat(state, fallback))
+      if (retried?.digest === digest || !mayRepeat(state, fallback)) {
         await this.#setState({ kind: 'fallen', attempt, reason: reasonOf(fallback) })
-      else {
+      } else {
         await this.#setState({ kind: 'again', attempt, digest })
         this.#log('warn', 'slots.second-try', { attempt, reason })
       }
-    } else await this.#setState(afterBoot(state, status.bootId))
+    } else {
+      await this.#setState(afterBoot(state, status.bootId))
+    }
   }
 
   async #setState(state: RolloutStepState): Promise<void> {

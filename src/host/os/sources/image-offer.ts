@@ -90,8 +90,9 @@ export async function offerImage(wanted: OfferRequest, options: OfferOptions): P
       'use URL@sha256:DIGEST, with the digest that `sha256sum IMAGE` prints',
     )
   }
-  if (BY_REFERENCE.has(options.kind) && source.kind === 'registry')
+  if (BY_REFERENCE.has(options.kind) && source.kind === 'registry') {
     return await offerReference(source.reference, wanted, options)
+  }
   if (options.kind !== 'kairos' && options.kind !== 'none') {
     throw unsupportedSource(options.kind, wanted.source)
   }
@@ -139,8 +140,9 @@ async function offerShared(
   options: OfferOptions,
 ): Promise<ImageOffer> {
   const { path, isContainer, sha256: digest, arch, size } = file
-  if (options.kind === 'kairos' || options.kind === 'none')
+  if (options.kind === 'kairos' || options.kind === 'none') {
     return await offerImage({ ...wanted, source: `${isContainer ? 'ocifile' : 'file'}:${path}` }, options)
+  }
   if (isContainer && !BY_ARCHIVE.has(options.kind)) throw needsRegistry(options.kind)
   return { version: null, images: [{ digest, arch, size, source: null, signature: wanted.signature }] }
 }
@@ -162,27 +164,31 @@ export function validateUpload(
 ): void {
   const isBuiltHere = kind === 'kairos' || kind === 'none'
   if (form === 'container' && !isBuiltHere && !BY_ARCHIVE.has(kind)) throw needsRegistry(kind)
-  if (form === 'other' && (isBuiltHere || BY_ARCHIVE.has(kind)))
+  if (form === 'other' && (isBuiltHere || BY_ARCHIVE.has(kind))) {
     throw new SlotError(
       'MUSTER_E_SLOT_UNSUPPORTED',
       'the file is neither a container archive, a disk image nor an ext file system image',
       'if the file is compressed with xz, bzip2 or zip, unpack it first: muster unpacks only gzip and zstd',
     )
-  if (form !== 'container' && !(isBuiltHere ? form === 'file-system' : BY_FILE.has(kind)))
+  }
+  if (form !== 'container' && !(isBuiltHere ? form === 'file-system' : BY_FILE.has(kind))) {
     throw unsupportedSource(kind, 'a file of this type')
+  }
   if (keys.length === 0) return
-  if (form === 'container' && isBuiltHere)
+  if (form === 'container' && isBuiltHere) {
     throw new SlotError(
       'MUSTER_E_SLOT_SIGNATURE',
       'os.keys requires a signed file system image, but the source is a container image',
       'create the file system image with `muster image make` and `muster image extract`, sign it, and upgrade with that file',
     )
-  if (!isSigned)
+  }
+  if (!isSigned) {
     throw new SlotError(
       'MUSTER_E_SLOT_SIGNATURE',
       'the file is not signed, and os.keys requires a signature',
       'sign the file with `minisign -S -m FILE`, and add --signature FILE.minisig',
     )
+  }
 }
 
 async function offerNative(
@@ -284,12 +290,13 @@ async function unsigned(
       arch: nodeArchitecture(architecture),
     },
   )
-  if (path === null)
+  if (path === null) {
     return new SlotError(
       'MUSTER_E_SLOT_SIGNATURE',
       `os.keys requires a signature, but the machines already run ${source}`,
       'there is nothing to sign or change',
     )
+  }
   return new SlotError(
     'MUSTER_E_SLOT_SIGNATURE',
     `os.keys requires a signature: muster built an image from ${source} for you to sign, and saved it as ${path} on this machine`,
@@ -338,8 +345,9 @@ async function convertOnce(
       Promise.reject(new RangeError('an image cannot be fetched from peers while it is being prepared')),
   }
   const source = parseSource(wanted.source)
-  if (source.kind !== 'registry' && source.kind !== 'archive' && source.kind !== 'layout')
+  if (source.kind !== 'registry' && source.kind !== 'archive' && source.kind !== 'layout') {
     return await prepareImage(wanted, prepare)
+  }
   return await withContainer(source, wanted, prepare, async (container) => {
     const earlier = await conversions.find(container, wanted.retry === true, options.signal)
     if (earlier !== null) return earlier
@@ -369,8 +377,9 @@ export function referenceFor(kind: SlotKind, source: string): string {
   const ref = nativeReference(source)
   if (ref !== null) return checkNativeReference(kind, ref)
   const bare = source.replace(/^docker:\/\//, '')
-  if (bare === source || !BY_REFERENCE.has(kind) || parseReference(bare) === null)
+  if (bare === source || !BY_REFERENCE.has(kind) || parseReference(bare) === null) {
     throw unsupportedSource(kind, source)
+  }
   // Reduce NAME:TAG@DIGEST to NAME@DIGEST, because most update tools do not accept both a tag and a digest.
   const pinned = bare.replace(/:[\w.-]+@/, '@')
   switch (kind) {

@@ -67,7 +67,8 @@ export function nameOfNativeReference(
 ): Pick<StageTarget, 'digest' | 'version'> {
   const date = now.toISOString()
   const commit = /@([0-9a-f]{64})$/.exec(ref)?.[1]
-  if (commit === undefined && NATIVE_FORMS[kind]?.moving?.test(ref) === true)
+  if (commit === undefined && NATIVE_FORMS[kind]?.moving?.test(ref) === true) {
     return { digest: `${ref} ${date}`, version: `${ref.slice(0, VERSION_MAX)} ${date.slice(0, 10)}` }
+  }
   return { digest: commit ?? ref, version: ref.slice(0, VERSION_MAX) }
 }

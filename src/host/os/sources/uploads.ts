@@ -119,12 +119,14 @@ export class Uploads {
         // The client sent only the blocks that the daemon had asked for, but the daemon has lost that list, as after a
         // restart. Return the unchanged upload size, which makes the client start this chunk again.
         if (compared?.offset !== offset) return part.bytes
-        if (!compared.piece.fill(piece) || !compared.piece.isWhole)
+        if (!compared.piece.fill(piece) || !compared.piece.isWhole) {
           throw refused('the uploaded blocks are not the blocks that the machine requested')
+        }
         return await this.#append(upload, part, compared.piece)
       }
-      if (offset + piece.length > upload.size)
+      if (offset + piece.length > upload.size) {
         throw refused('the uploaded file is longer than its declared size')
+      }
       return await this.#append(upload, part, new PieceWithGaps(piece, []))
     })
   }
@@ -143,8 +145,9 @@ export class Uploads {
         await unpacked(packed),
         Math.min(UPLOAD_PIECE_BYTES, upload.size - offset),
       )
-      if (piece === null)
+      if (piece === null) {
         throw refused('the file size differs from the size declared at the start of the upload')
+      }
       this.#compared.set(sha256, { offset, piece, index })
       const bytes = piece.isWhole ? await this.#append(upload, part, piece) : offset
       return { bytes, lacks: piece.lacks.toString('base64') }

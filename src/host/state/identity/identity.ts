@@ -43,11 +43,12 @@ export async function loadOrCreateIdentity(
 ): Promise<Identity> {
   const saved = await loadIdentity(store.directory)
   if (saved !== null) return saved
-  if (store.load().kind !== 'fresh')
+  if (store.load().kind !== 'fresh') {
     throw damagedIdentity(
       join(store.directory, IDENTITY_FILE),
       'it is missing, although the node has saved state',
     )
+  }
   const document = await createDocument()
   await store.saveIdentity(envelop(MAGIC, VERSION, encode(document)))
   return identityOf(document)

@@ -40,8 +40,9 @@ export function unreadValues(files: readonly ChartFile[], values: readonly strin
     ...values,
   ].join('\n')
   // Values from an earlier command can read files through `tpl`, and so can a packed library chart.
-  if (!/\.Files\b|\btpl\b/.test(code) && !files.some(({ path }) => path.endsWith('.tgz')))
+  if (!/\.Files\b|\btpl\b/.test(code) && !files.some(({ path }) => path.endsWith('.tgz'))) {
     return possibleValues(files)
+  }
   return possibleValues(files).filter((path) => {
     const stem = /^(values|secrets?)[-_.](?=[^/]+$)/.exec(path)?.[0]
     return (

@@ -39,11 +39,12 @@ export async function chartFrom(
   options: SourceOptions,
   context: Context,
 ): Promise<GivenChart> {
-  if ((given.form === 'folder' || given.form === 'repository') && options.checksum !== undefined)
+  if ((given.form === 'folder' || given.form === 'repository') && options.checksum !== undefined) {
     throw new UsageError(
       `${optionName('checksum', options)} works only for a chart’s archive`,
       'omit it, or pass the .tgz file or its URL',
     )
+  }
   const files = (options.values ?? []).map((word) => fileSourceOf(word, options.directory))
   const values: string[] = []
   for (const file of files) values.push(await valuesFrom(file, context))
@@ -53,8 +54,9 @@ export async function chartFrom(
   if (error !== null) throw new UsageError(error.message, error.hint)
   const chart = await identified({ source, values })
   const exposed = [...(await exposedFiles(given, source)), ...passed.filter((path) => path === 'values.yaml')]
-  for (const { message, hint } of exposedFilesWarnings(exposed))
+  for (const { message, hint } of exposedFilesWarnings(exposed)) {
     context.printNote(`warning: ${message} (${hint})`)
+  }
   return chart
 }
 
@@ -69,11 +71,12 @@ export function pathInChart(chart: ChartSource, file: FileSource): string | null
 export async function valuesFrom(source: FileSource, context: Context): Promise<string> {
   const { label, bytes, secrets } = await readUserFile(source, {}, context)
   // A larger file was read only in part.
-  if (bytes.length > MANIFEST_BYTES_MAX)
+  if (bytes.length > MANIFEST_BYTES_MAX) {
     throw new UsageError(
       `${label} is too large for Helm values`,
       'keep only the values that differ from the defaults',
     )
+  }
   const { text, brokenLine } = decodeYaml(bytes)
   if (text === null) {
     const [message, hint] = notText(bytes, brokenLine)
@@ -81,8 +84,9 @@ export async function valuesFrom(source: FileSource, context: Context): Promise<
   }
   const error = valuesError(text, label)
   if (error !== null) throw new UsageError(error.message, error.hint)
-  for (const { message, hint } of valuesWarnings(text, label))
+  for (const { message, hint } of valuesWarnings(text, label)) {
     context.printNote(`warning: ${message} (${hint})`)
+  }
   return secrets.length > 0 ? markDecrypted(text) : text
 }
 
@@ -121,8 +125,9 @@ async function fromFolder(
   const all = await chartFiles(await helmArchive(['package', '--', folder], hints, context))
   const files = all.filter(({ path }) => path === 'values.yaml' || !passed.includes(path))
   const unread = unreadValues(files, values)
-  if (unread.length > 0)
+  if (unread.length > 0) {
     context.printNote(`The chart is uploaded without ${joinNames(unread)}, which no template reads.`)
+  }
   return await packChart(files.filter(({ path }) => !unread.includes(path)))
 }
 
@@ -134,11 +139,12 @@ async function fromRepository(
   const { version = '', plainHttp, pullInCluster } = options
   const hasFlags = options.directory === undefined
   const repoOption = optionName('repo', options)
-  if (repo !== undefined && !(plainHttp ? /^https?:\/\// : /^https:\/\//).test(repo))
+  if (repo !== undefined && !(plainHttp ? /^https?:\/\// : /^https:\/\//).test(repo)) {
     throw new UsageError(
       `${repoOption} must be an https:// URL`,
       `${hasFlags ? 'add --plain-http to allow http://; ' : ''}for a registry, pass oci://HOST/CHART without ${repoOption}`,
     )
+  }
   const reference = { chart, repo, version, plainHTTP: plainHttp }
   const isCertain = repo !== undefined || chart.startsWith('oci://')
   if (pullInCluster !== true) {
@@ -148,11 +154,12 @@ async function fromRepository(
     }
     return await helmArchive(['pull', ...referenceArguments(reference)], hints, context)
   }
-  if (URL.parse(repo ?? chart)?.username)
+  if (URL.parse(repo ?? chart)?.username) {
     throw new UsageError(
       '--pull-in-cluster would store the URL’s credentials in a Job that read-only users can see',
       'omit --pull-in-cluster',
     )
+  }
   if (EXACT_VERSION.test(version) && isCertain) return reference
   throw new UsageError(
     '--pull-in-cluster needs an exact version, and --repo or an oci:// URL',

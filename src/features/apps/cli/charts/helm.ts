@@ -65,11 +65,12 @@ export async function helmArchive(
 ): Promise<Buffer> {
   await using folder = await temporaryDirectory('muster-chart-')
   const run = { hint: hints.hint, folder: folder.path }
-  if ((await helm([command, '--destination', folder.path, ...args], run, context)) === null)
+  if ((await helm([command, '--destination', folder.path, ...args], run, context)) === null) {
     throw new UsageError(
       `muster needs Helm to ${command} this chart, and helm is not on the PATH`,
       hints.withoutHelm,
     )
+  }
   const file = (await readdir(folder.path, { withFileTypes: true })).find((entry) => entry.isFile())
   // `helm package` ignores errors while it completes the archive, so a full directory can leave a truncated file.
   await inTemporaryDirectory(writeFile(join(folder.path, 'probe'), '\n'))
@@ -97,10 +98,11 @@ export async function renderChart(
     return `/proc/${process.pid}/fd/${openFiles.use(file).fd}`
   }
   const files: string[] = []
-  for (const [index, text] of values.entries())
+  for (const [index, text] of values.entries()) {
     files.push(
       `--values=${isDecrypted(text) ? await inMemory(text) : await saved(`values-${index}.yaml`, text)}`,
     )
+  }
   const isReference = 'chart' in source
   const chart = isReference ? referenceArguments(source) : [await saved('chart.tgz', source)]
   const hint = 'correct the chart or its values; a chart that must query the cluster cannot be previewed'

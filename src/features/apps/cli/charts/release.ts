@@ -41,23 +41,26 @@ export async function installableRelease(
 ): Promise<ReleaseReport> {
   const { name } = request
   const release = await releaseOf(request, client)
-  if (!release.isSupported)
+  if (!release.isSupported) {
     throw new CliError(
       'MUSTER_E_REFUSED',
       'the Helm controller of this k3s is disabled, or is too old to retry a failed upgrade without deleting data',
       `upgrade to k3s v1.36.3+k3s1 or later, or ${NEEDS_K3S.hint}`,
     )
-  if (release.isNameTaken)
+  }
+  if (release.isNameTaken) {
     throw new UsageError(
       `the HelmChart kube-system/${name} exists, and does not belong to this app`,
       'choose a different name for the app',
     )
-  if (release.isPolicyOverridden)
+  }
+  if (release.isPolicyOverridden) {
     throw new CliError(
       'MUSTER_E_REFUSED',
       `the HelmChartConfig kube-system/${name} overrides the failure policy "retry", which muster needs to upgrade the chart safely`,
       'delete it, or set its spec.failurePolicy to retry',
     )
+  }
   if ((request.namespace ?? release.namespace) === release.namespace) return release
   throw new UsageError(
     `${name} is installed in the namespace ${release.namespace}, and Helm cannot move a release`,

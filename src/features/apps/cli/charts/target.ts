@@ -37,8 +37,9 @@ export async function chartTarget(
   context: Context,
 ): Promise<Target> {
   const client = context.connect(options)
-  if ((await client.settings()).settings.distribution === 'k0s')
+  if ((await client.settings()).settings.distribution === 'k0s') {
     throw new CliError('MUSTER_E_REFUSED', NEEDS_K3S.message, NEEDS_K3S.hint)
+  }
   const release = await installableRelease({ name, namespace: options.namespace }, client)
   const timeoutMs = parseDuration(options.timeout)
   const timeout = timeoutMs > HELM_TIMEOUT_MS ? `${timeoutMs}ms` : given.timeout
@@ -87,6 +88,7 @@ function checkRendered(rendered: string, values: readonly string[], context: Con
     const error = ciphertextError(object, rendered, 'the chart’s output')
     if (error !== null) throw new UsageError(error.message, 'move the secrets to an encrypted values file')
   }
-  for (const { message, hint } of exposureWarnings(rendered, secretsIn(values), 'the chart’s output'))
+  for (const { message, hint } of exposureWarnings(rendered, secretsIn(values), 'the chart’s output')) {
     context.printNote(`warning: ${message} (${hint})`)
+  }
 }

@@ -10,10 +10,12 @@ export function findCidrOverlap(
   { ranges }: MachineNetwork,
 ): RangeConflict | null {
   const uses: AddressUse[] = []
-  for (const { interface: device, cidr } of ranges)
+  for (const { interface: device, cidr } of ranges) {
     uses.push({ kind: 'network', role: 'local network', cidr, device })
-  for (const { name, address } of [self, ...servers])
+  }
+  for (const { name, address } of [self, ...servers]) {
     uses.push({ kind: 'server', role: `machine ${name} at`, cidr: asCidr(address) })
+  }
   const own = kubernetesRanges({ distribution: kind, k3s: settings })
   return findConflicts(own, uses, clusterId === null ? 'new' : 'formed')[0] ?? null
 }

@@ -69,19 +69,24 @@ export class DepartedNodes {
     // used for this check, because it still includes removed servers.
     const present = new Set([order.self, ...order.members].map(({ name }) => name))
     const gone = order.gone.filter((name) => !present.has(name))
-    for (const names of [this.#forgotten, this.#leaving])
+    for (const names of [this.#forgotten, this.#leaving]) {
       for (const name of names.keys()) if (!gone.includes(name)) names.delete(name)
+    }
     const cleared: RemovedNode[] = []
     for (const name of gone) {
       const node = observed.nodes.find((node) => node.name === name)
       if (node !== undefined) {
         this.#forgotten.delete(name)
-        if (!this.#leaving.has(name) && !(await takeOutOfService(clients.api, name)))
+        if (!this.#leaving.has(name) && !(await takeOutOfService(clients.api, name))) {
           cleared.push({ event: 'node.pods-not-withdrawn', name })
+        }
         const hasMember = observed.members.some((member) => member.node === name)
-        if (await this.#deleteNode(node, hasMember, clients, now))
+        if (await this.#deleteNode(node, hasMember, clients, now)) {
           cleared.push({ event: 'node.deleted', name })
-      } else this.#leaving.delete(name)
+        }
+      } else {
+        this.#leaving.delete(name)
+      }
       if (this.#forgotten.has(name)) continue
       await clients.forget(name)
       this.#forgotten.add(name)
@@ -108,13 +113,15 @@ export class DepartedNodes {
     const others = finalizers.filter((finalizer) => !K3S_FINALIZERS.includes(finalizer))
     // Update an annotation to make k3s run the Node's finalizers. k3s runs them only when the Node changes, and a newly
     // elected controller may have missed the deletion.
-    if (attempts === 0)
+    if (attempts === 0) {
       await api.patchNode(name, { metadata: { annotations: { 'muster.dev/left': `${now}` } } })
+    }
     // If the deleted Node still exists, remove k3s' finalizers, which k3s 1.21.3 can stop running after a leader
     // change. Skipping them is safe. They delete the node's etcd member and password, which are already gone, and its
     // CoreDNS hosts entry, which is harmless.
-    else if (!hasMember && others.length < finalizers.length)
+    else if (!hasMember && others.length < finalizers.length) {
       await api.patchNode(name, { metadata: { finalizers: others, resourceVersion } })
+    }
     return false
   }
 }

@@ -44,12 +44,13 @@ export function localDrainer(
 ): NodeDrainer {
   const order = (): KubernetesOrder | null => {
     const latest = orderOf()
-    if (latest === null)
+    if (latest === null) {
       throw new KubernetesApiError(
         'MUSTER_E_KUBERNETES_UNREACHABLE',
         'muster has not yet determined whether this machine runs Kubernetes',
         null,
       )
+    }
     if (latest.kind !== 'k3s' && latest.kind !== 'k0s') return null
     return latest.action !== 'stop' && hasNode(latest) ? latest : null
   }
@@ -112,8 +113,9 @@ export function nodeDrainer(options: DrainOptions): NodeDrainer {
           lastError = error.message
           onProgress?.(`waits for the Kubernetes API: ${lastError}`)
         }
-        if (performance.now() - reachedAt >= Math.max(options.timeoutMs, REACH_MS))
+        if (performance.now() - reachedAt >= Math.max(options.timeoutMs, REACH_MS)) {
           throw unreachable(lastError)
+        }
         await sleep(
           options.pauseMs ?? (evictions.isBlocked || lastError !== '' ? REFUSED_MS : LEAVING_MS),
           undefined,

@@ -32,11 +32,12 @@ export async function discard(path: string): Promise<void> {
  */
 export async function removeBlankCniState(root: string): Promise<string[]> {
   const removed: string[] = []
-  for (const part of ['networks', 'results', 'flannel'])
+  for (const part of ['networks', 'results', 'flannel']) {
     for (const path of await filesIn(join(root, 'var/lib/cni', part), { recursive: true })) {
       if (basename(path) === 'lock' || !(await isBlank(path))) continue
       await rm(path, { force: true })
       removed.push(path)
     }
+  }
   return removed
 }

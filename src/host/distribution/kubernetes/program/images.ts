@@ -41,8 +41,9 @@ export async function placeImages(
       const source = await fetchArtefact(kind, store, { ...image, size: null }, key, fetching)
       await placeCopy(source, { path, mode: 0o600, sha256: image.sha256 }, sources)
     }
-    if (kind === 'k3s' && !KNOWN_EXTENSION.test(image.name))
+    if (kind === 'k3s' && !KNOWN_EXTENSION.test(image.name)) {
       await rename(path, await pathWithExtension(paths, image.name, path))
+    }
   }
 }
 

@@ -28,14 +28,16 @@ export async function inspectProgram(kind: KubernetesKind, path: string): Promis
   const own = ownArchitecture()
   if (found === null) return { message: `cannot read the file ${path}`, hint: release }
   const arch = found.kind === 'elf' ? found.architecture : own
-  if (found.kind === 'none' || arch === null || arch === 'other')
+  if (found.kind === 'none' || arch === null || arch === 'other') {
     return { message: `${path} is not a program for amd64, arm64 or arm`, hint: release }
+  }
   const sha256 = await sha256Of(path)
   if (arch !== own) return { path, arch, sha256, version: null }
-  if (!(await isExecutable(path)))
+  if (!(await isExecutable(path))) {
     return (
       noexecMountOf(path) ?? { message: `${path} is not executable`, hint: `run \`chmod +x ${path}\` first` }
     )
+  }
   const program = kind === 'k3s' ? K3S : K0S
   const { stdout, stderr } = await runProgram(path, program.versionArguments, { timeoutMs: VERSION_MS })
   const version = versionIn(program, stdout)

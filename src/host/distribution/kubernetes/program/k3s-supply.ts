@@ -204,9 +204,11 @@ export class K3sSupply {
     const { version } = this.#options.source.tested
     // Fail instead of using muster's default k3s version if an agent has another version installed. The operator
     // probably wants the agent's version, and a cluster that starts on a newer k3s cannot be downgraded to it.
-    for (const { name, versionReport } of others)
-      if (versionReport?.has != null && versionReport.has !== version)
+    for (const { name, versionReport } of others) {
+      if (versionReport?.has != null && versionReport.has !== version) {
         throw onlyAgentHas(name, versionReport.has)
+      }
+    }
     return search.version !== null || haveAllResponded(others) || hasWaited(search) ? version : null
   }
 
@@ -246,8 +248,9 @@ export class K3sSupply {
     const isOnServer = firstReported(servers, 'has') !== null
     const given = isOnServer ? await fromServers({ kind: 'k3s', ...file }, this.#sources, how) : null
     if (given !== null) return given
-    if (!mayDownload(localError.problem, this.#sources.local) || k3sVersion(version) === null)
+    if (!mayDownload(localError.problem, this.#sources.local) || k3sVersion(version) === null) {
       throw localError
+    }
     if (search.version === null && (isOnServer || !haveAllResponded(servers))) {
       if (!hasWaited(search)) throw seekingProgram()
       if (isOnServer) throw localError
@@ -260,8 +263,9 @@ export class K3sSupply {
     )
     await Promise.race([download.ended, sleep(ATTEMPT_MS, undefined, { ref: false })])
     const { path, sha256, failure } = download
-    if (path !== null && sha256 !== null)
+    if (path !== null && sha256 !== null) {
       return placeProgram(sha256, async () => path, version, this.#sources)
+    }
     throw failure === null ? downloading(version) : downloadFails(localError, version, arch, failure)
   }
 

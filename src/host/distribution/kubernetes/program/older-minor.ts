@@ -21,8 +21,9 @@ export function unlessOlderMinor(
   const { program } = prepared
   // Check for a Kubernetes downgrade only if the cluster settings have changed and now specify no version.
   // FallbackGuard handles the other cause of downgrades, which is booting an older OS image.
-  if (program === null || settings.version !== null || last === null || last.revision === revision)
+  if (program === null || settings.version !== null || last === null || last.revision === revision) {
     return prepared
+  }
   if (!isStepBack(last.k3s, program.version)) return prepared
   const { problem } = failure(
     `${kind}.wrong-version`,

@@ -79,8 +79,9 @@ export async function findProgram(
       return ownProgram(version, sources)
     }
     return own().catch(async (error: unknown) => {
-      if (sources.supply !== undefined && artefacts.length === 0)
+      if (sources.supply !== undefined && artefacts.length === 0) {
         return sources.supply(version, architecture, error, fetching)
+      }
       const given =
         (await fetchedEarlier(version, sources)) ??
         (await fromServers({ kind, arch: architecture, version }, sources, fetching))
@@ -106,8 +107,9 @@ export async function placeProgram(
 ): Promise<InstalledProgram> {
   const { kind } = sources.paths.program
   const path = join(dirname(sources.paths.binary), fetchedName(kind, sha256))
-  if ((await sources.checksums.sha256(path)) !== sha256)
+  if ((await sources.checksums.sha256(path)) !== sha256) {
     await placeCopy(await fetch(), { path, mode: 0o755, sha256 }, sources)
+  }
   return verified(path, version, sources)
 }
 
@@ -183,11 +185,12 @@ async function sourceOf(
   for (const candidate of local === null ? usualPaths(kind, path) : []) {
     if ((await checksums.sha256(candidate)) === sha256) return candidate
   }
-  if (store === null)
+  if (store === null) {
     throw (
       other ??
       notHere(kind, name, sha256, local ?? `/usr/local/bin/${kind}, or the path in muster.distribution.bin`)
     )
+  }
   return fetchArtefact(
     kind,
     store,
@@ -234,16 +237,18 @@ async function verified(
   const { kind } = kindOf
   const program = await readProgramFormat(path)
   if (program.kind === 'none') throw noProgram(kind, path)
-  if (program.kind === 'elf' && program.architecture !== own)
+  if (program.kind === 'elf' && program.architecture !== own) {
     throw wrongArchitecture(kind, path, program.architecture, own, kindOf.releaseName(own))
+  }
   const result = await runProgram(path, kindOf.versionArguments, {
     timeoutMs: VERSION_MS,
     env: { PATH: sources.path, ...kindOf.environment(sources.paths) },
     isEnvWhole: true,
   })
   const found = versionIn(kindOf, result.stdout)
-  if (!result.ok || found === null)
+  if (!result.ok || found === null) {
     throw unusableBinary(kind, path, result.stderr || result.why || result.stdout)
+  }
   if (version !== null && found !== version) throw wrongVersion(kind, path, found, version)
   return { path, version: found, identity: await fileIdentity(path) }
 }

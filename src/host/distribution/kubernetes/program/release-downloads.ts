@@ -53,8 +53,9 @@ export class ReleaseDownloads {
     if (task === undefined) return this.#begin(file, sha256, null)
     const { download, failedAt, lease } = task
     if (download.sha256 === null && sha256 !== null) return this.#begin(file, sha256, null)
-    if (failedAt !== null && performance.now() - failedAt >= RETRY_MS)
+    if (failedAt !== null && performance.now() - failedAt >= RETRY_MS) {
       return this.#begin(file, download.sha256, download.failure)
+    }
     lease.refresh()
     return download
   }

@@ -29,7 +29,9 @@ export async function resetPodNetwork(state: PodNetworkState): Promise<void> {
   for (const selector of routes) await run('ip', 'route', 'flush', ...selector)
   // Flush the hostPort rules of the stopped pods. They would take precedence over the rules of the new pods, and the
   // kubelet can take a minute to remove them.
-  for (const name of ['iptables', 'ip6tables'])
-    for (const program of [name, join(bundledTools, name)])
+  for (const name of ['iptables', 'ip6tables']) {
+    for (const program of [name, join(bundledTools, name)]) {
       await run(program, '-w', '-t', 'nat', '-F', 'CNI-HOSTPORT-DNAT')
+    }
+  }
 }

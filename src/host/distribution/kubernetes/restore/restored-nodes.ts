@@ -63,9 +63,10 @@ export class RestoredNodes {
     const { machines, epoch } = order
     if (machines === undefined) return []
     const lost: KubernetesNode[] = []
-    for (const node of nodes.filter(({ annotations }) => RESTORED in annotations))
+    for (const node of nodes.filter(({ annotations }) => RESTORED in annotations)) {
       if (machines.includes(node.name)) await nullOnApiError(setAnnotation(node, null, api))
       else lost.push(node)
+    }
     if (lost.length === 0) return []
     if (this.#waiting?.epoch !== epoch) this.#waiting = { epoch, since: now }
     const hasBegun = lost.some(({ annotations }) => annotations[RESTORED] === 'lost')
@@ -77,9 +78,11 @@ export class RestoredNodes {
     const fresh = lost.filter(({ annotations }) => annotations[RESTORED] !== 'lost')
     const patch = { metadata: { annotations: { [RESTORED]: 'lost' } }, spec: { unschedulable: true } }
     for (const { name } of fresh) await nullOnApiError(api.patchNode(name, patch))
-    for (const { name } of fresh)
-      for (const { metadata } of (await nullOnApiError(api.pods(name))) ?? [])
+    for (const { name } of fresh) {
+      for (const { metadata } of (await nullOnApiError(api.pods(name))) ?? []) {
         await nullOnApiError(deletePod(api, metadata, { gracePeriodSeconds: 0 }))
+      }
+    }
     return lost.map(({ name }) => name)
   }
 }

@@ -32,8 +32,9 @@ export function restartReason(
   { started, authority, hasLog, sinceReadyMs, isCutOff, hasStalePods, answers }: Found,
 ): string | null {
   if (started !== null && started.role !== order.role) return 'its role has changed'
-  if (order.role === 'agent' && started?.name != null && started.name !== order.self.name)
+  if (order.role === 'agent' && started?.name != null && started.name !== order.self.name) {
     return 'its name has changed'
+  }
   // Restart an agent if the cluster's CA has changed, because the agent reads the CA only at startup. The CA changes
   // when another cluster's backup is restored.
   if (
@@ -41,8 +42,9 @@ export function restartReason(
     authority !== null &&
     order.clusterId !== null &&
     authority !== order.clusterId
-  )
+  ) {
     return 'the cluster has a different CA'
+  }
   if (program === null) return null
   if (order.role === 'agent' && hasStalePods) return 'the datastore was restored or rebuilt'
   if (order.role === 'agent' && isCutOff) return 'its pod network is lost'

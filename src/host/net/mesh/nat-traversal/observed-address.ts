@@ -80,8 +80,9 @@ export function watchObservedAddress(
   let cached = { at: Number.NEGATIVE_INFINITY, seen: mesh.endpoints() }
   const endpointSeenOf = async (peer: NodeId): Promise<string | undefined> => {
     const ageMs = performance.now() - cached.at
-    if (ageMs > CACHE_MS || (ageMs > CACHE_MISS_MS && !(await cached.seen).has(peer)))
+    if (ageMs > CACHE_MS || (ageMs > CACHE_MISS_MS && !(await cached.seen).has(peer))) {
       cached = { at: performance.now(), seen: mesh.endpoints() }
+    }
     return (await cached.seen).get(peer)
   }
 
@@ -139,10 +140,13 @@ export function watchObservedAddress(
   const untilNextRound = async (): Promise<void> => {
     const hasPath = (): boolean => direct().size > 0
     const until = performance.now() + ROUND_MS
-    if (!observers.isEager || hasPath()) await coalescedSleep(ROUND_MS, ending.signal)
-    else
-      while (performance.now() < until && !ending.signal.aborted && !hasPath())
+    if (!observers.isEager || hasPath()) {
+      await coalescedSleep(ROUND_MS, ending.signal)
+    } else {
+      while (performance.now() < until && !ending.signal.aborted && !hasPath()) {
         await coalescedSleep(FIRST_PATH_MS, ending.signal)
+      }
+    }
   }
 
   const run = async (network: Pick<Network, 'streams' | 'connected'>): Promise<void> => {
@@ -166,8 +170,9 @@ export function watchObservedAddress(
     moved: (own) => {
       // Remember the previous local addresses, because peers keep reporting for a while that they see us there. muster
       // would otherwise mistake such an address for our NAT's public address, and advertise an endpoint that is dead.
-      for (const endpoint of endpointsAt(addresses, meshPort))
+      for (const endpoint of endpointsAt(addresses, meshPort)) {
         former.set(endpoint, performance.now() + KEPT_MS)
+      }
       for (const endpoint of endpointsAt(own, meshPort)) former.delete(endpoint)
       addresses = own
       observers.restart()
@@ -179,8 +184,9 @@ export function watchObservedAddress(
     },
     sighted: (seen) => {
       const now = performance.now()
-      for (const [observer, endpoint] of seen)
+      for (const [observer, endpoint] of seen) {
         observations.add(observer, { endpoint: parseEndpoint(endpoint, null), dialled: null }, now)
+      }
       updateEndpoints(now)
     },
     async join(network) {

@@ -49,8 +49,9 @@ export class Observers {
    * @param direct the peers to which the mesh has a direct path
    */
   next(peers: readonly NodeId[], hasRouter: boolean, direct: ReadonlySet<NodeId>): readonly NodeId[] {
-    for (const known of [this.#asked, this.#seeing])
+    for (const known of [this.#asked, this.#seeing]) {
       for (const peer of known.keys()) if (!peers.includes(peer)) known.delete(peer)
+    }
     for (const peer of this.#tries.keys()) if (!direct.has(peer)) this.#tries.delete(peer)
     const unsure = peers.length - this.#seeing.size
     const isDue = (this.isEager && (hasRouter || unsure > 0)) || this.#rounds % QUIET_ROUNDS === 0

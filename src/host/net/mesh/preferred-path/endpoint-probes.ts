@@ -78,8 +78,9 @@ export class EndpointProbes {
     const response = await ask(null)
     if (response === null) return null
     this.#accept(`${peer.id} reverse`, response.key)
-    for (const endpoint of endpoints)
+    for (const endpoint of endpoints) {
       if ((await answers(this.#keys, peer, endpoint)) && (await ask(endpoint))?.isReachedBack) return endpoint
+    }
     return null
   }
 

@@ -48,8 +48,9 @@ function parseMultiaddr(text: string): Multiaddr {
   const shape = names
     .map((name) => (name.startsWith('ip') || name.startsWith('dns') ? 'host' : name))
     .join('/')
-  if (shape !== 'host/tcp' && shape !== 'host/tcp/p2p')
+  if (shape !== 'host/tcp' && shape !== 'host/tcp/p2p') {
     throw new Error('not of the form /host/tcp/port[/p2p/id]')
+  }
   const id = peerIdOf(address)
   if (id !== null) peerIdFromString(id)
   return address
@@ -58,8 +59,9 @@ function parseMultiaddr(text: string): Multiaddr {
 function parsePlain(text: string, defaultPort: number): Multiaddr {
   const { host, port } = splitHostPort(text, defaultPort)
   const family = isIP(host)
-  if (family === 0 && !HOST_NAME.test(host))
+  if (family === 0 && !HOST_NAME.test(host)) {
     throw new Error(`${JSON.stringify(host)} is neither an IP nor a host name`)
+  }
   const protocol = family === 4 ? 'ip4' : family === 6 ? 'ip6' : 'dns'
   return multiaddr(`/${protocol}/${host}/tcp/${port}`)
 }

@@ -20,9 +20,11 @@ export interface AddressManager {
 /** Returns the node's listen addresses, after marking them all as confirmed so that libp2p announces them. */
 export function ownAddresses(node: Libp2p<{ readonly ownAddresses: AddressManager }>): Multiaddr[] {
   const manager = node.services.ownAddresses
-  for (const { multiaddr, type, verified } of manager.getAddressesWithMetadata())
-    if (type === 'transport' && !verified)
+  for (const { multiaddr, type, verified } of manager.getAddressesWithMetadata()) {
+    if (type === 'transport' && !verified) {
       manager.confirmObservedAddr(multiaddr, { type: 'transport', ttl: Number.MAX_SAFE_INTEGER })
+    }
+  }
   return node.getMultiaddrs()
 }
 

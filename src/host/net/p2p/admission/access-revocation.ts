@@ -44,9 +44,11 @@ export function startAccessRevocation(
     return new Set(lasting.map(remoteIp))
   }
   const closeOutdated = (): void => {
-    for (const connection of swarm.getConnections())
-      if (hasFormerToken(connection.remotePeer.toString(), connection))
+    for (const connection of swarm.getConnections()) {
+      if (hasFormerToken(connection.remotePeer.toString(), connection)) {
         connection.abort(new Error('the token was rotated'))
+      }
+    }
   }
   return {
     block: (peer, reason) => {

@@ -41,21 +41,23 @@ export class FormerTokenDetector {
   problems(now: number, connected: ReadonlySet<string>): HostProblem[] {
     const problems: HostProblem[] = []
     const outdated = recent(this.#rejected, 1, now)
-    if (outdated.length > 0)
+    if (outdated.length > 0) {
       problems.push({
         code: 'token.former-there',
         severity: 'warning',
         message: `${outdated.join(', ')} still ${outdated.length === 1 ? 'has' : 'have'} an old token of this network, so this machine rejects ${outdated.length === 1 ? 'it' : 'them'}`,
         hint: 'if the rejected machine is yours, print the current token with `muster token pin`, write it into that machine’s configuration, and restart muster there',
       })
+    }
     const rejecting = recent(this.#rejectedBy, REJECTIONS_MIN, now).filter((ip) => !connected.has(ip))
-    if (rejecting.length > 0)
+    if (rejecting.length > 0) {
       problems.push({
         code: 'token.refused',
         severity: 'error',
         message: `this machine has an old token, or was revoked, so ${rejecting.join(', ')} ${rejecting.length === 1 ? 'rejects' : 'reject'} its connections`,
         hint: 'on a server of the cluster, `muster token pin` prints the current token: write it into this machine’s configuration, and restart muster',
       })
+    }
     return problems
   }
 }

@@ -51,9 +51,11 @@ export function closeIdleConnections({
     for (const [some, most] of [
       [direct, DIRECT_MAX],
       [relayed, RELAYED_MAX],
-    ] as const)
-      for (const connection of shuffled(some.filter(isSpare)).slice(0, Math.max(some.length - most, 0)))
+    ] as const) {
+      for (const connection of shuffled(some.filter(isSpare)).slice(0, Math.max(some.length - most, 0))) {
         void closeGracefully(connection)
+      }
+    }
   }
   return pollEvery(ROUND_MS, round)
 }

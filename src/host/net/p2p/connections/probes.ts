@@ -31,13 +31,15 @@ export class ConnectionProbes {
   probe(peer: string, now: number, timeoutMs = DEAD_MS): void {
     const connection = this.#connections.to(peer)
     const relay = relayOf(connection?.remoteAddr)
-    for (const each of [connection, relay === null ? null : this.#connections.to(relay)])
+    for (const each of [connection, relay === null ? null : this.#connections.to(relay)]) {
       if (each !== null) this.#startProbe(each, now + timeoutMs)
+    }
   }
 
   probeSome(now: number): void {
-    for (const peer of shuffled(this.#connections.peers()).slice(0, OTHERS_MAX))
+    for (const peer of shuffled(this.#connections.peers()).slice(0, OTHERS_MAX)) {
       this.probe(peer, now, OTHERS_MS)
+    }
   }
 
   excuse(ms: number): void {

@@ -19,7 +19,9 @@ export function startAdaptivePolling(round: () => boolean, busyMs: number, idleM
     if (hasWork) {
       const timer = setTimeout(take, busyMs)
       stopWaiting = () => clearTimeout(timer)
-    } else stopWaiting = pollEvery(idleMs, take)
+    } else {
+      stopWaiting = pollEvery(idleMs, take)
+    }
   }
   next(true)
   return {

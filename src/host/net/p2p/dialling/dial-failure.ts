@@ -20,15 +20,18 @@ const DESCRIPTIONS: Readonly<Record<string, string>> = {
 }
 
 export function dialFailure(error: unknown): DialFailure {
-  if (error instanceof AggregateError && error.errors.length > 0)
+  if (error instanceof AggregateError && error.errors.length > 0) {
     return mostSpecific(error.errors.map(dialFailure))
+  }
   const { name, message } = asError(error)
   const code = errorCode(error) ?? name
   if (message.includes('dial self')) return { kind: 'self', text: 'this machine itself' }
-  if (name === 'EncryptionFailedError' && message.includes('does not match'))
+  if (name === 'EncryptionFailedError' && message.includes('does not match')) {
     return { kind: 'other', text: 'another peer answers there' }
-  if (name === 'EncryptionFailedError')
+  }
+  if (name === 'EncryptionFailedError') {
     return { kind: 'refused', text: 'it does not know this network’s token' }
+  }
   return { kind: 'unreachable', text: DESCRIPTIONS[code] ?? message.slice(0, 200) }
 }
 

@@ -30,8 +30,9 @@ export const ipv6Interfaces = (
     // Skip the mesh interface, which is recognised by having only cluster-internal IPv4 addresses. With wireguard-go it
     // also has an IPv6 link-local address, so it would otherwise be used for IPv6 mDNS.
     const four = list.filter(({ family }) => family === 'IPv4')
-    if (isVirtualInterface(name) || (four.length > 0 && four.every(({ address }) => isInside(address))))
+    if (isVirtualInterface(name) || (four.length > 0 && four.every(({ address }) => isInside(address)))) {
       return []
+    }
     return list.some(({ family, internal }) => family === 'IPv6' && !internal) ? [name] : []
   })
 

@@ -269,8 +269,9 @@ class MdnsQuerier implements MdnsDiscovery {
   #adapt({ mdns }: MdnsService, tag: string): void {
     if (mdns === undefined || this.#adapted.has(mdns)) return
     const six = openIpv6Mdns(this.#own.ways().anySix)
-    for (const event of ['packet', 'query', 'response'])
+    for (const event of ['packet', 'query', 'response']) {
       six.on(event, (...heard: readonly unknown[]) => mdns.emit(event, ...heard))
+    }
     this.#adapted.set(mdns, six)
     this.#filterIncoming(mdns, tag)
     this.#sendOnAllInterfaces(mdns, six)
@@ -335,8 +336,9 @@ class MdnsQuerier implements MdnsDiscovery {
       sendFromEach(interfaces.four, (socket, sent) => socket.query(question, sent))
       // If IPv4 has found no peers, query over IPv6 on all interfaces, because the peers may have only IPv6.
       const isUnheard = this.#pause > FIRST_PAUSE_MS && this.#listener.peers() === 0
-      for (const link of isUnheard ? interfaces.anySix : interfaces.six)
+      for (const link of isUnheard ? interfaces.anySix : interfaces.six) {
         six.query(question, mdnsGroupOn(link))
+      }
     }
     mdns.respond = (few) => {
       const answers = withAllAddresses(few, this.#own.addresses())

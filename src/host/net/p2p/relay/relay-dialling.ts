@@ -79,8 +79,9 @@ export function startRelayDialling(options: RelayDiallingOptions): RelayDialling
 
   const isDue = (target: StoredPeer, now: number): target is StoredPeer & { readonly peer: string } => {
     const { peer, absentSince } = target
-    if (peer === null || targets.isConnected(target) || isBlocked(peer) || waitsForItsDial(target))
+    if (peer === null || targets.isConnected(target) || isBlocked(peer) || waitsForItsDial(target)) {
       return false
+    }
     const delayMs = HEAD_START_MS + (self < peer ? 0 : LARGER_ID_WAITS_MS)
     if (now - absentSince < delayMs || (nextAt.get(peer) ?? 0) > now) return false
     return now - absentSince >= HANDSHAKE_MS || !isHandshaking(target)
@@ -97,8 +98,9 @@ export function startRelayDialling(options: RelayDiallingOptions): RelayDialling
     const wanted = due.filter(({ wantedUntil }) => wantedUntil > now)
     const others = due.filter(({ wantedUntil }) => wantedUntil <= now).slice(0, Math.max(room, 0))
     const peers = new Map([...wanted, ...others].map(({ peer, absentSince }) => [peer, absentSince]))
-    for (const [peer, absentSince] of [...peers].slice(0, Math.max(AT_ONCE - busy, 0)))
+    for (const [peer, absentSince] of [...peers].slice(0, Math.max(AT_ONCE - busy, 0))) {
       void connect(peer as string, absentSince)
+    }
   }
 
   const isAnyAway = (): boolean =>

@@ -42,8 +42,9 @@ export function replaceRelays(options: ReplaceRelaysOptions): () => void {
   const relayed = (): string[] => connections.peers().filter((peer) => self < peer && relayTo(peer) !== null)
 
   const byMember = async (peer: string): Promise<void> => {
-    for (const through of relayCandidates(peer, options))
+    for (const through of relayCandidates(peer, options)) {
       if ((await switchTo(peer, through)) || ending.signal.aborted) return
+    }
   }
 
   const routeVia = async (through: Connection, peer: string): Promise<RelayRoute | null> => {

@@ -103,8 +103,9 @@ export class Frames {
   /** Resumes a stream that was paused for backpressure, once the buffered data has fallen below the low-water mark. */
   #resume(): void {
     const { status, readStatus } = this.stream
-    if (this.#buffered < this.#lowWaterMark && status === 'open' && readStatus === 'paused')
+    if (this.#buffered < this.#lowWaterMark && status === 'open' && readStatus === 'paused') {
       this.stream.resume()
+    }
   }
 }
 

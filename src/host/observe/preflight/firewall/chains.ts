@@ -96,8 +96,9 @@ function outcomesOf(table: BaseChain['table'], name: string, packet: Packet): Ma
     const matched = rule.conditions.map((condition) => holds(condition, packet))
     if (matched.includes(false)) continue
     const results = resultsOf(rule)
-    for (const result of results)
+    for (const result of results) {
       if (result !== 'continue' && !outcomes.has(result)) outcomes.set(result, index)
+    }
     if (!matched.includes(null) && !results.includes('continue')) break
   }
   return outcomes

@@ -67,13 +67,14 @@ function* neededTraffic(
       yield { ...essential, purpose: 'muster', port: `${port}/tcp` }
       if (hasMesh) yield { ...optional, purpose: 'relayed paths', port: `${port}/udp` }
     }
-    if (discovery.mdns && discovery.peers.length === 0)
+    if (discovery.mdns && discovery.peers.length === 0) {
       yield {
         direction,
         isEssential: discovery.rendezvous.length === 0,
         purpose: 'discovery',
         port: '5353/udp',
       }
+    }
     if (hasMesh) {
       yield { ...essential, purpose: 'WireGuard', port: `${meshPort}/udp` }
       yield {
@@ -83,21 +84,23 @@ function* neededTraffic(
         from: cluster.vpnCidr,
         to: cluster.vpnCidr,
       }
-    } else if (lan !== undefined && cluster.distribution !== 'none')
+    } else if (lan !== undefined && cluster.distribution !== 'none') {
       yield {
         ...optional,
         purpose: 'the cluster’s other ports on the LAN',
         device: lan.interface,
         [remote]: lan.cidr,
       }
+    }
     for (const cidr of pods) yield { ...essential, purpose: 'pods', [remote]: cidr }
   }
   const routed = { direction: 'routed', isEssential: true, purpose: 'forwarding for pods' } as const
-  for (const cidr of pods)
+  for (const cidr of pods) {
     yield* [
       { ...routed, from: cidr },
       { ...routed, to: cidr },
     ]
+  }
 }
 
 function onLan(traffic: Traffic, lan: Lan | undefined, internal: string[], peers = lan?.cidr): Traffic {
@@ -177,8 +180,9 @@ async function checkPlain(config: FirewallConfig, lans: readonly Lan[]): Promise
   const saved = await listRules('iptables-save')
   const results = [check('iptables', saved, (text) => iptablesChains('iptables', text))]
   const legacy = 'iptables-legacy'
-  if (saved.stderr.includes(`${legacy} tables present`))
+  if (saved.stderr.includes(`${legacy} tables present`)) {
     results.push(check(legacy, await listRules(`${legacy}-save`), (text) => iptablesChains(legacy, text)))
+  }
   // If iptables is the legacy variant, it has not listed the nftables tables of the same names.
   const usesNftables = (await listRules('iptables', '--version')).stdout.includes('nf_tables')
   const tables = usesNftables ? saved.stdout.match(/(?<=^\*)\w+/gm) : null

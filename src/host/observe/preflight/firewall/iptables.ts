@@ -55,11 +55,12 @@ export function iptablesChains(program: string, saved: string): BaseChain[] {
     ([text, tableName]) => {
       const lines = Map.groupBy(text.matchAll(/^-A (\S+)(.*)/gm), ([, chain = '']) => chain)
       const table = new Map<string, ChainRule[]>()
-      for (const [chain, rules] of lines)
+      for (const [chain, rules] of lines) {
         table.set(
           chain,
           rules.map(([, , line = '']) => ruleOf(line, text)),
         )
+      }
       const command = tableName === 'filter' ? program : `${program} -t ${tableName}`
       return [...text.matchAll(/^:(\w+) (ACCEPT|DROP)/gm)].map(
         ([, name = '', policy]): BaseChain => ({

@@ -93,10 +93,11 @@ function rulesOf(statements: readonly Statement[], sets: Sets): ChainRule[] {
   const matches = statements.slice(0, -1)
   const [kind = '', argument] = Object.entries(statements.at(-1) ?? {})[0] ?? []
   const map = verdictMapSchema.safeParse(argument).data
-  if (map !== undefined)
+  if (map !== undefined) {
     return map.data.set.flatMap(([right, verdict]) =>
       rulesOf([...matches, { match: { op: '==', left: map.key, right } }, verdict], sets),
     )
+  }
   const conditions = matches.flatMap((statement) => conditionsOf(statement, sets))
   if (kind !== 'jump' && kind !== 'goto') return [{ conditions, action: ACTIONS[kind] ?? 'continue' }]
   return [{ conditions, action: { chain: jumpSchema.parse(argument).target, isGoto: kind === 'goto' } }]
@@ -126,11 +127,12 @@ export function nftablesChains(json: string, iptablesTables: readonly string[]):
     const sets = items.flatMap(({ set }) => set ?? []).filter(isInTable)
     const rules = items.flatMap(({ rule }) => rule ?? []).filter(isInTable)
     const table = new Map<string, ChainRule[]>()
-    for (const [each, own] of Map.groupBy(rules, (rule) => rule.chain))
+    for (const [each, own] of Map.groupBy(rules, (rule) => rule.chain)) {
       table.set(
         each,
         own.flatMap(({ expr }) => rulesOf(expr, sets)),
       )
+    }
     const insert = `nft insert rule ${family} ${shellWord(chain.table)} ${shellWord(name)}`
     return {
       table,

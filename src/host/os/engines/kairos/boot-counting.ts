@@ -80,8 +80,9 @@ export function afterBoot({ slot, fell }: Pick<BootedSlot, 'slot' | 'fell'>, env
   if (slot === 'passive') return { changes: { [PASSIVE]: null, [STOOD_IN]: null }, isAgain: false }
   // GRUB fell back to the recovery system. Leave its failed-boot counters unchanged, because GRUB has already set them
   // to give each of the two normal slots one more attempt.
-  if (slot === 'recovery' && fell !== undefined)
+  if (slot === 'recovery' && fell !== undefined) {
     return { changes: { [STOOD_IN]: slot }, isAgain: stoodIn !== slot }
+  }
   return { changes: {}, isAgain: false }
 }
 

@@ -306,9 +306,11 @@ export class KairosEngine implements SlotEngine {
    */
   async begin(): Promise<void> {
     const facts = await this.#facts()
-    if (trialOf(facts)?.isBooted === true) await this.#assess(facts.assessment, assessment.held())
-    else if (fallbackOf(facts)?.reason === 'never-armed')
+    if (trialOf(facts)?.isBooted === true) {
+      await this.#assess(facts.assessment, assessment.held())
+    } else if (fallbackOf(facts)?.reason === 'never-armed') {
       await this.#assess(facts.assessment, assessment.settled())
+    }
   }
 
   /**
@@ -323,8 +325,9 @@ export class KairosEngine implements SlotEngine {
     const { changes, isAgain } = assessment.afterBoot(booted, env)
     await this.#assess(env, changes)
     const isNormalBoot = booted.slot !== 'recovery' && booted.fell === undefined
-    if (isNormalBoot && (await this.#disk.size(bootError)) !== null)
+    if (isNormalBoot && (await this.#disk.size(bootError)) !== null) {
       await this.#disk.writable(() => this.#disk.remove(bootError))
+    }
     // A new grub.cfg has not proved itself if it has booted only a fallback.
     if (booted.isConfigTrial === true && booted.slot === 'active') await this.#configUpdate.accept()
     return isAgain
@@ -338,19 +341,21 @@ export class KairosEngine implements SlotEngine {
     const facts = await this.#facts()
     const { recovery, transition, assessment: path } = this.#layout
     const own = facts.booted.slot === 'recovery' ? await this.#disk.superblock(recovery.image) : null
-    if (own === null)
+    if (own === null) {
       throw new SlotError(
         'MUSTER_E_SLOT_UNSUPPORTED',
         'this command works only in the recovery system, on a machine installed from a `muster image make` image',
         'to reinstall the system of a running machine, use `muster upgrade`; on Kairos use `kairos-agent upgrade`',
       )
+    }
     const { slot: next, once } = nextOf(facts)
-    if (once)
+    if (once) {
       throw new SlotError(
         'MUSTER_E_SLOT_TRIAL',
         'cannot repair the system while a trial boot or another one-time boot is scheduled',
         'run `reboot` to complete the scheduled boot first; if that boot fails, the machine falls back automatically',
       )
+    }
     const slot = next === 'passive' ? next : 'active'
     await this.#disk.writable(async () => {
       await this.#clear(facts.record)
@@ -567,8 +572,14 @@ function trialOf({
  */
 function reversibleIn({ record, booted, bootedUuid: running, uuids }: Facts): number | null {
   const { ended, armed } = record
-  if (ended === null || armed !== null || booted.slot !== 'active' || running !== uuidOfDigest(ended.digest))
+  if (
+    ended === null ||
+    armed !== null ||
+    booted.slot !== 'active' ||
+    running !== uuidOfDigest(ended.digest)
+  ) {
     return null
+  }
   return uuids.passive === null || uuids.passive === running ? null : ended.attempt
 }
 

@@ -65,8 +65,9 @@ export async function kairosStages(shell: Shell, point: string): Promise<KairosS
 }
 
 async function hasAgent(image: string): Promise<boolean> {
-  for (const directory of ['/usr/bin', '/usr/sbin', '/bin', '/sbin'])
+  for (const directory of ['/usr/bin', '/usr/sbin', '/bin', '/sbin']) {
     if (await hasName(image, `${directory}/${AGENT}`)) return true
+  }
   return false
 }
 
@@ -83,7 +84,8 @@ async function addDirectories(image: string, directories: readonly string[]): Pr
     for (const i of parts.keys()) wanted.add(`/${parts.slice(0, i + 1).join('/')}`)
   }
   const requests: string[] = []
-  for (const path of wanted)
+  for (const path of wanted) {
     if (path !== '/' && !(await hasName(image, path))) requests.push(`mkdir "${path}"`)
+  }
   if (requests.length > 0) await changeImage(image, requests)
 }

@@ -67,8 +67,9 @@ export function authenticatedRequests({ registries, caFile, env, signal }: Login
       const { statusCode = 0 } = response
       if (statusCode === 200 || statusCode === 206) return response
       response.destroy()
-      if (statusCode === 401 && renewed.has(host) && basicFor(host, repository) === null)
+      if (statusCode === 401 && renewed.has(host) && basicFor(host, repository) === null) {
         throw loginRequired(host)
+      }
       if (statusCode !== 401 || renewed.has(host) || renewed.size > REDIRECTS_MAX) throw httpError(response)
       // If the registry rejected a cached bearer token, drop the token and retry anonymously. Harbor sends the URL of
       // its token service only in response to anonymous requests.
@@ -127,8 +128,9 @@ export function authenticatedRequests({ registries, caFile, env, signal }: Login
       throw new RegistryError(why, FINAL_STATUS.has(statusCode))
     }
     const token = tokenSchema.safeParse(jsonOrNull((await readBounded(response)).toString('utf8')))
-    if (!token.success)
+    if (!token.success) {
       throw new RegistryError(`${redactedUrl(url.href)} did not return an access token`, true)
+    }
     return token.data
   }
 
@@ -147,15 +149,17 @@ export function authenticatedRequests({ registries, caFile, env, signal }: Login
         throw new RegistryError(cause.message, false, { cause })
       })
       const { statusCode = 0, headers: given } = response
-      if (![301, 302, 303, 307, 308].includes(statusCode) || given.location === undefined)
+      if (![301, 302, 303, 307, 308].includes(statusCode) || given.location === undefined) {
         return { response, host: at.host }
+      }
       response.destroy()
       const next = URL.canParse(given.location, at.href) ? new URL(given.location, at) : null
-      if (next === null || !isAllowed(next))
+      if (next === null || !isAllowed(next)) {
         throw new RegistryError(
           'the registry redirects to a URL that is not https, and whose host lacks plain_http',
           true,
         )
+      }
       at = next
     }
     throw new RegistryError(`the registry redirects more than ${REDIRECTS_MAX} times`, true)

@@ -211,8 +211,9 @@ async function saveResponse(
     for await (const chunk of response) {
       const bytes = chunk as Uint8Array
       total += bytes.length
-      if (total > size)
+      if (total > size) {
         throw new RegistryError('the registry sent more bytes than the layer’s declared size', true)
+      }
       await file.writeFile(bytes).catch((error: unknown) => {
         throw diskError(path, error)
       })
