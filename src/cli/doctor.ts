@@ -210,8 +210,10 @@ async function clusterChecks(status: StatusDocument): Promise<CheckResult[]> {
   const others = nodes.filter(({ path, role }) => path !== 'self' && role !== 'pending')
   const paths = others.map((node): CheckResult => {
     const { name, path, alive } = node
+
     const concernsNode = ({ code, message, machines }: ReportedProblem): boolean =>
       code.endsWith(`.${name}`) || (machines ?? namesInOldProblem(code, message)).includes(name)
+
     const route = node.relay === undefined ? PATH_DESCRIPTIONS[path] : pathText(node)
     const about = alive ? route : stageText(node) || 'unreachable'
     return {

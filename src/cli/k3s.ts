@@ -76,6 +76,7 @@ async function upgrade(
   const running = versionEverywhere(settings, status)
   const rollout = unfinishedRollout(status)
   const isHalted = rollout?.state === 'halted'
+
   const change = async (wanted: ClusterSettings, prepare?: () => Promise<void>): Promise<void> => {
     if (isHalted && !needsRollout(settings.k3s, wanted.k3s)) throw haltedError(kind, settings, rollout)
     const unchanged = unchangedText(kind, settings, status)
@@ -83,6 +84,7 @@ async function upgrade(
     const isSent = wanted.k3s?.version !== settings.k3s?.version && options.dryRun !== true
     if (isSent && options.json !== true) context.printNote(binaryText(kind).replace('\n', ' '))
   }
+
   if (words.length === 1 && k3sVersion(first) !== null) {
     if (first === running) return await change(settings)
     const edits: SettingEdit[] = [{ kind: 'set', key: 'distribution.version', value: first }]
@@ -118,8 +120,10 @@ async function upgrade(
     )
   }
   const artefacts = settings.k3s?.artefacts ?? []
+
   const isNamed = ({ arch, sha256 }: ProgramFile): boolean =>
     artefacts.some((named) => named.arch === arch && named.sha256 === sha256)
+
   if (version === running && (artefacts.length === 0 || programs.every(isNamed))) {
     return await change(settings)
   }
@@ -135,12 +139,14 @@ async function upgrade(
     { kind: 'set', key: 'distribution.version', value: version },
     { kind: 'set', key: 'distribution.download', value: JSON.stringify(download) },
   ])
+
   const prepare = async (): Promise<void> => {
     for (const { path } of programs) {
       const taken = await client.takeFile({ path })
       if (!taken.ok) throw new CliError('MUSTER_E_REFUSED', taken.message, taken.hint)
     }
   }
+
   await change(wanted, prepare)
 }
 

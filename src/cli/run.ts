@@ -201,10 +201,12 @@ async function run(words: readonly string[], options: Options, context: Context)
 /** Detects a reboot command. `systemctl` and `shutdown` are also recognized behind a wrapper such as `nsenter`. */
 function isReboot(words: readonly string[]): boolean {
   const names = words.map((word) => basename(word))
+
   const after = (name: string): readonly string[] => {
     const at = names.indexOf(name)
     return at < 0 ? [] : words.slice(at + 1)
   }
+
   if (names[0] === 'reboot' || after('systemctl').some((word) => word === 'reboot' || word === 'kexec')) {
     return true
   }

@@ -83,6 +83,7 @@ async function support(
     // connection error means that the daemon has stopped, so no more diagnostics can be collected.
     const isRemote = context.cluster() !== null
     const members = status.nodes.filter(({ role, path }) => role !== 'pending' || path === 'self')
+
     const ask = async (node: StatusNode): Promise<void> => {
       try {
         all.set(folderOf(node, members), await collected(piecesOf(client, node, leaving)))
@@ -92,6 +93,7 @@ async function support(
         printNote(`not in the archive: ${error.message}`)
       }
     }
+
     const limited = limitConcurrency(CONCURRENCY)
     await Promise.all(members.map((node) => limited(() => ask(node))))
   }
@@ -153,6 +155,7 @@ async function packed(
     header: { name: `${stem}/${name}`, size: Buffer.byteLength(body), mode: 0o600 },
     body,
   })
+
   const entries = [...all].flatMap(([folder, files]) =>
     [...files].map(([name, text]) => entry(`${folder}/${name}`, text.toWellFormed())),
   )

@@ -124,6 +124,7 @@ function levelError(state: NodeState, plan: Plan, command: Command): CommandAnsw
 
 /** How many characters of a `muster run --all` command go into the cluster history, leaving room for the --why text. */
 const COMMAND_SHOWN = 160
+
 const shortened = (text: string): string =>
   text.length <= COMMAND_SHOWN ? text : `${text.slice(0, COMMAND_SHOWN - 1)}…`
 
@@ -319,8 +320,10 @@ function shownRollout(step: Step, plan: Plan, command: Command): Pick<CommandCau
 /** Lists the members that would miss a token rotation. A member counts as present only once it has reported. */
 function absentMembers({ state, now }: Step, plan: Plan): Pick<CommandCause, 'absent'> {
   if (!has(plan, 'cause.command.absent')) return {}
+
   const isPresent = (id: NodeId): boolean =>
     id === state.id || (isAlive(state, id, now) && factsOf(state, id) !== undefined)
+
   return { absent: plan.members.map(({ id }) => id).filter((id) => !isPresent(id)) }
 }
 

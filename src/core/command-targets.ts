@@ -56,6 +56,7 @@ export function resolveHostNames(state: NodeState, plan: Plan, command: Command)
     const [id, ...others] = found ?? left
     return id === undefined || others.length > 0 ? word : id
   }
+
   if ('node' in command) return { ...command, node: idFor(command.node) }
   return command.verb === 'replace'
     ? { ...command, old: idFor(command.old), new: idFor(command.new) }
@@ -120,8 +121,10 @@ function suggestion(state: NodeState, plan: Plan, word: string): string {
   }
   const same = new Set(byHostName(state, plan, word))
   const stem = word.replace(/-?[0-9]*$/, '')
+
   const isAlike = (name: string): boolean =>
     name.startsWith(`${word}-`) || (stem !== '' && name.startsWith(stem))
+
   const certain = plan.members.filter(({ id, name }) => same.has(id) || name.startsWith(`${word}-`))
   const names = (certain.length > 0 ? certain : plan.members.filter(({ name }) => isAlike(name)))
     .map(({ name }) => name)

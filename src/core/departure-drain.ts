@@ -84,6 +84,7 @@ export function previewDeparture(step: Step, given: DepartureCommand): Departure
 
   const reachable = (isAffected: (id: NodeId) => boolean): Member[] =>
     plan.members.filter((member) => isAffected(member.id) && isAlive(state, member.id, now))
+
   const refused = (answer: CommandAnswer): DeparturePreview =>
     answer.later ? { machines: reachable((member) => member === target), busy: answer } : NO_DRAIN
 
@@ -94,6 +95,7 @@ export function previewDeparture(step: Step, given: DepartureCommand): Departure
   // An agent that takes over the departing machine's name loses its own Node too.
   const isRenamed = (member: NodeId): boolean =>
     pendingName(next, member) !== null && pendingName(plan, member) === null
+
   return { machines: reachable((member) => member === target || isRenamed(member)), busy: null }
 }
 

@@ -137,16 +137,20 @@ export function chooseSource(view: SourceView): FileSource {
  */
 function expectsIdleSource({ others, bytes, size, now, isPatient }: SourceView): boolean {
   const rest = size === null ? Number.POSITIVE_INFINITY : size - bytes
+
   const isSoon = (other: FilePeer): boolean =>
     other.follows && other.followers === 0 && !other.isFar && !other.isSlow && bytes - other.bytes < rest
+
   return isPatient && others.some((other) => isSoon(other) && now - other.movedAt < CONTENT_STALL_MS)
 }
 
 /** Picks the best member to download from, preferring the current source. Returns undefined if all are busy. */
 function bestOf(holders: readonly FilePeer[], { self, sha256, source }: SourceView): FilePeer | undefined {
   const free = holders.filter(({ id, followers }) => id === source || followers < FOLLOWERS_MAX)
+
   const rank = ({ isSlow, followers, isWhole }: FilePeer): number =>
     (isSlow ? 4 : 0) + (followers > 0 ? 2 : 0) + (isWhole ? 0 : 1)
+
   const least = Math.min(...free.map(rank))
   const equals = free.filter((holder) => rank(holder) === least)
   const kept = equals.find(({ id }) => id === source)

@@ -90,6 +90,7 @@ async function apply(files: ClusterFiles, options: ApplyOptions, context: Contex
   if (resets.length === 0 || options.yes === true || options.dryRun === true) {
     const about = (change: SettingChange): string =>
       resets.some(({ key }) => key === change.key) ? RESET_NOTE : ''
+
     const more = { changes: plannedChanges(current, wanted, omittedKeys, options.secrets) }
     await changeSettings(current, wanted, options, context, { about, more, manifests })
     if (resets.length > 0 && options.dryRun !== true) {
@@ -222,6 +223,7 @@ function plannedChanges(
         },
       ]
     })
+
   // Convert the settings to the JSON layout of earlier releases, which scripts may rely on: read-only keys are listed
   // in `operators`, and `failoverAfterMs` is nested under `k3s`.
   const flat = ({ k3s, failoverAfterMs, readers, ...others }: ClusterSettings): object => ({
@@ -229,6 +231,7 @@ function plannedChanges(
     operators: writtenKeys({ ...others, readers }),
     k3s: k3s && { ...k3s, failoverAfterMs: failoverAfterMs ?? null },
   })
+
   return differing(flat(from), flat(to), '')
 }
 

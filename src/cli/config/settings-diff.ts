@@ -21,8 +21,10 @@ export function changesBetween(
   secrets: readonly string[] = [],
 ): SettingChange[] {
   const real = (settings: ClusterSettings): unknown => clusterKeys(settings, (given) => given)
+
   const shown = (settings: ClusterSettings): unknown =>
     redactedCopy(clusterKeys(settings, withoutSecrets), secrets)
+
   return differing('', { from: real(from), to: real(to) }, { from: shown(from), to: shown(to) })
 }
 

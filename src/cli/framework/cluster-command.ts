@@ -232,11 +232,13 @@ async function requireKnownMachines(
   if (unknown.length === 0) return
   // Look for the unknown machine names in the cluster history, because a user can also revoke a removed machine.
   const past = await client.history()
+
   const isPast = (given: string): boolean =>
     past.some(({ node, name, text }) => {
       if (node?.includes(given.replace(/^…/, ''))) return true
       return name === undefined ? isOldHistoryTextOf(text, given) : name === given
     })
+
   const word = unknown.find((each) => !isPast(each))
   if (word === undefined) return
   const names = nodes.map(({ name }) => name)

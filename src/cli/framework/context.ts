@@ -78,10 +78,13 @@ export function contextOf(
   let chosen: RemoteCluster | null = null
   let local: SocketOption | null = null
   const cluster = (): string | null => chosen?.name ?? null
+
   const socketOf = ({ socket }: SocketOption): string =>
     socket ?? (machineEnvironment(io.env).service.MUSTER_SOCKET || DEFAULT_SOCKET)
+
   const connect: Context['connect'] = (options) => chosen?.client ?? connectTo(socketOf(options))
   const printData = (text: string): void => void io.stdout.write(`${text}\n`)
+
   const labelPrompt = async (question: string): Promise<string> => {
     // Some commands, such as `muster reset`, also work while the daemon is stopped.
     const name =
@@ -95,6 +98,7 @@ export function contextOf(
     if (!name) return question
     return withClusterOption(question, cluster()).replace(/.*$/, (last) => `Cluster ${name}: ${last}`)
   }
+
   return {
     io: { ...io, labelPrompt },
     features,

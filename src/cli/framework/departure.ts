@@ -47,6 +47,7 @@ export async function previewDeparture(
         : kind === 'erase' && unknownVolumesVeto(name)
       return departureRefusal(veto ? [veto] : [], allowUnchecked)
     }
+
     const reply = await askDaemon(() => client.checkDeparture({ kind, node: id, allowUnchecked }))
     // A daemon that cannot tell now repeats its own check when it receives the command.
     const answer = reply.kind === 'answered' ? reply.value : checkHere()

@@ -23,6 +23,7 @@ export async function afterDrain(
 ): Promise<CommandAnswer> {
   let shown: string | null = null
   let deadline: AbortSignal | null = null
+
   const show = (note: string): void => {
     if (note !== shown) context.printNote(plain(note))
     shown = note

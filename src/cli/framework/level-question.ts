@@ -10,8 +10,10 @@ export function olderSlots(
   level: number,
 ): Record<'fallback' | 'recovery', string[]> {
   const withSlots = nodes.filter(({ os }) => (os.levels ?? os.slot ?? os.digest) !== null)
+
   const below = (known: (os: StatusNode['os']) => number): string[] =>
     withSlots.filter(({ os }) => known(os) < level).map(({ name }) => name)
+
   return {
     fallback: below(({ levels }) => levels?.fallback ?? FIRST_LEVEL),
     recovery: below(({ levels }) => levels?.recovery ?? level),
@@ -20,12 +22,14 @@ export function olderSlots(
 
 export function olderSlotLines(status: StatusDocument, level: number): string[] {
   const { fallback, recovery } = olderSlots(status, level)
+
   const about = (slot: string, names: string[], then: string): string[] =>
     names.length === 0
       ? []
       : [
           `The ${slot} of ${plain(names.join(', '))} may have a muster that is too old for level ${level}. ${then}`,
         ]
+
   return [
     ...about(
       'other slot',

@@ -111,6 +111,7 @@ const ALIASES_IN_GROUPS: readonly (readonly string[])[] = [
   ['delete', 'rm', 'remove'],
   ['show', 'ls', 'list', 'print'],
 ]
+
 const aliasOf = (word: string, known: readonly string[]): string =>
   ALIASES_IN_GROUPS.find((words) => words.includes(word))?.find((each) => known.includes(each)) ?? word
 

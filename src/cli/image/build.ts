@@ -143,6 +143,7 @@ async function build(file: string, options: BuildOptions, context: Context): Pro
     onBytes: (bytes, size) =>
       run.progress(`${sizeText(bytes)}${size === null ? '' : ` of ${sizeText(size)}`}`),
   }
+
   const customize = async (unpacked: UnpackedSystem): Promise<boolean> => {
     const isChanged = await completeSystem(unpacked, system)
     if (!hasValidator(unpacked.root)) return isChanged
@@ -152,6 +153,7 @@ async function build(file: string, options: BuildOptions, context: Context): Pro
     for (const note of judged.warnings) run.warn(errorLine(note))
     return isChanged
   }
+
   const wanted = { text: admitted?.text ?? disk.text, arch, replaces: true, recovery, customize }
   const { from } = recipe
   if (from !== null) return await run.toItsEnd(() => run.makeDisk(from, wanted))

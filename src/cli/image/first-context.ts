@@ -203,8 +203,10 @@ export async function saveRelayedContext(
   const { all, faulty } = readContexts(person.contexts)
   if (faulty.has(network)) throw faulty.get(network)
   const known = all.get(network)
+
   const save = (site: Partial<ClusterContext>) =>
     changeContextsOf(person, () => ({ sites: new Map([[network, site]]) }))
+
   if (Object.keys(known?.members ?? {}).length > 0) {
     // Keep the saved rendezvous addresses too, because the cluster uses them until it is upgraded to the new image.
     await save({
@@ -238,6 +240,7 @@ function findKey(
   const folder = dirname(resolve(contexts))
   const named = [own, ...readContexts(contexts).all.values()].flatMap((site) => site?.key ?? [])
   const beside = globSync('*.pem', { cwd: folder }).map((file) => join(folder, file))
+
   const isAllowed = (file: string): boolean => {
     try {
       return keys.includes(readOperatorKey(expandHome(file, behindSudo?.home)).operator)
@@ -246,5 +249,6 @@ function findKey(
       throw error
     }
   }
+
   return [...named, ...beside].find(isAllowed) ?? null
 }

@@ -66,15 +66,19 @@ export function addImageServe(image: Command, context: Context): void {
 async function serve(path: string, options: Options, context: Context): Promise<void> {
   const { io } = context
   const questions = options.json ? null : QuestionLine.of(io)
+
   const above = (write: (text: string) => void) => (text: string) =>
     questions === null ? write(text) : questions.above(() => write(text))
+
   const [print, printNote] = [above(context.print), above(context.printNote)]
   const signal = io.leaving()
   const person = await personOf(io)
   let access: FirstContext | null = null
+
   const advise = async (): Promise<void> => {
     for (const line of (await access?.advice()) ?? []) printNote(line)
   }
+
   const begun = new Set<string>()
   const show = options.json
     ? ({ card, address, state, text, percent }: Machine) =>

@@ -285,10 +285,12 @@ async function list(options: JsonOption & SocketOption, context: Context): Promi
     return context.print('no keys are authorized, so only root on the servers can manage the cluster')
   }
   const own = context.keyFor({})?.operator
+
   const mark = (key: string): string => {
     const label = labels.filter((each) => each.key === key).map((each) => plain(each.label))
     return [...label, ...(key === own ? ['this is yours'] : [])].join('; ')
   }
+
   const rows = [
     ...operators.map((key) => [key, 'read-write', mark(key)]),
     ...readers.map((key) => [key, 'read-only', mark(key)]),

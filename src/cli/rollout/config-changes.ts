@@ -42,8 +42,10 @@ export async function configChanges(
     )
   }
   const limited = limitConcurrency(CONCURRENCY)
+
   const ask = async (node: string) =>
     Array.fromAsync(await client.machineFile({ node }, AbortSignal.timeout(ANSWER_MS)))
+
   const answers = nodes
     .filter(({ role }) => role !== 'pending')
     .map(async ({ id, name, alive }) => ({

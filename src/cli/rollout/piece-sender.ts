@@ -34,6 +34,7 @@ export class PieceSender {
       this.#sentBytes += body.length
       return { sha256: this.#sha256, offset, body }
     }
+
     if (this.#compares) {
       const ids = await request(await idsOf(piece))
       const reply = await askDaemon(() => this.#member.compareBlocks(ids))

@@ -165,8 +165,10 @@ function isOver({ rollout, act, turns, nodes }: StatusDocument): boolean {
       // Aborting a rollout does not interrupt the machines that are already upgrading. Keep watching until each of them
       // has finished or has been unreachable for a long time.
       const holders = [act, ...turns].map((one) => one?.node)
+
       const isLost = (lastSeenMs: number | null): boolean =>
         lastSeenMs === null || lastSeenMs > OS_ROLLOUT_STEP_MS
+
       return nodes.every(({ name, lastSeenMs }) => !holders.includes(name) || isLost(lastSeenMs))
     }
     // A halted rollout waits for an operator and makes no progress on its own, so stop watching immediately.

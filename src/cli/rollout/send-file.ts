@@ -110,10 +110,12 @@ async function withRetries<T>(
 function progressOf(size: number, { io: { stderr }, printNote }: Context) {
   let tenths = -1
   let isLineOpen = false
+
   const endLine = (): void => {
     if (isLineOpen) stderr.write('\n')
     isLineOpen = false
   }
+
   return {
     show(bytes: number, changedBytes: number | null): void {
       const done = `${inMebibytes(bytes)} of ${inMebibytes(size)} (${Math.floor((100 * bytes) / size)} %)`

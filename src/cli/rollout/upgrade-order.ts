@@ -26,6 +26,7 @@ export function upgradeOrder({ nodes, cluster }: StatusDocument, { canary }: Rol
     .sort((a, b) => Number(a.id === cluster.leader) - Number(b.id === cluster.leader))
   const first = [...agents, ...servers].slice(0, canary)
   const rest = [...servers, ...agents].filter((member) => !first.includes(member))
+
   const step =
     (isCanary: boolean) =>
     ({ name, role, runs }: Omit<UpgradeStep, 'canary'>): UpgradeStep => ({
@@ -34,6 +35,7 @@ export function upgradeOrder({ nodes, cluster }: StatusDocument, { canary }: Rol
       runs,
       canary: isCanary,
     })
+
   return [...first.map(step(true)), ...rest.map(step(false))]
 }
 
@@ -46,8 +48,10 @@ export function upgradeOrderLines({
 }): string[] {
   const { version, images } = target
   const what = version ?? images[0]?.digest.slice(0, 12) ?? ''
+
   const lineOf = ({ name, role, runs }: UpgradeStep): string =>
     `  ${plain(`${name} (${role}): ${runs ?? 'unknown'} → ${what}`)}`
+
   const canaries = order.filter(({ canary }) => canary).map(lineOf)
   const others = order.filter(({ canary }) => !canary).map(lineOf)
   const head = `${plain(what)} goes to every machine that boots from images, in this order:`

@@ -195,6 +195,7 @@ function parsed(path: string): ParsedFile {
       `${line === undefined ? '' : `line ${line}: `}this is not valid YAML (${syntaxError.code})`,
     )
   }
+
   const violationAt = (place: readonly PropertyKey[], what: string): UsageError => {
     const line = lineAt(document, lines, place)
     return unusableFile(
@@ -202,6 +203,7 @@ function parsed(path: string): ParsedFile {
       `${line === null ? '' : `line ${line}: `}${place.join('.') || 'the file'}: ${what}`,
     )
   }
+
   const file = fileSchema.safeParse(dataIn(document, path))
   if (!file.success) throw violationAt(...mistakeIn(file.error, []))
   const faulty = new Map<string, UsageError>()

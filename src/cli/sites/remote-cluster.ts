@@ -54,16 +54,20 @@ export function remoteClusterOf(
   let known = site
   const given = site.addresses.map(parseMemberAddress)
   const rendezvous = (site.rendezvous ?? []).map(parseRendezvous)
+
   /** Returns the addresses to try. The cluster's virtual IP comes first, because it is assigned to a healthy server. */
   const addresses = (): readonly MemberAddress[] => [
     ...(known.shared === null ? [] : [{ ...parseMemberAddress(known.shared), isReported: true } as const]),
     ...given,
     ...relayedAddresses(rendezvous, known.members),
   ]
+
   /** The other servers, according to the last status that showed a leader. They are not saved. */
   let otherServers: readonly MemberAddress[] = []
+
   const lastFirst = (all: readonly MemberAddress[]): MemberAddress[] =>
     all.toSorted((a, b) => Number(isLast(b)) - Number(isLast(a)))
+
   const transport = overHttps({
     name,
     credentials: key.credentials(),
@@ -76,10 +80,12 @@ export function remoteClusterOf(
       known = { ...known, reached: memberAddressText(address) }
     },
   })
+
   const refresh = async (signal: AbortSignal): Promise<void> => {
     const status = await clientOver(transport).status(signal)
     await learn(withStatus(known, status, new Date()))
   }
+
   /**
    * Updates the member list before the first request. If the cluster was never reached and no saved member answers,
    * asks the rendezvous for the servers that have the cluster's token.
@@ -107,6 +113,7 @@ export function remoteClusterOf(
       )
     }
   }
+
   let hasMembers: Promise<void> | null = null
   const client = clientOver({
     async open(request, signal) {
@@ -120,6 +127,7 @@ export function remoteClusterOf(
   })
   const isLast = (address: MemberAddress): boolean => memberAddressText(address) === known.reached
   let written = site
+
   const learn = async (news: ClusterContext): Promise<void> => {
     known = news
     const isNews = !isDeepStrictEqual({ ...known, seen: null }, { ...written, seen: null })
@@ -128,7 +136,9 @@ export function remoteClusterOf(
     written = known
     await saveLearnt(path, [{ name, before: site, after: () => known }], warn, outbound)
   }
+
   const withHints = <T>(answer: T): T => mapTexts(answer, (text) => withClusterOption(text, name))
+
   /**
    * Fetches the cluster status. A member that reports no leader may be cut off from the other members, so in that case
    * the cluster's next known address is queried too.
@@ -147,6 +157,7 @@ export function remoteClusterOf(
     await learn(withStatus(known, status, new Date()))
     return withHints(status)
   }
+
   /** Sends a command. If the command changes the cluster's virtual IP, also saves the new address in contexts.yaml. */
   const order: DaemonClient['order'] = async (command, by) => {
     const answer = await client.order(command, by)
@@ -155,6 +166,7 @@ export function remoteClusterOf(
     }
     return withHints(answer)
   }
+
   const health: DaemonClient['health'] = async (signal) => withHints(await client.health(signal))
   return { name, key, client: { ...client, status: asking, order, health }, learnt: () => known }
 }
@@ -201,6 +213,7 @@ export async function saveLearnt(
       }
     }
   }
+
   if (env.MUSTER_KEY_FILE) return warnUnsaved('is not updated while MUSTER_KEY_FILE is set')
   await changeContexts(path, ({ all }) => ({
     sites: new Map(

@@ -115,6 +115,7 @@ async function sites({ json, watch, maxOffline }: Options, context: Context): Pr
 function requireSeenWithin(limitMs: number, sites: readonly SiteSummary[], now: Date): void {
   const wasSeen = ({ answers, offlineMs = Number.POSITIVE_INFINITY, seenAt }: SiteSummary): boolean =>
     answers || offlineMs < limitMs || (seenAt !== null && now.getTime() - Date.parse(seenAt) < limitMs)
+
   const missing = sites.filter((site) => !wasSeen(site)).map((site) => `${site.name} (${noAnswerText(site)})`)
   if (missing.length === 0) return
   throw new CliError(
@@ -144,6 +145,7 @@ export async function summarizeSites(
     }),
   )
   const deadline = (): AbortSignal => AbortSignal.any([leaving, AbortSignal.timeout(ANSWER_MS)])
+
   const work = async (): Promise<void> => {
     for (let next = queue.shift(); next !== undefined; next = queue.shift()) {
       const [name, site] = next
@@ -167,6 +169,7 @@ export async function summarizeSites(
       }
     }
   }
+
   await Promise.all(Array.from({ length: CONCURRENCY }, work))
   if (learnt.length > 0) await saveLearnt(path, learnt, warn, outbound)
   return seen.toSorted((a, b) => severityRank(a) - severityRank(b) || (a.name < b.name ? -1 : 1))
@@ -296,6 +299,7 @@ function row(site: SiteSummary, now: Date, terminal: Terminal): string[] {
 
 /** The maximum length of a problem in the table. `muster status` shows the full text. */
 const SHOWN = 72
+
 const short = (text: string): string => {
   const line = plain(text)
   return line.length <= SHOWN ? line : `${line.slice(0, SHOWN - 1)}…`

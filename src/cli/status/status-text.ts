@@ -144,11 +144,13 @@ function stageWords({ stage, unready }: StatusDocument['self'], kind: string, te
 function nodesTable(status: StatusDocument, terminal: Terminal, isElsewhere: boolean): string[] {
   const names = status.nodes.map((node) => node.name)
   const isAmbiguous = new Set(names).size < names.length
+
   /** Creates a table column that stays empty if all machines have the same value. */
   const whereMixed = (read: (node: StatusNode) => string | null | undefined) => {
     const isMixed = new Set(status.nodes.flatMap((node) => read(node) ?? [])).size > 1
     return (node: StatusNode): string => (isMixed ? (read(node) ?? '') : '')
   }
+
   const muster = whereMixed(({ version }) => version)
   const kubernetes = whereMixed(({ distributionVersion }) => distributionVersion)
   const { kind } = status.distribution

@@ -32,15 +32,18 @@ export function openFullScreen({ pressed, changed }: KeyListener, isDumb: boolea
   const { stdin, stdout } = process
   let isOpen = false
   let isClosed = false
+
   // `show` is safe to call from an `exit` handler, because writes to a terminal are synchronous.
   const show = (text: string): void => {
     if (!isDumb) stdout.write(text)
   }
+
   const open = (): void => {
     isOpen = true
     stdin.setRawMode(true)
     show(`${OPEN}${CLEAR_SCREEN}`)
   }
+
   const restore = (): void => {
     if (!isOpen) return
     isOpen = false
@@ -51,11 +54,13 @@ export function openFullScreen({ pressed, changed }: KeyListener, isDumb: boolea
       // Ignore the error, because the terminal has been closed.
     }
   }
+
   const typed = (text: string | undefined, key: Key): void => {
     const name = nameOf(text, key)
     if (name === 'ctrl-z') suspend()
     else if (name !== null) pressed(name)
   }
+
   const suspend = (): void => {
     restore()
     // Suspend the whole process group, as Ctrl-Z normally does. Otherwise a parent process such as sudo or npm could
@@ -65,11 +70,13 @@ export function openFullScreen({ pressed, changed }: KeyListener, isDumb: boolea
     // in `ssh -t HOST muster top`.
     setTimeout(resume, STOPPED_MS)
   }
+
   const resume = (): void => {
     if (isClosed) return
     if (!isOpen) open()
     changed()
   }
+
   const end = (signal: NodeJS.Signals): void => {
     restore()
     for (const each of ENDING) process.off(each, end)

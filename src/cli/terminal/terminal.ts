@@ -22,10 +22,12 @@ const NARROWEST = 40
 export function terminalOf(output: Output, env: Io['env']): Terminal {
   const isTerminal = output.isTTY === true
   const coloured = isTerminal && (env.NO_COLOR ?? '') === '' && env.TERM !== 'dumb'
+
   const style =
     (format: Parameters<typeof styleText>[0]): Style =>
     (text) =>
       coloured && text !== '' ? styleText(format, text, { validateStream: false }) : text
+
   return {
     strong: style('bold'),
     faint: style('dim'),

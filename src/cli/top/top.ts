@@ -188,10 +188,12 @@ class Top {
 
   async #readLog(node: string, leaving: AbortSignal): Promise<void> {
     const query = { node, of: 'all', lines: LOG_FIRST, follow: '1' } as const
+
     const add = (line: string): void => {
       if (leaving.aborted) return
       this.#seen = { ...this.#seen, log: [...this.#seen.log, line].slice(-LOG_MAX) }
     }
+
     const { terminal } = this.#room()
     try {
       for await (const line of this.#client.logs(query, leaving)) add(logText(line, true, terminal))

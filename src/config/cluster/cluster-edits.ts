@@ -149,12 +149,14 @@ export const FIXED_KEYS = keysWhere(({ isFixed }) => isFixed === true)
 
 function keyError(key: string, { distribution }: ClusterSettings): ConfigIssue | null {
   const known = musterKeys()
+
   const error = (message: string, hint: string): ConfigIssue => ({
     ...NOWHERE,
     key: keyText(['muster', ...key.split('.')]),
     message,
     hint,
   })
+
   const below = known.filter((each) => each.startsWith(`${key}.`))
   const above = known.find((each) => key.startsWith(`${each}.`))
   if (!known.includes(key) && below.length === 0 && (above === undefined || !/\.env$/.test(above))) {

@@ -32,10 +32,12 @@ function wayToSet(key: string): string {
 /** Returns one sentence for each ignored key, with its location and the way to set it. */
 export function ignoredKeys(muster: MergedConfig, kairos: KairosReading): string[] {
   const applied = [...keysWhere(({ isOfMachine }) => !isOfMachine), ...TOKEN_KEYS]
+
   // The settings table lists some sections as a whole, and others by one of their keys.
   const isApplied = (key: string): boolean =>
     key.startsWith('distribution.kubevip') ||
     applied.some((each) => key === each || key.startsWith(`${each}.`) || each.startsWith(`${key}.`))
+
   const places: [string, ConfigLocation][] = [
     ...musterKeys().map((key): [string, ConfigLocation] => [key, muster.place(key)]),
     ...KAIROS_TABLE.flatMap(({ key, becomes }): [string, ConfigLocation][] =>

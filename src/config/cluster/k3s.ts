@@ -95,6 +95,7 @@ export function checkArguments(
         ? muster.place(`${under}.env.${name}`)
         : kairos.place(`${fromKairos}.env`),
   })
+
   const roles = [
     [server, places('distribution', 'k3s')],
     [agent, places('distribution.agent', 'k3s-agent')],

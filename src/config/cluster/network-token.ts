@@ -38,6 +38,7 @@ export interface ConfiguredToken {
 
 /** The example tokens in the documentation use the SHA-256 hash of this text as their secret. */
 const EXAMPLE_SEED = 'muster: an example, not a secret'
+
 const isExample = (token: Token): boolean =>
   Buffer.from(token.secret.reveal()).equals(createHash('sha256').update(EXAMPLE_SEED).digest())
 
@@ -105,6 +106,7 @@ export function readToken(
   const warn = (code: ProblemCode, message: string, hint: string, at: ConfigLocation = place): void => {
     warnings.push({ code, severity: 'warning', message: `${locationText(at)}: ${message}`, hint })
   }
+
   const text = bareToken(written)
   const foreign = readEdgevpnToken(text)
   if (foreign === null) {

@@ -119,6 +119,7 @@ export function readCluster(inputs: KubernetesInputs): ClusterSettings | null {
 function storedAsRead(values: object): Partial<ClusterSettings> {
   const valueAt = (key: string): unknown =>
     key.split('.').reduce<unknown>((inner, name) => Reflect.get(Object(inner), name), values)
+
   const names = settingsWhere(({ isAsRead }) => isAsRead === true)
   return withoutUndefined(Object.fromEntries(names.map((name) => [name, valueAt(SETTINGS[name].keys[0])])))
 }

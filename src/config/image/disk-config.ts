@@ -46,10 +46,12 @@ export function readDiskConfig(
   const source = readConfigFile(path, false, errors)
   const document = source === null ? null : ConfigDocument.parse(source, ['muster'], errors)
   const named = filesIn(document?.block('muster', errors), ['muster'])
+
   // Parses the configuration even if files that it refers to, such as manifests, are missing on the build host. Those
   // files may be inside the OS image, so they are checked once the image is unpacked.
   const readWith = (inImage: ReadonlyMap<string, Uint8Array>): NodeConfig =>
     readConfig({ files: [path], env: outboundVariables(env), flags: {}, isForOthers: true, inImage })
+
   const config = readWith(new Map())
   if (source === null || document === null) throw new ConfigError(errors)
   const { file, isCloudConfig } = document

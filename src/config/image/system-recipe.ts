@@ -124,8 +124,10 @@ function readFrom(
   errors: ConfigIssue[],
 ): string | null {
   if (image?.from === undefined) return null
+
   const refuse = (at: readonly string[], message: string, hint: string): void =>
     void errors.push({ ...document.place(at), message, hint })
+
   const conflict = 'cannot be combined with image.from'
   if (packages?.length) refuse(['packages'], conflict, 'install the packages in the Dockerfile')
   for (const key of ['files', 'virtual', 'mirror'] as const) {

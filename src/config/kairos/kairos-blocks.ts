@@ -43,10 +43,12 @@ export function readKairosBlocks(
 ): KairosReading {
   const warnings: HostProblem[] = []
   const warnedPlaces = new Set<string>()
+
   const warn = (place: ConfigLocation, code: ProblemCode, message: string, hint: string): void => {
     warnedPlaces.add(locationText(place))
     warnings.push({ code, severity: 'warning', message: `${locationText(place)}: ${message}`, hint })
   }
+
   const before = errors.length
   const given = new Map<string, LocatedValue>()
   const unknown: { readonly place: ConfigLocation; readonly meant: string | undefined }[] = []

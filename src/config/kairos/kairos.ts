@@ -59,6 +59,7 @@ const lenientString = z.preprocess(
 
 /** Accepts YAML 1.1 booleans such as `yes`, as the YAML parser of Kairos does. */
 const bool = z.preprocess(truthOf, z.boolean())
+
 const flag = (
   key: string,
   becomes: string | null,

@@ -41,9 +41,11 @@ export function readBackups({ muster, errors, optionalFiles }: FileInputs): Back
     s3_credentials_file,
   } = muster.values.backups ?? {}
   const every = given ?? (at === undefined ? 0 : DAY_MS)
+
   const addError = (key: string, message: string, hint: string): void => {
     errors.push({ ...muster.place(`backups.${key}`), message, hint })
   }
+
   if (at !== undefined && (every === 0 || (DAY_MS % every !== 0 && every % DAY_MS !== 0))) {
     addError(
       'at',

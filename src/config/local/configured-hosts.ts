@@ -20,6 +20,7 @@ export function configuredHosts({
 }: HostSettings & { readonly settings: Settings }): KnownHost[] {
   const ofPeer = (text: string): string | undefined =>
     text.startsWith('/') ? text.split('/')[2] : parseHostPort(text, 1)?.host
+
   const ofUrl = (url?: string | null): string | undefined => URL.parse(url ?? '')?.hostname
   const { HTTP_PROXY, HTTPS_PROXY } = goVariables(origin.proxies.reveal())
   // MySQL's URLs have the form `mysql://USER@tcp(HOST:PORT)/NAME`, and etcd has a list of URLs.

@@ -5,6 +5,7 @@ export const EVENT_FORMATS = ['json', 'ntfy', 'slack'] as const
 /** The minimum length of the signing key. Shorter keys could be guessed. */
 export const KEY_MIN = 16
 const URL_MAX = 2_048
+
 export const eventKeys = () => ({
   webhook: checked('an http or https URL', webhookError),
   key_file: text('a path'),

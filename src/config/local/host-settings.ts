@@ -143,9 +143,11 @@ export function readHostSettings(inputs: HostInputs): HostSettings {
   const { flags, env, machine, muster, kairos, errors } = inputs
   const { vpn, discovery, state, socket, listen, distribution, content, page, remote } = muster.values
   const socketPath = resolve(flags.socket ?? nonEmpty(env.MUSTER_SOCKET) ?? socket ?? DEFAULTS.socket)
+
   const addError = (key: string, message: string, hint: string): void => {
     errors.push({ ...NOWHERE, key, message, hint })
   }
+
   if (Buffer.byteLength(socketPath) > SOCKET_PATH_MAX) {
     const key = flags.socket === undefined ? 'MUSTER_SOCKET' : '--socket'
     addError(

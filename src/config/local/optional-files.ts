@@ -31,16 +31,20 @@ export class OptionalFiles {
   /** Reads a file now, and at each `reread`. `purpose` completes the phrase "muster needs the file". */
   add<T>(purpose: string, parse: (findings: FileFindings) => T | null): RereadableValue<T> {
     const value: { current: T | null } = { current: null }
+
     const read = (): FileFindings => {
       const findings: FileFindings = { errors: [], warnings: [] }
       value.current = parse(findings) ?? value.current
       return findings
     }
+
     this.#files.push({ purpose, findings: read(), read })
+
     const reread = (): string | null => {
       const { errors, warnings } = read()
       return errors.map(describe)[0] ?? warnings[0]?.message ?? null
     }
+
     return Object.assign(value, { reread })
   }
 

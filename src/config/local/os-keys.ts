@@ -9,6 +9,7 @@ import { absolutePath, checked, duration, item, oneOf, text, trueOrFalse, wants 
 const HEALTH_MAX_MS = 600_000
 /** The maximum drain timeout. It must be less than the time allowed for upgrading one machine (OS_ROLLOUT_STEP_MS). */
 const DRAIN_MAX_MS = 900_000
+
 export function osKeys() {
   const host = checked('the host of a registry', (value) =>
     parseReference(`${value}/any/image`)?.repository === 'any/image' && !value.includes('/')

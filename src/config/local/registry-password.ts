@@ -29,6 +29,7 @@ export function readPasswords(
 ): RegistryPasswords | null {
   const source = readConfigFile(file, false, errors, place, PASSWORD_BYTES_MAX)
   if (source === null) return null
+
   const warn = (message: string): void =>
     void warnings.push({
       code: 'config.ignored',
@@ -36,6 +37,7 @@ export function readPasswords(
       message: `${file} ${message}`,
       hint: HINT,
     })
+
   let passwords: RegistryPasswords
   if (isDockerConfig(source.text)) {
     passwords = dockerPasswords(source.text, login)

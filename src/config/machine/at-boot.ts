@@ -132,11 +132,13 @@ export const applyNetwork = (machine: Machine): void =>
 function readWithFallback({ root, takesLastNetwork }: Machine, errors: ConfigIssue[]): MachinePart {
   const now = readMachineFile(machineFileOf(root), errors)
   const last = readMachineFile(join(root, LOGIN_COPY), [])
+
   const merged = <Keys extends { readonly network?: unknown }>(before: Keys, after: Keys): Keys => ({
     ...(errors.length > 0 && before),
     ...after,
     ...(takesLastNetwork && { network: before.network }),
   })
+
   return { config: merged(last.config, now.config), written: merged(last.written, now.written) }
 }
 

@@ -74,11 +74,13 @@ export async function judge(
       ],
     }
   }
+
   const issueAt = (path: readonly PropertyKey[], message: string, hint: string): ConfigIssue => ({
     ...document.place(path),
     message,
     hint,
   })
+
   const netplanErrors = answer.netplan.flatMap((output, index) => {
     if (output === null) return []
     const { path, words } = readNetplan(output, netplans[index] ?? '', network)

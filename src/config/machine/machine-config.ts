@@ -211,14 +211,18 @@ export interface MachineReview extends MachinePart {
 export function reviewMachineConfig(document: ConfigDocument): MachineReview {
   const errors: ConfigIssue[] = []
   const warnings: ConfigIssue[] = []
+
   const into =
     (list: ConfigIssue[]): Refuse =>
     (path, message, hint) =>
       void list.push({ ...document.place(path), message, hint })
+
   const { config, written } = readMachineConfig(document, errors)
   const unread = otherKeys(document).flatMap(({ key, fix }) => (fix === null ? key : []))
+
   const warnIgnored = (path: readonly PropertyKey[], why: string) =>
     into(warnings)(path, 'has no effect in muster’s image', why)
+
   for (const [key, why] of IGNORED_CLOUD_KEYS) if (document.topKeys().includes(key)) warnIgnored([key], why)
   for (const key of unread) warnIgnored([key], 'use `packages`, `write_files` or `runcmd` instead')
   const defaultIndex = [written.users].flat().indexOf('default')

@@ -187,12 +187,14 @@ function checkGateways({ section, name, settings, addresses }: NetworkEntry, ref
   const ranges = [...addresses, ...onLink]
     .filter((each) => isRange(each) && !each.includes(':'))
     .map((each) => ipaddr.IPv4.parseCIDR(each))
+
   const check = (gateway: string | undefined, ...path: readonly PropertyKey[]): void => {
     if (gateway === undefined || gateway === '0.0.0.0' || isIP(gateway) !== 4) return
     if (ranges.some((range) => ipaddr.IPv4.parse(gateway).match(range))) return
     const hint = 'correct the gateway or `addresses`; if both are right, give the route `on-link: true`'
     refuse([section, name, ...path], 'is outside the subnets of this entry’s addresses', hint)
   }
+
   check(gateway4, 'gateway4')
   for (const [index, each] of routes.entries()) {
     if (each['on-link'] !== true) check(each.via, 'routes', index, 'via')

@@ -38,10 +38,12 @@ export function netplanOf(network: Network, interfaces: readonly NetworkInterfac
     entries,
     interfaces.map(({ address }) => address),
   )
+
   // Looks up the name of a Wi-Fi interface that the user identified by MAC address, because netplan can match Wi-Fi
   // interfaces only by name.
   const interfaceName = ({ section, mac }: NetworkEntry): string | undefined =>
     section === 'wifis' ? interfaces.find(({ address }) => address === mac)?.name : undefined
+
   const names = new Map(
     entries
       .filter(({ name }) => here.has(name))
@@ -89,6 +91,7 @@ function chooseUids(users: readonly Account[], { system, homes }: UserIds): Map<
   const uids = new Map<Account, number>()
   const assigned = new Set([...system.values(), ...users.map(({ uid }) => uid)])
   const accounts = users.filter((user) => !user.uid && !user.system && !system.has(user.name))
+
   const offer = (account: Account, uid = 0): void => {
     if (uids.has(account) || assigned.has(uid) || uid < FIRST_USER_ID || isSpare(uid)) return
     uids.set(account, uid)
@@ -114,10 +117,12 @@ export function cloudInitOf(
   // useradd creates a group named after each new account, and fails if that group already exists. In that case, use
   // `users` as the primary group. Reusing the existing group, such as `admin`, could grant unintended privileges.
   const groups = new Set([...systemGroups, ...groupNames(config.groups)])
+
   const groupOf = (user: Account): string | undefined => {
     for (const group of (user.groups ?? []).join(',').split(',')) groups.add(group.trim())
     return user.primary_group ?? (groups.has(user.name) && !ids.system.has(user.name) ? 'users' : undefined)
   }
+
   return {
     ...withoutEmpty(rest),
     ...(rest.write_files?.length && { write_files: rest.write_files.map(withoutEmpty) }),

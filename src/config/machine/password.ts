@@ -107,12 +107,14 @@ const writtenPasswords = z.object({
  */
 export function checkPasswords(written: unknown, refuse: Refuse, warn: Refuse): void {
   const { users, chpasswd } = writtenPasswords.parse(written)
+
   const refuseAmbiguous = (path: readonly (string | number)[], clearTextKey: string): void =>
     refuse(
       path,
       'looks like a placeholder, or a damaged or unsupported hash',
       `write the output of \`openssl passwd -6\` on one line, or "!" for no password; if this is the password itself, use ${clearTextKey}`,
     )
+
   for (const [index, { passwd }] of users.entries()) {
     const path = ['users', index, 'passwd']
     if (isAmbiguous(passwd)) {

@@ -9,6 +9,7 @@ import type { ConfigDocument } from '../reading/document.ts'
 import { suggestion } from '../reading/suggestion.ts'
 
 const MISSING = 'is missing or empty'
+
 const mustBe = (kind: string) => ({
   error: ({ input }: { readonly input?: unknown }) => (input == null ? MISSING : `must be ${kind}`),
 })

@@ -23,6 +23,7 @@ function filesIn(archive: Uint8Array): { path: string; body: Buffer }[] {
     for (let start = 0; start + BLOCK <= tar.length; ) {
       const field = (offset: number, length: number): string =>
         tar.toString('utf8', start + offset, start + offset + length).split('\0')[0] ?? ''
+
       const size = Math.max(0, Number.parseInt(field(124, 12), 8) || 0)
       const [prefix, name] = [field(345, 155), field(0, 100)]
       const path = (prefix === '' ? name : `${prefix}/${name}`).replace(/^[^/]+\//, '')

@@ -42,6 +42,7 @@ export function ciphertextError(value: unknown, text: string, file: string): Man
     if (scalar.startsWith('$ANSIBLE_VAULT;') && text.includes('!vault')) return ANSIBLE_VAULT
     return ENCRYPTED_VALUES.find(([pattern]) => pattern.test(scalar))?.[1]
   }
+
   const tool = [...scalarsIn(value), ...decodedData(value).map(String)]
     .map(toolOf)
     .find((each) => each !== undefined)

@@ -68,6 +68,7 @@ export function readableByK3s(text: string): string {
     if (objects.every((each) => jsonOrNull(each) !== null)) return objects.join('\n---\n')
     return document.replace('{', '!!map {')
   }
+
   return partsOf(text)
     .map((part) => part.separator + rewritten(part))
     .join('')
@@ -98,6 +99,7 @@ export function insertNamespace(
     }
     return source
   }
+
   return partsOf(text)
     .map((part) => edit(part.text))
     .join('---')

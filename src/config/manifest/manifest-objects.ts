@@ -14,6 +14,7 @@ export async function* manifestObjects(bytes: Uint8Array): AsyncGenerator<unknow
     const reading = readManifest(bytes, 'it')
     return reading.kind === 'error' ? reading.message : 'it is not a manifest'
   }
+
   const text = bytes.length > MANIFEST_BYTES_MAX ? null : decodeYaml(bytes).text
   if (text === null) return errorMessage()
   if (bytes.subarray(0, 4).includes(0)) return 'it is in UTF-16, which `muster app apply URL` converts'

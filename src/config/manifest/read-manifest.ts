@@ -125,6 +125,7 @@ export function objectOf(value: unknown): ManifestObject | null {
     const found = at(value, ...path)
     return typeof found === 'string' && found !== '' ? found : null
   }
+
   const [apiVersion, kind] = [word('apiVersion'), word('kind')]
   if (apiVersion === null || kind === null) return null
   return { apiVersion, kind, namespace: word('metadata', 'namespace'), name: word('metadata', 'name') ?? '' }

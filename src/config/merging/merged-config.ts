@@ -39,12 +39,15 @@ export function mergeBlocks(
       hint: 'remove one of the two values, because they describe different clusters',
     })
   }
+
   const last = (key: string): MusterBlock | undefined =>
     blocks.findLast(({ values }) => at(values, key) !== undefined)
+
   const isWrong = (key: string): boolean =>
     blocks.some(({ faulty }) =>
       faulty.some((path) => path === '' || path === key || key.startsWith(`${path}.`)),
     )
+
   const isMistyped = (key: string): boolean => errors.some(({ meant }) => meant === `muster.${key}`)
   return {
     values: blocks.reduce<MusterKeys>((under, { values }) => overlay(under, values), {}),

@@ -96,6 +96,7 @@ const founderError = (value: string): string | null =>
   isEd25519(value)
     ? null
     : 'is not a node ID, which begins with 12D3KooW: see self.id in `muster status --json`'
+
 const operatorError = (value: string): string | null =>
   isEd25519(value.replace(/^reader:/, ''))
     ? null
@@ -231,11 +232,13 @@ export type MusterKeys = z.output<ReturnType<typeof musterSchema>>
 /** Lists all configuration keys as dotted paths under `muster:`. */
 export function musterKeys(): string[] {
   const { muster, sections } = keys()
+
   const keysOf = (names: readonly string[], under: string): string[] =>
     names.flatMap((name) => {
       const inner = sections[`${under}${name}`]
       return inner === undefined ? [`${under}${name}`] : keysOf(Object.keys(inner), `${under}${name}.`)
     })
+
   return keysOf(Object.keys(muster), '')
 }
 

@@ -142,6 +142,7 @@ export function readBytes(
     errors.push(errorOf(file, place, message, hint))
     return null
   }
+
   let fd: number
   try {
     // Without O_NONBLOCK, opening a named pipe would block for ever.

@@ -65,10 +65,12 @@ export class ConfigDocument {
   ): ConfigDocument | null {
     const isCloudConfig = hasHeader(source.text)
     if (source.isFound && !(isCloudConfig && mentions(source.text, ours))) return null
+
     const refuse = (line: number | null, message: string, hint: string): null => {
       errors.push({ file: source.file, line, key: null, message, hint })
       return null
     }
+
     if (source.brokenLine !== null) return refuse(source.brokenLine, ...otherEncoding(source.brokenLine))
     const text = plainYaml(source.text)
     const lines = new LineCounter()

@@ -83,6 +83,7 @@ function failureOf({ exitCode, stderr, isTimedOut }: ProgramOutcome): Undecrypte
     message: `is encrypted with SOPS, and ${why}`,
     hint,
   })
+
   switch (exitCode) {
     case EXIT.notExecutable:
     case EXIT.notFound:

@@ -19,10 +19,12 @@ export interface Suggestion {
 /** Returns a hint for an unknown key. @param block the parent key of the known keys, or an empty string */
 export function suggestion(path: readonly string[], known: readonly string[], block: string): Suggestion {
   const name = path.at(-1) ?? ''
+
   const meant = (key: string): Suggestion => {
     const full = block === '' ? key : `${block}.${key}`
     return { hint: `did you mean ${full}?`, meant: full }
   }
+
   if (block === 'muster' && path.length === 1) {
     const hint = ELSEWHERE.get(name)
     if (hint !== undefined) return { hint }
@@ -41,12 +43,14 @@ export function suggestion(path: readonly string[], known: readonly string[], bl
     .filter((key) => key.startsWith(prefix))
     .map((key) => key.slice(prefix.length).split('.')[0] ?? '')
   const siblings = [...new Set(here)]
+
   const nearest = (words: readonly string[]): string | null => {
     if (words.length === 0 || name.length > 64) return null
     const word = closest(name, words)
     const edits = distance(name, word)
     return edits <= Math.min(word.length / 2, Math.max(2, Math.floor(word.length / 3))) ? word : null
   }
+
   const sibling = nearest(siblings)
   if (sibling !== null) return meant(`${prefix}${sibling}`)
   const distant = nearest(known.map((key) => key.split('.').at(-1) ?? ''))

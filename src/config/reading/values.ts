@@ -14,35 +14,44 @@ export const wants = (what: string) => ({
 })
 
 const MISPLACED_TOKEN = 'is a network token: only `token` may hold it'
+
 const withoutTokens = (string: z.ZodString, what: string) =>
   string.min(1, wants(what)).refine((value) => !holdsToken(value), { error: MISPLACED_TOKEN, abort: true })
+
 export const text = (what: string) => withoutTokens(z.string(wants(what)), what)
 
 /** Converts a quoted integer to a number, and leaves other values unchanged. */
 export const numberOf = (value: unknown): unknown =>
   typeof value === 'string' && /^\s*\d{1,15}\s*$/.test(value) ? Number(value) : value
+
 const YAML_1_1 = new Map([
   ...['true', 'yes', 'y', 'on'].map((word) => [word, true] as const),
   ...['false', 'no', 'n', 'off'].map((word) => [word, false] as const),
 ])
+
 export const truthOf = (value: unknown): unknown =>
   typeof value === 'string' ? (YAML_1_1.get(value.trim().toLowerCase()) ?? value) : value
+
 const wordOf = (value: unknown): unknown =>
   typeof value === 'string' ? numberOf(value.trim().toLowerCase()) : value
 
 export const trueOrFalse = z.preprocess(truthOf, z.boolean(wants('true or false')))
+
 export const whole = (min: number, max: number) => {
   const error = wants(`a whole number from ${min} to ${max}`)
   return z.preprocess(numberOf, z.int(error).min(min, error).max(max, error))
 }
+
 /** A case-insensitive enum, so that `Approve` is accepted for `approve`. */
 export const oneOf = <const T extends string | number>(choices: readonly T[], what: string) =>
   z.preprocess(wordOf, z.literal(choices, wants(what)))
+
 export const checked = (what: string, errorOf: (value: string) => string | null) =>
   withoutTokens(z.string(wants(what)).trim(), what).superRefine((value, context) => {
     const message = errorOf(value)
     if (message !== null) context.addIssue({ code: 'custom', message })
   })
+
 export const absolutePath = checked('a path', (path) =>
   isAbsolute(path) ? null : 'must be an absolute path',
 )

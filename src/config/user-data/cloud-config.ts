@@ -47,6 +47,7 @@ export function nodesIn(root: Document | Node): Node[] {
 }
 
 const PASTED_START = new RegExp(`^(-|[\\w-]+:)?${ODD_SPACE.source}`)
+
 const plainSource = (node: Node): string =>
   isScalar(node) && node.type === 'PLAIN' ? (node.source ?? '') : ''
 
@@ -91,6 +92,7 @@ function parse(original: string): Pick<CloudConfig, 'text' | 'document'> {
     }
     return { text: characters.join(''), document }
   }
+
   const lines = masked(original.replace(/[\u2028\u2029]/g, '\n'), STATEMENT_LINE, '\n')
   const parsed = attempt(lines)
   // A placeholder on a line of its own stands for either a value or whole entries.
@@ -153,6 +155,7 @@ const KNOWN_TAG =
 export function checkReadable(input: CloudConfig, nodes: readonly Node[]): void {
   const reject = (offset: number, what: string, hint: string): never =>
     refuse(input, offset, null, `has ${what} here, so cloud-init would ignore the whole file`, hint)
+
   const control = input.text.search(/(?![\t\n])\p{Cc}/u)
   if (control >= 0) reject(control, 'a control character', 'delete the character')
   const quote = 'put the value in quotes'

@@ -47,12 +47,14 @@ export function entryOf(
   const map = resolved(input, node)
   if (!isMap(map) || seen.has(map)) return null
   seen.add(map)
+
   const named = (name: string): Entry[] =>
     map.items.flatMap(({ key: keyNode, value: written }) => {
       const value = resolved(input, written) ?? written
       const isFound = isScalar(keyNode) && keyNode.value === name && isNode(written) && isNode(value)
       return isFound ? { key, start: startOf(keyNode), value, written, map } : []
     })
+
   const [first, second] = named(key)
   if (second) refuse(input, second.start, key, 'appears twice in the same map', 'combine both into one key')
   const merged = named('<<').flatMap(({ value }) => (isSeq(value) ? value.items : [value]))
@@ -139,6 +141,7 @@ function blockItems(items: readonly ListItem[], indent: string): string {
     value.includes('\n')
       ? `${key}: |\n${indented(value, '    ')}`
       : `${key}: ${/^\d/.test(value) ? quoted(value) : value}\n`
+
   const texts = items.map((item) =>
     typeof item === 'string' ? `- ${item}\n` : `- ${Object.entries(item).map(field).join('  ')}`,
   )
@@ -146,6 +149,7 @@ function blockItems(items: readonly ListItem[], indent: string): string {
 }
 
 const insertion = (start: number, text: string): Span => ({ start, end: start, text })
+
 const beforeFlowItems = (list: YAMLSeq, items: readonly ListItem[]): string =>
   flowItems(items) + (items.length > 0 && list.items.length > 0 ? ', ' : '')
 

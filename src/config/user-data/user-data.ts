@@ -177,10 +177,12 @@ function needsBootCommand(input: CloudConfig, { map, start }: Entry): boolean {
     String(isSeq(item) ? item.get(0) : isMap(item) ? item.get('name') : item)
       .replaceAll('-', '_')
       .replace(/^cc_|\.py$/g, '')
+
   const modules = Object.entries(DEFAULT_MODULES).flatMap(([key, defaults]) => {
     const entry = entryOf(input, map, key)
     return entry === null ? defaults : itemsOf(input, entry).map(nameOf)
   })
+
   const positionOf = (module: string): number => {
     if (modules.includes(module)) return modules.indexOf(module)
     const key = 'cloud_init_modules'
@@ -192,13 +194,16 @@ function needsBootCommand(input: CloudConfig, { map, start }: Entry): boolean {
       `add \`- ${module}\` to this list`,
     )
   }
+
   if (modules.slice(positionOf('write_files')).some((name) => /^scripts_(per_instance|user)$/.test(name))) {
     return false
   }
   positionOf('bootcmd')
   const commands = entryOf(input, map, 'bootcmd')
+
   const isCommand = (item: unknown): boolean =>
     isSeq(item) || (isScalar(item) && typeof (item.value ?? '') === 'string')
+
   if (commands !== null && !itemsOf(input, commands).every(isCommand)) {
     refuse(
       input,

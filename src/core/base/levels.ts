@@ -108,6 +108,7 @@ const ROWS = Object.entries(SINCE)
 export function levelNeeded(root: string, value: unknown): number {
   const isUsed = (path: string): boolean =>
     path === root || (path.startsWith(`${root}.`) && without(value, keysBelow(root, path)) !== value)
+
   return Math.max(FIRST_LEVEL, ...ROWS.filter(([path]) => isUsed(path)).map(([, level]) => level))
 }
 

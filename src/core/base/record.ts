@@ -18,8 +18,10 @@ export const expectSchema = z.number().int().min(1).max(EXPECT_MAX)
  * bootstrap tolerates one extra machine.
  */
 export const FOUNDERS_MAX = EXPECT_MAX + 1
+
 export const bytesSchema = (max: number) =>
   z.custom<Uint8Array>((value) => value instanceof Uint8Array && value.length <= max, 'bytes')
+
 export const keySchema = z.custom<Uint8Array>(
   (value) => value instanceof Uint8Array && value.length === 32,
   '32 bytes',

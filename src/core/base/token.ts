@@ -217,6 +217,7 @@ export interface TokenKeys {
 export function deriveKeys(token: Token): TokenKeys {
   const derive = (label: string, length: number): Uint8Array =>
     hkdf(sha256, token.secret.reveal(), utf8ToBytes(token.network), utf8ToBytes(`muster ${label}`), length)
+
   return {
     psk: new Secret(derive('swarm psk', 32)),
     mdnsTag: `_m${bytesToHex(derive('mdns tag', 6))}._udp.local`,

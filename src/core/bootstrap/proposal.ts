@@ -135,8 +135,10 @@ export function proposalError(step: Step, proposal: Proposal): string | null {
   const first = layers[0]
   if (first === undefined) return 'it has no promises'
   const { secrets, ...content } = genesis
+
   const followsFrom = (ranking: ServerRanking): boolean =>
     sameBytes(encode(content), encode(genesisContent(step, first.promises, genesis.settings, ranking)))
+
   if (!followsFrom(rankingFor(genesis.settings)) && !followsFrom('size')) {
     return 'its genesis does not follow from its promises'
   }

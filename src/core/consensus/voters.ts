@@ -20,13 +20,17 @@ import type { EntryPosition } from './state.ts'
 export const certifiedOf = (state: NodeState): CertifiedPlan | null => state.durable.certified
 /** Returns the ID of the current cluster generation, or null if the node has no cluster yet. */
 export const generationOf = ({ root }: NodeState): Digest | null => root?.id ?? null
+
 export const isOwnOrEarlierGeneration = ({ root, durable }: NodeState, era: Digest): boolean =>
   root?.id === era || durable.eras.some(({ start }) => start.base.plan.era === era)
+
 export const planOf = (state: NodeState): Plan | null => state.durable.certified?.plan ?? null
+
 export const isMember = (state: NodeState): boolean => {
   const plan = planOf(state)
   return plan !== null && memberOf(plan, state.id) !== undefined
 }
+
 export const isLargeCluster = ({ members }: Plan): boolean => members.length >= LARGE_CLUSTER_FROM
 export const isLeader = (state: NodeState): boolean => state.replication.leadership !== null
 

@@ -203,8 +203,10 @@ function actionOf(state: NodeState, plan: Plan): 'initialise' | 'join' | 'run' |
 /** Returns the names of the servers whose etcd join was aborted. etcd may still list them as non-voting members. */
 function failedJoinerNames(plan: Plan): string[] {
   const { act, datastore, members } = plan
+
   const isOthers = (id: NodeId, name: string): boolean =>
     members.some((member) => member.name === name && member.id !== id)
+
   return datastore.aborted
     .filter((id) => !(act?.kind === 'join' && act.node === id) && !isOthers(id, nameOf(plan, id)))
     .map((id) => nameOf(plan, id))

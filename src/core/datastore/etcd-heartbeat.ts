@@ -40,8 +40,10 @@ function desiredHeartbeatMs(step: Step, plan: Plan, current: number): number | n
   const { state, now } = step
   const distances = plan.voters.flatMap((id) => latenciesFrom(state, id, plan.voters))
   const heartbeatMs = heartbeatFor(plan.settings.distribution, longestLatency(distances)?.ms ?? 0, current)
+
   const hasReported = (id: Plan['voters'][number]): boolean =>
     id === state.id || (isAlive(state, id, now) && factsOf(state, id) !== undefined)
+
   return heartbeatMs > current || plan.voters.every(hasReported) ? heartbeatMs : null
 }
 

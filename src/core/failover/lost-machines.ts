@@ -187,10 +187,12 @@ function order(step: Step, lost: readonly Member[]): void {
   own.lost = lost.map(({ id }) => id)
   const members = planOf(state)?.members ?? []
   const hostNameOf = (id: NodeId): string | null => recordOf(state, id)?.claim.name ?? null
+
   const isOnlyOne = (id: NodeId): boolean =>
     members.every(
       (other) => other.id === id || other.role === 'agent' || hostNameOf(other.id) !== hostNameOf(id),
     )
+
   step.effects.push({
     kind: 'failover',
     order: {
@@ -213,6 +215,7 @@ function apiServers(step: Step): Member[] {
 
   const readyFirst = (a: Member, b: Member): number =>
     Number(isReady(step, plan, b.id)) - Number(isReady(step, plan, a.id))
+
   const localFirst = (a: Member, b: Member): number => Number(b.id === state.id) - Number(a.id === state.id)
   return plan.members
     .filter(({ id, role }) => role === 'server' && isAlive(state, id, now))

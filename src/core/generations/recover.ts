@@ -188,6 +188,7 @@ function propose(
   const isForPlan = !isChainFull(certified) && !isDatastoreLost(plan, replies)
   const refused = recoverError(step, certified, replies, isForPlan)
   if (refused !== null) return refused
+
   const isLeft = (id: NodeId): boolean => {
     const reply = replies.get(id)
     return (
@@ -196,6 +197,7 @@ function propose(
       maySurvive(plan, id)
     )
   }
+
   const unanswered = plan.voters.filter(
     (id) => state.links.has(id) && !replies.has(id) && maySurvive(plan, id),
   )

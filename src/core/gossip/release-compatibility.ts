@@ -58,6 +58,7 @@ export function levelProblems(state: NodeState, now: Millis): HostProblem[] {
 
 export function releaseProblems(state: NodeState, now: Millis): HostProblem[] {
   const others = presentRecords(state, now).filter(({ rules }) => !isCompatible(rules))
+
   const problemOf = (isOlder: boolean, where: string): HostProblem[] => {
     const names = others.filter(({ rules }) => rules < LEVEL === isOlder).map(({ claim }) => claim.name)
     if (names.length === 0) return []
@@ -70,5 +71,6 @@ export function releaseProblems(state: NodeState, now: Millis): HostProblem[] {
       },
     ]
   }
+
   return [...problemOf(true, 'there'), ...problemOf(false, 'here')]
 }

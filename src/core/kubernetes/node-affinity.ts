@@ -35,5 +35,6 @@ export function meetsAffinity(
   const isMet = ({ matchExpressions, matchFields }: NodeSelectorTerm): boolean =>
     matchExpressions.every((each) => meets(each, labels[each.key])) &&
     matchFields.every((each) => meets(each, name))
+
   return terms.length === 0 || terms.some(isMet)
 }

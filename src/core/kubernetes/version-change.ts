@@ -29,6 +29,7 @@ export function downgradeIn(
   if (artefacts.length > 0) {
     const isChanged = ({ arch, sha256 }: Program['artefacts'][number]): boolean =>
       !current.artefacts.some((known) => known.arch === arch && known.sha256 === sha256)
+
     if (!artefacts.some(isChanged)) return null
     return {
       message: `distribution.download names another binary, but without distribution.version muster cannot tell whether it is older than ${now}`,

@@ -106,8 +106,10 @@ function mayPermit(state: NodeState, act: LockIdentity): boolean {
   // servers could be down at once.
   if (state.os.selfRollbackAt !== null) return false
   const { certified, voting } = state.durable
+
   const holds = (plan: Plan | undefined): boolean =>
     plan?.act?.kind === act.kind && plan.act.node === act.node && plan.act.attempt === act.attempt
+
   if (!holds(certified?.plan) || (voting.accepted !== null && !holds(voting.accepted.plan))) return false
   const isTakenDown = restartsHolder(act.kind)
   return !isTakenDown || certified === null || mayGoDown(state, certified.plan, act)

@@ -18,8 +18,10 @@ export function whyNotSpared(view: StateAt, plan: Plan, node: NodeId): QuorumLac
   const { state, now } = view
   const answering = isLeader(state) ? livingVoters(state, plan, now) : plan.voters
   const living = answering.filter((id) => isAlive(state, id, now))
+
   const isServing = (id: NodeId): boolean =>
     living.includes(id) && datastoreSeen(view, plan, id)?.healthy === true
+
   const isThere = needsHealthyDatastore(plan, node) ? isServing : (id: NodeId): boolean => living.includes(id)
   return quorumLackWithout(nameOf(plan, node), {
     voters: quorumMembersOf(plan, plan.voters, isThere),

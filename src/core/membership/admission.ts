@@ -79,6 +79,7 @@ export function handleJoin(step: Step, from: NodeId, message: MessageOf<'join'>)
     refuse(step, from, 'join', 'the record is not its own')
     return
   }
+
   const answer = (answered: MessageOf<'join.answer'>['state']): void =>
     send(step, from, {
       kind: 'join.answer',
@@ -86,6 +87,7 @@ export function handleJoin(step: Step, from: NodeId, message: MessageOf<'join'>)
       leader: state.replication.leader,
       state: answered,
     })
+
   if (memberOf(plan, from) !== undefined) {
     const certified = certifiedOf(state)
     if (certified !== null) sharePlan(step, from, certified.index - 1)

@@ -23,6 +23,7 @@ import type { SecretsState } from './state.ts'
 export const startSecrets = (now: Millis): SecretsState => ({ askAt: now, askNext: 0 })
 
 const serversContext = (state: NodeState): string => `servers ${state.settings.networkId}`
+
 const agentsContext = (state: NodeState, generation: number): string =>
   `agents ${state.settings.networkId} ${generation}`
 

@@ -350,8 +350,10 @@ export function removalObstacle(
   const members = datastore.members.map((member) => ({ name: member.name, isWell: member.healthy }))
   const lack = quorumLackWithout(name, { voters: null, datastore: members }, true)
   if (lack === null) return null
+
   const isBack = (server: NodeId): boolean =>
     isAlive(state, server, now) && factsOf(state, server)?.datastore?.healthy === true
+
   const ownReports = quorumMembersOf(plan, plan.datastore.members, isBack)
   return {
     message: `without it only ${lack.well} of ${lack.all} ${lack.among} are healthy`,

@@ -29,10 +29,12 @@ export function fromOldPlan(plan: Plan): Plan {
 
 function withFields(plan: Plan): Plan {
   const { act, rollout, history } = plan
+
   const withMark = <T extends { readonly why: string }>(removal: T, id: NodeId): T => {
     const reset = markInReason(history.findLast(({ node, by }) => node === id && by !== null)?.by?.why)
     return removal.why === 'removed' && reset !== undefined ? { ...removal, reset } : removal
   }
+
   return {
     ...plan,
     settings: fromOldSettings(plan.settings),

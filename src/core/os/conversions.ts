@@ -53,11 +53,13 @@ export function conversionsOf(
   cluster: ClusterImages,
 ): Conversion[] {
   const { target, booted, failed } = cluster
+
   const rankOf = ({ digest }: Conversion): number => {
     if (target?.images.some((image) => image.digest === digest)) return 0
     if (booted.includes(digest)) return 1
     return failed.some((image) => image.digest === digest) ? 2 : 3
   }
+
   const recorded = known.filter((conversion) => conversion.container === container.id)
   return withConversions(conversionsIn(cluster, container), recorded).sort((a, b) => rankOf(a) - rankOf(b))
 }

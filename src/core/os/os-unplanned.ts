@@ -21,12 +21,14 @@ const SINCE_START: ReadonlySet<Blocked['code']> = new Set(['state.other-machine'
 export function orderUnplanned({ state, now }: Step, facts: OsFacts): OsOrder | null {
   const plan = planOf(state)
   const { blocked } = state
+
   const order = (step: OsOrder['step']): OsOrder => ({
     number: plan?.os?.number ?? 0,
     target: null,
     window: null,
     step,
   })
+
   if (!mayGiveHostOrders(state)) {
     const isIdle = blocked !== null && SINCE_START.has(blocked.code) && !state.distribution.running
     if (!isIdle || facts.trial === null || now < trialEnd(state, now)) return null

@@ -224,8 +224,10 @@ export const signDecline = (crypto: Crypto, era: Digest, decline: Omit<Decline, 
 
 function isDeclined(crypto: Crypto, { era, act, os }: Plan, decline: Decline): boolean {
   const { node, attempt } = decline
+
   const isTheirs = (rolloutStep: { readonly node: NodeId; readonly attempt: number }): boolean =>
     rolloutStep.node === node && rolloutStep.attempt === attempt
+
   const isHeld =
     (act?.kind === decline.act && isTheirs(act)) ||
     (decline.act === 'reboot' && os?.under.some(isTheirs) === true)

@@ -42,6 +42,7 @@ export function applyCause(crypto: Crypto, plan: Plan, cause: Cause): Plan | nul
 export function change(crypto: Crypto, plan: Plan, cause: Cause): Plan | CommandRefusal | null {
   const { what } = cause
   if (levelNeeded(`cause.${what.kind}`, what) > levelOf(plan)) return null
+
   const next: NextPlan = (changes, node, name = what.kind) => {
     const line = { index: cause.index, term: cause.term, cause: name, node, at: cause.at, by: givenBy(what) }
     const { errand, ...changed } = { ...plan, ...changes }
@@ -56,6 +57,7 @@ export function change(crypto: Crypto, plan: Plan, cause: Cause): Plan | Command
       ].slice(-HISTORY_MAX),
     }
   }
+
   switch (what.kind) {
     case 'lead':
       return plan.voters.includes(cause.by) ? next({}, cause.by) : null

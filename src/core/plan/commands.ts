@@ -213,6 +213,7 @@ export const yes = (message: string, hint: string | null = null): CommandAnswer 
   hint,
   later: false,
 })
+
 export const no = (message: string, hint: string, later = false): CommandAnswer => ({
   ok: false,
   message,

@@ -31,8 +31,10 @@ export function voteOutcome(
   no: Votes = NO_VOTES,
 ): VoteOutcome {
   const sets = [outgoing, incoming]
+
   const isMajority = (test: (id: NodeId) => boolean): boolean =>
     sets.every((voters) => isMajorityOf(voters.filter(test).length, voters.length))
+
   if (isMajority((id) => yes.has(id))) return 'won'
   return isMajority((id) => !no.has(id)) ? 'open' : 'lost'
 }

@@ -232,6 +232,7 @@ export function planHashOf(crypto: Crypto, plan: Plan): Digest {
   planHashes.set(plan, hash)
   return hash
 }
+
 export const votersHashOf = (crypto: Crypto, voters: readonly NodeId[]): Digest =>
   hashOf(crypto, 'voters', voters)
 
@@ -298,8 +299,10 @@ export function memberOf({ members }: Plan, id: NodeId): Member | undefined {
   }
   return index.get(id)
 }
+
 export const departedOf = (plan: Plan, id: NodeId): DepartedMember | undefined =>
   plan.departed.find((left) => left.id === id)
+
 /**
  * Returns the revoked nodes whose copies of the cluster's secrets have not been invalidated by a token rotation. In a
  * cluster with etcd but no Kubernetes, revoked servers always count, because their secret cannot be rotated.
@@ -323,9 +326,12 @@ export const isObsoleteRevocation = (plan: Plan, { why, server, generation }: De
 
 export const nameOf = (plan: Plan, id: NodeId): string =>
   (memberOf(plan, id) ?? departedOf(plan, id))?.name ?? id
+
 export const isLeaving = (plan: Plan, id: NodeId): boolean =>
   plan.act?.kind === 'remove' && plan.act.node === id
+
 export const isServer = (plan: Plan, id: NodeId): boolean => memberOf(plan, id)?.role === 'server'
+
 export const quorumMembersOf = (
   plan: Plan,
   ids: readonly NodeId[],
@@ -385,8 +391,10 @@ export function withoutDetours(
   chain: CertifiedPlan['chain'],
 ): CertifiedPlan['chain'] {
   const lastBy = new Map(chain.map(({ voters }, i) => [voters.join(), i]))
+
   const nextAfter = (voters: readonly NodeId[]): VoterChange | undefined =>
     chain[(lastBy.get(voters.join()) ?? -1) + 1]
+
   const path: VoterChange[] = []
   for (let change = nextAfter(first.plan.voters); change !== undefined; change = nextAfter(change.voters)) {
     path.push(change)

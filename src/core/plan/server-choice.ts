@@ -11,6 +11,7 @@ export function serverTarget(target: ServerTarget, nodes: number): number {
 }
 
 const preferenceOrder = { prefer: 0, neutral: 1, avoid: 2, never: 3 } as const
+
 /** Scores a machine's CPUs and memory coarsely, so that a difference of a few MiB does not affect the choice. */
 const sizeClass = (claim: Claim): number =>
   Math.min(claim.cpus, 4) + binaryMagnitude(Math.min(claim.memoryMiB, 4096))

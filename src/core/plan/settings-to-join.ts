@@ -28,8 +28,10 @@ export function joinSettingsOf(plan: Plan, isReachable: (member: NodeId) => bool
   const { members } = plan.datastore
   const agreed = new Map(members.map((id) => [id, compatibilityKey(revisionFor(plan, id)?.settings)]))
   if (new Set([...agreed.values(), compatibilityKey(target.settings)]).size === 1) return null
+
   const through = ({ settings }: Revision): NodeId[] =>
     members.filter((id) => agreed.get(id) === compatibilityKey(settings))
+
   // Skip replaced settings that no server runs. They may be broken, and the operator can no longer correct them.
   const usable = new Set([target.revision, ...members.map((id) => revisionFor(plan, id)?.revision)])
   const open = revisionsInUse(plan).filter((one) => usable.has(one.revision) && through(one).length > 0)

@@ -75,8 +75,10 @@ export function imageArchitectureError(
   const withSlots = plan.members.filter(({ id }) => factsOf(state, id)?.os != null)
   const names = namesByArchitecture(state, plan, withSlots)
   const all = [...names.keys()].sort()
+
   const imageFor = (architecture: string): Image | undefined =>
     images.find(({ arch }) => arch === null || arch === architecture)
+
   const hint = `pass one image for each architecture, as in ${all.map((arch) => `${arch}=IMAGE`).join(' ')}. For a container image, pass --arch ${all.join(' ')}`
 
   const missing = all.filter((architecture) => imageFor(architecture) === undefined)

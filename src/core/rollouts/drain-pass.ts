@@ -54,6 +54,7 @@ export function drainPass(
 
   const isActive = ({ cause }: Hold): boolean =>
     waitedMs < (cause === 'last-replica' ? limitMs : DRAIN_NOTICE_MS)
+
   const active = holds.value.filter(isActive)
   const expired = holds.value.filter((hold) => !isActive(hold))
   const awaited = appsIn(active, ['last-replica', 'no-place', 'other-drain'])

@@ -90,9 +90,11 @@ export function imageStrategy(view: StateAt, plan: Plan, rollout: Rollout): Roll
   const lacks = lacksFor(view, plan, os)
   // List the servers that must be upgraded before the agents. Skip powered-off servers, which would block the rollout.
   const servers = left.filter((id) => isServer(plan, id) && isServerPending(view, plan, os, id))
+
   // Try a new OS image on agents first, even if they are still downloading it. A broken agent cannot cost the quorum.
   const isCanary = (id: NodeId): boolean =>
     !isServer(plan, id) && (lacks(id) === null || isCanaryPending(view, plan, id))
+
   const areAgentsNext = isCanaryPassed ? servers.length === 0 : left.some(isCanary)
   const waiting = left.filter((id) => osRolloutStepOf(plan, id) === null)
   const failures = os.isBack ? [] : failuresSince(plan, 'upgrade-begun', ['fell-back', 'os-failed'])
@@ -146,6 +148,7 @@ function lacksFor(view: StateAt, plan: Plan, os: OsRollout): RolloutStrategy['la
   const first = firstToRollBack(os)
   const tooFew = downtimeError(plan, policy)
   const joiner = joinerOf(view, plan)
+
   const ofServer = (id: NodeId): string | null => {
     if (first !== null && first !== id) return `waits for ${nameOf(plan, first)} to roll back first`
     if (joiner !== undefined) return `waits for ${joiner} to join the datastore`
@@ -153,6 +156,7 @@ function lacksFor(view: StateAt, plan: Plan, os: OsRollout): RolloutStrategy['la
       ? null
       : `waits: ${tooFew} (${imageRolloutCommandText(plan, 'limit', ' --accept-downtime')})`
   }
+
   return (id) => {
     const reported = osReportOf(view, plan, id)
     if (reported === null) return 'has not reported which image it runs'

@@ -53,10 +53,12 @@ export function restoreErrorNow({ state, now }: StateAt, plan: Plan): Explanatio
     }
   }
   const servers = plan.members.filter(({ id }) => isServer(plan, id) && isAlive(state, id, now))
+
   const refusal = (name: string, why: string): Explanation => ({
     message: `cannot restore the snapshot: the server ${name} ${why}, so it could not rejoin the restored datastore`,
     hint: 'make that server an agent first, with `muster node demote`',
   })
+
   for (const { id, name } of servers) {
     const reported = factsOf(state, id)?.os ?? null
     if (reported === null) return refusal(name, 'has no A/B slots that muster knows')

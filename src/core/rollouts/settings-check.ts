@@ -31,6 +31,7 @@ function kubeletError(plan: Plan, wanted: KubernetesSettings): Explanation | nul
   for (const role of ['server', 'agent'] as const) {
     const refusedIn = (settings: KubernetesSettings) =>
       refusedKubeletArguments(distribution, settings[role].args)
+
     const known = revisionsInUse(plan).flatMap(({ settings }) => refusedIn(settings))
     const added = refusedIn(wanted).find(({ message }) => known.every((old) => old.message !== message))
     if (added !== undefined) return { message: added.message, hint: added.hint }
@@ -103,8 +104,10 @@ function bootstrapError({ state }: StateAt, plan: Plan, { server }: KubernetesSe
   const initial = state.durable.genesis?.genesis.settings.k3s ?? null
   const known = revisionsInUse(plan).map(({ settings }) => settings)
   if (!isWell && initial !== null) known.push(initial)
+
   const isKnown = (flag: BootstrapFlag): boolean =>
     known.some((one) => bootstrapValue(one.server.args, flag) === bootstrapValue(server.args, flag))
+
   const flag = BOOTSTRAP_FLAGS.find((one) => !isKnown(one))
   const [now] = known
   if (flag === undefined || now === undefined) return null

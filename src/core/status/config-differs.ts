@@ -9,10 +9,12 @@ import type { Plan } from '../plan/plan.ts'
 
 export function configDiffers({ cluster, omittedKeys = [] }: Settings, plan: Plan): HostProblem[] {
   const inPlan = settingsOf(plan)
+
   const keyOf = (setting: string): string | null => {
     const name = settingsWhere(() => true).find((known) => known === setting)
     return name === undefined || omittedKeys.includes(name) ? null : SETTINGS[name].keys[0]
   }
+
   const list = PLAIN_SETTINGS
     // Compare operator keys only if the configuration file lists any. Otherwise `muster operator` manages the keys.
     .filter(

@@ -159,6 +159,7 @@ export type ClusterHealth = Inferred<typeof healthSchema>
 
 const OF_MACHINE =
   /^(config\.file-unusable|disk\.(filling|noexec)|firewall\.blocks|network\.(duplicate-address|policy-route))$/
+
 export const isOfMachine = ({ code, severity }: StatusProblem): boolean =>
   severity !== 'info' && OF_MACHINE.test(code)
 

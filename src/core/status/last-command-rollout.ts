@@ -20,10 +20,12 @@ export function lastCommandRollout({ history, members }: Plan): StatusRollout | 
   // machines that were still running the command report their results late.
   const next = since.findIndex(({ cause }, at) => at > end && cause === 'run')
   const entries = since.slice(0, next < 0 ? undefined : next)
+
   const machineOf = (id: NodeId): Machine | null => {
     const last = entries.findLast(({ cause, node }) => node === id && Object.hasOwn(STATE_BY_CAUSE, cause))
     return STATE_BY_CAUSE[last?.cause ?? ''] ?? (done >= 0 ? null : NOT_RUN)
   }
+
   const command = redactedText(order.by?.why ?? '')
   return {
     kind: 'os',

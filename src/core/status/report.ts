@@ -54,6 +54,7 @@ const NO_HOST: HostReport = { problems: [], onBug: rethrow }
 export function statusOf(state: NodeState, now: Millis, host = NO_HOST): StatusDocument {
   const part = <T>(name: string, make: () => T, instead: T): T =>
     guarded(host.onBug, `status.${name}`, make, instead)
+
   const plan = planOf(state)
   const certified = certifiedOf(state)
   const member = plan === null ? undefined : memberOf(plan, state.id)
@@ -471,6 +472,7 @@ export function historyOf(state: NodeState, onBug = rethrow): HistoryEntry[] {
     by: null,
   }
   let version: string | null = null
+
   const entryOf = (line: Plan['history'][number]): HistoryEntry => {
     const { index, term, at, cause, node, by: given } = line
     const by = given === null ? null : redactedAuthor(given)
@@ -491,6 +493,7 @@ export function historyOf(state: NodeState, onBug = rethrow): HistoryEntry[] {
       by: by === null ? null : { ...by, where: nameOf(plan, by.where) },
     }
   }
+
   const rest = fromOldPlan(plan).history.map((line) => {
     const { index, term, cause, node } = line
     const bare = { index, term, cause, node, at: null, text: cause, by: null }

@@ -130,6 +130,7 @@ export function serverVersionsIn({ nodes }: StatusDocument): string[] {
 export function countDone({ nodes }: StatusRollout): { readonly done: number; readonly all: number } {
   const count = (wanted: StatusRollout['nodes'][number]['state']): number =>
     nodes.filter(({ state }) => state === wanted).length
+
   return { done: count('done'), all: nodes.length - count('skipped') }
 }
 

@@ -27,6 +27,7 @@ const CLIENT_CA = { k3s: 'server/tls/client-ca', k0s: 'pki/ca' }
  */
 const REQUESTS_PER_SECOND = 4
 const REQUESTS_BURST = 200
+
 const tooOften = (): Response =>
   errorResponse(429, {
     code: 'MUSTER_E_API_TOO_OFTEN',

@@ -54,6 +54,7 @@ export async function ensureBinding(api: Requests, role: RemoteCaller): Promise<
 async function grantView(api: Requests, group: string): Promise<void> {
   const rulesOf = async (name: string) =>
     (await readObject(api, `${RBAC}/clusterroles/${name}?resourceVersion=0`, roleSchema))?.rules ?? []
+
   const rules = (await rulesOf('view'))
     .map((rule) => ({
       ...rule,

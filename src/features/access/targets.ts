@@ -54,6 +54,7 @@ export async function serviceAddresses(
 ): Promise<HostPort[]> {
   const refuse = (reason: string, hint: string): TargetError =>
     new TargetError(`the Service ${namespace}/${name} ${reason}`, hint)
+
   const service = await readObject(api, pathOf('/api/v1', 'services', { namespace, name }), serviceSchema)
   if (service === null) throw refuse('does not exist', 'check the name and --namespace')
   const labelSelector = Object.entries(service.spec.selector)

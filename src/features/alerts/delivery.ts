@@ -221,6 +221,7 @@ export function startEventDelivery(options: EventDeliveryOptions): EventDelivery
       await coalescedSleep(timings.pollMs, ending.signal)
     }
   }
+
   const running = run()
 
   return {

@@ -49,10 +49,12 @@ export function alertsFeature(
     stored: delivery.storedOutages,
     isQuiet: () => shutdown.isQuiet('apps'),
   })
+
   const test: EventDelivery['test'] = async (hook) => {
     refuseInDrill(config.backups)
     return await delivery.test(hook)
   }
+
   const served = serveSetting(context, {
     setting: webhook.setting,
     ownKey: 'events.webhook',

@@ -18,6 +18,7 @@ export function heartbeatFeature(
 ): Feature & { readonly setting: SealedSetting<HeartbeatSetting> } {
   const { config, origin, status, log } = context
   const setting = new SealedSetting('heartbeat', heartbeatSchema, context)
+
   // Older releases of Uptime Kuma accept only GET.
   const ping = ({ url }: HeartbeatSetting, signal: AbortSignal): Promise<ReceiverAnswer> =>
     askReceiver(url, { method: 'GET', headers: {}, signal }, origin)

@@ -67,11 +67,13 @@ const withoutMissingAlerts = (told: DeliveredEvents, entries: readonly OutboxEnt
 export function openClusterEventOutbox(directory: string): ClusterEventOutbox {
   const path = join(directory, FILE)
   let content: Content = readJsonFile(path, outboxSchema) ?? { told: null, outages: [], entries: [], lost: 0 }
+
   /** Saves the event queue to disk. Write errors are ignored, because muster reports a failing disk separately. */
   const save = async (next: Content): Promise<void> => {
     content = next
     await writeDurably(path, JSON.stringify(next)).catch(() => undefined)
   }
+
   return {
     get told() {
       return content.told
@@ -88,6 +90,7 @@ export function openClusterEventOutbox(directory: string): ClusterEventOutbox {
     async add({ told, events: all, mistaken }, outages, isToBeSent) {
       const isUnsentFalseAlarm = ({ notice, sentBy }: OutboxEntry): boolean =>
         mistaken.includes(notice.id) && (sentBy === null || sentBy === 'nobody')
+
       const ends = content.entries.filter(isUnsentFalseAlarm).map(({ notice }) => endOf(notice.id))
       const events = all.filter(({ id }) => !ends.includes(id))
       const isSame = JSON.stringify([told, outages]) === JSON.stringify([content.told, content.outages])
@@ -110,9 +113,11 @@ export function openClusterEventOutbox(directory: string): ClusterEventOutbox {
     },
     async useReceiver(receiver, open) {
       if (receiver === content.receiver) return
+
       // An update of muster must not repeat the alerts that the older release has delivered.
       const isMissed = ({ sentBy }: OutboxEntry): boolean =>
         sentBy === 'nobody' || (sentBy !== null && content.receiver !== undefined)
+
       const entries = content.entries.map((entry): OutboxEntry => {
         const isDue = receiver !== null && open.includes(entry.notice.id) && isMissed(entry)
         return isDue ? { ...entry, sentBy: null, isRequeued: true } : entry

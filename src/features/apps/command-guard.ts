@@ -37,9 +37,11 @@ interface ManifestChange {
 
 export function guardCommands(guarded: Guarded): Required<Feature>['aroundCommand'] {
   const { context, history } = guarded
+
   // A gap in the history does not stop the command, which may be the one that repairs Kubernetes.
   const logGap = (error: unknown): void =>
     context.log('warn', 'app.not-protected', { message: errorText(error) })
+
   return async (command, { allowUnchecked }, send) => {
     if ('dryRun' in command && command.dryRun) return await send(command)
     if (command.verb === 'archives') {

@@ -62,10 +62,12 @@ export function appsFeature(context: FeatureContext, volumes: ClaimProtection): 
     states: () => apps.list(false),
     readiness: workloads.readinessHere,
   })
+
   const withApi = async <T>(use: (api: Requests) => Promise<T>): Promise<T> => {
     if (context.status().self.role !== 'server' || context.settings().k3s === null) throw noApiHere()
     return await withOwnApi(context, use).catch(rethrowForClient)
   }
+
   const disks = [config.stateDirectory, dataDirectory ?? Object.values(DEFAULT_DATA_DIRECTORY)].flat()
   return {
     aroundCommand: guardCommands({ context, apps, history, volumes }),

@@ -43,9 +43,11 @@ const GENERATED_KINDS = ['Secret', 'ConfigMap', 'ServiceAccount']
 
 function referencesOf({ group, kind, namespace, value }: DefinedObject): AppObject[] {
   const references: AppObject[] = []
+
   const add = (target: string, name: unknown, targetGroup = ''): void => {
     if (typeof name === 'string') references.push({ group: targetGroup, kind: target, namespace, name })
   }
+
   add('Namespace', namespace)
   if (kind === 'HelmChart') add('Namespace', at(value, 'spec', 'targetNamespace'))
   if (kind === 'PersistentVolumeClaim') add('PersistentVolume', at(value, 'spec', 'volumeName'))

@@ -97,6 +97,7 @@ export async function readCluster(server: Requests, { nodes, cluster }: StatusDo
     endpoints: endpointsOf(index, cluster.address?.address),
   }
 }
+
 type ClusterState = Awaited<ReturnType<typeof readCluster>>
 
 const helmJobOf = ({ namespace, name }: LiveObject['metadata']): string =>
@@ -260,8 +261,10 @@ function objectsOf(manifest: readonly AppObject[], all: readonly LiveObject[]): 
 function whyNotReady(object: LiveObject, cluster: ClusterState): string | null {
   const { index, workloads, health, events, undeployed } = cluster
   const { kind, key, metadata, spec, status } = object
+
   const isThis = (other: { namespace: string; name: string }): boolean =>
     fullName(other) === fullName(metadata)
+
   const condition = (type: string) => conditionOf(status.conditions, type, 'True')
   switch (kind) {
     case 'HelmChart':

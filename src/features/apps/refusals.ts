@@ -29,15 +29,19 @@ const NO_KIND = /could not find the requested resource|no matches for kind/
  */
 export function mayPass(reason: string, { objects }: ManifestContent): boolean {
   if (/ is invalid: |cannot be handled as/.test(reason)) return false
+
   const has = (kind: string, name?: string): boolean =>
     objects.some((object) => object.kind === kind && (name === undefined || object.name === name))
+
   const namespace = /namespaces "([^"]*)" not found/.exec(reason)?.[1]
   if (namespace !== undefined) return has('Namespace', namespace)
   // k3s cannot apply a manifest if an earlier version used a kind whose CRD has since been deleted. muster repairs this
   // automatically, so the error is transient unless the manifest still uses that kind.
   const gone = [...reason.matchAll(KIND_GONE)]
+
   const isWanted = ([, apiVersion, kind]: RegExpExecArray): boolean =>
     objects.some((object) => object.kind === kind && object.apiVersion === apiVersion)
+
   if (gone.length > 0 && !gone.some(isWanted)) return true
   if (NO_KIND.test(reason)) return has('CustomResourceDefinition') || has('HelmChart')
   return TRANSIENT.test(reason) || reason.search(REPLACED) >= 0

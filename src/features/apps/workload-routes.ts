@@ -59,6 +59,7 @@ export function workloadRoutes(
 
   // A new ConfigMap or setting restarts no pod, so a change of the plan also ends an app's steady time.
   let plan = { index: context.driver.settings()?.index, seenAt: context.clock.monotonic() }
+
   const planAgeMs = (): number => {
     const index = context.driver.settings()?.index
     if (index !== plan.index) plan = { index, seenAt: context.clock.monotonic() }

@@ -138,16 +138,19 @@ export async function sealBackup(
   cipher.setAAD(head)
   const hash = createHash('sha256')
   const part = `${path}.part`
+
   const framed = async function* (sealed: AsyncIterable<Buffer>): AsyncGenerator<Buffer> {
     const counted = (bytes: Buffer): Buffer => {
       hash.update(bytes)
       return bytes
     }
+
     yield counted(head)
     for await (const chunk of sealed) yield counted(chunk)
     yield counted(cipher.getAuthTag())
     yield hash.digest()
   }
+
   try {
     const plain = plaintext(snapshot, isOld ? [secrets] : [secrets, settings])
     const commented = eachChunk(

@@ -69,6 +69,7 @@ async function fetchFromS3(s3: S3Destination | null, from: string, path: string)
       ? new BackupError(`cannot download the backup ${from}: ${error.message}`, error.hint)
       : error
   }
+
   const name = (await s3?.nameIn(from).catch(unreached)) ?? null
   if (s3 === null || name === null) {
     throw new BackupError(

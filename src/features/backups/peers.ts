@@ -56,11 +56,13 @@ export async function serveBackups(
     const file = await stat(path).catch(() => null)
     return file === null ? null : wholeFile(path, file.size)
   }
+
   const list = async (): Promise<ServedFile> => {
     const all = (await local.list()).sort((a, b) => b.about.at - a.about.at)
     const text = Buffer.from(JSON.stringify(all.slice(0, LIST_MAX)))
     return wholeFile(text, text.length)
   }
+
   await serveFiles(streams, {
     protocol: PROTOCOL,
     pace,

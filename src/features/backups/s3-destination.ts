@@ -81,8 +81,10 @@ export class S3Destination implements BackupDestination {
   locate(key: string): Promise<BucketAddress & { readonly isThere: boolean }> {
     return this.#withBucket(async (bucket) => {
       const wanted = `${this.#at.prefix}${key}`
+
       const matches = (object: BucketObject): boolean =>
         key.endsWith('/') ? object.key !== wanted : object.key === wanted
+
       for await (const { objects } of this.#pages(bucket, key)) {
         if (objects.some(matches)) return { ...this.#at, isThere: true }
       }
@@ -104,6 +106,7 @@ export class S3Destination implements BackupDestination {
       const notes = new Map(objects.map(({ key, at }) => [key, at]))
       const limited = limitConcurrency(HEADER_READS_MAX)
       const failed = new AbortController()
+
       const read = async (object: BucketObject): Promise<StoredBackup[]> => {
         const name = object.key.slice(this.#at.prefix.length, -BACKUP_EXTENSION.length)
         if (!object.key.endsWith(BACKUP_EXTENSION) || !BACKUP_NAME.test(name)) return []
@@ -115,6 +118,7 @@ export class S3Destination implements BackupDestination {
         onUnreadable?.(name)
         return []
       }
+
       this.#refused.clear()
       const reads = objects.map((object) => limited(() => read(object)))
       // After a failure, skip the reads that still wait in the queue.
@@ -189,6 +193,7 @@ export class S3Destination implements BackupDestination {
   async probe(): Promise<void> {
     const name = `muster-probe-${randomUUID()}`
     const key = (): string => `${this.#at.prefix}${name}`
+
     const attempt = <T>(verb: string, job: (bucket: BucketClient) => Promise<T>): Promise<T> =>
       this.#withBucket(job).catch((error: unknown) => {
         const { message, hint } = asBackupError(error)
@@ -197,6 +202,7 @@ export class S3Destination implements BackupDestination {
           verb === 'delete' ? `${RETENTION_HINT}. Otherwise, ${hint}` : hint,
         )
       })
+
     const remove = (): Promise<void> => attempt('delete', (bucket) => bucket.remove(key()))
     await attempt('write', (bucket) => bucket.write(key(), Buffer.from(name)))
     try {

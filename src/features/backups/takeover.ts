@@ -83,8 +83,10 @@ function checkFixedFlags(
   what: string,
 ): string[] {
   const here = fixedFlagsOf(server.args)
+
   const written = (flags: readonly string[], values: SavedSettings['fixed']): string[] =>
     flags.map((flag) => `--${flag}=${values[flag]}`)
+
   const unknown = BOOTSTRAP_FLAGS.filter((flag) => fixed[flag] === undefined)
   const differing = BOOTSTRAP_FLAGS.filter((flag) => !unknown.includes(flag) && fixed[flag] !== here[flag])
   if (differing.length === 0) return written(unknown, here)

@@ -61,6 +61,7 @@ export function startBundles(options: BundlesOptions): Bundles {
   const got = new Set<string>()
   /** The bundle that is being loaded. Its files must not be garbage-collected in the meantime. */
   let arriving: BundleManifest | null = null
+
   const keep = async (bundles: readonly BundleManifest[]): Promise<void> => {
     const files = [...bundles, ...(arriving === null ? [] : [arriving])]
       .flatMap(filesOf)
@@ -69,7 +70,9 @@ export function startBundles(options: BundlesOptions): Bundles {
       .keep([...files, ...got], 'bundles')
       .catch((error: unknown) => log('warn', 'bundles.not-cleared', { message: String(error) }))
   }
+
   void keep(kept)
+
   const withNext = (bundle: BundleManifest): BundleManifest[] =>
     [...kept.filter((each) => JSON.stringify(each) !== JSON.stringify(bundle)), bundle].slice(-KEPT_MAX)
 
@@ -120,6 +123,7 @@ export function startBundles(options: BundlesOptions): Bundles {
       await keep(kept)
     }
   }
+
   const get = async ({ name, sha256 }: FileWanted, signal: AbortSignal): Promise<BundleFileAnswer> => {
     const known = kept.toReversed().flatMap(filesOf)
     const sum = sha256 ?? known.find((file) => file.name === name)?.sha256
@@ -145,6 +149,7 @@ export function startBundles(options: BundlesOptions): Bundles {
       return { ok: false, message: error.message, hint: error.hint }
     }
   }
+
   return {
     get,
     // Load one bundle at a time. Concurrent loads could each pass the free space check, and together fill the disk.

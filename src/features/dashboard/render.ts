@@ -240,8 +240,10 @@ function warningsOf(status: StatusDocument, health: ClusterHealth, showsNames: b
   if (!showsNames) {
     return risks.length === 0 ? html`` : html`<p><small>Some apps depend on a single machine.</small></p>`
   }
+
   const card = (tone: string, label: string) => (text: string) =>
     html`<li class="${tone}"><p><strong>${label}</strong> ${withCode(text)}</p></li>`
+
   const cards = [
     ...unanswered.map(card('warn', 'no answer')),
     ...pressures.map(card('warn', 'pressure')),
@@ -361,10 +363,12 @@ function datastoreOf({ distribution }: StatusDocument): Html {
 
 function historyOf(history: readonly HistoryEntry[]): Html {
   const latest = history.slice(-HISTORY_MAX).toReversed()
+
   const line = ({ at, text, by }: HistoryEntry): Html =>
     html`<li>${at === null ? '' : html`<time datetime="${at}">${at.slice(0, 16).replace('T', ' ')}</time> `}${text}${
       by === null ? '' : html` <small>on ${by.where}</small>`
     }</li>`
+
   const older = latest.slice(HISTORY_SHOWN)
   return html`<section id="history" aria-labelledby="history-title">
 <h2 id="history-title">History</h2>

@@ -73,6 +73,7 @@ export function startDashboardServer(options: DashboardOptions): DashboardServer
       ? named
       : [meshAddress, ...named]
   }
+
   const updateServers = (): void => {
     const addresses = wanted()
     for (const [address, server] of servers) {
@@ -83,6 +84,7 @@ export function startDashboardServer(options: DashboardOptions): DashboardServer
     }
     for (const address of addresses) if (!servers.has(address)) open(address)
   }
+
   const open = (address: string): void => {
     const server = httpServer(routes)
     server.setTimeout(IDLE_MS)

@@ -13,6 +13,7 @@ export function volumeTable(listing: Listing | null, now: Date): Html {
     return html`<p>The state of the volume backups is ${UNKNOWN}. Run <code>muster volume list</code> on a server.</p>`
   }
   const ago = (at: number): Html => html`${agoText(now.getTime() - at)}`
+
   const offSiteCopy = ({ offSite, places }: ListedVolume): Html => {
     // Daemons up to 0.3.0 do not report off-site copies.
     if (offSite === undefined) return UNKNOWN
@@ -21,6 +22,7 @@ export function volumeTable(listing: Listing | null, now: Date): Html {
     // backup. `places` lists the backup server first, so any further entry is an off-site copy.
     return places.length > 1 ? html`<strong class="bad">incomplete</strong>` : NEVER
   }
+
   const rows = listing.volumes.map((volume) => {
     const { claim, machine, isScheduled, backup, problems } = volume
     const note = html`on ${machine}${isScheduled ? '' : '; scheduled backups are off'}

@@ -42,12 +42,14 @@ export function diskEncryptionFeature(context: FeatureContext): Feature {
     plan: driver.plan,
     tang: () => encryptionOf('/')?.tang ?? null,
   })
+
   // Periodically copy the network settings from the encrypted /oem to unencrypted storage. At boot, the machine needs
   // the network in order to unlock its disk.
   const copy = async (): Promise<number> => {
     updateUnencryptedCopy('/')
     return COPY_MS
   }
+
   const copying = new ControllerLoop({ reconcile: copy, onError: () => COPY_MS, isCoalesced: true })
   return {
     veto: ({ kind, node }, signal) =>

@@ -35,6 +35,7 @@ export async function unlockWithServers(
     ...(clearKey ? [async () => luks.open(clearKey.slot, clearKey.passphrase, name)] : []),
     ...bindings.map((binding) => async () => luks.open(binding.slot, await clevis.decrypt(binding), name)),
   ]
+
   const retry = async (attempt: () => Promise<void>): Promise<void> => {
     do
       await attempt().then(
@@ -43,6 +44,7 @@ export async function unlockWithServers(
       )
     while (!ended.aborted)
   }
+
   // Return as soon as one server has unlocked the disk. Aborting the requests to the other servers can take seconds.
   await Promise.race(attempts.length === 0 ? [null] : attempts.map(retry))
   return opened.signal.aborted

@@ -73,10 +73,12 @@ export function startFactoryReset(options: FactoryResetOptions): FactoryReset {
   let lastError: string | null = null
   let isRebooting = false
   const queue = new SerialQueue()
+
   const save = async (next: Note): Promise<void> => {
     await writeDurably(notePath, JSON.stringify(next))
     note = next
   }
+
   const rejoin = (): string | null => {
     const cluster = options.cluster()
     return cluster && rejoinText(options.configured, pinToken(cluster.token, cluster.id))
@@ -84,6 +86,7 @@ export function startFactoryReset(options: FactoryResetOptions): FactoryReset {
 
   const way = methodOrNull(options)
   let kept: string | null = null
+
   const keepCluster = async (): Promise<void> => {
     const text = rejoin()
     if (text === null || text === kept) return
@@ -130,6 +133,7 @@ export function startFactoryReset(options: FactoryResetOptions): FactoryReset {
    * Kairos reset or an interrupted factory reset can leave that file behind.
    */
   let isTidy = note !== null || way === null
+
   const reconcileOnce = (): Promise<void> =>
     queue.run(async () => {
       try {
@@ -143,10 +147,12 @@ export function startFactoryReset(options: FactoryResetOptions): FactoryReset {
         lastError = errorText(error)
       }
     })
+
   const reconcile = async (): Promise<number> => {
     await reconcileOnce()
     return lastError === null ? POLL_MS : RETRY_MS
   }
+
   const loop = way === null && note === null ? null : new ControllerLoop({ reconcile, isCoalesced: true })
 
   return {

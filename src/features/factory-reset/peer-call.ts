@@ -68,6 +68,7 @@ export function resetHandlers(
       }
     }
   }
+
   return [
     handleDedicated(RESET, ({ mark }, _, from) => run(mark, from)),
     handleCall(LEGACY, async ({ mark }, _, from) => {

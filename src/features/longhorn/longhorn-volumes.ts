@@ -30,8 +30,10 @@ export async function readLonghornVolumes(api: Requests): Promise<ReplicatedVolu
   const replicas = Map.groupBy(placed, ({ spec }) => spec.volumeName)
   return volumes.map(({ metadata, spec, status }) => {
     const { pvName, namespace, pvcName, lastPVCRefAt } = status.kubernetesStatus
+
     const machinesWith = (test: (replica: Replica) => boolean): string[] =>
       replicas.get(metadata.name)?.flatMap((one) => (test(one.spec) ? one.spec.nodeID : [])) ?? []
+
     return {
       name: pvName || metadata.name,
       // Use the volume's own name if its PVC was deleted. Longhorn then keeps `pvcName`, but sets `lastPVCRefAt`.

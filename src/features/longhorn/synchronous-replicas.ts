@@ -34,11 +34,13 @@ export function syncLonghornReplicas(
     },
     isCoalesced: true,
   })
+
   const problem = (): HostProblem => ({
     code: 'volume.longhorn-unsynced',
     severity: 'warning',
     message: `a power failure can lose writes to Longhorn volumes, because synchronous writes cannot be enabled on ${directory}: ${error}`,
     hint: 'install chattr, which is in e2fsprogs, and keep that directory on ext4 or XFS',
   })
+
   return { problems: () => (error === null ? [] : [problem()]), stop: () => loop.stop() }
 }

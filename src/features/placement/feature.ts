@@ -7,6 +7,7 @@ import { startSpreadingApps } from './spread-apps.ts'
 export function placementFeature(context: FeatureContext, shutdown: Pick<Shutdown, 'isQuiet'>): Feature {
   const isWanted = (): boolean =>
     (context.settings().failoverAfterMs ?? 0) > 0 && !shutdown.isQuiet('machines')
+
   const loops = [startSpreading(context), startSpreadingApps(context, isWanted)]
   return { stop: () => Promise.all(loops.map((loop) => loop.stop())) }
 }

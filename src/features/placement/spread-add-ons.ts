@@ -32,6 +32,7 @@ const TAINTED_MS = 15_000
 export function startSpreading(context: FeatureContext): ControllerLoop {
   const { clock } = context
   let done = { index: -1, until: 0 }
+
   const reconcile = async (): Promise<number> => {
     const { distribution, failoverAfterMs, address } = context.settings()
     const index = context.distribution()?.index ?? -1
@@ -58,6 +59,7 @@ export function startSpreading(context: FeatureContext): ControllerLoop {
     })
     return POLL_MS
   }
+
   return new ControllerLoop({
     reconcile,
     onError: (error, failures) => {

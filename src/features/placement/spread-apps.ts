@@ -99,6 +99,7 @@ async function carryOut(api: KubernetesApi, { kind, pod }: SpreadAction, log: Wr
     })
     log('warn', 'app.not-spread', { pod: fullName(pod), message })
   }
+
   if (kind === 'give-up') return await note('came-back', `the new pod was scheduled on ${pod.machine} again`)
   const refusal = await api.evict(pod)
   if (refusal === null) log('info', 'app.spreading', { pod: fullName(pod), from: pod.machine ?? '' })

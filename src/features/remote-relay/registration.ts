@@ -126,6 +126,7 @@ export class Registration {
     using cleanup = new DisposableStack()
     cleanup.defer(() => socket.destroy())
     cleanup.use(addAbortListener(signal, () => socket.destroy()))
+
     const update = (): void => {
       const state = this.#state()
       if (!this.#shouldRegister()) {
@@ -135,6 +136,7 @@ export class Registration {
       }
       announced = state
     }
+
     cleanup.defer(pollEvery(POLL_MS, update))
     // Also update the rendezvous whenever the plan changes, so that a newly authorized key works immediately.
     cleanup.defer(

@@ -200,6 +200,7 @@ class LeaderTerm {
 
   #prepareImage(name: string, work: Work, wanted: ImageRequest): void {
     this.#work.set(name, { ...work, isMaking: true })
+
     const prepareImage = async (): Promise<ImageAnswer> => {
       try {
         return await this.#options.image(wanted, this.#signal)
@@ -207,6 +208,7 @@ class LeaderTerm {
         return { ok: false, message: errorText(error), hint: 'see the log' }
       }
     }
+
     void prepareImage().then((image) => {
       const now = this.#work.get(name)
       if (now?.uid === work.uid && now.generation === work.generation) {

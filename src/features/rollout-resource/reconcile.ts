@@ -71,8 +71,10 @@ export function reconcileRollout(
   const { metadata, status } = resource
   const { generation, uid } = metadata
   if (status.observedGeneration === generation) return observed(status, seen)
+
   const refuse = (message: string): ReconcileStep =>
     observed({ ...status, observedGeneration: generation, phase: 'Refused', message }, seen)
+
   const wait = (message: string, more: Partial<RolloutStatus> = {}): RolloutStatus =>
     withConditions({ ...status, ...more, phase: 'Pending', message }, seen.at)
 
@@ -260,6 +262,7 @@ function targetOf(spec: RolloutSpec, image: ImageAnswer | null): OsRelease | Ima
 }
 
 const DISTRIBUTION_BUSY = 'waiting for the Kubernetes rollout to finish'
+
 const isDistributionBusy = ({ rollout }: RolloutClusterState): boolean =>
   rollout?.kind === 'distribution' && rollout.state !== 'done'
 
@@ -367,12 +370,14 @@ function messageOf({ state, reason }: StatusRollout, { state: asked }: RolloutSt
 /** Adds the Ready and Stalled conditions, for `kubectl wait` and GitOps tools. */
 function withConditions(status: RolloutStatus, at: string): RolloutStatus {
   const { phase = 'Pending', message = '' } = status
+
   const condition = (type: string, holds: boolean): NonNullable<RolloutStatus['conditions']>[number] => {
     const now = holds ? 'True' : 'False'
     const before = status.conditions?.find((each) => each.type === type)
     const lastTransitionTime = before?.status === now ? before.lastTransitionTime : at
     return { type, status: now, reason: phase, message, lastTransitionTime }
   }
+
   const isStalled = phase === 'Halted' || phase === 'Refused' || phase === 'Paused'
   return { ...status, conditions: [condition('Ready', phase === 'Done'), condition('Stalled', isStalled)] }
 }

@@ -33,12 +33,14 @@ export function powerSwitch(env: NodeJS.ProcessEnv, root = '/'): PowerSwitch {
     const { ok, why } = await runProgram(program, args, { env, timeoutMs: COMMAND_MS })
     return ok ? null : why
   }
+
   const own = env.MUSTER_POWEROFF || null
   if (own !== null || serviceManager(root) !== 'systemd') {
     return { off: () => run(own ?? 'poweroff'), undo: async () => undefined }
   }
 
   const pathOf = (name: string): string => join(root, 'run/systemd', name)
+
   const limit = async (withinMs: number): Promise<void> => {
     for (const [name, text] of Object.entries(timeLimits(withinMs))) {
       await mkdir(dirname(pathOf(name)), { recursive: true })
@@ -46,6 +48,7 @@ export function powerSwitch(env: NodeJS.ProcessEnv, root = '/'): PowerSwitch {
     }
     await run('systemctl', 'daemon-reload')
   }
+
   return {
     async off(withinMs) {
       // Shorten systemd's timeouts for stopping services. Ignore errors, because the machine must power off in any

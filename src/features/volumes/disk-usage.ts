@@ -35,6 +35,7 @@ const DISK_USAGE = peerCall({
 export function diskUsageHandler(clock: Clock, signal: AbortSignal): PeerCallHandler {
   let cache: (Usage & { readonly at: number })[] = []
   let running: Promise<Usage[]> | null = null
+
   const measure = async (path: string): Promise<typeof cache> => {
     const { bavail, blocks, bsize } = await statfs(path)
     const [diskUsed, at] = [1 - bavail / blocks, clock.monotonic()]
@@ -44,6 +45,7 @@ export function diskUsageHandler(clock: Clock, signal: AbortSignal): PeerCallHan
     const bytes = await sizeOf(path, 'allocated', { signal, isUrgent: false })
     return [{ path, diskUsed, at, share: Math.min(diskUsed, bytes / (blocks * bsize)) }]
   }
+
   const measureAll = async (paths: readonly string[]): Promise<Usage[]> => {
     const all: typeof cache = []
     // A missing or unreadable volume is skipped, because its backup reports that error.
@@ -51,6 +53,7 @@ export function diskUsageHandler(clock: Clock, signal: AbortSignal): PeerCallHan
     cache = all
     return all.filter(({ share }) => share >= SHARE_MIN)
   }
+
   // Concurrent requests from several servers share one run of `du`. If a request times out first, the server gets the
   // cached result with its next request.
   return handleCall(DISK_USAGE, async ({ paths }) => {

@@ -59,6 +59,7 @@ async function askAll<Item>(ask: AskPeer, machines: readonly Machine[], call: Pe
   const signal = AbortSignal.timeout(LIST_MS)
   const items: { machine: string; item: Item }[] = []
   const silent: NamedWhy[] = []
+
   const collect = async ({ id, name, alive }: Machine): Promise<void> => {
     if (!alive) throw new Error('it is unreachable')
     for await (const item of await ask(id, call, {}, signal)) {
@@ -68,6 +69,7 @@ async function askAll<Item>(ask: AskPeer, machines: readonly Machine[], call: Pe
     }
     signal.throwIfAborted()
   }
+
   await Promise.all(
     machines.map((one) =>
       collect(one).catch((error: unknown) => silent.push({ name: one.name, why: errorOf(error).message })),

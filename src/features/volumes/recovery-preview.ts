@@ -63,6 +63,7 @@ export function previewVolumes(
     }
     return { claim, backup, doubts, notes }
   }
+
   const limited = limitConcurrency(LISTINGS_MAX)
   return Promise.all(claims.map((claim) => limited(() => preview(claim))))
 }

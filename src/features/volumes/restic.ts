@@ -171,6 +171,7 @@ export async function findInSnapshot(
     ).split('\n', 2)
     return line === undefined ? null : nodeSchema.parse(JSON.parse(line))
   }
+
   const root = await firstNode('/')
   // List recursively to check that all subdirectories are readable. If one is not, `restic dump` silently truncates.
   return root && (await firstNode('--recursive', join(root.path, path)))

@@ -98,10 +98,12 @@ export class Volumes {
       log,
     } = options
     this.machine = new VolumeMachine(join(stateDirectory, 'volumes'), cgroupRoot('freezer'), options.clock)
+
     const onError = (error: unknown, failures: number): number => {
       log('debug', 'volume.not-looked', { message: errorOf(error).message })
       return backOffMs(failures, BUSY_MS, IDLE_MS)
     }
+
     const passes = new ControllerLoop({
       reconcile: (woken) => this.#pass(woken).finally(() => this.#remember()),
       onError,

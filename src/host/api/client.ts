@@ -28,6 +28,7 @@ export const connectTo = (socketPath: string): DaemonClient => clientOver(overSo
 export function clientOver(transport: DaemonTransport) {
   const routes = <Table extends RouteTable>(table: Table): RouteMethods<Table> =>
     routeMethods(transport, table)
+
   const methods = routes(ROUTES)
   return {
     ...methods,

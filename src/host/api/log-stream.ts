@@ -19,8 +19,10 @@ export function logStream(view: Pick<DaemonParts, 'subscribe'>): Readable {
     },
   })
   const put = (event: LogEvent): boolean => stream.push(Buffer.from(`${JSON.stringify(event)}\n`))
+
   const own = (event: string, fields: LogEvent['fields']): boolean =>
     put({ at: new Date().toISOString(), level: 'info', event, fields })
+
   own('events.opened', {})
   unsubscribe = view.subscribe((event) => {
     if (stream.readableLength >= QUEUE_MAX) {

@@ -42,6 +42,7 @@ export function trackPreviousSettings(
   let seen = -1
   /** Serializes writes to the settings file. */
   const writes = new SerialQueue()
+
   const recordChange = (): void => {
     const plan = planned()
     if (plan === null || plan.index === seen) return
@@ -55,6 +56,7 @@ export function trackPreviousSettings(
     const text = `${JSON.stringify(remembered)}\n`
     writes.run(() => writeDurably(file, text, 0o600)).catch(onError)
   }
+
   const end = pollEvery(POLL_MS, () =>
     guarded((_part, error) => onError(error), 'settings', recordChange, undefined),
   )

@@ -54,6 +54,7 @@ const routeBuilder =
     timeoutMs,
     ...details,
   })
+
 export const get = routeBuilder('GET', GET_TIMEOUT_MS)
 export const post = routeBuilder('POST', COMMAND_MS)
 

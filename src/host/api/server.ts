@@ -101,10 +101,12 @@ async function removeStaleSocket(socketPath: string): Promise<void> {
 function answers(socketPath: string): Promise<boolean> {
   return new Promise((resolve) => {
     const socket = connect(socketPath)
+
     const done = (alive: boolean): void => {
       socket.destroy()
       resolve(alive)
     }
+
     socket.once('connect', () => done(true))
     socket.once('error', (error: NodeJS.ErrnoException) =>
       done(error.code !== 'ECONNREFUSED' && error.code !== 'ENOENT'),

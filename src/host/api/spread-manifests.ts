@@ -47,6 +47,7 @@ export async function spreadManifest(
   if (others.length === servers.length) return { ok: true, sha256 }
   const signal = AbortSignal.timeout(SPREAD_MS)
   const errors: string[] = []
+
   const store = async (server: (typeof others)[number]): Promise<boolean> => {
     try {
       for await (const _ of await ask(server.id, STORE_CALL, { name, sha256 }, signal)) return true
@@ -56,6 +57,7 @@ export async function spreadManifest(
     }
     return false
   }
+
   let missing = Math.floor(servers.length / 2)
   const enough = Promise.withResolvers<void>()
   const all = others.map(async (server) => {

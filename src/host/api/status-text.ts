@@ -74,8 +74,10 @@ function protectionFacts(
 ): [string, string][] {
   if (protection === undefined) return []
   const { count, onOtherServer, offSite, weakest } = protection
+
   const fact = (some: number, details: string[]): string =>
     `${some} of ${count} volumes${mayName && some > 0 ? `: ${details.join(', ')}` : ''}`
+
   const servers = weakest.map(({ claim, otherServer }) =>
     otherServer === null ? `not ${claim}` : `${claim} on ${otherServer}`,
   )

@@ -42,6 +42,7 @@ export function routeMethods<Table extends RouteTable>(
 ): RouteMethods<Table> {
   const methodOf = (route: Route) => {
     const { answer, lines } = route
+
     const call = (given: object, signal?: AbortSignal) => {
       const request = requestOf(route, given)
       if (route.isTunnel) return openTunnel(transport, request, signal)
@@ -49,8 +50,10 @@ export function routeMethods<Table extends RouteTable>(
         ? linesOf(transport, request, lines, signal)
         : answer && exchange(transport, request, answer, signal)
     }
+
     return route.request ? call : (signal?: AbortSignal) => call({}, signal)
   }
+
   return Object.fromEntries(Object.entries(table).map(([name, route]) => [name, methodOf(route)])) as never
 }
 

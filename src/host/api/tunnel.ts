@@ -50,6 +50,7 @@ export function joinSockets(first: Socket, second: Socket, through?: () => Trans
       if (from.readableEnded && !to.writableFinished) to.once('finish', () => to.destroy())
       else to.destroy()
     }
+
     from.allowHalfOpen = true
     from.on('error', () => undefined).setNoDelay(true)
     const source = through ? from.pipe(through()) : from
@@ -57,6 +58,7 @@ export function joinSockets(first: Socket, second: Socket, through?: () => Trans
     if (from.destroyed) close()
     else from.once('close', close)
   }
+
   copy(first, second)
   copy(second, first)
 }

@@ -20,9 +20,11 @@ const TEXT_MAX = 300
 
 export function createBugs(log: WriteLog, withoutSecrets: (text: string) => string): Bugs {
   const seen = new Map<string, { readonly problem: HostProblem; lastAt: number }>()
+
   const forgetOld = (): void => {
     for (const [part, { lastAt }] of seen) if (performance.now() - lastAt >= BUG_SHOWN_MS) seen.delete(part)
   }
+
   return {
     note(part, error) {
       forgetOld()

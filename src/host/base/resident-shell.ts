@@ -53,9 +53,11 @@ export class ResidentShell {
     try {
       // In its own process group, the shell can be killed together with a program that hangs.
       const shell = spawn('/bin/sh', ['-c', SCRIPT], { env, cwd: '/', detached: true })
+
       const forget = (): void => {
         if (this.#running?.shell === shell) this.#running = null
       }
+
       shell.on('error', forget).on('exit', forget).unref()
       if (shell.pid === undefined) return null
       for (const pipe of shell.stdio) {
@@ -85,8 +87,10 @@ export class ResidentShell {
         }
       })
     }
+
     const onClose = (): void =>
       ended.resolve(outcomeOf(null, '', 'the shell that ran the program was killed'))
+
     const timer = setTimeout(() => {
       this.#running = null
       if (shell.pid !== undefined) signalIfThere(-shell.pid, 'SIGKILL')

@@ -55,6 +55,7 @@ export function startProgram(
       exit = result
       resolve(result)
     }
+
     child.once('exit', (exitCode, signal) => end({ exitCode, signal, startError: null }))
     child.on('error', (startError) => {
       // An abort also emits an error, but the program then still has to exit.

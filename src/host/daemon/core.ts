@@ -113,8 +113,10 @@ function coreHostOf(base: DaemonContext, parts: OrderedParts): CoreHost {
   const { stateDirectory } = config
   const { mesh, names, sharedAddress, distribution, slots, commandWatch, guardedCommandOrders } = parts
   const { send, dial, publish, lookup, shun } = network
+
   const problemsOfPart = (problems: CoreHost['problems']) =>
     guarded(bugs.note, 'status.problems.machine', problems, [])
+
   return {
     ...report,
     send,

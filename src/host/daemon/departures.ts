@@ -21,6 +21,7 @@ export function departuresOf(
   ask: AskPeer,
 ): Departures {
   const cluster: DrainCaller = { status: driver.status, ask, lastRequests: new Map() }
+
   /** Without Kubernetes or a shared address, a machine has nothing to hand over. */
   const servesClients = (): boolean => {
     const settings = driver.plan()?.settings
@@ -45,6 +46,7 @@ export function departuresOf(
     reset({ drain = 'wait', allowUnchecked }, execute) {
       const veto = (): Promise<CommandAnswer | null> =>
         refusalToLeave(features, { kind: 'reset', node: identity.id }, allowUnchecked)
+
       const members = servesClients() && driver.mayDrainForReset() ? (driver.plan()?.members ?? []) : []
       return drainFirst(cluster, {
         machines: members.filter(({ id }) => id === identity.id),

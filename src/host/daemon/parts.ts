@@ -255,6 +255,7 @@ export function startSystemParts(
 ): SystemParts {
   const beforeReboot = (signal: AbortSignal): Promise<void> =>
     requireRebootAllowed(features, identity.id, signal)
+
   const drainer: NodeDrainer = {
     drain: async (signal) => {
       await beforeReboot(signal)

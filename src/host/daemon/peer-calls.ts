@@ -51,10 +51,12 @@ import { controlPlaneOf } from './parts.ts'
 
 export function startPeerCalls(base: DaemonContext, parts: Parts): Peers {
   const { driver, content, distribution } = parts
+
   const isServerInPlan = (id: NodeId): boolean => {
     const plan = driver.plan()
     return plan !== null && isServer(plan, id)
   }
+
   const failedImages = trackFailedImages(base.config.stateDirectory, driver, (error) =>
     base.log.write('warn', 'os.failure-not-remembered', { message: stackOf(error) }),
   )
@@ -137,6 +139,7 @@ function diagnosticCalls(base: DaemonContext, { driver, distribution, mesh }: Pa
   })
   /** The last brief and full answers. Redacting an answer reads every credential file of k3s or k0s. */
   const answers = new Map<boolean, Record<'apps' | 'redacted', readonly AppHealth[]>>()
+
   const redactedApps = async (isBrief: boolean): Promise<readonly AppHealth[]> => {
     const apps = await health.apps(isBrief)
     const last = answers.get(isBrief)
@@ -145,6 +148,7 @@ function diagnosticCalls(base: DaemonContext, { driver, distribution, mesh }: Pa
     answers.set(isBrief, { apps, redacted })
     return redacted
   }
+
   const checks = async (): Promise<CheckResult[]> => {
     const { cluster } = config.settings
     const names = CHECKS_WHILE_RUNNING.map((name) =>
@@ -152,6 +156,7 @@ function diagnosticCalls(base: DaemonContext, { driver, distribution, mesh }: Pa
     )
     return [...(await Promise.all(names)), ...(await checkEnvironment({ cluster, peers: [] }))]
   }
+
   return [
     handleCall(LOGS_CALL, (query, signal) => journal.read(query, signal)),
     handleCall(HEALTH_CALL, async () => {

@@ -21,6 +21,7 @@ export function startWatches(base: DaemonContext): void {
   const { config, core, redactor, identity, token } = base
   const { optionalFiles, listen } = config
   const machine = () => ({ ...config, cluster: core.settings() })
+
   const symptoms = (): string =>
     core.driver
       .status()
@@ -37,9 +38,12 @@ export function startWatches(base: DaemonContext): void {
       }),
     )
   }
+
   const disks: Check = async (before) =>
     fillingDiskProblems(await usedDisks(machine()), core.settings().distribution, before)
+
   const addresses: Check = async () => firstProblem(await checkOwnAddresses(listen))
+
   const firewalls: Check = async () => {
     const { cluster, nodes, self } = core.driver.status()
     if (cluster.id !== null && nodes.length === 1) return []
@@ -49,6 +53,7 @@ export function startWatches(base: DaemonContext): void {
     const certain = problems.find(({ severity }) => severity === 'error')
     return certain === undefined ? [] : [{ ...certain, severity: 'warning' }]
   }
+
   base.problems.push(
     watch(base, POLL_MS, disks),
     watch(base, SLOW_POLL_MS, async () => noexecProblems(machine())),
@@ -68,6 +73,7 @@ const firstProblem = (checks: readonly { readonly problems: Problems }[]): Probl
 function watch({ opened, bugs }: DaemonContext, everyMs: number, check: Check): () => Problems {
   let problems: Problems = []
   let isRunning = false
+
   const run = async (): Promise<void> => {
     if (isRunning) return
     isRunning = true
@@ -78,6 +84,7 @@ function watch({ opened, bugs }: DaemonContext, everyMs: number, check: Check): 
     }
     isRunning = false
   }
+
   opened.defer(pollEvery(everyMs, () => void run()))
   return () => problems
 }

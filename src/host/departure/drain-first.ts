@@ -45,8 +45,10 @@ export async function drainFirst(cluster: DrainCaller, departure: PlannedDepartu
   if (machines.length === 0) return await departure.execute()
 
   const until = performance.now() + WAIT_MS[mode]
+
   const keep = (): Promise<(DrainReport | null)[]> =>
     Promise.all(machines.map((machine) => keepDrained(cluster, machine, signed).catch(() => null)))
+
   const earlier = await keep()
   if (busy !== null) return busy
   if (earlier.some((report) => report?.state !== 'running')) {

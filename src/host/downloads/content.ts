@@ -122,6 +122,7 @@ export async function startContent(options: ContentOptions): Promise<Content> {
       return null
     }
   }
+
   const fileStatus = async (
     { file: sha256 }: { readonly file: string },
     peer: NodeId,
@@ -146,10 +147,12 @@ export async function startContent(options: ContentOptions): Promise<Content> {
         active += 1
         resolve()
       }
+
       if (active < ACTIVE_MAX) return start()
       queue.add(start)
       signal.addEventListener('abort', start)
     })
+
   const release = (): void => {
     active -= 1
     const [next] = queue
@@ -201,6 +204,7 @@ export async function startContent(options: ContentOptions): Promise<Content> {
       log: (...line) => options.log(...line),
       count: (...what) => options.count(...what),
     })
+
     const run = async (): Promise<string> => {
       await acquire(controller.signal)
       try {
@@ -210,6 +214,7 @@ export async function startContent(options: ContentOptions): Promise<Content> {
         downloads.delete(sha256)
       }
     }
+
     const entry: ActiveDownload = { download, controller, path: run(), listeners, waiting: 0 }
     entry.path.catch(() => undefined)
     downloads.set(sha256, entry)

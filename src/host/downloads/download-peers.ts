@@ -228,10 +228,12 @@ export class DownloadPeers {
     if (network === null) return Promise.reject(new Error('the peer network has not started yet'))
     const to = { peer: id, protocol: FILE_PROTOCOL, timeoutMs: from === null ? ANSWER_MS : BEGIN_MS }
     const { pace, known } = this.#ports
+
     const spend = (bytes: number): Promise<void> => {
       this.#sentBytes += bytes
       return pace.spend(bytes)
     }
+
     return getFile(network.streams, to, { file: this.#sha256, from, others }, { spend }, signal, known)
   }
 }

@@ -254,9 +254,11 @@ export class Download {
     if (url === null) throw new RangeError('the file has no download URL')
     this.#ports.count('content.origin.asked')
     this.#ports.log('info', 'content.origin.asked', { name, url: redactedUrl(url), offset: from })
+
     const onSize = (size: number | null): void => {
       this.#size = this.artefact.size ?? size
     }
+
     return fetchFromOrigin({ ...this.artefact, url }, from, this.#ports.origin, onSize, signal)
   }
 

@@ -34,6 +34,7 @@ export class OriginError extends Error {
   readonly restMs: number
   /** The HTTP status code, or null if there is none. */
   readonly status: number | null
+
   constructor(
     message: string,
     isFinal: boolean,

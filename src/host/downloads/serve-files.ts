@@ -118,6 +118,7 @@ async function sendFile(
   let allowed = 0
   let lacks: Uint8Array | null = null
   let wake = (): void => undefined
+
   const readMessages = async (): Promise<void> => {
     for (;;) {
       const message = await asked.receive(receiverMessageSchema)
@@ -127,11 +128,13 @@ async function sendFile(
       wake()
     }
   }
+
   let failure: Error | null = null
   readMessages().catch((error: unknown) => {
     failure = asError(error)
     wake()
   })
+
   const until = async <T>(condition: () => T | false | null): Promise<T> => {
     for (;;) {
       if (failure !== null) throw failure
@@ -144,6 +147,7 @@ async function sendFile(
       })
     }
   }
+
   const send = async (data: Uint8Array): Promise<void> => {
     for (let sent = 0; sent < data.length; ) {
       await until(() => allowed > 0)
@@ -154,6 +158,7 @@ async function sendFile(
       await asked.frames.write(slice)
     }
   }
+
   const unwatch = given.watch(() => wake())
   let file: FileHandle | null = null
   try {

@@ -81,9 +81,11 @@ async function tryWrite(path: string, interfaceName: string, names: readonly Mes
   }
   // Write the target of a symbolic link, and keep the link.
   const target = await realpath(path)
+
   const assertUnchanged = async (): Promise<void> => {
     if ((await fileFingerprint(path)) !== before) throw new ChangedError(path)
   }
+
   try {
     await replaceAtomically(target, `.hosts.${interfaceName}`, wanted, assertUnchanged)
   } catch (error) {

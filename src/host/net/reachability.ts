@@ -42,10 +42,12 @@ export const answersTcp = async (address: string, port: number): Promise<boolean
 export function probeTcp(address: string, port: number): Promise<'open' | 'refused' | null> {
   return new Promise((resolve) => {
     const connection = createConnection({ host: address, port, timeout: TRIES * ANSWER_MS })
+
     const end = (answer: 'open' | 'refused' | null): void => {
       connection.destroy()
       resolve(answer)
     }
+
     connection.once('connect', () => end('open'))
     connection.once('timeout', () => end(null))
     connection.once('error', ({ code }: NodeJS.ErrnoException) =>

@@ -64,9 +64,11 @@ export async function stopLeftRunning(paths: DaemonPaths): Promise<string[]> {
   for (const kind of ['etcd', 'k3s', 'k0s'] as const) {
     if (!existsSync(join(paths.stateDirectory, kind))) continue
     const { kubernetes, ...own } = distributionPaths(paths)
+
     const log = (_level: string, event: string, _fields: LogFields): void => {
       if (event === 'datastore.ending') stopped.push(kind)
     }
+
     const distribution = startDistribution({
       ...own,
       expected: kind,

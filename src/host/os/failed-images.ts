@@ -41,6 +41,7 @@ export function trackFailedImages(
   const file = join(stateDirectory, 'failed-images.json')
   let failed = readJsonFile(file, z.array(failedImageSchema)) ?? []
   let saved = failed
+
   const record = (): void => {
     const before = failed
     failed = failedImagesAfter(before, plan()?.os ?? null, () => osRolloutOf(status())?.state === 'done')
@@ -54,10 +55,12 @@ export function trackFailedImages(
       if (!isDeepStrictEqual(before, failed)) throw error
     }
   }
+
   const known = (): FailedImage[] => {
     guarded((_part, error) => onError(error), 'failed images', record, undefined)
     return failed
   }
+
   return { known, stop: pollEvery(POLL_MS, known) }
 }
 

@@ -103,6 +103,7 @@ export async function startOsUpdater(options: OsUpdaterOptions): Promise<OsUpdat
   // Sync the new directory, so that a power cut cannot lose it together with the upgrade state inside.
   await makeDirectoryDurably(directory)
   const needed: Partial<Record<'images' | 'uploads' | 'layers', readonly string[]>> = {}
+
   const keep = async (what: keyof typeof needed, sha256s: readonly string[]): Promise<void> => {
     needed[what] = sha256s
     if (needed.images === undefined || needed.uploads === undefined || needed.layers === undefined) return
@@ -110,6 +111,7 @@ export async function startOsUpdater(options: OsUpdaterOptions): Promise<OsUpdat
       log('warn', 'slots.not-cleared', { message: String(error) })
     })
   }
+
   const installed = readJsonFile(join(options.root, layoutOf(KAIROS_PATHS).conversion), conversionSchema)
   const conversions = new Conversions(join(directory, 'conversions.json'), peers, installed)
   const layerCache = new LayerCache({
@@ -120,6 +122,7 @@ export async function startOsUpdater(options: OsUpdaterOptions): Promise<OsUpdat
     log,
   })
   const kept = new KeptImages(join(directory, 'kept.json'), (sha256s) => void keep('images', sha256s))
+
   // Opens the directory for uploaded images. A failure, such as a full disk, is retried later instead of stopping the
   // updater, because the updater must still run the health checks of a newly booted OS image.
   const openUploads = () =>
@@ -129,12 +132,15 @@ export async function startOsUpdater(options: OsUpdaterOptions): Promise<OsUpdat
       similar: () => slotFiles(options.root),
       keep: (sha256s) => keep('uploads', sha256s),
     })
+
   let opening = openUploads()
   await opening.catch(() => keep('uploads', []))
+
   const uploads = (): Promise<Uploads> => {
     opening = opening.catch(openUploads)
     return opening
   }
+
   const stopping = new AbortController()
   let kind: SlotKind = 'none'
   let engine: SlotEngine | null = null
@@ -142,6 +148,7 @@ export async function startOsUpdater(options: OsUpdaterOptions): Promise<OsUpdat
   let slots: SlotController | null = null
   let ordered: OsOrder | null = null
   const detected = Promise.withResolvers<void>()
+
   const search = async (): Promise<void> => {
     const found = await searchEngine({ shell, stateDirectory: directory, root: options.root }, os, {
       signal: stopping.signal,
@@ -164,9 +171,11 @@ export async function startOsUpdater(options: OsUpdaterOptions): Promise<OsUpdat
     }
     detected.resolve()
   }
+
   const searching = search()
   /** The configuration of the container image from which each file system image was last offered, by digest. */
   const configs = new Map<string, ImageConfig | undefined>()
+
   const warnings = async ({ images }: ImageOffer): Promise<string[]> => {
     const found: string[] = []
     const running = filesInRoot(options.root)
@@ -184,13 +193,16 @@ export async function startOsUpdater(options: OsUpdaterOptions): Promise<OsUpdat
     }
     return [...new Set(found)]
   }
+
   const checkSize = async ({ digest, size, arch }: SizedImage): Promise<void> => {
     await detected.promise
     const isForThisMachine = arch === null || arch === platformArchitecture()
     if (isForThisMachine && size !== null) await engine?.checkSize?.(digest, size)
   }
+
   const progress = new Map<string, string>()
   const offers = new SerialQueue()
+
   const offer = async (wanted: OfferRequest, signal: AbortSignal): Promise<ImageOffer> => {
     await detected.promise
     if (slotError !== null) throw slotError
@@ -221,6 +233,7 @@ export async function startOsUpdater(options: OsUpdaterOptions): Promise<OsUpdat
     for (const message of await warnings(offered)) log('warn', 'slots.image-warning', { message })
     return offered
   }
+
   return {
     warnings,
     checkSize,
@@ -269,8 +282,10 @@ function slotsOf(
 ): SlotController {
   const { directory, root, env, os, drainer, content, onFacts, log } = options
   log('info', 'slots.found', { engine: kind })
+
   const ensure = (artefact: Artefact, how: EnsureOptions) =>
     content.ensure(artefact, { ...how, similar: slotFiles(root) })
+
   const fetch = { directory: join(directory, 'images'), env, keys: keysOf(os), ensure }
   return new SlotController({
     engine,

@@ -41,11 +41,13 @@ export async function askDrainHolds(
   signal: AbortSignal,
 ): Promise<Observation<readonly Hold[]>> {
   let older = 0
+
   const counting: AskPeer = (...call) =>
     ask(...call).catch((error: unknown) => {
       if (error instanceof PeerCallError && error.code === 'MUSTER_E_OLDER') older += 1
       throw error
     })
+
   const ending = AbortSignal.any([signal, AbortSignal.timeout(ASK_MS)])
   const holds = await itemsFromAnyServer({ status, ask: counting }, HOLDS_CALL, {}, ending)
   if (holds !== null) return { state: 'known', value: holds }

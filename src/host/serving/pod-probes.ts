@@ -62,6 +62,7 @@ export type PodNetwork = Pick<
   Outcomes,
   'service' | 'cross-node' | 'packet-size' | 'dns' | 'same-node' | 'egress'
 >
+
 export const wholePodNetwork = (outcome: Outcome): PodNetwork => ({
   service: outcome,
   'cross-node': outcome,
@@ -114,10 +115,12 @@ export async function probeFromPod(
   if (errors === undefined) {
     return wholePodNetwork(failed(`the probe did not run: ${inPod.why.slice(0, 100)}`))
   }
+
   const outcome = (probe: string, what: string): Outcome => {
     if (errors[probe] === NO_METRICS) return skipped(NO_METRICS)
     return errors[probe] === null ? PASSED : failed(`a new pod ${what} (${errors[probe]})`)
   }
+
   const noDns = skipped('no ready DNS pod')
   return {
     service: service

@@ -291,17 +291,20 @@ export class RolloutChecks {
   async #measure(run: Run, image: string | null, workloads: Baseline['workloads'] | null): Promise<Outcomes> {
     const machine = this.#machine
     const system = comparePrerequisites(this.#baselineOf(run)?.prerequisites, await machine.prerequisites())
+
     // Without the checks of pods, only a new image is checked, because the machine may have no Node to annotate.
     const withoutPods = async (reason: string): Promise<Outcomes> => {
       const isChecked = run.order.isTrial && !(system.state === 'failed' && (await this.#skipsSystemCheck()))
       return { ...mapChecks(() => skipped(reason)), ...(isChecked && { system }) }
     }
+
     if (image === null) return await withoutPods('no built-in containerd')
     if (!machine.canSurvey()) return await withoutPods('all servers run muster 0.3.0 or older')
 
     // Delete the test pod as soon as no check needs it, because it counts towards the Node's pod limit.
     const isRequired = (check: Check): boolean =>
       ['passed', 'unknown'].includes(outcomeBefore(this.#baselineOf(run), check).state)
+
     const needsPod = POD_CHECKS.some((check) => isRequired(check) && !run.passed.has(check))
     this.#mayHavePod = true
     const survey = await machine.survey(needsPod ? { id: run.podId, image } : null)

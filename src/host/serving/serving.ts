@@ -107,8 +107,10 @@ const WRONG_IMAGE = {
 
 export function startServing(options: ServingOptions): Serving {
   const path = join(options.stateDirectory, 'serving-baseline.json')
+
   const probe = (entryPoint: EntryPoint): Promise<Outcome> =>
     probeEntryPoint(entryPoint, addressInSubnetOf(options.settings().address))
+
   const hasKubernetes = (): boolean => options.settings().k3s != null
   const checks = new RolloutChecks(
     {
@@ -236,6 +238,7 @@ async function probeInbound(options: ServingOptions): Promise<Outcome> {
 function peerCalls(options: ServingOptions): PeerCallHandler[] {
   const memberOf = (from: NodeId): StatusNode | undefined =>
     options.status().nodes.find(({ id }) => id === from)
+
   return [
     handleCall(PROBE_CALL, async (request, _, from) => {
       const own = addressInSubnetOf(options.settings().address)

@@ -107,6 +107,7 @@ async function create(
   const securityContext = { allowPrivilegeEscalation: false, capabilities: { drop: ['ALL'] } }
   // A subPath needs a bind mount by the kubelet, as many apps' configuration files do.
   const volumeMounts = VOLUMES.map(({ name }) => ({ name, mountPath: `/${name}`, subPath: name }))
+
   const createPod = (resources: object): Promise<string> =>
     api.request('POST', `${NAMESPACE}/pods`, {
       metadata: { name, labels },
@@ -131,6 +132,7 @@ async function create(
         volumes: VOLUMES,
       },
     })
+
   // Limits need the kernel's CPU and memory controllers. A LimitRange may refuse these values, and then sets its own.
   const limited = { requests: { cpu: '0', memory: '0' }, limits: { cpu: '1', memory: '128Mi' } }
   const created = (await nullOnStatus(403, createPod(limited))) ?? (await createPod({}))

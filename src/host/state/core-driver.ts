@@ -240,12 +240,15 @@ export function startCoreDriver(crypto: Crypto, machine: CoreHost, given: NodeSt
   let wake: (() => void) | null = null
 
   const { bugs } = machine
+
   const hostProblems = (): readonly HostProblem[] => [
     ...(storeProblem === null ? [] : [storeProblem]),
     ...guarded(bugs.note, 'status.problems.machine', () => machine.problems(), []),
   ]
+
   let shown: { readonly at: Millis; readonly status: StatusDocument } | null = null
   let trackedAt = clock()
+
   /** Records when each host problem began, even if nobody requests the status. */
   const trackHostProblems = (now: Millis): void => {
     if (now - trackedAt < PROBLEMS_MS) return
@@ -303,6 +306,7 @@ export function startCoreDriver(crypto: Crypto, machine: CoreHost, given: NodeSt
     new Promise((resolve) => {
       const now = clock()
       const { at } = nextDeadline(state, now)
+
       const done = (): void => {
         wake = null
         clearTimeout(timer)
@@ -311,6 +315,7 @@ export function startCoreDriver(crypto: Crypto, machine: CoreHost, given: NodeSt
         if (clock() - at < LATE_MS) resolve()
         else setImmediate(resolve)
       }
+
       wake = done
       timer = setTimeout(
         () => {

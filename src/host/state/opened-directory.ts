@@ -20,6 +20,7 @@ export function openDirectory(directory: string, identityFile: string): OpenedDi
       throw error
     }
   }
+
   let identity = readIdentity()
   const fd = openSync(directory, 'r')
   return {

@@ -83,10 +83,12 @@ async function signedPrograms(
   copies: string,
 ): Promise<SignedPrograms | null> {
   const { uefi, suffix } = ARCHITECTURES[arch]
+
   const read = async (path: string): Promise<Buffer | null> => {
     const program = await readOut(system, path, copies)
     return program !== null && hasSignature(program) ? program : null
   }
+
   const shim = await read(`/usr/lib/shim/shim${suffix}.efi.signed`)
   const grub = await read(`${GRUB_MODULES}/${uefi}-signed/grub${suffix}.efi.signed`)
   const networkGrub = await read(`${GRUB_MODULES}/${uefi}-signed/grubnet${suffix}.efi.signed`)

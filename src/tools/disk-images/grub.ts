@@ -119,6 +119,7 @@ async function installForBios(disk: string, modules: string, core: string, secto
   await file.write(first, 0, BOOT_CODE_BYTES, 0)
   await file.write(rest, 0, rest.length, sector * 512)
 }
+
 const KERNEL_SECTOR_AT = 0x5c
 /**
  * The offset of a jump instruction in GRUB's boot.img. Overwriting the jump with NOPs enables GRUB's workaround for

@@ -34,6 +34,7 @@ export interface ImageFile {
  * `muster upgrade --with-config`.
  */
 export const CARRIES_MARK = '.carries-config'
+
 export const carriesConfig = ({ path, begins }: DiskImage): Promise<boolean> =>
   hasName(`${path}?offset=${begins.get('oem')}`, CARRIES_MARK)
 

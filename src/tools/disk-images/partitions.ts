@@ -80,12 +80,14 @@ export async function writeDiskImage(
   await file.truncate(diskBytes(sizes)).finally(() => file.close())
   const table = ['label: gpt', 'unit: sectors']
   let next = GPT_MIB
+
   const place = (name: string, size: number, type: string): number => {
     const at = next
     table.push(`start=${at * SECTORS}, size=${size * SECTORS}, type=${type}, name=${name}`)
     next += size
     return at
   }
+
   const core = place('bios', BIOS_MIB, TYPES.bios) * SECTORS
   const efi = { at: place('efi', EFI_MIB, TYPES.efi) * MIB, size: EFI_MIB * MIB, label: 'COS_GRUB' }
   const places = EXT4_PARTITIONS.map((name) => ({ name, at: place(name, sizes[name], TYPES.linux) }))

@@ -59,18 +59,23 @@ export async function slotImageOf(
   await mkdir(directory)
   const { mtimeMs: begunMs } = await stat(directory)
   let isChanged = false
+
   const onUnpacked = async (root: string): Promise<void> => {
     isChanged = (await customize?.({ root, isFinal: false })) ?? false
     await clearTimesSince(root, begunMs)
   }
+
   const ensure = (): never => {
     throw new Error('a disk image can be built only from a container image or a local file')
   }
+
   if (source.startsWith('dir:')) await customize?.({ root: source.slice('dir:'.length), isFinal: false })
   let config: ImageConfig | undefined
+
   const onConfig = (read: ImageConfig): void => {
     config = read
   }
+
   const image = await prepareImage(
     { source, digest: null, signature: null, version: null },
     { directory, keys: [], registries, env, signal, ensure, arch, onUnpacked, onConfig },

@@ -78,6 +78,7 @@ export function hasToken({ muster, p2p }: CloudConfig): boolean {
   // Kairos treats empty strings as unset.
   const has = (block: unknown, ...keys: string[]): boolean =>
     isRecord(block) && Object.entries(block).some(([key, value]) => keys.includes(key) && value !== '')
+
   return has(muster, 'token', 'token_file') || has(p2p, 'network_token')
 }
 

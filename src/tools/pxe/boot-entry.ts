@@ -37,6 +37,7 @@ const node = (kind: number, ...parts: readonly Buffer[]): Buffer => {
   const content = Buffer.concat(parts)
   return Buffer.concat([Buffer.from([MEDIA, kind]), uint16(content.length + 4), content])
 }
+
 const text = (of: string): Buffer => Buffer.from(`${of}\0`, 'utf16le')
 const uint16 = (value: number): Buffer => Buffer.from(Uint16Array.of(value).buffer)
 const uint32 = (value: number): Buffer => Buffer.from(Uint32Array.of(value).buffer)

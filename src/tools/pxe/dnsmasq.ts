@@ -130,6 +130,7 @@ export function rangeBeside(address: string, netmask: string): readonly [string,
   const [first, last] = after >= before ? [own + 1, own + after] : [base + 1, own - 1]
   return [ipv4FromNumber(first), ipv4FromNumber(Math.min(last, first + LEASES_MAX - 1))]
 }
+
 /** dnsmasq issues at most a thousand leases. */
 const LEASES_MAX = 1_000
 

@@ -90,6 +90,7 @@ export function needsIn(dep: string, softdep: string, alias: string): ReadonlyMa
   )
   const paths = new Map([...hard.keys()].map((path) => [nameOf(path), path]))
   const aliases = Map.groupBy(alias.matchAll(/^alias ([\w-]+) (\S+)$/gm), ([, name = '']) => nameOf(name))
+
   // If several modules implement an algorithm, prefer the generic module, which loads on every CPU.
   const modulesOf = (name: string): string[] => {
     const named = paths.has(name)
@@ -98,6 +99,7 @@ export function needsIn(dep: string, softdep: string, alias: string): ReadonlyMa
     const generic = named.filter((each) => each.endsWith('_generic'))
     return (generic.length > 0 ? generic : named).flatMap((each) => paths.get(each) ?? [])
   }
+
   const soft = new Map(
     [...softdep.matchAll(/^softdep (\S+) pre: ([^:\n]+?)(?: post:.*)?$/gm)].map(
       ([, name = '', others = '']) => [
@@ -106,8 +108,10 @@ export function needsIn(dep: string, softdep: string, alias: string): ReadonlyMa
       ],
     ),
   )
+
   const first = (path: string): string[] =>
     (soft.get(nameOf(path)) ?? []).flatMap((each) => [each, ...(hard.get(each) ?? [])])
+
   return new Map(
     [...hard].map(([path, others]) => [path, [...new Set([...others, ...[path, ...others].flatMap(first)])]]),
   )

@@ -32,12 +32,14 @@ export async function followMembers(token: Token, options: Options): Promise<() 
     const ip = ips.get(peer)
     if (ip !== undefined) options.onMuster(ip, members.find(({ id }) => id === peer) ?? null)
   }
+
   const setMembers = (next: readonly Member[]): void => {
     members = next
     isAnswered = true
     for (const peer of ips.keys()) reportPeer(peer)
     options.onCluster(members.length)
   }
+
   const handleMessage = (message: Message): Message | null => {
     switch (message.kind) {
       case 'genesis.share':
@@ -60,6 +62,7 @@ export async function followMembers(token: Token, options: Options): Promise<() 
         return null
     }
   }
+
   const network = await startNetwork({
     privateKey: privateKeyToProtobuf(await generateKeyPair('Ed25519')),
     psk: psk.reveal(),

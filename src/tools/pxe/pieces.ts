@@ -29,12 +29,14 @@ export async function piecesOf(path: string, size: number, signal: AbortSignal):
   const buffer = Buffer.alloc(PIECE_MIB * MIB)
   const zeros = Buffer.alloc(MIB)
   let begun: { at: number; hash: ReturnType<typeof createHash> | null } | null = null
+
   const end = (at: number): void => {
     if (begun !== null) {
       pieces.push({ at: begun.at, size: at - begun.at, sha256: begun.hash?.digest('hex') ?? null })
     }
     begun = null
   }
+
   for (let at = 0; at < size; ) {
     signal.throwIfAborted()
     // The disk image may end in the middle of a MiB. The rest of the buffer is then filled with zeros.

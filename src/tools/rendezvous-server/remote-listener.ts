@@ -43,6 +43,7 @@ export async function serveRemoteRelay(
     handshakes.finish(socket)
     await relay.serve({ socket, id, address }, request)
   }
+
   const secure = createTlsServer(
     {
       ...(await credentialsOf(generateKeyPairSync('ed25519').privateKey)),
@@ -70,10 +71,12 @@ export async function serveRemoteRelay(
   }
 
   const stopping = new AbortController()
+
   const stop = (): void => {
     stopping.abort()
     for (const socket of sockets) socket.destroy()
   }
+
   for (const host of new Set(hosts)) {
     const server = createServer(
       { noDelay: true, keepAlive: true, keepAliveInitialDelay: KEEP_ALIVE_MS },

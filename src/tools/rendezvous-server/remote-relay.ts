@@ -180,9 +180,11 @@ export class RemoteRelay {
     this.#offline.set(last.id, last)
     this.#index('add', last)
     if (this.#offline.size <= this.#policy.limits.maxMachines) return
+
     // Forget strangers' servers first, so that an `--operator` key can still look up its own refused servers.
     const isStranger = ({ id, announcement }: LastSeen): boolean =>
       ![id, ...sitesOf(announcement)].some((each) => this.#reservedIds.has(each))
+
     const [oldest = last] = this.#offline.values()
     this.#forget((this.#offline.values().find(isStranger) ?? oldest).id)
   }
@@ -250,6 +252,7 @@ export class RemoteRelay {
         this.#waiting.delete(key)
         resolve(socket)
       }
+
       const timer = setTimeout(settle, ACCEPT_MS, null).unref()
       this.#waiting.set(key, settle)
       sendMessage(server.socket, { kind: 'incoming', ticket, key: client.id })
@@ -277,6 +280,7 @@ async function relay(sockets: readonly [Socket, Socket], quota: RelayQuota): Pro
         else void quota.waitForBudget().then(() => done(null, chunk))
       },
     })
+
   joinSockets(...sockets, throttle)
   const closed = sockets.map(
     (each) => each.destroyed || new Promise((resolve) => each.once('close', resolve)),

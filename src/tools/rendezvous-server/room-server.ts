@@ -63,7 +63,9 @@ export async function serveRooms(
 
   const memberOf = (connection: Connection): RoomMember | undefined =>
     [...members.values()].find((member) => member.connection === connection)
+
   const pairOf = (one: RoomPlace, other: RoomPlace): string => [nameOf(one), nameOf(other)].sort().join()
+
   /** Returns the bandwidth quota for two machines, which their relayed stream and their relayed UDP traffic share. */
   const quotaOf = (pair: string): RelayQuota => {
     const quota = [...relayed.values()].find((each) => each.pair === pair)?.quota
@@ -81,6 +83,7 @@ export async function serveRooms(
       ? 'maxMachinesPerAddress'
       : null
   }
+
   const othersOf = ({ table, seat }: RoomPlace): readonly string[] =>
     shuffled([...members.values()].filter((other) => other.table === table && other.seat !== seat))
       .slice(0, OTHERS_MAX)
@@ -156,6 +159,7 @@ export async function serveRooms(
     count: () => undefined,
     onStray: (datagram, from, now) => portObserver.saw(datagram, from, now),
   })
+
   const ticket = async (stream: Stream, connection: Connection): Promise<void> => {
     await issueTicket(stream, await sockets.renew(), (seat) => {
       const from = memberOf(connection)
@@ -163,7 +167,9 @@ export async function serveRooms(
       return udpRelay.issue(nameOf(from), nameOf({ table: from.table, seat }), performance.now())
     })
   }
+
   await node.handle(TICKET_REQUEST.protocol, ticket, streamLimits(TICKET_REQUEST))
+
   const servePort = async (stream: Stream, connection: Connection): Promise<void> => {
     const member = memberOf(connection)
     if (member === undefined || (await sockets.renew()) === null) {
@@ -171,6 +177,7 @@ export async function serveRooms(
     }
     await portObserver.serve(stream, member.client)
   }
+
   await node.handle(
     PORT_PROTOCOL,
     (stream, connection) => servePort(stream, connection).catch((error: Error) => stream.abort(error)),

@@ -94,6 +94,7 @@ async function withWork<T>(folder: string, bytes: number, use: (work: string) =>
 
 async function workIn(folder: string, bytes: number): Promise<string> {
   const hint = 'choose another directory with `sudo TMPDIR=FOLDER …`'
+
   const unusable = (error: unknown): never => {
     throw new DiskError(
       'MUSTER_E_DISK_FILE',
@@ -101,6 +102,7 @@ async function workIn(folder: string, bytes: number): Promise<string> {
       hint,
     )
   }
+
   const free = await freeBytes(folder).catch(unusable)
   if (free < bytes) {
     throw new DiskError(

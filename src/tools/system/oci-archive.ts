@@ -26,6 +26,7 @@ export async function writeOciArchive(
 ): Promise<void> {
   const work = await workBeside(output)
   const next = join(work, 'next')
+
   const addBlob = async (type: string, write: Promise<void>): Promise<OciDescriptor> => {
     await write
     const { size } = await stat(next)
@@ -33,8 +34,10 @@ export async function writeOciArchive(
     await rename(next, join(work, pathOf(blob)))
     return blob
   }
+
   const addDocument = (type: string, document: object): Promise<OciDescriptor> =>
     addBlob(`${type}.v1+json`, writeFile(next, JSON.stringify(document)))
+
   try {
     await mkdir(join(work, 'blobs/sha256'), { recursive: true })
     const options = [

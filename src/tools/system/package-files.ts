@@ -51,10 +51,12 @@ export function packageFiles(root: string): PackageFile[] {
     bytes: readFileSync(join(root, from)),
     mode,
   })
+
   const found = (patterns: string | string[], exclude: string[] = []): string[] =>
     globSync(patterns, { cwd: root, exclude })
       .filter((file) => statSync(join(root, file)).isFile())
       .sort()
+
   const system = found('config/debian/**', ['config/debian/Dockerfile']).flatMap((file) => {
     const name = file.slice('config/debian/'.length)
     // A checkout made on Windows has no reliable file modes.

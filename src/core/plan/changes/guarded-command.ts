@@ -20,6 +20,7 @@ export const waitError = (message: string): GuardedCommandError => ({
   hint: 'wait, then try again; `muster run` retries automatically',
   later: true,
 })
+
 const permanentError = (message: string, hint: string): GuardedCommandError => ({
   message,
   hint,

@@ -77,8 +77,10 @@ function targetKind(plan: Plan, named: Steering['kind'], to: SteeringCommand): R
   const active = unfinished.filter((kind) => !deferred.includes(kind))
   const candidates =
     active.length === 0 && isImageAhead(plan) ? (['image'] as const) : [...active, ...deferred]
+
   const isFit = (kind: RolloutKind): boolean =>
     (rolloutOf(plan, kind)?.state === 'running') === (to !== 'resume')
+
   return candidates.find(isFit) ?? candidates[0] ?? first
 }
 

@@ -42,8 +42,10 @@ const isSelected = ({ labels }: AppNode, { nodeSelector }: Workload): boolean =>
 /** Returns a machine to uncordon, if an owner has cordoned all machines on which the pod may run. */
 export function cordonedHomeOf(pod: AppPod, app: Workload, index: WorkloadIndex): string | null {
   const volume = index.localVolumeOf(pod)
+
   const isAllowed = (node: AppNode): boolean =>
     isSelected(node, app) && meetsAffinity(node, app.nodeAffinity) && acceptsPod(node, app.tolerations)
+
   const homes = index.working.filter((node) => (volume ? node.name === volume.machine : isAllowed(node)))
   return homes.every(({ cordon }) => cordon === 'owner') ? (homes[0]?.name ?? null) : null
 }

@@ -7,8 +7,10 @@ import { type AppPod, fullName, type Workload, type WorkloadIndex } from './work
 
 export function shortWorkloads(index: WorkloadIndex): Omit<Lacking, 'rebuilding'> {
   const working = new Set(index.working.map(({ name }) => name))
+
   const isStarting = (pod: AppPod): boolean =>
     working.has(pod.machine ?? '') && !pod.isReady && !pod.isOver && pod.failure === null
+
   const short = index.read.workloads.filter((app) => app.isProcessed && index.readyOf(app) < app.wanted)
   const starting = short.filter((app) => index.readyOf(app) > 0 && index.podsOf(app).some(isStarting))
   return { short: short.map(fullName), starting: starting.map(fullName) }

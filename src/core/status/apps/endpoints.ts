@@ -11,17 +11,21 @@ export function endpointsOf(index: WorkloadIndex, sharedAddress: string | undefi
   const machineAddresses = new Set(
     services.filter(balancedByK3s(index)).flatMap(({ addresses }) => addresses),
   )
+
   const hostOf = ([address]: readonly string[]): string | undefined => {
     if (machineAddresses.has(address ?? '') && sharedAddress?.includes(':') === false) return sharedAddress
     return address?.includes(':') ? `[${address}]` : address
   }
+
   const endpoints = new Map<string, string[]>()
+
   const add = (service: AppService, endpoint: string): void => {
     if (endpoint.length > ENDPOINT_LENGTH_MAX) return
     for (const key of index.behind(service).map(keyOf)) {
       endpoints.set(key, [...new Set(endpoints.get(key)).add(endpoint)].slice(0, ENDPOINTS_MAX))
     }
   }
+
   const servicesByName = new Map(services.map((service) => [fullName(service), service]))
   for (const { namespace, routes, addresses } of ingresses) {
     for (const route of routes) {

@@ -40,11 +40,13 @@ export function ingressGroupsOf(index: WorkloadIndex): Entrance[] {
       ),
     ),
   }))
+
   const classesOf = (name: string): IngressClass[] => {
     if (name !== '') return classes.filter((each) => each.name === name)
     const defaults = classes.filter(({ isDefault }) => isDefault)
     return defaults.length > 0 ? defaults : [...classes]
   }
+
   return [...groupBy(ingresses, ({ className }) => [className ?? ''])].map(([name, own]) => {
     const matching = classesOf(name)
     // Find the Ingress controller from the IngressClass objects. If there are none, guess it from `ingressClassName`,

@@ -19,10 +19,12 @@ export interface AppJob {
 /** Returns one line for each such Job, newest first. A CronJob's earlier runs are omitted. */
 export function interruptedJobsOf(jobs: readonly AppJob[], pods: readonly AppPod[]): string[] {
   const podsByOwner = Map.groupBy(pods, ({ owner }) => owner)
+
   const hasLostPod = (job: AppJob): boolean => {
     const remaining = podsByOwner.get(keyOf({ ...job, kind: 'Job' })) ?? []
     return job.keepsFailedPods && remaining.filter(({ isLeaving }) => !isLeaving).length < job.failedPods
   }
+
   const hasLaterRun = ({ namespace, cronJob, createdAt }: AppJob): boolean =>
     cronJob !== null &&
     jobs.some(

@@ -25,8 +25,10 @@ export function judgeApps(index: WorkloadIndex, wallMs: number): AppHealth[] {
     index.read.workloads.map((workload) => [workload, healthFromPods(workload, index, wallMs)]),
   )
   const entrances = ingressGroupsOf(index)
+
   const areDown = (controllers: Entrance['controllers']): boolean =>
     controllers.length > 0 && controllers.every((controller) => apps.get(controller)?.ready === 0)
+
   const isClosed = ({ controllers }: Entrance): boolean => index.hasNoEntryPoint || areDown(controllers)
   const reached = new Set(entrances.flatMap((entrance) => (isClosed(entrance) ? [] : [...entrance.apps])))
   for (const { controllers, apps: behind } of entrances.filter(isClosed)) {

@@ -20,17 +20,21 @@ interface Loss {
 /** Returns warnings about single points of failure, worst machine first. Empty if only one machine accepts apps. */
 export function risksOf(index: WorkloadIndex): string[] {
   if (!index.hasSecondMachine) return []
+
   const lossOf = (workloads: readonly Workload[], what: string, isShared: boolean): Loss[] => {
     const [machine, ...others] = index.machinesOf(workloads)
     return machine === undefined || others.length > 0 ? [] : [{ machine, what, isShared }]
   }
+
   const { workloads } = index.read
   const entrances = ingressGroupsOf(index)
   const controllers = new Set(entrances.flatMap((entrance) => entrance.controllers))
   const dns = workloads.filter(isDns)
   const apps = workloads.filter((workload) => isOwnersApp(workload) && !controllers.has(workload))
+
   const hasVolume = (app: Workload): boolean =>
     index.podsOf(app).some((pod) => index.localVolumeOf(pod) !== undefined)
+
   const losses = [
     ...entrances.flatMap(({ controllers: own }) =>
       lossOf(own, `the Ingress (${joinNames(own.map(({ name }) => name))})`, true),
@@ -70,8 +74,10 @@ function needingRegistry(apps: readonly Workload[], index: WorkloadIndex): strin
   const always = apps.filter((app) =>
     movablePodOf(app, index)?.images.some(({ policy }) => policy === 'Always'),
   )
+
   const line = (some: readonly Workload[], why: string): string[] =>
     some.length === 0 ? [] : [`${joinNames(some.map(fullName))} cannot move without the registry: ${why}`]
+
   return [
     ...line(lacking, `images are missing on ${machines}`),
     ...line(always, 'set `imagePullPolicy: IfNotPresent`'),

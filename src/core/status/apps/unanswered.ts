@@ -107,11 +107,13 @@ function nodePortError(args: readonly string[]): string | null {
   if (flags.some(({ name, value }) => name === 'disable-kube-proxy' && value !== 'false')) {
     return 'without kube-proxy the port may be closed on that address, because Cilium serves only one address of a network interface'
   }
+
   const ofProxy = (wanted: string): string | undefined =>
     flags
       .flatMap(({ name, value }) => (name === 'kube-proxy-arg' ? [(value ?? '').replace(/^-+/, '')] : []))
       .findLast((argument) => argument.startsWith(`${wanted}=`))
       ?.slice(wanted.length + 1)
+
   const addresses = ofProxy('nodeport-addresses')
   if (addresses === 'primary') return 'kube-proxy’s `nodeport-addresses=primary` excludes that address'
   return addresses === undefined && ofProxy('proxy-mode') === 'nftables'

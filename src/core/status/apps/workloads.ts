@@ -240,20 +240,24 @@ export class WorkloadIndex {
     const servers = members.filter(({ role, alive }) => role === 'server' && alive)
     this.hasNoEntryPoint = servers.length > 0 && servers.every(({ serving }) => serving?.isEntryPointDown)
     this.nodes = new Map(nodes.map((node) => [node.name, node]))
+
     // If only the muster daemon is down, the kubelet keeps renewing its lease and the pods keep running.
     const hasKubelet = ({ name, lastSeenMs }: MemberLiveness): boolean => {
       const { isReady = false, renewedAt = null } = this.nodes.get(name) ?? {}
       const lastSeenAt = lastSeenMs === null ? 0 : wallMs - lastSeenMs
       return isReady && (renewedAt ?? 0) > Math.max(lastSeenAt + LEASE_GRACE_MS, read.readAt - LEASE_FRESH_MS)
     }
+
     const unreachable = members.filter((member) => isUnreachableMember(member) && !hasKubelet(member))
     this.unreachable = new Map(unreachable.map(({ name, lastSeenMs }) => [name, wallMs - (lastSeenMs ?? 0)]))
     this.working = nodes.filter(({ name, isReady }) => isReady && !this.unreachable.has(name))
     const apps = read.workloads.filter(
       ({ kind, namespace }) => kind !== 'DaemonSet' && namespace !== 'kube-system',
     )
+
     const takesApps = (node: AppNode): boolean =>
       acceptsPod(node, []) || apps.some(({ tolerations }) => acceptsPod(node, tolerations))
+
     this.hasSecondMachine = this.working.values().filter(takesApps).take(2).toArray().length === 2
     this.#pods = groupBy(pods, ({ owner }) => [owner])
     this.#volumes = new Map(volumes.map((volume) => [volume.claim, volume]))

@@ -58,6 +58,7 @@ async function forward(text: string, { port = '0', namespace }: Options, context
     throw new UsageError(`--port ${port} is not a port number`, 'specify a number up to 65535')
   }
   const cluster = remoteClusterName(context)
+
   const open = (signal?: AbortSignal): Promise<Socket> =>
     requestAccess(() =>
       context
@@ -65,6 +66,7 @@ async function forward(text: string, { port = '0', namespace }: Options, context
         .routes(ACCESS_ROUTES)
         .forward({ ...target, by: whoAmI() }, signal),
     )
+
   // Try the target once, so that a wrong name or a missing permission fails the command.
   const trial = await open()
   trial.destroy()

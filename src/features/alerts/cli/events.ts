@@ -87,11 +87,13 @@ async function events(options: Options, context: Context): Promise<void> {
   const leaving = io.leaving()
   const show = (event: ClusterEvent): void => print(json ? jsonText(event, 0) : textOf(event, terminal))
   const known = new Map<string, ClusterEvent>()
+
   const take = (event: ClusterEvent): void => {
     if (idsOfSame(event.id).some((id) => known.has(id))) return
     known.set(event.id, event)
     if (follow) show(event)
   }
+
   if (all) await eventsOfAllMachines(client, follow === true, leaving, take, context)
   else for await (const event of clusterEventsOf(client, node, follow === true, leaving)) take(event)
   if (follow) return

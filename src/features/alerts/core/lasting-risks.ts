@@ -36,12 +36,14 @@ export function watchRisks(
 ): RiskState {
   const at = new Date(wallMs).toISOString()
   const byKey = new Map(apps.map((app) => [keyOf(app), app]))
+
   // Whether to clear the warning that an app runs on only one machine: the app is now spread, scaled to zero or
   // deleted. The warning stays while the app's placement is unknown, for example while the app is down.
   const isOver = (key: string): boolean => {
     const app = byKey.get(key)
     return app === undefined ? isWhole : app.risk === null || app.wanted === 0
   }
+
   const isOpen = ({ isRisk, up }: Outage): boolean => isRisk === true && up === null
   const outages = before.outages.map((one) =>
     isOpen(one) && one.apps.every(isOver) ? { ...one, up: endClusterEvent(one, at) } : one,

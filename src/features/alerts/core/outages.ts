@@ -158,6 +158,7 @@ export function mergeOutages(all: readonly Outage[]): Outage[] {
 export function newClusterEventsOf(before: readonly Outage[], after: readonly Outage[]): ClusterEvent[] {
   const clusterEventsIn = (outages: readonly Outage[]): ClusterEvent[] =>
     outages.flatMap(({ down, up }) => (up === null ? [down] : [down, up]))
+
   const known = new Set(clusterEventsIn(before).map(({ id }) => id))
   return clusterEventsIn(after).filter(({ id }) => !known.has(id))
 }

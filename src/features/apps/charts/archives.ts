@@ -23,6 +23,7 @@ export function chartSupplier(
 ): SupplyChart {
   const directory = join(dataDirectory, 'server', STATIC_CHARTS)
   const attempts = new Map<string, { dueAt: number; reason: string }>()
+
   const place = async (download: ChartDownload, path: string): Promise<void> => {
     // Cancel the download at its first error. Otherwise it would be retried forever, even after the app is removed.
     const abort = new AbortController()
@@ -35,6 +36,7 @@ export function chartSupplier(
     await writeFile(join(directory, 'index.html'), '')
     await replaceFile(source, path, 0o600)
   }
+
   return (download) => {
     const path = join(directory, `${download.sha256}.tgz`)
     const isPlaced = existsSync(path)

@@ -59,6 +59,7 @@ type Check = Pick<ManifestCheck, 'api' | 'isLeader' | 'stalledMs'>
 
 const isComplete = ({ status }: Job): boolean =>
   conditionOf(status.conditions, 'Complete', 'True') !== undefined
+
 const jobPath = (name: string): string => pathOf('/apis/batch/v1', 'jobs', { namespace: 'kube-system', name })
 
 export async function chartProgress(chart: HelmChart, check: Check): Promise<ChartProgress> {

@@ -70,8 +70,10 @@ export async function archivesFor(
   }
   for (const { archive } of all) {
     const used = archive.images.filter((name) => named.has(name))
+
     const isOther = ({ sha256, images }: Archive) =>
       sha256 !== archive.sha256 && images.some((one) => used.includes(one))
+
     if (known?.archives.some(isOther)) {
       context.printNote(
         `The cluster already has ${joinNames(used)} from a different archive. Running pods keep the old image until they restart.`,

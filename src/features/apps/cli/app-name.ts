@@ -42,8 +42,10 @@ export function appNameOf(
 const OFTEN_SHARED =
   /^(Namespace|ConfigMap|\w*Secret|ServiceAccount|\w*Role(Binding)?|NetworkPolicy|ResourceQuota|LimitRange|\w+Class|CustomResourceDefinition|\w*Issuer|Certificate|Middleware)$/
 const isClaim = ({ kind }: AppObject): boolean => kind === 'PersistentVolumeClaim'
+
 const isWorkload = ({ kind }: AppObject): boolean =>
   /^(Deployment|StatefulSet|DaemonSet|CronJob|Pod|HelmChart)$/.test(kind)
+
 const isService = ({ kind }: AppObject): boolean => kind === 'Service'
 const isDistinctive = ({ kind }: AppObject): boolean => !OFTEN_SHARED.test(kind)
 
@@ -112,8 +114,10 @@ function wasNeverCreated({
   if (state !== 'refused' || objects === null || reason === null) return false
   if (omission === undefined && !MISNAMED.test(reason)) return false
   if (objects.length === 1) return true
+
   const lacksNamespace = ({ namespace }: AppObject): boolean =>
     namespace === null ? omission === 'namespace' : reason.includes(`"${namespace}" not found`)
+
   return objects.every(lacksNamespace)
 }
 

@@ -58,10 +58,12 @@ export async function deploy(
   const hints = await volumeHints(change, options, context)
   const changed = !isSameManifest || hasNewImages || missing.length > 0
   const message = `${name} ${resultText(change, options.dryRun === true)}`
+
   const print = (more: readonly string[], urls?: readonly string[]): void =>
     options.json
       ? context.printJson({ ok: true, message, name, sha256, changed, added, deleted, urls })
       : context.print([message, ...more].map(shown).join('\n'))
+
   if (options.dryRun) {
     if (!isSameManifest) await requireManifestAccepted(name, sha256, options, context)
     await requireUploadsAccepted(change, options, context)
@@ -113,9 +115,11 @@ export async function readChange(
       ? manifestTarget(source, options, kinds)
       : await chartTarget(source, present, kinds, options, context)
   if (isNameDerived) refuseMistakenName(present, given)
+
   // A rollback also undoes the labels that the newer version has given a Namespace.
   const readCurrent = async () =>
     old === undefined || options.isRollback ? '' : await currentManifest(old, client)
+
   const target = await keepNeeded(present, given, readCurrent)
   const rendered = target.chart ? target.chart.rendered : target.text
   const uploads = await archivesFor(options.image ?? [], rendered, old !== undefined, options, context)

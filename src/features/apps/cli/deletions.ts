@@ -57,12 +57,14 @@ export function deletionLines(deleted: readonly AppObject[], others: readonly Ap
   const isHit = (object: AppObject, { objects }: AppReport): boolean =>
     inBoth([object], objects ?? []).length > 0 ||
     (object.kind === 'Namespace' && (objects ?? []).some(({ namespace }) => namespace === object.name))
+
   const lineOf = (object: AppObject): string => {
     const hit = others.filter((app) => isHit(object, app)).map(({ name }) => name)
     const needed =
       hit.length === 0 ? [] : [`although ${hit.join(' and ')} ${hit.length === 1 ? 'uses' : 'use'} it`]
     return `  ${plain([objectText(object), LOSSES.get(object.kind) ?? [], needed].flat().join(', '))}`
   }
+
   const grave = deleted.filter(({ kind }) => LOSSES.has(kind))
   const rest = without(deleted, grave)
   const more = rest.length > OTHERS_SHOWN ? [`  and ${rest.length - OTHERS_SHOWN} more`] : []

@@ -99,6 +99,7 @@ type Entry = readonly [key: string, value: Buffer]
 function decryptedEntries(entries: readonly Entry[], label: string, options: DecryptOptions): Entry[] {
   const isVariable = ([key, value]: Entry): boolean =>
     key.startsWith('sops_') || value.toString().startsWith('ENC[AES256_GCM,')
+
   const variables = entries.some(([key]) => key === 'sops_mac') ? entries.filter(isVariable) : []
   const files = entries
     .filter((entry) => !variables.includes(entry))

@@ -72,6 +72,7 @@ export function changedLines(before: string, after: string, hidden: HiddenValues
 function changedFields(before: readonly unknown[], after: readonly unknown[]): FieldChange[] {
   const fieldsIn = (documents: readonly unknown[]): Fields =>
     Object.fromEntries(documents.flatMap((each) => fieldsOf(each, '')))
+
   const changes = microdiff(fieldsIn(before), fieldsIn(after)).map(
     (difference): FieldChange => ({
       path: String(difference.path[0]).slice(1).replaceAll(SEPARATOR, '.'),

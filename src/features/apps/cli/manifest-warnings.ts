@@ -74,6 +74,7 @@ export async function manifestWarnings(
   if (changed.length === 0) return { warnings, atRisk }
   const kinds = await servedKinds(client)
   const apps = await checkedApps(client)
+
   const objectsOf = (sha256: string): readonly AppObject[] | null => {
     const text = brought.find((each) => each.sha256 === sha256)?.text
     const reading = text === undefined ? null : readManifest(Buffer.from(text), '')
@@ -83,6 +84,7 @@ export async function manifestWarnings(
         : apps.find((app) => app.sha256 === sha256)?.objects
     return objects?.map((object) => scoped(object, kinds)) ?? null
   }
+
   const staying = apps.filter(({ name }) => !changed.some((each) => each.name === name))
   const deletions = changed.flatMap(({ name, sha256 }) => {
     const before = objectsOf(sha256)

@@ -50,10 +50,12 @@ export function inNamespace(
       (value) => at(value, 'kind') === 'CustomResourceDefinition' && at(value, 'spec', 'scope') === 'Cluster',
     )
     .map((value) => `${at(value, 'spec', 'group')}/${at(value, 'spec', 'names', 'kind')}`)
+
   const isNamespaced = (value: unknown): boolean => {
     const [group, kind] = [groupOf(String(at(value, 'apiVersion'))), String(at(value, 'kind'))]
     return hasNamespace(group, kind, kinds) && !customKinds.includes(`${group}/${kind}`)
   }
+
   const changed = insertNamespace(text, namespace, isNamespaced)
   const objects = valuesOf(changed).flatMap((value) => objectOf(value) ?? [])
   const other = objects.find((object) => isNamespaced(object) && object.namespace !== namespace)

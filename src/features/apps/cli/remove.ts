@@ -63,6 +63,7 @@ async function remove(name: string, options: AppOptions, context: Context): Prom
     options.json
       ? context.printJson({ ok: true, message, name, deleted })
       : context.print([message, ...more].map(shown).join('\n'))
+
   const apps = await presentApps(options, context)
   const app = apps.find((each) => each.name === name)
   if (app === undefined) {

@@ -77,7 +77,9 @@ async function rollBack(name: string, options: RollbackOptions, context: Context
 
   const mark = (rollback: OpenRollback | null): Promise<Reply<unknown>> =>
     askDaemon(() => client.routes(HISTORY_ROUTES).markRollback({ app: name, rollback }))
+
   let hasBegun = false
+
   const beforeChange = async ({ sha256 }: AppChange): Promise<void> => {
     const reply = await mark({ from: history.versions.at(-1)?.number ?? 0, to: number, sha256 })
     // With --to, a repeated command is safe without the mark. An older daemon leaves only the hint to pass --to.
@@ -92,6 +94,7 @@ async function rollBack(name: string, options: RollbackOptions, context: Context
     }
     hasBegun = true
   }
+
   try {
     await deploy(
       { name, source, apps, stored: archives, beforeChange },

@@ -265,8 +265,10 @@ export function unusedArchives(
 ): AppArchive[] {
   if (isOutdated(seen, history)) return []
   const needed = neededArchives(history, seen, podImages)
+
   const isDeletable = ({ app, sha256 }: AppArchive): boolean =>
     history.apps.some(({ name, deletable }) => name === app && deletable.includes(sha256))
+
   return seen.archives.filter((archive) => isDeletable(archive) && !needed.has(archive.sha256))
 }
 

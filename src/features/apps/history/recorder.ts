@@ -187,6 +187,7 @@ export class HistoryRecorder {
     const observed = undecided.flatMap((version): ObservedOutcome | [] => {
       const isThis = ({ name, sha256 }: Pick<AppState, 'name' | 'sha256'>): boolean =>
         name === version.name && sha256 === version.sha256
+
       const state = states.find(isThis)
       const own = readiness.find(isThis)
       const outcome = state && outcomeOf(state, own)

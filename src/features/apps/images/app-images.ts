@@ -222,10 +222,12 @@ export class AppImages {
     const used = await containerd.used()
     const aliases = ({ digest }: StoredImage) => stored.filter((one) => one.digest === digest)
     const free = left.filter((image) => aliases(image).every(({ name }) => !used.has(name)))
+
     const losesAllNames = (id: StoredImage): boolean => {
       const named = aliases(id).filter((image) => image !== id)
       return named.length > 0 && named.every((image) => free.includes(image))
     }
+
     const ids = stored.filter(isId).filter(losesAllNames)
     if (free.length > 0) await containerd.remove([...ids, ...free].map(({ name }) => name))
     for (const { name } of free) this.#options.log('info', 'app.image-removed', { name })

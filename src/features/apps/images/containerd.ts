@@ -47,6 +47,7 @@ export function localContainerd(
   const [program = kind, ...first] = existsSync(unpacked)
     ? [unpacked]
     : [binaries.find(existsSync) ?? kind, 'ctr']
+
   const ctr = async (...words: string[]): Promise<string[][]> => {
     const args = [...first, '--address', SOCKETS[kind], '--namespace', 'k8s.io', ...words]
     const { ok, stdout, why } = await runProgram(program, args, { signal, timeoutMs: TIMEOUT_MS })
@@ -54,6 +55,7 @@ export function localContainerd(
     const [, ...rows] = stdout.split('\n')
     return rows.map((row) => row.trim().split(/\s+/))
   }
+
   return {
     images: async () =>
       (await ctr('images', 'list')).map(([name = '', , digest = '', ...rest]) => ({

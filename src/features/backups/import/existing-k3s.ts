@@ -79,10 +79,12 @@ export async function snapshotExistingK3s(existing: ExistingK3s): Promise<K3sSna
   const isSqlite = !hasLog && existsSync(sqlite)
   if (!hasLog && !isSqlite) throw noDatastore(server)
   const program = await programOf(existing)
+
   const save = async (from: string, dropped: readonly string[]): Promise<K3sSnapshot> => ({
     ...(await takeSnapshot(from, join(work, 'snapshot'), dropped)),
     version: program.version,
   })
+
   if (await isOpen(isSqlite ? sqlite : join(paths.etcd, 'member/snap/db'))) {
     if (isSqlite) {
       throw new BackupError(

@@ -24,6 +24,7 @@ export async function archiveContainer(
   const bytes = await blobs.root()
   const root: OciDescriptor = { digest: digestOf(bytes), size: bytes.length }
   const entries = new Map<string, TarSource>()
+
   const put = (digest: string, source: { content: Uint8Array } | { source: string }): void => {
     const target = `blobs/sha256/${digest.slice('sha256:'.length)}`
     const entry: TarSource =
@@ -32,6 +33,7 @@ export async function archiveContainer(
         : { type: 'file', target, ...SAME, ...source }
     entries.set(target, entry)
   }
+
   put(root.digest, { content: bytes })
   const document = parseDocument(bytes, blobs.name)
   const manifests: Extract<OciDocument, { kind: 'manifest' }>['manifest'][] = []

@@ -34,6 +34,7 @@ export function musterParts({ version, architectures, folders, program }: Packag
     const cpu = CPU_ARCHITECTURES[arch]
     if (cpu === undefined) continue
     const tarball = `muster-${version}-linux-${cpu}.tar.gz`
+
     const part = (file: string, from: BundlePart['from']): BundlePart => ({
       what: 'muster',
       name: file,
@@ -42,6 +43,7 @@ export function musterParts({ version, architectures, folders, program }: Packag
       file,
       from,
     })
+
     const found = [tarball, `muster_${version}_${arch}.deb`].flatMap((file) => {
       const path = folders.map((folder) => join(folder, file)).find((each) => existsSync(each))
       return path === undefined ? [] : [part(file, { kind: 'path', path })]

@@ -22,6 +22,7 @@ export function actionLinks(base: string): DashboardActions {
           ([words, label, known = {}]) =>
             html`<a href="${base}/${formPath(words)}?${new URLSearchParams(known).toString()}">${label}</a>`,
         )}</div>`
+
   return {
     ofCluster: (status) => row(forCluster(status)),
     ofMachine: (node, status) =>

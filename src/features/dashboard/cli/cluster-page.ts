@@ -76,14 +76,17 @@ export function clusterRoutes({ base, token, options, answers, leaving, ...site 
   const routes = new Hono()
   const context = abortedBy(site.context, leaving)
   const client = context.connect(options)
+
   const frame = (title: string, body: Html, isRunning = false): Html =>
     smallPage(title, base, body, isRunning)
+
   const formFor = (path: string, status: StatusDocument): FormTarget => ({
     path,
     token,
     status,
     cluster: context.cluster() ?? status.cluster.network,
   })
+
   addAssets(routes, base, STYLE, SCRIPT)
 
   routes.get(`${base}/`, async (request) => {

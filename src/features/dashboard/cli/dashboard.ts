@@ -111,6 +111,7 @@ function addClusters(
 ): void {
   const file = contextsPath(context.io)
   const answers: ActionResults = new Map()
+
   /** Builds a cluster's HTTP routes. contexts.yaml is read on every request, because it can change at any time. */
   const clusterOf = (name: string): Hono | null => {
     const site = readContexts(file).all.get(name)
@@ -126,6 +127,7 @@ function addClusters(
     const base = `${path}/${CLUSTER_PATH}/${name}`
     return clusterRoutes({ base, token, context: own, options, answers, leaving })
   }
+
   addAssets(routes, path, STYLE)
   routes.get(`${path}/`, async (request) =>
     request.html(

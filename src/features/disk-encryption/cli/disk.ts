@@ -113,6 +113,7 @@ async function wait(seconds: number, { print }: Context): Promise<void> {
   if (existsSync(places.isNew) && existsSync(places.shut)) await formatDisk(places)
   const { keepers, recoveryKey, addresses } = await waitingFacts(places)
   const ended = new AbortController()
+
   const showPrompt = async (): Promise<void> => {
     const endMs = performance.now() + seconds * 1_000
     // Show the prompt until the unlocked disk appears in /dev/mapper. Polling also detects that another process has
@@ -133,6 +134,7 @@ async function wait(seconds: number, { print }: Context): Promise<void> {
       shown = text
     }
   }
+
   const end = (): void => ended.abort()
   await Promise.all([
     showPrompt().finally(end),

@@ -84,9 +84,11 @@ export function lockOutRefusal(leaver: MemberDisk, rest: readonly MemberDisk[]):
   const mayUnlock = (server: MemberDisk, { id, report }: MemberDisk): boolean =>
     server.keeps?.includes(id) === true &&
     (report?.keepers.some((one) => one.id === server.id && one.opens) ?? true)
+
   const hasAlternative = (disk: MemberDisk): boolean =>
     disk.report?.keepers.some((one) => isTang(one) && one.opens) ||
     rest.some((server) => mayUnlock(server, disk))
+
   const atRisk = rest.filter(
     (disk) => leaver.keeps?.includes(disk.id) && (disk.report === null || !hasAlternative(disk)),
   )
@@ -122,10 +124,12 @@ export function departureWarnings(
 ): string[] {
   const namesWhere = (matches: (disk: DiskState) => boolean): string =>
     joinNames(remaining.filter(({ disk }) => matches(disk)).map(({ name }) => name))
+
   // Whether an unlock server stays usable after the machines are removed. A member must remain in the cluster. An
   // external Tang server must have passed an unlock test, which proves that the disk is already bound to it.
   const stays = (server: DiskReport['keepers'][number]): boolean =>
     isTang(server) ? server.opens : remaining.some(({ id }) => id === server.id)
+
   const exposed = namesWhere(
     (disk) => typeof disk === 'object' && !disk.keepers.every(isTang) && !disk.keepers.some(stays),
   )

@@ -68,10 +68,12 @@ export function wantedUnlockServers(
   if (whyLeft(view, view.self) === 'revoked') return []
   if (view.tang.length > 0) return view.tang
   const alive = view.others.filter(({ isAlive }) => isAlive)
+
   const distance = ({ id, rttMs, isUnencrypted }: Neighbour): number => {
     if (bindings.some(({ keeper }) => keeper.id === id)) return -1
     return isUnencrypted ? Number.MAX_VALUE : rttMs
   }
+
   const agents = alive.filter(({ isServer }) => !isServer).sort((a, b) => distance(a) - distance(b))
   return [...alive.filter(({ isServer }) => isServer), ...agents.slice(0, AGENTS_MAX)]
 }
@@ -97,20 +99,25 @@ export function settle(
   const { self, tang, others } = view
   if (whyLeft(view, self) === 'revoked') return { hasClearKey: false, drop: bindings }
   const isMember = whyLeft(view, self) === undefined
+
   // Whether a Clevis binding is obsolete because its unlock server has left the cluster. A machine that has itself left
   // cannot create new bindings, so it keeps those to servers that were removed as dead and might come back.
   const hasLeft = ({ keeper }: Binding): boolean => {
     const why = whyLeft(view, keeper.id)
     return why === 'dead' ? isMember : why !== undefined
   }
+
   const working = best.filter((binding) => !hasLeft(binding))
+
   const mayComeBack = ({ keeper, owner }: Binding): boolean =>
     bindings.length <= BINDINGS_MAX &&
     (isTang(keeper) || owner === self) &&
     (tang.length > 0 ? tang : others).some(({ id }) => id === keeper.id) &&
     working.every((one) => one.keeper.id !== keeper.id)
+
   const isReplaced = (binding: Binding): boolean =>
     working.length > 0 && working.every(({ slot }) => slot !== binding.slot) && !mayComeBack(binding)
+
   const drop = bindings.filter((binding) => hasLeft(binding) || isReplaced(binding))
   // If no Clevis binding remains, the disk key must be stored unencrypted so that the machine can boot. Never do this
   // on a machine that has left the cluster, because its disk may be sold or discarded.

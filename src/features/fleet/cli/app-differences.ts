@@ -40,6 +40,7 @@ export function mayDiffer(wanted: WantedApp, present: readonly AppReport[], site
 function rivalsOf({ name, source }: WantedApp, present: readonly AppReport[], site: Site): AppReport[] {
   const handsOver = (app: AppReport): boolean =>
     site.retired.includes(app.name) && !isChartApp(app) && 'text' in source
+
   return present
     .filter((app) => app.name !== name && !handsOver(app))
     .map((app) => {

@@ -74,8 +74,10 @@ function selectionOf(
       )
     }
   }
+
   const matchesAny = (selectors: readonly string[], name: string): boolean =>
     selectors.some((selector) => selects(selector, name, groups))
+
   const isSelected = (name: string): boolean => matchesAny(only ?? ['*'], name) && !matchesAny(skip, name)
   if (names.some(isSelected)) return isSelected
   throw new UsageError('no site is selected', 'check the waves, --only and --skip')
@@ -103,6 +105,7 @@ class FleetRun {
     this.#options = options
     this.#context = context
     this.#unplaced = folder.unplaced
+
     const connect = (wanted: WantedSite): RemoteSite => {
       const { name, saved } = wanted
       const note = (text: string): void => progress.note(name, text)
@@ -118,12 +121,14 @@ class FleetRun {
         const refuse = (): never => {
           throw error
         }
+
         return new RemoteSite(
           { ...site, context: { ...context, printNote: note, connect: refuse } },
           !isSelected(name),
         )
       }
     }
+
     this.#waves = folder.waves.map((wave) => ({ ...wave, sites: wave.sites.map(connect) }))
     this.#sites = this.#waves.flatMap(({ sites }) => sites)
     const selected = this.#waves.map((wave) => ({

@@ -34,6 +34,7 @@ export async function replacementLines(app: WantedApp, change: AppChange, site: 
     if (target.chart) return target.chart.release.rendered ?? ''
     return old === undefined ? '' : await currentManifest(old, site.context.connect({}))
   }
+
   const [before, after] = [await readBefore(), target.chart ? target.chart.rendered : target.text]
   if (before === null || after === null) return [...lines, 'muster cannot show the changed lines of this app']
   return [...lines, ...changedLines(before, after, hidden)]

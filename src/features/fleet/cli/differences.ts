@@ -173,11 +173,13 @@ export const compareSealed =
     const wanted = name === 'bucket' ? wantedBucket(bucket, options) : { name, value }
     const found = await compareSetting(wanted, options, context)
     if (found === null) return null
+
     const send = async (): Promise<null> => {
       if (name === 'bucket' && value === null) await requireFinalBackupsCopied(options, context)
       for (const note of await found.send()) context.printNote(note)
       return null
     }
+
     // The bucket's old key may have leaked, and cannot be disabled until all sites have the new one.
     return { ...found, send, isUrgent: name === 'bucket' && found.before?.url === found.after?.url }
   }

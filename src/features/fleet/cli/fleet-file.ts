@@ -17,8 +17,10 @@ import type { Allowance } from '../core/wave.ts'
 const HINT = 'see the example in docs/fleet.md'
 
 const text = z.string('must be a single value').min(1, 'must not be empty').max(2_048)
+
 const listOf = <Item extends z.ZodType>(item: Item) =>
   z.preprocess((value) => (Array.isArray(value) ? value : [value]), z.array(item))
+
 const texts = listOf(text)
 const filesOrMaps = listOf(z.union([text, z.looseObject({})], 'must be a path or a map'))
 const duration = text
@@ -164,8 +166,10 @@ function issuesOf({ issues }: z.ZodError, document: ConfigDocument): ConfigIssue
 
 function nameIssues(fleet: FleetFile['fleet'], document: ConfigDocument): ConfigIssue[] {
   const issues: ConfigIssue[] = []
+
   const add = (path: readonly PropertyKey[], message: string, hint: string): void =>
     void issues.push({ ...document.place(path), message, hint })
+
   const listed = new Set<string>()
   for (const [index, wave] of fleet.waves.entries()) {
     for (const [at, name] of wave.sites.entries()) {
@@ -175,8 +179,10 @@ function nameIssues(fleet: FleetFile['fleet'], document: ConfigDocument): Config
       listed.add(name)
     }
   }
+
   const isDefined = (name: string): boolean =>
     [fleet, ...Object.values(fleet.sites)].some(({ apps, retire }) => apps[name] || retire.includes(name))
+
   const checkApps = ({ apps, retire }: SiteEntry, under: readonly string[]): void => {
     for (const [name, entry] of Object.entries(apps)) {
       const path = [...under, 'apps', name]
@@ -189,6 +195,7 @@ function nameIssues(fleet: FleetFile['fleet'], document: ConfigDocument): Config
       }
     }
   }
+
   checkApps(fleet, [])
   for (const [name, site] of Object.entries(fleet.sites)) checkApps(site, ['sites', name])
   return issues

@@ -75,10 +75,12 @@ function overlaid(under: AppEntry, over: AppEntry): AppEntry {
 
 async function appOf(name: string, layers: readonly AppLayer[], reader: FolderReader): Promise<WantedApp> {
   const lastPath = layers.at(-1)?.path ?? []
+
   const placeOf = (key: keyof AppEntry): KeyPath => [
     ...(layers.findLast(({ entry }) => key in entry)?.path ?? lastPath),
     key,
   ]
+
   const { source: word, namespace, values: _, ...keys } = layers.map(({ entry }) => entry).reduce(overlaid)
   if (word === undefined) {
     throw reader.mistake(lastPath, 'has no source', 'add `source`, or correct the app’s name')

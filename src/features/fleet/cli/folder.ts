@@ -95,6 +95,7 @@ async function folderOf(layout: Layout, reader: FolderReader): Promise<Folder> {
   const labels = Object.entries(reader.file.fleet.labels).map(([key, label]) => ({ key: nodeId(key), label }))
   const heartbeatUsers = new Map<string, string>()
   const bucketUsers = new Map<string, string>()
+
   const wantedSite = async (site: PlacedSite): Promise<WantedSite> => ({
     name: site.name,
     saved: site.saved,
@@ -111,6 +112,7 @@ async function folderOf(layout: Layout, reader: FolderReader): Promise<Folder> {
     heartbeat: await heartbeatOf(site, reader, heartbeatUsers),
     image: await systemImageOf(site, reader),
   })
+
   const waves: Wave<WantedSite>[] = []
   for (const wave of layout.waves) {
     const sites: WantedSite[] = []

@@ -55,6 +55,7 @@ export function layoutOf(reader: LayoutReader, { all, faulty }: ClusterContexts)
     )
     return { name, saved, layers: [{ entry: fleet, path: [] }, ...own] }
   }
+
   const waves = fleet.waves.map(({ name, soak = fleet.soak, max_failed: allowance }, index) => ({
     name,
     soakMs: soak,

@@ -44,11 +44,13 @@ export async function raiseLevels(
   const { all, faulty } = readContexts(existingContextsPath(io))
   const connections = new Connections(context)
   const limit = limitConcurrency(READS_MAX)
+
   const check = async (name: string): Promise<SiteLevel | PossibleRaise> => {
     const saved = all.get(name)
     if (saved === undefined) throw faulty.get(name)
     return await checkSite(name, options, connections.contextOf(name, saved, context.printNote))
   }
+
   const names = selected([...all.keys(), ...faulty.keys()], patterns)
   const checked = await Promise.all(names.map((name) => limit(() => check(name).catch(notRaised(name)))))
 

@@ -92,10 +92,12 @@ const OFFLINE_REASONS = {
 
 export function haltError(halt: Halt & { wave: string }, sites: readonly SiteReport[]): Error {
   const members = sites.filter(({ wave }) => wave === halt.wave)
+
   const halted = (lines: readonly string[], hint: string): CliError => {
     const message = [`the wave ${halt.wave} does not pass, so the run halts`, ...lines].join('\n')
     return new CliError('MUSTER_E_REFUSED', message, hint, { sites })
   }
+
   switch (halt.kind) {
     case 'unreachable':
       return new NoDaemonError(

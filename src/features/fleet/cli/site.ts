@@ -112,12 +112,14 @@ export class RemoteSite implements SiteAccess {
   async #surveyWithRetries(): Promise<Comparison | Unreachable> {
     let status: StatusDocument | null = null
     let attempts = 0
+
     const compare = async (): Promise<Comparison | Unreachable> => {
       attempts += 1
       status = await this.#status()
       // A member without a leader may report old values.
       return status.cluster.leader === null ? NO_LEADER : await this.#compareAll(status)
     }
+
     for await (const reply of pollDaemon(compare, { intervalMs: RETRY_MS })) {
       if (reply.kind === 'answered') return reply.value
       if (reply.kind === 'too-old') break

@@ -30,6 +30,7 @@ export class UrgentChanges {
       if (result.kind === 'later') printNote(`the bucket is not changed yet: ${result.why}`)
       if (result.kind === 'failed') printNote(result.problem.reason)
     }
+
     await Promise.all(sites.map((site) => this.#limit(() => replace(site))))
   }
 
@@ -85,6 +86,7 @@ async function changeIfUrgent(
 ): Promise<ChangeResult> {
   const change = (): Promise<ChangeResult> =>
     site.change(part, async ({ isUrgent = false }) => isConfirmed && isUrgent)
+
   let result: ChangeResult = { kind: 'later', why: 'the cluster does not answer' }
   let count = 0
   for await (const reply of pollDaemon(change, { intervalMs: URGENT_RETRY_MS })) {

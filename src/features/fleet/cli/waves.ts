@@ -235,11 +235,14 @@ export class WaveRunner {
     const decided = new AbortController()
     setMaxListeners(0, decided.signal)
     const pollMs = pollMsFor(wave, rules)
+
     const pause = (): Promise<void> =>
       this.#options.clock.sleep(pollMs, decided.signal).catch(() => undefined)
+
     const checkVerdict = (): void => {
       if (this.#verdict(wave, rules).kind !== 'running') decided.abort()
     }
+
     const follow = async (site: SiteAccess): Promise<void> => {
       while (!decided.signal.aborted && this.stateOf(site).phase !== 'failed') {
         const before = this.stateOf(site)
@@ -250,12 +253,14 @@ export class WaveRunner {
         if (!canContinue) await pause()
       }
     }
+
     const watchTime = async (): Promise<void> => {
       while (!decided.signal.aborted) {
         await pause()
         checkVerdict()
       }
     }
+
     await Promise.all([watchTime(), ...wave.sites.map(follow)]).finally(() => decided.abort())
   }
 

@@ -264,10 +264,12 @@ function faultsByAge(
   const faults = all.filter(({ part }) => part !== 'image' || !isImageWithheld)
   const oldIds = baseline?.oldFaults ?? []
   const isKubernetesDown = faults.some(({ id }) => id === KUBERNETES_FAULT && oldIds.includes(id))
+
   const isOld = ({ id, kind, part }: Fault): boolean =>
     oldIds.includes(id) ||
     (kind === 'unknown' && isKubernetesDown) ||
     (part === 'image' && failedImage !== null)
+
   return {
     oldFaults: faults.filter(isOld),
     newFaults: faults.filter((fault) => !isOld(fault)),

@@ -180,6 +180,7 @@ export class Progress {
       this.#rounds.set(line, (this.#rounds.get(line) ?? 0) + 1)
       if (this.#rounds.get(line) === rounds) this.#context.printNote(line)
     }
+
     if (!isBusy) printAfter(1, `Waiting for ${what}.`)
     printAfter(isBusy ? 1 : LASTING_ROUNDS, `Waiting for ${what}: ${why}`)
   }

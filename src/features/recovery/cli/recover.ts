@@ -140,8 +140,10 @@ async function showAndAsk(
   const { distribution, cluster, nodes } = status
   requireReadable(backup.version, distribution.version, 'nothing was changed')
   refuseLockout(current.operators, wanted.operators, options, context)
+
   const section = (title: string, lines: readonly string[]): string[] =>
     lines.length === 0 ? [] : [title, ...lines]
+
   const volumes =
     backup.cluster === cluster.id
       ? await keptVolumeLines(client, status, backup)

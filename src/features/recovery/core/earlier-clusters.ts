@@ -28,15 +28,18 @@ export function recoveryCandidates<T extends Backup>(
   const others = backups.filter(({ about }) => about.cluster !== self)
   const clusters = Map.groupBy(others, ({ about }) => about.cluster)
   const hasNoSuccessor = ({ id }: T): boolean => !others.some(({ about }) => about.restoredFrom === id)
+
   // Whether a backup's cluster was ever in real use. A cluster with just one scheduled backup counts as unused, because
   // every new cluster saves that backup automatically.
   const wasUsed = ({ about }: T): boolean =>
     !about.isScheduled || about.restoredFrom !== undefined || clusters.get(about.cluster)?.length !== 1
+
   const newest = [...clusters.values()].flatMap((own) => own.slice(0, 1))
   const likely = [hasNoSuccessor, wasUsed, canDecrypt].reduce(
     (left, test) => (left.some(test) ? left.filter(test) : left),
     newest,
   )
+
   // Those tests are only evidence, so a cluster that they ruled out stays a candidate in two cases. It has our token
   // and the likely cluster does not, as when a test cluster restored its backup. Or it has a much newer backup, and is
   // not merely another site that shares the bucket.
@@ -44,6 +47,7 @@ export function recoveryCandidates<T extends Backup>(
     (canDecrypt(one) && wasUsed(one) && !canDecrypt(chosen)) ||
     (one.about.at - chosen.about.at > MUCH_NEWER_MS &&
       (canDecrypt(one) || one.about.network === chosen.about.network))
+
   return newest.filter((one) => likely.some((chosen) => one === chosen || isRival(one, chosen)))
 }
 

@@ -122,6 +122,7 @@ function linesOf({ stage, remarks, machines }: ShutdownProgress): string[] {
     )
     return names.length === 0 ? [] : [`powering off the ${role}s: ${joinNames(names)}`]
   }
+
   return [
     'shutting down; this continues even if you disconnect',
     ...(remarks.apps === null ? [] : [remarks.apps]),

@@ -113,8 +113,10 @@ export function advance(record: ShutdownRecord, view: ShutdownView, now: number)
   }
   const next = (changes: Partial<ShutdownRecord>) => advance({ ...record, ...changes }, view, now)
   const leftMs = endOfStage(record, stage) - now
+
   const until = (isDone: (peer: ShutdownPeer) => boolean, then: ShutdownStage): ShutdownRecord =>
     leftMs <= 0 || view.peers.filter(isAwaited).every(isDone) ? next({ stage: then }) : record
+
   switch (stage) {
     case 'announce':
       return until((peer) => stateOfPeer(peer) === 'going', 'apps')

@@ -95,6 +95,7 @@ export async function copyOffSite(
   const { claim, record } = volume
   const { tools } = server
   const key = await server.key()
+
   /** Looks for the newest backup as a restore does. Returns its repository, or null if the store does not list it. */
   const findNewest = async (store: Store, pace: Work): Promise<Repository | null> => {
     const repository = await store.find(key, claim)
@@ -102,7 +103,9 @@ export async function copyOffSite(
     const snapshots = await tools.listSnapshots(repository, pace).catch(readableOf)
     return snapshots.some(({ at }) => at === record?.backup?.at) ? repository : null
   }
+
   const copies = [copyIn(server.own, before)]
+
   const copyTo = async (store: Store, signal: AbortSignal): Promise<Copy> => {
     const limited = { ...work, signal }
     const from = await findNewest(server.own, limited)
@@ -128,6 +131,7 @@ export async function copyOffSite(
     const isLastCopy = record?.order?.isFinal === true && !copies.some(isSound)
     return await maintain(server, store, to, copyIn(store, before), limited, isLastCopy)
   }
+
   for (const store of server.external.filter(({ place }) => server.view().external.includes(place()))) {
     work.report(`copying it to ${store.place()}`)
     const copying = withDeadline(server, transferMs(volume), work.signal, (limited) =>

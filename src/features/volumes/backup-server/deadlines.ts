@@ -84,5 +84,6 @@ export function whileResponding<T>(
     }
     return new VolumeError(`${store.place()} has stopped responding`, HINT)
   }
+
   return withWatchdog(signal, watch, abandoning(task))
 }

@@ -18,6 +18,7 @@ const merged = (all: readonly FoundBackups[]): FoundBackups => ({
   backups: all.flatMap(({ backups }) => backups),
   silent: all.flatMap(({ silent }) => silent),
 })
+
 const unavailable = (name: string, error: unknown): FoundBackups => ({
   backups: [],
   silent: [{ name, why: errorOf(error).message, ...(error instanceof MissingFolder && { isMissing: true }) }],
@@ -33,6 +34,7 @@ export async function backupsHere(
     async (store): Promise<FoundBackups> => {
       const located = (all: readonly Snapshot[]) =>
         all.map((one) => ({ ...one, server: server.view().self, store: store.kind, place: store.place() }))
+
       try {
         const repository = await findWithin(server, store, claim, FIND_MS, ended)
         if (repository === null) return merged([])

@@ -257,8 +257,10 @@ async function backupFor(
   isAutomatic: boolean,
 ) {
   const { cluster, now } = server.view()
+
   const choose = ({ backups }: FoundBackups, live = request.live) =>
     chooseSnapshot(backups, { at: request.at, live }, record?.cluster ?? cluster, now)
+
   // If a server's disk has exactly the requested backup, use it without waiting for the S3 bucket to be listed.
   const local = request.at === null ? null : await findBackups(server, claim, signal, true)
   const listed =

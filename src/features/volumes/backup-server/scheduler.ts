@@ -165,11 +165,13 @@ export class Scheduler {
     const { claim } = volume
     const ending = new AbortController()
     this.#running.set(claim, { job, volume, ending })
+
     const end = (wakes: boolean): void => {
       this.#running.delete(claim)
       this.#jobEndedAt.set(volume.name, clock.monotonic())
       if (wakes) wake()
     }
+
     withServer((server) => run(server, ending.signal)).then(
       () => end(true),
       (error: unknown) => {

@@ -67,7 +67,9 @@ export function directoryStore(
     address: join(root, pathOf(key, claim)),
     password: passwordOf(key, claim),
   })
+
   let checking: Promise<string | null> | null = null
+
   const find: Store['find'] = async (key, claim) => {
     // Concurrent callers share one lookup of the backup directory. If that is a hanging network share, each separate
     // call would block one of Node's few I/O threads.
@@ -85,6 +87,7 @@ export function directoryStore(
     const repository = at(key, claim)
     return (await nullIfMissing(stat(repository.address))) === null ? null : repository
   }
+
   return {
     kind,
     place,
@@ -120,6 +123,7 @@ export function directoryStore(
 export function bucketStore(options: S3Options): Store {
   const destination = new S3Destination(options)
   const { region, origin } = options
+
   const locate = async (key: string, claim: string) => {
     const { endpoint, bucket, prefix, isByHost, isThere } = await destination.locate(
       `${pathOf(key, claim)}/config`,
@@ -139,6 +143,7 @@ export function bucketStore(options: S3Options): Store {
     }
     return { repository, isThere }
   }
+
   return {
     kind: 'bucket',
     place: () => destination.name,

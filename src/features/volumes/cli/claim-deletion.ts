@@ -105,8 +105,10 @@ export async function withClaimBackups(
 ): Promise<void> {
   if (claims.length === 0) return await send()
   const client = context.connect(options)
+
   const hold = async (isHeld: boolean): Promise<unknown> =>
     accepted(await client.routes(CLAIM_ROUTES).holdClaims({ claims: [...claims], isHeld }))
+
   if (options.skipVolumeBackup) {
     await send()
     // A server holds the claims of every command that it receives. Agents and older servers hold none.
@@ -193,12 +195,14 @@ async function warnIfNotCopied(claims: readonly string[], options: Options, cont
 export async function requireFinalBackupsCopied(options: Options, context: Context): Promise<void> {
   const client = context.connect(options)
   if (options.skipVolumeBackup || !(await client.settings()).settings.volumeBackupsMs) return
+
   const refusal = (reason: string): CliError =>
     new CliError(
       'MUSTER_E_REFUSED',
       `the bucket stays, because ${reason}`,
       'see `muster volume list`, and run the command again later. --skip-volume-backup removes the bucket anyway',
     )
+
   const claims = await client.routes(CLAIM_ROUTES).claims()
   if (!claims.ok) throw refusal(`the claims cannot be listed: ${claims.message}`)
   const waiting = claims.claims.filter(({ isDeleted }) => isDeleted).map(({ claim }) => claim)

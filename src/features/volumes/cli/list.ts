@@ -50,10 +50,12 @@ async function list(word: string | undefined, options: Options, context: Context
     )
   }
   const api = context.connect(options).routes(VOLUME_ROUTES)
+
   const show = <T>(found: T, lines: (found: T, now: number) => string[]): void =>
     options.json
       ? context.printJson(found)
       : context.print(lines(plainly(found), context.io.now().getTime()).join('\n'))
+
   if (word !== undefined) {
     return show(accepted(await api.volumeBackups({ claim: parseClaim(word) })), backupLines)
   }
@@ -101,6 +103,7 @@ function volumeLines({ volumes, unsaved, notCopied = [] }: Listing, now: number)
     offSite ? agoText(now - offSite.at) : offSite === null ? 'no' : '',
     order?.progress ?? '',
   ]
+
   const warnings = [...volumes.flatMap(({ problems }) => problems), ...notCopied]
   return [
     ...(volumes.length === 0

@@ -88,6 +88,7 @@ export function backupServerOf(
     // because servers with an older muster release may never take over the volume's backups.
     return fullAt === undefined || (id === self && Math.abs(now - fullAt) >= RETRY_MS)
   }
+
   const preferences: ((server: Machine) => boolean)[] = [
     hasRoom,
     ({ name }) => name !== machine,

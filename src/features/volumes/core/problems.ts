@@ -46,9 +46,11 @@ export const isLate = ({ record, policy }: LocalVolume, view: ClusterView): bool
 export function problemsOf(volume: LocalVolume, view: ClusterView): HostProblem[] {
   const { claim, record, policy } = volume
   const found: HostProblem[] = []
+
   const warn = (code: HostProblem['code'], message: string, hint: string): void => {
     found.push({ code, severity: 'warning', message, hint })
   }
+
   if (awaitsRecovery(volume, view)) {
     const { message, hint } = (record?.order ? null : record?.fault) ?? UNDER_WAY
     warn(`volume.not-restored.${claim}`, `the data of ${claim} has not been restored yet: ${message}`, hint)

@@ -63,6 +63,7 @@ export const hasShrunk = ({ bytes, baseline = 0 }: Pick<Snapshot, 'bytes' | 'bas
   bytes <= EMPTY_BYTES ? baseline > EMPTY_BYTES : baseline >= 1e6 && bytes < baseline / 10
 
 export const serialOf = ({ serial, at }: Snapshot): number => serial ?? at
+
 export const newestFirst = <T extends Snapshot>(all: readonly T[]): T[] =>
   all.toSorted((a, b) => serialOf(b) - serialOf(a))
 
@@ -106,12 +107,14 @@ export function alternativesTo(
 ): { doubts: string[]; notes: string[] } {
   const all = newestFirst(found).filter(({ at }) => at !== chosen.at)
   const comparable = all.filter(({ kind }) => kind !== 'unfit' || kind === chosen.kind)
+
   const mention = (what: string, test: (one: Snapshot) => boolean, among = comparable): string[] => {
     const other = among.find(test)
     if (other === undefined) return []
     const flags = `${other.kind === 'unfit' ? '--live ' : ''}--at ${new Date(other.at).toISOString().slice(0, 19)}Z`
     return [`there is ${what}, which ${flags} restores`]
   }
+
   const isLater = (one: Snapshot): boolean => serialOf(one) > serialOf(chosen)
   const isMuchNewer = (one: Snapshot): boolean => isLater(one) && one.at - chosen.at > MUCH_NEWER_MS
   const isOurs = (one: Snapshot): boolean => one.cluster === chosen.cluster
@@ -177,9 +180,11 @@ const PERIODS = [
 export function expiredSnapshots(all: readonly Snapshot[]): Snapshot[] {
   const weekOf = ({ at }: Snapshot): number => Math.floor(at / WEEK_MS)
   const sound = all.filter((one) => one.kind !== 'unfit' && !hasShrunk(one))
+
   const weeksAfter = (old: Snapshot): number =>
     new Set(sound.filter((one) => serialOf(one) > serialOf(old) && weekOf(one) > weekOf(old)).map(weekOf))
       .size
+
   const groups = Map.groupBy(
     newestFirst(all),
     (one) => `${one.cluster} ${one.volume} ${one.kind} ${hasShrunk(one)}`,

@@ -21,6 +21,7 @@ const objectSchema = z.object({
   metadata: metadataSchema,
   spec: z.looseObject({ persistentVolumeReclaimPolicy: z.string().optional() }),
 })
+
 const pathOf = (object: unknown): string =>
   `${VOLUMES}/${encodeURIComponent(objectSchema.parse(object).metadata.name)}`
 

@@ -60,8 +60,10 @@ export async function readAncestors(api: Requests): Promise<Map<string, Ancestor
 /** Lists the objects whose deletion deletes the claim. `Addon` stands for a whole manifest, also with k0s. */
 export function parentsOf({ metadata }: StoredClaim, ancestors: ReadonlyMap<string, Ancestor>): string[] {
   const { namespace } = metadata
+
   const key = (kind: string, name?: string): string[] =>
     name === undefined ? [] : [parentKey({ kind, namespace, name })]
+
   const ownersOf = ({ ownerReferences, annotations, labels }: Ancestor): string[] => [
     ...ownerReferences.flatMap(({ apiVersion, kind, name }) => [
       ...key(kind, name),
@@ -70,6 +72,7 @@ export function parentsOf({ metadata }: StoredClaim, ancestors: ReadonlyMap<stri
     ...key('HelmChart', annotations['meta.helm.sh/release-name']),
     ...key('Addon', annotations['objectset.rio.cattle.io/owner-name'] ?? labels['k0s.k0sproject.io/stack']),
   ]
+
   const direct = [
     ...key('PersistentVolumeClaim', metadata.name),
     ...key('Namespace', namespace),

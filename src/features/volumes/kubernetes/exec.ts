@@ -40,11 +40,13 @@ export async function execInContainer(
   const signal = AbortSignal.any([ended, AbortSignal.timeout(COMMAND_MS)])
   const query = new URLSearchParams({ container: target.container, stdout: 'true', stderr: 'true' })
   for (const word of ['sh', '-c', WITH_PIPEFAIL, command]) query.append('command', word)
+
   const failed = (why: string) =>
     new VolumeError(
       `the volume’s pre-backup dump command failed in ${target.name}: ${why}`,
       `run the command from the annotation ${COMMAND} with \`kubectl exec\`, which shows its output`,
     )
+
   const options = { ...credentials, maxPayload: MESSAGE_BYTES_MAX, perMessageDeflate: false }
   const socket = new WebSocket(`${server}${podPath(target)}/exec?${query}`, 'v4.channel.k8s.io', options)
   socket.on('unexpected-response', (_, { statusCode }) =>

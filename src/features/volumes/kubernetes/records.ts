@@ -37,6 +37,7 @@ const BUSY_MS = 2_000
  */
 export const recordName = (volume: string): string =>
   `muster-volume-${createHash('sha256').update(volume).digest('hex').slice(0, 16)}`
+
 const recordPath = (volume: string): string => `${CONFIG_MAPS}/${recordName(volume)}`
 
 const storedSchema = z

@@ -185,6 +185,7 @@ async function reach(
   const found = new AbortController()
   const cancel = AbortSignal.any([signal, found.signal])
   setMaxListeners(0, cancel)
+
   /** Starts staggered connection attempts. Each starts after its delay, or as soon as the previous attempt fails. */
   const staggered = (
     group: readonly MemberAddress[],
@@ -200,6 +201,7 @@ async function reach(
       return attempt
     })
   }
+
   const { direct = [], relayed = [] } = Object.groupBy(addresses, ({ relayTo }) =>
     relayTo ? 'relayed' : 'direct',
   )
@@ -269,18 +271,22 @@ async function connectTls(
       servername: '',
       ...(relayed ? { socket: relayed } : { host, port, ...BY_NAME }),
     })
+
     const fail = (why: string, who: AddressError['who'] = null): void => {
       cancel.removeEventListener('abort', leave)
       socket.destroy()
       reject(new AddressError(address, why, who))
     }
+
     const leave = (): void => fail('does not answer in time')
     cancel.addEventListener('abort', leave)
     let timer: NodeJS.Timeout | undefined
+
     const wait = (ms: number): void => {
       clearTimeout(timer)
       timer = setTimeout(() => fail(`does not answer within ${ms / 1_000} s`), ms)
     }
+
     // Start the timeout after the DNS lookup, which can be queued behind the lookups for many other clusters.
     if (!relayed && isIP(host) === 0) socket.once('lookup', () => wait(CONNECT_MS))
     else wait(relayed ? HANDSHAKE_MS : CONNECT_MS)

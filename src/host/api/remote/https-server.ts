@@ -57,6 +57,7 @@ const RECHECK_MS = 500
 export function startRemoteApi(options: RemoteOptions): RemoteApi {
   const { port, listen, view, credentials, log } = options
   const { handshakeMs = HANDSHAKE_MS, firstRequestMs = FIRST_REQUEST_MS } = options
+
   const roleOf = (id: NodeId): RemoteCaller | null => {
     const planned = view.settings()
     if (planned === null) return null
@@ -64,11 +65,13 @@ export function startRemoteApi(options: RemoteOptions): RemoteApi {
     if (operators.includes(id)) return 'operator'
     return readers.includes(id) ? 'reader' : null
   }
+
   const httpServers: Readonly<Record<RemoteCaller, HttpServer>> = {
     operator: httpServer(allRoutes(options, 'operator')),
     reader: httpServer(allRoutes(options, 'reader')),
   }
   const clients = new Map<TLSSocket, { readonly id: NodeId; readonly role: RemoteCaller }>()
+
   const admit = (socket: TLSSocket): void => {
     socket.on('error', () => undefined)
     const key = socket.getPeerX509Certificate()?.publicKey
@@ -88,6 +91,7 @@ export function startRemoteApi(options: RemoteOptions): RemoteApi {
     socket.setTimeout(firstRequestMs, () => socket.destroy())
     httpServers[role].emit('connection', socket)
   }
+
   /** The connections whose request may remove their own key. They stay open long enough to deliver the answer. */
   const configuring = new WeakSet<Socket>()
   for (const each of Object.values(httpServers)) {
@@ -125,6 +129,7 @@ export function startRemoteApi(options: RemoteOptions): RemoteApi {
   secure.on('tlsClientError', (_, socket) => socket.destroy())
   const connections = new KeyedRateLimits(CONNECTIONS_PER_SECOND, CONNECTIONS_BURST)
   const handshakes = new Handshakes(HANDSHAKES_MAX)
+
   const accept = (socket: Socket, from = networkOf(rateLimitKey(socket.remoteAddress ?? ''))): void => {
     socket.on('error', () => undefined)
     if (handshakes.countOf(from) >= HANDSHAKES_PER_IP || !connections.take(from, performance.now())) {
@@ -139,6 +144,7 @@ export function startRemoteApi(options: RemoteOptions): RemoteApi {
   const servers = new Map<string, Server>()
   const listenErrors = new Map<string, string>()
   const timers = new Set<NodeJS.Timeout>()
+
   const listenAt = (address: string): void => {
     const server = createServer({ keepAlive: true, keepAliveInitialDelay: KEEP_ALIVE_MS }, accept)
     servers.set(address, server)
@@ -161,9 +167,11 @@ export function startRemoteApi(options: RemoteOptions): RemoteApi {
     })
     server.listen({ host: address, port, ipv6Only: address.includes(':') })
   }
+
   for (const address of new Set(listen)) listenAt(address)
 
   let followed: string | null = null
+
   const followShared = (): void => {
     const address = sharedAddress()
     const isServed = address !== null && isBesideOneOf(listen, address)

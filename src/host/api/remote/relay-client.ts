@@ -110,8 +110,10 @@ export function relayFailure(name: string, errors: readonly unknown[]): Error {
   const refusal =
     first('limit') ?? first('unknown-key') ?? first('no-answer') ?? first('no-cluster') ?? first('offline')
   const others = errors.filter((error) => !(refusal && error instanceof RelayError && error.answer))
+
   const failure = (message: string, hint: string): Error =>
     new NoDaemonError([message, ...new Set(others.map(errorText))].join('; '), hint, { cause: refusal })
+
   const { answer, rendezvous } = refusal ?? {}
   switch (answer?.kind) {
     case 'limit':

@@ -90,10 +90,12 @@ export function readMessage<T>(socket: Socket, schema: z.ZodType<T>, timeoutMs: 
   return new Promise((resolve, reject) => {
     let bytes = Buffer.alloc(0)
     const timer = destroyAfter(socket, timeoutMs)
+
     const onClose = (): void => {
       clearTimeout(timer)
       reject(failureOf(socket))
     }
+
     const onReadable = (): void => {
       for (let chunk = socket.read(); chunk !== null; chunk = socket.read()) {
         bytes = Buffer.concat([bytes, chunk])
@@ -109,6 +111,7 @@ export function readMessage<T>(socket: Socket, schema: z.ZodType<T>, timeoutMs: 
         socket.destroy(new Error('sent an invalid message'))
       }
     }
+
     if (socket.destroyed) return onClose()
     socket.on('readable', onReadable).once('close', onClose)
     onReadable()
@@ -166,16 +169,19 @@ function handshake(
     const socket = connect({ ...tls, ...(tunnel === null ? { host, port, ...BY_NAME } : { socket: tunnel }) })
     const cancel = (): void => void socket.destroy()
     let timer: NodeJS.Timeout | undefined
+
     const wait = (ms: number): void => {
       clearTimeout(timer)
       timer = destroyAfter(socket, ms)
     }
+
     const settle = (): void => {
       clearTimeout(timer)
       signal.removeEventListener('abort', cancel)
       if (socket.destroyed) reject(failureOf(socket))
       else resolve(socket)
     }
+
     signal.addEventListener('abort', cancel)
     if (tunnel !== null) wait(ANSWER_MS)
     else if (isIP(host) === 0) socket.once('lookup', () => wait(CONNECT_MS))

@@ -51,8 +51,10 @@ export function settingsIn(text: string, format: FileFormat): Setting[] {
     const isOtherVariable = name !== '' && !/^[a-z]+_proxy$/i.test(name)
     if (!isOtherVariable) strays.push(...strayProxies(isUsed ? line.slice(start.length) : line, index + 1))
   }
+
   const isSet = (name: string): boolean =>
     [name, name.toUpperCase()].some((spelling) => settings.get(spelling)?.value)
+
   return [
     ...settings.values(),
     ...strays.map((stray) => (isSet(stray.name) ? { ...stray, value: null } : stray)),

@@ -48,8 +48,10 @@ export function unmountedDiskOf(
   disks: readonly KnownDisk[] = declaredDisks(root),
 ): KnownDisk | null {
   const mounted = new Set(readMounts(root).map(({ point }) => point))
+
   const isMissing = ({ point }: KnownDisk): boolean =>
     point.startsWith('/') && point !== '/' && !mounted.has(point)
+
   // Do not touch a mount point that is in use, because a hanging network share would block the process.
   const resolved = disks.filter(isMissing).map((disk) => ({ ...disk, point: withoutLinks(disk.point) }))
   return resolved.find((disk) => isMissing(disk) && isWithin(path, disk.point)) ?? null

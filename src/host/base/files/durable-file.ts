@@ -46,6 +46,7 @@ export async function writeDurably(path: string, content: Uint8Array | string, m
 export function writeDurablySync(path: string, content: string, mode = 0o600): void {
   checkGuards(path)
   const temporary = temporaryPath(path)
+
   const synced = (what: string, flags: 'r' | 'w', before?: (file: number) => void): void => {
     const file = openSync(what, flags, mode)
     try {
@@ -55,6 +56,7 @@ export function writeDurablySync(path: string, content: string, mode = 0o600): v
       closeSync(file)
     }
   }
+
   try {
     synced(temporary, 'w', (file) => writeFileSync(file, content))
     renameSync(temporary, path)

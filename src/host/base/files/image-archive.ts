@@ -71,6 +71,7 @@ export function imagesIn(files: ReadonlyMap<string, unknown>): { image: string; 
     )
   }
   const blobOf = ({ digest }: Descriptor): unknown => files.get(`blobs/${digest.replace(':', '/')}`)
+
   // Collect the image config of each platform that an OCI descriptor refers to. Skip platforms whose layers are
   // missing, because a multi-platform index also lists platforms that were not saved to the archive.
   const configsOf = (descriptor: Descriptor, depth: number): unknown[] => {
@@ -79,6 +80,7 @@ export function imagesIn(files: ReadonlyMap<string, unknown>): { image: string; 
     const nested = depth < INDEX_DEPTH_MAX ? indexSchema.safeParse(blobOf(descriptor)).data : undefined
     return nested?.manifests.flatMap((each) => configsOf(each, depth + 1)) ?? []
   }
+
   return indexSchema.parse(files.get('index.json')).manifests.map((each) => ({
     image: each.annotations[CONTAINERD_NAME] ?? each.annotations[REF_NAME] ?? '',
     configs: configsOf(each, 1),

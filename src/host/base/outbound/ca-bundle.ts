@@ -29,6 +29,7 @@ export function maintainCaBundle(env: Variables & { ORIGIN_CA_BUNDLE: string }, 
       log('warn', 'ca-bundle.not-written', { message: errorText(error) })
     }
   }
+
   refresh()
   return pollEvery(REFRESH_MS, refresh)
 }

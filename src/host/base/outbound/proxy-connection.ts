@@ -102,6 +102,7 @@ export async function connectWithProxyFallback<T>(options: Fallback<T>): Promise
   const proxy = url && configuredProxy(url, env)
   if (proxy === null) return await options.connect(null, options.signal)
   const pending = new Set<AbortController>()
+
   const attempt = async (start: (signal: AbortSignal) => Promise<T>): Promise<T> => {
     const own = new AbortController()
     pending.add(own)
@@ -111,6 +112,7 @@ export async function connectWithProxyFallback<T>(options: Fallback<T>): Promise
     for (const other of pending) if (other !== own) other.abort()
     return connection
   }
+
   const direct = attempt((signal) => options.connect(null, signal))
   const proxied = attempt(async (signal) => {
     await Promise.race([direct, sleep(options.headStartMs, null, { signal })]).catch(() => undefined)

@@ -28,12 +28,14 @@ export function possibleBuckets(address: string): BucketAddress[] {
     .split('/')
     .filter((part) => part !== '')
     .map(decodeURIComponent)
+
   const at = (host: string, bucket: string, below: readonly string[], isByHost: boolean): BucketAddress => ({
     endpoint: `${protocol}//${host}${port === '' ? '' : `:${port}`}`,
     bucket,
     prefix: below.map((part) => `${part}/`).join(''),
     isByHost,
   })
+
   const aws = AWS.exec(hostname)?.groups
   if (aws?.bucket !== undefined) return [at(aws.host ?? '', aws.bucket, parts, true)]
   const [bucket, ...below] = parts

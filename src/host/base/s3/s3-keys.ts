@@ -92,8 +92,10 @@ function firstWithKeys(profiles: readonly Profile[], path: string): { name: stri
     const keys = keysOf(values)
     if (keys !== null) return { name, keys }
   }
+
   const has = (pattern: RegExp): boolean =>
     profiles.some(({ values }) => [...values.keys()].some((name) => pattern.test(name)))
+
   if (has(/^(sso|rolearn|credentialprocess|loginsession)/)) {
     throw new Error(
       `${path} configures SSO, a role or a credential process, but muster needs a static access key`,

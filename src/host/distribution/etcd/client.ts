@@ -88,11 +88,13 @@ const MESSAGE_MAX_BYTES = 1024 * 1024
 /** Creates an etcd client. `name` is the TLS server name to verify, if the certificates do not contain the address. */
 export function connectEtcd(credentials: ClientCredentials, name?: string): EtcdClient {
   const connections = new Map<string, MemberConnection>()
+
   const connectionTo = (url: string): MemberConnection => {
     const connection = connections.get(url) ?? new MemberConnection(url, credentials, name)
     connections.set(url, connection)
     return connection
   }
+
   const call = async <T>(
     url: string,
     ask: (connection: MemberConnection, options: CallOptions) => Promise<T>,
@@ -105,6 +107,7 @@ export function connectEtcd(credentials: ClientCredentials, name?: string): Etcd
       throw connection.failed(error)
     }
   }
+
   return {
     members: async (url) =>
       parseMembers(await call(url, ({ cluster }, options) => cluster.memberList({}, options))),

@@ -83,11 +83,13 @@ async function observeServing(
   const ownList = isVoter ? await orNull(etcd.members(own)) : null
   const members = ownList?.members ?? (await listFromOthers(etcd, addresses))
   const hasQuorum = isVoter && status.hasLeader && (await works(etcd.linearizableRead(own)))
+
   const observe = async (member: EtcdMember): Promise<ObservedMember> => {
     const isOwn = member.id === status.memberId
     const isHealthy = isOwn ? hasQuorum : await knowsLeader(etcd, member, clientPort)
     return { ...member, isOwn, node: nodeOf(member), isHealthy }
   }
+
   return {
     clusterId: status.clusterId,
     version: status.version,
@@ -110,6 +112,7 @@ async function observeStarting(
   const { address, clientPort, nodeOf } = addresses
   const members = await listFromOthers(etcd, addresses)
   const hasQuorum = memberState === 'voter'
+
   const observe = async (member: EtcdMember): Promise<ObservedMember> => {
     const isOwn = member.peerUrls.some((url) => hostOf(url) === address)
     // Wait only briefly for a peer. It may be starting too, and a request to a starting etcd hangs.
@@ -118,6 +121,7 @@ async function observeStarting(
       : await within(OTHERS_ANSWER_MS, knowsLeader(etcd, member, clientPort))
     return { ...member, isOwn, node: nodeOf(member), isHealthy: isHealthy ?? false }
   }
+
   return {
     ...ETCD_UNOBSERVED,
     memberState,

@@ -60,11 +60,13 @@ export class EtcdRelease {
   async #get(onChange: () => void): Promise<void> {
     this.#isGetting = true
     const { sha256, url } = this.#release
+
     const reportProblem = (problem: HostProblem | null): void => {
       if (this.#stopping.signal.aborted || problem?.message === this.#problem?.message) return
       this.#problem = problem
       onChange()
     }
+
     try {
       const archive = await this.#library.ensure(
         { sha256, size: null, url, name: 'etcd' },

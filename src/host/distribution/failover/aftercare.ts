@@ -28,10 +28,13 @@ export function startFailoverCleanup(
   withApi: <T>(use: (api: KubernetesApi) => Promise<T>) => Promise<T>,
 ): ControllerLoop {
   let polls = 0
+
   const isAlive = (name: string): boolean =>
     options.status().nodes.some((node) => node.name === name && node.alive)
+
   const logError = (error: unknown): void =>
     options.log('debug', 'failover.not-ended', { message: errorText(error) })
+
   return new ControllerLoop({
     async reconcile() {
       if (!isKubernetes(options.distribution()?.kind ?? 'none')) return IDLE_MS

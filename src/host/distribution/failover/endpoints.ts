@@ -29,13 +29,17 @@ const isServing = ({ conditions }: Endpoint): boolean => conditions.serving !== 
 export function lastPodsOn(node: string, slices: readonly Slice[]): Set<string> {
   const serviceOf = ({ metadata }: Slice): string =>
     `${metadata.namespace}/${metadata.labels['kubernetes.io/service-name']}`
+
   const isOther = (one: Endpoint): boolean =>
     one.nodeName !== node && isServing(one) && !one.conditions.terminating
+
   const covered = new Set(slices.filter(({ endpoints }) => endpoints.some(isOther)).map(serviceOf))
+
   const podsIn = (some: readonly Slice[]): string[] =>
     some
       .flatMap(({ endpoints }) => endpoints)
       .flatMap((one) => (one.nodeName === node && one.targetRef?.uid) || [])
+
   const dispensable = new Set(podsIn(slices.filter((slice) => covered.has(serviceOf(slice)))))
   return new Set(podsIn(slices).filter((uid) => !dispensable.has(uid)))
 }
@@ -49,6 +53,7 @@ export async function disableEndpoints(
 ): Promise<void> {
   const isDue = (one: Endpoint): boolean =>
     one.nodeName === node && isServing(one) && !spared.has(one.targetRef?.uid ?? '')
+
   if (!slice.endpoints.some(isDue)) return
   const endpoints = slice.endpoints.map((one) =>
     isDue(one) ? { ...one, conditions: { ...one.conditions, ready: false, serving: false } } : one,

@@ -60,12 +60,14 @@ export class RestartHeartbeat {
     const others = servers.filter(({ name }) => name !== node)
     const restart: Restart = { node, lease: null, until: performance.now() + RESTART_LIMIT_MS }
     let failures = 0
+
     const attempt = async (): Promise<boolean> => {
       const server = others[failures % others.length]
       if (server === undefined || performance.now() >= restart.until) return false
       const api = await connect(server.address)
       return await this.#send(api, restart).finally(() => api.close())
     }
+
     const loop: ControllerLoop = new ControllerLoop({
       async reconcile() {
         if (await attempt()) log('info', 'node.heartbeat-sent', { name: node })

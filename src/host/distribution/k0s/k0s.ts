@@ -153,6 +153,7 @@ export function k0sDistro(options: K0sOptions): Distro {
       const { api, etcd } = clients
       if (api === null) return []
       const own = etcd === null ? null : { client: etcd, url: urlOf('127.0.0.1', ETCD_CLIENT_PORT) }
+
       // Delete a removed controller's ControlNode and EtcdMember, because k0s does not
       // (k0s: docs/remove_controller.md).
       const forget = (name: string): Promise<unknown> =>
@@ -162,6 +163,7 @@ export function k0sDistro(options: K0sOptions): Distro {
             `/apis/etcd.k0sproject.io/v1beta1/etcdmembers/${name}`,
           ].map((path) => api.delete(path)),
         )
+
       return departed.clear(order, observed, { api, forget, etcd: own }, now)
     },
     syncLabels: async (order, { nodes }) =>

@@ -9,6 +9,7 @@ export function k3sCidrs(args: readonly string[]): Cidrs {
     const values = flagValues(args, flag)
     return values.length > 0 ? values : [standard]
   }
+
   return {
     'cluster-cidr': valuesOf('cluster-cidr', POD_RANGE),
     'service-cidr': valuesOf('service-cidr', SERVICE_RANGE),

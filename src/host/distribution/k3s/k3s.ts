@@ -66,9 +66,11 @@ export interface K3sOptions extends PathOptions {
 export function k3sDistro(options: K3sOptions): Distro {
   const { root, externalDatastore } = options
   const paths = k3sPaths(options)
+
   // While the file with the URL is missing, a server that has joined keeps the URL that it was started with.
   const endpoint = ({ action }: KubernetesOrder): string | null =>
     externalDatastore() ?? (action === 'run' ? writtenEndpoint(paths) : null)
+
   const clients = new K3sClients(paths)
   const departed = new DepartedNodes({
     // k3s itself removes the etcd member of a deleted Node, and a learner that has not started after five minutes.
@@ -76,12 +78,15 @@ export function k3sDistro(options: K3sOptions): Distro {
     evictMs: EVICT_AFTER_MS,
     unstartedMs: null,
   })
+
   const configure = (order: KubernetesOrder, context: StartContext): K3sConfig =>
     k3sConfig(order, { ...context, paths, endpoint: endpoint(order), isRooted: root !== '/' })
+
   const podNetwork = new PodNetwork()
   const strandedPods = new StrandedPods(root)
   const nameServers = new PodNameServers(root, paths.agent)
   let config: K3sConfig | null = null
+
   const updateExternalIp = async (
     { role, settings }: KubernetesOrder,
     self: KubernetesNode | null,
@@ -92,6 +97,7 @@ export function k3sDistro(options: K3sOptions): Distro {
     // Ignore a failure to update the Node's external IP, because the next poll retries.
     await setExternalIp(self, externalIpIn(config), api).catch(() => false)
   }
+
   const correctInternalIp = async (
     { self: { address } }: KubernetesOrder,
     self: KubernetesNode | null,
@@ -99,6 +105,7 @@ export function k3sDistro(options: K3sOptions): Distro {
     const api = clients.current?.api ?? null
     if (api !== null && self !== null) await setInternalIp(self, address, api).catch(() => false)
   }
+
   return {
     paths,
     readData: () => readData(paths),

@@ -92,9 +92,11 @@ function staticPod(kubevip: Kubevip, kubeconfig: string, lanInterface: string | 
 
 function daemonSet(kubevip: Kubevip): object[] {
   const labels = { 'app.kubernetes.io/name': NAME }
+
   const server = (role: string): object => ({
     matchExpressions: [{ key: `node-role.kubernetes.io/${role}`, operator: 'Exists' }],
   })
+
   return [
     { apiVersion: 'v1', kind: 'ServiceAccount', metadata: META },
     {

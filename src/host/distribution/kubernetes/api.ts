@@ -81,13 +81,16 @@ export function connectKubernetes(url: string, credentials: ClientCredentials | 
     minVersion: 'TLSv1.2',
     ...(credentials ?? { rejectUnauthorized: false }),
   })
+
   const request: KubernetesApi['request'] = async (method, path, body = null, user = undefined) => {
     const answer = await exchange({ agent, method, url: `${url}${path}`, body, user })
     if (answer.status >= 200 && answer.status < 300) return answer.text
     throw new KubernetesApiError('MUSTER_E_KUBERNETES_REFUSED', refusalOf(answer), answer.status)
   }
+
   const remove = async (path: string): Promise<boolean> =>
     (await nullOnStatus(404, request('DELETE', path))) !== null
+
   return {
     request,
     async isHealthy(path, user) {
@@ -135,6 +138,7 @@ export async function isHttpsReachable(url: string): Promise<boolean> {
 
 export const secretPath = (namespace: string, name = ''): string =>
   `/api/v1/namespaces/${namespace}/secrets${name === '' ? '' : `/${encodeURIComponent(name)}`}`
+
 export const nodePath = (name: string): string => `/api/v1/nodes/${encodeURIComponent(name)}`
 
 /** The size limit for a response. For comparison, 1,000 Nodes with their image lists take 20 MB. */

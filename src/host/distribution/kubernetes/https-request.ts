@@ -37,10 +37,12 @@ export function sendRequest(options: HttpsRequest): Promise<HttpsResponse> {
     })
     // Node.js' built-in timeout is only an idle timeout, so a timer enforces the total deadline.
     const timer = setTimeout(() => outgoing.destroy(new Error('no answer in time')), timeoutMs)
+
     const fail = (cause: Error): void => {
       clearTimeout(timer)
       reject(new Error(`${new URL(url).host}: ${cause.message}`, { cause }))
     }
+
     outgoing.on('error', fail)
     const text = body === null ? undefined : JSON.stringify(body)
     // Node.js does not add Content-Length to a DELETE request that has a body.

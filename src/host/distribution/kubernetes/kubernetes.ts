@@ -291,8 +291,10 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
       this.#reconciler.loop.addProblem(warning)
     }
     this.#reconciler.loop.addProblem(await keptClusterIdWarning(this.#paths.state, order))
+
     const digestWith = (version: string | null): string =>
       sha256Hex(this.#distro.restartFingerprint({ ...order, version }, context))
+
     const proxy = runtimeProxyDigest(this.#options.outbound ?? {}, order)
     if (ready && last?.revision === revision && last.proxy !== proxy) {
       this.#reconciler.loop.addProblem(proxyNotApplied(this.#paths.program.services[role]))
@@ -576,8 +578,10 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
     { kind, arch, version }: ProgramRequest,
   ): Promise<ProgramOffer | null> {
     if (order?.role !== 'server' || order.kind !== kind || arch !== ownArchitecture()) return null
+
     const fits = ({ program }: PreparedProgram): boolean =>
       program !== null && (version === null || program.version === version)
+
     const program = this.#preparationsFor(order).find(fits)?.program ?? null
     const sha256 = program && (await this.#checksums.sha256(program.path))
     // Do not offer a binary that was replaced after its version was checked.

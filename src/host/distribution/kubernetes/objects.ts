@@ -50,6 +50,7 @@ const pageSchemaOf = <T>(item: z.ZodType<T>) =>
       ({ metadata, items }) => metadata !== undefined || items !== undefined,
       'the API server’s response is not a list',
     )
+
 const pageMetadataSchema = z
   .object({ continue: z.string().nullish(), resourceVersion: z.string().nullish() })
   .nullish()

@@ -38,6 +38,7 @@ export const claimsOf = ({ metadata, spec }: Pod): string[] =>
  */
 export const isDrainable = ({ metadata, isFinished, controller }: Pod): boolean =>
   !(MIRROR in metadata.annotations) && !isFinished && controller !== null && controller.kind !== 'DaemonSet'
+
 const MIRROR = 'kubernetes.io/config.mirror'
 
 /** Evicts a pod. Returns the reason for a refusal, such as a disruption budget, or null if it is evicted or gone. */
@@ -47,8 +48,10 @@ export async function evictPod(
 ): Promise<string | null> {
   // The UID precondition prevents the eviction of a newer pod with the same name.
   const body = { kind: 'Eviction', metadata: { name, namespace }, deleteOptions: { preconditions: { uid } } }
+
   const post = (apiVersion: string): Promise<string> =>
     api.request('POST', `${podPath(body.metadata)}/eviction`, { apiVersion, ...body })
+
   try {
     // Fall back to the policy/v1beta1 Eviction API, because Kubernetes before 1.22 rejects policy/v1 with HTTP 400.
     if ((await nullOnStatus(400, post('policy/v1'))) === null) await post('policy/v1beta1')

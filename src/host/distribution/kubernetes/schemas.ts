@@ -9,6 +9,7 @@ export const text = orEmpty(z.string(), () => '')
 export const time = text.transform((timestamp) => Date.parse(timestamp) || null)
 export const stringMap = orEmpty(z.record(z.string(), z.string()), (): Record<string, string> => ({}))
 export const listOf = <T>(item: z.ZodType<T>) => orEmpty(z.array(item), (): T[] => [])
+
 /** Parses a nested object, such as `status`. An absent object is parsed as `{}`. */
 export const section = <Shape extends z.ZodRawShape>(shape: Shape) =>
   z.preprocess((value) => value ?? {}, z.object(shape))

@@ -15,10 +15,12 @@ const KEEP_MS = 5 * 60_000
 
 export function watchedLists(api: Pick<KubernetesApi, 'request' | 'watch'>): ListCollection {
   const kept = new Map<string, { readonly item: z.ZodType; readonly items: readonly unknown[] }>()
+
   const dropOnChange = async (path: string, version: string): Promise<void> => {
     for await (const _ of api.watch(path, version, undefined, KEEP_MS)) break
     kept.delete(path)
   }
+
   return async <T>(path: string, item: z.ZodType<T>) => {
     const found = kept.get(path)
     if (found?.item === item) return found.items as readonly T[]

@@ -168,9 +168,11 @@ export class ManifestReconciler {
     if (last?.hasEnded === false) return
     const fetch: Fetch = { abort: new AbortController(), problem: last?.problem ?? null, hasEnded: false }
     this.#fetches.set(keyOf(manifest), fetch)
+
     const onProblem = (problem: HostProblem | null): void => {
       fetch.problem = problem
     }
+
     const key = `muster.distribution.manifests.${index}`
     const { content, dataDirectory } = this.#options
     void fetchArtefact(kind, content, { ...manifest, size: null }, key, {

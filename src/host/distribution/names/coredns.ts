@@ -61,8 +61,10 @@ async function syncNames(
   const { self, nodes } = options.status()
   if (options.isOn) return await updateCoreDns(api, names, self.name)
   const others = nodes.filter(({ id, role }) => role === 'server' && id !== self.id).map(({ name }) => name)
+
   const mayRemove = (writer: string): boolean =>
     writer === self.name || (leadsControlPlane(options) && !others.includes(writer))
+
   await clearCoreDns(api, mayRemove)
   return null
 }

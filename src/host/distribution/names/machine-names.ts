@@ -47,6 +47,7 @@ export function startMachineNames({
       problem = unwritten(path, message)
     }
   }
+
   const loop = new ControllerLoop({
     isCoalesced: true,
     async reconcile() {

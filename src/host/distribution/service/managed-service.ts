@@ -57,9 +57,11 @@ export function managedService(manager: InitSystem, run: string, owner: ServiceO
   let wasRemoved = false
 
   const isOurs = (text: string): boolean => text.includes(fileHeader(program))
+
   /** Whether muster wrote the unit file. muster never starts or stops another unit with the same name. */
   const isOurUnit = async (which: NodeRole): Promise<boolean> =>
     isOurs((await readIfExists(manager.unitPath(which))) ?? '')
+
   const forgetFailures = (): void => {
     failures = 0
     failure = null

@@ -15,8 +15,10 @@ export function openrc(paths: KubernetesPaths, root: string): InitSystem {
   const { program } = paths
   const { kind, services } = program
   const log = new OutputLog(paths.log)
+
   const environmentPath = (role: NodeRole): string =>
     environmentFilePath(dirname(paths.config), services[role], '.env')
+
   /** supervise-daemon does not report restarts, so each new PID counts as one restart. */
   let restarts = 0
   let last: number | null = null

@@ -26,6 +26,7 @@ const V2 = {
 }
 
 const podsSlice = (root: string): string => join(cgroupRoot('memory', root), 'kubepods.slice')
+
 /** Returns undefined if the kubelet does not use systemd's cgroups, or has not started yet. */
 const versionOf = (root: string): typeof V2 | undefined =>
   [V1, V2].find(({ limitFile }) => existsSync(join(podsSlice(root), limitFile)))

@@ -58,8 +58,10 @@ export function systemd(paths: KubernetesPaths, root: string): InitSystem {
   const { program } = paths
   const { kind } = program
   const directory = join(root, 'etc/systemd/system')
+
   const environmentPath = (role: NodeRole): string =>
     environmentFilePath(directory, program.services[role], '.service.env')
+
   const unit = (role: NodeRole): string => `${program.services[role]}.service`
   // Journal entries before this Unix time (in seconds) are ignored, so that errors from earlier runs of the service are
   // not reported as current.
@@ -67,6 +69,7 @@ export function systemd(paths: KubernetesPaths, root: string): InitSystem {
   const dropIn = (role: NodeRole): string => join(root, DROP_INS, `${unit(role)}.d`, LAST_NAME)
   const sliceDropIn = join(root, DROP_INS, SLICE_DROP_IN)
   const placed = (launch: Launch): UnitSettings => unitSettings(paths, launch, environmentPath(launch.role))
+
   const journal = async (role: NodeRole, lines: number): Promise<string> => {
     const which = ['--unit', unit(role), '--since', `@${sinceS}`, '--lines', `${lines}`]
     // Read the journal in reverse. With --since, journalctl 252 otherwise returns the oldest lines, not the newest.
@@ -74,13 +77,16 @@ export function systemd(paths: KubernetesPaths, root: string): InitSystem {
     const { stdout } = await runProgram('journalctl', [...which, ...form], { timeoutMs: TOOL_MS })
     return stdout.split('\n').reverse().join('\n')
   }
+
   let memory: { readonly shown: string; readonly expiresAt: number } | null = null
+
   const showMemory = async (services: readonly string[]): Promise<string> => {
     if (memory !== null && performance.now() < memory.expiresAt) return memory.shown
     const { stdout: shown } = await show([...services, 'system.slice', 'kubepods.slice'], MEMORY_PROPERTIES)
     if (shown !== '') memory = { shown, expiresAt: performance.now() + MEMORY_SETTINGS_MS }
     return shown
   }
+
   return {
     program,
     unitPath: (role) => join(directory, unit(role)),

@@ -41,6 +41,7 @@ export const systemdCommand = (settings: UnitSettings): string =>
  * /var, the unit executes /usr/bin/env, which then executes the binary.
  */
 const EXECUTABLE_DIRECTORIES = /^\/(?:usr|opt|s?bin)\//
+
 const execStart = ({ program, binary, args }: UnitSettings): string => {
   const command = [...(EXECUTABLE_DIRECTORIES.test(binary) ? [] : ['/usr/bin/env']), binary, ...args]
   return `ExecStart=${command.map(systemdWord).join(' ')} $${startVariable(program)}`

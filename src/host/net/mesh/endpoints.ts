@@ -33,11 +33,13 @@ export function addressesEvent(
 ): Event {
   const inner = addressesOn(isVirtualInterface, interfaces)
   const hidden = addressesOn(isVirtualOrTunnel, interfaces)
+
   const rank = (address: Multiaddr): number => {
     const ip = ipOf(address) ?? ''
     if (inner.has(ip)) return 2
     return hidden.has(ip) ? 1 : 0
   }
+
   const ordered = addresses.toSorted((a, b) => rank(a) - rank(b))
   const ips = ipsOf(ordered)
   const ofLan = ordered.filter((address) => rank(address) === 0)
@@ -64,6 +66,7 @@ function bestFirst(ips: readonly string[], interfaces: Interfaces, ranked: reado
     const rank = ranked.findIndex((name) => interfaces[name]?.some(({ address }) => address === ip))
     return rank === -1 ? ranked.length : rank
   }
+
   return ips.toSorted((a, b) => Number(isIPv4(b)) - Number(isIPv4(a)) || rankOf(a) - rankOf(b))
 }
 

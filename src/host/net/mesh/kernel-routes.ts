@@ -111,10 +111,12 @@ export const serviceRoutes = (name: string, services: readonly string[]): string
 function sourceAddressTo(address: string): Promise<string | null> {
   return new Promise((resolve) => {
     const socket = createSocket('udp4')
+
     const end = (source: string | null): void => {
       socket.close()
       resolve(source)
     }
+
     socket.once('error', () => end(null))
     socket.connect(ANY_PORT, address, (error?: Error) => end(error ? null : socket.address().address))
   })

@@ -95,6 +95,7 @@ export class PathMtu {
     const forget = (): void => {
       if (this.#tried === pathKey) this.#tried = null
     }
+
     setTimeout(forget, afterMs).unref()
   }
 

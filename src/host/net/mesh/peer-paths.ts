@@ -87,6 +87,7 @@ export class PeerPaths implements SharedPathState {
   async join(network: TunnelNetwork, natOf: NatTypeOf): Promise<void> {
     this.network = network
     this.natOf = natOf
+
     const accept = (from: NodeId, stream: Stream): void => {
       const path = this.#mayTunnel ? this.to(from) : null
       path?.accept(stream, network)
@@ -94,6 +95,7 @@ export class PeerPaths implements SharedPathState {
       this.#ports.count('mesh.relay.stranger')
       stream.abort(new Error('not a member of the mesh'))
     }
+
     await network.streams.handle(TUNNEL_PROTOCOL, TUNNEL_STREAMS_MAX, accept)
     await this.probes.serve(network, (id) => this.to(id)?.peer)
   }

@@ -32,8 +32,10 @@ export const peerTrafficSchema = z.object({
 export type PeerTraffic = Readonly<z.infer<typeof peerTrafficSchema>>
 
 const NOTHING = new Set(['', '(none)', 'off'])
+
 const textOrNull = (field: string | undefined): string | null =>
   field === undefined || NOTHING.has(field) ? null : field
+
 const count = (field: string | undefined): number => {
   const value = Number(textOrNull(field) ?? 0)
   return Number.isSafeInteger(value) && value >= 0 ? value : 0

@@ -31,6 +31,7 @@ export class NetworkHandle {
   readonly dial = (peer: NodeId, addresses: readonly string[]): void => this.#network?.dial(peer, addresses)
   readonly publish = (key: string, value: Uint8Array): void => void this.#network?.publish(key, value)
   readonly lookup = async (key: string): Promise<Uint8Array[]> => (await this.#network?.lookup(key)) ?? []
+
   readonly shun = (peers: readonly NodeId[]): void => {
     this.#revoked = peers
     this.#network?.setRevoked(peers)

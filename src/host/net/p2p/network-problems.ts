@@ -59,6 +59,7 @@ export function watchNetworkProblems(options: NetworkProblemsOptions): NetworkPr
 
   let seen = ''
   let seenAt = Number.NEGATIVE_INFINITY
+
   const check = async (isForced: boolean): Promise<void> => {
     const now = performance.now()
     const local = networkInterfaces()
@@ -96,9 +97,11 @@ export function watchNetworkProblems(options: NetworkProblemsOptions): NetworkPr
     if (problem?.code !== found?.code) foundAt = performance.now()
     found = problem
   }
+
   const checkSafely = (isForced: boolean): void => {
     if (!stopped) check(isForced).catch(() => undefined)
   }
+
   const stopPolling = pollEvery(CHECK_MS, () => checkSafely(false))
 
   return {

@@ -107,6 +107,7 @@ export async function startNetwork(options: NetworkOptions): Promise<Network> {
 
   const addresses = (): Multiaddr[] =>
     announcedAddresses(ownAddresses(swarm), isInside).map((address) => withoutPeerId(address))
+
   const { multicast = null, dht = null } = swarm.services
   const problems = watchNetworkProblems({
     addresses,

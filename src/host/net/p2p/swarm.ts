@@ -107,8 +107,10 @@ export async function createSwarm(options: SwarmOptions): Promise<Swarm> {
 /** Rejects blocked peers and cluster-internal addresses, including in the dials that libp2p makes for the DHT. */
 function gater(options: SwarmOptions): ConnectionGater {
   const leadsInside = (address: Multiaddr): boolean => options.isInside(ipOf(address) ?? '')
+
   const isUnwanted = (peer: { toString(): string }, connection: { readonly timeline: object }): boolean =>
     options.gate.isDenied(peer.toString(), connection)
+
   return {
     denyDialPeer: (peer) => options.gate.isBlocked(peer.toString()),
     // Check the peer ID again after the handshake, because it may be unknown when a configured address is dialled.

@@ -41,12 +41,15 @@ export function findConflicts(
     if (kind !== 'network') return contains(range.cidr, cidr)
     return startsIn(range.cidr, cidr) || (cluster === 'new' && contains(cidr, range.cidr))
   }
+
   const isLost = (use: AddressUse): boolean => ranges.some((range) => conflicts(range, use))
+
   const cutsOff = ({ purpose }: ClusterRange, { kind, role }: AddressUse): boolean => {
     if (kind === 'server') return uses.filter((use) => use.role === role).every(isLost)
     // A route within the mesh range diverts the traffic to other members.
     return kind === 'network' || (kind === 'route' && purpose === 'mesh')
   }
+
   return ranges.flatMap((range) =>
     uses.filter((use) => conflicts(range, use)).map((use) => ({ range, use, cutsOff: cutsOff(range, use) })),
   )

@@ -48,8 +48,10 @@ export function advertisedAddresses(own: readonly Multiaddr[], { seen, routers }
     const port = own.find((address) => address.getComponents()[0]?.name === name)
     return port === undefined ? [] : [multiaddr(`/${name}/${ip}/tcp/${portOf(port)}`)]
   })
+
   const useful = (all: readonly Multiaddr[]): Multiaddr[] =>
     all.filter((address) => isDirect(address) && mayPass(ipOf(address), seen))
+
   const last = useful(outside)
   const first = useful(own).filter((address) => !last.some((other) => other.equals(address)))
   // If there are too many addresses to advertise, drop local ones (`first`) and keep those seen from outside (`last`).

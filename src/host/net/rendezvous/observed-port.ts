@@ -51,6 +51,7 @@ export async function watchObservedPort(
     const { up, peers } = mesh.facts()
     return up && peers.some(({ id, path }) => path !== 'direct' && network.routeTo(id)?.via === RENDEZVOUS)
   }
+
   let [before, failures, askedAt] = ['', 0, Number.NEGATIVE_INFINITY]
   while (!ending.aborted) {
     const now = performance.now()

@@ -141,15 +141,18 @@ export function startRendezvous(options: RendezvousOptions): Rendezvous {
     )
     return now
   }
+
   const logFailure = (error: unknown): void => {
     if (!ending.signal.aborted) options.log('warn', 'rendezvous.failed', { message: String(error) })
   }
+
   const keepRunning = async (loop: () => Promise<void>): Promise<void> => {
     while (!ending.signal.aborted) {
       await loop().catch(logFailure)
       await sleep(RESTART_DELAY_MS, null, { signal: ending.signal }).catch(() => undefined)
     }
   }
+
   const run = async (): Promise<void> => {
     while (!ending.signal.aborted) {
       const [isPublished, isReached] = await visit().then(
@@ -168,6 +171,7 @@ export function startRendezvous(options: RendezvousOptions): Rendezvous {
       }
     }
   }
+
   const running = Promise.all([
     keepRunning(run),
     keepRunning(() => watchObservedPort({ ...options, rooms }, ending.signal)),
@@ -204,11 +208,13 @@ async function dialDiscovered(
   const others = found.filter((theirs) => !theirs.some((address) => reached.has(address)))
   let met = found.length - others.length
   const waiting = shuffled(others).slice(0, DIALS_MAX)
+
   const work = async (): Promise<void> => {
     for (let next = waiting.pop(); next !== undefined && !signal.aborted; next = waiting.pop()) {
       if (await network.dialUnverified(next, signal)) met += 1
     }
   }
+
   await Promise.all(Array.from({ length: DIALS_AT_ONCE }, work))
   return met
 }

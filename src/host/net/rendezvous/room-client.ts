@@ -231,6 +231,7 @@ class Room {
       ...publicParts(proxy),
       connectionManager: { reconnectRetries: 0 },
     })
+
     const take = async (stream: Stream): Promise<void> => {
       await acceptOrReject(stream, async (offered, signal) => {
         await offered.receive(textSchema, signal)
@@ -239,6 +240,7 @@ class Room {
         return () => void this.#network.upgradeStream(offered.frames.unwrap(), null).catch(() => undefined)
       })
     }
+
     await node.handle(RELAYED_PROTOCOL, take, { maxInboundStreams: RELAYED_MAX })
     return node
   }

@@ -43,6 +43,7 @@ export async function askMember(
       end()
     }
   }
+
   return items()
 }
 

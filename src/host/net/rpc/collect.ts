@@ -16,6 +16,7 @@ export async function itemsFrom<Request extends object, Item>(
 ): Promise<Item[] | null> {
   const { item, itemsMax = 1, timeoutMs = TIMEOUT_MS } = call
   const signal = AbortSignal.any([AbortSignal.timeout(timeoutMs), ...(ending ? [ending] : [])])
+
   const read = async (): Promise<Item[] | null> => {
     const items: Item[] = []
     for await (const each of await ask(id, call, request, signal)) {
@@ -25,6 +26,7 @@ export async function itemsFrom<Request extends object, Item>(
     // Discard the items if the RPC was aborted, because the response then ends early without an error.
     return signal.aborted ? null : items
   }
+
   // Race the RPC response against the abort signal. A handler that runs on this machine may ignore the signal, and the
   // caller would then wait forever.
   const { promise: aborted, resolve } = Promise.withResolvers<null>()

@@ -35,8 +35,10 @@ async function serve(stream: Stream, handler: DedicatedHandler, from: NodeId): P
   const cancelled = new AbortController()
   const cancel = (): void => cancelled.abort(new Error('the caller is no longer waiting'))
   stream.addEventListener('close', cancel)
+
   const run = async (request: unknown): Promise<unknown> =>
     handler.run(request as never, cancelled.signal, from)
+
   if (keepaliveMs === undefined) return await respond(stream, handler, run)
   const conversation = new TypedStream(stream, handler.codec)
   const request = await conversation.receive(handler.request, AbortSignal.timeout(timeoutMs))

@@ -157,9 +157,11 @@ export class Renewals {
       stdio: ['pipe', 'ignore', 'ignore'],
       env: toolEnvironment(),
     })
+
     const forget = (): void => {
       if (this.#ip === ip) this.#ip = null
     }
+
     // Forget the `ip -batch` process if it dies, so that the next renewal of the virtual IP's lifetime starts a new
     // one. If the address expires in between, the caller assigns it again.
     void ip.ended.then(forget)

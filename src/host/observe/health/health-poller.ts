@@ -165,8 +165,10 @@ export function startHealthPoller(members: ClusterCaller): HealthPoller {
         if (hasKubernetes(seen)) askingApps = askApps()
       }
       const appsWaitMs = now.atMs - apps.atMs < 2 * FRESH_MS ? WAIT_MS : FIRST_WAIT_MS
+
       const atMost = (ms: number, work: Promise<unknown>) =>
         Promise.race([work, sleep(ms, null, { ref: false })])
+
       await Promise.all([atMost(WAIT_MS, asking), atMost(appsWaitMs, askingApps)])
       return withFullImageDisks(known(), seen)
     },
@@ -176,8 +178,10 @@ export function startHealthPoller(members: ClusterCaller): HealthPoller {
 /** Adds the reason why machines lack images, if their own reports show it. */
 function withFullImageDisks(health: ClusterHealth, { nodes }: StatusDocument): ClusterHealth {
   const { remarks, machines } = health
+
   const isFull = (id: string): boolean =>
     machines.some((machine) => machine.id === id && !hasRoomForImages(machine))
+
   const names = nodes
     .filter(({ id, name }) => remarks?.lackingImages?.includes(name) && isFull(id))
     .map(({ name }) => name)

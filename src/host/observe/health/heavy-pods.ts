@@ -37,11 +37,13 @@ export async function findHeavyPods(
     return uid === undefined ? [] : { uid, name: `${namespace}/${name}`, logs: join(directory, entry) }
   })
   if (pods.length === 0) return {}
+
   const heaviest = (measured: readonly Measured[]): PodUsage | undefined => {
     const [uid, amount = 0] = measured.toSorted(([, a], [, b]) => b - a)[0] ?? []
     const pod = pods.find((each) => each.uid === uid)
     return pod && { pod: pod.name, amount }
   }
+
   const measured = await Promise.all([
     machine.load >= SHORT ? heavyOnCpu(cgroupRoot('cpuacct', root)) : [],
     machine.memory >= SHORT ? heavyOnMemory(cgroupRoot('memory', root)) : [],
@@ -63,6 +65,7 @@ async function heavyOnCpu(hierarchy: string): Promise<Measured[]> {
     await sleep(CPU_SAMPLE_MS)
     return [podUidOf(group), (cpuMs(group) - before) / (performance.now() - began)]
   }
+
   const groups = await podCgroups(hierarchy)
   const [[, total], ...pods] = await Promise.all([coresOf(hierarchy), ...groups.map(coresOf)])
   return pods.filter(([, cores]) => cores >= Math.max(CORES_MIN, HEAVY_CPU_SHARE * total))

@@ -62,6 +62,7 @@ export function localHealth({
   let cache: { readonly read: Promise<Workloads>; until: number } | null = null
 
   const areAllReachable = (): boolean => !own.status().nodes.some(isUnreachableMember)
+
   const readNow = (isBrief: boolean): Promise<Workloads> =>
     readForPeer(own, ({ api, watchedList }) =>
       readWorkloads(api, isBrief, areAllReachable() ? watchedList : undefined),
@@ -74,14 +75,17 @@ export function localHealth({
       read: readNow(false),
       until: Number.POSITIVE_INFINITY,
     }
+
     const ended = (): void => {
       const now = performance.now()
       reading.until = now + Math.max(CACHE_MIN_MS, CACHE_FACTOR * (now - began))
     }
+
     reading.read.then(ended, ended)
     cache = reading
     return reading.read
   }
+
   const indexOf = (read: Workloads): WorkloadIndex => new WorkloadIndex(read, own.status().nodes, Date.now())
 
   return {

@@ -118,8 +118,10 @@ const readEvictions = async (api: Requests): Promise<Placement['evictions']> =>
 /** Adds sandbox and mount errors from events, because the status of such a pod only says `ContainerCreating`. */
 export async function withStartErrors(api: Requests, pods: readonly AppPod[]): Promise<readonly AppPod[]> {
   if (!pods.some((pod) => pod.awaitsSandbox || (pod.machine !== null && !pod.isRunning))) return pods
+
   const byPod = (events: readonly z.infer<typeof eventSchema>[]): Map<string, string> =>
     new Map(events.map(({ involvedObject, message }) => [involvedObject.uid, message]))
+
   const sandboxes = byPod(await readEvents(api, 'FailedCreatePodSandBox'))
   // Keep only MountVolume errors, which name the cause. Older kubelets follow them with generic timeout events.
   const mounts = byPod(

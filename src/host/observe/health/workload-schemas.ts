@@ -44,6 +44,7 @@ const nodeSelection = section({ nodeSelectorTerms: nodeSelectorTermsSchema })
 const affinitySchema = section({
   nodeAffinity: section({ requiredDuringSchedulingIgnoredDuringExecution: nodeSelection }),
 }).transform(({ nodeAffinity }) => nodeAffinity.requiredDuringSchedulingIgnoredDuringExecution)
+
 const readinessChange = (all: Conditions): number | null =>
   time.parse(conditionOf(all, 'Ready')?.lastTransitionTime)
 
@@ -335,6 +336,7 @@ export const ingressSchema: z.ZodType<AppIngress> = z
         ({ hosts }) =>
           hosts.length === 0 || hosts.includes(host) || hosts.includes(host.replace(/^[^.]+/, '*')),
       )
+
     const paths = spec.rules.flatMap(({ host, http }) => http.paths.map((path) => ({ host, ...path })))
     return {
       ...identityOf(metadata),

@@ -57,6 +57,7 @@ export function startJournal({ log, unit, program, secrets }: JournalOptions): J
     async *read({ of, ageMs, lines, follow }, signal) {
       const redactor = new Redactor(await secrets())
       let count = 0
+
       const redact = async (line: LogLine): Promise<LogLine> => {
         count += 1
         if (count % SLICE === 0) await breathe()
@@ -66,6 +67,7 @@ export function startJournal({ log, unit, program, secrets }: JournalOptions): J
           fields: redactor.redactAll(line.fields),
         }
       }
+
       const since = ageMs === null ? null : Date.now() - ageMs
       const readers = readersFor(of)
       const recent = reads.run(async () => {

@@ -31,18 +31,21 @@ export function ownSystemdUnit(env: Readonly<Record<string, string | undefined>>
 
 export function journalReader(source: LogSource, units: readonly string[]): LogReader {
   let cursor: string | null = null
+
   const argumentsFor = (more: readonly string[]): string[] => [
     ...units.map((unit) => `--unit=${unit}`),
     // Without --all, journalctl prints null for messages longer than 4 KiB.
     ...['--output=json', '--output-fields=MESSAGE', '--all', '--no-pager', '--quiet'],
     ...more,
   ]
+
   const lineOf = (text: string): LogLine | null => {
     const entry = entrySchema.safeParse(jsonOrNull(text))
     if (!entry.success) return null
     cursor = entry.data.__CURSOR
     return lineOfEntry(source, entry.data)
   }
+
   return {
     async recent({ since, lines }) {
       const from = since === null ? [] : [`--since=@${Math.floor(since / 1_000)}`]

@@ -28,6 +28,7 @@ export const encodingsOfText = (text: string): string[] => [
 export async function secretsIn(places: readonly string[]): Promise<string[]> {
   const words = new Set<string>()
   let files = 0
+
   const read = async (path: string): Promise<void> => {
     const found = await stat(path).catch(() => null)
     if (found?.isDirectory()) {
@@ -38,6 +39,7 @@ export async function secretsIn(places: readonly string[]): Promise<string[]> {
       for (const word of secretWords(text)) words.add(word)
     }
   }
+
   for (const place of places) await read(place)
   return [...words]
 }

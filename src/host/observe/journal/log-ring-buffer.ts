@@ -19,10 +19,12 @@ export function startLogRingBuffer(log: Pick<Log, 'subscribe'>, max = EVENTS_MAX
     events[count % max] = event
     count += 1
   })
+
   const since = (first: number): LogLine[] =>
     Array.from({ length: Math.min(count - first, max) }, (_, n) => events[(count - 1 - n) % max])
       .reverse()
       .flatMap((event) => (event === undefined ? [] : [lineOfEvent(event)]))
+
   return {
     stop,
     reader: (earlier) => {

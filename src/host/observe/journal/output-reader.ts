@@ -44,12 +44,14 @@ export function outputReader(source: LogSource, path: string): LogReader {
     },
     follow(onLine) {
       let isPolling = false
+
       const poll = async (): Promise<void> => {
         if (isPolling) return
         isPolling = true
         for (const line of await next().catch(() => [])) onLine(line)
         isPolling = false
       }
+
       void poll()
       const timer = setInterval(() => void poll(), POLL_MS)
       return () => clearInterval(timer)

@@ -37,6 +37,7 @@ export const STATE_METRICS: Readonly<Record<string, (registry: Registry, state: 
 
 function exposeCluster(registry: Registry, { version, status }: StateMetrics): void {
   const { cluster, self, distribution } = status
+
   const labelledGauge = <Name extends string>(name: string, help: string, labelNames: readonly Name[]) =>
     new Gauge({ name, help, labelNames, registers: [registry] })
 

@@ -72,14 +72,17 @@ export class Neighbours {
   problems(now: number, port: number, interfaceName: string): HostProblem[] {
     for (const [peer, { heardAt }] of this.#heard) if (now - heardAt > FORGET_MS) this.#heard.delete(peer)
     const known = [...this.#heard].sort(([, a], [, b]) => (a.word.name < b.word.name ? -1 : 1))
+
     const names = (test: (peer: string, neighbour: Neighbour) => boolean): string[] =>
       known.filter(([peer, neighbour]) => test(peer, neighbour)).map(([, { word }]) => word.name)
+
     const rules = { udp: `allow ${port}/udp`, mesh: `allow in on ${interfaceName}` }
     const what = { udp: `to ${port}/udp`, mesh: `through the mesh (${interfaceName})` }
     const problems: HostProblem[] = []
     for (const path of NEIGHBOUR_PATHS) {
       const hint = (where: string): string =>
         `allow this traffic ${where}: with ufw \`ufw ${rules[path]}\`; \`muster doctor\` there prints all commands for ufw or firewalld, including those for the pod range`
+
       const there = names((peer) => this.lostTo(peer, now).includes(path))
       if (there.length > 0) {
         problems.push({

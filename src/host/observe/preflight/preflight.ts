@@ -45,6 +45,7 @@ const stableAddresses = (meshInterface: string): string =>
 
 const isRangeOverlap = ({ code }: Pick<HostProblem, 'code'>): boolean =>
   code.endsWith('.range-overlap') || code.startsWith('range.')
+
 /**
  * The problem code that is reported while changed kernel routes are being checked for overlaps with the cluster's IP
  * ranges. Reporting a problem keeps the cluster from forming before the result is known.
@@ -98,14 +99,17 @@ export function startPreflight(options: PreflightOptions): Preflight {
     }
     own = found
   }
+
   const reportProblems = (more: readonly string[] = []): void =>
     onProblems([...own.map(({ code }) => code), ...more])
+
   const recheck = async (): Promise<void> => {
     const found = isFormed() ? null : await runChecks(prospect)
     routesThen = found?.routes ?? routesThen
     setProblems(found?.problems ?? [])
     reportProblems()
   }
+
   /** Rechecks the IP ranges if the routes or name servers changed, as after a late DHCP lease. */
   const checkNewRoutes = async (): Promise<void> => {
     const routesNew = routes()
@@ -123,6 +127,7 @@ export function startPreflight(options: PreflightOptions): Preflight {
     setProblems([...own.filter((problem) => !isRangeOverlap(problem)), ...found])
     reportProblems()
   }
+
   const beforeBootstrap = (): readonly HostProblem[] => (isFormed() ? [] : own)
 
   const reportFor = (peer: NodeId): NeighbourReport => {
@@ -149,8 +154,10 @@ export function startPreflight(options: PreflightOptions): Preflight {
     // The firewall probe expects "port unreachable" from the peer's WireGuard port, so it works only while that port is
     // unbound. Probe only peers on the LAN, because a NAT router would drop the probe just as a firewall does.
     const isIdle = idlePort !== null && address !== undefined && isOnLocalNetwork(address)
+
     const tried = (path: NeighbourPath, arrives: boolean): void =>
       neighbours.tried(peer, path, arrives, performance.now())
+
     tried('udp', !isIdle || (await isUdpRefused(address, idlePort)))
     const { self, nodes } = status()
     const node = nodes.find(({ id }) => id === peer)
@@ -236,6 +243,7 @@ export function startPreflight(options: PreflightOptions): Preflight {
           // it is ready, so it would otherwise never test the path to a peer that joins later.
           await probePaths(from, report)
         }
+
         answer().catch((error: unknown) =>
           stream.abort(error instanceof Error ? error : new Error('no report received')),
         )

@@ -116,6 +116,7 @@ function freeRangeSetting(
 ): string {
   const isFree = (cidr: string): boolean =>
     [...ranges, ...uses].every((other) => !contains(cidr, other.cidr) && !contains(other.cidr, cidr))
+
   const cidr = SUGGESTIONS[purpose].find(isFree) ?? 'RANGE'
   return purpose === 'mesh'
     ? `\`${cidr}\` for muster.vpn.cidr`

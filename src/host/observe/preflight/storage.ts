@@ -35,6 +35,7 @@ export function noexecProblems(
       },
     ]
   }
+
   const kind = cluster.distribution
   if (!isKubernetes(kind)) {
     return etcd.length === 0

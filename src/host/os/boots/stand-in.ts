@@ -31,6 +31,7 @@ export function readStandIn(root: string): StandIn | null {
       return Buffer.alloc(0)
     }
   }
+
   const commandLine = read('proc/cmdline').toString()
   const slot = bootedSlot(commandLine)
   if (slot !== 'passive' && slot !== 'recovery') return null

@@ -31,6 +31,7 @@ export function diskPlaces(root: string) {
     passphrase: join(root, 'usr/local/.disk-passphrase'),
   }
 }
+
 export type DiskPlaces = ReturnType<typeof diskPlaces>
 
 export const isEncrypted = (root: string): boolean => existsSync(diskPlaces(root).device)

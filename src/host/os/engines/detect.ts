@@ -93,8 +93,10 @@ export async function engineOf(
     return new KairosEngine({ ...(await installedSlots(root)), stages, grubConfig: GRUB_CONFIG })
   }
   const tool = await toolFor(kind, machine, settings)
+
   const bootId = async (): Promise<string> =>
     ((await shell.read('/proc/sys/kernel/random/boot_id')) ?? '').trim()
+
   return new ToolEngine({ tool, path: join(stateDirectory, RECORD), bootId })
 }
 
@@ -109,6 +111,7 @@ async function toolFor(
       `os.slots is ${kind}, but os.${key} is not set`,
       `add os.${key} to this machine’s configuration, and restart muster`,
     )
+
   switch (kind) {
     case 'exec':
       if (settings.exec === null) throw missing('exec')

@@ -34,16 +34,20 @@ export class SnapTool implements SlotTool {
   async facts(): Promise<ToolFacts> {
     const rows = table(await runOrThrow(this.#shell, 'snap', ['list', '--all']))
     const kernels = rows.filter(({ notes }) => notes.includes('kernel'))
+
     const slotFor = (slot: string, version: string | null) =>
       ({ slot, digest: slot, version, state: 'unknown' }) as const
+
     const present = kernels.map(({ name, version, revision }) => slotFor(`${name}=${revision}`, version))
     const staged = await this.#shell.noted(STAGED)
     const isAbsent = staged !== null && !present.some(({ slot }) => slot === staged)
     const slots = isAbsent ? [...present, slotFor(staged, null)] : present
     const variables = await runOrThrow(this.#shell, 'snap', ['debug', 'boot-vars'])
     const variable = (name: string) => new RegExp(`^${name}=(.+)$`, 'm').exec(variables)?.[1]
+
     const slotOf = (file: string | null) =>
       slots.find(({ slot }) => file?.startsWith(`${slot.replace('=', '_')}.snap`) === true)?.slot ?? null
+
     const kernel = slotOf(variable('snap_kernel') ?? (await this.#link('kernel.efi')))
     const tried = slotOf(variable('snap_try_kernel') ?? (await this.#link('try-kernel.efi')))
     if (kernel === null) throw unexpectedOutput('snap', `which kernel boots: ${variables}`)

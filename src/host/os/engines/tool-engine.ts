@@ -320,8 +320,10 @@ export class ToolEngine implements SlotEngine {
     const running = facts.slots.find(({ slot }) => slot === facts.booted) ?? null
     const bootId = await this.#bootId()
     const record = resolveRollback(await this.#read(), running, bootId)
+
     const isOverwritten = (digest: string): boolean =>
       running !== null && this.#tool.isOverwritten?.(running, digest) === true
+
     const known = record.known.filter(({ slot, digest }) => slot !== running?.slot || !isOverwritten(digest))
     return { ...facts, record: { ...record, known }, running, bootId, isOverwritten }
   }
@@ -416,12 +418,14 @@ function trialOf(facts: Facts): SlotStatus['trial'] {
   const { record, bootId } = facts
   const { armed } = record
   if (armed === null) return null
+
   const of = (isBooted: boolean): SlotStatus['trial'] => ({
     attempt: armed.attempt,
     digest: armed.digest,
     triesLeft: null,
     isBooted,
   })
+
   if (isTarget(facts, armed)) return of(true)
   return armed.bootId === bootId && armed.isSet ? of(false) : null
 }

@@ -41,8 +41,10 @@ export async function readGuardedCommandOutput(
   const name = (await readdir(directory).catch(() => [])).find((each) => /^\d+\.log$/.test(each))
   const file = name === undefined ? null : await stat(join(directory, name)).catch(() => null)
   if (name === undefined || file === null) return []
+
   const noted = (kind: string): Promise<string | null> =>
     readFile(join(directory, name.replace(/log$/, kind)), 'utf8').catch(() => null)
+
   const log = new OutputLog(join(directory, name))
   const text = log.lastWords()
   const isTail = log.size() + new OutputLog(`${log.path}.1`).size() > Buffer.byteLength(text)

@@ -66,6 +66,7 @@ export function startGuardedCommandRunner(options: GuardedCommandRunnerOptions):
 
   const pathOf = (attempt: number, kind: 'log' | 'code' | 'command'): string =>
     join(directory, `${attempt}.${kind}`)
+
   const pause = (ms: number, signal: AbortSignal): Promise<void> =>
     sleep(ms, undefined, { signal }).catch(() => undefined)
 

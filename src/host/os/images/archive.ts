@@ -30,10 +30,12 @@ export async function archiveBlobs(
   const kept = await unpack(path, work, name)
   const at = (digest: string): string => join(work, digest.slice('sha256:'.length))
   const sizes = new Map([...kept.values()].map(({ digest, size }) => [digest, size]))
+
   const file = async ({ digest, size }: OciDescriptor): Promise<string> => {
     if (sizes.get(digest) === size) return at(digest)
     throw badArchive(name, `it has no file with the digest ${digest} and ${size} bytes`)
   }
+
   return {
     name,
     root: async () => {
@@ -57,11 +59,13 @@ function manifestOf(bytes: Uint8Array, kept: ReadonlyMap<string, StoredBlob>, na
   if (parsed.data.length > 1) throw severalImages(name, parsed.data.length)
   const [image] = parsed.data
   if (!image?.Layers?.length) throw badArchive(name, 'manifest.json lists no layers')
+
   const of = (file: string): StoredBlob => {
     const found = kept.get(file)
     if (found === undefined) throw badArchive(name, `it has no file ${file}`)
     return found
   }
+
   return Buffer.from(JSON.stringify({ config: of(image.Config), layers: image.Layers.map(of) }))
 }
 

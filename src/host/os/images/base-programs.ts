@@ -21,6 +21,7 @@ export const ENCRYPTION_PROGRAMS: readonly string[] = [
 export async function missingPrograms(files: ImageFiles, wanted: readonly string[]): Promise<string[]> {
   const has = async (name: string): Promise<boolean> =>
     name.startsWith('/') ? await hasFile(files, name) : (await findProgram(files, name)) !== null
+
   const missing: string[] = []
   for (const entry of wanted) {
     if (!(await Promise.all(entry.split(' or ').map(has))).includes(true)) missing.push(entry)

@@ -13,6 +13,7 @@ export const FINISH_HINT = 'end the image’s Dockerfile with `RUN muster image 
 export async function staleInitrd(files: ImageFiles): Promise<Explanation | null> {
   const releaseOf = async (link: string): Promise<string | undefined> =>
     /\/(?:vmlinuz|initrd\.img)-(\d[^/]*)$/.exec((await files.resolve(link)) ?? '')?.[1]
+
   if (!(await hasFile(files, SLOTS_SCRIPT))) return null
   const kernel = await releaseOf('/boot/vmlinuz')
   const initrd = await releaseOf('/boot/initrd')

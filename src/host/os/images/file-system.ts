@@ -70,6 +70,7 @@ async function sizeOfTree(tree: string): Promise<TreeSize> {
   const seen = new Set<string>()
   let bytes = 0
   let inodes = 0
+
   const add = (entry: Stats): void => {
     if (entry.nlink > 1 && !entry.isDirectory()) {
       const key = `${entry.dev}:${entry.ino}`
@@ -79,6 +80,7 @@ async function sizeOfTree(tree: string): Promise<TreeSize> {
     inodes += 1
     bytes += entry.isFile() || entry.isDirectory() ? roundedUp(Math.max(entry.size, 1)) : roundedUp(1)
   }
+
   const walk = async (directory: string): Promise<void> => {
     for await (const { name } of await opendir(directory)) {
       const path = join(directory, name)
@@ -87,6 +89,7 @@ async function sizeOfTree(tree: string): Promise<TreeSize> {
       if (entry.isDirectory() && entry.dev === root.dev) await walk(path)
     }
   }
+
   add(root)
   await walk(tree)
   return { bytes, inodes }

@@ -162,7 +162,9 @@ function resolveDirectory(root: string, path: string): string | null {
 
 const encoded = (text: string): string => Buffer.from(text).toString('latin1')
 const decoded = (path: string): string => Buffer.from(path, 'latin1').toString()
+
 const onHost = (root: string, ...path: string[]): Buffer =>
   Buffer.from(join(encoded(root), ...path), 'latin1')
+
 const statOf = (file: Buffer): Stats | undefined => lstatSync(file, { throwIfNoEntry: false })
 const remove = (file: Buffer): Promise<void> => rm(file, { recursive: true, force: true })

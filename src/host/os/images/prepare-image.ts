@@ -93,8 +93,10 @@ export async function prepareImage(wanted: PrepareRequest, options: PrepareOptio
 /** Throws if OS images must be signed (`os.keys`) and the signature is missing or malformed. Needs no download. */
 function refuseUnsigned({ signature }: PrepareRequest, source: ImageSource, { keys }: PrepareOptions): void {
   if (keys.length === 0) return
+
   const refuse = (what: string, hint: string): SlotError =>
     new SlotError('MUSTER_E_SLOT_SIGNATURE', what, hint)
+
   if (source.kind === 'directory') {
     throw refuse(
       'os.keys requires a signature, and a directory cannot be signed',
@@ -201,6 +203,7 @@ export async function withContainer<Result>(
     }
     const architecture = architectureOf(options)
     const id = sha256Hex(JSON.stringify([architecture, versionIn(config), diffIds]))
+
     const convert = async (): Promise<PreparedImage> => {
       const downloads = join(options.directory, LAYERS)
       const cache = source.kind === 'registry' ? options.layerCache : undefined
@@ -225,6 +228,7 @@ export async function withContainer<Result>(
       await rm(downloads, { recursive: true, force: true })
       return { ...image, container: id }
     }
+
     return await use({ id, rootDigest, architecture, convert })
   } finally {
     await rm(work, { recursive: true, force: true })

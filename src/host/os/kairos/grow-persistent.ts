@@ -120,8 +120,10 @@ function partitionAt(point: string): Partition | null {
   const isPartition = (directory: string): boolean => existsSync(join(directory, 'partition'))
   if (!isPartition(own)) return null
   const disk = dirname(own)
+
   const read = (directory: string, name: string): number =>
     Number(readFileSync(join(directory, name), 'utf8'))
+
   const inBytes = (directory: string, name: string): number => read(directory, name) * SYSFS_SECTOR_BYTES
   const [start, bytes] = [inBytes(own, 'start'), inBytes(own, 'size')]
   const all = readdirSync(disk).map((name) => join(disk, name))

@@ -195,6 +195,7 @@ const RESCAN_MS = 10 * 60_000
 export function watchRebooters({ shell, isAllowed, log }: RebooterWatchOptions): RebooterWatch {
   let inCluster: ClusterRebooters | null = null
   let found: readonly Rebooter[] = []
+
   const scan = async (): Promise<void> => {
     found = await findRebooters(shell)
     if (!isAllowed || found.length === 0) return
@@ -205,6 +206,7 @@ export function watchRebooters({ shell, isAllowed, log }: RebooterWatchOptions):
     }
     found = await findRebooters(shell)
   }
+
   const loop = new ControllerLoop({
     reconcile: () => scan().then(() => RESCAN_MS),
     onError(error) {
@@ -233,6 +235,7 @@ function problemOf(
 ): HostProblem {
   const run = (found: readonly RebootingProgram[]): string =>
     `run ${found.map(({ off }) => `\`${off}\``).join(' and ')}`
+
   const tried = isAllowed
     ? ': muster tried this automatically and failed; see its log'
     : '; or set os.only_muster_reboots: true to have muster do this automatically'

@@ -86,10 +86,12 @@ const shortened = (command: string): string =>
 
 async function endOf(child: StartedProgram, timeoutMs: number, signal: AbortSignal): Promise<string> {
   let why: string | null = null
+
   const end = (text: string): void => {
     why ??= text
     killGroup(child)
   }
+
   const timer = setTimeout(() => end(`does not finish within ${timeoutMs / 1_000} s`), timeoutMs)
   using _listener = addAbortListener(signal, () => end('was stopped'))
   const { exitCode, signal: killedBy, startError } = await child.ended

@@ -202,8 +202,10 @@ function errorsOf(text: string): readonly (readonly [Finding, string])[] {
   // If `muster config check` printed no JSON, assume that the configuration is valid. An invalid configuration is still
   // detected later, when muster starts in the new OS image.
   const { faults } = text.startsWith('{') ? checkSchema.parse(JSON.parse(text)) : { faults: [] }
+
   const ofKind = (wanted: string) =>
     faults.find(({ kind, message }) => (kind ?? kindOfOldConfigError(message)) === wanted)
+
   const unknown = ofKind('unknown-key')
   const beside = ofKind('other-provider')
   return [

@@ -17,10 +17,12 @@ export function delayMissingImage(
   patienceMs = GRACE_PERIOD_MS,
 ): DelayedProgress {
   let timer: NodeJS.Timeout | null = null
+
   const cancelTimer = (): void => {
     if (timer !== null) clearTimeout(timer)
     timer = null
   }
+
   return {
     onProgress: ({ bytes, size, problem }) => {
       const fetching = { bytes, size, problem: problem?.message ?? null }

@@ -20,6 +20,7 @@ export async function chartFiles(archive: Uint8Array) {
     path: header.name.replace(/^[^/]+\//, ''),
   }))
 }
+
 type ChartFile = Awaited<ReturnType<typeof chartFiles>>[number]
 
 /** Returns the files that Helm does not read by itself, and that may hold values. */

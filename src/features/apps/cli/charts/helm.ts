@@ -87,16 +87,19 @@ export async function renderChart(
 ): Promise<string | null> {
   await using folder = await temporaryDirectory('muster-chart-')
   await using openFiles = new AsyncDisposableStack()
+
   const saved = async (file: string, content: string | Uint8Array): Promise<string> => {
     await inTemporaryDirectory(writeFile(join(folder.path, file), content))
     return join(folder.path, file)
   }
+
   const inMemory = async (text: string): Promise<string> => {
     const file = await memoryFile(text).catch((error: unknown) => {
       throw new TemporaryDirectoryError(errorCode(error), MEMORY)
     })
     return `/proc/${process.pid}/fd/${openFiles.use(file).fd}`
   }
+
   const files: string[] = []
   for (const [index, text] of values.entries()) {
     files.push(

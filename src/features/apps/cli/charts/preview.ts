@@ -82,10 +82,12 @@ export function previewOf(
   kinds: readonly ServedKind[],
 ): ChartPreview {
   const placed = (object: AppObject): AppObject => scoped(placedIn(release, object), kinds)
+
   const onlyIn = (these: readonly AppObject[], those: readonly AppObject[]): AppObject[] => {
     const others = those.map(placed)
     return these.filter((object) => without([placed(object)], others).length > 0)
   }
+
   const wanted = objectsIn(rendered).flatMap(({ object, hook }) => (hook ? [] : appObjectOf(object)))
   const recreated = hookClaims(rendered, release)
   const dropped = onlyIn(release.objects, wanted)

@@ -46,12 +46,14 @@ export async function chartTarget(
   const chart = { ...given, values: await valuesFor(given, release), timeout }
   const needsRetry = old?.state === 'refused' || straysOf(old, 'deleted').length > 0
   const text = chartManifest(name, release.namespace, chart, needsRetry ? old?.sha256 : release.attempt)
+
   const preview = async (): Promise<ChartPreview> => {
     if (old?.sha256 === sha256Hex(text)) return unchangedPreview(release)
     let why = chart.download ? 'only the servers have its archive' : 'helm is not on the PATH'
     try {
       const flags = templateFlags(release, (await client.status()).distribution.version, kinds)
       const render = (given: readonly string[]) => renderChart(name, release.namespace, chart, given, context)
+
       // Many charts fail an upgrade if `lookup` does not find their password, and it finds nothing outside the cluster.
       const asInstallation = async (error: unknown): Promise<string | null> => {
         if (release.rendered === null) throw error
@@ -61,6 +63,7 @@ export async function chartTarget(
         )
         return installed
       }
+
       const rendered = chart.download ? null : await render(flags).catch(asInstallation)
       if (rendered !== null) return previewOf(rendered, release, kinds)
     } catch (error) {
@@ -72,6 +75,7 @@ export async function chartTarget(
     if (unknown.lines.length === 0 && (options.dryRun || options.image)) context.printNote(`warning: ${line}`)
     return unknown
   }
+
   const predicted = await preview()
   if (old?.sha256 !== sha256Hex(text)) checkRendered(predicted.rendered ?? '', chart.values, context)
   return {

@@ -105,8 +105,10 @@ function chooseLan(
 ): Candidate | undefined {
   const [first] = candidates
   if (first === undefined || !isPrivateIp(first.address)) return first
+
   const hasMembers = ({ address, cidr }: Candidate): boolean =>
     cidr !== null && !memberAddresses.includes(address) && memberAddresses.some((ip) => isInCidr(ip, cidr))
+
   return (
     candidates.find(hasMembers) ?? candidates.find(({ address }) => address !== GUEST_NAT_ADDRESS) ?? first
   )

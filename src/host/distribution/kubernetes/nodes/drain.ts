@@ -54,6 +54,7 @@ export function localDrainer(
     if (latest.kind !== 'k3s' && latest.kind !== 'k0s') return null
     return latest.action !== 'stop' && hasNode(latest) ? latest : null
   }
+
   return nodeDrainer({
     connect: async () => {
       const latest = order()

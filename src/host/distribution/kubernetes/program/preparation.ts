@@ -83,16 +83,19 @@ export class Preparations {
     const task: Task = { abort: new AbortController(), endedAt: null, result: before }
     this.#tasks.set(key, task)
     const { signal } = task.abort
+
     const onProblem = (problem: HostProblem | null): void => {
       if (signal.aborted || isDeepStrictEqual(problem, task.result.problem)) return
       task.result = { program: null, problem }
       this.#onEnd()
     }
+
     const prepare = async (): Promise<PreparedProgram> => {
       const program = await findProgram(settings, this.#sources, { signal, onProblem: onProblem })
       await placeImages(settings, this.#sources, { signal, onProblem: onProblem })
       return { program, problem: null }
     }
+
     void prepare()
       .catch(
         (error: unknown): PreparedProgram => ({

@@ -78,6 +78,7 @@ export async function findProgram(
       if (artefacts.length > 0) throw noArtefact(kind, architecture, version)
       return ownProgram(version, sources)
     }
+
     return own().catch(async (error: unknown) => {
       if (sources.supply !== undefined && artefacts.length === 0) {
         return sources.supply(version, architecture, error, fetching)
@@ -155,11 +156,13 @@ export async function fromServers(
   const artefact = { sha256, size: null, url: null, name: `${kind} ${given.version}` }
   const repeat = setInterval(() => void ask?.(request, signal).catch(() => undefined), REPEAT_REQUEST_MS)
   let received = 0
+
   const progress = ({ bytes, problem }: Progress): void => {
     if (bytes > received) repeat.refresh()
     received = bytes
     onProblem(problem && notFromServers(kind, problem))
   }
+
   const stored = await store.ensure(artefact, { signal, progress }).finally(() => clearInterval(repeat))
   await placeCopy(stored, { path, mode: 0o755, sha256 }, sources)
   return verified(path, version, sources)

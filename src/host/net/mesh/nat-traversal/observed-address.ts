@@ -78,6 +78,7 @@ export function watchObservedAddress(
   let seenIp: string | null = null
   const announce = (): void => onAddresses(addressesEvent(addresses, meshPort, outside.endpoints))
   let cached = { at: Number.NEGATIVE_INFINITY, seen: mesh.endpoints() }
+
   const endpointSeenOf = async (peer: NodeId): Promise<string | undefined> => {
     const ageMs = performance.now() - cached.at
     if (ageMs > CACHE_MS || (ageMs > CACHE_MISS_MS && !(await cached.seen).has(peer))) {

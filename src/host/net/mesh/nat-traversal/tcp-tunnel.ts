@@ -90,6 +90,7 @@ export class TcpTunnel {
     let isUsed = false
     this.#stream = stream
     this.#usedAt = performance.now()
+
     const lost = (): void => {
       if (this.#stream !== stream) return
       this.#stream = null
@@ -98,6 +99,7 @@ export class TcpTunnel {
       this.#queuedBytes = 0
       this.#ports.onLost(isUsed)
     }
+
     stream.addEventListener('message', ({ data }: StreamMessageEvent) => {
       try {
         for (const frame of reader.read(data.subarray())) {
@@ -183,10 +185,12 @@ export class TcpTunnel {
     if (this.#queuedBytes >= PIECE_BYTES) this.#flush()
     if (this.#isFlushing || this.#queue.length === 0) return
     this.#isFlushing = true
+
     const flush = (): void => {
       this.#isFlushing = false
       this.#flush()
     }
+
     // Leave WRITE_BATCH_MS between writes to the TCP tunnel, so that under load several datagrams share one write.
     const delayMs = this.#flushedAt + WRITE_BATCH_MS - performance.now()
     if (delayMs > 0) setTimeout(flush, delayMs)

@@ -52,6 +52,7 @@ export async function openUdpRelaySockets(
       throw error
     }
   }
+
   const renew = async (): Promise<void> => {
     const wanted = new Map(bindAddresses(listeners, interfaces()).map((local) => [textOf(local), local]))
     for (const [name, socket] of sockets) {
@@ -74,6 +75,7 @@ export async function openUdpRelaySockets(
     }
     taken = [...refused]
   }
+
   const close = (): void => {
     isClosed = true
     for (const socket of sockets.values()) socket.close()

@@ -71,10 +71,12 @@ export class EndpointProbes {
     endpoints: readonly string[],
   ): Promise<string | null> {
     if (network.routeTo(peer.id) === null) network.dial(peer.id, [])
+
     const ask = (reached: string | null) =>
       sendRequest(viaPeer(network.streams, peer.id), PROBE, { key: hexOf(this.#keys), reached }).catch(
         () => null,
       )
+
     const response = await ask(null)
     if (response === null) return null
     this.#accept(`${peer.id} reverse`, response.key)

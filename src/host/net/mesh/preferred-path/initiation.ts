@@ -9,10 +9,12 @@ export function initiationAt(timeMs: number, sender: WireguardKeys, to: Uint8Arr
   const ephemeral = wireguardKeys(randomBytes(32))
   let chain = hash(Buffer.from('Noise_IKpsk2_25519_ChaChaPoly_BLAKE2s'))
   let transcript = hash(hash(chain, Buffer.from('WireGuard v1 zx2c4 Jason@zx2c4.com')), to)
+
   const absorb = (part: Uint8Array): Uint8Array => {
     transcript = hash(transcript, part)
     return part
   }
+
   const seal = (secret: Uint8Array, plain: Uint8Array): Uint8Array => {
     const keys = hkdf(blake2s, secret, chain, undefined, 64)
     chain = keys.subarray(0, 32)
@@ -22,6 +24,7 @@ export function initiationAt(timeMs: number, sender: WireguardKeys, to: Uint8Arr
     cipher.setAAD(transcript, { plaintextLength: plain.length })
     return absorb(Buffer.concat([cipher.update(plain), cipher.final(), cipher.getAuthTag()]))
   }
+
   absorb(ephemeral.publicKey)
   chain = hkdf(blake2s, ephemeral.publicKey, chain, undefined, 32)
   // TAI64N: 2^62 plus the seconds since 1970, followed by nanoseconds.

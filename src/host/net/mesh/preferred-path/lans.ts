@@ -37,6 +37,7 @@ export function rankedInterfaces(
 export function readLans(listenIps: readonly string[], interfaces: Interfaces): Lan[] {
   const isListenedOn = (ip: string): boolean =>
     listenIps.includes(ip) || listenIps.includes(isIPv4(ip) ? '0.0.0.0' : '::')
+
   const lans = rankedInterfaces(interfaces).map((name) => {
     const entries = (interfaces[name] ?? []).filter(({ address }) => !address.startsWith('fe80:'))
     const cidrs = entries.flatMap(({ cidr }) => cidr ?? [])

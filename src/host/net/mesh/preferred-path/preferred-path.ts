@@ -77,6 +77,7 @@ export class PreferredPath {
   #compare(used: string, candidates: readonly string[], lans: readonly Lan[]): boolean {
     const isOnLan = (endpoint: string): boolean =>
       candidates.includes(endpoint) && lanOf(endpoint, lans) !== undefined
+
     const best = this.#best
     // From a routed or VPN path, return only to an endpoint that has worked. A peer at another site may advertise
     // addresses that merely look local.

@@ -130,10 +130,12 @@ export function dialableAddresses(
     const ip = ipOf(address)
     return ip === null || !(isInside(ip) || (ip.includes(':') && isLinkLocal(ip)))
   })
+
   const rank = (address: Multiaddr): number => {
     const ip = ipOf(address) ?? ''
     return isLoopback(ip) ? 2 : isLinkLocal(ip) ? 1 : 0
   }
+
   const needed = Math.min(
     ...useful.filter((address) => !isHidden(ipOf(address) ?? '')).map(rank),
     useful.some((address) => rank(address) < 2) ? 1 : 2,

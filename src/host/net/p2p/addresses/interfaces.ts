@@ -17,8 +17,10 @@ const VIRTUAL_INTERFACES =
 const TUNNEL_INTERFACES = /^(tailscale|wg)/
 
 export const isPodInterface = (name: string): boolean => POD_INTERFACES.test(name)
+
 export const isVirtualInterface = (name: string): boolean =>
   isPodInterface(name) || VIRTUAL_INTERFACES.test(name)
+
 export const isVirtualOrTunnel = (name: string): boolean =>
   isVirtualInterface(name) || TUNNEL_INTERFACES.test(name)
 

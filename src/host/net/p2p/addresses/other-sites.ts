@@ -7,6 +7,7 @@ import { ipOf } from './addresses.ts'
 
 /** Address ranges that are not globally unique, so other sites may use them for other machines. */
 const LOCAL: ReadonlySet<string> = new Set(['private', 'carrierGradeNat', 'uniqueLocal', 'loopback'])
+
 export const isPrivateIp = (ip: string): boolean =>
   ipaddr.isValid(ip) && LOCAL.has(ipaddr.process(ip).range())
 

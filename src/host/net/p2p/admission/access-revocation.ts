@@ -36,6 +36,7 @@ export function startAccessRevocation(
     if (isRejected) formerToken.recordRejectedBy(remoteIp(detail), performance.now())
     else formerToken.met(remoteIp(detail))
   })
+
   /** Returns the IPs of connected peers. Omits very new connections, where the peer may still reject our token. */
   const connectedIps = (): Set<string> => {
     const lasting = swarm
@@ -43,6 +44,7 @@ export function startAccessRevocation(
       .filter(({ timeline }) => Date.now() - timeline.open >= REJECTED_WITHIN_MS)
     return new Set(lasting.map(remoteIp))
   }
+
   const closeOutdated = (): void => {
     for (const connection of swarm.getConnections()) {
       if (hasFormerToken(connection.remotePeer.toString(), connection)) {
@@ -50,6 +52,7 @@ export function startAccessRevocation(
       }
     }
   }
+
   return {
     block: (peer, reason) => {
       blocked.add(peer, performance.now())

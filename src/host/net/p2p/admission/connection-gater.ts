@@ -45,8 +45,10 @@ export function createGatekeeper(options: GatekeeperOptions): Gatekeeper {
     else if (keyring.isNewest(connection)) formerToken.recordRejectedBy(ip, performance.now())
   })
   const isBlocked = (peer: string): boolean => blocked.has(peer, performance.now())
+
   const hasFormerToken = (peer: string, connection: Handshake): boolean =>
     keyring.isFormer(connection) && !options.isMember(nodeId(peer))
+
   return {
     keyring,
     blocked,

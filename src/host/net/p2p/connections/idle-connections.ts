@@ -44,10 +44,12 @@ export function closeIdleConnections({
         .all()
         .flatMap(({ peer, written, wantedUntil }) => (written !== null || wantedUntil > now ? [peer] : [])),
     )
+
     const isSpare = (connection: Connection): boolean => {
       const peer = connection.remotePeer.toString()
       return peer !== leading && !wanted.has(peer) && isIdle(connection)
     }
+
     for (const [some, most] of [
       [direct, DIRECT_MAX],
       [relayed, RELAYED_MAX],
@@ -57,6 +59,7 @@ export function closeIdleConnections({
       }
     }
   }
+
   return pollEvery(ROUND_MS, round)
 }
 

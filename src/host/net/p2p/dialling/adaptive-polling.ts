@@ -11,6 +11,7 @@ export function startAdaptivePolling(round: () => boolean, busyMs: number, idleM
   let isStopped = false
   let isBusy = true
   let stopWaiting = (): void => undefined
+
   const next = (hasWork: boolean): void => {
     stopWaiting()
     if (isStopped) return
@@ -23,6 +24,7 @@ export function startAdaptivePolling(round: () => boolean, busyMs: number, idleM
       stopWaiting = pollEvery(idleMs, take)
     }
   }
+
   next(true)
   return {
     wake: () => {

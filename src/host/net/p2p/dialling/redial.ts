@@ -81,6 +81,7 @@ export function startRedial(
     target.nextAt = Math.min(target.nextAt, at)
     rounds.wake()
   }
+
   const tieBreakMs = (peer: string): number => (self < peer ? 0 : LARGER_ID_WAITS_MS)
 
   const dial = async (target: StoredPeer): Promise<void> => {
@@ -160,8 +161,10 @@ export function startRedial(
 
   const round = (): void => {
     const now = performance.now()
+
     const isDue = ({ dialling, nextAt, addresses }: StoredPeer): boolean =>
       !dialling && nextAt <= now && addresses.size > 0
+
     const due = targets.all().filter(isDue)
     // Also redial configured peer addresses that led to this machine itself last time, because a DNS name may now point
     // to another machine.
@@ -177,12 +180,14 @@ export function startRedial(
   }
 
   let forgottenAt = performance.now()
+
   const forget = (): void => {
     const now = performance.now()
     if (now - forgottenAt < FORGET_MS) return
     forgottenAt = now
     targets.forget(now)
   }
+
   const rounds = startAdaptivePolling(
     () => {
       round()

@@ -25,6 +25,7 @@ export interface CloneDetector {
 
 export function startCloneDetector(node: Pick<Libp2p, 'dial' | 'getMultiaddrs'>): CloneDetector {
   const suspects = new Map<string, { readonly address: Multiaddr; vain: number }>()
+
   const probe = async (text: string): Promise<void> => {
     const suspect = suspects.get(text)
     if (suspect === undefined) return
@@ -35,6 +36,7 @@ export function startCloneDetector(node: Pick<Libp2p, 'dial' | 'getMultiaddrs'>)
     suspect.vain = hasOwnKey ? 0 : suspect.vain + 1
     if (suspect.vain >= FAILURES_MAX) suspects.delete(text)
   }
+
   const stop = pollEvery(PROBE_MS, () => {
     for (const text of suspects.keys()) void probe(text)
   })

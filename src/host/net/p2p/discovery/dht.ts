@@ -183,6 +183,7 @@ function collect(dht: KadDHT, key: string, signal: AbortSignal): Promise<Uint8Ar
       }
       resolve([...values])
     }
+
     void ask()
   })
 }

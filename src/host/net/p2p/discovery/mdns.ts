@@ -156,6 +156,7 @@ export function createMdnsDiscovery(
   return (components) => {
     const make = (serviceTag: string): MdnsService =>
       mdns({ serviceTag, interval: NEVER_MS, peerName })(components) as MdnsService
+
     const own: OwnAddresses = {
       addresses: () => components.addressManager.getAddresses().map(String),
       ways: () => multicastInterfaces(isInside),

@@ -28,6 +28,7 @@ export interface PeersFile {
 
 export function keepPeersFile(directory: string, known: () => readonly KnownPeer[]): PeersFile {
   let written = ''
+
   const write = async (): Promise<void> => {
     const text = JSON.stringify(known())
     if (text === written || text === '[]') return
@@ -38,6 +39,7 @@ export function keepPeersFile(directory: string, known: () => readonly KnownPeer
       // Ignore a failure to save the peer addresses. A disk problem is reported when the node's state file is saved.
     }
   }
+
   const first = setTimeout(() => void write(), FIRST_WRITE_MS)
   const timer = setInterval(() => void write(), WRITE_MS)
   return {

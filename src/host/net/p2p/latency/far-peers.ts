@@ -54,6 +54,7 @@ export function watchFarPeers({ connections, roundTrips, meshMs, tell }: FarPeer
     reported = text
     tell(list)
   }
+
   const note = (peer: string, ms: number): void => {
     const before = far.get(peer) ?? null
     if (ms <= NEAR_MS) far.delete(peer)

@@ -28,8 +28,10 @@ export class RelayComparison {
   ): string | null {
     for (const [other, until] of this.#avoided) if (until <= now) this.#avoided.delete(other)
     const mayLeave = isOverTcp && this.#avoided.size < UDP_SWITCHES_MAX
+
     const isBetter = (route: RelayRoute): boolean =>
       mayLeave || (ms !== null && route.ms < ms * SHORTER_SHARE && route.ms <= ms - SHORTER_MS)
+
     const [best] = others
       .filter((route) => route.relay !== relay && !this.#avoided.has(route.relay) && isBetter(route))
       .toSorted((a, b) => a.ms - b.ms)

@@ -105,6 +105,7 @@ export function startRelayDialling(options: RelayDiallingOptions): RelayDialling
 
   const isAnyAway = (): boolean =>
     targets.all().some((target) => target.peer !== null && !targets.isConnected(target))
+
   return startAdaptivePolling(
     () => {
       round()

@@ -23,6 +23,7 @@ export async function startRelayLatency({
     const connection = connections.direct(peerIdFromString(name).toString())
     return String(connection && roundTripOf(connection))
   }
+
   await node.handle(
     LATENCY_REQUEST.protocol,
     (stream) => respond(stream, LATENCY_REQUEST, legTo),

@@ -38,6 +38,7 @@ export function replaceRelays(options: ReplaceRelaysOptions): () => void {
       () => true,
       () => false,
     )
+
   const relayTo = (peer: string): string | null => relayOf(connections.to(peer)?.remoteAddr)
   const relayed = (): string[] => connections.peers().filter((peer) => self < peer && relayTo(peer) !== null)
 
@@ -94,6 +95,7 @@ export function replaceRelays(options: ReplaceRelaysOptions): () => void {
       await compareSome()
     }
   }
+
   run().catch(() => undefined)
   return () => ending.abort()
 }

@@ -110,6 +110,7 @@ export async function startRelay(options: RelayOptions): Promise<Relay> {
       return isBetween ? udpRelay.issue(from.remotePeer.toString(), other, performance.now()) : null
     })
   }
+
   await node.handle(TICKET_REQUEST.protocol, ticket, streamLimits(TICKET_REQUEST))
   const latencyFrom = await startRelayLatency(options)
   const upgradeStream: Relay['upgradeStream'] = (stream, peer) => upgrade(stream, rendezvousAddress(peer))

@@ -25,11 +25,13 @@ export class RelayedConnection extends AbstractMultiaddrConnection {
     super({ remoteAddr, direction: stream.direction, log: stream.log.newScope('relayed') })
     this.#stream = stream
     stream.addEventListener('message', ({ data }) => this.onData(data))
+
     // libp2p emits `drain` when the whole connection becomes writable, even if this stream's send window is still full.
     // Pass the event on only if this stream can take more data.
     const pass = (): void => {
       if (!stream.writableNeedsDrain) this.onMuxerDrain()
     }
+
     stream.addEventListener('drain', () => queueMicrotask(pass))
     stream.addEventListener('end', () => void this.close().catch(() => undefined))
     stream.addEventListener('close', ({ error }) => this.onTransportClosed(error))

@@ -11,6 +11,7 @@ export function closeTogether(one: Stream, other: Stream): void {
     from.addEventListener('close', ({ error }) => {
       if (error !== undefined) to.abort(error)
     })
+
   follow(one, other)
   follow(other, one)
 }
@@ -23,11 +24,13 @@ export function splice(one: Stream, other: Stream, share: RelayShare): void {
 
 function forward(from: Stream, to: Stream, share: RelayShare): void {
   const fail = (error: unknown): void => to.abort(asError(error))
+
   const wait = async (mayGoOn: boolean): Promise<void> => {
     await drained(to, STALL_MS)
     if (!mayGoOn) await share.waitForBudget()
     if (from.readStatus === 'paused') from.resume()
   }
+
   from.addEventListener('message', ({ data }) => {
     try {
       const bytes = data.byteLength

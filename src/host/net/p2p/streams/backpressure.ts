@@ -21,12 +21,15 @@ export function drained(stream: Stream, stallMs: number): Promise<void> {
       if (error === undefined) resolve()
       else reject(error)
     }
+
     let left = stream.writeBufferLength
+
     const check = (): void => {
       if (!stream.writableNeedsDrain) end()
       else if (stream.writeBufferLength < left) timer.refresh()
       left = stream.writeBufferLength
     }
+
     const onDrain = (): void => queueMicrotask(check)
     const onClose = (): void => end(new Error('stream closed'))
     const timer = setTimeout(

@@ -121,6 +121,7 @@ export async function startMessages({
       shun(peer, reason)
     }
   }
+
   await node.handle(MESSAGE_PROTOCOLS, receive, {
     maxInboundStreams: INBOUND_STREAMS_MAX,
     maxOutboundStreams: INBOUND_STREAMS_MAX,
@@ -200,6 +201,7 @@ export async function startMessages({
   }
 
   let tickedAt = performance.now()
+
   const tick = (): void => {
     const now = performance.now()
     const late = now - tickedAt - TICK_MS
@@ -225,6 +227,7 @@ export async function startMessages({
       if (!connections.has(peer) && messages.isFull(now) && bytes.isFull(now)) allowances.delete(peer)
     }
   }
+
   const endTicks = pollEvery(TICK_MS, tick)
 
   const suspect: Messages['suspect'] = (peer, timeoutMs) => {
@@ -232,6 +235,7 @@ export async function startMessages({
     if (peer === null) probes.probeSome(now)
     else probes.probe(peer, now, timeoutMs)
   }
+
   connections.watch({
     opened: (peer) => {
       liveness.begin(peer, performance.now())

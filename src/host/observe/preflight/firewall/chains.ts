@@ -85,12 +85,14 @@ function holds({ field, values, isNegated }: Condition, packet: Packet): boolean
 /** Returns each possible outcome of a chain, with the index of the first rule that leads to it. The kernel forbids loops. */
 function outcomesOf(table: BaseChain['table'], name: string, packet: Packet): Map<Outcome, number> {
   const rules = KUBERNETES_CHAINS.test(name) ? [] : (table.get(name) ?? [])
+
   const resultsOf = ({ action }: ChainRule): (Outcome | 'continue')[] => {
     if (action === 'unknown') return ['accept', 'drop']
     if (typeof action === 'string') return [action]
     const inner = [...outcomesOf(table, action.chain, packet).keys()]
     return inner.map((outcome) => (outcome === 'return' && !action.isGoto ? 'continue' : outcome))
   }
+
   const outcomes = new Map<Outcome, number>()
   for (const [index, rule] of [...rules, END_OF_CHAIN].entries()) {
     const matched = rule.conditions.map((condition) => holds(condition, packet))

@@ -158,6 +158,7 @@ function checkManaged(
     // The pod network's own forwarding rules come before the default policy of ufw.
     return { commands: rule.fix(traffic), isCertain: !isPartlyOpen && traffic.direction !== 'routed' }
   }
+
   const result = resultOf(name, judgeAll(judge, config, lans), { reload })
   return { ...result, name: 'firewall', about: result.about || name }
 }
@@ -177,6 +178,7 @@ async function checkPlain(config: FirewallConfig, lans: readonly Lan[]): Promise
       return notChecked(name, 'muster does not understand the list of rules')
     }
   }
+
   const saved = await listRules('iptables-save')
   const results = [check('iptables', saved, (text) => iptablesChains('iptables', text))]
   const legacy = 'iptables-legacy'

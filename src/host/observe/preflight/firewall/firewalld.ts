@@ -13,6 +13,7 @@ const query = (option: string): Promise<ProgramOutcome> =>
 /** Returns the words of a line such as `  ports: 22/tcp 80/tcp`. */
 const field = (text: string, name: string): string[] =>
   new RegExp(`^ +${name}:(.*)`, 'm').exec(text)?.[1]?.match(/\S+/g) ?? []
+
 const nameOf = (zone: string): string => zone.split(/\s/, 1).join()
 
 /** Returns null if firewalld is not running. */
@@ -40,11 +41,13 @@ async function portsOf(service: string): Promise<string[]> {
 /** Returns only incoming rules, because a zone that accepts all traffic also forwards it. */
 async function zoneRules(zone: string, binding: Pick<Rule, 'from' | 'device'>): Promise<Rule[]> {
   const change = `${CHANGE} --zone=${nameOf(zone)}`
+
   const fix = ({ port, device, from }: Traffic): string[] => [
     port !== undefined
       ? `${change} --add-port=${port}`
       : `${CHANGE} --zone=trusted ${device === undefined ? `--change-source=${from}` : `--change-interface=${device}`}`,
   ]
+
   const base = { ...binding, direction: 'in', fix } as const
   const rich: Rule[] = []
   for (const [text, action] of zone.matchAll(/(?<=^\s+)rule .* (accept|reject|drop)\b.*/gm)) {

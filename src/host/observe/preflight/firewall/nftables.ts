@@ -122,8 +122,10 @@ export function nftablesChains(json: string, iptablesTables: readonly string[]):
     const isOfIptables =
       family === 'ip' && name === hook.toUpperCase() && iptablesTables.includes(chain.table)
     if (isOfIptables || ['firewalld', 'kube-proxy'].includes(chain.table)) return []
+
     const isInTable = (item: z.infer<typeof inTable>): boolean =>
       item.family === family && item.table === chain.table
+
     const sets = items.flatMap(({ set }) => set ?? []).filter(isInTable)
     const rules = items.flatMap(({ rule }) => rule ?? []).filter(isInTable)
     const table = new Map<string, ChainRule[]>()

@@ -54,8 +54,10 @@ function ufwRules(saved: string, defaults: string): Rule[] {
     },
   )
   const fix = (traffic: Traffic): string[] => [command(traffic, 'allow')]
+
   const accepts = (chain: string): boolean =>
     new RegExp(`^DEFAULT_${chain}_POLICY="?ACCEPT`, 'm').test(defaults)
+
   return [
     // ufw's before.rules admit mDNS.
     { allows: true, direction: 'in', ports: ['5353/udp'], fix },

@@ -89,6 +89,7 @@ export class KairosEngine implements SlotEngine {
     // Check that the staged file exists. After a power cut, slots.json may list a staged image that was already moved
     // to active.img.
     const isStaged = (await this.#disk.size(this.#layout.transition)) !== null
+
     const slot = async (name: 'active' | 'passive'): Promise<SlotStatus['slots'][number]> => {
       const uuid = uuids[name]
       if (uuid === null) {
@@ -108,6 +109,7 @@ export class KairosEngine implements SlotEngine {
       const state = isTrial ? 'trial' : settledState
       return { slot: name, digest: image?.digest ?? null, version: image?.version ?? null, state }
     }
+
     return {
       booted: { slot: booted.slot, digest: running?.digest ?? null, version: running?.version ?? null },
       next: nextOf(facts),
@@ -556,12 +558,14 @@ function trialOf({
 }: Facts): SlotStatus['trial'] {
   const { armed } = record
   if (armed === null) return null
+
   const of = (isBooted: boolean): SlotStatus['trial'] => ({
     attempt: armed.attempt,
     digest: armed.digest,
     triesLeft: assessment.triesLeft(env, isBooted),
     isBooted,
   })
+
   if (armed.bootId === booted.bootId) return uuids.active === armed.uuid ? of(false) : null
   return running === armed.uuid && booted.slot === 'active' ? of(true) : null
 }

@@ -35,12 +35,14 @@ export function fallbackOf({
     }
   }
   if (armed.bootId === booted.bootId || (bootedUuid === armed.uuid && booted.slot === 'active')) return null
+
   const of = (reason: Fallback['reason'], evidence: string): Fallback => ({
     from: armed.digest,
     attempt: armed.attempt,
     reason,
     evidence,
   })
+
   if (activeUuid !== armed.uuid) {
     return of('never-armed', 'the power was cut before the new image took the active slot’s place')
   }

@@ -76,6 +76,7 @@ export function mountedOnDemand(disk: SlotDisk, withMount: WithMount): SlotDisk 
   const forget: (() => void)[] = []
   /** Runs an action with the disk mounted. Actions are queued, or one could unmount the disk while another uses it. */
   const during: WithMount = (action) => (isWriting ? action() : queue.run(() => withMount(action)))
+
   const cached = <T>(ask: (path: string) => Promise<T>): ((path: string) => Promise<T>) => {
     const known = new Map<string, T>()
     forget.push(() => known.clear())
@@ -87,6 +88,7 @@ export function mountedOnDemand(disk: SlotDisk, withMount: WithMount): SlotDisk 
       return answer
     }
   }
+
   return {
     ...disk,
     read: cached(disk.read),

@@ -53,6 +53,7 @@ export function slotDisk({ mountPoint, oemPoint, recoveryPoint }: DiskOptions): 
     const point = [mountPoint, oemPoint, recoveryPoint].find((at) => path.startsWith(`${at}/`))
     if (point !== undefined && (await mountMode(point)) !== null) await checkpoint(point)
   }
+
   return {
     read: (path) => nullIfMissing(readFile(path)),
     size: async (path) => (await nullIfMissing(stat(path)))?.size ?? null,

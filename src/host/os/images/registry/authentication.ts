@@ -27,6 +27,7 @@ export class RegistryError extends Error {
   /** The delay that the registry requested with Retry-After, or null. */
   readonly restMs: number | null
   readonly isRateLimited: boolean
+
   constructor(
     message: string,
     isFinal: boolean,
@@ -56,8 +57,10 @@ export type RegistryRequest = (
 
 export function authenticatedRequests({ registries, caFile, env, signal }: LoginOptions): RegistryRequest {
   const accessTo = (host: string): RegistrySettings => settingsOf(registries, host)
+
   const isAllowed = ({ protocol, host }: URL): boolean =>
     protocol === 'https:' || (protocol === 'http:' && accessTo(host).isPlainHttp === true)
+
   const authorizations = new Map<string, string>()
 
   const send: RegistryRequest = async (url, headers, repository) => {

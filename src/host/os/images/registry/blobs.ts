@@ -19,11 +19,13 @@ export interface ImageBlobs {
 /** Reads blobs from an OCI layout directory (image-spec: image-layout.md). */
 export function layoutBlobs(directory: string, tag: string | null): ImageBlobs {
   const name = `the OCI layout ${directory}`
+
   const file = async (descriptor: OciDescriptor): Promise<string> => {
     const path = join(directory, 'blobs/sha256', descriptor.digest.slice('sha256:'.length))
     await checkFile(path, descriptor)
     return path
   }
+
   return {
     name,
     root: async () => {
