@@ -34,7 +34,8 @@ export async function downloadsOfRelease(
   const wanted = edits.findLast(({ kind, key }) => kind === 'set' && key === 'distribution.version')
   const isEdited = (section: string): boolean => edits.some(({ key }) => `${key}.`.startsWith(`${section}.`))
   if (k3s === null || wanted?.kind !== 'set' || isEdited('distribution.download')) return NOTHING
-  const [before, version] = [k3s.version, wanted.value.trim()]
+  const before = k3s.version
+  const version = wanted.value.trim()
   // Leave the download settings alone if the Kubernetes version is unchanged or invalid. An invalid version is reported
   // later, when the settings are validated.
   if (version === before || k3sVersion(version)?.kind !== distribution) return NOTHING

@@ -70,7 +70,8 @@ async function serve(path: string, options: Options, context: Context): Promise<
   const above = (write: (text: string) => void) => (text: string) =>
     questions === null ? write(text) : questions.above(() => write(text))
 
-  const [print, printNote] = [above(context.print), above(context.printNote)]
+  const print = above(context.print)
+  const printNote = above(context.printNote)
   const signal = io.leaving()
   const person = await personOf(io)
   let access: FirstContext | null = null

@@ -5,7 +5,8 @@ const HOME = '\x1b[H'
 const CLEAR_TO_END_OF_LINE = '\x1b[K'
 const CLEAR_BELOW = '\x1b[J'
 /** The escape sequences that disable and enable line wrapping. */
-const [NO_WRAP, WRAP] = ['\x1b[?7l', '\x1b[?7h']
+const NO_WRAP = '\x1b[?7l'
+const WRAP = '\x1b[?7h'
 
 /**
  * Returns the output that redraws the screen. Each row is cleared before it is written, because clearing afterwards

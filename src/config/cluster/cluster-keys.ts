@@ -24,7 +24,8 @@ export const vpnKeys = (cluster: ClusterSettings): object => plainKeys(cluster, 
 const plainKeys = (cluster: ClusterSettings, section: string): object =>
   Object.fromEntries(
     PLAIN_SETTINGS.flatMap((name) => {
-      const [[key], value] = [SETTINGS[name].keys, writtenValue(cluster, name)]
+      const [key] = SETTINGS[name].keys
+      const value = writtenValue(cluster, name)
       const below = key.slice(section.length)
       return key.startsWith(section) && !below.includes('.') && value !== undefined ? [[below, value]] : []
     }),

@@ -68,6 +68,7 @@ const prefixesOverlap = (one: Prefix, other: Prefix): boolean => contains(one, o
 
 /** Whether two IPv4 ranges overlap. Returns false if either range is IPv6. */
 export function overlaps(one: string, other: string): boolean {
-  const [a, b] = [read(one), read(other)]
+  const a = read(one)
+  const b = read(other)
   return a !== null && b !== null && prefixesOverlap(a, b)
 }

@@ -13,7 +13,8 @@ export function readReleaseSource(
 ): ReleaseSource {
   const locate = (key: string): ConfigLocation => ({ ...NOWHERE, ...placeOf(key), key })
   // Treat empty variables as unset, because service scripts often export unconfigured options as `NAME=`.
-  const [mirror, tested] = [env.MUSTER_K3S_MIRROR?.trim(), env.MUSTER_K3S_TESTED?.trim()]
+  const mirror = env.MUSTER_K3S_MIRROR?.trim()
+  const tested = env.MUSTER_K3S_TESTED?.trim()
   return {
     address: mirror ? readMirror(mirror, locate('MUSTER_K3S_MIRROR'), errors) : OFFICIAL_K3S.address,
     tested: tested ? readTested(tested, locate('MUSTER_K3S_TESTED'), errors) : OFFICIAL_K3S.tested,

@@ -25,7 +25,8 @@ function filesIn(archive: Uint8Array): { path: string; body: Buffer }[] {
         tar.toString('utf8', start + offset, start + offset + length).split('\0')[0] ?? ''
 
       const size = Math.max(0, Number.parseInt(field(124, 12), 8) || 0)
-      const [prefix, name] = [field(345, 155), field(0, 100)]
+      const prefix = field(345, 155)
+      const name = field(0, 100)
       const path = (prefix === '' ? name : `${prefix}/${name}`).replace(/^[^/]+\//, '')
       files.push({ path, body: tar.subarray(start + BLOCK, start + BLOCK + size) })
       start += BLOCK + Math.ceil(size / BLOCK) * BLOCK

@@ -113,7 +113,8 @@ export function exposureWarnings(text: string, secrets: readonly string[], file:
 
 /** Expands any object with `items`, as Kubernetes does. Items inherit their kind from a list such as `PodList`. */
 export function itemsOf(value: unknown): unknown[] {
-  const [items, kind] = [at(value, 'items'), at(value, 'kind')]
+  const items = at(value, 'items')
+  const kind = at(value, 'kind')
   if (typeof kind !== 'string') return [value]
   if (!Array.isArray(items)) return kind === 'List' && items == null ? [] : [value]
   const implied = { apiVersion: at(value, 'apiVersion'), kind: kind.replace(/List$/, '') }
@@ -126,7 +127,8 @@ export function objectOf(value: unknown): ManifestObject | null {
     return typeof found === 'string' && found !== '' ? found : null
   }
 
-  const [apiVersion, kind] = [word('apiVersion'), word('kind')]
+  const apiVersion = word('apiVersion')
+  const kind = word('kind')
   if (apiVersion === null || kind === null) return null
   return { apiVersion, kind, namespace: word('metadata', 'namespace'), name: word('metadata', 'name') ?? '' }
 }
@@ -181,7 +183,8 @@ const ODD_SYNTAX = new RegExp(`^[ -]*(?:\\w[\\w./-]*:)?(?:${ODD_SPACE.source}|[\
  */
 export function pasteError(text: string, file: string): ManifestIssue | null {
   const lineAt = (offset: number): number => text.slice(0, offset).split('\n').length
-  const [fence, space] = [text.search(CODE_FENCE), text.search(ODD_SYNTAX)]
+  const fence = text.search(CODE_FENCE)
+  const space = text.search(ODD_SYNTAX)
   if (fence >= 0) {
     return {
       message: `${file} has a code fence at line ${lineAt(fence)}`,

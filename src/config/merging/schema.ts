@@ -119,7 +119,10 @@ let cachedKeys: ReturnType<typeof makeKeys> | undefined
 const keys = () => (cachedKeys ??= makeKeys())
 
 function makeKeys() {
-  const [backups, events, os, distribution] = [backupKeys(), eventKeys(), osKeys(), distributionKeys()]
+  const backups = backupKeys()
+  const events = eventKeys()
+  const os = osKeys()
+  const distribution = distributionKeys()
   const vpn = {
     mode: oneOf(VPN_MODES, 'wireguard or none'),
     cidr: checked('an IPv4 prefix', cidrError),

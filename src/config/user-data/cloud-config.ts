@@ -106,7 +106,8 @@ interface Token {
 }
 
 function* tokens(text: string): Generator<Token> {
-  let [start, type] = [0, '']
+  let start = 0
+  let type = ''
   for (const source of new Lexer().lex(text)) {
     type = type === 'scalar' ? 'text' : (CST.tokenType(source) ?? '')
     const end = ['scalar', 'doc-mode', 'flow-error-end'].includes(type) ? start : start + source.length
@@ -139,7 +140,8 @@ function joinContinuations(original: string): string {
 
 /** At the start of a document, the YAML library accepts any indentation too. Returns null if a bracket stays open. */
 function firstValueOnOneLine(text: string): string | null {
-  let [value, depth] = ['', 0]
+  let value = ''
+  let depth = 0
   for (const { type, start, end } of tokens(text)) {
     value += masked(text.slice(start, end), type === 'comment' ? /.+/g : /\n/g, ' ')
     depth += depthChange(type)

@@ -14,7 +14,8 @@ export function blockIfRemoved(step: Step): void {
   const { state } = step
   const { admission, root } = state
   if (state.blocked?.code === 'boot.recovery') return
-  const [plan, left] = [planOf(state), departureOf(state)]
+  const plan = planOf(state)
+  const left = departureOf(state)
   if (left === undefined && admission.returns) {
     admission.returns = false
     state.blocked = null

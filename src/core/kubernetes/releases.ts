@@ -39,7 +39,8 @@ export function releasesWith(feature: ReleaseFeature, version: string | null): s
   const { kind, minors }: Since = SINCE[feature]
   const [, minorText, patchText] = /^v1\.(\d+)\.(\d+)/.exec(version ?? '') ?? []
   if (minorText === undefined || patchText === undefined || !version?.includes(kind)) return null
-  const [minor, patch] = [Number(minorText), Number(patchText)]
+  const minor = Number(minorText)
+  const patch = Number(patchText)
   const known = Object.keys(minors).map(Number)
   const first = minors[minor]
   if (first === undefined ? minor > Math.max(...known) : patch >= first) return null
@@ -74,7 +75,8 @@ function ownEtcd({ kind, minor, patch, release }: K3sVersion): 'old' | 'fixed' |
 
 /** Rejects an upgrade of k3s or k0s that would skip a required release of the bundled etcd. */
 export function etcdError(before: string, wanted: string): string | null {
-  const [from, to] = [k3sVersion(before), k3sVersion(wanted)]
+  const from = k3sVersion(before)
+  const to = k3sVersion(wanted)
   if (from === null || to === null) return null
   // etcd 3.6 reads its members from a different store. Before 3.5.26, that store may still list removed members, or
   // voters as learners, so the datastore could lose its quorum.

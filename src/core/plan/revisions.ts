@@ -208,7 +208,8 @@ function versionError(plan: Plan, wanted: string): string | null {
  */
 function unnamedError(plan: Plan, revision: number, wanted: string): string | null {
   const next = newestSettings(plan)?.settings.version ?? null
-  const [from, to] = [next === null ? null : k3sVersion(next), k3sVersion(wanted)]
+  const from = next === null ? null : k3sVersion(next)
+  const to = k3sVersion(wanted)
   if (from === null || to === null || !isNewestInUse(plan) || minorStep(from, to) <= 0) return null
   const isSomebodyBehind = plan.members.some(({ id }) => revisionFor(plan, id)?.revision === revision)
   return isSomebodyBehind
@@ -217,7 +218,8 @@ function unnamedError(plan: Plan, revision: number, wanted: string): string | nu
 }
 
 export function stepError(before: string, wanted: string): string | null {
-  const [from, to] = [k3sVersion(before), k3sVersion(wanted)]
+  const from = k3sVersion(before)
+  const to = k3sVersion(wanted)
   if (from === null || to === null) return null
   const step = minorStep(from, to)
   if (step > 1) {
@@ -230,7 +232,8 @@ export function stepError(before: string, wanted: string): string | null {
 }
 
 export function isStepBack(before: string, wanted: string): boolean {
-  const [from, to] = [k3sVersion(before), k3sVersion(wanted)]
+  const from = k3sVersion(before)
+  const to = k3sVersion(wanted)
   return from !== null && to !== null && minorStep(from, to) < 0
 }
 

@@ -95,7 +95,8 @@ export const compare = (
   optional: readonly Check[],
 ): Outcomes =>
   mapChecks((check) => {
-    const [before, after] = [outcomeBefore(baseline, check), outcomes[check]]
+    const before = outcomeBefore(baseline, check)
+    const after = outcomes[check]
     if (after.state === 'passed') return after
     if (before.state === 'failed') return skipped(`failed before the change too${causeOf(check, before)}`)
     if (before.state === 'skipped') return before

@@ -26,7 +26,8 @@ function dhcpPoolNote(state: NodeState, address: string, now: Millis): HostProbl
   const given = presentRecords(state, now).flatMap(({ claim }) => claim.lanAddress ?? [])
   const below = given.filter((other) => ipv4ToNumber(other) < wanted)
   const above = given.filter((other) => ipv4ToNumber(other) > wanted)
-  const [low, high] = [nearest(below, wanted), nearest(above, wanted)]
+  const low = nearest(below, wanted)
+  const high = nearest(above, wanted)
   if (low === undefined || high === undefined || ipv4ToNumber(high) - ipv4ToNumber(low) > RANGE_MAX) return []
   return [
     {

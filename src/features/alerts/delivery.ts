@@ -104,7 +104,8 @@ export function startEventDelivery(options: EventDeliveryOptions): EventDelivery
 
   const checkStatus = async (): Promise<void> => {
     if (options.isQuiet?.() === true) return
-    const [current, hook] = [status(), webhook()]
+    const current = status()
+    const hook = webhook()
     const news = clusterEventsOf(outbox.told, current, history(), clock.now())
     const outages = options.outages()
     const recorded = new Set(outbox.entries.map(({ notice }) => notice.id))

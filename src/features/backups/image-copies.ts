@@ -49,7 +49,8 @@ export class ImageCopies {
       )
       for (const [name, image] of new Map(ownImagesOf(setup).map((each) => [imageName(token, each), each]))) {
         if (!images.includes(name) || stored.includes(name)) continue
-        const [path, sealed] = [await this.#pathOf(image), join(work, 'sealed')]
+        const path = await this.#pathOf(image)
+        const sealed = join(work, 'sealed')
         const { size: bytes } = await stat(path)
         // Require space for two copies of the image: the encrypted file to upload, and a download that verifies it.
         await needSpace(work, 2 * bytes, image.name)

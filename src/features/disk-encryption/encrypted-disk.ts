@@ -63,7 +63,9 @@ export class EncryptedDisk {
       askOffer: (id) => this.#ask(id, OFFER, {}),
       signal: this.#stopping.signal,
     })
-    let [seen, passes, polls] = ['', 0, 0]
+    let seen = ''
+    let passes = 0
+    let polls = 0
     const binding = this.#loop('bind its disk to unlock servers', async () => {
       await this.#binder.reconcile()
       return backOffMs(++passes, INTERVAL_MIN_MS, INTERVAL_MAX_MS)
@@ -138,10 +140,8 @@ export class EncryptedDisk {
     const others = await this.#askAll(this.#clusterView().others, true)
     const all = [{ id: self, name: this.#self()?.name ?? hostname(), ...this.#state(true) }, ...others]
     // Read the disruption lock and the member list only now, because they may have changed during the RPCs above.
-    const [act, current] = [
-      plan()?.act,
-      new Map<string, boolean>(members().map((one) => [one.id, one.alive])),
-    ]
+    const act = plan()?.act
+    const current = new Map<string, boolean>(members().map((one) => [one.id, one.alive]))
     const leaver = all.find((one) => one.id === id)
     if (leaver?.keeps === null && current.get(id) && !this.#unencrypted.has(id)) {
       return {

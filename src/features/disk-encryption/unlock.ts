@@ -75,7 +75,8 @@ export async function openByRecoveryKey(device: string, typed: string, name: str
 
 /** Tests each of the disk's unlock servers once, in the same way as during boot. */
 export async function checkDisk({ device, run }: DiskPlaces, signal: AbortSignal) {
-  const [luks, clevis] = [new Luks(device), new Clevis(run, signal)]
+  const luks = new Luks(device)
+  const clevis = new Clevis(run, signal)
   const { clearKey, bindings, recovery } = await luks.read()
   const keepers = bindings.map(async (binding) => {
     const { slot, keeper, key } = binding

@@ -127,7 +127,8 @@ const textOf = ({ message, hint }: { readonly message: string; readonly hint: st
 const WHO_MAX = 64
 
 export function orderedBy({ metadata: { name, generation } }: RolloutResource): string {
-  const [before, after] = ['Kubernetes, Rollout ', ` (${generation})`]
+  const before = 'Kubernetes, Rollout '
+  const after = ` (${generation})`
   return `${before}${name.slice(0, WHO_MAX - before.length - after.length)}${after}`
 }
 

@@ -38,7 +38,8 @@ export function diskUsageHandler(clock: Clock, signal: AbortSignal): PeerCallHan
 
   const measure = async (path: string): Promise<typeof cache> => {
     const { bavail, blocks, bsize } = await statfs(path)
-    const [diskUsed, at] = [1 - bavail / blocks, clock.monotonic()]
+    const diskUsed = 1 - bavail / blocks
+    const at = clock.monotonic()
     if (diskUsed <= 1 - RESERVES.backup) return []
     const last = cache.find((usage) => usage.path === path)
     if (last && Math.abs(last.diskUsed - diskUsed) < 0.01 && at - last.at < CACHE_MS) return [last]

@@ -49,7 +49,8 @@ export function commandLineOf(pid: number): string[] {
 /** Returns a process's start time in clock ticks since boot, or null if it has exited or is a zombie. */
 export function startTimeOf(pid: number): string | null {
   const fields = processStat(pid)
-  const [state, startTime] = [fields[0], fields[19]]
+  const state = fields[0]
+  const startTime = fields[19]
   return state === 'Z' || state === 'X' || startTime === undefined ? null : startTime
 }
 
@@ -81,7 +82,8 @@ export async function endProcess(
 /** Returns the PID and the start time in ticks since boot, such as `4711 90210`, or null if the process has exited. */
 export function processIdentity(pid: number, root = '/'): string | null {
   const fields = processStat(pid, root)
-  const [state, ticks] = [fields[0], fields[19]]
+  const state = fields[0]
+  const ticks = fields[19]
   return state === 'Z' || ticks === undefined ? null : `${pid} ${ticks}`
 }
 

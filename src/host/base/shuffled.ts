@@ -3,7 +3,8 @@ export function shuffled<T>(items: readonly T[]): T[] {
   const all = [...items]
   for (let i = all.length - 1; i > 0; i--) {
     const j = Math.floor(Math.random() * (i + 1))
-    const [a, b] = [all[i], all[j]]
+    const a = all[i]
+    const b = all[j]
     if (a !== undefined && b !== undefined) [all[i], all[j]] = [b, a]
   }
   return all

@@ -313,7 +313,8 @@ export class Download {
 
   /** Measures the current peer's throughput. Marks a slow peer, and aborts a stalled transfer. */
   #checkThroughput(): void {
-    const [transfer, part] = [this.#transfer, this.#part]
+    const transfer = this.#transfer
+    const part = this.#part
     if (transfer === null || transfer.source === 'origin' || part === null) return
     const { source, trial } = transfer
     if (clock() - trial.since < MEASURE_MS) return

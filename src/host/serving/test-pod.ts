@@ -96,7 +96,8 @@ async function create(
   nodeName: string,
   { id, image }: NonNullable<TestPodRequest>,
 ): Promise<void> {
-  const [name, labels] = [`muster-check-${id}`, { [LABEL]: id }]
+  const name = `muster-check-${id}`
+  const labels = { [LABEL]: id }
   // Give the test pod a service account without permissions. A node can obtain the token of any pod that it runs, so
   // using `default` would give the node whatever permissions that account has.
   await nullOnStatus(

@@ -44,7 +44,8 @@ export async function rejoinToken(
   configured: Token,
   { root, stateDirectory, isNew }: Machine,
 ): Promise<Token | null> {
-  const [left, own] = [join(root, REJOIN_FILE), join(stateDirectory, IN_STATE)]
+  const left = join(root, REJOIN_FILE)
+  const own = join(stateDirectory, IN_STATE)
   const given = isNew ? await readFile(left, 'utf8').catch(() => null) : null
   if (given !== null) {
     await writeDurably(own, given)

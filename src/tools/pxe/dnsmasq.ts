@@ -126,7 +126,8 @@ export function rangeBeside(address: string, netmask: string): readonly [string,
   const own = ipv4ToNumber(address)
   const hosts = 2 ** 32 - ipv4ToNumber(netmask)
   const base = own - (own % hosts)
-  const [before, after] = [own - base - 1, base + hosts - 2 - own]
+  const before = own - base - 1
+  const after = base + hosts - 2 - own
   const [first, last] = after >= before ? [own + 1, own + after] : [base + 1, own - 1]
   return [ipv4FromNumber(first), ipv4FromNumber(Math.min(last, first + LEASES_MAX - 1))]
 }

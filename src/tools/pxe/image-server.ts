@@ -66,7 +66,8 @@ async function answer(request: IncomingMessage, response: ServerResponse, option
   const { image, wipe, onReport, answerTo } = options
   const address = request.socket.remoteAddress ?? ''
   const [, what, first = '', second = '', third = ''] = (request.url ?? '').split('/')
-  const [at, size] = [Number(second), Number(third)]
+  const at = Number(second)
+  const size = Number(third)
   if (request.method === 'GET' && what === 'wipe') {
     response.end(wipe.join(','))
   } else if (request.method === 'POST' && what === 'machines' && MAC_ADDRESS.test(first)) {
@@ -81,7 +82,8 @@ async function answer(request: IncomingMessage, response: ServerResponse, option
     response.end(answerTo({ card: first, address, boot: second, text: await textOf(request) }))
   } else if (request.method === 'GET' && what === 'image' && first === image.id && isPiece(at, size, image)) {
     response.writeHead(200, { 'content-length': size * MIB })
-    const [start, end] = [at * MIB, (at + size) * MIB - 1]
+    const start = at * MIB
+    const end = (at + size) * MIB - 1
     await pipeline(createReadStream(image.path, { start, end, highWaterMark: MIB }), response)
   } else {
     response.writeHead(404).end()

@@ -159,7 +159,8 @@ export async function dataObjects(
 ): Promise<AppObject[]> {
   const found: AppObject[] = []
   for (const [kind, group] of Object.entries(DATA_KINDS)) {
-    const [base, plural] = [group === '' ? '/api/v1' : `/apis/${group}/v1`, `${kind.toLowerCase()}s`]
+    const base = group === '' ? '/api/v1' : `/apis/${group}/v1`
+    const plural = `${kind.toLowerCase()}s`
     const query = { labelSelector: 'app.kubernetes.io/managed-by=Helm', limit: 10 }
     for (const { metadata } of await listObjects(api, `${base}/${plural}`, storedSchema, query)) {
       const { name, namespace, annotations } = metadata

@@ -52,7 +52,8 @@ export function inNamespace(
     .map((value) => `${at(value, 'spec', 'group')}/${at(value, 'spec', 'names', 'kind')}`)
 
   const isNamespaced = (value: unknown): boolean => {
-    const [group, kind] = [groupOf(String(at(value, 'apiVersion'))), String(at(value, 'kind'))]
+    const group = groupOf(String(at(value, 'apiVersion')))
+    const kind = String(at(value, 'kind'))
     return hasNamespace(group, kind, kinds) && !customKinds.includes(`${group}/${kind}`)
   }
 

@@ -129,7 +129,8 @@ export function wantedBucket(bucket: SourcedBucket | null, options: TemporaryOpt
 type SourcedKeys = Pick<SourcedBucket, 'keys' | 'source'>
 
 function keysInEnvironment({ io: { env } }: Context): SourcedKeys {
-  const [id, secret] = [env.AWS_ACCESS_KEY_ID?.trim(), env.AWS_SECRET_ACCESS_KEY?.trim()]
+  const id = env.AWS_ACCESS_KEY_ID?.trim()
+  const secret = env.AWS_SECRET_ACCESS_KEY?.trim()
   const sessionToken = env.AWS_SESSION_TOKEN?.trim() || null
   if (id && secret) {
     return { keys: { id, secret, sessionToken }, source: 'the environment (AWS_ACCESS_KEY_ID)' }

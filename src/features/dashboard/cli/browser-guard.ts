@@ -35,7 +35,9 @@ const isSame = (a: string, b: string): boolean =>
 
 export function guardForOneBrowser(onOpened: () => void): BrowserGuard {
   let secret = random()
-  const [session, token, path] = [random(), random(), `/${random()}`]
+  const session = random()
+  const token = random()
+  const path = `/${random()}`
   const routes = new Hono()
   const refuse = (title: string, hint: string) => smallPage(title, null, html`<p>${hint}</p>`)
 

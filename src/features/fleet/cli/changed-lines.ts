@@ -35,7 +35,8 @@ export async function replacementLines(app: WantedApp, change: AppChange, site: 
     return old === undefined ? '' : await currentManifest(old, site.context.connect({}))
   }
 
-  const [before, after] = [await readBefore(), target.chart ? target.chart.rendered : target.text]
+  const before = await readBefore()
+  const after = target.chart ? target.chart.rendered : target.text
   if (before === null || after === null) return [...lines, 'muster cannot show the changed lines of this app']
   return [...lines, ...changedLines(before, after, hidden)]
 }

@@ -43,10 +43,12 @@ export const RENAME_HINT =
 
 export async function appsOf({ layers }: PlacedSite, reader: FolderReader): Promise<WantedApps> {
   const entries = new Map<string, AppLayer[]>()
-  const [leftOut, retired] = [new Set<string>(), new Set<string>()]
+  const leftOut = new Set<string>()
+  const retired = new Set<string>()
   for (const { entry: site, path: above } of layers) {
     for (const name of reader.file.written.keysAt([...above, 'apps'])) {
-      const [entry, path] = [site.apps[name], [...above, 'apps', name]]
+      const entry = site.apps[name]
+      const path = [...above, 'apps', name]
       if (entry) entries.set(name, [...(entries.get(name) ?? []), { entry, path }])
       if (entry) leftOut.delete(name)
       else leftOut.add(name)

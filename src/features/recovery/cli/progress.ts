@@ -141,7 +141,8 @@ export class Progress {
   async unrestoredData(): Promise<Missing[]> {
     if (!hasKubernetes(await this.#client.status())) return []
     const volumes = this.#client.routes(VOLUME_ROUTES)
-    const [listed, deleted] = [await volumes.localVolumes({}), await volumes.deletedClaims()]
+    const listed = await volumes.localVolumes({})
+    const deleted = await volumes.deletedClaims()
     const unknown = (why: string): Missing => ({ what: 'possibly other volumes', why })
     if (!listed.ok) return [unknown(listed.message)]
     if (!deleted.ok) return [unknown(deleted.message)]

@@ -71,7 +71,8 @@ const isExplicit = (name: SettingName, { unset, current }: MergeInputs): boolean
 
 function mergeKeys(inputs: MergeInputs) {
   const { saved, current, isInPlace, mayBeOutdated } = inputs
-  const [then, now] = [writtenKeys(saved.settings), writtenKeys(current.settings)]
+  const then = writtenKeys(saved.settings)
+  const now = writtenKeys(current.settings)
   const inOldFile = writtenKeys(saved.configured)
   const inAnyFile = [...inOldFile, ...writtenKeys(current.configured)]
   // Drop operator keys that are in the lost cluster's configuration file but not in its backup. Those keys were

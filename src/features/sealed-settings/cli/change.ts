@@ -103,7 +103,8 @@ async function prepare(
 }
 
 function changeLines({ name, origin }: Wanted, { before, after }: Prepared): string[] {
-  const [from, to] = [summaryText(before), summaryText(after)]
+  const from = summaryText(before)
+  const to = summaryText(after)
   const line = from === to ? `${name}: ${to}, with a new secret` : `${name}: ${from} → ${to}`
   return origin === undefined ? [line] : [line, origin]
 }

@@ -147,7 +147,8 @@ class Loan {
     const file = await stat(path).catch(() => null)
     if (file === null) return 404
     const [range, from = '0', to] = /^bytes=(\d+)-(\d+)?$/.exec(headers.range ?? '') ?? []
-    const [start, end] = [Number(from), Math.min(Number(to ?? file.size), file.size - 1)]
+    const start = Number(from)
+    const end = Math.min(Number(to ?? file.size), file.size - 1)
     if (start > end) return 416
     if (range !== undefined) response.setHeader('content-range', `bytes ${start}-${end}/${file.size}`)
     response.writeHead(range === undefined ? 200 : 206, { 'content-length': end - start + 1 })

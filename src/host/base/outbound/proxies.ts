@@ -121,7 +121,8 @@ function covers(entry: string, target: URL): boolean {
   if (entry === '*' || entry === host) return true
   if (ipaddr.isValidCIDR(entry)) {
     if (!ipaddr.isValid(host)) return false
-    const [address, network] = [ipaddr.process(host), ipaddr.parseCIDR(entry)]
+    const address = ipaddr.process(host)
+    const network = ipaddr.parseCIDR(entry)
     return address.kind() === network[0].kind() && address.match(network)
   }
   const [, name = '', onlyPort = port] = /^\[?(.*?)\]?(?::(\d+))?$/.exec(entry) ?? []

@@ -82,7 +82,8 @@ function bytesOf(path: string): Buffer {
 }
 
 function keysOf(values: Values): S3Keys | null {
-  const [id, secret] = [values.get('accesskeyid'), values.get('secretaccesskey')]
+  const id = values.get('accesskeyid')
+  const secret = values.get('secretaccesskey')
   if (id === undefined || secret === undefined) return null
   return { id, secret, sessionToken: values.get('sessiontoken') ?? null }
 }

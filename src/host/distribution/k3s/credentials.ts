@@ -32,7 +32,8 @@ export const syncCredentials = async (paths: K3sPaths): Promise<void> =>
  * The copy in muster's state takes precedence, because an OS upgrade can replace /etc.
  */
 export async function ensureNodePassword({ nodePassword, savedNodePassword }: K3sPaths): Promise<void> {
-  const [saved, current] = [await readPassword(savedNodePassword), await readPassword(nodePassword)]
+  const saved = await readPassword(savedNodePassword)
+  const current = await readPassword(nodePassword)
   const password = saved ?? current ?? `${randomBytes(16).toString('hex')}\n`
   if (saved === null) {
     await makeDirectoryDurably(dirname(savedNodePassword))

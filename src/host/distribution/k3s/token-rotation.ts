@@ -12,7 +12,8 @@ export async function ensureNewToken(
 ): Promise<boolean> {
   const { secret, otherSecret, made, renews } = order
   if (!renews || secret === null || otherSecret === null) return true
-  const [wanted, former] = [serverPassword(secret, made), serverPassword(otherSecret, made)]
+  const wanted = serverPassword(secret, made)
+  const former = serverPassword(otherSecret, made)
   try {
     if (await acceptsPassword(api, wanted)) return true
     await rotateToken(api, former, wanted)

@@ -101,7 +101,8 @@ export class PathMtu {
 
   async #probe(pathKey: string, isFirst: boolean, isRelayed: boolean): Promise<void> {
     this.#passed = null
-    const [address, name] = [this.#address, this.#ports.interfaceName]
+    const address = this.#address
+    const name = this.#ports.interfaceName
     if (hasRoute(readKernelRoutes(), name, address)) {
       // A host route that lowers the MTU for this peer already exists. If this daemon has not measured the path MTU
       // yet, the route is the result from before a daemon restart, so keep it instead of measuring again.
@@ -129,7 +130,8 @@ export class PathMtu {
   }
 
   async #reduceMtu(pathKey: string): Promise<void> {
-    const [address, name] = [this.#address, this.#ports.interfaceName]
+    const address = this.#address
+    const name = this.#ports.interfaceName
     if (this.#tried !== pathKey) return
     this.#ports.log('info', 'mesh.path.narrow', { address, mtu: MTU_MIN })
     const added = await runNetworkTool('ip', ['route', 'replace', `${address}/32`, 'dev', name, ...LOW_MTU])
@@ -143,7 +145,8 @@ export class PathMtu {
    * route to the peer.
    */
   async #setPodMtu(size: readonly string[] = LOW_MTU): Promise<void> {
-    const [address, name] = [this.#address, this.#ports.interfaceName]
+    const address = this.#address
+    const name = this.#ports.interfaceName
     if (this.#lowMtuRanges === null) return
     const ranges = podRoutesIn(this.#ports.routes(), name, `${address}/32`).get(address) ?? []
     if (size === LOW_MTU && ranges.join() === this.#lowMtuRanges) return

@@ -58,7 +58,8 @@ export function findConflicts(
 /** Whether the address of `cidr` is in `range`. An invalid range matches nothing, because k3s or k0s reports it. */
 function startsIn(range: string, cidr: string): boolean {
   if (!ipaddr.isValidCIDR(range) || !ipaddr.isValidCIDR(cidr)) return false
-  const [outer, [address]] = [ipaddr.parseCIDR(range), ipaddr.parseCIDR(cidr)]
+  const outer = ipaddr.parseCIDR(range)
+  const [address] = ipaddr.parseCIDR(cidr)
   return address.kind() === outer[0].kind() && address.match(outer)
 }
 

@@ -52,7 +52,9 @@ export async function watchObservedPort(
     return up && peers.some(({ id, path }) => path !== 'direct' && network.routeTo(id)?.via === RENDEZVOUS)
   }
 
-  let [before, failures, askedAt] = ['', 0, Number.NEGATIVE_INFINITY]
+  let before = ''
+  let failures = 0
+  let askedAt = Number.NEGATIVE_INFINITY
   while (!ending.aborted) {
     const now = performance.now()
     // Detect changes in this machine's IP addresses or rendezvous connections. The machine may then be behind another

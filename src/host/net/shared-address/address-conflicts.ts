@@ -51,7 +51,8 @@ export class AddressConflicts {
     const mine = held.placed
     if (mine === null) return 'moved'
     const { address, card } = mine
-    const [isNotOurs, rival] = [await isRefused(address, card), await findDuplicateMac(address, card)]
+    const isNotOurs = await isRefused(address, card)
+    const rival = await findDuplicateMac(address, card)
     if (held.placed !== mine) return 'moved'
     if (isNotOurs) this.#backOff(address, null)
     this.#duplicateProblems = rival === null ? [] : [contested(address, rival)]

@@ -61,7 +61,8 @@ const cpuMs = (group: string): number =>
 
 async function heavyOnCpu(hierarchy: string): Promise<Measured[]> {
   const coresOf = async (group: string): Promise<Measured> => {
-    const [before, began] = [cpuMs(group), performance.now()]
+    const before = cpuMs(group)
+    const began = performance.now()
     await sleep(CPU_SAMPLE_MS)
     return [podUidOf(group), (cpuMs(group) - before) / (performance.now() - began)]
   }

@@ -170,7 +170,8 @@ export function startPreflight(options: PreflightOptions): Preflight {
   /** Whether WireGuard recently received data from the peer. If not, the tunnel is down rather than firewalled. */
   const isTunnelUp = async (peer: NodeId): Promise<boolean> => {
     const bytes = (await traffic()).find(({ id }) => id === peer)?.receivedBytes ?? 0
-    const [now, known] = [performance.now(), received.get(peer)]
+    const now = performance.now()
+    const known = received.get(peer)
     const hasGrown = known !== undefined && bytes > known.bytes
     const grewAt = hasGrown ? now : (known?.grewAt ?? Number.NEGATIVE_INFINITY)
     received.set(peer, { bytes, grewAt })

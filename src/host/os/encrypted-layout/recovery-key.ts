@@ -31,7 +31,8 @@ export function recoveryPair(typed: string): { readonly publicHalf: string; read
       `a recovery key consists of eight groups of five letters from ${LETTERS}`,
     )
   }
-  const [curve, d] = [createECDH('prime256v1'), hash('sha256', `key ${secret}`, 'buffer')]
+  const curve = createECDH('prime256v1')
+  const d = hash('sha256', `key ${secret}`, 'buffer')
   curve.setPrivateKey(d)
   const point = curve.getPublicKey()
   const jwk = {

@@ -69,7 +69,8 @@ export class K3osTool implements SlotTool {
     if (booted === ref) return null
 
     if (booted !== null && next.slot === booted) {
-      const [kernel, k3s] = [await this.#link('kernel/current'), await this.#link('k3s/current')]
+      const kernel = await this.#link('kernel/current')
+      const k3s = await this.#link('k3s/current')
       await writeDurably(this.#savedPath, JSON.stringify({ kernel, k3s, k3os: booted } satisfies Components))
     }
     await this.#install(ref)

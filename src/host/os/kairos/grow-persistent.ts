@@ -60,7 +60,8 @@ export async function growPersistent(log: WriteLog, point = PERSISTENT): Promise
     const wanted = await growPartition(partition, point)
     if (wanted - bytes < GAIN_MIN_BYTES) return []
     await run('resize2fs', [partition.device])
-    const [fromMiB, toMiB] = [Math.floor(bytes / MIB), Math.floor(wanted / MIB)]
+    const fromMiB = Math.floor(bytes / MIB)
+    const toMiB = Math.floor(wanted / MIB)
     log('info', 'disk.grown', { point, fromMiB, toMiB })
     return []
   } catch (error) {
@@ -125,7 +126,8 @@ function partitionAt(point: string): Partition | null {
     Number(readFileSync(join(directory, name), 'utf8'))
 
   const inBytes = (directory: string, name: string): number => read(directory, name) * SYSFS_SECTOR_BYTES
-  const [start, bytes] = [inBytes(own, 'start'), inBytes(own, 'size')]
+  const start = inBytes(own, 'start')
+  const bytes = inBytes(own, 'size')
   const all = readdirSync(disk).map((name) => join(disk, name))
   const isLast = all.filter(isPartition).every((other) => inBytes(other, 'start') <= start)
   return {

@@ -26,7 +26,8 @@ export async function checkCgroups(
   { paths, hasNode }: Pick<Distro, 'paths' | 'hasNode'>,
   groups = '/sys/fs/cgroup',
 ): Promise<void> {
-  const [from, to] = [k3sVersion(last?.k3s ?? ''), k3sVersion(next?.version ?? '')]
+  const from = k3sVersion(last?.k3s ?? '')
+  const to = k3sVersion(next?.version ?? '')
   if (from === null || to === null) return
   if (from.minor >= REFUSED_SINCE_MINOR || to.minor < REFUSED_SINCE_MINOR) return
   const isOld = existsSync(groups) && !existsSync(join(groups, 'cgroup.controllers'))

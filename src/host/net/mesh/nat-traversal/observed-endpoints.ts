@@ -95,7 +95,8 @@ export function publicEndpoints(
   const seen = observations.flatMap(({ endpoint }) =>
     endpoint === null || own.has(endpoint) ? [] : [endpoint],
   )
-  const [byEndpoint, byIp] = [counted(seen), counted(seen.map(ipIn))]
+  const byEndpoint = counted(seen)
+  const byIp = counted(seen.map(ipIn))
   // Peers report the public `ip:port` at which they see this machine. For each IP, accept only a port that a majority
   // of the reports name, so that a single wrong report has no effect.
   const steady = seen.filter((each) => 2 * (byEndpoint.get(each) ?? 0) > (byIp.get(ipIn(each)) ?? 0))

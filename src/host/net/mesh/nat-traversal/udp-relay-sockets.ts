@@ -103,7 +103,8 @@ function bindAddresses(listeners: readonly Multiaddr[], interfaces: Interfaces):
     .map(({ address }) => address)
     .filter((address) => !(address.includes(':') && isLinkLocal(address)))
   return listeners.flatMap((local) => {
-    const [address, port] = [ipOf(local), portOf(local)]
+    const address = ipOf(local)
+    const port = portOf(local)
     if (address === null || port === null) return []
     const isAny = address === '0.0.0.0' || address === '::'
     const own = isAny ? all.filter((each) => each.includes(':') === address.includes(':')) : [address]

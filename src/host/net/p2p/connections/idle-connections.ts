@@ -34,7 +34,8 @@ export function closeIdleConnections({
 }: IdleConnectionsOptions): () => void {
   const round = (): void => {
     const all = connections.peers().flatMap((peer) => connections.to(peer) ?? [])
-    const [direct, relayed] = [all.filter(isDirect), all.filter((connection) => !isDirect(connection))]
+    const direct = all.filter(isDirect)
+    const relayed = all.filter((connection) => !isDirect(connection))
     if (direct.length <= DIRECT_MAX && relayed.length <= RELAYED_MAX) return
     const leading = leader()
     if (leading === self) return

@@ -34,7 +34,8 @@ export function startDialling(
     redial.learn(detail.id.toString(), detail.multiaddrs.map(String))
   })
   swarm.addEventListener('peer:identify', ({ detail }) => {
-    const [peer, { direct, direction, remoteAddr }] = [detail.peerId.toString(), detail.connection]
+    const peer = detail.peerId.toString()
+    const { direct, direction, remoteAddr } = detail.connection
     const own = dialableAddresses(detail.listenAddrs, options.isInside).map(String)
     const reached = direct && direction === 'outbound' ? withoutPeerId(remoteAddr).toString() : null
     redial.learn(peer, reached === null ? own : [reached, ...own])

@@ -119,7 +119,8 @@ export function watchFarPeers({ connections, roundTrips, meshMs, tell }: FarPeer
 }
 
 async function kernelRoundTrip({ direct, remoteAddr }: Connection): Promise<number | null> {
-  const [ip, port] = [ipOf(remoteAddr), portOf(remoteAddr)]
+  const ip = ipOf(remoteAddr)
+  const port = portOf(remoteAddr)
   return direct && ip !== null && port !== null
     ? ((await kernelRoundTrips()).get(`${ip}:${port}`) ?? null)
     : null

@@ -49,7 +49,8 @@ export function replaceRelays(options: ReplaceRelaysOptions): () => void {
   }
 
   const routeVia = async (through: Connection, peer: string): Promise<RelayRoute | null> => {
-    const [near, far] = [roundTripOf(through), await relay.latencyFrom(peer, through)]
+    const near = roundTripOf(through)
+    const far = await relay.latencyFrom(peer, through)
     return near === null || far === null ? null : { relay: through.remotePeer.toString(), ms: near + far }
   }
 
@@ -58,7 +59,8 @@ export function replaceRelays(options: ReplaceRelaysOptions): () => void {
     const others = relayCandidates(peer, options).filter((through) => through !== own)
     if (others.length === 0) return
     const routes = await Promise.all([own, ...others].map((through) => through && routeVia(through, peer)))
-    const [now, comparison] = [performance.now(), comparisons.get(peer) ?? new RelayComparison()]
+    const now = performance.now()
+    const comparison = comparisons.get(peer) ?? new RelayComparison()
     comparisons.set(peer, comparison)
     const known = routes.filter((route) => route !== null)
     const ms = known.find((route) => route.relay === current)?.ms ?? null
@@ -77,7 +79,10 @@ export function replaceRelays(options: ReplaceRelaysOptions): () => void {
   }
 
   const run = async (): Promise<void> => {
-    let [lastMembers, pauseMs, askedAt, comparedAt] = ['', ROUND_MS, 0, 0]
+    let lastMembers = ''
+    let pauseMs = ROUND_MS
+    let askedAt = 0
+    let comparedAt = 0
     for (;;) {
       await coalescedSleep(ROUND_MS, ending.signal)
       if (ending.signal.aborted) return
