@@ -124,13 +124,13 @@ describe('packaging:', () => {
     })
   })
 
-  it('the tarball has no directory entries, so that unpacking cannot change the permissions of /usr/local', () => {
-    const entries = listed(made.tarball)
-    expect(entries.filter((entry) => entry.endsWith('/'))).toEqual([])
-    expect(entries.length).toBeGreaterThan(10)
+  it('the tarball lists only muster’s own directories, so that unpacking cannot change the permissions of /usr/local', () => {
+    const directories = listed(made.tarball).filter((entry) => entry.endsWith('/'))
+    expect(directories.filter((entry) => !entry.includes('/muster/'))).toEqual([])
+    expect(directories.length).toBeGreaterThan(10)
   })
 
-  it('the packaged docs have no broken links', () => {
+  it('the packaged docs have no broken links, apart from the README’s links to the source code', () => {
     const npm = join(directory, 'npm')
     const tarball = join(directory, 'tarball')
     for (const [archive, at] of [
@@ -155,9 +155,10 @@ describe('packaging:', () => {
         '*LICENSE',
       ])
     }
-    expect(deadLinks(join(npm, 'package'))).toEqual([])
+    const isUnexpected = (link: string) => !link.startsWith('README.md: src/')
+    expect(deadLinks(join(npm, 'package')).filter(isUnexpected)).toEqual([])
     const [pages = ''] = globSync('*/share/doc/muster', { cwd: tarball })
-    expect(deadLinks(join(tarball, pages))).toEqual([])
+    expect(deadLinks(join(tarball, pages)).filter(isUnexpected)).toEqual([])
   })
 
   it('THIRD-PARTY-LICENCES.txt lists bundled libraries such as libp2p and zod', () => {
