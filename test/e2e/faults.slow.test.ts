@@ -151,6 +151,30 @@ describe('the muster daemon', () => {
     expect(logged(host, 'node.started')).toHaveLength(1)
   })
 
+  it('forms a cluster although it cannot save its optional files', async () => {
+    const host = await newHost()
+    for (const name of ['machine.json', 'silence.json', 'reached-members.json']) {
+      putFile(join(host.access.stateDirectory, name, 'obstacle'), '')
+    }
+    await host.startDaemon()
+    await untilReady([host])
+    expect(logged(host, 'daemon.rejection')).toEqual([])
+  })
+
+  it('starts, and logs a warning, although it has no space for a configured manifest', async () => {
+    const host = await newHost()
+    const { stdout: token } = await host.muster(['token', 'new', '--expect', '3', '--network', 'full'])
+    const content = `{apiVersion: v1, kind: ConfigMap, metadata: {name: shop}, data: {a: ${'x'.repeat(9_000)}}}`
+    const distribution = { kind: 'k3s', manifests: [{ name: 'shop', content }] }
+    const muster = { token: token.trim(), discovery: { mdns: false }, distribution }
+    const path = cluster.lab.share('manifest.yaml', JSON.stringify({ muster }))
+    await sh(host, `mkdir -p ${STATE_PATH}/content && mount -t tmpfs -o size=4k none ${STATE_PATH}/content`)
+
+    await host.startDaemon({ upArguments: ['--config', path, '--state', STATE_PATH] })
+    await untilStage(host, 'discovering')
+    expect(logged(host, 'manifest.not-stored')).toMatchObject([{ name: 'shop' }])
+  })
+
   it('reports state.ephemeral and does not bootstrap if its state directory is on a tmpfs', async () => {
     const host = await newHost()
     await sh(host, `mkdir ${STATE_PATH} && mount -t tmpfs tmpfs ${STATE_PATH}`)
@@ -242,6 +266,7 @@ describe('port conflicts:', () => {
     expect(exitCode, stderr).toBe(1)
     expect(stderr).toContain('TCP port 7946 is taken by another program')
     expect(stderr).toMatch(/hint: .*ss -ltnp/)
+    expect(await sh(host, 'ls /run')).not.toContain('muster.sock')
     await end(host, 'createServer')
     await until('it is free', async () => !(await sh(host, 'ss -ltn')).includes(':7946'))
     await host.startDaemon()

@@ -1,7 +1,7 @@
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { expect, it, onTestFinished } from 'vitest'
-import { endProcess, signalIfThere, startTimeOf } from '../../../src/host/base/processes.ts'
+import { endProcess, findProcess, signalIfThere, startTimeOf } from '../../../src/host/base/processes.ts'
 import { defined } from '../../defined.ts'
 
 async function startSleeper(prefix: string) {
@@ -26,4 +26,15 @@ it('endProcess returns after its time limit if the process seems to survive SIGK
   await endProcess(pid, () => true, 0, 50)
   expect(await exit).toEqual([null, 'SIGKILL'])
   expect(() => signalIfThere(pid, 'SIGCONT')).not.toThrow()
+})
+
+it('a search skips a process that exits while it is being examined', async () => {
+  const { pid, exit } = await startSleeper('')
+  const found = await findProcess(async (candidate) => {
+    if (candidate !== pid) return false
+    process.kill(pid, 'SIGKILL')
+    await exit
+    return true
+  })
+  expect(found).toBeNull()
 })

@@ -101,3 +101,10 @@ it('a program that ignores SIGTERM is killed after the grace period', async () =
 it('runProgramSync ends a hung program after its timeout', () => {
   expect(runProgramSync('sleep', ['600'], { timeoutMs: 50 })).toMatchObject({ ok: false, isTimedOut: true })
 })
+
+it('startProgram reports the exit code, not a write error, if the program exits without reading its input', async () => {
+  const program = startProgram('sh', ['-c', 'exit 3'], { stdio: ['pipe', 'ignore', 'ignore'] })
+  const writeError = await new Promise((resolve) => program.input?.write(Buffer.alloc(4 * 2 ** 20), resolve))
+  expect(writeError).toBeInstanceOf(Error)
+  expect(await program.ended).toMatchObject({ exitCode: 3, startError: null })
+})

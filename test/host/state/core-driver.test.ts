@@ -187,6 +187,18 @@ describe('the daemon’s consensus event loop', () => {
     expect(since()).toBe(first)
   })
 
+  it('drops the messages that arrive while the state cannot be saved, instead of answering them later', async () => {
+    machine.disk = () => Promise.reject(new Error('no space left'))
+    const node = run()
+    await eventually(() => expect(machine.logged).toContain('store.failed'))
+    node.handle({ kind: 'connected', peer })
+    node.handle({ kind: 'message', from: peer, message: { kind: 'prepare', term: term(1), expect: 3 } })
+
+    machine.disk = async () => undefined
+    await eventually(() => expect(sent()).toContain('sent records to peer'))
+    expect(sent()).not.toContain('sent promise to peer')
+  })
+
   it('rejects commands while the state cannot be saved, instead of queueing them', async () => {
     machine.disk = async () => {
       throw new StoreError('MUSTER_E_STATE_FULL', 'no space left', 'free some')

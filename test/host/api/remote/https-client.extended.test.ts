@@ -1,5 +1,7 @@
 /** Tests which member the remote API client turns to if its first choice fails. */
+
 import { generateKeyPairSync } from 'node:crypto'
+import { once } from 'node:events'
 import { connect, createServer } from 'node:net'
 import { createServer as createTlsServer } from 'node:tls'
 import { describe, expect, it, vi } from 'vitest'
@@ -12,10 +14,12 @@ import {
   overHttps,
 } from '../../../../src/host/api/remote/https-client.ts'
 import { connectRelayed, lookUpSite } from '../../../../src/host/api/remote/relay-client.ts'
+import { answerSchema, readMessage, sendMessage } from '../../../../src/host/api/remote/relay-protocol.ts'
 import { siteIdOf, siteProofOf } from '../../../../src/host/api/remote/site-key.ts'
 import { peerIdOf } from '../../../../src/host/state/identity/peer-id.ts'
 import { type RemoteMember, startMember } from '../../../cli/remote-member.ts'
 import { defined } from '../../../defined.ts'
+import { eventually } from '../../../eventually.ts'
 import { failureOf, startFrozenListener, startHungServer, useFakeClock } from '../../base/faults.ts'
 import { listen } from '../../base/outbound/tinyproxy.ts'
 
@@ -47,6 +51,15 @@ const clientFor = (addresses: readonly MemberAddress[], access: Partial<ClusterA
 
 /** Lets the client open its sockets, which needs no timer. */
 const nextTurn = (): Promise<void> => new Promise(setImmediate)
+
+/** Advances the fake clock until the promise settles, for a timeout that starts at an unknown moment. */
+async function afterTimeouts<T>(promise: Promise<T>): Promise<T> {
+  await eventually(async () => {
+    await vi.advanceTimersByTimeAsync(1_000)
+    expect(await Promise.race([promise, 'pending'])).not.toBe('pending')
+  })
+  return await promise
+}
 
 describe('the second address of a cluster', () => {
   it.each([
@@ -84,6 +97,26 @@ describe('a connection to a member', () => {
     expect(await failure).toMatchObject({
       message: `no member of shop answers: 127.0.0.1:${port} does not answer within 5 s`,
     })
+  })
+
+  it('by host name starts its five seconds once the name is resolved', async () => {
+    const port = await startFrozenListener()
+    useFakeClock()
+    const request = clientFor([{ host: 'localhost', port }]).image({ source: 'shop' })
+    expect(await afterTimeouts(failureOf(request))).toMatchObject({
+      message: `no member of shop answers: localhost:${port} does not answer within 5 s`,
+    })
+  })
+
+  it('times out if the member accepts the request, but never answers it', async () => {
+    const member = await startAuthorizingMember()
+    const asked = Promise.withResolvers<void>()
+    member.daemon.traffic = () => new Promise(() => asked.resolve())
+    useFakeClock()
+    const failure = failureOf(clientFor([addressOf(member)]).traffic())
+    await asked.promise
+    await vi.advanceTimersByTimeAsync(10_000)
+    expect(await failure).toMatchObject({ code: 'MUSTER_E_API_TIMEOUT' })
   })
 
   it('is closed after 15 seconds if the TLS handshake hangs', async () => {
@@ -184,10 +217,27 @@ describe('a rendezvous', () => {
     ['refuses connections', async () => onLoopback(await freePort())],
     ['hangs', async () => (await startRendezvous(null)).address],
     ['sends an invalid message', async () => (await startRendezvous({ kind: 'nonsense' })).address],
+    ['has reached a limit', async () => (await startRendezvous({ kind: 'limit', limit: 'max' })).address],
     ['does not know the site', async () => (await startRendezvous({ kind: 'servers', servers: [] })).address],
   ])('finds a site’s servers although the first rendezvous %s', async (_, startFault) => {
     const addresses = [await startFault(), (await startRendezvous({ kind: 'servers', servers })).address]
     expect(await lookUpSite('shop', siteIdOf(psk), addresses, credentials)).toEqual([operator])
+  })
+
+  it('that is named by its host name is given up four seconds after the name is resolved', async () => {
+    const port = await startFrozenListener()
+    useFakeClock()
+    expect(await afterTimeouts(connectThrough({ host: 'localhost', port }))).toMatchObject({
+      message: `localhost:${port} does not answer within 4 s`,
+    })
+  })
+
+  it('that stops reading its messages is disconnected, instead of filling the sender’s memory', async () => {
+    const socket = connect(await startFrozenListener(), '127.0.0.1')
+    const failure = failureOf(once(socket, 'close'))
+    while (!socket.destroyed) sendMessage(socket, { kind: 'ok' })
+    expect(await failure).toMatchObject({ message: 'does not read its messages' })
+    await expect(readMessage(socket, answerSchema, 600_000)).rejects.toThrow('does not read its messages')
   })
 
   it('that drops packets is given up after four seconds', async () => {

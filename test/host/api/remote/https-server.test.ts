@@ -112,6 +112,16 @@ describe('the remote API server', () => {
     expect(text).toContain('is not authorized for the cluster')
   })
 
+  it('disconnects a rejected client that keeps its side of the connection open', async () => {
+    const options = { ...(await newKey()).credentials, allowHalfOpen: true }
+    const socket = await secured(await startMember(), options)
+    socket.on('error', () => undefined).resume()
+    await eventually(() => {
+      socket.write('more')
+      expect(socket.destroyed).toBe(true)
+    })
+  })
+
   it('returns HTTP 401 if the client presents no certificate', async () => {
     const member = await startMember()
     expect(await readAll(await secured(member, {}))).toMatch(/ 401 /)

@@ -142,3 +142,9 @@ it('a command uses the named profile or [default] wherever it stands, and refuse
   expect(() => idOf('sso')).toThrow('configures SSO')
   expect(parseKeys(plain, 'keys', 'sso')).toEqual({ keys: KEYS, profile: null, warning: null })
 })
+
+it('the error for a truncated JSON credentials file does not quote the secret', () => {
+  expect(() => parseKeys(`{"SecretAccessKey": "${SECRET}`, 'keys.json')).toThrow(
+    /^keys.json lacks aws_access_key_id and aws_secret_access_key$/,
+  )
+})

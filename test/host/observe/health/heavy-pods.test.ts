@@ -1,4 +1,4 @@
-import { mkdirSync, mkdtempSync, rmSync, truncateSync, utimesSync, writeFileSync } from 'node:fs'
+import { mkdirSync, mkdtempSync, rmSync, symlinkSync, truncateSync, utimesSync, writeFileSync } from 'node:fs'
 import { tmpdir, totalmem } from 'node:os'
 import { dirname, join } from 'node:path'
 import { beforeEach, expect, it, onTestFinished, vi } from 'vitest'
@@ -66,4 +66,9 @@ it.each([
   vi.setSystemTime(Date.now() + 1_000 * askedAfterS)
   onTestFinished(() => void vi.useRealTimers())
   expect((await findHeavyPods(IDLE, root)).logs?.pod).toBe(expected)
+})
+
+it('a log file that the kubelet has just rotated away is skipped', async () => {
+  symlinkSync('gone', `${log}.20270101-000000`)
+  expect(await findHeavyPods(IDLE, root)).toEqual({})
 })

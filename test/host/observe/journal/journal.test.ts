@@ -1,4 +1,4 @@
-import { appendFileSync, copyFileSync, truncateSync, writeFileSync } from 'node:fs'
+import { appendFileSync, copyFileSync, rmSync, truncateSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { afterEach, beforeEach, describe, expect, it, onTestFinished } from 'vitest'
 import { createLog, type Log } from '../../../../src/host/base/log/log.ts'
@@ -10,7 +10,7 @@ import {
 import { type LogLine, logLineSchema } from '../../../../src/host/observe/journal/log-line.ts'
 import { startLogRingBuffer } from '../../../../src/host/observe/journal/log-ring-buffer.ts'
 import { outputReader } from '../../../../src/host/observe/journal/output-reader.ts'
-import { testDirectory } from '../../../directories.ts'
+import { putFile, testDirectory } from '../../../directories.ts'
 import { eventually } from '../../../eventually.ts'
 
 let directory: string
@@ -169,4 +169,19 @@ it('a followed log file that is missing at first is read once the program has cr
   onTestFinished(reader.follow(({ text }) => seen.push(text)))
   writeFileSync(file, 'started\n')
   await eventually(() => expect(seen).toEqual(['started']))
+})
+
+it('a followed log file is read again after a read error', async () => {
+  const seen: string[] = []
+  const reader = outputReader('k3s', file)
+  const range = { since: null, lines: 10 }
+  await reader.recent(range)
+  putFile(join(file, 'obstacle'), '')
+  onTestFinished(reader.follow(({ text }) => seen.push(text)))
+  // These reads take longer than the reader's first poll.
+  for (let count = 0; count < 3; count++) await expect(reader.recent(range)).rejects.toThrow('EISDIR')
+
+  rmSync(file, { recursive: true })
+  writeFileSync(file, 'repaired\n')
+  await eventually(() => expect(seen).toEqual(['repaired']))
 })

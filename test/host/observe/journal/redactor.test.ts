@@ -6,10 +6,12 @@ import { describe, expect, it } from 'vitest'
 import {
   encodingsOfBytes,
   encodingsOfText,
+  secretsIn,
   secretWords,
 } from '../../../../src/host/observe/journal/known-secrets.ts'
 import { passwordsInFiles } from '../../../../src/host/observe/journal/own-secrets.ts'
 import { Redactor } from '../../../../src/host/observe/journal/redactor.ts'
+import { putFile, testDirectory } from '../../../directories.ts'
 
 const CA = 'ab'.repeat(32)
 const KEY = [
@@ -110,4 +112,10 @@ client-key-data: ${Buffer.from(key).toString('base64')}`
       expect(words.join(' ')).not.toContain(open)
     expect(secretWords(`K10${CA}::server:0123456789abcdef0123\n`)).toContain('0123456789abcdef0123')
   })
+})
+
+it('a file that cannot be read does not keep the secrets of the other files from being redacted', async () => {
+  const secret = 'K10abcdef0123456789ABCDEF'
+  const readable = putFile(join(testDirectory(), 'token'), secret)
+  expect(await secretsIn(['/proc/self/mem', readable])).toContain(secret)
 })

@@ -73,6 +73,16 @@ describe('a machine’s preflight checks report', () => {
     expect(await codesOf('ports', configWith({ vpnMode: 'none' }, { meshPort }))).toEqual([])
   })
 
+  it('a mesh CIDR that overlaps a local network, even if `ip` cannot list the routes', {
+    tags: ['network'],
+  }, async () => {
+    useOnlyPrograms({ ip: 'exit 1' })
+    const own = Object.values(networkInterfaces())
+      .flat()
+      .find((info) => info?.family === 'IPv4' && !info.internal)
+    expect(await codesOf('ranges', configWith({ vpnCidr: own?.cidr ?? '' }))).toEqual(['mesh.range-overlap'])
+  })
+
   it('a pod CIDR that overlaps a local network, with a hint to set --cluster-cidr', {
     tags: ['network'],
   }, async () => {

@@ -243,6 +243,17 @@ it('names another machine with the same address, even if a spare port answers fi
 })
 
 it.each([
+  ['arping', 'the arping of iputils is not installed', '#!/missing'],
+  ['ip', '`ip link` failed', '#!/bin/false'],
+])('does not report a duplicate address if %s does not run', async (program, reason, script) => {
+  const path = `$(readlink -f $(command -v ${program}))`
+  const replace = `echo '${script}' >/run/${program}; chmod +x /run/${program}; mount --bind /run/${program} ${path}`
+  const check = await checkAfter('address of eth0', replace)
+  await checkAfter('route of eth0', `umount ${path}`)
+  expect(check).toMatchObject({ ...UNKNOWN, about: expect.stringContaining(reason) })
+})
+
+it.each([
   ['address of eth0', 'arping'],
   ['nftables', 'nft'],
 ])('shows the check "%s" as not made if %s fails', async (name, program) => {

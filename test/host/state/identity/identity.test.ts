@@ -1,11 +1,12 @@
 import { execFileSync } from 'node:child_process'
-import { readFileSync, statSync, writeFileSync } from 'node:fs'
+import { readFileSync, statSync, truncateSync, writeFileSync } from 'node:fs'
 import { rm } from 'node:fs/promises'
 import { join } from 'node:path'
 import { inspect } from 'node:util'
 import { privateKeyFromProtobuf } from '@libp2p/crypto/keys'
 import { pino } from 'pino'
 import { afterEach, beforeEach, describe, expect, it } from 'vitest'
+import { envelop } from '../../../../src/host/state/envelope.ts'
 import type { Identity } from '../../../../src/host/state/identity/crypto.ts'
 import { loadOrCreateIdentity } from '../../../../src/host/state/identity/identity.ts'
 import { openStateStore, type StateStore } from '../../../../src/host/state/store.ts'
@@ -123,4 +124,26 @@ describe('loading a machine’s identity key', () => {
       })
     }
   })
+})
+
+it.each([
+  ['is too large', (path: string) => truncateSync(path, 2 ** 27), 'MUSTER_E_IDENTITY_DAMAGED'],
+  [
+    'has invalid content',
+    (path: string) => writeFileSync(path, envelop('MUSTERID', 1, Buffer.of(1))),
+    'MUSTER_E_IDENTITY_DAMAGED',
+  ],
+  [
+    'is from a newer release',
+    (path: string) => writeFileSync(path, envelop('MUSTERID', 2, Buffer.of(1))),
+    'MUSTER_E_STATE_NEWER',
+  ],
+])('an identity file that %s is not replaced by a new identity', async (_, change, code) => {
+  await loadOrCreateIdentity(store)
+  const path = join(directory, 'identity')
+  change(path)
+  const { ino, size } = statSync(path)
+
+  await expect(loadOrCreateIdentity(store)).rejects.toMatchObject({ code })
+  expect(statSync(path)).toMatchObject({ ino, size })
 })
