@@ -14,6 +14,9 @@ const { MUSTER_SUITE: suite = 'all', MUSTER_TEST_REPORT: reportFile } = process.
 if (!['quick', 'extended', 'all'].includes(suite))
   throw new Error(`MUSTER_SUITE must be quick, extended or all, not "${suite}"`)
 
+// Tests build images and root file systems whose files other users must be able to read.
+process.umask(0o022)
+
 const MACHINE = ['test/e2e/**/*.test.ts', 'test/**/*.machine?(.slow).test.ts']
 const SMOKE = ['test/e2e/**/*.smoke.test.ts']
 const EXTENDED = ['test/**/*.extended.test.ts']

@@ -1,5 +1,5 @@
 /**
- * Global setup of the quick suite. It hides the user's variables, home directory and umask from the tests, so that a
+ * Global setup of the quick suite. It hides the user's variables and home directory from the tests, so that a
  * proxy, a locale or a configuration file cannot change their results.
  */
 import { accessSync, constants, mkdtempSync, rmSync } from 'node:fs'
@@ -14,7 +14,6 @@ export function setup(): () => void {
   for (const name of Object.keys(process.env)) if (!KEPT.test(name)) delete process.env[name]
   const directories = process.env.PATH?.split(delimiter) ?? []
   process.env.PATH = directories.filter(isSearchable).join(delimiter)
-  process.umask(0o022)
   const home = mkdtempSync(join(tmpdir(), 'muster-home-'))
   process.env.HOME = home
   return () => rmSync(home, { recursive: true, force: true })
