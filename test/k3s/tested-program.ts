@@ -25,6 +25,8 @@ export type Capability =
   'real' | 'node' | 'containerd' | 'fake' | 'versions' | 'minor' | 'rotation' | 'night' | 'images'
 
 export interface TestedProgram {
+  /** The start of the variables' names. */
+  readonly prefix: 'K3S' | 'K0S'
   /** The path of the real binary, or null for the fake. */
   readonly binary: string | null
   /** The path of the binary to upgrade to, or null if there is none. */
@@ -61,6 +63,7 @@ export function testedProgram(
   const night: Capability[] = TEST_LONG ? ['night'] : []
   if (binary === null)
     return {
+      prefix: name,
       binary: null,
       next: null,
       nextMinor: null,
@@ -83,6 +86,7 @@ export function testedProgram(
   if (images !== null) more.push('images')
   if (env[`${name}_NODES`] === '1')
     return {
+      prefix: name,
       binary,
       next,
       nextMinor,
@@ -90,7 +94,7 @@ export function testedProgram(
       has: ['node', 'containerd', ...more],
       ...serverArgumentsOf(...withKubelet),
     }
-  return { binary, next, nextMinor, images, has: more, ...argumentsWithoutKubelet(binary) }
+  return { prefix: name, binary, next, nextMinor, images, has: more, ...argumentsWithoutKubelet(binary) }
 }
 
 export const testedK3s = testedProgram(process.env, 'K3S', withoutKubelet, [DISABLE_ADD_ONS])
@@ -108,9 +112,23 @@ export const itNeedsOn =
     if (meets(on, needs, name)) it(name, test)
   }
 
-function meets({ has }: TestedProgram, needs: readonly Capability[], name: string): boolean {
+/** Says how to get each capability. The k0s tests read the same variables with the prefix K0S. */
+const SKIP_REASONS: Readonly<Record<Capability, string>> = {
+  real: 'K3S_BIN',
+  fake: 'K3S_BIN to be unset',
+  node: 'K3S_NODES=1',
+  containerd: 'K3S_BIN with K3S_NODES=1',
+  images: 'K3S_IMAGES',
+  versions: 'K3S_BIN_NEXT',
+  minor: 'K3S_BIN_NEXT_MINOR',
+  rotation: 'a K3S_BIN that can rotate tokens',
+  night: 'TEST_LONG=1',
+}
+
+function meets({ has, prefix }: TestedProgram, needs: readonly Capability[], name: string): boolean {
   const missing = needs.filter((need) => !has.includes(need))
-  if (missing.length > 0) leaveOut(name, missing.join(' and '))
+  const settings = missing.map((need) => SKIP_REASONS[need].replaceAll('K3S', prefix))
+  if (missing.length > 0) leaveOut(name, settings.join(' and '))
   return missing.length === 0
 }
 
