@@ -51,7 +51,7 @@ export async function namespaces(
     k3s === null
       ? configuration({ token, distribution: 'etcd', more: hasSlots ? { os: SLOTS_SETTINGS } : {} })
       : configuration({ token, distribution: 'k3s', settings: k3sSettings(k3s) })
-  const ownDirectories = k3s === null ? [] : ['/etc', '/var/lib']
+  const ownDirectories = k3s === null ? [] : ['/etc', '/var/lib', '/var/log']
   const kubelets = k3s?.binary && k3s.hasKubelets ? withKubelets(k3s.binary) : {}
   const lab = await createLab({ name: 'demo', hosts: nodes, config, program, ownDirectories, ...kubelets })
   if (k3s?.binary === null) await installK3s(join(lab.directory, 'shared/k3s'), { version: 'v1.33.10+k3s1' })

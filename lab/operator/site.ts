@@ -45,7 +45,8 @@ export class OperatorSite {
 
   /** Creates and powers on the machines, without starting their daemons. The caller must destroy `lab`. */
   static async create(program: MusterProgram): Promise<OperatorSite> {
-    const options = REAL_K3S === null ? { ownDirectories: ['/etc', '/var/lib'] } : withKubelets(REAL_K3S)
+    const options =
+      REAL_K3S === null ? { ownDirectories: ['/etc', '/var/lib', '/var/log'] } : withKubelets(REAL_K3S)
     const lab = await createLab({ name: 'operator', hosts: MACHINES, config: '', program, ...options })
     try {
       await publishSamples(lab, await newToken(program, INITIAL_MACHINES))

@@ -31,7 +31,7 @@ export interface K0sCluster {
 export async function createK0sCluster({ settings: more, ...options }: ClusterOptions): Promise<K0sCluster> {
   const { args } = testedK0s.settings
   const own = { bin: PROGRAM, ...(args.length > 0 ? { args, agent: { args: agentArguments } } : {}), ...more }
-  const common = { distribution: 'k0s', ownDirectories: ['/etc', '/var/lib'] } as const
+  const common = { distribution: 'k0s', ownDirectories: ['/etc', '/var/lib', '/var/log'] } as const
   const cluster = await createCluster({ ...common, ...options, settings: own })
   const hosts = [...cluster.lab.hosts]
   if (testedK0s.binary === null)

@@ -45,7 +45,7 @@ export async function createMachines(
     hosts: count,
     config: '',
     program: { argv: ['/bin/false'], bundle: null },
-    ownDirectories: ['/etc', '/var/lib'],
+    ownDirectories: ['/etc', '/var/lib', '/var/log'],
   })
   const machines = lab.hosts.map((host) => new K0sMachine(lab, host))
   await Promise.all(machines.map((machine) => machine.install()))

@@ -13,7 +13,7 @@ describeNeeds(['containerd'], 'pods of two machines with k0s', () => {
         name: 'k0s-pods',
         hosts: 2,
         distribution: 'k0s',
-        ownDirectories: ['/etc', '/var/lib'],
+        ownDirectories: ['/etc', '/var/lib', '/var/log'],
         settings: own,
       }),
     settings: (more) => ({ ...own, ...more }),

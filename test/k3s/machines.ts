@@ -36,7 +36,7 @@ const CLIENT = join(import.meta.dirname, '../../lab/kubernetes/kube-client.ts')
 export const K3S_LAB: Pick<LabOptions, 'ownDirectories' | 'provision'> =
   testedK3s.binary !== null && testedK3s.has.includes('containerd')
     ? withKubelets(testedK3s.binary)
-    : { ownDirectories: ['/etc', '/var/lib'] }
+    : { ownDirectories: ['/etc', '/var/lib', '/var/log'] }
 
 export class K3sMachines {
   readonly lab: Lab
