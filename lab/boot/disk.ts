@@ -16,6 +16,7 @@ import { execa } from 'execa'
 import { makeFileSystem } from '../../src/host/os/images/file-system.ts'
 import type { PreparedImage } from '../../src/host/os/slot-engine.ts'
 import { makePartitionTrees, writeDiskImage } from '../../src/tools/disk-images/partitions.ts'
+import { staticBusybox } from '../machines/busybox.ts'
 
 const MIB = 1024 * 1024
 
@@ -55,7 +56,7 @@ export async function gatherParts(directory: string): Promise<BootParts> {
 async function makeInitrd(kernel: string, path: string): Promise<void> {
   const tree = mkdtempSync(join(dirname(path), 'initrd-'))
   for (const name of ['bin', 'lib', 'proc', 'dev', 'sys', 'state', 'root']) mkdirSync(join(tree, name))
-  copyFileSync('/bin/busybox', join(tree, 'bin/busybox'))
+  copyFileSync(staticBusybox(), join(tree, 'bin/busybox'))
   for (const module of DRIVERS) {
     const { stdout } = await execa('find', [kernel, '-name', `${module}.ko`])
     const [found] = stdout.split('\n')
@@ -95,7 +96,7 @@ export async function makeRootImage(
   for (const file of kind === 'without-kernel' ? ['initrd'] : ['vmlinuz', 'initrd']) {
     copyFileSync(join(parts.boot, file), join(tree, 'boot', file))
   }
-  copyFileSync('/bin/busybox', join(tree, 'bin/busybox'))
+  copyFileSync(staticBusybox(), join(tree, 'bin/busybox'))
   for (const tool of ['sh', 'mount', 'umount', 'reboot', 'sync', 'stty', 'mkdir', 'ln', 'fsfreeze']) {
     await execa('ln', ['-sf', 'busybox', join(tree, 'bin', tool)])
   }

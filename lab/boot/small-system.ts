@@ -5,6 +5,7 @@
 import { copyFileSync, mkdirSync, mkdtempSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { execa } from 'execa'
+import { staticBusybox } from '../machines/busybox.ts'
 import type { BootParts } from './disk.ts'
 import { addModules } from './kairos/disk.ts'
 
@@ -31,7 +32,7 @@ export async function makeSmallSystem(parts: BootParts): Promise<string> {
     'usr/local',
   ]
   for (const at of directories) mkdirSync(join(root, at), { recursive: true })
-  copyFileSync('/bin/busybox', join(root, 'bin/busybox'))
+  copyFileSync(staticBusybox(), join(root, 'bin/busybox'))
   for (const file of ['vmlinuz', 'initrd']) copyFileSync(join(parts.boot, file), join(root, 'boot', file))
   writeFileSync(join(root, 'init'), INIT, { mode: 0o755 })
   // `muster image make` requires these files, but this system never uses them.

@@ -4,11 +4,12 @@ import { copyFileSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSy
 import { tmpdir } from 'node:os'
 import { dirname, join } from 'node:path'
 import { execa } from 'execa'
+import { BUSYBOX_PATH, staticBusybox } from '../machines/busybox.ts'
 
 export interface ContainerImage {
   /** The full image names, with registry and tag. */
   readonly names: readonly string[]
-  /** The host files to copy into the image, at the same paths. */
+  /** The host files to copy into the image, at the same paths. BusyBox is always the static build. */
   readonly files: readonly string[]
   readonly command: readonly string[]
 }
@@ -24,7 +25,7 @@ export async function writeImages(path: string, images: readonly ContainerImage[
       writeFileSync(join(root, 'etc/group'), 'root:x:0:\n')
       for (const file of files) {
         mkdirSync(join(root, dirname(file)), { recursive: true })
-        copyFileSync(file, join(root, file))
+        copyFileSync(file === BUSYBOX_PATH ? staticBusybox() : file, join(root, file))
       }
       const layer = `layer-${index}.tar`
       await execa('tar', ['--owner=0', '--group=0', '-C', root, '-cf', join(scratch, layer), '.'])

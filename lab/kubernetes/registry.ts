@@ -2,6 +2,7 @@
 import { execFileSync } from 'node:child_process'
 import { createHash } from 'node:crypto'
 import { createServer } from 'node:http'
+import { staticBusybox } from '../machines/busybox.ts'
 
 const OCI = 'application/vnd.oci.image'
 const blobs = new Map<string, Buffer>()
@@ -15,7 +16,7 @@ const json = (value: object): Buffer => Buffer.from(JSON.stringify(value))
 
 const layer = stored(
   'layer.v1.tar',
-  execFileSync('tar', ['-C', '/', '-c', 'usr/bin/busybox'], { maxBuffer: 2 ** 26 }),
+  execFileSync('tar', ['-cP', '--transform=s,.*,usr/bin/busybox,', staticBusybox()], { maxBuffer: 2 ** 26 }),
 )
 const architecture = process.arch === 'x64' ? 'amd64' : process.arch
 const config = stored(

@@ -4,6 +4,7 @@ import { join } from 'node:path'
 import { execa } from 'execa'
 import { beforeEach, expect, it } from 'vitest'
 import { stringify } from 'yaml'
+import { staticBusybox } from '../../lab/machines/busybox.ts'
 import { sha256Hex } from '../../src/host/base/files/checksum.ts'
 import { KAIROS_PATHS, layoutOf } from '../../src/host/os/engines/kairos/layout.ts'
 import { readBootSettings, SLOTS_SCRIPT } from '../../src/host/os/images/boot-settings.ts'
@@ -28,7 +29,7 @@ const pack = () => writeOciArchive(at('root'), at('os.tar'), 'amd64', new AbortC
 beforeEach(async () => {
   machineTree(at('root'))
   putFile(at(`root${SLOTS_SCRIPT}`), readFileSync(SLOTS, 'utf8'))
-  await execa('cp', ['/bin/busybox', at('root/usr/bin')])
+  await execa('cp', [staticBusybox(), at('root/usr/bin')])
   putFile(at('k3s'), K3S)
   await pack()
 })
@@ -50,7 +51,7 @@ async function textOn(name: string, partition: string, path: string): Promise<st
 }
 
 it('the exported archive has a compressed layer, which umoci verifies and unpacks', async () => {
-  expect(readFileSync(at('os.tar')).length).toBeLessThan(readFileSync('/bin/busybox').length)
+  expect(readFileSync(at('os.tar')).length).toBeLessThan(readFileSync(staticBusybox()).length)
   await execa('skopeo', ['copy', `oci-archive:${at('os.tar')}`, `oci:${at('layout')}:v1`])
   await execa('umoci', ['raw', 'unpack', '--image', `${at('layout')}:v1`, at('unpacked')])
   await execa('diff', ['--recursive', '--no-dereference', at('root'), at('unpacked')])

@@ -19,6 +19,7 @@ import { tmpdir } from 'node:os'
 import { basename, dirname, join } from 'node:path'
 import { execa } from 'execa'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
+import { staticBusybox } from '../../lab/machines/busybox.ts'
 import { configuration, newToken } from '../../lab/machines/configuration.ts'
 import type { ExecResult, LabHost } from '../../lab/machines/host.ts'
 import { succeeded } from '../../lab/machines/host.ts'
@@ -209,7 +210,7 @@ describe('muster’s unpacked release tarball', () => {
     prefix = join(root, 'usr')
     for (const at of ['bin', 'dev', 'etc', 'proc', 'run', 'tmp', 'usr', 'var/lib'])
       mkdirSync(join(root, at), { recursive: true })
-    cpSync('/bin/busybox', join(root, 'bin/busybox'), { dereference: true })
+    cpSync(staticBusybox(), join(root, 'bin/busybox'), { dereference: true })
     for (const tool of BUSYBOX) symlinkSync('busybox', join(root, 'bin', tool))
     writeFileSync(join(root, 'play'), SCRIPT)
     execFileSync('tar', ['-xzf', made.tarball, '-C', prefix, '--strip-components=1'])

@@ -2,6 +2,7 @@
 import { copyFileSync, mkdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, it } from 'vitest'
+import { staticBusybox } from '../../lab/machines/busybox.ts'
 import { checkKubernetes } from '../../src/tools/system/kubernetes.ts'
 import { testDirectory } from '../directories.ts'
 
@@ -10,7 +11,7 @@ const VERSION = 'echo "k3s version v1.36.3+k3s1 (469d009f)"'
 function check(program: string): Promise<string> {
   const root = testDirectory()
   for (const folder of ['bin', 'usr/bin', 'proc']) mkdirSync(join(root, folder), { recursive: true })
-  copyFileSync('/usr/bin/busybox', join(root, 'bin/sh'))
+  copyFileSync(staticBusybox(), join(root, 'bin/sh'))
   writeFileSync(join(root, 'usr/bin/k3s'), program, { mode: 0o755 })
   return checkKubernetes(root, 'k3s', new AbortController().signal)
 }

@@ -3,6 +3,7 @@ import { copyFileSync, mkdirSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { execa } from 'execa'
 import { expect, it } from 'vitest'
+import { staticBusybox } from '../../lab/machines/busybox.ts'
 import { kairosStages } from '../../src/host/os/engines/kairos/stages.ts'
 import { systemShell } from '../../src/host/os/shell.ts'
 import { putFile, useEmptyDirectory } from '../directories.ts'
@@ -16,7 +17,7 @@ const script = (path: string, ...lines: string[]): string =>
 async function imageWith(agent: readonly string[]): Promise<string> {
   const root = join(directory, 'root')
   for (const at of ['bin', 'usr/bin', 'dev', 'proc', 'sys']) mkdirSync(join(root, at), { recursive: true })
-  copyFileSync('/bin/busybox', join(root, 'bin/sh'))
+  copyFileSync(staticBusybox(), join(root, 'bin/sh'))
   if (agent.length > 0) script(join(root, 'usr/bin/kairos-agent'), ...agent)
   const image = join(directory, 'image')
   await execa('mke2fs', ['-q', '-t', 'ext2', '-d', root, image, '6M'])

@@ -16,6 +16,7 @@ import {
 import { tmpdir } from 'node:os'
 import { dirname, join } from 'node:path'
 import { execa } from 'execa'
+import { staticBusybox } from '../../machines/busybox.ts'
 import type { BootParts } from '../disk.ts'
 
 const DIRECTORIES = [
@@ -78,8 +79,8 @@ async function addMusl(root: string): Promise<void> {
 }
 
 async function addBusybox(root: string): Promise<void> {
-  copyFileSync('/bin/busybox', join(root, 'bin/busybox'))
-  const { stdout } = await execa('busybox', ['--list-full'])
+  copyFileSync(staticBusybox(), join(root, 'bin/busybox'))
+  const { stdout } = await execa(staticBusybox(), ['--list-full'])
   for (const applet of stdout.split('\n')) {
     const to = join(root, applet)
     mkdirSync(dirname(to), { recursive: true })

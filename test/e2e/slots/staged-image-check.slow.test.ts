@@ -3,6 +3,7 @@ import { execFileSync } from 'node:child_process'
 import { copyFileSync, mkdirSync, readFileSync, rmSync, symlinkSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import { beforeEach, describe, expect, it } from 'vitest'
+import { staticBusybox } from '../../../lab/machines/busybox.ts'
 import { otherProviderProblem } from '../../../src/host/os/kairos/other-provider.ts'
 import { stagedImageError } from '../../../src/host/os/rollout-step/staged-image-check.ts'
 import { type Shell, systemShell } from '../../../src/host/os/shell.ts'
@@ -23,7 +24,7 @@ function rootWith(script: string | null, isStarted = true): string {
   rmSync(root, { recursive: true, force: true })
   for (const at of ['bin', 'dev', 'proc', 'sys', 'run', 'etc', 'usr/bin'])
     mkdirSync(join(root, at), { recursive: true })
-  copyFileSync('/bin/busybox', join(root, 'bin/sh'))
+  copyFileSync(staticBusybox(), join(root, 'bin/sh'))
   for (const name of ['tr', 'cat', 'true', 'sed', 'tail', 'grep', 'env'])
     symlinkSync('sh', join(root, 'bin', name))
   if (script !== null) {
