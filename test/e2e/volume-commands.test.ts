@@ -2,9 +2,11 @@
  * Runs `muster volume` against the volume feature of two servers, with the real jobs, restic and file system. The
  * Kubernetes API and the transport of peer calls are fakes.
  */
-import { readFileSync } from 'node:fs'
+import { mkdirSync, readFileSync } from 'node:fs'
+import { join } from 'node:path'
 import { execa } from 'execa'
-import { expect, it, onTestFinished } from 'vitest'
+import { beforeEach, expect, it, onTestFinished } from 'vitest'
+import { Disk, unmountDisksIn } from '../../lab/machines/disk.ts'
 import { FakeKubernetes } from '../../sim/volumes/kubernetes.ts'
 import { volumesFeature } from '../../src/features/volumes/feature.ts'
 import { recordName } from '../../src/features/volumes/kubernetes/records.ts'
@@ -13,6 +15,7 @@ import type { Feature } from '../../src/host/daemon/feature.ts'
 import { type PeerClient, startPeers } from '../../src/host/net/rpc/peers.ts'
 import { useDaemon } from '../cli/daemon.ts'
 import { run } from '../cli/run.ts'
+import { useEmptyDirectory } from '../directories.ts'
 import { eventually } from '../eventually.ts'
 import { serveKubernetes } from '../features/served-kubernetes.ts'
 import { bucketWith } from '../features/volumes/served-repository.ts'
@@ -20,6 +23,16 @@ import { readyStatus } from '../host/api/fixtures.ts'
 import { localVolume } from '../host/observe/health/kubernetes.ts'
 
 const lab = useDaemon()
+
+/** Volumes and backups get a disk of their own, because muster makes no backup on a disk that is 85 % full. */
+const scratch = useEmptyDirectory()
+const directory = join(scratch, 'disk')
+beforeEach(async () => {
+  mkdirSync(directory)
+  onTestFinished(() => unmountDisksIn(scratch))
+  await Disk.create(directory, '4G')
+})
+
 const muster = (line: string) => run(['volume', ...line.split(' '), '--socket', lab().socket])
 async function succeeds(line: string): Promise<string> {
   const { code, stdout, stderr } = await muster(line)
@@ -28,7 +41,7 @@ async function succeeds(line: string): Promise<string> {
 }
 const fails = async (line: string, message: string) =>
   expect(await muster(line)).toMatchObject({ code: 1, stderr: expect.stringContaining(message) })
-const sh = async (script: string) => (await execa('sh', ['-ec', script], { cwd: lab().directory })).stdout
+const sh = async (script: string) => (await execa('sh', ['-ec', script], { cwd: directory })).stdout
 
 /** Starts the servers `a` and `b`, and returns `a`, which receives the commands. `s3` enables a recovery drill. */
 async function startServers(
@@ -60,7 +73,7 @@ async function startServers(
     const context = {
       ...peers,
       self: self.id,
-      config: { stateDirectory: `${lab().directory}/${self.id}`, backups: { folder: null } },
+      config: { stateDirectory: `${directory}/${self.id}`, backups: { folder: null } },
       origin: { caFile: null, env: {} },
       clock: SYSTEM_CLOCK,
       log: () => undefined,
@@ -87,7 +100,6 @@ async function startServers(
 }
 
 it('`muster volume` backs up and restores a volume, and can still extract files from the backup after the PVC is deleted', async () => {
-  const { directory } = lab()
   const kubernetes = new FakeKubernetes()
   const volume = localVolume('till', 'a', 'default')
   volume.spec.local.path = `${directory}/till`
@@ -139,7 +151,6 @@ it('a disaster recovery drill restores a volume backup made by muster 0.3.0 with
   const fixture = `${import.meta.dirname}/../fixtures/ff7c959e`
   const stored = (name: string) => JSON.parse(readFileSync(`${fixture}/volume-${name}.json`, 'utf8'))
   const { bucket, s3 } = await bucketWith(`${fixture}/node-2`)
-  const { directory } = lab()
   const kubernetes = new FakeKubernetes()
   kubernetes.put('secrets', stored('secret'))
   for (const name of ['lost', 'till']) {
