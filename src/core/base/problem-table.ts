@@ -355,6 +355,7 @@ export const PROBLEMS = {
   'volume.not-off-site.NAME':
     'The folder or bucket has no recent backup of the volume NAME together with its app.',
   'volume.not-restored.NAME': 'After disaster recovery, the volume NAME has not been restored yet.',
+  'volume.old-mount': 'The old directory of a moved volume is a mount point, so it cannot be set aside.',
   'volume.same-machine.NAME': 'The newest backup of the volume NAME is on the same machine as the volume.',
   'volume.set-aside.NAME': 'A restore or move set the previous data of a volume aside at the time NAME.',
   'volume.shrunk.NAME': 'The volume NAME has suddenly become almost empty.',

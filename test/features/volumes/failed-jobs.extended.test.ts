@@ -83,10 +83,10 @@ async function startCluster() {
 type Cluster = Awaited<ReturnType<typeof startCluster>>
 
 /** The world itself checks that a running app has all of its writes. */
-function expectUndone({ world, agent }: Cluster, reason: string): void {
+function expectUndone({ world, agent }: Cluster, reason: string, verdict = 'its data is as before'): void {
   expect(world.record).toMatchObject({
     order: null,
-    outcome: { ok: false, message: expect.stringContaining(`its data is as before: ${reason}`) },
+    outcome: { ok: false, message: expect.stringContaining(`${verdict}: ${reason}`) },
   })
   expect([world.boundTo, world.podHost]).toEqual([agent, agent])
   expect(world.hosts.flatMap(({ incoming }) => [...incoming.values()])).toEqual([])
@@ -159,7 +159,7 @@ describe('a restore is undone, and the app continues with its data,', () => {
     const cluster = await startCluster()
     cluster.intercept('swap', () => Promise.reject(new Error('the disk is read-only')))
     await cluster.order({ kind: 'restore' })
-    expectUndone(cluster, 'the disk is read-only')
+    expectUndone(cluster, 'the disk is read-only', `${CLAIM} failed`)
   })
 
   it('if the server’s repository disappears after the backup was chosen', async () => {

@@ -135,6 +135,22 @@ it('the old copy of a moved volume is set aside once, and cannot be discarded wh
   expect(await rig.sh('cat books', aside)).toBe('old')
 })
 
+it('the old directory of a moved volume is reported while it is a mount point, and keeps its data', async () => {
+  await using rig = await createRig(SMALL)
+  const retire = () => rig.machine.handlers.retire({ path: rig.path }, signal)
+  const codes = async () => {
+    await rig.machine.sweep()
+    return rig.machine.setAside.problems().map(({ code }) => code)
+  }
+  await rig.sh('mount -t tmpfs till disk/till; echo old >disk/till/books')
+
+  await expect(retire()).rejects.toThrow('EBUSY')
+  expect(await codes()).toEqual(['volume.old-mount'])
+  expect(await rig.sh('cat disk/till/books; umount disk/till')).toBe('old')
+  await retire()
+  expect(await codes()).toEqual([expect.stringContaining('volume.set-aside.')])
+})
+
 it('a move continues after a pass that missed some files, but its last pass must be complete', async () => {
   await using rig = await createRig({ ...SMALL, clock: { ...SYSTEM_CLOCK, now: () => Date.now() + 60_000 } })
   const { receive, send, seal, swap } = rig.machine.handlers

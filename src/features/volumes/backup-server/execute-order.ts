@@ -253,7 +253,8 @@ export class OrderRun {
         // restore, throw instead of rolling back, because a rollback could start the app without its data.
         if (error instanceof Unanswered && to === machine && machineCalled(server.view(), to) !== null)
           throw error
-        return await this.#undo(errorOf(error))
+        // After a failed in-place swap, only the machine knows where the data is. Its error says so if the data has moved.
+        return await this.#undo(errorOf(error), to !== machine)
       }
     }
     this.#work.report('starting the app')
@@ -289,7 +290,7 @@ export class OrderRun {
     )
   }
 
-  async #undo({ message, hint }: Reason): Promise<void> {
+  async #undo({ message, hint }: Reason, isDataUntouched = true): Promise<void> {
     const { kind, object } = this.#order
     const { claim, machine } = this.#volume
     if (kind !== 'save') {
@@ -301,7 +302,8 @@ export class OrderRun {
         this.#clear(NO_SIZE, signal),
       ).catch(() => undefined)
     }
-    const text = `the ${kind} of ${claim} failed${kind === 'save' ? '' : ', and its data is as before'}: ${message}`
+    const assurance = kind !== 'save' && isDataUntouched ? ', and its data is as before' : ''
+    const text = `the ${kind} of ${claim} failed${assurance}: ${message}`
     // Report the error of an automatic restore in the status, because no operator is watching its progress.
     await this.#end(false, { message: text, hint }, ({ cluster }) =>
       cluster === this.#server.view().cluster

@@ -22,6 +22,9 @@ const readMounts = async (): Promise<Mount[]> =>
   parseMountInfo(await readFile('/proc/self/mountinfo', 'utf8'))
 const mountsWithin = async (path: string) => (await readMounts()).filter(({ point }) => isWithin(point, path))
 
+export const isMountPoint = async (path: string): Promise<boolean> =>
+  (await readMounts()).some(({ point }) => point === path)
+
 /**
  * Throws if a disk that should be mounted in the volume is not, so that an empty mount point is never backed up.
  * @param file the file that lists the volume's mount points as of earlier backups

@@ -2,9 +2,12 @@
 import { existsSync } from 'node:fs'
 import { readdir, rename } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
+import { errorCode, errorText } from '../../../core/base/error-text.ts'
 import type { HostProblem } from '../../../core/base/problem.ts'
 import { syncDirectory } from '../../../host/base/files/durable-file.ts'
 import { SerialQueue } from '../../../host/base/serial-queue.ts'
+import { VolumeError } from '../errors.ts'
+import { isMountPoint } from './mounted-disks.ts'
 import { addPaths, readPaths } from './path-list.ts'
 
 export const ASIDE_SUFFIX = /\.aside-(\d{8}T\d{6}\.\d{3}Z)$/
@@ -15,6 +18,8 @@ export class SetAsideCopies {
   readonly #file: string
   readonly #writes = new SerialQueue()
   #paths: readonly string[] = []
+  /** The volume directories that could not be renamed, because they are mount points. */
+  readonly #mountPoints = new Set<string>()
 
   /** @param file the file that lists the directories in which restores and moves may have left old volume data */
   constructor(file: string) {
@@ -31,13 +36,23 @@ export class SetAsideCopies {
     if (!existsSync(volume)) return null
     await this.track([volume])
     const aside = `${volume}.aside-${new Date(now).toISOString().replaceAll(/[-:]/g, '')}`
-    await rename(volume, aside)
-    await syncDirectory(dirname(volume))
+    await rename(volume, aside).catch((error: unknown) => {
+      if (errorCode(error) === 'EBUSY') this.#mountPoints.add(volume)
+      throw error
+    })
+    await syncDirectory(dirname(volume)).catch(async (error: unknown) => {
+      await putBack(aside, volume, error)
+      throw error
+    })
     return aside
   }
 
   /** Returns the directories of old volume data that restores and moves left behind, oldest first. */
   async scan(): Promise<readonly string[]> {
+    for (const path of this.#mountPoints) {
+      if (!(await isMountPoint(path))) this.#mountPoints.delete(path)
+    }
+
     const paths: string[] = []
     for (const directory of (await readPaths(this.#file)).filter(existsSync))
       for (const entry of await readdir(directory, { withFileTypes: true }))
@@ -51,11 +66,32 @@ export class SetAsideCopies {
    * Each problem also raises an event.
    */
   problems(): HostProblem[] {
-    return this.#paths.slice(-PROBLEMS_MAX).map((path) => ({
-      code: `volume.set-aside.${timeOf(path)}`,
-      severity: 'info',
-      message: `a volume's previous data was set aside in ${path}; it may contain changes that were never backed up`,
-      hint: 'see `muster volume list --set-aside`, and delete the copy with `muster volume discard` when you no longer need it',
-    }))
+    const problems = this.#paths.slice(-PROBLEMS_MAX).map(
+      (path): HostProblem => ({
+        code: `volume.set-aside.${timeOf(path)}`,
+        severity: 'info',
+        message: `a volume's previous data was set aside in ${path}; it may contain changes that were never backed up`,
+        hint: 'see `muster volume list --set-aside`, and delete the copy with `muster volume discard` when you no longer need it',
+      }),
+    )
+    if (this.#mountPoints.size > 0) {
+      problems.push({
+        code: 'volume.old-mount',
+        severity: 'warning',
+        message: `muster cannot set aside a moved volume's old data, because it is a mount point: ${[...this.#mountPoints].join(', ')}`,
+        hint: 'unmount that disk and remove it from /etc/fstab; otherwise the app could use the outdated data after a datastore restore',
+      })
+    }
+    return problems
   }
+}
+
+/** Renames DIR.aside-TIME back to DIR after the error `cause`. If that fails too, the error says where the data is. */
+export async function putBack(aside: string, volume: string, cause: unknown): Promise<void> {
+  await rename(aside, volume).catch(() => {
+    throw new VolumeError(
+      `the volume's previous data is now in ${aside}, and could not be moved back after this error: ${errorText(cause)}`,
+      `stop the app and repair the disk; then rename that directory to ${volume}, or restore the volume again`,
+    )
+  })
 }

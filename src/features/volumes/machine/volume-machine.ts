@@ -30,7 +30,7 @@ import { copyConsistently } from './consistent-copy.ts'
 import { requireDisks, requireNoMounts } from './mounted-disks.ts'
 import { readPaths } from './path-list.ts'
 import { thawNoted } from './pause.ts'
-import { ASIDE_SUFFIX, SetAsideCopies } from './set-aside.ts'
+import { ASIDE_SUFFIX, putBack, SetAsideCopies } from './set-aside.ts'
 import { Transfers } from './transfer.ts'
 import { writersOf } from './writers.ts'
 
@@ -241,15 +241,19 @@ export class VolumeMachine {
     await this.#requireUnused(path)
     await markKnown(path)
     const aside = await this.setAside.add(path, this.#clock.now())
+    let isInPlace = false
     try {
       await rename(join(incoming, restored), path)
+      isInPlace = true
+      await syncDirectory(dirname(path))
+      await syncDirectory(incoming)
+      await rm(beside(path, 'mounts'), { force: true })
     } catch (error) {
-      if (aside !== null) await rename(aside, path)
+      // The server restarts the app after an error, so the previous data must be back in its place.
+      if (isInPlace) await rename(path, join(incoming, restored)).catch(() => undefined)
+      if (aside !== null) await putBack(aside, path, error)
       throw error
     }
-    await syncDirectory(dirname(path))
-    await rm(beside(path, 'mounts'), { force: true })
-    await syncDirectory(incoming)
     return aside
   }
 
