@@ -63,12 +63,13 @@ const manifestsIn = ({ apps }: History): Map<string, { app: string; sha256: stri
 function historyIn(stored: Stored | null): History {
   if (stored === null) return NO_HISTORY
   const history = historySchema.safeParse(jsonOrNull(stored.data.history)).data
-  if (history === undefined)
+  if (history === undefined) {
     throw new PeerCallError(
       'MUSTER_E_APP_HISTORY',
       `the app history in the ConfigMap kube-system/${NAME} is damaged`,
       'repair that ConfigMap, or delete it to start a new history',
     )
+  }
   const progress = progressSchema.safeParse(jsonOrNull(stored.data.progress)).data ?? []
   const apps = history.apps.map((app) => {
     const { outcomes = [], rollback } = progress.find(({ name }) => name === app.name) ?? {}
@@ -111,8 +112,9 @@ export async function changeHistory(
     const history = change(before)
     if (isDeepStrictEqual(history, before) || (stored === null && history.apps.length === 0)) return history
     const [had, has] = [manifestsIn(before), manifestsIn(history)]
-    for (const [prefix, { app, sha256 }] of has)
+    for (const [prefix, { app, sha256 }] of has) {
       if (!had.has(prefix)) await writeParts(api, prefix, app, await manifestOf(sha256))
+    }
     const data = dataOf(history)
     try {
       if (stored === null) await api.request('POST', CONFIG_MAPS, { metadata: { name: NAME }, data })
@@ -145,8 +147,9 @@ const partPaths = (prefix: string): string[] =>
   )
 
 async function deleteParts(api: Requests, prefix: string): Promise<void> {
-  for (const path of partPaths(prefix))
+  for (const path of partPaths(prefix)) {
     if ((await nullOnStatus(404, api.request('DELETE', path))) === null) return
+  }
 }
 
 /** Deletes the Secrets that an interrupted update has left behind, either before listing them or after unlisting them. */

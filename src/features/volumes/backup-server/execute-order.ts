@@ -69,8 +69,9 @@ export class OrderRun {
     const seen = this.#order
     this.#order = { ...seen, by: this.#server.view().self, at: this.#server.clock.now() }
     await changeRecord(this.#server, this.#volume, ({ order }) => {
-      if (order?.id !== seen.id || order.by !== seen.by || order.at !== seen.at || order.step !== seen.step)
+      if (order?.id !== seen.id || order.by !== seen.by || order.at !== seen.at || order.step !== seen.step) {
         throw new Error('the volume job was changed or taken over before this server could start it')
+      }
       return { order: this.#order }
     })
     const ended = new AbortController()
@@ -105,8 +106,9 @@ export class OrderRun {
     } catch (error) {
       work.signal.throwIfAborted()
       const next = error instanceof NoRoom ? await passOver(server, volume) : null
-      if (next === null) await this.#undo(errorOf(error))
-      else {
+      if (next === null) {
+        await this.#undo(errorOf(error))
+      } else {
         await server.call(next, 'wake', null, work.signal)
         await this.#update({ by: next.id, step: 'ordered' })
       }
@@ -228,11 +230,12 @@ export class OrderRun {
       const [pod] = await stopPods(api, this.#volume.claim, (name) => isAlive(view(), name))
       if (pod === undefined) return
       this.#work.report(`stopping the app: waiting for the pod ${pod} to terminate`)
-      if (this.#server.clock.monotonic() - began > PODS_END_MS)
+      if (this.#server.clock.monotonic() - began > PODS_END_MS) {
         throw new VolumeError(
           `the pod ${pod} did not terminate in time`,
           'check that Kubernetes runs on that machine. If the pods set nodeName, scale their workload to 0 replicas first',
         )
+      }
       await this.#server.clock.sleep(POD_POLL_MS, this.#work.signal)
     }
   }
@@ -251,8 +254,9 @@ export class OrderRun {
         this.#work.signal.throwIfAborted()
         // If the request to swap in the restored directory got no response, the swap may be half done. For an in-place
         // restore, throw instead of rolling back, because a rollback could start the app without its data.
-        if (error instanceof Unanswered && to === machine && machineCalled(server.view(), to) !== null)
+        if (error instanceof Unanswered && to === machine && machineCalled(server.view(), to) !== null) {
           throw error
+        }
         // After a failed in-place swap, only the machine knows where the data is. Its error says so if the data has moved.
         return await this.#undo(errorOf(error), to !== machine)
       }
@@ -340,8 +344,9 @@ export class OrderRun {
 
   async #change(change: (record: VolumeRecord, order: Order) => Partial<VolumeRecord>): Promise<void> {
     await changeRecord(this.#server, this.#volume, (record) => {
-      if (record.order?.id === this.#order.id && record.order.by === this.#order.by)
+      if (record.order?.id === this.#order.id && record.order.by === this.#order.by) {
         return change(record, record.order)
+      }
       this.#lost.abort(new Error('another server has taken over the job'))
       throw this.#lost.signal.reason
     })

@@ -18,8 +18,9 @@ export async function whyNoDump(
   startedAt: number,
   pace: Pace,
 ): Promise<string | null> {
-  if (file === undefined && printedBytes > PRINTED_BYTES_MAX)
+  if (file === undefined && printedBytes > PRINTED_BYTES_MAX) {
     return 'the dump command seems to print the dump instead of writing it to a file'
+  }
   const written = ['-type', 'f', '-size', '+0', '-newerct', `@${(startedAt - TIMESTAMP_MS) / 1_000}`]
   const target = join(volume, join('/', file ?? ''))
   const found = await runTool('find', [target, ...written, '-print', '-quit'], { ...pace, isLive: true })

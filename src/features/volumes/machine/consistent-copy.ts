@@ -68,13 +68,15 @@ async function attempt(
     const copied = await mirror.update(present, () => mappedInodes(pods), rest)
     await mirror.removeStaleAttributes(copied, rest)
     // Check that the volume is unchanged, because a new pod or a host process may have written during the copy.
-    if (!isSameTree(copied, await readTree(volume, rest)))
+    if (!isSameTree(copied, await readTree(volume, rest))) {
       throw new InconsistentCopy('a process that muster cannot pause writes to the volume')
+    }
   }
-  if (pods.length > 0)
+  if (pods.length > 0) {
     return await whilePaused(pods, pauseMs, pauseNote, clock, (paused) =>
       copyRest({ signal: AbortSignal.any([signal, paused]), isUrgent: true }),
     )
+  }
   await copyRest(pace)
   return 0
 }

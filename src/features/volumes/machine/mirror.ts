@@ -102,11 +102,12 @@ export class Mirror {
     const settledAt = this.#clock.now() - SETTLED_MS
     const mapped = await findMapped()
     const wanted = await readTree(this.#volume, pace)
-    if (this.#bytesMax !== null && diskBytesOf(wanted) > this.#bytesMax)
+    if (this.#bytesMax !== null && diskBytesOf(wanted) > this.#bytesMax) {
       throw new NoRoom(
         'the volume is or contains a mount point, so its local copy for backups would be on another disk; use a subdirectory of the mounted disk as the volume',
         '',
       )
+    }
     if (!this.#clones) await requireRoom(this.path, diskBytesOf(wanted) - diskBytesOf(present), 'backup')
     const before = this.#trusted
     this.#trusted = new Map()
@@ -125,8 +126,9 @@ export class Mirror {
     }
     await forEach(deleted, this.path, ['rm', '-rf'], pace)
     await this.#fill(patched, pace)
-    for (const [path, { stamp, inode, changedAt }] of wanted)
+    for (const [path, { stamp, inode, changedAt }] of wanted) {
       if (changedAt < settledAt && !mapped.has(inode)) this.#trusted.set(path, stamp)
+    }
     return wanted
   }
 

@@ -36,22 +36,24 @@ export async function requireDisks(volume: string, file: string, fstab = '/etc/f
   const missing = [...configured, ...(await readPaths(file))].find(
     (point) => isWithin(point, volume) && !mounted.includes(point),
   )
-  if (missing !== undefined)
+  if (missing !== undefined) {
     throw new VolumeError(
       `the disk at ${missing} is not mounted`,
       `mount the disk; if you removed the disk on purpose, delete its line from ${configured.includes(missing) ? fstab : file}`,
     )
+  }
   await addPaths(file, mounted)
 }
 
 /** Throws if a file system is mounted at or below `path`, because renaming or deleting the path would affect it too. */
 export async function requireNoMounts(path: string, hint: string): Promise<void> {
   const [mount] = await mountsWithin(path)
-  if (mount !== undefined)
+  if (mount !== undefined) {
     throw new VolumeError(
       `cannot move or delete the volume’s directory, because ${mount.point} is a mount point`,
       hint,
     )
+  }
 }
 
 /**

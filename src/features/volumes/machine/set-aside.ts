@@ -54,9 +54,11 @@ export class SetAsideCopies {
     }
 
     const paths: string[] = []
-    for (const directory of (await readPaths(this.#file)).filter(existsSync))
-      for (const entry of await readdir(directory, { withFileTypes: true }))
+    for (const directory of (await readPaths(this.#file)).filter(existsSync)) {
+      for (const entry of await readdir(directory, { withFileTypes: true })) {
         if (entry.isDirectory() && ASIDE_SUFFIX.test(entry.name)) paths.push(join(directory, entry.name))
+      }
+    }
     this.#paths = paths.sort((a, b) => timeOf(a).localeCompare(timeOf(b)))
     return paths
   }

@@ -113,8 +113,9 @@ export class Transfers {
       const input = files && Buffer.from(files.map((file) => `./${file}`).join('\0'), 'latin1')
       const options = { ...pace, input, cwd: path, env: { RSYNC_PASSWORD: to.secret } }
       await runTool('rsync', [...FLAGS, ...flags, './', url], options).catch((error: unknown) => {
-        if (isFinal || !(error instanceof ToolError && PARTIAL_EXIT_CODES.includes(error.outcome.exitCode)))
+        if (isFinal || !(error instanceof ToolError && PARTIAL_EXIT_CODES.includes(error.outcome.exitCode))) {
           throw error
+        }
         isComplete = false
       })
     }

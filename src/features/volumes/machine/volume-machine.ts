@@ -114,12 +114,14 @@ export class VolumeMachine {
     for (const path of mirrored) {
       const isNeedless = async (): Promise<boolean> => {
         const stamps = await stat(beside(path, 'mirror', 'stamps.json')).catch(() => null)
-        if (stamps === null || !existsSync(path) || this.#clock.now() - stamps.mtimeMs > UNUSED_MS)
+        if (stamps === null || !existsSync(path) || this.#clock.now() - stamps.mtimeMs > UNUSED_MS) {
           return true
+        }
         return !(await hasRoom(path, 0, 'backup'))
       }
-      if (existsSync(beside(path, 'mirror')) && (await isNeedless()))
+      if (existsSync(beside(path, 'mirror')) && (await isNeedless())) {
         await this.#queueOf(path).run(async () => (await isNeedless()) && removeTree(beside(path, 'mirror')))
+      }
     }
     await this.setAside.track(mirrored)
     await this.setAside.scan()
@@ -130,11 +132,12 @@ export class VolumeMachine {
    */
   discard(path: string, signal: AbortSignal): Promise<void> {
     return this.#queueOf(path.replace(ASIDE_SUFFIX, '')).run(async () => {
-      if (!(await this.setAside.scan()).includes(path))
+      if (!(await this.setAside.scan()).includes(path)) {
         throw new VolumeError(
           `${path} is not an old copy of a volume that muster set aside during a restore or move`,
           'see `muster volume list --set-aside`',
         )
+      }
       await this.#requireUnused(path)
       await requireNoMounts(path, 'unmount it first')
       // Delete the old volume data with `rm -rf`, because the `removeTree` helper would skip nested btrfs subvolumes.
@@ -258,8 +261,9 @@ export class VolumeMachine {
   }
 
   async #requireUnused(path: string): Promise<void> {
-    if (existsSync(path) && (await writersOf(path, this.#cgroups)).length > 0)
+    if (existsSync(path) && (await writersOf(path, this.#cgroups)).length > 0) {
       throw new VolumeError(`a pod still uses ${path}`, 'stop that pod, and try again')
+    }
   }
 }
 
@@ -297,11 +301,12 @@ async function fetchBeside(
     // Check the untrusted restored data, because a symlink in place of the volume would expose a host
     // directory to the pod.
     const [top, ...more] = await readdir(part, { withFileTypes: true })
-    if (!top?.isDirectory() || more.length > 0)
+    if (!top?.isDirectory() || more.length > 0) {
       throw new VolumeError(
         'cannot restore the backup: it must contain exactly one top-level directory',
         'choose another backup with --at',
       )
+    }
     await runTool('sync', ['--file-system', part], { signal: ended, isUrgent: true })
     await rename(part, beside(path, 'incoming', order))
     await syncDirectory(dirname(part))

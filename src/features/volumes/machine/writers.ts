@@ -58,8 +58,10 @@ export async function writersOf(path: string, cgroups: string): Promise<string[]
 /** Returns the inodes that the pods have memory-mapped for writing. Such writes may not update any timestamp. */
 export async function mappedInodes(pods: readonly string[]): Promise<Set<string>> {
   const inodes = new Set<string>()
-  for (const pid of (await Promise.all(pods.map(processesIn))).flat(2))
-    for (const [, inode = ''] of (await textOf(`/proc/${pid}/maps`)).matchAll(/^\S+ .w.s \S+ \S+ (\d+)/gm))
+  for (const pid of (await Promise.all(pods.map(processesIn))).flat(2)) {
+    for (const [, inode = ''] of (await textOf(`/proc/${pid}/maps`)).matchAll(/^\S+ .w.s \S+ \S+ (\d+)/gm)) {
       inodes.add(inode)
+    }
+  }
   return inodes
 }

@@ -62,8 +62,9 @@ export class HeldAddress {
   async hold(address: string, card: string, until: number): Promise<Outcome> {
     const wasOn = this.isOn
     const hasExpired = this.#placed !== null && !wasOn
-    if (hasExpired)
+    if (hasExpired) {
       await Promise.race([deleteStaleConnections(address, 'tcp', this.#bundledTools), sleep(CLEANUP_MS)])
+    }
     const leftMs = until - KERNEL_MS - performance.now()
     const seconds = until === NEVER ? 'forever' : Math.floor(leftMs / 1_000)
     if (seconds === 'forever') await this.#kept.note({ address, card })
