@@ -52,6 +52,7 @@ const partSchema = z.object({ data: section({ part: text }) })
 
 const prefixOf = (app: string, { number, sha256 }: Version): string =>
   `${SECRET_PREFIX}${sha256Hex(`${app} ${number} ${sha256}`).slice(0, 32)}`
+
 const manifestsIn = ({ apps }: History): Map<string, { app: string; sha256: string }> =>
   new Map(
     apps.flatMap(({ name, versions }) =>

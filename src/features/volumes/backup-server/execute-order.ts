@@ -143,6 +143,7 @@ export class OrderRun {
     const order = this.#order.id
     const source = await sourceOf(this.#server, this.#volume, signal)
     const target = livingMachine(this.#server, this.#order.to)
+
     const send = async (isFinal: boolean): Promise<number> => {
       const began = clock.monotonic()
       report(
@@ -155,6 +156,7 @@ export class OrderRun {
       await call(target, 'seal', { path, order, isFinal }, signal)
       return clock.monotonic() - began
     }
+
     await this.#clear({ bytes: record?.backup?.diskBytes ?? 0 }, signal)
     try {
       for (let pass = 0; pass < AHEAD_PASSES_MAX; pass++) if ((await send(false)) < AHEAD_MS) break

@@ -56,14 +56,17 @@ async function attempt(
 ): Promise<number> {
   const pace = { signal, isUrgent }
   const writers = () => writersOf(volume, cgroups)
+
   const copyAhead = async () =>
     mirror.update(await readTree(mirror.path, pace), async () => mappedInodes(await writers()), pace)
+
   const began = clock.monotonic()
   await copyAhead()
   if (clock.monotonic() - began > AHEAD_MS) await copyAhead()
 
   const present = await readTree(mirror.path, pace)
   const pods = await writers()
+
   const copyRest = async (rest: Pace): Promise<void> => {
     const copied = await mirror.update(present, () => mappedInodes(pods), rest)
     await mirror.removeStaleAttributes(copied, rest)
@@ -72,6 +75,7 @@ async function attempt(
       throw new InconsistentCopy('a process that muster cannot pause writes to the volume')
     }
   }
+
   if (pods.length > 0) {
     return await whilePaused(pods, pauseMs, pauseNote, clock, (paused) =>
       copyRest({ signal: AbortSignal.any([signal, paused]), isUrgent: true }),

@@ -20,6 +20,7 @@ const FOREIGN_MIRROR_SHARE = 0.1
 
 const readMounts = async (): Promise<Mount[]> =>
   parseMountInfo(await readFile('/proc/self/mountinfo', 'utf8'))
+
 const mountsWithin = async (path: string) => (await readMounts()).filter(({ point }) => isWithin(point, path))
 
 export const isMountPoint = async (path: string): Promise<boolean> =>

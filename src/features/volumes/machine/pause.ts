@@ -46,10 +46,12 @@ export async function whilePaused(
   const { control, on, off, state, frozen } = freezerOf(pods[0] ?? '/')
   const files = pods.map((pod) => join(pod, control))
   if (!files.every(existsSync)) throw new InconsistentCopy('the kernel cannot pause its pods')
+
   const areFrozen = async (): Promise<boolean> => {
     const states = await Promise.all(pods.map((pod) => readFile(join(pod, state), 'utf8').catch(() => '')))
     return states.every((text) => text.includes(frozen))
   }
+
   await writeFile(note, pods.join('\n'))
   const seconds = String((WAIT_SHARE * limitMs) / 1_000)
   const guard = startProgram('sh', ['-c', GUARD, 'muster-pause', seconds, on, off, ...files], {

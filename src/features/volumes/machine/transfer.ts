@@ -67,11 +67,13 @@ export class Transfers {
     await writeFile(config, DAEMON_CONFIG)
     const stopped = new AbortController()
     const runs: Promise<unknown>[] = []
+
     const serve = (socket: Socket) =>
       withinRoom(incoming, 'restore', stopped.signal, (signal) => {
         const args = ['--pdeathsig', 'TERM', 'rsync', '--daemon', `--config=${config}`]
         return startProgram('setpriv', args, { env, signal, stdio: [socket, socket, 'ignore'] }).ended
       })
+
     // Start an rsync daemon for each connection. Its errors are ignored, because the sending machine reports them.
     const listener = createServer({ pauseOnConnect: true }, (socket) => {
       runs.push(Promise.allSettled([serve(socket)]).then(() => socket.destroy()))
@@ -108,6 +110,7 @@ export class Transfers {
     const pace = { signal, isUrgent: true }
     const url = `rsync://muster@${to.host.includes(':') ? `[${to.host}]` : to.host}:${to.port}/volume/`
     let isComplete = true
+
     const rsync = async (flags: readonly string[], files?: readonly string[]): Promise<void> => {
       if (files?.length === 0) return
       const input = files && Buffer.from(files.map((file) => `./${file}`).join('\0'), 'latin1')
@@ -119,6 +122,7 @@ export class Transfers {
         isComplete = false
       })
     }
+
     const settledAt = this.#clock.now() - SETTLED_MS
     const mapped = await mappedInodes(await writersOf(path, this.#cgroups))
     const tree = new Map(await readTree(path, pace))

@@ -119,6 +119,7 @@ export class VolumeMachine {
         }
         return !(await hasRoom(path, 0, 'backup'))
       }
+
       if (existsSync(beside(path, 'mirror')) && (await isNeedless())) {
         await this.#queueOf(path).run(async () => (await isNeedless()) && removeTree(beside(path, 'mirror')))
       }

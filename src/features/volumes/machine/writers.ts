@@ -40,6 +40,7 @@ export async function writersOf(path: string, cgroups: string): Promise<string[]
   const disk = mountOf(await mountsOfAny(['self']), path)
   if (disk === null) throw new Error(`cannot find the file system that contains ${path}`)
   const within = join(disk.root, relative(disk.point, path), '/')
+
   const isOfVolume = ({ source, root, point, isReadOnly }: Mount): boolean =>
     source === disk.source &&
     !isReadOnly &&
@@ -47,6 +48,7 @@ export async function writersOf(path: string, cgroups: string): Promise<string[]
     // Ignore mounts under the kubelet's pod directories. Monitoring and CSI pods see every volume there, and must not
     // be counted as writers of this volume.
     !/\/pods\/[^/]+\/volume(s|-subpaths)\//.test(point)
+
   const writers: string[] = []
   for (const pod of await podCgroups(cgroups)) {
     const mounts = await Promise.all((await processesIn(pod)).map(mountsOfAny))
