@@ -112,7 +112,8 @@ export async function changeHistory(
     const before = historyIn(stored)
     const history = change(before)
     if (isDeepStrictEqual(history, before) || (stored === null && history.apps.length === 0)) return history
-    const [had, has] = [manifestsIn(before), manifestsIn(history)]
+    const had = manifestsIn(before)
+    const has = manifestsIn(history)
     for (const [prefix, { app, sha256 }] of has) {
       if (!had.has(prefix)) await writeParts(api, prefix, app, await manifestOf(sha256))
     }

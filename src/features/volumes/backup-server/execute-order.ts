@@ -96,7 +96,9 @@ export class OrderRun {
 
   /** Runs the reversible first steps of a volume operation. Returns false if it was rolled back or reassigned. */
   async #prepare(): Promise<boolean> {
-    const [server, volume, work] = [this.#server, this.#volume, this.#work]
+    const server = this.#server
+    const volume = this.#volume
+    const work = this.#work
     try {
       await this.#update({ step: 'prepare' })
       await withDeadline(server, transferMs(volume), work.signal, (signal) =>
@@ -117,7 +119,8 @@ export class OrderRun {
   }
 
   async #begin(work: Work): Promise<void> {
-    const [server, volume] = [this.#server, this.#volume]
+    const server = this.#server
+    const volume = this.#volume
     const { kind, snapshot } = this.#order
     const { method } = volume.policy
     if (kind === 'save') {
@@ -186,7 +189,8 @@ export class OrderRun {
    * downloaded to this server, because agents get no S3 credentials.
    */
   async #localSource({ store: kind, place, id, at, cluster }: Found, work: Work): Promise<Source> {
-    const [server, { claim }] = [this.#server, this.#volume]
+    const server = this.#server
+    const { claim } = this.#volume
     const { own, external, tools } = server
     const store = [own, ...external].find((one) => one.kind === kind)
     const from = store && (await findWithin(server, store, claim, PROBE_MS, work.signal))

@@ -56,7 +56,8 @@ export class Transfers {
   ): Promise<Gives<'receive'>> {
     await this.stopReceiving(incoming)
     await runTool('rsync', ['--version'], { signal, isUrgent: true })
-    const [secret, config] = [randomBytes(24).toString('hex'), join(incoming, 'rsyncd.conf')]
+    const secret = randomBytes(24).toString('hex')
+    const config = join(incoming, 'rsyncd.conf')
     const env = {
       PATH: process.env.PATH,
       DIRECTORY: join(incoming, `${order}.part`, 'data'),
