@@ -26,7 +26,7 @@ export class ConfigError extends Error {
   readonly hint: string
 
   constructor(faults: readonly ConfigIssue[]) {
-    super(faults.map(reasonText).join('\n'))
+    super(faults.map(formatIssueWithHint).join('\n'))
     this.faults = faults
     this.hint = faults[0]?.hint ?? ''
   }
@@ -38,16 +38,16 @@ export const REPORTED_KEYS_MAX = 20
 export const NOWHERE: ConfigLocation = { file: null, line: null, key: null }
 
 export function locationText({ file, line, key }: ConfigLocation): string {
-  const where = file === null ? null : line === null ? file : `${file}:${line}`
-  return [where, key].filter((part) => part !== null).join(': ')
+  const position = file === null ? null : line === null ? file : `${file}:${line}`
+  return [position, key].filter((part) => part !== null).join(': ')
 }
 
 export const errorLine = (error: ConfigIssue): string =>
   `${locationText(error)}: ${error.message}; ${error.hint}`
 
-function reasonText(error: ConfigIssue): string {
-  const place = locationText(error)
-  return `${place}${place === '' ? '' : ': '}${error.message}\n  hint: ${error.hint}`
+function formatIssueWithHint(error: ConfigIssue): string {
+  const location = locationText(error)
+  return `${location}${location === '' ? '' : ': '}${error.message}\n  hint: ${error.hint}`
 }
 
 /** Formats a value for an error message. Possible secrets are hidden, because any key may hold one by mistake. */

@@ -3,9 +3,9 @@ import { existsSync } from 'node:fs'
 import { join } from 'node:path'
 
 /** The documentation directory relative to this code: in a system package, in the npm package, and in a checkout. */
-const PLACES = ['../../share/doc/muster', '..', '../..']
+const MANUAL_DIRECTORIES = ['../../share/doc/muster', '..', '../..']
 
 export function inManual(name: string): string {
-  const all = PLACES.map((place) => join(import.meta.dirname, place, name))
-  return all.find((path) => existsSync(path)) ?? `${name} in muster’s manual`
+  const candidates = MANUAL_DIRECTORIES.map((directory) => join(import.meta.dirname, directory, name))
+  return candidates.find((path) => existsSync(path)) ?? `${name} in muster’s manual`
 }

@@ -19,11 +19,12 @@ export function printableConfig(config: NodeConfig): string {
   const { settings, discovery, token } = config
   const { cluster } = settings
   const pin = token.pin === null ? '' : `, pinned to cluster ${token.pin}`
-  const lines = [
+  const headerLines = [
     `settings in effect, from ${config.sources.join(', ') || 'no file'}`,
     `network ${settings.network}${pin}`,
     ...config.warnings.map(({ severity, message }) => `${severity}: ${message}`),
   ]
+
   const muster = {
     token: String(token.secret),
     expect: settings.expect,
@@ -39,7 +40,7 @@ export function printableConfig(config: NodeConfig): string {
       ...(config.etcd.length === 0 ? {} : { download: downloadKeys(config.etcd) }),
       ...(cluster.k3s === null
         ? {}
-        : { ...settingsKeys(cluster.distribution, cluster.k3s, withoutSecrets), ...localKeys(config) }),
+        : { ...settingsKeys(cluster.distribution, cluster.k3s, withoutSecrets), ...localK3sKeys(config) }),
     },
     os: {
       ...orNothing({ exec: config.os.exec, talos_node: config.os.talosNode }),
@@ -98,24 +99,26 @@ export function printableConfig(config: NodeConfig): string {
     state: config.stateDirectory,
     socket: config.socketPath,
   }
-  const comments = lines.map((line) => `# ${line.replaceAll('\n', ' ')}\n`).join('')
+
+  const comments = headerLines.map((line) => `# ${line.replaceAll('\n', ' ')}\n`).join('')
   return comments + withoutPasswords(stringify({ muster }, { lineWidth: 0 }))
 }
 
 /** Renders the cluster's settings as a reusable file. Settings with secrets are omitted instead of redacted. */
 export function printablePlan(cluster: ClusterSettings): string {
   const { k3s } = cluster
-  const isOpen = k3s === null || [k3s.server, k3s.agent].every((role) => !holdsSecrets(role))
+  const hasNoSecrets = k3s === null || [k3s.server, k3s.agent].every((role) => !holdsSecrets(role))
   const comments = [
     '#cloud-config',
     '# The cluster’s settings, for a file that is read after the others.',
-    ...(isOpen ? [] : ['# Arguments and environment are left out, because they contain secrets.']),
+    ...(hasNoSecrets ? [] : ['# Arguments and environment are left out, because they contain secrets.']),
   ]
-  const { distribution, ...others } = clusterKeys(cluster, withoutSecrets)
-  const kept = Object.entries(distribution ?? {}).filter(
-    ([key]) => isOpen || !['args', 'env', 'agent'].includes(key),
+
+  const { distribution, ...otherKeys } = clusterKeys(cluster, withoutSecrets)
+  const printableEntries = Object.entries(distribution ?? {}).filter(
+    ([key]) => hasNoSecrets || !['args', 'env', 'agent'].includes(key),
   )
-  const muster = { ...others, distribution: Object.fromEntries(kept) }
+  const muster = { ...otherKeys, distribution: Object.fromEntries(printableEntries) }
   return `${comments.join('\n')}\n${stringify({ muster }, { lineWidth: 0 })}`
 }
 
@@ -142,7 +145,7 @@ export const settingsAsFiles = (
   ...(cluster === null ? {} : { 'plan.yaml': printablePlan(cluster) }),
 })
 
-function localKeys({ k3s: { bin, binDirectory, dataDirectory, hooks, externalDb } }: NodeConfig): object {
+function localK3sKeys({ k3s: { bin, binDirectory, dataDirectory, hooks, externalDb } }: NodeConfig): object {
   return {
     ...orNothing({ bin, bin_dir: binDirectory, data_dir: dataDirectory }),
     ...(externalDb?.current == null ? {} : { external_db: String(externalDb.current) }),

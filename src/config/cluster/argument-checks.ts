@@ -19,14 +19,15 @@ import type { K3sArguments } from '../../core/kubernetes/settings.ts'
 import { type ConfigIssue, type ConfigLocation, locationText, shown } from '../config-error.ts'
 import { withoutSecrets } from '../reading/secrecy.ts'
 
-const ARGUMENT_MAX = 512
+const ARGUMENT_LENGTH_MAX = 512
 
 export function argumentError(argument: string): string | null {
-  if (argument.length > ARGUMENT_MAX) return `has more than ${ARGUMENT_MAX} characters`
+  if (argument.length > ARGUMENT_LENGTH_MAX) return `has more than ${ARGUMENT_LENGTH_MAX} characters`
   // Reject control characters, because text after a line break would become a separate line in the service file.
   if (/\p{Cc}/u.test(argument)) {
     return 'contains a line break or another control character: write it on one line'
   }
+
   const flag = /^--?([A-Za-z][A-Za-z0-9-]*)\s/.exec(argument)?.[1]
   return flag === undefined
     ? null
@@ -41,32 +42,37 @@ export interface ArgumentLocations {
   variable(name: string): ConfigLocation
 }
 
+/** Returns errors for malformed arguments, and for flags and variables that muster must set itself. */
 export function startErrors(
   kind: KubernetesKind,
   { args, env }: Pick<K3sArguments, 'args' | 'env'>,
-  places: ArgumentLocations,
+  locations: ArgumentLocations,
 ): ConfigIssue[] {
   const errors: ConfigIssue[] = []
+
   for (const [index, argument] of args.entries()) {
-    const place = places.argument(index)
-    const before = args[index - 1] ?? ''
-    if (!argument.startsWith('-') && !FLAG_WITHOUT_VALUE.test(before)) {
+    const location = locations.argument(index)
+    const previousArgument = args[index - 1] ?? ''
+    if (!argument.startsWith('-') && !FLAG_WITHOUT_VALUE.test(previousArgument)) {
       const message = `must begin with --, or be the value of the item before it, not ${shown(argument)}`
       errors.push({
-        ...place,
+        ...location,
         message,
         hint: `write the argument in the form that ${kind} expects, such as --disable=traefik`,
       })
     }
-    const conflict = before === '--kubelet-extra-args' ? null : reserved(kind, argument, args[index + 1])
+
+    const conflict =
+      previousArgument === '--kubelet-extra-args' ? null : findReservedFlag(kind, argument, args[index + 1])
     if (conflict === null) continue
     const message = `--${conflict.name} cannot be set here: ${conflict.why}`
-    errors.push({ ...place, message, hint: 'remove it' })
+    errors.push({ ...location, message, hint: 'remove it' })
   }
+
   const variable = reservedVariable(kind, env)
   if (variable !== null) {
     const message = `cannot be set here: ${variable.why}`
-    errors.push({ ...places.variable(variable.name), message, hint: 'remove it' })
+    errors.push({ ...locations.variable(variable.name), message, hint: 'remove it' })
   }
   return errors
 }
@@ -74,56 +80,73 @@ export function startErrors(
 export function kubeletErrors(
   kind: KubernetesKind,
   args: readonly string[],
-  places: ArgumentLocations,
+  locations: ArgumentLocations,
 ): ConfigIssue[] {
   // A template may be checked before it is rendered. Its placeholders get the warning `config.template`.
-  const refused = refusedKubeletArguments(kind, args).filter(({ message }) => !message.includes('{{'))
-  return refused.map(({ index, message, hint }) => ({ ...places.argument(index), message, hint }))
+  const refusedArguments = refusedKubeletArguments(kind, args).filter(
+    ({ message }) => !message.includes('{{'),
+  )
+  return refusedArguments.map(({ index, message, hint }) => ({ ...locations.argument(index), message, hint }))
 }
 
 export function secretWarnings(
   kind: KubernetesKind,
-  given: Pick<K3sArguments, 'args' | 'env'>,
-  places: ArgumentLocations,
+  roleArgs: Pick<K3sArguments, 'args' | 'env'>,
+  locations: ArgumentLocations,
 ): HostProblem[] {
-  const { args, env } = withoutSecrets(given)
-  const secrets = Object.keys(env).filter((name) => env[name] !== given.env[name])
-  const proxies = secrets.filter((name) => kind === 'k3s' && /^(https?|all)_proxy$/i.test(name))
-  const at = [
-    ...args.flatMap((argument, index) => (argument === given.args[index] ? [] : [places.argument(index)])),
-    ...secrets.flatMap((name) => (proxies.includes(name) ? [] : [places.variable(name)])),
+  const { args, env } = withoutSecrets(roleArgs)
+  const secretVariables = Object.keys(env).filter((name) => env[name] !== roleArgs.env[name])
+  const proxyVariables = secretVariables.filter(
+    (name) => kind === 'k3s' && /^(https?|all)_proxy$/i.test(name),
+  )
+
+  const secretLocations = [
+    ...args.flatMap((argument, index) =>
+      argument === roleArgs.args[index] ? [] : [locations.argument(index)],
+    ),
+    ...secretVariables.flatMap((name) => (proxyVariables.includes(name) ? [] : [locations.variable(name)])),
   ]
-  const warnings = at.map(
-    (place): HostProblem => ({
+
+  const warnings = secretLocations.map(
+    (location): HostProblem => ({
       code: 'config.secret-in-plan',
       severity: 'warning',
-      message: `${locationText(place)}: this value contains a secret, and every member of the cluster can read it`,
+      message: `${locationText(location)}: this value contains a secret, and every member of the cluster can read it`,
       hint:
         kind === 'k3s'
           ? 'keep the secret on the servers, in a file such as /etc/rancher/k3s/config.yaml.d/secrets.yaml (0600)'
           : 'keep the secret on the servers, in a file that the argument names',
     }),
   )
-  return [...warnings, ...proxies.map((name) => proxyPasswordWarning(name, places))]
+  return [...warnings, ...proxyVariables.map((name) => proxyPasswordWarning(name, locations))]
 }
 
-const proxyPasswordWarning = (name: string, places: ArgumentLocations): HostProblem => ({
+const proxyPasswordWarning = (name: string, locations: ArgumentLocations): HostProblem => ({
   code: 'config.secret-in-plan',
   severity: 'warning',
-  message: `${locationText(places.variable(name))}: every member can read this proxy password. k3s servers also copy their proxy into Helm jobs, which read-only keys can read`,
+  message: `${locationText(locations.variable(name))}: every member can read this proxy password. k3s servers also copy their proxy into Helm jobs, which read-only keys can read`,
   hint: `move ${name} to /etc/default/muster on each machine, where it also applies to image pulls`,
 })
 
 const FLAG_WITHOUT_VALUE = /^--?[A-Za-z][A-Za-z0-9-]*$/
 
-function reserved(kind: KubernetesKind, argument: string, next: string | undefined): ReservedWord | null {
-  const words = argument === '--kubelet-extra-args' ? [argument, next ?? ''] : [argument]
+function findReservedFlag(
+  kind: KubernetesKind,
+  argument: string,
+  nextArgument: string | undefined,
+): ReservedWord | null {
+  const flagArgs = argument === '--kubelet-extra-args' ? [argument, nextArgument ?? ''] : [argument]
   const [flag] = parseFlags([argument], RESERVED[kind].letters)
+
   // Reject the kubelet flags that muster sets itself. This check is not repeated when k3s starts, so that existing
   // clusters with such a flag keep working.
-  if (kind === 'k3s' && flag?.name === 'kubelet-arg') return reservedOfKubelet(flag.value ?? next ?? '')
-  const why = flag === undefined ? null : reservedReason(kind, flag.name)
-  return flag !== undefined && why !== null ? { name: flag.name, why } : reservedFlag(kind, words)
+  if (kind === 'k3s' && flag?.name === 'kubelet-arg')
+    return reservedOfKubelet(flag.value ?? nextArgument ?? '')
+
+  const reason = flag === undefined ? null : reservedReason(kind, flag.name)
+  return flag !== undefined && reason !== null
+    ? { name: flag.name, why: reason }
+    : reservedFlag(kind, flagArgs)
 }
 
 /** Returns the value and index of the last occurrence of a flag, or null if the flag is absent. */
@@ -131,10 +154,11 @@ export function flagValue(
   args: readonly string[],
   flag: string,
 ): { readonly value: string; readonly index: number } | null {
-  let found: { readonly value: string; readonly index: number } | null = null
+  let lastOccurrence: { readonly value: string; readonly index: number } | null = null
   for (const [index, argument] of args.entries()) {
-    if (argument === `--${flag}`) found = { value: args[index + 1] ?? '', index }
-    else if (argument.startsWith(`--${flag}=`)) found = { value: argument.slice(flag.length + 3), index }
+    if (argument === `--${flag}`) lastOccurrence = { value: args[index + 1] ?? '', index }
+    else if (argument.startsWith(`--${flag}=`))
+      lastOccurrence = { value: argument.slice(flag.length + 3), index }
   }
-  return found
+  return lastOccurrence
 }

@@ -12,11 +12,11 @@ import {
 import type { ManifestIssue } from '../manifest/kubernetes-yaml.ts'
 
 const CHART_KEYS = ['chart', 'repo', 'version', 'namespace', 'values'] as const
-type Entry = Readonly<
+type ChartEntry = Readonly<
   Partial<Record<(typeof CHART_KEYS)[number] | 'file' | 'url' | 'checksum', string | undefined>>
 >
 
-export const isChartEntry = (entry: Entry): boolean =>
+export const isChartEntry = (entry: ChartEntry): boolean =>
   CHART_KEYS.some((key) => entry[key] !== undefined) || CHART_ARCHIVE.test(entry.file ?? entry.url ?? '')
 
 /**
@@ -25,7 +25,7 @@ export const isChartEntry = (entry: Entry): boolean =>
  */
 export function readChartEntry(
   name: string,
-  { chart = '', repo, version = '', namespace = 'default', values, checksum }: Entry,
+  { chart = '', repo, version = '', namespace = 'default', values, checksum }: ChartEntry,
   archive: Uint8Array | ChartDownload | null,
   kind: 'k3s' | 'k0s',
 ): string | ManifestIssue {
@@ -36,6 +36,7 @@ export function readChartEntry(
       hint: 'give the entry a different name, such as `name: ingress`',
     }
   }
+
   const [bytes, download] =
     archive instanceof Uint8Array ? [archive, undefined] : [null, archive ?? undefined]
   const isValid =
@@ -58,9 +59,10 @@ export function readChartEntry(
       hint: 'add a version such as 1.5.0',
     }
   }
+
   // k3s' Helm job replaces %{KUBERNETES_API}% with the address of the Kubernetes API.
-  const served = download && `https://%{KUBERNETES_API}%/${STATIC_CHARTS}/${download.sha256}.tgz`
-  const source = bytes ?? { chart: served ?? chart, repo, version }
-  const given = { source, download, values: values === undefined ? [] : [values] }
-  return chartError(given) ?? chartManifest(name, namespace, given)
+  const servedUrl = download && `https://%{KUBERNETES_API}%/${STATIC_CHARTS}/${download.sha256}.tgz`
+  const source = bytes ?? { chart: servedUrl ?? chart, repo, version }
+  const chartInput = { source, download, values: values === undefined ? [] : [values] }
+  return chartError(chartInput) ?? chartManifest(name, namespace, chartInput)
 }

@@ -35,17 +35,21 @@ export interface EditedSettings {
 
 /** Renders the cluster's settings as YAML, including secrets. */
 export const clusterText = (cluster: ClusterSettings): string =>
-  stringify({ muster: clusterKeys(cluster, (given) => given) }, { lineWidth: 0 })
+  stringify({ muster: clusterKeys(cluster, (roleArgs) => roleArgs) }, { lineWidth: 0 })
 
 export function applyEdits(cluster: ClusterSettings, edits: readonly SettingEdit[]): EditedSettings {
   const errors = edits.flatMap(({ key }) => keyError(key, cluster) ?? [])
   if (errors.length > 0) throw new ConfigError(errors)
+
   const document = parseDocument(clusterText(cluster))
   for (const edit of edits) applyEdit(document, edit)
   if (isMap(document.contents)) keepTexts(document.contents)
   const edited = readClusterText(String(document), null, cluster)
-  const named = PLAIN_SETTINGS.filter((name) => edits.some(({ key }) => SETTINGS[name].keys.includes(key)))
-  return { ...edited, settings: withDefaults(edited.settings, named) }
+
+  const editedSettings = PLAIN_SETTINGS.filter((name) =>
+    edits.some(({ key }) => SETTINGS[name].keys.includes(key)),
+  )
+  return { ...edited, settings: withDefaults(edited.settings, editedSettings) }
 }
 
 function applyEdit(document: Document, edit: SettingEdit): void {
@@ -54,12 +58,14 @@ function applyEdit(document: Document, edit: SettingEdit): void {
     if (document.hasIn(path)) document.deleteIn(path)
     return
   }
+
   for (let depth = 1; depth < path.length; depth++) {
     const parent = path.slice(0, depth)
     if (document.hasIn(parent) && !isMap(document.getIn(parent))) {
       refuse(edit.key, `${keyText(parent)} is not a map`, `set ${keyText(parent)} as a whole`)
     }
   }
+
   if (edit.kind === 'set') document.setIn(path, nodeFor(edit.key, edit.value))
   else document.setIn(path, listWith(edit.kind, edit.key, edit.value, document.getIn(path, true)))
 }
@@ -68,25 +74,35 @@ function applyEdit(document: Document, edit: SettingEdit): void {
  * Parses edited cluster settings. Errors that the settings already had before the edit do not block the change, because
  * an earlier release may have accepted those values.
  */
-export function readClusterText(text: string, file: string | null, before: ClusterSettings): EditedSettings {
-  const previous = read(clusterText(before), before)
-  const old = previous.errors.map(identityOf)
-  const { cluster, manifests, errors, advice } = read(text, before)
-  const fresh = errors.filter((error) => !old.includes(identityOf(error)))
+export function readClusterText(
+  text: string,
+  file: string | null,
+  currentSettings: ClusterSettings,
+): EditedSettings {
+  const previous = parseSettingsText(clusterText(currentSettings), currentSettings)
+  const previousErrorIds = previous.errors.map(errorIdentity)
+  const { cluster, manifests, errors, advice } = parseSettingsText(text, currentSettings)
+  const newErrors = errors.filter((error) => !previousErrorIds.includes(errorIdentity(error)))
+
   // Accept the edited settings if they have no new errors. The Kubernetes section must not appear or disappear.
-  if (cluster !== null && (cluster.k3s === null) === (before.k3s === null) && fresh.length === 0) {
+  if (
+    cluster !== null &&
+    (cluster.k3s === null) === (currentSettings.k3s === null) &&
+    newErrors.length === 0
+  ) {
     return {
       // If the user deleted a setting while editing, reset that setting to its default.
       settings: withDefaults(
         cluster,
-        PLAIN_SETTINGS.filter((name) => name in before),
+        PLAIN_SETTINGS.filter((name) => name in currentSettings),
       ),
       manifests,
-      advice: advice.filter(({ code }) => previous.advice.every((known) => known.code !== code)),
+      advice: advice.filter(({ code }) => previous.advice.every((warning) => warning.code !== code)),
     }
   }
+
   throw new ConfigError(
-    (fresh.length > 0 ? fresh : errors).map((error) => ({
+    (newErrors.length > 0 ? newErrors : errors).map((error) => ({
       ...error,
       file,
       line: file === null ? null : error.line,
@@ -95,24 +111,26 @@ export function readClusterText(text: string, file: string | null, before: Clust
 }
 
 /** Identifies an error without its position in a list, which changes when an earlier item is removed. */
-const identityOf = ({ key, message }: ConfigIssue): string => `${key?.replace(/\.\d+$/, '')} ${message}`
+const errorIdentity = ({ key, message }: ConfigIssue): string => `${key?.replace(/\.\d+$/, '')} ${message}`
 
-interface Reading {
+interface ParsedSettings {
   readonly cluster: ClusterSettings | null
   readonly manifests: readonly LocalManifest[]
   readonly errors: readonly ConfigIssue[]
   readonly advice: readonly HostProblem[]
 }
 
-function read(text: string, before: ClusterSettings): Reading {
+function parseSettingsText(text: string, currentSettings: ClusterSettings): ParsedSettings {
   const errors: ConfigIssue[] = []
   const localManifests: LocalManifest[] = []
   const advice: HostProblem[] = []
+
   // The text has no file of its own. Give it a made-up path in the current directory, so that relative paths in the
   // settings are resolved from that directory.
   const source = { file: resolve('settings.yaml'), text, isFound: false, isPublic: false, brokenLine: null }
   const document = ConfigDocument.parse(source, ['muster'], errors)
   if (document === null) return { cluster: null, manifests: [], errors, advice }
+
   checkTopKeys(document, errors)
   const block = readMusterBlock(document, errors)
   const muster = mergeBlocks(block === null ? [] : [block], false, errors)
@@ -120,6 +138,7 @@ function read(text: string, before: ClusterSettings): Reading {
     const error = muster.isNamed(key) && !isClusterKey(key) ? localKeyError(key) : null
     if (error !== null) errors.push({ ...error, ...muster.place(key) })
   }
+
   const kairos = readKairosBlocks([], () => true, [])
   // These errors leave the settings readable, so that a cluster that already has one of them can still be changed.
   const bootstrapErrors: ConfigIssue[] = []
@@ -133,8 +152,9 @@ function read(text: string, before: ClusterSettings): Reading {
     localManifests,
   })
   errors.push(...bootstrapErrors)
+
   if (cluster === null || cluster.k3s === null) return { cluster, manifests: localManifests, errors, advice }
-  const k3s = { ...cluster.k3s, external: before.k3s?.external ?? false }
+  const k3s = { ...cluster.k3s, external: currentSettings.k3s?.external ?? false }
   return { cluster: { ...cluster, k3s }, manifests: localManifests, errors, advice }
 }
 
@@ -142,52 +162,62 @@ const CLUSTER_KEYS = keysWhere(({ isOfMachine }) => !isOfMachine).map((key) =>
   key.replace(/^distribution\.kubevip\..*/, 'distribution.kubevip'),
 )
 
-const isClusterKey = (key: string): boolean => CLUSTER_KEYS.some((known) => `${key}.`.startsWith(`${known}.`))
+const isClusterKey = (key: string): boolean =>
+  CLUSTER_KEYS.some((clusterKey) => `${key}.`.startsWith(`${clusterKey}.`))
 
 /** The keys that cannot change after the cluster has formed. */
 export const FIXED_KEYS = keysWhere(({ isFixed }) => isFixed === true)
 
 function keyError(key: string, { distribution }: ClusterSettings): ConfigIssue | null {
-  const known = musterKeys()
+  const knownKeys = musterKeys()
 
-  const error = (message: string, hint: string): ConfigIssue => ({
+  const issue = (message: string, hint: string): ConfigIssue => ({
     ...NOWHERE,
     key: keyText(['muster', ...key.split('.')]),
     message,
     hint,
   })
 
-  const below = known.filter((each) => each.startsWith(`${key}.`))
-  const above = known.find((each) => key.startsWith(`${each}.`))
-  if (!known.includes(key) && below.length === 0 && (above === undefined || !/\.env$/.test(above))) {
-    return above === undefined
-      ? error('unknown key', suggestion(key.split('.'), known, 'muster').hint)
-      : error('unknown key', `muster.${above} is a single value: set it as a whole`)
+  const childKeys = knownKeys.filter((candidate) => candidate.startsWith(`${key}.`))
+  const parentKey = knownKeys.find((candidate) => key.startsWith(`${candidate}.`))
+  if (
+    !knownKeys.includes(key) &&
+    childKeys.length === 0 &&
+    (parentKey === undefined || !/\.env$/.test(parentKey))
+  ) {
+    return parentKey === undefined
+      ? issue('unknown key', suggestion(key.split('.'), knownKeys, 'muster').hint)
+      : issue('unknown key', `muster.${parentKey} is a single value: set it as a whole`)
   }
+
   if (FIXED_KEYS.includes(key)) {
-    return error(
+    return issue(
       'cannot change after the cluster has formed',
       'create a new cluster with the new value, and migrate your apps',
     )
   }
+
   if (distribution === 'etcd' && key.startsWith('distribution.download')) {
-    return { ...error('', ''), ...localKeyError(key) }
+    return { ...issue('', ''), ...localKeyError(key) }
   }
+
   if (isClusterKey(key)) return null
-  const [example] = below.filter(isClusterKey).filter((each) => !FIXED_KEYS.includes(each))
-  if (example !== undefined) return error('is a group of settings', `name one of them, such as ${example}`)
-  return { ...error('', ''), ...localKeyError(key) }
+  const [example] = childKeys.filter(isClusterKey).filter((candidate) => !FIXED_KEYS.includes(candidate))
+  if (example !== undefined) return issue('is a group of settings', `name one of them, such as ${example}`)
+  return { ...issue('', ''), ...localKeyError(key) }
 }
 
 function localKeyError(key: string): Pick<ConfigIssue, 'message' | 'hint'> {
   const message = 'is set on each machine, not for the whole cluster'
-  const [first = ''] = key.split('.')
-  if (first.startsWith('token')) {
+
+  const [topLevelKey = ''] = key.split('.')
+  if (topLevelKey.startsWith('token')) {
     return { message, hint: '`muster token rotate` gives the cluster a new token' }
   }
+
   const command = separateCommandFor(key)
   if (command !== null) return { message: 'has a command of its own', hint: command }
-  if (BOOTSTRAP_KEYS.includes(first)) {
+  if (BOOTSTRAP_KEYS.includes(topLevelKey)) {
     return {
       message: 'this setting applies only when a cluster is first formed, so changing it has no effect',
       hint: 'nothing needs to be done',

@@ -4,30 +4,35 @@ import { PLAIN_SETTINGS, SETTINGS, writtenValue } from '../../core/base/setting-
 import type { ClusterSettings, DistributionKind } from '../../core/base/settings.ts'
 import type { K3sArguments, KubernetesSettings } from '../../core/kubernetes/settings.ts'
 
-type Show = (given: K3sArguments) => K3sArguments
+type Redactor = (roleArgs: K3sArguments) => K3sArguments
 
-/** Converts cluster settings to configuration keys. `show` can redact secrets in Kubernetes arguments and variables. */
-export const clusterKeys = (cluster: ClusterSettings, show: Show): Readonly<Record<string, unknown>> => ({
+/** Converts cluster settings to configuration keys. `redact` can redact secrets in Kubernetes arguments and variables. */
+export const clusterKeys = (
+  cluster: ClusterSettings,
+  redact: Redactor,
+): Readonly<Record<string, unknown>> => ({
   ...membershipKeys(cluster),
   vpn: vpnKeys(cluster),
   distribution: {
     kind: cluster.distribution,
-    ...(cluster.k3s === null ? {} : settingsKeys(cluster.distribution, cluster.k3s, show)),
+    ...(cluster.k3s === null ? {} : settingsKeys(cluster.distribution, cluster.k3s, redact)),
   },
 })
 
 /** Converts cluster settings to the top-level keys of the `muster:` configuration block, such as `servers`. */
-export const membershipKeys = (cluster: ClusterSettings): object => plainKeys(cluster, '')
+export const membershipKeys = (cluster: ClusterSettings): object => plainSettingKeys(cluster, '')
 
-export const vpnKeys = (cluster: ClusterSettings): object => plainKeys(cluster, 'vpn.')
+export const vpnKeys = (cluster: ClusterSettings): object => plainSettingKeys(cluster, 'vpn.')
 
-const plainKeys = (cluster: ClusterSettings, section: string): object =>
+const plainSettingKeys = (cluster: ClusterSettings, section: string): object =>
   Object.fromEntries(
     PLAIN_SETTINGS.flatMap((name) => {
       const [key] = SETTINGS[name].keys
       const value = writtenValue(cluster, name)
-      const below = key.slice(section.length)
-      return key.startsWith(section) && !below.includes('.') && value !== undefined ? [[below, value]] : []
+      const relativeKey = key.slice(section.length)
+      return key.startsWith(section) && !relativeKey.includes('.') && value !== undefined
+        ? [[relativeKey, value]]
+        : []
     }),
   )
 
@@ -36,7 +41,7 @@ export const downloadKeys = (artefacts: KubernetesSettings['artefacts']): object
     artefacts.map(({ arch, url, sha256 }) => [arch, { ...orNothing({ url }), checksum: sha256 }]),
   )
 
-export function settingsKeys(kind: DistributionKind, k3s: KubernetesSettings, show: Show): object {
+export function settingsKeys(kind: DistributionKind, k3s: KubernetesSettings, redact: Redactor): object {
   const isK3s = kind === 'k3s'
   const {
     version,
@@ -49,19 +54,21 @@ export function settingsKeys(kind: DistributionKind, k3s: KubernetesSettings, sh
     registry,
     kubevip,
     rules,
-    ...others
+    ...remainingSettings
   } = k3s
+
   // Cause a compile error if a new k3s setting is not handled by this function. The two fields that are discarded here
   // have no cluster-wide configuration key.
-  const { external: _, etcdHeartbeatMs: __, ...unprinted } = others
+  const { external: _, etcdHeartbeatMs: __, ...unprinted } = remainingSettings
   unprinted satisfies Record<string, never>
+
   return {
     ...orNothing({ version }),
     ...(artefacts.length === 0 ? {} : { download: downloadKeys(artefacts) }),
     images: images.map(fileKeys),
     ...(manifests === undefined ? {} : { manifests: manifests.map(fileKeys) }),
-    ...argumentKeys(show(server), isK3s),
-    agent: argumentKeys(show(agent), isK3s),
+    ...argumentKeys(redact(server), isK3s),
+    agent: argumentKeys(redact(agent), isK3s),
     ...(isK3s ? { flannel, registry } : {}),
     ...(kubevip === null ? {} : { kubevip: orNothing(kubevip) }),
     rules: rules.map(({ match: { names, role }, labels, taints }) => ({

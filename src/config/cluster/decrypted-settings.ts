@@ -8,15 +8,16 @@ import { withoutSecrets } from '../reading/secrecy.ts'
 import { clusterKeys } from './cluster-keys.ts'
 
 export function decryptedSettingsAdvice(cluster: ClusterSettings): HostProblem[] {
-  const exposed = Object.entries(clusterKeys(cluster, withoutSecrets))
+  const exposedKeys = Object.entries(clusterKeys(cluster, withoutSecrets))
     .filter(([, value]) => !isDeepStrictEqual(redactedCopy(value, decryptedSoFar()), value))
     .map(([key]) => key)
-  if (exposed.length === 0) return []
+  if (exposedKeys.length === 0) return []
+
   return [
     {
       code: 'config.secret-readable',
       severity: 'warning',
-      message: `read-only keys can read the cluster’s settings, including the decrypted values of ${exposed.join(', ')}`,
+      message: `read-only keys can read the cluster’s settings, including the decrypted values of ${exposedKeys.join(', ')}`,
       hint: 'keep secrets in an app’s Secret, and select the values to encrypt with `encrypted_regex` in .sops.yaml',
     },
   ]

@@ -36,9 +36,9 @@ export const DISTRIBUTION_DEFAULTS = {
   },
 } as const
 
-const KINDS: readonly DistributionKind[] = ['k3s', 'k0s', 'etcd', 'none']
+const DISTRIBUTION_KINDS: readonly DistributionKind[] = ['k3s', 'k0s', 'etcd', 'none']
 
-const ARGUMENTS_MAX = 64
+const ARGUMENT_COUNT_MAX = 64
 
 const labelError = (name: string): string | null => (isLabelName(name) ? null : 'is not a valid label name')
 
@@ -58,7 +58,7 @@ export function distributionKeys() {
   )
   const args = z
     .array(argument, wants('a list of arguments'))
-    .max(ARGUMENTS_MAX, `has more than ${ARGUMENTS_MAX} items`)
+    .max(ARGUMENT_COUNT_MAX, `has more than ${ARGUMENT_COUNT_MAX} items`)
   const roleArguments = {
     args,
     env: texts('a string', variableError),
@@ -145,7 +145,7 @@ export function distributionKeys() {
   }
 
   const distribution = {
-    kind: oneOf(KINDS, 'k3s, k0s, etcd or none'),
+    kind: oneOf(DISTRIBUTION_KINDS, 'k3s, k0s, etcd or none'),
     version: checked('a release such as v1.33.10+k3s1', (value) =>
       k3sVersion(value) === null
         ? `must be a release such as v1.33.10+k3s1 or v1.36.1+k0s.0, not ${shown(value)}`

@@ -21,9 +21,10 @@ export function separateCommandFor(key: string): string | null {
   return null
 }
 
-function wayToSet(key: string): string {
+function howToSet(key: string): string {
   if (BOOTSTRAP_KEYS.includes(key)) return 'it applies only while a cluster forms'
   if (key === 'distribution.bin') return '`muster k3s upgrade FILE` installs a binary on all machines'
+
   const command = separateCommandFor(key)
   if (command === null) return 'set it in each machine’s own configuration, and restart muster there'
   return `${command}, or with \`${key.startsWith('events.') ? 'webhook' : 'bucket'}\` in fleet.yaml`
@@ -31,20 +32,23 @@ function wayToSet(key: string): string {
 
 /** Returns one sentence for each ignored key, with its location and the way to set it. */
 export function ignoredKeys(muster: MergedConfig, kairos: KairosReading): string[] {
-  const applied = [...keysWhere(({ isOfMachine }) => !isOfMachine), ...TOKEN_KEYS]
+  const appliedKeys = [...keysWhere(({ isOfMachine }) => !isOfMachine), ...TOKEN_KEYS]
 
   // The settings table lists some sections as a whole, and others by one of their keys.
   const isApplied = (key: string): boolean =>
     key.startsWith('distribution.kubevip') ||
-    applied.some((each) => key === each || key.startsWith(`${each}.`) || each.startsWith(`${key}.`))
+    appliedKeys.some(
+      (appliedKey) =>
+        key === appliedKey || key.startsWith(`${appliedKey}.`) || appliedKey.startsWith(`${key}.`),
+    )
 
-  const places: [string, ConfigLocation][] = [
+  const keyLocations: [string, ConfigLocation][] = [
     ...musterKeys().map((key): [string, ConfigLocation] => [key, muster.place(key)]),
     ...KAIROS_TABLE.flatMap(({ key, becomes }): [string, ConfigLocation][] =>
       becomes === null ? [] : [[becomes, kairos.place(key)]],
     ),
   ]
-  return places
+  return keyLocations
     .filter(([key, { file }]) => file !== null && !isApplied(key))
-    .map(([key, place]) => `${locationText(place)} is ignored: ${wayToSet(key)}`)
+    .map(([key, location]) => `${locationText(location)} is ignored: ${howToSet(key)}`)
 }

@@ -31,36 +31,41 @@ export function readK0s(
   vpn: { readonly mode: VpnMode; readonly cidr: string },
 ): KubernetesSettings | null {
   const { muster, errors } = inputs
-  const given = muster.values.distribution ?? {}
-  const before = errors.length
-  for (const [key, why] of Object.entries(K3S_ONLY_KEYS)) {
+  const distribution = muster.values.distribution ?? {}
+  const errorCountBefore = errors.length
+
+  for (const [key, reason] of Object.entries(K3S_ONLY_KEYS)) {
     if (!muster.isNamed(`distribution.${key}`)) continue
     errors.push({
       ...muster.place(`distribution.${key}`),
       key: `muster.distribution.${key}`,
-      message: `this key cannot be used when distribution.kind is k0s: ${why}`,
+      message: `this key cannot be used when distribution.kind is k0s: ${reason}`,
       hint: 'remove this key, or set distribution.kind to k3s',
     })
   }
+
   const settings: KubernetesSettings = {
     ...plainKubernetes(),
-    version: given.version ?? null,
-    artefacts: readArtefacts(inputs, (arch) => `k0s-${given.version ?? ''}-${arch}`),
+    version: distribution.version ?? null,
+    artefacts: readArtefacts(inputs, (arch) => `k0s-${distribution.version ?? ''}-${arch}`),
     images: readImages(inputs),
     ...readManifests(inputs, 'k0s'),
-    server: { ...roleArguments(given), replaceArgs: false, replaceEnv: false },
-    agent: { ...roleArguments(given.agent ?? {}), replaceArgs: false, replaceEnv: false },
+    server: { ...roleArguments(distribution), replaceArgs: false, replaceEnv: false },
+    agent: { ...roleArguments(distribution.agent ?? {}), replaceArgs: false, replaceEnv: false },
     rules: readRules(inputs),
   }
   checkArguments(inputs, 'k0s', settings)
-  const taken = vpn.mode === 'none' ? undefined : K0S_RANGES.find(({ range }) => overlaps(range, vpn.cidr))
-  if (taken !== undefined) {
-    const place = muster.place('vpn.cidr')
+
+  const overlappingRange =
+    vpn.mode === 'none' ? undefined : K0S_RANGES.find(({ range }) => overlaps(range, vpn.cidr))
+  if (overlappingRange !== undefined) {
+    const location = muster.place('vpn.cidr')
     errors.push({
-      ...(place.file === null ? { ...NOWHERE, key: 'muster.vpn.cidr' } : place),
-      message: `${vpn.cidr} overlaps with ${taken.range}, which k0s uses for ${taken.what}`,
+      ...(location.file === null ? { ...NOWHERE, key: 'muster.vpn.cidr' } : location),
+      message: `${vpn.cidr} overlaps with ${overlappingRange.range}, which k0s uses for ${overlappingRange.what}`,
       hint: 'use another range: the mesh and the cluster must not share addresses',
     })
   }
-  return checkedKubernetes(inputs, 'k0s', settings, before)
+
+  return checkedKubernetes(inputs, 'k0s', settings, errorCountBefore)
 }

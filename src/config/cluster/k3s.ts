@@ -34,30 +34,32 @@ export function readK3s(
   vpn: { readonly mode: VpnMode; readonly cidr: string },
 ): KubernetesSettings | null {
   const { muster, kairos, errors } = inputs
-  const given = muster.values.distribution ?? {}
+  const distribution = muster.values.distribution ?? {}
   const fromKairos = kairos.draft.k3s
-  const before = errors.length
+  const errorCountBefore = errors.length
+
   const settings: KubernetesSettings = {
     ...plainKubernetes(),
-    version: given.version ?? null,
+    version: distribution.version ?? null,
     artefacts: readArtefacts(inputs, (arch) => K3S_FILES[arch]),
     images: readImages(inputs),
     ...readManifests(inputs, 'k3s'),
-    server: roleArguments(given, fromKairos.server),
-    agent: roleArguments(given.agent ?? {}, fromKairos.agent),
-    flannel: given.flannel ?? fromKairos.flannel ?? DISTRIBUTION_DEFAULTS.flannel,
-    registry: given.registry ?? fromKairos.registry ?? false,
+    server: roleArguments(distribution, fromKairos.server),
+    agent: roleArguments(distribution.agent ?? {}, fromKairos.agent),
+    flannel: distribution.flannel ?? fromKairos.flannel ?? DISTRIBUTION_DEFAULTS.flannel,
+    registry: distribution.registry ?? fromKairos.registry ?? false,
     external:
-      given.external_db !== undefined ||
-      given.external_db_file !== undefined ||
+      distribution.external_db !== undefined ||
+      distribution.external_db_file !== undefined ||
       fromKairos.externalDb !== null,
     kubevip: readKubevip(inputs, vpn.cidr),
     rules: readRules(inputs),
   }
+
   checkRanges(inputs, settings.server.args, vpn)
   checkArguments(inputs, 'k3s', settings)
   inputs.warnings.push(...ingressWarnings(muster.values.listen ?? [], settings.server))
-  return checkedKubernetes(inputs, 'k3s', settings, before)
+  return checkedKubernetes(inputs, 'k3s', settings, errorCountBefore)
 }
 
 /** The ports that the k3s ingress captures on every node, even if another program listens on them. */
@@ -66,15 +68,17 @@ const INGRESS_PORTS: ReadonlySet<number | null> = new Set([80, 443])
 const INGRESS_COMPONENTS = /traefik|servicelb/
 
 function ingressWarnings(listen: readonly string[], { args }: K3sArguments): HostProblem[] {
-  const taken = listen.find(
-    (place) => listenError(place) === null && INGRESS_PORTS.has(portOf(parseAddress(place))),
+  const conflictingAddress = listen.find(
+    (address) => listenError(address) === null && INGRESS_PORTS.has(portOf(parseAddress(address))),
   )
-  if (taken === undefined || args.some((argument) => INGRESS_COMPONENTS.test(argument))) return []
+  if (conflictingAddress === undefined || args.some((argument) => INGRESS_COMPONENTS.test(argument)))
+    return []
+
   return [
     {
       code: 'listen.ingress',
       severity: 'warning',
-      message: `muster.listen: once k3s runs, its ingress takes the port of ${taken}, so muster becomes unreachable on that port`,
+      message: `muster.listen: once k3s runs, its ingress takes the port of ${conflictingAddress}, so muster becomes unreachable on that port`,
       hint: 'set `args: ["--disable=traefik"]` under muster.distribution, or change the port in muster.listen',
     },
   ]
@@ -85,54 +89,57 @@ export function checkArguments(
   kind: KubernetesKind,
   { server, agent }: KubernetesSettings,
 ): void {
-  const places = (under: string, fromKairos: string): ArgumentLocations => ({
+  const locationsFor = (musterKey: string, kairosKey: string): ArgumentLocations => ({
     argument: (index) =>
-      muster.isNamed(`${under}.args`)
-        ? muster.place(`${under}.args.${index}`)
-        : kairos.place(`${fromKairos}.args`),
+      muster.isNamed(`${musterKey}.args`)
+        ? muster.place(`${musterKey}.args.${index}`)
+        : kairos.place(`${kairosKey}.args`),
     variable: (name) =>
-      muster.isNamed(`${under}.env`)
-        ? muster.place(`${under}.env.${name}`)
-        : kairos.place(`${fromKairos}.env`),
+      muster.isNamed(`${musterKey}.env`)
+        ? muster.place(`${musterKey}.env.${name}`)
+        : kairos.place(`${kairosKey}.env`),
   })
 
   const roles = [
-    [server, places('distribution', 'k3s')],
-    [agent, places('distribution.agent', 'k3s-agent')],
+    [server, locationsFor('distribution', 'k3s')],
+    [agent, locationsFor('distribution.agent', 'k3s-agent')],
   ] as const
-  for (const [given, where] of roles) {
-    bootstrapErrors.push(...startErrors(kind, given, where))
-    // A new machine must still join from an image with such an argument, which the cluster has removed or does not use.
-    if (mayBeMember !== true) bootstrapErrors.push(...kubeletErrors(kind, given.args, where))
-    warnings.push(...secretWarnings(kind, given, where))
+  for (const [roleArgs, locations] of roles) {
+    bootstrapErrors.push(...startErrors(kind, roleArgs, locations))
+    // Skip this check for a possible member. A new machine must still be able to join from an image that contains such an
+    // argument, because the cluster has removed the argument or does not use it.
+    if (mayBeMember !== true) bootstrapErrors.push(...kubeletErrors(kind, roleArgs.args, locations))
+    warnings.push(...secretWarnings(kind, roleArgs, locations))
   }
 }
 
 /** Converts a path in the stored settings to its configuration key: `server.env.X` to `distribution.env.X`. */
 function configKeyOf(path: readonly PropertyKey[]): string {
-  const [first, ...rest] = path.map(String)
-  const own = first === 'server' ? rest : path.map(String)
-  return ['distribution', ...(first === 'artefacts' ? ['download'] : own)].join('.')
+  const [firstSegment, ...otherSegments] = path.map(String)
+  const keySegments = firstSegment === 'server' ? otherSegments : path.map(String)
+  return ['distribution', ...(firstSegment === 'artefacts' ? ['download'] : keySegments)].join('.')
 }
 
 /**
  * Validates the k3s or k0s settings from the configuration files.
- * @param before how many errors had already been found in other parts of the configuration
+ * @param errorCountBefore how many errors had already been found in other parts of the configuration
  */
 export function checkedKubernetes(
   { muster, errors, bootstrapErrors }: KubernetesInputs,
   kind: KubernetesKind,
   settings: KubernetesSettings,
-  before: number,
+  errorCountBefore: number,
 ): KubernetesSettings | null {
   const { version, artefacts } = settings
+
   if (version !== null) {
-    const place = muster.place('distribution.version')
+    const location = muster.place('distribution.version')
     const error = releaseError(version, kind)
-    if (error !== null) errors.push({ ...place, ...error })
-    const age = ageError(version)
-    if (age !== null) bootstrapErrors.push({ ...place, ...age })
+    if (error !== null) errors.push({ ...location, ...error })
+    const tooOldError = ageError(version)
+    if (tooOldError !== null) bootstrapErrors.push({ ...location, ...tooOldError })
   }
+
   if (artefacts.length > 0 && version === null && !muster.mayBeSet('distribution.version')) {
     errors.push({
       ...muster.place('distribution.download'),
@@ -140,9 +147,11 @@ export function checkedKubernetes(
       hint: 'set muster.distribution.version to the version of the downloaded binary',
     })
   }
-  if (errors.length > before) return null
+  if (errors.length > errorCountBefore) return null
+
   const parsed = kubernetesSettingsSchema.safeParse(settings)
   if (parsed.success) return parsed.data
+
   const [issue] = parsed.error.issues
   const key = configKeyOf(issue?.path ?? [])
   const unit = issue?.code === 'too_big' && issue.origin === 'string' ? 'characters' : 'items'
@@ -159,13 +168,13 @@ export function checkedKubernetes(
 }
 
 type IssueText = Pick<ConfigIssue, 'message' | 'hint'>
-const EXAMPLES = { k3s: 'v1.33.10+k3s1', k0s: 'v1.36.1+k0s.0' } as const
+const EXAMPLE_VERSIONS = { k3s: 'v1.33.10+k3s1', k0s: 'v1.36.1+k0s.0' } as const
 
 const releaseError = (version: string, kind: KubernetesKind): IssueText | null =>
   k3sVersion(version)?.kind === kind
     ? null
     : {
-        message: `the version must be a release of ${kind} such as ${EXAMPLES[kind]}, not ${shown(version)}`,
+        message: `the version must be a release of ${kind} such as ${EXAMPLE_VERSIONS[kind]}, not ${shown(version)}`,
         hint: 'write the full release name, including its +k3s or +k0s suffix',
       }
 
@@ -175,7 +184,7 @@ const releaseError = (version: string, kind: KubernetesKind): IssueText | null =
  */
 function ageError(version: string): IssueText | null {
   const releases = releasesWith('settings', version)
-  const example = EXAMPLES[k3sVersion(version)?.kind ?? 'k0s']
+  const example = EXAMPLE_VERSIONS[k3sVersion(version)?.kind ?? 'k0s']
   if (releases === null) return null
   return {
     message: `this version is too old: muster needs ${releases}`,
@@ -183,7 +192,7 @@ function ageError(version: string): IssueText | null {
   }
 }
 
-type GivenArguments = {
+type ConfiguredArguments = {
   readonly args?: readonly string[] | undefined
   readonly env?: Readonly<Record<string, string>> | undefined
   readonly replace_args?: boolean | undefined
@@ -191,13 +200,13 @@ type GivenArguments = {
 }
 
 export const roleArguments = (
-  given: GivenArguments,
+  configured: ConfiguredArguments,
   fromKairos: Partial<KairosArguments> = {},
 ): K3sArguments => ({
-  args: [...(given.args ?? fromKairos.args ?? [])],
-  env: { ...(given.env ?? fromKairos.env) },
-  replaceArgs: given.replace_args ?? fromKairos.replaceArgs ?? false,
-  replaceEnv: given.replace_env ?? fromKairos.replaceEnv ?? false,
+  args: [...(configured.args ?? fromKairos.args ?? [])],
+  env: { ...(configured.env ?? fromKairos.env) },
+  replaceArgs: configured.replace_args ?? fromKairos.replaceArgs ?? false,
+  replaceEnv: configured.replace_env ?? fromKairos.replaceEnv ?? false,
 })
 
 /**
@@ -213,6 +222,7 @@ export function readArtefacts(
     const key = `distribution.download.${arch}`
     if (url === undefined && checksum === undefined) return []
     if (checksum === undefined) return missingChecksum(muster.place(`${key}.url`), errors)
+
     const name = url === undefined ? releaseName(arch) : fileNameOf(url)
     const sha256 = readChecksum(checksum, name, muster.place(`${key}.checksum`), bootstrapErrors)
     return sha256 === null ? [] : [{ arch, url: url ?? null, sha256 }]
@@ -225,40 +235,43 @@ export function readImages({
   bootstrapErrors,
 }: KubernetesInputs): KubernetesSettings['images'] {
   const images = muster.values.distribution?.images ?? []
-  const all = images.flatMap(({ url, checksum, name }, index) => {
+  const archives = images.flatMap(({ url, checksum, name }, index) => {
     const key = `distribution.images.${index}`
-    const called = name ?? (url === undefined ? undefined : fileNameOf(url))
-    if (called === undefined) {
+    const fileName = name ?? (url === undefined ? undefined : fileNameOf(url))
+    if (fileName === undefined) {
       const message = 'has neither url nor name'
       errors.push({ ...muster.place(key), message, hint: 'set the archive’s url or name' })
       return []
     }
     if (checksum === undefined) return missingChecksum(muster.place(key), errors)
-    const sha256 = readChecksum(checksum, called, muster.place(`${key}.checksum`), bootstrapErrors)
+
+    const sha256 = readChecksum(checksum, fileName, muster.place(`${key}.checksum`), bootstrapErrors)
     // Cluster members accept only letters, digits, `.`, `_` and `-` in an archive's file name. Replace all other
     // characters, such as the `+` in the names of k0s archives.
-    const kept = called.replace(/^[^A-Za-z0-9]+|[^A-Za-z0-9._-]+/g, '-').replace(/^-+/, '')
-    return sha256 === null ? [] : [{ name: kept, url: url ?? null, sha256 }]
+    const safeName = fileName.replace(/^[^A-Za-z0-9]+|[^A-Za-z0-9._-]+/g, '-').replace(/^-+/, '')
+    return sha256 === null ? [] : [{ name: safeName, url: url ?? null, sha256 }]
   })
-  const duplicate = all.findIndex(({ name }, index) =>
-    all.some((other, at) => at < index && other.name === name),
+
+  const duplicateIndex = archives.findIndex(({ name }, index) =>
+    archives.some((other, otherIndex) => otherIndex < index && other.name === name),
   )
-  if (duplicate !== -1) {
-    const message = `names ${shown(all[duplicate]?.name)} twice`
+  if (duplicateIndex !== -1) {
+    const message = `names ${shown(archives[duplicateIndex]?.name)} twice`
     errors.push({
       ...muster.place('distribution.images'),
       message,
       hint: 'give each archive its own name',
     })
   }
-  return all
+
+  return archives
 }
 
 /** Reports a download that has no checksum. A checksum is required, because the file runs as root on every machine. */
-function missingChecksum(place: ConfigLocation, errors: ConfigIssue[]): [] {
+function missingChecksum(location: ConfigLocation, errors: ConfigIssue[]): [] {
   const hint = 'set `checksum` to the SHA-256 hash, or to the path of the release’s checksum file'
   errors.push({
-    ...place,
+    ...location,
     message: 'this download has no checksum, which muster needs to verify the file',
     hint,
   })
@@ -269,46 +282,51 @@ function readKubevip(
   { muster, kairos, errors }: KubernetesInputs,
   vpnCidr: string,
 ): KubernetesSettings['kubevip'] {
-  const given = muster.values.distribution?.kubevip
+  const kubevip = muster.values.distribution?.kubevip
   // Deploy kube-vip only if `muster.distribution.kubevip` is set. A Kairos `kubevip:` block alone does not deploy it,
   // because muster can provide the virtual IP itself.
-  if (given === undefined) return null
+  if (kubevip === undefined) return null
+
   const fromKairos = kairos.draft.k3s.kubevip
-  const eip = given.eip ?? (fromKairos.enabled === false ? null : fromKairos.eip)
+  const eip = kubevip.eip ?? (fromKairos.enabled === false ? null : fromKairos.eip)
   if (eip === null || eip === undefined) {
-    const named = (['interface', 'mode', 'version', 'image'] as const).find((key) => given[key] !== undefined)
-    if (named !== undefined && !muster.mayBeSet('distribution.kubevip.eip')) {
+    const configuredKey = (['interface', 'mode', 'version', 'image'] as const).find(
+      (key) => kubevip[key] !== undefined,
+    )
+    if (configuredKey !== undefined && !muster.mayBeSet('distribution.kubevip.eip')) {
       errors.push({
-        ...muster.place(`distribution.kubevip.${named}`),
+        ...muster.place(`distribution.kubevip.${configuredKey}`),
         message: 'this kube-vip setting has no effect without distribution.kubevip.eip',
         hint: 'set eip to the virtual IP address that the servers share',
       })
     }
     return null
   }
+
   if (ipaddr.IPv4.isValid(eip) && overlaps(`${eip}/32`, vpnCidr)) {
     errors.push({
-      ...(given.eip === undefined ? kairos.place('kubevip.eip') : muster.place('distribution.kubevip.eip')),
+      ...(kubevip.eip === undefined ? kairos.place('kubevip.eip') : muster.place('distribution.kubevip.eip')),
       message: `this address is in ${vpnCidr}, the range of the mesh`,
       hint: 'use a free address on the network through which clients reach the servers',
     })
   }
+
   const { mode, version, image } = DISTRIBUTION_DEFAULTS.kubevip
   return {
     eip,
-    interface: given.interface ?? fromKairos.interface,
-    mode: given.mode ?? (fromKairos.staticPod === true ? 'static-pod' : mode),
-    version: given.version ?? fromKairos.version ?? version,
-    image: given.image ?? fromKairos.image ?? image,
+    interface: kubevip.interface ?? fromKairos.interface,
+    mode: kubevip.mode ?? (fromKairos.staticPod === true ? 'static-pod' : mode),
+    version: kubevip.version ?? fromKairos.version ?? version,
+    image: kubevip.image ?? fromKairos.image ?? image,
   }
 }
 
 export function readRules({ muster, errors }: KubernetesInputs): KubernetesSettings['rules'] {
   return (muster.values.distribution?.rules ?? []).map(({ names, role, labels = {}, taints = [] }, index) => {
     if (Object.keys(labels).length === 0 && taints.length === 0) {
-      const place = muster.place(`distribution.rules.${index}`)
+      const location = muster.place(`distribution.rules.${index}`)
       errors.push({
-        ...place,
+        ...location,
         message: 'this node rule has neither labels nor taints, so it has no effect',
         hint: 'add labels or taints, or remove the rule',
       })
@@ -322,52 +340,63 @@ function checkRanges(
   args: readonly string[],
   { mode, cidr }: { readonly mode: VpnMode; readonly cidr: string },
 ): void {
-  const isOwn = muster.values.distribution?.args !== undefined
+  const hasMusterArgs = muster.values.distribution?.args !== undefined
   const ranges = KUBERNETES_RANGES.map(({ flag, what, range }) => {
-    const found = flagValue(args, flag)
-    if (found === null) return { flag, what, place: null, ranges: [range] }
-    const place = isOwn ? muster.place(`distribution.args.${found.index}`) : kairos.place('k3s.args')
-    return { flag, what, place, ranges: found.value.split(',') }
+    const flagOccurrence = flagValue(args, flag)
+    if (flagOccurrence === null) return { flag, what, place: null, ranges: [range] }
+    const location = hasMusterArgs
+      ? muster.place(`distribution.args.${flagOccurrence.index}`)
+      : kairos.place('k3s.args')
+    return { flag, what, place: location, ranges: flagOccurrence.value.split(',') }
   })
-  for (const { flag, place, ranges: own } of ranges) {
-    const wrong = own.find((range) => !ipaddr.isValidCIDR(range.trim()))
-    if (wrong === undefined || place === null) continue
-    const message = `--${flag} must be a prefix such as 10.52.0.0/16, not ${shown(wrong)}`
-    errors.push({ ...place, message, hint: `write --${flag}=PREFIX` })
+
+  for (const { flag, place: location, ranges: prefixes } of ranges) {
+    const invalidRange = prefixes.find((range) => !ipaddr.isValidCIDR(range.trim()))
+    if (invalidRange === undefined || location === null) continue
+    const message = `--${flag} must be a prefix such as 10.52.0.0/16, not ${shown(invalidRange)}`
+    errors.push({ ...location, message, hint: `write --${flag}=PREFIX` })
     return
   }
-  for (const { flag, place, ranges: own } of ranges) {
-    const ipv6Range = own.find((range) => range.includes(':'))
+
+  for (const { flag, place: location, ranges: prefixes } of ranges) {
+    const ipv6Range = prefixes.find((range) => range.includes(':'))
     if (
       ipv6Range === undefined ||
-      place === null ||
-      (mode === 'none' && own.every((range) => range.includes(':')))
+      location === null ||
+      (mode === 'none' && prefixes.every((range) => range.includes(':')))
     ) {
       continue
     }
     const message = `--${flag} contains ${shown(ipv6Range)}, but muster gives k3s nodes only IPv4 addresses`
-    bootstrapErrors.push({ ...place, message, hint: 'use only IPv4 ranges' })
+    bootstrapErrors.push({ ...location, message, hint: 'use only IPv4 ranges' })
   }
-  for (const { what, place, ranges: own } of mode === 'none' ? [] : ranges) {
-    const range = own.find((each) => overlaps(each.trim(), cidr))
+
+  for (const { what, place: location, ranges: prefixes } of mode === 'none' ? [] : ranges) {
+    const range = prefixes.find((candidate) => overlaps(candidate.trim(), cidr))
     if (range === undefined) continue
-    const mesh = muster.place('vpn.cidr')
+    const meshLocation = muster.place('vpn.cidr')
     errors.push({
-      ...(place ?? (mesh.file === null ? { ...NOWHERE, key: 'muster.vpn.cidr' } : mesh)),
+      ...(location ?? (meshLocation.file === null ? { ...NOWHERE, key: 'muster.vpn.cidr' } : meshLocation)),
       message:
-        place === null
+        location === null
           ? `${cidr} overlaps with ${range}, which k3s uses for ${what}`
           : `${range} for ${what} overlaps with ${cidr}, the range of the mesh`,
       hint: 'use another range: the mesh and the cluster must not share addresses',
     })
   }
+
   const [pods, services] = ranges
-  const place = services?.place ?? pods?.place ?? null
-  if (pods === undefined || services === undefined || place === null) return
-  const both = pods.ranges.find((range) =>
+  const location = services?.place ?? pods?.place ?? null
+  if (pods === undefined || services === undefined || location === null) return
+
+  const sharedRange = pods.ranges.find((range) =>
     services.ranges.some((other) => overlaps(range.trim(), other.trim())),
   )
-  if (both === undefined) return
-  const message = `the ranges of pods and services overlap in ${both}`
-  errors.push({ ...place, message, hint: 'use two separate ranges, such as 10.52.0.0/16 and 10.53.0.0/16' })
+  if (sharedRange === undefined) return
+  const message = `the ranges of pods and services overlap in ${sharedRange}`
+  errors.push({
+    ...location,
+    message,
+    hint: 'use two separate ranges, such as 10.52.0.0/16 and 10.53.0.0/16',
+  })
 }

@@ -17,7 +17,7 @@ import { besideFile, readBytes } from '../reading/config-files.ts'
 import { decryptedSoFar, plainContent } from '../reading/decrypting.ts'
 import { isChartEntry, readChartEntry } from './charts.ts'
 
-const NAME_MAX = 40
+const MANIFEST_NAME_LENGTH_MAX = 40
 
 export interface LocalManifest {
   readonly name: string
@@ -50,15 +50,18 @@ interface NamedEntry extends Entry {
 /** Reads the manifest list. An empty list yields no `manifests` key, because older releases reject that key. */
 export function readManifests(inputs: KubernetesInputs, kind: 'k3s' | 'k0s'): { manifests?: Manifests } {
   const { muster, errors } = inputs
-  const given = muster.values.distribution?.manifests ?? []
-  const all = given.flatMap((item, index) => {
-    const place = muster.place(`distribution.manifests.${index}`)
-    const checksumPlace = muster.place(`distribution.manifests.${index}.checksum`)
-    const entry = nameEntry({ item, place, checksumPlace }, errors)
+  const items = muster.values.distribution?.manifests ?? []
+  const manifests = items.flatMap((item, index) => {
+    const location = muster.place(`distribution.manifests.${index}`)
+    const checksumLocation = muster.place(`distribution.manifests.${index}.checksum`)
+    const entry = nameEntry({ item, place: location, checksumPlace: checksumLocation }, errors)
     if (entry === null) return []
     return readEntry(entry, inputs, kind) ?? []
   })
-  const duplicate = all.find(({ name }, index) => all.some((other, at) => at < index && other.name === name))
+
+  const duplicate = manifests.find(({ name }, index) =>
+    manifests.some((other, otherIndex) => otherIndex < index && other.name === name),
+  )
   if (duplicate !== undefined) {
     errors.push({
       ...muster.place('distribution.manifests'),
@@ -66,34 +69,37 @@ export function readManifests(inputs: KubernetesInputs, kind: 'k3s' | 'k0s'): { 
       hint: 'give each manifest a unique name; to update an existing manifest, use `muster app apply FILE`',
     })
   }
-  return all.length === 0 ? {} : { manifests: all }
+
+  return manifests.length === 0 ? {} : { manifests }
 }
 
 /** Records an error. The functions below return its null for an entry that cannot be used. */
-function refuse(errors: ConfigIssue[], place: ConfigLocation, message: string, hint: string): null {
-  errors.push({ ...place, message, hint })
+function recordError(errors: ConfigIssue[], location: ConfigLocation, message: string, hint: string): null {
+  errors.push({ ...location, message, hint })
   return null
 }
 
 function nameEntry(entry: Entry, errors: ConfigIssue[]): NamedEntry | null {
-  const { item, place } = entry
+  const { item, place: location } = entry
   const sources = [item.url, item.file, item.content, item.chart].filter((each) => each !== undefined)
   if (sources.length > 1) {
-    return refuse(
+    return recordError(
       errors,
-      place,
+      location,
       'this manifest entry has more than one source',
       'keep only one of url, file, content and chart',
     )
   }
-  const givenName = item.name ?? sourceName(entry)
-  if (givenName === undefined) {
-    return refuse(errors, place, 'this manifest entry has no name', 'add a short name, such as shop')
+
+  const providedName = item.name ?? sourceName(entry)
+  if (providedName === undefined) {
+    return recordError(errors, location, 'this manifest entry has no name', 'add a short name, such as shop')
   }
-  const name = manifestName(givenName)
-  if (name !== '') return { ...entry, givenName, name }
-  const message = `this manifest entry cannot be named ${shown(givenName)}`
-  return refuse(errors, place, message, 'use a name that contains letters, such as shop')
+
+  const name = manifestName(providedName)
+  if (name !== '') return { ...entry, givenName: providedName, name }
+  const message = `this manifest entry cannot be named ${shown(providedName)}`
+  return recordError(errors, location, message, 'use a name that contains letters, such as shop')
 }
 
 function sourceName({ item }: Entry): string | undefined {
@@ -106,46 +112,51 @@ function readEntry(entry: NamedEntry, inputs: KubernetesInputs, kind: 'k3s' | 'k
   const { item } = entry
   const isDownload = item.file === undefined && item.chart === undefined && item.content === undefined
   if (isDownload) return readDownload(entry, inputs, kind)
-  return isChartEntry(item) ? readChart(entry, null, inputs, kind) : readLocal(entry, inputs)
+  return isChartEntry(item) ? readChart(entry, null, inputs, kind) : readLocalManifest(entry, inputs)
 }
 
 function readDownload(entry: NamedEntry, inputs: KubernetesInputs, kind: 'k3s' | 'k0s'): Manifest | null {
-  const { item, place, name } = entry
+  const { item, place: location, name } = entry
   const { url, checksum } = item
   if (checksum === undefined) {
     const message = 'this download has no checksum, which muster needs to verify the file'
-    return refuse(inputs.errors, place, message, 'add a checksum key with the SHA-256 of the file')
+    return recordError(inputs.errors, location, message, 'add a checksum key with the SHA-256 of the file')
   }
+
   const sha256 = readChecksum(checksum, entry.givenName, entry.checksumPlace, inputs.bootstrapErrors)
   if (sha256 === null) return null
+
   if (!isChartEntry(item)) return { name, url: url ?? null, sha256 }
   const download = url === undefined ? null : { url, sha256 }
   return readChart(entry, download, inputs, kind)
 }
 
 function readChart(
-  { item, place, name }: NamedEntry,
+  { item, place: location, name }: NamedEntry,
   download: ChartDownload | null,
   inputs: KubernetesInputs,
   kind: 'k3s' | 'k0s',
 ): Manifest | null {
-  const written = item.values ?? ''
-  const plain = decrypt(
-    { bytes: Buffer.from(written), source: 'the text of `values`' },
-    place,
+  const valuesText = item.values ?? ''
+  const plaintext = decrypt(
+    { bytes: Buffer.from(valuesText), source: 'the text of `values`' },
+    location,
     inputs,
   )?.toString()
-  if (plain === undefined) return null
-  const isDecrypted = plain !== written || decryptedSoFar().includes(plain)
-  const values = isDecrypted ? markDecrypted(plain) : item.values
-  advise(valuesWarnings(plain, 'values'), place, inputs)
+  if (plaintext === undefined) return null
 
-  const archive = item.file === undefined ? undefined : fromFile(item.file, place, inputs)
+  const isDecrypted = plaintext !== valuesText || decryptedSoFar().includes(plaintext)
+  const values = isDecrypted ? markDecrypted(plaintext) : item.values
+  recordAdvice(valuesWarnings(plaintext, 'values'), location, inputs)
+
+  const archive = item.file === undefined ? undefined : readManifestFile(item.file, location, inputs)
   if (archive === null) return null
-  if (archive !== undefined) advise(exposedFilesWarnings(extraValuesFiles(archive.bytes)), place, inputs)
+  if (archive !== undefined)
+    recordAdvice(exposedFilesWarnings(extraValuesFiles(archive.bytes)), location, inputs)
 
   const text = readChartEntry(name, { ...item, values }, archive?.bytes ?? download, kind)
-  if (typeof text !== 'string') return refuse(inputs.bootstrapErrors, place, text.message, text.hint)
+  if (typeof text !== 'string') return recordError(inputs.bootstrapErrors, location, text.message, text.hint)
+
   const sha256 = sha256Hex(text)
   const chart = { namespace: item.namespace ?? 'default', isRemote: item.chart !== undefined, download }
   inputs.localManifests.push({ name, sha256, text, chart })
@@ -153,29 +164,33 @@ function readChart(
 }
 
 /** Reads a file or inline content. Errors are fatal only when forming a cluster, because members use the cluster's copy. */
-function readLocal(entry: NamedEntry, inputs: KubernetesInputs): Manifest | null {
-  const { place, name } = entry
+function readLocalManifest(entry: NamedEntry, inputs: KubernetesInputs): Manifest | null {
+  const { place: location, name } = entry
   const { file = '', content } = entry.item
   const raw =
     content === undefined
-      ? fromFile(file, place, inputs)
+      ? readManifestFile(file, location, inputs)
       : { bytes: Buffer.from(content), source: `the content of ${name}` }
   if (raw === null) return null
-  const plain = decrypt(raw, place, inputs)
-  if (plain === null) return null
-  const reading = readManifest(plain, raw.source)
-  if (reading.kind === 'error') return refuse(inputs.bootstrapErrors, place, reading.message, reading.hint)
-  advise(reading.warnings, place, inputs)
-  advise(exposureWarnings(reading.text, decryptedSoFar(), raw.source), place, inputs)
 
-  const text = content !== undefined && plain.equals(raw.bytes) ? content : reading.text
+  const plaintext = decrypt(raw, location, inputs)
+  if (plaintext === null) return null
+
+  const reading = readManifest(plaintext, raw.source)
+  if (reading.kind === 'error')
+    return recordError(inputs.bootstrapErrors, location, reading.message, reading.hint)
+  recordAdvice(reading.warnings, location, inputs)
+  recordAdvice(exposureWarnings(reading.text, decryptedSoFar(), raw.source), location, inputs)
+
+  const text = content !== undefined && plaintext.equals(raw.bytes) ? content : reading.text
   const sha256 = sha256Hex(text)
-  if (hasOtherChecksum(entry, raw, sha256, inputs)) {
+  if (hasChecksumMismatch(entry, raw, sha256, inputs)) {
     const message = `does not match: ${raw.source} has the checksum ${sha256Hex(raw.bytes)}`
     const hint =
       'if the manifest is as intended, update the checksum or leave it out: local manifests do not need a checksum'
-    return refuse(inputs.bootstrapErrors, entry.checksumPlace, message, hint)
+    return recordError(inputs.bootstrapErrors, entry.checksumPlace, message, hint)
   }
+
   inputs.localManifests.push({ name, sha256, text })
   return { name, url: null, sha256 }
 }
@@ -184,28 +199,34 @@ function readLocal(entry: NamedEntry, inputs: KubernetesInputs): Manifest | null
  * The configured checksum may match either the raw file, as `sha256sum` prints it, or the text after conversion to UTF-8
  * with Unix line endings, as `muster config print --plan` prints it.
  */
-function hasOtherChecksum(
-  { item, givenName, checksumPlace }: NamedEntry,
+function hasChecksumMismatch(
+  { item, givenName: providedName, checksumPlace: checksumLocation }: NamedEntry,
   raw: ManifestBytes,
   textSha256: string,
   { bootstrapErrors }: KubernetesInputs,
 ): boolean {
   if (item.checksum === undefined) return false
-  const wanted = readChecksum(item.checksum, basename(item.file ?? givenName), checksumPlace, bootstrapErrors)
-  return wanted !== null && wanted !== textSha256 && wanted !== sha256Hex(raw.bytes)
+  const expectedSha256 = readChecksum(
+    item.checksum,
+    basename(item.file ?? providedName),
+    checksumLocation,
+    bootstrapErrors,
+  )
+  return expectedSha256 !== null && expectedSha256 !== textSha256 && expectedSha256 !== sha256Hex(raw.bytes)
 }
 
 function decrypt(
   { bytes, source }: ManifestBytes,
-  place: ConfigLocation,
+  location: ConfigLocation,
   inputs: KubernetesInputs,
 ): Buffer | null {
-  const plain = plainContent(Buffer.from(bytes))
-  if ('hint' in plain) return refuse(inputs.bootstrapErrors, place, `${source} ${plain.message}`, plain.hint)
-  return plain
+  const plaintext = plainContent(Buffer.from(bytes))
+  if ('hint' in plaintext)
+    return recordError(inputs.bootstrapErrors, location, `${source} ${plaintext.message}`, plaintext.hint)
+  return plaintext
 }
 
-function advise(
+function recordAdvice(
   warnings: readonly ManifestIssue[],
   { key }: ConfigLocation,
   { advice }: KubernetesInputs,
@@ -225,21 +246,22 @@ export const manifestName = (name: string): string =>
     .replace(/(-v?\d+\.\d+\.\d+.*)?\.(tgz|tar\.gz)$/, '')
     .toLowerCase()
     .replace(/[^a-z0-9]+/g, '-')
-    .slice(0, NAME_MAX)
+    .slice(0, MANIFEST_NAME_LENGTH_MAX)
     .replace(/^-+|-+$/g, '')
 
-function fromFile(
+function readManifestFile(
   file: string,
-  place: ConfigLocation,
+  location: ConfigLocation,
   { bootstrapErrors: errors, inImage }: KubernetesInputs,
 ): ManifestBytes | null {
   if (inImage !== undefined && isAbsolute(file)) {
     const bytes = inImage.get(file)
     return bytes === undefined ? null : { bytes, source: `${file} of the system` }
   }
-  const source = besideFile(place.file, file)
-  const read = readBytes(source, errors, place, MANIFEST_BYTES_MAX, TOO_LARGE)
-  return read === null ? null : { bytes: read.bytes, source }
+
+  const source = besideFile(location.file, file)
+  const fileContent = readBytes(source, errors, location, MANIFEST_BYTES_MAX, TOO_LARGE)
+  return fileContent === null ? null : { bytes: fileContent.bytes, source }
 }
 
 interface ManifestBytes {

@@ -7,8 +7,8 @@ type Prefix = readonly [address: ipaddr.IPv4, bits: number]
 const SUGGESTED_RANGE = '10.86.0.0/16'
 
 /** The shortest prefix length of the mesh's IPv4 range. No private range is larger than a /8. */
-const BITS_MIN = 8
-const BITS_MAX = 24
+const PREFIX_LENGTH_MIN = 8
+const PREFIX_LENGTH_MAX = 24
 
 /** Reserved ranges that cannot be used for host addresses. */
 const RESERVED_RANGES = ['0.0.0.0/8', '127.0.0.0/8', '169.254.0.0/16', '224.0.0.0/4', '240.0.0.0/4']
@@ -22,37 +22,40 @@ export const K0S_RANGES = [
   { what: 'services', range: '10.96.0.0/12' },
 ] as const
 /** The private ranges of RFC 1918, and the carrier-grade NAT range of RFC 6598. */
-const PRIVATE = ['10.0.0.0/8', '172.16.0.0/12', '192.168.0.0/16', '100.64.0.0/10']
+const PRIVATE_RANGES = ['10.0.0.0/8', '172.16.0.0/12', '192.168.0.0/16', '100.64.0.0/10']
 
 export function cidrError(text: string): string | null {
-  const prefix = read(text)
+  const prefix = parsePrefix(text)
   if (prefix === null) return `must be an IPv4 prefix such as 10.86.0.0/16, not ${shown(text)}`
+
   const [, bits] = prefix
-  if (bits < BITS_MIN || bits > BITS_MAX) {
-    return `must be a prefix from /${BITS_MIN} to /${BITS_MAX}, not /${bits}`
+  if (bits < PREFIX_LENGTH_MIN || bits > PREFIX_LENGTH_MAX) {
+    return `must be a prefix from /${PREFIX_LENGTH_MIN} to /${PREFIX_LENGTH_MAX}, not /${bits}`
   }
+
   const network = ipaddr.IPv4.networkAddressFromCIDR(text).toString()
   if (`${network}/${bits}` !== text) return `must begin with its network address: ${network}/${bits}`
-  const special = overlapping(prefix, RESERVED_RANGES)
-  if (special !== null) {
-    return `overlaps with ${special}, which is reserved: no host can have an address there`
+
+  const reservedRange = findOverlappingRange(prefix, RESERVED_RANGES)
+  if (reservedRange !== null) {
+    return `overlaps with ${reservedRange}, which is reserved: no host can have an address there`
   }
   return null
 }
 
 export function kubernetesError(cidr: string): string | null {
-  const taken = KUBERNETES_RANGES.find(({ range }) => overlaps(cidr, range))
-  return taken === undefined
+  const overlappingRange = KUBERNETES_RANGES.find(({ range }) => overlaps(cidr, range))
+  return overlappingRange === undefined
     ? null
-    : `overlaps with ${taken.range}, which Kubernetes uses for ${taken.what}; ${SUGGESTED_RANGE} is free`
+    : `overlaps with ${overlappingRange.range}, which Kubernetes uses for ${overlappingRange.what}; ${SUGGESTED_RANGE} is free`
 }
 
 export function isPrivate(cidr: string): boolean {
-  const prefix = read(cidr)
-  return prefix !== null && PRIVATE.some((range) => contains(ipaddr.IPv4.parseCIDR(range), prefix))
+  const prefix = parsePrefix(cidr)
+  return prefix !== null && PRIVATE_RANGES.some((range) => contains(ipaddr.IPv4.parseCIDR(range), prefix))
 }
 
-function read(text: string): Prefix | null {
+function parsePrefix(text: string): Prefix | null {
   return /^\d{1,3}(\.\d{1,3}){3}\/\d{1,2}$/.test(text) && ipaddr.IPv4.isValidCIDR(text)
     ? ipaddr.IPv4.parseCIDR(text)
     : null
@@ -60,15 +63,16 @@ function read(text: string): Prefix | null {
 
 const contains = (outer: Prefix, inner: Prefix): boolean => outer[1] <= inner[1] && inner[0].match([...outer])
 
-function overlapping(prefix: Prefix, ranges: readonly string[]): string | null {
+function findOverlappingRange(prefix: Prefix, ranges: readonly string[]): string | null {
   return ranges.find((range) => prefixesOverlap(ipaddr.IPv4.parseCIDR(range), prefix)) ?? null
 }
 
-const prefixesOverlap = (one: Prefix, other: Prefix): boolean => contains(one, other) || contains(other, one)
+const prefixesOverlap = (first: Prefix, second: Prefix): boolean =>
+  contains(first, second) || contains(second, first)
 
 /** Whether two IPv4 ranges overlap. Returns false if either range is IPv6. */
-export function overlaps(one: string, other: string): boolean {
-  const a = read(one)
-  const b = read(other)
-  return a !== null && b !== null && prefixesOverlap(a, b)
+export function overlaps(first: string, second: string): boolean {
+  const firstPrefix = parsePrefix(first)
+  const secondPrefix = parsePrefix(second)
+  return firstPrefix !== null && secondPrefix !== null && prefixesOverlap(firstPrefix, secondPrefix)
 }

@@ -14,7 +14,7 @@ import { bareToken, tokenAsWritten } from '../reading/pasted-token.ts'
 import { holdsToken } from '../reading/secrecy.ts'
 
 /** The network name to use when a Kairos configuration sets none. */
-const NETWORK_DEFAULT = 'kairos'
+const DEFAULT_NETWORK_NAME = 'kairos'
 
 /** The unparsed token and its location in the configuration. The text is secret. */
 export interface TokenText {
@@ -28,6 +28,7 @@ export interface TokenText {
 
 export interface ConfiguredToken {
   readonly token: Token
+  /** Whether the token was derived from an EdgeVPN token. */
   readonly isForeign: boolean
   /**
    * The truncated tokens that earlier releases read from a line-wrapped EdgeVPN token. Existing clusters may use them.
@@ -48,29 +49,32 @@ const LONG_BASE64 = /^[A-Za-z0-9+/=\s]{100,}$/
 const NEW_TOKEN_HINT = 'generate a token with `muster token new --expect N --network NAME`'
 
 export function readTokenFile(
-  named: string,
-  place: ConfigLocation,
+  configuredPath: string,
+  location: ConfigLocation,
   errors: ConfigIssue[],
   warnings: HostProblem[],
 ): TokenText | null {
-  const file = besideFile(place.file, named)
-  if (holdsToken(named)) {
+  const file = besideFile(location.file, configuredPath)
+  if (holdsToken(configuredPath)) {
     errors.push({
-      ...place,
+      ...location,
       message: 'the value is a token, not the name of a file',
       hint: 'save the token in a file, and set this key to the file’s path',
     })
     return null
   }
-  const source = readConfigFile(file, false, errors, place, TOKEN_BYTES_MAX)
+
+  const source = readConfigFile(file, false, errors, location, TOKEN_BYTES_MAX)
   if (source === null) return null
+
   const text = withoutComments(source.text)
   if (text === '') {
     const hint = 'write this network’s token into it, the same as on the other machines'
     errors.push({ file, line: null, key: null, message: 'contains no token', hint })
     return null
   }
-  if (source.isPublic) warnings.push(readableByAll(file))
+
+  if (source.isPublic) warnings.push(worldReadableWarning(file))
   const line = source.text.split('\n').indexOf(text.split('\n')[0] ?? '') + 1
   return { text, place: { file, line, key: null }, isKairos: false }
 }
@@ -86,10 +90,10 @@ export function publicFileWarnings(
   ])
   return documents
     .filter(({ file, isPublic }) => isPublic && tokenFiles.has(file))
-    .map(({ file }) => readableByAll(file))
+    .map(({ file }) => worldReadableWarning(file))
 }
 
-const readableByAll = (file: string): HostProblem => ({
+const worldReadableWarning = (file: string): HostProblem => ({
   code: 'config.token-readable',
   severity: 'warning',
   message: `${file} contains the network token, and every user of this machine can read it`,
@@ -98,18 +102,28 @@ const readableByAll = (file: string): HostProblem => ({
 
 /** Parses a muster or EdgeVPN token. @param kairos supplies the network name if the token has none */
 export function readToken(
-  { text: written, place }: TokenText,
+  { text: rawText, place: location }: TokenText,
   kairos: KairosReading | null,
   errors: ConfigIssue[],
   warnings: HostProblem[],
 ): ConfiguredToken | null {
-  const warn = (code: ProblemCode, message: string, hint: string, at: ConfigLocation = place): void => {
-    warnings.push({ code, severity: 'warning', message: `${locationText(at)}: ${message}`, hint })
+  const warn = (
+    code: ProblemCode,
+    message: string,
+    hint: string,
+    warningLocation: ConfigLocation = location,
+  ): void => {
+    warnings.push({
+      code,
+      severity: 'warning',
+      message: `${locationText(warningLocation)}: ${message}`,
+      hint,
+    })
   }
 
-  const text = bareToken(written)
-  const foreign = readEdgevpnToken(text)
-  if (foreign === null) {
+  const text = bareToken(rawText)
+  const edgevpnToken = readEdgevpnToken(text)
+  if (edgevpnToken === null) {
     try {
       const token = parseToken(text)
       if (isExample(token)) {
@@ -125,39 +139,41 @@ export function readToken(
       if (LONG_BASE64.test(text)) {
         const message =
           'the value is not a network token: EdgeVPN’s begin with b3Rw, and muster’s with muster1'
-        errors.push({ ...place, message, hint: 'copy the whole token again' })
+        errors.push({ ...location, message, hint: 'copy the whole token again' })
         return null
       }
       errors.push({
-        ...place,
+        ...location,
         message: `the value is not a network token: ${error.message}`,
         hint: error.hint,
       })
       return null
     }
   }
+
   warn(
     'config.edgevpn-token',
     'this is an EdgeVPN token: muster uses its secret, but cannot talk to nodes that run EdgeVPN',
     `use this token only for nodes that run muster, or ${NEW_TOKEN_HINT}`,
   )
-  if (foreign.missing.length > 0) {
-    const message = `parts of the token are missing (${foreign.missing.join(', ')}): it was cut off`
+  if (edgevpnToken.missing.length > 0) {
+    const message = `parts of the token are missing (${edgevpnToken.missing.join(', ')}): it was cut off`
     warn(
       'config.cut-token',
       message,
       'copy the whole token: this machine cannot join machines that have the complete token',
     )
   }
-  if (foreign.isWeak) {
+  if (edgevpnToken.isWeak) {
     warn(
       'config.weak-token',
       'this token is not secret: it is too short, or comes from an example',
       NEW_TOKEN_HINT,
     )
   }
+
   const networkId = kairos?.draft.networkId ?? null
-  const network = networkLabel(networkId ?? NETWORK_DEFAULT)
+  const network = networkLabel(networkId ?? DEFAULT_NETWORK_NAME)
   if (networkId !== null && network !== networkId) {
     warn(
       'config.network-name',
@@ -166,12 +182,14 @@ export function readToken(
       kairos?.place('p2p.network_id'),
     )
   }
+
   // Different Kairos network IDs, such as `Shop_1` and `shop-1`, can normalise to the same network name. Include the
   // original ID when deriving the token's secret, so that such networks still form separate clusters.
-  const more = networkId === null || network === networkId ? [] : [networkId]
-  const tokenOf = ({ material }: EdgevpnToken): Token => foreignToken([...material, ...more], null, network)
-  const former = [written.split('\n')[0]?.trim() ?? '', tokenAsWritten(written)]
+  const extraMaterial = networkId === null || network === networkId ? [] : [networkId]
+  const deriveToken = ({ material }: EdgevpnToken): Token =>
+    foreignToken([...material, ...extraMaterial], null, network)
+  const truncatedTokens = [rawText.split('\n')[0]?.trim() ?? '', tokenAsWritten(rawText)]
     .flatMap((part) => readEdgevpnToken(part) ?? [])
-    .filter(({ material }) => !isDeepStrictEqual(material, foreign.material))
-  return { token: tokenOf(foreign), isForeign: true, former: former.map(tokenOf) }
+    .filter(({ material }) => !isDeepStrictEqual(material, edgevpnToken.material))
+  return { token: deriveToken(edgevpnToken), isForeign: true, former: truncatedTokens.map(deriveToken) }
 }

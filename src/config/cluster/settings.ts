@@ -34,17 +34,18 @@ export interface SettingsInputs extends KubernetesInputs {
 export function readSettings(inputs: SettingsInputs): Settings | null {
   const { muster, token, errors, warnings } = inputs
   const { values } = muster
-  const expect = expectedMachines(inputs)
+  const expect = readExpectedMachineCount(inputs)
   checkNetworkId(inputs)
   const cluster = readCluster(inputs)
   if (expect === null || cluster === null || token === null) return null
+
   const { maxNodes, servers } = cluster
   if (expect > maxNodes) {
-    const isOwn = values.max_nodes !== undefined
+    const hasConfiguredMaxNodes = values.max_nodes !== undefined
     errors.push({
-      ...muster.place(isOwn ? 'max_nodes' : 'vpn.cidr'),
+      ...muster.place(hasConfiguredMaxNodes ? 'max_nodes' : 'vpn.cidr'),
       message: `this setting allows only ${maxNodes} nodes, but the cluster is configured to start with ${expect} machines`,
-      hint: isOwn ? 'increase max_nodes' : 'use a larger address range',
+      hint: hasConfiguredMaxNodes ? 'increase max_nodes' : 'use a larger address range',
     })
   }
   if (typeof servers === 'number' && servers > expect) {
@@ -55,6 +56,7 @@ export function readSettings(inputs: SettingsInputs): Settings | null {
       hint: 'reduce `servers` to at most the number of initial machines, or set it to auto',
     })
   }
+
   checkFounders(inputs, expect)
   const { networkId } = deriveKeys(token.token)
   return {
@@ -64,7 +66,7 @@ export function readSettings(inputs: SettingsInputs): Settings | null {
     pin: token.token.pin,
     settleMs: values.settle ?? defaultSettleMs(expect, (values.discovery?.rendezvous ?? []).length > 0),
     founders: values.founders ?? null,
-    serverPreference: serverPreference(inputs),
+    serverPreference: readServerPreference(inputs),
     allowEphemeral: values.allow_ephemeral ?? DEFAULTS.allowEphemeral,
     cluster,
   }
@@ -73,16 +75,18 @@ export function readSettings(inputs: SettingsInputs): Settings | null {
 export function readCluster(inputs: KubernetesInputs): ClusterSettings | null {
   const { muster, kairos, errors, warnings } = inputs
   const { values } = muster
-  const kind = distributionKind(inputs)
+  const kind = readDistributionKind(inputs)
   const vpnCidr = values.vpn?.cidr ?? DEFAULTS.vpn.cidr
   const vpnMode = values.vpn?.mode ?? kairos.draft.vpnMode ?? DEFAULTS.vpn.mode
   const k3s = withoutOldVariables(inputs, readKubernetes(inputs, kind, { mode: vpnMode, cidr: vpnCidr }))
+
   if (kind === 'k0s') warnIgnoredK3sKeys(inputs, kind)
   if (kind !== null && !isKubernetes(kind)) {
-    checkUnused(inputs, kind)
+    checkUnusedKubernetesKeys(inputs, kind)
     const message = kubernetesError(vpnCidr)
     if (message !== null) errors.push({ ...muster.place('vpn.cidr'), message, hint: FREE_RANGE_HINT })
   }
+
   const maxNodes = values.max_nodes ?? Math.min(DEFAULTS.maxNodes, addressCapacity(vpnCidr))
   if (!isPrivate(vpnCidr)) {
     warnings.push({
@@ -99,6 +103,7 @@ export function readCluster(inputs: KubernetesInputs): ClusterSettings | null {
       hint: 'use a larger vpn.cidr, or a smaller max_nodes',
     })
   }
+
   if (kind === null) return null
   return {
     servers: values.servers ?? kairos.draft.servers ?? DEFAULTS.servers,
@@ -111,12 +116,13 @@ export function readCluster(inputs: KubernetesInputs): ClusterSettings | null {
     promote: values.promote ?? MEMBERSHIP_DEFAULTS.promote,
     replaceAfterMs: values.replace_after ?? MEMBERSHIP_DEFAULTS.replaceAfterMs,
     ...readKeys(values.operators ?? MEMBERSHIP_DEFAULTS.operators),
-    ...storedAsRead(values),
+    ...readVerbatimSettings(values),
     ...readSharedAddress(inputs, { kind, vpnCidr, k3s }),
   }
 }
 
-function storedAsRead(values: object): Partial<ClusterSettings> {
+/** Reads the settings that are stored exactly as configured, without a default. */
+function readVerbatimSettings(values: object): Partial<ClusterSettings> {
   const valueAt = (key: string): unknown =>
     key.split('.').reduce<unknown>((inner, name) => Reflect.get(Object(inner), name), values)
 
@@ -129,15 +135,17 @@ function withoutOldVariables(
   k3s: ClusterSettings['k3s'],
 ): ClusterSettings['k3s'] {
   if (k3s === null) return null
-  for (const name of OLD_VARIABLES.filter((each) => each in k3s.server.env)) {
+
+  for (const name of OLD_VARIABLES.filter((variable) => variable in k3s.server.env)) {
     bootstrapErrors.push({
       ...muster.place('distribution.env'),
       message: `this key sets the environment variable ${name}, which is reserved for muster`,
       hint: 'remove this variable. If you set it to tune failover, use muster.failover_after instead',
     })
   }
-  const { etcdHeartbeatMs: _, ...written } = fromOldKubernetes(k3s)
-  return written
+
+  const { etcdHeartbeatMs: _, ...cleanedSettings } = fromOldKubernetes(k3s)
+  return cleanedSettings
 }
 
 function defaultSettleMs(expect: number, hasRendezvous: boolean): number {
@@ -146,10 +154,11 @@ function defaultSettleMs(expect: number, hasRendezvous: boolean): number {
 }
 
 /** Returns this machine's preference for becoming a server. Only `role: agent` rules out the server role entirely. */
-function serverPreference({ muster, kairos, errors }: SettingsInputs): Settings['serverPreference'] {
+function readServerPreference({ muster, kairos, errors }: SettingsInputs): Settings['serverPreference'] {
   const { role, server_preference: preference } = muster.values
   const isAgent = (role ?? (kairos.draft.isAgent ? 'agent' : DEFAULTS.role)) === 'agent'
   if (!isAgent) return preference ?? kairos.draft.serverPreference ?? DEFAULTS.serverPreference
+
   if (preference !== undefined && preference !== 'avoid') {
     errors.push({
       ...muster.place('server_preference'),
@@ -160,7 +169,7 @@ function serverPreference({ muster, kairos, errors }: SettingsInputs): Settings[
   return 'never'
 }
 
-function distributionKind({ muster, kairos }: KubernetesInputs): DistributionKind | null {
+function readDistributionKind({ muster, kairos }: KubernetesInputs): DistributionKind | null {
   const kind = muster.values.distribution?.kind
   if (kind !== undefined) return kind
   if (muster.mayBeSet('distribution.kind')) return null
@@ -177,12 +186,13 @@ function readKubernetes(
 }
 
 /** Reports Kubernetes keys in a cluster without Kubernetes: as errors in `muster:`, as warnings in Kairos blocks. */
-function checkUnused(inputs: KubernetesInputs, kind: DistributionKind): void {
+function checkUnusedKubernetesKeys(inputs: KubernetesInputs, kind: DistributionKind): void {
   const { muster, errors } = inputs
   const { distribution = {}, failover_after: failover } = muster.values
   const keys = Object.keys(distribution)
     .filter((key) => key !== 'kind' && !(key === 'download' && kind === 'etcd'))
     .map((key) => `distribution.${key}`)
+
   for (const key of failover === undefined ? keys : [...keys, 'failover_after']) {
     errors.push({
       ...muster.place(key),
@@ -205,39 +215,47 @@ function warnIgnoredK3sKeys({ kairos, warnings }: KubernetesInputs, kind: Distri
   }
 }
 
-function expectedMachines(inputs: SettingsInputs): number | null {
-  const { muster, kairos, text, token, errors, warnings } = inputs
-  const own = muster.values.expect
+/** Returns how many machines form the cluster: from the token, else from `muster.expect`, else from Kairos' keys. */
+function readExpectedMachineCount(inputs: SettingsInputs): number | null {
+  const { muster, kairos, text: tokenText, token, errors, warnings } = inputs
+  const configuredCount = muster.values.expect
   const fromKairos = kairos.draft.expect
-  if (text === null || token === null) return null
+  if (tokenText === null || token === null) return null
+
   const fromToken = token.token.expect
   if (fromToken !== null) {
-    const place = own !== undefined ? muster.place('expect') : kairos.place('p2p.minimum_nodes')
-    const other =
-      own ?? (text.isKairos && fromKairos?.isFrom === 'minimum_nodes' ? fromKairos.count : fromToken)
-    if (other !== fromToken) {
+    const location =
+      configuredCount !== undefined ? muster.place('expect') : kairos.place('p2p.minimum_nodes')
+    const statedCount =
+      configuredCount ??
+      (tokenText.isKairos && fromKairos?.isFrom === 'minimum_nodes' ? fromKairos.count : fromToken)
+    if (statedCount !== fromToken) {
       errors.push({
-        ...place,
-        message: `the initial number of machines is set to ${other} here, but the token in ${locationText(text.place)} was created for ${fromToken} machines`,
+        ...location,
+        message: `the initial number of machines is set to ${statedCount} here, but the token in ${locationText(tokenText.place)} was created for ${fromToken} machines`,
         hint: 'remove this key to use the token’s number, or give all machines a new token from `muster token new --expect N`',
       })
     }
     return fromToken
   }
-  if (own !== undefined) return own
+
+  if (configuredCount !== undefined) return configuredCount
   if (fromKairos === null) {
     if (!muster.mayBeSet('expect')) {
       errors.push({
         ...NOWHERE,
         key: 'muster.expect',
-        message: `this key is missing: the token in ${locationText(text.place)} does not say how many machines form the cluster`,
+        message: `this key is missing: the token in ${locationText(tokenText.place)} does not say how many machines form the cluster`,
         hint: 'set this key to the same number on every machine, or use a token from `muster token new`, which includes the number',
       })
     }
     return null
   }
-  const isMasters = fromKairos.isFrom === 'master_nodes'
-  const place: ConfigLocation = kairos.place(isMasters ? 'p2p.auto.ha.master_nodes' : 'p2p.minimum_nodes')
+
+  const isFromMasterNodes = fromKairos.isFrom === 'master_nodes'
+  const location: ConfigLocation = kairos.place(
+    isFromMasterNodes ? 'p2p.auto.ha.master_nodes' : 'p2p.minimum_nodes',
+  )
   const meaning = `"${fromKairos.count} initial machines"; further machines join as agents`
   const explanation = {
     minimum_nodes: 'is read as',
@@ -247,7 +265,7 @@ function expectedMachines(inputs: SettingsInputs): number | null {
   warnings.push({
     code: 'config.minimum-nodes',
     severity: 'warning',
-    message: `${locationText(place)}: ${explanation} ${meaning}`,
+    message: `${locationText(location)}: ${explanation} ${meaning}`,
     hint: 'set muster.expect to the number of machines that boot together',
   })
   return fromKairos.count
@@ -257,10 +275,11 @@ function expectedMachines(inputs: SettingsInputs): number | null {
  * Rejects a `p2p.network_id` that differs from the network name in the token, because the user probably wants a
  * separate cluster but would join the token's cluster.
  */
-function checkNetworkId({ kairos, text, token, errors }: SettingsInputs): void {
-  const id = kairos.draft.networkId
-  if (text?.isKairos !== true || token === null || token.isForeign || id === null) return
-  if (id === token.token.network) return
+function checkNetworkId({ kairos, text: tokenText, token, errors }: SettingsInputs): void {
+  const networkId = kairos.draft.networkId
+  if (tokenText?.isKairos !== true || token === null || token.isForeign || networkId === null) return
+  if (networkId === token.token.network) return
+
   errors.push({
     ...kairos.place('p2p.network_id'),
     message: `this network name differs from the token’s network, ${token.token.network}`,

@@ -15,19 +15,20 @@ const withoutPrefix = (value: string): string =>
   ipaddr.isValidCIDR(value) ? value.replace(/\/\d+$/, '') : value
 
 function addressError(value: string): string | null {
-  if (!isShareable(withoutPrefix(value))) {
+  if (!isRoutableUnicast(withoutPrefix(value))) {
     return `must be a free IP address on the LAN, such as 192.168.1.10, not ${shown(value)}`
   }
   if (!value.includes('/')) return null
+
   const [address, bits] = ipaddr.parseCIDR(value)
   const family = address.kind() === 'ipv4' ? ipaddr.IPv4 : ipaddr.IPv6
-  const isRange = bits < address.toByteArray().length * 8 - 1
-  return isRange && family.networkAddressFromCIDR(value).toString() === address.toString()
+  const hasSeveralHosts = bits < address.toByteArray().length * 8 - 1
+  return hasSeveralHosts && family.networkAddressFromCIDR(value).toString() === address.toString()
     ? `is the whole network ${value}: write one free address in it, without /${bits}`
     : null
 }
 
 /** Whether the value is a unicast IP address that other machines can reach. */
-const isShareable = (value: string): boolean =>
+const isRoutableUnicast = (value: string): boolean =>
   isIP(value) !== 0 &&
   ['private', 'unicast', 'uniqueLocal', 'carrierGradeNat', 'reserved'].includes(ipaddr.parse(value).range())

@@ -6,7 +6,7 @@ import { flagValue } from './argument-checks.ts'
 import type { KubernetesInputs } from './manifests.ts'
 import { K0S_RANGES, KUBERNETES_RANGES, overlaps } from './mesh-range.ts'
 
-interface Cluster {
+interface ClusterNetwork {
   readonly kind: DistributionKind
   readonly vpnCidr: string
   readonly k3s: KubernetesSettings | null
@@ -17,7 +17,7 @@ interface Cluster {
  */
 export function readSharedAddress(
   { muster, kairos, errors, bootstrapErrors, advice }: KubernetesInputs,
-  cluster: Cluster,
+  cluster: ClusterNetwork,
 ): { address?: string } {
   const { values } = muster
   const { eip, enabled } = kairos.draft.k3s.kubevip
@@ -26,40 +26,46 @@ export function readSharedAddress(
   // `backups.drill` marks a test cluster for rehearsing a restore. That cluster has a copy of the production
   // configuration, so ignore its virtual IP, which the production cluster is still using.
   if (address === null || values.backups?.drill) return {}
-  const place = values.address === undefined ? kairos.place('kubevip.eip') : muster.place('address')
+
+  const location = values.address === undefined ? kairos.place('kubevip.eip') : muster.place('address')
   const hint = 'use a free address on the network through which clients reach the servers'
   if (overlaps(`${address}/32`, cluster.vpnCidr)) {
     errors.push({
-      ...place,
+      ...location,
       message: `this address is in ${cluster.vpnCidr}, the range of the mesh, and must be outside that range`,
       hint,
     })
   }
-  const taken = rangesOf(cluster).find(({ range }) => overlaps(`${address}/32`, range))
-  if (taken !== undefined) {
+
+  const overlappingRange = kubernetesRanges(cluster).find(({ range }) => overlaps(`${address}/32`, range))
+  if (overlappingRange !== undefined) {
     bootstrapErrors.push({
-      ...place,
-      message: `this address is in ${taken.range}, which ${cluster.kind} uses for ${taken.what}, and must be outside that range`,
+      ...location,
+      message: `this address is in ${overlappingRange.range}, which ${cluster.kind} uses for ${overlappingRange.what}, and must be outside that range`,
       hint,
     })
   }
+
   if (isIP(address) === 6 && isKubernetes(cluster.kind)) {
     advice.push({
       code: 'config.address-ipv6',
       severity: 'warning',
-      message: `${place.key}: an IPv6 shared address works for kubectl but not for apps, because pods and Services have IPv4 only`,
+      message: `${location.key}: an IPv6 shared address works for kubectl but not for apps, because pods and Services have IPv4 only`,
       hint: 'for apps, use an IPv4 address',
     })
   }
   return { address }
 }
 
-function rangesOf({ kind, k3s }: Cluster): readonly { readonly what: string; readonly range: string }[] {
+function kubernetesRanges({
+  kind,
+  k3s,
+}: ClusterNetwork): readonly { readonly what: string; readonly range: string }[] {
   if (kind === 'k0s') return K0S_RANGES
   if (k3s === null) return []
   return KUBERNETES_RANGES.flatMap(({ flag, what, range }) =>
     (flagValue(k3s.server.args, flag)?.value ?? range)
       .split(',')
-      .map((each) => ({ what, range: each.trim() })),
+      .map((prefix) => ({ what, range: prefix.trim() })),
   )
 }

@@ -5,11 +5,11 @@ import type { KairosReading } from '../kairos/kairos-blocks.ts'
 import type { MergedConfig } from '../merging/merged-config.ts'
 
 export function unsetSettings(muster: MergedConfig, kairos: KairosReading): SettingName[] {
-  const fromKairos = new Set(
+  const keysSetByKairos = new Set(
     KAIROS_TABLE.flatMap(({ key, becomes }) =>
       becomes === null || kairos.place(key).file === null ? [] : [becomes],
     ),
   )
-  const isSet = (key: string): boolean => muster.isNamed(key) || fromKairos.has(key)
+  const isSet = (key: string): boolean => muster.isNamed(key) || keysSetByKairos.has(key)
   return settingsWhere(({ keys }) => !keys.some(isSet))
 }

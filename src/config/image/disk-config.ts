@@ -17,7 +17,9 @@ import { isRegistryFile, takeRegistryFiles } from './registry-files.ts'
 interface DiskConfig {
   readonly config: NodeConfig
   readonly text: string
+  /** The `muster:` block and the Kairos blocks that configure the cluster. */
   readonly blocks: CloudConfig
+  /** The top-level keys other than `muster:` and the Kairos blocks. */
   readonly others: readonly string[]
   /** Errors in the cloud-config's OS settings, such as unknown keys. They apply only to muster's own Debian image. */
   readonly machineErrors: readonly ConfigIssue[]
@@ -31,7 +33,7 @@ interface DiskConfig {
   /** The paths of the Kubernetes manifest files that must exist on each machine. */
   readonly manifests: readonly string[]
   /** Validates the manifests read from the OS image. Throws on errors, and returns new warnings. */
-  checkManifests(inImage: ReadonlyMap<string, Uint8Array>): NodeConfig['advice']
+  checkManifests(filesInImage: ReadonlyMap<string, Uint8Array>): NodeConfig['advice']
   /** The manifests, registry files and, with disk encryption, other local files for /oem, by relative path. */
   readonly oemFiles: ReadonlyMap<string, string>
 }
@@ -39,21 +41,28 @@ interface DiskConfig {
 /** Reads the cloud-config for a disk image, and rejects settings that several machines cannot share. */
 export function readDiskConfig(
   path: string,
-  isAlone: boolean,
+  isSingleMachine: boolean,
   env: Readonly<Record<string, string | undefined>>,
 ): DiskConfig {
   const errors: ConfigIssue[] = []
   const source = readConfigFile(path, false, errors)
   const document = source === null ? null : ConfigDocument.parse(source, ['muster'], errors)
-  const named = filesIn(document?.block('muster', errors), ['muster'])
+  const referencedFiles = filesIn(document?.block('muster', errors), ['muster'])
 
   // Parses the configuration even if files that it refers to, such as manifests, are missing on the build host. Those
   // files may be inside the OS image, so they are checked once the image is unpacked.
-  const readWith = (inImage: ReadonlyMap<string, Uint8Array>): NodeConfig =>
-    readConfig({ files: [path], env: outboundVariables(env), flags: {}, isForOthers: true, inImage })
+  const readConfigWithFiles = (filesInImage: ReadonlyMap<string, Uint8Array>): NodeConfig =>
+    readConfig({
+      files: [path],
+      env: outboundVariables(env),
+      flags: {},
+      isForOthers: true,
+      inImage: filesInImage,
+    })
 
-  const config = readWith(new Map())
+  const config = readConfigWithFiles(new Map())
   if (source === null || document === null) throw new ConfigError(errors)
+
   const { file, isCloudConfig } = document
   if (!isCloudConfig) {
     const message = 'would be ignored by the machines: none of its first ten lines is #cloud-config'
@@ -65,44 +74,59 @@ export function readDiskConfig(
       hint: 'add #cloud-config as the first line of the file',
     })
   }
+
   const review = reviewMachineConfig(document)
   const isEncrypted = review.config.disk_encryption !== undefined
-  const ofRegistries = takeRegistryFiles(source.text, named, config.os.registries)
-  const { text, files: manifestFiles, taken } = takeManifests(ofRegistries.text, config.manifests)
-  const left = named
-    .filter((one) => !ofRegistries.taken.includes(one))
-    .filter(({ at }) => !isManifest(at) || !taken.some((index) => index === at[3]))
-  const secret = left.filter(({ at }) => isEncrypted && !isTokenFile(at))
+
+  const registryFiles = takeRegistryFiles(source.text, referencedFiles, config.os.registries)
+  const {
+    text,
+    files: manifestFiles,
+    taken: copiedManifestIndexes,
+  } = takeManifests(registryFiles.text, config.manifests)
+  const remainingFiles = referencedFiles
+    .filter((reference) => !registryFiles.taken.includes(reference))
+    .filter(
+      ({ at: keyPath }) =>
+        !isManifest(keyPath) || !copiedManifestIndexes.some((index) => index === keyPath[3]),
+    )
+  const secretFiles = remainingFiles.filter(({ at: keyPath }) => isEncrypted && !isTokenFile(keyPath))
   const oemFiles = new Map([
     ...manifestFiles,
-    ...ofRegistries.files,
-    ...takeSecretFiles(secret, review, errors),
+    ...registryFiles.files,
+    ...takeSecretFiles(secretFiles, review, errors),
   ])
   if (isEncrypted) errors.push(...plainPasswordErrors(review))
-  const others = left.filter((one) => !secret.includes(one) || isAbsolute(one.file))
-  for (const { at, file } of others) {
-    if (!isTokenFile(at) && isAbsolute(file)) continue
+
+  const uncopiedFiles = remainingFiles.filter(
+    (reference) => !secretFiles.includes(reference) || isAbsolute(reference.file),
+  )
+  for (const { at: keyPath, file } of uncopiedFiles) {
+    if (!isTokenFile(keyPath) && isAbsolute(file)) continue
     errors.push({
-      ...document.place(at),
+      ...document.place(keyPath),
       message:
         'this key refers to a local file that is not copied into the disk image, so the machines cannot read it',
-      hint: hintForLocalFile(at),
+      hint: hintForLocalFile(keyPath),
     })
   }
-  if (config.settings.expect === 1 && config.token.pin === null && !isAlone) {
+
+  if (config.settings.expect === 1 && config.token.pin === null && !isSingleMachine) {
     const message =
       'is for one machine (`expect` is 1): each machine that boots from this disk would form its own cluster'
     const hint = `make a new token: \`muster token new --expect 3 --network ${config.settings.network}\`; if there will be only one machine, add --one-machine`
     errors.push({ ...document.place(['muster', 'token']), message, hint })
   }
   if (errors.length > 0) throw new ConfigError(errors)
-  const ours = ['muster', ...KAIROS_BLOCKS]
+
+  const clusterBlockNames = ['muster', ...KAIROS_BLOCKS]
   const { config: machine, faults: machineErrors } = review
-  if (machine.network !== undefined && !isAlone) {
-    checkAddresses(machine.network, config.settings.cluster.address ?? null, (at, message, hint) => {
-      machineErrors.push({ ...document.place(['network', ...at]), message, hint })
+  if (machine.network !== undefined && !isSingleMachine) {
+    checkAddresses(machine.network, config.settings.cluster.address ?? null, (keyPath, message, hint) => {
+      machineErrors.push({ ...document.place(['network', ...keyPath]), message, hint })
     })
   }
+
   return {
     machineErrors: machineErrors.toSorted((a, b) => (a.line ?? 0) - (b.line ?? 0)),
     review,
@@ -112,43 +136,46 @@ export function readDiskConfig(
     text,
     oemFiles,
     blocks: Object.fromEntries(CLUSTER_BLOCKS.map((key) => [key, document.block(key, [])])),
-    others: document.topKeys().filter((key) => !ours.includes(key)),
-    files: others.map(({ file }) => file),
-    manifests: others.filter(({ at }) => isManifest(at)).map(({ file }) => file),
-    checkManifests: (inImage) =>
-      readWith(inImage).advice.filter(({ message }) =>
-        config.advice.every((known) => known.message !== message),
+    others: document.topKeys().filter((key) => !clusterBlockNames.includes(key)),
+    files: uncopiedFiles.map(({ file }) => file),
+    manifests: uncopiedFiles.filter(({ at: keyPath }) => isManifest(keyPath)).map(({ file }) => file),
+    checkManifests: (filesInImage) =>
+      readConfigWithFiles(filesInImage).advice.filter(({ message }) =>
+        config.advice.every((warning) => warning.message !== message),
       ),
   }
 }
 
-function hintForLocalFile(at: readonly PropertyKey[]): string {
-  if (isTokenFile(at)) return 'replace token_file with the token itself: `token: muster1…`'
-  if (isManifest(at)) return 'write the entry out in the list itself, without a YAML alias'
-  if (isRegistryFile(at)) {
+function hintForLocalFile(keyPath: readonly PropertyKey[]): string {
+  if (isTokenFile(keyPath)) return 'replace token_file with the token itself: `token: muster1…`'
+  if (isManifest(keyPath)) return 'write the entry out in the list itself, without a YAML alias'
+  if (isRegistryFile(keyPath)) {
     return 'check that the file exists and has the password or certificate, and write its path without a YAML alias'
   }
   return 'put the file into the operating system, and write its absolute path there, such as /etc/muster/password'
 }
 
-const isTokenFile = (at: readonly PropertyKey[]): boolean => at.at(-1) === 'token_file'
+const isTokenFile = (keyPath: readonly PropertyKey[]): boolean => keyPath.at(-1) === 'token_file'
 
-const isManifest = (at: readonly PropertyKey[]): boolean => at[2] === 'manifests'
+const isManifest = (keyPath: readonly PropertyKey[]): boolean => keyPath[2] === 'manifests'
 
 /** Finds all file references in a block: keys such as `password_file`, and the `file` of a manifest. */
 export function filesIn(
   value: unknown,
-  at: readonly PropertyKey[],
+  keyPath: readonly PropertyKey[],
   fileKey = /(^|_)file$/,
 ): readonly NamedFile[] {
   // Skip `env` and `labels`. Their keys are user-defined, so a key that ends in `_file` is not a file reference there.
-  if (typeof value !== 'object' || value === null || at.at(-1) === 'env' || at.at(-1) === 'labels') return []
+  if (typeof value !== 'object' || value === null || keyPath.at(-1) === 'env' || keyPath.at(-1) === 'labels')
+    return []
+
   const keys = Array.isArray(value) ? [...value.keys()] : Object.keys(value)
   return keys.flatMap((key): readonly NamedFile[] => {
-    const given: unknown = Reflect.get(value, key)
-    const inside = at.at(-1) === 'manifests' ? manifestEntry(given) : given
-    const path = [...at, key]
-    if (typeof inside === 'string' && fileKey.test(String(key))) return [{ at: path, file: inside }]
-    return filesIn(inside, path, fileKey)
+    const child: unknown = Reflect.get(value, key)
+    const expandedChild = keyPath.at(-1) === 'manifests' ? manifestEntry(child) : child
+    const path = [...keyPath, key]
+    if (typeof expandedChild === 'string' && fileKey.test(String(key)))
+      return [{ at: path, file: expandedChild }]
+    return filesIn(expandedChild, path, fileKey)
   })
 }

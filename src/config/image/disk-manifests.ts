@@ -10,9 +10,9 @@ import { type LocalManifest, manifestName } from '../cluster/manifests.ts'
  * Prefix the result with /oem/ when writing it into a cloud-config. Kairos copies the cloud-config to another
  * directory, where a relative path would not resolve.
  */
-const inOem = (name: string): string => `manifests/${name}.manifest`
+const manifestPathInOem = (name: string): string => `manifests/${name}.manifest`
 
-interface WithManifests {
+interface ExtractedManifests {
   readonly text: string
   /** The contents of the manifests, by path relative to /oem. */
   readonly files: ReadonlyMap<string, string>
@@ -21,24 +21,37 @@ interface WithManifests {
 }
 
 /** Rewrites manifest entries with relative paths, and leaves the rest of the YAML text unchanged. */
-export function takeManifests(written: string, manifests: readonly LocalManifest[]): WithManifests {
-  const list = parseDocument(written, { uniqueKeys: false }).getIn(['muster', 'distribution', 'manifests'])
+export function takeManifests(originalText: string, manifests: readonly LocalManifest[]): ExtractedManifests {
+  const list = parseDocument(originalText, { uniqueKeys: false }).getIn([
+    'muster',
+    'distribution',
+    'manifests',
+  ])
   const files = new Map<string, string>()
-  const taken: number[] = []
-  let text = written
+  const copiedIndexes: number[] = []
+  let text = originalText
+
   for (const [index, item] of [...(isSeq(list) ? list.items : []).entries()].reverse()) {
     if (!(isMap(item) || isScalar(item)) || item.range == null) continue
-    const [file, called] = isMap(item) ? [item.get('file'), item.get('name')] : [item.value, undefined]
+    const [file, configuredName] = isMap(item)
+      ? [item.get('file'), item.get('name')]
+      : [item.value, undefined]
     if (typeof file !== 'string' || isAbsolute(file)) continue
-    const name = manifestName(typeof called === 'string' ? called : basename(file))
-    const manifest = manifests.find((each) => each.name === name)
+
+    const name = manifestName(typeof configuredName === 'string' ? configuredName : basename(file))
+    const manifest = manifests.find((candidate) => candidate.name === name)
     if (manifest === undefined) continue
+
     const [start, end] = item.range
     const length = text.slice(start, end).trimEnd().length
-    const entry = JSON.stringify({ name, file: `/oem/${inOem(name)}` }, null, 1).replace(/\n */g, ' ')
+    const entry = JSON.stringify({ name, file: `/oem/${manifestPathInOem(name)}` }, null, 1).replace(
+      /\n */g,
+      ' ',
+    )
     text = text.slice(0, start) + entry + text.slice(start + length)
-    files.set(inOem(name), manifest.text)
-    taken.push(index)
+    files.set(manifestPathInOem(name), manifest.text)
+    copiedIndexes.push(index)
   }
-  return { text, files, taken }
+
+  return { text, files, taken: copiedIndexes }
 }

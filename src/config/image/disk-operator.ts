@@ -10,29 +10,40 @@ import { isMap, isNode, isScalar, type Pair, parseDocument, type YAMLMap } from 
 export function withOperators(text: string, operators: readonly string[]): string | null {
   const root = parseDocument(text, { uniqueKeys: false }).contents
   if (!isMap(root)) return null
-  const list = JSON.stringify(operators)
-  const block = pairOf(root, 'muster')
-  if (block === undefined) return inserted(text, root, [`muster: {remote: {}, operators: ${list}}`])
+
+  const operatorList = JSON.stringify(operators)
+  const block = findPair(root, 'muster')
+  if (block === undefined)
+    return insertPairs(text, root, [`muster: {remote: {}, operators: ${operatorList}}`])
+
   const { value: muster } = block
-  if (!isMap(muster) || pairOf(muster, '<<') !== undefined) return null
-  const remote = pairOf(muster, 'remote') === undefined ? ['remote: {}'] : []
-  const former = pairOf(muster, 'operators')
-  if (former === undefined) return inserted(text, muster, [...remote, `operators: ${list}`])
-  const start = isNode(former.key) ? former.key.range?.[0] : undefined
-  const end = isNode(former.value) ? former.value.range?.[1] : undefined
+  if (!isMap(muster) || findPair(muster, '<<') !== undefined) return null
+
+  const remotePairs = findPair(muster, 'remote') === undefined ? ['remote: {}'] : []
+  const existingPair = findPair(muster, 'operators')
+  if (existingPair === undefined)
+    return insertPairs(text, muster, [...remotePairs, `operators: ${operatorList}`])
+
+  const start = isNode(existingPair.key) ? existingPair.key.range?.[0] : undefined
+  const end = isNode(existingPair.value) ? existingPair.value.range?.[1] : undefined
   if (start === undefined || end === undefined) return null
   const length = text.slice(start, end).trimEnd().length
-  return inserted(`${text.slice(0, start)}operators: ${list}${text.slice(start + length)}`, muster, remote)
+  return insertPairs(
+    `${text.slice(0, start)}operators: ${operatorList}${text.slice(start + length)}`,
+    muster,
+    remotePairs,
+  )
 }
 
-const pairOf = (map: YAMLMap, name: string): Pair | undefined =>
+const findPair = (map: YAMLMap, name: string): Pair | undefined =>
   map.items.find(({ key }) => isScalar(key) && key.value === name)
 
 /** Inserts key-value pairs into the YAML text, before the map's first key. */
-function inserted(text: string, map: YAMLMap, pairs: readonly string[]): string | null {
-  const first = map.items[0]?.key
-  const at = isNode(first) ? first.range?.[0] : undefined
-  if (at === undefined) return null
-  const between = map.flow === true ? ', ' : `\n${' '.repeat(at - text.lastIndexOf('\n', at) - 1)}`
-  return `${text.slice(0, at)}${pairs.map((pair) => pair + between).join('')}${text.slice(at)}`
+function insertPairs(text: string, map: YAMLMap, pairs: readonly string[]): string | null {
+  const firstKey = map.items[0]?.key
+  const offset = isNode(firstKey) ? firstKey.range?.[0] : undefined
+  if (offset === undefined) return null
+
+  const separator = map.flow === true ? ', ' : `\n${' '.repeat(offset - text.lastIndexOf('\n', offset) - 1)}`
+  return `${text.slice(0, offset)}${pairs.map((pair) => pair + separator).join('')}${text.slice(offset)}`
 }

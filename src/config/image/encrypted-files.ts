@@ -5,6 +5,7 @@ import type { MachineReview } from '../machine/machine-config.ts'
 import { passwordOf } from '../machine/password.ts'
 import { besideFile, readConfigFile } from '../reading/config-files.ts'
 
+/** A file that the configuration refers to, and the path of the key that names it. */
 export interface NamedFile {
   readonly at: readonly PropertyKey[]
   readonly file: string
@@ -19,27 +20,28 @@ const FORBIDDEN_PATH =
 
 /** Reads the secret files next to the cloud-config, and returns their contents by relative path. */
 export function takeSecretFiles(
-  named: readonly NamedFile[],
+  references: readonly NamedFile[],
   { document }: MachineReview,
   errors: ConfigIssue[],
 ): Map<string, string> {
   const files = new Map<string, string>()
-  for (const { at, file } of named) {
-    const place = document.place(at)
-    if (isAbsolute(file) && at.at(-1) === 'ca_file') continue
+  for (const { at: keyPath, file } of references) {
+    const location = document.place(keyPath)
+    if (isAbsolute(file) && keyPath.at(-1) === 'ca_file') continue
     if (isAbsolute(file) || FORBIDDEN_PATH.test(normalize(file))) {
       const message = isAbsolute(file)
         ? 'names a file in the OS image, which is not encrypted'
         : 'cannot have this name in /oem'
       errors.push({
-        ...place,
+        ...location,
         message,
         hint: 'put the file beside the cloud-config, and write a path such as secrets/mirror-password',
       })
       continue
     }
-    const read = readConfigFile(besideFile(document.file, file), false, errors, place)
-    if (read !== null) files.set(normalize(file), read.text)
+
+    const source = readConfigFile(besideFile(document.file, file), false, errors, location)
+    if (source !== null) files.set(normalize(file), source.text)
   }
   return files
 }

@@ -5,7 +5,7 @@ import { isScalar, parseDocument } from 'yaml'
 import type { RegistrySettings } from '../../host/os/images/registry/reference.ts'
 import type { NamedFile } from './encrypted-files.ts'
 
-interface WithRegistryFiles {
+interface ExtractedRegistryFiles {
   readonly text: string
   /** The contents of the files, by path relative to /oem. */
   readonly files: ReadonlyMap<string, string>
@@ -18,38 +18,48 @@ interface WithRegistryFiles {
  * @param registries the settings in the order of that list
  */
 export function takeRegistryFiles(
-  written: string,
-  named: readonly NamedFile[],
+  originalText: string,
+  references: readonly NamedFile[],
   registries: ReadonlyMap<string, RegistrySettings>,
-): WithRegistryFiles {
+): ExtractedRegistryFiles {
   const files = new Map<string, string>()
-  const taken: NamedFile[] = []
-  let text = written
-  for (const one of named.filter(({ at, file }) => isRegistryFile(at) && !isAbsolute(file))) {
-    const index = Number(one.at[3])
+  const copiedReferences: NamedFile[] = []
+  let text = originalText
+
+  for (const reference of references.filter(
+    ({ at: keyPath, file }) => isRegistryFile(keyPath) && !isAbsolute(file),
+  )) {
+    const index = Number(reference.at[3])
     const entry = [...registries][index]
     if (entry === undefined) continue
+
     const [host, settings] = entry
     const { caFile } = settings
-    const isPassword = one.at[4] === 'password_file'
-    const content = isPassword ? passwordFileOf(host, settings) : caFile && readFileSync(caFile, 'utf8')
-    const node = parseDocument(text, { uniqueKeys: false }).getIn(one.at, true)
+    const isPassword = reference.at[4] === 'password_file'
+    const content = isPassword ? buildPasswordFile(host, settings) : caFile && readFileSync(caFile, 'utf8')
+    const node = parseDocument(text, { uniqueKeys: false }).getIn(reference.at, true)
     if (content == null || !isScalar(node) || node.range == null) continue
+
     const name = `registries/${index + 1}.${isPassword ? 'password' : 'pem'}`
     const [start, end] = node.range
     text = `${text.slice(0, start)}/oem/${name}${text.slice(start + text.slice(start, end).trimEnd().length)}`
     files.set(name, content)
-    taken.push(one)
+    copiedReferences.push(reference)
   }
-  return { text, files, taken }
+
+  return { text, files, taken: copiedReferences }
 }
 
-function passwordFileOf(host: string, { username, passwords }: RegistrySettings): string | undefined {
-  const all = [...(passwords?.current ?? [])]
-  if (all.length <= 1) return all[0]?.[1].reveal()
-  const auths = all.map(([path, password]) => [join(host, path), { username, password: password.reveal() }])
+function buildPasswordFile(host: string, { username, passwords }: RegistrySettings): string | undefined {
+  const passwordEntries = [...(passwords?.current ?? [])]
+  if (passwordEntries.length <= 1) return passwordEntries[0]?.[1].reveal()
+
+  const auths = passwordEntries.map(([path, password]) => [
+    join(host, path),
+    { username, password: password.reveal() },
+  ])
   return JSON.stringify({ auths: Object.fromEntries(auths) })
 }
 
-export const isRegistryFile = (at: readonly PropertyKey[]): boolean =>
-  at[1] === 'os' && at[2] === 'registries'
+export const isRegistryFile = (keyPath: readonly PropertyKey[]): boolean =>
+  keyPath[1] === 'os' && keyPath[2] === 'registries'

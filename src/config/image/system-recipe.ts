@@ -37,14 +37,14 @@ export interface SystemRecipe {
   readonly mirror: string
 }
 
-const DEBIAN = 'http://deb.debian.org/debian'
+const DEFAULT_DEBIAN_MIRROR = 'http://deb.debian.org/debian'
 
 /** A valid package name, as defined in Debian Policy 5.6.1. */
-const packageName = z.string().regex(/^[a-z0-9][a-z0-9+.-]{1,99}$/)
+const packageNameSchema = z.string().regex(/^[a-z0-9][a-z0-9+.-]{1,99}$/)
 
-const directories = z.array(persistentDirectorySchema).max(100).nullish()
+const directoriesSchema = z.array(persistentDirectorySchema).max(100).nullish()
 
-const image = z.strictObject({
+const imageSchema = z.strictObject({
   files: z.string().min(1).optional(),
   arch: z.enum(SYSTEM_ARCHITECTURES).optional(),
   virtual: z.boolean().optional(),
@@ -53,25 +53,28 @@ const image = z.strictObject({
     .regex(/^https?:\/\/[^\s?#]+$/)
     .optional(),
   from: z.string().min(1).optional(),
-  persistent: directories,
+  persistent: directoriesSchema,
   kernel_args: z
-    .preprocess((given) => (typeof given === 'string' ? [given] : given), z.array(kernelArgumentsSchema))
+    .preprocess((value) => (typeof value === 'string' ? [value] : value), z.array(kernelArgumentsSchema))
     .nullish(),
 })
 
-const grubOptions = z.looseObject({
+const grubOptionsSchema = z.looseObject({
   extra_cmdline: kernelArgumentsSchema.nullish(),
   extra_active_cmdline: kernelArgumentsSchema.nullish(),
 })
-const install = z.looseObject({ bind_mounts: directories, grub_options: grubOptions.nullish() })
-
-const schema = z.object({
-  packages: z.array(packageName).nullish(),
-  image: image.nullish(),
-  install: install.nullish(),
-  grub_options: grubOptions.nullish(),
+const installSchema = z.looseObject({
+  bind_mounts: directoriesSchema,
+  grub_options: grubOptionsSchema.nullish(),
 })
-type Written = z.output<typeof schema>
+
+const recipeSchema = z.object({
+  packages: z.array(packageNameSchema).nullish(),
+  image: imageSchema.nullish(),
+  install: installSchema.nullish(),
+  grub_options: grubOptionsSchema.nullish(),
+})
+type RecipeKeys = z.output<typeof recipeSchema>
 
 /** The expected type and an example of each key, for error messages. */
 const EXPECTED_TYPES: Readonly<Record<string, readonly [string, string]>> = {
@@ -80,7 +83,7 @@ const EXPECTED_TYPES: Readonly<Record<string, readonly [string, string]>> = {
   files: ['the path of a folder', 'files: files'],
   arch: [SYSTEM_ARCHITECTURES.join(' or '), 'arch: arm64'],
   virtual: ['true or false', 'virtual: true'],
-  mirror: ['the http or https URL of a Debian mirror', `mirror: ${DEBIAN}`],
+  mirror: ['the http or https URL of a Debian mirror', `mirror: ${DEFAULT_DEBIAN_MIRROR}`],
   from: ['a registry reference or the path of an archive', 'from: docker://registry.example.org/shop/os:v1'],
   persistent: ['a list of at most 100 directories', 'persistent: [/var/lib/vnstat]'],
   kernel_args: ['a list of kernel arguments', 'kernel_args: [iommu=pt]'],
@@ -97,36 +100,39 @@ export function readSystemRecipe(path: string): SystemRecipe {
   const source = readConfigFile(path, false, errors)
   const document = source === null ? null : ConfigDocument.parse(source, RECIPE_KEYS, errors)
   if (document === null) throw new ConfigError(errors)
-  const { data, error } = schema.safeParse(
+
+  const { data, error } = recipeSchema.safeParse(
     Object.fromEntries(RECIPE_KEYS.map((key) => [key, document.block(key, errors)])),
   )
-  for (const issue of error?.issues ?? []) errors.push(...errorsOf(issue, document))
-  const named = data?.image?.files
-  const files = named === undefined ? null : resolve(dirname(path), named)
+  for (const issue of error?.issues ?? []) errors.push(...toConfigIssues(issue, document))
+
+  const configuredFolder = data?.image?.files
+  const files = configuredFolder === undefined ? null : resolve(dirname(path), configuredFolder)
   if (files !== null) errors.push(...folderErrors(files, resolve(path), document))
-  const from = data === undefined ? null : readFrom(data, document, errors)
+  const from = data === undefined ? null : readSourceImage(data, document, errors)
   if (data === undefined || errors.length > 0) throw new ConfigError(errors)
+
   return {
     from,
-    boot: bootSettingsOf(data),
-    warnings: ignoredKeys(data, document),
+    boot: readBootSettings(data),
+    warnings: ignoredKeyWarnings(data, document),
     packages: data.packages ?? [],
     files,
     arch: data.image?.arch ?? null,
     isVirtual: data.image?.virtual ?? false,
-    mirror: data.image?.mirror?.replace(/\/+$/, '') ?? DEBIAN,
+    mirror: data.image?.mirror?.replace(/\/+$/, '') ?? DEFAULT_DEBIAN_MIRROR,
   }
 }
 
-function readFrom(
-  { image, packages }: Written,
+function readSourceImage(
+  { image, packages }: RecipeKeys,
   document: ConfigDocument,
   errors: ConfigIssue[],
 ): string | null {
   if (image?.from === undefined) return null
 
-  const refuse = (at: readonly string[], message: string, hint: string): void =>
-    void errors.push({ ...document.place(at), message, hint })
+  const refuse = (keyPath: readonly string[], message: string, hint: string): void =>
+    void errors.push({ ...document.place(keyPath), message, hint })
 
   const conflict = 'cannot be combined with image.from'
   if (packages?.length) refuse(['packages'], conflict, 'install the packages in the Dockerfile')
@@ -135,12 +141,15 @@ function readFrom(
       refuse(['image', key], conflict, 'remove this key, because the Dockerfile defines the system')
     }
   }
+
   const path = resolve(dirname(document.file), image.from)
   if (existsSync(isFolder(path) ? resolve(path, 'oci-layout') : path)) return path
-  const bare = image.from.replace(/^(docker|oci):(\/\/)?/, '')
+
+  const bareReference = image.from.replace(/^(docker|oci):(\/\/)?/, '')
   // Without a prefix, a reference needs a registry and a tag, so that a mistyped path is never pulled from Docker Hub.
-  const isReference = bare !== image.from || /^(\w[^/]*[.:][^/]+|localhost)\/.+:/.test(bare)
-  if (isReference && parseReference(bare) !== null) return `docker://${bare}`
+  const isReference = bareReference !== image.from || /^(\w[^/]*[.:][^/]+|localhost)\/.+:/.test(bareReference)
+  if (isReference && parseReference(bareReference) !== null) return `docker://${bareReference}`
+
   refuse(
     ['image', 'from'],
     `is not a registry reference, and there is no archive or disk image at ${path}`,
@@ -149,42 +158,43 @@ function readFrom(
   return null
 }
 
-function bootSettingsOf({ image, install, grub_options: top }: Written): BootSettings {
-  const ofKairos = [install?.grub_options, top].flatMap((each) => [
-    each?.extra_cmdline,
-    each?.extra_active_cmdline,
+function readBootSettings({ image, install, grub_options: topLevelOptions }: RecipeKeys): BootSettings {
+  const kairosArguments = [install?.grub_options, topLevelOptions].flatMap((options) => [
+    options?.extra_cmdline,
+    options?.extra_active_cmdline,
   ])
   return {
     persistent: [...(image?.persistent ?? []), ...(install?.bind_mounts ?? [])],
-    kernelArguments: [...(image?.kernel_args ?? []), ...ofKairos].flatMap((words) => words ?? []),
+    kernelArguments: [...(image?.kernel_args ?? []), ...kairosArguments].flatMap((args) => args ?? []),
   }
 }
 
-function ignoredKeys(written: Written, document: ConfigDocument): ConfigIssue[] {
+function ignoredKeyWarnings(recipe: RecipeKeys, document: ConfigDocument): ConfigIssue[] {
   const maps = [
-    [['install'], written.install, install],
-    [['install', 'grub_options'], written.install?.grub_options, grubOptions],
-    [['grub_options'], written.grub_options, grubOptions],
+    [['install'], recipe.install, installSchema],
+    [['install', 'grub_options'], recipe.install?.grub_options, grubOptionsSchema],
+    [['grub_options'], recipe.grub_options, grubOptionsSchema],
   ] as const
-  return maps.flatMap(([at, given, { shape }]) =>
-    Object.keys(given ?? {})
+  return maps.flatMap(([keyPath, value, { shape }]) =>
+    Object.keys(value ?? {})
       .filter((key) => !Object.hasOwn(shape, key))
       .map((key) => ({
-        ...document.place([...at, key]),
+        ...document.place([...keyPath, key]),
         message: 'has no effect in muster’s image',
         hint: `muster reads only ${Object.keys(shape).join(' and ')} here`,
       })),
   )
 }
 
-function errorsOf(issue: z.core.$ZodIssue, document: ConfigDocument): ConfigIssue[] {
+function toConfigIssues(issue: z.core.$ZodIssue, document: ConfigDocument): ConfigIssue[] {
   if (issue.code === 'unrecognized_keys') {
-    const hint = `the keys here are ${Object.keys(image.shape).join(', ')}`
+    const hint = `the keys here are ${Object.keys(imageSchema.shape).join(', ')}`
     return issue.keys.map((key) => ({ ...document.place(['image', key]), message: 'unknown key', hint }))
   }
-  const [form, example] =
+
+  const [expectedType, example] =
     EXPECTED_TYPES[String(issue.path.findLast((part) => typeof part === 'string'))] ?? []
-  const message = issue.code === 'custom' ? issue.message : `must be ${form}`
+  const message = issue.code === 'custom' ? issue.message : `must be ${expectedType}`
   return [{ ...document.place(issue.path), message, hint: `for example: \`${example}\`` }]
 }
 
@@ -192,18 +202,20 @@ function errorsOf(issue: z.core.$ZodIssue, document: ConfigDocument): ConfigIssu
 const MOUNT_POINTS = ['usr/local', 'oem', 'tmp', 'run']
 
 function folderErrors(folder: string, cloudConfig: string, document: ConfigDocument): ConfigIssue[] {
-  const place = document.place(['image', 'files'])
+  const location = document.place(['image', 'files'])
   if (!isFolder(folder)) {
     const hint = 'specify a folder next to this file; its contents are copied into the image’s root directory'
-    return [{ ...place, message: `${folder} is not a folder`, hint }]
+    return [{ ...location, message: `${folder} is not a folder`, hint }]
   }
+
   if (!relative(folder, cloudConfig).startsWith('../')) {
     const message =
       'contains this cloud-config, whose token would be copied into the OS image and every upgrade'
-    return [{ ...place, message, hint: 'use a separate folder, such as `files`' }]
+    return [{ ...location, message, hint: 'use a separate folder, such as `files`' }]
   }
+
   return MOUNT_POINTS.filter((name) => isFolder(resolve(folder, name))).map((name) => ({
-    ...place,
+    ...location,
     message: `machines would not see what is in ${folder}/${name}: another file system is mounted on /${name}`,
     hint: 'move the files to another subfolder, such as usr/bin for programs or etc for settings',
   }))

@@ -21,42 +21,45 @@ const isScalar = (value: unknown): value is string | number | boolean =>
   typeof value === 'string' || typeof value === 'number' || typeof value === 'boolean'
 
 /** Splits a Kairos `args` list into shell words. One item can hold several, because Kairos joins items with spaces. */
-const allWords = (value: readonly unknown[]): string[] | null => {
-  const words = value.map((item) => splitShellWords(String(item)))
-  return words.every((each) => each !== null) ? words.flat() : null
+const splitArguments = (value: readonly unknown[]): string[] | null => {
+  const args = value.map((item) => splitShellWords(String(item)))
+  return args.every((item) => item !== null) ? args.flat() : null
 }
 
 /** Picks the k3s server's or the k3s agent's arguments from a Kairos configuration. Returns null if they are unused. */
-type Role = (k3s: KairosK3s) => KairosArguments | null
+type RoleSelector = (k3s: KairosK3s) => KairosArguments | null
 
-export const argumentsEntry = (key: string, becomes: string, role: Role): KairosEntry => ({
+export const argumentsEntry = (key: string, musterKey: string, selectRole: RoleSelector): KairosEntry => ({
   key,
-  becomes,
-  isIdle: ({ k3s }) => role(k3s) === null,
+  becomes: musterKey,
+  isIdle: ({ k3s }) => selectRole(k3s) === null,
   validate: (value) => {
     if (!Array.isArray(value) || !value.every(isScalar)) {
       return `must be a list of arguments, not ${shown(value)}`
     }
-    const words = allWords(value)
-    if (words === null) return 'has an unclosed quote'
-    if (words.some((word) => holdsToken(word))) return 'contains a network token'
-    const datastore = splitReservedFlags(words).mine.find(({ name }) => name === 'datastore-endpoint')?.value
+
+    const args = splitArguments(value)
+    if (args === null) return 'has an unclosed quote'
+    if (args.some((arg) => holdsToken(arg))) return 'contains a network token'
+
+    const datastore = splitReservedFlags(args).mine.find(({ name }) => name === 'datastore-endpoint')?.value
     return (
-      words.map(argumentError).find((error) => error !== null) ??
+      args.map(argumentError).find((error) => error !== null) ??
       (datastore ? externalDbError(datastore) : null)
     )
   },
   take: (value, { k3s }, warn) => {
-    const words = Array.isArray(value) ? (allWords(value) ?? []) : []
-    const { kept, mine } = splitReservedFlags(words)
-    const target = role(k3s)
-    if (target === null || words.length === 0) return
-    if (kept.length > 0) target.args = kept
-    for (const flag of mine) takeFlag(flag, key, k3s, warn)
+    const args = Array.isArray(value) ? (splitArguments(value) ?? []) : []
+    const { kept: userArgs, mine: reservedFlags } = splitReservedFlags(args)
+    const target = selectRole(k3s)
+    if (target === null || args.length === 0) return
+
+    if (userArgs.length > 0) target.args = userArgs
+    for (const flag of reservedFlags) applyReservedFlag(flag, key, k3s, warn)
   },
 })
 
-interface MusterFlag {
+interface ReservedFlag {
   readonly name: string
   readonly value: string | null
   readonly why: string
@@ -66,30 +69,32 @@ interface MusterFlag {
  * Separates the k3s flags that muster manages from the other flags. Flags with an empty value are dropped, because they
  * are usually placeholders copied from the example in the Kairos documentation.
  */
-function splitReservedFlags(words: readonly string[]): {
+function splitReservedFlags(args: readonly string[]): {
   readonly kept: string[]
-  readonly mine: MusterFlag[]
+  readonly mine: ReservedFlag[]
 } {
-  const kept: string[] = []
-  const mine: MusterFlag[] = []
-  for (let at = 0; at < words.length; at++) {
-    const word = words[at] ?? ''
-    const isFlag = /^--?[A-Za-z][A-Za-z0-9-]*(=|$)/.test(word)
-    const [flag] = isFlag ? parseFlags(words.slice(at, at + 2), RESERVED.k3s.letters) : []
-    const why = flag === undefined ? null : reservedReason('k3s', flag.name)
-    if (flag === undefined || (why === null && flag.value !== '')) {
-      kept.push(word)
+  const userArgs: string[] = []
+  const reservedFlags: ReservedFlag[] = []
+
+  for (let index = 0; index < args.length; index++) {
+    const arg = args[index] ?? ''
+    const isFlag = /^--?[A-Za-z][A-Za-z0-9-]*(=|$)/.test(arg)
+    const [flag] = isFlag ? parseFlags(args.slice(index, index + 2), RESERVED.k3s.letters) : []
+    const reason = flag === undefined ? null : reservedReason('k3s', flag.name)
+    if (flag === undefined || (reason === null && flag.value !== '')) {
+      userArgs.push(arg)
       continue
     }
-    if (why !== null && flag.value !== '') mine.push({ ...flag, why })
+
+    if (reason !== null && flag.value !== '') reservedFlags.push({ ...flag, why: reason })
     // The next word is the flag's value.
-    if (flag.value !== null && !word.includes('=')) at++
+    if (flag.value !== null && !arg.includes('=')) index++
   }
-  return { kept, mine }
+  return { kept: userArgs, mine: reservedFlags }
 }
 
 /** Maps flannel backends to muster's setting. WireGuard becomes vxlan, because the mesh is already encrypted. */
-const FLANNEL: Readonly<Record<string, KubernetesSettings['flannel']>> = {
+const FLANNEL_BACKENDS: Readonly<Record<string, KubernetesSettings['flannel']>> = {
   vxlan: 'vxlan',
   'host-gw': 'host-gw',
   none: 'none',
@@ -97,52 +102,61 @@ const FLANNEL: Readonly<Record<string, KubernetesSettings['flannel']>> = {
   wireguard: 'vxlan',
 }
 
-function takeFlag({ name, why, value }: MusterFlag, key: string, k3s: KairosK3s, warn: Warn): void {
-  const flannel = name === 'flannel-backend' ? FLANNEL[value ?? ''] : undefined
+function applyReservedFlag(
+  { name, why: reason, value }: ReservedFlag,
+  key: string,
+  k3s: KairosK3s,
+  warn: Warn,
+): void {
+  const flannel = name === 'flannel-backend' ? FLANNEL_BACKENDS[value ?? ''] : undefined
   if (flannel !== undefined) k3s.flannel = flannel
   else if (name === 'embedded-registry') k3s.registry ??= value !== 'false'
   else if (name === 'data-dir' && value?.startsWith('/')) k3s.dataDirectory = value
-  else if (name === 'datastore-endpoint' && value !== null) takeDatabase(value, key, k3s)
-  else warn('config.ignored', `--${name} has no effect in muster: ${why}`, 'remove this argument')
+  else if (name === 'datastore-endpoint' && value !== null) setExternalDb(value, key, k3s)
+  else warn('config.ignored', `--${name} has no effect in muster: ${reason}`, 'remove this argument')
 }
 
-function takeDatabase(value: string, key: string, k3s: KairosK3s): void {
+function setExternalDb(value: string, key: string, k3s: KairosK3s): void {
   k3s.externalDb = value
   k3s.externalDbKey = key
 }
 
-export const environmentEntry = (key: string, becomes: string, role: Role): KairosEntry => ({
+export const environmentEntry = (key: string, musterKey: string, selectRole: RoleSelector): KairosEntry => ({
   key,
-  becomes,
-  isIdle: ({ k3s }) => role(k3s) === null,
+  becomes: musterKey,
+  isIdle: ({ k3s }) => selectRole(k3s) === null,
   validate: (value) => {
-    if (!isRecord(value) || !Object.values(value).every((each) => each === null || isScalar(each))) {
+    if (!isRecord(value) || !Object.values(value).every((item) => item === null || isScalar(item))) {
       return `must be a map of strings, not ${shown(value)}`
     }
-    const texts = textsOf(value)
-    if (Object.values(texts).some((each) => holdsToken(each))) return 'contains a network token'
-    for (const name of Object.keys(texts)) {
+
+    const variables = stringifyValues(value)
+    if (Object.values(variables).some((item) => holdsToken(item))) return 'contains a network token'
+    for (const name of Object.keys(variables)) {
       const error = variableError(name)
       if (error !== null) return `${shown(name)} ${error}`
     }
-    const datastore = texts.K3S_DATASTORE_ENDPOINT
+
+    const datastore = variables.K3S_DATASTORE_ENDPOINT
     return datastore ? externalDbError(datastore) : null
   },
   take: (value, { k3s }, warn) => {
-    const target = role(k3s)
+    const target = selectRole(k3s)
     if (target === null || typeof value !== 'object' || value === null) return
-    const kept: Record<string, string> = {}
-    for (const [name, text] of Object.entries(textsOf(value))) {
-      const mine = reservedVariable('k3s', { [name]: text })
-      if (mine === null) kept[name] = text
+
+    const userVariables: Record<string, string> = {}
+    for (const [name, text] of Object.entries(stringifyValues(value))) {
+      const reserved = reservedVariable('k3s', { [name]: text })
+      if (reserved === null) userVariables[name] = text
       else if (text === '') continue
-      else if (name === 'K3S_DATASTORE_ENDPOINT') takeDatabase(text, key, k3s)
+      else if (name === 'K3S_DATASTORE_ENDPOINT') setExternalDb(text, key, k3s)
       else if (name === 'K3S_DATA_DIR' && text.startsWith('/')) k3s.dataDirectory = text
-      else warn('config.ignored', `${name} has no effect in muster: ${mine.why}`, 'remove this variable')
+      else warn('config.ignored', `${name} has no effect in muster: ${reserved.why}`, 'remove this variable')
     }
-    if (Object.keys(kept).length > 0) target.env = kept
+
+    if (Object.keys(userVariables).length > 0) target.env = userVariables
   },
 })
 
-const textsOf = (value: object): Record<string, string> =>
-  Object.fromEntries(Object.entries(value).map(([name, each]) => [name, each === null ? '' : String(each)]))
+const stringifyValues = (value: object): Record<string, string> =>
+  Object.fromEntries(Object.entries(value).map(([name, item]) => [name, item === null ? '' : String(item)]))

@@ -34,74 +34,89 @@ export interface KairosReading {
 
 /**
  * Translates the Kairos blocks to muster settings. A Kairos key is skipped if the equivalent key under `muster:` is
- * set, which the `named` callback reports.
+ * set, which the `isSetInMuster` callback reports.
  */
 export function readKairosBlocks(
   documents: readonly ConfigDocument[],
-  named: (musterKey: string) => boolean,
+  isSetInMuster: (musterKey: string) => boolean,
   errors: ConfigIssue[],
 ): KairosReading {
   const warnings: HostProblem[] = []
-  const warnedPlaces = new Set<string>()
+  const warnedLocations = new Set<string>()
 
-  const warn = (place: ConfigLocation, code: ProblemCode, message: string, hint: string): void => {
-    warnedPlaces.add(locationText(place))
-    warnings.push({ code, severity: 'warning', message: `${locationText(place)}: ${message}`, hint })
+  const warn = (location: ConfigLocation, code: ProblemCode, message: string, hint: string): void => {
+    warnedLocations.add(locationText(location))
+    warnings.push({ code, severity: 'warning', message: `${locationText(location)}: ${message}`, hint })
   }
 
-  const before = errors.length
-  const given = new Map<string, LocatedValue>()
-  const unknown: { readonly place: ConfigLocation; readonly meant: string | undefined }[] = []
+  const errorCountBefore = errors.length
+  const providedValues = new Map<string, LocatedValue>()
+  const unknownKeys: { readonly place: ConfigLocation; readonly meant: string | undefined }[] = []
   let hasP2p = false
   // Read only cloud-config files, because Kairos blocks in other files have already been reported as errors.
   for (const document of documents.filter(({ isCloudConfig }) => isCloudConfig)) {
     const blocks = document.topKeys().filter((key) => KAIROS_BLOCKS.includes(key))
     for (const block of new Set(blocks)) {
       hasP2p ||= block === 'p2p'
-      const collect = new Collector(document, given, errors, (place, name, { hint, meant }) => {
-        unknown.push({ place, meant })
-        warn(place, 'config.ignored', `${name} is not a Kairos key and is ignored`, hint)
-      })
-      collect.section(document.block(block, errors), [block])
-      if (collect.passedOver > 0) {
-        const message = `has ${collect.passedOver} more keys that are not Kairos keys`
+      const collector = new KairosKeyCollector(
+        document,
+        providedValues,
+        errors,
+        (location, name, { hint, meant }) => {
+          unknownKeys.push({ place: location, meant })
+          warn(location, 'config.ignored', `${name} is not a Kairos key and is ignored`, hint)
+        },
+      )
+      collector.section(document.block(block, errors), [block])
+      if (collector.passedOver > 0) {
+        const message = `has ${collector.passedOver} more keys that are not Kairos keys`
         warn(document.place([block]), 'config.ignored', message, 'check that you specified the correct file')
       }
     }
   }
+
   const draft = emptyDraft()
   for (const entry of KAIROS_TABLE) {
-    const { key, becomes } = entry
-    const found = given.get(key)
-    if (found === undefined && !(hasP2p && key.startsWith('p2p.'))) continue
-    if (becomes !== null && named(becomes)) continue
-    const place = found?.place ?? { file: null, line: null, key }
+    const { key, becomes: musterKey } = entry
+    const provided = providedValues.get(key)
+    if (provided === undefined && !(hasP2p && key.startsWith('p2p.'))) continue
+    if (musterKey !== null && isSetInMuster(musterKey)) continue
+
+    const location = provided?.place ?? { file: null, line: null, key }
     if (entry.isIdle?.(draft)) {
-      if (!isEmptyOrFalse(found?.value)) {
-        warn(place, 'config.ignored', 'is ignored, as in Kairos', 'set k3s-agent.enabled to true')
+      if (!isEmptyOrFalse(provided?.value)) {
+        warn(location, 'config.ignored', 'is ignored, as in Kairos', 'set k3s-agent.enabled to true')
       }
       continue
     }
+
     // Treat an empty string as unset, as Kairos does.
-    const isSet = found !== undefined && found.value !== ''
-    const message = isSet ? entry.validate(found.value) : null
+    const isSet = provided !== undefined && provided.value !== ''
+    const message = isSet ? entry.validate(provided.value) : null
     if (message !== null) {
-      errors.push({ ...place, message, hint: 'see the Kairos documentation for this key' })
+      errors.push({ ...location, message, hint: 'see the Kairos documentation for this key' })
     }
-    const value = isSet && message === null ? found.value : undefined
-    entry.take(value, draft, (code, text, hint) => warn(place, code, text, hint))
+
+    const value = isSet && message === null ? provided.value : undefined
+    entry.take(value, draft, (code, text, hint) => warn(location, code, text, hint))
   }
-  countMasters(draft, given)
-  const placeOf = (key: string): ConfigLocation => given.get(key)?.place ?? { file: null, line: null, key }
+
+  raiseExpectToMasterCount(draft, providedValues)
+  const locationOf = (key: string): ConfigLocation =>
+    providedValues.get(key)?.place ?? { file: null, line: null, key }
   return {
     draft,
     warnings,
-    given: KAIROS_TABLE.map(({ key }) => key).filter((key) => !isEmptyOrFalse(given.get(key)?.value)),
-    place: placeOf,
-    hasWarning: (key) => warnedPlaces.has(locationText(placeOf(key))),
+    given: KAIROS_TABLE.map(({ key }) => key).filter(
+      (key) => !isEmptyOrFalse(providedValues.get(key)?.value),
+    ),
+    place: locationOf,
+    hasWarning: (key) => warnedLocations.has(locationText(locationOf(key))),
     isFaulty: (key) =>
-      errors.slice(before).some((error) => error.key !== null && `${key}.`.startsWith(`${error.key}.`)),
-    meant: (key) => unknown.find(({ meant }) => meant === key)?.place ?? null,
+      errors
+        .slice(errorCountBefore)
+        .some((error) => error.key !== null && `${key}.`.startsWith(`${error.key}.`)),
+    meant: (key) => unknownKeys.find(({ meant }) => meant === key)?.place ?? null,
   }
 }
 
@@ -109,78 +124,92 @@ export function readKairosBlocks(
  * Raises `expect`, the number of machines that muster waits for before it forms a cluster, to at least `master_nodes` +
  * 1. Kairos waits for that many machines, because its `master_nodes` setting does not count the first server.
  */
-function countMasters(draft: KairosDraft, given: ReadonlyMap<string, LocatedValue>): void {
-  const masters = numberOf(given.get('p2p.auto.ha.master_nodes')?.value)
+function raiseExpectToMasterCount(
+  draft: KairosDraft,
+  providedValues: ReadonlyMap<string, LocatedValue>,
+): void {
+  const masters = numberOf(providedValues.get('p2p.auto.ha.master_nodes')?.value)
   if (draft.expect === null || typeof masters !== 'number') return
   if (draft.servers === 1 || masters < draft.expect.count) return
   draft.expect = { count: masters + 1, isFrom: 'master_nodes' }
 }
 
-function mergeValues(under: unknown, over: unknown): unknown {
-  if (Array.isArray(under) && Array.isArray(over)) {
-    const before = new Set<unknown>(under)
-    return [...under, ...over.filter((item) => !before.has(item))]
+function mergeValues(base: unknown, override: unknown): unknown {
+  if (Array.isArray(base) && Array.isArray(override)) {
+    const baseItems = new Set<unknown>(base)
+    return [...base, ...override.filter((item) => !baseItems.has(item))]
   }
-  if (!isRecord(under) || !isRecord(over)) return over
-  const keys = [...new Set([...Object.keys(under), ...Object.keys(over)])]
+
+  if (!isRecord(base) || !isRecord(override)) return override
+  const keys = [...new Set([...Object.keys(base), ...Object.keys(override)])]
   return Object.fromEntries(
-    keys.map((key) => [key, key in over ? mergeValues(under[key], over[key]) : under[key]]),
+    keys.map((key) => [key, key in override ? mergeValues(base[key], override[key]) : base[key]]),
   )
 }
 
-class Collector {
+/** Walks one Kairos block, merges the values of known keys into `providedValues`, and reports unknown keys. */
+class KairosKeyCollector {
   readonly #document: ConfigDocument
-  readonly #given: Map<string, LocatedValue>
+  readonly #providedValues: Map<string, LocatedValue>
   readonly #errors: ConfigIssue[]
-  readonly #unknown: (place: ConfigLocation, name: string, suggestion: Suggestion) => void
-  #reported = 0
+  readonly #onUnknownKey: (location: ConfigLocation, name: string, suggestion: Suggestion) => void
+  #reportedCount = 0
   passedOver = 0
 
   constructor(
     document: ConfigDocument,
-    given: Map<string, LocatedValue>,
+    providedValues: Map<string, LocatedValue>,
     errors: ConfigIssue[],
-    unknown: (place: ConfigLocation, name: string, suggestion: Suggestion) => void,
+    onUnknownKey: (location: ConfigLocation, name: string, suggestion: Suggestion) => void,
   ) {
     this.#document = document
-    this.#given = given
+    this.#providedValues = providedValues
     this.#errors = errors
-    this.#unknown = unknown
+    this.#onUnknownKey = onUnknownKey
   }
 
   section(data: unknown, path: readonly string[]): void {
     if (data === undefined || data === null) return
-    const place = this.#document.place(path)
+    const location = this.#document.place(path)
     if (typeof data !== 'object' || Array.isArray(data)) {
       this.#errors.push({
-        ...place,
+        ...location,
         message: `this block must be a map of settings, not ${shown(data)}`,
         hint: 'see the Kairos documentation for this block',
       })
       return
     }
-    for (const [name, value] of Object.entries(data)) this.#key(value, [...path, name])
+
+    for (const [name, value] of Object.entries(data)) this.#collectKey(value, [...path, name])
   }
 
-  #key(value: unknown, path: readonly string[]): void {
-    const written = path.join('.')
-    const key = KAIROS_SYNONYMS.get(written) ?? written
+  #collectKey(value: unknown, path: readonly string[]): void {
+    const writtenKey = path.join('.')
+    const key = KAIROS_SYNONYMS.get(writtenKey) ?? writtenKey
+
     if (KAIROS_TABLE.some((candidate) => candidate.key === key)) {
       if (value === null) return
-      const place = this.#document.place(path)
-      this.#given.set(key, { value: mergeValues(this.#given.get(key)?.value, value), place })
+      const location = this.#document.place(path)
+      this.#providedValues.set(key, {
+        value: mergeValues(this.#providedValues.get(key)?.value, value),
+        place: location,
+      })
     } else if (KAIROS_TABLE.some((candidate) => candidate.key.startsWith(`${key}.`))) {
       this.section(value, path)
-    } else if (this.#reported === REPORTED_KEYS_MAX) {
+    } else if (this.#reportedCount === REPORTED_KEYS_MAX) {
       this.passedOver += 1
     } else {
-      this.#reported += 1
+      this.#reportedCount += 1
       // An unknown key is not an error, because Kairos ignores unknown keys and its files must also work with muster.
-      const [block = '', ...rest] = path
-      const known = KAIROS_TABLE.flatMap((entry) =>
+      const [block = '', ...keysInBlock] = path
+      const knownKeys = KAIROS_TABLE.flatMap((entry) =>
         entry.key.startsWith(`${block}.`) ? [entry.key.slice(block.length + 1)] : [],
       )
-      this.#unknown(this.#document.place(path), keyText(path.slice(-1)), suggestion(rest, known, block))
+      this.#onUnknownKey(
+        this.#document.place(path),
+        keyText(path.slice(-1)),
+        suggestion(keysInBlock, knownKeys, block),
+      )
     }
   }
 }

@@ -35,19 +35,21 @@ export const emptyDraft = (): KairosDraft => ({
   kind: null,
 })
 
+/** Defines a Kairos key whose value is validated with a schema. */
 function entry<T>(
   key: string,
-  becomes: string | null,
-  what: string,
+  musterKey: string | null,
+  expectedType: string,
   schema: z.ZodType<T>,
-  take: (value: T | undefined, draft: KairosDraft, warn: Warn) => void,
+  apply: (value: T | undefined, draft: KairosDraft, warn: Warn) => void,
 ): KairosEntry {
   return {
     key,
-    becomes,
-    validate: (value) => (schema.safeParse(value).success ? null : `must be ${what}, not ${shown(value)}`),
+    becomes: musterKey,
+    validate: (value) =>
+      schema.safeParse(value).success ? null : `must be ${expectedType}, not ${shown(value)}`,
     take: (value, draft, warn) =>
-      take(value === undefined ? undefined : schema.safeParse(value).data, draft, warn),
+      apply(value === undefined ? undefined : schema.safeParse(value).data, draft, warn),
   }
 }
 
@@ -58,16 +60,16 @@ const lenientString = z.preprocess(
 )
 
 /** Accepts YAML 1.1 booleans such as `yes`, as the YAML parser of Kairos does. */
-const bool = z.preprocess(truthOf, z.boolean())
+const lenientBoolean = z.preprocess(truthOf, z.boolean())
 
-const flag = (
+const booleanEntry = (
   key: string,
-  becomes: string | null,
-  take: (value: boolean | undefined, draft: KairosDraft, warn: Warn) => void,
-) => entry(key, becomes, 'true or false', bool, take)
+  musterKey: string | null,
+  apply: (value: boolean | undefined, draft: KairosDraft, warn: Warn) => void,
+) => entry(key, musterKey, 'true or false', lenientBoolean, apply)
 
 /** Defines a key that muster ignores with a warning. False and empty values cause no warning. */
-const ignored = (key: string, hint: string): KairosEntry =>
+const ignoredEntry = (key: string, hint: string): KairosEntry =>
   entry(key, null, 'any value', z.unknown(), (value, _draft, warn) => {
     if (isEmptyOrFalse(value)) return
     warn('config.ignored', 'has no effect in muster and is ignored', hint)
@@ -84,7 +86,7 @@ const USE_DISTRIBUTION_HINT =
 const DISTRIBUTION_KEYS = ['env', 'args', 'replace_env', 'replace_args']
 
 /** The Kairos blocks that can start Kubernetes. If several are enabled, Kairos uses the first in this list. */
-const ENABLED = [
+const DISTRIBUTION_BLOCKS = [
   ['k3s', 'k3s'],
   ['k3s-agent', 'k3s'],
   ['k0s', 'k0s'],
@@ -100,12 +102,12 @@ export const KAIROS_SYNONYMS: ReadonlyMap<string, string> = new Map([
 
 const enabledAgent = ({ agent }: KairosK3s): KairosArguments | null => (agent.enabled ? agent : null)
 
-const kubevipText = (key: 'interface' | 'version' | 'image', longest: number): KairosEntry =>
+const kubevipStringEntry = (key: 'interface' | 'version' | 'image', maxLength: number): KairosEntry =>
   entry(
     `kubevip.${key}`,
     `distribution.kubevip.${key}`,
     'a string',
-    lenientString.refine((value) => value.length <= longest && !holdsToken(value)),
+    lenientString.refine((value) => value.length <= maxLength && !holdsToken(value)),
     (value, draft) => {
       if (value !== undefined && value !== '') draft.k3s.kubevip[key] = value
     },
@@ -162,19 +164,19 @@ export const KAIROS_TABLE: readonly KairosEntry[] = [
       )
     },
   ),
-  flag('p2p.disable_dht', 'discovery.dht', (value, draft) => {
+  booleanEntry('p2p.disable_dht', 'discovery.dht', (value, draft) => {
     draft.dht = value !== true
     draft.wantsInternet = value === false
   }),
-  flag('p2p.dht_enabled', 'discovery.dht', (value, draft) => {
+  booleanEntry('p2p.dht_enabled', 'discovery.dht', (value, draft) => {
     if (value === undefined) return
     draft.dht = value
     draft.wantsInternet = value
   }),
-  flag('p2p.vpn.create', 'vpn.mode', (value, draft) => {
+  booleanEntry('p2p.vpn.create', 'vpn.mode', (value, draft) => {
     if (value === false) draft.vpnMode = 'none'
   }),
-  flag('p2p.vpn.use', 'vpn.mode', (value, draft, warn) => {
+  booleanEntry('p2p.vpn.use', 'vpn.mode', (value, draft, warn) => {
     if (value !== false || draft.vpnMode === 'none') return
     draft.vpnMode = 'none'
     warn(
@@ -183,7 +185,7 @@ export const KAIROS_TABLE: readonly KairosEntry[] = [
       'remove this key to get a VPN that Kubernetes uses too, or set p2p.vpn.create: false',
     )
   }),
-  ignored(
+  ignoredEntry(
     'p2p.vpn.env',
     'this key configures EdgeVPN, which muster does not use: see muster.vpn and muster.discovery instead',
   ),
@@ -195,18 +197,18 @@ export const KAIROS_TABLE: readonly KairosEntry[] = [
     (value, draft, warn) => {
       if (value === undefined) return
       // Add one, because the Kairos key `master_nodes` does not count the first server.
-      const wanted = value + 1
-      const servers = serverTarget(wanted)
+      const requestedCount = value + 1
+      const servers = roundToServerTarget(requestedCount)
       draft.servers = servers
-      if (servers === wanted) return
+      if (servers === requestedCount) return
       warn(
         'config.servers',
-        `${value} plus the first server is ${wanted} servers, but muster uses ${servers}, because the count must be odd and at most 7`,
+        `${value} plus the first server is ${requestedCount} servers, but muster uses ${servers}, because the count must be odd and at most 7`,
         'set muster.servers to auto, 1, 3, 5 or 7',
       )
     },
   ),
-  flag('p2p.auto.ha.enable', 'servers', (value, draft, warn) => {
+  booleanEntry('p2p.auto.ha.enable', 'servers', (value, draft, warn) => {
     if (value === false) draft.servers = 1
     if (draft.servers !== null) return
     draft.servers = value === true ? 'auto' : 1
@@ -226,7 +228,7 @@ export const KAIROS_TABLE: readonly KairosEntry[] = [
       if (typeof value === 'string' && value !== '') draft.k3s.externalDb = value
     },
   },
-  flag('p2p.auto.enable', null, (value, _draft, warn) => {
+  booleanEntry('p2p.auto.enable', null, (value, _draft, warn) => {
     if (value !== false) return
     warn(
       'config.ignored',
@@ -234,15 +236,15 @@ export const KAIROS_TABLE: readonly KairosEntry[] = [
       'remove this key',
     )
   }),
-  ignored('p2p.dynamic_roles', 'in muster, the servers agree on every change of role'),
-  flag('p2p.dns', 'vpn.names', (value, draft) => {
+  ignoredEntry('p2p.dynamic_roles', 'in muster, the servers agree on every change of role'),
+  booleanEntry('p2p.dns', 'vpn.names', (value, draft) => {
     draft.names = value ?? null
   }),
-  ignored('p2p.loglevel', 'set the environment variable MUSTER_LOG instead, for example to debug'),
-  ...ENABLED.map(([block, kind]) =>
+  ignoredEntry('p2p.loglevel', 'set the environment variable MUSTER_LOG instead, for example to debug'),
+  ...DISTRIBUTION_BLOCKS.map(([block, kind]) =>
     // `muster.distribution.kind` overrides the Kairos keys that select k3s or k0s, such as `k3s.enabled`. Read
     // `k3s-agent.enabled` regardless, because it also decides whether `k3s-agent.args` applies.
-    flag(`${block}.enabled`, block === 'k3s-agent' ? null : 'distribution.kind', (value, draft) => {
+    booleanEntry(`${block}.enabled`, block === 'k3s-agent' ? null : 'distribution.kind', (value, draft) => {
       if (value !== true) return
       draft.kind ??= kind
       if (block === 'k3s-agent') draft.k3s.agent.enabled = true
@@ -250,25 +252,25 @@ export const KAIROS_TABLE: readonly KairosEntry[] = [
   ),
   argumentsEntry('k3s.args', 'distribution.args', ({ server }) => server),
   environmentEntry('k3s.env', 'distribution.env', ({ server }) => server),
-  flag('k3s.replace_args', 'distribution.replace_args', (value, { k3s }) => {
+  booleanEntry('k3s.replace_args', 'distribution.replace_args', (value, { k3s }) => {
     k3s.server.replaceArgs = value ?? null
   }),
-  flag('k3s.replace_env', 'distribution.replace_env', (value, { k3s }) => {
+  booleanEntry('k3s.replace_env', 'distribution.replace_env', (value, { k3s }) => {
     k3s.server.replaceEnv = value ?? null
   }),
-  flag('k3s.embedded_registry', 'distribution.registry', (value, { k3s }) => {
+  booleanEntry('k3s.embedded_registry', 'distribution.registry', (value, { k3s }) => {
     k3s.registry = value ?? null
   }),
   argumentsEntry('k3s-agent.args', 'distribution.agent.args', enabledAgent),
   environmentEntry('k3s-agent.env', 'distribution.agent.env', enabledAgent),
-  flag('k3s-agent.replace_args', 'distribution.agent.replace_args', (value, { k3s }) => {
+  booleanEntry('k3s-agent.replace_args', 'distribution.agent.replace_args', (value, { k3s }) => {
     if (k3s.agent.enabled) k3s.agent.replaceArgs = value ?? null
   }),
-  flag('k3s-agent.replace_env', 'distribution.agent.replace_env', (value, { k3s }) => {
+  booleanEntry('k3s-agent.replace_env', 'distribution.agent.replace_env', (value, { k3s }) => {
     if (k3s.agent.enabled) k3s.agent.replaceEnv = value ?? null
   }),
   ...['k0s', 'k0s-worker'].flatMap((block) =>
-    DISTRIBUTION_KEYS.map((key) => ignored(`${block}.${key}`, USE_DISTRIBUTION_HINT)),
+    DISTRIBUTION_KEYS.map((key) => ignoredEntry(`${block}.${key}`, USE_DISTRIBUTION_HINT)),
   ),
   entry(
     'kubevip.eip',
@@ -279,19 +281,19 @@ export const KAIROS_TABLE: readonly KairosEntry[] = [
       if (value !== undefined && value !== '') draft.k3s.kubevip.eip = ipaddr.parse(value).toString()
     },
   ),
-  flag('kubevip.enable', null, (value, { k3s }, warn) => {
+  booleanEntry('kubevip.enable', null, (value, { k3s }, warn) => {
     k3s.kubevip.enabled = value ?? null
     if (value !== true || k3s.kubevip.eip !== null) return
     warn('config.ignored', 'has no effect in muster unless a virtual IP address is set', 'set kubevip.eip')
   }),
-  flag('kubevip.static_pod', 'distribution.kubevip.mode', (value, { k3s }) => {
+  booleanEntry('kubevip.static_pod', 'distribution.kubevip.mode', (value, { k3s }) => {
     k3s.kubevip.staticPod = value ?? null
   }),
-  kubevipText('interface', 15),
-  kubevipText('version', 64),
-  kubevipText('image', 256),
-  ignored('kubevip.args', 'muster writes kube-vip’s manifest itself'),
-  ignored('kubevip.manifest_url', 'muster writes kube-vip’s manifest itself'),
+  kubevipStringEntry('interface', 15),
+  kubevipStringEntry('version', 64),
+  kubevipStringEntry('image', 256),
+  ignoredEntry('kubevip.args', 'muster writes kube-vip’s manifest itself'),
+  ignoredEntry('kubevip.manifest_url', 'muster writes kube-vip’s manifest itself'),
 ]
 
 export const KAIROS_BLOCKS: readonly string[] = [
@@ -302,6 +304,6 @@ export const KNOWN_BLOCKS: readonly string[] = ['muster', ...KAIROS_BLOCKS]
 export const isOfK3s = (key: string): boolean =>
   /^(k3s|k3s-agent)\./.test(key) || key === 'p2p.auto.ha.external_db'
 
-function serverTarget(wanted: number): 1 | 3 | 5 | 7 {
-  return wanted >= 7 ? 7 : wanted >= 5 ? 5 : wanted >= 3 ? 3 : 1
+function roundToServerTarget(requestedCount: number): 1 | 3 | 5 | 7 {
+  return requestedCount >= 7 ? 7 : requestedCount >= 5 ? 5 : requestedCount >= 3 ? 3 : 1
 }

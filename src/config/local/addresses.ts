@@ -17,18 +17,19 @@ export function peerError(text: string): string | null {
 }
 
 export function rendezvousError(text: string): string | null {
-  let names: readonly string[]
+  let protocols: readonly string[]
   try {
     const address = multiaddr(text)
-    names = address.getComponents().map(({ name }) => name)
+    protocols = address.getComponents().map(({ name }) => name)
     peerIdFromString(peerIdOf(address) ?? '')
   } catch {
     return `is not a multiaddr with a peer ID: ${shown(text)}`
   }
+
   // Accept only TCP addresses, because muster connects to rendezvous servers only over TCP.
-  return /^(dnsaddr|(ip4|ip6|dns|dns4|dns6),tcp),p2p$/.test(names.join())
+  return /^(dnsaddr|(ip4|ip6|dns|dns4|dns6),tcp),p2p$/.test(protocols.join())
     ? null
-    : `uses ${names.slice(0, -1).join('/').slice(0, 80)}, but muster connects only over TCP`
+    : `uses ${protocols.slice(0, -1).join('/').slice(0, 80)}, but muster connects only over TCP`
 }
 
 export const relayAddressError = (text: string): string | null =>
@@ -42,9 +43,9 @@ export function listenError(text: string): string | null {
     : null
 }
 
-const DATASTORES = /^(mysql|postgres|postgresql|https?|nats):\/\/./
+const DATASTORE_URL_PATTERN = /^(mysql|postgres|postgresql|https?|nats):\/\/./
 
 export function externalDbError(value: string): string | null {
-  if (value === '' || value.split(',').every((part) => DATASTORES.test(part.trim()))) return null
+  if (value === '' || value.split(',').every((part) => DATASTORE_URL_PATTERN.test(part.trim()))) return null
   return 'must begin with mysql://, postgres://, nats://, https:// or http:// (etcd)'
 }

@@ -4,11 +4,11 @@ import { possibleBuckets, regionIn } from '../../host/base/s3/s3-address.ts'
 import { absolutePath, checked, duration, text, trueOrFalse, whole } from '../reading/values.ts'
 
 export const DAY_MS = 86_400_000
-const INTERVAL_MIN_MS = 60_000
+const BACKUP_INTERVAL_MIN_MS = 60_000
 const TIME_OF_DAY = /^([01]\d|2[0-3]):([0-5]\d)$/
 
 export const backupKeys = () => ({
-  every: duration(30 * DAY_MS, '720h', 'never').refine((ms) => ms === 0 || ms >= INTERVAL_MIN_MS, {
+  every: duration(30 * DAY_MS, '720h', 'never').refine((ms) => ms === 0 || ms >= BACKUP_INTERVAL_MIN_MS, {
     error: 'must be at least a minute, or 0s for no schedule',
   }),
   at: checked('a time of day such as 03:00', (value) =>
@@ -32,6 +32,7 @@ export function bucketUrlError(value: string): string | null {
   if (!/^https?:\/\/[^/?#@]+(\/[^?#]*)?$/i.test(value) || !isBucketUrl(value)) {
     return 'is not the URL of a bucket: write https://HOST/BUCKET or https://HOST/BUCKET/PREFIX, and any % in it as %25'
   }
+
   const host = new URL(value).hostname.replace(/^\[|\]$/g, '')
   const isLinkLocal = ipaddr.isValid(host) && ipaddr.process(host).range() === 'linkLocal'
   return isLinkLocal

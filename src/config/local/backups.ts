@@ -27,12 +27,12 @@ export interface BackupSettings {
 }
 
 /** The default number of backups to keep: a week of daily backups, plus one for the backup that is being written. */
-const DEFAULT_KEEP = 8
+const DEFAULT_RETENTION_COUNT = 8
 
 export function readBackups({ muster, errors, optionalFiles }: FileInputs): BackupSettings {
   const {
-    every: given,
-    at,
+    every: configuredIntervalMs,
+    at: timeOfDayMs,
     keep,
     drill,
     folder,
@@ -40,13 +40,16 @@ export function readBackups({ muster, errors, optionalFiles }: FileInputs): Back
     s3_region,
     s3_credentials_file,
   } = muster.values.backups ?? {}
-  const every = given ?? (at === undefined ? 0 : DAY_MS)
+  const intervalMs = configuredIntervalMs ?? (timeOfDayMs === undefined ? 0 : DAY_MS)
 
   const addError = (key: string, message: string, hint: string): void => {
     errors.push({ ...muster.place(`backups.${key}`), message, hint })
   }
 
-  if (at !== undefined && (every === 0 || (DAY_MS % every !== 0 && every % DAY_MS !== 0))) {
+  if (
+    timeOfDayMs !== undefined &&
+    (intervalMs === 0 || (DAY_MS % intervalMs !== 0 && intervalMs % DAY_MS !== 0))
+  ) {
     addError(
       'at',
       'requires an `every` interval that divides a day evenly or is a number of whole days',
@@ -74,17 +77,19 @@ export function readBackups({ muster, errors, optionalFiles }: FileInputs): Back
       'remove distribution.kubevip for the drill',
     )
   }
+
   const credentialsFile =
     s3_credentials_file && besideFile(muster.place('backups.s3_credentials_file').file, s3_credentials_file)
   if (credentialsFile !== undefined) {
     optionalFiles.add('to reach the bucket', ({ warnings }) =>
-      warnings.push(...keysWarnings(credentialsFile)),
+      warnings.push(...credentialsFileWarnings(credentialsFile)),
     )
   }
+
   return {
-    schedule: every === 0 ? null : { everyMs: every, atMs: at ?? 0 },
-    usesDefault: given === undefined && at === undefined,
-    keep: keep ?? DEFAULT_KEEP,
+    schedule: intervalMs === 0 ? null : { everyMs: intervalMs, atMs: timeOfDayMs ?? 0 },
+    usesDefault: configuredIntervalMs === undefined && timeOfDayMs === undefined,
+    keep: keep ?? DEFAULT_RETENTION_COUNT,
     isDrill: drill ?? false,
     folder: folder ?? null,
     s3:
@@ -99,13 +104,15 @@ export function readBackups({ muster, errors, optionalFiles }: FileInputs): Back
 }
 
 /** Checks the S3 credentials file. A missing file is allowed, because only servers need it. */
-function keysWarnings(file: string): HostProblem[] {
+function credentialsFileWarnings(file: string): HostProblem[] {
   if (!existsSync(file)) return []
+
   const warnings: HostProblem[] = []
   if ((statSync(file).mode & 0o004) !== 0) {
     warnings.push(readableSecretWarning(file, 'the credentials for the backups’ bucket'))
   }
-  const warning = warningOn(file)
+
+  const warning = credentialsWarningText(file)
   if (warning !== null) {
     warnings.push({
       code: 'config.backup-keys',
@@ -117,7 +124,7 @@ function keysWarnings(file: string): HostProblem[] {
   return warnings
 }
 
-function warningOn(file: string): string | null {
+function credentialsWarningText(file: string): string | null {
   try {
     return keysWarning(file)
   } catch (error) {

@@ -18,41 +18,43 @@ export function configuredHosts({
   etcd,
   settings,
 }: HostSettings & { readonly settings: Settings }): KnownHost[] {
-  const ofPeer = (text: string): string | undefined =>
+  const hostOfPeer = (text: string): string | undefined =>
     text.startsWith('/') ? text.split('/')[2] : parseHostPort(text, 1)?.host
 
-  const ofUrl = (url?: string | null): string | undefined => URL.parse(url ?? '')?.hostname
+  const hostOfUrl = (url?: string | null): string | undefined => URL.parse(url ?? '')?.hostname
   const { HTTP_PROXY, HTTPS_PROXY } = goVariables(origin.proxies.reveal())
   // MySQL's URLs have the form `mysql://USER@tcp(HOST:PORT)/NAME`, and etcd has a list of URLs.
-  const datastores =
+  const datastoreUrls =
     k3s.externalDb?.current
       ?.reveal()
       .replace(/tcp\((.*?)\)/, '$1')
       .split(/,(?=https?:)/) ?? []
-  const registries = [...os.registries].flatMap(([host, { mirror }]) => [host, mirror ?? ''])
+
+  const registryHosts = [...os.registries].flatMap(([host, { mirror }]) => [host, mirror ?? ''])
   const { artefacts = [], images = [], manifests = [] } = settings.cluster.k3s ?? {}
-  const files = [...etcd, ...artefacts, ...images, ...manifests].map(({ url }) => url)
+  const fileUrls = [...etcd, ...artefacts, ...images, ...manifests].map(({ url }) => url)
   // The default is left out, so that a machine looks up no name that its owner has not configured.
-  const downloads = [origin.k3s.reveal().address, ...files]
-    .map(ofUrl)
-    .filter((host) => host !== ofUrl(OFFICIAL_K3S.address))
+  const downloadHosts = [origin.k3s.reveal().address, ...fileUrls]
+    .map(hostOfUrl)
+    .filter((host) => host !== hostOfUrl(OFFICIAL_K3S.address))
+
   return [
-    ...hostsAs('server', 'peer', discovery.peers.map(ofPeer)),
-    ...hostsAs('server', 'rendezvous', discovery.rendezvous.map(ofPeer)),
-    ...hostsAs('server', 'proxy', [HTTP_PROXY, HTTPS_PROXY].map(ofUrl)),
-    ...hostsAs('server', 'external datastore', datastores.map(ofUrl)),
+    ...hostsAs('server', 'peer', discovery.peers.map(hostOfPeer)),
+    ...hostsAs('server', 'rendezvous', discovery.rendezvous.map(hostOfPeer)),
+    ...hostsAs('server', 'proxy', [HTTP_PROXY, HTTPS_PROXY].map(hostOfUrl)),
+    ...hostsAs('server', 'external datastore', datastoreUrls.map(hostOfUrl)),
     ...hostsAs(
       'optional',
       'remote access relay',
       remote.rendezvous.map(({ host }) => host),
     ),
-    ...hostsAs('optional', 'download server', downloads),
+    ...hostsAs('optional', 'download server', downloadHosts),
     ...hostsAs(
       'optional',
       'registry',
-      registries.map((host) => ofUrl(`https://${host}`)),
+      registryHosts.map((host) => hostOfUrl(`https://${host}`)),
     ),
-    ...hostsAs('optional', 'backup bucket', [ofUrl(backups.s3?.address)]),
-    ...hostsAs('optional', 'webhook', [ofUrl(events?.url.reveal())]),
+    ...hostsAs('optional', 'backup bucket', [hostOfUrl(backups.s3?.address)]),
+    ...hostsAs('optional', 'webhook', [hostOfUrl(events?.url.reveal())]),
   ]
 }

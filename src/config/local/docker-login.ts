@@ -18,15 +18,17 @@ export const isDockerConfig = (text: string): boolean => /"(auths|credHelpers|cr
 export function dockerPasswords(text: string, { registry, username }: Login): RegistryPasswords {
   const auths = configSchema.safeParse(jsonOrNull(text)).data?.auths ?? {}
   const passwords = new Map<string, Secret<string>>()
+
   for (const [address, entry] of Object.entries(auths)) {
     // The path of a URL names no repository: Docker lists Docker Hub as https://index.docker.io/v1/.
-    const [host, ...names] = address.replace(/^https?:\/\/([^/]*).*/, '$1').split('/')
-    const path = names.join('/')
+    const [host, ...pathSegments] = address.replace(/^https?:\/\/([^/]*).*/, '$1').split('/')
+    const path = pathSegments.join('/')
     if (parseReference(`${host}/any/image`)?.registry !== registry || passwords.has(path)) continue
-    const both = entry.auth
+
+    const credentials = entry.auth
       ? Buffer.from(entry.auth, 'base64').toString('utf8')
       : `${entry.username}:${entry.password ?? ''}`
-    const password = both.startsWith(`${username}:`) ? both.slice(`${username}:`.length) : ''
+    const password = credentials.startsWith(`${username}:`) ? credentials.slice(`${username}:`.length) : ''
     if (password !== '') passwords.set(path, new Secret(password))
   }
   return passwords
@@ -34,7 +36,11 @@ export function dockerPasswords(text: string, { registry, username }: Login): Re
 
 export function whyNoPassword(text: string, { registry, username }: Login): string {
   if (jsonOrNull(text) === null) return 'is not valid JSON'
-  const missing = `contains no password for the user ${username} at ${registry}`
-  if (/"(credHelpers|credsStore)"/.test(text)) return `${missing}, and muster runs no credential helpers`
-  return text.includes('"identitytoken"') ? `${missing}, and muster uses no identity tokens` : missing
+
+  const noPasswordReason = `contains no password for the user ${username} at ${registry}`
+  if (/"(credHelpers|credsStore)"/.test(text))
+    return `${noPasswordReason}, and muster runs no credential helpers`
+  return text.includes('"identitytoken"')
+    ? `${noPasswordReason}, and muster uses no identity tokens`
+    : noPasswordReason
 }

@@ -4,7 +4,7 @@ import { checked, oneOf, text } from '../reading/values.ts'
 export const EVENT_FORMATS = ['json', 'ntfy', 'slack'] as const
 /** The minimum length of the signing key. Shorter keys could be guessed. */
 export const KEY_MIN = 16
-const URL_MAX = 2_048
+const WEBHOOK_URL_LENGTH_MAX = 2_048
 
 export const eventKeys = () => ({
   webhook: checked('an http or https URL', webhookError),
@@ -13,7 +13,8 @@ export const eventKeys = () => ({
 })
 
 export function webhookError(value: string): string | null {
-  if (value.length > URL_MAX) return `has more than ${URL_MAX} characters`
+  if (value.length > WEBHOOK_URL_LENGTH_MAX) return `has more than ${WEBHOOK_URL_LENGTH_MAX} characters`
+
   const url = URL.canParse(value) ? new URL(value) : null
   if (url === null || !['http:', 'https:'].includes(url.protocol)) {
     return 'must be a URL that begins with https:// or http://'

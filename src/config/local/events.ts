@@ -19,18 +19,19 @@ export interface EventSettings {
   readonly format: EventFormat
 }
 
-const KEY_BYTES_MAX = 4_096
+const KEY_FILE_BYTES_MAX = 4_096
 
 export function readEvents({ muster, errors, optionalFiles }: FileInputs): EventSettings | null {
-  const { webhook, key_file: named, format: given } = muster.values.events ?? {}
+  const { webhook, key_file: keyFile, format: configuredFormat } = muster.values.events ?? {}
   if (webhook === undefined) {
-    const there = named === undefined ? 'format' : 'key_file'
-    if ((named ?? given) === undefined) return null
+    const orphanedKey = keyFile === undefined ? 'format' : 'key_file'
+    if ((keyFile ?? configuredFormat) === undefined) return null
     const hint = 'set webhook to the URL that receives the events'
-    errors.push({ ...muster.place(`events.${there}`), message: 'needs webhook too', hint })
+    errors.push({ ...muster.place(`events.${orphanedKey}`), message: 'needs webhook too', hint })
     return null
   }
-  const format = given ?? formatAt(webhook, named !== undefined)
+
+  const format = configuredFormat ?? formatAt(webhook, keyFile !== undefined)
   if (lacksTopic(webhook, format)) {
     const hint = 'write the URL as in the ntfy app on your phone: https://ntfy.sh/TOPIC'
     errors.push({
@@ -40,7 +41,8 @@ export function readEvents({ muster, errors, optionalFiles }: FileInputs): Event
     })
     return null
   }
-  if (format === 'json' && named === undefined) {
+
+  if (format === 'json' && keyFile === undefined) {
     errors.push({
       ...muster.place('events.webhook'),
       message: 'needs key_file too',
@@ -50,34 +52,38 @@ export function readEvents({ muster, errors, optionalFiles }: FileInputs): Event
     })
     return null
   }
+
   const url = new Secret(endpointAt(webhook, format))
-  if (named === undefined) return { url, key: null, format }
-  const key = optionalFiles.add('to send alerts', (findings) => readKey(named, { muster, ...findings }))
+  if (keyFile === undefined) return { url, key: null, format }
+  const key = optionalFiles.add('to send alerts', (findings) =>
+    readSigningKey(keyFile, { muster, ...findings }),
+  )
   return { url, key, format }
 }
 
 export const lacksTopic = (webhook: string, format: EventFormat): boolean =>
   format === 'ntfy' && new URL(webhook).pathname === '/'
 
-const DISCORD = /^(?:[a-z]+\.)?discord(?:app)?\.com$/
+const DISCORD_HOST = /^(?:[a-z]+\.)?discord(?:app)?\.com$/
 
 /** Infers the payload format from the webhook URL, because chat services accept only their own format. */
 export function formatAt(webhook: string, hasKey: boolean): EventFormat {
   const { hostname } = new URL(webhook)
   const isChat = ['hooks.slack.com', 'hooks.slack-gov.com', 'chat.googleapis.com'].includes(hostname)
-  if (isChat || DISCORD.test(hostname)) return 'slack'
+  if (isChat || DISCORD_HOST.test(hostname)) return 'slack'
   return hostname === 'ntfy.sh' && !hasKey ? 'ntfy' : 'json'
 }
 
 /** Returns the URL to post to. Discord accepts Slack's format only below the URL that its users copy. */
 export function endpointAt(webhook: string, format: EventFormat): string {
   const url = new URL(webhook)
-  if (format !== 'slack' || !DISCORD.test(url.hostname) || /\/slack\/?$/.test(url.pathname)) return webhook
+  if (format !== 'slack' || !DISCORD_HOST.test(url.hostname) || /\/slack\/?$/.test(url.pathname))
+    return webhook
   url.pathname = url.pathname.replace(/\/?$/, '/slack')
   return url.href
 }
 
-const UNSUPPORTED: Readonly<Record<string, RegExp>> = {
+const UNSUPPORTED_SERVICES: Readonly<Record<string, RegExp>> = {
   'Microsoft Teams workflows': /\.(?:logic\.azure|powerplatform)\.com$/,
   Telegram: /^api\.telegram\.org$/,
   PagerDuty: /\.pagerduty\.com$/,
@@ -87,16 +93,17 @@ const UNSUPPORTED: Readonly<Record<string, RegExp>> = {
 /** Returns advice if the URL belongs to a service that expects a format of its own, and otherwise null. */
 export function unsupportedAt(webhook: string): string | null {
   const { hostname } = new URL(webhook)
-  const [service] = Object.entries(UNSUPPORTED).find(([, hosts]) => hosts.test(hostname)) ?? []
+  const [service] = Object.entries(UNSUPPORTED_SERVICES).find(([, hosts]) => hosts.test(hostname)) ?? []
   if (service === undefined) return null
   return `muster has no message format for ${service}, so alerts can be lost even if a test succeeds. Use ntfy, a Slack-compatible receiver, or a program that converts the events`
 }
 
-function readKey(named: string, { muster, errors, warnings }: SectionInputs): Secret<string> | null {
-  const place = muster.place('events.key_file')
-  const file = besideFile(place.file, named)
-  const source = readConfigFile(file, false, errors, place, KEY_BYTES_MAX)
+function readSigningKey(keyFile: string, { muster, errors, warnings }: SectionInputs): Secret<string> | null {
+  const location = muster.place('events.key_file')
+  const file = besideFile(location.file, keyFile)
+  const source = readConfigFile(file, false, errors, location, KEY_FILE_BYTES_MAX)
   if (source === null) return null
+
   const key = secretOf(source.text)
   if (key === null || key.length < KEY_MIN) {
     const message =
@@ -112,6 +119,7 @@ function readKey(named: string, { muster, errors, warnings }: SectionInputs): Se
     })
     return null
   }
+
   if (source.isPublic) warnings.push(readableSecretWarning(file, 'the key that signs events'))
   return new Secret(key)
 }

@@ -13,7 +13,7 @@ import { readableSecretWarning } from '../reading/secrecy.ts'
 import { externalDbError } from './addresses.ts'
 import type { FileFindings, FileInputs } from './optional-files.ts'
 
-const BYTES_MAX = 4_096
+const URL_FILE_BYTES_MAX = 4_096
 
 export interface ExternalDbInputs extends FileInputs {
   readonly kairos: KairosReading
@@ -25,42 +25,47 @@ export function readExternalDb({
   errors,
   optionalFiles,
 }: ExternalDbInputs): FileValue<Secret<string>> | null {
-  const { external_db: own, external_db_file: named } = muster.values.distribution ?? {}
-  const place = muster.place('distribution.external_db_file')
-  if (own !== undefined && named !== undefined) {
-    const there = locationText(muster.place('distribution.external_db'))
+  const { external_db: inlineUrl, external_db_file: urlFile } = muster.values.distribution ?? {}
+  const location = muster.place('distribution.external_db_file')
+  if (inlineUrl !== undefined && urlFile !== undefined) {
+    const inlineLocation = locationText(muster.place('distribution.external_db'))
     errors.push({
-      ...place,
-      message: `this key names a file with the database URL, but a URL is also set in ${there}`,
+      ...location,
+      message: `this key names a file with the database URL, but a URL is also set in ${inlineLocation}`,
       hint: 'set either the URL or the file, not both',
     })
     return null
   }
-  if (named !== undefined) {
-    return optionalFiles.add('to start k3s as a server', (findings) => readFrom(named, place, findings))
+
+  if (urlFile !== undefined) {
+    return optionalFiles.add('to start k3s as a server', (findings) =>
+      readUrlFile(urlFile, location, findings),
+    )
   }
-  const text = own ?? kairos.draft.k3s.externalDb
-  return text === null ? null : { current: new Secret(text) }
+  const url = inlineUrl ?? kairos.draft.k3s.externalDb
+  return url === null ? null : { current: new Secret(url) }
 }
 
-function readFrom(
-  named: string,
-  place: ConfigLocation,
+function readUrlFile(
+  urlFile: string,
+  location: ConfigLocation,
   { errors, warnings }: FileFindings,
 ): Secret<string> | null {
-  const file = besideFile(place.file, named)
-  const source = readConfigFile(file, false, errors, place, BYTES_MAX)
+  const file = besideFile(location.file, urlFile)
+  const source = readConfigFile(file, false, errors, location, URL_FILE_BYTES_MAX)
   if (source === null) return null
+
   const [line = ''] = withoutComments(source.text).split('\n')
-  const text = bareValue(line)
-  const message = text === '' ? 'does not contain the URL of a datastore' : externalDbError(text)
+  const url = bareValue(line)
+  const message = url === '' ? 'does not contain the URL of a datastore' : externalDbError(url)
   if (message !== null) {
     const hint = 'write the URL in the format of the k3s flag --datastore-endpoint'
     errors.push({ file, line: null, key: null, message, hint })
     return null
   }
-  if (source.isPublic) warnings.push(readableByAll(file))
-  return new Secret(text)
+
+  if (source.isPublic) warnings.push(worldReadableWarning(file))
+  return new Secret(url)
 }
 
 export function publicDatabaseWarnings(
@@ -74,8 +79,8 @@ export function publicDatabaseWarnings(
   ]
   return documents
     .filter(({ file, isPublic }) => isPublic && secretFiles.includes(file))
-    .map(({ file }) => readableByAll(file))
+    .map(({ file }) => worldReadableWarning(file))
 }
 
-const readableByAll = (file: string): HostProblem =>
+const worldReadableWarning = (file: string): HostProblem =>
   readableSecretWarning(file, 'the password of the datastore')

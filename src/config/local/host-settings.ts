@@ -52,6 +52,7 @@ export interface HostSettings {
   /** The rate limit for file transfers in bytes per second in each direction, or null for no limit. */
   readonly contentRate: number | null
   readonly backups: BackupSettings
+  /** Where the dashboard listens. */
   readonly page: Listener
   readonly remote: Listener & { readonly rendezvous: readonly HostPort[] }
   readonly os: OsSettings
@@ -118,23 +119,24 @@ export const stateDirectoryOf = (
 function warnIfLanOnly({ muster, kairos, warnings }: HostInputs): void {
   const { peers = [], rendezvous = [] } = muster.values.discovery ?? {}
   if (!kairos.draft.wantsInternet || peers.length + rendezvous.length > 0) return
-  const place = ['p2p.dht_enabled', 'p2p.disable_dht'].map(kairos.place).find(({ file }) => file !== null)
+
+  const location = ['p2p.dht_enabled', 'p2p.disable_dht'].map(kairos.place).find(({ file }) => file !== null)
   warnings.push({
     code: 'config.one-lan',
     severity: 'warning',
-    message: `${locationText(place ?? NOWHERE)}: Kairos uses the DHT to discover machines across sites, but muster’s automatic discovery works only on one LAN`,
+    message: `${locationText(location ?? NOWHERE)}: Kairos uses the DHT to discover machines across sites, but muster’s automatic discovery works only on one LAN`,
     hint: 'for several sites, set muster.discovery.peers or muster.discovery.rendezvous; for one LAN, remove this key',
   })
 }
 
-function proxyWarnings({ outbound, placeOf }: MachineEnvironment): HostProblem[] {
+function proxyWarnings({ outbound, placeOf: locationOf }: MachineEnvironment): HostProblem[] {
   return [...proxyErrors(outbound)].map(([name, { message }]) => {
-    const place = placeOf(name)
+    const location = locationOf(name)
     return {
       code: 'config.proxy',
       severity: 'warning',
-      message: `${place === null ? '' : `${place.file}:${place.line}: `}${message}. Connections that need the proxy fail`,
-      hint: `correct the variable in ${place?.file ?? 'the environment'}, and restart muster`,
+      message: `${location === null ? '' : `${location.file}:${location.line}: `}${message}. Connections that need the proxy fail`,
+      hint: `correct the variable in ${location?.file ?? 'the environment'}, and restart muster`,
     }
   })
 }
@@ -164,8 +166,10 @@ export function readHostSettings(inputs: HostInputs): HostSettings {
     const message = listenError(address)
     if (message !== null) addError('--listen', message, 'use IP or IP:PORT, such as 0.0.0.0')
   }
+
   warnIfLanOnly(inputs)
   if (machine !== null) inputs.warnings.push(...machine.warnings, ...proxyWarnings(machine))
+
   return {
     stateDirectory: stateDirectoryOf(inputs, state),
     socketPath,

@@ -22,7 +22,7 @@ interface TrackedFile {
   read(): FileFindings
 }
 
-const describe = (error: ConfigIssue): string =>
+const describeError = (error: ConfigIssue): string =>
   error.key === null ? `${locationText(error)} ${error.message}` : error.message
 
 export class OptionalFiles {
@@ -42,7 +42,7 @@ export class OptionalFiles {
 
     const reread = (): string | null => {
       const { errors, warnings } = read()
-      return errors.map(describe)[0] ?? warnings[0]?.message ?? null
+      return errors.map(describeError)[0] ?? warnings[0]?.message ?? null
     }
 
     return Object.assign(value, { reread })
@@ -67,9 +67,10 @@ export class OptionalFiles {
   /** Describes all unusable files in one problem, so that they cause one alert. */
   unusable(): HostProblem | null {
     const messages = this.#files.flatMap(({ purpose, findings }) =>
-      findings.errors.map((error) => `${describe(error)}, and muster needs the file ${purpose}`),
+      findings.errors.map((error) => `${describeError(error)}, and muster needs the file ${purpose}`),
     )
     if (messages.length === 0) return null
+
     return {
       code: 'config.file-unusable',
       severity: 'warning',

@@ -6,9 +6,9 @@ import { parseReference } from '../../host/os/images/registry/reference.ts'
 import { SLOT_KINDS } from '../../host/os/slot-settings.ts'
 import { absolutePath, checked, duration, item, oneOf, text, trueOrFalse, wants } from '../reading/values.ts'
 
-const HEALTH_MAX_MS = 600_000
+const HEALTH_TIMEOUT_MAX_MS = 600_000
 /** The maximum drain timeout. It must be less than the time allowed for upgrading one machine (OS_ROLLOUT_STEP_MS). */
-const DRAIN_MAX_MS = 900_000
+const DRAIN_TIMEOUT_MAX_MS = 900_000
 
 export function osKeys() {
   const host = checked('the host of a registry', (value) =>
@@ -47,8 +47,8 @@ export function osKeys() {
     health: z
       .array(text('a command').max(4_096, wants('a command')), wants('a list of commands'))
       .max(16, 'has more than 16 items'),
-    health_timeout: duration(HEALTH_MAX_MS, '10m'),
-    drain_timeout: duration(DRAIN_MAX_MS, '15m'),
+    health_timeout: duration(HEALTH_TIMEOUT_MAX_MS, '10m'),
+    drain_timeout: duration(DRAIN_TIMEOUT_MAX_MS, '15m'),
     accept_downtime: trueOrFalse,
     only_muster_reboots: trueOrFalse,
     kubernetes: trueOrFalse,

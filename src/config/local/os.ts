@@ -53,20 +53,22 @@ export function readOs(inputs: FileInputs): OsSettings {
 function readSlots({ muster, errors, optionalFiles }: FileInputs): SlotsSettings {
   const { slots = OS_DEFAULTS.slots, exec = null, talos_node: talosNode = null } = muster.values.os ?? {}
   const settings = { slots, exec, talosNode }
-  const needs = [
+
+  const requiredKeys = [
     { kind: 'exec', key: 'exec', value: exec, what: 'the path of your program' },
     { kind: 'talos', key: 'talos_node', value: talosNode, what: 'this node’s address for talosctl' },
   ] as const
-  for (const { kind, key, value, what } of needs) {
+  for (const { kind, key, value, what: description } of requiredKeys) {
     if (slots === kind && value === null) {
       const message = `is ${kind}, but os.${key} is not set`
-      errors.push({ ...muster.place('os.slots'), message, hint: `set os.${key} too: ${what}` })
+      errors.push({ ...muster.place('os.slots'), message, hint: `set os.${key} too: ${description}` })
     } else if (value !== null && !['auto', 'none', kind].includes(slots)) {
       const message = `has no effect: os.slots is ${slots}`
       const hint = `remove this key, or set os.slots to ${kind}, which uses it`
       errors.push({ ...muster.place(`os.${key}`), message, hint })
     }
   }
+
   if (exec === null) return settings
   optionalFiles.add('to install OS upgrades', ({ warnings }) => {
     if (isExecutable(exec)) return
@@ -95,58 +97,70 @@ function isExecutable(path: string): boolean {
 /** Validates the registry settings at startup. Otherwise a typo would surface in the middle of an upgrade. */
 function readRegistries(inputs: FileInputs): ReadonlyMap<string, RegistrySettings> {
   const { muster, errors } = inputs
-  const place = muster.place('os.registries')
-  const read = new Map<string, RegistrySettings>()
+  const location = muster.place('os.registries')
+  const registries = new Map<string, RegistrySettings>()
+
   for (const entry of muster.values.os?.registries ?? []) {
-    const { host, mirror, username, password_file: file, ca_file: caFile } = entry
+    const { host, mirror, username, password_file: passwordFile, ca_file: caFile } = entry
     const name = host === undefined ? null : (parseReference(`${host}/any/image`)?.registry ?? null)
-    const addError = (message: string, hint: string): void => void errors.push({ ...place, message, hint })
+
+    const addError = (message: string, hint: string): void => void errors.push({ ...location, message, hint })
     if (name === null) addError('has an entry without a host', 'add a host key with the registry’s host name')
-    else if (read.has(name)) addError(`has two entries for ${host}`, 'remove the duplicate entry')
-    if ((username === undefined) !== (file === undefined)) {
+    else if (registries.has(name)) addError(`has two entries for ${host}`, 'remove the duplicate entry')
+    if ((username === undefined) !== (passwordFile === undefined)) {
       addError(
-        `has ${file === undefined ? 'a user name without a password' : 'a password without a user name'}`,
+        `has ${passwordFile === undefined ? 'a user name without a password' : 'a password without a user name'}`,
         'set both username and password_file, or neither',
       )
     }
+
     const purpose = `to pull OS images from ${host}`
     const passwords =
-      file === undefined
+      passwordFile === undefined
         ? null
         : inputs.optionalFiles.add(purpose, (findings) =>
-            readPasswords(besideFile(place.file, file), { registry: name, username }, place, findings),
+            readPasswords(
+              besideFile(location.file, passwordFile),
+              { registry: name, username },
+              location,
+              findings,
+            ),
           )
+
     if (name === null) continue
-    read.set(name, {
+    registries.set(name, {
       mirror: mirror ?? null,
       ...(entry.plain_http && { isPlainHttp: true }),
       username: username ?? null,
       passwords,
       caFile:
-        caFile === undefined ? null : trackCaFile(besideFile(place.file, caFile), place, purpose, inputs),
+        caFile === undefined
+          ? null
+          : trackCaFile(besideFile(location.file, caFile), location, purpose, inputs),
     })
   }
-  return read
+  return registries
 }
 
-const CA_BYTES_MAX = 4 * 1024 * 1024
+const CA_FILE_BYTES_MAX = 4 * 1024 * 1024
 
 /** On the machine itself, returns the path even if the file is unusable, because each connection reads it again. */
 export function trackCaFile(
   path: string,
-  place: ConfigLocation,
+  location: ConfigLocation,
   purpose: string,
   { optionalFiles, isForOthers }: FileInputs,
 ): string | null {
-  const usable = optionalFiles.add(purpose, ({ errors }) => readCaCertificates(path, place, errors))
-  return isForOthers ? usable.current : path
+  const trackedFile = optionalFiles.add(purpose, ({ errors }) => readCaCertificates(path, location, errors))
+  return isForOthers ? trackedFile.current : path
 }
 
-function readCaCertificates(path: string, place: ConfigLocation, errors: ConfigIssue[]): string | null {
-  const found = readConfigFile(path, false, errors, place, CA_BYTES_MAX)?.text
-  if (found === undefined) return null
-  if (found.includes('-----BEGIN CERTIFICATE-----')) return path
+function readCaCertificates(path: string, location: ConfigLocation, errors: ConfigIssue[]): string | null {
+  const pemText = readConfigFile(path, false, errors, location, CA_FILE_BYTES_MAX)?.text
+  if (pemText === undefined) return null
+  if (pemText.includes('-----BEGIN CERTIFICATE-----')) return path
+
   const hint = 'name a PEM file with the certificate of your certificate authority'
-  errors.push({ ...place, message: `the CA file ${path} contains no PEM certificate`, hint })
+  errors.push({ ...location, message: `the CA file ${path} contains no PEM certificate`, hint })
   return null
 }

@@ -10,8 +10,9 @@ import { readableSecretWarning } from '../reading/secrecy.ts'
 import { dockerPasswords, isDockerConfig, type Login, whyNoPassword } from './docker-login.ts'
 import type { FileFindings } from './optional-files.ts'
 
-const PASSWORD_BYTES_MAX = 64 * 1024
-const HINT = 'save only the password in a separate file, and set password_file to that file’s path'
+const PASSWORD_FILE_BYTES_MAX = 64 * 1024
+const PASSWORD_FILE_HINT =
+  'save only the password in a separate file, and set password_file to that file’s path'
 
 const serviceAccountSchema = z.union([
   z.object({ type: z.literal('service_account') }),
@@ -19,15 +20,15 @@ const serviceAccountSchema = z.union([
 ])
 
 /** Matches JSON, XML, a quoted value, a line of .netrc, and an assignment. A password rarely looks like these. */
-const STRUCTURED = /^\[?\s*\{\s*["'}]|^<.*>$|^(["']).*\1$|^machine\s|^(password|token)\s*[:=]/i
+const STRUCTURED_TEXT = /^\[?\s*\{\s*["'}]|^<.*>$|^(["']).*\1$|^machine\s|^(password|token)\s*[:=]/i
 
 export function readPasswords(
   file: string,
   login: Login,
-  place: ConfigLocation,
+  location: ConfigLocation,
   { errors, warnings }: FileFindings,
 ): RegistryPasswords | null {
-  const source = readConfigFile(file, false, errors, place, PASSWORD_BYTES_MAX)
+  const source = readConfigFile(file, false, errors, location, PASSWORD_FILE_BYTES_MAX)
   if (source === null) return null
 
   const warn = (message: string): void =>
@@ -35,7 +36,7 @@ export function readPasswords(
       code: 'config.ignored',
       severity: 'warning',
       message: `${file} ${message}`,
-      hint: HINT,
+      hint: PASSWORD_FILE_HINT,
     })
 
   let passwords: RegistryPasswords
@@ -46,19 +47,24 @@ export function readPasswords(
       return null
     }
   } else {
-    const key = serviceAccountKey(source.text, login)
-    const password = key ?? secretOf(source.text)
+    const accountKey = serviceAccountKey(source.text, login)
+    const password = accountKey ?? secretOf(source.text)
     if (password === null || password === '') {
       const message =
         password === null ? 'has several lines, but must contain only the password' : 'contains no password'
       errors.push({ file, line: null, key: null, message, hint: 'write only the password into the file' })
       return null
     }
-    if (key === null && (STRUCTURED.test(password) || password.startsWith(`${login.username}:`))) {
+
+    if (
+      accountKey === null &&
+      (STRUCTURED_TEXT.test(password) || password.startsWith(`${login.username}:`))
+    ) {
       warn('seems to contain more than a password, but muster uses the whole line as the password')
     }
     passwords = new Map([['', new Secret(password)]])
   }
+
   if (source.isPublic) warnings.push(readableSecretWarning(file, 'the password of a registry'))
   return passwords
 }
@@ -67,6 +73,7 @@ export function readPasswords(
 function serviceAccountKey(text: string, { username }: Login): string | null {
   const json = jsonOrNull(text)
   if (serviceAccountSchema.safeParse(json).success) return JSON.stringify(json)
+
   const isBase64 = username === '_json_key_base64' && /^[A-Za-z0-9+/\s]+[=\s]*$/.test(text)
   return isBase64 ? text.replaceAll(/\s/g, '') : null
 }

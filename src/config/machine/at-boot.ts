@@ -19,7 +19,7 @@ import { passwordOf } from './password.ts'
  * Where the login and network settings are backed up, so that a broken cloud-config does not lock users out. The boot
  * script also saves this file on the recovery partition.
  */
-const LOGIN_COPY = 'run/muster-cloud-config/cloud-config.yaml'
+const LOGIN_BACKUP_PATH = 'run/muster-cloud-config/cloud-config.yaml'
 const LOGIN_KEYS = [
   'users',
   'groups',
@@ -30,12 +30,13 @@ const LOGIN_KEYS = [
   'timezone',
   'ntp',
 ]
-const NETPLAN = 'run/netplan/50-cloud-config.yaml'
-const CLOUD_INIT = 'etc/cloud/cloud.cfg.d/90-machine.cfg'
-const PERSISTENT_HOSTNAME = 'usr/local/etc/hostname'
+const NETPLAN_CONFIG_PATH = 'run/netplan/50-cloud-config.yaml'
+const CLOUD_INIT_CONFIG_PATH = 'etc/cloud/cloud.cfg.d/90-machine.cfg'
+const PERSISTENT_HOSTNAME_PATH = 'usr/local/etc/hostname'
 
 /** Whether this machine runs muster's own Debian image and its cloud-config boot script has started. */
-export const appliesCloudConfig = (root: string): boolean => existsSync(join(root, dirname(LOGIN_COPY)))
+export const appliesCloudConfig = (root: string): boolean =>
+  existsSync(join(root, dirname(LOGIN_BACKUP_PATH)))
 
 export interface Machine {
   readonly root: string
@@ -51,35 +52,52 @@ export function applyCloudConfig(machine: Machine): readonly ConfigIssue[] {
   const { root } = machine
   const errors: ConfigIssue[] = []
   const isRecovery = existsSync(join(root, 'run/cos/recovery_mode'))
+
   unpackCarried(root)
-  const { config, written } = readWithFallback(machine, errors)
-  write(join(root, LOGIN_COPY), isEncrypted(root) ? unencryptedPart({ config, written }) : loginPart(written))
+  const { config, written: rawValues } = readWithFallback(machine, errors)
+  writePrivateYaml(
+    join(root, LOGIN_BACKUP_PATH),
+    isEncrypted(root)
+      ? unencryptedLoginSettings({ config, written: rawValues })
+      : pickLoginSettings(rawValues),
+  )
   writeNetwork(machine, config)
-  const { run, shut } = diskPlaces(root)
-  if (existsSync(shut)) {
+
+  const { run: runDirectory, shut: lockedMarker } = diskPlaces(root)
+  if (existsSync(lockedMarker)) {
     const keys = [config, ...(config.users ?? [])].flatMap((owner) => owner.ssh_authorized_keys ?? [])
-    writeDurablySync(join(run, 'authorized-keys'), `${keys.join('\n')}\n`)
+    writeDurablySync(join(runDirectory, 'authorized-keys'), `${keys.join('\n')}\n`)
     return errors
   }
+
   const [ids, groups] = accountsIn(root, config)
-  const usable = withoutTakenIds(config, ids, errors)
+  const usableConfig = withoutConflictingUids(config, ids, errors)
   // In the recovery system, apply only the settings that are needed to log in. The cloud-config's files and commands
   // are skipped, because they may be the reason why the normal system failed to boot.
-  write(join(root, CLOUD_INIT), cloudInitOf(isRecovery ? loginPart(usable) : usable, ids, groups))
+  writePrivateYaml(
+    join(root, CLOUD_INIT_CONFIG_PATH),
+    cloudInitOf(isRecovery ? pickLoginSettings(usableConfig) : usableConfig, ids, groups),
+  )
   if (isRecovery) return errors
-  rename(machine, config)
+
+  applyHostname(machine, config)
   updateUnencryptedCopy(root)
   return errors
 }
 
 /** Drops each `uid` that an account of the image has. cloud-init would fail, and nobody could log in after an upgrade. */
-function withoutTakenIds(config: MachineConfig, { system }: UserIds, errors: ConfigIssue[]): MachineConfig {
+function withoutConflictingUids(
+  config: MachineConfig,
+  { system }: UserIds,
+  errors: ConfigIssue[],
+): MachineConfig {
   const users = config.users?.map((user) => {
-    const holder = system.keys().find((name) => system.get(name) === user.uid)
-    if (holder === undefined || system.has(user.name)) return user
+    const systemAccount = system.keys().find((name) => system.get(name) === user.uid)
+    if (systemAccount === undefined || system.has(user.name)) return user
+
     errors.push({
       ...NOWHERE,
-      message: `${user.name} gets another user ID, because the image’s account ${holder} has ${user.uid}`,
+      message: `${user.name} gets another user ID, because the image’s account ${systemAccount} has ${user.uid}`,
       hint: 'change `uid` in the cloud-config, or the ID in the image',
     })
     return { ...user, uid: undefined }
@@ -98,13 +116,19 @@ export const encryptionOf = (root: string) =>
 /** Updates the unencrypted copy of /oem that the machine uses until its disk is unlocked. */
 export function updateUnencryptedCopy(root: string): void {
   if (!isEncrypted(root)) return
-  const { clear } = diskPlaces(root)
+
+  const { clear: unencryptedDirectory } = diskPlaces(root)
   const errors: ConfigIssue[] = []
   const name = basename(CLOUD_CONFIG)
-  const now = unencryptedPart(readMachineFile(join(root, CLOUD_CONFIG), errors))
-  const last = errors.length > 0 && readMachineFile(join(clear, name), []).written
-  for (const [file, text] of [[name, yamlFor({ users: [], ...last, ...now })], clearRecord(root)] as const) {
-    if (readPart(join(clear, file), 0).toString() !== text) writeDurablySync(join(clear, file), text)
+  const current = unencryptedLoginSettings(readMachineFile(join(root, CLOUD_CONFIG), errors))
+  const previous = errors.length > 0 && readMachineFile(join(unencryptedDirectory, name), []).written
+
+  for (const [file, text] of [
+    [name, yamlFor({ users: [], ...previous, ...current })],
+    clearRecord(root),
+  ] as const) {
+    if (readPart(join(unencryptedDirectory, file), 0).toString() !== text)
+      writeDurablySync(join(unencryptedDirectory, file), text)
   }
 }
 
@@ -112,13 +136,13 @@ export function updateUnencryptedCopy(root: string): void {
  * Returns the login settings to store outside the encrypted partition. Clear-text passwords are left out, because
  * anyone who steals the disk could read them.
  */
-function unencryptedPart({ config: { users, chpasswd }, written }: MachinePart): object {
+function unencryptedLoginSettings({ config: { users, chpasswd }, written: rawValues }: MachinePart): object {
   const accounts = users?.map(({ passwd, hashed_passwd, plain_text_passwd, ...user }) => ({
     ...user,
     hashed_passwd: passwordOf({ passwd, hashed_passwd })?.hashed_passwd,
   }))
   return {
-    ...loginPart(written),
+    ...pickLoginSettings(rawValues),
     ...(accounts && { users: accounts }),
     ...(chpasswd && { chpasswd: { users: chpasswd.users.filter(({ type }) => type === 'hash') } }),
   }
@@ -129,26 +153,35 @@ export const applyNetwork = (machine: Machine): void =>
   writeNetwork(machine, readWithFallback(machine, []).config)
 
 /** Reads the cloud-config. Invalid login settings are replaced by those of the previous boot, to avoid a lockout. */
-function readWithFallback({ root, takesLastNetwork }: Machine, errors: ConfigIssue[]): MachinePart {
-  const now = readMachineFile(machineFileOf(root), errors)
-  const last = readMachineFile(join(root, LOGIN_COPY), [])
+function readWithFallback(
+  { root, takesLastNetwork: usePreviousNetwork }: Machine,
+  errors: ConfigIssue[],
+): MachinePart {
+  const current = readMachineFile(machineFileOf(root), errors)
+  const previous = readMachineFile(join(root, LOGIN_BACKUP_PATH), [])
 
-  const merged = <Keys extends { readonly network?: unknown }>(before: Keys, after: Keys): Keys => ({
+  const mergeWithPrevious = <Keys extends { readonly network?: unknown }>(
+    before: Keys,
+    after: Keys,
+  ): Keys => ({
     ...(errors.length > 0 && before),
     ...after,
-    ...(takesLastNetwork && { network: before.network }),
+    ...(usePreviousNetwork && { network: before.network }),
   })
 
-  return { config: merged(last.config, now.config), written: merged(last.written, now.written) }
+  return {
+    config: mergeWithPrevious(previous.config, current.config),
+    written: mergeWithPrevious(previous.written, current.written),
+  }
 }
 
-const loginPart = (all: object): MachineConfig =>
-  Object.fromEntries(Object.entries(all).filter(([key]) => LOGIN_KEYS.includes(key)))
+const pickLoginSettings = (settings: object): MachineConfig =>
+  Object.fromEntries(Object.entries(settings).filter(([key]) => LOGIN_KEYS.includes(key)))
 
 function writeNetwork({ root, interfaces }: Machine, { network = {} }: MachineConfig): void {
   const netplan = netplanOf(network, interfaces)
-  if (netplan === null) rmSync(join(root, NETPLAN), { force: true })
-  else write(join(root, NETPLAN), netplan)
+  if (netplan === null) rmSync(join(root, NETPLAN_CONFIG_PATH), { force: true })
+  else writePrivateYaml(join(root, NETPLAN_CONFIG_PATH), netplan)
 }
 
 /** Serialises as YAML 1.1, the version that cloud-init reads, so that strings such as `no` are quoted. */
@@ -161,38 +194,41 @@ export const yamlFor = (content: object): string =>
   })
 
 /** Writes a YAML file that only root can read, because it may contain passwords. */
-function write(path: string, content: object): void {
+function writePrivateYaml(path: string, content: object): void {
   mkdirSync(dirname(path), { recursive: true })
   writeDurablySync(path, yamlFor(content))
 }
 
 /** Sets the host name, but replaces only the name that the initrd generated, never a name that a user chose. */
-function rename({ root, interfaces, isKnown }: Machine, config: MachineConfig): void {
-  const id = readFileSync(join(root, 'etc/machine-id'), 'utf8')
-  const name = nameOf(config, id, interfaces)
-  const isGenerated = readFileSync(join(root, 'etc/hostname'), 'utf8').trim() === `node-${id.slice(0, 4)}`
+function applyHostname({ root, interfaces, isKnown }: Machine, config: MachineConfig): void {
+  const machineId = readFileSync(join(root, 'etc/machine-id'), 'utf8')
+  const name = nameOf(config, machineId, interfaces)
+  const isGenerated =
+    readFileSync(join(root, 'etc/hostname'), 'utf8').trim() === `node-${machineId.slice(0, 4)}`
   if (name === null || !isGenerated || isKnown()) return
-  for (const file of [PERSISTENT_HOSTNAME, 'etc/hostname']) {
+
+  for (const file of [PERSISTENT_HOSTNAME_PATH, 'etc/hostname']) {
     writeDurablySync(join(root, file), `${name}\n`, 0o644)
   }
 }
 
 export const accountsIn = (root: string, config: MachineConfig) =>
-  [userIds(root, config), groupNames(root)] as const
+  [readUserIds(root, config), readGroupNames(root)] as const
 
-const groupNames = (root: string): string[] =>
+const readGroupNames = (root: string): string[] =>
   readPart(join(root, 'etc/group'), 0)
     .toString()
     .match(/^[^:\n]+/gm) ?? []
 
-function userIds(root: string, { users = [] }: MachineConfig): UserIds {
+function readUserIds(root: string, { users = [] }: MachineConfig): UserIds {
   const accounts = readFileSync(join(root, 'etc/passwd'), 'utf8').trim().split('\n')
   const homes = [
     ...readdirSync(join(root, 'home')).map((name) => `/home/${name}`),
     ...users.map(({ homedir }) => String(homedir)),
   ].filter((path) => existsSync(`${root}/${path}/`))
+
   return {
-    system: new Map(accounts.map((line) => line.split(':')).map(([name = '', , id]) => [name, Number(id)])),
+    system: new Map(accounts.map((line) => line.split(':')).map(([name = '', , uid]) => [name, Number(uid)])),
     homes: new Map(homes.map((path) => [path, statSync(join(root, path)).uid])),
   }
 }

@@ -3,7 +3,8 @@ import type { Refuse } from './values.ts'
 
 const PACKAGES_HINT = 'each build installs the latest packages'
 const RESIZE_HINT = 'the data partition grows automatically'
-const NO_DEFAULT = 'there is no default account: write one into `users:`, with its `passwd` or keys'
+const NO_DEFAULT_ACCOUNT_HINT =
+  'there is no default account: write one into `users:`, with its `passwd` or keys'
 const FORMAT_HINT =
   'this key could format a disk at every boot: format the disk once by hand, and mount it in `bootcmd`'
 export const NO_IMPORTS = 'machines do not download SSH keys: copy them into `ssh_authorized_keys`'
@@ -27,8 +28,8 @@ export const IGNORED_CLOUD_KEYS: ReadonlyMap<string, string> = new Map([
  * the machine without something that the user asked for.
  */
 export const UNSUPPORTED_KEYS: ReadonlyMap<string, string> = new Map([
-  ['user', NO_DEFAULT],
-  ['password', NO_DEFAULT],
+  ['user', NO_DEFAULT_ACCOUNT_HINT],
+  ['password', NO_DEFAULT_ACCOUNT_HINT],
   ['ssh_import_id', NO_IMPORTS],
   ['disk_setup', FORMAT_HINT],
   ['fs_setup', FORMAT_HINT],
@@ -45,7 +46,7 @@ export const UNSUPPORTED_KEYS: ReadonlyMap<string, string> = new Map([
 const SHUTDOWN_COMMAND =
   /^(sleep \S+ *(;|&&) *)?(sudo )?(\/\S*\/)?((systemctl )?(reboot|poweroff|halt)|shutdown(?! -c))( .*)?$/
 const APT_COMMAND = /^(sudo |\w+=\S+ )*apt(-get)? (-\S+ )*(install|(dist-|full-)?upgrade)\b/m
-const STARTS_KUBERNETES = /\bget\.(k3s\.io|k0s\.sh)\b/
+const KUBERNETES_INSTALL_SCRIPT = /\bget\.(k3s\.io|k0s\.sh)\b/
 
 type Commands = { readonly [Key in 'bootcmd' | 'runcmd']?: readonly (string | string[])[] | undefined }
 
@@ -56,16 +57,16 @@ type Commands = { readonly [Key in 'bootcmd' | 'runcmd']?: readonly (string | st
 export function checkCommands(config: Commands, refuse: Refuse, warn: Refuse): void {
   for (const key of ['bootcmd', 'runcmd'] as const) {
     for (const [index, command] of (config[key] ?? []).entries()) {
-      const line = [command].flat().join(' ').trim()
-      if (SHUTDOWN_COMMAND.test(line)) {
+      const commandLine = [command].flat().join(' ').trim()
+      if (SHUTDOWN_COMMAND.test(commandLine)) {
         refuse([key, index], 'runs at every boot, so the machine would never stay up', 'remove this command')
-      } else if (APT_COMMAND.test(line)) {
+      } else if (APT_COMMAND.test(commandLine)) {
         warn(
           [key, index],
           'cannot install packages at boot, because the root file system is read-only',
           'list the packages under `packages:` to install them when the image is built',
         )
-      } else if (STARTS_KUBERNETES.test(line)) {
+      } else if (KUBERNETES_INSTALL_SCRIPT.test(commandLine)) {
         warn(
           [key, index],
           'would start another cluster at every boot',

@@ -2,17 +2,17 @@
 import * as z from 'zod'
 import { flag, listOf, matching, textOr, textThat } from './values.ts'
 
-const SERVERS_MAX = 8
+const TANG_SERVERS_MAX = 8
 
 /**
  * The URL of a Tang server, which unlocks the disk at boot. HTTPS is rejected, because the user's CA certificates
  * (`ca_certs`) are not available until the disk is unlocked.
  */
 const url = textThat(
-  (given) => /^http:\/\/[\w.:[\]-]{1,253}(\/[\w./~-]{0,200})?$/.test(given) && URL.canParse(given),
+  (value) => /^http:\/\/[\w.:[\]-]{1,253}(\/[\w./~-]{0,200})?$/.test(value) && URL.canParse(value),
   'is not the URL of a tang server',
   'write it like http://192.168.1.1:9090; tang needs no https',
-).transform((given) => given.replace(/\/+$/, ''))
+).transform((value) => value.replace(/\/+$/, ''))
 
 const thumbprint = matching(
   /^[\w-]{43}$/,
@@ -21,16 +21,16 @@ const thumbprint = matching(
 )
 
 const server = textOr(
-  url.transform((given) => ({ url: given })),
+  url.transform((value) => ({ url: value })),
   z.strictObject(
     { url, thumbprint: thumbprint.optional() },
     'must be a URL, or a map of `url` and `thumbprint`',
   ),
-).transform(({ url: id, ...rest }) => ({ id, name: id, ...rest }))
+).transform(({ url: id, ...otherFields }) => ({ id, name: id, ...otherFields }))
 
 const servers = listOf(server)
   .min(1, 'names no server')
-  .max(SERVERS_MAX, `names more than ${SERVERS_MAX} servers`)
+  .max(TANG_SERVERS_MAX, `names more than ${TANG_SERVERS_MAX} servers`)
 
 export const encryptionSchema = textOr(
   flag.transform((isOn) => (isOn ? { tang: [] } : undefined)),

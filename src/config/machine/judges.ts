@@ -12,9 +12,9 @@ import type { MachineReview } from './machine-config.ts'
 import { entriesOf, type Network, namesOn } from './network.ts'
 import { cloudInitOf, type NetworkInterface, netplanOf } from './one-machine.ts'
 
-const VALIDATOR = '/usr/lib/muster/judge'
+const VALIDATOR_PATH = '/usr/lib/muster/judge'
 
-export const hasValidator = (root: string): boolean => existsSync(join(root, VALIDATOR))
+export const hasValidator = (root: string): boolean => existsSync(join(root, VALIDATOR_PATH))
 
 /** The `unshare` flags that isolate the validator from the host's network, mounts and processes. */
 const UNSHARE_FLAGS = ['--mount', '--net', '--uts', '--pid', '--fork', '--kill-child']
@@ -23,30 +23,31 @@ const OVERLAY_SCRIPT = `cd "$1"; mount -t tmpfs tmpfs tmp; mkdir -m 755 tmp/uppe
 mount -t overlay -o lowerdir=.,upperdir=tmp/upper,workdir=tmp/work overlay tmp/root
 mount -t tmpfs tmpfs tmp/root/dev
 for device in null urandom; do touch tmp/root/dev/$device; mount --bind /dev/$device tmp/root/dev/$device; done
-mount -t proc proc tmp/root/proc; exec chroot tmp/root ${VALIDATOR}`
+mount -t proc proc tmp/root/proc; exec chroot tmp/root ${VALIDATOR_PATH}`
 
-const answerSchema = z.object({
+const validatorOutputSchema = z.object({
   netplan: z.array(z.string().nullable()),
   cloudInit: z.array(z.object({ path: z.array(z.union([z.string(), z.number()])), words: z.string() })),
   keys: z.array(z.string()),
 })
 
-const NETPLAN = 'netplan.readthedocs.io describes its keys'
-const CLOUD_INIT = 'correct or remove it; docs.cloud-init.io describes its keys'
-const MAKES_ACCOUNTS = /\b((user|group)add|add(user|group))\b/
+const NETPLAN_HINT = 'netplan.readthedocs.io describes its keys'
+const CLOUD_INIT_HINT = 'correct or remove it; docs.cloud-init.io describes its keys'
+const ACCOUNT_CREATION_COMMAND = /\b((user|group)add|add(user|group))\b/
 
 /**
  * Runs netplan and cloud-init in an in-memory overlay of the image to validate a cloud-config. Needs root.
  * @param root the image's root directory
  */
 export async function judge(
-  { document, config, written, unread }: MachineReview,
+  { document, config, written: rawValues, unread: ignoredKeys }: MachineReview,
   root: string,
 ): Promise<Pick<MachineReview, 'faults' | 'warnings'>> {
   const { network = {} } = config
-  const netplans = machinesIn(network)
+  const netplans = simulatedInterfaceSets(network)
     .flatMap((interfaces) => netplanOf(network, interfaces) ?? [])
     .map(yamlFor)
+
   const { stdout, stderr } = await runProgram(
     'unshare',
     [...UNSHARE_FLAGS, 'sh', '-ec', OVERLAY_SCRIPT, 'sh', root],
@@ -59,8 +60,9 @@ export async function judge(
       isEnvWhole: true,
     },
   )
-  const { data: answer } = answerSchema.safeParse(jsonOrNull(stdout))
-  if (answer === undefined) {
+
+  const { data: validatorOutput } = validatorOutputSchema.safeParse(jsonOrNull(stdout))
+  if (validatorOutput === undefined) {
     const message = `netplan and cloud-init could not check the cloud-config: ${stderr.split('\n').at(-1)}`
     return {
       faults: [],
@@ -81,28 +83,33 @@ export async function judge(
     hint,
   })
 
-  const netplanErrors = answer.netplan.flatMap((output, index) => {
+  const netplanErrors = validatorOutput.netplan.flatMap((output, index) => {
     if (output === null) return []
-    const { path, words } = readNetplan(output, netplans[index] ?? '', network)
-    return issueAt(path, `netplan: ${words}`, NETPLAN)
+    const { path, words: errorText } = parseNetplanError(output, netplans[index] ?? '', network)
+    return issueAt(path, `netplan: ${errorText}`, NETPLAN_HINT)
   })
-  const accounts = [written.users].flat().flatMap((user, index) => (user === 'default' ? [] : index))
-  const cloudInitErrors = answer.cloudInit.map(({ path, words }) =>
+
+  const accountIndexes = [rawValues.users].flat().flatMap((user, index) => (user === 'default' ? [] : index))
+  const cloudInitErrors = validatorOutput.cloudInit.map(({ path, words: errorText }) =>
     issueAt(
-      path.map((step, at) => (at === 1 && path[0] === 'users' ? (accounts[Number(step)] ?? 0) : step)),
-      `cloud-init: ${words}`,
-      CLOUD_INIT,
+      path.map((step, depth) =>
+        depth === 1 && path[0] === 'users' ? (accountIndexes[Number(step)] ?? 0) : step,
+      ),
+      `cloud-init: ${errorText}`,
+      CLOUD_INIT_HINT,
     ),
   )
-  const unknown = unread
-    .filter((key) => !answer.keys.includes(key))
-    .map((key) => issueAt([key], 'neither muster nor cloud-init knows this key', CLOUD_INIT))
+
+  const unknownKeyErrors = ignoredKeys
+    .filter((key) => !validatorOutput.keys.includes(key))
+    .map((key) => issueAt([key], 'neither muster nor cloud-init knows this key', CLOUD_INIT_HINT))
+
   // Validation does not run `bootcmd`. If `bootcmd` creates accounts, cloud-init may therefore wrongly report those
   // accounts as missing, so its errors are downgraded to warnings.
-  const isSure = !MAKES_ACCOUNTS.test(String(config.bootcmd))
-  const all = [...unknown, ...netplanErrors, ...(isSure ? cloudInitErrors : [])]
-  const errors = [...new Map(all.map((one) => [`${one.line} ${one.message}`, one])).values()]
-  return { faults: errors, warnings: isSure ? [] : cloudInitErrors }
+  const areAccountsKnown = !ACCOUNT_CREATION_COMMAND.test(String(config.bootcmd))
+  const allErrors = [...unknownKeyErrors, ...netplanErrors, ...(areAccountsKnown ? cloudInitErrors : [])]
+  const errors = [...new Map(allErrors.map((error) => [`${error.line} ${error.message}`, error])).values()]
+  return { faults: errors, warnings: areAccountsKnown ? [] : cloudInitErrors }
 }
 
 /**
@@ -110,36 +117,52 @@ export async function judge(
  * for a machine whose MAC addresses are not in the configuration. Every other set contains one configured MAC address,
  * plus the other interfaces of the same bond or bridge.
  */
-function machinesIn(network: Network): NetworkInterface[][] {
+function simulatedInterfaceSets(network: Network): NetworkInterface[][] {
   const entries = entriesOf(network)
-  const everywhere = namesOn(entries, [])
+  const commonNames = namesOn(entries, [])
   const interfaces = entries.flatMap(({ name, mac }) =>
-    mac === null ? [] : { name, address: mac, own: namesOn(entries, [mac]).difference(everywhere) },
+    mac === null ? [] : { name, address: mac, own: namesOn(entries, [mac]).difference(commonNames) },
   )
-  return [[], ...interfaces.map(({ own }) => interfaces.filter((other) => !own.isDisjointFrom(other.own)))]
+  return [
+    [],
+    ...interfaces.map(({ own: exclusiveNames }) =>
+      interfaces.filter((other) => !exclusiveNames.isDisjointFrom(other.own)),
+    ),
+  ]
 }
 
 /** Parses only the first line of a netplan error, because later lines quote the file and may show a Wi-Fi password. */
-function readNetplan(output: string, text: string, network: Network): { path: PropertyKey[]; words: string } {
-  const first =
+function parseNetplanError(
+  output: string,
+  text: string,
+  network: Network,
+): { path: PropertyKey[]; words: string } {
+  const firstErrorLine =
     /^.*(Error in network definition|ERROR).*/m.exec(output)?.[0] ?? output.trim().split('\n').at(-1) ?? ''
-  const words = first.replace(/^.*(Error in network definition|ERROR): ?/, '')
+  const errorText = firstErrorLine.replace(/^.*(Error in network definition|ERROR): ?/, '')
+
   const entry = entriesOf(network).find(({ name, settings }) =>
-    [name, ...Object.keys(settings['access-points'] ?? {})].some((each) => words.startsWith(`${each}:`)),
+    [name, ...Object.keys(settings['access-points'] ?? {})].some((prefix) =>
+      errorText.startsWith(`${prefix}:`),
+    ),
   )
-  const [, line] = /\.yaml:(\d+):\d+:/.exec(first) ?? []
-  if (line !== undefined) return { path: pathAt(text, Number(line)), words }
-  return { path: entry === undefined ? ['network'] : ['network', entry.section, entry.name], words }
+
+  const [, line] = /\.yaml:(\d+):\d+:/.exec(firstErrorLine) ?? []
+  if (line !== undefined) return { path: keyPathAtLine(text, Number(line)), words: errorText }
+  return {
+    path: entry === undefined ? ['network'] : ['network', entry.section, entry.name],
+    words: errorText,
+  }
 }
 
-function pathAt(text: string, line: number): PropertyKey[] {
+function keyPathAtLine(text: string, line: number): PropertyKey[] {
   const lineCounter = new LineCounter()
   let path: PropertyKey[] = ['network']
   visit(parseDocument(text, { lineCounter }), {
-    Scalar(_, scalar, above) {
+    Scalar(_, scalar, ancestors) {
       if (lineCounter.linePos(scalar.range?.[0] ?? 0).line !== line) return
-      path = above.flatMap((node, at): PropertyKey[] => {
-        if (isSeq(node)) return [node.items.indexOf(above[at + 1] ?? scalar)]
+      path = ancestors.flatMap((node, depth): PropertyKey[] => {
+        if (isSeq(node)) return [node.items.indexOf(ancestors[depth + 1] ?? scalar)]
         return isPair(node) ? [String(node.key)] : []
       })
     },

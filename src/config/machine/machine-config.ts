@@ -37,7 +37,7 @@ const sshKey = matching(
 )
 
 const oneOrMore = <Item extends z.ZodType>(item: Item) =>
-  z.preprocess((given) => (typeof given === 'string' ? [given] : (given ?? [])), listOf(item))
+  z.preprocess((value) => (typeof value === 'string' ? [value] : (value ?? [])), listOf(item))
 
 const account = mapOf({
   name: text,
@@ -58,21 +58,21 @@ const account = mapOf({
   lock_passwd: flag.optional(),
   ssh_authorized_keys: oneOrMore(sshKey).optional(),
   ssh_import_id: oneOrMore(
-    textThat((given) => given === 'None', 'is not supported, so nobody could log in', NO_IMPORTS),
+    textThat((value) => value === 'None', 'is not supported, so nobody could log in', NO_IMPORTS),
   ).optional(),
 })
 
 export type Account = z.output<typeof account>
 
 /** Normalises a `users` entry: expands a bare name, accepts dashes in keys, and drops the unsupported `default`. */
-function normalizeUser(given: unknown): unknown {
-  if (given === 'default') return null
-  if (typeof given !== 'object' || given === null) return { name: given }
-  return Object.fromEntries(Object.entries(given).map(([key, value]) => [key.replaceAll('-', '_'), value]))
+function normalizeUser(value: unknown): unknown {
+  if (value === 'default') return null
+  if (typeof value !== 'object' || value === null) return { name: value }
+  return Object.fromEntries(Object.entries(value).map(([key, value]) => [key.replaceAll('-', '_'), value]))
 }
 
-const accounts = listOf(z.preprocess(normalizeUser, account.nullable())).transform((all) =>
-  all.filter((one) => one !== null),
+const accounts = listOf(z.preprocess(normalizeUser, account.nullable())).transform((users) =>
+  users.filter((user) => user !== null),
 )
 
 /** Matches the template that makes a Kairos host name unique. It is removed, because muster adds its own suffix. */
@@ -83,11 +83,11 @@ const hostName = matching(
   'cannot be the name of a machine',
   'use at most 58 lower-case letters, digits and dashes, and no dots',
 )
-const commonName = text.transform((given) => given.replace(KAIROS_SUFFIX, '')).pipe(hostName)
+const commonName = text.transform((value) => value.replace(KAIROS_SUFFIX, '')).pipe(hostName)
 const namesByInterface = named(interfaceAddress, hostName).superRefine((names, context) => {
-  const all = Object.entries(names)
-  for (const [index, [mac, name]] of all.entries()) {
-    if (all.findIndex(([, other]) => other === name) < index) {
+  const entries = Object.entries(names)
+  for (const [index, [mac, name]] of entries.entries()) {
+    if (entries.findIndex(([, other]) => other === name) < index) {
       refusing(context)(
         [mac],
         'has the same name as another MAC address',
@@ -98,13 +98,24 @@ const namesByInterface = named(interfaceAddress, hostName).superRefine((names, c
 })
 
 /** The writable directories. config/debian/initramfs-tools/scripts/slots mounts everything else read-only. */
-const WRITABLE = ['/etc', '/home', '/oem', '/opt', '/root', '/run', '/srv', '/tmp', '/usr/local', '/var']
+const WRITABLE_DIRECTORIES = [
+  '/etc',
+  '/home',
+  '/oem',
+  '/opt',
+  '/root',
+  '/run',
+  '/srv',
+  '/tmp',
+  '/usr/local',
+  '/var',
+]
 
 const writtenFile = mapOf({
   path: textThat(
-    (given) => WRITABLE.some((directory) => posix.normalize(given).startsWith(`${directory}/`)),
+    (value) => WRITABLE_DIRECTORIES.some((directory) => posix.normalize(value).startsWith(`${directory}/`)),
     'is not in a writable directory',
-    `write an absolute path below ${WRITABLE.join(', ')}; or build the file into the system`,
+    `write an absolute path below ${WRITABLE_DIRECTORIES.join(', ')}; or build the file into the system`,
   ),
   content: z.union([text, z.instanceof(Uint8Array)], 'must be text: begin it with `content: |`').nullish(),
   encoding: text.optional(),
@@ -125,7 +136,7 @@ const commands = listOf(
   z.union([text, listOf(text)], 'is not a command: if it has a colon and a space, put it in quotes'),
 )
 
-const KEYS = {
+const MACHINE_KEY_SCHEMAS = {
   users: accounts,
   ssh_authorized_keys: oneOrMore(sshKey),
   ssh_pwauth: flag,
@@ -141,8 +152,8 @@ const KEYS = {
   network: networkSchema,
   disk_encryption: encryptionSchema,
 }
-export const MACHINE_KEYS: readonly string[] = Object.keys(KEYS)
-const machineSchema = z.object(KEYS).partial()
+export const MACHINE_KEYS: readonly string[] = Object.keys(MACHINE_KEY_SCHEMAS)
+const machineSchema = z.object(MACHINE_KEY_SCHEMAS).partial()
 
 export type MachineConfig = z.output<typeof machineSchema>
 
@@ -153,18 +164,19 @@ export interface MachinePart {
 }
 
 /** Lists the top-level keys that muster does not support, each with a hint if one is known. */
-function otherKeys(document: ConfigDocument): { key: string; fix: string | null }[] {
-  const ours = [...MACHINE_KEYS, ...RECIPE_KEYS, 'muster']
-  const known = [...ours, ...KAIROS_BLOCKS, ...IGNORED_CLOUD_KEYS.keys()]
-  const unknown = [...new Set(document.topKeys())]
-    .filter((key) => !known.includes(key))
+function findUnsupportedKeys(document: ConfigDocument): { key: string; fix: string | null }[] {
+  const supportedKeys = [...MACHINE_KEYS, ...RECIPE_KEYS, 'muster']
+  const knownKeys = [...supportedKeys, ...KAIROS_BLOCKS, ...IGNORED_CLOUD_KEYS.keys()]
+  const unknownKeys = [...new Set(document.topKeys())]
+    .filter((key) => !knownKeys.includes(key))
     .slice(0, REPORTED_KEYS_MAX)
-  const misplaced = musterKeys().flatMap((key) =>
-    unknown.includes(key.split('.')[0] ?? '') ? `muster.${key}` : [],
+  const misplacedKeys = musterKeys().flatMap((key) =>
+    unknownKeys.includes(key.split('.')[0] ?? '') ? `muster.${key}` : [],
   )
-  return unknown.map((key) => ({
+
+  return unknownKeys.map((key) => ({
     key,
-    fix: UNSUPPORTED_KEYS.get(key) ?? meantFor(key, [...ours, ...misplaced]),
+    fix: UNSUPPORTED_KEYS.get(key) ?? meantFor(key, [...supportedKeys, ...misplacedKeys]),
   }))
 }
 
@@ -178,25 +190,26 @@ export function readMachineFile(path: string, errors: ConfigIssue[]): MachinePar
  * part of it, such as half of a command list, could do harm.
  */
 function readMachineConfig(document: ConfigDocument, errors: ConfigIssue[]): MachinePart {
-  for (const { key, fix } of otherKeys(document)) {
-    if (fix !== null) {
+  for (const { key, fix: hint } of findUnsupportedKeys(document)) {
+    if (hint !== null) {
       errors.push({
         ...document.place([key]),
         message: UNSUPPORTED_KEYS.has(key) ? 'cannot work in muster’s image' : UNREAD,
-        hint: fix,
+        hint,
       })
     }
   }
-  const written = Object.fromEntries(
-    Object.entries(KEYS).flatMap(([key, schema]) => {
-      const given = document.texts(key, errors)
-      if (given == null) return []
-      const issues = schema.safeParse(given).error?.issues ?? []
+
+  const rawValues = Object.fromEntries(
+    Object.entries(MACHINE_KEY_SCHEMAS).flatMap(([key, schema]) => {
+      const value = document.texts(key, errors)
+      if (value == null) return []
+      const issues = schema.safeParse(value).error?.issues ?? []
       errors.push(...issues.flatMap((issue) => errorsOf(issue, [key], document)))
-      return issues.length === 0 ? [[key, given]] : []
+      return issues.length === 0 ? [[key, value]] : []
     }),
   )
-  return { config: machineSchema.parse(written), written }
+  return { config: machineSchema.parse(rawValues), written: rawValues }
 }
 
 export interface MachineReview extends MachinePart {
@@ -212,20 +225,24 @@ export function reviewMachineConfig(document: ConfigDocument): MachineReview {
   const errors: ConfigIssue[] = []
   const warnings: ConfigIssue[] = []
 
-  const into =
+  const reportTo =
     (list: ConfigIssue[]): Refuse =>
     (path, message, hint) =>
       void list.push({ ...document.place(path), message, hint })
 
-  const { config, written } = readMachineConfig(document, errors)
-  const unread = otherKeys(document).flatMap(({ key, fix }) => (fix === null ? key : []))
+  const { config, written: rawValues } = readMachineConfig(document, errors)
+  const ignoredKeys = findUnsupportedKeys(document).flatMap(({ key, fix: hint }) =>
+    hint === null ? key : [],
+  )
 
-  const warnIgnored = (path: readonly PropertyKey[], why: string) =>
-    into(warnings)(path, 'has no effect in muster’s image', why)
+  const warnIgnored = (path: readonly PropertyKey[], reason: string) =>
+    reportTo(warnings)(path, 'has no effect in muster’s image', reason)
 
-  for (const [key, why] of IGNORED_CLOUD_KEYS) if (document.topKeys().includes(key)) warnIgnored([key], why)
-  for (const key of unread) warnIgnored([key], 'use `packages`, `write_files` or `runcmd` instead')
-  const defaultIndex = [written.users].flat().indexOf('default')
+  for (const [key, reason] of IGNORED_CLOUD_KEYS)
+    if (document.topKeys().includes(key)) warnIgnored([key], reason)
+  for (const key of ignoredKeys) warnIgnored([key], 'use `packages`, `write_files` or `runcmd` instead')
+
+  const defaultIndex = [rawValues.users].flat().indexOf('default')
   if (defaultIndex !== -1) {
     warnIgnored(
       ['users', defaultIndex],
@@ -235,22 +252,24 @@ export function reviewMachineConfig(document: ConfigDocument): MachineReview {
   if (config.chpasswd?.expire === true) {
     warnIgnored(['chpasswd', 'expire'], 'a changed password lasts only until the next reboot')
   }
+
   if (
     flag.safeParse(document.texts('disable_root', [])).data === true &&
     config.ssh_authorized_keys?.length
   ) {
-    into(errors)(
+    reportTo(errors)(
       ['disable_root'],
       'contradicts `ssh_authorized_keys` at the top level, which are root’s',
       'give those keys to an account in `users:`',
     )
   }
   if (document.topKeys().includes('disk_encryption') && document.texts('disk_encryption', []) == null) {
-    into(errors)(['disk_encryption'], 'is empty', 'write true or false')
+    reportTo(errors)(['disk_encryption'], 'is empty', 'write true or false')
   }
-  checkPasswords(written, into(errors), into(warnings))
-  checkCommands(config, into(errors), into(warnings))
-  return { document, config, written, faults: errors, warnings, unread }
+
+  checkPasswords(rawValues, reportTo(errors), reportTo(warnings))
+  checkCommands(config, reportTo(errors), reportTo(warnings))
+  return { document, config, written: rawValues, faults: errors, warnings, unread: ignoredKeys }
 }
 
 /** Whether the configuration lets anyone log in, over SSH or at the console. */

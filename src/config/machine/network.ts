@@ -18,13 +18,13 @@ import {
   textThat,
 } from './values.ts'
 
-const isRange = (given: string): boolean => isIP(given.split('/')[0] ?? '') !== 0 && ipaddr.isValidCIDR(given)
+const isCidr = (value: string): boolean => isIP(value.split('/')[0] ?? '') !== 0 && ipaddr.isValidCIDR(value)
 
 /** Returns the CIDR of an `addresses` item. An address with options, such as a label, is written as a map key. */
-const rangeIn = (given: unknown): string =>
-  typeof given === 'string' ? given : (Object.keys(given ?? {})[0] ?? '')
+const cidrOfAddressItem = (value: unknown): string =>
+  typeof value === 'string' ? value : (Object.keys(value ?? {})[0] ?? '')
 
-const ownAddress = z.unknown().refine((given) => isRange(rangeIn(given)), {
+const addressItemSchema = z.unknown().refine((value) => isCidr(cidrOfAddressItem(value)), {
   message: 'the value is not an IP address with a prefix length',
   params: { hint: 'use CIDR notation, such as 192.0.2.11/24' },
   abort: true,
@@ -38,12 +38,12 @@ const linkName = matching(
 )
 
 /** Drops netplan's `renderer` key, because the OS image has only systemd-networkd and no NetworkManager. */
-const withoutRenderer = <Rest extends z.ZodType>(rest: Rest) =>
-  z.preprocess((given) => {
-    if (typeof given !== 'object' || given === null || !('renderer' in given)) return given
-    const { renderer: _, ...others } = given
-    return others
-  }, rest)
+const withoutRenderer = <Inner extends z.ZodType>(innerSchema: Inner) =>
+  z.preprocess((value) => {
+    if (typeof value !== 'object' || value === null || !('renderer' in value)) return value
+    const { renderer: _, ...otherKeys } = value
+    return otherKeys
+  }, innerSchema)
 
 const entrySchema = withoutRenderer(
   openMapOf({
@@ -53,37 +53,37 @@ const entrySchema = withoutRenderer(
     link: text,
     parameters: openMapOf({ primary: text }),
     dhcp4: flag,
-    addresses: listOf(ownAddress),
+    addresses: listOf(addressItemSchema),
     gateway4: text,
     routes: listOf(openMapOf({ to: text, via: text, 'on-link': flag })),
   }),
 )
 
 const devicesSchema = withoutRenderer(named(text, entrySchema))
-const links = withoutRenderer(named(linkName, entrySchema))
+const virtualLinksSchema = withoutRenderer(named(linkName, entrySchema))
 const SECTIONS = {
   ethernets: devicesSchema,
   wifis: devicesSchema,
-  bonds: links,
-  bridges: links,
-  vlans: links,
-  tunnels: links,
-  vrfs: links,
-  'dummy-devices': links,
+  bonds: virtualLinksSchema,
+  bridges: virtualLinksSchema,
+  vlans: virtualLinksSchema,
+  tunnels: virtualLinksSchema,
+  vrfs: virtualLinksSchema,
+  'dummy-devices': virtualLinksSchema,
 }
 
-const sections = openMapOf({
+const sectionsSchema = openMapOf({
   ...SECTIONS,
   version: textThat(
-    (given) => given !== '1',
+    (value) => value !== '1',
     'is cloud-init’s older format, but muster requires netplan’s format, which is version 2',
     'convert it: `cloud-init devel net-convert -p FILE -k yaml -D debian -O netplan -d out`',
   ),
 })
 
-export type Network = z.output<typeof sections>
+export type Network = z.output<typeof sectionsSchema>
 
-export const networkSchema = withoutRenderer(sections).superRefine((network, context) => {
+export const networkSchema = withoutRenderer(sectionsSchema).superRefine((network, context) => {
   const entries = entriesOf(network)
   checkNames(entries, refusing(context))
   for (const entry of entries) checkGateways(entry, refusing(context))
@@ -118,7 +118,7 @@ export const entriesOf = (network: Network): NetworkEntry[] =>
           section,
           name,
           settings,
-          addresses: addresses.map(rangeIn),
+          addresses: addresses.map(cidrOfAddressItem),
           mac: match?.macaddress ?? null,
           lower,
           isInternal,
@@ -136,37 +136,40 @@ export const besideEntries = (network: Network): object =>
  */
 export function namesOn(entries: readonly NetworkEntry[], macs: readonly string[]): ReadonlySet<string> {
   const names = new Set<string>()
-  for (let before = -1; before < names.size; ) {
-    before = names.size
+  for (let previousSize = -1; previousSize < names.size; ) {
+    previousSize = names.size
     for (const { name, mac, lower } of entries) {
-      const isHere = mac === null ? lower.length === 0 : macs.includes(mac)
-      if (isHere || lower.some((each) => names.has(each))) names.add(name)
+      const isOnMachine = mac === null ? lower.length === 0 : macs.includes(mac)
+      if (isOnMachine || lower.some((lowerName) => names.has(lowerName))) names.add(name)
     }
   }
+
   return names
 }
 
 function checkNames(entries: readonly NetworkEntry[], refuse: Refuse): void {
   const names = entries.map(({ name }) => name)
   for (const [index, { section, name, mac, lower, settings }] of entries.entries()) {
-    const earlier = entries.slice(0, index)
-    if (earlier.some((other) => other.name === name)) {
+    const earlierEntries = entries.slice(0, index)
+    if (earlierEntries.some((other) => other.name === name)) {
       refuse([section, name], 'is also the name of another entry', 'give each entry a unique name')
     }
-    const same = earlier.find((other) => mac !== null && other.mac === mac)
-    if (same !== undefined) {
+
+    const entryWithSameMac = earlierEntries.find((other) => mac !== null && other.mac === mac)
+    if (entryWithSameMac !== undefined) {
       refuse(
         [section, name, 'match', 'macaddress'],
-        `is also the MAC address of ${same.name}`,
+        `is also the MAC address of ${entryWithSameMac.name}`,
         'use each MAC address in only one entry',
       )
     }
-    for (const [place, each] of lower.entries()) {
-      if (each !== name && names.includes(each)) continue
-      const path = settings.link === undefined ? ['interfaces', place] : ['link']
-      const others = names.filter((other) => other !== name).join(', ')
+
+    for (const [lowerIndex, lowerName] of lower.entries()) {
+      if (lowerName !== name && names.includes(lowerName)) continue
+      const path = settings.link === undefined ? ['interfaces', lowerIndex] : ['link']
+      const otherNames = names.filter((other) => other !== name).join(', ')
       const hint =
-        others === '' ? 'add an entry for the interface under `ethernets:`' : `name one of ${others}`
+        otherNames === '' ? 'add an entry for the interface under `ethernets:`' : `name one of ${otherNames}`
       refuse([section, name, ...path], 'is not the name of another entry', hint)
     }
   }
@@ -175,6 +178,7 @@ function checkNames(entries: readonly NetworkEntry[], refuse: Refuse): void {
 /** Rejects gateways outside the interface's subnets, because the route would fail at boot without a visible error. */
 function checkGateways({ section, name, settings, addresses }: NetworkEntry, refuse: Refuse): void {
   const { routes = [], gateway4, dhcp4 } = settings
+
   // Detect a default route without a gateway here, because netplan's own error for it has no line number.
   const missingGateway = routes.findIndex(
     ({ to, via, from }) => to === 'default' && (via ?? from) === undefined,
@@ -182,39 +186,43 @@ function checkGateways({ section, name, settings, addresses }: NetworkEntry, ref
   if (missingGateway !== -1) {
     refuse([section, name, 'routes', missingGateway], 'has no gateway', 'add `via`, or write `to: 0.0.0.0/0`')
   }
-  if (dhcp4 === true || section === 'vrfs') return
-  const onLink = routes.flatMap(({ to = '', via = '0.0.0.0' }) => (via === '0.0.0.0' ? [to, `${to}/32`] : []))
-  const ranges = [...addresses, ...onLink]
-    .filter((each) => isRange(each) && !each.includes(':'))
-    .map((each) => ipaddr.IPv4.parseCIDR(each))
 
-  const check = (gateway: string | undefined, ...path: readonly PropertyKey[]): void => {
+  if (dhcp4 === true || section === 'vrfs') return
+  const onLinkRanges = routes.flatMap(({ to = '', via = '0.0.0.0' }) =>
+    via === '0.0.0.0' ? [to, `${to}/32`] : [],
+  )
+  const ranges = [...addresses, ...onLinkRanges]
+    .filter((cidr) => isCidr(cidr) && !cidr.includes(':'))
+    .map((cidr) => ipaddr.IPv4.parseCIDR(cidr))
+
+  const checkGateway = (gateway: string | undefined, ...path: readonly PropertyKey[]): void => {
     if (gateway === undefined || gateway === '0.0.0.0' || isIP(gateway) !== 4) return
     if (ranges.some((range) => ipaddr.IPv4.parse(gateway).match(range))) return
     const hint = 'correct the gateway or `addresses`; if both are right, give the route `on-link: true`'
     refuse([section, name, ...path], 'is outside the subnets of this entry’s addresses', hint)
   }
 
-  check(gateway4, 'gateway4')
-  for (const [index, each] of routes.entries()) {
-    if (each['on-link'] !== true) check(each.via, 'routes', index, 'via')
+  checkGateway(gateway4, 'gateway4')
+  for (const [index, route] of routes.entries()) {
+    if (route['on-link'] !== true) checkGateway(route.via, 'routes', index, 'via')
   }
 }
 
 /**
  * Checks that no two machines that share this cloud-config would get the same IP address.
- * @param shared the cluster's virtual IP
+ * @param virtualIp the cluster's virtual IP
  */
-export function checkAddresses(network: Network, shared: string | null, refuse: Refuse): void {
+export function checkAddresses(network: Network, virtualIp: string | null, refuse: Refuse): void {
   const entries = entriesOf(network)
-  const everywhere = namesOn(entries, [])
-  const holders = new Map(shared === null ? [] : [[shared, 'the servers, as muster.address']])
+  const commonNames = namesOn(entries, [])
+  const holders = new Map(virtualIp === null ? [] : [[virtualIp, 'the servers, as muster.address']])
+
   for (const { section, name, addresses } of entries.filter(({ isInternal }) => !isInternal)) {
     for (const [index, range] of addresses.entries()) {
       const path = [section, name, 'addresses', index]
       const address = ipaddr.parseCIDR(range)[0].toString()
       const holder = holders.get(address)
-      if (everywhere.has(name)) {
+      if (commonNames.has(name)) {
         refuse(
           path,
           'would be the address of every machine',

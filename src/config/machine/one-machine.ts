@@ -16,10 +16,11 @@ export function nameOf(
   interfaces: readonly NetworkInterface[],
 ): string | null {
   if (typeof hostname === 'string') return `${hostname}-${machineId.slice(0, 4)}`
-  const found = Object.entries(hostname ?? {}).find(([mac]) =>
+
+  const matchingEntry = Object.entries(hostname ?? {}).find(([mac]) =>
     interfaces.some(({ address }) => address === mac),
   )
-  return found?.[1] ?? null
+  return matchingEntry?.[1] ?? null
 }
 
 /**
@@ -34,7 +35,7 @@ const fallbackRoute = (index: number) => ({ to: '0.0.0.0/0', scope: 'link', metr
  */
 export function netplanOf(network: Network, interfaces: readonly NetworkInterface[]): object | null {
   const entries = entriesOf(network)
-  const here = namesOn(
+  const localEntryNames = namesOn(
     entries,
     interfaces.map(({ address }) => address),
   )
@@ -44,32 +45,38 @@ export function netplanOf(network: Network, interfaces: readonly NetworkInterfac
   const interfaceName = ({ section, mac }: NetworkEntry): string | undefined =>
     section === 'wifis' ? interfaces.find(({ address }) => address === mac)?.name : undefined
 
-  const names = new Map(
+  const netplanNames = new Map(
     entries
-      .filter(({ name }) => here.has(name))
+      .filter(({ name }) => localEntryNames.has(name))
       .map((entry) => [entry.name, interfaceName(entry) ?? entry.name]),
   )
+
   const sections: Record<string, Record<string, object>> = {}
   for (const [index, { section, name, settings, lower, addresses, mac, isInternal }] of entries.entries()) {
-    const called = names.get(name)
-    if (called === undefined) continue
+    const netplanName = netplanNames.get(name)
+    if (netplanName === undefined) continue
+
     const { dhcp4 = false, routes = [], parameters, link } = settings
-    const below = lower.flatMap((each) => names.get(each) ?? [])
+    const lowerNames = lower.flatMap((lowerName) => netplanNames.get(lowerName) ?? [])
     const entry: Record<string, unknown> = { ...settings }
+
     // Fall back to a link-local address if DHCP does not answer.
     if (dhcp4 && addresses.length === 0) entry['link-local'] ??= ['ipv4', 'ipv6']
-    const hasIpv4 = dhcp4 || addresses.some((each) => !each.includes(':'))
+    const hasIpv4 = dhcp4 || addresses.some((address) => !address.includes(':'))
     if (hasIpv4 && !isInternal && section !== 'tunnels') entry.routes = [...routes, fallbackRoute(index)]
+
     if (section === 'wifis' && mac !== null) entry.match = undefined
-    if (link !== undefined) entry.link = below[0]
-    else if (below.length > 0) entry.interfaces = below
+    if (link !== undefined) entry.link = lowerNames[0]
+    else if (lowerNames.length > 0) entry.interfaces = lowerNames
     if (parameters?.primary !== undefined && lower.includes(parameters.primary)) {
-      entry.parameters = { ...parameters, primary: names.get(parameters.primary) }
+      entry.parameters = { ...parameters, primary: netplanNames.get(parameters.primary) }
     }
-    sections[section] = { ...sections[section], [called]: entry }
+
+    sections[section] = { ...sections[section], [netplanName]: entry }
   }
-  const own = { version: 2, ...besideEntries(network), ...sections }
-  return Object.keys(own).length === 1 ? null : { network: own }
+
+  const localNetwork = { version: 2, ...besideEntries(network), ...sections }
+  return Object.keys(localNetwork).length === 1 ? null : { network: localNetwork }
 }
 
 export interface UserIds {
@@ -81,7 +88,7 @@ export interface UserIds {
 
 const FIRST_USER_ID = 1_000
 /** /usr/lib/muster/follow-image gives these IDs to the files of an account that does not exist at the moment. */
-const isSpare = (id: number): boolean => id >= 70_000 && id < 80_000
+const isOrphanUid = (id: number): boolean => id >= 70_000 && id < 80_000
 
 /**
  * Chooses a UID for each account that needs one. Accounts are recreated at each boot, but their homes persist, so an
@@ -89,20 +96,22 @@ const isSpare = (id: number): boolean => id >= 70_000 && id < 80_000
  */
 function chooseUids(users: readonly Account[], { system, homes }: UserIds): Map<Account, number> {
   const uids = new Map<Account, number>()
-  const assigned = new Set([...system.values(), ...users.map(({ uid }) => uid)])
+  const assignedUids = new Set([...system.values(), ...users.map(({ uid }) => uid)])
   const accounts = users.filter((user) => !user.uid && !user.system && !system.has(user.name))
 
-  const offer = (account: Account, uid = 0): void => {
-    if (uids.has(account) || assigned.has(uid) || uid < FIRST_USER_ID || isSpare(uid)) return
+  const assignUidIfFree = (account: Account, uid = 0): void => {
+    if (uids.has(account) || assignedUids.has(uid) || uid < FIRST_USER_ID || isOrphanUid(uid)) return
     uids.set(account, uid)
-    assigned.add(uid)
+    assignedUids.add(uid)
   }
 
-  for (const account of accounts) offer(account, homes.get(`/home/${account.name}`))
-  for (const account of accounts) offer(account, homes.get(String(account.homedir)))
-  for (const uid of homes.values()) assigned.add(uid)
+  // Offer the owners of the existing homes first, and then the lowest free UIDs.
+  for (const account of accounts) assignUidIfFree(account, homes.get(`/home/${account.name}`))
+  for (const account of accounts) assignUidIfFree(account, homes.get(String(account.homedir)))
+  for (const uid of homes.values()) assignedUids.add(uid)
+
   for (const account of accounts) {
-    for (let uid = FIRST_USER_ID; !uids.has(account); uid += 1) offer(account, uid)
+    for (let uid = FIRST_USER_ID; !uids.has(account); uid += 1) assignUidIfFree(account, uid)
   }
   return uids
 }
@@ -112,51 +121,52 @@ export function cloudInitOf(
   ids: UserIds,
   systemGroups: readonly string[] = [],
 ): object {
-  const { hostname, network, disk_encryption, users = [], ...rest } = config
+  const { hostname, network, disk_encryption, users = [], ...otherKeys } = config
   const uids = chooseUids(users, ids)
+
   // useradd creates a group named after each new account, and fails if that group already exists. In that case, use
   // `users` as the primary group. Reusing the existing group, such as `admin`, could grant unintended privileges.
   const groups = new Set([...systemGroups, ...groupNames(config.groups)])
 
-  const groupOf = (user: Account): string | undefined => {
+  const primaryGroupOf = (user: Account): string | undefined => {
     for (const group of (user.groups ?? []).join(',').split(',')) groups.add(group.trim())
     return user.primary_group ?? (groups.has(user.name) && !ids.system.has(user.name) ? 'users' : undefined)
   }
 
   return {
-    ...withoutEmpty(rest),
-    ...(rest.write_files?.length && { write_files: rest.write_files.map(withoutEmpty) }),
+    ...withoutEmptyValues(otherKeys),
+    ...(otherKeys.write_files?.length && { write_files: otherKeys.write_files.map(withoutEmptyValues) }),
     // Disable password expiry. A changed password is lost at reboot, so users would have to change it after every boot.
-    ...(rest.chpasswd && { chpasswd: withoutEmpty({ ...rest.chpasswd, expire: false }) }),
+    ...(otherKeys.chpasswd && { chpasswd: withoutEmptyValues({ ...otherKeys.chpasswd, expire: false }) }),
     users: users.map((user) => ({
-      ...accountOf(user),
+      ...buildCloudInitUser(user),
       uid: uids.get(user) ?? user.uid,
-      primary_group: groupOf(user),
+      primary_group: primaryGroupOf(user),
     })),
   }
 }
 
 /** Lists the names in cloud-init's `groups`: a comma-separated string, a map of groups, or a list of either. */
-const groupNames = (given: unknown): string[] =>
-  [given ?? []]
+const groupNames = (configuredGroups: unknown): string[] =>
+  [configuredGroups ?? []]
     .flat()
-    .flatMap((each) => (typeof each === 'string' ? each.split(/\s*,\s*/) : Object.keys(each ?? {})))
+    .flatMap((group) => (typeof group === 'string' ? group.split(/\s*,\s*/) : Object.keys(group ?? {})))
 
 /** Removes empty lists and null values, which cloud-init's schema rejects. */
-const withoutEmpty = (keys: object): object =>
+const withoutEmptyValues = (keys: object): object =>
   Object.fromEntries(Object.entries(keys).filter(([, value]) => [value ?? []].flat().length > 0))
 
 /**
  * Builds a cloud-init user entry. Password login is enabled if a password is set, although cloud-init's default is off.
  */
-function accountOf(account: Account): object {
-  const { passwd, hashed_passwd, plain_text_passwd, lock_passwd, sudo, groups, ...rest } = account
+function buildCloudInitUser(account: Account): object {
+  const { passwd, hashed_passwd, plain_text_passwd, lock_passwd, sudo, groups, ...otherKeys } = account
   const password = passwordOf(account)
-  return withoutEmpty({
+  return withoutEmptyValues({
     shell: '/bin/bash',
     lock_passwd: password === null || lock_passwd === true,
     ...password,
-    ...rest,
+    ...otherKeys,
     groups: groups?.join(','),
     sudo: sudo?.filter((rule) => rule.toLowerCase() !== 'false'),
   })

@@ -4,16 +4,16 @@ import { stringify } from 'yaml'
 import type { MachineConfig } from './machine-config.ts'
 import { besideEntries, entriesOf } from './network.ts'
 
-const NAME_MAX = 200
+const ITEM_NAME_LENGTH_MAX = 200
 
 interface OutlineItem {
   readonly name: string
   readonly sum: string
 }
 
-type Named = readonly [name: string, value: unknown]
+type NamedValue = readonly [name: string, value: unknown]
 
-const keysOf = (account: string, keys: readonly string[] = []): Named[] =>
+const describeSshKeys = (account: string, keys: readonly string[] = []): NamedValue[] =>
   keys.map((key) => [`the SSH key …${/ AAAA\S*(\S{8}.*)/.exec(key)?.[1]} of ${account}`, key.trim()])
 
 /**
@@ -27,39 +27,46 @@ export function outlineOf(config: MachineConfig): OutlineItem[] {
     write_files: files = [],
     network = {},
     hostname: _,
-    ...rest
+    ...otherKeys
   } = config
-  const all: Named[] = [
-    ...users.flatMap(({ ssh_authorized_keys: keys, ...user }): Named[] => [
+
+  const namedValues: NamedValue[] = [
+    ...users.flatMap(({ ssh_authorized_keys: keys, ...user }): NamedValue[] => [
       [`the account ${user.name}`, user],
-      ...keysOf(user.name, keys),
+      ...describeSshKeys(user.name, keys),
     ]),
-    ...keysOf('root', rootKeys),
-    ...files.map((file): Named => [`the file ${file.path}`, file]),
+    ...describeSshKeys('root', rootKeys),
+    ...files.map((file): NamedValue => [`the file ${file.path}`, file]),
     ...entriesOf(network).map(
-      ({ section, name, settings }): Named => [`network.${section}.${name}`, settings],
+      ({ section, name, settings }): NamedValue => [`network.${section}.${name}`, settings],
     ),
-    ...Object.entries(besideEntries(network)).flatMap(([key, value]): Named[] =>
+    ...Object.entries(besideEntries(network)).flatMap(([key, value]): NamedValue[] =>
       key === 'version' ? [] : [[`network.${key}`, value]],
     ),
-    ...Object.entries(rest),
+    ...Object.entries(otherKeys),
   ]
-  return [...Map.groupBy(all, ([name]) => name.slice(0, NAME_MAX))].map(([name, values]) => ({
-    name,
-    sum: hash(
-      'sha256',
-      stringify(values, { sortMapEntries: true, version: '1.1', aliasDuplicateObjects: false }),
-    ),
-  }))
+
+  return [...Map.groupBy(namedValues, ([name]) => name.slice(0, ITEM_NAME_LENGTH_MAX))].map(
+    ([name, values]) => ({
+      name,
+      sum: hash(
+        'sha256',
+        stringify(values, { sortMapEntries: true, version: '1.1', aliasDuplicateObjects: false }),
+      ),
+    }),
+  )
 }
 
 export function changesBetween(before: readonly OutlineItem[], after: readonly OutlineItem[]): string[] {
-  const had = new Map(before.map(({ name, sum }) => [name, sum]))
-  const stays = new Set(after.map(({ name }) => name))
+  const previousChecksums = new Map(before.map(({ name, sum }) => [name, sum]))
+  const remainingNames = new Set(after.map(({ name }) => name))
+
   return [
-    ...before.flatMap(({ name }) => (stays.has(name) ? [] : `takes out ${name}`)),
+    ...before.flatMap(({ name }) => (remainingNames.has(name) ? [] : `takes out ${name}`)),
     ...after.flatMap(({ name, sum }) =>
-      had.get(name) === sum ? [] : `${had.has(name) ? 'changes' : 'adds'} ${name}`,
+      previousChecksums.get(name) === sum
+        ? []
+        : `${previousChecksums.has(name) ? 'changes' : 'adds'} ${name}`,
     ),
   ]
 }

@@ -8,15 +8,15 @@ interface PasswordKeys {
   readonly plain_text_passwd?: string | undefined
 }
 
-const HASH = /^\$\S+\$\S+$/
+const CRYPT_HASH = /^\$\S+\$\S+$/
 /** Matches the /etc/shadow markers for a locked password: `*`, `!!`, `*LK*` or `!HASH`, but not `!Secret7`. */
 const NO_PASSWORD = /^([*!]+(\$\S+\$\S+|[01x]|LK|NP|lock(ed)?|disabled|invalid|none)?[*!]*)?$/i
 
-export const isShadowField = (given: string): boolean =>
-  HASH.test(given.trim()) || NO_PASSWORD.test(given.trim())
+export const isShadowField = (value: string): boolean =>
+  CRYPT_HASH.test(value.trim()) || NO_PASSWORD.test(value.trim())
 
 /** Matches text that is not a usable password hash, but was probably not meant as a clear-text password either. */
-const AMBIGUOUS: readonly RegExp[] = [
+const AMBIGUOUS_PATTERNS: readonly RegExp[] = [
   // A placeholder for "no password", such as `x` (as in /etc/passwd), `locked` or `!`, possibly in stray quotes.
   /^["'\\]*(x+|NP|LK|locked|disabled|none|null|false|[*!]+)["']*$/i,
   // A crypt(3) hash that is escaped, quoted, wrapped, part of a line of /etc/shadow, or lacks its first $.
@@ -30,23 +30,27 @@ const AMBIGUOUS: readonly RegExp[] = [
   /^(\$\{.*\}|\$\(.*\)|\$[A-Z_]+|\{\{.*\}\}|<[\w -]+>)$/,
 ]
 
-const isAmbiguous = (given: string): boolean =>
-  !isShadowField(given) && AMBIGUOUS.some((pattern) => pattern.test(given.trim()))
+const isAmbiguous = (value: string): boolean =>
+  !isShadowField(value) && AMBIGUOUS_PATTERNS.some((pattern) => pattern.test(value.trim()))
 
 /**
  * Returns an account's password under the cloud-init key for its form (hashed or clear text), without trailing
  * newlines. Returns null if the password is locked or unset.
  */
-export function passwordOf({ passwd = '', ...given }: PasswordKeys): PasswordKeys | null {
-  const field = (given.hashed_passwd ?? (isShadowField(passwd) ? passwd : '')).trim()
-  if (field !== '') return HASH.test(field) ? { hashed_passwd: field } : null
-  const plain = (given.plain_text_passwd ?? (isAmbiguous(passwd) ? '' : passwd)).replace(/\n+$/, '')
-  return plain.trim() === '' ? null : { plain_text_passwd: plain }
+export function passwordOf({ passwd = '', ...explicitKeys }: PasswordKeys): PasswordKeys | null {
+  const shadowField = (explicitKeys.hashed_passwd ?? (isShadowField(passwd) ? passwd : '')).trim()
+  if (shadowField !== '') return CRYPT_HASH.test(shadowField) ? { hashed_passwd: shadowField } : null
+
+  const plainPassword = (explicitKeys.plain_text_passwd ?? (isAmbiguous(passwd) ? '' : passwd)).replace(
+    /\n+$/,
+    '',
+  )
+  return plainPassword.trim() === '' ? null : { plain_text_passwd: plainPassword }
 }
 
 export const LOCKED = '!'
 
-const change = z
+const chpasswdUserSchema = z
   .strictObject(
     {
       name: matching(/^[^\s:]+$/, 'is not the name of an account', 'write it as in `users:`'),
@@ -69,21 +73,22 @@ const change = z
         'generate a hash with `openssl passwd -6`, or add `type: text`',
       )
     }
-    const { hashed_passwd: hash = LOCKED, plain_text_passwd: plain } =
+
+    const { hashed_passwd: hash = LOCKED, plain_text_passwd: plainPassword } =
       passwordOf(isShadowField(password ?? '') ? { passwd: password } : { plain_text_passwd: password }) ?? {}
-    return { name, password: plain ?? hash, type: plain === undefined ? 'hash' : 'text' }
+    return { name, password: plainPassword ?? hash, type: plainPassword === undefined ? 'hash' : 'text' }
   })
 
-const passwordInLine = (given: string): string => given.slice(given.indexOf(':') + 1)
-const asLines = (given: unknown): unknown => text.safeParse(given).data?.match(/\S.*/g) ?? given
+const passwordInLine = (value: string): string => value.slice(value.indexOf(':') + 1)
+const asLines = (value: unknown): unknown => text.safeParse(value).data?.match(/\S.*/g) ?? value
 
-const line = matching(/:/, 'has no colon', 'write NAME:PASSWORD')
-  .transform((given): z.input<typeof change> => {
-    const [name = ''] = given.split(':')
-    const password = isAmbiguous(passwordInLine(given)) ? LOCKED : passwordInLine(given)
+const chpasswdLineSchema = matching(/:/, 'has no colon', 'write NAME:PASSWORD')
+  .transform((value): z.input<typeof chpasswdUserSchema> => {
+    const [name = ''] = value.split(':')
+    const password = isAmbiguous(passwordInLine(value)) ? LOCKED : passwordInLine(value)
     return { name: name.trim(), password, type: /^R(ANDOM)?$/.test(password) ? 'RANDOM' : 'text' }
   })
-  .pipe(change)
+  .pipe(chpasswdUserSchema)
 
 /**
  * Converts `chpasswd.list` to `chpasswd.users`. In `chpasswd.list`, cloud-init would mistake the lock marker `*` or a
@@ -91,11 +96,14 @@ const line = matching(/:/, 'has no colon', 'write NAME:PASSWORD')
  */
 export const chpasswdSchema = mapOf({
   expire: flag.optional(),
-  users: listOf(change).nullish(),
-  list: z.preprocess(asLines, listOf(line).nullish()),
-}).transform(({ users, list, ...rest }) => ({ ...rest, users: [...(users ?? []), ...(list ?? [])] }))
+  users: listOf(chpasswdUserSchema).nullish(),
+  list: z.preprocess(asLines, listOf(chpasswdLineSchema).nullish()),
+}).transform(({ users, list, ...otherKeys }) => ({
+  ...otherKeys,
+  users: [...(users ?? []), ...(list ?? [])],
+}))
 
-const writtenPasswords = z.object({
+const rawPasswordsSchema = z.object({
   users: z.array(z.object({ passwd: z.string() }).catch({ passwd: '' })).catch([]),
   chpasswd: z.object({ list: z.preprocess(asLines, z.array(z.string())) }).catch({ list: [] }),
 })
@@ -105,8 +113,8 @@ const writtenPasswords = z.object({
  * boot, where such a password is only disabled. Rejecting it at boot would discard the whole `users` list, including
  * the SSH keys.
  */
-export function checkPasswords(written: unknown, refuse: Refuse, warn: Refuse): void {
-  const { users, chpasswd } = writtenPasswords.parse(written)
+export function checkPasswords(rawValues: unknown, refuse: Refuse, warn: Refuse): void {
+  const { users, chpasswd } = rawPasswordsSchema.parse(rawValues)
 
   const refuseAmbiguous = (path: readonly (string | number)[], clearTextKey: string): void =>
     refuse(
@@ -127,6 +135,7 @@ export function checkPasswords(written: unknown, refuse: Refuse, warn: Refuse): 
       )
     }
   }
+
   for (const [index, entry] of chpasswd.list.entries()) {
     if (isAmbiguous(passwordInLine(entry))) {
       refuseAmbiguous(['chpasswd', 'list', index], '`chpasswd.users` with `type: text`')

@@ -8,33 +8,33 @@ import { inManual } from '../manual.ts'
 import type { ConfigDocument } from '../reading/document.ts'
 import { suggestion } from '../reading/suggestion.ts'
 
-const MISSING = 'is missing or empty'
+const MISSING_MESSAGE = 'is missing or empty'
 
 const mustBe = (kind: string) => ({
-  error: ({ input }: { readonly input?: unknown }) => (input == null ? MISSING : `must be ${kind}`),
+  error: ({ input }: { readonly input?: unknown }) => (input == null ? MISSING_MESSAGE : `must be ${kind}`),
 })
 
 export const text = z.string(mustBe('a single value, not a list or a map'))
 
-export const textThat = (isRight: (given: string) => boolean, message: string, hint: string) =>
-  text.refine(isRight, { message, params: { hint }, abort: true })
+export const textThat = (isValid: (input: string) => boolean, message: string, hint: string) =>
+  text.refine(isValid, { message, params: { hint }, abort: true })
 
-export const matching = (form: RegExp, message: string, hint: string) =>
-  textThat((given) => form.test(given), message, hint)
+export const matching = (pattern: RegExp, message: string, hint: string) =>
+  textThat((input) => pattern.test(input), message, hint)
 
-const YES = /^(true|y|yes|on)$/i
-const NO = /^(false|n|no|off)$/i
+const TRUE_PATTERN = /^(true|y|yes|on)$/i
+const FALSE_PATTERN = /^(false|n|no|off)$/i
 
 export const flag = textThat(
-  (given) => YES.test(given) || NO.test(given),
+  (input) => TRUE_PATTERN.test(input) || FALSE_PATTERN.test(input),
   'is neither true nor false',
   'write true or false',
-).transform((given) => YES.test(given))
+).transform((input) => TRUE_PATTERN.test(input))
 
-export const between = (least: number, most: number) =>
+export const between = (min: number, max: number) =>
   textThat(
-    (given) => /^\d+$/.test(given) && Number(given) >= least && Number(given) <= most,
-    `is not a number from ${least} to ${most}`,
+    (input) => /^\d+$/.test(input) && Number(input) >= min && Number(input) <= max,
+    `is not a number from ${min} to ${max}`,
     'write only digits',
   )
 
@@ -42,7 +42,7 @@ export const interfaceAddress = matching(
   /^[0-9a-f]{2}(:[0-9a-f]{2}){5}$/i,
   'is not a MAC address',
   'write six pairs with colons, such as "52:54:00:12:34:56": `muster image serve` and the machine’s screen show it',
-).transform((given) => given.toLowerCase())
+).transform((input) => input.toLowerCase())
 
 export const listOf = <Item extends z.ZodType>(item: Item) => z.array(item, mustBe('a list, such as [a, b]'))
 
@@ -57,9 +57,9 @@ export const openMapOf = <Shape extends z.ZodRawShape>(shape: Shape) =>
 export const mapOf = <Shape extends z.ZodRawShape>(shape: Shape) =>
   z
     .object(shape, mustBe('a map'))
-    .catchall(z.unknown().transform((given): unknown => flag.safeParse(given).data ?? given))
-    .superRefine((given, context) => {
-      for (const key of Object.keys(given).filter((each) => !Object.hasOwn(shape, each))) {
+    .catchall(z.unknown().transform((input): unknown => flag.safeParse(input).data ?? input))
+    .superRefine((input, context) => {
+      for (const key of Object.keys(input).filter((candidate) => !Object.hasOwn(shape, candidate))) {
         const hint = meantFor(key, Object.keys(shape))
         if (hint !== null) refusing(context)([key], UNREAD, hint)
       }
@@ -70,17 +70,18 @@ export const mapOf = <Shape extends z.ZodRawShape>(shape: Shape) =>
  * schemas.
  */
 export const textOr = <First extends z.ZodType, Second extends z.ZodType>(ifText: First, otherwise: Second) =>
-  z.unknown().transform((given, context): z.output<First> | z.output<Second> => {
-    const result = typeof given === 'string' ? ifText.safeParse(given) : otherwise.safeParse(given)
+  z.unknown().transform((input, context): z.output<First> | z.output<Second> => {
+    const result = typeof input === 'string' ? ifText.safeParse(input) : otherwise.safeParse(input)
     if (result.success) return result.data
+
     for (const issue of result.error.issues) context.addIssue({ ...issue })
     return z.NEVER
   })
 
 export const UNREAD = 'nothing reads this key'
 
-export function meantFor(key: string, known: readonly string[]): string | null {
-  const { hint, meant } = suggestion([key], known, '')
+export function meantFor(key: string, knownKeys: readonly string[]): string | null {
+  const { hint, meant } = suggestion([key], knownKeys, '')
   return meant === undefined ? null : hint
 }
 
@@ -93,12 +94,15 @@ export const refusing =
 
 export function errorsOf(
   issue: z.core.$ZodIssue,
-  below: readonly PropertyKey[],
+  parentPath: readonly PropertyKey[],
   document: ConfigDocument,
 ): ConfigIssue[] {
-  const path = [...below, ...issue.path]
+  const path = [...parentPath, ...issue.path]
   if (issue.code === 'invalid_key') return issue.issues.flatMap((inner) => errorsOf(inner, path, document))
+
   const hint: unknown = issue.code === 'custom' ? issue.params?.hint : undefined
-  const usual = `${inManual('docs/cloud-config.md')} has an example`
-  return [{ ...document.place(path), message: issue.message, hint: typeof hint === 'string' ? hint : usual }]
+  const defaultHint = `${inManual('docs/cloud-config.md')} has an example`
+  return [
+    { ...document.place(path), message: issue.message, hint: typeof hint === 'string' ? hint : defaultHint },
+  ]
 }

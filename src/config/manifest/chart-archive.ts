@@ -11,25 +11,25 @@ export const UNPACKED_BYTES_MAX = 100 * 1024 ** 2
 export const HELM_FILE =
   /^(charts\/[^/]+\/)*((templates|crds)\/.*|charts\/[^/]+\.tgz|(Chart|requirements)\.(yaml|lock)|values\.(yaml|schema\.json))$/
 /** Matches the path of a file that is named like values. Helm's own folders do not count. */
-const EXTRA_VALUES =
+const EXTRA_VALUES_FILE =
   /^(?!templates\/|crds\/|charts\/|ci\/|values\.yaml$)[\w./-]*(?:values|secret)[\w./-]*\.ya?ml$/i
-const BLOCK = 512
+const TAR_BLOCK_BYTES = 512
 
 /** Returns the archive's files with their paths below the chart's folder, or nothing if it is not an archive. */
-function filesIn(archive: Uint8Array): { path: string; body: Buffer }[] {
+function listArchiveFiles(archive: Uint8Array): { path: string; body: Buffer }[] {
   const files: { path: string; body: Buffer }[] = []
   try {
     const tar = gunzipSync(archive, { maxOutputLength: UNPACKED_BYTES_MAX })
-    for (let start = 0; start + BLOCK <= tar.length; ) {
-      const field = (offset: number, length: number): string =>
+    for (let start = 0; start + TAR_BLOCK_BYTES <= tar.length; ) {
+      const headerField = (offset: number, length: number): string =>
         tar.toString('utf8', start + offset, start + offset + length).split('\0')[0] ?? ''
 
-      const size = Math.max(0, Number.parseInt(field(124, 12), 8) || 0)
-      const prefix = field(345, 155)
-      const name = field(0, 100)
+      const size = Math.max(0, Number.parseInt(headerField(124, 12), 8) || 0)
+      const prefix = headerField(345, 155)
+      const name = headerField(0, 100)
       const path = (prefix === '' ? name : `${prefix}/${name}`).replace(/^[^/]+\//, '')
-      files.push({ path, body: tar.subarray(start + BLOCK, start + BLOCK + size) })
-      start += BLOCK + Math.ceil(size / BLOCK) * BLOCK
+      files.push({ path, body: tar.subarray(start + TAR_BLOCK_BYTES, start + TAR_BLOCK_BYTES + size) })
+      start += TAR_BLOCK_BYTES + Math.ceil(size / TAR_BLOCK_BYTES) * TAR_BLOCK_BYTES
     }
   } catch {
     // The caller reports a damaged archive.
@@ -38,7 +38,7 @@ function filesIn(archive: Uint8Array): { path: string; body: Buffer }[] {
 }
 
 export const extraValuesFiles = (archive: Uint8Array): string[] =>
-  filesIn(archive).flatMap(({ path }) => (EXTRA_VALUES.test(path) ? path : []))
+  listArchiveFiles(archive).flatMap(({ path }) => (EXTRA_VALUES_FILE.test(path) ? path : []))
 
 export const exposedFilesWarnings = (paths: readonly string[]): ManifestIssue[] =>
   paths.length === 0
@@ -54,6 +54,7 @@ export const exposedFilesWarnings = (paths: readonly string[]): ManifestIssue[] 
 export function encryptedChartError(file: string, bytes: Uint8Array): ManifestIssue | null {
   const tool = otherEncryption(bytes)
   if (tool !== null) return { message: `${file} ${encryptedWith(tool).message}`, hint: tool.hint }
+
   if (!hasSopsPart(decodeText(bytes).text ?? '')) return null
   return {
     message: `${file} is encrypted with SOPS, and muster does not decrypt a chart’s own files, because read-only keys can read them`,
@@ -63,12 +64,15 @@ export function encryptedChartError(file: string, bytes: Uint8Array): ManifestIs
 
 /** Finds an encrypted file that Helm would use as it is: one of Helm's own files, or a file that one of those names. */
 export function encryptedArchiveError(archive: Uint8Array): ManifestIssue | null {
-  const files = filesIn(archive)
-  const code = files.flatMap(({ path, body }) => (HELM_FILE.test(path) ? body.toString() : [])).join('\n')
-  const used = files.filter(({ path }) => HELM_FILE.test(path) || code.includes(`"${path}"`))
+  const files = listArchiveFiles(archive)
+  const helmFilesText = files
+    .flatMap(({ path, body }) => (HELM_FILE.test(path) ? body.toString() : []))
+    .join('\n')
+  const usedFiles = files.filter(({ path }) => HELM_FILE.test(path) || helmFilesText.includes(`"${path}"`))
+
   const errors = [
     encryptedChartError('the chart’s archive', archive),
-    ...used.map(({ path, body }) => encryptedChartError(`${path} in the chart`, body)),
+    ...usedFiles.map(({ path, body }) => encryptedChartError(`${path} in the chart`, body)),
   ]
   return errors.find((error) => error !== null) ?? null
 }

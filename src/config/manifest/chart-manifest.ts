@@ -64,16 +64,19 @@ export function chartError({ source, values }: Chart, mayPullInCluster = true): 
       hint: `list unneeded files in .helmignore${mayPullInCluster ? alternative : ''}`,
     }
   }
+
   if (Buffer.byteLength(values.join('')) > VALUES_BYTES_MAX) {
     return {
       message: 'the Helm values are larger than the limit of 512 KiB',
       hint: 'keep only the values that differ from the Helm chart’s defaults',
     }
   }
+
   for (const [index, text] of values.entries()) {
     const error = valuesError(text, values.length === 1 ? 'the values file' : `values file ${index + 1}`)
     if (error !== null) return error
   }
+
   return source instanceof Uint8Array ? encryptedArchiveError(source) : null
 }
 
@@ -89,16 +92,18 @@ export function chartManifest(
 ): string {
   const chart =
     source instanceof Uint8Array ? { chartContent: Buffer.from(source).toString('base64') } : source
-  const files = values.length === 0 ? ['{}'] : values
-  const digest = sha256Hex(JSON.stringify([chart, files, namespace, timeout, attempt])).slice(0, 16)
+  const valuesFiles = values.length === 0 ? ['{}'] : values
+  const digest = sha256Hex(JSON.stringify([chart, valuesFiles, namespace, timeout, attempt])).slice(0, 16)
+
   // Name the values files after the digest. k3s updates the Secret and the HelmChart separately, and with fixed names a
   // Helm job could start in between, with the chart of one version and the values of another.
   const data = Object.fromEntries(
-    files.map((text, index) => [`${digest}-${index}.yaml`, Buffer.from(text).toString('base64')]),
+    valuesFiles.map((text, index) => [`${digest}-${index}.yaml`, Buffer.from(text).toString('base64')]),
   )
-  const secret = `${name}-chart-values`
+  const secretName = `${name}-chart-values`
+
   return [
-    { apiVersion: 'v1', kind: 'Secret', metadata: { name: secret, namespace: 'kube-system' }, data },
+    { apiVersion: 'v1', kind: 'Secret', metadata: { name: secretName, namespace: 'kube-system' }, data },
     {
       apiVersion: 'helm.cattle.io/v1',
       kind: 'HelmChart',
@@ -119,7 +124,7 @@ export function chartManifest(
         failurePolicy: 'retry',
         // Let Helm overwrite fields that were changed with kubectl, instead of failing with a field ownership conflict.
         forceConflicts: true,
-        valuesSecrets: [{ name: secret, keys: Object.keys(data) }],
+        valuesSecrets: [{ name: secretName, keys: Object.keys(data) }],
         timeout,
         ...chart,
       },
@@ -150,6 +155,7 @@ const wrapperSchema = z.tuple([
 /** Reverses {@link chartManifest}. Returns null for any manifest that it did not build for this app. */
 export function chartOfManifest(name: string, text: string): (Chart & { readonly namespace: string }) | null {
   if (!text.includes(CHART_DIGEST)) return null
+
   try {
     const [{ data }, { metadata, spec }] = wrapperSchema.parse(valuesOf(text))
     const { targetNamespace: namespace, timeout, chartContent, ...reference } = spec
@@ -163,6 +169,7 @@ export function chartOfManifest(name: string, text: string): (Chart & { readonly
         : undefined,
       values: Object.values(data).map((file) => Buffer.from(file, 'base64').toString()),
     }
+
     return chartManifest(name, namespace, chart, metadata.annotations[CHART_ATTEMPT]) === text ? chart : null
   } catch {
     return null

@@ -37,15 +37,15 @@ export function scalarsIn(document: unknown): string[] {
 
 /** Reports an encrypted value in a document of the YAML file `text`, which Kubernetes or Helm would use as it is. */
 export function ciphertextError(value: unknown, text: string, file: string): ManifestIssue | null {
-  const toolOf = (scalar: string): EncryptionTool | undefined => {
+  const encryptionToolOf = (scalar: string): EncryptionTool | undefined => {
     // Without Ansible's tag, the value is a whole vault file, which the app may decrypt itself.
     if (scalar.startsWith('$ANSIBLE_VAULT;') && text.includes('!vault')) return ANSIBLE_VAULT
     return ENCRYPTED_VALUES.find(([pattern]) => pattern.test(scalar))?.[1]
   }
 
   const tool = [...scalarsIn(value), ...decodedData(value).map(String)]
-    .map(toolOf)
-    .find((each) => each !== undefined)
+    .map(encryptionToolOf)
+    .find((candidate) => candidate !== undefined)
   if (tool === undefined) return null
   return { message: `${file} has a value that is still encrypted with ${tool.name}`, hint: tool.hint }
 }
@@ -54,16 +54,18 @@ export function ciphertextError(value: unknown, text: string, file: string): Man
 function decodedData(value: unknown): Buffer[] {
   if (!isRecord(value)) return []
   const encoded = value.kind === 'Secret' ? value.data : value.binaryData
-  return scalarsIn(encoded).map((each) => Buffer.from(each, 'base64'))
+  return scalarsIn(encoded).map((base64Text) => Buffer.from(base64Text, 'base64'))
 }
 
 /** Warns about an encrypted file inside a Secret or ConfigMap. It is no error, because the app may decrypt the file. */
 export function embeddedFileWarnings(value: unknown, file: string): ManifestIssue[] {
   if (!isRecord(value) || (value.kind !== 'Secret' && value.kind !== 'ConfigMap')) return []
+
   const texts = scalarsIn(value.kind === 'Secret' ? value.stringData : value.data)
-  const contents = [...decodedData(value), ...texts.map((each) => Buffer.from(each))]
-  const tool = contents.map(encryptionOf).find((each) => each !== null)
+  const contents = [...decodedData(value), ...texts.map((text) => Buffer.from(text))]
+  const tool = contents.map(encryptionOf).find((candidate) => candidate !== null)
   if (tool === undefined) return []
+
   return [
     {
       message: `${file} has a ${value.kind} that contains a file encrypted with ${tool}, which the app gets as it is`,
@@ -75,15 +77,15 @@ export function embeddedFileWarnings(value: unknown, file: string): ManifestIssu
 /** Returns the values in a YAML text. In a file of another format, each line counts, without a leading `NAME=`. */
 export function valuesIn(text: string): string[] {
   const documents = [...yamlDocuments(text)]
-  const isYaml = documents.every((each) => 'value' in each && typeof each.value === 'object')
-  if (isYaml) return documents.flatMap((each) => ('value' in each ? scalarsIn(each.value) : []))
+  const isYaml = documents.every((document) => 'value' in document && typeof document.value === 'object')
+  if (isYaml) return documents.flatMap((document) => ('value' in document ? scalarsIn(document.value) : []))
   return text.split('\n').map((line) => line.replace(/^[\w.-]+ *= *(?=[^=])/, '').trim())
 }
 
 /** Returns the values of a decrypted file that its encrypted form hides. */
 export function decryptedValues(encrypted: string, decrypted: string): string[] {
-  const visible = new Set(valuesIn(encrypted))
-  return [...new Set(valuesIn(decrypted))].filter((value) => value !== '' && !visible.has(value))
+  const visibleValues = new Set(valuesIn(encrypted))
+  return [...new Set(valuesIn(decrypted))].filter((value) => value !== '' && !visibleValues.has(value))
 }
 
 /** A shorter value is redacted only in quotes, because it could also be part of an ordinary word. */
@@ -97,6 +99,7 @@ export function withoutValues(message: string, values: readonly string[]): strin
     Buffer.from(value).toString('base64'),
     ...value.split('\n'),
   ])
+
   const patterns = [...new Set(spellings)]
     .filter((spelling) => spelling.trim() !== '')
     .sort((a, b) => b.length - a.length)
@@ -104,15 +107,16 @@ export function withoutValues(message: string, values: readonly string[]): strin
       const literal = spelling.replace(/[\\^$.*+?()[\]{}|]/g, '\\$&')
       return spelling.length < UNQUOTED_LENGTH_MIN ? `(?<=["'])${literal}(?=["'])` : literal
     })
+
   return patterns.length === 0 ? message : message.replace(new RegExp(patterns.join('|'), 'g'), REDACTED)
 }
 
 /** Redacts the values in all strings of JSON data. */
 export function redactedCopy(data: unknown, values: readonly string[]): unknown {
   if (values.length === 0) return data
-  if (Array.isArray(data)) return data.map((each) => redactedCopy(each, values))
+  if (Array.isArray(data)) return data.map((item) => redactedCopy(item, values))
   if (isRecord(data)) {
-    return Object.fromEntries(Object.entries(data).map(([key, each]) => [key, redactedCopy(each, values)]))
+    return Object.fromEntries(Object.entries(data).map(([key, value]) => [key, redactedCopy(value, values)]))
   }
   if (values.includes(String(data))) return REDACTED
   return typeof data === 'string' ? withoutValues(data, values) : data

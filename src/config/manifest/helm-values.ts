@@ -16,8 +16,9 @@ export function valuesError(text: string, file: string): ManifestIssue | null {
         }
       )
     }
-    const encrypted = ciphertextError(document.value, text, file)
-    if (encrypted !== null) return encrypted
+
+    const encryptionError = ciphertextError(document.value, text, file)
+    if (encryptionError !== null) return encryptionError
   }
   return null
 }
@@ -26,25 +27,28 @@ export function valuesError(text: string, file: string): ManifestIssue | null {
 export const valuesWarnings = (text: string, file: string): ManifestIssue[] =>
   [
     pasteError(text, file) ?? [],
-    ...[...yamlDocuments(text, file)].map((each) => ('error' in each ? [] : each.warnings)),
+    ...[...yamlDocuments(text, file)].map((document) => ('error' in document ? [] : document.warnings)),
   ]
     .flat()
     .slice(0, WARNINGS_MAX)
 
 export const hasValues = (files: readonly string[]): boolean =>
   files.some((text) =>
-    [...yamlDocuments(text)].some((each) => 'error' in each || Object.keys(each.value ?? {}).length > 0),
+    [...yamlDocuments(text)].some(
+      (document) => 'error' in document || Object.keys(document.value ?? {}).length > 0,
+    ),
   )
 
 /**
  * The last line of a decrypted values file. It is stored with the values, so that later commands protect them too, such
  * as a rollback or an upgrade that keeps the values.
  */
-const DECRYPTED = '# Decrypted by muster.\n'
+const DECRYPTED_MARKER = '# Decrypted by muster.\n'
 
-export const markDecrypted = (text: string): string => `${text}${text.endsWith('\n') ? '' : '\n'}${DECRYPTED}`
+export const markDecrypted = (text: string): string =>
+  `${text}${text.endsWith('\n') ? '' : '\n'}${DECRYPTED_MARKER}`
 
-export const isDecrypted = (text: string): boolean => text.endsWith(DECRYPTED)
+export const isDecrypted = (text: string): boolean => text.endsWith(DECRYPTED_MARKER)
 
 export const secretsIn = (files: readonly string[]): string[] => files.filter(isDecrypted).flatMap(valuesIn)
 

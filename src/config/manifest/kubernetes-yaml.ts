@@ -23,21 +23,21 @@ type YamlDocument =
   | { readonly error: ManifestIssue }
 
 /** Kubernetes splits a file at these lines before it parses the documents. */
-const SEPARATOR = /((?<=^|\n)---[ \t]*(?:#[^\n]*)?(?=\n|$))/
-const WARNINGS_OF_A_KIND_MAX = 10
+const DOCUMENT_SEPARATOR = /((?<=^|\n)---[ \t]*(?:#[^\n]*)?(?=\n|$))/
+const WARNINGS_PER_KIND_MAX = 10
 
-interface Part {
+interface DocumentSource {
   readonly separator: string
   readonly text: string
   /** k3s parses a document as JSON if it starts with `{`. It keeps the file's first line, even if that is `---`. */
   readonly isTakenForJson: boolean
 }
 
-function partsOf(file: string): Part[] {
-  const pieces = ['', ...file.split(SEPARATOR)]
-  return Array.from({ length: pieces.length / 2 }, (_, index) => {
-    const [separator = '', text = ''] = pieces.slice(2 * index, 2 * index + 2)
-    const followsFirstLine = index === 1 && pieces[1] === ''
+function splitDocuments(file: string): DocumentSource[] {
+  const chunks = ['', ...file.split(DOCUMENT_SEPARATOR)]
+  return Array.from({ length: chunks.length / 2 }, (_, index) => {
+    const [separator = '', text = ''] = chunks.slice(2 * index, 2 * index + 2)
+    const followsFirstLine = index === 1 && chunks[1] === ''
     return { separator, text, isTakenForJson: !followsFirstLine && /^\s*\{/.test(text) }
   })
 }
@@ -45,13 +45,18 @@ function partsOf(file: string): Part[] {
 /** Yields one document at a time, because a parsed document uses about forty times its size in memory. */
 export function* yamlDocuments(text: string, file = 'the manifest'): Generator<YamlDocument> {
   let line = 1
-  for (const part of partsOf(text)) {
-    const read = readDocument(part.text, line, file)
+  for (const part of splitDocuments(text)) {
+    const parsed = readDocument(part.text, line, file)
     const json = part.isTakenForJson ? jsonOrNull(part.text) : null
     if (json !== null) {
-      yield { value: json, line, warnings: 'error' in read ? [] : read.keyWarnings, isMistakenForJson: false }
+      yield {
+        value: json,
+        line,
+        warnings: 'error' in parsed ? [] : parsed.keyWarnings,
+        isMistakenForJson: false,
+      }
     } else {
-      yield 'error' in read ? read : { ...read, isMistakenForJson: part.isTakenForJson }
+      yield 'error' in parsed ? parsed : { ...parsed, isMistakenForJson: part.isTakenForJson }
     }
     line += part.text.split('\n').length - 1
   }
@@ -62,15 +67,15 @@ export function* yamlDocuments(text: string, file = 'the manifest'): Generator<Y
  * document in braces. Any other text stays unchanged.
  */
 export function readableByK3s(text: string): string {
-  const rewritten = ({ text: document, isTakenForJson }: Part): string => {
+  const rewriteDocument = ({ text: document, isTakenForJson }: DocumentSource): string => {
     if (!isTakenForJson || jsonOrNull(document) !== null) return document
     const objects = document.split(/(?<=\})\s*\n(?=\{)/)
-    if (objects.every((each) => jsonOrNull(each) !== null)) return objects.join('\n---\n')
+    if (objects.every((object) => jsonOrNull(object) !== null)) return objects.join('\n---\n')
     return document.replace('{', '!!map {')
   }
 
-  return partsOf(text)
-    .map((part) => part.separator + rewritten(part))
+  return splitDocuments(text)
+    .map((part) => part.separator + rewriteDocument(part))
     .join('')
 }
 
@@ -83,10 +88,11 @@ export function insertNamespace(
   namespace: string,
   isSelected: (object: unknown) => boolean,
 ): string {
-  const edit = (original: string): string => {
-    const { document, originalOffset } = parse(original)
+  const editDocument = (original: string): string => {
+    const { document, originalOffset } = parseLikeKubernetes(original)
     const reader = new ValueReader()
     reader.read(document.contents)
+
     const items = document.get('items')
     let source = original
     for (const object of (isSeq(items) ? items.items : [document.contents]).filter(isMap).reverse()) {
@@ -97,11 +103,12 @@ export function insertNamespace(
         source = withNamespace(source, metadata, namespace, originalOffset)
       }
     }
+
     return source
   }
 
-  return partsOf(text)
-    .map((part) => edit(part.text))
+  return splitDocuments(text)
+    .map((part) => editDocument(part.text))
     .join('---')
 }
 
@@ -115,14 +122,15 @@ function withNamespace(
   if (emptyStart !== undefined) {
     return `${source.slice(0, emptyStart)} "${namespace}" ${source.slice(emptyEnd)}`
   }
-  const first = originalOffset(metadata.range?.[0] ?? 0)
-  const start = (metadata.flow ? first : source.lastIndexOf('\n', first)) + 1
+
+  const metadataOffset = originalOffset(metadata.range?.[0] ?? 0)
+  const start = (metadata.flow ? metadataOffset : source.lastIndexOf('\n', metadataOffset)) + 1
   const pair = `"namespace": "${namespace}"`
   const entry = metadata.flow ? `${pair}, ` : `${/^ */.exec(source.slice(start))?.[0]}${pair}\n`
   return source.slice(0, start) + entry + source.slice(start)
 }
 
-function parse(original: string) {
+function parseLikeKubernetes(original: string) {
   // Kubernetes ends the last line, which a block scalar then includes.
   const { text, ...respelling } = respell(original.endsWith('\n') ? original : `${original}\n`)
   const document = parseDocument(text, {
@@ -137,7 +145,7 @@ function parse(original: string) {
   return { document, ...respelling }
 }
 
-type Reading =
+type ParseResult =
   | {
       readonly value: unknown
       readonly line: number
@@ -147,24 +155,26 @@ type Reading =
     }
   | { readonly error: ManifestIssue }
 
-function readDocument(text: string, firstLine: number, file: string): Reading {
+function readDocument(text: string, firstLine: number, file: string): ParseResult {
   try {
-    return parsedDocument(text, firstLine, file)
+    return parseAndConvert(text, firstLine, file)
   } catch (error) {
-    if (error instanceof RangeError) return { error: tooDeep(file, firstLine) }
+    if (error instanceof RangeError) return { error: tooDeepError(file, firstLine) }
     throw error
   }
 }
 
-function parsedDocument(text: string, firstLine: number, file: string): Reading {
+function parseAndConvert(text: string, firstLine: number, file: string): ParseResult {
   const lineAt = (offset: number): number => firstLine + text.slice(0, offset).split('\n').length - 1
-  const { document, originalOffset, mistakes } = parse(text)
+  const { document, originalOffset, mistakes } = parseLikeKubernetes(text)
   const lineOf = (offset: number): number => lineAt(originalOffset(offset))
+
   const [error] = document.errors
   if (error !== undefined) {
     const line = lineOf(error.pos[0])
     return { error: syntaxError(error, file, line, text.split('\n')[line - firstLine] ?? '') }
   }
+
   const reader = new ValueReader()
   try {
     const value = reader.read(document.contents)
@@ -173,8 +183,9 @@ function parsedDocument(text: string, firstLine: number, file: string): Reading 
       hint,
     }))
     const keyWarnings = reader.overridden
-      .slice(0, WARNINGS_OF_A_KIND_MAX)
-      .map((each) => overriddenWarning(each, file, lineOf(each.offset)))
+      .slice(0, WARNINGS_PER_KIND_MAX)
+      .map((overriddenKey) => overriddenWarning(overriddenKey, file, lineOf(overriddenKey.offset)))
+
     const line = lineOf(document.contents?.range?.[0] ?? 0)
     return { value, line, keyWarnings, warnings: [...spellingWarnings, ...keyWarnings] }
   } catch (failure) {
@@ -183,17 +194,17 @@ function parsedDocument(text: string, firstLine: number, file: string): Reading 
   }
 }
 
-const tooDeep = (file: string, line: number): ManifestIssue => ({
+const tooDeepError = (file: string, line: number): ManifestIssue => ({
   message: `${file} cannot be read from line ${line} on: it is nested too deeply`,
   hint: 'put deeply nested data into a quoted string',
 })
 
 /** The error never quotes `source`, the text of the line, which may contain a secret. */
 function syntaxError(error: YAMLError, file: string, line: number, source: string): ManifestIssue {
-  const invalid = `${file} is not valid YAML at line ${line}`
+  const invalidPrefix = `${file} is not valid YAML at line ${line}`
   switch (error.code) {
     case 'RESOURCE_EXHAUSTION':
-      return tooDeep(file, line)
+      return tooDeepError(file, line)
     case 'MULTIPLE_DOCS':
       return {
         message: `${file} has a document at line ${line} that Kubernetes would ignore or reject, because it does not follow a line with only ---`,
@@ -201,22 +212,22 @@ function syntaxError(error: YAMLError, file: string, line: number, source: strin
       }
     case 'UNEXPECTED_TOKEN':
       return {
-        message: `${invalid}: this text does not belong to the map or list before it`,
+        message: `${invalidPrefix}: this text does not belong to the map or list before it`,
         hint: 'check quotes and brackets, and indent the line at least as far as the first line of its document',
       }
     case 'BAD_DQ_ESCAPE':
       return {
-        message: `${invalid}: a backslash in double quotes begins an unknown escape`,
+        message: `${invalidPrefix}: a backslash in double quotes begins an unknown escape`,
         hint: "use single quotes, such as 'C:\\data', or double the backslash",
       }
     case 'BAD_SCALAR_START':
       return {
-        message: `${invalid}: a value begins with a reserved character`,
+        message: `${invalidPrefix}: a value begins with a reserved character`,
         hint: 'put the value in quotes',
       }
     default:
       return {
-        message: `${invalid}${whyInvalid(error)}`,
+        message: `${invalidPrefix}${whyInvalid(error)}`,
         hint: lookalike(source) ?? stray(source) ?? 'check indentation, quotes and brackets at this line',
       }
   }

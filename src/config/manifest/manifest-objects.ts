@@ -11,13 +11,14 @@ import { itemsOf, MANIFEST_BYTES_MAX, objectOf, readManifest } from './read-mani
  */
 export async function* manifestObjects(bytes: Uint8Array): AsyncGenerator<unknown, string | null, undefined> {
   const errorMessage = (): string => {
-    const reading = readManifest(bytes, 'it')
-    return reading.kind === 'error' ? reading.message : 'it is not a manifest'
+    const parsedManifest = readManifest(bytes, 'it')
+    return parsedManifest.kind === 'error' ? parsedManifest.message : 'it is not a manifest'
   }
 
   const text = bytes.length > MANIFEST_BYTES_MAX ? null : decodeYaml(bytes).text
   if (text === null) return errorMessage()
   if (bytes.subarray(0, 4).includes(0)) return 'it is in UTF-16, which `muster app apply URL` converts'
+
   for (const document of yamlDocuments(text)) {
     if ('error' in document) return errorMessage()
     for (const item of document.value === null ? [] : itemsOf(document.value)) {
@@ -26,5 +27,6 @@ export async function* manifestObjects(bytes: Uint8Array): AsyncGenerator<unknow
     }
     await setImmediate()
   }
+
   return null
 }

@@ -4,80 +4,98 @@ import type { ManifestIssue } from './kubernetes-yaml.ts'
 
 export const at = (value: unknown, ...path: readonly string[]): unknown =>
   path.reduce<unknown>(
-    (inside, key) => (typeof inside === 'object' && inside !== null ? Reflect.get(inside, key) : undefined),
+    (parent, key) => (typeof parent === 'object' && parent !== null ? Reflect.get(parent, key) : undefined),
     value,
   )
 
 export function objectWarnings(
   value: unknown,
-  { apiVersion, kind, name }: Names,
+  { apiVersion, kind, name }: ObjectIdentity,
   file: string,
 ): ManifestIssue[] {
-  const called = name === '' ? `a ${kind.slice(0, 63)}` : `${kind.slice(0, 63)} ${name.slice(0, 253)}`
+  const objectLabel = name === '' ? `a ${kind.slice(0, 63)}` : `${kind.slice(0, 63)} ${name.slice(0, 253)}`
   const warnings: ManifestIssue[] = []
+
   if (name === '') {
     warnings.push({
-      message: `${file} has ${called} without a name, which Kubernetes will reject`,
+      message: `${file} has ${objectLabel} without a name, which Kubernetes will reject`,
       hint: 'set metadata.name to a string',
     })
   }
+
   if ((at(value, 'metadata', 'resourceVersion') ?? '') !== '') {
     warnings.push({
-      message: `${file} has a resourceVersion in ${called}, probably copied from \`kubectl get\`: Kubernetes will refuse to create the object`,
+      message: `${file} has a resourceVersion in ${objectLabel}, probably copied from \`kubectl get\`: Kubernetes will refuse to create the object`,
       hint: 'remove resourceVersion, uid and status from each object',
     })
   }
+
   if (/test|delete|rollback/.test(String(at(value, 'metadata', 'annotations', 'helm.sh/hook')))) {
     warnings.push({
-      message: `${file} has ${called}, a Helm hook for tests, deletion or rollback: muster applies manifests without Helm, so the object is created immediately`,
+      message: `${file} has ${objectLabel}, a Helm hook for tests, deletion or rollback: muster applies manifests without Helm, so the object is created immediately`,
       hint: 'pass the chart itself to `muster app apply`, or remove the object',
     })
   }
+
   if (
     apiVersion === 'helm.cattle.io/v1' &&
     (at(value, 'spec', 'failurePolicy') || 'reinstall') === 'reinstall'
   ) {
     warnings.push({
-      message: `${file} has ${called} with the failure policy reinstall: after a failed upgrade, k3s uninstalls the release and deletes its volumes`,
+      message: `${file} has ${objectLabel} with the failure policy reinstall: after a failed upgrade, k3s uninstalls the release and deletes its volumes`,
       hint: 'set spec.failurePolicy to abort, or pass the chart itself to `muster app apply`',
     })
   }
+
   const containers = containersOf(value)
-  const maps = [...TEXT_MAPS, ...(apiVersion === 'v1' ? (DATA.get(kind) ?? []) : [])]
-  const texts = [
-    ...maps.flatMap((path) => entriesOf(at(value, ...path)).map(([key, text]) => ({ key, text }))),
+  const stringMapPaths = [
+    ...STRING_MAP_PATHS,
+    ...(apiVersion === 'v1' ? (DATA_PATHS_BY_KIND.get(kind) ?? []) : []),
+  ]
+  const stringFields = [
+    ...stringMapPaths.flatMap((path) =>
+      entriesOrEmpty(at(value, ...path)).map(([key, text]) => ({ key, text })),
+    ),
     ...containers
-      .flatMap((container) => listOf(at(container, 'env')))
+      .flatMap((container) => arrayOrEmpty(at(container, 'env')))
       .map((variable) => ({ key: String(at(variable, 'name')), text: at(variable, 'value') })),
   ]
-  const noText = texts.find(({ text }) => typeof text === 'number' || typeof text === 'boolean')
-  if (noText !== undefined) {
+  const nonStringField = stringFields.find(
+    ({ text }) => typeof text === 'number' || typeof text === 'boolean',
+  )
+  if (nonStringField !== undefined) {
     warnings.push({
-      message: `${file} has a ${typeof noText.text} for ${keyText([noText.key])} in ${called}: Kubernetes requires a string there`,
+      message: `${file} has a ${typeof nonStringField.text} for ${keyText([nonStringField.key])} in ${objectLabel}: Kubernetes requires a string there`,
       hint: 'put the value in quotes',
     })
   }
-  const words = [name, at(value, 'metadata', 'namespace'), ...containers.map((each) => at(each, 'image'))]
-  if (words.some((word) => typeof word === 'string' && /\$\{|\{\{/.test(word))) {
+
+  const templatedFields = [
+    name,
+    at(value, 'metadata', 'namespace'),
+    ...containers.map((container) => at(container, 'image')),
+  ]
+  if (templatedFields.some((field) => typeof field === 'string' && /\$\{|\{\{/.test(field))) {
     warnings.push({
-      message: `${file} has a template’s placeholder in the name, the namespace or an image of ${called}: muster does not render templates`,
+      message: `${file} has a template’s placeholder in the name, the namespace or an image of ${objectLabel}: muster does not render templates`,
       hint: 'render the template before you apply the manifest',
     })
   }
+
   return warnings
 }
 
-interface Names {
+interface ObjectIdentity {
   readonly apiVersion: string
   readonly kind: string
   readonly name: string
 }
 
-const TEXT_MAPS = [
+const STRING_MAP_PATHS = [
   ['metadata', 'labels'],
   ['metadata', 'annotations'],
 ]
-const DATA = new Map([
+const DATA_PATHS_BY_KIND = new Map([
   ['ConfigMap', [['data']]],
   ['Secret', [['data'], ['stringData']]],
 ])
@@ -91,10 +109,10 @@ export const POD_SPECS = [
 
 export const containersOf = (value: unknown): unknown[] =>
   POD_SPECS.flatMap((path) =>
-    ['initContainers', 'containers'].flatMap((key) => listOf(at(value, ...path, key))),
+    ['initContainers', 'containers'].flatMap((key) => arrayOrEmpty(at(value, ...path, key))),
   )
 
-const listOf = (value: unknown): unknown[] => (Array.isArray(value) ? value : [])
+const arrayOrEmpty = (value: unknown): unknown[] => (Array.isArray(value) ? value : [])
 
-const entriesOf = (value: unknown): [string, unknown][] =>
+const entriesOrEmpty = (value: unknown): [string, unknown][] =>
   typeof value === 'object' && value !== null ? Object.entries(value) : []

@@ -43,34 +43,42 @@ export function readManifest(bytes: Uint8Array, file: string): ManifestReading {
   if (bytes.length > MANIFEST_BYTES_MAX) {
     return refuse({ ...TOO_LARGE, message: `${file} ${TOO_LARGE.message}` })
   }
+
   const { text, brokenLine } = decodeYaml(bytes)
   if (text === null) {
     const [message, hint] = notText(bytes, brokenLine)
     return refuse({ message: `${file} ${message}`, hint })
   }
+
   const objects: ManifestObject[] = []
   // Check valid YAML for paste errors too, because no-break spaces in the indentation silently become part of a key.
   const warnings: ManifestIssue[] = [pasteError(text, file) ?? []].flat()
-  let number = 0
+  let documentNumber = 0
+
   for (const document of yamlDocuments(text, file)) {
     if ('error' in document) {
       return refuse(wrongFileType(text, file) ?? pasteError(text, file) ?? document.error)
     }
-    if (document.isMistakenForJson) warnings.push(notJson(file, document.line))
+    if (document.isMistakenForJson) warnings.push(notJsonWarning(file, document.line))
     warnings.push(...document.warnings.slice(0, WARNINGS_MAX))
     if (document.value === null) continue
-    number += 1
+
+    documentNumber += 1
     for (const item of itemsOf(document.value)) {
-      const encrypted = ciphertextError(item, text, file)
-      if (encrypted !== null) return refuse(encrypted)
+      const encryptionError = ciphertextError(item, text, file)
+      if (encryptionError !== null) return refuse(encryptionError)
       if (isKustomization(item)) return refuse(kustomizeError(file))
+
       const object = objectOf(item)
       if (object === null && isRecord(at(item, 'services'))) return refuse(composeError(file))
       if (object === null) {
         return refuse(
-          wrongFileType(text, file) ?? pasteError(text, file) ?? noObject(file, number, document.line),
+          wrongFileType(text, file) ??
+            pasteError(text, file) ??
+            notAnObjectError(file, documentNumber, document.line),
         )
       }
+
       objects.push(object)
       warnings.push(...embeddedFileWarnings(item, file))
       // Put HelmChart warnings first, because they can be about data loss and only the first WARNINGS_MAX warnings are
@@ -79,7 +87,8 @@ export function readManifest(bytes: Uint8Array, file: string): ManifestReading {
       else if (warnings.length < WARNINGS_MAX) warnings.push(...objectWarnings(item, object, file))
     }
   }
-  if (number === 0) {
+
+  if (documentNumber === 0) {
     return refuse({ message: `${file} is empty`, hint: 'add at least one Kubernetes object to the manifest' })
   }
   return { kind: 'manifest', text, objects, warnings: warnings.slice(0, WARNINGS_MAX) }
@@ -95,17 +104,19 @@ export const valuesOf = (text: string): unknown[] =>
 /** Warns if decrypted values are in objects that read-only keys can read, which are all objects except Secrets. */
 export function exposureWarnings(text: string, secrets: readonly string[], file: string): ManifestIssue[] {
   if (secrets.length === 0) return []
-  const hidden = new Set(secrets)
-  const exposing = valuesOf(text).flatMap((value) => {
+
+  const secretValues = new Set(secrets)
+  const exposingObjects = valuesOf(text).flatMap((value) => {
     const { apiVersion: _, kind, metadata, ...content } = isRecord(value) ? value : {}
-    const visible = kind === 'Secret' ? [] : [content, at(metadata, 'annotations')]
-    if (!scalarsIn(visible).some((each) => hidden.has(each))) return []
+    const readableFields = kind === 'Secret' ? [] : [content, at(metadata, 'annotations')]
+    if (!scalarsIn(readableFields).some((scalar) => secretValues.has(scalar))) return []
     return `${kind} ${at(metadata, 'name')}`
   })
-  if (exposing.length === 0) return []
+
+  if (exposingObjects.length === 0) return []
   return [
     {
-      message: `${file} has decrypted values in ${exposing.slice(0, WARNINGS_MAX).join(', ')}, which read-only keys can read`,
+      message: `${file} has decrypted values in ${exposingObjects.slice(0, WARNINGS_MAX).join(', ')}, which read-only keys can read`,
       hint: 'keep secret values in a Secret',
     },
   ]
@@ -117,29 +128,35 @@ export function itemsOf(value: unknown): unknown[] {
   const kind = at(value, 'kind')
   if (typeof kind !== 'string') return [value]
   if (!Array.isArray(items)) return kind === 'List' && items == null ? [] : [value]
-  const implied = { apiVersion: at(value, 'apiVersion'), kind: kind.replace(/List$/, '') }
-  return items.map((item: unknown) => (typeof item === 'object' ? { ...implied, ...item } : item))
+
+  const inheritedFields = { apiVersion: at(value, 'apiVersion'), kind: kind.replace(/List$/, '') }
+  return items.map((item: unknown) => (typeof item === 'object' ? { ...inheritedFields, ...item } : item))
 }
 
 export function objectOf(value: unknown): ManifestObject | null {
-  const word = (...path: string[]): string | null => {
-    const found = at(value, ...path)
-    return typeof found === 'string' && found !== '' ? found : null
+  const stringAt = (...path: string[]): string | null => {
+    const field = at(value, ...path)
+    return typeof field === 'string' && field !== '' ? field : null
   }
 
-  const apiVersion = word('apiVersion')
-  const kind = word('kind')
+  const apiVersion = stringAt('apiVersion')
+  const kind = stringAt('kind')
   if (apiVersion === null || kind === null) return null
-  return { apiVersion, kind, namespace: word('metadata', 'namespace'), name: word('metadata', 'name') ?? '' }
+  return {
+    apiVersion,
+    kind,
+    namespace: stringAt('metadata', 'namespace'),
+    name: stringAt('metadata', 'name') ?? '',
+  }
 }
 
-const notJson = (file: string, line: number): ManifestIssue => ({
+const notJsonWarning = (file: string, line: number): ManifestIssue => ({
   message: `${file} has a document that begins with { at line ${line}: k3s parses that document as JSON, and rejects the whole manifest`,
   hint: 'remove the outer braces, and put each key on its own line',
 })
 
-const noObject = (file: string, number: number, line: number): ManifestIssue => ({
-  message: `${file} lacks apiVersion or kind in document ${number}, from line ${line} on`,
+const notAnObjectError = (file: string, documentNumber: number, line: number): ManifestIssue => ({
+  message: `${file} lacks apiVersion or kind in document ${documentNumber}, from line ${line} on`,
   hint: 'a manifest must contain Kubernetes objects, as for `kubectl apply -f`; Helm values are not manifests',
 })
 
@@ -165,9 +182,10 @@ const composeError = (file: string): ManifestIssue => ({
  * contain `{{` and would be mistaken for a Helm template.
  */
 function wrongFileType(text: string, file: string): ManifestIssue | null {
-  const first = text.trimStart().slice(0, 64)
-  const why = /^(<[!?h]|PK|\{\\rtf)/i.test(first) ? stray(first) : null
-  if (why !== null) return { message: `${file} is not a manifest`, hint: why }
+  const fileStart = text.trimStart().slice(0, 64)
+  const reason = /^(<[!?h]|PK|\{\\rtf)/i.test(fileStart) ? stray(fileStart) : null
+  if (reason !== null) return { message: `${file} is not a manifest`, hint: reason }
+
   if (!/\{\{-? *(\.(Values|Release|Chart)\b|include ")/.test(text)) return null
   return {
     message: `${file} is a Helm template, not a manifest`,
@@ -176,24 +194,29 @@ function wrongFileType(text: string, file: string): ManifestIssue | null {
 }
 
 /** Matches a Unicode space in the indentation, after a list item's dash, or after a key's colon. */
-const ODD_SYNTAX = new RegExp(`^[ -]*(?:\\w[\\w./-]*:)?(?:${ODD_SPACE.source}|[\\u200B\\uFEFF])`, 'm')
+const UNICODE_SPACE_IN_SYNTAX = new RegExp(
+  `^[ -]*(?:\\w[\\w./-]*:)?(?:${ODD_SPACE.source}|[\\u200B\\uFEFF])`,
+  'm',
+)
 
 /**
  * Reports Markdown code fences and Unicode spaces, which usually come from copy and paste. The text is not modified.
  */
 export function pasteError(text: string, file: string): ManifestIssue | null {
   const lineAt = (offset: number): number => text.slice(0, offset).split('\n').length
-  const fence = text.search(CODE_FENCE)
-  const space = text.search(ODD_SYNTAX)
-  if (fence >= 0) {
+  const fenceOffset = text.search(CODE_FENCE)
+  const spaceOffset = text.search(UNICODE_SPACE_IN_SYNTAX)
+
+  if (fenceOffset >= 0) {
     return {
-      message: `${file} has a code fence at line ${lineAt(fence)}`,
+      message: `${file} has a code fence at line ${lineAt(fenceOffset)}`,
       hint: 'delete the Markdown ``` lines, because they are not YAML',
     }
   }
-  if (space < 0) return null
+
+  if (spaceOffset < 0) return null
   return {
-    message: `${file} has a no-break space or another unusual space at line ${lineAt(space)}`,
+    message: `${file} has a no-break space or another unusual space at line ${lineAt(spaceOffset)}`,
     hint: 'YAML needs plain spaces: retype them, or download the file instead of copying it from a web page',
   }
 }

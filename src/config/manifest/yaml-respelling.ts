@@ -50,14 +50,15 @@ const FLOW_PLAIN_END = /:(?=[ \t\n]|$)|(?<=[ \t])#|[\n,[\]{}]|$/g
 
 export function respell(original: string): Respelling {
   const { text, edits, mistakes } = new Scanner(original).scan()
-  const pieces: string[] = []
-  let done = 0
+  const chunks: string[] = []
+  let copiedUpTo = 0
   for (const edit of edits) {
-    pieces.push(text.slice(done, edit.start), edit.text)
-    done = edit.end
+    chunks.push(text.slice(copiedUpTo, edit.start), edit.text)
+    copiedUpTo = edit.end
   }
+
   const originalOffset = offsetConverter(edits)
-  return { text: pieces.join('') + text.slice(done), originalOffset, mistakes }
+  return { text: chunks.join('') + text.slice(copiedUpTo), originalOffset, mistakes }
 }
 
 const offsetConverter =
@@ -79,10 +80,10 @@ class Scanner {
   readonly #mistakes: Mistake[] = []
   /** The columns of the enclosing block maps and lists. */
   readonly #indents: number[] = []
-  #at = 0
+  #position = 0
   #lineStart = 0
   /** The number of open brackets. */
-  #depth = 0
+  #flowDepth = 0
   /** The column of the token on this line that a colon would make a key. */
   #keyColumn: number | null = null
 
@@ -92,13 +93,18 @@ class Scanner {
   }
 
   scan(): { text: string; edits: readonly Edit[]; mistakes: readonly Mistake[] } {
-    const control = this.#text.search(CONTROL_CHARACTER)
-    if (control >= 0) {
-      this.#reject(control, 'a control character', 'delete it, or write it as an escape such as "\\x1b"')
+    const controlOffset = this.#text.search(CONTROL_CHARACTER)
+    if (controlOffset >= 0) {
+      this.#reject(
+        controlOffset,
+        'a control character',
+        'delete it, or write it as an escape such as "\\x1b"',
+      )
     }
-    for (this.#skipSpaces(); this.#at < this.#text.length; this.#skipSpaces()) {
-      if (this.#depth > 0) this.#flowToken()
-      else this.#blockToken()
+
+    for (this.#skipSpaces(); this.#position < this.#text.length; this.#skipSpaces()) {
+      if (this.#flowDepth > 0) this.#scanFlowToken()
+      else this.#scanBlockToken()
     }
     return { text: this.#text, edits: this.#edits, mistakes: this.#mistakes }
   }
@@ -112,181 +118,197 @@ class Scanner {
     return ' '.repeat(Math.min(this.#indent + 1, INDENT_MAX))
   }
 
-  #blockToken(): void {
-    const column = this.#at - this.#lineStart
+  #scanBlockToken(): void {
+    const column = this.#position - this.#lineStart
     while (this.#indent > column) this.#indents.pop()
-    const character = this.#text.charAt(this.#at)
+
+    const character = this.#text.charAt(this.#position)
     if (this.#peek(BLOCK_INDICATOR) !== '') {
       const start = character === ':' ? (this.#keyColumn ?? column) : column
       if (start > this.#indent) this.#indents.push(start)
       this.#keyColumn = null
-      this.#take(character)
+      this.#consume(character)
     } else if (character === '|' || character === '>') {
-      this.#blockScalar(column)
+      this.#scanBlockScalar(column)
     } else {
       this.#keyColumn ??= column
-      this.#valueToken()
+      this.#scanValueToken()
     }
   }
 
-  #flowToken(): void {
-    const character = this.#text.charAt(this.#at)
+  #scanFlowToken(): void {
+    const character = this.#text.charAt(this.#position)
     // Inside brackets, these two are indicators even without a space after them.
     if (character === '?' || character === ':') {
-      this.#take(character, `${character} `)
+      this.#consume(character, `${character} `)
     } else if (',]}'.includes(character)) {
-      if (character !== ',') this.#depth -= 1
-      this.#take(character)
+      if (character !== ',') this.#flowDepth -= 1
+      this.#consume(character)
     } else {
-      this.#valueToken()
+      this.#scanValueToken()
     }
   }
 
-  #valueToken(): void {
-    const character = this.#text.charAt(this.#at)
+  #scanValueToken(): void {
+    const character = this.#text.charAt(this.#position)
     if (character === '[' || character === '{') {
-      this.#depth += 1
-      this.#take(character)
+      this.#flowDepth += 1
+      this.#consume(character)
     } else if (character === '"' || character === "'") {
-      this.#quotedScalar()
+      this.#scanQuotedScalar()
     } else if (character === '&' || character === '*') {
-      this.#anchorOrAlias()
+      this.#scanAnchorOrAlias()
     } else if (character === '!') {
-      this.#tag()
+      this.#scanTag()
     } else {
-      this.#plainScalar()
+      this.#scanPlainScalar()
     }
   }
 
   #skipSpaces(): void {
     const spaces = this.#peek(SPACES_AND_COMMENTS)
-    const isInFlow = this.#depth > 0
-    const tab = isInFlow ? -1 : spaces.search(/(?<=\n)\t+[^\t\n]|(?<=\n)\t+$/)
-    if (tab >= 0) this.#reject(this.#at + tab, 'a tab at the start of a line', 'indent with spaces')
+    const isInFlow = this.#flowDepth > 0
+    const tabOffset = isInFlow ? -1 : spaces.search(/(?<=\n)\t+[^\t\n]|(?<=\n)\t+$/)
+    if (tabOffset >= 0)
+      this.#reject(this.#position + tabOffset, 'a tab at the start of a line', 'indent with spaces')
+
     // The `yaml` package is stricter about the indentation of comments, and about tabs between tokens.
     const uncommented = spaces.replace(/#[^\n]*|\uFEFF/g, '')
-    const plain = uncommented.replace(/^[^\n]+/, (line) => line.replaceAll('\t', ' '))
-    this.#take(spaces, isInFlow ? this.#indented(plain) : plain)
+    const normalizedSpaces = uncommented.replace(/^[^\n]+/, (line) => line.replaceAll('\t', ' '))
+    this.#consume(spaces, isInFlow ? this.#indented(normalizedSpaces) : normalizedSpaces)
   }
 
-  #quotedScalar(): void {
+  #scanQuotedScalar(): void {
     const token = this.#peek(QUOTED)
-    const kept = this.#withSeparators(token)
-    const unescaped = kept.startsWith('"') ? kept.replace(ESCAPE, (each) => this.#escape(each)) : kept
-    this.#take(token, this.#indented(unescaped))
+    const tokenWithSeparators = this.#withSeparators(token)
+    const unescaped = tokenWithSeparators.startsWith('"')
+      ? tokenWithSeparators.replace(ESCAPE, (sequence) => this.#respellEscape(sequence))
+      : tokenWithSeparators
+    this.#consume(token, this.#indented(unescaped))
   }
 
   /** A line or paragraph separator stays in a value, but swallows the spaces around it like a line break. */
   #withSeparators(token: string): string {
-    const original = this.#original.slice(this.#at, this.#at + token.length)
+    const original = this.#original.slice(this.#position, this.#position + token.length)
     if (original === token) return token
     return original
       .replaceAll('\u0085', '\n')
       .split(/([\u2028\u2029])/)
-      .map((piece) => piece.replace(/^[ \t]+|(?<![ \t])[ \t]+$/g, ''))
+      .map((segment) => segment.replace(/^[ \t]+|(?<![ \t])[ \t]+$/g, ''))
       .join('')
   }
 
-  #escape(sequence: string): string {
+  #respellEscape(sequence: string): string {
     if (sequence.includes('\n')) return `${'\\n'.repeat(sequence.split('\n').length - 2)}\\\n`
-    if (sequence === '\\/') this.#reject(this.#at, 'the escape \\/', 'write a plain slash')
+    if (sequence === '\\/') this.#reject(this.#position, 'the escape \\/', 'write a plain slash')
     return sequence === "\\'" ? "'" : sequence
   }
 
-  #anchorOrAlias(): void {
+  #scanAnchorOrAlias(): void {
     const token = this.#peek(ANCHOR_OR_ALIAS)
     if (!/^.[\w-]*$/.test(token)) {
-      this.#reject(this.#at, 'an anchor with a special character', 'use only letters, digits, _ and -')
+      this.#reject(this.#position, 'an anchor with a special character', 'use only letters, digits, _ and -')
     }
-    this.#take(token, this.#text.charAt(this.#at + token.length) === ':' ? `${token} ` : token)
+    this.#consume(token, this.#text.charAt(this.#position + token.length) === ':' ? `${token} ` : token)
   }
 
   /** In YAML 1.1, a tag may contain commas, brackets and further exclamation marks. */
-  #tag(): void {
+  #scanTag(): void {
     const token = this.#peek(TAG)
-    this.#take(token, token.startsWith('!<') ? token : token.replace(/[,[\]]|(?<=..)!/g, '_'))
+    this.#consume(token, token.startsWith('!<') ? token : token.replace(/[,[\]]|(?<=..)!/g, '_'))
   }
 
-  #plainScalar(): void {
-    const token = this.#text.slice(this.#at, this.#plainScalarEnd())
-    const isInFlow = this.#depth > 0
+  #scanPlainScalar(): void {
+    const token = this.#text.slice(this.#position, this.#plainScalarEnd())
+    const isInFlow = this.#flowDepth > 0
     if (isInFlow && token.includes('?')) {
       this.#reject(
-        this.#at,
+        this.#position,
         'a question mark in an unquoted value inside brackets',
         'put the value in quotes',
       )
     }
+
     if (TYPOGRAPHIC.test(token)) {
       this.#warn({
-        offset: this.#at,
+        offset: this.#position,
         what: 'a typographic quotation mark or dash',
         effect: 'which becomes part of the value',
         hint: 'retype it as a plain " or -, or put the whole value in plain quotes',
       })
     }
-    const kept = this.#withSeparators(token)
+
+    const tokenWithSeparators = this.#withSeparators(token)
     // Before a comma or a bracket, YAML 1.2 takes a lone dash for a list item, and a colon for the end of a key.
-    const isAmbiguous = token === '-' || token.endsWith(':') || kept !== token
-    const spelling = isAmbiguous ? `'${kept.replaceAll("'", "''")}'` : token
-    this.#take(token, isInFlow ? this.#indented(spelling) : spelling)
+    const isAmbiguous = token === '-' || token.endsWith(':') || tokenWithSeparators !== token
+    const spelling = isAmbiguous ? `'${tokenWithSeparators.replaceAll("'", "''")}'` : token
+    this.#consume(token, isInFlow ? this.#indented(spelling) : spelling)
   }
 
   #plainScalarEnd(): number {
-    const lineEnd = this.#depth > 0 ? FLOW_PLAIN_END : BLOCK_PLAIN_END
-    let end = this.#at + 1
-    for (let start = this.#at; ; ) {
+    const lineEnd = this.#flowDepth > 0 ? FLOW_PLAIN_END : BLOCK_PLAIN_END
+    let end = this.#position + 1
+    for (let start = this.#position; ; ) {
       lineEnd.lastIndex = start
       const stop = lineEnd.exec(this.#text)?.index ?? this.#text.length
-      let last = stop
-      while (last > start && ' \t'.includes(this.#text.charAt(last - 1))) last -= 1
-      if (last > start) end = last
+      let trimmedEnd = stop
+      while (trimmedEnd > start && ' \t'.includes(this.#text.charAt(trimmedEnd - 1))) trimmedEnd -= 1
+      if (trimmedEnd > start) end = trimmedEnd
       if (this.#text.charAt(stop) !== '\n') return end
+
       const blanks = this.#peek(BLANKS, stop)
       start = stop + blanks.length
       const column = blanks.length - blanks.lastIndexOf('\n') - 1
-      if (this.#text.charAt(start) === '#' || (this.#depth === 0 && column <= this.#indent)) return end
+      if (this.#text.charAt(start) === '#' || (this.#flowDepth === 0 && column <= this.#indent)) return end
     }
   }
 
   /** Respells a block scalar as a quoted one, because the parsers disagree about lines that have only spaces. */
-  #blockScalar(column: number): void {
+  #scanBlockScalar(column: number): void {
     const header = this.#peek(BLOCK_SCALAR_HEADER)
     const indicators = VALID_HEADER.exec(header)?.[1]
     if (indicators === undefined) {
-      this.#take(header)
+      this.#consume(header)
       return
     }
-    const start = this.#at + header.length + 1
-    const step = Number(/\d/.exec(indicators)?.[0] ?? 0)
+
+    const start = this.#position + header.length + 1
+    const explicitIndent = Number(/\d/.exec(indicators)?.[0] ?? 0)
     const leadingBlanks = this.#peek(SPACES, start).split('\n')
-    const detected = leadingBlanks.reduce((most, { length }) => Math.max(most, length), this.#indent + 1)
-    const indent = step > 0 ? Math.max(this.#indent, 0) + step : Math.max(detected, 1)
+    const detectedIndent = leadingBlanks.reduce(
+      (longest, { length }) => Math.max(longest, length),
+      this.#indent + 1,
+    )
+    const indent =
+      explicitIndent > 0 ? Math.max(this.#indent, 0) + explicitIndent : Math.max(detectedIndent, 1)
+
     const lastBreak = new RegExp(`\\n(?! {${indent}}| *\\n)|$`, 'g')
     lastBreak.lastIndex = start - 1
-    const token = this.#text.slice(this.#at, lastBreak.exec(this.#text)?.index)
+    const token = this.#text.slice(this.#position, lastBreak.exec(this.#text)?.index)
     const lines = token
       .split('\n')
       .slice(1)
       .map((line) => line.slice(indent))
+
     const margin = column <= this.#indent ? ' ' : ''
-    this.#take(token, margin + JSON.stringify(blockText(lines, indicators)))
+    this.#consume(token, margin + JSON.stringify(blockText(lines, indicators)))
   }
 
   #indented(token: string): string {
     return token.replaceAll('\n', `\n${this.#margin}`)
   }
 
-  #peek(pattern: RegExp, at = this.#at): string {
-    pattern.lastIndex = at
+  #peek(pattern: RegExp, position = this.#position): string {
+    pattern.lastIndex = position
     return pattern.exec(this.#text)?.[0] ?? ''
   }
 
   /** Moves past the token, and records its new spelling. */
-  #take(token: string, spelling = token): void {
-    const start = this.#at
-    this.#at += token.length
-    if (spelling !== token) this.#edits.push({ start, end: this.#at, text: spelling })
+  #consume(token: string, spelling = token): void {
+    const start = this.#position
+    this.#position += token.length
+    if (spelling !== token) this.#edits.push({ start, end: this.#position, text: spelling })
+
     const lastBreak = token.lastIndexOf('\n')
     if (lastBreak < 0) return
     this.#lineStart = start + lastBreak + 1
@@ -304,8 +326,8 @@ class Scanner {
 
 /** Joins the unindented lines of a block scalar. `indicators` is its header, such as `>-`. */
 function blockText(lines: readonly string[], indicators: string): string {
-  const count = lines.findLastIndex((line) => line !== '') + 1
-  const literal = lines.slice(0, count).join('\n')
+  const contentLineCount = lines.findLastIndex((line) => line !== '') + 1
+  const literal = lines.slice(0, contentLineCount).join('\n')
   // Folding joins two lines of text, or drops one of the line breaks between them. Indented lines are not folded.
   const text = indicators.startsWith('>')
     ? literal.replace(
@@ -313,7 +335,10 @@ function blockText(lines: readonly string[], indicators: string): string {
         (_, line, breaks) => line + (breaks || ' '),
       )
     : literal
+
   if (indicators.includes('-')) return text
-  const ended = count === 0 ? '' : `${text}\n`
-  return indicators.includes('+') ? ended + '\n'.repeat(lines.length - count) : ended
+  const terminatedText = contentLineCount === 0 ? '' : `${text}\n`
+  return indicators.includes('+')
+    ? terminatedText + '\n'.repeat(lines.length - contentLineCount)
+    : terminatedText
 }

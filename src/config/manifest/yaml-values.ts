@@ -33,15 +33,17 @@ export class ValueReader {
   /** Each anchor's value, and the number of values in it. */
   readonly #anchors = new Map<string, { readonly value: unknown; readonly size: number }>()
   readonly #maps = new Map<Node, unknown>()
-  #written = 0
-  #aliased = 0
+  #literalValueCount = 0
+  #aliasedValueCount = 0
 
   read(node: unknown): unknown {
-    if (isAlias(node)) return this.#alias(node.source, node)
-    const before = this.#written + this.#aliased
-    this.#written += 1
-    const value = this.#content(node)
-    const size = this.#written + this.#aliased - before
+    if (isAlias(node)) return this.#resolveAlias(node.source, node)
+
+    const countBefore = this.#literalValueCount + this.#aliasedValueCount
+    this.#literalValueCount += 1
+    const value = this.#readContent(node)
+    const size = this.#literalValueCount + this.#aliasedValueCount - countBefore
+
     if (isNode(node) && node.anchor !== undefined) this.#anchors.set(node.anchor, { value, size })
     if (isMap(node)) this.#maps.set(node, value)
     return value
@@ -52,50 +54,55 @@ export class ValueReader {
     return this.#maps.get(node)
   }
 
-  #content(node: unknown): unknown {
+  #readContent(node: unknown): unknown {
     if (isScalar(node)) return scalarValue(node)
     if (isSeq(node)) return node.items.map((item) => this.read(item))
-    if (isMap(node)) return this.#map(node.items)
-    return isPair(node) ? this.#map([node]) : null
+    if (isMap(node)) return this.#readMap(node.items)
+    return isPair(node) ? this.#readMap([node]) : null
   }
 
-  #alias(name: string, node: Node): unknown {
+  #resolveAlias(name: string, node: Node): unknown {
     const anchor = this.#anchors.get(name)
     if (anchor === undefined) throw new ValueError('unknown-anchor', node)
-    this.#aliased += anchor.size
-    if (this.#aliased > ALIASED_VALUES_MAX) throw new ValueError('too-many-aliases', node)
+
+    this.#aliasedValueCount += anchor.size
+    if (this.#aliasedValueCount > ALIASED_VALUES_MAX) throw new ValueError('too-many-aliases', node)
     return anchor.value
   }
 
   /** Unlike in other parsers, a merge also overrides the keys that precede it. */
-  #map(pairs: readonly Pair[]): Record<string, unknown> {
+  #readMap(pairs: readonly Pair[]): Record<string, unknown> {
     const entries = new Map<string, unknown>()
-    const ownKeys = new Set<string>()
+    const explicitKeys = new Set<string>()
     for (const pair of pairs) {
       const isByMerge = isMergeKey(pair.key)
-      const added = isByMerge ? this.#merged(pair) : [[this.#key(pair.key), this.read(pair.value)] as const]
-      for (const [key, value] of added) {
-        if (ownKeys.has(key)) this.overridden.push({ key, offset: offsetOf(pair.key), isByMerge })
-        if (!isByMerge) ownKeys.add(key)
+      const newEntries = isByMerge
+        ? this.#readMergedEntries(pair)
+        : [[this.#readKey(pair.key), this.read(pair.value)] as const]
+      for (const [key, value] of newEntries) {
+        if (explicitKeys.has(key)) this.overridden.push({ key, offset: offsetOf(pair.key), isByMerge })
+        if (!isByMerge) explicitKeys.add(key)
         entries.set(key, value)
       }
     }
+
     return Object.fromEntries(entries)
   }
 
   /** In a list of maps to merge, earlier maps take precedence. */
-  #merged({ key, value }: Pair): [string, unknown][] {
+  #readMergedEntries({ key, value }: Pair): [string, unknown][] {
     const merged = this.read(value)
     const maps = isSeq(value) && Array.isArray(merged) ? merged.toReversed() : [merged]
     if (!maps.every(isRecord)) throw new ValueError('merge', key)
     return maps.flatMap((map) => Object.entries(map))
   }
 
-  #key(node: unknown): string {
+  #readKey(node: unknown): string {
     const key = this.read(node)
     if (typeof key === 'object' && key !== null) throw new ValueError('complex-key', node)
-    const isFloat = typeof key === 'number' && !(isScalar(node) && integerOf(String(node.source)) !== null)
-    return isFloat && !(isAlias(node) && Number.isInteger(key)) ? floatKey(key) : String(key ?? '')
+
+    const isFloat = typeof key === 'number' && !(isScalar(node) && parseInteger(String(node.source)) !== null)
+    return isFloat && !(isAlias(node) && Number.isInteger(key)) ? formatFloatKey(key) : String(key ?? '')
   }
 }
 
@@ -116,20 +123,21 @@ function typedValue(text: string): unknown {
   if (/^(~|null|Null|NULL)?$/.test(text)) return null
   if (/^(y|Y|yes|Yes|YES|true|True|TRUE|on|On|ON)$/.test(text)) return true
   if (/^(n|N|no|No|NO|false|False|FALSE|off|Off|OFF)$/.test(text)) return false
-  return integerOf(text) ?? floatOf(text) ?? text
+  return parseInteger(text) ?? parseFloatValue(text) ?? text
 }
 
 /** Reads an integer of at most 64 bits. Underscores are ignored, and a leading zero means octal. */
-function integerOf(text: string): number | null {
+function parseInteger(text: string): number | null {
   const digits = text.startsWith('_') ? '' : text.replaceAll('_', '').toLowerCase()
   const [, sign, body] = /^([-+]?)(0x[\da-f]+|0b[01]+|0o[0-7]+|0[0-7]*|[1-9]\d*)$/.exec(digits) ?? []
   if (body === undefined || body.length > 80) return null
+
   const magnitude = BigInt(body.replace(/^0(?=\d)/, '0o'))
   const limit = sign === '' ? 2n ** 64n - 1n : 2n ** 63n - (sign === '+' ? 1n : 0n)
   return magnitude > limit ? null : Number(sign === '-' ? -magnitude : magnitude)
 }
 
-function floatOf(text: string): number | null {
+function parseFloatValue(text: string): number | null {
   // After a leading dot, an underscore counts only between digits.
   const digits = text.replace(text.startsWith('.') ? /(?<=\d)_(?=\d)/g : /(?!^)_/g, '')
   if (!/^[-+]?(\.\d+|\d+(\.\d*)?)(e[-+]?\d+)?$/i.test(digits)) return null
@@ -137,11 +145,12 @@ function floatOf(text: string): number | null {
 }
 
 /** Formats a number as Go does: the shortest text of a 32-bit float, with an exponent if it is very small or large. */
-function floatKey(number: number): string {
-  const single = Math.fround(number)
-  if (!Number.isFinite(single)) return single > 0 ? '.inf' : '-.inf'
-  const candidates = Array.from({ length: 9 }, (_, decimals) => single.toExponential(decimals))
-  const shortest = candidates.find((each) => Math.fround(Number(each)) === single) ?? ''
+function formatFloatKey(number: number): string {
+  const float32 = Math.fround(number)
+  if (!Number.isFinite(float32)) return float32 > 0 ? '.inf' : '-.inf'
+
+  const candidates = Array.from({ length: 9 }, (_, decimals) => float32.toExponential(decimals))
+  const shortest = candidates.find((candidate) => Math.fround(Number(candidate)) === float32) ?? ''
   const exponent = Number(shortest.split('e')[1])
   return exponent < -4 || exponent >= 6 ? shortest.replace(/(?<=e[-+])\d$/, '0$&') : String(Number(shortest))
 }

@@ -24,50 +24,56 @@ const SETUP_HINT =
 
 /** Finds and parses the configuration files. No file is required if the environment provides the token (`hasToken`). */
 export function readDocuments(
-  named: readonly string[],
-  variable: string | undefined,
+  providedFiles: readonly string[],
+  configVariable: string | undefined,
   root: string,
   hasToken: boolean,
   errors: ConfigIssue[],
   texts: Map<string, string>,
 ): ConfigDocument[] {
-  const fromVariable = (variable ?? '').split(/[:,]/).filter((file) => file !== '')
-  const explicit = named.length > 0 ? named : fromVariable
-  const before = errors.length
-  const places = explicit.length > 0 ? explicitSources(explicit) : defaultSources(root)
-  const sources = places
-    .flatMap((place) => readSource(place, texts.get(place.file), errors) ?? [])
+  const filesFromVariable = (configVariable ?? '').split(/[:,]/).filter((file) => file !== '')
+  const explicitFiles = providedFiles.length > 0 ? providedFiles : filesFromVariable
+  const errorCountBefore = errors.length
+
+  const candidates = explicitFiles.length > 0 ? explicitSources(explicitFiles) : defaultSources(root)
+  const sources = candidates
+    .flatMap((candidate) => readSource(candidate, texts.get(candidate.file), errors) ?? [])
     .map((source) => ({ ...source, text: texts.get(source.file) ?? source.text }))
   for (const { file, text } of sources) texts.set(file, text)
+
   const documents = sources
-    .filter((source) => !isManifest(source, sources) && (explicit.length > 0 || !hasOnlyObjects(source)))
+    .filter((source) => !isManifest(source, sources) && (explicitFiles.length > 0 || !hasOnlyObjects(source)))
     .flatMap((source) => ConfigDocument.parse(source, KNOWN_BLOCKS, errors) ?? [])
   for (const document of documents) checkTopKeys(document, errors)
-  const ours = documents.filter((document) => document.topKeys().some((key) => KNOWN_BLOCKS.includes(key)))
-  if (errors.length === before) {
-    if (explicit.length > 0) {
-      for (const document of documents.filter((one) => !ours.includes(one))) {
-        errors.push(withoutBlock(document))
+
+  const musterDocuments = documents.filter((document) =>
+    document.topKeys().some((key) => KNOWN_BLOCKS.includes(key)),
+  )
+  if (errors.length === errorCountBefore) {
+    if (explicitFiles.length > 0) {
+      for (const document of documents.filter((candidate) => !musterDocuments.includes(candidate))) {
+        errors.push(missingBlockError(document))
       }
     } else if (
-      !ours.some((document) => document.topKeys().some((key) => key === 'muster' || key === 'p2p'))
+      !musterDocuments.some((document) => document.topKeys().some((key) => key === 'muster' || key === 'p2p'))
     ) {
-      const overlooked = overlookedFiles(root)
-      const isUnconfigured = ours.length === 0 && overlooked.length === 0 && !hasToken
-      const unreadable: ConfigIssue[] = []
-      const userData = isUnconfigured ? userDataWithBlock(root, unreadable) : null
+      const overlookedErrors = overlookedFiles(root)
+      const isUnconfigured = musterDocuments.length === 0 && overlookedErrors.length === 0 && !hasToken
+      const readErrors: ConfigIssue[] = []
+      const userData = isUnconfigured ? userDataWithBlock(root, readErrors) : null
       if (userData !== null) return [ConfigDocument.parse(userData, KNOWN_BLOCKS, errors) ?? []].flat()
       const message = `no configuration found in ${defaultPlaces(root)}`
       const hint =
-        overlooked.length > 0
+        overlookedErrors.length > 0
           ? 'correct the files that muster ignores'
           : `${SETUP_HINT}; for an example see ${inManual('config/minimal.yaml')}`
-      if (!hasToken || overlooked.length > 0) {
-        errors.push({ ...NOWHERE, message, hint }, ...overlooked, ...unreadable)
+      if (!hasToken || overlookedErrors.length > 0) {
+        errors.push({ ...NOWHERE, message, hint }, ...overlookedErrors, ...readErrors)
       }
     }
   }
-  return ours
+
+  return musterDocuments
 }
 
 /** Returns cloud-init's local copy of the user data, if it has a top-level `muster:` block. */
@@ -81,17 +87,17 @@ function userDataWithBlock(root: string, errors: ConfigIssue[]): ConfigFile | nu
  * Reports that the `muster:` block in cloud-init's user data is ignored because another configuration file exists. This
  * explains to the user why no token was found.
  */
-export function ignoredUserData(root: string, [first]: readonly ConfigDocument[]): ConfigIssue[] {
+export function ignoredUserData(root: string, [firstDocument]: readonly ConfigDocument[]): ConfigIssue[] {
   const file = userDataWithBlock(root, [])?.file
-  if (file === undefined || first === undefined || first.file === file) return []
-  const message = `is ignored, because ${first.file} configures muster`
-  return [{ file, line: null, key: 'muster', message, hint: `copy the block into ${first.file}` }]
+  if (file === undefined || firstDocument === undefined || firstDocument.file === file) return []
+  const message = `is ignored, because ${firstDocument.file} configures muster`
+  return [{ file, line: null, key: 'muster', message, hint: `copy the block into ${firstDocument.file}` }]
 }
 
 /** Whether the file is a Kubernetes manifest that another configuration file refers to. */
-const isManifest = ({ file, text }: ConfigFile, all: readonly ConfigFile[]): boolean =>
+const isManifest = ({ file, text }: ConfigFile, sources: readonly ConfigFile[]): boolean =>
   /^apiVersion:/m.test(text) &&
-  all.some((other) => other.file !== file && other.text.includes(basename(file)))
+  sources.some((other) => other.file !== file && other.text.includes(basename(file)))
 
 /** Detects a Kubernetes manifest, so that an unused manifest left in /etc/muster does not prevent startup. */
 const hasOnlyObjects = ({ text }: ConfigFile): boolean =>
@@ -99,53 +105,64 @@ const hasOnlyObjects = ({ text }: ConfigFile): boolean =>
 
 /** Users may keep Kubernetes manifests among the configuration files. Those may be larger, and encrypted. */
 function readSource(
-  { file, isFound }: Place,
+  { file, isFound }: CandidateFile,
   text: string | undefined,
   errors: ConfigIssue[],
 ): ConfigFile | null {
   if (text !== undefined && !existsSync(file)) {
     return { file, text, isFound, isPublic: false, brokenLine: null }
   }
+
   const source = readConfigFile(file, true, [], NOWHERE, MANIFEST_BYTES_MAX)
   return source !== null && hasOnlyObjects(source)
     ? { ...source, isFound }
     : readConfigFile(file, isFound, errors)
 }
 
-interface Place {
+interface CandidateFile {
   readonly file: string
   readonly isFound: boolean
 }
 
-const explicitSources = (files: readonly string[]): Place[] => files.map((file) => ({ file, isFound: false }))
+const explicitSources = (files: readonly string[]): CandidateFile[] =>
+  files.map((file) => ({ file, isFound: false }))
 
-function defaultSources(root: string): Place[] {
-  const { own, cloud } = defaultFiles(root)
-  return [...own.map((file) => ({ file, isFound: false })), ...cloud.map((file) => ({ file, isFound: true }))]
+function defaultSources(root: string): CandidateFile[] {
+  const { own: localFiles, cloud: cloudFiles } = defaultFiles(root)
+  return [
+    ...localFiles.map((file) => ({ file, isFound: false })),
+    ...cloudFiles.map((file) => ({ file, isFound: true })),
+  ]
 }
 
 /** Rejects top-level keys other than `muster:`, except in a cloud-config, so that no setting is silently ignored. */
 export function checkTopKeys(document: ConfigDocument, errors: ConfigIssue[]): void {
   if (document.isCloudConfig) return
+
   const { almostHeader } = document
-  const almost = almostHeader === null ? '' : `, but line ${almostHeader} is spelled differently`
-  const misplaced = [...new Set(document.topKeys())].filter((key) => key !== 'muster')
-  for (const key of misplaced.slice(0, REPORTED_KEYS_MAX)) {
+  const headerNote = almostHeader === null ? '' : `, but line ${almostHeader} is spelled differently`
+  const misplacedKeys = [...new Set(document.topKeys())].filter((key) => key !== 'muster')
+  for (const key of misplacedKeys.slice(0, REPORTED_KEYS_MAX)) {
     errors.push({
       ...document.place([key]),
       key: keyText([key]),
       message: 'this key is outside the `muster:` block, so muster cannot use it',
-      hint: hintForStray(key, `must begin with the line #cloud-config${almost}`),
+      hint: hintForMisplacedKey(key, `must begin with the line #cloud-config${headerNote}`),
     })
   }
-  const next = misplaced[REPORTED_KEYS_MAX]
-  if (next === undefined) return
-  const message = `and ${misplaced.length - REPORTED_KEYS_MAX} more keys from here on are outside the \`muster:\` block`
-  errors.push({ ...document.place([next]), message, hint: 'check that you specified the correct file' })
+
+  const firstUnreportedKey = misplacedKeys[REPORTED_KEYS_MAX]
+  if (firstUnreportedKey === undefined) return
+  const message = `and ${misplacedKeys.length - REPORTED_KEYS_MAX} more keys from here on are outside the \`muster:\` block`
+  errors.push({
+    ...document.place([firstUnreportedKey]),
+    message,
+    hint: 'check that you specified the correct file',
+  })
 }
 
-function hintForStray(key: string, needsHeader: string): string {
-  if (isMuster(key)) return 'did you mean `muster:`?'
+function hintForMisplacedKey(key: string, needsHeader: string): string {
+  if (resemblesMuster(key)) return 'did you mean `muster:`?'
   if (KAIROS_BLOCKS.includes(key)) return `a file with Kairos’ blocks ${needsHeader}`
   if ([...RECIPE_KEYS, ...MACHINE_KEYS].includes(key)) {
     return `a file with \`${key}:\` at the top ${needsHeader}`
@@ -153,17 +170,20 @@ function hintForStray(key: string, needsHeader: string): string {
   return `put it under \`muster:\`; a file that other programs read too ${needsHeader}`
 }
 
-const isMuster = (key: string): boolean => distance('muster', key.toLowerCase().slice(0, 16)) <= 2
+const resemblesMuster = (key: string): boolean => distance('muster', key.toLowerCase().slice(0, 16)) <= 2
 
-function withoutBlock(document: ConfigDocument): ConfigIssue {
-  const elsewhere = oldToken(document) ?? writtenLater(document)
-  if (elsewhere !== null) return elsewhere
-  const meant = document.topKeys().find(isMuster)
+function missingBlockError(document: ConfigDocument): ConfigIssue {
+  const misplacedConfigError = oldToken(document) ?? writtenLater(document)
+  if (misplacedConfigError !== null) return misplacedConfigError
+
+  const misspelledKey = document.topKeys().find(resemblesMuster)
   return {
-    ...document.place(meant === undefined ? [] : [meant]),
-    key: meant === undefined ? null : keyText([meant]),
+    ...document.place(misspelledKey === undefined ? [] : [misspelledKey]),
+    key: misspelledKey === undefined ? null : keyText([misspelledKey]),
     message: 'there is no `muster:` block in this file',
     hint:
-      meant === undefined ? 'add that block, or do not pass this file to muster' : 'did you mean `muster:`?',
+      misspelledKey === undefined
+        ? 'add that block, or do not pass this file to muster'
+        : 'did you mean `muster:`?',
   }
 }

@@ -7,7 +7,7 @@ import type { MusterBlock } from './muster-block.ts'
 import { type MusterKeys, overlay } from './schema.ts'
 
 /** Keys that must agree in all files. Otherwise a leftover file could make the machine join another cluster. */
-const SAME_EVERYWHERE = ['token', 'token_file', 'expect'] as const
+const KEYS_THAT_MUST_AGREE = ['token', 'token_file', 'expect'] as const
 
 export interface MergedConfig {
   readonly values: MusterKeys
@@ -27,43 +27,47 @@ export function mergeBlocks(
   isPartial: boolean,
   errors: ConfigIssue[],
 ): MergedConfig {
-  for (const key of SAME_EVERYWHERE) {
-    const [first, ...others] = blocks.filter(({ values }) => values[key] !== undefined)
-    const other = others.find(
-      (block) => first !== undefined && normalizedValue(block, key) !== normalizedValue(first, key),
+  for (const key of KEYS_THAT_MUST_AGREE) {
+    const [firstBlock, ...laterBlocks] = blocks.filter(({ values }) => values[key] !== undefined)
+    const conflictingBlock = laterBlocks.find(
+      (block) => firstBlock !== undefined && normalizedValue(block, key) !== normalizedValue(firstBlock, key),
     )
-    if (first === undefined || other === undefined) continue
+    if (firstBlock === undefined || conflictingBlock === undefined) continue
     errors.push({
-      ...other.place(key),
-      message: `differs from ${locationText(first.place(key))}`,
+      ...conflictingBlock.place(key),
+      message: `differs from ${locationText(firstBlock.place(key))}`,
       hint: 'remove one of the two values, because they describe different clusters',
     })
   }
 
-  const last = (key: string): MusterBlock | undefined =>
-    blocks.findLast(({ values }) => at(values, key) !== undefined)
+  const lastBlockWith = (key: string): MusterBlock | undefined =>
+    blocks.findLast(({ values }) => valueAt(values, key) !== undefined)
 
-  const isWrong = (key: string): boolean =>
-    blocks.some(({ faulty }) =>
-      faulty.some((path) => path === '' || path === key || key.startsWith(`${path}.`)),
+  const isInvalid = (key: string): boolean =>
+    blocks.some(({ faulty: invalidKeys }) =>
+      invalidKeys.some((path) => path === '' || path === key || key.startsWith(`${path}.`)),
     )
 
   const isMistyped = (key: string): boolean => errors.some(({ meant }) => meant === `muster.${key}`)
+
   return {
-    values: blocks.reduce<MusterKeys>((under, { values }) => overlay(under, values), {}),
-    place: (key) => last(key)?.place(key) ?? NOWHERE,
-    isNamed: (key) => last(key) !== undefined || isWrong(key),
-    mayBeSet: (key) => isPartial || isWrong(key) || isMistyped(key),
+    values: blocks.reduce<MusterKeys>((merged, { values }) => overlay(merged, values), {}),
+    place: (key) => lastBlockWith(key)?.place(key) ?? NOWHERE,
+    isNamed: (key) => lastBlockWith(key) !== undefined || isInvalid(key),
+    mayBeSet: (key) => isPartial || isInvalid(key) || isMistyped(key),
   }
 }
 
-function normalizedValue({ values, document }: MusterBlock, key: (typeof SAME_EVERYWHERE)[number]): unknown {
+function normalizedValue(
+  { values, document }: MusterBlock,
+  key: (typeof KEYS_THAT_MUST_AGREE)[number],
+): unknown {
   const value = values[key]
   if (typeof value !== 'string') return value
   return key === 'token_file' ? besideFile(document.file, value) : bareToken(value)
 }
 
-function at(values: unknown, key: string): unknown {
+function valueAt(values: unknown, key: string): unknown {
   let value = values
   for (const step of key.split('.')) {
     if (typeof value !== 'object' || value === null) return undefined

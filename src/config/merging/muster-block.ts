@@ -17,7 +17,7 @@ export interface MusterBlock {
 export const TOKEN_HINT =
   'use the token of the other machines; for a new cluster, make one for all machines with `muster token new --expect N --network NAME`'
 
-const HINTS: Readonly<Record<string, string>> = {
+const HINTS_BY_KEY: Readonly<Record<string, string>> = {
   token: TOKEN_HINT,
   admission:
     'open admits every machine that has the token; with approve, an operator admits each one with `muster node approve`',
@@ -45,68 +45,84 @@ const HINTS: Readonly<Record<string, string>> = {
 
 export function readMusterBlock(document: ConfigDocument, errors: ConfigIssue[]): MusterBlock | null {
   if (!document.topKeys().includes('muster')) return null
-  const before = errors.length
-  const place = (key: string): ConfigLocation => document.place(['muster', ...key.split('.')])
+
+  const errorCountBefore = errors.length
+  const locationOf = (key: string): ConfigLocation => document.place(['muster', ...key.split('.')])
   let data = document.block('muster', errors)
-  const faulty: string[] = errors.length > before ? [''] : []
+  const invalidKeys: string[] = errors.length > errorCountBefore ? [''] : []
   const schema = musterSchema()
+
   // The loop terminates, because each iteration removes at least one invalid key.
   for (;;) {
     const result = schema.safeParse(data)
-    if (result.success) return { document, values: result.data, faulty, place }
+    if (result.success) return { document, values: result.data, faulty: invalidKeys, place: locationOf }
     for (const issue of result.error.issues.filter(isDistinctIssue)) {
-      errors.push(...errorsOf(issue, document))
-      const paths = pathsOf(issue)
-      for (const path of paths) faulty.push(path.join('.'))
-      data = without(data, paths)
+      errors.push(...toConfigIssues(issue, document))
+      const paths = invalidPaths(issue)
+      for (const path of paths) invalidKeys.push(path.join('.'))
+      data = withoutPaths(data, paths)
     }
   }
 }
 
 /** False for the "too long" error that zod adds to a type error, as when a string is given instead of a list. */
-const isDistinctIssue = (issue: z.core.$ZodIssue, _: number, all: readonly z.core.$ZodIssue[]): boolean =>
+const isDistinctIssue = (
+  issue: z.core.$ZodIssue,
+  _: number,
+  allIssues: readonly z.core.$ZodIssue[],
+): boolean =>
   issue.code !== 'too_big' ||
-  !all.some(({ code, path }) => code === 'invalid_type' && path.join('.') === issue.path.join('.'))
+  !allIssues.some(({ code, path }) => code === 'invalid_type' && path.join('.') === issue.path.join('.'))
 
 /** Returns the configuration keys that a validation error makes unusable. One bad item invalidates its whole list. */
-function pathsOf(issue: z.core.$ZodIssue): string[][] {
-  const item = issue.path.findIndex((part) => typeof part === 'number')
-  const path = (item === -1 ? issue.path : issue.path.slice(0, item)).map(String)
-  return issue.code === 'unrecognized_keys' && item === -1 ? issue.keys.map((key) => [...path, key]) : [path]
+function invalidPaths(issue: z.core.$ZodIssue): string[][] {
+  const listItemIndex = issue.path.findIndex((part) => typeof part === 'number')
+  const path = (listItemIndex === -1 ? issue.path : issue.path.slice(0, listItemIndex)).map(String)
+  return issue.code === 'unrecognized_keys' && listItemIndex === -1
+    ? issue.keys.map((key) => [...path, key])
+    : [path]
 }
 
 /** Removes the given key paths in a single pass, because thousands of keys may be invalid. */
-function without(data: unknown, paths: readonly (readonly string[])[]): unknown {
+function withoutPaths(data: unknown, paths: readonly (readonly string[])[]): unknown {
   if (typeof data !== 'object' || data === null || paths.some(({ length }) => length === 0)) return {}
-  const below = Map.groupBy(paths, ([first = '']) => first)
+
+  const pathsByFirstKey = Map.groupBy(paths, ([first = '']) => first)
   return Object.fromEntries(
     Object.entries(data).flatMap(([key, value]) => {
-      const rest = below.get(key)?.map((path) => path.slice(1))
-      if (rest === undefined) return [[key, value]]
-      return rest.some(({ length }) => length === 0) ? [] : [[key, without(value, rest)]]
+      const subpaths = pathsByFirstKey.get(key)?.map((path) => path.slice(1))
+      if (subpaths === undefined) return [[key, value]]
+      return subpaths.some(({ length }) => length === 0) ? [] : [[key, withoutPaths(value, subpaths)]]
     }),
   )
 }
 
-function errorsOf(issue: z.core.$ZodIssue, document: ConfigDocument): ConfigIssue[] {
+function toConfigIssues(issue: z.core.$ZodIssue, document: ConfigDocument): ConfigIssue[] {
   if (issue.code === 'unrecognized_keys') {
-    const known = musterKeys()
+    const knownKeys = musterKeys()
     const isInList = issue.path.some((part) => typeof part === 'number')
-    const reported = issue.keys.slice(0, REPORTED_KEYS_MAX).map((key): ConfigIssue => {
+    const reportedIssues = issue.keys.slice(0, REPORTED_KEYS_MAX).map((key): ConfigIssue => {
       const path = [...issue.path.map(String), key]
-      const place = document.place(['muster', ...path])
+      const location = document.place(['muster', ...path])
       if (isInList) {
-        return { ...place, message: issue.message, hint: 'correct the key’s name, or remove the key' }
+        return { ...location, message: issue.message, hint: 'correct the key’s name, or remove the key' }
       }
-      return { ...place, kind: 'unknown-key', message: 'unknown key', ...suggestion(path, known, 'muster') }
+      return {
+        ...location,
+        kind: 'unknown-key',
+        message: 'unknown key',
+        ...suggestion(path, knownKeys, 'muster'),
+      }
     })
-    const next = issue.keys[REPORTED_KEYS_MAX]
-    if (next === undefined) return reported
+
+    const firstUnreportedKey = issue.keys[REPORTED_KEYS_MAX]
+    if (firstUnreportedKey === undefined) return reportedIssues
     const message = `and ${issue.keys.length - REPORTED_KEYS_MAX} more unknown keys from here on`
-    const place = document.place(['muster', ...issue.path, next])
-    return [...reported, { ...place, message, hint: 'check that you specified the correct file' }]
+    const location = document.place(['muster', ...issue.path, firstUnreportedKey])
+    return [...reportedIssues, { ...location, message, hint: 'check that you specified the correct file' }]
   }
+
   const key = keyText(issue.path.filter((part) => typeof part !== 'number'))
-  const hint = HINTS[key] ?? `${inManual('config/reference.yaml')} explains every key`
+  const hint = HINTS_BY_KEY[key] ?? `${inManual('config/reference.yaml')} explains every key`
   return [{ ...document.place(['muster', ...issue.path]), message: issue.message, hint }]
 }

@@ -6,22 +6,22 @@ import { type ConfigFile, defaultFiles, readConfigFile } from '../reading/config
 import { ConfigDocument, hasHeader, mentions } from '../reading/document.ts'
 
 export function overlookedFiles(root: string): ConfigIssue[] {
-  const { others, cloud } = defaultFiles(root)
-  const misnamed = others.filter((file) => mentions(found(file)?.text ?? '', ['muster']))
+  const { others: nonYamlFiles, cloud: cloudFiles } = defaultFiles(root)
+  const misnamedFiles = nonYamlFiles.filter((file) => mentions(readQuietly(file)?.text ?? '', ['muster']))
   return [
-    ...misnamed.map((file) => ({
+    ...misnamedFiles.map((file) => ({
       ...NOWHERE,
       file,
       message: 'this file is ignored: its name does not end in .yaml',
       hint: 'rename the file with the extension .yaml',
     })),
-    ...cloud.flatMap((file) => overlookedIn(found(file)) ?? []),
+    ...cloudFiles.flatMap((file) => overlookedFileError(readQuietly(file)) ?? []),
   ]
 }
 
-const found = (file: string): ConfigFile | null => readConfigFile(file, true, [])
+const readQuietly = (file: string): ConfigFile | null => readConfigFile(file, true, [])
 
-function overlookedIn(source: ConfigFile | null): ConfigIssue | null {
+function overlookedFileError(source: ConfigFile | null): ConfigIssue | null {
   if (source === null) return null
   if (!hasHeader(source.text)) {
     if (!mentions(source.text, KNOWN_BLOCKS)) return null
@@ -34,6 +34,7 @@ function overlookedIn(source: ConfigFile | null): ConfigIssue | null {
       hint: 'add #cloud-config as the first line of the file',
     }
   }
+
   const document = ConfigDocument.parse(source, ['kairos', 'config_url'], [])
   return document === null ? null : (oldToken(document) ?? remoteConfig(document))
 }
@@ -65,9 +66,9 @@ export function remoteConfig(document: ConfigDocument): ConfigIssue | null {
 export function forOtherProvider(document: ConfigDocument, root: string): ConfigIssue | null {
   if (!document.isCloudConfig) return null
   for (const key of document.topKeys()) {
-    const other = otherProvider(root, { [key]: document.block(key, []) })
-    if (other !== null) {
-      return { ...document.place([key]), ...otherProviderProblem(other), kind: 'other-provider' }
+    const provider = otherProvider(root, { [key]: document.block(key, []) })
+    if (provider !== null) {
+      return { ...document.place([key]), ...otherProviderProblem(provider), kind: 'other-provider' }
     }
   }
   return null

@@ -115,14 +115,15 @@ const SERVER_TARGETS: readonly ServerTarget[] = ['auto', 1, 3, 5, 7]
 const VPN_MODES: readonly VpnMode[] = ['wireguard', 'none']
 
 /** The schema is built lazily, because building takes 10 ms and most commands read no configuration. */
-let cachedKeys: ReturnType<typeof makeKeys> | undefined
-const keys = () => (cachedKeys ??= makeKeys())
+let cachedKeys: ReturnType<typeof buildKeys> | undefined
+const getKeys = () => (cachedKeys ??= buildKeys())
 
-function makeKeys() {
+function buildKeys() {
   const backups = backupKeys()
   const events = eventKeys()
   const os = osKeys()
   const distribution = distributionKeys()
+
   const vpn = {
     mode: oneOf(VPN_MODES, 'wireguard or none'),
     cidr: checked('an IPv4 prefix', cidrError),
@@ -167,6 +168,7 @@ function makeKeys() {
       .array(checked('an address', relayAddressError), wants('a list of addresses'))
       .max(3, 'has more than 3 items'),
   }
+
   const muster = {
     token: z.string(wants('a token')).min(1, wants('a token')),
     token_file: text('a path'),
@@ -211,6 +213,7 @@ function makeKeys() {
       error: `must not be longer than ${SOCKET_PATH_MAX} bytes`,
     }),
   }
+
   const sections: Readonly<Record<string, Readonly<Record<string, unknown>>>> = {
     vpn,
     os,
@@ -229,30 +232,33 @@ function makeKeys() {
   return { muster, sections, schema: section(muster) }
 }
 
-export const musterSchema = () => keys().schema
+export const musterSchema = () => getKeys().schema
 export type MusterKeys = z.output<ReturnType<typeof musterSchema>>
 
 /** Lists all configuration keys as dotted paths under `muster:`. */
 export function musterKeys(): string[] {
-  const { muster, sections } = keys()
+  const { muster, sections } = getKeys()
 
-  const keysOf = (names: readonly string[], under: string): string[] =>
+  const expandKeys = (names: readonly string[], prefix: string): string[] =>
     names.flatMap((name) => {
-      const inner = sections[`${under}${name}`]
-      return inner === undefined ? [`${under}${name}`] : keysOf(Object.keys(inner), `${under}${name}.`)
+      const innerKeys = sections[`${prefix}${name}`]
+      return innerKeys === undefined
+        ? [`${prefix}${name}`]
+        : expandKeys(Object.keys(innerKeys), `${prefix}${name}.`)
     })
 
-  return keysOf(Object.keys(muster), '')
+  return expandKeys(Object.keys(muster), '')
 }
 
 /** Merges two configurations. Maps are merged by key, and lists are replaced. */
-export const overlay = (under: MusterKeys, over: MusterKeys): MusterKeys => merged(under, over) as MusterKeys
+export const overlay = (base: MusterKeys, override: MusterKeys): MusterKeys =>
+  deepMerge(base, override) as MusterKeys
 
-function merged(under: object, over: object): object {
-  const result: Record<string, unknown> = { ...under }
-  for (const [key, value] of Object.entries(over)) {
-    const before = result[key]
-    result[key] = isRecord(before) && isRecord(value) ? merged(before, value) : value
+function deepMerge(base: object, override: object): object {
+  const result: Record<string, unknown> = { ...base }
+  for (const [key, value] of Object.entries(override)) {
+    const baseValue = result[key]
+    result[key] = isRecord(baseValue) && isRecord(value) ? deepMerge(baseValue, value) : value
   }
   return result
 }

@@ -4,34 +4,40 @@ import { percentDecoded } from '../../host/base/percent-decoded.ts'
 import { type ConfigIssue, type ConfigLocation, shown } from '../config-error.ts'
 import { besideFile, readConfigFile } from './config-files.ts'
 
-const LIST_BYTES_MAX = 65_536
+const CHECKSUM_FILE_BYTES_MAX = 65_536
 /** Matches a SHA-256 hash, with the optional `sha256:` prefix that GitHub shows. */
 const HASH = /^(?:sha256:)?([0-9a-fA-F]{64})$/i
 const WRONG_LENGTH_HASH = /^(?:sha256:)?([0-9a-fA-F]{40,80})$/i
-const HINT = 'write the 64 hexadecimal digits, or the name of the checksum file that comes with the release'
+const CHECKSUM_HINT =
+  'write the 64 hexadecimal digits, or the name of the checksum file that comes with the release'
 
 export function readChecksum(
   value: string,
   name: string,
-  place: ConfigLocation,
+  location: ConfigLocation,
   errors: ConfigIssue[],
 ): string | null {
-  const [, whole] = HASH.exec(value.trim()) ?? []
-  if (whole !== undefined) return whole.toLowerCase()
-  const message = errorOf(value.trim())
+  const [, hash] = HASH.exec(value.trim()) ?? []
+  if (hash !== undefined) return hash.toLowerCase()
+
+  const message = malformedChecksumError(value.trim())
   if (message !== null) {
-    errors.push({ ...place, message, hint: HINT })
+    errors.push({ ...location, message, hint: CHECKSUM_HINT })
     return null
   }
-  const list = CHECKSUM_LINE.test(value.split('\n')[0]?.trim() ?? '') ? value : readList(value, place, errors)
-  if (list === null) return null
-  const found = checksumIn(list, name)
-  if ('sha256' in found) return found.sha256
-  errors.push({ ...place, message: `${found.error} for ${shown(name)}`, hint: HINT })
+
+  const checksumList = CHECKSUM_LINE.test(value.split('\n')[0]?.trim() ?? '')
+    ? value
+    : readChecksumFile(value, location, errors)
+  if (checksumList === null) return null
+
+  const lookup = checksumIn(checksumList, name)
+  if ('sha256' in lookup) return lookup.sha256
+  errors.push({ ...location, message: `${lookup.error} for ${shown(name)}`, hint: CHECKSUM_HINT })
   return null
 }
 
-function errorOf(value: string): string | null {
+function malformedChecksumError(value: string): string | null {
   const [, digits] = WRONG_LENGTH_HASH.exec(value) ?? []
   if (digits !== undefined) return `has ${digits.length} digits, but a SHA-256 hash has 64: copy it again`
   return /^[a-z][a-z0-9+.-]*:\/\//i.test(value)
@@ -39,9 +45,9 @@ function errorOf(value: string): string | null {
     : null
 }
 
-function readList(value: string, place: ConfigLocation, errors: ConfigIssue[]): string | null {
-  const file = besideFile(place.file, value)
-  return readConfigFile(file, false, errors, place, LIST_BYTES_MAX)?.text ?? null
+function readChecksumFile(value: string, location: ConfigLocation, errors: ConfigIssue[]): string | null {
+  const file = besideFile(location.file, value)
+  return readConfigFile(file, false, errors, location, CHECKSUM_FILE_BYTES_MAX)?.text ?? null
 }
 
 export function fileNameOf(url: string): string {

@@ -6,7 +6,7 @@ import { OWN_FILE } from './user-data-forms.ts'
 
 export function templateWarnings(document: ConfigDocument): HostProblem[] {
   if (!document.isTemplate) return []
-  return placeholders(document.block('muster', []), ['muster']).map((path) => ({
+  return findPlaceholderPaths(document.block('muster', []), ['muster']).map((path) => ({
     code: 'config.template',
     severity: 'warning',
     message: `${locationText(document.place(path))}: this value contains a Jinja template placeholder, which muster does not render`,
@@ -14,16 +14,16 @@ export function templateWarnings(document: ConfigDocument): HostProblem[] {
   }))
 }
 
-function placeholders(value: unknown, path: readonly string[]): (readonly string[])[] {
+function findPlaceholderPaths(value: unknown, path: readonly string[]): (readonly string[])[] {
   if (typeof value === 'string') return /\{[{%]/.test(value) ? [path] : []
   if (typeof value !== 'object' || value === null) return []
-  return Object.entries(value).flatMap(([key, inside]) => placeholders(inside, [...path, key]))
+  return Object.entries(value).flatMap(([key, child]) => findPlaceholderPaths(child, [...path, key]))
 }
 
 /** Reports a muster configuration that is embedded in `write_files` (cloud-init) or `stages` (Kairos). */
 export function writtenLater(document: ConfigDocument): ConfigIssue | null {
-  const key = ['write_files', 'stages'].find((each) =>
-    /\/etc\/muster\/|muster:/.test(JSON.stringify(document.block(each, []) ?? '')),
+  const key = ['write_files', 'stages'].find((candidate) =>
+    /\/etc\/muster\/|muster:/.test(JSON.stringify(document.block(candidate, []) ?? '')),
   )
   if (key === undefined) return null
   return {

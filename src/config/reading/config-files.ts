@@ -24,7 +24,7 @@ export const CONFIG_BYTES_MAX = 1_048_576
 export const TOKEN_BYTES_MAX = 16_384
 
 /** Files in this directory are read in name order, and later files override earlier files. */
-const OWN_DIRECTORY = 'etc/muster'
+const CONFIG_DIRECTORY = 'etc/muster'
 /** cloud-init's copy of the user data, after it has unpacked, rendered and merged all parts. Only root can read it. */
 export const USER_DATA_COPY = 'var/lib/cloud/instance/cloud-config.txt'
 /** The directory of Docker secrets. World-readable files there are harmless, because a container has no other users. */
@@ -45,19 +45,22 @@ export interface ConfigFile {
 
 /** Lists the files in the default configuration directories, in merge order. */
 export function defaultFiles(root: string): DefaultFiles {
-  const inOwn = entriesOf(join(root, OWN_DIRECTORY)).filter((entry) => !entry.name.startsWith('.'))
-  const path = ({ name }: Dirent): string => join(root, OWN_DIRECTORY, name)
+  const configEntries = sortedEntries(join(root, CONFIG_DIRECTORY)).filter(
+    (entry) => !entry.name.startsWith('.'),
+  )
+  const path = ({ name }: Dirent): string => join(root, CONFIG_DIRECTORY, name)
   return {
-    own: inOwn.filter(({ name }) => isYaml(name)).map(path),
-    others: inOwn.filter((entry) => entry.isFile() && !isYaml(entry.name)).map(path),
+    own: configEntries.filter(({ name }) => isYaml(name)).map(path),
+    others: configEntries.filter((entry) => entry.isFile() && !isYaml(entry.name)).map(path),
     cloud: [...CLOUD_DIRECTORIES, dirname(KAIROS_CLOUD_CONFIG)].flatMap((directory) =>
-      walk(join(root, directory)),
+      findYamlFiles(join(root, directory)),
     ),
   }
 }
 
-export const besideFile = (file: string | null, named: string): string =>
-  resolve(file === null ? '.' : dirname(file), named)
+/** Resolves a path relative to the directory of the configuration file that names it. */
+export const besideFile = (file: string | null, configuredPath: string): string =>
+  resolve(file === null ? '.' : dirname(file), configuredPath)
 
 interface DefaultFiles {
   readonly own: readonly string[]
@@ -69,15 +72,15 @@ interface DefaultFiles {
 const isYaml = (name: string): boolean => /\.ya?ml$/.test(name)
 
 /** Lists YAML files recursively as Kairos does: sorted by name, and skipping unreadable entries. */
-function walk(directory: string): string[] {
-  return entriesOf(directory).flatMap((entry) => {
+function findYamlFiles(directory: string): string[] {
+  return sortedEntries(directory).flatMap((entry) => {
     const path = join(directory, entry.name)
-    if (entry.isDirectory()) return walk(path)
+    if (entry.isDirectory()) return findYamlFiles(path)
     return isYaml(entry.name) && (entry.isFile() || existsSync(path)) ? [path] : []
   })
 }
 
-function entriesOf(directory: string): Dirent[] {
+function sortedEntries(directory: string): Dirent[] {
   try {
     return readdirSync(directory, { withFileTypes: true }).sort((a, b) => (a.name < b.name ? -1 : 1))
   } catch {
@@ -86,7 +89,7 @@ function entriesOf(directory: string): Dirent[] {
 }
 
 export const defaultPlaces = (root: string): string =>
-  [OWN_DIRECTORY, ...CLOUD_DIRECTORIES].map((directory) => join(root, directory, '*.yaml')).join(', ')
+  [CONFIG_DIRECTORY, ...CLOUD_DIRECTORIES].map((directory) => join(root, directory, '*.yaml')).join(', ')
 
 /** Whether the system has the Kairos layout, in which /etc and /var/lib are reset at each boot. */
 export function isKairos(root: string): boolean {
@@ -100,32 +103,32 @@ export function isKairos(root: string): boolean {
 export const isAbsence = ({ key, kind }: ConfigIssue): boolean =>
   key !== null && !/(token_file|checksum)$/i.test(key) && kind === 'missing-file'
 
-/**
- * Reads a configuration file as text. `place` is the setting that refers to the file, and is used in error messages.
- */
+/** Reads a configuration file as text. `location` is the setting that refers to the file, for error messages. */
 export function readConfigFile(
   file: string,
   isFound: boolean,
   errors: ConfigIssue[],
-  place: ConfigLocation = NOWHERE,
+  location: ConfigLocation = NOWHERE,
   bytesMax: number = CONFIG_BYTES_MAX,
 ): ConfigFile | null {
   const tooLarge = {
     message: `has more than ${bytesMax} bytes`,
     hint: 'remove the content that muster does not need from the file',
   }
-  const read = readBytes(file, errors, place, bytesMax, tooLarge)
-  if (read === null) return null
+
+  const content = readBytes(file, errors, location, bytesMax, tooLarge)
+  if (content === null) return null
   // A file that was only found may belong to another program, so it is neither decrypted nor refused.
-  const bytes = isFound ? read.bytes : plainContent(read.bytes)
+  const bytes = isFound ? content.bytes : plainContent(content.bytes)
   if ('hint' in bytes) {
-    errors.push(errorOf(file, place, bytes.message, bytes.hint))
+    errors.push(fileError(file, location, bytes.message, bytes.hint))
     return null
   }
-  const isPublic = read.isPublic && bytes === read.bytes
+
+  const isPublic = content.isPublic && bytes === content.bytes
   const { text, brokenLine } = decodeText(bytes)
   if (text === null && !isFound) {
-    errors.push(errorOf(file, place, ...notText(bytes, brokenLine)))
+    errors.push(fileError(file, location, ...notText(bytes, brokenLine)))
     return null
   }
   return { file, text: text ?? bytes.toString('latin1'), isFound, isPublic, brokenLine }
@@ -134,12 +137,12 @@ export function readConfigFile(
 export function readBytes(
   file: string,
   errors: ConfigIssue[],
-  place: ConfigLocation,
+  location: ConfigLocation,
   bytesMax: number,
   tooLarge: Pick<ConfigIssue, 'message' | 'hint'>,
 ): { readonly bytes: Buffer; readonly isPublic: boolean } | null {
   const refuse = (message: string, hint: string): null => {
-    errors.push(errorOf(file, place, message, hint))
+    errors.push(fileError(file, location, message, hint))
     return null
   }
 
@@ -148,27 +151,28 @@ export function readBytes(
     // Without O_NONBLOCK, opening a named pipe would block for ever.
     fd = openSync(file, constants.O_RDONLY | constants.O_NONBLOCK)
   } catch (error) {
-    if (!['ENOENT', 'ENOTDIR'].includes(errorCode(error) ?? '')) return refuse(...unreadable(error))
-    const issue = errorOf(file, place, 'does not exist', 'correct the name, or create the file')
+    if (!['ENOENT', 'ENOTDIR'].includes(errorCode(error) ?? '')) return refuse(...describeReadError(error))
+    const issue = fileError(file, location, 'does not exist', 'correct the name, or create the file')
     errors.push({ ...issue, kind: 'missing-file' })
     return null
   }
+
   try {
     const stat = fstatSync(fd)
     if (!stat.isFile()) return refuse('is not a regular file', 'specify the path of a regular file')
     if (stat.size > bytesMax) return refuse(tooLarge.message, tooLarge.hint)
-    return { bytes: readFileSync(fd), isPublic: (stat.mode & 0o004) !== 0 && isReachable(file) }
+    return { bytes: readFileSync(fd), isPublic: (stat.mode & 0o004) !== 0 && isReachableByOthers(file) }
   } catch (error) {
-    return refuse(...unreadable(error))
+    return refuse(...describeReadError(error))
   } finally {
     closeSync(fd)
   }
 }
 
-const errorOf = (file: string, place: ConfigLocation, message: string, hint: string): ConfigIssue =>
-  place.key === null
+const fileError = (file: string, location: ConfigLocation, message: string, hint: string): ConfigIssue =>
+  location.key === null
     ? { file, line: null, key: null, message, hint }
-    : { ...place, message: `${file} ${message}`, hint }
+    : { ...location, message: `${file} ${message}`, hint }
 
 export function notText(bytes: Uint8Array, line: number): readonly [message: string, hint: string] {
   if (bytes[0] === 0x1f && bytes[1] === 0x8b) {
@@ -176,8 +180,8 @@ export function notText(bytes: Uint8Array, line: number): readonly [message: str
   }
   const [message, hint] = otherEncoding(line)
   // NUL bytes indicate a binary file, so try to identify its format.
-  const first = bytes.includes(0) ? Buffer.from(bytes.subarray(0, 64)).toString('latin1') : ''
-  return [message, stray(first) ?? hint]
+  const fileStart = bytes.includes(0) ? Buffer.from(bytes.subarray(0, 64)).toString('latin1') : ''
+  return [message, stray(fileStart) ?? hint]
 }
 
 export const otherEncoding = (line: number): readonly [message: string, hint: string] => [
@@ -185,7 +189,7 @@ export const otherEncoding = (line: number): readonly [message: string, hint: st
   'save it as UTF-8',
 ]
 
-function unreadable(error: unknown): readonly [message: string, hint: string] {
+function describeReadError(error: unknown): readonly [message: string, hint: string] {
   const code = errorCode(error)
   switch (code) {
     case 'EACCES':
@@ -202,7 +206,7 @@ function unreadable(error: unknown): readonly [message: string, hint: string] {
 }
 
 /** Whether other users can traverse all parent directories of the file. */
-function isReachable(file: string): boolean {
+function isReachableByOthers(file: string): boolean {
   if (file.startsWith(CONTAINER_SECRETS)) return false
   for (let directory = dirname(resolve(file)); ; directory = dirname(directory)) {
     if ((statSync(directory).mode & 0o001) === 0) return false

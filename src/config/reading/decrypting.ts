@@ -9,28 +9,28 @@ import { ConfigError } from '../config-error.ts'
 import { decryptedValues, withoutValues } from '../manifest/ciphertext.ts'
 import { decrypt, type Environment, type Undecrypted } from './sops.ts'
 
-interface Scope {
+interface DecryptionScope {
   readonly env: Environment
   /** The results by the checksum of the file, so that sops asks for a passphrase only once. */
   readonly results: Map<string, Buffer | Undecrypted>
   readonly secrets: string[]
 }
 
-const scopes = new AsyncLocalStorage<Scope>()
+const scopes = new AsyncLocalStorage<DecryptionScope>()
 
 /**
  * Calls `read`, during which configuration files, and the files that they name, are decrypted. A ConfigError does not
  * quote their values. The caller must keep `secrets`, the decrypted values, out of its other output.
  */
 export function decrypting<T>(env: Environment, read: () => T): { result: T; secrets: readonly string[] } {
-  const scope: Scope = { env, results: new Map(), secrets: [] }
+  const scope: DecryptionScope = { env, results: new Map(), secrets: [] }
   try {
     return { result: scopes.run(scope, read), secrets: scope.secrets }
   } catch (error) {
     if (!(error instanceof ConfigError)) throw error
-    const redacted = (text: string): string => withoutValues(text, scope.secrets)
+    const redact = (text: string): string => withoutValues(text, scope.secrets)
     throw new ConfigError(
-      error.faults.map((each) => ({ ...each, message: redacted(each.message), hint: redacted(each.hint) })),
+      error.faults.map((issue) => ({ ...issue, message: redact(issue.message), hint: redact(issue.hint) })),
     )
   }
 }
@@ -39,9 +39,11 @@ export function decrypting<T>(env: Environment, read: () => T): { result: T; sec
 export function plainContent(bytes: Buffer): Buffer | Undecrypted {
   const scope = scopes.getStore()
   if (scope === undefined) return decrypt(bytes, { env: null })
+
   const checksum = sha256Hex(bytes)
   const result = scope.results.get(checksum) ?? decrypt(bytes, scope)
   if (result === bytes) return bytes
+
   scope.results.set(checksum, result)
   if (!('hint' in result)) {
     scope.secrets.push(...decryptedValues(decodeText(bytes).text ?? '', decodeText(result).text ?? ''))

@@ -19,9 +19,9 @@ import { whyInvalid } from './yaml-errors.ts'
 /** Matches the `#cloud-config` header and its Kairos variants at the start of a file, even with text after it. */
 const CLOUD_HEADER = /^#(cloud|kairos|node)-config\b/
 /** Matches a misspelled #cloud-config header, which Kairos does not accept. */
-const ALMOST_HEADER = /^\s*#\s*(cloud|kairos|node)[-_ ]?config\b/i
+const MISSPELLED_HEADER = /^\s*#\s*(cloud|kairos|node)[-_ ]?config\b/i
 /** How many lines are searched for the `#cloud-config` header. As in Kairos, comments may precede the header. */
-const HEADER_LINES = 10
+const HEADER_SEARCH_LINES = 10
 /**
  * The maximum number of YAML aliases, which prevents "billion laughs" attacks. It is enough for the largest cluster.
  */
@@ -41,8 +41,10 @@ export class ConfigDocument {
     this.isCloudConfig = isCloudConfig
     this.isPublic = source.isPublic
     this.isTemplate = isTemplate(source.text)
-    const almost = isCloudConfig ? -1 : source.text.split('\n').findIndex((line) => ALMOST_HEADER.test(line))
-    this.almostHeader = almost === -1 ? null : almost + 1
+    const misspelledIndex = isCloudConfig
+      ? -1
+      : source.text.split('\n').findIndex((line) => MISSPELLED_HEADER.test(line))
+    this.almostHeader = misspelledIndex === -1 ? null : misspelledIndex + 1
     this.#document = document
     this.#lines = lines
   }
@@ -59,12 +61,12 @@ export class ConfigDocument {
    */
   static parse(
     source: ConfigFile,
-    ours: readonly string[],
+    relevantKeys: readonly string[],
     errors: ConfigIssue[],
     formHint?: string,
   ): ConfigDocument | null {
     const isCloudConfig = hasHeader(source.text)
-    if (source.isFound && !(isCloudConfig && mentions(source.text, ours))) return null
+    if (source.isFound && !(isCloudConfig && mentions(source.text, relevantKeys))) return null
 
     const refuse = (line: number | null, message: string, hint: string): null => {
       errors.push({ file: source.file, line, key: null, message, hint })
@@ -72,6 +74,7 @@ export class ConfigDocument {
     }
 
     if (source.brokenLine !== null) return refuse(source.brokenLine, ...otherEncoding(source.brokenLine))
+
     const text = plainYaml(source.text)
     const lines = new LineCounter()
     let document: Document
@@ -89,15 +92,20 @@ export class ConfigDocument {
     } catch {
       return refuse(null, 'cannot be read as YAML', 'it is nested too deeply')
     }
+
     const error = document.errors[0]
     if (error !== undefined) {
       const line = lines.linePos(error.pos[0]).line
-      const form = error.code === 'MULTIPLE_DOCS' ? null : otherForm(text)
-      if (form !== null) return refuse(null, ...form)
+      const unsupportedFormat = error.code === 'MULTIPLE_DOCS' ? null : otherForm(text)
+      if (unsupportedFormat !== null) return refuse(null, ...unsupportedFormat)
       if (error.code === 'MULTIPLE_DOCS') {
-        const first = text.slice(0, error.pos[0])
-        const isIdle = isIgnorable(text.slice(error.pos[0]), isCloudConfig ? ours : null)
-        if (isIdle) return ConfigDocument.parse({ ...source, text: first }, ours, errors)
+        const firstDocument = text.slice(0, error.pos[0])
+        const areExtraDocumentsIgnorable = isIgnorable(
+          text.slice(error.pos[0]),
+          isCloudConfig ? relevantKeys : null,
+        )
+        if (areExtraDocumentsIgnorable)
+          return ConfigDocument.parse({ ...source, text: firstDocument }, relevantKeys, errors)
         return refuse(
           line,
           'contains more than one YAML document',
@@ -110,6 +118,7 @@ export class ConfigDocument {
         'check indentation, quotes and brackets at this line',
       )
     }
+
     const root = document.contents
     if (root === null || (isScalar(root) && root.value === null)) {
       return refuse(null, 'is empty', formHint ?? 'add a `muster:` block')
@@ -128,15 +137,17 @@ export class ConfigDocument {
   block(key: string, errors: ConfigIssue[]): unknown {
     const node = this.#nodeAt([key])
     if (node === undefined) return undefined
+
     try {
-      const root = repeated(this.#document.contents, [], 1).filter(([name]) => name === key)
-      const twice = [...root, ...repeated(node, [key], Number.MAX_SAFE_INTEGER)]
-      for (const path of twice) {
+      const topLevelDuplicates = repeated(this.#document.contents, [], 1).filter(([name]) => name === key)
+      const duplicatePaths = [...topLevelDuplicates, ...repeated(node, [key], Number.MAX_SAFE_INTEGER)]
+      for (const path of duplicatePaths) {
         const message = 'appears twice in the same map'
         errors.push({ ...this.place(path), message, hint: 'remove the duplicate key' })
       }
+
       keepTexts(node)
-      return twice.length > 0 ? undefined : node.toJS(this.#document, { maxAliasCount: ALIASES_MAX })
+      return duplicatePaths.length > 0 ? undefined : node.toJS(this.#document, { maxAliasCount: ALIASES_MAX })
     } catch {
       const message = `cannot be read: it is nested too deeply, or uses a YAML anchor that is undefined or referenced more than ${ALIASES_MAX} times`
       errors.push({ ...this.place([key]), message, hint: 'replace the YAML aliases with their values' })
@@ -147,12 +158,14 @@ export class ConfigDocument {
   /** Like `block()`, but returns numbers and booleans as their source text. */
   texts(key: string, errors: ConfigIssue[]): unknown {
     if (this.block(key, errors) === undefined) return undefined
+
     const copy = this.#document.clone()
     visit(copy, {
       Scalar(_, scalar) {
         if (['number', 'boolean'].includes(typeof scalar.value)) scalar.value = scalar.source
       },
     })
+
     const node: unknown = copy.get(key, true)
     return isNode(node) ? node.toJS(copy, { maxAliasCount: ALIASES_MAX }) : undefined
   }
@@ -171,6 +184,7 @@ export class ConfigDocument {
 export function lineAt(document: Document, lines: LineCounter, path: readonly PropertyKey[]): number | null {
   let node: unknown = document.contents
   let offset: number | undefined
+
   for (const step of path) {
     if (isAlias(node)) node = node.resolve(document)
     if (isMap(node)) {
@@ -185,6 +199,7 @@ export function lineAt(document: Document, lines: LineCounter, path: readonly Pr
       break
     }
   }
+
   return offset === undefined ? null : lines.linePos(offset).line
 }
 
@@ -196,15 +211,15 @@ export const plainYaml = (text: string): string => text.replace(ODD_SPACE, ' ').
 
 /**
  * Whether the extra YAML documents (after `---`) in a configuration file can be ignored. That is safe if they are
- * empty, or contain none of the keys that muster reads (`ours`). If `ours` is null, they must be empty.
+ * empty, or contain none of the keys that muster reads (`relevantKeys`). If that is null, they must be empty.
  */
-const isIgnorable = (documents: string, ours: readonly string[] | null): boolean =>
+const isIgnorable = (documents: string, relevantKeys: readonly string[] | null): boolean =>
   documents.split('\n').every((line) => /^\s*(---\s*)?(#.*)?$/.test(line)) ||
-  (ours !== null && !mentions(documents, ours))
+  (relevantKeys !== null && !mentions(documents, relevantKeys))
 
 export const hasHeader = (text: string): boolean =>
   CLOUD_HEADER.test(text) ||
-  text.split('\n', HEADER_LINES).some((line) => /^#(cloud|kairos|node)-config$/.test(line.trimEnd()))
+  text.split('\n', HEADER_SEARCH_LINES).some((line) => /^#(cloud|kairos|node)-config$/.test(line.trimEnd()))
 
 /** Whether the text has any of these top-level keys. This also works on files that are not valid YAML. */
 export function mentions(text: string, keys: readonly string[]): boolean {
@@ -240,11 +255,12 @@ export function repeated(node: unknown, path: readonly PropertyKey[], depth: num
   if (depth === 0) return []
   if (isSeq(node)) return node.items.flatMap((item, index) => repeated(item, [...path, index], depth - 1))
   if (!isMap(node)) return []
-  const seen = new Set<string>()
+
+  const seenNames = new Set<string>()
   return node.items.flatMap((pair) => {
     const name = keyName(pair.key)
-    const isSecond = seen.has(name)
-    seen.add(name)
-    return [...(isSecond ? [[...path, name]] : []), ...repeated(pair.value, [...path, name], depth - 1)]
+    const isDuplicate = seenNames.has(name)
+    seenNames.add(name)
+    return [...(isDuplicate ? [[...path, name]] : []), ...repeated(pair.value, [...path, name], depth - 1)]
   })
 }

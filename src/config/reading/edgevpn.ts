@@ -3,9 +3,9 @@ import { parse } from 'yaml'
 import * as z from 'zod'
 
 /** The maximum token length. Generated tokens have a few hundred characters, but users edit them. */
-const TEXT_MAX = 8_192
+const TOKEN_LENGTH_MAX = 8_192
 /** An EdgeVPN token with fewer secret characters than this counts as guessable. Generated tokens have 215. */
-const MATERIAL_MIN = 22
+const SECRET_LENGTH_MIN = 22
 
 /** Secrets that are published in config/kairos.yaml and in the Kairos documentation. */
 const PUBLISHED_SECRETS = ['anExampleThatEveryoneKnows', 'kdtkhcml0uI3hsUAT1zTcPvh8AnY346Tlrw6IUFe1aJ']
@@ -20,7 +20,7 @@ const tokenSchema = z.looseObject({
 })
 
 /** The fields of a token, in the order in which EdgeVPN generates them. Handwritten tokens may lack `otp`. */
-const PARTS = ['otp', 'room', 'rendezvous', 'mdns', 'max_message_size'] as const
+const TOKEN_FIELDS = ['otp', 'room', 'rendezvous', 'mdns', 'max_message_size'] as const
 
 export interface EdgevpnToken {
   /** The keys and other secret fields of the EdgeVPN token, from which muster derives its own secret. */
@@ -32,22 +32,26 @@ export interface EdgevpnToken {
 }
 
 export function readEdgevpnToken(text: string): EdgevpnToken | null {
-  if (text.length > TEXT_MAX || !/^[A-Za-z0-9+/_-]+={0,2}$/.test(text)) return null
-  const parts = decode(text)
-  if (parts === null) return null
-  const { otp, room, rendezvous, mdns } = parts
+  if (text.length > TOKEN_LENGTH_MAX || !/^[A-Za-z0-9+/_-]+={0,2}$/.test(text)) return null
+  const fields = decodeToken(text)
+  if (fields === null) return null
+
+  const { otp, room, rendezvous, mdns } = fields
   const material = [otp?.dht?.key, otp?.crypto?.key, room, rendezvous, mdns].map((part) => part ?? '')
   // The text is not a valid EdgeVPN token if it has neither `otp.dht.key` nor `rendezvous`.
   if (material[0] === '' && rendezvous === undefined) return null
-  const all = material.join('')
+
+  const joinedMaterial = material.join('')
   return {
     material,
-    isWeak: all.length < MATERIAL_MIN || PUBLISHED_SECRETS.some((part) => all.includes(part)),
-    missing: otp ? PARTS.filter((part) => parts[part] === undefined) : [],
+    isWeak:
+      joinedMaterial.length < SECRET_LENGTH_MIN ||
+      PUBLISHED_SECRETS.some((part) => joinedMaterial.includes(part)),
+    missing: otp ? TOKEN_FIELDS.filter((part) => fields[part] === undefined) : [],
   }
 }
 
-function decode(text: string): z.output<typeof tokenSchema> | null {
+function decodeToken(text: string): z.output<typeof tokenSchema> | null {
   try {
     // Parse integers as BigInt, because Kairos tokens contain an interval of 2^63 - 1 seconds.
     const data: unknown = parse(Buffer.from(text, 'base64').toString('utf8'), {

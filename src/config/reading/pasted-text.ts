@@ -13,7 +13,7 @@ const ASSIGNMENT_AND_QUOTES =
 export const bareValue = (line: string): string => line.trim().replace(ASSIGNMENT_AND_QUOTES, '')
 
 /** Matches a secret's assignment in an environment file, such as `WEBHOOK_KEY=…`. */
-const VARIABLE = /^(?:export\s+)?[A-Z][A-Z0-9_]*(?:KEY|PASSWORD|PASS|SECRET|TOKEN)[A-Z0-9_]*=/
+const SECRET_ASSIGNMENT = /^(?:export\s+)?[A-Z][A-Z0-9_]*(?:KEY|PASSWORD|PASS|SECRET|TOKEN)[A-Z0-9_]*=/
 
 /** Extracts the secret from a file's text. Returns null if the text has several lines besides comments. */
 export function secretOf(text: string): string | null {
@@ -21,7 +21,7 @@ export function secretOf(text: string): string | null {
   const lines = (withoutComments(text) || text.trim()).split('\n')
   const [line = ''] = lines
   if (lines.length > 1) return null
-  return VARIABLE.test(line.trim()) ? bareValue(line) : line.trim()
+  return SECRET_ASSIGNMENT.test(line.trim()) ? bareValue(line) : line.trim()
 }
 
 /** Unicode characters that are invisible or easily mistaken for ASCII characters. */
@@ -48,11 +48,11 @@ export const stray = (line: string): string | null =>
   PASTE_MISTAKES.find(([pattern]) => pattern.test(line))?.[1] ?? null
 
 export function lookalike(line: string): string | null {
-  for (const [characters, is, looks] of LOOKALIKES) {
-    const [found] = characters.exec(line) ?? []
-    if (found === undefined) continue
-    const code = (found.codePointAt(0) ?? 0).toString(16).toUpperCase().padStart(4, '0')
-    return `this line contains ${is} (U+${code}) instead of ${looks}: type it again`
+  for (const [characters, description, expected] of LOOKALIKES) {
+    const [character] = characters.exec(line) ?? []
+    if (character === undefined) continue
+    const codePoint = (character.codePointAt(0) ?? 0).toString(16).toUpperCase().padStart(4, '0')
+    return `this line contains ${description} (U+${codePoint}) instead of ${expected}: type it again`
   }
   return null
 }

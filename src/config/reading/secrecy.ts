@@ -7,16 +7,17 @@ import { readEdgevpnToken } from './edgevpn.ts'
 /**
  * The longest value that an error message may quote. Longer values are hidden, because they could be tokens or keys.
  */
-const SHOWN_MAX = 32
+const QUOTED_LENGTH_MAX = 32
 
 /** Whether a string might be a secret. False positives are preferred to leaks. */
-export const mayBeSecret = (text: string): boolean => text.length > SHOWN_MAX || text.includes('muster1')
+export const mayBeSecret = (text: string): boolean =>
+  text.length > QUOTED_LENGTH_MAX || text.includes('muster1')
 
 /** Whether the text contains a network token, or a substantial part of one. */
 export const holdsToken = (text: string): boolean =>
   /muster1[1-9A-HJ-NP-Za-km-z]{24}/.test(text) || readEdgevpnToken(text.trim()) !== null
 
-const HIDDEN = '[secret]'
+const SECRET_PLACEHOLDER = '[secret]'
 /** Matches names of secrets, such as `--etcd-s3-secret-key`, `DB_PASSWORD` or `--vpn-auth`. */
 const SECRET_NAME =
   /(^|[-_.])(secret|password|passwd|passphrase|token|credentials?|auth|(access|api|private|secret)[-_]?key)($|[-_.])/i
@@ -27,25 +28,30 @@ const isSecretName = (name: string): boolean => SECRET_NAME.test(name) && !HARML
 
 /** Redacts passwords in URLs, as in `http://user:[secret]@proxy`. */
 export const withoutPasswords = (text: string): string =>
-  text.replace(/(:\/\/[^\s/@:]*:)[^\s/@]+@/g, `$1${HIDDEN}@`)
+  text.replace(/(:\/\/[^\s/@:]*:)[^\s/@]+@/g, `$1${SECRET_PLACEHOLDER}@`)
 
-export function withoutSecrets<T extends Pick<K3sArguments, 'args' | 'env'>>(given: T): T {
-  const args = given.args.map((argument, index) => {
+export function withoutSecrets<T extends Pick<K3sArguments, 'args' | 'env'>>(roleArgs: T): T {
+  const args = roleArgs.args.map((argument, index) => {
     const [, name = '', value] = /^--?([^=]+)(?:=([\s\S]*))?$/.exec(argument) ?? []
-    if (value !== undefined && value !== '' && isSecretName(name)) return `--${name}=${HIDDEN}`
-    const before = given.args[index - 1] ?? ''
-    const isValue = !argument.startsWith('-') && before.startsWith('-') && !before.includes('=')
-    return isValue && isSecretName(before.replace(/^--?/, '')) ? HIDDEN : withoutPasswords(argument)
+    if (value !== undefined && value !== '' && isSecretName(name)) return `--${name}=${SECRET_PLACEHOLDER}`
+
+    const previousArgument = roleArgs.args[index - 1] ?? ''
+    const isValue =
+      !argument.startsWith('-') && previousArgument.startsWith('-') && !previousArgument.includes('=')
+    return isValue && isSecretName(previousArgument.replace(/^--?/, ''))
+      ? SECRET_PLACEHOLDER
+      : withoutPasswords(argument)
   })
-  const env = Object.entries(given.env).map(([name, value]) => [
+
+  const env = Object.entries(roleArgs.env).map(([name, value]) => [
     name,
-    value !== '' && isSecretName(name) ? HIDDEN : withoutPasswords(value),
+    value !== '' && isSecretName(name) ? SECRET_PLACEHOLDER : withoutPasswords(value),
   ])
-  return { ...given, args, env: Object.fromEntries(env) }
+  return { ...roleArgs, args, env: Object.fromEntries(env) }
 }
 
-export const holdsSecrets = (given: Pick<K3sArguments, 'args' | 'env'>): boolean =>
-  !isDeepStrictEqual(withoutSecrets(given), given)
+export const holdsSecrets = (roleArgs: Pick<K3sArguments, 'args' | 'env'>): boolean =>
+  !isDeepStrictEqual(withoutSecrets(roleArgs), roleArgs)
 
 /** Builds the warning for a world-readable file that contains a secret. */
 export const readableSecretWarning = (file: string, secret: string): HostProblem => ({

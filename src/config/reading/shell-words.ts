@@ -10,12 +10,12 @@ export function splitShellWords(text: string): string[] | null {
   while (WORD.lastIndex < trimmed.length) {
     const [, word] = WORD.exec(trimmed) ?? []
     if (word === undefined) return null
-    words.push(unquoted(word))
+    words.push(unquoteWord(word))
   }
   return words
 }
 
-const unquoted = (word: string): string =>
+const unquoteWord = (word: string): string =>
   word.replace(
     QUOTED,
     (_, escaped?: string, double?: string, single?: string) =>

@@ -1,4 +1,4 @@
-/** Decrypts a user's file with the `sops` program and the user's own keys. The result exists only in memory. */
+/** Decrypts a user's file with the `sops` binary and the user's own keys. The result exists only in memory. */
 
 import { stripVTControlCharacters } from 'node:util'
 import type { Explanation } from '../../core/base/problem.ts'
@@ -25,16 +25,22 @@ export interface DecryptOptions {
 }
 
 /** Leaves time to type a passphrase or to touch a hardware key. */
-const SOPS_MS = 5 * 60_000
-const EXIT = { damagedValue: 25, wrongMac: 51, notExecutable: 126, notFound: 127, noKey: 128 } as const
-const REASON_MAX = 1_500
+const SOPS_TIMEOUT_MS = 5 * 60_000
+const SOPS_EXIT_CODES = {
+  damagedValue: 25,
+  wrongMac: 51,
+  notExecutable: 126,
+  notFound: 127,
+  noKey: 128,
+} as const
+const REASON_LENGTH_MAX = 1_500
 
 export const encryptedWith = ({ name, hint }: EncryptionTool): Undecrypted => ({
   message: `is encrypted with ${name}, which muster cannot decrypt`,
   hint,
 })
 
-const SOPS_NOT_HERE: Undecrypted = {
+const SOPS_NOT_ALLOWED: Undecrypted = {
   message: 'is encrypted with SOPS, and a machine’s configuration or image cannot contain encrypted files',
   hint: 'once the cluster runs, pass the file to `muster app apply` or `muster config apply`, which decrypt it with your keys',
 }
@@ -43,9 +49,11 @@ const SOPS_NOT_HERE: Undecrypted = {
 export function decrypt(bytes: Buffer, options: DecryptOptions): Buffer | Undecrypted {
   const tool = otherEncryption(bytes)
   if (tool !== null) return encryptedWith(tool)
+
   const { text } = decodeYaml(bytes)
   if (text === null || !hasSopsPart(text)) return bytes
-  if (options.env === null) return SOPS_NOT_HERE
+  if (options.env === null) return SOPS_NOT_ALLOWED
+
   const contents: Buffer[] = []
   for (const part of sopsParts(text)) {
     const content = part.format === null ? Buffer.from(part.text) : runSops(part, options)
@@ -53,6 +61,7 @@ export function decrypt(bytes: Buffer, options: DecryptOptions): Buffer | Undecr
     if (contents.length > 0 && part.format !== null) contents.push(Buffer.from('---\n'))
     contents.push(content)
   }
+
   // The content may itself be an encrypted file.
   return decrypt(Buffer.concat(contents), options)
 }
@@ -69,32 +78,33 @@ function runSops({ text, format }: SopsPart, { env, isRewritten }: DecryptOption
   const outcome = runProgramSync('/bin/sh', ['-c', script, 'sh', ...flags], {
     env: env ?? {},
     input: text,
-    timeoutMs: SOPS_MS,
+    timeoutMs: SOPS_TIMEOUT_MS,
   })
-  if (!outcome.ok) return failureOf(outcome)
+
+  if (!outcome.ok) return describeSopsFailure(outcome)
   if (format !== 'yaml') return outcome.output
   // sops turns an empty YAML document into an empty map, which is not a Kubernetes object.
   return Buffer.from(outcome.output.toString().replace(/^\{\}$/gm, ''))
 }
 
 /** Quotes sops only about keys, because its other errors can quote the file's values. */
-function failureOf({ exitCode, stderr, isTimedOut }: ProgramOutcome): Undecrypted {
-  const failure = (why: string, hint: string): Undecrypted => ({
-    message: `is encrypted with SOPS, and ${why}`,
+function describeSopsFailure({ exitCode, stderr, isTimedOut }: ProgramOutcome): Undecrypted {
+  const failure = (reason: string, hint: string): Undecrypted => ({
+    message: `is encrypted with SOPS, and ${reason}`,
     hint,
   })
 
   switch (exitCode) {
-    case EXIT.notExecutable:
-    case EXIT.notFound:
+    case SOPS_EXIT_CODES.notExecutable:
+    case SOPS_EXIT_CODES.notFound:
       return failure('sops is not on the PATH', 'install sops from https://getsops.io')
-    case EXIT.noKey:
+    case SOPS_EXIT_CODES.noKey:
       return failure(
         `sops has no key that decrypts it:\n${keyErrors(stderr)}`,
         'provide the key as for `sops decrypt`, for example in SOPS_AGE_KEY_FILE; sudo uses root’s keys and drops such variables',
       )
-    case EXIT.damagedValue:
-    case EXIT.wrongMac:
+    case SOPS_EXIT_CODES.damagedValue:
+    case SOPS_EXIT_CODES.wrongMac:
       return failure(
         'was changed after it was encrypted',
         'restore the file from Git, and change it only with `sops edit`',
@@ -110,9 +120,9 @@ function failureOf({ exitCode, stderr, isTimedOut }: ProgramOutcome): Undecrypte
 /** Keeps the list of keys from sops' error, without the general sentences before and after the list. */
 function keyErrors(stderr: string): string {
   const text = stripVTControlCharacters(stderr)
-  const list = /^Group 0[\s\S]*?(?=^Recovery failed)/m.exec(text)?.[0] ?? text
-  return list
+  const keyList = /^Group 0[\s\S]*?(?=^Recovery failed)/m.exec(text)?.[0] ?? text
+  return keyList
     .replace(/\n\s*\n/g, '\n')
     .trim()
-    .slice(0, REASON_MAX)
+    .slice(0, REASON_LENGTH_MAX)
 }

@@ -1,13 +1,13 @@
 /** Recognises forms of cloud-init user data other than a plain cloud-config. */
 
-type Cause = readonly [message: string, hint: string]
+type MessageAndHint = readonly [message: string, hint: string]
 
 export const isTemplate = (text: string): boolean => /^## *template: *jinja/i.test(text)
 
 export const OWN_FILE = 'let cloud-init write muster’s part into /etc/muster/muster.yaml, with write_files'
 
 /** Returns an error if a configuration file is a MIME message or a Jinja template, which only cloud-init can read. */
-export function otherForm(text: string): Cause | null {
+export function otherForm(text: string): MessageAndHint | null {
   if (/^Content-Type: *multipart\//im.test(text.split('\n\n', 1)[0] ?? '')) {
     return [
       'is a multipart MIME message, which muster cannot read',

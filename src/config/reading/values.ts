@@ -5,34 +5,37 @@ import { durationMs } from '../../core/base/duration.ts'
 import { shown } from '../config-error.ts'
 import { holdsToken } from './secrecy.ts'
 
-export const wants = (what: string) => ({
+/** Builds zod's error option for a value of the wrong type. `description` completes the phrase "must be". */
+export const wants = (description: string) => ({
   error: (issue: { readonly input?: unknown }) => {
-    if (issue.input === null) return `has no value: it must be ${what}`
-    const isAlone = what.startsWith('a list of ') && typeof issue.input === 'string'
-    return `must be ${what}, not ${shown(issue.input)}${isAlone ? ': write it in [ ], with commas between the items' : ''}`
+    if (issue.input === null) return `has no value: it must be ${description}`
+    const isSingleItem = description.startsWith('a list of ') && typeof issue.input === 'string'
+    return `must be ${description}, not ${shown(issue.input)}${isSingleItem ? ': write it in [ ], with commas between the items' : ''}`
   },
 })
 
 const MISPLACED_TOKEN = 'is a network token: only `token` may hold it'
 
-const withoutTokens = (string: z.ZodString, what: string) =>
-  string.min(1, wants(what)).refine((value) => !holdsToken(value), { error: MISPLACED_TOKEN, abort: true })
+const withoutTokens = (string: z.ZodString, description: string) =>
+  string
+    .min(1, wants(description))
+    .refine((value) => !holdsToken(value), { error: MISPLACED_TOKEN, abort: true })
 
-export const text = (what: string) => withoutTokens(z.string(wants(what)), what)
+export const text = (description: string) => withoutTokens(z.string(wants(description)), description)
 
 /** Converts a quoted integer to a number, and leaves other values unchanged. */
 export const numberOf = (value: unknown): unknown =>
   typeof value === 'string' && /^\s*\d{1,15}\s*$/.test(value) ? Number(value) : value
 
-const YAML_1_1 = new Map([
+const YAML_1_1_BOOLEANS = new Map([
   ...['true', 'yes', 'y', 'on'].map((word) => [word, true] as const),
   ...['false', 'no', 'n', 'off'].map((word) => [word, false] as const),
 ])
 
 export const truthOf = (value: unknown): unknown =>
-  typeof value === 'string' ? (YAML_1_1.get(value.trim().toLowerCase()) ?? value) : value
+  typeof value === 'string' ? (YAML_1_1_BOOLEANS.get(value.trim().toLowerCase()) ?? value) : value
 
-const wordOf = (value: unknown): unknown =>
+const normalizeChoice = (value: unknown): unknown =>
   typeof value === 'string' ? numberOf(value.trim().toLowerCase()) : value
 
 export const trueOrFalse = z.preprocess(truthOf, z.boolean(wants('true or false')))
@@ -43,12 +46,13 @@ export const whole = (min: number, max: number) => {
 }
 
 /** A case-insensitive enum, so that `Approve` is accepted for `approve`. */
-export const oneOf = <const T extends string | number>(choices: readonly T[], what: string) =>
-  z.preprocess(wordOf, z.literal(choices, wants(what)))
+export const oneOf = <const T extends string | number>(choices: readonly T[], description: string) =>
+  z.preprocess(normalizeChoice, z.literal(choices, wants(description)))
 
-export const checked = (what: string, errorOf: (value: string) => string | null) =>
-  withoutTokens(z.string(wants(what)).trim(), what).superRefine((value, context) => {
-    const message = errorOf(value)
+/** A trimmed string for which `validate` returns an error message, or null if the string is valid. */
+export const checked = (description: string, validate: (value: string) => string | null) =>
+  withoutTokens(z.string(wants(description)).trim(), description).superRefine((value, context) => {
+    const message = validate(value)
     if (message !== null) context.addIssue({ code: 'custom', message })
   })
 
@@ -56,12 +60,12 @@ export const absolutePath = checked('a path', (path) =>
   isAbsolute(path) ? null : 'must be an absolute path',
 )
 
-const isNoMap = (issue: { readonly code?: string; readonly input?: unknown }): string | undefined =>
+const notAMapError = (issue: { readonly code?: string; readonly input?: unknown }): string | undefined =>
   issue.code === 'invalid_type' ? `must be a map of settings, not ${shown(issue.input)}` : undefined
 
 /** A map of optional keys. An empty section is valid, because all of its keys may be commented out. */
 export const section = <S extends z.ZodRawShape>(shape: S) =>
-  z.preprocess((value) => value ?? {}, z.strictObject(shape, { error: isNoMap }).partial())
+  z.preprocess((value) => value ?? {}, z.strictObject(shape, { error: notAMapError }).partial())
 
 export const item = <S extends z.ZodRawShape>(shape: S) =>
   z
@@ -69,18 +73,20 @@ export const item = <S extends z.ZodRawShape>(shape: S) =>
       error: (issue) =>
         issue.code === 'unrecognized_keys'
           ? `unknown key: the entries of this list can have ${Object.keys(shape).join(', ')}`
-          : isNoMap(issue),
+          : notAMapError(issue),
     })
     .partial()
 
 /** A map of strings. Numbers and booleans are converted to strings. */
-export const texts = (what: string, nameError: (name: string) => string | null) =>
+export const texts = (description: string, nameError: (name: string) => string | null) =>
   z
     .record(
       z.string(),
-      z.union([text(what), z.literal(''), z.number(), z.boolean()], wants(what)).transform(String),
+      z
+        .union([text(description), z.literal(''), z.number(), z.boolean()], wants(description))
+        .transform(String),
       {
-        error: isNoMap,
+        error: notAMapError,
       },
     )
     .superRefine((map, context) => {
@@ -90,33 +96,34 @@ export const texts = (what: string, nameError: (name: string) => string | null) 
       }
     })
 
-/** Builds the schema for a duration. `zero` is an optional keyword that means 0s, such as `never`. */
-export function duration(maxMs: number, longest: string, zero?: string) {
-  const what = `a duration such as 10s, 2m or 1h30m${zero === undefined ? '' : `, or ${zero}`}`
-  const read = (value: string): number | null => (value.toLowerCase() === zero ? 0 : durationMs(value))
-  return checked(what, (value) => {
-    const ms = read(value)
-    if (ms === null) return `must be ${what}, not ${shown(value)}`
-    return ms > maxMs ? `must be a duration from 0s to ${longest}, not ${shown(value)}` : null
-  }).transform((value) => read(value) ?? 0)
+/** Builds the schema for a duration. `zeroKeyword` is an optional keyword that means 0s, such as `never`. */
+export function duration(maxMs: number, maxText: string, zeroKeyword?: string) {
+  const description = `a duration such as 10s, 2m or 1h30m${zeroKeyword === undefined ? '' : `, or ${zeroKeyword}`}`
+  const parseMs = (value: string): number | null =>
+    value.toLowerCase() === zeroKeyword ? 0 : durationMs(value)
+  return checked(description, (value) => {
+    const ms = parseMs(value)
+    if (ms === null) return `must be ${description}, not ${shown(value)}`
+    return ms > maxMs ? `must be a duration from 0s to ${maxText}, not ${shown(value)}` : null
+  }).transform((value) => parseMs(value) ?? 0)
 }
 
-const RATE = /^(\d{1,6})([kMG])B\/s$/
+const RATE_PATTERN = /^(\d{1,6})([kMG])B\/s$/
 const UNIT_BYTES: Readonly<Record<string, number>> = { k: 1_000, M: 1_000_000, G: 1_000_000_000 }
 /**
  * The lowest rate limit that users may set for file transfers, in bytes per second. At lower rates, transfers would be
  * impractically slow, and each data frame would delay the other traffic on its connection for too long.
  */
-const RATE_MIN = 64_000
+const BYTES_PER_SECOND_MIN = 64_000
 
 /** Parses a rate such as `10MB/s` into bytes per second. */
 export const rate = checked('a rate such as 10MB/s', (value) =>
-  bytesPerSecond(value) < RATE_MIN
+  bytesPerSecond(value) < BYTES_PER_SECOND_MIN
     ? `must be a rate of 64kB/s or more, such as 500kB/s or 10MB/s, not ${shown(value)}`
     : null,
 ).transform(bytesPerSecond)
 
 function bytesPerSecond(value: string): number {
-  const match = RATE.exec(value)
+  const match = RATE_PATTERN.exec(value)
   return match === null ? 0 : Number(match[1]) * (UNIT_BYTES[match[2] ?? ''] ?? 0)
 }

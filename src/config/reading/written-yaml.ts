@@ -5,7 +5,7 @@ import { plainYaml } from './document.ts'
 export type KeyPath = readonly (string | number)[]
 
 /** A scalar without quotes that may be a number, a boolean or null. Helm and muster disagree on some, such as `yes`. */
-class Unquoted {
+class UnquotedScalar {
   readonly spelling: string
 
   constructor(spelling: string) {
@@ -25,28 +25,28 @@ export class WrittenYaml {
         if (scalar.type !== 'PLAIN' || scalar.tag !== undefined || !/^(-?[\w.+~][\w.+-]*)?$/.test(spelling)) {
           return
         }
-        scalar.value = role === 'key' ? spelling : new Unquoted(spelling || 'null')
+        scalar.value = role === 'key' ? spelling : new UnquotedScalar(spelling || 'null')
       },
     })
     this.#root = document.toJS({ mapAsMap: true, maxAliasCount: -1 })
   }
 
   keysAt(path: KeyPath): string[] {
-    const value = this.#at(path)
+    const value = this.#valueAt(path)
     return value instanceof Map ? [...value.keys()].map(String) : []
   }
 
   /** Returns the value as one line of YAML, with its aliases resolved. */
   textAt(path: KeyPath): string {
-    return flowText(this.#at(path))
+    return toFlowYaml(this.#valueAt(path))
   }
 
   /** Returns the path of a list's item. A single value may stand for a list with one item. */
   itemPath(path: KeyPath, index: number): KeyPath {
-    return Array.isArray(this.#at(path)) ? [...path, index] : path
+    return Array.isArray(this.#valueAt(path)) ? [...path, index] : path
   }
 
-  #at(path: KeyPath): unknown {
+  #valueAt(path: KeyPath): unknown {
     let value = this.#root
     for (const step of path) {
       if (value instanceof Map) value = value.get(step)
@@ -56,9 +56,9 @@ export class WrittenYaml {
   }
 }
 
-function flowText(value: unknown): string {
-  if (value instanceof Unquoted) return value.spelling
-  if (Array.isArray(value)) return `[${value.map(flowText).join(', ')}]`
+function toFlowYaml(value: unknown): string {
+  if (value instanceof UnquotedScalar) return value.spelling
+  if (Array.isArray(value)) return `[${value.map(toFlowYaml).join(', ')}]`
   if (!(value instanceof Map)) return JSON.stringify(value ?? null)
-  return `{${[...value].map(([key, each]) => `${flowText(key)}: ${flowText(each)}`).join(', ')}}`
+  return `{${[...value].map(([key, child]) => `${toFlowYaml(key)}: ${toFlowYaml(child)}`).join(', ')}}`
 }

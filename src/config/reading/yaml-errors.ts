@@ -2,7 +2,7 @@
 import type { YAMLError } from 'yaml'
 
 /** The YAML errors that are safe to show. Other error messages quote the file, which may contain secrets. */
-const QUOTABLE: ReadonlySet<string> = new Set([
+const QUOTABLE_ERROR_CODES: ReadonlySet<string> = new Set([
   'BAD_INDENT',
   'BLOCK_AS_IMPLICIT_KEY',
   'BLOCK_IN_FLOW',
@@ -12,4 +12,4 @@ const QUOTABLE: ReadonlySet<string> = new Set([
 ])
 
 export const whyInvalid = ({ code, message }: YAMLError): string =>
-  QUOTABLE.has(code) ? ` (${message})` : ''
+  QUOTABLE_ERROR_CODES.has(code) ? ` (${message})` : ''

@@ -52,51 +52,56 @@ const plainSource = (node: Node): string =>
   isScalar(node) && node.type === 'PLAIN' ? (node.source ?? '') : ''
 
 export function parseCloudConfig(file: string, text: string): CloudConfig {
-  let input: CloudConfig = { file, isPasted: false, ...parse(text) }
+  let input: CloudConfig = { file, isPasted: false, ...parseLikePyYaml(text) }
   const isBroken =
     input.document.errors.length > 0 ||
     nodesIn(input.document).some((node) => PASTED_START.test(plainSource(node)))
-  if (isBroken && plainYaml(text) !== text) input = { file, isPasted: true, ...parse(plainYaml(text)) }
+  if (isBroken && plainYaml(text) !== text)
+    input = { file, isPasted: true, ...parseLikePyYaml(plainYaml(text)) }
+
   const [error] = input.document.errors
   if (error === undefined) return input
+
   const [offset] = error.pos
   if (error.code === 'MULTIPLE_DOCS') {
     if (!/^(?! *(--- *)?(#.*)?$)/m.test(input.text.slice(offset))) {
-      return { ...input, ...parse(input.text.slice(0, offset)) }
+      return { ...input, ...parseLikePyYaml(input.text.slice(0, offset)) }
     }
     refuse(input, offset, null, 'contains more than one YAML document', 'remove the `---` between the keys')
   }
+
   const hint = `check indentation, quotes and brackets at this line${hasPlaceholder(text) ? ', or fill in the template first' : ''}`
-  const form = /^Content-Type:/im.test(text) ? otherForm(text) : null
+  const unsupportedFormat = /^Content-Type:/im.test(text) ? otherForm(text) : null
   return refuse(
     input,
     offset,
     null,
-    ...(form ?? ([`is not valid YAML here${whyInvalid(error)}`, hint] as const)),
+    ...(unsupportedFormat ?? ([`is not valid YAML here${whyInvalid(error)}`, hint] as const)),
   )
 }
 
-function parse(original: string): Pick<CloudConfig, 'text' | 'document'> {
-  const attempt = (lines: string): Pick<CloudConfig, 'text' | 'document'> => {
-    const copy = joinContinuations(masked(lines, PLACEHOLDER, 'x'))
-    const document = parseDocument(copy, { uniqueKeys: false, prettyErrors: false, logLevel: 'error' })
+function parseLikePyYaml(original: string): Pick<CloudConfig, 'text' | 'document'> {
+  const parseMasked = (lines: string): Pick<CloudConfig, 'text' | 'document'> => {
+    const maskedCopy = joinContinuations(masked(lines, PLACEHOLDER, 'x'))
+    const document = parseDocument(maskedCopy, { uniqueKeys: false, prettyErrors: false, logLevel: 'error' })
     document.errors = document.errors.filter(
       ({ message }) => !message.startsWith('Comments must be separated'),
     )
+
     // PyYAML accepts no tab between tokens, as in JSON that is indented with tabs.
     const characters = original.split('')
-    for (const { type, start, end } of tokens(copy)) {
-      for (let at = start; type === 'space' && at < end; at++) {
-        if (characters[at] === '\t') characters[at] = ' '
+    for (const { type, start, end } of lexTokens(maskedCopy)) {
+      for (let index = start; type === 'space' && index < end; index++) {
+        if (characters[index] === '\t') characters[index] = ' '
       }
     }
     return { text: characters.join(''), document }
   }
 
   const lines = masked(original.replace(/[\u2028\u2029]/g, '\n'), STATEMENT_LINE, '\n')
-  const parsed = attempt(lines)
+  const parsed = parseMasked(lines)
   // A placeholder on a line of its own stands for either a value or whole entries.
-  return parsed.document.errors.length === 0 ? parsed : attempt(masked(lines, VALUE_LINE, '\n'))
+  return parsed.document.errors.length === 0 ? parsed : parseMasked(masked(lines, VALUE_LINE, '\n'))
 }
 
 interface Token {
@@ -105,7 +110,7 @@ interface Token {
   readonly end: number
 }
 
-function* tokens(text: string): Generator<Token> {
+function* lexTokens(text: string): Generator<Token> {
   let start = 0
   let type = ''
   for (const source of new Lexer().lex(text)) {
@@ -122,16 +127,16 @@ const depthChange = (type: string): number =>
 /** Puts quoted and bracketed values on one line, because PyYAML lets them continue at any indentation. */
 function joinContinuations(original: string): string {
   let text = original
-  for (let checked = 0, isChanged = true; isChanged; ) {
+  for (let checkedUpTo = 0, isChanged = true; isChanged; ) {
     isChanged = false
-    for (const { type, start } of tokens(text)) {
-      if (start < checked || !(type.endsWith('quoted-scalar') || depthChange(type) > 0)) continue
+    for (const { type, start } of lexTokens(text)) {
+      if (start < checkedUpTo || !(type.endsWith('quoted-scalar') || depthChange(type) > 0)) continue
       const value = firstValueOnOneLine(text.slice(start))
       if (value === null) return text
-      checked = start + value.length
+      checkedUpTo = start + value.length
       isChanged = !text.startsWith(value, start)
       if (!isChanged) continue
-      text = text.slice(0, start) + value + text.slice(checked)
+      text = text.slice(0, start) + value + text.slice(checkedUpTo)
       break
     }
   }
@@ -142,7 +147,7 @@ function joinContinuations(original: string): string {
 function firstValueOnOneLine(text: string): string | null {
   let value = ''
   let depth = 0
-  for (const { type, start, end } of tokens(text)) {
+  for (const { type, start, end } of lexTokens(text)) {
     value += masked(text.slice(start, end), type === 'comment' ? /.+/g : /\n/g, ' ')
     depth += depthChange(type)
     if (depth === 0 && end > 0) return value
@@ -158,23 +163,26 @@ export function checkReadable(input: CloudConfig, nodes: readonly Node[]): void 
   const reject = (offset: number, what: string, hint: string): never =>
     refuse(input, offset, null, `has ${what} here, so cloud-init would ignore the whole file`, hint)
 
-  const control = input.text.search(/(?![\t\n])\p{Cc}/u)
-  if (control >= 0) reject(control, 'a control character', 'delete the character')
-  const quote = 'put the value in quotes'
+  const controlOffset = input.text.search(/(?![\t\n])\p{Cc}/u)
+  if (controlOffset >= 0) reject(controlOffset, 'a control character', 'delete the character')
+
+  const quoteHint = 'put the value in quotes'
   const anchors = new Set<string>()
   let flowEnd = 0
   for (const node of nodes) {
-    const at = startOf(node)
+    const nodeOffset = startOf(node)
     if (isCollection(node) && node.flow) flowEnd = Math.max(flowEnd, node.range?.[1] ?? 0)
-    if (plainSource(node).includes('\t')) reject(at, 'a tab', quote)
-    if (at < flowEnd && /^:|\?/.test(plainSource(node))) {
-      reject(at, 'a `?` or a leading `:` inside brackets', quote)
+    if (plainSource(node).includes('\t')) reject(nodeOffset, 'a tab', quoteHint)
+    if (nodeOffset < flowEnd && /^:|\?/.test(plainSource(node))) {
+      reject(nodeOffset, 'a `?` or a leading `:` inside brackets', quoteHint)
     }
-    if (plainSource(node) === '=') reject(at, 'a single `=`', quote)
-    if (!KNOWN_TAG.test(node.tag ?? '!')) reject(at, 'an unknown YAML tag', quote)
-    if (isAlias(node) && !anchors.has(node.source)) reject(at, 'a YAML alias without an anchor', quote)
+    if (plainSource(node) === '=') reject(nodeOffset, 'a single `=`', quoteHint)
+    if (!KNOWN_TAG.test(node.tag ?? '!')) reject(nodeOffset, 'an unknown YAML tag', quoteHint)
+    if (isAlias(node) && !anchors.has(node.source))
+      reject(nodeOffset, 'a YAML alias without an anchor', quoteHint)
+
     if (node.anchor === undefined) continue
-    if (anchors.has(node.anchor)) reject(at, 'a repeated YAML anchor', 'rename the anchor')
+    if (anchors.has(node.anchor)) reject(nodeOffset, 'a repeated YAML anchor', 'rename the anchor')
     anchors.add(node.anchor)
   }
 }

@@ -26,7 +26,7 @@ export interface Entry {
   readonly map: YAMLMap
 }
 
-interface Span {
+interface TextSpan {
   readonly start: number
   readonly end: number
   readonly text: string
@@ -42,23 +42,26 @@ export function entryOf(
   input: CloudConfig,
   node: unknown,
   key: string,
-  seen = new Set<unknown>(),
+  visitedMaps = new Set<unknown>(),
 ): Entry | null {
   const map = resolved(input, node)
-  if (!isMap(map) || seen.has(map)) return null
-  seen.add(map)
+  if (!isMap(map) || visitedMaps.has(map)) return null
+  visitedMaps.add(map)
 
-  const named = (name: string): Entry[] =>
-    map.items.flatMap(({ key: keyNode, value: written }) => {
-      const value = resolved(input, written) ?? written
-      const isFound = isScalar(keyNode) && keyNode.value === name && isNode(written) && isNode(value)
-      return isFound ? { key, start: startOf(keyNode), value, written, map } : []
+  const entriesNamed = (name: string): Entry[] =>
+    map.items.flatMap(({ key: keyNode, value: writtenNode }) => {
+      const value = resolved(input, writtenNode) ?? writtenNode
+      const isFound = isScalar(keyNode) && keyNode.value === name && isNode(writtenNode) && isNode(value)
+      return isFound ? { key, start: startOf(keyNode), value, written: writtenNode, map } : []
     })
 
-  const [first, second] = named(key)
-  if (second) refuse(input, second.start, key, 'appears twice in the same map', 'combine both into one key')
-  const merged = named('<<').flatMap(({ value }) => (isSeq(value) ? value.items : [value]))
-  return first ?? merged.flatMap((each) => entryOf(input, each, key, seen) ?? [])[0] ?? null
+  const [entry, duplicate] = entriesNamed(key)
+  if (duplicate)
+    refuse(input, duplicate.start, key, 'appears twice in the same map', 'combine both into one key')
+  const mergedMaps = entriesNamed('<<').flatMap(({ value }) => (isSeq(value) ? value.items : [value]))
+  return (
+    entry ?? mergedMaps.flatMap((mergedMap) => entryOf(input, mergedMap, key, visitedMaps) ?? [])[0] ?? null
+  )
 }
 
 const lineStart = (text: string, offset: number): number => text.slice(0, offset).lastIndexOf('\n') + 1
@@ -66,7 +69,7 @@ const nextLine = (text: string, offset: number): number => text.indexOf('\n', of
 const indentAt = (text: string, offset: number): string => ' '.repeat(offset - lineStart(text, offset))
 
 /** The end of a value, without the comments that follow it. */
-const endOf = (value: Node): number =>
+const valueEnd = (value: Node): number =>
   nodesIn(value).reduce(
     (end, node) => (isCollection(node) && !node.flow ? end : Math.max(end, node.range?.[1] ?? 0)),
     0,
@@ -79,18 +82,20 @@ const indented = (text: string, indent: string): string =>
 /** The end of a value's last line. Indented placeholders below it, and the ends of its loops, belong to the value. */
 function blockEnd(input: CloudConfig, start: number, value: Node): number {
   const { text, document } = input
-  let end = nextLine(text, endOf(value) - 1)
-  const following =
+  let end = nextLine(text, valueEnd(value) - 1)
+  const nextNodeStart =
     nodesIn(document)
       .map(startOf)
       .find((offset) => offset >= end) ?? text.length
-  const deeper = `${indentAt(text, start)}${isSeq(value) ? '' : ' '}`
-  const last = [...text.slice(end, following).matchAll(VALUE_LINE)].findLast(([line]) =>
-    line.startsWith(deeper || ' '),
+
+  const childIndent = `${indentAt(text, start)}${isSeq(value) ? '' : ' '}`
+  const lastPlaceholder = [...text.slice(end, nextNodeStart).matchAll(VALUE_LINE)].findLast(([line]) =>
+    line.startsWith(childIndent || ' '),
   )
-  if (last !== undefined) end = nextLine(text, end + last.index)
-  while (openStatements(text.slice(start, end)) > 0 && end < following) end = nextLine(text, end)
-  if (end > following || openStatements(text.slice(start, end)) !== 0) {
+  if (lastPlaceholder !== undefined) end = nextLine(text, end + lastPlaceholder.index)
+
+  while (openStatements(text.slice(start, end)) > 0 && end < nextNodeStart) end = nextLine(text, end)
+  if (end > nextNodeStart || openStatements(text.slice(start, end)) !== 0) {
     refuse(
       input,
       start,
@@ -99,18 +104,20 @@ function blockEnd(input: CloudConfig, start: number, value: Node): number {
       'fill in the template first',
     )
   }
+
   return end
 }
 
 /** Returns where an entry is, and its text as a file of its own. */
-export function extract(input: CloudConfig, { start, written, map }: Entry): Span {
+export function extract(input: CloudConfig, { start, written: writtenNode, map }: Entry): TextSpan {
   const { text } = input
-  let end = endOf(written)
+  let end = valueEnd(writtenNode)
   if (map.flow) {
     const comma = /^(\s|#.*\n)*,/.exec(text.slice(end))?.[0] ?? ''
     return { start, end: end + comma.length, text: `{${text.slice(start, end)}}\n` }
   }
-  end = blockEnd(input, start, written)
+
+  end = blockEnd(input, start, writtenNode)
   const indent = new RegExp(`^${indentAt(text, start)}`, 'gm')
   return {
     start: lineStart(text, start),
@@ -119,7 +126,7 @@ export function extract(input: CloudConfig, { start, written, map }: Entry): Spa
   }
 }
 
-const quoted = (text: string): string =>
+const quoteString = (text: string): string =>
   `"${text
     .split(PLACEHOLDER)
     .map((part, index) =>
@@ -127,48 +134,49 @@ const quoted = (text: string): string =>
     )
     .join('')}"`
 
-function flowItems(items: readonly ListItem[]): string {
-  const field = ([key, value]: [string, string]): string => `"${key}": ${quoted(value)}`
+function formatFlowItems(items: readonly ListItem[]): string {
+  const formatField = ([key, value]: [string, string]): string => `"${key}": ${quoteString(value)}`
   return items
     .map((item) =>
-      typeof item === 'string' ? quoted(item) : `{${Object.entries(item).map(field).join(', ')}}`,
+      typeof item === 'string' ? quoteString(item) : `{${Object.entries(item).map(formatField).join(', ')}}`,
     )
     .join(', ')
 }
 
-function blockItems(items: readonly ListItem[], indent: string): string {
-  const field = ([key, value]: [string, string]): string =>
+function formatBlockItems(items: readonly ListItem[], indent: string): string {
+  const formatField = ([key, value]: [string, string]): string =>
     value.includes('\n')
       ? `${key}: |\n${indented(value, '    ')}`
-      : `${key}: ${/^\d/.test(value) ? quoted(value) : value}\n`
+      : `${key}: ${/^\d/.test(value) ? quoteString(value) : value}\n`
 
   const texts = items.map((item) =>
-    typeof item === 'string' ? `- ${item}\n` : `- ${Object.entries(item).map(field).join('  ')}`,
+    typeof item === 'string' ? `- ${item}\n` : `- ${Object.entries(item).map(formatField).join('  ')}`,
   )
   return indented(texts.join(''), indent)
 }
 
-const insertion = (start: number, text: string): Span => ({ start, end: start, text })
+const insertion = (start: number, text: string): TextSpan => ({ start, end: start, text })
 
 const beforeFlowItems = (list: YAMLSeq, items: readonly ListItem[]): string =>
-  flowItems(items) + (items.length > 0 && list.items.length > 0 ? ', ' : '')
+  formatFlowItems(items) + (items.length > 0 && list.items.length > 0 ? ', ' : '')
 
 /** Replaces an alias of a list with `items` and a copy of the list. */
-function expandAlias(input: CloudConfig, alias: Node, list: YAMLSeq, items: readonly ListItem[]): Span {
+function expandAlias(input: CloudConfig, alias: Node, list: YAMLSeq, items: readonly ListItem[]): TextSpan {
   const { text } = input
   const start = startOf(list)
   // The comment ends a multi-line string in the last item.
   const copy = list.flow
-    ? `[${beforeFlowItems(list, items)}${text.slice(start + 1, endOf(list))}`
-    : `\n${blockItems(items, indentAt(text, start))}${text.slice(lineStart(text, start), blockEnd(input, start, list))}# End of the copied list.`
-  return { start: startOf(alias), end: endOf(alias), text: copy }
+    ? `[${beforeFlowItems(list, items)}${text.slice(start + 1, valueEnd(list))}`
+    : `\n${formatBlockItems(items, indentAt(text, start))}${text.slice(lineStart(text, start), blockEnd(input, start, list))}# End of the copied list.`
+  return { start: startOf(alias), end: valueEnd(alias), text: copy }
 }
 
-function prepend(input: CloudConfig, entry: Entry, items: readonly ListItem[]): Span[] {
+function prependItems(input: CloudConfig, entry: Entry, items: readonly ListItem[]): TextSpan[] {
   const { text, document } = input
-  const { key, start, value, written, map } = entry
-  const aliases = isAlias(written)
-    ? [written]
+  const { key, start, value, written: writtenNode, map } = entry
+
+  const aliases = isAlias(writtenNode)
+    ? [writtenNode]
     : nodesIn(document).filter((node) => isAlias(node) && node.source === value.anchor)
   const copies = aliases.map((alias) => {
     const canCopy =
@@ -187,18 +195,24 @@ function prepend(input: CloudConfig, entry: Entry, items: readonly ListItem[]): 
         'replace the YAML aliases with their values',
       )
     }
-    return expandAlias(input, alias, value, alias === written ? items : [])
+    return expandAlias(input, alias, value, alias === writtenNode ? items : [])
   })
-  if (isAlias(written)) return copies
+
+  if (isAlias(writtenNode)) return copies
   if (isSeq(value) && value.flow) {
     return [...copies, insertion(startOf(value) + 1, beforeFlowItems(value, items))]
   }
+
   if (isSeq(value)) {
     // The items go directly below the key and its anchor or tag, which is outside of any loop of a template.
-    const head = /^.*\n((\s|#.*\n)*[&!].*\n)*/.exec(text.slice(start))?.[0] ?? ''
-    return [...copies, insertion(start + head.length, blockItems(items, indentAt(text, startOf(value))))]
+    const keyLines = /^.*\n((\s|#.*\n)*[&!].*\n)*/.exec(text.slice(start))?.[0] ?? ''
+    return [
+      ...copies,
+      insertion(start + keyLines.length, formatBlockItems(items, indentAt(text, startOf(value)))),
+    ]
   }
-  const isGenerated = text.slice(endOf(value)).trimStart().search(PLACEHOLDER) === 0
+
+  const isGenerated = text.slice(valueEnd(value)).trimStart().search(PLACEHOLDER) === 0
   if (!isEmpty(value) || isGenerated) {
     refuse(
       input,
@@ -208,8 +222,11 @@ function prepend(input: CloudConfig, entry: Entry, items: readonly ListItem[]): 
       'begin each entry with "- ". If a placeholder stands for the list, fill it in first',
     )
   }
-  const list = map.flow ? ` [${flowItems(items)}]` : `\n${blockItems(items, `${indentAt(text, start)}  `)}`
-  return [{ start, end: endOf(value), text: `${key}:${list}` }]
+
+  const list = map.flow
+    ? ` [${formatFlowItems(items)}]`
+    : `\n${formatBlockItems(items, `${indentAt(text, start)}  `)}`
+  return [{ start, end: valueEnd(value), text: `${key}:${list}` }]
 }
 
 /** Removes an entry, and puts items at the start of lists in the same map. A missing list takes the entry's place. */
@@ -221,17 +238,19 @@ export function replaceWithItems(
   const { text } = input
   const { map } = removed
   const indent = indentAt(text, removed.start)
-  const edits: Span[] = []
+  const edits: TextSpan[] = []
   // The comment also ends a multi-line string before it, as the removed key did.
   let replacement = map.flow ? '' : `${indent}# The ${removed.key} block has moved into write_files.\n`
+
   for (const [key, items] of Object.entries(lists)) {
     const entry = entryOf(input, map, key)
     if (entry === null) {
       replacement += map.flow
-        ? `"${key}": [${flowItems(items)}],`
-        : `${indent}${key}:\n${blockItems(items, `${indent}  `)}`
+        ? `"${key}": [${formatFlowItems(items)}],`
+        : `${indent}${key}:\n${formatBlockItems(items, `${indent}  `)}`
       continue
     }
+
     if (entry.map !== map) {
       refuse(input, entry.start, key, 'is merged in with `<<`', `move it next to \`${removed.key}:\``)
     }
@@ -246,8 +265,10 @@ export function replaceWithItems(
         )
       }
     }
-    edits.push(...prepend(input, entry, items))
+
+    edits.push(...prependItems(input, entry, items))
   }
+
   return [...edits, { ...extract(input, removed), text: replacement }]
     .sort((a, b) => b.start - a.start)
     .reduce((result, edit) => result.slice(0, edit.start) + edit.text + result.slice(edit.end), text)

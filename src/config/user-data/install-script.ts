@@ -21,9 +21,9 @@ url=${shellQuoted(url)}
 host=${shellQuoted(new URL(url).hostname)}
 sha256=${sha256}
 retry_seconds=${retrySeconds}
-${BODY.replace(/^ *#.*\n/gm, '')}`
+${SCRIPT_BODY.replace(/^ *#.*\n/gm, '')}`
 
-const BODY = `
+const SCRIPT_BODY = `
 export LC_ALL=C DEBIAN_FRONTEND=noninteractive NEEDRESTART_SUSPEND=1
 instance=/var/lib/cloud/instance
 copy=/usr/local/sbin/install-muster

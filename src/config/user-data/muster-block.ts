@@ -15,10 +15,12 @@ export function checkMusterBlock(source: ConfigFile): string[] {
     .replace(VALUE_LINE, '')
     .replace(PLACEHOLDER, 'x')
   const document = ConfigDocument.parse({ ...source, text }, ['muster'], [])
+
   const lines = source.text.split('\n')
-  const isCertain = ({ line }: ConfigIssue): boolean => !hasPlaceholder(lines[(line ?? 0) - 1] ?? '')
-  const localFiles = document === null ? [] : localFileErrors(document).filter(isCertain)
-  if (localFiles.length > 0) throw new ConfigError(localFiles)
+  const isOnLiteralLine = ({ line }: ConfigIssue): boolean => !hasPlaceholder(lines[(line ?? 0) - 1] ?? '')
+  const localFileIssues = document === null ? [] : localFileErrors(document).filter(isOnLiteralLine)
+  if (localFileIssues.length > 0) throw new ConfigError(localFileIssues)
+
   try {
     const texts = new Map([[file, text]])
     const { warnings, settings, token } = readConfig({
@@ -29,6 +31,7 @@ export function checkMusterBlock(source: ConfigFile): string[] {
       isForOthers: true,
       inImage: new Map(),
     })
+
     const notes = warnings.map(({ severity, message, hint }) => `${severity}: ${message}; ${hint}`)
     if (settings.expect === 1 && token.pin === null) {
       notes.push('warning: the token expects one machine, so give this user data to only one machine.')
@@ -36,7 +39,7 @@ export function checkMusterBlock(source: ConfigFile): string[] {
     return notes
   } catch (error) {
     if (!(error instanceof ConfigError) || document === null) throw error
-    if (error.faults.some(isCertain)) throw new ConfigError(error.faults.filter(isCertain))
+    if (error.faults.some(isOnLiteralLine)) throw new ConfigError(error.faults.filter(isOnLiteralLine))
     return [
       'warning: the `muster:` block has placeholders, so it was only partly checked; fill them in before you boot a machine',
     ]
@@ -45,17 +48,19 @@ export function checkMusterBlock(source: ConfigFile): string[] {
 
 /** Rejects references to local files, because the machines receive only the user data. */
 function localFileErrors(input: ConfigDocument): ConfigIssue[] {
-  return filesIn(input.block('muster', []), ['muster'], /(^|_)file$|^checksum$/).flatMap(({ at, file }) => {
-    const hint = localFileHint(at.at(-1), file)
-    return hint === null
-      ? []
-      : {
-          ...input.place(at),
-          message:
-            'this key refers to a local file that is not included in the user data, so the machines cannot read it',
-          hint,
-        }
-  })
+  return filesIn(input.block('muster', []), ['muster'], /(^|_)file$|^checksum$/).flatMap(
+    ({ at: keyPath, file }) => {
+      const hint = localFileHint(keyPath.at(-1), file)
+      return hint === null
+        ? []
+        : {
+            ...input.place(keyPath),
+            message:
+              'this key refers to a local file that is not included in the user data, so the machines cannot read it',
+            hint,
+          }
+    },
+  )
 }
 
 function localFileHint(key: PropertyKey | undefined, value: string): string | null {

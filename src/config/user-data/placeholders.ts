@@ -1,9 +1,9 @@
 /** Recognises the placeholders of Jinja (Ansible, cloud-init), Terraform, ERB and envsubst. */
 
 /** Quotes and braces must be paired, so that a match in ordinary YAML hides no part of its structure. */
-const INSIDE = String.raw`(?:[^"'{}\n]|"[^"\n]*"|'[^'\n]*'|\{[^{}\n]*\}){0,500}?`
-const VALUE = String.raw`\{\{${INSIDE}\}\}|\$\{${INSIDE}\}|<%=${INSIDE}%>`
-const STATEMENT = String.raw`\{%(?:${INSIDE}\n){0,20}?${INSIDE}%\}|%\{${INSIDE}\}|<%(?!=)${INSIDE}%>|(?<!\$)\{#[^#]*#\}`
+const PLACEHOLDER_BODY = String.raw`(?:[^"'{}\n]|"[^"\n]*"|'[^'\n]*'|\{[^{}\n]*\}){0,500}?`
+const VALUE = String.raw`\{\{${PLACEHOLDER_BODY}\}\}|\$\{${PLACEHOLDER_BODY}\}|<%=${PLACEHOLDER_BODY}%>`
+const STATEMENT = String.raw`\{%(?:${PLACEHOLDER_BODY}\n){0,20}?${PLACEHOLDER_BODY}%\}|%\{${PLACEHOLDER_BODY}\}|<%(?!=)${PLACEHOLDER_BODY}%>|(?<!\$)\{#[^#]*#\}`
 
 export const PLACEHOLDER = new RegExp(`(${VALUE}|${STATEMENT})`, 'g')
 export const STATEMENT_LINE = new RegExp(`^ *(?:(?:${STATEMENT}) *){1,4}$`, 'gm')

@@ -31,20 +31,22 @@ const USER_SCRIPT: ListItem = {
 const BOOT_COMMAND = `systemd-run --quiet --no-block --property=After=cloud-final.service bash ${INSTALL_SCRIPT_PATH} once`
 
 /** In bytes. OpenStack's limit of 65,535 applies to the Base64 form. */
-const SIZE_LIMITS = { 'Amazon EC2': 16_384, Hetzner: 32_768, OpenStack: 49_149, Azure: 65_535 }
+const USER_DATA_BYTES_MAX = { 'Amazon EC2': 16_384, Hetzner: 32_768, OpenStack: 49_149, Azure: 65_535 }
 
 /** Generates cloud-init user data from a file with a `muster:` block. The rest of the file stays as it is. */
 export function makeUserData(path: string, packageSource: PackageSource): UserData {
   const errors: ConfigIssue[] = []
   const source = readConfigFile(path, false, errors)
   if (source === null) throw new ConfigError(errors)
+
   const input = parseCloudConfig(path, exactText(source))
-  const muster = musterEntry(input)
+  const muster = findMusterEntry(input)
   // The configuration reader explains a misspelled block or header.
   if (muster === null || (!hasHeader(input.text) && muster.map === input.document.contents)) {
     checkMusterBlock(source)
   }
   if (muster === null) refuse(input, 0, null, 'there is no `muster:` block in this file', 'add that block')
+
   checkOtherKeys(input, muster)
   const block = extract(input, muster).text
   const notes = checkMusterBlock({
@@ -54,21 +56,23 @@ export function makeUserData(path: string, packageSource: PackageSource): UserDa
 
   // A template engine would take the script's variables for placeholders.
   const script = installScript(packageSource)
-  const content: ListItem = hasPlaceholder(input.text)
+  const scriptContent: ListItem = hasPlaceholder(input.text)
     ? { encoding: 'gz+b64', content: gzipSync(script).toString('base64') }
     : { content: script }
+
   // muster's files go first, because cloud-init stops at the first file that it cannot write.
   const text = withHeader(
     replaceWithItems(input, muster, {
       write_files: [
         { path: CONFIG_PATH, content: block, permissions: '0600' },
-        { path: INSTALL_SCRIPT_PATH, ...content, permissions: '0700' },
+        { path: INSTALL_SCRIPT_PATH, ...scriptContent, permissions: '0700' },
         USER_SCRIPT,
       ],
       ...(needsBootCommand(input, muster) ? { bootcmd: [BOOT_COMMAND] } : {}),
     }),
   )
-  return { text, notes: [...notes, ...warnings(input, muster, Buffer.byteLength(text))] }
+
+  return { text, notes: [...notes, ...userDataWarnings(input, muster, Buffer.byteLength(text))] }
 }
 
 /** Unlike `source.text`, keeps the byte-order marks and Unicode line separators inside values. */
@@ -86,12 +90,14 @@ const withHeader = (text: string): string =>
   text.replace(/^(## *template:.*\n|#jinja2:.*\n)?(#cloud-config\n)?/i, '$1#cloud-config\n')
 
 /** Finds the block among the keys for the installed system, which Ubuntu's installer takes from `user-data`. */
-function musterEntry(input: CloudConfig): Entry | null {
+function findMusterEntry(input: CloudConfig): Entry | null {
   const root = input.document.contents
   const hasKey = (key: string): boolean => isMap(root) && root.has(key)
+
   const autoinstall = entryOf(input, root, 'autoinstall')
   const isBareAutoinstall = hasKey('version') && ['identity', 'storage', 'user-data'].some(hasKey)
   if (autoinstall === null && !isBareAutoinstall) return entryOf(input, root, 'muster')
+
   const installer = autoinstall?.value ?? root
   const misplaced = entryOf(input, root, 'muster') ?? entryOf(input, installer, 'muster')
   if (misplaced !== null) {
@@ -103,17 +109,18 @@ function musterEntry(input: CloudConfig): Entry | null {
       `move the \`muster:\` block under \`${autoinstall === null ? '' : 'autoinstall.'}user-data\``,
     )
   }
+
   return entryOf(input, entryOf(input, installer, 'user-data')?.value, 'muster')
 }
 
-const itemsOf = (input: CloudConfig, entry: Entry | null): unknown[] =>
+const listItems = (input: CloudConfig, entry: Entry | null): unknown[] =>
   isSeq(entry?.value) ? entry.value.items.map((item) => resolved(input, item)) : []
 
-function checkOtherKeys(input: CloudConfig, { map, start, written }: Entry): void {
+function checkOtherKeys(input: CloudConfig, { map, start, written: writtenNode }: Entry): void {
   const nodes = nodesIn(input.document)
-  const own = new Set<unknown>(nodesIn(written))
-  const anchors = new Set(nodesIn(written).map(({ anchor }) => anchor))
-  if (nodes.some((node) => isAlias(node) && own.has(node) !== anchors.has(node.source))) {
+  const musterNodes = new Set<unknown>(nodesIn(writtenNode))
+  const anchors = new Set(nodesIn(writtenNode).map(({ anchor }) => anchor))
+  if (nodes.some((node) => isAlias(node) && musterNodes.has(node) !== anchors.has(node.source))) {
     refuse(
       input,
       start,
@@ -122,10 +129,12 @@ function checkOtherKeys(input: CloudConfig, { map, start, written }: Entry): voi
       'replace the YAML aliases with their values',
     )
   }
+
   checkReadable(
     input,
-    nodes.filter((node) => !own.has(node)),
+    nodes.filter((node) => !musterNodes.has(node)),
   )
+
   for (const block of KAIROS_BLOCKS.flatMap((key) => entryOf(input, map, key) ?? [])) {
     refuse(
       input,
@@ -135,14 +144,16 @@ function checkOtherKeys(input: CloudConfig, { map, start, written }: Entry): voi
       'move its settings into `muster:`',
     )
   }
+
   // With a template's conditions, the key may appear more than once.
   const commands = input.text.search(PLACEHOLDER) < 0 ? entryOf(input, map, 'runcmd') : null
   if (isScalar(commands?.value) && !isEmpty(commands.value) && !hasPlaceholder(input.text)) {
     refuse(input, commands.start, 'runcmd', 'must be a list', 'begin each entry with "- "')
   }
+
   const files = entryOf(input, map, 'write_files')
   if (files === null) return
-  for (const file of itemsOf(input, files)) {
+  for (const file of listItems(input, files)) {
     if (isEmpty(file)) {
       refuse(
         input,
@@ -152,6 +163,7 @@ function checkOtherKeys(input: CloudConfig, { map, start, written }: Entry): voi
         'remove the empty entry',
       )
     }
+
     const path = isMap(file) ? posix.resolve('/', String(file.get('path'))) : ''
     if (path === CONFIG_PATH || path === INSTALL_SCRIPT_PATH) {
       refuse(
@@ -173,17 +185,17 @@ const DEFAULT_MODULES = {
 }
 
 function needsBootCommand(input: CloudConfig, { map, start }: Entry): boolean {
-  const nameOf = (item: unknown): string =>
+  const moduleName = (item: unknown): string =>
     String(isSeq(item) ? item.get(0) : isMap(item) ? item.get('name') : item)
       .replaceAll('-', '_')
       .replace(/^cc_|\.py$/g, '')
 
   const modules = Object.entries(DEFAULT_MODULES).flatMap(([key, defaults]) => {
     const entry = entryOf(input, map, key)
-    return entry === null ? defaults : itemsOf(input, entry).map(nameOf)
+    return entry === null ? defaults : listItems(input, entry).map(moduleName)
   })
 
-  const positionOf = (module: string): number => {
+  const requireModule = (module: string): number => {
     if (modules.includes(module)) return modules.indexOf(module)
     const key = 'cloud_init_modules'
     return refuse(
@@ -195,16 +207,19 @@ function needsBootCommand(input: CloudConfig, { map, start }: Entry): boolean {
     )
   }
 
-  if (modules.slice(positionOf('write_files')).some((name) => /^scripts_(per_instance|user)$/.test(name))) {
+  if (
+    modules.slice(requireModule('write_files')).some((name) => /^scripts_(per_instance|user)$/.test(name))
+  ) {
     return false
   }
-  positionOf('bootcmd')
+
+  requireModule('bootcmd')
   const commands = entryOf(input, map, 'bootcmd')
 
   const isCommand = (item: unknown): boolean =>
     isSeq(item) || (isScalar(item) && typeof (item.value ?? '') === 'string')
 
-  if (commands !== null && !itemsOf(input, commands).every(isCommand)) {
+  if (commands !== null && !listItems(input, commands).every(isCommand)) {
     refuse(
       input,
       commands.start,
@@ -213,21 +228,24 @@ function needsBootCommand(input: CloudConfig, { map, start }: Entry): boolean {
       'put each command in quotes',
     )
   }
+
   return true
 }
 
-function* warnings(input: CloudConfig, { map }: Entry, bytes: number): Generator<string> {
+function* userDataWarnings(input: CloudConfig, { map }: Entry, bytes: number): Generator<string> {
   if (input.isPasted) {
     yield `warning: ${input.file} has no-break spaces or code fences from a web page, which the output replaces; check the embedded files`
   }
+
   const hasAptProxy = ['proxy', 'http_proxy', 'https_proxy'].some((key) => map.hasIn(['apt', key]))
   if (hasAptProxy && !/https_proxy=/i.test(input.text)) {
     yield 'warning: the proxy in `apt:` covers only the installation; if k3s and its images need it too, write HTTPS_PROXY into /etc/default/muster with `write_files`'
   }
-  const exceeded = Object.entries(SIZE_LIMITS).flatMap(([cloud, limit]) =>
+
+  const exceededLimits = Object.entries(USER_DATA_BYTES_MAX).flatMap(([cloud, limit]) =>
     bytes > limit ? `${cloud} (${limit})` : [],
   )
-  if (exceeded.length > 0) {
-    yield `warning: the user data has ${bytes} bytes, which is too large for ${exceeded.join(', ')}; compress it with gzip, or apply large manifests later with \`muster app apply\``
+  if (exceededLimits.length > 0) {
+    yield `warning: the user data has ${bytes} bytes, which is too large for ${exceededLimits.join(', ')}; compress it with gzip, or apply large manifests later with \`muster app apply\``
   }
 }
