@@ -40,13 +40,13 @@ export const NEEDS_SECURE_BOOT_OFF =
 
 /**
  * Extracts the boot loaders (shim and GRUB) from an OS image.
- * @param system the path of a root file system image
- * @param work a directory for extracted files, which must exist for as long as the result is used
+ * @param systemImage the path of a root file system image
+ * @param workDirectory a directory for extracted files, which must exist for as long as the result is used
  * @throws DiskError if neither the image nor the build host has GRUB for the target architecture
  */
-export async function bootProgramsOf(system: string, work: string): Promise<BootPrograms> {
-  const found = await findInode(system, '/boot/vmlinuz')
-  const kernel = Buffer.from(found === null ? [] : await headOf(system, found.path))
+export async function bootProgramsOf(systemImage: string, workDirectory: string): Promise<BootPrograms> {
+  const inode = await findInode(systemImage, '/boot/vmlinuz')
+  const kernel = Buffer.from(inode === null ? [] : await headOf(systemImage, inode.path))
   const arch = kernelArchitecture(kernel)
   if (arch !== 'x64' && arch !== 'arm64') {
     throw new DiskError(
@@ -55,71 +55,88 @@ export async function bootProgramsOf(system: string, work: string): Promise<Boot
       'use an OS image for x86-64 or arm64',
     )
   }
-  const copies = await mkdtemp(join(work, 'boot-'))
+
+  const copyDirectory = await mkdtemp(join(workDirectory, 'boot-'))
   const { uefi, hasBios } = ARCHITECTURES[arch]
   const platforms = hasBios ? [BIOS, uefi] : [uefi]
   const modules = new Map<string, string>()
+
   for (const platform of platforms) {
     const folder = join(GRUB_MODULES, platform)
     // Extract GRUB modules from the OS image only if the build host has none for this platform. The host's modules are
     // preferred, because they have the same version as the host's grub-mkimage.
     if (
       existsSync(join(folder, 'normal.mod')) ||
-      (await findInode(system, `${folder}/normal.mod`)) === null
+      (await findInode(systemImage, `${folder}/normal.mod`)) === null
     ) {
       continue
     }
-    await copyTree(system, folder, copies)
-    modules.set(platform, join(copies, platform))
+
+    await copyTree(systemImage, folder, copyDirectory)
+    modules.set(platform, join(copyDirectory, platform))
   }
+
   needTools(platforms.filter((platform) => !modules.has(platform)))
-  return { arch, modules, signed: hasSignature(kernel) ? await signedPrograms(system, arch, copies) : null }
+  return {
+    arch,
+    modules,
+    signed: hasSignature(kernel) ? await readSignedBootLoaders(systemImage, arch, copyDirectory) : null,
+  }
 }
 
 /** Reads the signed shim and GRUB from the paths that Debian and Ubuntu use. */
-async function signedPrograms(
-  system: string,
+async function readSignedBootLoaders(
+  systemImage: string,
   arch: Architecture,
-  copies: string,
+  copyDirectory: string,
 ): Promise<SignedPrograms | null> {
   const { uefi, suffix } = ARCHITECTURES[arch]
 
-  const read = async (path: string): Promise<Buffer | null> => {
-    const program = await readOut(system, path, copies)
-    return program !== null && hasSignature(program) ? program : null
+  const readSigned = async (path: string): Promise<Buffer | null> => {
+    const binary = await readOut(systemImage, path, copyDirectory)
+    return binary !== null && hasSignature(binary) ? binary : null
   }
 
-  const shim = await read(`/usr/lib/shim/shim${suffix}.efi.signed`)
-  const grub = await read(`${GRUB_MODULES}/${uefi}-signed/grub${suffix}.efi.signed`)
-  const networkGrub = await read(`${GRUB_MODULES}/${uefi}-signed/grubnet${suffix}.efi.signed`)
+  const shim = await readSigned(`/usr/lib/shim/shim${suffix}.efi.signed`)
+  const grub = await readSigned(`${GRUB_MODULES}/${uefi}-signed/grub${suffix}.efi.signed`)
+  const networkGrub = await readSigned(`${GRUB_MODULES}/${uefi}-signed/grubnet${suffix}.efi.signed`)
   if (shim === null || grub === null || networkGrub === null) return null
+
   const mokManager =
-    (await read(`/usr/lib/shim/mm${suffix}.efi.signed`)) ?? (await read(`/usr/lib/shim/mm${suffix}.efi`))
+    (await readSigned(`/usr/lib/shim/mm${suffix}.efi.signed`)) ??
+    (await readSigned(`/usr/lib/shim/mm${suffix}.efi`))
   return { shim, mokManager, grub, networkGrub }
 }
 
 /** Reads a file from a file system image. Returns null if the file does not exist. */
-export async function readOut(system: string, path: string, work: string): Promise<Buffer | null> {
-  const found = await findInode(system, path)
-  if (found?.type !== 'regular') return null
-  const copy = join(work, 'copy')
-  await debugfs(system, `dump "${found.path}" "${copy}"`)
-  const bytes = await readFile(copy)
+export async function readOut(
+  systemImage: string,
+  path: string,
+  workDirectory: string,
+): Promise<Buffer | null> {
+  const inode = await findInode(systemImage, path)
+  if (inode?.type !== 'regular') return null
+
+  const copyPath = join(workDirectory, 'copy')
+  await debugfs(systemImage, `dump "${inode.path}" "${copyPath}"`)
+  const bytes = await readFile(copyPath)
+
   // Check the size, because debugfs exits with 0 even if a full disk has truncated its output.
-  if (bytes.length === found.size) return bytes
+  if (bytes.length === inode.size) return bytes
   throw new DiskError(
     'MUSTER_E_DISK_SPACE',
-    `${path} cannot be copied to ${work}`,
+    `${path} cannot be copied to ${workDirectory}`,
     'free up disk space in the destination directory',
   )
 }
 
 /** The offset of the certificate table's size from the PE header of a 64-bit executable (Microsoft PE format). */
-const CERTIFICATES_SIZE_AT = 24 + 112 + 4 * 8 + 4
+const CERTIFICATE_TABLE_SIZE_OFFSET = 24 + 112 + 4 * 8 + 4
 
-/** Whether a UEFI program is signed. Only the machine's firmware knows whether it trusts the signer. */
+/** Whether a UEFI binary is signed. Only the machine's firmware knows whether it trusts the signer. */
 function hasSignature(head: Buffer): boolean {
   if (head.length < 0x40 || head.toString('latin1', 0, 2) !== 'MZ') return false
-  const at = head.readUInt32LE(0x3c) + CERTIFICATES_SIZE_AT
-  return at + 4 <= head.length && head.readUInt32LE(at) > 0
+
+  const sizeOffset = head.readUInt32LE(0x3c) + CERTIFICATE_TABLE_SIZE_OFFSET
+  return sizeOffset + 4 <= head.length && head.readUInt32LE(sizeOffset) > 0
 }

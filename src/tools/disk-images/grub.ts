@@ -9,13 +9,13 @@ import { GRUB_MODULES, runDiskTool } from './tools.ts'
  * The modules to embed when building an unsigned GRUB. List only modules that Debian's signed GRUB has too, because
  * both run the same configuration and the signed GRUB cannot load further modules.
  */
-const MODULES =
+const BASE_MODULES =
   'part_gpt ext2 normal configfile search search_label loopback linux gzio loadenv test echo boot reboot sleep squash4 minicmd serial terminal'
 /**
  * Enables GRUB's serial console on BIOS machines. UEFI already writes to the serial port, so enabling the console there
  * would print each line twice.
  */
-const SERIAL = 'serial --unit=0 --speed=115200\nterminal_output console serial\n'
+const SERIAL_CONSOLE_COMMANDS = 'serial --unit=0 --speed=115200\nterminal_output console serial\n'
 
 export interface Grub {
   /**
@@ -39,33 +39,37 @@ export const uefiFileOf = (arch: Architecture): string =>
 
 export async function installGrub(
   disk: string,
-  work: string,
-  { core, efi }: GrubLocations,
-  programs: BootPrograms,
+  workDirectory: string,
+  { core: coreSector, efi }: GrubLocations,
+  bootLoaders: BootPrograms,
   grub: Grub,
 ): Promise<void> {
-  const made = await mkdtemp(join(work, 'grub-'))
-  await writeUefiFiles(join(made, 'EFI'), programs, grub)
+  const stagingDirectory = await mkdtemp(join(workDirectory, 'grub-'))
+  await writeUefiFiles(join(stagingDirectory, 'EFI'), bootLoaders, grub)
+
   const volume = ['-i', `${disk}@@${efi.at}`]
   const geometry = ['-T', String(efi.size / 512), '-h', '255', '-s', '63']
   await runDiskTool('mformat', [...volume, '-F', ...geometry, '-v', efi.label, '::'])
-  await runDiskTool('mcopy', [...volume, '-s', join(made, 'EFI'), '::/'])
-  if (!ARCHITECTURES[programs.arch].hasBios) return
-  const program = join(made, 'core.img')
-  await makeGrub(program, BIOS, programs, grub)
-  await installForBios(disk, modulesFor(BIOS, programs), program, core)
+  await runDiskTool('mcopy', [...volume, '-s', join(stagingDirectory, 'EFI'), '::/'])
+
+  if (!ARCHITECTURES[bootLoaders.arch].hasBios) return
+  const coreImagePath = join(stagingDirectory, 'core.img')
+  await makeGrub(coreImagePath, BIOS, bootLoaders, grub)
+  await installForBios(disk, modulesFor(BIOS, bootLoaders), coreImagePath, coreSector)
 }
 
-async function writeUefiFiles(folder: string, programs: BootPrograms, grub: Grub): Promise<void> {
-  const { arch, signed } = programs
+async function writeUefiFiles(folder: string, bootLoaders: BootPrograms, grub: Grub): Promise<void> {
+  const { arch, signed } = bootLoaders
   const { uefi, suffix } = ARCHITECTURES[arch]
-  const boot = join(folder, 'BOOT')
-  await mkdir(boot, { recursive: true })
-  if (signed === null) return makeGrub(join(boot, uefiFileOf(arch)), uefi, programs, grub)
+  const bootDirectory = join(folder, 'BOOT')
+  await mkdir(bootDirectory, { recursive: true })
+  if (signed === null) return makeGrub(join(bootDirectory, uefiFileOf(arch)), uefi, bootLoaders, grub)
+
   // shim looks for GRUB and MokManager in its own directory, under these names.
-  await writeFile(join(boot, uefiFileOf(arch)), signed.shim)
-  await writeFile(join(boot, `grub${suffix}.efi`), signed.grub)
-  if (signed.mokManager !== null) await writeFile(join(boot, `mm${suffix}.efi`), signed.mokManager)
+  await writeFile(join(bootDirectory, uefiFileOf(arch)), signed.shim)
+  await writeFile(join(bootDirectory, `grub${suffix}.efi`), signed.grub)
+  if (signed.mokManager !== null) await writeFile(join(bootDirectory, `mm${suffix}.efi`), signed.mokManager)
+
   // Find the directory under /EFI whose name is compiled into the signed GRUB, such as `debian`, and put grub.cfg
   // there. Otherwise GRUB would search all drives for the distribution's installer, and might boot that installer.
   const vendor = /\0\/EFI\/([\w-]+)\0/.exec(signed.grub.toString('latin1'))?.[1] ?? 'BOOT'
@@ -77,29 +81,30 @@ async function writeUefiFiles(folder: string, programs: BootPrograms, grub: Grub
 export async function makeGrub(
   path: string,
   format: string,
-  programs: BootPrograms,
+  bootLoaders: BootPrograms,
   grub: Grub,
 ): Promise<void> {
   const platform = format.replace(/-pxe$/, '')
-  const config = `${path}.cfg`
-  await writeFile(config, `${platform === BIOS ? SERIAL : ''}${grub.early}`)
-  const modules = `${MODULES} ${platform === BIOS ? 'biosdisk' : 'all_video'} ${grub.modules}`
+  const configPath = `${path}.cfg`
+  await writeFile(configPath, `${platform === BIOS ? SERIAL_CONSOLE_COMMANDS : ''}${grub.early}`)
+
+  const modules = `${BASE_MODULES} ${platform === BIOS ? 'biosdisk' : 'all_video'} ${grub.modules}`
     .trim()
     .split(' ')
   const options = [
     '-O',
     format,
     '-d',
-    modulesFor(platform, programs),
+    modulesFor(platform, bootLoaders),
     '-o',
     path,
     '-c',
-    config,
+    configPath,
     '-p',
     '/grub',
   ]
   await runDiskTool('grub-mkimage', [...options, ...modules])
-  await rm(config)
+  await rm(configPath)
 }
 
 const modulesFor = (platform: string, { modules }: BootPrograms): string =>
@@ -109,24 +114,31 @@ const modulesFor = (platform: string, { modules }: BootPrograms): string =>
  * Replaces grub-bios-setup, which needs root and a block device. Writes boot.img to the first sector and core.img to
  * its partition, and patches each with the next sector to load (GRUB: include/grub/i386/pc/boot.h).
  */
-async function installForBios(disk: string, modules: string, core: string, sector: number): Promise<void> {
-  const first = readFileSync(join(modules, 'boot.img'))
-  first.writeBigUInt64LE(BigInt(sector), KERNEL_SECTOR_AT)
-  first.writeUInt16LE(NO_OPERATIONS, DRIVE_CHECK_AT)
-  const rest = readFileSync(core)
-  rest.writeBigUInt64LE(BigInt(sector + 1), BLOCK_LIST_AT)
+async function installForBios(
+  disk: string,
+  modulesDirectory: string,
+  corePath: string,
+  sector: number,
+): Promise<void> {
+  const bootImage = readFileSync(join(modulesDirectory, 'boot.img'))
+  bootImage.writeBigUInt64LE(BigInt(sector), KERNEL_SECTOR_OFFSET)
+  bootImage.writeUInt16LE(TWO_NOPS, DRIVE_CHECK_OFFSET)
+
+  const coreImage = readFileSync(corePath)
+  coreImage.writeBigUInt64LE(BigInt(sector + 1), BLOCK_LIST_OFFSET)
+
   await using file = await open(disk, 'r+')
-  await file.write(first, 0, BOOT_CODE_BYTES, 0)
-  await file.write(rest, 0, rest.length, sector * 512)
+  await file.write(bootImage, 0, BOOT_CODE_BYTES, 0)
+  await file.write(coreImage, 0, coreImage.length, sector * 512)
 }
 
-const KERNEL_SECTOR_AT = 0x5c
+const KERNEL_SECTOR_OFFSET = 0x5c
 /**
  * The offset of a jump instruction in GRUB's boot.img. Overwriting the jump with NOPs enables GRUB's workaround for
  * BIOSes that report the wrong boot drive: GRUB then uses the first hard disk.
  */
-const DRIVE_CHECK_AT = 0x66
-const NO_OPERATIONS = 0x9090
-const BLOCK_LIST_AT = 0x1f4
+const DRIVE_CHECK_OFFSET = 0x66
+const TWO_NOPS = 0x9090
+const BLOCK_LIST_OFFSET = 0x1f4
 /** The size of the boot code in the MBR, which ends before the partition table. */
 const BOOT_CODE_BYTES = 0x1b8

@@ -35,11 +35,11 @@ export interface ImageFile {
  */
 export const CARRIES_MARK = '.carries-config'
 
-export const carriesConfig = ({ path, begins }: DiskImage): Promise<boolean> =>
-  hasName(`${path}?offset=${begins.get('oem')}`, CARRIES_MARK)
+export const carriesConfig = ({ path, begins: partitionOffsets }: DiskImage): Promise<boolean> =>
+  hasName(`${path}?offset=${partitionOffsets.get('oem')}`, CARRIES_MARK)
 
-const READ_BYTES = 1024 ** 2
-const SYSTEM_IN_STATE = '/cOS/active.img'
+const READ_CHUNK_BYTES = 1024 ** 2
+const ACTIVE_IMAGE_PATH = '/cOS/active.img'
 const SUPPORTED_FORMATS_HINT =
   'specify a disk image created by `muster image build` or `image make`, an archive created by `docker save`, or a file system image that contains a kernel and an initrd'
 
@@ -55,30 +55,31 @@ export async function openImageFile(name: string): Promise<ImageFile> {
         `${SUPPORTED_FORMATS_HINT}; to use a directory, pass dir:PATH on a cluster member`,
       )
     }
-    const outer = await imageFormAt(path)
-    const read = outer === 'disk' ? await systemInDisk(path) : await unpackedReader(path)
+
+    const outerForm = await imageFormAt(path)
+    const read = outerForm === 'disk' ? await activeSlotReader(path) : await unpackedReader(path)
     return {
       name,
-      form: await formOf(name, read()),
-      isInDisk: outer === 'disk',
+      form: await detectForm(name, read()),
+      isInDisk: outerForm === 'disk',
       read: () => withReadErrors(name, read()),
     }
   } catch (error) {
-    throw unreadable(name, error)
+    throw toReadError(name, error)
   }
 }
 
 /** Returns a reader for a file, which decompresses gzip or Zstandard if necessary. */
 export async function unpackedReader(path: string): Promise<ImageFile['read']> {
-  const outer = await imageFormAt(path)
-  const plain = () => createReadStream(path, { highWaterMark: READ_BYTES })
-  if (outer === 'gzip') {
-    return () => pipeline(plain(), createGunzip({ chunkSize: READ_BYTES }), () => undefined)
+  const outerForm = await imageFormAt(path)
+  const openRawStream = () => createReadStream(path, { highWaterMark: READ_CHUNK_BYTES })
+  if (outerForm === 'gzip') {
+    return () => pipeline(openRawStream(), createGunzip({ chunkSize: READ_CHUNK_BYTES }), () => undefined)
   }
-  return outer === 'zstd' ? () => decompressZstdFrames(plain()) : plain
+  return outerForm === 'zstd' ? () => decompressZstdFrames(openRawStream()) : openRawStream
 }
 
-async function formOf(name: string, bytes: AsyncIterable<Uint8Array>): Promise<ImageFile['form']> {
+async function detectForm(name: string, bytes: AsyncIterable<Uint8Array>): Promise<ImageFile['form']> {
   for await (const head of piecesOf(bytes, FORM_BYTES)) {
     const form = imageFormOf(head)
     if (form === 'file-system' || form === 'container' || form === 'other') return form
@@ -90,38 +91,41 @@ async function formOf(name: string, bytes: AsyncIterable<Uint8Array>): Promise<I
   throw fileError(`${name} is empty`, SUPPORTED_FORMATS_HINT)
 }
 
-async function systemInDisk(path: string): Promise<ImageFile['read']> {
+async function activeSlotReader(path: string): Promise<ImageFile['read']> {
   // Add the sbin directories, because usually only root has them in PATH.
   process.env.PATH = `${process.env.PATH}:/usr/sbin:/sbin`
-  for (const program of ['sfdisk', 'debugfs']) {
-    if ((await runProgram(program, ['-V'])).errno === 'ENOENT') {
+  for (const binary of ['sfdisk', 'debugfs']) {
+    if ((await runProgram(binary, ['-V'])).errno === 'ENOENT') {
       throw new DiskError(
         'MUSTER_E_DISK_TOOLS',
-        `${program} is required to read a disk image, but is not installed`,
+        `${binary} is required to read a disk image, but is not installed`,
         'on Debian and Ubuntu: `apt install fdisk e2fsprogs`',
       )
     }
   }
-  const state = `${path}?offset=${(await readDiskImage(path)).begins.get('state')}`
-  const system = await findInode(state, SYSTEM_IN_STATE)
-  if (system?.type !== 'regular') {
+
+  const statePartition = `${path}?offset=${(await readDiskImage(path)).begins.get('state')}`
+  const inode = await findInode(statePartition, ACTIVE_IMAGE_PATH)
+  if (inode?.type !== 'regular') {
     throw fileError(`the disk image ${path} contains no operating system`, SUPPORTED_FORMATS_HINT)
   }
+
   return async function* () {
-    const debugfs = streamProgram('debugfs', ['-R', `cat ${SYSTEM_IN_STATE}`, state])
-    let bytes = 0
+    const debugfs = streamProgram('debugfs', ['-R', `cat ${ACTIVE_IMAGE_PATH}`, statePartition])
+    let bytesRead = 0
     try {
-      for await (const chunk of piecesOf(debugfs.output, READ_BYTES)) {
-        if (bytes === 0) restoreUuid(chunk)
-        bytes += chunk.length
+      for await (const chunk of piecesOf(debugfs.output, READ_CHUNK_BYTES)) {
+        if (bytesRead === 0) restoreUuid(chunk)
+        bytesRead += chunk.length
         yield chunk
       }
     } finally {
       debugfs.stop()
     }
+
     // Check that the whole OS image was read, because debugfs exits with 0 even if its output is incomplete.
-    if (bytes !== system.size) {
-      throw new Error(`the OS image on the disk is truncated after ${bytes} of ${system.size} bytes`)
+    if (bytesRead !== inode.size) {
+      throw new Error(`the OS image on the disk is truncated after ${bytesRead} of ${inode.size} bytes`)
     }
   }
 }
@@ -130,11 +134,11 @@ async function* withReadErrors(name: string, bytes: AsyncIterable<Uint8Array>): 
   try {
     yield* bytes
   } catch (error) {
-    throw unreadable(name, error)
+    throw toReadError(name, error)
   }
 }
 
-function unreadable(name: string, error: unknown): Error {
+function toReadError(name: string, error: unknown): Error {
   if (error instanceof HintedError) return error
   if (errorCode(error) === 'ENOENT') return fileError(`${name} does not exist`, SUPPORTED_FORMATS_HINT)
   if (errorCode(error) === 'EACCES') {
@@ -150,38 +154,42 @@ function unreadable(name: string, error: unknown): Error {
 }
 
 export async function measure({ name, read }: ImageFile): Promise<Pick<UploadRequest, 'sha256' | 'size'>> {
-  const sum = createHash('sha256')
+  const hash = createHash('sha256')
   let size = 0
   for await (const chunk of read()) {
-    sum.update(chunk)
+    hash.update(chunk)
     size += chunk.length
     if (size > ARTEFACT_BYTES_MAX) throw tooLarge(name, size)
   }
-  return { sha256: sum.digest('hex'), size }
+
+  return { sha256: hash.digest('hex'), size }
 }
 
-/** Splits a stream into chunks of `size` bytes. The last may be shorter. @param from how many bytes to skip */
+/** Splits a stream into chunks of `size` bytes, after skipping `skipBytes`. The last chunk may be shorter. */
 export async function* piecesOf(
   bytes: AsyncIterable<Uint8Array>,
   size: number,
-  from = 0,
+  skipBytes = 0,
 ): AsyncGenerator<Buffer> {
-  let piece = Buffer.allocUnsafe(size)
-  let filled = 0
-  let skipped = 0
+  let outputChunk = Buffer.allocUnsafe(size)
+  let filledBytes = 0
+  let skippedBytes = 0
+
   for await (const chunk of bytes) {
-    let at = Math.min(chunk.length, from - skipped)
-    skipped += at
-    while (at < chunk.length) {
-      const taken = Math.min(chunk.length - at, size - filled)
-      piece.set(chunk.subarray(at, at + taken), filled)
-      at += taken
-      filled += taken
-      if (filled < size) continue
-      yield piece
-      piece = Buffer.allocUnsafe(size)
-      filled = 0
+    let inputOffset = Math.min(chunk.length, skipBytes - skippedBytes)
+    skippedBytes += inputOffset
+
+    while (inputOffset < chunk.length) {
+      const copiedBytes = Math.min(chunk.length - inputOffset, size - filledBytes)
+      outputChunk.set(chunk.subarray(inputOffset, inputOffset + copiedBytes), filledBytes)
+      inputOffset += copiedBytes
+      filledBytes += copiedBytes
+      if (filledBytes < size) continue
+      yield outputChunk
+      outputChunk = Buffer.allocUnsafe(size)
+      filledBytes = 0
     }
   }
-  if (filled > 0) yield piece.subarray(0, filled)
+
+  if (filledBytes > 0) yield outputChunk.subarray(0, filledBytes)
 }

@@ -31,9 +31,9 @@ import { type Lack, needTools } from './tools.ts'
 
 const MIB = 1024 * 1024
 /** The default slot size relative to the OS image, because later versions tend to be larger. */
-const GROWTH = 1.5
+const SLOT_GROWTH_FACTOR = 1.5
 /** A partition for OS images gets 3 % plus 48 MiB of extra space, for ext4 metadata and GRUB's and muster's files. */
-const OVERHEAD = { factor: 1.03, mebibytes: 48 }
+const PARTITION_OVERHEAD = { factor: 1.03, mebibytes: 48 }
 const OEM_MIB = 64
 /** The initial size of the data partition, which grows to fill the machine's disk at boot. */
 const PERSISTENT_MIB = 256
@@ -76,36 +76,42 @@ export interface MadeDisk {
  */
 export async function makeDisk(system: string, options: MakeDiskOptions): Promise<MadeDisk> {
   const { output, signal, onStep } = options
-  const refuseTaken = options.replaces ? refuseAllButDisk : refuseExisting
-  await refuseTaken(output)
+  const checkOutputIsFree = options.replaces ? refuseAllButDisk : refuseExisting
+  await checkOutputIsFree(output)
   refuseWithoutRoot()
-  const work = await workBeside(output)
+
+  const workDirectory = await workBeside(output)
   try {
-    const source = await sourceOf(system, work)
+    const source = await sourceOf(system, workDirectory)
     const arch = options.arch ?? (await architectureOf(source)) ?? process.arch
     needDiskTools(arch)
+
     onStep(source.startsWith('dir:') ? 'making the file system' : 'unpacking the operating system')
-    const image = await slotImageOf(source, arch, join(work, 'system'), options)
+    const image = await slotImageOf(source, arch, join(workDirectory, 'system'), options)
+
     for (const warning of await checkSystemRequirements(image.path, options.wanted, arch)) {
       options.onWarning(warning)
     }
     await options.checkSystem(async (path, bytesMax) =>
       headOf(image.path, (await findInode(image.path, path))?.path ?? path, bytesMax),
     )
-    const programs = await bootProgramsOf(image.path, work)
-    if (programs.signed === null) options.onWarning(NEEDS_SECURE_BOOT_OFF)
-    const sizes = sizesFor(image.size, options)
+
+    const bootLoaders = await bootProgramsOf(image.path, workDirectory)
+    if (bootLoaders.signed === null) options.onWarning(NEEDS_SECURE_BOOT_OFF)
+    const sizes = computePartitionSizes(image.size, options)
     // The build needs free space for three copies of the OS image. A `file:` source needs space for a fourth, because
     // the user's file is copied into the work directory, whereas an image that muster generated is moved.
-    const isOurs = !source.startsWith('file:')
-    await checkRoom(work, (isOurs ? 3 : 4) * image.size)
+    const isGeneratedImage = !source.startsWith('file:')
+    await checkRoom(workDirectory, (isGeneratedImage ? 3 : 4) * image.size)
+
     onStep('writing the disk')
-    const trees = await makePartitionTrees(work)
-    await fillPartitions(trees, image, isOurs, options)
-    const disk = join(work, 'disk.img')
-    await writeDiskImage(disk, { trees, sizes, programs, work, signal })
+    const trees = await makePartitionTrees(workDirectory)
+    await fillPartitions(trees, image, isGeneratedImage, options)
+    const disk = join(workDirectory, 'disk.img')
+    await writeDiskImage(disk, { trees, sizes, programs: bootLoaders, work: workDirectory, signal })
+
     // Check the output path again, because a concurrent build may have created the file in the meantime.
-    await refuseTaken(output)
+    await checkOutputIsFree(output)
     await moveDurably(disk, output)
     return { version: image.version, digest: image.digest, bytes: diskBytes(sizes) }
   } catch (error) {
@@ -113,14 +119,14 @@ export async function makeDisk(system: string, options: MakeDiskOptions): Promis
     if (error instanceof SlotError) throw toDiskError(error)
     throw error instanceof Error && 'syscall' in error ? unwritten(output, error) : error
   } finally {
-    await rm(work, { recursive: true, force: true })
+    await rm(workDirectory, { recursive: true, force: true })
   }
 }
 
 export function needDiskTools(
   arch: string,
-  more: Readonly<Record<string, string>> = {},
-  lacks: readonly Lack[] = [],
+  extraTools: Readonly<Record<string, string>> = {},
+  missingDependencies: readonly Lack[] = [],
 ): void {
   if (!Object.hasOwn(ARCHITECTURES, arch)) {
     throw new DiskError(
@@ -129,7 +135,7 @@ export function needDiskTools(
       'use an OS image for x86-64 or arm64',
     )
   }
-  needTools([], more, lacks)
+  needTools([], extraTools, missingDependencies)
 }
 
 function refuseWithoutRoot(): void {
@@ -141,35 +147,42 @@ function refuseWithoutRoot(): void {
   )
 }
 
-function sizesFor(bytes: number, { slotBytes, oemFiles }: MakeDiskOptions): PartitionSizes {
-  if (slotBytes !== null && slotBytes < bytes) {
+function computePartitionSizes(imageBytes: number, { slotBytes, oemFiles }: MakeDiskOptions): PartitionSizes {
+  if (slotBytes !== null && slotBytes < imageBytes) {
     throw new DiskError(
       'MUSTER_E_DISK_SPACE',
-      `the operating system needs ${Math.ceil(bytes / MIB)} MiB, and --slot allows only ${Math.floor(slotBytes / MIB)}`,
+      `the operating system needs ${Math.ceil(imageBytes / MIB)} MiB, and --slot allows only ${Math.floor(slotBytes / MIB)}`,
       'omit --slot to use the default size, or increase --slot and leave space for larger future OS images',
     )
   }
-  const slot = (slotBytes ?? bytes * GROWTH) / MIB
-  const holding = (count: number): number => Math.ceil(count * slot * OVERHEAD.factor + OVERHEAD.mebibytes)
-  const further = [...oemFiles.values()].reduce((sum, text) => sum + Buffer.byteLength(text), 0)
-  const oem = OEM_MIB + Math.ceil((further * OVERHEAD.factor) / MIB)
+
+  const slotMib = (slotBytes ?? imageBytes * SLOT_GROWTH_FACTOR) / MIB
+  const mibForImages = (count: number): number =>
+    Math.ceil(count * slotMib * PARTITION_OVERHEAD.factor + PARTITION_OVERHEAD.mebibytes)
+  const oemFileBytes = [...oemFiles.values()].reduce((sum, text) => sum + Buffer.byteLength(text), 0)
+  const oem = OEM_MIB + Math.ceil((oemFileBytes * PARTITION_OVERHEAD.factor) / MIB)
+
   // Size the partitions for a future upgrade, during which the state partition holds three OS images (previous, running
   // and new) and the recovery partition holds two (old and new).
-  return { state: holding(3), recovery: holding(2), oem, persistent: PERSISTENT_MIB }
+  return { state: mibForImages(3), recovery: mibForImages(2), oem, persistent: PERSISTENT_MIB }
 }
 
 async function fillPartitions(
   trees: PartitionTrees,
   { path, digest, size, version, container }: PreparedImage,
-  isOurs: boolean,
+  isGeneratedImage: boolean,
   { cloudConfig, oemFiles }: MakeDiskOptions,
 ): Promise<void> {
   const layout = layoutOf(trees)
   const uuid = uuidOfDigest(digest)
-  await (isOurs ? rename(path, layout.active) : copyFile(path, layout.active, constants.COPYFILE_FICLONE))
+
+  await (isGeneratedImage
+    ? rename(path, layout.active)
+    : copyFile(path, layout.active, constants.COPYFILE_FICLONE))
   await sealActive(layout.active, uuid)
   await copyFile(layout.active, layout.recovery.image, constants.COPYFILE_FICLONE)
   await seal(layout.recovery.image, { label: LABELS.recovery, uuid })
+
   await mkdir(dirname(layout.record), { recursive: true })
   await writeFile(
     layout.record,
@@ -181,12 +194,14 @@ async function fillPartitions(
       JSON.stringify({ container, digest, size, version } satisfies Conversion),
     )
   }
+
   await writeFile(join(trees.oem, '90_custom.yaml'), cloudConfig, { mode: 0o600 })
   // Detect whether the OS image supports `muster upgrade --with-config` by looking for /usr/lib/muster/judge, a script
   // that was added in the same release as that option.
   if ((await findInode(layout.active, '/usr/lib/muster/judge')) !== null) {
     await writeFile(join(trees.oem, CARRIES_MARK), '')
   }
+
   for (const [name, text] of oemFiles) {
     await mkdir(dirname(join(trees.oem, name)), { recursive: true })
     // Use mode 600, because these files include Kubernetes manifests, which may contain Secrets.
@@ -204,6 +219,6 @@ function toDiskError({ code, message, hint, cause }: SlotError): DiskError {
       cause,
     })
   }
-  const kind = code === 'MUSTER_E_SLOT_SPACE' ? 'MUSTER_E_DISK_SPACE' : 'MUSTER_E_DISK_SYSTEM'
-  return new DiskError(kind, message, hint, { cause })
+  const diskErrorCode = code === 'MUSTER_E_SLOT_SPACE' ? 'MUSTER_E_DISK_SPACE' : 'MUSTER_E_DISK_SYSTEM'
+  return new DiskError(diskErrorCode, message, hint, { cause })
 }

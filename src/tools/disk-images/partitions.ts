@@ -8,10 +8,10 @@ import { type Grub, installGrub } from './grub.ts'
 import { runDiskTool } from './tools.ts'
 
 const MIB = 1024 * 1024
-const SECTORS = MIB / 512
+const SECTORS_PER_MIB = MIB / 512
 
 /** GPT partition type GUIDs, from UEFI section 5.3.3 and systemd's Discoverable Partitions Specification. */
-const TYPES = {
+const PARTITION_TYPES = {
   bios: '21686148-6449-6E6F-744E-656564454649',
   efi: 'C12A7328-F81F-11D2-BA4B-00A0C93EC93B',
   linux: '0FC63DAF-8483-4772-8E79-3D69D8477DE4',
@@ -36,25 +36,50 @@ const GPT_MIB = 1
  * 2.12 cannot read `metadata_csum_seed`, and e2fsprogs before 1.47 (RHEL 9, Ubuntu 22.04) can neither repair nor grow a
  * file system with `orphan_file`.
  */
-const FEATURES =
+const EXT4_FEATURES =
   'none,has_journal,ext_attr,resize_inode,dir_index,filetype,extent,64bit,flex_bg,sparse_super,large_file,huge_file,dir_nlink,extra_isize,metadata_csum'
-const MKE2FS_OPTIONS = ['-t', 'ext4', '-b', '4096', '-I', '256', '-i', '16384', '-m', '0', '-O', FEATURES]
+const MKE2FS_OPTIONS = [
+  '-t',
+  'ext4',
+  '-b',
+  '4096',
+  '-I',
+  '256',
+  '-i',
+  '16384',
+  '-m',
+  '0',
+  '-O',
+  EXT4_FEATURES,
+]
 /** The journal size of each partition in MiB, chosen by its expected write load. */
-const JOURNALS: Readonly<Record<Ext4Partition, number>> = { oem: 4, recovery: 16, state: 16, persistent: 64 }
+const JOURNAL_MIB: Readonly<Record<Ext4Partition, number>> = {
+  oem: 4,
+  recovery: 16,
+  state: 16,
+  persistent: 64,
+}
 /** The mke2fs option that reserves enough metadata to grow the data file system to 8 TiB while it is mounted. */
-const GROWTH = `,resize=${2 ** 31}`
+const ONLINE_RESIZE_OPTION = `,resize=${2 ** 31}`
 
-const GRUB: Grub = {
+const GRUB_OPTIONS: Grub = {
   early: 'search --no-floppy --set=root --label COS_STATE\nconfigfile /grub.cfg\n',
   modules: '',
 }
 
-export async function makePartitionTrees(work: string): Promise<PartitionTrees> {
-  const at = (name: Ext4Partition): string => join(work, name)
-  const trees = { oem: at('oem'), recovery: at('recovery'), state: at('state'), persistent: at('persistent') }
+export async function makePartitionTrees(workDirectory: string): Promise<PartitionTrees> {
+  const treePath = (name: Ext4Partition): string => join(workDirectory, name)
+  const trees = {
+    oem: treePath('oem'),
+    recovery: treePath('recovery'),
+    state: treePath('state'),
+    persistent: treePath('persistent'),
+  }
+
   for (const tree of [trees.oem, join(trees.recovery, 'cOS'), join(trees.state, 'cOS'), trees.persistent]) {
     await mkdir(tree, { recursive: true })
   }
+
   await writeFile(join(trees.state, 'grub.cfg'), GRUB_CONFIG)
   await writeFile(join(trees.state, 'boot_assessment'), formatEnvBlock(new Map()))
   await writeFile(join(trees.oem, 'grubenv'), formatEnvBlock(new Map()))
@@ -64,7 +89,7 @@ export async function makePartitionTrees(work: string): Promise<PartitionTrees> 
 export const diskBytes = (sizes: PartitionSizes): number =>
   (2 * GPT_MIB + BIOS_MIB + EFI_MIB + EXT4_PARTITIONS.reduce((sum, name) => sum + sizes[name], 0)) * MIB
 
-interface Disk {
+interface DiskContents {
   readonly trees: PartitionTrees
   readonly sizes: PartitionSizes
   readonly programs: BootPrograms
@@ -74,42 +99,54 @@ interface Disk {
 
 export async function writeDiskImage(
   path: string,
-  { trees, sizes, programs, work, signal }: Disk,
+  { trees, sizes, programs: bootLoaders, work: workDirectory, signal }: DiskContents,
 ): Promise<void> {
   const file = await open(path, 'wx', 0o600)
   await file.truncate(diskBytes(sizes)).finally(() => file.close())
-  const table = ['label: gpt', 'unit: sectors']
-  let next = GPT_MIB
 
-  const place = (name: string, size: number, type: string): number => {
-    const at = next
-    table.push(`start=${at * SECTORS}, size=${size * SECTORS}, type=${type}, name=${name}`)
-    next += size
-    return at
+  const table = ['label: gpt', 'unit: sectors']
+  let nextStartMib = GPT_MIB
+
+  const addPartition = (name: string, size: number, type: string): number => {
+    const startMib = nextStartMib
+    table.push(
+      `start=${startMib * SECTORS_PER_MIB}, size=${size * SECTORS_PER_MIB}, type=${type}, name=${name}`,
+    )
+    nextStartMib += size
+    return startMib
   }
 
-  const core = place('bios', BIOS_MIB, TYPES.bios) * SECTORS
-  const efi = { at: place('efi', EFI_MIB, TYPES.efi) * MIB, size: EFI_MIB * MIB, label: 'COS_GRUB' }
-  const places = EXT4_PARTITIONS.map((name) => ({ name, at: place(name, sizes[name], TYPES.linux) }))
+  const coreSector = addPartition('bios', BIOS_MIB, PARTITION_TYPES.bios) * SECTORS_PER_MIB
+  const efi = {
+    at: addPartition('efi', EFI_MIB, PARTITION_TYPES.efi) * MIB,
+    size: EFI_MIB * MIB,
+    label: 'COS_GRUB',
+  }
+  const ext4Partitions = EXT4_PARTITIONS.map((name) => ({
+    name,
+    at: addPartition(name, sizes[name], PARTITION_TYPES.linux),
+  }))
   await runDiskTool('sfdisk', ['-q', '--no-reread', '--no-tell-kernel', path], {
     input: `${table.join('\n')}\n`,
   })
-  for (const { name, at } of places) {
-    const size = sizes[name] * (MIB / 4096)
+
+  for (const { name, at: startMib } of ext4Partitions) {
+    const blockCount = sizes[name] * (MIB / 4096)
     const label = `COS_${name.toUpperCase()}`
-    const extended = `offset=${at * MIB}${name === 'persistent' ? GROWTH : ''}`
+    const extendedOptions = `offset=${startMib * MIB}${name === 'persistent' ? ONLINE_RESIZE_OPTION : ''}`
     const options = [
       ...MKE2FS_OPTIONS,
       '-J',
-      `size=${JOURNALS[name]}`,
+      `size=${JOURNAL_MIB[name]}`,
       '-E',
-      extended,
+      extendedOptions,
       '-L',
       label,
       '-d',
       trees[name],
     ]
-    await runDiskTool('mke2fs', ['-q', '-F', ...options, path, String(size)], { signal })
+    await runDiskTool('mke2fs', ['-q', '-F', ...options, path, String(blockCount)], { signal })
   }
-  await installGrub(path, work, { core, efi }, programs, GRUB)
+
+  await installGrub(path, workDirectory, { core: coreSector, efi }, bootLoaders, GRUB_OPTIONS)
 }

@@ -14,27 +14,28 @@ import { runDiskTool } from './tools.ts'
 /** The UUID and directory hash seed of every reproducible image. In a slot, only the seed keeps this value. */
 const FIXED_UUID = '6d757374-6572-4f53-8000-000000000001'
 /** The offsets of superblock fields in an image (Linux: fs/ext4/ext4.h). */
-const AT = { inodeCount: 1_024, uuid: 1_128, hashSeed: 1_260 }
+const SUPERBLOCK_OFFSETS = { inodeCount: 1_024, uuid: 1_128, hashSeed: 1_260 }
 /** mke2fs creates the inodes up to lost+found itself. */
-const LOST_AND_FOUND = 11
+const LOST_AND_FOUND_INODE = 11
 
-const bytesOf = (uuid: string): Buffer => Buffer.from(uuid.replaceAll('-', ''), 'hex')
+const uuidBytes = (uuid: string): Buffer => Buffer.from(uuid.replaceAll('-', ''), 'hex')
 
 /** Clears the modification times that unpacking and completing a container image have left. */
-export async function clearTimesSince(root: string, begunMs: number): Promise<void> {
-  const since = new Date(begunMs - 1).toISOString()
+export async function clearTimesSince(root: string, startedAtMs: number): Promise<void> {
+  const since = new Date(startedAtMs - 1).toISOString()
   await runDiskTool('find', [root, '-newermt', since, '-exec', 'touch', '-h', '-d', '@1', '{}', '+'])
 }
 
 /** Removes the random values and the build time from a new file system. Files keep their modification times. */
 export async function makeReproducible(image: string): Promise<void> {
-  const count = (await readRange(image, AT.inodeCount, 4)).readUInt32LE()
-  const inodes = Array.from({ length: count }, (_, index) => `<${index + 1}>`)
-  const created = [...inodes.slice(0, LOST_AND_FOUND), ...Object.keys(MOUNT_POINTS)]
+  const inodeCount = (await readRange(image, SUPERBLOCK_OFFSETS.inodeCount, 4)).readUInt32LE()
+  const inodes = Array.from({ length: inodeCount }, (_, index) => `<${index + 1}>`)
+  const generatedInodes = [...inodes.slice(0, LOST_AND_FOUND_INODE), ...Object.keys(MOUNT_POINTS)]
+
   await changeImage(image, [
     'set_current_time @1',
     ...inodes.flatMap((inode) => ['atime', 'ctime', 'crtime'].map((time) => `sif ${inode} ${time} @0`)),
-    ...created.map((inode) => `sif ${inode} mtime @0`),
+    ...generatedInodes.map((inode) => `sif ${inode} mtime @0`),
     ...['uuid', 'hash_seed'].map((field) => `ssv ${field} ${FIXED_UUID}`),
     ...['mkfs_time', 'lastcheck'].map((field) => `ssv ${field} @1`),
     'ssv kbytes_written 0',
@@ -45,16 +46,22 @@ export async function makeReproducible(image: string): Promise<void> {
 
 /** Sets the UUID of the active slot. In a reproducible image nothing else changes, so `restoreUuid` can undo it. */
 export async function sealActive(image: string, uuid: string): Promise<void> {
-  const found = await readSuperblock(image)
-  if (found?.uuid !== FIXED_UUID || found.label !== LABELS.active) {
+  const superblock = await readSuperblock(image)
+  if (superblock?.uuid !== FIXED_UUID || superblock.label !== LABELS.active) {
     return await seal(image, { label: LABELS.active, uuid })
   }
+
   await using file = await open(image, 'r+')
-  await file.write(bytesOf(uuid), { position: AT.uuid })
+  await file.write(uuidBytes(uuid), { position: SUPERBLOCK_OFFSETS.uuid })
 }
 
 /** @param head the first bytes of a slot's image, which are changed in place */
 export function restoreUuid(head: Buffer): void {
-  const fixed = bytesOf(FIXED_UUID)
-  if (fixed.equals(head.subarray(AT.hashSeed, AT.hashSeed + fixed.length))) fixed.copy(head, AT.uuid)
+  const fixedUuid = uuidBytes(FIXED_UUID)
+  if (
+    fixedUuid.equals(
+      head.subarray(SUPERBLOCK_OFFSETS.hashSeed, SUPERBLOCK_OFFSETS.hashSeed + fixedUuid.length),
+    )
+  )
+    fixedUuid.copy(head, SUPERBLOCK_OFFSETS.uuid)
 }

@@ -5,8 +5,8 @@ import { findInode, headOf } from '../../host/os/images/debugfs.ts'
 import { filesInRoot } from '../../host/os/images/image-files.ts'
 import { kernelArchitecture } from '../../host/os/images/inspect-image.ts'
 
-const KERNEL = '/boot/vmlinuz'
-const HEAD_BYTES = 4_096
+const KERNEL_PATH = '/boot/vmlinuz'
+const KERNEL_HEADER_BYTES = 4_096
 
 /**
  * Detects an OS image's CPU architecture from its kernel, as a `process.arch` value. Returns null if the source is a
@@ -15,16 +15,20 @@ const HEAD_BYTES = 4_096
 export async function architectureOf(source: string): Promise<string | null> {
   const [, kind, path = ''] = /^(dir|file):(.*)$/s.exec(source) ?? []
   if (kind === undefined) return null
-  const head = await (kind === 'dir' ? inDirectory(path) : inImage(path)).catch(() => null)
-  return head === null ? null : kernelArchitecture(head)
+
+  const header = await (kind === 'dir'
+    ? readKernelHeaderFromDirectory(path)
+    : readKernelHeaderFromImage(path)
+  ).catch(() => null)
+  return header === null ? null : kernelArchitecture(header)
 }
 
-async function inImage(image: string): Promise<Uint8Array | null> {
-  const found = await findInode(image, KERNEL)
-  return found === null ? null : headOf(image, found.path)
+async function readKernelHeaderFromImage(image: string): Promise<Uint8Array | null> {
+  const inode = await findInode(image, KERNEL_PATH)
+  return inode === null ? null : headOf(image, inode.path)
 }
 
-async function inDirectory(root: string): Promise<Uint8Array | null> {
-  const found = await filesInRoot(root).resolve(KERNEL)
-  return found === null ? null : readRange(join(root, found), 0, HEAD_BYTES)
+async function readKernelHeaderFromDirectory(root: string): Promise<Uint8Array | null> {
+  const kernelPath = await filesInRoot(root).resolve(KERNEL_PATH)
+  return kernelPath === null ? null : readRange(join(root, kernelPath), 0, KERNEL_HEADER_BYTES)
 }

@@ -28,7 +28,7 @@ export interface SystemRequirements {
   readonly files: readonly string[]
 }
 
-const EXAMPLE = 'config/debian/Dockerfile'
+const EXAMPLE_DOCKERFILE = 'config/debian/Dockerfile'
 /** The mount point of a machine's data partition. The mount hides any files that the OS image has there. */
 const PERSISTENT_MOUNT = '/usr/local/'
 
@@ -38,110 +38,126 @@ const PERSISTENT_MOUNT = '/usr/local/'
  */
 export async function checkSystemRequirements(
   image: string,
-  { program, blocks, others, machineErrors, files }: SystemRequirements,
+  { program: binary, blocks, others: otherKeys, machineErrors, files }: SystemRequirements,
   arch: string = process.arch,
 ): Promise<readonly string[]> {
-  const has = async (path: string): Promise<boolean> => (await findInode(image, path)) !== null
-  const isKairos = await has('/etc/kairos-release')
-  const keys = await sharedKeys(filesInImage(image))
-  if (keys !== null) throw unusableImage(keys.message, keys.hint)
-  if (!isKairos && !(await has(SLOTS_SCRIPT))) {
-    const how = `${FINISH_HINT}, use ${EXAMPLE} as a template, or build from a Kairos image`
+  const hasFile = async (path: string): Promise<boolean> => (await findInode(image, path)) !== null
+  const isKairos = await hasFile('/etc/kairos-release')
+
+  const sharedKeysProblem = await sharedKeys(filesInImage(image))
+  if (sharedKeysProblem !== null) throw unusableImage(sharedKeysProblem.message, sharedKeysProblem.hint)
+
+  if (!isKairos && !(await hasFile(SLOTS_SCRIPT))) {
+    const hint = `${FINISH_HINT}, use ${EXAMPLE_DOCKERFILE} as a template, or build from a Kairos image`
     throw unusableImage(
       'its initrd lacks muster’s script for mounting A/B slots, and would not find the root file system',
-      how,
+      hint,
     )
   }
-  if (!(await has('/usr/bin/muster'))) {
-    const how = `install muster below /usr, as ${isKairos ? 'config/kairos/Dockerfile' : EXAMPLE} does`
-    throw (await has(`${PERSISTENT_MOUNT}bin/muster`))
+
+  if (!(await hasFile('/usr/bin/muster'))) {
+    const hint = `install muster below /usr, as ${isKairos ? 'config/kairos/Dockerfile' : EXAMPLE_DOCKERFILE} does`
+    throw (await hasFile(`${PERSISTENT_MOUNT}bin/muster`))
       ? unusableImage(
           `muster is installed in ${PERSISTENT_MOUNT}bin, which the machine’s data partition hides once it is mounted`,
-          how,
+          hint,
         )
-      : unusableImage('it does not contain muster', how)
+      : unusableImage('it does not contain muster', hint)
   }
-  const starts = [
+
+  const serviceLinks = [
     '/etc/systemd/system/multi-user.target.wants/muster.service',
     '/etc/runlevels/default/muster',
   ]
-  const isStarted = await Promise.all(starts.map((path) => hasName(image, path)))
-  if (!isKairos && !isStarted.includes(true)) {
+  const linksExist = await Promise.all(serviceLinks.map((path) => hasName(image, path)))
+  if (!isKairos && !linksExist.includes(true)) {
     throw unusableImage(
       'the muster service is not enabled',
       'add `RUN systemctl enable muster` to the image’s Dockerfile',
     )
   }
+
   if (isKairos) await refuseOtherProvider(image, blocks)
-  const warnings = program === null ? [] : await requireProgram(image, program, arch)
+  const warnings = binary === null ? [] : await requireKubernetesBinary(image, binary, arch)
   for (const path of files) {
-    if ((await has(path)) && !path.startsWith(PERSISTENT_MOUNT)) continue
-    const why = `the configuration refers to ${path}, but that file would be missing on the machines`
+    if ((await hasFile(path)) && !path.startsWith(PERSISTENT_MOUNT)) continue
+    const reason = `the configuration refers to ${path}, but that file would be missing on the machines`
     throw unusableImage(
-      why,
+      reason,
       `put the file into the image, but not into ${PERSISTENT_MOUNT}, because the machine’s data partition is mounted over that directory. To keep a registry’s password out of the image, write its path relative to the cloud-config`,
     )
   }
+
   warnings.push(...(await contentFindings(filesInImage(image))).map(findingText))
   warnings.push(...(await fileWarnings(filesInImage(image))))
-  if (others.length === 0 || isKairos) return warnings
-  if (await has('/usr/lib/muster/cloud-config')) {
-    const unread = others.filter((key) => ['packages', 'image', 'install', 'grub_options'].includes(key))
+
+  if (otherKeys.length === 0 || isKairos) return warnings
+  if (await hasFile('/usr/lib/muster/cloud-config')) {
+    const buildOnlyKeys = otherKeys.filter((key) =>
+      ['packages', 'image', 'install', 'grub_options'].includes(key),
+    )
     return [
       ...warnings,
       ...machineErrors,
-      ...unread.map((key) => `only \`muster image build\` reads \`${key}:\``),
+      ...buildOnlyKeys.map((key) => `only \`muster image build\` reads \`${key}:\``),
     ]
   }
-  const how = (await has('/usr/bin/cloud-init'))
+
+  const hint = (await hasFile('/usr/bin/cloud-init'))
     ? 'the image’s cloud-init does not read /oem, so put these settings into /var/lib/cloud/seed/nocloud in the image'
     : 'build accounts and settings into the image'
-  return [...warnings, `nothing in this system reads ${others.join(', ')} from the cloud-config: ${how}`]
+  return [...warnings, `nothing in this system reads ${otherKeys.join(', ')} from the cloud-config: ${hint}`]
 }
 
 /** Rejects an image in which another Kairos provider acts on the cloud-config, because muster would not start. */
 async function refuseOtherProvider(image: string, blocks: CloudConfig): Promise<void> {
-  const seen = DIRECTORIES.filter((directory) => !`/${directory}/`.startsWith(PERSISTENT_MOUNT))
+  const visibleDirectories = DIRECTORIES.filter((directory) => !`/${directory}/`.startsWith(PERSISTENT_MOUNT))
   const paths = await Promise.all(
-    seen.map(async (at) => (await namesIn(image, `/${at}`)).map((name) => `${at}/${name}`)),
+    visibleDirectories.map(async (directory) =>
+      (await namesIn(image, `/${directory}`)).map((name) => `${directory}/${name}`),
+    ),
   )
-  const other = providerFor(blocks, paths.flat())
-  if (other === null) return
-  const { message, hint } = otherProviderProblem(other)
+
+  const provider = providerFor(blocks, paths.flat())
+  if (provider === null) return
+  const { message, hint } = otherProviderProblem(provider)
   throw unusableImage(message, hint)
 }
 
 /** Checks that the OS image has a k3s or k0s binary for the target CPU architecture, and returns any warnings. */
-async function requireProgram(
+async function requireKubernetesBinary(
   image: string,
   { name, path }: NonNullable<SystemRequirements['program']>,
-  wanted: string,
+  targetArch: string,
 ): Promise<string[]> {
-  const places = path === null ? PROGRAM_DIRECTORIES.map((directory) => `${directory}/${name}`) : [path]
-  const found = (await Promise.all(places.map((place) => findInode(image, place)))).find(
-    (one) => one !== null,
+  const candidatePaths =
+    path === null ? PROGRAM_DIRECTORIES.map((directory) => `${directory}/${name}`) : [path]
+  const inode = (await Promise.all(candidatePaths.map((candidate) => findInode(image, candidate)))).find(
+    (match) => match !== null,
   )
-  if (found != null && path?.startsWith(PERSISTENT_MOUNT) !== true) {
-    const arch = programArchitecture(await headOf(image, found.path))
-    if (arch === null || arch === wanted) return []
+
+  if (inode != null && path?.startsWith(PERSISTENT_MOUNT) !== true) {
+    const arch = programArchitecture(await headOf(image, inode.path))
+    if (arch === null || arch === targetArch) return []
     throw unusableImage(
-      `${found.path} is built for ${arch}, but the image is for ${wanted}`,
-      `put the ${name} binary for ${wanted} into the image`,
+      `${inode.path} is built for ${arch}, but the image is for ${targetArch}`,
+      `put the ${name} binary for ${targetArch} into the image`,
     )
   }
-  const where = path ?? `${PROGRAM_DIRECTORIES.join(', ')}`
+
+  const searchedPaths = path ?? `${PROGRAM_DIRECTORIES.join(', ')}`
   if (name === 'k3s' && path === null) {
     return [
-      `this OS image has no k3s (${where}), so the machines need internet access or an offline bundle to get k3s`,
+      `this OS image has no k3s (${searchedPaths}), so the machines need internet access or an offline bundle to get k3s`,
     ]
   }
   throw unusableImage(
     path?.startsWith(PERSISTENT_MOUNT) === true
       ? `the configuration expects ${name} at ${path}, but the machine’s data partition is mounted over that directory`
-      : `it has no ${name} (${where}), and the configuration specifies no download`,
+      : `it has no ${name} (${searchedPaths}), and the configuration specifies no download`,
     `put ${name} into /usr/bin in the image, and remove distribution.bin from the configuration. Alternatively, set distribution.version and distribution.download`,
   )
 }
 
-const unusableImage = (why: string, hint: string): DiskError =>
-  new DiskError('MUSTER_E_DISK_SYSTEM', `this OS image cannot be used to boot the machines: ${why}`, hint)
+const unusableImage = (reason: string, hint: string): DiskError =>
+  new DiskError('MUSTER_E_DISK_SYSTEM', `this OS image cannot be used to boot the machines: ${reason}`, hint)

@@ -28,24 +28,27 @@ export interface SourceOptions extends Pick<PrepareOptions, 'registries' | 'env'
   onWarning(text: string): void
 }
 
-/** Returns the system in the notation of upgrade sources. A disk image or compressed file is unpacked into `work`. */
-export async function sourceOf(system: string, work: string): Promise<string> {
+/** Returns the system in the notation of upgrade sources. A disk image or compressed file is unpacked first. */
+export async function sourceOf(system: string, workDirectory: string): Promise<string> {
   if (/^(docker|oci):/.test(system)) return system
+
   let path = resolve(system)
-  const found = await stat(path).catch(() => null)
-  if (found === null) {
+  const stats = await stat(path).catch(() => null)
+  if (stats === null) {
     throw new DiskError(
       'MUSTER_E_DISK_SYSTEM',
       `${path} does not exist`,
       'specify an archive created by `docker save`, or an image in a registry: docker://REGISTRY/NAME:TAG',
     )
   }
-  if (found.isDirectory()) return existsSync(join(path, 'oci-layout')) ? `ocidir:${path}` : `dir:${path}`
+
+  if (stats.isDirectory()) return existsSync(join(path, 'oci-layout')) ? `ocidir:${path}` : `dir:${path}`
   if (['disk', 'gzip', 'zstd'].includes(await imageFormAt(path))) {
-    const { read } = await openImageFile(path)
-    path = join(work, 'source')
-    await pipeline(read(), createWriteStream(path))
+    const { read: readImage } = await openImageFile(path)
+    path = join(workDirectory, 'source')
+    await pipeline(readImage(), createWriteStream(path))
   }
+
   return (await imageFormAt(path)) === 'file-system' ? `file:${path}` : `ocifile:${path}`
 }
 
@@ -57,12 +60,12 @@ export async function slotImageOf(
   { registries, env, signal, customize, onWarning }: SourceOptions,
 ): Promise<PreparedImage> {
   await mkdir(directory)
-  const { mtimeMs: begunMs } = await stat(directory)
+  const { mtimeMs: startedAtMs } = await stat(directory)
   let isChanged = false
 
   const onUnpacked = async (root: string): Promise<void> => {
     isChanged = (await customize?.({ root, isFinal: false })) ?? false
-    await clearTimesSince(root, begunMs)
+    await clearTimesSince(root, startedAtMs)
   }
 
   const ensure = (): never => {
@@ -72,23 +75,26 @@ export async function slotImageOf(
   if (source.startsWith('dir:')) await customize?.({ root: source.slice('dir:'.length), isFinal: false })
   let config: ImageConfig | undefined
 
-  const onConfig = (read: ImageConfig): void => {
-    config = read
+  const onConfig = (imageConfig: ImageConfig): void => {
+    config = imageConfig
   }
 
   const image = await prepareImage(
     { source, digest: null, signature: null, version: null },
     { directory, keys: [], registries, env, signal, ensure, arch, onUnpacked, onConfig },
   )
+
   if (config !== undefined) {
     for (const warning of await instructionWarnings(config, filesInImage(image.path))) onWarning(warning)
   }
+
   if (!source.startsWith('file:')) {
     await makeReproducible(image.path)
     // A system with additions differs from the result of an upgrade to its container image.
     const container = isChanged ? undefined : image.container
     return { ...image, container, digest: await sha256Of(image.path) }
   }
+
   if (customize !== undefined) {
     const root = join(directory, 'copy')
     await mkdir(root)

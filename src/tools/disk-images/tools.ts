@@ -1,10 +1,10 @@
-/** Finds and runs the external programs that build disk images. */
+/** Finds and runs the external tools that build disk images. */
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
 import { type RunProgramOptions, runProgram } from '../../host/base/run-program.ts'
 import { DiskError } from './errors.ts'
 
-const TOOLS = {
+const PACKAGES_BY_TOOL = {
   tar: 'tar',
   mke2fs: 'e2fsprogs',
   sfdisk: 'fdisk',
@@ -12,7 +12,8 @@ const TOOLS = {
   'grub-mkimage': 'grub-common',
 } as const
 export const INSTALLER_TOOLS = { cpio: 'cpio', xz: 'xz-utils' } as const
-type Tool = keyof typeof TOOLS | keyof typeof INSTALLER_TOOLS | 'mmd' | 'mcopy' | 'debugfs' | 'find'
+type Tool =
+  keyof typeof PACKAGES_BY_TOOL | keyof typeof INSTALLER_TOOLS | 'mmd' | 'mcopy' | 'debugfs' | 'find'
 
 export const GRUB_MODULES = '/usr/lib/grub'
 const GRUB_PACKAGES: Readonly<Record<string, string>> = {
@@ -32,28 +33,38 @@ export interface Lack {
 /**
  * Checks that the tools for building disk images are installed, and throws one error that lists all missing ones.
  * @param platforms the GRUB platforms whose modules are required
- * @param more additional required programs, mapped to their packages
- * @param lacks dependencies that the caller has already found missing
+ * @param extraTools additional required binaries, mapped to their packages
+ * @param missingDependencies dependencies that the caller has already found missing
  */
 export function needTools(
   platforms: readonly string[],
-  more: Readonly<Record<string, string>> = {},
-  lacks: readonly Lack[] = [],
+  extraTools: Readonly<Record<string, string>> = {},
+  missingDependencies: readonly Lack[] = [],
 ): void {
   const directories = [...(process.env.PATH ?? '').split(':'), ...SYSTEM_DIRECTORIES]
   process.env.PATH = [...new Set(directories)].join(':')
-  const tools = Object.entries({ ...TOOLS, ...more }).filter(
+
+  const missingTools = Object.entries({ ...PACKAGES_BY_TOOL, ...extraTools }).filter(
     ([tool]) => !directories.some((directory) => existsSync(join(directory, tool))),
   )
-  const grub = platforms.filter((platform) => !existsSync(join(GRUB_MODULES, platform, 'normal.mod')))
-  const missing = [...tools.map(([tool]) => tool), ...grub.map((platform) => `GRUB for ${platform}`)]
-  missing.push(...lacks.map(({ what }) => what))
-  if (missing.length === 0) return
-  const packages = [...tools.map(([, name]) => name), ...grub.map((platform) => GRUB_PACKAGES[platform])]
-  packages.push(...lacks.map((lack) => lack.package))
+  const missingPlatforms = platforms.filter(
+    (platform) => !existsSync(join(GRUB_MODULES, platform, 'normal.mod')),
+  )
+  const missingNames = [
+    ...missingTools.map(([tool]) => tool),
+    ...missingPlatforms.map((platform) => `GRUB for ${platform}`),
+  ]
+  missingNames.push(...missingDependencies.map(({ what }) => what))
+  if (missingNames.length === 0) return
+
+  const packages = [
+    ...missingTools.map(([, name]) => name),
+    ...missingPlatforms.map((platform) => GRUB_PACKAGES[platform]),
+  ]
+  packages.push(...missingDependencies.map((dependency) => dependency.package))
   throw new DiskError(
     'MUSTER_E_DISK_TOOLS',
-    `required programs are not installed: ${missing.join(', ')}`,
+    `required programs are not installed: ${missingNames.join(', ')}`,
     `on Debian and Ubuntu: \`apt install ${[...new Set(packages)].join(' ')}\``,
   )
 }
@@ -63,13 +74,14 @@ export async function runDiskTool(
   args: readonly string[],
   options: Pick<RunProgramOptions, 'input' | 'signal'> = {},
 ): Promise<void> {
-  const { ok, why } = await runProgram(tool, args, {
+  const { ok, why: reason } = await runProgram(tool, args, {
     ...options,
     env: { LC_ALL: 'C', MTOOLS_SKIP_CHECK: '1' },
   })
   if (ok) return
+
   options.signal?.throwIfAborted()
-  const output = why.slice(-500)
+  const output = reason.slice(-500)
   throw /No space left|Could not allocate block/.test(output)
     ? new DiskError(
         'MUSTER_E_DISK_SPACE',

@@ -14,10 +14,10 @@ import { fetchBytes } from '../../host/downloads/fetch-text.ts'
 import { CLOUD_DIRECTORIES } from '../../host/os/kairos/cloud-config.ts'
 import { CLUSTER_BLOCKS, type CloudConfig } from '../../host/os/kairos/other-provider.ts'
 
-const HEADER = /^#(cloud|kairos|node)-config\b/m
+const CLOUD_CONFIG_HEADER = /^#(cloud|kairos|node)-config\b/m
 
 const REQUEST_TIMEOUT_MS = 10_000
-const BYTES_MAX = 1_048_576
+const RESPONSE_BYTES_MAX = 1_048_576
 const RETRY_TIMEOUT_MS = 10 * 60_000
 
 export interface Fetched {
@@ -31,58 +31,68 @@ export interface Fetched {
 /**
  * Adds the remote settings from the cloud-config's `config_url`, downloading them if Kairos failed to do so.
  * @param merged the cloud-config that Kairos assembled during this boot
- * @param last the cached result of the previous download
+ * @param cached the cached result of the previous download
  */
 export async function withConfigUrl(
   merged: CloudConfig,
-  last: CloudConfig | null,
+  cached: CloudConfig | null,
   root: string,
-  patienceMs = RETRY_TIMEOUT_MS,
+  retryTimeoutMs = RETRY_TIMEOUT_MS,
 ): Promise<Fetched> {
-  const files = readLocalFiles(root)
-  const url = files.config_url ?? merged.config_url
-  const more = difference(merged, files)
-  if (hasClusters(more)) return { config: merged, fromUrl: { ...more, config_url: url } }
-  const known = last?.config_url === url ? last : null
-  if (known === null && hasToken(merged)) return { config: merged, fromUrl: null }
-  const end = performance.now() + (known === null ? patienceMs : 0)
+  const localConfig = readLocalFiles(root)
+  const url = localConfig.config_url ?? merged.config_url
+  const downloadedByKairos = difference(merged, localConfig)
+  if (hasClusterBlocks(downloadedByKairos))
+    return { config: merged, fromUrl: { ...downloadedByKairos, config_url: url } }
+
+  const usableCache = cached?.config_url === url ? cached : null
+  if (usableCache === null && hasToken(merged)) return { config: merged, fromUrl: null }
+
+  const deadline = performance.now() + (usableCache === null ? retryTimeoutMs : 0)
   for (;;) {
-    const there = typeof url === 'string' ? await fetchCloudConfig(url, root).catch(errorText) : {}
-    if (typeof there !== 'string') {
+    const downloadOrError = typeof url === 'string' ? await fetchCloudConfig(url, root).catch(errorText) : {}
+    if (typeof downloadOrError !== 'string') {
       return {
-        config: deepMerge(merged, there) as CloudConfig,
-        fromUrl: { ...difference(there, files), config_url: url },
+        config: deepMerge(merged, downloadOrError) as CloudConfig,
+        fromUrl: { ...difference(downloadOrError, localConfig), config_url: url },
       }
     }
-    if (known !== null) {
-      return { config: deepMerge(known, merged) as CloudConfig, fromUrl: known, error: there }
+    if (usableCache !== null) {
+      return {
+        config: deepMerge(usableCache, merged) as CloudConfig,
+        fromUrl: usableCache,
+        error: downloadOrError,
+      }
     }
-    if (performance.now() >= end) return { config: merged, fromUrl: null, error: there }
+    if (performance.now() >= deadline) return { config: merged, fromUrl: null, error: downloadOrError }
     await sleep(REQUEST_TIMEOUT_MS)
   }
 }
 
 /** Serialises only the cloud-config sections that the daemon needs, so that user passwords are not copied. */
 export function clusterConfigText(blocks: CloudConfig): string {
-  const ours = Object.entries(blocks).filter(([key]) => key === 'config_url' || CLUSTER_BLOCKS.includes(key))
-  return `#cloud-config\n${stringify(Object.fromEntries(ours))}`
+  const clusterBlocks = Object.entries(blocks).filter(
+    ([key]) => key === 'config_url' || CLUSTER_BLOCKS.includes(key),
+  )
+  return `#cloud-config\n${stringify(Object.fromEntries(clusterBlocks))}`
 }
 
 export function parseCloudConfig(text: string): CloudConfig {
-  const found: unknown = parse(text)
-  return isRecord(found) ? found : {}
+  const parsed: unknown = parse(text)
+  return isRecord(parsed) ? parsed : {}
 }
 
 /** Whether the cloud-config has a network token, which means that the user wants a cluster. */
 export function hasToken({ muster, p2p }: CloudConfig): boolean {
   // Kairos treats empty strings as unset.
-  const has = (block: unknown, ...keys: string[]): boolean =>
+  const hasAnyKey = (block: unknown, ...keys: string[]): boolean =>
     isRecord(block) && Object.entries(block).some(([key, value]) => keys.includes(key) && value !== '')
 
-  return has(muster, 'token', 'token_file') || has(p2p, 'network_token')
+  return hasAnyKey(muster, 'token', 'token_file') || hasAnyKey(p2p, 'network_token')
 }
 
-const hasClusters = (blocks: CloudConfig): boolean => CLUSTER_BLOCKS.some((key) => blocks[key] !== undefined)
+const hasClusterBlocks = (blocks: CloudConfig): boolean =>
+  CLUSTER_BLOCKS.some((key) => blocks[key] !== undefined)
 
 /** Reads and merges the local cloud-config files. Like Kairos, it skips unreadable files. */
 function readLocalFiles(root: string): CloudConfig {
@@ -96,40 +106,43 @@ function readLocalFiles(root: string): CloudConfig {
       return []
     }
   })
+
   return texts
-    .filter((text) => HEADER.test(text))
-    .reduce<CloudConfig>((all, text) => {
+    .filter((text) => CLOUD_CONFIG_HEADER.test(text))
+    .reduce<CloudConfig>((merged, text) => {
       try {
-        return deepMerge(all, parseCloudConfig(text)) as CloudConfig
+        return deepMerge(merged, parseCloudConfig(text)) as CloudConfig
       } catch {
-        return all
+        return merged
       }
     }, {})
 }
 
-/** Returns the values in `merged` that are absent from `files` or differ from it. */
-function difference(merged: CloudConfig, files: CloudConfig): CloudConfig {
-  const parts = Object.entries(merged).flatMap(([key, value]): [string, unknown][] => {
-    const other = files[key]
-    if (isDeepStrictEqual(value, other)) return []
-    if (!isRecord(value) || !isRecord(other)) return [[key, value]]
-    const part = difference(value, other)
-    return Object.keys(part).length === 0 ? [] : [[key, part]]
+/** Returns the values in `merged` that are absent from `localConfig` or differ from it. */
+function difference(merged: CloudConfig, localConfig: CloudConfig): CloudConfig {
+  const differences = Object.entries(merged).flatMap(([key, value]): [string, unknown][] => {
+    const localValue = localConfig[key]
+    if (isDeepStrictEqual(value, localValue)) return []
+    if (!isRecord(value) || !isRecord(localValue)) return [[key, value]]
+    const nestedDifference = difference(value, localValue)
+    return Object.keys(nestedDifference).length === 0 ? [] : [[key, nestedDifference]]
   })
-  return Object.fromEntries(parts)
+  return Object.fromEntries(differences)
 }
 
-function deepMerge(lower: unknown, upper: unknown): unknown {
-  if (upper === undefined) return lower
-  if (!isRecord(lower) || !isRecord(upper)) return upper
-  const keys = new Set([...Object.keys(lower), ...Object.keys(upper)])
-  return Object.fromEntries([...keys].map((key) => [key, deepMerge(lower[key], upper[key])]))
+function deepMerge(base: unknown, override: unknown): unknown {
+  if (override === undefined) return base
+  if (!isRecord(base) || !isRecord(override)) return override
+  const keys = new Set([...Object.keys(base), ...Object.keys(override)])
+  return Object.fromEntries([...keys].map((key) => [key, deepMerge(base[key], override[key])]))
 }
 
 async function fetchCloudConfig(url: string, root: string): Promise<CloudConfig> {
   const origin = { caFile: null, env: machineEnvironment(process.env, root).outbound }
-  const text = String(await fetchBytes(url, origin, AbortSignal.timeout(REQUEST_TIMEOUT_MS), BYTES_MAX))
-  if (!HEADER.test(text)) throw new Error('the response has no #cloud-config line')
+  const text = String(
+    await fetchBytes(url, origin, AbortSignal.timeout(REQUEST_TIMEOUT_MS), RESPONSE_BYTES_MAX),
+  )
+  if (!CLOUD_CONFIG_HEADER.test(text)) throw new Error('the response has no #cloud-config line')
   try {
     return parseCloudConfig(text)
   } catch {

@@ -4,14 +4,14 @@ import { runProgram } from '../../host/base/run-program.ts'
 import { answerEvent } from './provider.ts'
 
 export async function answerKairos(event: string, text: string, version: string): Promise<string> {
-  const answer = await answerEvent(event, text, {
+  const response = await answerEvent(event, text, {
     root: '/',
     // The agent-provider-muster script sets MUSTER_LAUNCHER to the path of the muster command next to it.
     muster: process.env.MUSTER_LAUNCHER ?? '/usr/local/bin/muster',
     version,
-    run: async (program, args) =>
+    run: async (binary, args) =>
       // Discard the output, because stdout is reserved for the plugin's response.
-      (await runProgram(program, args, { stdio: 'ignore' })).exitCode ?? -1,
+      (await runProgram(binary, args, { stdio: 'ignore' })).exitCode ?? -1,
   })
-  return JSON.stringify(answer)
+  return JSON.stringify(response)
 }

@@ -14,31 +14,47 @@ export interface Partition {
 }
 
 /** The EFI variable is non-volatile, and accessible both during boot and at runtime. */
-const ATTRIBUTES = 7
-const ACTIVE = 1
-const MEDIA = 4
-const HARD_DRIVE = 1
-const FILE_PATH = 4
-const GPT = 2
-const GUID = 2
-const END = Buffer.from([0x7f, 0xff, 4, 0])
+const VARIABLE_ATTRIBUTES = 7
+const LOAD_OPTION_ACTIVE = 1
+const MEDIA_DEVICE_PATH = 4
+const HARD_DRIVE_SUBTYPE = 1
+const FILE_PATH_SUBTYPE = 4
+const GPT_PARTITION_FORMAT = 2
+const GUID_SIGNATURE_TYPE = 2
+const END_OF_DEVICE_PATH = Buffer.from([0x7f, 0xff, 4, 0])
 
 /**
  * Encodes a UEFI boot entry that starts a boot loader from the given partition.
  * @param file the path of the boot loader, with backslashes as separators
  */
 export function bootEntry(name: string, { number, id, start, size }: Partition, file: string): Buffer {
-  const where = [uint32(number), uint64(start), uint64(size), id, Buffer.from([GPT, GUID])]
-  const path = Buffer.concat([node(HARD_DRIVE, ...where), node(FILE_PATH, text(file)), END])
-  return Buffer.concat([uint32(ATTRIBUTES), uint32(ACTIVE), uint16(path.length), text(name), path])
+  const partitionFields = [
+    uint32(number),
+    uint64(start),
+    uint64(size),
+    id,
+    Buffer.from([GPT_PARTITION_FORMAT, GUID_SIGNATURE_TYPE]),
+  ]
+  const devicePath = Buffer.concat([
+    devicePathNode(HARD_DRIVE_SUBTYPE, ...partitionFields),
+    devicePathNode(FILE_PATH_SUBTYPE, utf16String(file)),
+    END_OF_DEVICE_PATH,
+  ])
+  return Buffer.concat([
+    uint32(VARIABLE_ATTRIBUTES),
+    uint32(LOAD_OPTION_ACTIVE),
+    uint16(devicePath.length),
+    utf16String(name),
+    devicePath,
+  ])
 }
 
-const node = (kind: number, ...parts: readonly Buffer[]): Buffer => {
+const devicePathNode = (subtype: number, ...parts: readonly Buffer[]): Buffer => {
   const content = Buffer.concat(parts)
-  return Buffer.concat([Buffer.from([MEDIA, kind]), uint16(content.length + 4), content])
+  return Buffer.concat([Buffer.from([MEDIA_DEVICE_PATH, subtype]), uint16(content.length + 4), content])
 }
 
-const text = (of: string): Buffer => Buffer.from(`${of}\0`, 'utf16le')
+const utf16String = (value: string): Buffer => Buffer.from(`${value}\0`, 'utf16le')
 const uint16 = (value: number): Buffer => Buffer.from(Uint16Array.of(value).buffer)
 const uint32 = (value: number): Buffer => Buffer.from(Uint32Array.of(value).buffer)
 const uint64 = (value: number): Buffer => Buffer.from(BigUint64Array.of(BigInt(value)).buffer)

@@ -21,8 +21,8 @@ import { INSTALLER_GRUB } from './texts.ts'
  */
 const BOOT_FILES = { bios: 'bios.0', uefi: 'uefi.efi', unsigned: 'unsigned.efi' } as const
 /** The PXE client architecture type for BIOS (RFC 4578, section 2.1, and its errata). */
-const BIOS_KIND = 0
-const UEFI_KINDS: Readonly<Record<Architecture, readonly number[]>> = { x64: [7, 9], arm64: [11] }
+const BIOS_CLIENT_TYPE = 0
+const UEFI_CLIENT_TYPES: Readonly<Record<Architecture, readonly number[]>> = { x64: [7, 9], arm64: [11] }
 
 export interface Offer {
   readonly files: BootFiles
@@ -30,7 +30,7 @@ export interface Offer {
   readonly unsignedBecause: string | null
 }
 
-interface Network {
+interface BootNetwork {
   readonly nic: BootInterface
   readonly isDhcp: boolean
   /** Whether the user requested the unsigned GRUB. */
@@ -39,32 +39,38 @@ interface Network {
 
 /** Creates the TFTP root with the boot loaders, the kernel and the initrd. */
 export async function writeBootPrograms(
-  tftp: string,
-  { kernel, initrd, programs }: Installer,
-  network: Network,
+  tftpRoot: string,
+  { kernel, initrd, programs: bootLoaders }: Installer,
+  network: BootNetwork,
 ): Promise<Offer> {
-  const { arch, signed } = programs
+  const { arch, signed } = bootLoaders
   const { uefi, suffix, hasBios } = ARCHITECTURES[arch]
-  const at = (name: string): string => join(tftp, name)
-  await mkdir(at('grub'), { recursive: true })
-  await copyFile(kernel, at('vmlinuz'))
-  await copyFile(initrd, at('initrd'))
-  const early = `set root=(tftp,${network.nic.address})\nconfigfile /grub.cfg\n`
-  const grubWith = (driver: string) => ({ early, modules: `tftp ${driver} ${installerModules(arch)}` })
-  if (hasBios) await makeGrub(at(BOOT_FILES.bios), `${BIOS}-pxe`, programs, grubWith('pxe'))
-  await makeGrub(at(BOOT_FILES.unsigned), uefi, programs, grubWith('efinet'))
+  const inTftpRoot = (name: string): string => join(tftpRoot, name)
+
+  await mkdir(inTftpRoot('grub'), { recursive: true })
+  await copyFile(kernel, inTftpRoot('vmlinuz'))
+  await copyFile(initrd, inTftpRoot('initrd'))
+
+  const earlyConfig = `set root=(tftp,${network.nic.address})\nconfigfile /grub.cfg\n`
+  const grubWith = (driver: string) => ({
+    early: earlyConfig,
+    modules: `tftp ${driver} ${installerModules(arch)}`,
+  })
+  if (hasBios) await makeGrub(inTftpRoot(BOOT_FILES.bios), `${BIOS}-pxe`, bootLoaders, grubWith('pxe'))
+  await makeGrub(inTftpRoot(BOOT_FILES.unsigned), uefi, bootLoaders, grubWith('efinet'))
   if (signed === null) {
-    await copyFile(at(BOOT_FILES.unsigned), at(BOOT_FILES.uefi))
+    await copyFile(inTftpRoot(BOOT_FILES.unsigned), inTftpRoot(BOOT_FILES.uefi))
   } else {
-    await writeFile(at(BOOT_FILES.uefi), signed.shim)
-    await writeFile(at(`grub${suffix}.efi`), signed.networkGrub)
-    if (signed.mokManager !== null) await writeFile(at(`mm${suffix}.efi`), signed.mokManager)
-    await writeFile(at('grub/grub.cfg'), early)
+    await writeFile(inTftpRoot(BOOT_FILES.uefi), signed.shim)
+    await writeFile(inTftpRoot(`grub${suffix}.efi`), signed.networkGrub)
+    if (signed.mokManager !== null) await writeFile(inTftpRoot(`mm${suffix}.efi`), signed.mokManager)
+    await writeFile(inTftpRoot('grub/grub.cfg'), earlyConfig)
   }
-  const unsignedBecause = whyUnsigned(signed, network)
-  const file = unsignedBecause === null ? BOOT_FILES.uefi : BOOT_FILES.unsigned
-  const files = new Map<number, string>(hasBios ? [[BIOS_KIND, BOOT_FILES.bios]] : [])
-  for (const kind of UEFI_KINDS[arch]) files.set(kind, file)
+
+  const unsignedBecause = unsignedReason(signed, network)
+  const uefiFile = unsignedBecause === null ? BOOT_FILES.uefi : BOOT_FILES.unsigned
+  const files = new Map<number, string>(hasBios ? [[BIOS_CLIENT_TYPE, BOOT_FILES.bios]] : [])
+  for (const clientType of UEFI_CLIENT_TYPES[arch]) files.set(clientType, uefiFile)
   return { files, unsignedBecause }
 }
 
@@ -73,16 +79,19 @@ export async function writeBootPrograms(
  * that support, GRUB requests its files from the LAN's DHCP server instead of this host, and hangs. Only an unsigned
  * GRUB can work around this, by having this host's address built in.
  */
-const FOLLOWS_PROXY = 'proxy offer'
+const PROXY_DHCP_MARKER = 'proxy offer'
 
-function whyUnsigned(signed: SignedPrograms | null, { nic, isDhcp, isUnsigned }: Network): string | null {
+function unsignedReason(
+  signed: SignedPrograms | null,
+  { nic, isDhcp, isUnsigned }: BootNetwork,
+): string | null {
   if (signed === null) return NEEDS_SECURE_BOOT_OFF
   if (isUnsigned) return 'with --unsigned, machines need Secure Boot off until they are installed'
-  if (isDhcp || signed.networkGrub.includes(FOLLOWS_PROXY)) return null
+  if (isDhcp || signed.networkGrub.includes(PROXY_DHCP_MARKER)) return null
   return `this image’s signed GRUB does not work beside a DHCP server, so machines need Secure Boot off until they are installed. To keep Secure Boot on, use --dhcp on a separate switch, use \`muster image stick\`, or set next-server ${nic.address} and the file ${BOOT_FILES.uefi} in the DHCP server`
 }
 
-interface BootPlace {
+interface GrubConfigOptions {
   readonly image: DiskImage
   readonly nic: BootInterface
   readonly url: string
@@ -91,14 +100,15 @@ interface BootPlace {
   readonly consoles: string
 }
 
-/** Writes the GRUB configuration to the TFTP root. Call `writeBootPrograms` first. */
+/** Writes the GRUB configuration to the TFTP root. The boot loaders must have been written first. */
 export async function writeBootFiles(
-  tftp: string,
-  { image, nic, url, wipe, mark, consoles }: BootPlace,
+  tftpRoot: string,
+  { image, nic, url, wipe, mark, consoles }: GrubConfigOptions,
 ): Promise<void> {
   const media = `(tftp,${nic.address})`
-  await writeFile(join(tftp, 'machines.cfg'), '# Machines that skip the installer.\n')
-  await writeFile(join(tftp, 'processor.cfg'), '# Requested by machines with an unsupported CPU.\n')
+  await writeFile(join(tftpRoot, 'machines.cfg'), '# Machines that skip the installer.\n')
+  await writeFile(join(tftpRoot, 'processor.cfg'), '# Requested by machines with an unsupported CPU.\n')
+
   const config = [
     `set media="${media}"`,
     `set image=${image.state}`,
@@ -113,10 +123,11 @@ export async function writeBootFiles(
     'function tell { source "$media/$1.cfg"; }',
     INSTALLER_GRUB,
   ]
-  await writeFile(join(tftp, 'grub.cfg'), config.join('\n'))
+  await writeFile(join(tftpRoot, 'grub.cfg'), config.join('\n'))
+
   // dnsmasq runs as the user `nobody`, so the files must be world-readable regardless of the umask.
-  await chmod(tftp, 0o755)
-  for (const entry of await readdir(tftp, { recursive: true, withFileTypes: true })) {
+  await chmod(tftpRoot, 0o755)
+  for (const entry of await readdir(tftpRoot, { recursive: true, withFileTypes: true })) {
     await chmod(join(entry.parentPath, entry.name), entry.isDirectory() ? 0o755 : 0o644)
   }
 }

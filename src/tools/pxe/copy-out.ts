@@ -27,6 +27,7 @@ export async function copyOut(
     }
     await mkdir(dirname(to), { recursive: true })
   }
-  const requests = files.map(([from, to]) => `dump "${from}" "${to}"\n`)
-  await runDiskTool('debugfs', ['-f', '-', image], { input: requests.join(''), signal })
+
+  const commands = files.map(([from, to]) => `dump "${from}" "${to}"\n`)
+  await runDiskTool('debugfs', ['-f', '-', image], { input: commands.join(''), signal })
 }

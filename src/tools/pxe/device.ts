@@ -10,7 +10,11 @@ export const isDevice = async (path: string): Promise<boolean> =>
   (await stat(path).catch(() => null))?.isBlockDevice() === true
 
 /** Opens the device exclusively. @param mayOverwrite the user agreed to erase the device @throws DiskError */
-export async function openStick(path: string, bytes: number, mayOverwrite: boolean): Promise<FileHandle> {
+export async function openStick(
+  path: string,
+  requiredBytes: number,
+  mayOverwrite: boolean,
+): Promise<FileHandle> {
   // O_EXCL fails if the device is mounted or otherwise in use, for example by LVM or RAID.
   const device = await open(path, constants.O_RDWR | constants.O_EXCL).catch((error: unknown) => {
     throw errorCode(error) === 'EBUSY'
@@ -25,12 +29,13 @@ export async function openStick(path: string, bytes: number, mayOverwrite: boole
           'run the command with `sudo`; or write to a regular file, and copy that image to the USB stick',
         )
   })
+
   try {
-    const size = await sizeOf(path)
-    if (size < bytes) {
+    const size = await readDeviceSize(path)
+    if (size < requiredBytes) {
       throw new DiskError(
         'MUSTER_E_DISK_SPACE',
-        `${path} has only ${Math.floor(size / MIB)} MiB, but the installer needs ${Math.ceil(bytes / MIB)} MiB`,
+        `${path} has only ${Math.floor(size / MIB)} MiB, but the installer needs ${Math.ceil(requiredBytes / MIB)} MiB`,
         'use a larger USB stick',
       )
     }
@@ -49,14 +54,14 @@ export async function openStick(path: string, bytes: number, mayOverwrite: boole
 }
 
 /** Reads a block device's size from sysfs, because Node.js cannot report it. */
-const sizeOf = async (path: string): Promise<number> =>
+const readDeviceSize = async (path: string): Promise<number> =>
   Number(await readFile(`/sys/class/block/${basename(await realpath(path))}/size`, 'utf8')) * 512
 
 /** Whether the first and last MiB are all zeros. The installer uses the same test for blank disks. */
 async function isBlank(device: FileHandle, size: number): Promise<boolean> {
   const zeros = Buffer.alloc(MIB)
-  for (const at of [0, size - MIB]) {
-    const { buffer, bytesRead } = await device.read(Buffer.alloc(MIB), 0, MIB, at)
+  for (const offset of [0, size - MIB]) {
+    const { buffer, bytesRead } = await device.read(Buffer.alloc(MIB), 0, MIB, offset)
     if (bytesRead < MIB || !buffer.equals(zeros)) return false
   }
   return true

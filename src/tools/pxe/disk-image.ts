@@ -25,7 +25,7 @@ export interface DiskImage {
   readonly efi: Partition
 }
 
-const Table = z.object({
+const sfdiskOutputSchema = z.object({
   partitiontable: z.object({
     label: z.literal('gpt'),
     id: z.string(),
@@ -36,7 +36,7 @@ const Table = z.object({
   }),
 })
 
-const notADisk = (message: string): DiskError =>
+const notADiskError = (message: string): DiskError =>
   new DiskError('MUSTER_E_DISK_SYSTEM', message, 'specify a disk image created by `muster image make`')
 
 /**
@@ -45,48 +45,55 @@ const notADisk = (message: string): DiskError =>
  */
 export async function readDiskImage(path: string): Promise<DiskImage> {
   await access(path, constants.R_OK).catch((error: unknown) => {
-    const why = errorCode(error) === 'ENOENT' ? 'does not exist' : `cannot be read (${errorCode(error)})`
-    throw notADisk(`${path} ${why}`)
+    const reason = errorCode(error) === 'ENOENT' ? 'does not exist' : `cannot be read (${errorCode(error)})`
+    throw notADiskError(`${path} ${reason}`)
   })
+
   const { ok, stdout } = await runProgram('sfdisk', ['--json', path], { env: { LC_ALL: 'C' } })
-  const table = ok ? (Table.safeParse(JSON.parse(stdout)).data?.partitiontable ?? null) : null
-  const begins = new Map(table?.partitions.map(({ name, start }) => [name ?? '', start * SECTOR_BYTES]))
-  const at = begins.get('state')
-  const state = at === undefined ? null : await readSuperblock(path, at)
-  if (table === null || state?.label !== 'COS_STATE') {
-    throw notADisk(`${path} is not a disk image that muster built`)
+  const table = ok ? (sfdiskOutputSchema.safeParse(JSON.parse(stdout)).data?.partitiontable ?? null) : null
+  const partitionOffsets = new Map(
+    table?.partitions.map(({ name, start }) => [name ?? '', start * SECTOR_BYTES]),
+  )
+  const stateOffset = partitionOffsets.get('state')
+  const stateSuperblock = stateOffset === undefined ? null : await readSuperblock(path, stateOffset)
+  if (table === null || stateSuperblock?.label !== 'COS_STATE') {
+    throw notADiskError(`${path} is not a disk image that muster built`)
   }
+
   // `lastlba` is the zero-based index of the last usable sector. The disk ends after 33 more, for the backup GPT.
   const size = Math.ceil(((table.lastlba + 34) * SECTOR_BYTES) / MIB)
   return {
     path,
     size,
-    id: asOnDisk(table.id),
-    state: state.uuid,
-    begins,
-    efi: efiOf(table.partitions),
+    id: guidInDiskOrder(table.id),
+    state: stateSuperblock.uuid,
+    begins: partitionOffsets,
+    efi: findEfiPartition(table.partitions),
   }
 }
 
-type Partitions = z.infer<typeof Table>['partitiontable']['partitions']
+type Partitions = z.infer<typeof sfdiskOutputSchema>['partitiontable']['partitions']
 
-function efiOf(partitions: Partitions): Partition {
+function findEfiPartition(partitions: Partitions): Partition {
   const index = partitions.findIndex(({ name }) => name === 'efi')
   const { uuid = '', start = 0, size = 0 } = partitions[index] ?? {}
-  const id = Buffer.from(asOnDisk(uuid), 'hex')
+  const id = Buffer.from(guidInDiskOrder(uuid), 'hex')
   return { number: index + 1, id, start, size }
 }
 
-/** Extracts the image's cloud-config into `work`, and returns the path of the copy. */
-export async function copyCloudConfig({ path, begins }: DiskImage, work: string): Promise<string> {
-  const to = join(work, 'cloud-config.yaml')
-  await copyOut(`${path}?offset=${begins.get('oem')}`, [['/90_custom.yaml', to]])
-  return to
+/** Extracts the image's cloud-config into `workDirectory`, and returns the path of the copy. */
+export async function copyCloudConfig(
+  { path, begins: partitionOffsets }: DiskImage,
+  workDirectory: string,
+): Promise<string> {
+  const copyPath = join(workDirectory, 'cloud-config.yaml')
+  await copyOut(`${path}?offset=${partitionOffsets.get('oem')}`, [['/90_custom.yaml', copyPath]])
+  return copyPath
 }
 
 /** Converts a GUID to on-disk order, in which the first three groups are little-endian (UEFI, appendix A). */
-function asOnDisk(guid: string): string {
-  const [first = '', second = '', third = '', ...rest] = guid.toLowerCase().split('-')
+function guidInDiskOrder(guid: string): string {
+  const [first = '', second = '', third = '', ...lastGroups] = guid.toLowerCase().split('-')
   const reversed = [first, second, third].map((group) => Buffer.from(group, 'hex').reverse().toString('hex'))
-  return [...reversed, ...rest].join('')
+  return [...reversed, ...lastGroups].join('')
 }

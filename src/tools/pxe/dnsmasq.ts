@@ -26,7 +26,7 @@ export interface Dnsmasq {
   stop(): Promise<void>
 }
 
-interface Options {
+interface DnsmasqOptions {
   readonly nic: BootInterface
   readonly isDhcp: boolean
   readonly files: BootFiles
@@ -36,11 +36,11 @@ interface Options {
   readonly leases: string
   /** The working directory, whose subdirectory `tftp` is the TFTP root. */
   readonly directory: string
-  onSeen(seen: Seen): void
+  onSeen(event: Seen): void
 }
 
-export function startDnsmasq({ onSeen, ...options }: Options): Dnsmasq {
-  const last: string[] = []
+export function startDnsmasq({ onSeen, ...options }: DnsmasqOptions): Dnsmasq {
+  const lastLines: string[] = []
   const child = streamProgram(
     'setpriv',
     ['--pdeathsig', 'KILL', '--', 'dnsmasq', ...dnsmasqArguments(options)],
@@ -50,18 +50,20 @@ export function startDnsmasq({ onSeen, ...options }: Options): Dnsmasq {
       mergesStderr: true,
     },
   )
-  const read = reader()
+
+  const parseLine = reader()
   const lines = createInterface({ input: child.output })
   lines.on('line', (line) => {
-    last.push(line)
-    if (last.length > 3) last.shift()
-    const seen = read(line)
-    if (seen !== null) onSeen(seen)
+    lastLines.push(line)
+    if (lastLines.length > 3) lastLines.shift()
+    const event = parseLine(line)
+    if (event !== null) onSeen(event)
   })
+
   let isStopping = false
   const ended = child.ended.then(() => {
     if (isStopping) return new Promise<never>(() => undefined)
-    const output = last.map((line) => line.replace(/^dnsmasq[\w-]*\[\d+\]: /, '')).join('; ')
+    const output = lastLines.map((line) => line.replace(/^dnsmasq[\w-]*\[\d+\]: /, '')).join('; ')
     throw new ServeError(
       'MUSTER_E_SERVE_HERE',
       `dnsmasq exited: ${explainDenial('dnsmasq', output) || 'it gave no reason'}`,
@@ -70,6 +72,7 @@ export function startDnsmasq({ onSeen, ...options }: Options): Dnsmasq {
   })
   // Avoid an unhandled rejection. Callers that await `ended` still get the error.
   ended.catch(() => undefined)
+
   return {
     ended,
     async stop() {
@@ -87,31 +90,33 @@ export function dnsmasqArguments({
   reserved,
   leases,
   directory,
-}: Omit<Options, 'onSeen'>): string[] {
-  const usual = [
+}: Omit<DnsmasqOptions, 'onSeen'>): string[] {
+  const commonArgs = [
     ...['--conf-file=/dev/null', '--keep-in-foreground', '--log-facility=-', '--log-dhcp', '--pid-file='],
     ...['--port=0', `--interface=${name}`, '--except-interface=lo', '--bind-interfaces'],
     ...['--enable-tftp', `--tftp-root=${join(directory, 'tftp')}`],
     `--dhcp-leasefile=${isDhcp ? leases : join(directory, 'leases')}`,
   ]
+
   if (!isDhcp) {
     return [
-      ...usual,
+      ...commonArgs,
       `--dhcp-range=${address},proxy`,
-      ...[...files].map(([kind, file]) => `--pxe-service=${kind},muster,${file}`),
+      ...[...files].map(([clientType, file]) => `--pxe-service=${clientType},muster,${file}`),
     ]
   }
+
   const [first, last] = rangeBeside(address, netmask)
   return [
-    ...usual,
+    ...commonArgs,
     // Leases are infinite, so that machines keep their addresses after this server stops. When the server runs again,
     // its lease file prevents it from handing out the same addresses. dnsmasq also pings an address before leasing it,
     // but skips that check after six pings in 30 s.
     ...[`--dhcp-range=${first},${last},${netmask},infinite`, '--dhcp-authoritative'],
     ...(reserved === null ? [] : [`--dhcp-host=${UNUSED_MAC},${reserved}`]),
-    ...[...files].flatMap(([kind, file]) => [
-      `--dhcp-match=set:kind${kind},option:client-arch,${kind}`,
-      `--dhcp-boot=tag:kind${kind},${file}`,
+    ...[...files].flatMap(([clientType, file]) => [
+      `--dhcp-match=set:kind${clientType},option:client-arch,${clientType}`,
+      `--dhcp-boot=tag:kind${clientType},${file}`,
     ]),
   ]
 }
@@ -123,12 +128,16 @@ const UNUSED_MAC = '02:00:00:00:00:00'
 
 /** Chooses the DHCP range: the part of the subnet above or below this host's address, whichever is larger. */
 export function rangeBeside(address: string, netmask: string): readonly [string, string] {
-  const own = ipv4ToNumber(address)
-  const hosts = 2 ** 32 - ipv4ToNumber(netmask)
-  const base = own - (own % hosts)
-  const before = own - base - 1
-  const after = base + hosts - 2 - own
-  const [first, last] = after >= before ? [own + 1, own + after] : [base + 1, own - 1]
+  const hostAddress = ipv4ToNumber(address)
+  const subnetSize = 2 ** 32 - ipv4ToNumber(netmask)
+  const networkAddress = hostAddress - (hostAddress % subnetSize)
+  const freeBelow = hostAddress - networkAddress - 1
+  const freeAbove = networkAddress + subnetSize - 2 - hostAddress
+
+  const [first, last] =
+    freeAbove >= freeBelow
+      ? [hostAddress + 1, hostAddress + freeAbove]
+      : [networkAddress + 1, hostAddress - 1]
   return [ipv4FromNumber(first), ipv4FromNumber(Math.min(last, first + LEASES_MAX - 1))]
 }
 
@@ -138,27 +147,35 @@ const LEASES_MAX = 1_000
 /** Returns a parser that converts dnsmasq log lines to boot events. */
 export function reader(): (line: string) => Seen | null {
   /** The PXE architecture type of each client, by DHCP transaction ID. */
-  const kinds = new Map<string, string>()
+  const clientTypes = new Map<string, string>()
   return (line) => {
-    const [, transaction = '', kind = ''] = /: (\d+) vendor class: PXEClient:Arch:(\d+)/.exec(line) ?? []
-    if (kind !== '') {
-      if (kinds.size > 1_000) kinds.clear()
-      kinds.set(transaction, String(Number(kind)))
+    const [, transaction = '', clientType = ''] =
+      /: (\d+) vendor class: PXEClient:Arch:(\d+)/.exec(line) ?? []
+    if (clientType !== '') {
+      if (clientTypes.size > 1_000) clientTypes.clear()
+      clientTypes.set(transaction, String(Number(clientType)))
       return null
     }
-    const asked = /: (\d+) (?:PXE|DHCPDISCOVER)\(\S+\) (?:(\d+\.\d+\.\d+\.\d+) )?([\da-f:]{17}) ?(\S*)/.exec(
-      line,
-    )
-    if (asked !== null) {
-      const [, number = '', address = null, card = null, file = ''] = asked
-      const what = kinds.get(number) ?? null
+
+    const requestMatch =
+      /: (\d+) (?:PXE|DHCPDISCOVER)\(\S+\) (?:(\d+\.\d+\.\d+\.\d+) )?([\da-f:]{17}) ?(\S*)/.exec(line)
+    if (requestMatch !== null) {
+      const [, transactionId = '', address = null, mac = null, file = ''] = requestMatch
+      const requestedType = clientTypes.get(transactionId) ?? null
       // Ignore ordinary DHCP clients, which are not booting from the network.
-      if (what === null && file === '') return null
-      return { kind: file === '' || file === 'proxy' ? 'asked' : 'offered', card, address, what }
+      if (requestedType === null && file === '') return null
+      return {
+        kind: file === '' || file === 'proxy' ? 'asked' : 'offered',
+        card: mac,
+        address,
+        what: requestedType,
+      }
     }
-    const [, address = null, card = null] = /DHCPACK\(\S+\) (\S+) ([\da-f:]{17})/.exec(line) ?? []
-    if (card !== null) return { kind: 'offered', card, address, what: null }
-    const [, what = null, to = null] = /tftp.*: sent .*\/(\S+) to (\S+)$/.exec(line) ?? []
-    return what === null ? null : { kind: 'loaded', card: null, address: to, what }
+
+    const [, address = null, mac = null] = /DHCPACK\(\S+\) (\S+) ([\da-f:]{17})/.exec(line) ?? []
+    if (mac !== null) return { kind: 'offered', card: mac, address, what: null }
+
+    const [, fileName = null, clientAddress = null] = /tftp.*: sent .*\/(\S+) to (\S+)$/.exec(line) ?? []
+    return fileName === null ? null : { kind: 'loaded', card: null, address: clientAddress, what: fileName }
   }
 }

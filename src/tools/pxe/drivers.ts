@@ -9,7 +9,7 @@ import { copyOut, isPlainPath } from './copy-out.ts'
 /**
  * Matches the kernel modules for the installer. Many arm64 boards need the platform drivers (phy, clk, …) to see disks.
  */
-const WANTED = new RegExp(
+const INCLUDED_MODULES = new RegExp(
   `^kernel/fs/efivarfs/|^kernel/drivers/(${[
     'ata|nvme|scsi|ufs|virtio|message|mmc|hv|xen|block/(virtio_blk|xen-blkfront)',
     'net/(ethernet|phy|mdio|pcs|hyperv|vmxnet3|usb|[^/]+$)',
@@ -19,59 +19,77 @@ const WANTED = new RegExp(
   ].join('|')})`,
 )
 /** Excludes drivers for data centre switches, which each need many megabytes of firmware. */
-const UNWANTED = /mlxsw|prestera/
-const PACKED = /\.(gz|xz|zst)$/
-const plain = (path: string): string => path.replace(PACKED, '')
+const EXCLUDED_MODULES = /mlxsw|prestera/
+const COMPRESSION_SUFFIX = /\.(gz|xz|zst)$/
+const withoutCompressionSuffix = (path: string): string => path.replace(COMPRESSION_SUFFIX, '')
 
 /**
  * Copies the kernel modules and firmware that the installer needs from the OS image.
- * @param system the path of a root file system image
+ * @param systemImage the path of a root file system image
  * @param root the installer's root directory. Nothing is copied if the kernel has all drivers built in
  */
-export async function addDrivers(system: string, root: string, kernel: string): Promise<void> {
-  const release = await releaseOf(system, kernel)
+export async function addDrivers(systemImage: string, root: string, kernel: string): Promise<void> {
+  const release = await findKernelRelease(systemImage, kernel)
   if (release === null) return
-  const from = `/lib/modules/${release}`
-  const to = join(root, 'lib/modules', release)
-  const lists = ['modules.dep', 'modules.alias', 'modules.softdep']
-  await copyOut(
-    system,
-    lists.map((name) => [`${from}/${name}`, join(to, name)]),
-  )
-  const read = (name: string): Promise<string> => readFile(join(to, name), 'utf8').catch(() => '')
-  const needs = needsIn(await read('modules.dep'), await read('modules.softdep'), await read('modules.alias'))
-  const chosen = new Set<string>()
-  for (const [path, others] of needs) {
-    if (WANTED.test(path) && !UNWANTED.test(path)) for (const each of [path, ...others]) chosen.add(each)
-  }
-  await copyOut(
-    system,
-    [...chosen].map((path) => [`${from}/${path}`, join(to, path)]),
-  )
-  await unpack([...chosen].map((path) => join(to, path)))
-  const firmware = new Set<string>()
-  for (const path of chosen) {
-    for (const name of firmwareIn(await readFile(join(to, plain(path))))) firmware.add(name)
-  }
-  await addFirmware(system, root, firmware)
 
-  const rows = [...chosen].map((path) => `${plain(path)}: ${(needs.get(path) ?? []).map(plain).join(' ')}`)
-  await writeFile(join(to, 'modules.dep'), `${rows.join('\n')}\n`)
-  const names = new Set([...chosen].map(nameOf))
-  const aliases = (await read('modules.alias')).split('\n')
-  const ours = aliases.filter((line) => names.has(line.slice(line.lastIndexOf(' ') + 1)))
-  await writeFile(join(to, 'modules.alias'), `${ours.join('\n')}\n`)
-  await rm(join(to, 'modules.softdep'), { force: true })
+  const sourceDirectory = `/lib/modules/${release}`
+  const targetDirectory = join(root, 'lib/modules', release)
+  const indexFiles = ['modules.dep', 'modules.alias', 'modules.softdep']
+  await copyOut(
+    systemImage,
+    indexFiles.map((name) => [`${sourceDirectory}/${name}`, join(targetDirectory, name)]),
+  )
+
+  const readIndex = (name: string): Promise<string> =>
+    readFile(join(targetDirectory, name), 'utf8').catch(() => '')
+  const dependenciesByModule = needsIn(
+    await readIndex('modules.dep'),
+    await readIndex('modules.softdep'),
+    await readIndex('modules.alias'),
+  )
+  const selectedModules = new Set<string>()
+  for (const [path, dependencies] of dependenciesByModule) {
+    if (INCLUDED_MODULES.test(path) && !EXCLUDED_MODULES.test(path))
+      for (const modulePath of [path, ...dependencies]) selectedModules.add(modulePath)
+  }
+
+  await copyOut(
+    systemImage,
+    [...selectedModules].map((path) => [`${sourceDirectory}/${path}`, join(targetDirectory, path)]),
+  )
+  await decompressFiles([...selectedModules].map((path) => join(targetDirectory, path)))
+
+  const firmware = new Set<string>()
+  for (const path of selectedModules) {
+    for (const name of declaredFirmware(
+      await readFile(join(targetDirectory, withoutCompressionSuffix(path))),
+    ))
+      firmware.add(name)
+  }
+  await addFirmware(systemImage, root, firmware)
+
+  // Rewrite the module indexes, so that they list only the copied modules.
+  const rows = [...selectedModules].map(
+    (path) =>
+      `${withoutCompressionSuffix(path)}: ${(dependenciesByModule.get(path) ?? []).map(withoutCompressionSuffix).join(' ')}`,
+  )
+  await writeFile(join(targetDirectory, 'modules.dep'), `${rows.join('\n')}\n`)
+
+  const names = new Set([...selectedModules].map(moduleName))
+  const aliases = (await readIndex('modules.alias')).split('\n')
+  const selectedAliases = aliases.filter((line) => names.has(line.slice(line.lastIndexOf(' ') + 1)))
+  await writeFile(join(targetDirectory, 'modules.alias'), `${selectedAliases.join('\n')}\n`)
+  await rm(join(targetDirectory, 'modules.softdep'), { force: true })
 }
 
 /** Returns the name of the kernel's directory in /lib/modules. */
-async function releaseOf(system: string, kernel: string): Promise<string | null> {
-  const releases = (await namesIn(system, '/lib/modules')).filter((name) => /^\d/.test(name))
+async function findKernelRelease(systemImage: string, kernel: string): Promise<string | null> {
+  const releases = (await namesIn(systemImage, '/lib/modules')).filter((name) => /^\d/.test(name))
   return releases.find((name) => basename(kernel).endsWith(name)) ?? releases.at(-1) ?? null
 }
 
 /** Converts a module's path to the name that the kernel uses for the module. */
-const nameOf = (path: string): string =>
+const moduleName = (path: string): string =>
   basename(path)
     .replace(/\.ko(\.\w+)?$/, '')
     .replaceAll('-', '_')
@@ -82,66 +100,80 @@ const nameOf = (path: string): string =>
  * which resolves to crc32c_generic.
  */
 export function needsIn(dep: string, softdep: string, alias: string): ReadonlyMap<string, readonly string[]> {
-  const hard = new Map(
+  const hardDependencies = new Map(
     dep.split('\n').flatMap((line) => {
-      const [path = '', others = ''] = line.split(':')
-      return path === '' ? [] : [[path, others.split(' ').filter(Boolean)] as const]
+      const [path = '', dependencies = ''] = line.split(':')
+      return path === '' ? [] : [[path, dependencies.split(' ').filter(Boolean)] as const]
     }),
   )
-  const paths = new Map([...hard.keys()].map((path) => [nameOf(path), path]))
-  const aliases = Map.groupBy(alias.matchAll(/^alias ([\w-]+) (\S+)$/gm), ([, name = '']) => nameOf(name))
+  const pathsByName = new Map([...hardDependencies.keys()].map((path) => [moduleName(path), path]))
+  const aliases = Map.groupBy(alias.matchAll(/^alias ([\w-]+) (\S+)$/gm), ([, name = '']) => moduleName(name))
 
   // If several modules implement an algorithm, prefer the generic module, which loads on every CPU.
   const modulesOf = (name: string): string[] => {
-    const named = paths.has(name)
+    const candidates = pathsByName.has(name)
       ? [name]
-      : (aliases.get(name) ?? []).map(([, , module = '']) => nameOf(module))
-    const generic = named.filter((each) => each.endsWith('_generic'))
-    return (generic.length > 0 ? generic : named).flatMap((each) => paths.get(each) ?? [])
+      : (aliases.get(name) ?? []).map(([, , module = '']) => moduleName(module))
+    const generic = candidates.filter((candidate) => candidate.endsWith('_generic'))
+    return (generic.length > 0 ? generic : candidates).flatMap(
+      (candidate) => pathsByName.get(candidate) ?? [],
+    )
   }
 
-  const soft = new Map(
+  const softDependencies = new Map(
     [...softdep.matchAll(/^softdep (\S+) pre: ([^:\n]+?)(?: post:.*)?$/gm)].map(
-      ([, name = '', others = '']) => [
+      ([, name = '', dependencies = '']) => [
         name.replaceAll('-', '_'),
-        others.split(' ').flatMap((each) => modulesOf(nameOf(each))),
+        dependencies.split(' ').flatMap((dependency) => modulesOf(moduleName(dependency))),
       ],
     ),
   )
 
-  const first = (path: string): string[] =>
-    (soft.get(nameOf(path)) ?? []).flatMap((each) => [each, ...(hard.get(each) ?? [])])
+  const softDependenciesOf = (path: string): string[] =>
+    (softDependencies.get(moduleName(path)) ?? []).flatMap((modulePath) => [
+      modulePath,
+      ...(hardDependencies.get(modulePath) ?? []),
+    ])
 
   return new Map(
-    [...hard].map(([path, others]) => [path, [...new Set([...others, ...[path, ...others].flatMap(first)])]]),
+    [...hardDependencies].map(([path, dependencies]) => [
+      path,
+      [...new Set([...dependencies, ...[path, ...dependencies].flatMap(softDependenciesOf)])],
+    ]),
   )
 }
 
 /** Decompresses the files in place, and removes their compression suffixes. */
-async function unpack(paths: readonly string[]): Promise<void> {
+async function decompressFiles(files: readonly string[]): Promise<void> {
   // Use a single xz process, because Debian 13 has hundreds of compressed modules.
-  const input = paths.flatMap((path) => (path.endsWith('.xz') ? [`${path}\0`] : [])).join('')
+  const input = files.flatMap((path) => (path.endsWith('.xz') ? [`${path}\0`] : [])).join('')
   if (input !== '') await runDiskTool('xz', ['--decompress', '--force', '--files0'], { input })
-  for (const path of paths.filter((each) => /\.(gz|zst)$/.test(each))) {
-    const unpacked = path.endsWith('.gz') ? gunzipSync : zstdDecompressSync
-    await writeFile(plain(path), unpacked(await readFile(path)))
+
+  for (const path of files.filter((file) => /\.(gz|zst)$/.test(file))) {
+    const decompress = path.endsWith('.gz') ? gunzipSync : zstdDecompressSync
+    await writeFile(withoutCompressionSuffix(path), decompress(await readFile(path)))
     await rm(path)
   }
 }
 
 /** Lists the firmware files that a kernel module declares in its NUL-terminated modinfo strings. */
-const firmwareIn = (module: Buffer): string[] =>
+const declaredFirmware = (module: Buffer): string[] =>
   [...module.toString('latin1').matchAll(/\0firmware=([\w./+-]+)(?=\0)/g)]
     .map(([, name = '']) => name)
     .filter(isPlainPath)
 
-async function addFirmware(system: string, root: string, names: ReadonlySet<string>): Promise<void> {
-  if (names.size === 0 || (await findInode(system, '/lib/firmware')) === null) return
-  const to = join(root, 'lib/firmware')
-  const endings = ['', '.xz', '.zst']
+async function addFirmware(systemImage: string, root: string, names: ReadonlySet<string>): Promise<void> {
+  if (names.size === 0 || (await findInode(systemImage, '/lib/firmware')) === null) return
+
+  const targetDirectory = join(root, 'lib/firmware')
+  const suffixes = ['', '.xz', '.zst']
   await copyOut(
-    system,
-    [...names].flatMap((name) => endings.map((end) => [`/lib/firmware/${name}${end}`, join(to, name + end)])),
+    systemImage,
+    [...names].flatMap((name) =>
+      suffixes.map((suffix) => [`/lib/firmware/${name}${suffix}`, join(targetDirectory, name + suffix)]),
+    ),
   )
-  await unpack((await readdir(to, { recursive: true })).map((name) => join(to, name)))
+  await decompressFiles(
+    (await readdir(targetDirectory, { recursive: true })).map((name) => join(targetDirectory, name)),
+  )
 }

@@ -12,12 +12,12 @@ import { ServeError } from './errors.ts'
 import type { Answer, Question } from './questions.ts'
 
 /** The HTTP port of `muster image serve`. It is fixed, so that installers can reconnect after the server restarts. */
-const PORT = 7949
+const IMAGE_SERVER_PORT = 7949
 const REPORT_BYTES_MAX = 4 * 1024
 const MAC_ADDRESS = /^[\da-f]{2}(:[\da-f]{2}){5}$/
 const BOOT_ID = /^[\da-f-]{36}$/
 /** The largest chunk of the disk image that an installer may request, in MiB. */
-const SIZE_MAX = 64
+const CHUNK_MIB_MAX = 64
 
 export interface Report {
   readonly card: string
@@ -26,7 +26,7 @@ export interface Report {
   readonly text: string
 }
 
-interface Options {
+interface ImageServerOptions {
   readonly address: string
   readonly image: DiskImage
   readonly wipe: readonly string[]
@@ -39,21 +39,23 @@ export interface ImageServer {
   stop(): Promise<void>
 }
 
-export async function startImageServer(options: Options): Promise<ImageServer> {
+export async function startImageServer(options: ImageServerOptions): Promise<ImageServer> {
   const { address } = options
   const server = createServer((request, response) => {
-    answer(request, response, options).catch(() => response.destroy())
+    handleRequest(request, response, options).catch(() => response.destroy())
   })
-  server.listen(PORT, address)
+
+  server.listen(IMAGE_SERVER_PORT, address)
   await once(server, 'listening').catch((error: unknown) => {
     throw new ServeError(
       'MUSTER_E_SERVE_HERE',
-      `cannot listen at ${address}:${PORT}: ${errorCode(error)}`,
-      `\`ss -ltnp sport = ${PORT}\` shows which program uses the port; perhaps another \`muster image serve\` is running`,
+      `cannot listen at ${address}:${IMAGE_SERVER_PORT}: ${errorCode(error)}`,
+      `\`ss -ltnp sport = ${IMAGE_SERVER_PORT}\` shows which program uses the port; perhaps another \`muster image serve\` is running`,
     )
   })
+
   return {
-    url: `http://${address}:${PORT}`,
+    url: `http://${address}:${IMAGE_SERVER_PORT}`,
     async stop() {
       server.close()
       server.closeAllConnections()
@@ -62,43 +64,53 @@ export async function startImageServer(options: Options): Promise<ImageServer> {
   }
 }
 
-async function answer(request: IncomingMessage, response: ServerResponse, options: Options): Promise<void> {
+async function handleRequest(
+  request: IncomingMessage,
+  response: ServerResponse,
+  options: ImageServerOptions,
+): Promise<void> {
   const { image, wipe, onReport, answerTo } = options
   const address = request.socket.remoteAddress ?? ''
-  const [, what, first = '', second = '', third = ''] = (request.url ?? '').split('/')
-  const at = Number(second)
-  const size = Number(third)
-  if (request.method === 'GET' && what === 'wipe') {
+  const [, resource, first = '', second = '', third = ''] = (request.url ?? '').split('/')
+  const offsetMib = Number(second)
+  const sizeMib = Number(third)
+
+  if (request.method === 'GET' && resource === 'wipe') {
     response.end(wipe.join(','))
-  } else if (request.method === 'POST' && what === 'machines' && MAC_ADDRESS.test(first)) {
-    onReport({ card: first, address, state: second, text: await textOf(request) })
+  } else if (request.method === 'POST' && resource === 'machines' && MAC_ADDRESS.test(first)) {
+    onReport({ card: first, address, state: second, text: await readBody(request) })
     response.end()
   } else if (
     request.method === 'POST' &&
-    what === 'questions' &&
+    resource === 'questions' &&
     MAC_ADDRESS.test(first) &&
     BOOT_ID.test(second)
   ) {
-    response.end(answerTo({ card: first, address, boot: second, text: await textOf(request) }))
-  } else if (request.method === 'GET' && what === 'image' && first === image.id && isPiece(at, size, image)) {
-    response.writeHead(200, { 'content-length': size * MIB })
-    const start = at * MIB
-    const end = (at + size) * MIB - 1
+    response.end(answerTo({ card: first, address, boot: second, text: await readBody(request) }))
+  } else if (
+    request.method === 'GET' &&
+    resource === 'image' &&
+    first === image.id &&
+    isValidChunk(offsetMib, sizeMib, image)
+  ) {
+    response.writeHead(200, { 'content-length': sizeMib * MIB })
+    const start = offsetMib * MIB
+    const end = (offsetMib + sizeMib) * MIB - 1
     await pipeline(createReadStream(image.path, { start, end, highWaterMark: MIB }), response)
   } else {
     response.writeHead(404).end()
   }
 }
 
-const isPiece = (at: number, size: number, image: DiskImage): boolean =>
-  Number.isInteger(at) &&
-  Number.isInteger(size) &&
-  at >= 0 &&
-  size > 0 &&
-  size <= SIZE_MAX &&
-  at + size <= image.size
+const isValidChunk = (offsetMib: number, sizeMib: number, image: DiskImage): boolean =>
+  Number.isInteger(offsetMib) &&
+  Number.isInteger(sizeMib) &&
+  offsetMib >= 0 &&
+  sizeMib > 0 &&
+  sizeMib <= CHUNK_MIB_MAX &&
+  offsetMib + sizeMib <= image.size
 
-async function textOf(request: IncomingMessage): Promise<string> {
+async function readBody(request: IncomingMessage): Promise<string> {
   let text = ''
   for await (const bytes of request) {
     text += String(bytes)

@@ -36,7 +36,7 @@ export interface Installer {
   readonly consoles: string
 }
 
-const KERNEL = '/boot/vmlinuz'
+const KERNEL_PATH = '/boot/vmlinuz'
 
 /** Returns the additional GRUB modules that config/installer/grub.cfg needs. */
 export const installerModules = (arch: Architecture): string =>
@@ -44,55 +44,61 @@ export const installerModules = (arch: Architecture): string =>
 
 /**
  * Builds the installer's kernel and initrd.
- * @param work a temporary directory with enough space for the OS image
+ * @param workDirectory a temporary directory with enough space for the OS image
  */
 export async function makeInstaller(
   image: DiskImage,
-  pieces: readonly Piece[],
-  work: string,
+  chunks: readonly Piece[],
+  workDirectory: string,
   signal: AbortSignal,
 ): Promise<Installer> {
   needTools([], INSTALLER_TOOLS)
-  const system = join(work, 'system.img')
-  const state = `${image.path}?offset=${image.begins.get('state')}`
-  await copyOut(state, [['/cOS/active.img', system]], signal)
-  const programs = await bootProgramsOf(system, work)
-  const busybox = await readBusybox(system, programs.arch, work)
-  const { kernelArguments } = await readBootSettings(filesInImage(system))
-  const kernel = join(work, 'vmlinuz')
-  const kernelPath = (await findInode(system, KERNEL))?.path ?? KERNEL
-  await copyOut(system, [[kernelPath, kernel]])
 
-  const root = join(work, 'installer')
+  const systemImage = join(workDirectory, 'system.img')
+  const statePartition = `${image.path}?offset=${image.begins.get('state')}`
+  await copyOut(statePartition, [['/cOS/active.img', systemImage]], signal)
+  const bootLoaders = await bootProgramsOf(systemImage, workDirectory)
+  const busybox = await readBusybox(systemImage, bootLoaders.arch, workDirectory)
+  const { kernelArguments } = await readBootSettings(filesInImage(systemImage))
+  const kernel = join(workDirectory, 'vmlinuz')
+  const kernelPath = (await findInode(systemImage, KERNEL_PATH))?.path ?? KERNEL_PATH
+  await copyOut(systemImage, [[kernelPath, kernel]])
+
+  const root = join(workDirectory, 'installer')
   await mkdir(join(root, 'bin'), { recursive: true })
-  await addDrivers(system, root, kernelPath)
-  await rm(system)
+  await addDrivers(systemImage, root, kernelPath)
+  await rm(systemImage)
   await writeFile(join(root, 'bin/busybox'), busybox, { mode: 0o755 })
   // Link /sbin to /bin, where busybox is, because the kernel runs /sbin/modprobe to load modules on demand.
   await symlink('bin', join(root, 'sbin'))
   await writeFile(join(root, 'init'), INSTALLER, { mode: 0o755 })
+
   await writeFile(
     join(root, 'boot-entry'),
-    bootEntry('muster', image.efi, `\\EFI\\BOOT\\${uefiFileOf(programs.arch)}`),
+    bootEntry('muster', image.efi, `\\EFI\\BOOT\\${uefiFileOf(bootLoaders.arch)}`),
   )
+
   const mark = randomBytes(4)
-  const marking = `efi_at=${image.begins.get('efi')} mark=${mark.toString('hex')}`
-  await writeFile(join(root, 'image'), `image_id=${image.id} image_mib=${image.size} ${marking}\n`)
-  const rows = rowsOf(pieces)
-  const isAtEnd = (i: number): boolean => i === 0 || i === rows.length - 1
-  await writeFile(join(root, 'pieces'), rows.filter((_, i) => !isAtEnd(i)).join(''))
-  await writeFile(join(root, 'ends'), rows.filter((_, i) => isAtEnd(i)).join(''))
-  const initrd = join(work, 'initrd')
+  const markVariables = `efi_at=${image.begins.get('efi')} mark=${mark.toString('hex')}`
+  await writeFile(join(root, 'image'), `image_id=${image.id} image_mib=${image.size} ${markVariables}\n`)
+
+  const rows = formatChunkRows(chunks)
+  const isFirstOrLast = (index: number): boolean => index === 0 || index === rows.length - 1
+  await writeFile(join(root, 'pieces'), rows.filter((_, index) => !isFirstOrLast(index)).join(''))
+  await writeFile(join(root, 'ends'), rows.filter((_, index) => isFirstOrLast(index)).join(''))
+
+  const initrd = join(workDirectory, 'initrd')
   // Pack the initrd with all files owned by root. It needs no device nodes, because the kernel creates them.
-  const pack = 'find . -print0 | cpio --quiet --null -o -H newc -R 0:0 | gzip -1 >"$0"'
-  const packed = await runProgram('sh', ['-c', pack, initrd], { cwd: root, signal })
-  if (!packed.ok) throw new Error(`cannot pack the installer: ${packed.why}`)
+  const packScript = 'find . -print0 | cpio --quiet --null -o -H newc -R 0:0 | gzip -1 >"$0"'
+  const packResult = await runProgram('sh', ['-c', packScript, initrd], { cwd: root, signal })
+  if (!packResult.ok) throw new Error(`cannot pack the installer: ${packResult.why}`)
   await rm(root, { recursive: true })
+
   return {
     kernel,
     initrd,
-    programs,
-    consoles: kernelArguments.filter((word) => /^console=[\w,]+$/.test(word)).join(' '),
+    programs: bootLoaders,
+    consoles: kernelArguments.filter((arg) => /^console=[\w,]+$/.test(arg)).join(' '),
     mark: mark.reverse().toString('hex').toUpperCase().replace(/^.{4}/, '$&-'),
   }
 }
@@ -101,26 +107,28 @@ export async function makeInstaller(
  * Formats one line per chunk of the disk image: offset, size, SHA-256, and offset on the USB stick. An all-zero chunk
  * has the checksum 0, and is not stored on the stick.
  */
-function rowsOf(pieces: readonly Piece[]): readonly string[] {
-  let place = 0
-  return pieces.map(({ at, size, sha256 }) => {
-    const row = `${at} ${size} ${sha256 ?? 0} ${place}\n`
-    if (sha256 !== null) place += size
+function formatChunkRows(chunks: readonly Piece[]): readonly string[] {
+  let stickOffset = 0
+  return chunks.map(({ at: offset, size, sha256 }) => {
+    const row = `${offset} ${size} ${sha256 ?? 0} ${stickOffset}\n`
+    if (sha256 !== null) stickOffset += size
     return row
   })
 }
 
 /** Finds a static busybox in the OS image or on the host. Debian's `busybox` package is dynamically linked. */
-async function readBusybox(system: string, arch: Architecture, work: string): Promise<Buffer> {
-  const here = (process.env.PATH ?? '').split(delimiter).map((folder) => join(folder, 'busybox'))
-  const programs = await Promise.all([
-    readOut(system, '/usr/bin/busybox', work),
-    ...here.map((path) => readFile(path).catch(() => null)),
+async function readBusybox(systemImage: string, arch: Architecture, workDirectory: string): Promise<Buffer> {
+  const hostPaths = (process.env.PATH ?? '').split(delimiter).map((folder) => join(folder, 'busybox'))
+  const candidates = await Promise.all([
+    readOut(systemImage, '/usr/bin/busybox', workDirectory),
+    ...hostPaths.map((path) => readFile(path).catch(() => null)),
   ])
-  const found = programs.find(
-    (one) => one !== null && programArchitecture(one) === arch && !one.subarray(0, 4_096).includes('/ld-'),
+
+  const staticBusybox = candidates.find(
+    (binary) =>
+      binary !== null && programArchitecture(binary) === arch && !binary.subarray(0, 4_096).includes('/ld-'),
   )
-  if (found != null) return found
+  if (staticBusybox != null) return staticBusybox
   throw new DiskError(
     'MUSTER_E_DISK_TOOLS',
     `the installer needs a static busybox for ${arch}, and neither the OS image nor this computer has one`,

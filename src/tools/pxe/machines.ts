@@ -24,7 +24,7 @@ export interface Machine {
  * The states that an installer can report. `waits` and `asks` both mean that the disk already has data. `waits` means
  * that the user is being prompted to erase it. `asks` means that no prompt is possible, so the user must pass --wipe.
  */
-const REPORTED = [
+const REPORTED_STATES = [
   'writing',
   'installed',
   'asks',
@@ -34,7 +34,7 @@ const REPORTED = [
   'unfit',
   'failed',
 ] as const
-type Reported = (typeof REPORTED)[number]
+type ReportedState = (typeof REPORTED_STATES)[number]
 export type MachineState =
   | 'asked'
   /** The machine sent a PXE request, but downloaded nothing. */
@@ -46,7 +46,7 @@ export type MachineState =
   | 'silent'
   | 'runs'
   | 'member'
-  | Reported
+  | ReportedState
 
 /**
  * Maps an installation state to whether the machine's next PXE boot skips the installer and starts from the local disk.
@@ -77,38 +77,38 @@ const NO_DOWNLOAD_TEXT =
 const INSTALLER_TIMEOUT_MS = 300_000
 const NO_REPORT_TEXT =
   'loaded the installer, but has not reported since. Look at its screen, or use `muster image stick`, which needs no network'
-const BOOT_PROGRAM = 'is loading the boot loader'
+const BOOT_LOADER_TEXT = 'is loading the boot loader'
 /**
  * The progress text for a machine that downloads the signed GRUB. Only shim, the first Secure Boot stage, requests that
  * file, so the download also shows that shim has started.
  */
-const SIGNED_GRUB = 'is loading the signed GRUB'
-const STEPS: Readonly<Record<string, string>> = {
-  'bios.0': `${BOOT_PROGRAM} (BIOS)`,
-  'uefi.efi': `${BOOT_PROGRAM} (UEFI)`,
-  'unsigned.efi': `${BOOT_PROGRAM} (UEFI, not signed)`,
-  'grubx64.efi': SIGNED_GRUB,
-  'grubaa64.efi': SIGNED_GRUB,
+const SIGNED_GRUB_TEXT = 'is loading the signed GRUB'
+const PROGRESS_BY_FILE: Readonly<Record<string, string>> = {
+  'bios.0': `${BOOT_LOADER_TEXT} (BIOS)`,
+  'uefi.efi': `${BOOT_LOADER_TEXT} (UEFI)`,
+  'unsigned.efi': `${BOOT_LOADER_TEXT} (UEFI, not signed)`,
+  'grubx64.efi': SIGNED_GRUB_TEXT,
+  'grubaa64.efi': SIGNED_GRUB_TEXT,
   'grub.cfg': 'is looking for a system on its disks',
   vmlinuz: 'is loading the installer',
   initrd: 'is starting the installer',
 }
 /** The diagnosis for a machine that hangs, by the last boot step that it reached. */
-const STUCK: ReadonlyMap<string | undefined, string> = new Map([
+const STUCK_DIAGNOSES: ReadonlyMap<string | undefined, string> = new Map([
   [
-    STEPS['bios.0'],
+    PROGRESS_BY_FILE['bios.0'],
     'loaded the boot loader, which then requested no files. Switch the machine to UEFI boot, or use `muster image stick`',
   ],
   [
-    STEPS['uefi.efi'],
+    PROGRESS_BY_FILE['uefi.efi'],
     'loaded the boot loader, but did not start it. If its screen says "Access Denied" or "Security Violation", Secure Boot refused it: allow Microsoft’s third-party UEFI CA in the firmware, or switch Secure Boot off (docs/bare-metal.md)',
   ],
   [
-    STEPS['unsigned.efi'],
+    PROGRESS_BY_FILE['unsigned.efi'],
     'loaded the boot loader, but did not start it. That program is not signed: switch Secure Boot off in the machine’s firmware',
   ],
   [
-    SIGNED_GRUB,
+    SIGNED_GRUB_TEXT,
     'loaded the signed GRUB, which then requested no files from this computer. GRUB uses the DHCP server instead if that server offers its own boot file. Use --dhcp on a separate switch, `muster image stick`, or --unsigned with Secure Boot off. If the screen says "Security Violation", this GRUB is revoked: build the image again',
   ],
 ])
@@ -116,80 +116,96 @@ const STUCK: ReadonlyMap<string | undefined, string> = new Map([
  * The file that GRUB requests over TFTP to tell this server that the machine has an unsupported 32-bit x86 CPU (see
  * config/installer/grub.cfg).
  */
-const OTHER_CPU = 'processor.cfg'
+const UNSUPPORTED_CPU_FILE = 'processor.cfg'
 const WRONG_HARDWARE_TEXT = 'has a CPU or firmware type that the image does not support'
-const KINDS: Readonly<Record<string, string>> = { 0: 'BIOS', 7: 'UEFI', 9: 'UEFI', 11: 'UEFI, arm64' }
+const CLIENT_TYPE_NAMES: Readonly<Record<string, string>> = {
+  0: 'BIOS',
+  7: 'UEFI',
+  9: 'UEFI',
+  11: 'UEFI, arm64',
+}
 
 export class Machines {
   readonly all = new Map<string, Machine>()
   readonly #onChange: (machine: Machine) => void
-  readonly #kinds: readonly number[]
+  readonly #supportedClientTypes: readonly number[]
 
   /**
    * Creates a tracker that calls `onChange` when a machine's boot or installation state changes.
-   * @param kinds the PXE client architecture types that the image supports
+   * @param supportedClientTypes the PXE client architecture types that the image supports
    */
-  constructor(kinds: readonly number[], onChange: (machine: Machine) => void) {
-    this.#kinds = kinds
+  constructor(supportedClientTypes: readonly number[], onChange: (machine: Machine) => void) {
+    this.#supportedClientTypes = supportedClientTypes
     this.#onChange = onChange
   }
 
-  seen({ kind, card, address, what }: Seen, now: number): void {
-    const known = card ?? [...this.all.values()].find((one) => one.address === address)?.card
-    const mac = known ?? macAddressOf(address)
+  seen({ kind, card, address, what: detail }: Seen, now: number): void {
+    const knownMac = card ?? [...this.all.values()].find((candidate) => candidate.address === address)?.card
+    const mac = knownMac ?? macAddressOf(address)
     // Ignore ordinary DHCP clients.
-    if (mac === null || (what === null && !this.all.has(mac))) return
-    const machine = this.#get(mac, now)
+    if (mac === null || (detail === null && !this.all.has(mac))) return
+
+    const machine = this.#getOrCreate(mac, now)
     if (machine === null) return
     if (address !== null) machine.address = address
+
     if (kind === 'loaded') {
-      if (what === SKIP_LIST_FILE && machine.leaves === 'once') {
+      if (detail === SKIP_LIST_FILE && machine.leaves === 'once') {
         machine.leaves = 'no'
-        this.#change(machine, 'loading', 'boots its existing system', now)
+        this.#setState(machine, 'loading', 'boots its existing system', now)
       }
-      const text = STEPS[what ?? '']
-      if (text !== undefined) this.#change(machine, 'loading', text, now)
-      if (what === OTHER_CPU) this.#change(machine, 'unfit', WRONG_HARDWARE_TEXT, now)
+      const text = PROGRESS_BY_FILE[detail ?? '']
+      if (text !== undefined) this.#setState(machine, 'loading', text, now)
+      if (detail === UNSUPPORTED_CPU_FILE) this.#setState(machine, 'unfit', WRONG_HARDWARE_TEXT, now)
       return
     }
+
     if (kind !== 'asked') return
     machine.heardAt = now
-    const isOurs = this.#kinds.includes(Number(what))
-    const hardware = KINDS[what ?? ''] ?? `hardware of kind ${what}`
-    if (isOurs) this.#change(machine, 'asked', `is requesting a network boot (${hardware})`, now)
-    else this.#change(machine, 'unfit', `${WRONG_HARDWARE_TEXT} (${hardware})`, now)
+    const isSupported = this.#supportedClientTypes.includes(Number(detail))
+    const hardware = CLIENT_TYPE_NAMES[detail ?? ''] ?? `hardware of kind ${detail}`
+    if (isSupported) this.#setState(machine, 'asked', `is requesting a network boot (${hardware})`, now)
+    else this.#setState(machine, 'unfit', `${WRONG_HARDWARE_TEXT} (${hardware})`, now)
   }
 
   reported({ card, address, state, text }: Report, now: number): void {
-    const named = REPORTED.find((one) => one === state)
-    if (named === undefined) return
-    const machine = this.#get(card, now)
+    const reportedState = REPORTED_STATES.find((candidate) => candidate === state)
+    if (reportedState === undefined) return
+
+    const machine = this.#getOrCreate(card, now)
     if (machine === null) return
     machine.address = address
-    if (named === 'installed' && machine.state === 'writing') machine.isInstalledHere = true
-    if (named === 'writing' && /^\d+$/.test(text)) {
+
+    if (reportedState === 'installed' && machine.state === 'writing') machine.isInstalledHere = true
+    if (reportedState === 'writing' && /^\d+$/.test(text)) {
       // A numeric report is the percentage of the disk written so far. Also set the state to `writing`, in case the
       // installer's first report was lost.
-      Object.assign(machine, { state: named, leaves: SKIPS_INSTALLER[named] })
+      Object.assign(machine, { state: reportedState, leaves: SKIPS_INSTALLER[reportedState] })
       machine.percent = Math.min(100, Number(text))
       this.#onChange(machine)
     } else {
-      this.#change(machine, named, text, now)
+      this.#setState(machine, reportedState, text, now)
     }
   }
 
   /**
    * Records that the machine at this IP address runs muster. Returns null if it did not boot from this server.
-   * @param place the machine's cluster membership, or null if it has not joined yet
+   * @param membership the machine's cluster membership, or null if it has not joined yet
    */
-  runsMuster(address: string, place: ClusterPlace | null, now: number): Machine | null {
+  runsMuster(address: string, membership: ClusterPlace | null, now: number): Machine | null {
     const machine = this.all.get(macAddressOf(address) ?? '')
     if (machine === undefined) return null
+
     machine.address = address
-    if (place === null) {
-      this.#change(machine, 'runs', 'runs muster, and is looking for the others', now)
+    if (membership === null) {
+      this.#setState(machine, 'runs', 'runs muster, and is looking for the others', now)
     } else {
-      this.#change(machine, 'member', `is in the cluster: ${place.name}, ${place.role} ${place.address}`, now)
+      this.#setState(
+        machine,
+        'member',
+        `is in the cluster: ${membership.name}, ${membership.role} ${membership.address}`,
+        now,
+      )
     }
     return machine
   }
@@ -199,30 +215,31 @@ export class Machines {
     for (const machine of this.all.values()) {
       const { state, text, heardAt } = machine
       if (state === 'asked' && now - heardAt > DOWNLOAD_TIMEOUT_MS) {
-        this.#change(machine, 'ignores', NO_DOWNLOAD_TEXT, now)
+        this.#setState(machine, 'ignores', NO_DOWNLOAD_TEXT, now)
       }
-      const stuck = state === 'loading' ? STUCK.get(text) : undefined
-      if (stuck !== undefined && now - heardAt > DOWNLOAD_TIMEOUT_MS) {
-        this.#change(machine, 'stuck', stuck, now)
+      const diagnosis = state === 'loading' ? STUCK_DIAGNOSES.get(text) : undefined
+      if (diagnosis !== undefined && now - heardAt > DOWNLOAD_TIMEOUT_MS) {
+        this.#setState(machine, 'stuck', diagnosis, now)
       }
-      if (state === 'loading' && text === STEPS.initrd && now - heardAt > INSTALLER_TIMEOUT_MS) {
-        this.#change(machine, 'silent', NO_REPORT_TEXT, now)
+      if (state === 'loading' && text === PROGRESS_BY_FILE.initrd && now - heardAt > INSTALLER_TIMEOUT_MS) {
+        this.#setState(machine, 'silent', NO_REPORT_TEXT, now)
       }
     }
   }
 
-  #get(card: string, now: number): Machine | null {
-    const known = this.all.get(card)
-    if (known !== undefined || this.all.size >= MACHINES_MAX) return known ?? null
-    const made: Machine = {
+  #getOrCreate(card: string, now: number): Machine | null {
+    const existingMachine = this.all.get(card)
+    if (existingMachine !== undefined || this.all.size >= MACHINES_MAX) return existingMachine ?? null
+
+    const newMachine: Machine = {
       ...{ card, address: null, state: 'asked', text: '', percent: null, heardAt: now },
       ...{ isInstalledHere: false, leaves: 'no' },
     }
-    this.all.set(card, made)
-    return made
+    this.all.set(card, newMachine)
+    return newMachine
   }
 
-  #change(machine: Machine, state: MachineState, text: string, heardAt: number): void {
+  #setState(machine: Machine, state: MachineState, text: string, heardAt: number): void {
     if (machine.state === state && machine.text === text) return
     Object.assign(machine, {
       state,

@@ -14,49 +14,51 @@ import { startNetwork } from '../../host/net/p2p/network.ts'
 
 export type ClusterPlace = Pick<Member, 'id' | 'name' | 'role' | 'address'>
 
-interface Options {
-  /** Called for each connected peer. @param place its cluster membership, or null if it has not joined yet */
-  onMuster(ip: string, place: ClusterPlace | null): void
+interface MemberCallbacks {
+  /** Called for each connected peer. @param membership its cluster membership, or null if it has not joined yet */
+  onMuster(ip: string, membership: ClusterPlace | null): void
   onCluster(machines: number): void
 }
 
 /** Starts watching the cluster's membership, and returns a function that stops watching. */
-export async function followMembers(token: Token, options: Options): Promise<() => Promise<void>> {
+export async function followMembers(token: Token, options: MemberCallbacks): Promise<() => Promise<void>> {
   const { psk, mdnsTag } = deriveKeys(token)
-  const ips = new Map<NodeId, string>()
+  const ipsByPeer = new Map<NodeId, string>()
   let members: readonly Member[] = []
-  let newest = { era: '', index: -1 }
+  let newestDigest = { era: '', index: -1 }
   let isAnswered = false
 
   const reportPeer = (peer: NodeId): void => {
-    const ip = ips.get(peer)
+    const ip = ipsByPeer.get(peer)
     if (ip !== undefined) options.onMuster(ip, members.find(({ id }) => id === peer) ?? null)
   }
 
-  const setMembers = (next: readonly Member[]): void => {
-    members = next
+  const setMembers = (newMembers: readonly Member[]): void => {
+    members = newMembers
     isAnswered = true
-    for (const peer of ips.keys()) reportPeer(peer)
+    for (const peer of ipsByPeer.keys()) reportPeer(peer)
     options.onCluster(members.length)
   }
 
   const handleMessage = (message: Message): Message | null => {
     switch (message.kind) {
       case 'genesis.share':
-        if (newest.index <= 0) setMembers(message.certified.genesis.members)
+        if (newestDigest.index <= 0) setMembers(message.certified.genesis.members)
         return null
       case 'plan.share':
         setMembers(message.certified.plan.members)
         return null
       case 'digest': {
-        const era = message.era ?? message.genesis
+        const generation = message.era ?? message.genesis
         const index = message.plan?.index ?? 0
-        if (era === null || (era === newest.era && index < newest.index)) return null
+        if (generation === null || (generation === newestDigest.era && index < newestDigest.index))
+          return null
+
         // The request is repeated until it is answered, because a machine that has just booted may drop the connection.
-        if (era === newest.era && index === newest.index && isAnswered) return null
+        if (generation === newestDigest.era && index === newestDigest.index && isAnswered) return null
         isAnswered = false
-        newest = { era, index }
-        return index === 0 ? { kind: 'genesis.pull' } : { kind: 'plan.pull', era, index: 0 }
+        newestDigest = { era: generation, index }
+        return index === 0 ? { kind: 'genesis.pull' } : { kind: 'plan.pull', era: generation, index: 0 }
       }
       default:
         return null
@@ -76,15 +78,17 @@ export async function followMembers(token: Token, options: Options): Promise<() 
     isMember: () => true,
     rules: { validate: () => null, newest: () => 0 },
     onMessage: (from, bytes) => {
-      const answer = handleMessage(decodeMessage(bytes))
-      if (answer !== null) network.send(from, encodeMessage(answer))
+      const reply = handleMessage(decodeMessage(bytes))
+      if (reply !== null) network.send(from, encodeMessage(reply))
     },
     onConnected: (peer, addresses) => {
-      const ip = addresses.map((text) => /^\/ip4\/([^/]+)/.exec(text)?.[1]).find((one) => one !== undefined)
-      if (ip !== undefined) ips.set(peer, ip)
+      const ip = addresses
+        .map((text) => /^\/ip4\/([^/]+)/.exec(text)?.[1])
+        .find((candidate) => candidate !== undefined)
+      if (ip !== undefined) ipsByPeer.set(peer, ip)
       reportPeer(peer)
     },
-    onDisconnected: (peer) => void ips.delete(peer),
+    onDisconnected: (peer) => void ipsByPeer.delete(peer),
     onAddresses: () => undefined,
     log: () => undefined,
     count: () => undefined,

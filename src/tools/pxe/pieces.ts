@@ -12,49 +12,68 @@ export interface Piece {
 }
 
 /** The maximum size of a data chunk, which the installer holds in memory. */
-const PIECE_MIB = 32
+const DATA_CHUNK_MIB_MAX = 32
 /**
  * The maximum size of an all-zero chunk of the disk image. The installer reports progress between chunks, so a larger
  * chunk would make the installation appear stuck.
  */
-const ZEROS_MIB = 256
+const ZERO_CHUNK_MIB_MAX = 256
 
 /**
  * Splits a disk image into chunks. The first and last MiB hold the partition table and get their own chunks. The
  * installer writes those two last, so that an interrupted installation does not leave a disk that looks complete.
  */
-export async function piecesOf(path: string, size: number, signal: AbortSignal): Promise<readonly Piece[]> {
-  const pieces: Piece[] = []
+export async function piecesOf(
+  path: string,
+  sizeMib: number,
+  signal: AbortSignal,
+): Promise<readonly Piece[]> {
+  const chunks: Piece[] = []
   await using file = await open(path)
-  const buffer = Buffer.alloc(PIECE_MIB * MIB)
+  const buffer = Buffer.alloc(DATA_CHUNK_MIB_MAX * MIB)
   const zeros = Buffer.alloc(MIB)
-  let begun: { at: number; hash: ReturnType<typeof createHash> | null } | null = null
+  let openChunk: { at: number; hash: ReturnType<typeof createHash> | null } | null = null
 
-  const end = (at: number): void => {
-    if (begun !== null) {
-      pieces.push({ at: begun.at, size: at - begun.at, sha256: begun.hash?.digest('hex') ?? null })
+  const closeChunk = (offsetMib: number): void => {
+    if (openChunk !== null) {
+      chunks.push({
+        at: openChunk.at,
+        size: offsetMib - openChunk.at,
+        sha256: openChunk.hash?.digest('hex') ?? null,
+      })
     }
-    begun = null
+    openChunk = null
   }
 
-  for (let at = 0; at < size; ) {
+  for (let offsetMib = 0; offsetMib < sizeMib; ) {
     signal.throwIfAborted()
     // The disk image may end in the middle of a MiB. The rest of the buffer is then filled with zeros.
-    const { bytesRead } = await file.read(buffer, 0, buffer.length, at * MIB)
+    const { bytesRead } = await file.read(buffer, 0, buffer.length, offsetMib * MIB)
     if (bytesRead === 0) throw new Error(`${path} is shorter than its partition table says`)
     buffer.fill(0, bytesRead)
-    for (let from = 0; from < bytesRead && at < size; from += MIB, at++) {
-      const one = buffer.subarray(from, from + MIB)
-      const isZero = one.equals(zeros)
-      const isApart = at === 1 || at === size - 1
-      const most = isZero ? ZEROS_MIB : PIECE_MIB
-      if (isApart || begun === null || (begun.hash === null) !== isZero || at - begun.at === most) {
-        end(at)
-        begun = { at, hash: isZero ? null : createHash('sha256') }
+
+    for (
+      let bufferOffset = 0;
+      bufferOffset < bytesRead && offsetMib < sizeMib;
+      bufferOffset += MIB, offsetMib++
+    ) {
+      const mebibyte = buffer.subarray(bufferOffset, bufferOffset + MIB)
+      const isZero = mebibyte.equals(zeros)
+      const isPartitionTableBoundary = offsetMib === 1 || offsetMib === sizeMib - 1
+      const maxMib = isZero ? ZERO_CHUNK_MIB_MAX : DATA_CHUNK_MIB_MAX
+      if (
+        isPartitionTableBoundary ||
+        openChunk === null ||
+        (openChunk.hash === null) !== isZero ||
+        offsetMib - openChunk.at === maxMib
+      ) {
+        closeChunk(offsetMib)
+        openChunk = { at: offsetMib, hash: isZero ? null : createHash('sha256') }
       }
-      begun.hash?.update(one)
+      openChunk.hash?.update(mebibyte)
     }
   }
-  end(size)
-  return pieces
+
+  closeChunk(sizeMib)
+  return chunks
 }

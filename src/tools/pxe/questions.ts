@@ -41,48 +41,51 @@ interface PendingQuestion {
 }
 
 /** A prompt expires if the machine does not repeat it within this time, which allows for two request timeouts. */
-const EXPIRY_MS = 45_000
+const PROMPT_TTL_MS = 45_000
 /** The maximum number of pending prompts. */
-const OPEN_MAX = 512
+const PENDING_PROMPTS_MAX = 512
 
 export class Questions {
-  readonly #ask: ConfirmInstall | null
+  readonly #confirm: ConfirmInstall | null
   readonly #byMac = new Map<string, PendingQuestion>()
 
-  constructor(ask: ConfirmInstall | null) {
-    this.#ask = ask
+  constructor(confirm: ConfirmInstall | null) {
+    this.#confirm = confirm
   }
 
   answerTo(question: Question, now: number): Answer {
-    if (this.#ask === null) return 'nobody'
-    const known = this.#byMac.get(question.card)
-    if (known !== undefined && isDeepStrictEqual(known.question, question)) {
-      known.heardAt = now
-      return known.answer
+    if (this.#confirm === null) return 'nobody'
+
+    const existingPrompt = this.#byMac.get(question.card)
+    if (existingPrompt !== undefined && isDeepStrictEqual(existingPrompt.question, question)) {
+      existingPrompt.heardAt = now
+      return existingPrompt.answer
     }
+
     this.withdraw(question.card)
-    if (this.#byMac.size >= OPEN_MAX) return 'wait'
-    const asked: PendingQuestion = {
+    if (this.#byMac.size >= PENDING_PROMPTS_MAX) return 'wait'
+    const newPrompt: PendingQuestion = {
       question,
       withdrawal: new AbortController(),
       answer: 'wait',
       heardAt: now,
     }
-    this.#byMac.set(question.card, asked)
-    this.#ask(question, asked.withdrawal.signal, (isYes) => {
-      asked.answer = isYes ? 'yes' : 'no'
+
+    this.#byMac.set(question.card, newPrompt)
+    this.#confirm(question, newPrompt.withdrawal.signal, (isYes) => {
+      newPrompt.answer = isYes ? 'yes' : 'no'
     })
     return 'wait'
   }
 
   /** Discards the confirmation prompt of the machine with this MAC address, and any answer to it. */
-  withdraw(card: string): void {
-    this.#byMac.get(card)?.withdrawal.abort()
-    this.#byMac.delete(card)
+  withdraw(mac: string): void {
+    this.#byMac.get(mac)?.withdrawal.abort()
+    this.#byMac.delete(mac)
   }
 
   /** Cancels the "erase this disk?" prompts of machines that have stopped polling for an answer. */
   expire(now: number): void {
-    for (const [card, { heardAt }] of this.#byMac) if (now - heardAt > EXPIRY_MS) this.withdraw(card)
+    for (const [mac, { heardAt }] of this.#byMac) if (now - heardAt > PROMPT_TTL_MS) this.withdraw(mac)
   }
 }

@@ -63,7 +63,7 @@ export interface ServeOptions {
   onWhole(): void
 }
 
-const CHECK_INTERVAL_MS = 5_000
+const EXPIRY_CHECK_INTERVAL_MS = 5_000
 
 /** Serves the image until the signal aborts, and resolves after cleanup. @throws ServeError, DiskError */
 export async function serveImage(path: string, options: ServeOptions): Promise<void> {
@@ -77,6 +77,7 @@ export async function serveImage(path: string, options: ServeOptions): Promise<v
   })
   const nic = chooseInterface(options.nic)
   const image = await readDiskImage(path)
+
   // Keep the boot files in /tmp, because dnsmasq serves them as an unprivileged user who may not be able to read
   // $TMPDIR.
   const directory = await mkdtemp('/tmp/muster-serve-').catch((error: unknown) => {
@@ -88,19 +89,21 @@ export async function serveImage(path: string, options: ServeOptions): Promise<v
   await checkDhcp(nic, directory, options)
 
   options.onStep('reading the disk')
-  const { offer, cluster, installer } = await prepare(image, directory, nic, options)
+  const { offer, cluster, installer } = await prepareInstaller(image, directory, nic, options)
   const { mark, consoles } = installer
   const { token = null, address = null } = cluster ?? {}
   const warning = address === null ? null : sharedAddressWarning(address, nic)
   if (warning !== null) options.onStep(warning)
   if (offer.unsignedBecause !== null) options.onStep(offer.unsignedBecause)
-  const tftp = join(directory, 'tftp')
+
+  const tftpRoot = join(directory, 'tftp')
   const questions = new Questions(options.ask)
   const machines = new Machines([...offer.files.keys()], (machine) => {
     if (machine.state !== 'waits') questions.withdraw(machine.card)
-    writeSkipList(tftp, machines)
+    writeSkipList(tftpRoot, machines)
     options.onMachine(machine)
   })
+
   const server = await startImageServer({
     address: nic.address,
     image,
@@ -109,7 +112,8 @@ export async function serveImage(path: string, options: ServeOptions): Promise<v
     answerTo: (question) => questions.answerTo(question, performance.now()),
   })
   cleanup.defer(() => server.stop())
-  await writeBootFiles(tftp, { image, nic, url: server.url, wipe, mark, consoles })
+  await writeBootFiles(tftpRoot, { image, nic, url: server.url, wipe, mark, consoles })
+
   const dnsmasq = startDnsmasq({
     nic,
     isDhcp,
@@ -117,25 +121,27 @@ export async function serveImage(path: string, options: ServeOptions): Promise<v
     reserved: address,
     files: offer.files,
     leases: `${path}.leases`,
-    onSeen: (seen) => machines.seen(seen, performance.now()),
+    onSeen: (event) => machines.seen(event, performance.now()),
   })
   cleanup.defer(() => dnsmasq.stop())
+
   const timer = setInterval(() => {
     machines.expire(performance.now())
     questions.expire(performance.now())
-  }, CHECK_INTERVAL_MS)
+  }, EXPIRY_CHECK_INTERVAL_MS)
   cleanup.defer(() => clearInterval(timer))
+
   if (token !== null) cleanup.defer(await followCluster(token, machines, options))
   options.onReady(nic)
   await Promise.race([dnsmasq.ended, aborted(signal, dnsmasq)])
 }
 
 /** Writes the list of machines that skip the installer. The write is atomic, because GRUB may read at any time. */
-function writeSkipList(tftp: string, machines: Machines): void {
+function writeSkipList(tftpRoot: string, machines: Machines): void {
   const lines = [...machines.all.values()]
     .filter(({ leaves }) => leaves !== 'no')
-    .map(({ card }) => `if [ "$net_default_mac" = "${card}" ]; then set leave=yes; fi\n`)
-  const path = join(tftp, SKIP_LIST_FILE)
+    .map(({ card: mac }) => `if [ "$net_default_mac" = "${mac}" ]; then set leave=yes; fi\n`)
+  const path = join(tftpRoot, SKIP_LIST_FILE)
   writeFileSync(`${path}.new`, `# Machines that skip the installer.\n${lines.join('')}`)
   // Make the file world-readable regardless of the umask, because dnsmasq serves it as an unprivileged user.
   chmodSync(`${path}.new`, 0o644)
@@ -150,15 +156,16 @@ async function followCluster(
 ): Promise<() => Promise<void>> {
   // Import lazily, because this module loads libp2p, which other commands do not need.
   const { followMembers } = await import('./members.ts')
-  let isWhole = false
+  let isComplete = false
   return followMembers(token, {
-    onMuster: (ip, place) => {
-      const machine = machines.runsMuster(ip, place, performance.now())
-      if (place !== null) onMember({ ...place, ip, isInstalledHere: machine?.isInstalledHere === true })
+    onMuster: (ip, membership) => {
+      const machine = machines.runsMuster(ip, membership, performance.now())
+      if (membership !== null)
+        onMember({ ...membership, ip, isInstalledHere: machine?.isInstalledHere === true })
     },
     onCluster: (count) => {
-      if (isWhole || count < (token.expect ?? Number.POSITIVE_INFINITY)) return
-      isWhole = true
+      if (isComplete || count < (token.expect ?? Number.POSITIVE_INFINITY)) return
+      isComplete = true
       onStep(`${token.network} is a cluster of ${count} machine${count === 1 ? '' : 's'}`)
       onWhole()
     },
@@ -177,18 +184,18 @@ function refuseWithoutRoot(): void {
 /** Rejects --dhcp if the network has a DHCP server, to avoid duplicate leases. Warns if there would be no server. */
 async function checkDhcp(
   nic: BootInterface,
-  work: string,
+  workDirectory: string,
   { isDhcp, signal, onStep }: ServeOptions,
 ): Promise<void> {
-  const server = await findDhcpServer(nic, work, signal)
-  if (isDhcp && server !== null) {
+  const dhcpServer = await findDhcpServer(nic, workDirectory, signal)
+  if (isDhcp && dhcpServer !== null) {
     throw new ServeError(
       'MUSTER_E_SERVE_DHCP',
-      `${nic.name} has a DHCP server already, ${server}: a second DHCP server would disrupt the network`,
+      `${nic.name} has a DHCP server already, ${dhcpServer}: a second DHCP server would disrupt the network`,
       'omit --dhcp, so that muster works alongside the existing DHCP server. Alternatively, connect the machines to a separate switch',
     )
   }
-  if (!isDhcp && server === null) {
+  if (!isDhcp && dhcpServer === null) {
     onStep(
       `no DHCP server answers on ${nic.name}, but the machines need DHCP to boot: check the cable, or use --dhcp on a separate switch`,
     )
@@ -196,19 +203,19 @@ async function checkDhcp(
 }
 
 /** Builds the installer, writes it to the TFTP root, and reads the image's cluster settings. */
-async function prepare(
+async function prepareInstaller(
   image: DiskImage,
   directory: string,
   nic: BootInterface,
   { signal, readCluster, isDhcp, isUnsigned }: ServeOptions,
 ): Promise<{ readonly offer: Offer; readonly cluster: ClusterOnDisk | null; readonly installer: Installer }> {
-  const work = await workBeside(image.path)
+  const workDirectory = await workBeside(image.path)
   try {
-    const pieces = await piecesOf(image.path, image.size, signal)
-    const installer = await makeInstaller(image, pieces, work, signal)
+    const chunks = await piecesOf(image.path, image.size, signal)
+    const installer = await makeInstaller(image, chunks, workDirectory, signal)
     const offer = await writeBootPrograms(join(directory, 'tftp'), installer, { nic, isDhcp, isUnsigned })
-    return { offer, installer, cluster: readCluster(await copyCloudConfig(image, work)) }
+    return { offer, installer, cluster: readCluster(await copyCloudConfig(image, workDirectory)) }
   } finally {
-    await rm(work, { recursive: true, force: true })
+    await rm(workDirectory, { recursive: true, force: true })
   }
 }

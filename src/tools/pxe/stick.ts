@@ -22,11 +22,11 @@ export interface StickOptions {
   onStep(text: string): void
 }
 
-const SECTORS = MIB / 512
-const LABEL = 'MUSTER'
+const SECTORS_PER_MIB = MIB / 512
+const VOLUME_LABEL = 'MUSTER'
 /** The minimum size of the boot partition, which must be large enough for FAT32. */
 const BOOT_MIB_MIN = 64
-const EARLY = `search --no-floppy --set=root --label ${LABEL}
+const EARLY_GRUB_CONFIG = `search --no-floppy --set=root --label ${VOLUME_LABEL}
 configfile /muster/grub.cfg
 `
 
@@ -38,35 +38,44 @@ export async function makeStick(path: string, options: StickOptions): Promise<nu
   const { output, signal, onStep } = options
   const isStick = await isDevice(output)
   if (!isStick) refuseExisting(output)
+
   const image = await readDiskImage(path)
-  const work = await workBeside(isStick ? path : output)
+  const workDirectory = await workBeside(isStick ? path : output)
   try {
     onStep('reading the disk')
-    const pieces = await piecesOf(path, image.size, signal)
-    const installer = await makeInstaller(image, pieces, work, signal)
+    const chunks = await piecesOf(path, image.size, signal)
+    const installer = await makeInstaller(image, chunks, workDirectory, signal)
     if (installer.programs.signed === null) onStep(NEEDS_SECURE_BOOT_OFF)
-    const made = join(work, 'stick.img')
-    await writeStick(made, { image, pieces, installer, work, wipe: options.wipe })
-    const { size } = await stat(made)
+
+    const stickImage = join(workDirectory, 'stick.img')
+    await writeStick(stickImage, {
+      image,
+      pieces: chunks,
+      installer,
+      work: workDirectory,
+      wipe: options.wipe,
+    })
+    const { size } = await stat(stickImage)
+
     signal.throwIfAborted()
     if (isStick) {
       const device = await openStick(output, size, options.overwrite)
       onStep('writing the stick')
-      await copyTo(device, made, signal).finally(() => device.close())
+      await copyTo(device, stickImage, signal).finally(() => device.close())
     } else {
       refuseExisting(output)
-      await moveDurably(made, output)
+      await moveDurably(stickImage, output)
     }
     return size
   } catch (error) {
     signal.throwIfAborted()
     throw error instanceof Error && 'syscall' in error ? unwritten(output, error) : error
   } finally {
-    await rm(work, { recursive: true, force: true })
+    await rm(workDirectory, { recursive: true, force: true })
   }
 }
 
-interface Parts {
+interface StickContents {
   readonly image: DiskImage
   readonly pieces: readonly Piece[]
   readonly installer: Installer
@@ -74,37 +83,50 @@ interface Parts {
   readonly wipe: readonly string[]
 }
 
-async function writeStick(path: string, { image, pieces, installer, work, wipe }: Parts): Promise<void> {
+async function writeStick(
+  path: string,
+  { image, pieces: chunks, installer, work: workDirectory, wipe }: StickContents,
+): Promise<void> {
   const { kernel, initrd } = installer
-  const sent = pieces.filter(({ sha256 }) => sha256 !== null)
-  const programs = ((await stat(kernel)).size + (await stat(initrd)).size) / MIB
-  const boot = Math.max(BOOT_MIB_MIN, Math.ceil(programs * 1.05) + 16)
-  const carried = sent.reduce((sum, { size }) => sum + size, 0)
+  const dataChunks = chunks.filter(({ sha256 }) => sha256 !== null)
+  const installerMib = ((await stat(kernel)).size + (await stat(initrd)).size) / MIB
+  const bootMib = Math.max(BOOT_MIB_MIN, Math.ceil(installerMib * 1.05) + 16)
+  const dataMib = dataChunks.reduce((sum, { size }) => sum + size, 0)
+
   const file = await open(path, 'wx', 0o600)
-  await file.truncate((3 + boot + carried) * MIB).finally(() => file.close())
+  await file.truncate((3 + bootMib + dataMib) * MIB).finally(() => file.close())
   const table = [
     'label: gpt',
     'unit: sectors',
-    `start=${SECTORS}, size=${SECTORS}, type=21686148-6449-6E6F-744E-656564454649, name=bios`,
-    `start=${2 * SECTORS}, size=${boot * SECTORS}, type=C12A7328-F81F-11D2-BA4B-00A0C93EC93B, name=boot`,
-    `start=${(2 + boot) * SECTORS}, size=${carried * SECTORS}, type=0FC63DAF-8483-4772-8E79-3D69D8477DE4, name=muster-image`,
+    `start=${SECTORS_PER_MIB}, size=${SECTORS_PER_MIB}, type=21686148-6449-6E6F-744E-656564454649, name=bios`,
+    `start=${2 * SECTORS_PER_MIB}, size=${bootMib * SECTORS_PER_MIB}, type=C12A7328-F81F-11D2-BA4B-00A0C93EC93B, name=boot`,
+    `start=${(2 + bootMib) * SECTORS_PER_MIB}, size=${dataMib * SECTORS_PER_MIB}, type=0FC63DAF-8483-4772-8E79-3D69D8477DE4, name=muster-image`,
   ]
   await runDiskTool('sfdisk', ['-q', '--no-reread', '--no-tell-kernel', path], {
     input: `${table.join('\n')}\n`,
   })
 
-  const places = { core: SECTORS, efi: { at: 2 * MIB, size: boot * MIB, label: LABEL } }
-  const grub = { early: EARLY, modules: installerModules(installer.programs.arch) }
-  await installGrub(path, work, places, installer.programs, grub)
-  const config = join(work, 'grub.cfg')
-  await writeFile(config, grubConfigOf(image, installer, wipe))
-  const volume = ['-i', `${path}@@${places.efi.at}`]
+  const grubLocations = {
+    core: SECTORS_PER_MIB,
+    efi: { at: 2 * MIB, size: bootMib * MIB, label: VOLUME_LABEL },
+  }
+  const grub = { early: EARLY_GRUB_CONFIG, modules: installerModules(installer.programs.arch) }
+  await installGrub(path, workDirectory, grubLocations, installer.programs, grub)
+
+  const configPath = join(workDirectory, 'grub.cfg')
+  await writeFile(configPath, buildGrubConfig(image, installer, wipe))
+  const volume = ['-i', `${path}@@${grubLocations.efi.at}`]
   await runDiskTool('mmd', [...volume, '::/muster'])
-  await runDiskTool('mcopy', [...volume, kernel, initrd, config, '::/muster'])
-  await copyPieces(image.path, path, (2 + boot) * MIB, sent)
+  await runDiskTool('mcopy', [...volume, kernel, initrd, configPath, '::/muster'])
+
+  await copyChunks(image.path, path, (2 + bootMib) * MIB, dataChunks)
 }
 
-const grubConfigOf = ({ state }: DiskImage, { mark, consoles }: Installer, wipe: readonly string[]): string =>
+const buildGrubConfig = (
+  { state }: DiskImage,
+  { mark, consoles }: Installer,
+  wipe: readonly string[],
+): string =>
   [
     'set media="($root)/muster"',
     `set image=${state}`,
@@ -116,13 +138,18 @@ const grubConfigOf = ({ state }: DiskImage, { mark, consoles }: Installer, wipe:
     INSTALLER_GRUB,
   ].join('\n')
 
-async function copyPieces(from: string, to: string, begin: number, pieces: readonly Piece[]): Promise<void> {
-  await using source = await open(from)
-  await using target = await open(to, 'r+')
-  let position = begin
-  for (const { at, size } of pieces) {
+async function copyChunks(
+  sourcePath: string,
+  targetPath: string,
+  startOffset: number,
+  chunks: readonly Piece[],
+): Promise<void> {
+  await using source = await open(sourcePath)
+  await using target = await open(targetPath, 'r+')
+  let position = startOffset
+  for (const { at: offsetMib, size } of chunks) {
     // If the disk image ends in the middle of a MiB, the zero-filled buffer pads its last chunk.
-    const { buffer } = await source.read(Buffer.alloc(size * MIB), 0, size * MIB, at * MIB)
+    const { buffer } = await source.read(Buffer.alloc(size * MIB), 0, size * MIB, offsetMib * MIB)
     await target.write(buffer, 0, buffer.length, position)
     position += buffer.length
   }

@@ -27,9 +27,13 @@ const GUARANTEED_BURST_SECONDS = 60
 
 /** Returns a rate limiter for CPU-heavy requests. The limiter returns true if it admits a request from `address`. */
 export function connectionRate({ maxConnectionRate: rate }: Limits): (address: string) => boolean {
-  const shared = new RateLimit(rate, rate * BURST_SECONDS, performance.now())
-  const own = new KeyedRateLimits(rate * GUARANTEED_SHARE, rate * GUARANTEED_SHARE * GUARANTEED_BURST_SECONDS)
-  return (address) => own.take(networkOf(address), performance.now()) || shared.take(1, performance.now())
+  const sharedLimit = new RateLimit(rate, rate * BURST_SECONDS, performance.now())
+  const guaranteedLimits = new KeyedRateLimits(
+    rate * GUARANTEED_SHARE,
+    rate * GUARANTEED_SHARE * GUARANTEED_BURST_SECONDS,
+  )
+  return (address) =>
+    guaranteedLimits.take(networkOf(address), performance.now()) || sharedLimit.take(1, performance.now())
 }
 
 export const flagOf = (name: string): string => `--${name.replace(/[A-Z]/g, '-$&').toLowerCase()}`
@@ -37,13 +41,13 @@ export const flagOf = (name: string): string => `--${name.replace(/[A-Z]/g, '-$&
 /** Logs that a limit was reached, and returns the limit's name and value for the client. */
 export type Refuse = (name: LimitName) => string
 
-const REPEAT_MS = 60_000
+const WARNING_INTERVAL_MS = 60_000
 
 export function refusalsOf(limits: Limits, warn: (message: string) => void): Refuse {
   const warnedAt = new Map<LimitName, number>()
   return (name) => {
     const limit = `${flagOf(name)} ${limits[name]}`
-    if (performance.now() - (warnedAt.get(name) ?? -REPEAT_MS) >= REPEAT_MS) {
+    if (performance.now() - (warnedAt.get(name) ?? -WARNING_INTERVAL_MS) >= WARNING_INTERVAL_MS) {
       warnedAt.set(name, performance.now())
       warn(`refused a client because of the limit ${limit}`)
     }

@@ -13,8 +13,8 @@ import { TypedStream } from '../../host/net/p2p/streams/typed-stream.ts'
 import { PORT_MS } from '../../host/net/rendezvous/protocol.ts'
 
 const KEY_BYTES = 32
-const REQUESTS_MAX = 128
-const CLIENT_REQUESTS_MAX = REQUESTS_MAX / 2
+const PENDING_REQUESTS_MAX = 128
+const PENDING_REQUESTS_PER_CLIENT_MAX = PENDING_REQUESTS_MAX / 2
 /**
  * The rate limit per client IP on requests to discover a public port. Each machine asks at most every 25 s, but all
  * machines behind one NAT ask at once after a power cut.
@@ -28,7 +28,7 @@ const REQUESTS_BURST = 128
 const HANDSHAKES_PER_SECOND = 20
 const HANDSHAKES_BURST = 128
 /** WireGuard handshakes from IP addresses that have not asked for their public port share this rate limit key. */
-const NO_CLIENT = ''
+const UNKNOWN_CLIENT_KEY = ''
 
 interface PortRequest {
   readonly client: string
@@ -44,23 +44,25 @@ export class PortObserver {
   /** Answers a machine's request for its public WireGuard port. `client` identifies the sender for rate limiting. */
   async serve(stream: Stream, client: string): Promise<void> {
     const signal = AbortSignal.timeout(PORT_MS)
-    const asked = new TypedStream(stream, RELAY_CODEC)
-    const key = Buffer.from(await asked.receive(textSchema, signal), 'base64')
-    if (key.length !== KEY_BYTES || !this.#hasRoom(client, performance.now())) {
-      await asked.send('no')
+    const channel = new TypedStream(stream, RELAY_CODEC)
+    const key = Buffer.from(await channel.receive(textSchema, signal), 'base64')
+    if (key.length !== KEY_BYTES || !this.#mayAccept(client, performance.now())) {
+      await channel.send('no')
       return await stream.close({ signal })
     }
-    const seen = Promise.withResolvers<string>()
-    const abort = (): void => seen.reject(new Error('no WireGuard handshake arrived'))
+
+    const observedEndpoint = Promise.withResolvers<string>()
+    const abort = (): void => observedEndpoint.reject(new Error('no WireGuard handshake arrived'))
     signal.addEventListener('abort', abort)
     stream.addEventListener('close', abort)
     // Avoid an unhandled rejection if the promise fails before it is awaited.
-    seen.promise.catch(() => undefined)
-    const request = { client, isMeant: initiationFor(key), answer: seen.resolve }
+    observedEndpoint.promise.catch(() => undefined)
+
+    const request = { client, isMeant: initiationFor(key), answer: observedEndpoint.resolve }
     this.#requests.add(request)
     try {
-      await asked.send('yes')
-      await asked.send(await seen.promise)
+      await channel.send('yes')
+      await channel.send(await observedEndpoint.promise)
       await stream.close({ signal })
     } finally {
       this.#requests.delete(request)
@@ -69,44 +71,48 @@ export class PortObserver {
 
   saw(datagram: Uint8Array, { address, port }: UdpAddress, now: number): void {
     if (this.#requests.size === 0 || !isHandshakeInitiation(datagram)) return
+
     const client = rateLimitKey(address)
-    const ofClient = [...this.#requests].filter((request) => request.client === client)
+    const clientRequests = [...this.#requests].filter((request) => request.client === client)
     // Find the port discovery request that this WireGuard handshake belongs to. If no request came from the sender's
     // IP, search all requests, because carrier-grade NAT may use different IPs for TCP and UDP. All such senders share
     // one rate limit, so that they cannot flood the server.
-    const [limitKey, requests] = ofClient.length > 0 ? [client, ofClient] : [NO_CLIENT, [...this.#requests]]
+    const [limitKey, requests] =
+      clientRequests.length > 0 ? [client, clientRequests] : [UNKNOWN_CLIENT_KEY, [...this.#requests]]
+
     if (!this.#handshakeLimits.take(limitKey, now)) return
     requests.find(({ isMeant }) => isMeant(datagram))?.answer(endpointAt(address, port))
   }
 
-  #hasRoom(client: string, now: number): boolean {
-    const ofClient = [...this.#requests].filter((request) => request.client === client)
+  #mayAccept(client: string, now: number): boolean {
+    const clientRequests = [...this.#requests].filter((request) => request.client === client)
     return (
-      this.#requests.size < REQUESTS_MAX &&
-      ofClient.length < CLIENT_REQUESTS_MAX &&
+      this.#requests.size < PENDING_REQUESTS_MAX &&
+      clientRequests.length < PENDING_REQUESTS_PER_CLIENT_MAX &&
       this.#requestLimits.take(client, now)
     )
   }
 }
 
-const TYPE = 1
-const BYTES = 148
+const INITIATION_MESSAGE_TYPE = 1
+const INITIATION_BYTES = 148
 /** The offset of the `mac1` field in a WireGuard handshake initiation. The MAC covers all preceding bytes. */
-const MAC_AT = 116
+const MAC_OFFSET = 116
 const MAC_BYTES = 16
-const LABEL = Buffer.from('mac1----')
+const MAC_LABEL = Buffer.from('mac1----')
 
 /**
  * Recognises WireGuard handshake initiations. Anyone who knows a public key can check whether an initiation is
  * addressed to that key, but learns nothing else (whitepaper, 5.4.4).
  */
 export const isHandshakeInitiation = (datagram: Uint8Array): boolean =>
-  datagram.length === BYTES && Buffer.from(datagram.subarray(0, 4)).readUInt32LE() === TYPE
+  datagram.length === INITIATION_BYTES &&
+  Buffer.from(datagram.subarray(0, 4)).readUInt32LE() === INITIATION_MESSAGE_TYPE
 
 export function initiationFor(publicKey: Uint8Array): (initiation: Uint8Array) => boolean {
-  const key = blake2s(Buffer.concat([LABEL, publicKey]))
+  const key = blake2s(Buffer.concat([MAC_LABEL, publicKey]))
   return (initiation) => {
-    const mac = blake2s(initiation.subarray(0, MAC_AT), { key, dkLen: MAC_BYTES })
-    return Buffer.compare(mac, initiation.subarray(MAC_AT, MAC_AT + MAC_BYTES)) === 0
+    const mac = blake2s(initiation.subarray(0, MAC_OFFSET), { key, dkLen: MAC_BYTES })
+    return Buffer.compare(mac, initiation.subarray(MAC_OFFSET, MAC_OFFSET + MAC_BYTES)) === 0
   }
 }

@@ -1,6 +1,6 @@
 /**
- * Limits what a rendezvous server relays for its anonymous clients: in total, per room (group of
- * peers) and per client address.
+ * Limits what a rendezvous server relays for its anonymous clients: in total, per relay group (the machines of one
+ * cluster) and per client address.
  */
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { NodeId } from '../../core/base/ids.ts'
@@ -25,46 +25,48 @@ const BURST_SECONDS = 2
  * could block other connections' heartbeats and consensus votes.
  */
 const GUARANTEED_BYTES_PER_SECOND = 4 * 1024
-const GUARANTEED_BURST = 64 * 1024
+const GUARANTEED_BURST_BYTES = 64 * 1024
 
 export class RelayQuotas {
   readonly #limits: Limits
-  readonly #all: RateLimit
-  readonly #each = new Map<string, RateLimit>()
-  readonly #relayed = new Set<RelayQuota>()
-  readonly #byName = new MultiMap<RelayQuota>()
+  readonly #totalBudget: RateLimit
+  readonly #budgetsByName = new Map<string, RateLimit>()
+  readonly #activeQuotas = new Set<RelayQuota>()
+  readonly #quotasByName = new MultiMap<RelayQuota>()
 
   constructor(limits: Limits) {
     this.#limits = limits
-    this.#all = newBudget(limits.maxMbits, performance.now())
+    this.#totalBudget = newBudget(limits.maxMbits, performance.now())
   }
 
   /** Returns the limit that one more connection would exceed, or null. `names` are the clusters and IPs to charge. */
   exceeded(names: readonly string[]): LimitName | null {
-    if (this.#relayed.size >= this.#limits.maxConnections) return 'maxConnections'
-    return names.some((name) => this.#byName.get(name).size >= this.#limits.maxConnectionsPerSite)
+    if (this.#activeQuotas.size >= this.#limits.maxConnections) return 'maxConnections'
+    return names.some((name) => this.#quotasByName.get(name).size >= this.#limits.maxConnectionsPerSite)
       ? 'maxConnectionsPerSite'
       : null
   }
 
   take(names: readonly string[], now: number): RelayQuota {
-    for (const [name, budget] of this.#each) {
-      if (budget.isFull(now) && this.#byName.get(name).size === 0) this.#each.delete(name)
+    for (const [name, budget] of this.#budgetsByName) {
+      if (budget.isFull(now) && this.#quotasByName.get(name).size === 0) this.#budgetsByName.delete(name)
     }
+
     const budgets = names.map((name) => {
-      const budget = this.#each.get(name) ?? newBudget(this.#limits.maxMbitsPerSite, now)
-      this.#each.set(name, budget)
+      const budget = this.#budgetsByName.get(name) ?? newBudget(this.#limits.maxMbitsPerSite, now)
+      this.#budgetsByName.set(name, budget)
       return budget
     })
-    const quota = new RelayQuota(names, [this.#all, ...budgets])
-    this.#relayed.add(quota)
-    for (const name of names) this.#byName.add(name, quota)
+
+    const quota = new RelayQuota(names, [this.#totalBudget, ...budgets])
+    this.#activeQuotas.add(quota)
+    for (const name of names) this.#quotasByName.add(name, quota)
     return quota
   }
 
   giveBack(quota: RelayQuota): void {
-    this.#relayed.delete(quota)
-    for (const name of quota.names) this.#byName.delete(name, quota)
+    this.#activeQuotas.delete(quota)
+    for (const name of quota.names) this.#quotasByName.delete(name, quota)
   }
 }
 
@@ -74,7 +76,11 @@ const newBudget = (mbits: number, now: number): RateLimit =>
 export class RelayQuota implements RelayShare {
   readonly names: readonly string[]
   readonly #budgets: readonly RateLimit[]
-  readonly #own = new RateLimit(GUARANTEED_BYTES_PER_SECOND, GUARANTEED_BURST, performance.now())
+  readonly #guaranteedBudget = new RateLimit(
+    GUARANTEED_BYTES_PER_SECOND,
+    GUARANTEED_BURST_BYTES,
+    performance.now(),
+  )
   passedAt = performance.now()
 
   constructor(names: readonly string[], budgets: readonly RateLimit[]) {
@@ -85,23 +91,24 @@ export class RelayQuota implements RelayShare {
   passed(bytes: number): boolean {
     const now = performance.now()
     this.passedAt = now
-    return this.#own.take(bytes, now) || this.#debtMs(bytes, now) === 0
+    return this.#guaranteedBudget.take(bytes, now) || this.#spendAndGetDelayMs(bytes, now) === 0
   }
 
   async waitForBudget(): Promise<void> {
-    await sleep(this.#debtMs(0, performance.now()))
+    await sleep(this.#spendAndGetDelayMs(0, performance.now()))
   }
 
   mayPass(bytes: number): boolean {
     const now = performance.now()
     this.passedAt = now
-    if (this.#own.take(bytes, now)) return true
-    const mayPass = this.#debtMs(0, now) === 0
-    if (mayPass) this.#debtMs(bytes, now)
+    if (this.#guaranteedBudget.take(bytes, now)) return true
+
+    const mayPass = this.#spendAndGetDelayMs(0, now) === 0
+    if (mayPass) this.#spendAndGetDelayMs(bytes, now)
     return mayPass
   }
 
-  #debtMs(bytes: number, now: number): number {
+  #spendAndGetDelayMs(bytes: number, now: number): number {
     return Math.max(...this.#budgets.map((budget) => budget.spend(bytes, now)))
   }
 }

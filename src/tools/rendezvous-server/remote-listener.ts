@@ -20,7 +20,7 @@ import { connectionRate } from './limits.ts'
 import type { RelayPolicy } from './quotas.ts'
 import { RemoteRelay } from './remote-relay.ts'
 
-const HANDSHAKES_MAX = 1_024
+const PENDING_HANDSHAKES_MAX = 1_024
 
 /** Starts the relay, and returns a function that stops it. */
 export async function serveRemoteRelay(
@@ -31,20 +31,21 @@ export async function serveRemoteRelay(
   const relay = new RemoteRelay(policy)
   const mayConnect = connectionRate(policy.limits)
   const sockets = new Set<Socket>()
-  const handshakes = new Handshakes(HANDSHAKES_MAX)
+  const handshakes = new Handshakes(PENDING_HANDSHAKES_MAX)
 
-  const serve = async (socket: TLSSocket): Promise<void> => {
+  const serveCaller = async (socket: TLSSocket): Promise<void> => {
     socket.on('error', () => undefined)
     const key = socket.getPeerX509Certificate()?.publicKey
     const id = key === undefined ? null : peerIdOf(key)
     if (id === null) throw new Error('the caller has no Ed25519 key')
+
     const address = rateLimitKey(socket.remoteAddress ?? '')
     const request = await readMessage(socket, requestSchema, ANSWER_MS)
     handshakes.finish(socket)
     await relay.serve({ socket, id, address }, request)
   }
 
-  const secure = createTlsServer(
+  const tlsServer = createTlsServer(
     {
       ...(await credentialsOf(generateKeyPairSync('ed25519').privateKey)),
       minVersion: 'TLSv1.3',
@@ -53,11 +54,11 @@ export async function serveRemoteRelay(
       requestCert: true,
       rejectUnauthorized: false,
     },
-    (socket) => void serve(socket).catch(() => socket.destroy()),
+    (socket) => void serveCaller(socket).catch(() => socket.destroy()),
   )
-  secure.on('tlsClientError', (_, socket) => socket.destroy())
+  tlsServer.on('tlsClientError', (_, socket) => socket.destroy())
 
-  const accept = (socket: Socket): void => {
+  const acceptConnection = (socket: Socket): void => {
     socket.on('error', () => undefined)
     const address = rateLimitKey(socket.remoteAddress ?? '')
     if (!mayConnect(address)) {
@@ -65,9 +66,10 @@ export async function serveRemoteRelay(
       socket.end(RATE_ALERT_RECORD).destroySoon()
       return
     }
+
     sockets.add(socket.once('close', () => sockets.delete(socket)))
     handshakes.add(socket, networkOf(address))
-    secure.emit('connection', socket)
+    tlsServer.emit('connection', socket)
   }
 
   const stopping = new AbortController()
@@ -80,7 +82,7 @@ export async function serveRemoteRelay(
   for (const host of new Set(hosts)) {
     const server = createServer(
       { noDelay: true, keepAlive: true, keepAliveInitialDelay: KEEP_ALIVE_MS },
-      accept,
+      acceptConnection,
     )
     server
       .on('error', () => undefined)
@@ -92,5 +94,6 @@ export async function serveRemoteRelay(
       throw error
     })
   }
+
   return stop
 }

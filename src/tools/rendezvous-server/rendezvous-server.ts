@@ -28,11 +28,11 @@ import { serveRooms } from './room-server.ts'
 /** The default port, which is the one that most nodes of the public DHT use. */
 const RENDEZVOUS_PORT = 4001
 /** How long DHT entries are kept. Each entry is valid for one day, and the second day allows for clock skew. */
-const KEPT_MS = 48 * 60 * 60_000
+const DHT_ENTRY_TTL_MS = 48 * 60 * 60_000
 /** How many connections the server allows for DHT lookups, in addition to one connection per registered machine. */
-const LOOKUPS_MAX = 200
+const LOOKUP_CONNECTIONS_MAX = 200
 /** The limit on new connections per second from one IP address, enough for a rack that boots behind one NAT. */
-const NEW_MAX = 50
+const NEW_CONNECTIONS_PER_SECOND_MAX = 50
 
 export interface RendezvousServer {
   addresses(): Multiaddr[]
@@ -56,16 +56,17 @@ export async function startRendezvousServer(options: {
     quotas: new RelayQuotas(limits),
     refuse: refusalsOf(limits, options.warn),
   }
-  const listen = options.listen.map((text) => parseAddress(text, RENDEZVOUS_PORT))
+
+  const listen = options.listen.map((address) => parseAddress(address, RENDEZVOUS_PORT))
   const node = await startPublicNode({
     privateKey: await loadOrCreateServerKey(join(options.state, 'key')),
     addresses: { listen: listen.map(String) },
     datastore: new RendezvousStore(),
-    peerStore: { maxAddressAge: KEPT_MS, maxPeerAge: KEPT_MS },
+    peerStore: { maxAddressAge: DHT_ENTRY_TTL_MS, maxPeerAge: DHT_ENTRY_TTL_MS },
     connectionManager: {
-      maxConnections: limits.maxMachines + LOOKUPS_MAX,
-      inboundConnectionThreshold: NEW_MAX,
-      maxIncomingPendingConnections: NEW_MAX,
+      maxConnections: limits.maxMachines + LOOKUP_CONNECTIONS_MAX,
+      inboundConnectionThreshold: NEW_CONNECTIONS_PER_SECOND_MAX,
+      maxIncomingPendingConnections: NEW_CONNECTIONS_PER_SECOND_MAX,
       inboundUpgradeTimeout: 5_000,
       reconnectRetries: 0,
     },
@@ -74,26 +75,28 @@ export async function startRendezvousServer(options: {
       protocol: options.protocol,
       clientMode: false,
       maxInboundStreams: 8,
-      reprovide: { validity: KEPT_MS },
+      reprovide: { validity: DHT_ENTRY_TTL_MS },
     },
   }).catch((error: unknown) => {
     throw listenError(error, listen)
   })
+
   const listeners = listen.map((listener) => withChosenPort(listener, ownAddresses(node)))
-  const closeRooms = await serveRooms(node, listeners, policy)
-  let closeRemote: (() => void) | undefined
+  const closeRelayGroups = await serveRooms(node, listeners, policy)
+  let closeRemoteRelay: (() => void) | undefined
+
   return {
     addresses: () => dialableAddresses(ownAddresses(node), () => false),
     relayRemoteApi: async (port) => {
-      closeRemote = await serveRemoteRelay(
+      closeRemoteRelay = await serveRemoteRelay(
         listen.flatMap((address) => ipOf(address) ?? []),
         port,
         policy,
       )
     },
     stop: async () => {
-      closeRemote?.()
-      await closeRooms()
+      closeRemoteRelay?.()
+      await closeRelayGroups()
       await node.stop()
     },
   }
@@ -102,14 +105,17 @@ export async function startRendezvousServer(options: {
 /** Loads or creates the rendezvous server's key. The key is persisted because its peer ID is part of the address. */
 async function loadOrCreateServerKey(path: string): Promise<PrivateKey> {
   try {
-    const kept = await readIfThere(path)
-    const text = kept === null ? randomBytes(32).toString('hex') : Buffer.from(kept).toString('latin1').trim()
-    if (!/^[0-9a-f]{64}$/.test(text)) throw new Error('the file does not contain a key of 64 hex digits')
-    if (kept === null) {
+    const storedKey = await readIfThere(path)
+    const keyHex =
+      storedKey === null ? randomBytes(32).toString('hex') : Buffer.from(storedKey).toString('latin1').trim()
+    if (!/^[0-9a-f]{64}$/.test(keyHex)) throw new Error('the file does not contain a key of 64 hex digits')
+
+    if (storedKey === null) {
       await mkdir(dirname(path), { recursive: true, mode: 0o700 })
-      await writeDurably(path, text)
+      await writeDurably(path, keyHex)
     }
-    return await generateKeyPairFromSeed('Ed25519', Buffer.from(text, 'hex'))
+
+    return await generateKeyPairFromSeed('Ed25519', Buffer.from(keyHex, 'hex'))
   } catch (error) {
     throw storeErrorOf(error, `cannot load or save the key of this rendezvous server in ${path}`)
   }

@@ -12,9 +12,9 @@ import { BoundedStore } from '../../host/net/p2p/discovery/bounded-store.ts'
 export const ENTRIES_MAX = 10_000
 export const ANSWERS_MAX = 100
 
-const RECORDS = '/dht/record/'
-const PROVIDERS = '/dht/provider/'
-const PEERS = '/peers/'
+const RECORD_KEY_PREFIX = '/dht/record/'
+const PROVIDER_KEY_PREFIX = '/dht/provider/'
+const PEER_KEY_PREFIX = '/peers/'
 
 type Query = Parameters<MemoryDatastore['_all']>[0]
 interface Pair {
@@ -26,8 +26,11 @@ export class RendezvousStore extends BoundedStore {
   readonly #providers = new BoundedKeys(ENTRIES_MAX)
   readonly #peers = new BoundedKeys(ENTRIES_MAX)
 
-  protected override takes(text: string, value: Uint8Array): boolean {
-    return !text.startsWith(RECORDS) && !(text.startsWith(PEERS) && value.length > PEER_BYTES_MAX)
+  protected override takes(keyText: string, value: Uint8Array): boolean {
+    return (
+      !keyText.startsWith(RECORD_KEY_PREFIX) &&
+      !(keyText.startsWith(PEER_KEY_PREFIX) && value.length > PEER_BYTES_MAX)
+    )
   }
 
   /**
@@ -36,17 +39,24 @@ export class RendezvousStore extends BoundedStore {
    */
   override async *_all(query: Query): AsyncGenerator<Pair> {
     const { prefix = '' } = query
-    if (!prefix.startsWith(PROVIDERS)) return yield* super._all(query)
-    const whole = this.#providers.below(`${prefix}/`).filter((key) => this.#peers.has(peerKeyOf(key)))
-    for (const key of whole.slice(-ANSWERS_MAX)) yield { key, value: await super.get(key) }
+    if (!prefix.startsWith(PROVIDER_KEY_PREFIX)) return yield* super._all(query)
+
+    const keysWithKnownPeer = this.#providers
+      .below(`${prefix}/`)
+      .filter((key) => this.#peers.has(peerKeyOf(key)))
+    for (const key of keysWithKnownPeer.slice(-ANSWERS_MAX)) yield { key, value: await super.get(key) }
   }
 
-  protected override roomOf(text: string): BoundedKeys | null {
-    return text.startsWith(PROVIDERS) ? this.#providers : text.startsWith(PEERS) ? this.#peers : null
+  protected override roomOf(keyText: string): BoundedKeys | null {
+    return keyText.startsWith(PROVIDER_KEY_PREFIX)
+      ? this.#providers
+      : keyText.startsWith(PEER_KEY_PREFIX)
+        ? this.#peers
+        : null
   }
 }
 
 const peerKeyOf = (entry: DatastoreKey): string =>
-  `${PEERS}${peerIdFromString(entry.toString().split('/').at(-1) ?? '')
+  `${PEER_KEY_PREFIX}${peerIdFromString(entry.toString().split('/').at(-1) ?? '')
     .toCID()
     .toString(base32)}`

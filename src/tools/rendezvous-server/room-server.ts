@@ -1,6 +1,6 @@
 /**
- * Implements the rendezvous server's relay. Machines join a room (a group of peers), and can then request a relayed
- * stream and a WireGuard UDP relay to any other machine in that room.
+ * Implements the rendezvous server's relay. Machines join a relay group (a "room" in the protocol), and can then
+ * request a relayed stream and a WireGuard UDP relay to any other machine in that group.
  *
  * The server never has the network token, and machines authenticate each other end to end. An attacker who reaches a
  * machine through the relay therefore gains no more than by connecting to its port directly.
@@ -32,13 +32,13 @@ import type { RelayPolicy, RelayQuota } from './quotas.ts'
 
 const SESSION_TIMEOUT_MS = 3 * ROOM_KEEPALIVE_MS
 /** A relayed stream is closed after this long without data. Live connections send keepalives far more often. */
-const IDLE_MS = 10 * 60_000
-const IDLE_CHECK_MS = 60_000
+const STREAM_IDLE_TIMEOUT_MS = 10 * 60_000
+const IDLE_CHECK_INTERVAL_MS = 60_000
 /** The burst of relay requests per client IP. It lets all machines behind one NAT reconnect after a power cut. */
 const REQUESTS_BURST = 128
-const ANSWERS_APART_MS = 500
+const ANSWER_INTERVAL_MS = 500
 
-interface RoomMember extends RoomPlace {
+interface GroupMember extends RoomPlace {
   readonly connection: Connection
   readonly client: string
 }
@@ -56,12 +56,12 @@ export async function serveRooms(
   listeners: readonly Multiaddr[],
   { limits, quotas, refuse }: RelayPolicy,
 ): Promise<() => void> {
-  const members = new Map<string, RoomMember>()
+  const members = new Map<string, GroupMember>()
   const asked = new KeyedRateLimits(limits.maxRelayRate, Math.max(limits.maxRelayRate, REQUESTS_BURST))
   const relayed = new Map<Stream, RelayedPair>()
   const nameOf = ({ table, seat }: RoomPlace): string => `${table} ${seat}`
 
-  const memberOf = (connection: Connection): RoomMember | undefined =>
+  const memberOf = (connection: Connection): GroupMember | undefined =>
     [...members.values()].find((member) => member.connection === connection)
 
   const pairOf = (one: RoomPlace, other: RoomPlace): string => [nameOf(one), nameOf(other)].sort().join()
@@ -73,7 +73,7 @@ export async function serveRooms(
     return quota
   }
 
-  const exceededBy = ({ table, client }: RoomMember): LimitName | null => {
+  const exceededBy = ({ table, client }: GroupMember): LimitName | null => {
     const all = [...members.values()]
     if (all.length >= limits.maxMachines) return 'maxMachines'
     if (all.filter((member) => member.table === table).length >= limits.maxMachinesPerCluster) {
@@ -93,7 +93,7 @@ export async function serveRooms(
     const asked = new TypedStream(stream, RELAY_CODEC)
     const timeout = (): AbortSignal => AbortSignal.timeout(SESSION_TIMEOUT_MS)
     const place = roomPlaceSchema.parse(JSON.parse(await asked.receive(textSchema, timeout())))
-    const member: RoomMember = {
+    const member: GroupMember = {
       ...place,
       connection,
       client: rateLimitKey(ipOf(connection.remoteAddr) ?? ''),
@@ -109,7 +109,7 @@ export async function serveRooms(
     try {
       for (;;) {
         await asked.send(JSON.stringify({ others: othersOf(member) }))
-        await new Promise((resolve) => setTimeout(resolve, ANSWERS_APART_MS))
+        await new Promise((resolve) => setTimeout(resolve, ANSWER_INTERVAL_MS))
         await asked.receive(textSchema, timeout())
       }
     } finally {
@@ -185,11 +185,11 @@ export async function serveRooms(
   )
 
   const idleTimer = setInterval(() => {
-    const idleSince = performance.now() - IDLE_MS
+    const idleSince = performance.now() - STREAM_IDLE_TIMEOUT_MS
     for (const [stream, { quota }] of relayed) {
       if (quota.passedAt < idleSince) stream.abort(new Error('the relayed stream is idle'))
     }
-  }, IDLE_CHECK_MS)
+  }, IDLE_CHECK_INTERVAL_MS)
   return () => {
     clearInterval(idleTimer)
     sockets.close()

@@ -17,7 +17,7 @@ interface Server {
 export class ServerPool<T extends Server> {
   readonly quotas: RelayQuotas
   readonly #limits: Limits
-  readonly #all = new Set<T>()
+  readonly #servers = new Set<T>()
   readonly #byAddress = new MultiMap<T>()
   readonly #byNetwork = new MultiMap<T>()
 
@@ -27,13 +27,13 @@ export class ServerPool<T extends Server> {
   }
 
   add(server: T): void {
-    this.#all.add(server)
+    this.#servers.add(server)
     this.#byAddress.add(server.address, server)
     this.#byNetwork.add(networkOf(server.address), server)
   }
 
   delete(server: T): void {
-    this.#all.delete(server)
+    this.#servers.delete(server)
     this.#byAddress.delete(server.address, server)
     this.#byNetwork.delete(networkOf(server.address), server)
   }
@@ -46,7 +46,8 @@ export class ServerPool<T extends Server> {
     if (this.#byAddress.get(address).size >= this.#limits.maxMachinesPerAddress) {
       return 'maxMachinesPerAddress'
     }
-    if (this.#all.size < this.#limits.maxMachines) return null
+    if (this.#servers.size < this.#limits.maxMachines) return null
+
     const fairShare = Math.max(GUARANTEED_SERVERS, this.#byNetwork.get(networkOf(address)).size + 1)
     const newest = [...this.#byNetwork.largest()].slice(fairShare).at(-1)
     if (newest === undefined) return 'maxMachines'
@@ -58,11 +59,12 @@ export class ServerPool<T extends Server> {
   exceededBy({ address, clients }: T): LimitName | null {
     const limit = this.quotas.exceeded([address])
     if (limit === null || clients.size >= GUARANTEED_CONNECTIONS) return limit
+
     // Cap the guaranteed connections per network. Otherwise a network could multiply them by registering many servers.
-    const ofNetwork = [...this.#byNetwork.get(networkOf(address))].reduce(
-      (sum, each) => sum + each.clients.size,
+    const networkConnections = [...this.#byNetwork.get(networkOf(address))].reduce(
+      (sum, server) => sum + server.clients.size,
       0,
     )
-    return ofNetwork < GUARANTEED_SERVERS * GUARANTEED_CONNECTIONS ? null : limit
+    return networkConnections < GUARANTEED_SERVERS * GUARANTEED_CONNECTIONS ? null : limit
   }
 }

@@ -14,7 +14,7 @@ import { hasNodeFor, nodeFor } from './node.ts'
 import { placeMuster, placeProgram } from './own-muster.ts'
 
 /** The temporary space for a build: the root file system, downloaded packages, and copies of muster and k3s. */
-const WORK_BYTES = 2.5 * 1024 ** 3
+const WORK_DIRECTORY_BYTES = 2.5 * 1024 ** 3
 
 export interface SystemOptions extends Omit<DebianOptions, 'added'> {
   /** The path of the running muster entry script. */
@@ -26,7 +26,7 @@ export interface SystemOptions extends Omit<DebianOptions, 'added'> {
   onBytes(bytes: number, size: number | null): void
 }
 
-/** Returns the programs that a build requires, each with its Debian package. */
+/** Returns the binaries that a build requires, each with its Debian package. */
 export const buildTools = (arch: DebianArchitecture): Readonly<Record<string, string>> => ({
   mmdebstrap: 'mmdebstrap',
   unshare: 'util-linux',
@@ -49,18 +49,21 @@ export function missingEmulator(arch: DebianArchitecture): Lack[] {
 /** Builds a root file system, passes its path to `use`, and deletes it afterwards. */
 export function withSystem<T>(options: SystemOptions, use: (root: string) => Promise<T>): Promise<T> {
   const { arch, kubernetes, signal, onStep } = options
-  return withWork(options.temporary, WORK_BYTES, async (work) => {
-    const added = join(work, 'added')
+  return withWorkDirectory(options.temporary, WORK_DIRECTORY_BYTES, async (workDirectory) => {
+    const addedFiles = join(workDirectory, 'added')
     // Download Kubernetes before the slow Debian build, so that a failed download is reported without a long wait.
-    const program = kubernetes && (await kubernetesFor(arch, kubernetes, { ...options, work }))
-    if (program) await placeProgram(program, join(added, 'usr/bin', kubernetes.cluster.distribution))
+    const binary = kubernetes && (await kubernetesFor(arch, kubernetes, { ...options, work: workDirectory }))
+    if (binary) await placeProgram(binary, join(addedFiles, 'usr/bin', kubernetes.cluster.distribution))
+
     onStep(hasNodeFor(arch) ? 'taking muster from this computer' : `downloading Node for ${arch}`)
-    await placeProgram(await nodeFor(arch, work, signal), join(added, 'usr/lib/muster/node'))
-    await placeMuster(options.program, join(added, 'usr'), signal)
-    const root = join(work, 'root')
-    await makeDebian(root, { ...options, added })
-    if (program) await checkKubernetes(root, kubernetes.cluster.distribution, signal)
-    await rm(added, { recursive: true })
+    await placeProgram(await nodeFor(arch, workDirectory, signal), join(addedFiles, 'usr/lib/muster/node'))
+    await placeMuster(options.program, join(addedFiles, 'usr'), signal)
+
+    const root = join(workDirectory, 'root')
+    await makeDebian(root, { ...options, added: addedFiles })
+    if (binary) await checkKubernetes(root, kubernetes.cluster.distribution, signal)
+
+    await rm(addedFiles, { recursive: true })
     return await use(root)
   })
 }
@@ -73,29 +76,34 @@ export function addKubernetes(
 ): Promise<boolean> {
   const { distribution } = source.cluster
   // The download checks its own space.
-  return withWork(options.temporary, 0, async (work) => {
-    const program = await kubernetesFor(options.arch, source, { ...options, work })
-    if (program === null) return false
-    await placeProgram(program, await newFileIn(root, `/usr/bin/${distribution}`))
+  return withWorkDirectory(options.temporary, 0, async (workDirectory) => {
+    const binary = await kubernetesFor(options.arch, source, { ...options, work: workDirectory })
+    if (binary === null) return false
+
+    await placeProgram(binary, await newFileIn(root, `/usr/bin/${distribution}`))
     await checkKubernetes(root, distribution, options.signal)
     return true
   })
 }
 
-async function withWork<T>(folder: string, bytes: number, use: (work: string) => Promise<T>): Promise<T> {
-  const work = await workIn(folder, bytes)
+async function withWorkDirectory<T>(
+  folder: string,
+  requiredBytes: number,
+  use: (workDirectory: string) => Promise<T>,
+): Promise<T> {
+  const workDirectory = await makeWorkDirectory(folder, requiredBytes)
   try {
-    return await use(work)
+    return await use(workDirectory)
   } finally {
     // Retry the deletion, because after Ctrl-C some build processes may still be writing to the directory.
-    await rm(work, { recursive: true, force: true, maxRetries: 5 })
+    await rm(workDirectory, { recursive: true, force: true, maxRetries: 5 })
   }
 }
 
-async function workIn(folder: string, bytes: number): Promise<string> {
+async function makeWorkDirectory(folder: string, requiredBytes: number): Promise<string> {
   const hint = 'choose another directory with `sudo TMPDIR=FOLDER …`'
 
-  const unusable = (error: unknown): never => {
+  const throwUnusable = (error: unknown): never => {
     throw new DiskError(
       'MUSTER_E_DISK_FILE',
       `cannot use ${folder} as the build directory: ${errorText(error)}`,
@@ -103,16 +111,17 @@ async function workIn(folder: string, bytes: number): Promise<string> {
     )
   }
 
-  const free = await freeBytes(folder).catch(unusable)
-  if (free < bytes) {
+  const availableBytes = await freeBytes(folder).catch(throwUnusable)
+  if (availableBytes < requiredBytes) {
     throw new DiskError(
       'MUSTER_E_DISK_SPACE',
-      `${folder} has ${inMebibytes(free)} free, but the build needs ${inMebibytes(bytes)}`,
+      `${folder} has ${inMebibytes(availableBytes)} free, but the build needs ${inMebibytes(requiredBytes)}`,
       `free up disk space in that directory, or ${hint}`,
     )
   }
-  const work = await mkdtemp(join(folder, 'muster-system-')).catch(unusable)
+
+  const workDirectory = await mkdtemp(join(folder, 'muster-system-')).catch(throwUnusable)
   // apt downloads as an unprivileged user, who must be able to enter this directory.
-  await chmod(work, 0o711)
-  return work
+  await chmod(workDirectory, 0o711)
+  return workDirectory
 }

@@ -21,26 +21,29 @@ export async function completeSystem(
 ): Promise<boolean> {
   const { boot, isEncrypted } = options
   const files = filesInRoot(root)
-  const missing = isEncrypted ? await missingPrograms(files, ENCRYPTION_PROGRAMS) : []
-  if (missing.length > 0) {
+
+  const missingBinaries = isEncrypted ? await missingPrograms(files, ENCRYPTION_PROGRAMS) : []
+  if (missingBinaries.length > 0) {
     throw new DiskError(
       'MUSTER_E_DISK_SYSTEM',
-      `this OS image cannot encrypt its disk, because it lacks ${missing.join(', ')}`,
+      `this OS image cannot encrypt its disk, because it lacks ${missingBinaries.join(', ')}`,
       'install the programs before `RUN muster image finish`, or remove `disk_encryption`',
     )
   }
+
   const { persistent, kernelArguments } = missingSettings(boot, await readBootSettings(files))
-  const settings = [...persistent, ...kernelArguments]
-  if (isFinal && settings.length > 0) {
+  const addedSettings = [...persistent, ...kernelArguments]
+  if (isFinal && addedSettings.length > 0) {
     throw new DiskError(
       'MUSTER_E_DISK_SYSTEM',
-      `the system of a disk image is reused unchanged, so muster cannot add ${settings.join(', ')}`,
+      `the system of a disk image is reused unchanged, so muster cannot add ${addedSettings.join(', ')}`,
       'add these settings when you build that disk image, or name a container image in `image.from`',
     )
   }
+
   await addBootSettings(root, boot)
-  const isAdded = await completeKubernetes({ root, isFinal }, options)
-  return isAdded || settings.length > 0
+  const isKubernetesAdded = await completeKubernetes({ root, isFinal }, options)
+  return isKubernetesAdded || addedSettings.length > 0
 }
 
 /** Returns whether k3s or k0s was added or replaced. */
@@ -51,6 +54,7 @@ async function completeKubernetes(
   const { kubernetes, arch, signal } = options
   if (kubernetes === null || (await hasWantedKubernetes(root, arch, kubernetes.cluster, signal))) return false
   if (!isFinal) return await addKubernetes(root, kubernetes, options)
+
   const { distribution } = kubernetes.cluster
   if ((await findProgram(filesInRoot(root), distribution)) !== null) {
     options.onWarning(

@@ -17,9 +17,9 @@ export const INSTALLED = [
   'share/fish/vendor_completions.d/muster.fish',
 ]
 
-export function prefixOf(program: string): string | null {
-  const prefix = dirname(dirname(dirname(program)))
+export function prefixOf(entryScript: string): string | null {
+  const prefix = dirname(dirname(dirname(entryScript)))
   const isPackaged =
-    program === join(prefix, 'lib/muster/muster.mjs') && existsSync(join(prefix, 'bin/muster'))
+    entryScript === join(prefix, 'lib/muster/muster.mjs') && existsSync(join(prefix, 'bin/muster'))
   return isPackaged ? prefix : null
 }

@@ -20,6 +20,7 @@ export async function withRelease(
 ): Promise<ClusterSettings> {
   const { k3s } = settings
   if (k3s === null || k3s.artefacts.length > 0) return settings
+
   const version = k3s.version ?? source.tested.version
   const artefacts = await Promise.all(
     (architectures.length > 0 ? architectures : DEFAULT_ARCHITECTURES).map(async (arch) => {
@@ -27,5 +28,6 @@ export async function withRelease(
       return { arch, sha256, url: releaseArtefact(source, { version, arch }, sha256).url }
     }),
   )
+
   return { ...settings, k3s: { ...k3s, version, artefacts } }
 }

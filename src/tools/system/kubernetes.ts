@@ -39,13 +39,14 @@ interface DownloadContext {
 export async function kubernetesFor(
   arch: DebianArchitecture,
   { cluster, releases, origin, folder }: KubernetesSource,
-  { work, signal, onStep, onBytes }: DownloadContext,
+  { work: workDirectory, signal, onStep, onBytes }: DownloadContext,
 ): Promise<string | null> {
   const { distribution: kind } = cluster
   const { k3s } = kind === 'k3s' ? await withRelease(cluster, [arch], releases, origin, signal) : cluster
   if (k3s === null || k3s.artefacts.length === 0) return null
+
   const name = `${kind} ${k3s.version ?? ''}`.trim()
-  const artefact = k3s.artefacts.find((each) => each.arch === arch)
+  const artefact = k3s.artefacts.find((candidate) => candidate.arch === arch)
   if (artefact === undefined) {
     throw new ContentError(
       'MUSTER_E_CONTENT_NOBODY',
@@ -53,35 +54,40 @@ export async function kubernetesFor(
       'add a download for that architecture, or build for another architecture with --arch',
     )
   }
+
   const { sha256, url } = artefact
   const file = kind === 'k3s' ? K3S_FILES[arch] : kind
-  const beside = join(folder, file)
-  const found = (await stat(beside).catch(() => null))?.isFile() ? await sha256Of(beside) : null
-  if (found === sha256) {
-    onStep(`taking ${name} from ${beside}`)
-    return beside
+  const localPath = join(folder, file)
+  const localSha256 = (await stat(localPath).catch(() => null))?.isFile() ? await sha256Of(localPath) : null
+  if (localSha256 === sha256) {
+    onStep(`taking ${name} from ${localPath}`)
+    return localPath
   }
-  const hint = `put the file with SHA-256 ${sha256} at ${beside}`
-  if (found !== null) {
-    const differs = `${beside} has SHA-256 ${found}, which does not match the checksum for ${name}`
-    const own =
+
+  const hint = `put the file with SHA-256 ${sha256} at ${localPath}`
+  if (localSha256 !== null) {
+    const mismatchMessage = `${localPath} has SHA-256 ${localSha256}, which does not match the checksum for ${name}`
+    const customBuildHint =
       'if the file is your own build, specify its version and checksum in distribution.version and distribution.download'
-    if (url === null) throw new ContentError('MUSTER_E_CONTENT_CHECKSUM', differs, `${hint}; ${own}`)
-    onStep(`${differs}, so it is not used; ${own}`)
+    if (url === null)
+      throw new ContentError('MUSTER_E_CONTENT_CHECKSUM', mismatchMessage, `${hint}; ${customBuildHint}`)
+    onStep(`${mismatchMessage}, so it is not used; ${customBuildHint}`)
   }
   if (url === null) {
     throw new ContentError('MUSTER_E_CONTENT_NOBODY', `there is no download URL for ${name}`, hint)
   }
+
   onStep(`downloading ${name}`)
   const content = await startContent({
-    directory: join(work, 'downloads'),
+    directory: join(workDirectory, 'downloads'),
     bytesPerSecond: null,
     origin,
     log: () => undefined,
     count: () => undefined,
   })
+
   const failure = new AbortController()
-  const others = `or set a mirror in MUSTER_K3S_MIRROR or a proxy in HTTPS_PROXY (pass the variable as an argument of sudo)`
+  const mirrorHint = `or set a mirror in MUSTER_K3S_MIRROR or a proxy in HTTPS_PROXY (pass the variable as an argument of sudo)`
   try {
     return await content.ensure(
       { sha256, size: null, url, name },
@@ -90,7 +96,7 @@ export async function kubernetesFor(
         // Fail on the first download error instead of retrying indefinitely, because the user is waiting.
         progress: ({ bytes, size, problem }) => {
           if (problem === null) onBytes(bytes, size)
-          else failure.abort(new ContentError(problem.code, problem.message, `${hint}, ${others}`))
+          else failure.abort(new ContentError(problem.code, problem.message, `${hint}, ${mirrorHint}`))
         },
       },
     )
@@ -100,7 +106,7 @@ export async function kubernetesFor(
 }
 
 /** The timeout for running k3s or k0s in the new image to print its version, which is slow under CPU emulation. */
-const VERSION_MS = 300_000
+const VERSION_TIMEOUT_MS = 300_000
 
 /** Whether an OS image has k3s or k0s, with the checksum or version that the settings name, if they name any. */
 export async function hasWantedKubernetes(
@@ -111,7 +117,8 @@ export async function hasWantedKubernetes(
 ): Promise<boolean> {
   const path = await findProgram(filesInRoot(root), kind)
   if (path === null) return false
-  const artefact = k3s?.artefacts.find((each) => each.arch === arch)
+
+  const artefact = k3s?.artefacts.find((candidate) => candidate.arch === arch)
   if (artefact !== undefined) return (await sha256Of(join(root, path))) === artefact.sha256
   if (k3s === null || k3s.version === null) return true
   return (await checkKubernetes(root, kind, signal, path)) === k3s.version
@@ -127,16 +134,22 @@ export async function checkKubernetes(
   signal: AbortSignal,
   path = `/usr/bin/${kind}`,
 ): Promise<string> {
-  const program = kind === 'k0s' ? K0S : K3S
-  const inside = ['--pid', '--fork', '--kill-child', `--root=${root}`, '--mount-proc']
-  const { ok, stdout, stderr } = await runProgram('unshare', [...inside, path, ...program.versionArguments], {
-    timeoutMs: VERSION_MS,
-    signal,
-    killSignal: 'SIGKILL',
-  })
+  const distribution = kind === 'k0s' ? K0S : K3S
+  const unshareFlags = ['--pid', '--fork', '--kill-child', `--root=${root}`, '--mount-proc']
+  const { ok, stdout, stderr } = await runProgram(
+    'unshare',
+    [...unshareFlags, path, ...distribution.versionArguments],
+    {
+      timeoutMs: VERSION_TIMEOUT_MS,
+      signal,
+      killSignal: 'SIGKILL',
+    },
+  )
   signal.throwIfAborted()
-  const version = ok ? versionIn(program, stdout) : null
+
+  const version = ok ? versionIn(distribution, stdout) : null
   if (version !== null) return version
+
   const output = `${stdout}\n${stderr}`.trim()
   throw new DiskError(
     'MUSTER_E_DISK_BUILD',

@@ -21,7 +21,7 @@ const DPKG_OPTIONS = [
  * The shell commands that mmdebstrap runs to customise the new system, whose root directory is `$1`. Other values are
  * passed in environment variables to avoid quoting.
  */
-const HOOKS = [
+const CUSTOMIZE_HOOKS = [
   'tar -C "$ADDED" --owner=0 --group=0 --mode=go=u-w -c . | tar -C "$1" --no-overwrite-dir -x',
   'if [ -n "$OWN" ]; then cp -RH --preserve=mode "$OWN" "$1/tmp/files"; fi',
   'env -u APT_CONFIG -u TMPDIR chroot "$1" sh /usr/share/muster/debian/install.sh $PACKAGES',
@@ -47,7 +47,7 @@ export interface DebianOptions extends BuildProgress {
 
 export async function makeDebian(root: string, options: DebianOptions): Promise<void> {
   const { arch, mirror, signal } = options
-  const source = (address: string, suite: string): string => `deb ${address} ${suite} main non-free-firmware`
+  const aptSource = (url: string, suite: string): string => `deb ${url} ${suite} main non-free-firmware`
   const mmdebstrap = [
     'mmdebstrap',
     '--verbose',
@@ -64,32 +64,40 @@ export async function makeDebian(root: string, options: DebianOptions): Promise<
     // Make `apt update` fail if any repository is unreachable. Otherwise the image could lack security updates.
     '--aptopt=APT::Update::Error-Mode "any"',
     ...DPKG_OPTIONS.map((option) => `--dpkgopt=${option}`),
-    ...HOOKS.map((hook) => `--customize-hook=${hook}`),
+    ...CUSTOMIZE_HOOKS.map((hook) => `--customize-hook=${hook}`),
     SUITE,
     root,
-    source(mirror, SUITE),
-    source(mirror, `${SUITE}-updates`),
-    source(`${mirror}-security`, `${SUITE}-security`),
+    aptSource(mirror, SUITE),
+    aptSource(mirror, `${SUITE}-updates`),
+    aptSource(`${mirror}-security`, `${SUITE}-security`),
   ]
+
   // Run mmdebstrap in new namespaces, so that its mounts and processes vanish when it exits, and so that the build
   // host's name does not end up in the image.
   const unshareFlags = ['--mount', '--uts', '--pid', '--fork', '--kill-child', '--mount-proc']
-  const named = ['sh', '-c', 'echo localhost >/proc/sys/kernel/hostname; umask 022; exec "$@"', 'sh']
-  const running = streamProgram('unshare', [...unshareFlags, ...named, ...mmdebstrap], {
-    env: environmentOf(options),
+  const hostnameWrapper = [
+    'sh',
+    '-c',
+    'echo localhost >/proc/sys/kernel/hostname; umask 022; exec "$@"',
+    'sh',
+  ]
+  const build = streamProgram('unshare', [...unshareFlags, ...hostnameWrapper, ...mmdebstrap], {
+    env: buildEnvironment(options),
     isEnvWhole: true,
     mergesStderr: true,
     signal,
     killSignal: 'SIGKILL',
   })
+
   const log = new BuildLog(options)
-  for await (const line of textLines(running.output)) log.read(line.replace(/\r$/, ''))
-  const { ok } = await running.ended
+  for await (const line of textLines(build.output)) log.read(line.replace(/\r$/, ''))
+
+  const { ok } = await build.ended
   signal.throwIfAborted()
   if (!ok) throw new DiskError('MUSTER_E_DISK_BUILD', ...log.failure())
 }
 
-function environmentOf({
+function buildEnvironment({
   proxies,
   packages,
   isVirtual,
@@ -97,11 +105,11 @@ function environmentOf({
   files,
 }: DebianOptions): Record<string, string> {
   // apt reads only lower-case proxy variables and, like Go, ignores ALL_PROXY.
-  const ofApt = Object.entries({ ...goVariables(proxies), ...proxies }).flatMap(([name, value = '']) =>
+  const aptProxies = Object.entries({ ...goVariables(proxies), ...proxies }).flatMap(([name, value = '']) =>
     /_proxy$/i.test(name) ? [[name.toLowerCase(), value]] : [],
   )
   return {
-    ...Object.fromEntries(ofApt),
+    ...Object.fromEntries(aptProxies),
     PATH: `/usr/sbin:/usr/bin:/sbin:/bin:${process.env.PATH ?? ''}`,
     LC_ALL: 'C.UTF-8',
     // For cross-builds, emulate an ARM CPU without pointer authentication. QEMU's default CPU has that feature, and

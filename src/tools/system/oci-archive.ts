@@ -14,9 +14,9 @@ import type { DebianArchitecture } from './architectures.ts'
 
 /** The name begins with localhost, so that `FROM` never pulls a stranger's image of that name. */
 export const EXPORTED_NAME = 'localhost/muster-os:latest'
-const MEDIA = 'application/vnd.oci.image'
+const MEDIA_TYPE_PREFIX = 'application/vnd.oci.image'
 
-const pathOf = ({ digest }: OciDescriptor): string => `blobs/${digest.replace(':', '/')}`
+const blobPath = ({ digest }: OciDescriptor): string => `blobs/${digest.replace(':', '/')}`
 
 export async function writeOciArchive(
   root: string,
@@ -24,35 +24,43 @@ export async function writeOciArchive(
   architecture: DebianArchitecture,
   signal: AbortSignal,
 ): Promise<void> {
-  const work = await workBeside(output)
-  const next = join(work, 'next')
+  const workDirectory = await workBeside(output)
+  const scratchFile = join(workDirectory, 'next')
 
   const addBlob = async (type: string, write: Promise<void>): Promise<OciDescriptor> => {
     await write
-    const { size } = await stat(next)
-    const blob = { mediaType: `${MEDIA}.${type}`, digest: `sha256:${await sha256Of(next)}`, size }
-    await rename(next, join(work, pathOf(blob)))
+    const { size } = await stat(scratchFile)
+    const blob = {
+      mediaType: `${MEDIA_TYPE_PREFIX}.${type}`,
+      digest: `sha256:${await sha256Of(scratchFile)}`,
+      size,
+    }
+    await rename(scratchFile, join(workDirectory, blobPath(blob)))
     return blob
   }
 
   const addDocument = (type: string, document: object): Promise<OciDescriptor> =>
-    addBlob(`${type}.v1+json`, writeFile(next, JSON.stringify(document)))
+    addBlob(`${type}.v1+json`, writeFile(scratchFile, JSON.stringify(document)))
 
   try {
-    await mkdir(join(work, 'blobs/sha256'), { recursive: true })
-    const options = [
+    await mkdir(join(workDirectory, 'blobs/sha256'), { recursive: true })
+    const tarOptions = [
       '--numeric-owner',
       '--xattrs',
       '--xattrs-include=security.capability',
       '--exclude=./dev/*',
     ]
-    const plain = join(work, 'layer.tar')
-    await runDiskTool('tar', ['-cf', plain, ...options, '-C', root, '.'], { signal })
-    const diffId = `sha256:${await sha256Of(plain)}`
+    const layerTar = join(workDirectory, 'layer.tar')
+    await runDiskTool('tar', ['-cf', layerTar, ...tarOptions, '-C', root, '.'], { signal })
+    const diffId = `sha256:${await sha256Of(layerTar)}`
+
     // Docker's containerd image store pushes a layer as it was loaded, without compressing it.
-    const packing = pipeline(createReadStream(plain), createGzip(), createWriteStream(next), { signal })
-    const layer = await addBlob('layer.v1.tar+gzip', packing)
-    await rm(plain)
+    const compression = pipeline(createReadStream(layerTar), createGzip(), createWriteStream(scratchFile), {
+      signal,
+    })
+    const layer = await addBlob('layer.v1.tar+gzip', compression)
+    await rm(layerTar)
+
     // There is no version label, because derived images would inherit it, and it overrides their own version.
     const config = await addDocument('config', {
       created: new Date().toISOString(),
@@ -62,22 +70,26 @@ export async function writeOciArchive(
       rootfs: { type: 'layers', diff_ids: [diffId] },
       history: [{ created: new Date().toISOString(), created_by: 'muster image build' }],
     })
-    const mediaType = `${MEDIA}.manifest.v1+json`
+
+    const mediaType = `${MEDIA_TYPE_PREFIX}.manifest.v1+json`
     const manifest = await addDocument('manifest', { schemaVersion: 2, mediaType, config, layers: [layer] })
     const annotations = { [REF_NAME]: 'latest', [CONTAINERD_NAME]: EXPORTED_NAME }
     const documents = {
       'oci-layout': { imageLayoutVersion: '1.0.0' },
       'index.json': { schemaVersion: 2, manifests: [{ ...manifest, annotations }] },
-      'manifest.json': [{ Config: pathOf(config), RepoTags: [EXPORTED_NAME], Layers: [pathOf(layer)] }],
+      'manifest.json': [{ Config: blobPath(config), RepoTags: [EXPORTED_NAME], Layers: [blobPath(layer)] }],
     }
     for (const [name, document] of Object.entries(documents)) {
-      await writeFile(join(work, name), JSON.stringify(document))
+      await writeFile(join(workDirectory, name), JSON.stringify(document))
     }
+
     // Only the owner may read the archive, because `image.files` may include private files.
-    await writeFile(next, '', { mode: 0o600 })
-    await runDiskTool('tar', ['-cf', next, '-C', work, ...Object.keys(documents), 'blobs'], { signal })
-    await moveDurably(next, output)
+    await writeFile(scratchFile, '', { mode: 0o600 })
+    await runDiskTool('tar', ['-cf', scratchFile, '-C', workDirectory, ...Object.keys(documents), 'blobs'], {
+      signal,
+    })
+    await moveDurably(scratchFile, output)
   } finally {
-    await rm(work, { recursive: true, force: true })
+    await rm(workDirectory, { recursive: true, force: true })
   }
 }

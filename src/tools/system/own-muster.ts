@@ -11,16 +11,20 @@ import { type PackageFile, packageFiles } from './package-files.ts'
  * The parts of a muster installation that are not copied into an OS image: the bundled glibc and tools in `carried`,
  * which Debian provides, and Node.js, which is added separately.
  */
-const EXCLUDED = ['lib/muster/carried', 'lib/muster/carried/**', 'lib/muster/node']
+const EXCLUDED_PATHS = ['lib/muster/carried', 'lib/muster/carried/**', 'lib/muster/node']
 
 /**
  * Copies the running muster installation into a new OS image.
- * @param program the running muster entry script @param prefix the directory that becomes /usr in the image
+ * @param entryScript the running muster entry script
+ * @param prefix the directory that becomes /usr in the image
  */
-export async function placeMuster(program: string, prefix: string, signal: AbortSignal): Promise<void> {
-  const installed = prefixOf(program)
+export async function placeMuster(entryScript: string, prefix: string, signal: AbortSignal): Promise<void> {
+  const installedPrefix = prefixOf(entryScript)
   const files =
-    installed === null ? await projectFiles(dirname(dirname(program)), signal) : installedFiles(installed)
+    installedPrefix === null
+      ? await projectFiles(dirname(dirname(entryScript)), signal)
+      : installedFiles(installedPrefix)
+
   for (const { path, bytes, mode } of files) {
     await mkdir(dirname(join(prefix, path)), { recursive: true })
     await writeFile(join(prefix, path), bytes)
@@ -35,10 +39,10 @@ export async function placeProgram(from: string, to: string): Promise<void> {
 }
 
 function installedFiles(prefix: string): PackageFile[] {
-  return globSync(INSTALLED, { cwd: prefix, exclude: EXCLUDED }).flatMap((path) => {
-    const found = statSync(join(prefix, path))
-    if (!found.isFile()) return []
-    return [{ path, bytes: readFileSync(join(prefix, path)), mode: found.mode & 0o100 ? 0o755 : 0o644 }]
+  return globSync(INSTALLED, { cwd: prefix, exclude: EXCLUDED_PATHS }).flatMap((path) => {
+    const stats = statSync(join(prefix, path))
+    if (!stats.isFile()) return []
+    return [{ path, bytes: readFileSync(join(prefix, path)), mode: stats.mode & 0o100 ? 0o755 : 0o644 }]
   })
 }
 
@@ -50,11 +54,12 @@ async function projectFiles(root: string, signal: AbortSignal): Promise<PackageF
       'install muster from its Debian package or tarball, and run the command again',
     )
   }
-  const script = join(root, 'scripts/bundle.ts')
-  if (existsSync(script)) {
+
+  const bundleScript = join(root, 'scripts/bundle.ts')
+  if (existsSync(bundleScript)) {
     // Build as the owner of dist (or the checkout), so that the user is not left with files owned by root.
     const { uid, gid } = statSync(join(root, 'dist'), { throwIfNoEntry: false }) ?? statSync(root)
-    const { ok, stderr } = await runProgram(process.execPath, [script], {
+    const { ok, stderr } = await runProgram(process.execPath, [bundleScript], {
       user: { uid, gid },
       cwd: root,
       signal,
@@ -67,5 +72,6 @@ async function projectFiles(root: string, signal: AbortSignal): Promise<PackageF
       )
     }
   }
+
   return packageFiles(root)
 }

@@ -30,7 +30,7 @@ exec "$MUSTER_LAUNCHER" kairos-provider "$@"
 const CLOUD_INIT_DROP_IN = '[Unit]\nWants=muster-user-data.service\n'
 
 /** The documentation files to include in muster's packages, and the example files that they link to. */
-const PAGES = [
+const DOCUMENTATION_PATTERNS = [
   'README.md',
   'SECURITY.md',
   'LICENSE',
@@ -52,32 +52,33 @@ export function packageFiles(root: string): PackageFile[] {
     mode,
   })
 
-  const found = (patterns: string | string[], exclude: string[] = []): string[] =>
+  const findFiles = (patterns: string | string[], exclude: string[] = []): string[] =>
     globSync(patterns, { cwd: root, exclude })
       .filter((file) => statSync(join(root, file)).isFile())
       .sort()
 
-  const system = found('config/debian/**', ['config/debian/Dockerfile']).flatMap((file) => {
+  const debianFiles = findFiles('config/debian/**', ['config/debian/Dockerfile']).flatMap((file) => {
     const name = file.slice('config/debian/'.length)
     // A checkout made on Windows has no reliable file modes.
     const mode = readFileSync(join(root, file), 'utf8').startsWith('#!') ? 0o755 : 0o644
     // Install the initramfs files in share/muster as well as share/muster/debian, because users' existing Dockerfiles
     // copy them from share/muster.
-    const places = name.startsWith('initramfs-tools/') ? [`debian/${name}`, name] : [`debian/${name}`]
-    return places.map((place) => copy(file, `share/muster/${place}`, mode))
+    const targetPaths = name.startsWith('initramfs-tools/') ? [`debian/${name}`, name] : [`debian/${name}`]
+    return targetPaths.map((target) => copy(file, `share/muster/${target}`, mode))
   })
+
   return [
     { path: 'bin/muster', bytes: LAUNCHER, mode: 0o755 },
     { path: 'bin/agent-provider-muster', bytes: KAIROS_PROVIDER, mode: 0o755 },
-    ...found('dist/muster*.{mjs,cjs,cache}').map((file) => copy(file, `lib/muster/${basename(file)}`)),
-    ...found('config/*.service').map((file) => copy(file, `lib/systemd/system/${basename(file)}`)),
+    ...findFiles('dist/muster*.{mjs,cjs,cache}').map((file) => copy(file, `lib/muster/${basename(file)}`)),
+    ...findFiles('config/*.service').map((file) => copy(file, `lib/systemd/system/${basename(file)}`)),
     { path: 'lib/systemd/system/cloud-init.target.d/muster.conf', bytes: CLOUD_INIT_DROP_IN, mode: 0o644 },
     // systemd applies the first preset that matches a unit, so the prefix 00 overrides a distribution's `enable *`.
     copy('config/muster.preset', 'lib/systemd/system-preset/00-muster.preset'),
     copy('config/muster.initd', 'share/muster/muster.initd', 0o755),
     copy('config/boot-check.sh', 'share/muster/boot-check.sh', 0o755),
-    ...system,
-    ...found(PAGES).map((file) => copy(file, `share/doc/muster/${file}`)),
+    ...debianFiles,
+    ...findFiles(DOCUMENTATION_PATTERNS).map((file) => copy(file, `share/doc/muster/${file}`)),
     copy(`dist/${basename(LICENCES_PLACE)}`, LICENCES_PLACE),
   ]
 }
