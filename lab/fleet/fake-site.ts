@@ -50,6 +50,7 @@ export class FakeSite {
   statusRequests = 0
   canListApps = true
   canAccessRecord = true
+  canCheckLeftovers = true
   /** Further servers of the site, by name, and whether each is running. */
   otherServers: Readonly<Record<string, boolean>> = {}
   drift: Drift[] = []
@@ -214,7 +215,11 @@ export class FakeSite {
               return {}
             },
             appImages: () => ({ archives: [], machines: [] }),
-            hasLeftovers: () => ({ apiVersion, hasLeftovers: false, isChecked: true }),
+            hasLeftovers: () => ({
+              apiVersion,
+              hasLeftovers: !this.canCheckLeftovers,
+              isChecked: this.canCheckLeftovers,
+            }),
             readiness: () => ({
               apps: [...this.#apps.values()].map((app) => ({
                 ...app,

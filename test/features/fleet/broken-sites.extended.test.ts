@@ -238,3 +238,29 @@ it('an app reaches all waves while the pilot’s image waits for its window, and
   Object.assign(a, { digest: V2, rollout: { ...a.rollout, state: 'done' } })
   expect([await running, commandsOf(b)]).toEqual([exits(0), 'manifest,upgrade'])
 })
+
+it('`sites apply` waits for a rollout that keeps a site from telling what a new app would delete, but refuses without a rollout', async () => {
+  const { a, write, apply } = await setUp()
+  write('fleet.yaml', `${FLEET}  menu: {source: menu.yaml}\n`)
+  write('menu.yaml', APP.replace('till', 'menu'))
+  a.canCheckLeftovers = false
+  expect(await apply()).toEqual(exits(1, 'the app menu may lose'))
+
+  const rollout = {
+    kind: 'distribution',
+    number: 1,
+    reason: null,
+    target: null,
+    isBack: false,
+    nodes: [],
+  } as const
+  a.rollout = { ...rollout, state: 'running' }
+  const stderr = new Screen()
+  const run = apply('--yes', stderr)
+  await Promise.race([run, eventually(() => expect(stderr.text).toContain('wave 1 of 2 (pilot) starts'))])
+  expect(commandsOf(a)).toBe('')
+
+  a.canCheckLeftovers = true
+  a.rollout = { ...rollout, state: 'done' }
+  expect([await run, commandsOf(a)]).toEqual([exits(0), 'manifest'])
+})

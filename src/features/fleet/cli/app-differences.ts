@@ -75,7 +75,8 @@ function refuseVolumeLoss(
     `the app ${name} may lose ${objectsText(owners)}, and the data of its volumes`,
     whyUnknown === null
       ? 'keep these objects in an app, or add --delete-volumes'
-      : `${whyUnknown}. Fix that so that muster can tell, or add --delete-volumes`,
+      : `${whyUnknown} Fix that so that muster can tell, or add --delete-volumes`,
+    { isUncertain: whyUnknown !== null },
   )
 }
 
@@ -143,7 +144,7 @@ export const compareRetired =
         ...backupLines(claims, options),
       ],
       guard: () =>
-        refuseVolumeLoss(name, lost, isKnown ? null : 'No server can list the app’s objects', site),
+        refuseVolumeLoss(name, lost, isKnown ? null : 'No server can list the app’s objects.', site),
       async send() {
         const stillOwned = inBoth(atRisk, needed)
         if (stillOwned.length > 0) {

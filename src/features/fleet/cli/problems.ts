@@ -25,6 +25,9 @@ export const isAway = (error: unknown): boolean => failureOf(error)?.exitCode ==
 
 export const needsRetry = (error: unknown): boolean => failureOf(error)?.data.needsRetry === true
 
+/** Whether a guard refused only because the site could not tell what the change would delete. */
+export const isUncertain = (error: unknown): boolean => failureOf(error)?.data.isUncertain === true
+
 export const relayAnswerIn = (error: unknown): RelayError['answer'] =>
   error instanceof Error && error.cause instanceof RelayError ? error.cause.answer : null
 

@@ -39,7 +39,7 @@ import {
   type Site,
 } from './differences.ts'
 import { compareLabels, compareRevoked } from './key-differences.ts'
-import { isAway, lastSeenMs, needsRetry, problemOf, relayAnswerIn } from './problems.ts'
+import { isAway, isUncertain, lastSeenMs, needsRetry, problemOf, relayAnswerIn } from './problems.ts'
 import { readAppHealth, readDrift } from './site-apps.ts'
 import type { SiteAccess } from './waves.ts'
 
@@ -174,14 +174,21 @@ export class RemoteSite implements SiteAccess {
       difference = await compare(this.site, status)
       await difference?.guard?.()
       await difference?.check?.().catch(async (error: unknown) => {
-        if (needsRetry(error) || (!isBusy(status) && !isBusy(await this.#status()))) throw error
+        if (needsRetry(error) || !(await this.#isBusySince(status))) throw error
       })
       return { difference, error: null }
     } catch (error) {
       // A guard may have wrapped the request's error, which the survey's retries need.
       if (isAway(error)) throw error instanceof CliError ? error.cause : error
+      // A rollout can stop Kubernetes during the comparison. The guard runs again before the change is sent.
+      if (isUncertain(error) && (await this.#isBusySince(status))) return { difference, error: null }
       return { difference, error }
     }
+  }
+
+  /** Whether the site was busy at the time of `status`, or is busy now. */
+  async #isBusySince(status: StatusDocument): Promise<boolean> {
+    return isBusy(status) || isBusy(await this.#status())
   }
 
   async #appsToCompare(status: StatusDocument): Promise<Part[]> {
