@@ -18,21 +18,21 @@ export const absentAgentMutants: readonly Mutant[] = [
   {
     name: 'absent: a new command replaces a missed one',
     file: 'plan/changes/command-rollout.ts',
-    from: '  return withQueue(begun, queued)\n',
-    to: '  return withQueue(begun, queued.slice(1))\n',
+    from: '  return withQueue(rollout, queued)\n',
+    to: '  return withQueue(rollout, queued.slice(1))\n',
   },
   {
     name: 'absent: missed commands run in reverse order',
     schedule: 'absent-a-new-command-replaces-a-missed-one',
     file: 'rollouts/command-rollout.ts',
-    from: '  const due = commands.find(',
-    to: '  const due = commands.findLast(',
-    also: { file: 'plan/changes/command-rollout.ts', from: ' || hasEarlierCommand(plan, node)', to: '' },
+    from: '  const dueCommand = commands.find(',
+    to: '  const dueCommand = commands.findLast(',
+    also: { file: 'plan/changes/command-rollout.ts', from: 'hasEarlierCommand(plan, node)', to: 'false' },
   },
   {
     name: 'absent: the servers exceed the version skew',
     file: 'plan/lagging-agents.ts',
-    from: '  if (wanted === null) return null\n',
-    to: '  if (wanted === null || layers.length > 0) return null\n',
+    from: '  if (desiredVersion === null) return null\n',
+    to: '  if (desiredVersion === null || layers.length > 0) return null\n',
   },
 ]

@@ -17,8 +17,8 @@ export const drainMutants: readonly Mutant[] = [
   {
     name: 'drain: a pod on a lost machine counts as serving',
     file: 'status/apps/disruption.ts',
-    from: 'index.isServing(each)',
-    to: 'each.isReady',
+    from: 'index.isServing(replica)',
+    to: 'replica.isReady',
   },
   {
     name: 'drain: two drains rely on each other',
@@ -29,7 +29,7 @@ export const drainMutants: readonly Mutant[] = [
   {
     name: 'drain: the wait for a replica ends without a warning',
     file: 'rollouts/drain-pass.ts',
-    from: "if (abandoned !== '')",
+    from: "if (abandonedApps !== '')",
     to: 'if (false)',
   },
 ]

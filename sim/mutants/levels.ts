@@ -48,8 +48,8 @@ export const levelMutants: readonly Mutant[] = [
     seedKind: 'mixed',
     name: 'level: a new field is written before the format level is raised',
     file: 'plan/changes.ts',
-    from: "isNew && has(plan, 'plan.history.version')",
-    to: 'isNew',
+    from: "isVersionChanged && has(plan, 'plan.history.version')",
+    to: 'isVersionChanged',
   },
   {
     seedKind: 'mixed',

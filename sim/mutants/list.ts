@@ -52,8 +52,8 @@ export const mutants: readonly Mutant[] = [
   {
     name: 'bootstrap: the quorum is one too small',
     file: 'plan/genesis.ts',
-    from: 'majorityOf(expect + slackOf(expect))',
-    to: 'majorityOf(expect + slackOf(expect)) - 1',
+    from: 'majorityOf(expect + toleratedExtraMachines(expect))',
+    to: 'majorityOf(expect + toleratedExtraMachines(expect)) - 1',
     // The majority of the known machines would mask this bug.
     also: { file: 'bootstrap/extra-machines.ts', from: '(quorum, majority)', to: '(quorum, majority - 1)' },
   },
@@ -187,8 +187,8 @@ export const mutants: readonly Mutant[] = [
   {
     name: 'replication: a minority counts as a quorum',
     file: 'plan/quorum.ts',
-    from: 'some * 2 > all',
-    to: 'some * 2 >= all - 1',
+    from: 'count * 2 > total',
+    to: 'count * 2 >= total - 1',
   },
   {
     name: 'replication: a new term keeps the old vote',
@@ -264,8 +264,8 @@ export const mutants: readonly Mutant[] = [
   {
     name: 'names: duplicate node names are not made unique',
     file: 'plan/node-names.ts',
-    from: 'if (!taken.has(wish)) return wish',
-    to: 'if (taken.size >= 0) return wish',
+    from: 'if (!takenNames.has(preferred)) return preferred',
+    to: 'if (takenNames.size >= 0) return preferred',
   },
   {
     name: 'admission: a new member is admitted as a server',
@@ -308,8 +308,8 @@ export const mutants: readonly Mutant[] = [
   {
     name: 'distribution: a dead holder keeps its lock',
     file: 'rollouts/lock-deadline.ts',
-    from: '  if (!isInTheWay && now - heldSince.at < patienceWith(step, plan, act)) return\n',
-    to: '  if (!isInTheWay && now - heldSince.at < patienceWith(step, plan, act) * 1e6) return\n',
+    from: '  if (!blocksOtherJoins && now - heldSince.at < lockTimeoutMs(step, plan, lock)) return\n',
+    to: '  if (!blocksOtherJoins && now - heldSince.at < lockTimeoutMs(step, plan, lock) * 1e6) return\n',
   },
   {
     name: 'distribution: a server that needs an operator keeps the lock',
@@ -373,8 +373,8 @@ export const mutants: readonly Mutant[] = [
   {
     name: 'distribution: the plan allows a second datastore to be initialised',
     file: 'plan/changes/datastore.ts',
-    from: '  if (plan.datastore.clusterId !== null || plan.datastore.remains !== null || !isServer(plan, node))\n',
-    to: '  if (plan.datastore.remains !== null || !isServer(plan, node))\n',
+    from: '  if (plan.datastore.clusterId !== null || plan.datastore.remains !== null || !isServer(plan, node)) {\n',
+    to: '  if (plan.datastore.remains !== null || !isServer(plan, node)) {\n',
     also: {
       file: 'datastore/datastore.ts',
       from: '(remains === null && clusterId !== null)',

@@ -29,15 +29,15 @@ export const membershipMutants: readonly Mutant[] = [
   {
     name: 'voters: a change commits with a majority of only the old voters',
     file: 'plan/joint-config.ts',
-    from: 'const sets = [outgoing, incoming]',
-    to: 'const sets = [outgoing]',
+    from: 'const voterSets = [outgoing, incoming]',
+    to: 'const voterSets = [outgoing]',
   },
   {
     name: 'plans: a change drops unrelated fields',
     schedule: 'membership-a-leader-without-its-etcd-member-must-remove-a-server',
     file: 'plan/changes/membership.ts',
-    from: '  return next({ datastore: { ...datastore, ...changes } }, node)\n',
-    to: '  return next({ datastore: { ...datastore, ...changes }, commands: [] }, node)\n',
+    from: '  return buildNextPlan({ datastore: { ...datastore, ...changes } }, node)\n',
+    to: '  return buildNextPlan({ datastore: { ...datastore, ...changes }, commands: [] }, node)\n',
   },
   {
     name: 'voters: one change removes two voters',
@@ -127,15 +127,15 @@ export const membershipMutants: readonly Mutant[] = [
   {
     name: 'commands: an operator’s signature is not checked',
     file: 'plan/commands.ts',
-    from: '    crypto.verify(signed.operator, commandStatement(era, command, signed.index), signed.signature)',
+    from: '    crypto.verify(signed.operator, commandStatement(generation, command, signed.index), signed.signature)',
     to: '    signed.signature.length > 0',
   },
   {
     name: 'commands: a replay is carried out again',
     schedule: 'commands-the-claimed-origin-is-not-verified',
     file: 'plan/changes/commands.ts',
-    from: '  if (plan.commands.some(({ id }) => id === ordered.id))\n',
-    to: '  if (plan.commands.some(({ id }) => id === ordered.id && plan.acts < 0))\n',
+    from: '  if (plan.commands.some(({ id }) => id === request.id)) {\n',
+    to: '  if (plan.commands.some(({ id }) => id === request.id && plan.acts < 0)) {\n',
     also: {
       file: 'command-routing.ts',
       from: '  if (plan.commands.some(({ id }) => id === ordered.id)) {\n',
@@ -146,8 +146,8 @@ export const membershipMutants: readonly Mutant[] = [
     name: 'admission: machines are admitted without the required approval',
     schedule: 'secrets-a-secret-known-to-a-revoked-node-counts-as-rotated',
     file: 'plan/changes/admission.ts',
-    from: "const isOpen = plan.settings.admission === 'open'",
-    to: 'const isOpen = plan.members.length > 0',
+    from: "const isAdmissionOpen = plan.settings.admission === 'open'",
+    to: 'const isAdmissionOpen = plan.members.length > 0',
     also: {
       file: 'membership/admission.ts',
       from: "if (plan.settings.admission === 'approve' && !isBack) answer('pending')",
@@ -171,8 +171,8 @@ export const membershipMutants: readonly Mutant[] = [
     name: 'departed: the address of a removed node is reused',
     schedule: 'secrets-a-secret-known-to-a-revoked-node-counts-as-rotated',
     file: 'plan/changes/membership.ts',
-    from: '    departed: all.filter((one) => one !== forgotten),\n',
-    to: '    departed: all.filter((one) => one !== forgotten),\n    ...{ nextAddress: plan.nextAddress - 1 },\n',
+    from: '    departed: departures.filter((entry) => entry !== dropped),\n',
+    to: '    departed: departures.filter((entry) => entry !== dropped),\n    ...{ nextAddress: plan.nextAddress - 1 },\n',
   },
   {
     name: 'departed: the name of a removed node is reused',

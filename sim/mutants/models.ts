@@ -4,8 +4,8 @@ import type { Mutant } from './mutant.ts'
 /** Counts only the newest entry's voters in elections and commits, as in Raft's single-server changes. */
 const NEW_MAJORITY = {
   file: 'plan/joint-config.ts',
-  from: 'const sets = [outgoing, incoming]',
-  to: 'const sets = [incoming]',
+  from: 'const voterSets = [outgoing, incoming]',
+  to: 'const voterSets = [incoming]',
 }
 
 const NOTHING_FIRST = {

@@ -7,7 +7,7 @@ export const revokedKeyMutants: readonly Mutant[] = [
   {
     ...common,
     name: 'revoked keys: old settings authorize the key again',
-    from: 'listed !== undefined',
+    from: 'authorizedRevokedKey !== undefined',
     to: 'false',
   },
   {

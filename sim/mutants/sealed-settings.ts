@@ -37,13 +37,13 @@ export const sealedSettingMutants: readonly Mutant[] = [
     schedule,
     file: 'plan/changes/sealed-settings.ts',
     from: 'secrets.push({ ...server, copies })',
-    to: 'secrets.push({ ...server, copies: { ...copies, ...before } })',
+    to: 'secrets.push({ ...server, copies: { ...copies, ...currentCopies } })',
   },
   {
     name: 'sealed settings: a removed setting stays',
     schedule,
     file: 'plan/changes/sealed-settings.ts',
-    from: 'copies: others })',
-    to: 'copies: before })',
+    from: 'copies: otherCopies })',
+    to: 'copies: currentCopies })',
   },
 ]

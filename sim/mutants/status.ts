@@ -26,8 +26,8 @@ export const statusMutants: readonly Mutant[] = [
     name: 'status: an uncommitted plan is shown as current',
     schedule: 'replication-a-vote-goes-to-a-candidate-with-an-older-log',
     file: 'status/report.ts',
-    from: '      planIndex: certified?.index ?? null,',
-    to: '      planIndex: state.durable.voting.accepted?.index ?? certified?.index ?? null,',
+    from: '      planIndex: committed?.index ?? null,',
+    to: '      planIndex: state.durable.voting.accepted?.index ?? committed?.index ?? null,',
   },
   {
     name: 'status: a missing leader is not reported',
@@ -46,7 +46,7 @@ export const statusMutants: readonly Mutant[] = [
     name: 'status: missing machines are not reported',
     schedule: 'status-a-missing-leader-is-not-reported',
     file: 'status/problems.ts',
-    from: '  if (lonely !== null) problems.push(lonely)\n',
+    from: '  if (longWait !== null) problems.push(longWait)\n',
     to: '',
   },
   {

@@ -26,20 +26,28 @@ export type AppArchive = z.infer<typeof appArchiveSchema>
 /** The image archives of all apps, oldest first. */
 export const appArchivesSchema = z
   .array(appArchiveSchema)
-  .refine((all) => JSON.stringify(all).length <= ARCHIVES_CHARACTERS_MAX)
+  .refine((archives) => JSON.stringify(archives).length <= ARCHIVES_CHARACTERS_MAX)
 
 /** Maps each image name to the newest archive that contains the image for this architecture. */
-export const sourcesOfImages = <T extends Archive>(all: readonly T[], architecture: string): Map<string, T> =>
+export const sourcesOfImages = <T extends Archive>(
+  archives: readonly T[],
+  architecture: string,
+): Map<string, T> =>
   new Map(
-    all
+    archives
       .filter(({ architectures }) => architectures.includes(architecture))
       .flatMap((archive) => archive.images.map((name) => [name, archive] as const)),
   )
 
-/** Returns the archives to keep. For each image in `used`, the newest archive per CPU architecture is kept. */
-export const archivesInUse = <T extends Archive>(all: readonly T[], used: ReadonlySet<string>): T[] =>
-  all.filter((archive) =>
+/** Returns the archives to keep. For each image in `usedImages`, the newest archive per CPU architecture is kept. */
+export const archivesInUse = <T extends Archive>(
+  archives: readonly T[],
+  usedImages: ReadonlySet<string>,
+): T[] =>
+  archives.filter((archive) =>
     archive.architectures.some((architecture) =>
-      [...sourcesOfImages(all, architecture)].some(([name, source]) => source === archive && used.has(name)),
+      [...sourcesOfImages(archives, architecture)].some(
+        ([name, source]) => source === archive && usedImages.has(name),
+      ),
     ),
   )

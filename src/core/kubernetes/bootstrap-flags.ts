@@ -4,15 +4,18 @@ import { parseFlags, RESERVED } from './reserved-flags.ts'
 export const POD_RANGE = '10.42.0.0/16'
 export const SERVICE_RANGE = '10.43.0.0/16'
 
-const DEFAULTS = {
+const BOOTSTRAP_FLAG_DEFAULTS = {
   'cluster-cidr': POD_RANGE,
   'service-cidr': SERVICE_RANGE,
   'secrets-encryption': 'false',
 } as const
-export type BootstrapFlag = keyof typeof DEFAULTS
-export const BOOTSTRAP_FLAGS = Object.keys(DEFAULTS) as readonly BootstrapFlag[]
+export type BootstrapFlag = keyof typeof BOOTSTRAP_FLAG_DEFAULTS
+export const BOOTSTRAP_FLAGS = Object.keys(BOOTSTRAP_FLAG_DEFAULTS) as readonly BootstrapFlag[]
 
+/** Returns the flag's value in `args`, or its default. The values of a repeated flag are joined with commas. */
 export function bootstrapValue(args: readonly string[], name: BootstrapFlag): string {
   const flags = parseFlags(args, RESERVED.k3s.letters).filter((flag) => flag.name === name)
-  return flags.length === 0 ? DEFAULTS[name] : flags.map(({ value }) => value ?? 'true').join(',')
+  return flags.length === 0
+    ? BOOTSTRAP_FLAG_DEFAULTS[name]
+    : flags.map(({ value }) => value ?? 'true').join(',')
 }

@@ -9,7 +9,7 @@ import type { KubernetesSettings } from './settings.ts'
 export const ETCD_HEARTBEAT_MS = 250
 
 /** Each distribution's default heartbeat interval. k3s sets it in pkg/etcd/etcd.go, and k0s keeps etcd's default. */
-const DEFAULT_MS = { k0s: 100, etcd: ETCD_HEARTBEAT_MS, k3s: 500 } as const
+const DEFAULT_HEARTBEAT_INTERVAL_MS = { k0s: 100, etcd: ETCD_HEARTBEAT_MS, k3s: 500 } as const
 
 /**
  * The etcd heartbeat intervals for slow links, up to satellite links with 1.5 s round trips. The steps are coarse,
@@ -22,16 +22,29 @@ export const ELECTION_HEARTBEATS = 10
 
 /** Returns the heartbeat intervals that a distribution may use, shortest first. */
 export const heartbeatsOf = (kind: DistributionKind): readonly number[] =>
-  kind === 'none' ? [] : [DEFAULT_MS[kind], ...SLOWER_HEARTBEATS_MS.filter((ms) => ms > DEFAULT_MS[kind])]
+  kind === 'none'
+    ? []
+    : [
+        DEFAULT_HEARTBEAT_INTERVAL_MS[kind],
+        ...SLOWER_HEARTBEATS_MS.filter((intervalMs) => intervalMs > DEFAULT_HEARTBEAT_INTERVAL_MS[kind]),
+      ]
 
 /**
  * Chooses the heartbeat interval with hysteresis, so that varying latency does not restart servers. The interval grows
  * as soon as round trips exceed it, and shrinks only when they are at most half of a shorter interval.
  */
-export function heartbeatFor(kind: DistributionKind, longestMs: number, currentMs: number): number {
-  const steps = heartbeatsOf(kind)
-  const fitting = (ms: number): number => steps.find((step) => step >= ms) ?? steps.at(-1) ?? currentMs
-  return Math.max(fitting(longestMs), Math.min(currentMs, fitting(2 * longestMs)))
+export function heartbeatFor(
+  kind: DistributionKind,
+  longestRoundTripMs: number,
+  currentIntervalMs: number,
+): number {
+  const intervals = heartbeatsOf(kind)
+  const intervalCovering = (roundTripMs: number): number =>
+    intervals.find((interval) => interval >= roundTripMs) ?? intervals.at(-1) ?? currentIntervalMs
+  return Math.max(
+    intervalCovering(longestRoundTripMs),
+    Math.min(currentIntervalMs, intervalCovering(2 * longestRoundTripMs)),
+  )
 }
 
 export const heartbeatIn = (settings: ClusterSettings): number | null =>
@@ -42,26 +55,29 @@ export const isHeartbeatUserDefined = ({ server: { args, env, replaceArgs } }: K
   replaceArgs ||
   'ETCD_HEARTBEAT_INTERVAL' in env ||
   'ETCD_ELECTION_TIMEOUT' in env ||
-  args.some((word) => /(^|=|-)(heartbeat-interval|election-timeout)=/.test(word))
+  args.some((arg) => /(^|=|-)(heartbeat-interval|election-timeout)=/.test(arg))
 
 /** Returns the etcd heartbeat interval to store, or undefined if the default or a user's setting applies. */
 export const heartbeatToStore = (
   { distribution, k3s }: ClusterSettings,
-  ms: number | null,
+  intervalMs: number | null,
 ): number | undefined =>
-  ms === null || ms === heartbeatsOf(distribution)[0] || (k3s !== null && isHeartbeatUserDefined(k3s))
+  intervalMs === null ||
+  intervalMs === heartbeatsOf(distribution)[0] ||
+  (k3s !== null && isHeartbeatUserDefined(k3s))
     ? undefined
-    : ms
+    : intervalMs
 
 /** Sets the heartbeat interval. For k3s and k0s it goes into the Kubernetes settings, so that it is rolled out. */
 export function withHeartbeat(
   { etcdHeartbeatMs: _, ...settings }: ClusterSettings,
-  ms: number | undefined,
+  intervalMs: number | undefined,
 ): ClusterSettings {
-  const stored = ms === undefined ? {} : { etcdHeartbeatMs: ms }
-  if (settings.k3s === null) return { ...settings, ...stored }
+  const heartbeatField = intervalMs === undefined ? {} : { etcdHeartbeatMs: intervalMs }
+  if (settings.k3s === null) return { ...settings, ...heartbeatField }
+
   const { etcdHeartbeatMs: __, ...k3s } = settings.k3s
-  return { ...settings, k3s: { ...k3s, ...stored } }
+  return { ...settings, k3s: { ...k3s, ...heartbeatField } }
 }
 
 /** Returns the cluster settings without etcd's heartbeat interval, which muster chooses automatically. */

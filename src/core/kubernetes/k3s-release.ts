@@ -51,6 +51,7 @@ export function pinnedChecksum(
   arch: ReleaseArchitecture,
 ): string | null {
   if (version === tested.version) return tested.sha256[arch] ?? null
+
   // An owner who overrides the default may serve their own builds under the official version numbers.
   if (tested.version !== OFFICIAL_K3S.tested.version) return null
   return FORMER_DEFAULTS[version]?.[arch] ?? null

@@ -19,7 +19,8 @@ export function refusedKubeletArguments(kind: KubernetesKind, args: readonly str
   return args.flatMap((argument, index) => {
     const [, name, value = args[index + 1]] = /^--?([a-z-]+)(?:=(.*))?$/.exec(argument) ?? []
     if (name === undefined || value === undefined) return []
-    const [error] = kubeletFlags(kind, name, value).flatMap(errorsOf)
+
+    const [error] = kubeletFlags(kind, name, value).flatMap(flagErrors)
     return error === undefined ? [] : [{ index, ...error }]
   })
 }
@@ -67,17 +68,18 @@ const ITEM_CHECKS: ReadonlyMap<string, ItemCheck> = new Map([
   ['system-reserved', pairCheck('=', 'memory=500Mi')],
 ])
 
-function errorsOf({ name, value }: Flag): Explanation[] {
+function flagErrors({ name, value }: Flag): Explanation[] {
   const check = ITEM_CHECKS.get(name)
   if (check === undefined || value === null) return []
+
   const items = value.split(',').filter((item) => item !== '')
   return items.flatMap((item) => check(item, name) ?? [])
 }
 
 function labelError(label: string): Explanation | null {
-  const [before = '', ...after] = label.split('=')
-  const name = before.trim()
-  if (!isLabelName(name) || !isLabelValue(after.join('=').trim())) {
+  const [rawName = '', ...valueParts] = label.split('=')
+  const name = rawName.trim()
+  if (!isLabelName(name) || !isLabelValue(valueParts.join('=').trim())) {
     return {
       message: `the kubelet does not start with the invalid label ${JSON.stringify(label)}`,
       hint: 'write name=value or example.org/name=value. A name or value has up to 63 letters, digits, dots, dashes and underscores, and begins and ends with a letter or digit',

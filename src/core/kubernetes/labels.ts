@@ -1,25 +1,26 @@
 /** Defines the syntax of Kubernetes labels and taints, and which labels a kubelet may set. */
 
-const LABEL_NAME = /^([a-z0-9]([a-z0-9.-]{0,251}[a-z0-9])?\/)?[A-Za-z0-9]([A-Za-z0-9._-]{0,61}[A-Za-z0-9])?$/
-const LABEL_VALUE = /^([A-Za-z0-9]([A-Za-z0-9._-]{0,61}[A-Za-z0-9])?)?$/
-const TAINT = /^([^=:]+)(?:=([^=:]*))?:(NoSchedule|PreferNoSchedule|NoExecute)$/
+const LABEL_NAME_PATTERN =
+  /^([a-z0-9]([a-z0-9.-]{0,251}[a-z0-9])?\/)?[A-Za-z0-9]([A-Za-z0-9._-]{0,61}[A-Za-z0-9])?$/
+const LABEL_VALUE_PATTERN = /^([A-Za-z0-9]([A-Za-z0-9._-]{0,61}[A-Za-z0-9])?)?$/
+const TAINT_PATTERN = /^([^=:]+)(?:=([^=:]*))?:(NoSchedule|PreferNoSchedule|NoExecute)$/
 
 export const TAINT_SYNTAX = 'key:Effect or key=value:Effect with NoSchedule, PreferNoSchedule or NoExecute'
 
-export const isLabelName = (name: string): boolean => LABEL_NAME.test(name)
+export const isLabelName = (name: string): boolean => LABEL_NAME_PATTERN.test(name)
 
-export const isLabelValue = (value: string): boolean => LABEL_VALUE.test(value)
+export const isLabelValue = (value: string): boolean => LABEL_VALUE_PATTERN.test(value)
 
 export function isTaint(text: string): boolean {
-  const [, name = '', value = ''] = TAINT.exec(text) ?? []
+  const [, name = '', value = ''] = TAINT_PATTERN.exec(text) ?? []
   return isLabelName(name) && isLabelValue(value)
 }
 
 /** Whether a kubelet may set the label itself. A kubelet refuses to start with most kubernetes.io labels (KEP 279). */
 export function isForKubelet(label: string): boolean {
-  const space = /^([^/]+)\//.exec(label)?.[1]
-  if (space === undefined || !/(^|\.)(kubernetes|k8s)\.io$/.test(space)) return true
-  return /(^|\.)(kubelet|node)\.kubernetes\.io$/.test(space) || KUBELET_LABELS.has(label)
+  const prefix = /^([^/]+)\//.exec(label)?.[1]
+  if (prefix === undefined || !/(^|\.)(kubernetes|k8s)\.io$/.test(prefix)) return true
+  return /(^|\.)(kubelet|node)\.kubernetes\.io$/.test(prefix) || KUBELET_LABELS.has(label)
 }
 
 const KUBELET_LABELS: ReadonlySet<string> = new Set([

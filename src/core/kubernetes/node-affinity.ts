@@ -11,8 +11,9 @@ export const nodeSelectorTermsSchema = z
   .default([])
 export type NodeSelectorTerm = z.infer<typeof nodeSelectorTermsSchema>[number]
 
-function meets({ operator, values }: Requirement, value: string | undefined): boolean {
+function meetsRequirement({ operator, values }: Requirement, value: string | undefined): boolean {
   if (value === undefined) return operator === 'NotIn' || operator === 'DoesNotExist'
+
   switch (operator) {
     case 'In':
       return values.includes(value)
@@ -32,9 +33,9 @@ export function meetsAffinity(
   { name, labels }: { readonly name: string; readonly labels: Readonly<Record<string, string>> },
   terms: readonly NodeSelectorTerm[],
 ): boolean {
-  const isMet = ({ matchExpressions, matchFields }: NodeSelectorTerm): boolean =>
-    matchExpressions.every((each) => meets(each, labels[each.key])) &&
-    matchFields.every((each) => meets(each, name))
+  const meetsTerm = ({ matchExpressions, matchFields }: NodeSelectorTerm): boolean =>
+    matchExpressions.every((requirement) => meetsRequirement(requirement, labels[requirement.key])) &&
+    matchFields.every((requirement) => meetsRequirement(requirement, name))
 
-  return terms.length === 0 || terms.some(isMet)
+  return terms.length === 0 || terms.some(meetsTerm)
 }

@@ -4,12 +4,12 @@ import type { KubernetesKind } from '../base/settings.ts'
 import { type K3sVersion, k3sVersion } from './settings.ts'
 
 /** The first patch release of each minor version that has a feature. All later minor versions have it too. */
-interface Since {
+interface FirstReleases {
   readonly kind: KubernetesKind
   readonly minors: Readonly<Record<number, number>>
 }
 
-const SINCE = {
+const FIRST_RELEASES_BY_FEATURE = {
   /** The k3s releases that can rotate their token through `PUT /v1-k3s/token`. */
   'token-rotation': { kind: 'k3s', minors: { 25: 15, 26: 10, 27: 7, 28: 3 } },
   /** The k3s releases that have the `--etcd-arg` flag. */
@@ -29,26 +29,28 @@ const SINCE = {
    * fails to start.
    */
   'containerd-2': { kind: 'k0s', minors: { 36: 0 } },
-} as const satisfies Readonly<Record<string, Since>>
-export type ReleaseFeature = keyof typeof SINCE
+} as const satisfies Readonly<Record<string, FirstReleases>>
+export type ReleaseFeature = keyof typeof FIRST_RELEASES_BY_FEATURE
 
 /**
  * If `version` lacks the feature, lists the releases that have it. Returns null otherwise, or for an unknown version.
  */
 export function releasesWith(feature: ReleaseFeature, version: string | null): string | null {
-  const { kind, minors }: Since = SINCE[feature]
+  const { kind, minors }: FirstReleases = FIRST_RELEASES_BY_FEATURE[feature]
   const [, minorText, patchText] = /^v1\.(\d+)\.(\d+)/.exec(version ?? '') ?? []
   if (minorText === undefined || patchText === undefined || !version?.includes(kind)) return null
+
   const minor = Number(minorText)
   const patch = Number(patchText)
-  const known = Object.keys(minors).map(Number)
-  const first = minors[minor]
-  if (first === undefined ? minor > Math.max(...known) : patch >= first) return null
-  const names = known.map((of) => `v1.${of}.${minors[of]}`)
-  return `${names.join(', ')} and later`
+  const listedMinors = Object.keys(minors).map(Number)
+  const firstPatch = minors[minor]
+  if (firstPatch === undefined ? minor > Math.max(...listedMinors) : patch >= firstPatch) return null
+
+  const releaseNames = listedMinors.map((listedMinor) => `v1.${listedMinor}.${minors[listedMinor]}`)
+  return `${releaseNames.join(', ')} and later`
 }
 
-interface OwnEtcd {
+interface BundledEtcd {
   /** For each minor version, the first k3s or k0s release whose etcd (3.5.26 or later) can be upgraded to etcd 3.6. */
   readonly fixed: Readonly<Record<number, readonly [patch: number, release: number]>>
   /** The first k3s or k0s release that may bundle etcd 3.6. All later minor versions bundle it. */
@@ -57,35 +59,39 @@ interface OwnEtcd {
   readonly between: string
 }
 
-const OWN_ETCD: Readonly<Record<KubernetesKind, OwnEtcd>> = {
+const BUNDLED_ETCD: Readonly<Record<KubernetesKind, BundledEtcd>> = {
   k3s: { fixed: { 32: [11, 3], 33: [7, 3] }, newer: [33, 11], between: 'v1.33.10+k3s1' },
   k0s: { fixed: { 32: [12, 1], 33: [8, 1] }, newer: [34, 0], between: 'v1.33.13+k0s.1' },
 }
 
-const isFrom = (a: number, b: number, [x, y]: readonly [number, number]): boolean =>
-  a > x || (a === x && b >= y)
+/** Compares two consecutive parts of a version, such as minor and patch, with a minimum. */
+const isAtLeast = (high: number, low: number, [minHigh, minLow]: readonly [number, number]): boolean =>
+  high > minHigh || (high === minHigh && low >= minLow)
 
 /** Classifies the bundled etcd: `old` is before 3.5.26, `fixed` is 3.5.26 or a later 3.5, and `newer` is 3.6. */
-function ownEtcd({ kind, minor, patch, release }: K3sVersion): 'old' | 'fixed' | 'newer' {
-  const { fixed, newer } = OWN_ETCD[kind]
-  if (isFrom(minor, patch, newer)) return 'newer'
-  const since = fixed[minor]
-  return since !== undefined && isFrom(patch, release, since) ? 'fixed' : 'old'
+function classifyBundledEtcd({ kind, minor, patch, release }: K3sVersion): 'old' | 'fixed' | 'newer' {
+  const { fixed, newer } = BUNDLED_ETCD[kind]
+  if (isAtLeast(minor, patch, newer)) return 'newer'
+
+  const firstFixed = fixed[minor]
+  return firstFixed !== undefined && isAtLeast(patch, release, firstFixed) ? 'fixed' : 'old'
 }
 
 /** Rejects an upgrade of k3s or k0s that would skip a required release of the bundled etcd. */
-export function etcdError(before: string, wanted: string): string | null {
-  const from = k3sVersion(before)
-  const to = k3sVersion(wanted)
+export function etcdError(currentVersion: string, desiredVersion: string): string | null {
+  const from = k3sVersion(currentVersion)
+  const to = k3sVersion(desiredVersion)
   if (from === null || to === null) return null
+
   // etcd 3.6 reads its members from a different store. Before 3.5.26, that store may still list removed members, or
   // voters as learners, so the datastore could lose its quorum.
-  if (ownEtcd(from) === 'old' && ownEtcd(to) === 'newer') {
-    return `${wanted} has etcd 3.6, which may bring back datastore members that were removed under ${before}: upgrade every server to ${OWN_ETCD[to.kind].between} first`
+  if (classifyBundledEtcd(from) === 'old' && classifyBundledEtcd(to) === 'newer') {
+    return `${desiredVersion} has etcd 3.6, which may bring back datastore members that were removed under ${currentVersion}: upgrade every server to ${BUNDLED_ETCD[to.kind].between} first`
   }
+
   // Every release of k0s 1.36 has etcd 3.6.12 or later.
-  if (to.kind === 'k3s' && to.minor >= 37 && !isFrom(from.minor, from.patch, [36, 2])) {
-    return `${wanted} has etcd 3.7, which requires etcd 3.6.11 or later on all servers: upgrade every server to v1.36.2+k3s1 or a later v1.36 first`
+  if (to.kind === 'k3s' && to.minor >= 37 && !isAtLeast(from.minor, from.patch, [36, 2])) {
+    return `${desiredVersion} has etcd 3.7, which requires etcd 3.6.11 or later on all servers: upgrade every server to v1.36.2+k3s1 or a later v1.36 first`
   }
   return null
 }

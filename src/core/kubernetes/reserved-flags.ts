@@ -13,33 +13,36 @@ export interface Flag {
 /** Parses `--name=value`, `--name value`, `-n value` and `--name`. Other arguments are skipped. */
 export function parseFlags(args: readonly string[], letters: Readonly<Record<string, string>>): Flag[] {
   const flags: Flag[] = []
-  for (const [i, word] of args.entries()) {
-    const match = /^--?([A-Za-z][A-Za-z0-9-]*)(?:=([\s\S]*))?$/.exec(word)
-    const [, short] = match ?? []
-    if (match === null || short === undefined) continue
-    const next = args[i + 1]
-    const value = match[2] ?? (next === undefined || next.startsWith('-') ? null : next)
-    flags.push({ name: letters[short] ?? short, value })
+  for (const [index, arg] of args.entries()) {
+    const match = /^--?([A-Za-z][A-Za-z0-9-]*)(?:=([\s\S]*))?$/.exec(arg)
+    const [, writtenName] = match ?? []
+    if (match === null || writtenName === undefined) continue
+
+    const nextArg = args[index + 1]
+    const value = match[2] ?? (nextArg === undefined || nextArg.startsWith('-') ? null : nextArg)
+    flags.push({ name: letters[writtenName] ?? writtenName, value })
   }
   return flags
 }
 
 const JOIN_REASON = 'muster decides which server initialises the cluster, and who joins it'
-const TOKENS = (program: string): string => `muster makes the tokens of ${program}, and keeps them secret`
-const CONFIG = (program: string): string => `muster writes the configuration of ${program}`
+const tokenReason = (distribution: string): string =>
+  `muster makes the tokens of ${distribution}, and keeps them secret`
+const configReason = (distribution: string): string => `muster writes the configuration of ${distribution}`
 const PLAN_REASON = 'muster sets it from the cluster’s plan'
-const RESTORE = 'only an operator may reset a datastore'
+const RESET_REASON = 'only an operator may reset a datastore'
 const CONTROL_PLANE_REASON = 'with muster, every server runs the whole control plane'
-const PORTS = 'muster needs the default port'
+const PORT_REASON = 'muster needs the default port'
 const BIND_REASON = 'the API server must listen on both the loopback and the mesh address'
-const DATA = 'use muster.distribution.data_dir instead'
-const DATABASE = 'use muster.distribution.external_db instead, which is kept secret'
-const RULES = 'use muster.distribution.rules instead'
+const DATA_DIR_HINT = 'use muster.distribution.data_dir instead'
+const EXTERNAL_DB_HINT = 'use muster.distribution.external_db instead, which is kept secret'
+const RULES_HINT = 'use muster.distribution.rules instead'
 
 /** Maps a reserved flag or variable name to the reason why users cannot set it, or to the setting to use instead. */
 type Reasons = Readonly<Record<string, string>>
 
 interface ReservedNames {
+  /** Maps one-letter flags to their long names. */
   readonly letters: Readonly<Record<string, string>>
   /**
    * The flags that determine the cluster's identity and this machine's role. Users cannot set these flags, because
@@ -56,41 +59,41 @@ export const RESERVED: Readonly<Record<KubernetesKind, ReservedNames>> = {
     letters: { c: 'config', d: 'data-dir', i: 'node-ip', o: 'write-kubeconfig', s: 'server', t: 'token' },
     flags: {
       'advertise-address': PLAN_REASON,
-      'agent-token': TOKENS('k3s'),
-      'agent-token-file': TOKENS('k3s'),
+      'agent-token': tokenReason('k3s'),
+      'agent-token-file': tokenReason('k3s'),
       'cluster-init': JOIN_REASON,
-      'cluster-reset': RESTORE,
-      'cluster-reset-restore-path': RESTORE,
-      config: CONFIG('k3s'),
-      'data-dir': DATA,
-      'datastore-endpoint': DATABASE,
+      'cluster-reset': RESET_REASON,
+      'cluster-reset-restore-path': RESET_REASON,
+      config: configReason('k3s'),
+      'data-dir': DATA_DIR_HINT,
+      'datastore-endpoint': EXTERNAL_DB_HINT,
       'disable-apiserver': CONTROL_PLANE_REASON,
       'disable-controller-manager': CONTROL_PLANE_REASON,
       'disable-etcd': CONTROL_PLANE_REASON,
-      'https-listen-port': PORTS,
-      'lb-server-port': PORTS,
+      'https-listen-port': PORT_REASON,
+      'lb-server-port': PORT_REASON,
       'node-ip': PLAN_REASON,
       'node-name': PLAN_REASON,
       server: JOIN_REASON,
-      'supervisor-port': PORTS,
-      token: TOKENS('k3s'),
-      'token-file': TOKENS('k3s'),
+      'supervisor-port': PORT_REASON,
+      token: tokenReason('k3s'),
+      'token-file': tokenReason('k3s'),
       'with-node-id': PLAN_REASON,
     },
     variables: {
-      K3S_AGENT_TOKEN: TOKENS('k3s'),
-      K3S_AGENT_TOKEN_FILE: TOKENS('k3s'),
+      K3S_AGENT_TOKEN: tokenReason('k3s'),
+      K3S_AGENT_TOKEN_FILE: tokenReason('k3s'),
       K3S_CLUSTER_INIT: JOIN_REASON,
-      K3S_CLUSTER_RESET: RESTORE,
-      K3S_CLUSTER_SECRET: TOKENS('k3s'),
-      K3S_CONFIG_FILE: CONFIG('k3s'),
-      K3S_DATASTORE_ENDPOINT: DATABASE,
-      K3S_DATA_DIR: DATA,
-      K3S_LB_SERVER_PORT: PORTS,
+      K3S_CLUSTER_RESET: RESET_REASON,
+      K3S_CLUSTER_SECRET: tokenReason('k3s'),
+      K3S_CONFIG_FILE: configReason('k3s'),
+      K3S_DATASTORE_ENDPOINT: EXTERNAL_DB_HINT,
+      K3S_DATA_DIR: DATA_DIR_HINT,
+      K3S_LB_SERVER_PORT: PORT_REASON,
       K3S_NODE_NAME: PLAN_REASON,
-      K3S_SUPERVISOR_PORT: PORTS,
-      K3S_TOKEN: TOKENS('k3s'),
-      K3S_TOKEN_FILE: TOKENS('k3s'),
+      K3S_SUPERVISOR_PORT: PORT_REASON,
+      K3S_TOKEN: tokenReason('k3s'),
+      K3S_TOKEN_FILE: tokenReason('k3s'),
       K3S_URL: JOIN_REASON,
     },
     keys: {
@@ -105,25 +108,25 @@ export const RESERVED: Readonly<Record<KubernetesKind, ReservedNames>> = {
     // Maps the one-letter flags of k0s to their long names, as defined in its pkg/config/cli.go.
     letters: { c: 'config', l: 'logging', d: 'debug', v: 'verbose' },
     flags: {
-      config: CONFIG('k0s'),
-      'data-dir': DATA,
+      config: configReason('k0s'),
+      'data-dir': DATA_DIR_HINT,
       'disable-components=control-api': 'other nodes join through it',
       'init-only': JOIN_REASON,
-      'kubelet-root-dir': `it is in the data directory: ${DATA}`,
-      labels: RULES,
+      'kubelet-root-dir': `it is in the data directory: ${DATA_DIR_HINT}`,
+      labels: RULES_HINT,
       single: JOIN_REASON,
-      taints: RULES,
-      'token-file': TOKENS('k0s'),
+      taints: RULES_HINT,
+      'token-file': tokenReason('k0s'),
     },
-    variables: { K0S_TOKEN: TOKENS('k0s') },
+    variables: { K0S_TOKEN: tokenReason('k0s') },
     keys: {},
   },
 }
 
 /** The reserved kubelet flags, which k0s would pass on from `--kubelet-extra-args`. */
-const RESERVED_OF_KUBELET: Reasons = { 'hostname-override': PLAN_REASON, 'node-ip': PLAN_REASON }
+const RESERVED_KUBELET_FLAGS: Reasons = { 'hostname-override': PLAN_REASON, 'node-ip': PLAN_REASON }
 
-const KUBELET = '--kubelet-extra-args'
+const KUBELET_ARGS_FLAG = '--kubelet-extra-args'
 
 export interface SplitArguments {
   readonly own: readonly string[]
@@ -132,15 +135,21 @@ export interface SplitArguments {
 }
 
 export function splitKubeletArguments(args: readonly string[]): SplitArguments {
-  const own: string[] = []
-  const kubelet: string[] = []
-  const left = [...args]
-  for (let word = left.shift(); word !== undefined; word = left.shift()) {
-    if (word === KUBELET) kubelet.push(left.shift() ?? '')
-    else if (word.startsWith(`${KUBELET}=`)) kubelet.push(word.slice(KUBELET.length + 1))
-    else own.push(word)
+  const k0sArgs: string[] = []
+  const kubeletArgs: string[] = []
+  const remainingArgs = [...args]
+
+  for (let arg = remainingArgs.shift(); arg !== undefined; arg = remainingArgs.shift()) {
+    if (arg === KUBELET_ARGS_FLAG) {
+      kubeletArgs.push(remainingArgs.shift() ?? '')
+    } else if (arg.startsWith(`${KUBELET_ARGS_FLAG}=`)) {
+      kubeletArgs.push(arg.slice(KUBELET_ARGS_FLAG.length + 1))
+    } else {
+      k0sArgs.push(arg)
+    }
   }
-  return { own, kubelet: kubelet.filter((text) => text !== '') }
+
+  return { own: k0sArgs, kubelet: kubeletArgs.filter((text) => text !== '') }
 }
 
 export interface ReservedWord {
@@ -151,28 +160,30 @@ export interface ReservedWord {
 /** Expands `--flag=a,b` to `flag`, `flag=a` and `flag=b`, so that a single value of a flag can be forbidden. */
 const withValues = ({ name, value }: Flag): { readonly name: string }[] => [
   { name },
-  ...(value?.split(',') ?? []).map((one) => ({ name: `${name}=${one}` })),
+  ...(value?.split(',') ?? []).map((listItem) => ({ name: `${name}=${listItem}` })),
 ]
 
 export function reservedFlag(kind: KubernetesKind, args: readonly string[]): ReservedWord | null {
   const { letters, flags } = RESERVED[kind]
-  const { own, kubelet } = kind === 'k0s' ? splitKubeletArguments(args) : { own: args, kubelet: [] }
-  const words = kubelet.flatMap((text) => text.split(/\s+/))
+  const { own: distributionArgs, kubelet: kubeletArgs } =
+    kind === 'k0s' ? splitKubeletArguments(args) : { own: args, kubelet: [] }
+  const kubeletWords = kubeletArgs.flatMap((text) => text.split(/\s+/))
+
   return (
-    firstOf(parseFlags(own, letters).flatMap(withValues), flags) ??
-    firstOf(parseFlags(words, {}), RESERVED_OF_KUBELET)
+    findReserved(parseFlags(distributionArgs, letters).flatMap(withValues), flags) ??
+    findReserved(parseFlags(kubeletWords, {}), RESERVED_KUBELET_FLAGS)
   )
 }
 
 /** Checks whether a kubelet argument such as `node-ip=…` is reserved. Leading dashes are optional. */
 export const reservedOfKubelet = (argument: string): ReservedWord | null =>
-  firstOf(parseFlags([`--${argument.replace(/^-+/, '')}`], {}), RESERVED_OF_KUBELET)
+  findReserved(parseFlags([`--${argument.replace(/^-+/, '')}`], {}), RESERVED_KUBELET_FLAGS)
 
 export const reservedVariable = (
   kind: KubernetesKind,
   env: Readonly<Record<string, unknown>>,
 ): ReservedWord | null =>
-  firstOf(
+  findReserved(
     Object.keys(env).map((name) => ({ name })),
     RESERVED[kind].variables,
   )
@@ -180,13 +191,16 @@ export const reservedVariable = (
 /** Returns why muster's configuration must not contain the flag, or null if the flag is allowed. */
 export function reservedReason(kind: KubernetesKind, flag: string): string | null {
   const { flags, keys } = RESERVED[kind]
-  return firstOf([{ name: flag }], { ...flags, ...keys })?.why ?? null
+  return findReserved([{ name: flag }], { ...flags, ...keys })?.why ?? null
 }
 
-function firstOf(found: readonly { readonly name: string }[], reasons: Reasons): ReservedWord | null {
-  for (const { name } of found) {
-    const why = Object.hasOwn(reasons, name) ? reasons[name] : undefined
-    if (why !== undefined) return { name, why }
+function findReserved(
+  candidates: readonly { readonly name: string }[],
+  reasons: Reasons,
+): ReservedWord | null {
+  for (const { name } of candidates) {
+    const reason = Object.hasOwn(reasons, name) ? reasons[name] : undefined
+    if (reason !== undefined) return { name, why: reason }
   }
   return null
 }

@@ -5,7 +5,7 @@ import { countSchema, NAME_PATTERN } from '../base/record.ts'
 
 const sha256Schema = z.string().regex(/^[0-9a-f]{64}$/)
 const urlSchema = z.string().min(1).max(1_024)
-const wordSchema = z.string().min(1).max(512)
+const argumentSchema = z.string().min(1).max(512)
 
 /** Matches versions such as v1.33.10+k3s1, v1.34.0-rc1+k3s1 and v1.33.4+k0s.0. */
 const VERSION_PATTERN =
@@ -31,7 +31,7 @@ export const manifestNameSchema = z.string().regex(/^[a-z0-9]([a-z0-9-]{0,38}[a-
 export const manifestFileSchema = fileSchema.omit({ name: true })
 
 const argumentsSchema = z.strictObject({
-  args: z.array(wordSchema).max(64),
+  args: z.array(argumentSchema).max(64),
   env: z.record(z.string().regex(/^[A-Za-z_][A-Za-z0-9_]{0,127}$/), z.string().max(2_048)),
   /** If true, `args` replaces muster's default arguments instead of being added to them. */
   replaceArgs: z.boolean(),
@@ -55,7 +55,7 @@ const ruleSchema = z.strictObject({
     role: z.enum(['server', 'agent']).nullable(),
   }),
   labels: z.record(z.string().min(1).max(317), z.string().max(63)),
-  taints: z.array(wordSchema).max(32),
+  taints: z.array(argumentSchema).max(32),
 })
 export type K3sRule = z.infer<typeof ruleSchema>
 
@@ -110,43 +110,46 @@ export const plainKubernetes = (): KubernetesSettings => ({
   rules: [],
 })
 
-const compared = new WeakMap<
+const differencesCache = new WeakMap<
   KubernetesSettings,
   { readonly here: KubernetesSettings; readonly differences: string[] }
 >()
 
 /**
  * Lists the Kubernetes settings in which this machine's configuration differs from the plan.
- * @param keyOf returns the configuration key of a setting such as `server.args`, or null to omit the setting
+ * @param configKeyOf returns the configuration key of a setting such as `server.args`, or null to omit the setting
  */
 export function k3sDifferences(
-  here: KubernetesSettings | null,
-  inPlan: KubernetesSettings | null,
-  keyOf: (setting: string) => string | null = (setting) => setting,
+  localSettings: KubernetesSettings | null,
+  clusterSettings: KubernetesSettings | null,
+  configKeyOf: (setting: string) => string | null = (setting) => setting,
 ): readonly string[] {
-  if (here === null || inPlan === null) return []
+  if (localSettings === null || clusterSettings === null) return []
+
   // The settings are compared every second, so cache the result. That is safe, because settings objects never change.
-  const before = compared.get(inPlan)
-  const differences = before?.here === here ? before.differences : findDifferences(here, inPlan)
-  compared.set(inPlan, { here, differences })
+  const cached = differencesCache.get(clusterSettings)
+  const differences =
+    cached?.here === localSettings ? cached.differences : findDifferences(localSettings, clusterSettings)
+  differencesCache.set(clusterSettings, { here: localSettings, differences })
+
   return differences.flatMap((setting) => {
-    const key = keyOf(setting)
+    const key = configKeyOf(setting)
     if (key === null) return []
     return setting === 'version'
-      ? `${key} is ${here.version ?? 'not set'} here, ${inPlan.version ?? 'not set'} in the cluster`
+      ? `${key} is ${localSettings.version ?? 'not set'} here, ${clusterSettings.version ?? 'not set'} in the cluster`
       : `different ${key}`
   })
 }
 
-function findDifferences(here: KubernetesSettings, inPlan: KubernetesSettings): string[] {
+function findDifferences(localSettings: KubernetesSettings, clusterSettings: KubernetesSettings): string[] {
   // If this machine's configuration sets no k3s version, do not report the cluster's version as a difference. The
   // operator then chooses the version with `muster k3s upgrade`.
-  const isOpen = here.version === null && here.artefacts.length === 0
-  return differingKeys(here, inPlan)
-    .filter((key) => !(isOpen && (key === 'version' || key === 'artefacts')))
+  const isVersionUnset = localSettings.version === null && localSettings.artefacts.length === 0
+  return differingKeys(localSettings, clusterSettings)
+    .filter((key) => !(isVersionUnset && (key === 'version' || key === 'artefacts')))
     .flatMap((key) =>
       key === 'server' || key === 'agent'
-        ? differingKeys(here[key], inPlan[key]).map((part) => `${key}.${part}`)
+        ? differingKeys(localSettings[key], clusterSettings[key]).map((subkey) => `${key}.${subkey}`)
         : key,
     )
 }
@@ -195,14 +198,18 @@ export interface K3sVersion {
 export function k3sVersion(text: string): K3sVersion | null {
   const match = VERSION_PATTERN.exec(text)
   if (match === null) return null
-  const [major, minor, patch, release] = [1, 2, 3, 5].map((at) => Number(match[at]))
+
+  const [major, minor, patch, release] = [1, 2, 3, 5].map((group) => Number(match[group]))
   if (major === undefined || minor === undefined || patch === undefined || release === undefined) return null
   return { kind: match.groups?.k3s === undefined ? 'k0s' : 'k3s', major, minor, patch, release }
 }
 
 export function matchesRule(rule: K3sRule, name: string, role: 'server' | 'agent'): boolean {
-  const { names, role: only } = rule.match
-  return (only === null || only === role) && (names === null || names.some((glob) => matchesGlob(glob, name)))
+  const { names, role: requiredRole } = rule.match
+  return (
+    (requiredRole === null || requiredRole === role) &&
+    (names === null || names.some((glob) => matchesGlob(glob, name)))
+  )
 }
 
 function matchesGlob(glob: string, name: string): boolean {

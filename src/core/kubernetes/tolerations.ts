@@ -7,9 +7,9 @@ export interface Taint {
   readonly effect: string
 }
 
-const text = z.string().default('')
+const textSchema = z.string().default('')
 export const tolerationsSchema = z
-  .array(z.object({ key: text, operator: text, value: text, effect: text }))
+  .array(z.object({ key: textSchema, operator: textSchema, value: textSchema, effect: textSchema }))
   .default([])
 export type Toleration = z.infer<typeof tolerationsSchema>[number]
 

@@ -2,43 +2,49 @@
 import type { Explanation } from '../base/problem.ts'
 import { type KubernetesSettings, k3sVersion } from './settings.ts'
 
-type Program = Pick<KubernetesSettings, 'version' | 'artefacts'>
+type BinarySettings = Pick<KubernetesSettings, 'version' | 'artefacts'>
 
 export const DOWNGRADE_FLAG = '--allow-downgrade'
 
 /**
  * Returns an error if the new settings may downgrade k3s or k0s. Unsetting the version counts too, because machines
  * then return to their preinstalled binary, which may be older.
- * @param running the k3s or k0s versions that the machines may currently be running
+ * @param runningVersions the k3s or k0s versions that the machines may currently be running
  */
 export function downgradeIn(
-  current: Program,
-  wanted: Program,
-  running: readonly string[],
+  current: BinarySettings,
+  desired: BinarySettings,
+  runningVersions: readonly string[],
 ): Explanation | null {
-  const { version, artefacts } = wanted
+  const { version, artefacts } = desired
   if (version !== null) {
-    const newer = version === current.version ? undefined : running.find((each) => isOlder(version, each))
-    if (newer === undefined) return null
+    const newerVersion =
+      version === current.version
+        ? undefined
+        : runningVersions.find((runningVersion) => isOlder(version, runningVersion))
+    if (newerVersion === undefined) return null
+
     return {
-      message: `${version} is older than ${newer}, which the cluster runs`,
+      message: `${version} is older than ${newerVersion}, which the cluster runs`,
       hint: `keep the newer version; or add ${DOWNGRADE_FLAG} to downgrade`,
     }
   }
-  const now = current.version ?? running[0] ?? 'the running version'
+
+  const currentVersion = current.version ?? runningVersions[0] ?? 'the running version'
   if (artefacts.length > 0) {
-    const isChanged = ({ arch, sha256 }: Program['artefacts'][number]): boolean =>
-      !current.artefacts.some((known) => known.arch === arch && known.sha256 === sha256)
+    const isChanged = ({ arch, sha256 }: BinarySettings['artefacts'][number]): boolean =>
+      !current.artefacts.some((artefact) => artefact.arch === arch && artefact.sha256 === sha256)
 
     if (!artefacts.some(isChanged)) return null
     return {
-      message: `distribution.download names another binary, but without distribution.version muster cannot tell whether it is older than ${now}`,
+      message: `distribution.download names another binary, but without distribution.version muster cannot tell whether it is older than ${currentVersion}`,
       hint: `set distribution.version to the new binary’s version; or add ${DOWNGRADE_FLAG} to accept a possible downgrade`,
     }
   }
+
   if (current.version === null && current.artefacts.length === 0) return null
   return {
-    message: `without distribution.version and distribution.download each machine runs its preinstalled binary, which may be older than ${now}`,
+    message: `without distribution.version and distribution.download each machine runs its preinstalled binary, which may be older than ${currentVersion}`,
     hint: `keep these keys; or add ${DOWNGRADE_FLAG} to accept a possible downgrade`,
   }
 }
@@ -52,8 +58,13 @@ function isOlder(version: string, other: string): boolean {
   const a = k3sVersion(version)
   const b = k3sVersion(other)
   if (a === null || b === null) return false
-  const candidate = Number(other.includes('-')) - Number(version.includes('-'))
+
+  const prereleaseOrder = Number(other.includes('-')) - Number(version.includes('-'))
   return (
-    (a.major - b.major || a.minor - b.minor || a.patch - b.patch || candidate || a.release - b.release) < 0
+    (a.major - b.major ||
+      a.minor - b.minor ||
+      a.patch - b.patch ||
+      prereleaseOrder ||
+      a.release - b.release) < 0
   )
 }

@@ -31,57 +31,73 @@ export type VersionChoice =
   | { readonly kind: 'substitute'; readonly version: string }
   | { readonly kind: 'refuse'; readonly serverVersion: string }
 
-/** Decides whether a machine may start its own binary, which has the version `own`. */
-export function chooseVersion(own: string, last: LastVersion | null, context: SkewContext): VersionChoice {
-  const { place, serverVersions } = context
-  const [oldest] = sortedVersions(serverVersions)
-  const conflict = conflictingServer(own, context)
+/** Decides whether a machine may start its preinstalled binary, which has the version `localVersion`. */
+export function chooseVersion(
+  localVersion: string,
+  lastStart: LastVersion | null,
+  context: SkewContext,
+): VersionChoice {
+  const { place: membership, serverVersions } = context
+  const [oldestServerVersion] = sortedVersions(serverVersions)
+  const conflictingVersion = conflictingServer(localVersion, context)
 
-  if (last?.isSubstitute === true) {
+  if (lastStart?.isSubstitute === true) {
     // A member's datastore was written by the substitute, so its own binary must be a valid upgrade from that.
     const mayLeaveSubstitute =
-      place === 'member'
-        ? mayFollow(own, last.version)
-        : oldest !== undefined && minorsAhead(own, last.version) >= 0
-    if (mayLeaveSubstitute && conflict === undefined) return { kind: 'own' }
-    const keepsLast = place === 'member' || conflictingServer(last.version, context) === undefined
-    return { kind: 'substitute', version: keepsLast ? last.version : (oldest ?? last.version) }
+      membership === 'member'
+        ? mayUseDatastore(localVersion, lastStart.version)
+        : oldestServerVersion !== undefined && minorsAhead(localVersion, lastStart.version) >= 0
+    if (mayLeaveSubstitute && conflictingVersion === undefined) return { kind: 'own' }
+
+    const keepsLastVersion =
+      membership === 'member' || conflictingServer(lastStart.version, context) === undefined
+    return {
+      kind: 'substitute',
+      version: keepsLastVersion ? lastStart.version : (oldestServerVersion ?? lastStart.version),
+    }
   }
 
-  const role = place === 'agent' ? 'agent' : 'server'
-  const hasRun = last?.role === role && minorsAhead(own, last.version) === 0
-  if (oldest === undefined) return hasRun || place === 'member' ? { kind: 'own' } : { kind: 'wait' }
-  if (conflict === undefined) return { kind: 'own' }
+  const role = membership === 'agent' ? 'agent' : 'server'
+  const hasRun = lastStart?.role === role && minorsAhead(localVersion, lastStart.version) === 0
+  if (oldestServerVersion === undefined) {
+    return hasRun || membership === 'member' ? { kind: 'own' } : { kind: 'wait' }
+  }
+  if (conflictingVersion === undefined) return { kind: 'own' }
 
   // Earlier releases started any version. Keep a server on its data, and an agent that is one minor version ahead.
-  if (hasRun && (role === 'server' || minorsAhead(own, oldest) === 1)) return { kind: 'own' }
+  if (hasRun && (role === 'server' || minorsAhead(localVersion, oldestServerVersion) === 1)) {
+    return { kind: 'own' }
+  }
   // A member gets no substitute, so that an OS image that skips a minor version fails its health check.
-  if (place === 'member') return { kind: 'refuse', serverVersion: conflict }
-  return { kind: 'substitute', version: oldest }
+  if (membership === 'member') return { kind: 'refuse', serverVersion: conflictingVersion }
+  return { kind: 'substitute', version: oldestServerVersion }
 }
 
 /** Returns a server's version that rules out `version` on this machine, if there is one. */
-function conflictingServer(version: string, { place, serverVersions }: SkewContext): string | undefined {
-  return serverVersions.find((server) => {
-    const ahead = minorsAhead(version, server)
-    switch (place) {
+function conflictingServer(
+  version: string,
+  { place: membership, serverVersions }: SkewContext,
+): string | undefined {
+  return serverVersions.find((serverVersion) => {
+    const minorDifference = minorsAhead(version, serverVersion)
+    switch (membership) {
       case 'agent':
-        return ahead > 0 || ahead < -kubeletLagMax(version)
+        return minorDifference > 0 || minorDifference < -kubeletLagMax(version)
       case 'joining-server':
-        return !mayFollow(version, server)
+        return !mayUseDatastore(version, serverVersion)
       default:
-        return Math.abs(ahead) > 1
+        return Math.abs(minorDifference) > 1
     }
   })
 }
 
 /**
- * Whether a server with `version` may use a datastore that runs with `current`. An older server might not read it, and
- * the existing kubelets would be newer than its API.
+ * Whether a server with `version` may use a datastore that runs with `datastoreVersion`. An older server might not read
+ * it, and the existing kubelets would be newer than its API.
  */
-function mayFollow(version: string, current: string): boolean {
-  const ahead = minorsAhead(version, current)
-  return ahead === 0 || (ahead === 1 && etcdError(current, version) === null)
+function mayUseDatastore(version: string, datastoreVersion: string): boolean {
+  const minorDifference = minorsAhead(version, datastoreVersion)
+  return minorDifference === 0 || (minorDifference === 1 && etcdError(datastoreVersion, version) === null)
 }
 
 /** Returns by how many minor versions `version` is newer than `other`, or 0 if one of them is not a release. */

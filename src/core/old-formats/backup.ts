@@ -4,39 +4,48 @@
  */
 
 const HEADER_BYTES = 10
-const FLAGS_AT = 3
-const HAS_COMMENT = 0x10
+const FLAGS_OFFSET = 3
+const COMMENT_FLAG = 0x10
 
 /** Inserts a comment, which must contain no zero byte, into a gzip stream that has no optional header fields. */
 export function commentWriter(comment: Uint8Array): (chunk: Uint8Array) => Uint8Array[] {
   const header: number[] = []
+
   return (chunk) => {
-    const missing = HEADER_BYTES - header.length
-    if (missing === 0) return [chunk]
-    header.push(...chunk.subarray(0, missing))
+    const missingBytes = HEADER_BYTES - header.length
+    if (missingBytes === 0) return [chunk]
+
+    header.push(...chunk.subarray(0, missingBytes))
     if (header.length < HEADER_BYTES) return []
+
     return [
-      Uint8Array.from(header.with(FLAGS_AT, HAS_COMMENT)),
+      Uint8Array.from(header.with(FLAGS_OFFSET, COMMENT_FLAG)),
       comment,
       Uint8Array.of(0),
-      chunk.subarray(missing),
+      chunk.subarray(missingBytes),
     ]
   }
 }
 
-/** Returns a pass-through filter for a gzip stream, which copies the header's comment field into `pieces`. */
-export function commentReader(pieces: Uint8Array[], bytesMax: number): (chunk: Uint8Array) => Uint8Array[] {
-  let isOver = false
-  let at = 0
+/** Returns a pass-through filter for a gzip stream, which copies the header's comment field into `commentChunks`. */
+export function commentReader(
+  commentChunks: Uint8Array[],
+  bytesMax: number,
+): (chunk: Uint8Array) => Uint8Array[] {
+  let isCommentFinished = false
+  let streamOffset = 0
+
   return (chunk) => {
-    isOver ||= (chunk[FLAGS_AT - at] ?? HAS_COMMENT) !== HAS_COMMENT
-    if (isOver) return [chunk]
-    if (at > bytesMax) throw new Error('its settings are too long')
-    const rest = chunk.subarray(Math.max(0, HEADER_BYTES - at))
-    const end = rest.indexOf(0)
-    isOver = end >= 0
-    pieces.push(isOver ? rest.subarray(0, end) : rest)
-    at += chunk.length
+    isCommentFinished ||= (chunk[FLAGS_OFFSET - streamOffset] ?? COMMENT_FLAG) !== COMMENT_FLAG
+    if (isCommentFinished) return [chunk]
+    if (streamOffset > bytesMax) throw new Error('its settings are too long')
+
+    const afterHeader = chunk.subarray(Math.max(0, HEADER_BYTES - streamOffset))
+    const terminatorIndex = afterHeader.indexOf(0)
+    isCommentFinished = terminatorIndex >= 0
+    commentChunks.push(isCommentFinished ? afterHeader.subarray(0, terminatorIndex) : afterHeader)
+
+    streamOffset += chunk.length
     return [chunk]
   }
 }

@@ -9,6 +9,7 @@ export function fromOldMessage(message: Message): Message {
   if (message.kind === 'trouble' && message.problem?.code === 'boot.recovery') {
     return { ...message, inRecovery: true }
   }
+
   if (message.kind !== 'beat' || message.facts?.datastore?.healthy !== false) return message
   const { members, ...datastore } = message.facts.datastore
   if (members.length !== 1 || members[0]?.voter !== false) return message
@@ -17,9 +18,10 @@ export function fromOldMessage(message: Message): Message {
 
 /** Converts a message to the format of 0.2.0. `name` is the sender's node name. */
 export function toOldMessage(message: Message, name: string): Message {
-  const known = upToLevel(FIRST_LEVEL, `message.${message.kind}`, message)
+  const oldMessage = upToLevel(FIRST_LEVEL, `message.${message.kind}`, message)
   const isDamaged = message.kind === 'beat' && message.facts?.datastore?.damaged === true
-  if (!isDamaged || known.kind !== 'beat' || known.facts === null) return known
+  if (!isDamaged || oldMessage.kind !== 'beat' || oldMessage.facts === null) return oldMessage
+
   const datastore = { version: null, healthy: false, members: [{ name, voter: false, healthy: false }] }
-  return { ...known, facts: { ...known.facts, datastore } }
+  return { ...oldMessage, facts: { ...oldMessage.facts, datastore } }
 }

@@ -9,12 +9,12 @@ import type { Plan } from '../plan/plan.ts'
 import type { Revision } from '../plan/settings-rollout.ts'
 import { fromOldKubernetes, fromOldSettings } from './settings.ts'
 
-export const oldResetReason = (mark: string): string => `factory reset ${mark}`
+export const oldResetReason = (resetId: string): string => `factory reset ${resetId}`
 
-export const markInReason = (why: string | null | undefined): string | undefined =>
-  /^factory reset ([0-9a-f]{8})/.exec(why ?? '')?.[1]
+export const markInReason = (reason: string | null | undefined): string | undefined =>
+  /^factory reset ([0-9a-f]{8})/.exec(reason ?? '')?.[1]
 
-const read = new WeakMap<Plan, Plan>()
+const convertedPlans = new WeakMap<Plan, Plan>()
 
 /**
  * Converts cluster state of format level 15 to the current fields. The result has a different hash than the signed
@@ -22,17 +22,18 @@ const read = new WeakMap<Plan, Plan>()
  */
 export function fromOldPlan(plan: Plan): Plan {
   if (levelOf(plan) > FIRST_LEVEL) return plan
-  const known = read.get(plan) ?? withFields(plan)
-  read.set(plan, known)
-  return known
+
+  const converted = convertedPlans.get(plan) ?? withCurrentFields(plan)
+  convertedPlans.set(plan, converted)
+  return converted
 }
 
-function withFields(plan: Plan): Plan {
-  const { act, rollout, history } = plan
+function withCurrentFields(plan: Plan): Plan {
+  const { act: lock, rollout, history } = plan
 
-  const withMark = <T extends { readonly why: string }>(removal: T, id: NodeId): T => {
-    const reset = markInReason(history.findLast(({ node, by }) => node === id && by !== null)?.by?.why)
-    return removal.why === 'removed' && reset !== undefined ? { ...removal, reset } : removal
+  const withResetId = <T extends { readonly why: string }>(removal: T, id: NodeId): T => {
+    const resetId = markInReason(history.findLast(({ node, by }) => node === id && by !== null)?.by?.why)
+    return removal.why === 'removed' && resetId !== undefined ? { ...removal, reset: resetId } : removal
   }
 
   return {
@@ -43,8 +44,8 @@ function withFields(plan: Plan): Plan {
       before: rollout.before && fromOldRevision(rollout.before),
       left: rollout.left.map(fromOldRevision),
     },
-    act: act?.kind === 'remove' ? withMark(act, act.node) : act,
-    departed: plan.departed.map((left) => withMark(left, left.id)),
+    act: lock?.kind === 'remove' ? withResetId(lock, lock.node) : lock,
+    departed: plan.departed.map((departure) => withResetId(departure, departure.id)),
     history: history.map(withVersion),
   }
 }
@@ -54,9 +55,9 @@ const fromOldRevision = <T extends Revision>(revision: T): T => ({
   settings: fromOldKubernetes(revision.settings),
 })
 
-function withVersion(line: Plan['history'][number]): Plan['history'][number] {
-  const version = /^changed: [^;]*distribution\.version to (v[^\s,;]{1,63})/.exec(line.by?.why ?? '')?.[1]
-  return line.cause === 'configured' && version !== undefined ? { ...line, version } : line
+function withVersion(entry: Plan['history'][number]): Plan['history'][number] {
+  const version = /^changed: [^;]*distribution\.version to (v[^\s,;]{1,63})/.exec(entry.by?.why ?? '')?.[1]
+  return entry.cause === 'configured' && version !== undefined ? { ...entry, version } : entry
 }
 
 /** Returns the cluster settings in the current format, whatever the plan's format level. */

@@ -13,15 +13,15 @@ import { type ClusterSettings, readKeys, writtenKeys } from '../base/settings.ts
 import { SLOWER_HEARTBEATS_MS } from '../kubernetes/etcd-heartbeat.ts'
 import { type KubernetesSettings, kubernetesSettingsSchema } from '../kubernetes/settings.ts'
 
-const FAILOVER = 'MUSTER_FAILOVER_AFTER_MS'
-const HEARTBEAT = 'MUSTER_ETCD_HEARTBEAT'
-const HEARTBEAT_WORD = 'etcd-heartbeat:'
+const FAILOVER_VARIABLE = 'MUSTER_FAILOVER_AFTER_MS'
+const HEARTBEAT_VARIABLE = 'MUSTER_ETCD_HEARTBEAT'
+const HEARTBEAT_PREFIX = 'etcd-heartbeat:'
 
 /** The environment variables in which format level 15 stores settings. Users must not set them. */
-export const OLD_VARIABLES: readonly string[] = [FAILOVER, HEARTBEAT]
+export const OLD_VARIABLES: readonly string[] = [FAILOVER_VARIABLE, HEARTBEAT_VARIABLE]
 
 /** Either the complete cluster settings, or the subset that a command changes. */
-interface SomeSettings {
+interface PartialSettings {
   readonly k3s?: KubernetesSettings | null | undefined
   readonly operators?: readonly NodeId[] | undefined
 }
@@ -29,41 +29,50 @@ interface SomeSettings {
 // --- reading -------------------------------------------------------------------------------------------
 
 /** Converts settings from format level 15, which embeds some values in other fields, to the current layout. */
-export function fromOldSettings<T extends SomeSettings>(settings: T): T {
+export function fromOldSettings<T extends PartialSettings>(settings: T): T {
   const { k3s, operators } = settings
-  const failoverAfterMs = k3s == null ? undefined : failoverIn(k3s)
-  const etcdHeartbeatMs = heartbeatOf(operators?.find(isHeartbeatWord)?.slice(HEARTBEAT_WORD.length))
+  const failoverAfterMs = k3s == null ? undefined : readFailoverDelay(k3s)
+  const etcdHeartbeatMs = parseHeartbeatInterval(
+    operators?.find(isHeartbeatEntry)?.slice(HEARTBEAT_PREFIX.length),
+  )
+
   return {
     ...settings,
     ...(k3s != null && { k3s: fromOldKubernetes(k3s) }),
-    ...(operators !== undefined && readKeys(operators.filter((word) => !isHeartbeatWord(word)))),
+    ...(operators !== undefined && readKeys(operators.filter((entry) => !isHeartbeatEntry(entry)))),
     ...(failoverAfterMs !== undefined && { failoverAfterMs }),
     ...(etcdHeartbeatMs !== undefined && { etcdHeartbeatMs }),
   }
 }
 
 export function fromOldKubernetes(k3s: KubernetesSettings): KubernetesSettings {
-  const etcdHeartbeatMs = heartbeatOf(k3s.server.env[HEARTBEAT])
-  const plain = withVariable(withVariable(k3s, FAILOVER, undefined), HEARTBEAT, undefined)
-  return etcdHeartbeatMs === undefined ? plain : { ...plain, etcdHeartbeatMs }
+  const etcdHeartbeatMs = parseHeartbeatInterval(k3s.server.env[HEARTBEAT_VARIABLE])
+  const withoutOldVariables = withVariable(
+    withVariable(k3s, FAILOVER_VARIABLE, undefined),
+    HEARTBEAT_VARIABLE,
+    undefined,
+  )
+  return etcdHeartbeatMs === undefined ? withoutOldVariables : { ...withoutOldVariables, etcdHeartbeatMs }
 }
 
 /**
  * Converts a settings change from muster 0.2.0 to the current format. That release keeps read-only keys in `operators`,
  * so a change to `operators` also replaces the list of read-only keys (`readers`).
  */
-export const fromOldChange = <T extends SomeSettings>(changed: T): T =>
-  fromOldSettings(changed.operators === undefined ? changed : { readers: null, ...changed })
+export const fromOldChange = <T extends PartialSettings>(settingsChange: T): T =>
+  fromOldSettings(
+    settingsChange.operators === undefined ? settingsChange : { readers: null, ...settingsChange },
+  )
 
-function failoverIn({ server }: KubernetesSettings): number | undefined {
-  const text = server.env[FAILOVER] ?? ''
+function readFailoverDelay({ server }: KubernetesSettings): number | undefined {
+  const text = server.env[FAILOVER_VARIABLE] ?? ''
   return /^\d{1,9}$/.test(text) ? Number(text) : undefined
 }
 
-const heartbeatOf = (text: string | undefined): number | undefined =>
-  SLOWER_HEARTBEATS_MS.find((ms) => ms === Number(text))
+const parseHeartbeatInterval = (text: string | undefined): number | undefined =>
+  SLOWER_HEARTBEATS_MS.find((intervalMs) => intervalMs === Number(text))
 
-const isHeartbeatWord = (word: string): boolean => word.startsWith(HEARTBEAT_WORD)
+const isHeartbeatEntry = (entry: string): boolean => entry.startsWith(HEARTBEAT_PREFIX)
 
 // --- writing -------------------------------------------------------------------------------------------
 
@@ -77,10 +86,14 @@ export const settingsAt = (level: number, settings: ClusterSettings): ClusterSet
  */
 export function toOldSettings({ readers, ...settings }: ClusterSettings): ClusterSettings {
   const operators = writtenKeys({ ...settings, readers })
-  const { failoverAfterMs, ...others } = settings
+  const { failoverAfterMs, ...otherSettings } = settings
   if (settings.k3s === null || failoverAfterMs === undefined) return { ...settings, operators }
-  const k3s = withVariable(settings.k3s, FAILOVER, failoverAfterMs)
-  return { ...(kubernetesSettingsSchema.safeParse(k3s).success ? { ...others, k3s } : settings), operators }
+
+  const k3s = withVariable(settings.k3s, FAILOVER_VARIABLE, failoverAfterMs)
+  return {
+    ...(kubernetesSettingsSchema.safeParse(k3s).success ? { ...otherSettings, k3s } : settings),
+    operators,
+  }
 }
 
 /**
@@ -88,14 +101,20 @@ export function toOldSettings({ readers, ...settings }: ClusterSettings): Cluste
  * format level 15, which stores the setting among the environment variables of k3s.
  */
 export const withOldFailoverOf = (k3s: KubernetesSettings, source: KubernetesSettings): KubernetesSettings =>
-  failoverIn(k3s) === failoverIn(source) ? k3s : withVariable(k3s, FAILOVER, failoverIn(source))
+  readFailoverDelay(k3s) === readFailoverDelay(source)
+    ? k3s
+    : withVariable(k3s, FAILOVER_VARIABLE, readFailoverDelay(source))
 
-export function withOldHeartbeat(settings: ClusterSettings, ms: number | undefined): ClusterSettings {
+export function withOldHeartbeat(settings: ClusterSettings, intervalMs: number | undefined): ClusterSettings {
   const { k3s, operators, distribution } = settings
-  if (k3s !== null) return { ...settings, k3s: withVariable(k3s, HEARTBEAT, ms) }
-  const word = ms === undefined ? [] : [nodeId(`${HEARTBEAT_WORD}${ms}`)]
-  if (distribution !== 'etcd' || operators.find(isHeartbeatWord) === word[0]) return settings
-  return { ...settings, operators: [...operators.filter((each) => !isHeartbeatWord(each)), ...word] }
+  if (k3s !== null) return { ...settings, k3s: withVariable(k3s, HEARTBEAT_VARIABLE, intervalMs) }
+
+  const heartbeatEntries = intervalMs === undefined ? [] : [nodeId(`${HEARTBEAT_PREFIX}${intervalMs}`)]
+  if (distribution !== 'etcd' || operators.find(isHeartbeatEntry) === heartbeatEntries[0]) return settings
+  return {
+    ...settings,
+    operators: [...operators.filter((entry) => !isHeartbeatEntry(entry)), ...heartbeatEntries],
+  }
 }
 
 /**
@@ -103,11 +122,12 @@ export function withOldHeartbeat(settings: ClusterSettings, ms: number | undefin
  * it would restart k3s when muster is upgraded.
  */
 export const environmentOf = (k3s: KubernetesSettings, role: 'server' | 'agent'): Record<string, string> =>
-  withVariable(k3s, HEARTBEAT, k3s.etcdHeartbeatMs)[role].env
+  withVariable(k3s, HEARTBEAT_VARIABLE, k3s.etcdHeartbeatMs)[role].env
 
 function withVariable(k3s: KubernetesSettings, name: string, value: number | undefined): KubernetesSettings {
-  const { [name]: before, ...others } = k3s.server.env
-  if (before === value?.toString()) return k3s
-  const env = value === undefined ? others : { ...others, [name]: String(value) }
+  const { [name]: currentValue, ...otherVariables } = k3s.server.env
+  if (currentValue === value?.toString()) return k3s
+
+  const env = value === undefined ? otherVariables : { ...otherVariables, [name]: String(value) }
   return { ...k3s, server: { ...k3s.server, env } }
 }

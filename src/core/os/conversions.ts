@@ -41,15 +41,20 @@ export interface ClusterImages {
 }
 
 /** Appends the conversions that are not known yet, and drops the oldest ones beyond the limit. */
-export function withConversions(known: readonly Conversion[], more: readonly Conversion[]): Conversion[] {
-  const byDigest = new Map([...known, ...more].map((conversion) => [conversion.digest, conversion]))
+export function withConversions(
+  knownConversions: readonly Conversion[],
+  addedConversions: readonly Conversion[],
+): Conversion[] {
+  const byDigest = new Map(
+    [...knownConversions, ...addedConversions].map((conversion) => [conversion.digest, conversion]),
+  )
   return [...byDigest.values()].slice(-CONVERSIONS_MAX)
 }
 
 /** Lists the conversions of a container image: those in use, then those that have failed, then the others. */
 export function conversionsOf(
   container: ContainerIdentity,
-  known: readonly Conversion[],
+  knownConversions: readonly Conversion[],
   cluster: ClusterImages,
 ): Conversion[] {
   const { target, booted, failed } = cluster
@@ -60,12 +65,14 @@ export function conversionsOf(
     return failed.some((image) => image.digest === digest) ? 2 : 3
   }
 
-  const recorded = known.filter((conversion) => conversion.container === container.id)
-  return withConversions(conversionsIn(cluster, container), recorded).sort((a, b) => rankOf(a) - rankOf(b))
+  const recordedConversions = knownConversions.filter((conversion) => conversion.container === container.id)
+  return withConversions(conversionsInTarget(cluster, container), recordedConversions).sort(
+    (a, b) => rankOf(a) - rankOf(b),
+  )
 }
 
 /** Finds a conversion by its pinned reference. Servers have no record if an agent or a release before 0.7.0 made it. */
-function conversionsIn(
+function conversionsInTarget(
   { target, ownArchitecture }: ClusterImages,
   { id, rootDigest, architecture }: ContainerIdentity,
 ): Conversion[] {

@@ -19,13 +19,16 @@ export function isSystemHealthy(state: NodeState): boolean {
   )
 }
 
+/** Explains why the machine has not passed its health check. */
 export function healthError(state: NodeState, plan: Plan): string {
   if (!state.mesh.up || !state.meshed) return 'the mesh does not come up'
+
   if (state.replication.leader === null) {
     return plan.members.some(({ id }) => state.links.has(id))
       ? 'it sees no leader'
       : 'it reaches no other machine'
   }
+
   if (isCutOffFromAgents(state)) return 'it reaches no other machine'
   if (!isDistributed(state)) return state.distribution.problems[0]?.message ?? 'the distribution is not ready'
   return state.os.facts?.failedCheck ?? servingFailure(state) ?? 'it was not healthy for long enough'

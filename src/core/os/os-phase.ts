@@ -10,7 +10,7 @@
  *                                       called-off ──▶ declined ──▶ idle
  *
  * - A rollback to the previous image needs no trial boot: drained ══reboot══▶ arrived.
- * - A power cut while the node is drained boots the new image without an order.
+ * - A power cut while the node is drained boots the new image, although no reboot was requested.
  * - If an operator ends the rollout step during a trial, the image is kept once it is healthy, because a reboot needs a
  *   step. If a power cut booted it and the rollout was aborted, the next boot uses the previous image (`disowned`).
  *
@@ -52,8 +52,11 @@ export type OsPhase =
   | 'drained'
   /** The maintenance window has closed or the rollout was aborted, so the machine undoes its preparations to reboot. */
   | 'called-off'
+  /** The machine has signed that it postpones its rollout step. */
   | 'declined'
+  /** The new image runs, but is not the boot default yet. */
   | 'trial'
+  /** The new image has passed its health checks, and can become the boot default. */
   | 'proven'
   /**
    * The new image failed its trial boot. A server now needs the other servers' approval to reboot into the old image.
@@ -61,28 +64,32 @@ export type OsPhase =
   | 'failed'
   /** The machine runs the OS image of an aborted rollout, and returns to its previous image at the next boot. */
   | 'disowned'
+  /** The machine has fallen back to its previous image. */
   | 'fallen'
   /** The machine runs the desired image, but has not been healthy for long enough yet. */
   | 'arrived'
+  /** The machine runs the desired image and is healthy, so its rollout step can end. */
   | 'landed'
 
 export function osPhase(state: NodeState, plan: Plan, now: Millis): OsPhase {
-  const { facts } = state.os
+  const { facts: observed } = state.os
   const { os } = plan
   const rolloutStep = osRolloutStepOf(plan, state.id)
-  if (facts === null) return 'idle'
-  if (facts.trial !== null) return trialPhase(state, plan, facts, now)
+
+  if (observed === null) return 'idle'
+  if (observed.trial !== null) return trialPhase(state, plan, observed, now)
   if (os === null || rolloutStep === null) return 'idle'
-  const { attempt } = rolloutStep
-  if (facts.fallback?.attempt === attempt) return 'fallen'
-  if (bootsWantedImage(os, facts.booted)) return isSteady(state, now) ? 'landed' : 'arrived'
-  if (hasDeclined(state, plan, attempt)) return 'declined'
-  if (isCalledOff(state, os, facts, attempt, now)) return 'called-off'
-  if (facts.drained === attempt) return 'drained'
-  return isStaged(os, facts) ? 'staged' : 'staging'
+
+  const { attempt: stepId } = rolloutStep
+  if (observed.fallback?.attempt === stepId) return 'fallen'
+  if (bootsWantedImage(os, observed.booted)) return isSteady(state, now) ? 'landed' : 'arrived'
+  if (hasDeclined(state, plan, stepId)) return 'declined'
+  if (isStepCancelled(state, os, observed, stepId, now)) return 'called-off'
+  if (observed.drained === stepId) return 'drained'
+  return isStaged(os, observed) ? 'staged' : 'staging'
 }
 
-const BEFORE_REBOOT: ReadonlySet<OsPhase> = new Set([
+const PHASES_BEFORE_REBOOT: ReadonlySet<OsPhase> = new Set([
   'staging',
   'staged',
   'drained',
@@ -90,15 +97,17 @@ const BEFORE_REBOOT: ReadonlySet<OsPhase> = new Set([
   'declined',
 ])
 
-export const isBeforeReboot = (phase: OsPhase): boolean => BEFORE_REBOOT.has(phase)
+export const isBeforeReboot = (phase: OsPhase): boolean => PHASES_BEFORE_REBOOT.has(phase)
 
+/** Returns the disruptive operation that this machine is ready for, and for which a server needs a permit. */
 export function stepToPermit(state: NodeState, plan: Plan, now: Millis): LockStep | null {
   // If an OS rollback also restores an etcd snapshot, reboot only after Kubernetes has been stopped. Otherwise the
   // older Kubernetes would start at boot, on data from the newer version.
   const isStopping = isDistributionHeldBack(state, plan) && state.distribution.running
+
   switch (osPhase(state, plan, now)) {
     case 'staged':
-      return isSaved(state, plan) ? 'drain' : null
+      return isSnapshotTaken(state, plan) ? 'drain' : null
     case 'drained':
       return isStopping ? null : 'reboot'
     case 'failed':
@@ -108,51 +117,53 @@ export function stepToPermit(state: NodeState, plan: Plan, now: Millis): LockSte
   }
 }
 
-const isSaved = ({ distribution }: NodeState, { os }: Plan): boolean =>
+const isSnapshotTaken = ({ distribution }: NodeState, { os }: Plan): boolean =>
   os === null ||
   os.snapshot === null ||
   os.snapshot.node !== null ||
   distribution.snapshot === os.snapshot.name
 
-export const isStaged = (os: OsRollout, facts: OsFacts): boolean =>
-  os.isBack ? facts.isReversible || facts.trial !== null : facts.staged === os.number
+export const isStaged = (os: OsRollout, observed: OsFacts): boolean =>
+  os.isBack ? observed.isReversible || observed.trial !== null : observed.staged === os.number
 
 export const isSteady = (state: NodeState, now: Millis): boolean =>
-  state.os.wellSince !== null && now - state.os.wellSince >= OS_STEADY_MS && hasServed(state)
+  state.os.wellSince !== null && now - state.os.wellSince >= OS_STEADY_MS && hasPassedServingCheck(state)
 
 /**
  * Whether a machine that is test-booting a new OS image has passed its pod and network checks. Always true at other
  * times (rule 17 of docs/protocol.md).
  */
-const hasServed = (state: NodeState): boolean =>
+const hasPassedServingCheck = (state: NodeState): boolean =>
   state.os.facts?.trial == null || servingFailure(state) === null
 
 /**
  * Whether to cancel this machine's OS upgrade, because the maintenance window has closed or the rollout was aborted.
  * Returns false if a reboot was just requested, because the machine may already be shutting down.
  */
-function isCalledOff(
+function isStepCancelled(
   { os: { goesDown } }: NodeState,
   { policy, state }: OsRollout,
   { isOpen }: OsFacts,
-  attempt: number,
+  stepId: number,
   now: Millis,
 ): boolean {
   // Check the maintenance window only if one is configured. A daemon that has just started always reports the window as
   // closed, which would otherwise cancel the upgrade.
-  const isOutOfHours = policy.window !== null && !isOpen
-  if (!isOutOfHours && state !== 'aborted') return false
-  return goesDown?.attempt !== attempt || now - goesDown.at >= REBOOT_PERMIT_MS
+  const isOutsideWindow = policy.window !== null && !isOpen
+  if (!isOutsideWindow && state !== 'aborted') return false
+
+  return goesDown?.attempt !== stepId || now - goesDown.at >= REBOOT_PERMIT_MS
 }
 
 // --- trial boots -------------------------------------------------------------------------------------------
 
-function trialPhase(state: NodeState, plan: Plan, facts: OsFacts, now: Millis): OsPhase {
-  const isUnwanted = isByPowerCut(facts, plan)
-  if (isSteady(state, now) && reachesMajority(state) && !facts.isLeaving && !isUnwanted) {
-    return isWithdrawn(state, plan, facts) ? 'trial' : 'proven'
+function trialPhase(state: NodeState, plan: Plan, observed: OsFacts, now: Millis): OsPhase {
+  const isAbortedImage = isAbortedImageBootedUnplanned(observed, plan)
+  if (isSteady(state, now) && reachesMajority(state) && !observed.isLeaving && !isAbortedImage) {
+    return isImageRolledBack(state, plan, observed) ? 'trial' : 'proven'
   }
-  if (osRolloutStepOf(plan, state.id) === null) return isUnwanted ? 'disowned' : 'trial'
+
+  if (osRolloutStepOf(plan, state.id) === null) return isAbortedImage ? 'disowned' : 'trial'
   return trialError(state, plan, now) === null ? 'trial' : 'failed'
 }
 
@@ -172,41 +183,45 @@ function reachesMajority(state: NodeState): boolean {
  * grace period, but not if it belongs to an earlier, cancelled upgrade.
  */
 export function trialError(state: NodeState, plan: Plan, now: Millis): string | null {
-  const { facts, wellSince, trialSince } = state.os
+  const { facts: observed, wellSince, trialSince } = state.os
   const { os } = plan
   const rolloutStep = osRolloutStepOf(plan, state.id)
-  if (os === null || facts === null || rolloutStep === null) return null
-  const isUnwanted = isByPowerCut(facts, plan)
-  const isOver = facts.isLeaving || isUnwanted
-  if (isLeftover(os, rolloutStep.attempt, { ...facts.booted, trial: facts.trial })) {
-    return isOver || wellSince === null || !hasServed(state)
+  if (os === null || observed === null || rolloutStep === null) return null
+
+  const isAbortedImage = isAbortedImageBootedUnplanned(observed, plan)
+  const isRejected = observed.isLeaving || isAbortedImage
+  if (isLeftover(os, rolloutStep.attempt, { ...observed.booted, trial: observed.trial })) {
+    return isRejected || wellSince === null || !hasPassedServingCheck(state)
       ? 'its turn was ended, and another image is to run'
       : null
   }
-  if (isUnwanted) return ROLLOUT_ABORTED_REASON
-  if (!isOver && !isOverdue(trialSince, os, now)) return null
+
+  if (isAbortedImage) return ROLLOUT_ABORTED_REASON
+  if (!isRejected && !isTrialOverdue(trialSince, os, now)) return null
+
   const minutes = Math.round(os.policy.healthDeadlineMs / 60_000)
   return `not healthy ${minutes} minute${minutes === 1 ? '' : 's'} after its boot: ${healthError(state, plan)}`
 }
 
 export const ROLLOUT_ABORTED_REASON = 'the rollout was given up before this machine went down for it'
 
-const isOverdue = (trialSince: Millis | null, { policy }: OsRollout, now: Millis): boolean =>
+const isTrialOverdue = (trialSince: Millis | null, { policy }: OsRollout, now: Millis): boolean =>
   trialSince !== null && now - trialSince >= policy.healthDeadlineMs
 
-/** Whether the OS image that is being test-booted is left over from an earlier upgrade, and is no longer wanted. */
+/** Whether the OS image that is being test-booted is left over from an earlier upgrade, and is no longer desired. */
 export const isLeftover = (
   { target, isBack }: OsRollout,
-  attempt: number,
+  stepId: number,
   { trial, digest }: { readonly trial: number | null; readonly digest: string | null },
-): boolean => trial !== attempt && (isBack || !isImageOf(target, digest))
+): boolean => trial !== stepId && (isBack || !isImageOf(target, digest))
 
 /** Whether an unplanned reboot, such as a power cut, started the OS image of an aborted rollout. */
-const isByPowerCut = ({ isOrdered }: OsFacts, { os }: Plan): boolean => os?.state === 'aborted' && !isOrdered
+const isAbortedImageBootedUnplanned = ({ isOrdered }: OsFacts, { os }: Plan): boolean =>
+  os?.state === 'aborted' && !isOrdered
 
 /**
  * Whether this node still runs an OS image that the plan lists as rolled back on this node. That image must not become
  * the boot default, or the node could not return to its previous image.
  */
-const isWithdrawn = ({ id }: NodeState, { os }: Plan, { booted }: OsFacts): boolean =>
+const isImageRolledBack = ({ id }: NodeState, { os }: Plan, { booted }: OsFacts): boolean =>
   os?.isBack === true && os.moved.includes(id) && isImageOf(os.target, booted.digest)

@@ -18,17 +18,18 @@ import { trialEnd } from './os-unplanned.ts'
 export function osProblems(state: NodeState, now: Millis): HostProblem[] {
   const plan = planOf(state)
   if (plan === null) return []
-  if (plan.os === null) return [...unprepared(state, plan), ...strayTrialProblems(state, plan, now)]
+  if (plan.os === null) return [...stagingProblems(state, plan), ...strayTrialProblems(state, plan, now)]
+
   return [
-    ...restoring(plan, plan.os),
+    ...restoreProblems(plan, plan.os),
     ...localProblems(state, plan, now),
-    ...keptOnTrial(state, plan, plan.os, now),
+    ...blockedRollbackProblems(state, plan, plan.os, now),
   ]
 }
 
 /** Formats a `muster rollout` command for the OS rollout, adding `--os` if another rollout is also unfinished. */
-export const imageRolloutCommandText = (plan: Plan, to: SteeringCommand, flags = ''): string =>
-  `\`muster rollout ${to}${flags}${settingsUnderWay(plan) === null && plan.errand === undefined ? '' : ' --os'}\``
+export const imageRolloutCommandText = (plan: Plan, command: SteeringCommand, flags = ''): string =>
+  `\`muster rollout ${command}${flags}${settingsUnderWay(plan) === null && plan.errand === undefined ? '' : ' --os'}\``
 
 /** Returns a hint on how to cancel a lost machine's OS upgrade, which would otherwise block the rollout forever. */
 export const lostText = (plan: Plan): string =>
@@ -40,46 +41,50 @@ export const savedText = (plan: Plan, { snapshot }: OsRollout): string =>
     ? ''
     : `; the snapshot ${snapshot.name} on ${nameOf(plan, snapshot.node)} has the datastore from before the rollout`
 
-function restoring(plan: Plan, os: OsRollout): HostProblem[] {
+function restoreProblems(plan: Plan, os: OsRollout): HostProblem[] {
   const { restore } = os
   if (restore === null) return []
-  const holder = nameOf(plan, restore.node)
+
+  const snapshotServer = nameOf(plan, restore.node)
   const code = 'os.datastore-returns'
   if (!restore.isBegun) {
     return [
       {
         code,
         severity: 'info',
-        message: `the datastore will be restored from the snapshot ${restore.name} once ${holder} boots ${osTargetText(os)}; the current datastore works until then`,
+        message: `the datastore will be restored from the snapshot ${restore.name} once ${snapshotServer} boots ${osTargetText(os)}; the current datastore works until then`,
         hint: `${imageRolloutCommandText(plan, 'abort')} cancels the restore`,
       },
     ]
   }
+
   if (snapshotToTake(plan) !== null) {
     return [
       {
         code,
         severity: 'warning',
-        message: `the datastore is being restored from the snapshot ${restore.name} on ${holder}: Kubernetes accepts no changes until the restore finishes`,
-        hint: `\`muster status\` on ${holder} shows what delays the restore; ${imageRolloutCommandText(plan, 'abort')} cancels the restore and rebuilds the datastore from another server’s data`,
+        message: `the datastore is being restored from the snapshot ${restore.name} on ${snapshotServer}: Kubernetes accepts no changes until the restore finishes`,
+        hint: `\`muster status\` on ${snapshotServer} shows what delays the restore; ${imageRolloutCommandText(plan, 'abort')} cancels the restore and rebuilds the datastore from another server’s data`,
       },
     ]
   }
-  const left = plan.members.filter(({ id }) => isLeftBehind(plan, id)).map(({ name }) => name)
-  if (left.length === 0) return []
+
+  const serversLeftBehind = plan.members.filter(({ id }) => isLeftBehind(plan, id)).map(({ name }) => name)
+  if (serversLeftBehind.length === 0) return []
   return [
     {
       code,
       severity: 'info',
-      message: `${left.join(', ')} cannot rejoin the restored datastore until ${left.length === 1 ? 'it boots' : 'they boot'} ${osTargetText(os)}`,
+      message: `${serversLeftBehind.join(', ')} cannot rejoin the restored datastore until ${serversLeftBehind.length === 1 ? 'it boots' : 'they boot'} ${osTargetText(os)}`,
       hint: 'wait: muster rolls the servers back to that OS image automatically, one after another. `muster rollout status` shows the progress',
     },
   ]
 }
 
-function unprepared({ os: { facts } }: NodeState, plan: Plan): HostProblem[] {
-  if (facts === null) return []
-  const { problem } = osReadiness(plan, facts)
+function stagingProblems({ os: { facts: observed } }: NodeState, plan: Plan): HostProblem[] {
+  if (observed === null) return []
+
+  const { problem } = osReadiness(plan, observed)
   if (problem === null) return []
   return [
     {
@@ -92,30 +97,34 @@ function unprepared({ os: { facts } }: NodeState, plan: Plan): HostProblem[] {
 }
 
 function localProblems(state: NodeState, plan: Plan, now: Millis): HostProblem[] {
-  const { facts } = state.os
-  if (facts === null) return []
-  const problems = unprepared(state, plan)
-  const isWanted = plan.os !== null && bootsWantedImage(plan.os, facts.booted)
-  if (facts.failedCheck !== null) {
+  const { facts: observed } = state.os
+  if (observed === null) return []
+
+  const problems = stagingProblems(state, plan)
+  const runsDesiredImage = plan.os !== null && bootsWantedImage(plan.os, observed.booted)
+
+  if (observed.failedCheck !== null) {
     problems.push({
       code: 'os.unhealthy',
       severity: 'warning',
-      message: `a check in os.health fails: ${facts.failedCheck}`,
+      message: `a check in os.health fails: ${observed.failedCheck}`,
       hint:
-        facts.trial === null
+        observed.trial === null
           ? 'fix the cause of the failure, or correct os.health; until then a rollout cannot complete on this machine'
           : 'fix the cause of the failure before the rollout’s deadline, or this machine rolls back to its previous image',
     })
   }
+
   // Warn that this machine fell back to its previous OS image, unless the latest rollout asks for that image.
-  if (facts.fallback !== null && facts.trial === null && !isWanted) {
+  if (observed.fallback !== null && observed.trial === null && !runsDesiredImage) {
     problems.push({
       code: 'os.fell-back',
       severity: 'warning',
-      message: `this machine runs ${facts.booted.version ?? facts.booted.digest ?? 'what it ran before'}, not the new image: ${facts.fallback.reason}`,
+      message: `this machine runs ${observed.booted.version ?? observed.booted.digest ?? 'what it ran before'}, not the new image: ${observed.fallback.reason}`,
       hint: 'check the journal of the failed boot for the cause; then upgrade to a corrected image',
     })
   }
+
   return [...problems, ...strayTrialProblems(state, plan, now)]
 }
 
@@ -123,12 +132,18 @@ function localProblems(state: NodeState, plan: Plan, now: Millis): HostProblem[]
  * Warns if a machine's OS upgrade has ended, but its new image is still being test-booted and is not the boot default.
  */
 function strayTrialProblems(state: NodeState, plan: Plan, now: Millis): HostProblem[] {
-  const { facts } = state.os
-  if (facts === null || facts.trial === null || osRolloutStepOf(plan, state.id)?.attempt === facts.trial) {
+  const { facts: observed } = state.os
+  if (
+    observed === null ||
+    observed.trial === null ||
+    osRolloutStepOf(plan, state.id)?.attempt === observed.trial
+  ) {
     return []
   }
+
   const phase = osPhase(state, plan, now)
-  const isRejected = plan.os?.isBack === true || facts.isLeaving || phase === 'failed' || phase === 'disowned'
+  const isRejected =
+    plan.os?.isBack === true || observed.isLeaving || phase === 'failed' || phase === 'disowned'
   return [
     {
       code: 'os.stray-trial',
@@ -140,18 +155,19 @@ function strayTrialProblems(state: NodeState, plan: Plan, now: Millis): HostProb
 }
 
 /** Warns that this server's new OS image has failed, but rebooting into the old image could break the quorum. */
-function keptOnTrial(state: NodeState, plan: Plan, os: OsRollout, now: Millis): HostProblem[] {
+function blockedRollbackProblems(state: NodeState, plan: Plan, os: OsRollout, now: Millis): HostProblem[] {
   const { trialSince, selfRollbackAt } = state.os
   if (trialSince === null || now < trialEnd(state, now) + ISOLATED_MS) return []
   if (!isServer(plan, state.id) || selfRollbackAt !== null || isPermitted(state)) return []
   if (stepToPermit(state, plan, now) !== 'rollback') return []
-  const unwell = whyNotSpared({ state, now }, plan, state.id)?.unwell ?? []
-  const others = unwell.length === 0 ? 'enough other servers' : unwell.join(', ')
+
+  const unhealthyServers = whyNotSpared({ state, now }, plan, state.id)?.unwell ?? []
+  const awaitedServers = unhealthyServers.length === 0 ? 'enough other servers' : unhealthyServers.join(', ')
   return [
     {
       code: 'os.kept-on-trial',
       severity: 'warning',
-      message: `${osTargetText(os)} failed its trial boot on this server; to protect the quorum, the rollback waits until ${others} ${unwell.length === 1 ? 'is' : 'are'} healthy and reachable`,
+      message: `${osTargetText(os)} failed its trial boot on this server; to protect the quorum, the rollback waits until ${awaitedServers} ${unhealthyServers.length === 1 ? 'is' : 'are'} healthy and reachable`,
       hint: 'bring the other servers back online; this server then rolls back automatically. To roll back now, run `reboot` here, which may interrupt Kubernetes in the whole cluster',
     },
   ]

@@ -7,40 +7,44 @@ import type { NodeState } from '../state.ts'
 import { isStaged, isSteady } from './os-phase.ts'
 
 export function osReport(state: NodeState, now: Millis): Omit<OsReport, 'landing'> | null {
-  const { facts } = state.os
-  if (facts === null) return null
+  const { facts: observed } = state.os
+  if (observed === null) return null
+
   const plan = planOf(state)
-  const { booted, fetched, isOpen, trial, fallback } = facts
-  const { staged, problem } = plan === null ? facts : osReadiness(plan, facts)
+  const { booted, fetched, isOpen, trial, fallback } = observed
+  const { staged, problem } = plan === null ? observed : osReadiness(plan, observed)
+
   return {
     slot: booted.slot,
     digest: booted.digest,
     version: booted.version,
     staged,
-    reversible: facts.isReversible,
+    reversible: observed.isReversible,
     fetched,
     open: isOpen,
-    ...(facts.localTime !== undefined && { localTime: facts.localTime }),
+    ...(observed.localTime !== undefined && { localTime: observed.localTime }),
     trial,
     // Once a new OS image has failed its trial boot, always report the machine as unhealthy. The leader schedules the
     // reboot into the previous image only for an unhealthy machine.
-    healthy: isSteady(state, now) && !facts.isLeaving,
+    healthy: isSteady(state, now) && !observed.isLeaving,
     fallback: fallback === null ? null : { ...fallback, reason: fallback.reason.slice(0, 400) },
     problem: problem?.slice(0, 400) ?? null,
-    ...(facts.levels !== undefined && { levels: facts.levels }),
+    ...(observed.levels !== undefined && { levels: observed.levels }),
   }
 }
 
 /** Returns the number of the OS rollout whose image is ready to boot (`staged`), and any error in staging it. */
-export function osReadiness({ os }: Plan, facts: OsFacts): Pick<OsFacts, 'staged' | 'problem'> {
-  const { problem } = facts
-  if (os === null || !os.isBack) return { staged: facts.staged, problem }
-  if (isStaged(os, facts)) return { staged: os.number, problem }
-  const isStuck = os.state !== 'aborted' && !bootsWantedImage(os, facts.booted)
-  return { staged: null, problem: problem ?? (isStuck ? NO_WAY_BACK : null) }
+export function osReadiness({ os }: Plan, observed: OsFacts): Pick<OsFacts, 'staged' | 'problem'> {
+  const { problem } = observed
+  if (os === null || !os.isBack) return { staged: observed.staged, problem }
+  if (isStaged(os, observed)) return { staged: os.number, problem }
+
+  const isStuck = os.state !== 'aborted' && !bootsWantedImage(os, observed.booted)
+  return { staged: null, problem: problem ?? (isStuck ? NO_PREVIOUS_IMAGE_ERROR : null) }
 }
 
-const NO_WAY_BACK = 'there is nothing to roll back to: the previous image is in none of this machine’s slots'
+const NO_PREVIOUS_IMAGE_ERROR =
+  'there is nothing to roll back to: the previous image is in none of this machine’s slots'
 
 /** Rounds download progress to 10% steps in large clusters, because every change is sent to every member. */
 export function reportedProgress(
@@ -48,6 +52,7 @@ export function reportedProgress(
   plan: Plan | null,
 ): OsReport['fetched'] {
   if (fetched === null || fetched.size === 0 || plan === null || !isLargeCluster(plan)) return fetched
+
   const tenths = Math.floor((10 * fetched.bytes) / fetched.size)
   return { ...fetched, bytes: Math.floor((tenths * fetched.size) / 10) }
 }

@@ -24,67 +24,81 @@ import { osPhase, ROLLOUT_ABORTED_REASON, stepToPermit, trialError } from './os-
 import { orderUnplanned, trialEnd } from './os-unplanned.ts'
 import { saveReachedMembers } from './reached-members.ts'
 
-export function takeOsFacts({ state, now }: Step, facts: OsFacts | null): void {
+export function takeOsFacts({ state, now }: Step, observed: OsFacts | null): void {
   const { os } = state
   const plan = planOf(state)
+
   // If the daemon restarts in the middle of an OS rollback, this machine may reboot at any moment. Record that, so that
   // it does not allow another server to reboot at the same time.
   if (
     os.facts === null &&
-    facts?.isLeaving === true &&
+    observed?.isLeaving === true &&
     plan !== null &&
     osRolloutStepOf(plan, state.id) !== null
   ) {
     os.selfRollbackAt = now
   }
-  os.facts = facts
-  os.slotless = facts === null
-  os.trialSince = facts?.trial == null ? null : (os.trialSince ?? millis(now - facts.trialForMs))
-  if (facts?.trial == null) os.selfRollbackAt = null
+
+  os.facts = observed
+  os.slotless = observed === null
+  os.trialSince = observed?.trial == null ? null : (os.trialSince ?? millis(now - observed.trialForMs))
+  if (observed?.trial == null) os.selfRollbackAt = null
 }
 
 export function tickOsRolloutStep(step: Step): void {
   const { state, now } = step
   const { os } = state
   if (os.facts === null) return
+
   if (!isMachineHealthy(state)) os.wellSince = null
   else os.wellSince ??= now
+
   saveReachedMembers(step)
   tickIsolated(step)
-  signReboot(step)
+  updateSignedRebootResult(step)
 }
 
 /** Returns the desired state of this machine's A/B slots, or null if the slots must be left alone. */
 export function osOrder(step: Step): OsOrder | null {
   const { state } = step
   const plan = planOf(state)
-  const { facts } = state.os
-  if (facts === null) return null
-  if (plan === null || plan.os === null || !mayGiveHostOrders(state)) return orderUnplanned(step, facts)
+  const { facts: observed } = state.os
+  if (observed === null) return null
+  if (plan === null || plan.os === null || !mayGiveHostOrders(state)) return orderUnplanned(step, observed)
+
   const { number, isBack, policy } = plan.os
   const target = isBack ? null : plan.os.target
-  return { number, target, window: policy.window, step: stepOf(step, plan, plan.os, facts) }
+  return { number, target, window: policy.window, step: desiredSlotAction(step, plan, plan.os, observed) }
 }
 
-function stepOf({ state, now }: Step, plan: Plan, os: OsRollout, facts: OsFacts): OsOrder['step'] {
+function desiredSlotAction(
+  { state, now }: Step,
+  plan: Plan,
+  os: OsRollout,
+  observed: OsFacts,
+): OsOrder['step'] {
   if (memberOf(plan, state.id) === undefined) return { kind: 'rest' }
-  const attempt = facts.trial ?? osRolloutStepOf(plan, state.id)?.attempt
-  if (attempt === undefined) {
-    const isWanted = (os.state === 'running' || os.state === 'paused') && !os.moved.includes(state.id)
-    return { kind: isWanted ? 'stage' : 'rest' }
+
+  const stepId = observed.trial ?? osRolloutStepOf(plan, state.id)?.attempt
+  if (stepId === undefined) {
+    const needsImage = (os.state === 'running' || os.state === 'paused') && !os.moved.includes(state.id)
+    return { kind: needsImage ? 'stage' : 'rest' }
   }
+
   const phase = osPhase(state, plan, now)
   switch (phase) {
     case 'staging':
       return { kind: 'stage' }
     case 'staged':
       if (awaitsBaseline(state)) return { kind: 'wait' }
-      return isGranted(state, 'drain') ? { kind: 'drain', attempt } : { kind: 'wait' }
+      return isGranted(state, 'drain') ? { kind: 'drain', attempt: stepId } : { kind: 'wait' }
     case 'drained':
-      if (hasDifferentImage(state, os, facts)) return { kind: 'refuse', attempt, reason: CHANGED }
+      if (hasDifferentImage(state, os, observed)) {
+        return { kind: 'refuse', attempt: stepId, reason: REPOSITORIES_CHANGED_REASON }
+      }
       if (!isGranted(state, 'reboot')) return { kind: 'wait' }
-      if (facts.isOpen) state.os.goesDown = { attempt, at: now }
-      return { kind: 'reboot', attempt }
+      if (observed.isOpen) state.os.goesDown = { attempt: stepId, at: now }
+      return { kind: 'reboot', attempt: stepId }
     // The OS upgrade was cancelled or postponed, so uncordon the node and keep the new image from booting.
     case 'called-off':
     case 'declined':
@@ -92,13 +106,13 @@ function stepOf({ state, now }: Step, plan: Plan, os: OsRollout, facts: OsFacts)
     case 'trial':
       return { kind: 'wait' }
     case 'proven':
-      return { kind: 'confirm', attempt }
+      return { kind: 'confirm', attempt: stepId }
     case 'failed':
       return mayRollBack(state, plan, now)
-        ? { kind: 'rollback', attempt, reason: trialError(state, plan, now) ?? '' }
+        ? { kind: 'rollback', attempt: stepId, reason: trialError(state, plan, now) ?? '' }
         : { kind: 'wait' }
     case 'disowned':
-      return { kind: 'disown', attempt, reason: ROLLOUT_ABORTED_REASON }
+      return { kind: 'disown', attempt: stepId, reason: ROLLOUT_ABORTED_REASON }
     case 'idle':
     case 'fallen':
     case 'arrived':
@@ -109,7 +123,7 @@ function stepOf({ state, now }: Step, plan: Plan, os: OsRollout, facts: OsFacts)
   }
 }
 
-const CHANGED =
+const REPOSITORIES_CHANGED_REASON =
   'the repositories changed after the first machine had prepared its image: run `muster upgrade` again, or upgrade to a container image'
 
 /**
@@ -121,11 +135,14 @@ function hasDifferentImage(
   { target, moved }: OsRollout,
   { armedVersion }: OsFacts,
 ): boolean {
-  const own = originIn(target, armedVersion)
-  if (own === null) return false
-  const others = moved.map((id) => originIn(target, heartbeats.view.nodes.get(id)?.os?.version ?? null))
-  const first = others.find((origin) => origin?.repositories === own.repositories)
-  return first != null && first.offer !== own.offer
+  const localOrigin = originIn(target, armedVersion)
+  if (localOrigin === null) return false
+
+  const upgradedOrigins = moved.map((id) =>
+    originIn(target, heartbeats.view.nodes.get(id)?.os?.version ?? null),
+  )
+  const firstOrigin = upgradedOrigins.find((origin) => origin?.repositories === localOrigin.repositories)
+  return firstOrigin != null && firstOrigin.offer !== localOrigin.offer
 }
 
 /** Whether a failed OS image may be rolled back now. A server needs the others' approval, unless it is isolated. */
@@ -133,6 +150,7 @@ function mayRollBack(state: NodeState, plan: Plan, now: Millis): boolean {
   if (isGranted(state, 'rollback')) return true
   if (state.shutdown === 'going') return false
   if (!isIsolated(state, plan) || stepToPermit(state, plan, now) !== 'rollback') return false
+
   state.os.selfRollbackAt = now
   return true
 }
@@ -143,45 +161,64 @@ function mayRollBack(state: NodeState, plan: Plan, now: Millis): boolean {
  */
 function isGranted(state: NodeState, step: LockStep): boolean {
   if (state.shutdown === 'going') return false
-  const act = ownLock(state)
-  if (act?.kind !== 'reboot') return step === 'rollback' || state.replication.leader !== null
+
+  const lock = ownLock(state)
+  if (lock?.kind !== 'reboot') return step === 'rollback' || state.replication.leader !== null
   // A server needs the other servers' approval. A stored approval is always for the current operation (drain, reboot or
   // rollback), because it is discarded when the operation changes.
-  return state.acts.permitted === act.attempt
+  return state.acts.permitted === lock.attempt
 }
 
 /** Signs the result of this server's reboot, and withdraws the result if the machine becomes unhealthy. */
-function signReboot({ state, now, crypto }: Step): void {
-  const { acts } = state
+function updateSignedRebootResult({ state, now, crypto }: Step): void {
+  const { acts: lockState } = state
   const plan = planOf(state)
-  const signed = acts.result?.kind === 'landed' ? acts.result.landing : null
-  const landed = plan === null ? null : rebootResultNow(state, plan, now)
-  if (plan === null || landed === null) {
-    if (signed !== null) acts.result = null
-  } else if (signed?.attempt !== landed.attempt || signed.number !== landed.number) {
-    acts.result = { kind: 'landed', landing: signRebootResult(crypto, plan.era, landed) }
+  const signedResult = lockState.result?.kind === 'landed' ? lockState.result.landing : null
+  const currentResult = plan === null ? null : currentRebootResult(state, plan, now)
+
+  if (plan === null || currentResult === null) {
+    if (signedResult !== null) lockState.result = null
+  } else if (
+    signedResult?.attempt !== currentResult.attempt ||
+    signedResult.number !== currentResult.number
+  ) {
+    lockState.result = { kind: 'landed', landing: signRebootResult(crypto, plan.era, currentResult) }
   }
 }
 
-function rebootResultNow(state: NodeState, plan: Plan, now: Millis): Omit<RebootResult, 'signature'> | null {
-  const { facts, wellSince } = state.os
-  const act = ownLock(state)
-  if (facts === null || plan.os === null || act?.kind !== 'reboot' || wellSince === null) return null
-  const { attempt } = act
+function currentRebootResult(
+  state: NodeState,
+  plan: Plan,
+  now: Millis,
+): Omit<RebootResult, 'signature'> | null {
+  const { facts: observed, wellSince } = state.os
+  const lock = ownLock(state)
+  if (observed === null || plan.os === null || lock?.kind !== 'reboot' || wellSince === null) return null
+
+  const { attempt: stepId } = lock
   const phase = osPhase(state, plan, now)
   if (phase !== 'fallen' && phase !== 'landed') return null
-  const fault = phase === 'landed' ? null : (facts.fallback?.reason.slice(0, 400) ?? 'it fell back')
-  return { node: state.id, attempt, number: plan.os.number, digest: facts.booted.digest, fault }
+
+  const error = phase === 'landed' ? null : (observed.fallback?.reason.slice(0, 400) ?? 'it fell back')
+  return {
+    node: state.id,
+    attempt: stepId,
+    number: plan.os.number,
+    digest: observed.booted.digest,
+    fault: error,
+  }
 }
 
 export function osDeadlines(state: NodeState, now: Millis): Deadline[] {
-  const { facts, wellSince } = state.os
-  if (facts?.trial == null) return []
-  const due = isolatedDeadlines(state, now)
+  const { facts: observed, wellSince } = state.os
+  if (observed?.trial == null) return []
+
+  const deadlines = isolatedDeadlines(state, now)
   if (wellSince !== null && now < wellSince + OS_STEADY_MS) {
-    due.push({ at: millis(wellSince + OS_STEADY_MS), why: 'a trial proves healthy' })
+    deadlines.push({ at: millis(wellSince + OS_STEADY_MS), why: 'a trial proves healthy' })
   }
-  const overdue = trialEnd(state, now)
-  if (now < overdue) due.push({ at: millis(overdue), why: 'a trial’s deadline' })
-  return due
+
+  const trialDeadline = trialEnd(state, now)
+  if (now < trialDeadline) deadlines.push({ at: millis(trialDeadline), why: 'a trial’s deadline' })
+  return deadlines
 }

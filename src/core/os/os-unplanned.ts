@@ -16,13 +16,13 @@ import type { Blocked, NodeState } from '../state.ts'
 import { osPhase } from './os-phase.ts'
 
 /** The problems that are detected at startup, and that disable a node until a reboot or a manual fix. */
-const SINCE_START: ReadonlySet<Blocked['code']> = new Set(['state.other-machine', 'state.ephemeral'])
+const STARTUP_PROBLEMS: ReadonlySet<Blocked['code']> = new Set(['state.other-machine', 'state.ephemeral'])
 
-export function orderUnplanned({ state, now }: Step, facts: OsFacts): OsOrder | null {
+export function orderUnplanned({ state, now }: Step, observed: OsFacts): OsOrder | null {
   const plan = planOf(state)
   const { blocked } = state
 
-  const order = (step: OsOrder['step']): OsOrder => ({
+  const buildSpec = (step: OsOrder['step']): OsOrder => ({
     number: plan?.os?.number ?? 0,
     target: null,
     window: null,
@@ -30,18 +30,21 @@ export function orderUnplanned({ state, now }: Step, facts: OsFacts): OsOrder | 
   })
 
   if (!mayGiveHostOrders(state)) {
-    const isIdle = blocked !== null && SINCE_START.has(blocked.code) && !state.distribution.running
-    if (!isIdle || facts.trial === null || now < trialEnd(state, now)) return null
-    return order({
+    const isIdle = blocked !== null && STARTUP_PROBLEMS.has(blocked.code) && !state.distribution.running
+    if (!isIdle || observed.trial === null || now < trialEnd(state, now)) return null
+
+    return buildSpec({
       kind: 'rollback',
-      attempt: facts.trial,
+      attempt: observed.trial,
       reason: `this machine takes no part in the cluster: ${blocked.message}`,
     })
   }
+
   if (plan === null || plan.os !== null) return null
-  if (facts.trial === null) return facts.armed === null ? null : order({ kind: 'rest' })
+  if (observed.trial === null) return observed.armed === null ? null : buildSpec({ kind: 'rest' })
+
   const isProven = osPhase(state, plan, now) === 'proven'
-  return order(isProven ? { kind: 'confirm', attempt: facts.trial } : { kind: 'wait' })
+  return buildSpec(isProven ? { kind: 'confirm', attempt: observed.trial } : { kind: 'wait' })
 }
 
 export const trialEnd = (state: NodeState, now: Millis): number =>

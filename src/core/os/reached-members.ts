@@ -16,16 +16,20 @@ import type { Plan } from '../plan/plan.ts'
 import type { NodeState } from '../state.ts'
 
 /** A member counts as reached until it has been unreachable for this long, so that a reconnect does not hide it. */
-const ABSENT_MS = 60_000
+const ABSENT_AFTER_MS = 60_000
 
 /** Returns the other members if this node is the only server, and otherwise none. */
-function ownAgents({ id }: NodeState, { voters, members }: Plan): NodeId[] {
+function agentsOfOnlyServer({ id }: NodeState, { voters, members }: Plan): NodeId[] {
   if (voters.length > 1 || !voters.includes(id)) return []
-  return members.map((member) => member.id).filter((other) => other !== id)
+  return members.map((member) => member.id).filter((memberId) => memberId !== id)
 }
 
-function savedFor({ os: { reached } }: NodeState, { era }: Plan, attempt: number): readonly NodeId[] | null {
-  return reached?.era === era && reached.attempt === attempt ? reached.members : null
+function savedReachedMembers(
+  { os: { reached } }: NodeState,
+  { era: generation }: Plan,
+  stepId: number,
+): readonly NodeId[] | null {
+  return reached?.era === generation && reached.attempt === stepId ? reached.members : null
 }
 
 export function saveReachedMembers({ state, now, effects }: Step): void {
@@ -33,11 +37,14 @@ export function saveReachedMembers({ state, now, effects }: Step): void {
   if (plan === null || state.os.facts?.trial !== null) return
   const rolloutStep = osRolloutStepOf(plan, state.id)
   if (rolloutStep === null) return
-  const agents = ownAgents(state, plan)
+
+  const agents = agentsOfOnlyServer(state, plan)
   if (agents.length === 0) return
-  const members = agents.filter((id) => (downtimeMs(state, id, now) ?? 0) < ABSENT_MS)
-  const saved = savedFor(state, plan, rolloutStep.attempt)
-  if (saved !== null && sameItems(saved, members)) return
+
+  const members = agents.filter((id) => (downtimeMs(state, id, now) ?? 0) < ABSENT_AFTER_MS)
+  const savedMembers = savedReachedMembers(state, plan, rolloutStep.attempt)
+  if (savedMembers !== null && sameItems(savedMembers, members)) return
+
   const reached = { era: plan.era, attempt: rolloutStep.attempt, members }
   state.os.reached = reached
   effects.push({ kind: 'reached-members', reached })
@@ -46,10 +53,12 @@ export function saveReachedMembers({ state, now, effects }: Step): void {
 /** Whether this node is the only server, and has not heard from any member since its trial boot although it should. */
 export function isCutOffFromAgents(state: NodeState): boolean {
   const plan = planOf(state)
-  const attempt = state.os.facts?.trial ?? null
-  if (plan === null || attempt === null) return false
-  const agents = ownAgents(state, plan)
+  const stepId = state.os.facts?.trial ?? null
+  if (plan === null || stepId === null) return false
+
+  const agents = agentsOfOnlyServer(state, plan)
   if (agents.some((id) => state.heard.has(id))) return false
-  const reached = savedFor(state, plan, attempt) ?? agents
-  return agents.some((id) => reached.includes(id))
+
+  const reachedBeforeReboot = savedReachedMembers(state, plan, stepId) ?? agents
+  return agents.some((id) => reachedBeforeReboot.includes(id))
 }

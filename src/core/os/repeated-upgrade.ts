@@ -23,15 +23,20 @@ export type PastUpgrades = z.infer<typeof pastUpgradesSchema>
 
 /** Adds the images of the latest rollout if a machine has failed, and removes them once every machine runs them. */
 export function failedImagesAfter(
-  known: readonly FailedImage[],
+  failedImages: readonly FailedImage[],
   os: OsRollout | null,
   isDone: () => boolean,
 ): FailedImage[] {
-  if (os === null || os.isBack) return [...known]
-  const others = known.filter(({ digest }) => !isImageOf(os.target, digest))
+  if (os === null || os.isBack) return [...failedImages]
+
+  const otherImages = failedImages.filter(({ digest }) => !isImageOf(os.target, digest))
   const reason = os.failed.at(-1)?.reason
-  if (reason === undefined) return others.length < known.length && isDone() ? others : [...known]
-  return [...others, ...os.target.images.map(({ digest }) => ({ digest, reason }))].slice(-FAILED_IMAGES_MAX)
+  if (reason === undefined) {
+    return otherImages.length < failedImages.length && isDone() ? otherImages : [...failedImages]
+  }
+  return [...otherImages, ...os.target.images.map(({ digest }) => ({ digest, reason }))].slice(
+    -FAILED_IMAGES_MAX,
+  )
 }
 
 export function upgradeUnderWay(
@@ -39,6 +44,7 @@ export function upgradeUnderWay(
   rollout: StatusRollout | null,
 ): PastUpgrades['underWay'] {
   if (os === null || os.isBack || (rollout?.state !== 'running' && rollout?.state !== 'paused')) return null
+
   const isChanging = rollout.nodes.some(({ state }) => state === 'changing')
   return { target: os.target, policy: os.policy, isPaused: rollout.state === 'paused', isChanging }
 }
@@ -50,22 +56,24 @@ export function answerToRepeat(
   isRetry: boolean,
 ): (CommandAnswer & { readonly needsRetry?: true }) | null {
   if (underWay !== null && target.images.every(({ digest }) => isImageOf(underWay.target, digest))) {
-    const start = `the upgrade to ${underWay.target.version ?? 'this image'} is already under way`
+    const summary = `the upgrade to ${underWay.target.version ?? 'this image'} is already under way`
     if (sameBytes(encode([target.images, policy]), encode([underWay.target.images, underWay.policy]))) {
       return yes(
         underWay.isPaused
-          ? `${start}, but paused: \`muster rollout resume --os\` continues it`
-          : `${start}: see \`muster rollout status\``,
+          ? `${summary}, but paused: \`muster rollout resume --os\` continues it`
+          : `${summary}: see \`muster rollout status\``,
       )
     }
+
     // Between two machines, a corrected URL or other options replace the rollout.
     return underWay.isChanging
       ? no(
-          `${start}, with other options`,
+          `${summary}, with other options`,
           'change its options with `muster rollout limit --os`, or wait until it is done',
         )
       : null
   }
+
   const refusal = isRetry ? null : failedImageError(failed, target, 'add --retry')
   return refusal && { ...refusal, needsRetry: true }
 }

@@ -1,7 +1,7 @@
 /**
  * Rolls back an expired trial image while the disk rejects writes, because the image may be what fills the disk. Such a
- * node sends no messages and gives no other orders. Nothing has to be persisted first: the plan already has the rollout
- * step, and the next boot detects the fallback.
+ * node sends no messages and updates no other component. Nothing has to be persisted first: the plan already has the
+ * rollout step, and the next boot detects the fallback.
  *
  * The node cannot request a permit, so it rolls back only if the cluster does not need it:
  * - It has sent nothing for {@link ISOLATED_MS}, so its votes, signatures and permits have expired.
@@ -22,34 +22,43 @@ import { osPhase } from './os-phase.ts'
 import { takeOsFacts } from './os-rollout-step.ts'
 
 /**
- * Decides whether to roll back a new OS image because the disk is full. Returns the rollback instruction, or null.
- * @param since when the disk first rejected a write
- * @param waiting the events that have queued up since, which contain the latest state of the OS, etcd and the mesh
+ * Decides whether to roll back a new OS image because the disk is full. Returns the spec for the rollback, or null.
+ * @param diskFullSince when the disk first rejected a write
+ * @param queuedEvents the events since then, which contain the latest state of the OS, etcd and the mesh
  */
-export function rollbackWhileDiskFull(step: Step, since: Millis, waiting: readonly Event[]): OsOrder | null {
+export function rollbackWhileDiskFull(
+  step: Step,
+  diskFullSince: Millis,
+  queuedEvents: readonly Event[],
+): OsOrder | null {
   const { state, now } = step
+
   // Apply only the newest queued report of each kind. The reports stay queued, so applying outdated OS reports on every
   // call could keep restarting the timeout after which the new image is rolled back.
-  const os = waiting.findLast((event) => event.kind === 'os')
-  const distribution = waiting.findLast((event) => event.kind === 'distribution')
-  const mesh = waiting.findLast((event) => event.kind === 'mesh')
-  if (os?.kind === 'os') takeOsFacts(step, os.facts)
-  if (distribution?.kind === 'distribution') state.distribution = distribution.facts
-  if (mesh?.kind === 'mesh') state.mesh = mesh.facts
+  const osEvent = queuedEvents.findLast((event) => event.kind === 'os')
+  const distributionEvent = queuedEvents.findLast((event) => event.kind === 'distribution')
+  const meshEvent = queuedEvents.findLast((event) => event.kind === 'mesh')
+  if (osEvent?.kind === 'os') takeOsFacts(step, osEvent.facts)
+  if (distributionEvent?.kind === 'distribution') state.distribution = distributionEvent.facts
+  if (meshEvent?.kind === 'mesh') state.mesh = meshEvent.facts
+
   const plan = planOf(state)
   const trial = state.os.facts?.trial ?? null
   if (plan === null || plan.os === null || trial === null || !mayGiveHostOrders(state)) return null
+
   watchDatastoreLeader(state, plan, now)
   // The disk is full, so this node cannot take part in the cluster. Evaluate the new OS image as if the machine were
   // unhealthy, even if its last health check passed.
-  const unwell = { ...state, os: { ...state.os, wellSince: null } }
-  if (now - since < ISOLATED_MS || osPhase(unwell, plan, now) !== 'failed') return null
+  const unhealthyState = { ...state, os: { ...state.os, wellSince: null } }
+  if (now - diskFullSince < ISOLATED_MS || osPhase(unhealthyState, plan, now) !== 'failed') return null
   if (isServer(plan, state.id) && !isDatastoreUnaffected(state, plan)) return null
+
   // Record that this server is about to reboot, so that it does not allow another server to reboot at the same time.
   state.os.selfRollbackAt = now
   // Clear the cached desired state of the OS slots, because this emergency rollback bypasses the cache. The normal
   // desired state is then applied again once the disk accepts writes.
   state.lastOrders.os = ''
+
   const { number, isBack, target, policy } = plan.os
   const reason = 'its time on trial is over, and the disk with muster’s state refuses writes'
   return {

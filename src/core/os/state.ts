@@ -7,7 +7,9 @@ import type { OsFacts } from '../plan/os.ts'
 
 /** The members that an only server reached before the reboot of one rollout step (reached-members.ts). */
 export const reachedMembersSchema = z.object({
+  /** The cluster generation. */
   era: digestSchema,
+  /** The ID of the rollout step. */
   attempt: countSchema,
   members: z.array(nodeIdSchema),
 })

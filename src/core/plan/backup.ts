@@ -1,6 +1,6 @@
 /**
  * Plans a datastore restore from a backup. One server has the decrypted backup and creates a datastore from it; the
- * others move their data aside and join. If the backup is unusable, an operator breaks the disruption lock, and another
+ * others quarantine their data and join. If the backup is unusable, an operator breaks the disruption lock, and another
  * server continues with its own data.
  *
  * The data and the manifests change in the same plan entry, so that no server has one without the other. This matters
@@ -30,7 +30,7 @@ export function withoutBackup({
 /** Whether two lists have the same manifests by name and checksum, ignoring order and URLs. */
 export const isSameSet = (a: readonly Manifest[], b: readonly Manifest[]): boolean =>
   a.length === b.length &&
-  a.every(({ name, sha256 }) => b.some((one) => one.name === name && one.sha256 === sha256))
+  a.every(({ name, sha256 }) => b.some((other) => other.name === name && other.sha256 === sha256))
 
 /**
  * Returns the cluster settings without the manifests that came from a backup whose restore was cancelled. Applying
@@ -50,6 +50,7 @@ export const changedManifests = (
 
 export function backupError(plan: Plan, node: NodeId): Explanation | null {
   const { settings, datastore } = plan
+
   if (settings.distribution === 'none') {
     return {
       message: 'cannot restore the backup: this cluster has no datastore',
@@ -74,19 +75,21 @@ export function backupError(plan: Plan, node: NodeId): Explanation | null {
       hint: 'wait until `muster status` shows that the cluster is ready, then repeat the command',
     }
   }
-  const having = havingData(plan)
-  if (isServer(plan, node) && having.includes(node)) return null
+
+  const serversWithData = nodesWithData(plan)
+  if (isServer(plan, node) && serversWithData.includes(node)) return null
   return {
     message: `cannot restore the backup: ${nameOf(plan, node)} is not a member of the datastore`,
-    hint: `run the command on a member: ${having.map((id) => nameOf(plan, id)).join(', ')}`,
+    hint: `run the command on a member: ${serversWithData.map((id) => nameOf(plan, id)).join(', ')}`,
   }
 }
 
 /** Returns the servers that have datastore data. During a rebuild, `members` is empty and `remains` lists them. */
-const havingData = ({ datastore: { remains, members } }: Plan): readonly NodeId[] => remains?.nodes ?? members
+const nodesWithData = ({ datastore: { remains, members } }: Plan): readonly NodeId[] =>
+  remains?.nodes ?? members
 
 /** Whether restoring a backup may take the disruption lock. */
-export const isReplaceable = ({ act }: Plan): boolean => act === null || yieldsToRestore(act.kind)
+export const isReplaceable = ({ act: lock }: Plan): boolean => lock === null || yieldsToRestore(lock.kind)
 
 /** Returns the plan changes that start a restore. The caller must check {@link backupError} first. */
 export function beginFromBackup(
@@ -95,22 +98,26 @@ export function beginFromBackup(
   { backup, manifests }: Extract<Command, { verb: 'restore' }>,
 ): Pick<Plan, 'acts' | 'act' | 'datastore' | 'settings'> {
   const { datastore, settings } = plan
-  const changed = changedManifests(plan, manifests)
-  const acts = plan.acts + 1
+  const backupManifests = changedManifests(plan, manifests)
+  const lockId = plan.acts + 1
   const clusterId = datastore.clusterId ?? datastore.remains?.clusterId ?? null
+
   return {
-    settings: changed && settings.k3s ? { ...settings, k3s: withManifests(settings.k3s, changed) } : settings,
-    acts,
-    act: { kind: 'reset', node, attempt: acts },
+    settings:
+      backupManifests && settings.k3s
+        ? { ...settings, k3s: withManifests(settings.k3s, backupManifests) }
+        : settings,
+    acts: lockId,
+    act: { kind: 'reset', node, attempt: lockId },
     datastore: {
       ...datastore,
       epoch: datastore.epoch + 1,
       initialiser: node,
       clusterId: null,
       members: [],
-      remains: { clusterId, nodes: [node, ...havingData(plan).filter((id) => id !== node)].slice(0, 8) },
+      remains: { clusterId, nodes: [node, ...nodesWithData(plan).filter((id) => id !== node)].slice(0, 8) },
       backup,
-      ...(changed && { hasBackupManifests: true }),
+      ...(backupManifests && { hasBackupManifests: true }),
     },
   }
 }

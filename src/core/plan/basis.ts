@@ -26,38 +26,50 @@ export const basisSchema = z.strictObject({
 })
 export type Basis = z.infer<typeof basisSchema>
 
-const outdated = (what: string): CommandAnswer => ({
-  ...no(`somebody else ${what} in the meantime`, 'see `muster history`, and run the command again'),
+const outdatedAnswer = (concurrentChange: string): CommandAnswer => ({
+  ...no(
+    `somebody else ${concurrentChange} in the meantime`,
+    'see `muster history`, and run the command again',
+  ),
   outdated: true,
 })
 
 /** Returns a refusal if the plan no longer matches the basis, and otherwise null. */
 export function basisError(plan: Plan, basis: Basis | undefined): CommandAnswer | null {
   if (basis === undefined) return null
+
   const { manifests, member, osRollout } = basis
   if (manifests && !sameManifests(manifests, manifestsOf(plan.settings.k3s))) {
-    return outdated('changed an app')
+    return outdatedAnswer('changed an app')
   }
   if (member && plan.members.some(({ name, id }) => name === member.name && id !== member.id)) {
-    return outdated(`replaced the machine ${member.name}`)
+    return outdatedAnswer(`replaced the machine ${member.name}`)
   }
   if (osRollout !== undefined && osRollout !== (plan.os?.number ?? 0)) {
-    return outdated('started an OS rollout')
+    return outdatedAnswer('started an OS rollout')
   }
+
   return settingsBasisError(withoutHeartbeat(settingsOf(plan)), basis)
 }
 
 /** Checks the parts of a basis that the cluster settings contain. */
 export function settingsBasisError(
-  now: ClusterSettings,
+  currentSettings: ClusterSettings,
   { settings = {}, app }: Basis,
 ): CommandAnswer | null {
-  if (app && app.sha256 !== (manifestsOf(now.k3s).find(({ name }) => name === app.name)?.sha256 ?? null)) {
-    return outdated(`changed ${app.name}`)
+  if (
+    app &&
+    app.sha256 !== (manifestsOf(currentSettings.k3s).find(({ name }) => name === app.name)?.sha256 ?? null)
+  ) {
+    return outdatedAnswer(`changed ${app.name}`)
   }
-  const read = changedSettings(now, fromOldChange(settings))
-  const changed = Object.keys(settingsChange({ readers: [], ...now }, { readers: [], ...read }))
-  if (changed.length === 0) return null
-  const isKeys = changed.every((name) => name === 'operators' || name === 'readers')
-  return outdated(`changed the ${isKeys ? 'keys' : 'settings'}`)
+
+  const settingsAsRead = changedSettings(currentSettings, fromOldChange(settings))
+  const changedNames = Object.keys(
+    settingsChange({ readers: [], ...currentSettings }, { readers: [], ...settingsAsRead }),
+  )
+  if (changedNames.length === 0) return null
+
+  const haveOnlyKeysChanged = changedNames.every((name) => name === 'operators' || name === 'readers')
+  return outdatedAnswer(`changed the ${haveOnlyKeysChanged ? 'keys' : 'settings'}`)
 }

@@ -1,4 +1,8 @@
-/** Defines causes (requested plan changes) and the signed results that release a disruption lock (`act`). */
+/**
+ * Defines the requested plan changes, and the signed results that release a disruption lock.
+ *
+ * In these signed formats, `act` is the kind of the lock, and `attempt` is the ID of the lock or rollout step.
+ */
 
 import * as z from 'zod'
 import { statement } from '../base/codec.ts'
@@ -22,6 +26,7 @@ import { ownLockKindSchema, type Plan } from './plan.ts'
 import { revisionOf } from './revisions.ts'
 import { serverSecretsSchema } from './sealed-settings.ts'
 
+/** A server's signed statement that it has completed the datastore operation for which it holds the lock. */
 export const outcomeSchema = z.strictObject({
   act: ownLockKindSchema.exclude(['reboot', 'run']),
   node: nodeIdSchema,
@@ -41,6 +46,8 @@ export const declineSchema = z.strictObject({
   signature: signatureSchema,
 })
 export type Decline = z.infer<typeof declineSchema>
+
+/** A machine's signed result of a guarded command (`muster run`). */
 export const ranSchema = z.strictObject({
   node: nodeIdSchema,
   attempt: countSchema,
@@ -52,7 +59,7 @@ export const ranSchema = z.strictObject({
 })
 export type GuardedCommandResult = z.infer<typeof ranSchema>
 
-const causeKinds = [
+const changeSchemas = [
   z.strictObject({ kind: z.literal('lead') }),
   /** Sets a new cluster's format level, and adds the settings for which the genesis has no fields. */
   z.strictObject({ kind: z.literal('level'), level: levelSchema, settings: clusterSettingsSchema }),
@@ -149,7 +156,7 @@ const causeKinds = [
 
 /** A requested plan change. `index` is the plan index of its first proposal, and `at` is the leader's wall time. */
 export const causeSchema = z.strictObject({
-  what: z.discriminatedUnion('kind', causeKinds),
+  what: z.discriminatedUnion('kind', changeSchemas),
   by: nodeIdSchema,
   term: countSchema,
   index: countSchema,
@@ -178,20 +185,20 @@ export function signedResult(
 export function isValidResult(crypto: Crypto, plan: Plan, result: LockResult): boolean {
   switch (result.kind) {
     case 'outcome':
-      return endsLock(crypto, plan, result.outcome)
+      return isValidOutcome(crypto, plan, result.outcome)
     case 'declined':
-      return isDeclined(crypto, plan, result.decline)
+      return isValidDecline(crypto, plan, result.decline)
     case 'landed':
-      return endsReboot(crypto, plan, result.landing)
+      return isValidRebootResult(crypto, plan, result.landing)
     case 'ran':
-      return endsGuardedCommand(crypto, plan, result.ran)
+      return isValidGuardedCommandResult(crypto, plan, result.ran)
   }
 }
 
-export const outcomeStatement = (era: Digest, outcome: Omit<LockOutcome, 'signature'>): Statement =>
+export const outcomeStatement = (generation: Digest, outcome: Omit<LockOutcome, 'signature'>): Statement =>
   statement(
     'outcome',
-    era,
+    generation,
     outcome.act,
     outcome.node,
     outcome.attempt,
@@ -200,86 +207,100 @@ export const outcomeStatement = (era: Digest, outcome: Omit<LockOutcome, 'signat
     outcome.revision,
   )
 
-function endsLock(crypto: Crypto, plan: Plan, outcome: LockOutcome): boolean {
-  const { era, act, datastore } = plan
+function isValidOutcome(crypto: Crypto, plan: Plan, outcome: LockOutcome): boolean {
+  const { era: generation, act: lock, datastore } = plan
   return (
-    act !== null &&
-    act.kind === outcome.act &&
-    act.node === outcome.node &&
-    act.attempt === outcome.attempt &&
+    lock !== null &&
+    lock.kind === outcome.act &&
+    lock.node === outcome.node &&
+    lock.attempt === outcome.attempt &&
     datastore.epoch === outcome.epoch &&
     revisionOf(plan) === outcome.revision &&
-    (beginsDatastore(act.kind) || datastore.clusterId === outcome.clusterId) &&
-    crypto.verify(outcome.node, outcomeStatement(era, outcome), outcome.signature)
+    (beginsDatastore(lock.kind) || datastore.clusterId === outcome.clusterId) &&
+    crypto.verify(outcome.node, outcomeStatement(generation, outcome), outcome.signature)
   )
 }
 
-const declineStatement = (era: Digest, { act, node, attempt }: Omit<Decline, 'signature'>): Statement =>
-  statement('decline', era, act, node, attempt)
+const declineStatement = (
+  generation: Digest,
+  { act: lockKind, node, attempt }: Omit<Decline, 'signature'>,
+): Statement => statement('decline', generation, lockKind, node, attempt)
 
-export const signDecline = (crypto: Crypto, era: Digest, decline: Omit<Decline, 'signature'>): Decline => ({
+export const signDecline = (
+  crypto: Crypto,
+  generation: Digest,
+  decline: Omit<Decline, 'signature'>,
+): Decline => ({
   ...decline,
-  signature: crypto.sign(declineStatement(era, decline)),
+  signature: crypto.sign(declineStatement(generation, decline)),
 })
 
-function isDeclined(crypto: Crypto, { era, act, os }: Plan, decline: Decline): boolean {
+function isValidDecline(crypto: Crypto, { era: generation, act: lock, os }: Plan, decline: Decline): boolean {
   const { node, attempt } = decline
 
-  const isTheirs = (rolloutStep: { readonly node: NodeId; readonly attempt: number }): boolean =>
+  const isDeclinedStep = (rolloutStep: { readonly node: NodeId; readonly attempt: number }): boolean =>
     rolloutStep.node === node && rolloutStep.attempt === attempt
 
   const isHeld =
-    (act?.kind === decline.act && isTheirs(act)) ||
-    (decline.act === 'reboot' && os?.under.some(isTheirs) === true)
-  return isHeld && crypto.verify(node, declineStatement(era, decline), decline.signature)
+    (lock?.kind === decline.act && isDeclinedStep(lock)) ||
+    (decline.act === 'reboot' && os?.under.some(isDeclinedStep) === true)
+  return isHeld && crypto.verify(node, declineStatement(generation, decline), decline.signature)
 }
 
-const landingStatement = (era: Digest, landing: Omit<RebootResult, 'signature'>): Statement =>
-  statement('landing', era, landing.node, landing.attempt, landing.number, landing.digest, landing.fault)
+const rebootResultStatement = (generation: Digest, result: Omit<RebootResult, 'signature'>): Statement =>
+  statement('landing', generation, result.node, result.attempt, result.number, result.digest, result.fault)
 
 export const signRebootResult = (
   crypto: Crypto,
-  era: Digest,
-  landing: Omit<RebootResult, 'signature'>,
+  generation: Digest,
+  result: Omit<RebootResult, 'signature'>,
 ): RebootResult => ({
-  ...landing,
-  signature: crypto.sign(landingStatement(era, landing)),
+  ...result,
+  signature: crypto.sign(rebootResultStatement(generation, result)),
 })
 
 /**
  * Whether a signed reboot result is valid for the current disruption lock. A successful upgrade must report the new
  * image's digest, and a successful rollback must report any other digest (rule 7 of docs/protocol.md).
  */
-function endsReboot(crypto: Crypto, { era, act, os }: Plan, landing: RebootResult): boolean {
+function isValidRebootResult(
+  crypto: Crypto,
+  { era: generation, act: lock, os }: Plan,
+  result: RebootResult,
+): boolean {
   return (
-    act?.kind === 'reboot' &&
-    act.node === landing.node &&
-    act.attempt === landing.attempt &&
-    os?.number === landing.number &&
-    (landing.fault !== null || isImageOf(os.target, landing.digest) !== os.isBack) &&
-    crypto.verify(landing.node, landingStatement(era, landing), landing.signature)
+    lock?.kind === 'reboot' &&
+    lock.node === result.node &&
+    lock.attempt === result.attempt &&
+    os?.number === result.number &&
+    (result.fault !== null || isImageOf(os.target, result.digest) !== os.isBack) &&
+    crypto.verify(result.node, rebootResultStatement(generation, result), result.signature)
   )
 }
 
-const ranStatement = (
-  era: Digest,
+const guardedCommandResultStatement = (
+  generation: Digest,
   { node, attempt, began, fault }: Omit<GuardedCommandResult, 'signature'>,
-): Statement => statement('ran', era, node, attempt, began, ...(fault === undefined ? [] : [fault]))
+): Statement => statement('ran', generation, node, attempt, began, ...(fault === undefined ? [] : [fault]))
 
 export const signGuardedCommandResult = (
   crypto: Crypto,
-  era: Digest,
-  ran: Omit<GuardedCommandResult, 'signature'>,
+  generation: Digest,
+  result: Omit<GuardedCommandResult, 'signature'>,
 ): GuardedCommandResult => ({
-  ...ran,
-  signature: crypto.sign(ranStatement(era, ran)),
+  ...result,
+  signature: crypto.sign(guardedCommandResultStatement(generation, result)),
 })
 
-function endsGuardedCommand(crypto: Crypto, { era, act }: Plan, ran: GuardedCommandResult): boolean {
+function isValidGuardedCommandResult(
+  crypto: Crypto,
+  { era: generation, act: lock }: Plan,
+  result: GuardedCommandResult,
+): boolean {
   return (
-    act?.kind === 'run' &&
-    act.node === ran.node &&
-    act.attempt === ran.attempt &&
-    crypto.verify(ran.node, ranStatement(era, ran), ran.signature)
+    lock?.kind === 'run' &&
+    lock.node === result.node &&
+    lock.attempt === result.attempt &&
+    crypto.verify(result.node, guardedCommandResultStatement(generation, result), result.signature)
   )
 }

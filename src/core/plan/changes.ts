@@ -1,4 +1,4 @@
-/** Applies a cause (a requested change) to the plan. Every voter runs this pure function before it signs. */
+/** Applies a requested change to the plan. Every voter runs this pure function before it signs. */
 
 import type { Crypto } from '../base/crypto.ts'
 import { assertNever } from '../base/ids.ts'
@@ -34,153 +34,169 @@ import type { OrderedCommand } from './commands.ts'
 import { HISTORY_MAX, type NextPlan, type Plan } from './plan.ts'
 
 /** Returns the next plan, or null if the change is invalid, in which case no honest voter signs it. */
-export function applyCause(crypto: Crypto, plan: Plan, cause: Cause): Plan | null {
-  const result = change(crypto, plan, cause)
+export function applyCause(crypto: Crypto, plan: Plan, planChange: Cause): Plan | null {
+  const result = change(crypto, plan, planChange)
   return result === null || isRefusal(result) ? null : result
 }
 
-export function change(crypto: Crypto, plan: Plan, cause: Cause): Plan | CommandRefusal | null {
-  const { what } = cause
-  if (levelNeeded(`cause.${what.kind}`, what) > levelOf(plan)) return null
+/** Like {@link applyCause}, but returns the reason if an operator's command is refused. */
+export function change(crypto: Crypto, plan: Plan, planChange: Cause): Plan | CommandRefusal | null {
+  const { what: details } = planChange
+  if (levelNeeded(`cause.${details.kind}`, details) > levelOf(plan)) return null
 
-  const next: NextPlan = (changes, node, name = what.kind) => {
-    const line = { index: cause.index, term: cause.term, cause: name, node, at: cause.at, by: givenBy(what) }
-    const { errand, ...changed } = { ...plan, ...changes }
+  const buildNextPlan: NextPlan = (changes, node, historyName = details.kind) => {
+    const historyEntry = {
+      index: planChange.index,
+      term: planChange.term,
+      cause: historyName,
+      node,
+      at: planChange.at,
+      by: historyAuthorField(details),
+    }
+    const { errand: commandRollout, ...changedPlan } = { ...plan, ...changes }
+
     return {
-      ...changed,
+      ...changedPlan,
       // Omit `errand` (the `muster run --all` rollout) if there is none. A plan with an undefined value cannot be
       // hashed.
-      ...(errand !== undefined && { errand }),
+      ...(commandRollout !== undefined && { errand: commandRollout }),
       history: [
-        ...changed.history,
-        { ...line, ...newVersion(plan, changed), ...changedApps(plan, changed, what) },
+        ...changedPlan.history,
+        {
+          ...historyEntry,
+          ...historyVersionField(plan, changedPlan),
+          ...historyAppFields(plan, changedPlan, details),
+        },
       ].slice(-HISTORY_MAX),
     }
   }
 
-  switch (what.kind) {
+  switch (details.kind) {
     case 'lead':
-      return plan.voters.includes(cause.by) ? next({}, cause.by) : null
+      return plan.voters.includes(planChange.by) ? buildNextPlan({}, planChange.by) : null
     case 'level':
-      return beginAtLevel(plan, what)
+      return beginAtLevel(plan, details)
     case 'admit':
-      return admit(crypto, plan, what.record, next)
+      return admit(crypto, plan, details.record, buildNextPlan)
     case 'initialise':
-      return initialise(plan, what.node, next)
+      return initialise(plan, details.node, buildNextPlan)
     case 'reset':
-      return rebuild(plan, what.node, next)
+      return rebuild(plan, details.node, buildNextPlan)
     case 'restore':
-      return restore(plan, what.node, next)
+      return restore(plan, details.node, buildNextPlan)
     case 'join':
-      return join(plan, what.node, next)
+      return join(plan, details.node, buildNextPlan)
     case 'outcome':
     case 'declined':
     case 'landed':
     case 'ran':
-      return isValidResult(crypto, plan, what) ? endWith(plan, what, next) : null
+      return isValidResult(crypto, plan, details) ? applyLockResult(plan, details, buildNextPlan) : null
     case 'abort':
-      return abortJoin(plan, what.node, what.attempt, next)
+      return abortJoin(plan, details.node, details.attempt, buildNextPlan)
     case 'pace':
-      return changeHeartbeat(plan, what.heartbeatMs, next)
+      return changeHeartbeat(plan, details.heartbeatMs, buildNextPlan)
     case 'upgrade':
-      return upgrade(plan, what.node, cause.by, next)
+      return upgrade(plan, details.node, planChange.by, buildNextPlan)
     case 'turn':
-      return startAgentStep(plan, what.node, next)
+      return startAgentStep(plan, details.node, buildNextPlan)
     case 'turned':
-      return completeAgentStep(plan, what.node, what.number, next)
+      return completeAgentStep(plan, details.node, details.number, buildNextPlan)
     case 'halt':
-      return haltRollout(plan, 'settings', what, next)
+      return haltRollout(plan, 'settings', details, buildNextPlan)
     case 'rolled':
-      return endRollout(plan, 'settings', what.number, next)
+      return endRollout(plan, 'settings', details.number, buildNextPlan)
     case 'turn-postponed':
-      return postponeAgentStep(plan, what.node, what.number, next)
+      return postponeAgentStep(plan, details.node, details.number, buildNextPlan)
     case 'defer':
-      return deferRollout(plan, what.rollout, what.number, next)
+      return deferRollout(plan, details.rollout, details.number, buildNextPlan)
     case 'reboot':
-      return rebootServer(plan, what.node, cause.by, next)
+      return rebootServer(plan, details.node, planChange.by, buildNextPlan)
     case 'os-turn':
-      return rebootAgent(plan, what.node, next)
+      return rebootAgent(plan, details.node, buildNextPlan)
     case 'os-moved':
-      return movedImage(plan, what.node, what.number, next)
+      return movedImage(plan, details.node, details.number, buildNextPlan)
     case 'os-failed':
-      return failedAgent(plan, what, what.reason, next)
+      return failedAgent(plan, details, details.reason, buildNextPlan)
     case 'os-halt':
-      return haltRollout(plan, 'image', what, next)
+      return haltRollout(plan, 'image', details, buildNextPlan)
     case 'errand':
-      return commandOfRolloutStep(plan, what.node, cause.by, next)
+      return commandOfRolloutStep(plan, details.node, planChange.by, buildNextPlan)
     case 'errand-halt':
-      return haltRollout(plan, 'command', what, next)
+      return haltRollout(plan, 'command', details, buildNextPlan)
     case 'errand-done':
-      return endCommandRollout(plan, what.number, next)
+      return endCommandRollout(plan, details.number, buildNextPlan)
     case 'errand-switch':
-      return switchCommand(plan, what.number, next)
+      return switchCommand(plan, details.number, buildNextPlan)
     case 'unguarded':
-      return noteUnguarded(plan, what.node, what.since, next)
+      return noteUnguarded(plan, details.node, details.since, buildNextPlan)
     case 'promote':
-      return promoteSpare(plan, what.sealed, next)
+      return promoteSpare(plan, details.sealed, buildNextPlan)
     case 'remove':
-      return removeServer(plan, what.node, what.why, next)
+      return removeServer(plan, details.node, details.why, buildNextPlan)
     case 'datastore-left':
-      return leaveDatastore(plan, what.node, what.attempt, next)
+      return leaveDatastore(plan, details.node, details.attempt, buildNextPlan)
     case 'left':
-      return endRemoval(plan, what.node, what.attempt, next)
+      return endRemoval(plan, details.node, details.attempt, buildNextPlan)
     case 'stay':
-      return keepServer(plan, what.node, what.attempt, next)
+      return keepServer(plan, details.node, details.attempt, buildNextPlan)
     case 'rename':
-      return rename(plan, what.node, next)
+      return rename(plan, details.node, buildNextPlan)
     case 'command':
-      return applyCommand(crypto, plan, what, cause, next)
+      return applyCommand(crypto, plan, details, planChange, buildNextPlan)
     default:
-      return assertNever(what)
+      return assertNever(details)
   }
 }
 
-function newVersion(plan: Plan, { settings }: Plan): { readonly version?: string } {
+function historyVersionField(plan: Plan, { settings }: Plan): { readonly version?: string } {
   const version = settings.k3s?.version ?? null
-  const isNew = version !== null && version !== plan.settings.k3s?.version
-  return isNew && has(plan, 'plan.history.version') ? { version } : {}
+  const isVersionChanged = version !== null && version !== plan.settings.k3s?.version
+  return isVersionChanged && has(plan, 'plan.history.version') ? { version } : {}
 }
 
-function changedApps(
+function historyAppFields(
   plan: Plan,
-  changed: Plan,
-  what: Cause['what'],
+  changedPlan: Plan,
+  details: Cause['what'],
 ): Pick<Plan['history'][number], 'app' | 'changesApps'> {
-  if (what.kind !== 'command' || !has(plan, 'plan.history.app')) return {}
-  const { command } = what.ordered
+  if (details.kind !== 'command' || !has(plan, 'plan.history.app')) return {}
+
+  const { command } = details.ordered
   if (command.verb === 'manifest') return command.file === null ? {} : { app: command.name }
   if (command.verb !== 'config') return {}
-  return sameManifests(manifestsOf(plan.settings.k3s), manifestsOf(changed.settings.k3s))
+
+  return sameManifests(manifestsOf(plan.settings.k3s), manifestsOf(changedPlan.settings.k3s))
     ? {}
     : { changesApps: true }
 }
 
-function endWith(plan: Plan, result: LockResult, next: NextPlan): Plan | null {
+function applyLockResult(plan: Plan, result: LockResult, buildNextPlan: NextPlan): Plan | null {
   switch (result.kind) {
     case 'outcome':
-      return endLock(plan, result.outcome, next)
+      return endLock(plan, result.outcome, buildNextPlan)
     case 'declined':
-      return declineLock(plan, result.decline, next)
+      return declineLock(plan, result.decline, buildNextPlan)
     case 'landed':
-      return endReboot(plan, result.landing, next)
+      return endReboot(plan, result.landing, buildNextPlan)
     case 'ran':
-      return endGuardedCommand(plan, result.ran, next)
+      return endGuardedCommand(plan, result.ran, buildNextPlan)
   }
 }
 
-const givenBy = (what: Cause['what']): Plan['history'][number]['by'] =>
-  what.kind === 'command'
-    ? { who: authorOf(what.ordered), where: what.ordered.origin, why: what.ordered.why }
+const historyAuthorField = (details: Cause['what']): Plan['history'][number]['by'] =>
+  details.kind === 'command'
+    ? { who: authorOf(details.ordered), where: details.ordered.origin, why: details.ordered.why }
     : null
 
 /** Returns a command's author. For a signed command this is the key, because the user name can be forged. */
-const authorOf = ({ who, operator }: OrderedCommand): string =>
-  operator === null ? who : `operator …${operator.operator.slice(-8)}`
+const authorOf = ({ who: userName, operator }: OrderedCommand): string =>
+  operator === null ? userName : `operator …${operator.operator.slice(-8)}`
 
-export function applyCauses(crypto: Crypto, plan: Plan, causes: readonly Cause[]): Plan | null {
+/** Applies the changes in order. Returns null if any of them is invalid. */
+export function applyCauses(crypto: Crypto, plan: Plan, planChanges: readonly Cause[]): Plan | null {
   let result: Plan | null = plan
-  for (const cause of causes) {
-    result = applyCause(crypto, result, cause)
+  for (const planChange of planChanges) {
+    result = applyCause(crypto, result, planChange)
     if (result === null) return null
   }
   return result

@@ -14,17 +14,19 @@ export function authorityError(
 ): { readonly message: string; readonly hint: string } | null {
   if (operator === null) {
     if (isServer(plan, origin)) return null
-    const servers = plan.voters.map((voter) => nameOf(plan, voter)).join(', ')
+    const serverNames = plan.voters.map((voter) => nameOf(plan, voter)).join(', ')
     return {
       message: 'the command is unsigned, and was not run on a server',
-      hint: `run the command on a server (${servers}), or sign it with an operator key`,
+      hint: `run the command on a server (${serverNames}), or sign it with an operator key`,
     }
   }
+
   const isAuthorised =
     isSigned(crypto, plan.era, plan.settings.operators, command, operator) &&
     operator.index === index &&
     id === crypto.hash(commandStatement(plan.era, command, index))
   if (isAuthorised) return null
+
   return {
     message: 'no operator of this cluster signed the command',
     hint: 'sign the command with a key listed in the cluster’s `operators`',

@@ -13,14 +13,15 @@ export const TIMEOUT_MAX_MS = 86_400_000
 export const GUARDED_COMMAND_ERROR_MAX = 400
 
 export const guardedCommandSchema = z.strictObject({
+  /** The command and its arguments. */
   words: z
     .array(z.string())
     .min(1)
     .max(256, { error: 'the command has more than 256 words' })
-    .refine((words) => words.join(' ').length <= WORDS_MAX, {
+    .refine((args) => args.join(' ').length <= WORDS_MAX, {
       error: `the command has more than ${WORDS_MAX} characters`,
     })
-    .refine((words) => words[0] !== '' && !words.some((word) => word.includes('\0')), {
+    .refine((args) => args[0] !== '' && !args.some((arg) => arg.includes('\0')), {
       error: 'the command is empty or contains a NUL character',
     }),
   /** True if the command reboots the machine, and so counts as complete only after the reboot. */
@@ -64,12 +65,12 @@ type ActiveCommand = z.infer<typeof commandRolloutSchema>
 
 /** Returns the active and the queued commands, oldest first. */
 export function unfinishedCommands({
-  errand,
+  errand: activeCommand,
 }: {
   readonly errand?: ActiveCommand | undefined
 }): CommandRollout[] {
-  if (errand === undefined) return []
-  const { queued = [], ...active } = errand
+  if (activeCommand === undefined) return []
+  const { queued = [], ...active } = activeCommand
   return [...queued, active].sort((a, b) => a.number - b.number)
 }
 
@@ -78,6 +79,7 @@ export const withQueue = (active: CommandRollout, queued: readonly CommandRollou
 
 /** A `muster run --all` command that this machine must run once the servers have approved it. */
 export interface GuardedCommandOrder {
+  /** The ID of the disruption lock. */
   readonly attempt: number
   readonly words: readonly string[]
   readonly reboots: boolean
@@ -88,7 +90,7 @@ export interface GuardedCommandOrder {
   readonly hasBooted: boolean
 }
 
-export const commandText = (words: readonly string[]): string => words.map(shellWord).join(' ')
+export const commandText = (args: readonly string[]): string => args.map(shellWord).join(' ')
 
 /** Formats a command line for display, and redacts any token in it. */
-export const shownCommand = (words: readonly string[]): string => redactedText(commandText(words))
+export const shownCommand = (args: readonly string[]): string => redactedText(commandText(args))

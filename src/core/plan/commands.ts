@@ -31,7 +31,7 @@ import { levelOfSealed, sealedChangeSchema } from './sealed-settings.ts'
 export const COMMAND_WINDOW = 64
 
 /** A node name, or an unambiguous prefix of a node ID. */
-const wordSchema = z.string().min(1).max(128)
+const nodeReferenceSchema = z.string().min(1).max(128)
 
 /** If set, the leader validates the command and answers, but changes nothing. */
 const dryRunSchema = z.literal(true).optional()
@@ -58,9 +58,11 @@ export const settingsChangeSchema: z.ZodType<SettingsChange> = z.strictObject(
  */
 export function settingsChange(from: ClusterSettings, to: ClusterSettings): SettingsChange {
   const names = Object.keys({ ...from, ...to }) as (keyof ClusterSettings)[]
-  const changed = names.filter((name) => !sameBytes(encode(from[name] ?? null), encode(to[name] ?? null)))
-  if (changed.includes('operators') && names.includes('readers')) changed.push('readers')
-  return Object.fromEntries(changed.map((name) => [name, to[name] ?? null]))
+  const changedNames = names.filter(
+    (name) => !sameBytes(encode(from[name] ?? null), encode(to[name] ?? null)),
+  )
+  if (changedNames.includes('operators') && names.includes('readers')) changedNames.push('readers')
+  return Object.fromEntries(changedNames.map((name) => [name, to[name] ?? null]))
 }
 
 export const changedSettings = (settings: ClusterSettings, change: SettingsChange): ClusterSettings =>
@@ -73,22 +75,22 @@ export const changedSettings = (settings: ClusterSettings, change: SettingsChang
 /** A cluster command. The signed field `verb` is the name of the command. */
 export const commandSchema = z.discriminatedUnion('verb', [
   /** Admits a node. `as: 'server'` makes a new or existing member eligible to become a server. */
-  z.strictObject({ verb: z.literal('approve'), node: wordSchema, as: z.enum(['agent', 'server']) }),
+  z.strictObject({ verb: z.literal('approve'), node: nodeReferenceSchema, as: z.enum(['agent', 'server']) }),
   /** Permanently bans a node's key from the cluster. */
-  z.strictObject({ verb: z.literal('revoke'), node: wordSchema }),
-  z.strictObject({ verb: z.literal('remove'), node: wordSchema, reset: resetMarkSchema.optional() }),
+  z.strictObject({ verb: z.literal('revoke'), node: nodeReferenceSchema }),
+  z.strictObject({ verb: z.literal('remove'), node: nodeReferenceSchema, reset: resetMarkSchema.optional() }),
   /** Replaces the member `old` with the node `new`, which takes over its name. */
-  z.strictObject({ verb: z.literal('replace'), old: wordSchema, new: wordSchema }),
-  z.strictObject({ verb: z.literal('promote'), node: wordSchema }),
+  z.strictObject({ verb: z.literal('replace'), old: nodeReferenceSchema, new: nodeReferenceSchema }),
+  z.strictObject({ verb: z.literal('promote'), node: nodeReferenceSchema }),
   /** Makes a server an agent, and excludes it from automatic promotion. */
-  z.strictObject({ verb: z.literal('demote'), node: wordSchema }),
+  z.strictObject({ verb: z.literal('demote'), node: nodeReferenceSchema }),
   /** Forcibly releases a disruption lock, whatever its holder is doing. */
   z.strictObject({ verb: z.literal('act-break'), attempt: countSchema }),
   /**
    * Requests the disruption lock. It must be sent from the node that will run the guarded command (rule 6 of
    * docs/protocol.md).
    */
-  z.strictObject({ verb: z.literal('act-run'), node: wordSchema, acceptDowntime: z.boolean() }),
+  z.strictObject({ verb: z.literal('act-run'), node: nodeReferenceSchema, acceptDowntime: z.boolean() }),
   guardedCommandSchema.extend({ verb: z.literal('run-all') }),
   z.strictObject({
     verb: z.literal('config'),
@@ -129,7 +131,7 @@ export const commandSchema = z.discriminatedUnion('verb', [
   /** Restores the datastore from a decrypted backup on the server's disk. Writes since the backup are lost. */
   z.strictObject({
     verb: z.literal('restore'),
-    node: wordSchema,
+    node: nodeReferenceSchema,
     backup: digestSchema,
     /** The backup's manifests, which replace the cluster's. If absent, the cluster keeps its manifests. */
     manifests: manifestListSchema.optional(),
@@ -180,7 +182,9 @@ export const orderedCommandSchema = z.strictObject({
   origin: nodeIdSchema,
   /** The version of the plan when the command was issued. The command expires a fixed number of versions later. */
   index: countSchema,
+  /** The name of the user who issued the command. */
   who: z.string().max(64),
+  /** The reason for the command, which appears in the cluster history. */
   why: z.string().max(256).nullable(),
   operator: signedCommandSchema.nullable(),
 })
@@ -197,6 +201,7 @@ export const commandAnswerSchema = z.object({
   ok: z.boolean(),
   message: z.string(),
   hint: z.string().nullable(),
+  /** True if the reason for a refusal is temporary. */
   later: z.boolean(),
   /** Set if the command was refused because its basis had changed. The sender can read again and retry. */
   outdated: z.literal(true).optional(),
@@ -214,11 +219,11 @@ export const yes = (message: string, hint: string | null = null): CommandAnswer 
   later: false,
 })
 
-export const no = (message: string, hint: string, later = false): CommandAnswer => ({
+export const no = (message: string, hint: string, isTemporary = false): CommandAnswer => ({
   ok: false,
   message,
   hint,
-  later,
+  later: isTemporary,
 })
 
 const timeoutAnswer = (message: string, hint: string): CommandAnswer => ({
@@ -236,21 +241,21 @@ export const LEADER_TIMEOUT: CommandAnswer = timeoutAnswer(
 )
 
 /** Whether a refused command can be retried. Timeouts are excluded, because the command may have been applied. */
-export const isTemporaryRefusal = ({ later, timedOut, message }: CommandAnswer): boolean =>
-  later && !timedOut && !isOldTimeoutAnswer(message)
+export const isTemporaryRefusal = ({ later: isTemporary, timedOut, message }: CommandAnswer): boolean =>
+  isTemporary && !timedOut && !isOldTimeoutAnswer(message)
 
-export const commandStatement = (era: Digest, command: Command, index: number): Statement =>
-  statement('command', era, command, index)
+export const commandStatement = (generation: Digest, command: Command, index: number): Statement =>
+  statement('command', generation, command, index)
 
 export function isSigned(
   crypto: Crypto,
-  era: Digest,
+  generation: Digest,
   operators: readonly NodeId[],
   command: Command,
   signed: SignedCommand,
 ): boolean {
   return (
     operators.includes(signed.operator) &&
-    crypto.verify(signed.operator, commandStatement(era, command, signed.index), signed.signature)
+    crypto.verify(signed.operator, commandStatement(generation, command, signed.index), signed.signature)
   )
 }

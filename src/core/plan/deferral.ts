@@ -15,8 +15,10 @@ import { agentsLeft, hasOnlyAgentsLeft, isSettingsDeferred, settingsUnderWay } f
 export const DEFERRABLE_KINDS = ['command', 'settings'] as const
 export type DeferrableKind = (typeof DEFERRABLE_KINDS)[number]
 
-const hasOnlyAgentsToRun = (plan: Plan, { state, attempt, left }: CommandRollout): boolean =>
-  state === 'running' && attempt === null && !left.some((id) => isServer(plan, id))
+const hasOnlyAgentsToRun = (
+  plan: Plan,
+  { state, attempt: lockId, left: remainingNodes }: CommandRollout,
+): boolean => state === 'running' && lockId === null && !remainingNodes.some((id) => isServer(plan, id))
 
 export const isCommandDeferred = (plan: Plan, command: CommandRollout): boolean =>
   command.isDeferred === true && hasOnlyAgentsToRun(plan, command)
@@ -50,25 +52,27 @@ export function absentAgentsHint(plan: Plan, agents: readonly NodeId[]): string 
     : `bring ${agentNames(plan, agents)} back online so that they catch up, or remove them with \`muster node remove NAME\``
 }
 
-const NAMED_MAX = 5
+const LISTED_NAMES_MAX = 5
 
 export function agentNames(plan: Plan, agents: readonly NodeId[]): string {
   const names = agents.map((id) => nameOf(plan, id)).sort()
-  const more = names.length > NAMED_MAX ? [`${names.length - NAMED_MAX} more`] : []
-  return joinNames([...names.slice(0, NAMED_MAX), ...more])
+  const overflow = names.length > LISTED_NAMES_MAX ? [`${names.length - LISTED_NAMES_MAX} more`] : []
+  return joinNames([...names.slice(0, LISTED_NAMES_MAX), ...overflow])
 }
 
 /** Returns the hint for work that is refused because a rollout of this kind is unfinished. */
 export function blockingHint(plan: Plan, kind: DeferrableKind): string {
   const state = kind === 'settings' ? plan.rollout?.state : plan.errand?.state
-  const abort = kind === 'command' ? '; `muster rollout abort` cancels the command' : ''
-  if (state === 'paused') return `continue the paused rollout with \`muster rollout resume\`${abort}`
+  const abortHint = kind === 'command' ? '; `muster rollout abort` cancels the command' : ''
+
+  if (state === 'paused') return `continue the paused rollout with \`muster rollout resume\`${abortHint}`
   if (state === 'halted') {
-    return `\`muster rollout status\` shows why the rollout has halted. Fix the cause, and run \`muster rollout resume\`${abort}`
+    return `\`muster rollout status\` shows why the rollout has halted. Fix the cause, and run \`muster rollout resume\`${abortHint}`
   }
+
   const agents = has(plan, 'cause.defer') ? [] : onlyAgentsLeft(plan, kind)
-  if (agents.length === 0) return `let the rollout finish: see \`muster rollout status\`${abort}`
-  return `the rollout has only ${agentNames(plan, agents)} left. If it waits for a machine that is off, ${absentAgentsHint(plan, agents)}${abort}. From format level ${SINCE['cause.defer']} on, unreachable agents block no other work`
+  if (agents.length === 0) return `let the rollout finish: see \`muster rollout status\`${abortHint}`
+  return `the rollout has only ${agentNames(plan, agents)} left. If it waits for a machine that is off, ${absentAgentsHint(plan, agents)}${abortHint}. From format level ${SINCE['cause.defer']} on, unreachable agents block no other work`
 }
 
 /** Returns the hint for work that is refused during a settings rollout or an OS upgrade. */

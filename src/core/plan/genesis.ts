@@ -69,20 +69,21 @@ export type CertifiedGenesis = z.infer<typeof certifiedGenesisSchema>
  * `expect` is the configured initial number of machines. Returns how many additional machines may boot with the same
  * token without the risk that two separate clusters form.
  */
-const slackOf = (expect: number): number => (expect === 1 ? 0 : 1)
+const toleratedExtraMachines = (expect: number): number => (expect === 1 ? 0 : 1)
 
 /**
  * Returns how many machines must agree to form a cluster. This is a majority of the configured initial number of
  * machines (`expect`) plus the additional machines that bootstrap tolerates.
  */
-export const bootstrapQuorum = (expect: number): number => majorityOf(expect + slackOf(expect))
+export const bootstrapQuorum = (expect: number): number => majorityOf(expect + toleratedExtraMachines(expect))
 
 const genesisIds = new WeakMap<Genesis, Digest>()
 
 /** Returns the cluster ID, which is the hash of the cluster's initial state (genesis) without its signatures. */
 export function genesisIdOf(crypto: Crypto, genesis: Genesis): Digest {
-  const known = genesisIds.get(genesis)
-  if (known !== undefined) return known
+  const cachedId = genesisIds.get(genesis)
+  if (cachedId !== undefined) return cachedId
+
   const id = hashOf(crypto, 'genesis', genesis)
   genesisIds.set(genesis, id)
   return id
@@ -111,26 +112,33 @@ export function genesisWithoutSecrets(
   networkId: Digest,
   expect: number,
   settings: ClusterSettings,
-  founders: readonly Founder[],
+  bootstrapMembers: readonly Founder[],
   ranking: ServerRanking,
 ): Omit<Genesis, 'secrets'> {
-  const places = founders.map((founder) => ({ founder, rank: rankOf(crypto, networkId, founder.node) }))
-  const ranked = sortedBy(places, ({ rank }) => rank).map(({ founder }) => founder)
-  const voters = chooseServers(ranked, settings.servers, ranking).sort(compareText)
-  const names = new Set<string>()
-  const members = ranked.map((founder, i): Member => {
-    const name = uniqueName(founder.claim.name, founder.node, names)
-    names.add(name)
+  const rankedCandidates = bootstrapMembers.map((candidate) => ({
+    founder: candidate,
+    rank: rankOf(crypto, networkId, candidate.node),
+  }))
+  const candidatesByRank = sortedBy(rankedCandidates, ({ rank }) => rank).map(
+    ({ founder: candidate }) => candidate,
+  )
+  const voters = chooseServers(candidatesByRank, settings.servers, ranking).sort(compareText)
+
+  const takenNames = new Set<string>()
+  const members = candidatesByRank.map((candidate, position): Member => {
+    const name = uniqueName(candidate.claim.name, candidate.node, takenNames)
+    takenNames.add(name)
     return {
-      id: founder.node,
+      id: candidate.node,
       name,
-      address: addressFor(settings, firstAddressNumber + i, founder.claim),
-      role: voters.includes(founder.node) ? 'server' : 'agent',
+      address: addressFor(settings, firstAddressNumber + position, candidate.claim),
+      role: voters.includes(candidate.node) ? 'server' : 'agent',
       mayServe: true,
-      sealKey: founder.claim.sealKey,
-      wireguardKey: founder.claim.wireguardKey,
+      sealKey: candidate.claim.sealKey,
+      wireguardKey: candidate.claim.wireguardKey,
     }
   })
+
   return {
     version: 1,
     network,
@@ -143,19 +151,23 @@ export function genesisWithoutSecrets(
   }
 }
 
+/** Returns the cluster ID if a bootstrap quorum has signed the genesis, and otherwise null. */
 export function verifyCertifiedGenesis(
   crypto: Crypto,
   networkId: Digest,
-  certified: CertifiedGenesis,
+  committed: CertifiedGenesis,
 ): Digest | null {
-  const { genesis, certificate } = certified
+  const { genesis, certificate } = committed
   if (genesis.networkId !== networkId) return null
+
   const id = genesisIdOf(crypto, genesis)
-  const bytes = acceptanceStatement(networkId, genesis.expect, certificate.term, id)
+  const signedBytes = acceptanceStatement(networkId, genesis.expect, certificate.term, id)
+
   const signers = new Set<NodeId>()
   for (const { node, signature } of certificate.acceptances) {
-    if (!signers.has(node) && crypto.verify(node, bytes, signature)) signers.add(node)
+    if (!signers.has(node) && crypto.verify(node, signedBytes, signature)) signers.add(node)
   }
+
   return signers.size >= bootstrapQuorum(genesis.expect) ? digest(id) : null
 }
 

@@ -27,14 +27,14 @@ export type VoteOutcome = 'won' | 'lost' | 'open'
 
 export function voteOutcome(
   { outgoing, incoming }: JointConfig,
-  yes: Votes,
-  no: Votes = NO_VOTES,
+  granted: Votes,
+  rejected: Votes = NO_VOTES,
 ): VoteOutcome {
-  const sets = [outgoing, incoming]
+  const voterSets = [outgoing, incoming]
 
-  const isMajority = (test: (id: NodeId) => boolean): boolean =>
-    sets.every((voters) => isMajorityOf(voters.filter(test).length, voters.length))
+  const isMajority = (isCounted: (id: NodeId) => boolean): boolean =>
+    voterSets.every((voters) => isMajorityOf(voters.filter(isCounted).length, voters.length))
 
-  if (isMajority((id) => yes.has(id))) return 'won'
-  return isMajority((id) => !no.has(id)) ? 'open' : 'lost'
+  if (isMajority((id) => granted.has(id))) return 'won'
+  return isMajority((id) => !rejected.has(id)) ? 'open' : 'lost'
 }

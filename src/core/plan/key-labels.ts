@@ -13,4 +13,6 @@ export const labelsOfKeys = (
   { operators, readers = [] }: Pick<ClusterSettings, 'operators' | 'readers'>,
   labels: KeyLabels,
 ): KeyLabels =>
-  [...new Set([...operators, ...readers])].flatMap((key) => labels.findLast((each) => each.key === key) ?? [])
+  [...new Set([...operators, ...readers])].flatMap(
+    (key) => labels.findLast((entry) => entry.key === key) ?? [],
+  )

@@ -14,47 +14,54 @@ import { LEFT_MAX } from './settings-rollout.ts'
 function skewError(
   plan: Plan,
   agents: readonly NodeId[],
-  running: string,
-  wanted: string,
+  runningVersion: string,
+  desiredVersion: string,
 ): Explanation | null {
-  const allowed = kubeletLagMax(running)
-  if (minorsAhead(wanted, running) <= allowed) return null
+  const maxMinorLag = kubeletLagMax(runningVersion)
+  if (minorsAhead(desiredVersion, runningVersion) <= maxMinorLag) return null
+
   return {
-    message: `cannot upgrade to ${wanted}: ${agentNames(plan, agents)} may still run ${running}, and Kubernetes allows an agent to be at most ${allowed} minor versions behind`,
+    message: `cannot upgrade to ${desiredVersion}: ${agentNames(plan, agents)} may still run ${runningVersion}, and Kubernetes allows an agent to be at most ${maxMinorLag} minor versions behind`,
     hint: absentAgentsHint(plan, agents),
   }
 }
 
 /** The plan does not know a preinstalled version, so the servers may move only one minor version away from it. */
-function unknownVersionError(plan: Plan, agents: readonly NodeId[], wanted: string): Explanation | null {
-  const isFurther = revisionsOfServers(plan).some(
-    ({ settings: { version } }) => version !== null && minorsAhead(wanted, version) > 0,
+function unknownVersionError(
+  plan: Plan,
+  agents: readonly NodeId[],
+  desiredVersion: string,
+): Explanation | null {
+  const isFurtherUpgrade = revisionsOfServers(plan).some(
+    ({ settings: { version } }) => version !== null && minorsAhead(desiredVersion, version) > 0,
   )
-  if (!isFurther) return null
+  if (!isFurtherUpgrade) return null
+
   return {
-    message: `cannot upgrade to ${wanted}: ${agentNames(plan, agents)} missed the last upgrade, and may still run a preinstalled version that is too old for it`,
+    message: `cannot upgrade to ${desiredVersion}: ${agentNames(plan, agents)} missed the last upgrade, and may still run a preinstalled version that is too old for it`,
     hint: absentAgentsHint(plan, agents),
   }
 }
 
-/** Checks that a new settings rollout, which installs the version `wanted`, may leave the lagging agents behind. */
-export function laggingAgentsError(plan: Plan, wanted: string | null): Explanation | null {
+/** Checks that a new settings rollout, which installs `desiredVersion`, may leave the lagging agents behind. */
+export function laggingAgentsError(plan: Plan, desiredVersion: string | null): Explanation | null {
   const layers = laggingLayers(plan)
-  const oldest = layers.at(-1)?.nodes ?? []
+  const oldestAgents = layers.at(-1)?.nodes ?? []
+
   // Keep one layer free, so that the operator can still correct or roll back the new settings.
   if (isSettingsDeferred(plan) && layers.length >= LEFT_MAX) {
     return {
-      message: `cannot start another rollout: unreachable agents are on ${layers.length} different revisions of the settings, and ${agentNames(plan, oldest)} on the oldest one`,
-      hint: absentAgentsHint(plan, oldest),
+      message: `cannot start another rollout: unreachable agents are on ${layers.length} different revisions of the settings, and ${agentNames(plan, oldestAgents)} on the oldest one`,
+      hint: absentAgentsHint(plan, oldestAgents),
     }
   }
-  if (wanted === null) return null
+  if (desiredVersion === null) return null
 
   for (const { nodes, settings } of layers.toReversed()) {
     const error =
       settings.version === null
-        ? unknownVersionError(plan, nodes, wanted)
-        : skewError(plan, nodes, settings.version, wanted)
+        ? unknownVersionError(plan, nodes, desiredVersion)
+        : skewError(plan, nodes, settings.version, desiredVersion)
     if (error !== null) return error
   }
   return null

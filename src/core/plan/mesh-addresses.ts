@@ -11,13 +11,13 @@ export const prefixLength = (cidr: string): number => Number(cidr.split('/')[1])
 
 export const addressCapacity = (cidr: string): number => 2 ** (32 - prefixLength(cidr)) - 2
 
-/** Returns the `n`th address of the CIDR. The caller must check `n` against {@link addressCapacity} first. */
-export const meshAddress = (cidr: string, n: number): string =>
-  ipv4FromNumber(ipv4ToNumber(cidr.split('/')[0] ?? '') + n)
+/** Returns an address of the CIDR by its number. The caller must check it against {@link addressCapacity} first. */
+export const meshAddress = (cidr: string, addressNumber: number): string =>
+  ipv4FromNumber(ipv4ToNumber(cidr.split('/')[0] ?? '') + addressNumber)
 
-export function addressFor(settings: ClusterSettings, n: number, claim: Claim): string {
+export function addressFor(settings: ClusterSettings, addressNumber: number, claim: Claim): string {
   if (settings.vpnMode === 'none') return claim.lanAddress ?? ''
-  return meshAddress(settings.vpnCidr, n)
+  return meshAddress(settings.vpnCidr, addressNumber)
 }
 
 export const isOutOfAddresses = ({ vpnMode, vpnCidr }: ClusterSettings, nextAddress: number): boolean =>

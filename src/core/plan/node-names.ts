@@ -2,23 +2,25 @@
 import type { NodeId } from '../base/ids.ts'
 
 /** Returns the preferred name, with part of the node ID appended if the name is taken. The result is a DNS label. */
-export function uniqueName(wish: string, id: NodeId, taken: ReadonlySet<string>): string {
-  if (!taken.has(wish)) return wish
-  const tail = tailOf(id)
-  for (let length = 4; length < tail.length; length += 2) {
-    const name = `${wish.slice(0, 62 - length)}-${tail.slice(-length)}`
-    if (!taken.has(name)) return name
+export function uniqueName(preferred: string, id: NodeId, takenNames: ReadonlySet<string>): string {
+  if (!takenNames.has(preferred)) return preferred
+
+  const idCharacters = alphanumericId(id)
+  for (let length = 4; length < idCharacters.length; length += 2) {
+    const name = `${preferred.slice(0, 62 - length)}-${idCharacters.slice(-length)}`
+    if (!takenNames.has(name)) return name
   }
-  for (let n = 2; ; n++) {
-    const name = `${wish.slice(0, 50)}-${n}`
-    if (!taken.has(name)) return name
+
+  for (let counter = 2; ; counter++) {
+    const name = `${preferred.slice(0, 50)}-${counter}`
+    if (!takenNames.has(name)) return name
   }
 }
 
 /** Removes the part of the node ID that {@link uniqueName} has appended. */
 export function preferredName(name: string, id: NodeId): string {
-  const [, wish = name, suffix = ''] = /^(.+)-([a-z0-9]{4,})$/.exec(name) ?? []
-  return tailOf(id).endsWith(suffix) ? wish : name
+  const [, preferred = name, suffix = ''] = /^(.+)-([a-z0-9]{4,})$/.exec(name) ?? []
+  return alphanumericId(id).endsWith(suffix) ? preferred : name
 }
 
-const tailOf = (id: NodeId): string => id.toLowerCase().replace(/[^a-z0-9]/g, '')
+const alphanumericId = (id: NodeId): string => id.toLowerCase().replace(/[^a-z0-9]/g, '')

@@ -1,4 +1,4 @@
-/** Defines orders (the complete desired state that the core sends to the host layer) and facts (the observed state). */
+/** Defines the specs (the complete desired state that the core sends to the host layer) and the observed states. */
 
 import type { Digest, Millis, NodeId } from '../base/ids.ts'
 import type { HostProblem } from '../base/problem.ts'
@@ -211,6 +211,7 @@ export interface ManifestsOrder {
 
 /** Tells the host layer whether to hold the cluster's virtual IP (core/shared-address/lease.ts). */
 export interface AddressOrder {
+  /** The sequence number of the request, which the host layer reports back once it has removed the virtual IP. */
   readonly number: number
   readonly address: string | null
   /**

@@ -26,6 +26,7 @@ export const osReleaseSchema = z.strictObject({
     .min(1)
     .max(8),
 })
+
 /** A daily maintenance window. It crosses midnight if its end is earlier than its start. */
 export const windowSchema = z
   .string()
@@ -50,7 +51,8 @@ export const policySchema = z.strictObject({
 })
 export const FAILED_MAX = 32
 
-const attemptSchema = z.strictObject({ node: nodeIdSchema, attempt: countSchema })
+/** One machine's rollout step. `attempt` is the ID of the step. */
+const rolloutStepSchema = z.strictObject({ node: nodeIdSchema, attempt: countSchema })
 
 export const osSchema = z.strictObject({
   number: countSchema.min(1),
@@ -68,8 +70,8 @@ export const osSchema = z.strictObject({
   /** The machines that have completed their rollout step. */
   moved: z.array(nodeIdSchema).max(4_096),
   /** The agents whose rollout step is in progress. */
-  under: z.array(attemptSchema).max(64),
-  failed: z.array(attemptSchema.extend({ reason: z.string().max(512) })).max(FAILED_MAX),
+  under: z.array(rolloutStepSchema).max(64),
+  failed: z.array(rolloutStepSchema.extend({ reason: z.string().max(512) })).max(FAILED_MAX),
   /** The etcd snapshot for undoing this OS rollout. Its `node` is the server that took it, or null until then. */
   snapshot: z
     .strictObject({

@@ -10,9 +10,10 @@ import type { Plan } from './plan.ts'
 
 export type OsRelease = z.infer<typeof osReleaseSchema>
 
-export function imageOf(word: string, signature: string | null): OsRelease['images'][number] | null {
+/** Parses `[ARCH=]URL@sha256:DIGEST`. Returns null if the reference has another form. */
+export function imageOf(reference: string, signature: string | null): OsRelease['images'][number] | null {
   const [, arch = null, source, digest] =
-    /^(?:([a-z0-9_]{1,32})=)?((?:https?|file):\/\/[^\s@]{1,900})@sha256:([0-9a-f]{64})$/.exec(word) ?? []
+    /^(?:([a-z0-9_]{1,32})=)?((?:https?|file):\/\/[^\s@]{1,900})@sha256:([0-9a-f]{64})$/.exec(reference) ?? []
   return source === undefined || digest === undefined ? null : { digest, arch, size: null, source, signature }
 }
 
@@ -48,19 +49,20 @@ export interface ImageOrigin {
   readonly offer: string
 }
 
-const ORIGIN = ' from repositories '
+const ORIGIN_SEPARATOR = ' from repositories '
 
 export const versionFrom = (version: string, { repositories, offer }: ImageOrigin): string =>
-  `${version}${ORIGIN}${repositories} ${offer}`
+  `${version}${ORIGIN_SEPARATOR}${repositories} ${offer}`
 
 /**
  * Parses the suffix of a machine's reported OS version, which identifies the image's source and content. Returns null
  * if there is no suffix. Machines add it only for sources that can change, such as a mutable tag.
  */
-export function originIn({ version }: OsRelease, reported: string | null): ImageOrigin | null {
-  const start = `${version ?? ''}${ORIGIN}`
-  if (reported?.startsWith(start) !== true) return null
-  const [repositories, offer] = reported.slice(start.length).split(' ')
+export function originIn({ version }: OsRelease, reportedVersion: string | null): ImageOrigin | null {
+  const prefix = `${version ?? ''}${ORIGIN_SEPARATOR}`
+  if (reportedVersion?.startsWith(prefix) !== true) return null
+
+  const [repositories, offer] = reportedVersion.slice(prefix.length).split(' ')
   return repositories === undefined || offer === undefined ? null : { repositories, offer }
 }
 
@@ -72,15 +74,15 @@ export function bootsWantedImage(
   { target, isBack }: Pick<OsRollout, 'target' | 'isBack'>,
   { slot, digest }: Pick<OsFacts['booted'], 'slot' | 'digest'>,
 ): boolean {
-  const isOne = isImageOf(target, digest)
-  return isBack ? slot !== null && !isOne : isOne
+  const isTargetImage = isImageOf(target, digest)
+  return isBack ? slot !== null && !isTargetImage : isTargetImage
 }
 
 /** Whether a machine still has to roll back its OS image, and reports no problem that prevents the rollback. */
 export const isToRollBack = (
   os: OsRollout,
-  reported: Pick<OsReport, 'slot' | 'digest' | 'problem' | 'trial'>,
-): boolean => reported.problem === null && (reported.trial !== null || !bootsWantedImage(os, reported))
+  report: Pick<OsReport, 'slot' | 'digest' | 'problem' | 'trial'>,
+): boolean => report.problem === null && (report.trial !== null || !bootsWantedImage(os, report))
 
 export const osLeft = (plan: Pick<Plan, 'members'>, os: OsRollout): NodeId[] =>
   plan.members.filter(({ id }) => !os.moved.includes(id)).map(({ id }) => id)
@@ -88,8 +90,9 @@ export const osLeft = (plan: Pick<Plan, 'members'>, os: OsRollout): NodeId[] =>
 /** Returns the ID of a node's OS upgrade that is in progress, or null if the node is not being upgraded. */
 export function osRolloutStepOf(plan: Plan, node: NodeId): { readonly attempt: number } | null {
   if (plan.os === null) return null
-  const { act } = plan
-  if (act?.kind === 'reboot' && act.node === node) return { attempt: act.attempt }
+
+  const { act: lock } = plan
+  if (lock?.kind === 'reboot' && lock.node === node) return { attempt: lock.attempt }
   return plan.os.under.find((rolloutStep) => rolloutStep.node === node) ?? null
 }
 
@@ -101,8 +104,8 @@ export function osRolloutStepOf(plan: Plan, node: NodeId): { readonly attempt: n
 export const withoutRestore = (os: OsRollout | null, reason: string): OsRollout | null =>
   os?.restore?.isBegun === false ? { ...os, state: 'aborted', reason, restore: null } : os
 
-export const osRolloutSteps = ({ act, os }: Plan): OsRollout['under'] => [
-  ...(act?.kind === 'reboot' ? [act] : []),
+export const osRolloutSteps = ({ act: lock, os }: Plan): OsRollout['under'] => [
+  ...(lock?.kind === 'reboot' ? [lock] : []),
   ...(os?.under ?? []),
 ]
 
@@ -110,7 +113,7 @@ export const isOsUnderWay = (plan: Plan): boolean => osRolloutSteps(plan).length
 
 export const osBreakText = (plan: Plan): string =>
   osRolloutSteps(plan)
-    .map(({ attempt }) => `\`muster lock break ${attempt}\``)
+    .map(({ attempt: stepId }) => `\`muster lock break ${stepId}\``)
     .join(' and ')
 
 /** The highest data format levels that the muster releases in the inactive OS slots are known to support. */
@@ -148,7 +151,7 @@ export interface OsFacts {
   readonly armedVersion: string | null
   /** The ID of the OS upgrade attempt whose image is being test-booted, and is not the boot default yet. */
   readonly trial: number | null
-  /** True if muster ordered the reboot into the new image, false if a power cut caused it. */
+  /** True if muster requested the reboot into the new image, false if a power cut caused it. */
   readonly isOrdered: boolean
   /** The new OS image failed its test boot, and the previous image is selected for the next boot. */
   readonly isLeaving: boolean

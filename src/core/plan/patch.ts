@@ -23,55 +23,65 @@ export type PlanPatch = z.infer<typeof planPatchSchema>
 
 /** Returns the patch from `base` to `plan`, or null if no patch reproduces the plan exactly. */
 export function patchBetween(crypto: Crypto, base: Plan, baseIndex: number, plan: Plan): PlanPatch | null {
-  const before = new Map(base.members.map((member) => [member.id, member]))
-  const after = new Set(plan.members.map((member) => member.id))
-  const { members, history, ...rest } = plan
+  const baseMembers = new Map(base.members.map((member) => [member.id, member]))
+  const currentIds = new Set(plan.members.map((member) => member.id))
+  const { members, history, ...otherFields } = plan
+
   const patch: PlanPatch = {
     baseIndex,
     base: planHashOf(crypto, base),
-    rest,
-    members: members.filter((member) => !isSame(before.get(member.id), member)),
-    gone: base.members.map((member) => member.id).filter((id) => !after.has(id)),
-    history: linesSince(base.history.at(-1), history),
+    rest: otherFields,
+    members: members.filter((member) => !isSameMember(baseMembers.get(member.id), member)),
+    gone: base.members.map((member) => member.id).filter((id) => !currentIds.has(id)),
+    history: historySince(base.history.at(-1), history),
   }
+
   return planHashOf(crypto, patched(base, patch)) === planHashOf(crypto, plan) ? patch : null
 }
 
 /** Applies a patch. With the wrong base, the result is a plan that fails signature verification. */
-export function patched(base: Plan, { rest, members, gone, history }: PlanPatch): Plan {
-  const changed = new Set([...gone, ...members.map((member) => member.id)])
-  const kept = base.members.filter((member) => !changed.has(member.id))
+export function patched(
+  base: Plan,
+  { rest: otherFields, members, gone: removedIds, history }: PlanPatch,
+): Plan {
+  const changedIds = new Set([...removedIds, ...members.map((member) => member.id)])
+  const unchangedMembers = base.members.filter((member) => !changedIds.has(member.id))
   return {
-    ...rest,
-    members: sortedBy([...kept, ...members], (member) => member.id),
+    ...otherFields,
+    members: sortedBy([...unchangedMembers, ...members], (member) => member.id),
     history: [...base.history, ...history].slice(-HISTORY_MAX),
   }
 }
 
-const isSame = (a: Member | undefined, b: Member): boolean =>
+const isSameMember = (a: Member | undefined, b: Member): boolean =>
   a === b || (a !== undefined && sameBytes(encode(a), encode(b)))
 
-/** Returns the history entries after `last`, or all entries if `last` is no longer in the history. */
-function linesSince(last: Plan['history'][number] | undefined, lines: Plan['history']): Plan['history'] {
-  if (last === undefined) return lines
-  const bytes = encode(last)
-  return lines.slice(lines.findLastIndex((line) => sameBytes(encode(line), bytes)) + 1)
+/** Returns the history entries after `lastEntry`, or all entries if it is no longer in the history. */
+function historySince(
+  lastEntry: Plan['history'][number] | undefined,
+  entries: Plan['history'],
+): Plan['history'] {
+  if (lastEntry === undefined) return entries
+  const lastEntryBytes = encode(lastEntry)
+  return entries.slice(entries.findLastIndex((entry) => sameBytes(encode(entry), lastEntryBytes)) + 1)
 }
 
-const made = new WeakMap<Plan, Map<Digest, PlanPatch | null>>()
+const patchCache = new WeakMap<Plan, Map<Digest, PlanPatch | null>>()
 
 /** Caches the diff from which a received plan was built, so that this node can send the same diff to its peers. */
 export function keepPatch(plan: Plan, patch: PlanPatch): void {
-  made.set(plan, new Map([[patch.base, patch]]))
+  patchCache.set(plan, new Map([[patch.base, patch]]))
 }
 
 export function patchTo(crypto: Crypto, base: Plan, baseIndex: number, plan: Plan): PlanPatch | null {
-  const known = made.get(plan) ?? new Map<Digest, PlanPatch | null>()
-  made.set(plan, known)
-  const hash = planHashOf(crypto, base)
-  const patch = known.get(hash)
-  if (patch !== undefined) return patch
-  const fresh = patchBetween(crypto, base, baseIndex, plan)
-  known.set(hash, fresh)
-  return fresh
+  const patchesByBase = patchCache.get(plan) ?? new Map<Digest, PlanPatch | null>()
+  patchCache.set(plan, patchesByBase)
+
+  const baseHash = planHashOf(crypto, base)
+  const cachedPatch = patchesByBase.get(baseHash)
+  if (cachedPatch !== undefined) return cachedPatch
+
+  const newPatch = patchBetween(crypto, base, baseIndex, plan)
+  patchesByBase.set(baseHash, newPatch)
+  return newPatch
 }

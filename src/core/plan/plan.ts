@@ -1,6 +1,6 @@
 /**
- * Defines and verifies the plan: the replicated cluster state, signed by a majority of servers. causes.ts defines the
- * possible changes, and changes.ts applies them.
+ * Defines and verifies the plan: the replicated cluster state, signed by a majority of servers. change-schema.ts
+ * defines the possible changes, and changes.ts applies them.
  */
 
 import * as z from 'zod'
@@ -123,10 +123,12 @@ const datastoreSchema = z.strictObject({
 export const historySchema = z.strictObject({
   index: countSchema,
   term: countSchema,
+  /** The name of the change, such as `admitted`. */
   cause: z.string().max(32),
   node: nodeIdSchema.nullable(),
   /** The leader's wall clock in milliseconds. It is for display, and no consensus decision uses it. */
   at: countSchema,
+  /** For an operator's command: its author, the node on which it was issued, and its reason. */
   by: z
     .strictObject({ who: z.string().max(64), where: nodeIdSchema, why: z.string().max(256).nullable() })
     .nullable(),
@@ -185,8 +187,8 @@ export type Plan = z.infer<typeof planSchema>
  * Attempts to create the datastore are numbered. Returns the number of the attempt that succeeded, or of the current
  * attempt if none has succeeded yet.
  */
-export const madeIn = ({ datastore: { epoch, made, clusterId, remains } }: Plan): number =>
-  clusterId === null && remains === null ? epoch : made
+export const madeIn = ({ datastore: { epoch, made: successfulEpoch, clusterId, remains } }: Plan): number =>
+  clusterId === null && remains === null ? epoch : successfulEpoch
 
 export const isThereDatastore = ({ settings, datastore }: Plan): boolean =>
   settings.distribution !== 'none' && (datastore.clusterId !== null || datastore.remains !== null)
@@ -226,8 +228,9 @@ const planHashes = new WeakMap<Plan, Digest>()
 
 /** Returns the plan's hash, which can be cached because plans are immutable. */
 export function planHashOf(crypto: Crypto, plan: Plan): Digest {
-  const known = planHashes.get(plan)
-  if (known !== undefined) return known
+  const cachedHash = planHashes.get(plan)
+  if (cachedHash !== undefined) return cachedHash
+
   const hash = hashOf(crypto, 'plan', plan)
   planHashes.set(plan, hash)
   return hash
@@ -238,28 +241,28 @@ export const votersHashOf = (crypto: Crypto, voters: readonly NodeId[]): Digest 
 
 export function planStatement(
   crypto: Crypto,
-  era: Digest,
+  generation: Digest,
   { outgoing, incoming }: JointConfig,
   position: { readonly term: number; readonly index: number },
-  plan: Digest,
-  base: Digest,
+  planHash: Digest,
+  baseHash: Digest,
 ): Statement {
   return statement(
     'plan signature',
-    era,
+    generation,
     votersHashOf(crypto, outgoing),
     votersHashOf(crypto, incoming),
     position.term,
     position.index,
-    plan,
-    base,
+    planHash,
+    baseHash,
   )
 }
 
-export function firstPlan(crypto: Crypto, genesis: Genesis, era: Digest): CertifiedPlan {
+export function firstPlan(crypto: Crypto, genesis: Genesis, generation: Digest): CertifiedPlan {
   const plan: Plan = {
     rules: 1,
-    era,
+    era: generation,
     settings: genesis.settings,
     members: genesis.members,
     voters: genesis.voters,
@@ -283,25 +286,33 @@ export function firstPlan(crypto: Crypto, genesis: Genesis, era: Digest): Certif
     commands: [],
     history: [],
   }
-  return { term: term(0), index: 0, base: hashOf(crypto, 'no base', era), plan, signatures: [], chain: [] }
+  return {
+    term: term(0),
+    index: 0,
+    base: hashOf(crypto, 'no base', generation),
+    plan,
+    signatures: [],
+    chain: [],
+  }
 }
 
 const membersById = new WeakMap<Plan['members'], ReadonlyMap<NodeId, Member>>()
 /** Member lists of at least this length are indexed in a Map. For shorter lists, a linear search is as fast. */
-const INDEXED_FROM = 16
+const INDEXED_MEMBERS_MIN = 16
 
 export function memberOf({ members }: Plan, id: NodeId): Member | undefined {
-  if (members.length < INDEXED_FROM) return members.find((member) => member.id === id)
-  let index = membersById.get(members)
-  if (index === undefined) {
-    index = new Map(members.map((member) => [member.id, member]))
-    membersById.set(members, index)
+  if (members.length < INDEXED_MEMBERS_MIN) return members.find((member) => member.id === id)
+
+  let memberIndex = membersById.get(members)
+  if (memberIndex === undefined) {
+    memberIndex = new Map(members.map((member) => [member.id, member]))
+    membersById.set(members, memberIndex)
   }
-  return index.get(id)
+  return memberIndex.get(id)
 }
 
 export const departedOf = (plan: Plan, id: NodeId): DepartedMember | undefined =>
-  plan.departed.find((left) => left.id === id)
+  plan.departed.find((departure) => departure.id === id)
 
 /**
  * Returns the revoked nodes whose copies of the cluster's secrets have not been invalidated by a token rotation. In a
@@ -309,8 +320,8 @@ export const departedOf = (plan: Plan, id: NodeId): DepartedMember | undefined =
  */
 export const revokedWithSecrets = (plan: Plan): DepartedMember[] =>
   plan.departed.filter(
-    ({ why, server, generation }) =>
-      why === 'revoked' &&
+    ({ why: reason, server, generation }) =>
+      reason === 'revoked' &&
       (generation === plan.agentGeneration || (server && plan.settings.distribution === 'etcd')),
   )
 
@@ -318,8 +329,11 @@ export const revokedWithSecrets = (plan: Plan): DepartedMember[] =>
 const REVOCATION_EXPIRY_LEVEL = 18
 
 /** Whether a full list of former members may drop this revocation, because a token rotation now excludes the agent. */
-export const isObsoleteRevocation = (plan: Plan, { why, server, generation }: DepartedMember): boolean =>
-  why === 'revoked' &&
+export const isObsoleteRevocation = (
+  plan: Plan,
+  { why: reason, server, generation }: DepartedMember,
+): boolean =>
+  reason === 'revoked' &&
   !server &&
   generation < plan.agentGeneration &&
   levelOf(plan) >= REVOCATION_EXPIRY_LEVEL
@@ -335,18 +349,18 @@ export const isServer = (plan: Plan, id: NodeId): boolean => memberOf(plan, id)?
 export const quorumMembersOf = (
   plan: Plan,
   ids: readonly NodeId[],
-  isWell: (id: NodeId) => boolean,
-): QuorumMember[] => ids.map((id) => ({ name: nameOf(plan, id), isWell: isWell(id) }))
+  isHealthy: (id: NodeId) => boolean,
+): QuorumMember[] => ids.map((id) => ({ name: nameOf(plan, id), isWell: isHealthy(id) }))
 
 export function signersOf(
   crypto: Crypto,
-  signed: Statement,
+  signedBytes: Statement,
   voters: readonly NodeId[],
   signatures: readonly PlanSignature[],
 ): Set<NodeId> {
   const signers = new Set<NodeId>()
   for (const { node, signature } of signatures) {
-    if (voters.includes(node) && !signers.has(node) && crypto.verify(node, signed, signature)) {
+    if (voters.includes(node) && !signers.has(node) && crypto.verify(node, signedBytes, signature)) {
       signers.add(node)
     }
   }
@@ -364,16 +378,20 @@ export const genesisRoot = (crypto: Crypto, genesis: Genesis, id: Digest): Gener
   first: firstPlan(crypto, genesis, id),
 })
 
-export function votersBefore({ first }: GenerationRoot, chain: readonly VoterChange[]): readonly NodeId[] {
-  return chain.at(-1)?.voters ?? first.plan.voters
+export function votersBefore(
+  { first: initialPlan }: GenerationRoot,
+  chain: readonly VoterChange[],
+): readonly NodeId[] {
+  return chain.at(-1)?.voters ?? initialPlan.plan.voters
 }
 
+/** Verifies a chain of voter changes, and returns the voters at its end. Returns null if a change lacks a quorum. */
 export function provenVoters(
   crypto: Crypto,
-  { id, first }: GenerationRoot,
+  { id, first: initialPlan }: GenerationRoot,
   chain: readonly VoterChange[],
 ): readonly NodeId[] | null {
-  let voters: readonly NodeId[] = first.plan.voters
+  let voters: readonly NodeId[] = initialPlan.plan.voters
   for (const change of chain) {
     const electorate = { outgoing: voters, incoming: change.voters }
     if (!certifies(crypto, id, electorate, change, change.plan, change.base, change.signatures)) return null
@@ -387,46 +405,52 @@ export function provenVoters(
  * verifies, because the signatures of a change depend only on the voters directly before and after it.
  */
 export function withoutDetours(
-  { first }: GenerationRoot,
+  { first: initialPlan }: GenerationRoot,
   chain: CertifiedPlan['chain'],
 ): CertifiedPlan['chain'] {
-  const lastBy = new Map(chain.map(({ voters }, i) => [voters.join(), i]))
+  const lastIndexByVoters = new Map(chain.map(({ voters }, index) => [voters.join(), index]))
 
-  const nextAfter = (voters: readonly NodeId[]): VoterChange | undefined =>
-    chain[(lastBy.get(voters.join()) ?? -1) + 1]
+  const nextChangeAfter = (voters: readonly NodeId[]): VoterChange | undefined =>
+    chain[(lastIndexByVoters.get(voters.join()) ?? -1) + 1]
 
-  const path: VoterChange[] = []
-  for (let change = nextAfter(first.plan.voters); change !== undefined; change = nextAfter(change.voters)) {
-    path.push(change)
+  const shortenedChain: VoterChange[] = []
+  for (
+    let change = nextChangeAfter(initialPlan.plan.voters);
+    change !== undefined;
+    change = nextChangeAfter(change.voters)
+  ) {
+    shortenedChain.push(change)
   }
-  return path
+  return shortenedChain
 }
 
 /**
  * Verifies a plan's signatures, starting from the first plan of its cluster generation (rule 9 of docs/protocol.md).
  */
-export function verifyCertifiedPlan(crypto: Crypto, root: GenerationRoot, certified: CertifiedPlan): boolean {
-  const { id: era, first } = root
-  if (certified.plan.era !== era || certified.index < first.index) return false
-  if (certified.index === first.index) {
-    return planHashOf(crypto, certified.plan) === planHashOf(crypto, first.plan)
+export function verifyCertifiedPlan(crypto: Crypto, root: GenerationRoot, committed: CertifiedPlan): boolean {
+  const { id: generation, first: initialPlan } = root
+  if (committed.plan.era !== generation || committed.index < initialPlan.index) return false
+  if (committed.index === initialPlan.index) {
+    return planHashOf(crypto, committed.plan) === planHashOf(crypto, initialPlan.plan)
   }
-  const { plan, base, signatures, chain } = certified
+
+  const { plan, base, signatures, chain } = committed
   const voters = provenVoters(crypto, root, chain)
   if (voters === null) return false
+
   const electorate = { outgoing: voters, incoming: plan.voters }
-  return certifies(crypto, era, electorate, certified, planHashOf(crypto, plan), base, signatures)
+  return certifies(crypto, generation, electorate, committed, planHashOf(crypto, plan), base, signatures)
 }
 
 export function certifies(
   crypto: Crypto,
-  era: Digest,
+  generation: Digest,
   electorate: JointConfig,
   position: { readonly term: number; readonly index: number },
-  plan: Digest,
-  base: Digest,
+  planHash: Digest,
+  baseHash: Digest,
   signatures: readonly PlanSignature[],
 ): boolean {
-  const bytes = planStatement(crypto, era, electorate, position, plan, base)
-  return voteOutcome(electorate, signersOf(crypto, bytes, everyVoter(electorate), signatures)) === 'won'
+  const signedBytes = planStatement(crypto, generation, electorate, position, planHash, baseHash)
+  return voteOutcome(electorate, signersOf(crypto, signedBytes, everyVoter(electorate), signatures)) === 'won'
 }

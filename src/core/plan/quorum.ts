@@ -9,12 +9,12 @@
 /** With fewer servers than this, restarting a server requires `--accept-downtime`. */
 export const LEAST_SERVERS = 3
 
-export const isMajorityOf = (some: number, all: number): boolean => some * 2 > all
+export const isMajorityOf = (count: number, total: number): boolean => count * 2 > total
 
-export const majorityOf = (all: number): number => Math.floor(all / 2) + 1
+export const majorityOf = (total: number): number => Math.floor(total / 2) + 1
 
-export const isMajority = <Id>(all: readonly Id[], some: ReadonlySet<Id>): boolean =>
-  isMajorityOf(all.filter((id) => some.has(id)).length, all.length)
+export const isMajority = <Id>(voters: readonly Id[], subset: ReadonlySet<Id>): boolean =>
+  isMajorityOf(voters.filter((id) => subset.has(id)).length, voters.length)
 
 export interface QuorumMember {
   readonly name: string
@@ -40,26 +40,34 @@ export interface QuorumLack {
  */
 export function quorumLackWithout(name: string, view: QuorumView, isPermanent = false): QuorumLack | null {
   return (
-    lackAmong('servers', name, view.voters, isPermanent) ??
-    lackAmong('members of the datastore', name, view.datastore, isPermanent)
+    shortfallAmong('servers', name, view.voters, isPermanent) ??
+    shortfallAmong('members of the datastore', name, view.datastore, isPermanent)
   )
 }
 
-function lackAmong(
-  among: QuorumLack['among'],
+function shortfallAmong(
+  group: QuorumLack['among'],
   name: string,
   members: readonly QuorumMember[] | null,
   isPermanent: boolean,
 ): QuorumLack | null {
   if (members === null) return null
-  const others = members.filter((member) => member.name !== name)
-  const unwell = others.filter(({ isWell }) => !isWell).map((member) => member.name)
-  const well = others.length - unwell.length
-  const all = isPermanent ? others.length : members.length
-  const isDecided =
-    !isPermanent || isMajorityOf(members.filter(({ isWell }) => isWell).length, members.length)
-  return isDecided && isMajorityOf(well, all) ? null : { among, well, all, unwell }
+
+  const otherMembers = members.filter((member) => member.name !== name)
+  const unhealthyNames = otherMembers
+    .filter(({ isWell: isHealthy }) => !isHealthy)
+    .map((member) => member.name)
+  const healthyCount = otherMembers.length - unhealthyNames.length
+  const total = isPermanent ? otherMembers.length : members.length
+
+  const canCommitRemoval =
+    !isPermanent || isMajorityOf(members.filter(({ isWell: isHealthy }) => isHealthy).length, members.length)
+  return canCommitRemoval && isMajorityOf(healthyCount, total)
+    ? null
+    : { among: group, well: healthyCount, all: total, unwell: unhealthyNames }
 }
 
-export const tooFewServers = (servers: number, consequence: string): string | null =>
-  servers < LEAST_SERVERS ? `with ${servers} server${servers === 1 ? '' : 's'} ${consequence}` : null
+export const tooFewServers = (serverCount: number, consequence: string): string | null =>
+  serverCount < LEAST_SERVERS
+    ? `with ${serverCount} server${serverCount === 1 ? '' : 's'} ${consequence}`
+    : null

@@ -17,11 +17,12 @@ export const settingsUnderWay = ({
 }: Plan): (SettingsRollout & { readonly before: Revision }) | null =>
   rollout === null || rollout.before === null ? null : { ...rollout, before: rollout.before }
 
-export function runsNewest(plan: Plan, facts: DistributionFacts): boolean {
+export function runsNewest(plan: Plan, observed: DistributionFacts): boolean {
   const target = newestSettings(plan)
   if (target === null) return true
+
   const { version } = target.settings
-  return facts.revision === target.revision && (version === null || facts.version === version)
+  return observed.revision === target.revision && (version === null || observed.version === version)
 }
 
 export function revisionsInUse(plan: Plan): Revision[] {
@@ -67,6 +68,7 @@ export function agentsLeft(plan: Plan): NodeId[] {
 export function hasOnlyAgentsLeft(plan: Plan): boolean {
   const rollout = settingsUnderWay(plan)
   if (rollout?.state !== 'running' || rollout.under.length > 0) return false
+
   const { remains, members } = plan.datastore
   return (remains?.nodes ?? members).every((id) => rollout.moved.includes(id))
 }
@@ -78,23 +80,29 @@ export const isSettingsDeferred = (plan: Plan): boolean =>
 export function laggingLayers(plan: Plan): SettingsRollout['left'] {
   const rollout = settingsUnderWay(plan)
   if (rollout === null) return []
-  const { before, left, number } = rollout
+
+  const { before, left: olderRevisions, number } = rollout
   const agents = agentsLeft(plan)
-  const layers = left.map((layer) => ({ ...layer, nodes: layer.nodes.filter((id) => agents.includes(id)) }))
-  const older = layers.filter(({ revision, nodes }) => revision < before.revision && nodes.length > 0)
-  if (rollout.isDeferred !== true) return older
+  const layers = olderRevisions.map((layer) => ({
+    ...layer,
+    nodes: layer.nodes.filter((id) => agents.includes(id)),
+  }))
+  const olderLayers = layers.filter(({ revision, nodes }) => revision < before.revision && nodes.length > 0)
+  if (rollout.isDeferred !== true) return olderLayers
 
   // An agent whose step was interrupted may run either revision, so it is listed in both layers.
-  const newer = layers.filter(({ revision }) => revision > before.revision && revision < number)
-  const onBefore = agents.filter((id) => !older.some(({ nodes }) => nodes.includes(id)))
-  return [...newer, { ...before, nodes: onBefore }, ...older].filter(({ nodes }) => nodes.length > 0)
+  const newerLayers = layers.filter(({ revision }) => revision > before.revision && revision < number)
+  const agentsOnPrevious = agents.filter((id) => !olderLayers.some(({ nodes }) => nodes.includes(id)))
+  return [...newerLayers, { ...before, nodes: agentsOnPrevious }, ...olderLayers].filter(
+    ({ nodes }) => nodes.length > 0,
+  )
 }
 
 /** Returns the revisions that a server may be running. */
 export function revisionsOfServers(plan: Plan): Revision[] {
-  const oldest = isSettingsDeferred(plan) ? revisionOf(plan) : (plan.rollout?.before?.revision ?? 0)
+  const oldestRevision = isSettingsDeferred(plan) ? revisionOf(plan) : (plan.rollout?.before?.revision ?? 0)
   return revisionsInUse(plan).filter(
-    ({ revision }) => revision >= oldest && (revision !== revisionOf(plan) || isNewestInUse(plan)),
+    ({ revision }) => revision >= oldestRevision && (revision !== revisionOf(plan) || isNewestInUse(plan)),
   )
 }
 
@@ -108,9 +116,11 @@ export function asksForDowntime(plan: Plan): string | null {
 export function restartError({ settings, datastore: { members } }: Plan): string | null {
   // Choose the wording of the error. With two servers and an external datastore, restarting one server does not take
   // the Kubernetes API down.
-  const isOneLeft = settings.k3s?.external === true && members.length > 1
-  const cost = isOneLeft ? 'only one is left while the other restarts' : 'the API is down while one restarts'
-  return tooFewServers(members.length, cost)
+  const isApiStillUp = settings.k3s?.external === true && members.length > 1
+  const consequence = isApiStillUp
+    ? 'only one is left while the other restarts'
+    : 'the API is down while one restarts'
+  return tooFewServers(members.length, consequence)
 }
 
 export interface KubernetesChange {
@@ -124,23 +134,27 @@ export function kubernetesChangeError(
 ): string | null {
   const current = plan.settings.k3s
   if (current === null) return `the distribution is ${plan.settings.distribution}, which has no such settings`
+
   const { clusterId, remains } = plan.datastore
   if (remains !== null) return 'the datastore is being rebuilt'
   if (clusterId === null) return null
   if (settings.external !== current.external) {
     return 'an existing cluster cannot switch between an embedded and an external datastore'
   }
-  const tooFew = restartError(plan)
-  if (tooFew !== null && !acceptDowntime && !sameKubernetes(settings, current)) {
-    return `${tooFew}: accept the downtime with --accept-downtime, or add servers first`
+
+  const tooFewServersError = restartError(plan)
+  if (tooFewServersError !== null && !acceptDowntime && !sameKubernetes(settings, current)) {
+    return `${tooFewServersError}: accept the downtime with --accept-downtime, or add servers first`
   }
+
   const rollout = isSettingsDeferred(plan) ? null : settingsUnderWay(plan)
   if (isRotatingServers(plan) && !sameKubernetes(settings, current)) {
     return 'the secrets are being rotated: let that finish first'
   }
-  if (rollout !== null && isNewestInUse(plan) && olderLayers(plan, rollout) >= LEFT_MAX) {
+  if (rollout !== null && isNewestInUse(plan) && countOlderLayers(plan, rollout) >= LEFT_MAX) {
     return `${LEFT_MAX} rollouts are already unfinished: let one finish, or remove the nodes that hold it up`
   }
+
   return settings.version === null ? null : versionError(plan, settings.version)
 }
 
@@ -168,16 +182,20 @@ export function settingsWayOut(plan: Plan): string {
     : 'roll out corrected settings with `muster config edit`'
 }
 
-const olderLayers = (plan: Plan, { left }: SettingsRollout): number =>
-  left.filter(({ revision }) => revision !== revisionOf(plan)).length
+const countOlderLayers = (plan: Plan, { left: olderRevisions }: SettingsRollout): number =>
+  olderRevisions.filter(({ revision }) => revision !== revisionOf(plan)).length
 
 /** Records that these nodes may already run the new Kubernetes settings, although their update was interrupted. */
 export function withNewest(plan: Plan, rollout: SettingsRollout, nodes: readonly NodeId[]): SettingsRollout {
   const target = newestSettings(plan)
   if (target === null) return rollout
-  const known = rollout.left.find(({ revision }) => revision === target.revision)?.nodes ?? []
-  const others = rollout.left.filter(({ revision }) => revision !== target.revision)
-  return { ...rollout, left: [{ ...target, nodes: [...new Set([...nodes, ...known])] }, ...others] }
+
+  const recordedNodes = rollout.left.find(({ revision }) => revision === target.revision)?.nodes ?? []
+  const otherLayers = rollout.left.filter(({ revision }) => revision !== target.revision)
+  return {
+    ...rollout,
+    left: [{ ...target, nodes: [...new Set([...nodes, ...recordedNodes])] }, ...otherLayers],
+  }
 }
 
 /** Whether any node may already be running the newest Kubernetes settings in the plan. */
@@ -191,12 +209,17 @@ export function isNewestInUse(plan: Plan): boolean {
 }
 
 /** Rejects skipping a minor version. Also rejects a minor downgrade, because the data may have been migrated. */
-function versionError(plan: Plan, wanted: string): string | null {
+function versionError(plan: Plan, desiredVersion: string): string | null {
   const { distribution } = plan.settings
-  if (k3sVersion(wanted)?.kind !== distribution) return `${wanted} is not a version of ${distribution}`
+  if (k3sVersion(desiredVersion)?.kind !== distribution) {
+    return `${desiredVersion} is not a version of ${distribution}`
+  }
+
   for (const { revision, settings } of revisionsOfServers(plan)) {
     const error =
-      settings.version === null ? unnamedError(plan, revision, wanted) : stepError(settings.version, wanted)
+      settings.version === null
+        ? preinstalledVersionError(plan, revision, desiredVersion)
+        : stepError(settings.version, desiredVersion)
     if (error !== null) return error
   }
   return null
@@ -206,39 +229,41 @@ function versionError(plan: Plan, wanted: string): string | null {
  * Rejects an upgrade that may skip a minor version on machines that still run their preinstalled binary. For example,
  * while a rollout of 1.31 is unfinished, 1.32 must wait because some machines may still run 1.30.
  */
-function unnamedError(plan: Plan, revision: number, wanted: string): string | null {
-  const next = newestSettings(plan)?.settings.version ?? null
-  const from = next === null ? null : k3sVersion(next)
-  const to = k3sVersion(wanted)
-  if (from === null || to === null || !isNewestInUse(plan) || minorStep(from, to) <= 0) return null
-  const isSomebodyBehind = plan.members.some(({ id }) => revisionFor(plan, id)?.revision === revision)
-  return isSomebodyBehind
-    ? `some machines may not have ${next} yet, which must come before ${wanted}: let that rollout finish, or remove the machines that hold it up`
+function preinstalledVersionError(plan: Plan, revision: number, desiredVersion: string): string | null {
+  const pendingVersion = newestSettings(plan)?.settings.version ?? null
+  const from = pendingVersion === null ? null : k3sVersion(pendingVersion)
+  const to = k3sVersion(desiredVersion)
+  if (from === null || to === null || !isNewestInUse(plan) || minorDistance(from, to) <= 0) return null
+
+  const isAnyNodeBehind = plan.members.some(({ id }) => revisionFor(plan, id)?.revision === revision)
+  return isAnyNodeBehind
+    ? `some machines may not have ${pendingVersion} yet, which must come before ${desiredVersion}: let that rollout finish, or remove the machines that hold it up`
     : null
 }
 
-export function stepError(before: string, wanted: string): string | null {
-  const from = k3sVersion(before)
-  const to = k3sVersion(wanted)
+export function stepError(currentVersion: string, desiredVersion: string): string | null {
+  const from = k3sVersion(currentVersion)
+  const to = k3sVersion(desiredVersion)
   if (from === null || to === null) return null
-  const step = minorStep(from, to)
-  if (step > 1) {
-    return `${wanted} skips a minor version: upgrade from ${before} to ${from.major}.${from.minor + 1} first`
+
+  const distance = minorDistance(from, to)
+  if (distance > 1) {
+    return `${desiredVersion} skips a minor version: upgrade from ${currentVersion} to ${from.major}.${from.minor + 1} first`
   }
-  if (step < 0) {
-    return `${wanted} is an older minor version than ${before}: a downgrade requires restoring an earlier snapshot`
+  if (distance < 0) {
+    return `${desiredVersion} is an older minor version than ${currentVersion}: a downgrade requires restoring an earlier snapshot`
   }
   return null
 }
 
-export function isStepBack(before: string, wanted: string): boolean {
-  const from = k3sVersion(before)
-  const to = k3sVersion(wanted)
-  return from !== null && to !== null && minorStep(from, to) < 0
+export function isStepBack(currentVersion: string, desiredVersion: string): boolean {
+  const from = k3sVersion(currentVersion)
+  const to = k3sVersion(desiredVersion)
+  return from !== null && to !== null && minorDistance(from, to) < 0
 }
 
 /** Returns the distance between two minor versions. It is infinite if the major versions differ. */
-function minorStep(
+function minorDistance(
   from: { readonly major: number; readonly minor: number },
   to: { readonly major: number; readonly minor: number },
 ): number {

@@ -13,9 +13,9 @@ export const authorizedAmong = (
   keys: readonly NodeId[],
 ): NodeId[] => [...operators, ...readers].filter((key) => keys.includes(key))
 
-export function withoutKeys(settings: ClusterSettings, revoked: readonly NodeId[]): ClusterSettings {
-  const { operators, readers = [], ...others } = settings
-  const isValid = (key: NodeId): boolean => !revoked.includes(key)
-  const valid = { operators: operators.filter(isValid), readers: readers.filter(isValid) }
-  return { ...others, ...readKeys(writtenKeys(valid)) }
+export function withoutKeys(settings: ClusterSettings, revokedKeys: readonly NodeId[]): ClusterSettings {
+  const { operators, readers = [], ...otherSettings } = settings
+  const isValid = (key: NodeId): boolean => !revokedKeys.includes(key)
+  const validKeys = { operators: operators.filter(isValid), readers: readers.filter(isValid) }
+  return { ...otherSettings, ...readKeys(writtenKeys(validKeys)) }
 }

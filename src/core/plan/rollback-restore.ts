@@ -11,9 +11,9 @@ import { isServer, isThereDatastore, nameOf, type Plan } from './plan.ts'
 
 /** Whether a server must still roll back its OS before it can join the restored datastore. */
 export const isLeftBehind = (plan: Plan, id: NodeId): boolean =>
-  isToFollow(plan, id) && !plan.datastore.members.includes(id)
+  mustStillRollBack(plan, id) && !plan.datastore.members.includes(id)
 
-const isToFollow = (plan: Plan, id: NodeId): boolean =>
+const mustStillRollBack = (plan: Plan, id: NodeId): boolean =>
   plan.os?.restore?.isBegun === true && isServer(plan, id) && !plan.os.moved.includes(id)
 
 /**
@@ -24,24 +24,27 @@ export const needsHealthyDatastore = (plan: Plan, node: NodeId): boolean =>
   isThereDatastore(plan) && !isLeftBehind(plan, node)
 
 export function isDistributionHeldBack(
-  { id, os: { facts } }: { readonly id: NodeId; readonly os: OsState },
+  { id, os: { facts: observed } }: { readonly id: NodeId; readonly os: OsState },
   plan: Plan,
 ): boolean {
   const { os } = plan
   if (os === null || os.restore === null) return false
   if (os.restore.isBegun) return isLeftBehind(plan, id)
   if (os.restore.node !== id) return false
+
   const rolloutStep = osRolloutStepOf(plan, id)
   // The etcd snapshot is not restored yet, so keep Kubernetes stopped if this server has already rolled back its OS.
   // Check the booted image, because repeating the rollback command resets the progress recorded in the plan.
   if (rolloutStep === null && !os.moved.includes(id)) {
-    return facts !== null && bootsWantedImage(os, facts.booted)
+    return observed !== null && bootsWantedImage(os, observed.booted)
   }
+
   // Until the etcd snapshot is restored, run Kubernetes only on the newer OS image, which can read the current data.
-  if (facts === null || !isImageOf(os.target, facts.booted.digest)) return true
+  if (observed === null || !isImageOf(os.target, observed.booted.digest)) return true
+
   // Disable Kubernetes just before rebooting into the previous OS image. Otherwise the older Kubernetes in that image
   // would start at boot, before the etcd snapshot that it needs has been restored.
-  return rolloutStep !== null && (facts.drained === rolloutStep.attempt || facts.trial !== null)
+  return rolloutStep !== null && (observed.drained === rolloutStep.attempt || observed.trial !== null)
 }
 
 /** Returns the server with the datastore snapshot, which must roll back first. Null if any server may go first. */
@@ -58,7 +61,10 @@ export const snapshotToTake = ({ os, datastore }: Plan): string | null =>
 /** Returns an error while a snapshot restore is unfinished, because some servers cannot read the datastore yet. */
 export function restoreError(plan: Plan): string | null {
   if (snapshotToTake(plan) !== null) return 'the datastore is being restored from a snapshot'
-  const left = plan.members.filter(({ id }) => isToFollow(plan, id)).map(({ id }) => nameOf(plan, id))
-  if (left.length === 0) return null
-  return `the datastore was restored from a snapshot, which these servers cannot use until they roll back too: ${left.join(', ')}. Resume the rollout, or remove them with \`muster node remove\``
+
+  const pendingServers = plan.members
+    .filter(({ id }) => mustStillRollBack(plan, id))
+    .map(({ id }) => nameOf(plan, id))
+  if (pendingServers.length === 0) return null
+  return `the datastore was restored from a snapshot, which these servers cannot use until they roll back too: ${pendingServers.join(', ')}. Resume the rollout, or remove them with \`muster node remove\``
 }

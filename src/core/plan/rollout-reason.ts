@@ -1,5 +1,5 @@
 /**
- * Reads the reason of a halted rollout. The signed plan carries these facts only in that text, at every format level,
+ * Reads the reason of a halted rollout. The signed plan carries these details only in that text, at every format level,
  * so its writers must keep this wording. The results are used only for display.
  */
 

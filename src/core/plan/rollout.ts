@@ -28,6 +28,7 @@ export interface Rollout {
   readonly isCanaryPassed: boolean
   /** The machines that are not updated yet, including those whose rollout step is in progress. */
   readonly left: readonly NodeId[]
+  /** The machines that have completed their rollout step. */
   readonly moved: readonly NodeId[]
   /** The machine that currently holds the disruption lock for this rollout. Agents need it only for `muster run`. */
   readonly holder: NodeId | null
@@ -40,7 +41,8 @@ export interface Rollout {
 const NO_CANARY = { canary: 0, isCanaryPassed: true } as const
 
 export function rolloutOf(plan: Plan, kind: RolloutKind): Rollout | null {
-  const { act, rollout, os, errand } = plan
+  const { act: lock, rollout, os, errand: commandRollout } = plan
+
   switch (kind) {
     case 'settings': {
       if (rollout === null || rollout.before === null) return null
@@ -55,7 +57,7 @@ export function rolloutOf(plan: Plan, kind: RolloutKind): Rollout | null {
         ...NO_CANARY,
         moved,
         left: [...serversLeft(plan), ...agentsLeft(plan)],
-        holder: act?.kind === 'upgrade' ? act.node : null,
+        holder: lock?.kind === 'upgrade' ? lock.node : null,
         under: rollout.under.map((node) => ({ node, attempt: 0 })),
         failed: [],
       }
@@ -75,14 +77,14 @@ export function rolloutOf(plan: Plan, kind: RolloutKind): Rollout | null {
         isCanaryPassed,
         moved,
         left: osLeft(plan, os),
-        holder: act?.kind === 'reboot' ? act.node : null,
+        holder: lock?.kind === 'reboot' ? lock.node : null,
         under,
         failed,
       }
     }
     case 'command': {
-      if (errand === undefined) return null
-      const { number, state, reason, acceptDowntime, left, moved, attempt, failed } = errand
+      if (commandRollout === undefined) return null
+      const { number, state, reason, acceptDowntime, left, moved, attempt: lockId, failed } = commandRollout
       return {
         kind,
         number,
@@ -93,7 +95,7 @@ export function rolloutOf(plan: Plan, kind: RolloutKind): Rollout | null {
         ...NO_CANARY,
         left,
         moved,
-        holder: act?.kind === 'run' && act.attempt === attempt ? act.node : null,
+        holder: lock?.kind === 'run' && lock.attempt === lockId ? lock.node : null,
         under: [],
         failed: failed === null ? [] : [{ node: failed, attempt: 0, reason: reason ?? '' }],
       }
@@ -102,42 +104,44 @@ export function rolloutOf(plan: Plan, kind: RolloutKind): Rollout | null {
 }
 
 /** Converts a rollout from the common `Rollout` form back to the fields in which its kind is stored. */
-export function storeRollout(plan: Plan, changed: Rollout): Partial<Pick<Plan, 'rollout' | 'os' | 'errand'>> {
-  const { kind, state, reason, acceptDowntime, isCanaryPassed, left, moved, holder, under, failed } = changed
-  const { rollout, os, errand } = plan
-  const common = { reason, acceptDowntime, moved: [...moved] }
+export function storeRollout(plan: Plan, updated: Rollout): Partial<Pick<Plan, 'rollout' | 'os' | 'errand'>> {
+  const { kind, state, reason, acceptDowntime, isCanaryPassed, left, moved, holder, under, failed } = updated
+  const { rollout, os, errand: commandRollout } = plan
+  const commonFields = { reason, acceptDowntime, moved: [...moved] }
+
   switch (kind) {
     case 'settings': {
       if (rollout === null || state === 'aborted') return {}
       if (state === 'done') {
         return { rollout: { ...rollout, state, reason, before: null, left: [], moved: [], under: [] } }
       }
-      return { rollout: { ...rollout, ...common, state, under: under.map(({ node }) => node) } }
+      return { rollout: { ...rollout, ...commonFields, state, under: under.map(({ node }) => node) } }
     }
     case 'image': {
       if (os === null || state === 'done') return {}
-      const { acceptDowntime: _, ...others } = common
+      const { acceptDowntime: _, ...osFields } = commonFields
       const policy = { ...os.policy, acceptDowntime }
       return {
-        os: { ...os, ...others, state, policy, isCanaryPassed, under: [...under], failed: [...failed] },
+        os: { ...os, ...osFields, state, policy, isCanaryPassed, under: [...under], failed: [...failed] },
       }
     }
     case 'command': {
       // Delete a finished or aborted `muster run --all` rollout from the plan, because older releases cannot parse it
       // in those states.
-      if (errand === undefined || state === 'aborted' || state === 'done') {
-        const queued = errand?.queued ?? []
-        const newest = queued.at(-1)
-        return { errand: newest && withQueue(newest, queued.slice(0, -1)) }
+      if (commandRollout === undefined || state === 'aborted' || state === 'done') {
+        const queued = commandRollout?.queued ?? []
+        const newestCommand = queued.at(-1)
+        return { errand: newestCommand && withQueue(newestCommand, queued.slice(0, -1)) }
       }
-      const attempt = holder === null ? null : errand.attempt
+
+      const lockId = holder === null ? null : commandRollout.attempt
       return {
         errand: {
-          ...errand,
-          ...common,
+          ...commandRollout,
+          ...commonFields,
           state,
           left: [...left],
-          attempt,
+          attempt: lockId,
           failed: failed.at(-1)?.node ?? null,
         },
       }
@@ -145,34 +149,40 @@ export function storeRollout(plan: Plan, changed: Rollout): Partial<Pick<Plan, '
   }
 }
 
+/** Returns the plan's rollouts with every reference to this node removed. */
 export function withoutNode(
-  { rollout, os, errand, act }: Plan,
+  { rollout, os, errand: commandRollout, act: lock }: Plan,
   node: NodeId,
 ): Pick<Plan, 'rollout' | 'os' | 'errand'> {
-  const others = (nodes: readonly NodeId[]): NodeId[] => nodes.filter((id) => id !== node)
+  const withoutId = (nodes: readonly NodeId[]): NodeId[] => nodes.filter((id) => id !== node)
   const isOther = (rolloutStep: RolloutStep): boolean => rolloutStep.node !== node
-  const { queued = [] } = errand ?? {}
-  const stillQueued = queued.map((one) => ({ ...one, left: others(one.left), moved: others(one.moved) }))
+  const { queued = [] } = commandRollout ?? {}
+  const stillQueued = queued.map((command) => ({
+    ...command,
+    left: withoutId(command.left),
+    moved: withoutId(command.moved),
+  }))
+
   return {
     rollout: rollout && {
       ...rollout,
-      moved: others(rollout.moved),
-      under: others(rollout.under),
-      left: rollout.left.map((layer) => ({ ...layer, nodes: others(layer.nodes) })),
+      moved: withoutId(rollout.moved),
+      under: withoutId(rollout.under),
+      left: rollout.left.map((layer) => ({ ...layer, nodes: withoutId(layer.nodes) })),
     },
     os: os && {
       ...os,
-      moved: others(os.moved),
+      moved: withoutId(os.moved),
       under: os.under.filter(isOther),
       failed: os.failed.filter(isOther),
     },
-    ...(errand !== undefined && {
+    ...(commandRollout !== undefined && {
       errand: {
-        ...errand,
-        left: others(errand.left),
-        moved: others(errand.moved),
-        attempt: act?.kind === 'run' && act.node === node ? null : errand.attempt,
-        failed: errand.failed === node ? null : errand.failed,
+        ...commandRollout,
+        left: withoutId(commandRollout.left),
+        moved: withoutId(commandRollout.moved),
+        attempt: lock?.kind === 'run' && lock.node === node ? null : commandRollout.attempt,
+        failed: commandRollout.failed === node ? null : commandRollout.failed,
         ...(queued.length > 0 && { queued: stillQueued }),
       },
     }),

@@ -1,7 +1,7 @@
 /**
  * Defines the cluster settings that are secret: the backup bucket, the webhook and the heartbeat URL (rule 27 of
- * docs/protocol.md). Each server has its own encrypted copy in the plan, beside its copy of the servers' secret. A server
- * therefore gets the settings with its promotion, and loses them with its demotion or removal.
+ * docs/protocol.md). Each server has its own encrypted copy in the plan, next to its copy of the servers' secret. A
+ * server therefore gets the settings with its promotion, and loses them with its demotion or removal.
  *
  * The settings are not encrypted with the servers' secret, because a demoted server may still have that secret in its
  * genesis, and keeps receiving the plan.

@@ -3,14 +3,14 @@ import type { NodeId } from '../base/ids.ts'
 import type { Claim } from '../base/record.ts'
 import { type ClusterSettings, isKubernetes, type ServerTarget } from '../base/settings.ts'
 
-const SIZES = [7, 5, 3, 1] as const
+const SERVER_COUNTS = [7, 5, 3, 1] as const
 
-export function serverTarget(target: ServerTarget, nodes: number): number {
+export function serverTarget(target: ServerTarget, nodeCount: number): number {
   if (target !== 'auto') return target
-  return nodes < 3 ? 1 : nodes <= 6 ? 3 : 5
+  return nodeCount < 3 ? 1 : nodeCount <= 6 ? 3 : 5
 }
 
-const preferenceOrder = { prefer: 0, neutral: 1, avoid: 2, never: 3 } as const
+const PREFERENCE_ORDER = { prefer: 0, neutral: 1, avoid: 2, never: 3 } as const
 
 /** Scores a machine's CPUs and memory coarsely, so that a difference of a few MiB does not affect the choice. */
 const sizeClass = (claim: Claim): number =>
@@ -37,25 +37,26 @@ export const rankingFor = ({ distribution }: ClusterSettings): ServerRanking =>
 
 /** Chooses the servers of a new cluster. The result is never empty, because the proposing node is always eligible. */
 export function chooseServers(
-  ranked: readonly { readonly node: NodeId; readonly claim: Claim }[],
+  candidates: readonly { readonly node: NodeId; readonly claim: Claim }[],
   target: ServerTarget,
   ranking: ServerRanking,
 ): NodeId[] {
-  const able = ranked.filter(({ claim }) => claim.serverPreference !== 'never')
-  const wanted = Math.min(serverTarget(target, ranked.length), able.length)
-  const count = SIZES.find((size) => size <= wanted) ?? 1
-  return byFitness(able, ranking)
+  const eligible = candidates.filter(({ claim }) => claim.serverPreference !== 'never')
+  const desiredCount = Math.min(serverTarget(target, candidates.length), eligible.length)
+  const count = SERVER_COUNTS.find((size) => size <= desiredCount) ?? 1
+
+  return byFitness(eligible, ranking)
     .slice(0, count)
-    .map((founder) => founder.node)
+    .map((candidate) => candidate.node)
 }
 
 export const byFitness = <T extends { readonly claim: Claim }>(
-  ranked: readonly T[],
+  candidates: readonly T[],
   ranking: ServerRanking,
 ): T[] =>
-  [...ranked].sort(
+  [...candidates].sort(
     (a, b) =>
-      preferenceOrder[a.claim.serverPreference] - preferenceOrder[b.claim.serverPreference] ||
+      PREFERENCE_ORDER[a.claim.serverPreference] - PREFERENCE_ORDER[b.claim.serverPreference] ||
       (ranking === 'minimum-first' ? shortfall(a.claim) - shortfall(b.claim) : 0) ||
       sizeClass(b.claim) - sizeClass(a.claim),
   )

@@ -25,22 +25,25 @@ export interface JoinSettings {
 export function joinSettingsOf(plan: Plan, isReachable: (member: NodeId) => boolean): JoinSettings | null {
   const target = newestSettings(plan)
   if (plan.settings.distribution !== 'k3s' || target === null) return null
-  const { members } = plan.datastore
-  const agreed = new Map(members.map((id) => [id, compatibilityKey(revisionFor(plan, id)?.settings)]))
-  if (new Set([...agreed.values(), compatibilityKey(target.settings)]).size === 1) return null
 
-  const through = ({ settings }: Revision): NodeId[] =>
-    members.filter((id) => agreed.get(id) === compatibilityKey(settings))
+  const { members } = plan.datastore
+  const keysByServer = new Map(members.map((id) => [id, compatibilityKey(revisionFor(plan, id)?.settings)]))
+  if (new Set([...keysByServer.values(), compatibilityKey(target.settings)]).size === 1) return null
+
+  const compatibleServers = ({ settings }: Revision): NodeId[] =>
+    members.filter((id) => keysByServer.get(id) === compatibilityKey(settings))
 
   // Skip replaced settings that no server runs. They may be broken, and the operator can no longer correct them.
-  const usable = new Set([target.revision, ...members.map((id) => revisionFor(plan, id)?.revision)])
-  const open = revisionsInUse(plan).filter((one) => usable.has(one.revision) && through(one).length > 0)
-  const revision = open.find((one) => through(one).some(isReachable)) ?? open[0]
-  return revision === undefined ? null : { revision, through: through(revision) }
+  const usableRevisions = new Set([target.revision, ...members.map((id) => revisionFor(plan, id)?.revision)])
+  const joinable = revisionsInUse(plan).filter(
+    (candidate) => usableRevisions.has(candidate.revision) && compatibleServers(candidate).length > 0,
+  )
+  const revision = joinable.find((candidate) => compatibleServers(candidate).some(isReachable)) ?? joinable[0]
+  return revision === undefined ? null : { revision, through: compatibleServers(revision) }
 }
 
 /** The flags that must match between k3s servers (`CriticalControlArgs`), except those that muster sets. */
-const COMPARED =
+const CRITICAL_FLAGS_PATTERN =
   /^--?(cluster-cidr|service-cidr|cluster-dns|cluster-domain|disable|disable-cloud-controller|disable-helm-controller|disable-network-policy|secrets-encryption|secrets-encryption-provider|flannel-ipv6-masq|flannel-ip-masq-disable-random-fully|flannel-external-ip|egress-selector-mode|supervisor-metrics)(=|$)/
 
 /**
@@ -49,11 +52,15 @@ const COMPARED =
  */
 function compatibilityKey(settings: KubernetesSettings | undefined): string {
   if (settings === undefined) return ''
+
   const { version, flannel, registry, server } = settings
-  const flags = server.args.flatMap((argument, at) => {
-    const [, , end] = COMPARED.exec(argument) ?? []
+  const flags = server.args.flatMap((argument, index) => {
+    const [, , separator] = CRITICAL_FLAGS_PATTERN.exec(argument) ?? []
     // Without `=`, as in `--disable servicelb`, the value is the next argument.
-    return end === undefined ? [] : [end === '=' ? argument : `${argument}=${server.args[at + 1] ?? ''}`]
+    return separator === undefined
+      ? []
+      : [separator === '=' ? argument : `${argument}=${server.args[index + 1] ?? ''}`]
   })
+
   return JSON.stringify([version, flannel, registry, server.replaceArgs, flags.sort()])
 }

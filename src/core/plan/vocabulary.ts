@@ -33,10 +33,11 @@ export const UNREADY_REASONS: Readonly<Record<UnreadyPart, string>> = {
  * Returns the display name for a type of disruption lock. `upgrade` is shown as "reconfigure" and `reset` as "rebuild",
  * to avoid confusion with `muster upgrade` and `muster reset`.
  */
-export function lockWord(given: string): string {
-  const kind = lockKindSchema.safeParse(given).data
+export function lockWord(storedKind: string): string {
+  const kind = lockKindSchema.safeParse(storedKind).data
   // The status of a later release may name another kind.
-  if (kind === undefined) return given
+  if (kind === undefined) return storedKind
+
   switch (kind) {
     case 'upgrade':
       return 'reconfigure'

@@ -18,7 +18,7 @@ import type { NodeState } from '../state.ts'
 import { excusedAppsSchema } from './excused-apps.ts'
 import type { AppsWait, Lacking } from './state.ts'
 
-type Gap = NonNullable<AppsWait['gap']>
+type StepGap = NonNullable<AppsWait['gap']>
 
 export const APPS_STATUS = 'Kubernetes to report the status of the apps'
 
@@ -29,77 +29,95 @@ export function tickAppsWait(step: Step): void {
     state.appsWaits.clear()
     return
   }
+
   for (const kind of ROLLOUT_KINDS) {
     const rollout = rolloutOf(plan, kind)
     if (rollout === null || rollout.left.length === 0) state.appsWaits.delete(kind)
-    else follow(step, plan, rollout)
+    else updateWait(step, plan, rollout)
   }
   announceWaits(step)
 }
 
 /** Tells the other nodes, through the leader's heartbeats, what each rollout waits for. */
 function announceWaits({ state, now }: Step): void {
-  const delayed = ROLLOUT_KINDS.find((kind) => isDelayed(state.appsWaits.get(kind)?.gap, now))
-  const awaited = delayed && appsAwaited(state, delayed)?.slice(0, 400)
+  const delayedKind = ROLLOUT_KINDS.find((kind) => isDelayed(state.appsWaits.get(kind)?.gap, now))
+  const awaitedText = delayedKind && appsAwaited(state, delayedKind)?.slice(0, 400)
+
   // Include the apps that were already broken when each rollout began. Otherwise a new leader would delay the rollout by
   // up to five minutes, waiting for those apps.
   const excused = [...state.appsWaits].flatMap(
     ([kind, { number, excused: apps }]) => excusedAppsSchema.safeParse({ kind, number, apps }).data ?? [],
   )
-  setAwaitedApps(state, awaited, excused.length > 0 ? excused : undefined)
+
+  setAwaitedApps(state, awaitedText, excused.length > 0 ? excused : undefined)
 }
 
 /** Whether to tell the other nodes about a wait. The first query usually ends the wait within a moment. */
-function isDelayed(gap: Gap | null | undefined, now: Millis): boolean {
+function isDelayed(gap: StepGap | null | undefined, now: Millis): boolean {
   if (gap == null) return false
   if (gap.short === null) return now >= gap.since + APPS_POLL_MS
   return gap.short.length > 0
 }
 
-// --- asking Kubernetes between two machines --------------------------------------------------------------
+// --- querying Kubernetes between two machines ------------------------------------------------------------
 
-function follow(step: Step, plan: Plan, rollout: Rollout): void {
+function updateWait(step: Step, plan: Plan, rollout: Rollout): void {
   const { state, now } = step
-  const wait = waitOf(state, rollout)
+  const wait = currentWait(state, rollout)
   state.appsWaits.set(rollout.kind, wait)
+
   if (rollout.state !== 'running') {
     // The first answer after the rollout resumes decides which apps are excused.
     wait.excused = 'next'
     wait.gap = null
     return
   }
+
   const isBetweenMachines = plan.act === null && rollout.under.length === 0
   if (!isBetweenMachines) {
     wait.gap = null
     return
   }
-  const moved = rollout.moved.length
+
+  const completedCount = rollout.moved.length
   // Before its first machine, the rollout cannot have degraded any app.
-  if (moved === 0) wait.excused ??= 'next'
-  if (wait.gap?.moved !== moved) {
-    wait.gap = { moved, since: now, askedAt: null, askAt: now, answeredAt: now, short: null, rebuilding: [] }
+  if (completedCount === 0) wait.excused ??= 'next'
+  if (wait.gap?.moved !== completedCount) {
+    wait.gap = {
+      moved: completedCount,
+      since: now,
+      askedAt: null,
+      askAt: now,
+      answeredAt: now,
+      short: null,
+      rebuilding: [],
+    }
   }
-  askWhenDue(step, wait.gap)
+
+  queryWhenDue(step, wait.gap)
 }
 
 /** Returns the rollout's wait, or a new wait with the excused apps that the previous leader announced. */
-function waitOf(state: NodeState, { kind, number }: Rollout): AppsWait {
-  const known = state.appsWaits.get(kind)
-  if (known?.number === number) return known
+function currentWait(state: NodeState, { kind, number }: Rollout): AppsWait {
+  const existingWait = state.appsWaits.get(kind)
+  if (existingWait?.number === number) return existingWait
+
   const inherited = state.heartbeats.view.excused?.find(
-    (told) => told.kind === kind && told.number === number,
+    (announced) => announced.kind === kind && announced.number === number,
   )
   return { number, excused: inherited?.apps ?? null, abandoned: [], isApiAbandoned: false, gap: null }
 }
 
-function askWhenDue(step: Step, gap: Gap): void {
+function queryWhenDue(step: Step, gap: StepGap): void {
   const { now } = step
   if (now < gap.askAt) return
+
   if (gap.askedAt !== null) {
-    const lacking = { state: 'unknown', reason: 'the query timed out' } as const
-    takeApps(step, { kind: 'apps', at: gap.askedAt, lacking })
+    const degraded = { state: 'unknown', reason: 'the query timed out' } as const
+    takeApps(step, { kind: 'apps', at: gap.askedAt, lacking: degraded })
     return
   }
+
   gap.askedAt = now
   gap.askAt = after(step, APPS_ANSWER_MS)
   step.effects.push({ kind: 'ask-apps', at: now })
@@ -108,45 +126,64 @@ function askWhenDue(step: Step, gap: Gap): void {
 // --- deciding whether the next machine may restart -------------------------------------------------------
 
 /** Handles the result of a query. The rollout continues once `gap.short` is empty. */
-export function takeApps(step: Step, { at, lacking }: Extract<Event, { kind: 'apps' }>): void {
+export function takeApps(
+  step: Step,
+  { at: queriedAt, lacking: degraded }: Extract<Event, { kind: 'apps' }>,
+): void {
   for (const [kind, wait] of step.state.appsWaits) {
     const { gap } = wait
-    if (gap?.askedAt !== at) continue
-    if (lacking.state === 'known') takeAnswer(step, kind, wait, gap, lacking.value)
-    else if (!awaitsApi(step, kind, wait, gap)) abandonApi(step, wait, gap, lacking.reason)
+    if (gap?.askedAt !== queriedAt) continue
+
+    if (degraded.state === 'known') handleQueryResult(step, kind, wait, gap, degraded.value)
+    else if (!awaitsApi(step, kind, wait, gap)) abandonApi(step, wait, gap, degraded.reason)
+
     gap.askedAt = null
     gap.askAt = gap.short?.length === 0 ? NEVER : after(step, APPS_POLL_MS)
   }
 }
 
-function takeAnswer(step: Step, kind: RolloutKind, wait: AppsWait, gap: Gap, lacking: Lacking): void {
+function handleQueryResult(
+  step: Step,
+  kind: RolloutKind,
+  wait: AppsWait,
+  gap: StepGap,
+  degraded: Lacking,
+): void {
   gap.answeredAt = step.now
-  awaitRecoveredAgain(wait, lacking)
-  if (wait.excused === 'next') wait.excused = brokenBeforehand(gap, lacking)
-  const apps = appsToAwait(kind, wait, lacking)
-  gap.rebuilding = lacking.rebuilding.filter((replica) => !isExcused(wait, replica))
-  if (step.now >= gap.since + APPS_OVERDUE_MS) abandonOverdue(step, kind, wait, apps, lacking)
+  awaitRecoveredAgain(wait, degraded)
+  if (wait.excused === 'next') wait.excused = initiallyDegraded(gap, degraded)
+
+  const apps = appsToAwait(kind, wait, degraded)
+  gap.rebuilding = degraded.rebuilding.filter((replica) => !isExcused(wait, replica))
+  if (step.now >= gap.since + APPS_OVERDUE_MS) abandonOverdue(step, kind, wait, apps, degraded)
+
   const stillAwaited = apps.filter((app) => !wait.abandoned.includes(app))
   gap.short = [...stillAwaited, ...gap.rebuilding]
 }
 
 /** An abandoned app is awaited again once it has recovered, or once the API that hid its state has recovered. */
-function awaitRecoveredAgain(wait: AppsWait, { short }: Lacking): void {
-  wait.abandoned = wait.isApiAbandoned ? [] : wait.abandoned.filter((app) => short.includes(app))
+function awaitRecoveredAgain(wait: AppsWait, { short: degradedApps }: Lacking): void {
+  wait.abandoned = wait.isApiAbandoned ? [] : wait.abandoned.filter((app) => degradedApps.includes(app))
   wait.isApiAbandoned = false
 }
 
 /** Returns what a rollout excuses as it begins or resumes. Only resuming between machines excuses volume rebuilds. */
-const brokenBeforehand = ({ moved }: Gap, { short, rebuilding }: Lacking): readonly string[] =>
-  moved > 0 ? [...short, ...rebuilding] : short
+const initiallyDegraded = (
+  { moved: completedCount }: StepGap,
+  { short: degradedApps, rebuilding }: Lacking,
+): readonly string[] => (completedCount > 0 ? [...degradedApps, ...rebuilding] : degradedApps)
 
 const isExcused = ({ excused }: AppsWait, name: string): boolean =>
   excused !== null && excused !== 'next' && excused.includes(name)
 
 /** Returns the apps that lack replicas and are not excused. A rollout that stops pods also awaits starting replicas. */
-function appsToAwait(kind: RolloutKind, wait: AppsWait, { short, starting }: Lacking): string[] {
+function appsToAwait(
+  kind: RolloutKind,
+  wait: AppsWait,
+  { short: degradedApps, starting }: Lacking,
+): string[] {
   const stopsPods = kind !== 'settings'
-  return short.filter((app) => !isExcused(wait, app) || (stopsPods && starting.includes(app)))
+  return degradedApps.filter((app) => !isExcused(wait, app) || (stopsPods && starting.includes(app)))
 }
 
 /** After the time limit, keeps waiting only for the apps that this rollout is known to have degraded. */
@@ -155,19 +192,21 @@ function abandonOverdue(
   kind: RolloutKind,
   wait: AppsWait,
   apps: readonly string[],
-  { short }: Lacking,
+  { short: degradedApps }: Lacking,
 ): void {
   const isExcusedListLost = wait.excused === null
   // In a rollback, the bad image may be what degraded the apps.
   const isRollback = kind === 'image' && planOf(step.state)?.os?.isBack === true
-  if (isExcusedListLost || isRollback) wait.excused = short
-  const excused = apps.filter((app) => isExcused(wait, app))
-  abandon(step, wait, excused)
+  if (isExcusedListLost || isRollback) wait.excused = degradedApps
+
+  const excusedApps = apps.filter((app) => isExcused(wait, app))
+  abandonApps(step, wait, excusedApps)
 }
 
 /** Whether the last answer still stands, although the Kubernetes API has not answered this query. */
-function awaitsApi({ state, now }: Step, kind: RolloutKind, wait: AppsWait, gap: Gap): boolean {
+function awaitsApi({ state, now }: Step, kind: RolloutKind, wait: AppsWait, gap: StepGap): boolean {
   if (wait.isApiAbandoned) return false
+
   // New settings stop no pods, and a rollback that restores the datastore stops the API servers on purpose.
   const isOutageExpected = kind === 'settings' || (kind === 'image' && planOf(state)?.os?.restore != null)
   if (isOutageExpected && gap.short === null) return false
@@ -175,19 +214,22 @@ function awaitsApi({ state, now }: Step, kind: RolloutKind, wait: AppsWait, gap:
 }
 
 /** Stops waiting for the Kubernetes API and for the apps. Volume replicas that were rebuilding are still awaited. */
-function abandonApi(step: Step, wait: AppsWait, gap: Gap, reason: string): void {
+function abandonApi(step: Step, wait: AppsWait, gap: StepGap, reason: string): void {
   if (!wait.isApiAbandoned) log(step, 'warn', 'rollout.apps-unknown', { reason })
   wait.isApiAbandoned = true
   if (wait.excused === 'next') wait.excused = null
+
   const apps = gap.short?.filter((name) => !gap.rebuilding.includes(name)) ?? []
-  abandon(step, wait, apps)
+  abandonApps(step, wait, apps)
   gap.short = gap.rebuilding
 }
 
-function abandon(step: Step, wait: AppsWait, apps: readonly string[]): void {
-  const added = apps.filter((app) => !wait.abandoned.includes(app))
-  if (added.length > 0) log(step, 'warn', 'rollout.stopped-waiting', { apps: joinNames(added) })
-  wait.abandoned = [...wait.abandoned, ...added]
+function abandonApps(step: Step, wait: AppsWait, apps: readonly string[]): void {
+  const newlyAbandoned = apps.filter((app) => !wait.abandoned.includes(app))
+  if (newlyAbandoned.length > 0) {
+    log(step, 'warn', 'rollout.stopped-waiting', { apps: joinNames(newlyAbandoned) })
+  }
+  wait.abandoned = [...wait.abandoned, ...newlyAbandoned]
 }
 
 // --- reporting the wait ----------------------------------------------------------------------------------
@@ -204,6 +246,7 @@ export function appsAbandoned({ appsWaits }: NodeState, kind: RolloutKind): stri
  */
 export function appsAwaited(state: NodeState, kind: RolloutKind): string | null {
   if (!isLeader(state)) return state.heartbeats.view.apps ?? null
+
   const gap = state.appsWaits.get(kind)?.gap ?? null
   if (gap === null || gap.short?.length === 0) return null
   if (gap.short === null) return APPS_STATUS

@@ -16,8 +16,8 @@ import type { NodeState } from '../state.ts'
  */
 function architectureOf(state: NodeState, plan: Plan, id: NodeId): string | null {
   const name = nameOf(plan, id)
-  const ofNode = () => state.distribution.nodes.find((node) => node.name === name)?.architecture
-  return factsOf(state, id)?.architecture ?? ofNode() ?? null
+  const reportedByKubernetes = () => state.distribution.nodes.find((node) => node.name === name)?.architecture
+  return factsOf(state, id)?.architecture ?? reportedByKubernetes() ?? null
 }
 
 /** Groups the names of the members by architecture. Members of unknown architecture are left out. */
@@ -31,10 +31,13 @@ function namesByArchitecture(state: NodeState, plan: Plan, members: Plan['member
 }
 
 /** Names one machine for each architecture, because the leader's answer has a size limit. */
-function describe(names: ReadonlyMap<string, readonly string[]>, architectures: readonly string[]): string {
+function describeArchitectures(
+  names: ReadonlyMap<string, readonly string[]>,
+  architectures: readonly string[],
+): string {
   const texts = architectures.map((architecture) => {
-    const [first, ...others] = names.get(architecture) ?? []
-    return `${architecture} (${first}${others.length > 0 ? ` and ${others.length} more` : ''})`
+    const [firstName, ...otherNames] = names.get(architecture) ?? []
+    return `${architecture} (${firstName}${otherNames.length > 0 ? ` and ${otherNames.length} more` : ''})`
   })
   return texts.join(' and ')
 }
@@ -42,22 +45,24 @@ function describe(names: ReadonlyMap<string, readonly string[]>, architectures: 
 export function binaryArchitectureError(
   state: NodeState,
   plan: Plan,
-  wanted: KubernetesSettings,
+  desired: KubernetesSettings,
 ): Explanation | null {
   const binaryOf = ({ version, artefacts }: KubernetesSettings): Uint8Array => encode([version, artefacts])
   // A machine that joined without a binary for its architecture must not block changes of the other settings.
-  const isInUse = revisionsInUse(plan).some(({ settings }) => sameBytes(binaryOf(settings), binaryOf(wanted)))
-  if (wanted.artefacts.length === 0 || isInUse) return null
+  const isInUse = revisionsInUse(plan).some(({ settings }) =>
+    sameBytes(binaryOf(settings), binaryOf(desired)),
+  )
+  if (desired.artefacts.length === 0 || isInUse) return null
 
   const names = namesByArchitecture(state, plan, plan.members)
-  const listed: string[] = wanted.artefacts.map(({ arch }) => arch)
-  const missing = [...names.keys()].filter((architecture) => !listed.includes(architecture))
+  const providedArchitectures: string[] = desired.artefacts.map(({ arch }) => arch)
+  const missing = [...names.keys()].filter((architecture) => !providedArchitectures.includes(architecture))
   if (missing.length === 0) return null
 
   const kind = plan.settings.distribution
   const files = [...names.keys()].sort().map((arch) => (arch === 'amd64' ? `./${kind}` : `./${kind}-${arch}`))
   return {
-    message: `this change has no ${kind} binary for ${describe(names, missing)}`,
+    message: `this change has no ${kind} binary for ${describeArchitectures(names, missing)}`,
     hint: `pass one file for each architecture, as in \`muster ${kind} upgrade ${files.join(' ')}\`, or add distribution.download.${missing[0]}`,
   }
 }
@@ -72,24 +77,27 @@ export function imageArchitectureError(
   plan: Plan,
   { images }: OsRelease,
 ): Explanation | null {
-  const withSlots = plan.members.filter(({ id }) => factsOf(state, id)?.os != null)
-  const names = namesByArchitecture(state, plan, withSlots)
-  const all = [...names.keys()].sort()
+  const membersWithSlots = plan.members.filter(({ id }) => factsOf(state, id)?.os != null)
+  const names = namesByArchitecture(state, plan, membersWithSlots)
+  const architectures = [...names.keys()].sort()
 
   const imageFor = (architecture: string): Image | undefined =>
     images.find(({ arch }) => arch === null || arch === architecture)
 
-  const hint = `pass one image for each architecture, as in ${all.map((arch) => `${arch}=IMAGE`).join(' ')}. For a container image, pass --arch ${all.join(' ')}`
+  const hint = `pass one image for each architecture, as in ${architectures.map((arch) => `${arch}=IMAGE`).join(' ')}. For a container image, pass --arch ${architectures.join(' ')}`
 
-  const missing = all.filter((architecture) => imageFor(architecture) === undefined)
+  const missing = architectures.filter((architecture) => imageFor(architecture) === undefined)
   if (missing.length > 0) {
-    return { message: `this upgrade has no image for ${describe(names, missing)}`, hint }
+    return { message: `this upgrade has no image for ${describeArchitectures(names, missing)}`, hint }
   }
 
-  const sharing = all.filter((architecture) => {
+  const sharingOneImage = architectures.filter((architecture) => {
     const image = imageFor(architecture)
     return image?.arch === null && isFile(image)
   })
-  if (sharing.length < 2) return null
-  return { message: `this upgrade has a single image for ${describe(names, sharing)}`, hint }
+  if (sharingOneImage.length < 2) return null
+  return {
+    message: `this upgrade has a single image for ${describeArchitectures(names, sharingOneImage)}`,
+    hint,
+  }
 }

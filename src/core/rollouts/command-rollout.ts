@@ -18,29 +18,33 @@ import { nextOf, type RolloutStrategy } from './rollout-steps.ts'
 export function nextGuardedCommand(step: Step, plan: Plan): string | null {
   const rollout = rolloutOf(plan, 'command')
   if (rollout === null) return null
-  const { number, left, state } = rollout
-  const due = 'a command to have run on all machines'
-  if (left.length === 0) {
+
+  const { number, left: remainingNodes, state } = rollout
+  const pendingWork = 'a command to have run on all machines'
+  if (remainingNodes.length === 0) {
     log(step, 'info', 'errand.everywhere', { number })
     propose(step, { kind: 'errand-done', number })
-    return due
+    return pendingWork
   }
+
   // Let an OS rollback restore the datastore first, because no machine may be healthy until then.
   if (state !== 'running' || isRestoreDue(plan)) return null
-  const active = commandToRun(step, plan)
-  if (active !== number) {
-    propose(step, { kind: 'errand-switch', number: active })
-    return due
+  const commandNumber = commandToRun(step, plan)
+  if (commandNumber !== number) {
+    propose(step, { kind: 'errand-switch', number: commandNumber })
+    return pendingWork
   }
+
   // Choose the next machine for `muster run --all` as if no OS upgrades were running. The command still waits for the
   // running upgrades, but it then counts as pending, so that no new upgrade starts ahead of it.
-  const free = { ...plan, os: plan.os && { ...plan.os, under: [] } }
-  const node = nextOf(step, free, commandRolloutStrategy(step, free, rollout))
+  const planWithoutOsSteps = { ...plan, os: plan.os && { ...plan.os, under: [] } }
+  const node = nextOf(step, planWithoutOsSteps, commandRolloutStrategy(step, planWithoutOsSteps, rollout))
   if (node === undefined) return null
-  if (isOsUnderWay(plan)) return due
+
+  if (isOsUnderWay(plan)) return pendingWork
   if (node === step.state.id && plan.voters.length > 1) handOver(step, plan)
   else propose(step, { kind: 'errand', node })
-  return due
+  return pendingWork
 }
 
 /**
@@ -49,20 +53,24 @@ export function nextGuardedCommand(step: Step, plan: Plan): string | null {
  */
 function commandToRun(view: StateAt, plan: Plan): number {
   const commands = unfinishedCommands(plan)
-  const due = commands.find(({ left }) => left.length === 0 || left.some((id) => isReady(view, plan, id)))
-  return (due ?? commands.at(-1))?.number ?? 0
+  const dueCommand = commands.find(
+    ({ left: remainingNodes }) =>
+      remainingNodes.length === 0 || remainingNodes.some((id) => isReady(view, plan, id)),
+  )
+  return (dueCommand ?? commands.at(-1))?.number ?? 0
 }
 
 export function commandRolloutStrategy(view: StateAt, plan: Plan, rollout: Rollout): RolloutStrategy {
-  const { left, acceptDowntime } = rollout
-  const servers = left.filter((id) => isServer(plan, id) && isAwaited(view, id))
-  const failed = failuresSince(plan, 'run-all', ['run-failed', 'errand-halt'])
-  return retryingFirst(view, plan, failed, {
+  const { left: remainingNodes, acceptDowntime } = rollout
+  const servers = remainingNodes.filter((id) => isServer(plan, id) && isAwaited(view, id))
+  const failedNodes = failuresSince(plan, 'run-all', ['run-failed', 'errand-halt'])
+
+  return retryingFirst(view, plan, failedNodes, {
     rollout,
     next: servers.length > 0 ? 'servers' : 'agents',
-    order: left,
+    order: remainingNodes,
     servers,
-    lacks: (id) => lackOf(view, plan, id, acceptDowntime),
+    lacks: (id) => waitReasonOf(view, plan, id, acceptDowntime),
     under: [],
     unasked: [],
     patienceMs: plan.errand?.timeoutMs ?? 0,
@@ -72,10 +80,11 @@ export function commandRolloutStrategy(view: StateAt, plan: Plan, rollout: Rollo
   })
 }
 
-function lackOf(view: StateAt, plan: Plan, id: NodeId, acceptDowntime: boolean): string | null {
+function waitReasonOf(view: StateAt, plan: Plan, id: NodeId, acceptDowntime: boolean): string | null {
   if (!isAlive(view.state, id, view.now)) return 'is unreachable, and follows once it is back'
   if (!isReady(view, plan, id)) return `is not ready: ${stageText(view, plan, id)}`
+
   // Check the other preconditions as if the disruption lock were free. Waiting for the lock is reported elsewhere.
-  const free = { ...plan, act: null }
-  return guardedCommandError(free, { node: id, origin: id, acceptDowntime })?.message ?? null
+  const planWithoutLock = { ...plan, act: null }
+  return guardedCommandError(planWithoutLock, { node: id, origin: id, acceptDowntime })?.message ?? null
 }

@@ -20,33 +20,38 @@ import type { NodeState } from '../state.ts'
 
 export function tickDecline(step: Step): void {
   const { state, now, crypto } = step
-  const { acts } = state
+  const { acts: lockState } = state
   const plan = planOf(state)
-  const act = plan === null ? null : (ownLock(state) ?? agentStepAsLock(state, plan))
-  if (plan === null || act === null || !isUntouched(state, plan, act, now)) {
-    acts.waitsSince = null
-    if (acts.result?.kind === 'declined') acts.result = null
+  const lock = plan === null ? null : (ownLock(state) ?? agentStepAsLock(state, plan))
+
+  if (plan === null || lock === null || !isStepNotStarted(state, plan, lock, now)) {
+    lockState.waitsSince = null
+    if (lockState.result?.kind === 'declined') lockState.result = null
     return
   }
-  const { node, attempt } = act
-  if (!hasDeclined(state, plan, attempt)) {
-    if (osPhase(state, plan, now) !== 'called-off' && !isKeptWaiting(state, plan, act)) {
-      acts.waitsSince = null
+
+  const { node, attempt: lockId } = lock
+  if (!hasDeclined(state, plan, lockId)) {
+    if (osPhase(state, plan, now) !== 'called-off' && !isKeptWaiting(state, plan, lock)) {
+      lockState.waitsSince = null
       return
     }
-    acts.waitsSince ??= now
-    if (now - acts.waitsSince < DECLINE_MS || !worksAsBefore(state, act)) return
-    persist(step, { declined: { era: plan.era, attempt } })
-    acts.asking = null
-    acts.waitsSince = null
-    log(step, 'warn', 'act.declined', { act: act.kind, attempt })
+
+    lockState.waitsSince ??= now
+    if (now - lockState.waitsSince < DECLINE_MS || !isStillHealthy(state, lock)) return
+
+    persist(step, { declined: { era: plan.era, attempt: lockId } })
+    lockState.asking = null
+    lockState.waitsSince = null
+    log(step, 'warn', 'act.declined', { act: lock.kind, attempt: lockId })
   }
+
   // Release the disruption lock only once the machine is healthy and the new OS image is no longer selected for the
   // next boot. Otherwise a power cut would upgrade the machine while it does not hold the lock.
-  if (worksAsBefore(state, act) && (state.os.facts?.armed ?? null) === null) {
-    acts.result ??= {
+  if (isStillHealthy(state, lock) && (state.os.facts?.armed ?? null) === null) {
+    lockState.result ??= {
       kind: 'declined',
-      decline: signDecline(crypto, plan.era, { act: act.kind, node, attempt }),
+      decline: signDecline(crypto, plan.era, { act: lock.kind, node, attempt: lockId }),
     }
   }
 }
@@ -57,11 +62,12 @@ function agentStepAsLock({ id }: NodeState, plan: Plan): OwnLock | null {
   return rolloutStep === null ? null : { kind: 'reboot', node: id, attempt: rolloutStep.attempt }
 }
 
-type TakesDown = OwnLock & { readonly kind: 'upgrade' | 'reboot' }
+type RestartLock = OwnLock & { readonly kind: 'upgrade' | 'reboot' }
 
-function isUntouched(state: NodeState, plan: Plan, act: OwnLock, now: Millis): act is TakesDown {
+function isStepNotStarted(state: NodeState, plan: Plan, lock: OwnLock, now: Millis): lock is RestartLock {
   if (state.blocked !== null || isRecalling(state)) return false
-  switch (act.kind) {
+
+  switch (lock.kind) {
     case 'upgrade':
       // A server may postpone its rollout step only while it still runs the old Kubernetes settings, because the plan
       // will then list it as not updated.
@@ -74,11 +80,11 @@ function isUntouched(state: NodeState, plan: Plan, act: OwnLock, now: Millis): a
     case 'reset':
       return false
     default:
-      return assertNever(act)
+      return assertNever(lock)
   }
 }
 
-function worksAsBefore(state: NodeState, { kind }: TakesDown): boolean {
+function isStillHealthy(state: NodeState, { kind }: RestartLock): boolean {
   switch (kind) {
     case 'upgrade':
       return isDistributed(state)
@@ -90,10 +96,10 @@ function worksAsBefore(state: NodeState, { kind }: TakesDown): boolean {
 }
 
 /** Whether this server holds the disruption lock but cannot restart: it lacks approval, or the rollout is stopped. */
-function isKeptWaiting(state: NodeState, plan: Plan, act: TakesDown): boolean {
-  const { asking, permitted } = state.acts
-  if (permitted === act.attempt) return false
-  return asking !== null || (act.kind === 'upgrade' && plan.rollout?.state !== 'running')
+function isKeptWaiting(state: NodeState, plan: Plan, lock: RestartLock): boolean {
+  const { asking: permitRequest, permitted: permittedLockId } = state.acts
+  if (permittedLockId === lock.attempt) return false
+  return permitRequest !== null || (lock.kind === 'upgrade' && plan.rollout?.state !== 'running')
 }
 
 export function declineDeadlines({ acts: { waitsSince } }: NodeState, now: Millis): Deadline[] {

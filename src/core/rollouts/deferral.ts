@@ -9,6 +9,7 @@ import type { Plan } from '../plan/plan.ts'
 /** Returns true if it proposed to defer a rollout. */
 export function deferRollouts(step: Step, plan: Plan): boolean {
   if (!has(plan, 'cause.defer')) return false
+
   for (const kind of DEFERRABLE_KINDS) {
     const rollout = kind === 'settings' ? plan.rollout : plan.errand
     if (rollout == null || rollout.isDeferred === true) continue

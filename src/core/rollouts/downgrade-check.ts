@@ -11,17 +11,20 @@ import { isNewestInUse, revisionOf, revisionsInUse } from '../plan/revisions.ts'
 export function downgradeError(
   { state, now }: StateAt,
   plan: Plan,
-  wanted: KubernetesSettings,
+  desired: KubernetesSettings,
 ): Explanation | null {
   const current = plan.settings.k3s
   if (current === null || plan.datastore.clusterId === null) return null
-  const reported = plan.members.flatMap(({ id }) =>
+
+  const reportedVersions = plan.members.flatMap(({ id }) =>
     isAlive(state, id, now) ? (factsOf(state, id)?.distribution?.version ?? []) : [],
   )
+
   // Collect the configured Kubernetes versions that machines may be running. Skip the newest if no machine has started
   // it, so that correcting a mistyped version does not count as a downgrade.
-  const named = revisionsInUse(plan)
+  const configuredVersions = revisionsInUse(plan)
     .filter(({ revision }) => revision !== revisionOf(plan) || isNewestInUse(plan))
     .flatMap(({ settings }) => settings.version ?? [])
-  return downgradeIn(current, wanted, [...named, ...reported])
+
+  return downgradeIn(current, desired, [...configuredVersions, ...reportedVersions])
 }

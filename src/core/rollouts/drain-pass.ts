@@ -45,32 +45,35 @@ export function drainPass(
   { machine, waitedMs, timeoutMs }: DrainProgress,
 ): DrainPass {
   const limitMs = Math.max(APPS_OVERDUE_MS, timeoutMs)
-  const waits = `waits up to ${Math.round(limitMs / 60_000)} min for`
+  const waitText = `waits up to ${Math.round(limitMs / 60_000)} min for`
+
   if (holds.state === 'unknown') {
     return waitedMs < limitMs
-      ? { mayEvict: () => false, waiting: `${waits} ${APPS_STATUS}`, warnings: [] }
+      ? { mayEvict: () => false, waiting: `${waitText} ${APPS_STATUS}`, warnings: [] }
       : { mayEvict: () => true, waiting: null, warnings: [`stopped waiting for ${APPS_STATUS}`] }
   }
 
   const isActive = ({ cause }: Hold): boolean =>
     waitedMs < (cause === 'last-replica' ? limitMs : DRAIN_NOTICE_MS)
 
-  const active = holds.value.filter(isActive)
-  const expired = holds.value.filter((hold) => !isActive(hold))
-  const awaited = appsIn(active, ['last-replica', 'no-place', 'other-drain'])
-  const abandoned = appsIn(expired, ['last-replica', 'no-place'])
-  const stranded = appsIn(holds.value, ['cordon'])
+  const activeHolds = holds.value.filter(isActive)
+  const expiredHolds = holds.value.filter((hold) => !isActive(hold))
+  const awaitedApps = appNames(activeHolds, ['last-replica', 'no-place', 'other-drain'])
+  const abandonedApps = appNames(expiredHolds, ['last-replica', 'no-place'])
+  const strandedApps = appNames(holds.value, ['cordon'])
+
   const warnings: string[] = []
-  if (abandoned !== '') warnings.push(`stopped waiting for another ready replica of ${abandoned}`)
-  if (stranded !== '') {
-    warnings.push(`evicts ${stranded}, which cannot return until you run \`kubectl uncordon ${machine}\``)
+  if (abandonedApps !== '') warnings.push(`stopped waiting for another ready replica of ${abandonedApps}`)
+  if (strandedApps !== '') {
+    warnings.push(`evicts ${strandedApps}, which cannot return until you run \`kubectl uncordon ${machine}\``)
   }
+
   return {
-    mayEvict: (uid) => !active.some((hold) => hold.uid === uid),
-    waiting: awaited === '' ? null : `${waits} another ready replica of ${awaited}`,
+    mayEvict: (uid) => !activeHolds.some((hold) => hold.uid === uid),
+    waiting: awaitedApps === '' ? null : `${waitText} another ready replica of ${awaitedApps}`,
     warnings,
   }
 }
 
-const appsIn = (holds: readonly Hold[], causes: readonly Hold['cause'][]): string =>
+const appNames = (holds: readonly Hold[], causes: readonly Hold['cause'][]): string =>
   joinNames([...new Set(holds.filter(({ cause }) => causes.includes(cause)).map(({ app }) => app))])

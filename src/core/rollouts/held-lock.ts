@@ -22,27 +22,36 @@ import type { NodeState } from '../state.ts'
 
 export function tickHeldLock(step: Step): void {
   const { state, now } = step
-  const act = ownLock(state)
+  const lock = ownLock(state)
   const plan = planOf(state)
-  const { acts } = state
-  const held = plan?.act?.attempt ?? null
-  if (acts.seen?.attempt !== held) acts.seen = held === null ? null : { attempt: held, at: now }
+  const { acts: lockState } = state
+
+  const heldLockId = plan?.act?.attempt ?? null
+  if (lockState.seen?.attempt !== heldLockId) {
+    lockState.seen = heldLockId === null ? null : { attempt: heldLockId, at: now }
+  }
+
   const isIdle = plan === null || state.blocked !== null || isRecalling(state)
-  const rolloutStep = isIdle ? null : (act ?? osRolloutStepOf(plan, state.id))
-  if (acts.result !== null && signedResult(acts.result).attempt !== rolloutStep?.attempt) acts.result = null
-  if (isIdle || act === null || isObsoleteJoin(state, act)) {
-    acts.asking = null
-    acts.permitted = null
+  const rolloutStep = isIdle ? null : (lock ?? osRolloutStepOf(plan, state.id))
+  if (lockState.result !== null && signedResult(lockState.result).attempt !== rolloutStep?.attempt) {
+    lockState.result = null
+  }
+
+  if (isIdle || lock === null || isObsoleteJoin(state, lock)) {
+    lockState.asking = null
+    lockState.permitted = null
     return
   }
+
   // If this server already runs the new settings, report success without asking the other servers for approval again.
   // The original approval is lost if the daemon restarts during the update.
-  const isChanged = act.kind === 'upgrade' && runsNewest(plan, state.distribution)
-  if ((isChanged || acts.permitted === act.attempt) && endsWithDatastoreOutcome(act.kind)) {
-    report(step, plan, act, act.kind)
-    if (acts.permitted === act.attempt) return
+  const runsNewSettings = lock.kind === 'upgrade' && runsNewest(plan, state.distribution)
+  if ((runsNewSettings || lockState.permitted === lock.attempt) && endsWithDatastoreOutcome(lock.kind)) {
+    signOutcome(step, plan, lock, lock.kind)
+    if (lockState.permitted === lock.attempt) return
   }
-  askForPermits(step, plan, act, stepWanted(state, plan, act, now))
+
+  askForPermits(step, plan, lock, stepNeedingPermit(state, plan, lock, now))
 }
 
 /**
@@ -56,67 +65,78 @@ const isObsoleteJoin = (state: NodeState, { kind }: OwnLock): boolean =>
   state.replication.leader === null &&
   isDroppedByRecovery(state)
 
-function stepWanted(state: NodeState, plan: Plan, act: OwnLock, now: Millis): LockStep | null {
+function stepNeedingPermit(state: NodeState, plan: Plan, lock: OwnLock, now: Millis): LockStep | null {
   // During a cluster shutdown, do not ask the servers to approve a disruptive operation. An approved reboot could
   // restart the machine when it should power off.
   if (state.shutdown === 'going') return null
   if (awaitsBaseline(state)) return null
-  switch (act.kind) {
+
+  switch (lock.kind) {
     case 'reboot':
       return stepToPermit(state, plan, now)
     case 'run':
-      return wantsGuardedCommandPermit(state, act) ? 'begin' : null
+      return wantsGuardedCommandPermit(state, lock) ? 'begin' : null
     case 'initialise':
     case 'join':
     case 'upgrade':
     case 'reset':
-      return isPrepared(state, plan, act) && !hasDeclined(state, plan, act.attempt) ? 'begin' : null
+      return isPrepared(state, plan, lock) && !hasDeclined(state, plan, lock.attempt) ? 'begin' : null
     default:
-      return assertNever(act)
+      return assertNever(lock)
   }
 }
 
 /**
  * Whether the server has downloaded the k3s or k0s files that it needs, and has taken any required datastore snapshot.
  */
-function isPrepared(state: NodeState, plan: Plan, act: OwnLock): boolean {
+function isPrepared(state: NodeState, plan: Plan, lock: OwnLock): boolean {
   const { prepared, snapshot } = state.distribution
   if (!isKubernetes(plan.settings.distribution)) return true
   if (prepared !== revisionOf(plan)) return false
-  const wanted = act.kind === 'upgrade' ? (plan.rollout?.snapshot ?? null) : null
-  return wanted === null || wanted.taken || snapshot === wanted.name
+
+  const requiredSnapshot = lock.kind === 'upgrade' ? (plan.rollout?.snapshot ?? null) : null
+  return requiredSnapshot === null || requiredSnapshot.taken || snapshot === requiredSnapshot.name
 }
 
-function report(step: Step, plan: Plan, act: OwnLock, kind: LockOutcome['act']): void {
+function signOutcome(step: Step, plan: Plan, lock: OwnLock, kind: LockOutcome['act']): void {
   const { state } = step
-  const { distribution: facts, acts } = state
+  const { distribution: observed, acts: lockState } = state
   const revision = revisionOf(plan)
-  const isSigned = acts.result?.kind === 'outcome' && acts.result.outcome.revision === revision
-  if (isSigned || facts.clusterId === null) return
-  if (!facts.healthy || !facts.voter || !runsNewest(plan, facts)) return
-  if (facts.dataEpoch !== plan.datastore.epoch || facts.dataGenesis !== state.genesisId) return
-  if (!beginsDatastore(act.kind) && facts.clusterId !== plan.datastore.clusterId) return
-  if (kind === 'upgrade' && !facts.ready) return
+  const isSigned = lockState.result?.kind === 'outcome' && lockState.result.outcome.revision === revision
+
+  if (isSigned || observed.clusterId === null) return
+  if (!observed.healthy || !observed.voter || !runsNewest(plan, observed)) return
+  if (observed.dataEpoch !== plan.datastore.epoch || observed.dataGenesis !== state.genesisId) return
+  if (!beginsDatastore(lock.kind) && observed.clusterId !== plan.datastore.clusterId) return
+  if (kind === 'upgrade' && !observed.ready) return
   if (kind === 'upgrade' && servingFailure(state) !== null) return
-  const content = {
+
+  const outcome = {
     act: kind,
     node: state.id,
-    attempt: act.attempt,
+    attempt: lock.attempt,
     epoch: plan.datastore.epoch,
-    clusterId: facts.clusterId,
+    clusterId: observed.clusterId,
     revision,
   }
-  const signature = step.crypto.sign(outcomeStatement(plan.era, content))
-  acts.result = { kind: 'outcome', outcome: { ...content, signature } }
-  log(step, 'info', 'act.done', { act: kind, attempt: act.attempt })
+
+  const signature = step.crypto.sign(outcomeStatement(plan.era, outcome))
+  lockState.result = { kind: 'outcome', outcome: { ...outcome, signature } }
+  log(step, 'info', 'act.done', { act: kind, attempt: lock.attempt })
 }
 
 export function heldLockDeadlines(state: NodeState, now: Millis): Deadline[] {
-  const act = ownLock(state)
-  if (act === null || state.blocked !== null || isRecalling(state) || isObsoleteJoin(state, act)) return []
+  const lock = ownLock(state)
+  if (lock === null || state.blocked !== null || isRecalling(state) || isObsoleteJoin(state, lock)) return []
+
   const plan = planOf(state)
-  if (state.acts.permitted === act.attempt || plan === null || stepWanted(state, plan, act, now) === null) {
+  if (
+    state.acts.permitted === lock.attempt ||
+    plan === null ||
+    stepNeedingPermit(state, plan, lock, now) === null
+  ) {
     return []
   }
+
   return [{ at: state.acts.askAt, why: 'asking for permits' }]
 }

@@ -13,44 +13,49 @@ import { forgetError, watchJoiner } from './settings-rollout.ts'
 
 export function watchHolder(step: Step, plan: Plan): void {
   const { state, now } = step
-  const { act } = plan
-  if (act === null) {
+  const { act: lock } = plan
+  if (lock === null) {
     state.acts.heldSince = null
     return
   }
-  const { kind } = act
+
+  const { kind } = lock
   if (!mayTimeOut(kind)) return
+
   const { heldSince } = state.acts
-  if (heldSince === null || heldSince.attempt !== act.attempt) {
-    state.acts.heldSince = { attempt: act.attempt, at: now }
-    forgetError(step, act.node)
+  if (heldSince === null || heldSince.attempt !== lock.attempt) {
+    state.acts.heldSince = { attempt: lock.attempt, at: now }
+    forgetError(step, lock.node)
     return
   }
-  const error = watchJoiner(step, plan, act)
+
+  const error = watchJoiner(step, plan, lock)
   // Servers join etcd one at a time. If this join keeps failing and another server is waiting, abort it before its
   // timeout.
-  const isInTheWay = act.kind === 'join' && error !== null && othersWait(step, plan, act.node)
-  if (!isInTheWay && now - heldSince.at < patienceWith(step, plan, act)) return
+  const blocksOtherJoins =
+    lock.kind === 'join' && error !== null && areOthersWaitingToJoin(step, plan, lock.node)
+  if (!blocksOtherJoins && now - heldSince.at < lockTimeoutMs(step, plan, lock)) return
+
   state.acts.heldSince = null
   switch (kind) {
     case 'initialise':
       if (!proposeInitialiser(step, plan)) return
       break
     case 'join':
-      propose(step, { kind: 'abort', node: act.node, attempt: act.attempt })
+      propose(step, { kind: 'abort', node: lock.node, attempt: lock.attempt })
       break
     default:
       assertNever(kind)
   }
-  log(step, 'warn', 'act.given-up', { act: act.kind, node: act.node, attempt: act.attempt })
+  log(step, 'warn', 'act.given-up', { act: lock.kind, node: lock.node, attempt: lock.attempt })
 }
 
-const othersWait = (step: Step, plan: Plan, holder: NodeId): boolean =>
+const areOthersWaitingToJoin = (step: Step, plan: Plan, holder: NodeId): boolean =>
   joinersReady(step, plan).some(({ id }) => id !== holder)
 
 /** Returns the timeout for creating or joining the datastore. It is shorter for an unreachable or blocked server. */
-function patienceWith({ state, now }: Step, plan: Plan, act: DisruptionLock): number {
-  const deadline = act.kind === 'initialise' ? INITIALISE_DEADLINE_MS : JOIN_DEADLINE_MS
-  if (!isReporting(state, act.node, now)) return deadline
-  return isKubernetes(plan.settings.distribution) ? K3S_DEADLINE_MS : 2 * deadline
+function lockTimeoutMs({ state, now }: Step, plan: Plan, lock: DisruptionLock): number {
+  const baseTimeoutMs = lock.kind === 'initialise' ? INITIALISE_DEADLINE_MS : JOIN_DEADLINE_MS
+  if (!isReporting(state, lock.node, now)) return baseTimeoutMs
+  return isKubernetes(plan.settings.distribution) ? K3S_DEADLINE_MS : 2 * baseTimeoutMs
 }

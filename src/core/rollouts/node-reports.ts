@@ -23,6 +23,7 @@ export interface NodeReport extends Pick<NodeFacts, 'stage' | 'unready' | 'datas
 export function nodeReport(view: StateAt, plan: Plan, id: NodeId): NodeReport | undefined {
   const { state, now } = view
   if (isLeader(state)) return factsOf(state, id)
+
   const datastore = datastoreSeen(view, plan, id)
   if (id === state.id) {
     return {
@@ -32,9 +33,10 @@ export function nodeReport(view: StateAt, plan: Plan, id: NodeId): NodeReport | 
       os: osReport(state, now),
     }
   }
-  const reported = state.heartbeats.view.nodes.get(id)
-  if (reported === undefined || !hasReported(state, id)) return undefined
-  const { stage, unready, os } = reported
+
+  const summary = state.heartbeats.view.nodes.get(id)
+  if (summary === undefined || !hasReported(state, id)) return undefined
+  const { stage, unready, os } = summary
   return { stage, unready, datastore, os: os && { ...os, healthy: stage === 'ready', fallback: null } }
 }
 

@@ -12,9 +12,10 @@ export function stageOf(state: NodeState, now: Millis): NodeStage {
   if (state.blocked !== null) return 'blocked'
   if (state.genesisId === null) {
     if (state.founding.candidacy !== null) return 'founding'
-    const here = eligibleFounders(state, now).length
-    return here >= bootstrapQuorum(state.settings.expect) ? 'founding' : 'discovering'
+    const eligibleCount = eligibleFounders(state, now).length
+    return eligibleCount >= bootstrapQuorum(state.settings.expect) ? 'founding' : 'discovering'
   }
+
   if (!isMember(state)) return 'joining'
   const plan = planOf(state)
   if (plan !== null && isLeaving(plan, state.id)) return 'leaving'

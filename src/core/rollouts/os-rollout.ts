@@ -34,25 +34,28 @@ export function nextImage(step: Step, plan: Plan): null {
   const { os } = plan
   const rollout = rolloutOf(plan, 'image')
   if (os === null || rollout?.state !== 'running') return null
+
   const strategy = imageStrategy(step, plan, rollout)
   // An error on any waiting machine halts an OS upgrade. An OS rollback continues while some machine has no error.
-  const canGo = (id: NodeId): boolean => osReportOf(step, plan, id)?.problem === null
-  if (!(os.isBack && rollout.left.some(canGo)) && haltForUnprepared(step, plan, strategy)) return null
-  const first = firstToRollBack(os)
-  if (first !== null && os.moved.includes(first)) {
-    if (os.under.length === 0) propose(step, { kind: 'restore', node: first })
+  const hasNoError = (id: NodeId): boolean => osReportOf(step, plan, id)?.problem === null
+  if (!(os.isBack && rollout.left.some(hasNoError)) && haltForUnprepared(step, plan, strategy)) return null
+
+  const snapshotServer = firstToRollBack(os)
+  if (snapshotServer !== null && os.moved.includes(snapshotServer)) {
+    if (os.under.length === 0) propose(step, { kind: 'restore', node: snapshotServer })
     return null
   }
+
   const node = nextOf(step, plan, strategy)
   if (node === undefined) return null
   if (!isServer(plan, node)) propose(step, { kind: 'os-turn', node })
   else if (node !== step.state.id || plan.voters.length === 1) propose(step, { kind: 'reboot', node })
-  else handOver(step, plan)
+  else handOverLeadership(step, plan)
   return null
 }
 
 /** Transfers leadership, so that the next leader can start this server's rollout step. */
-function handOver(step: Step, plan: Plan): void {
+function handOverLeadership(step: Step, plan: Plan): void {
   const { state, now } = step
   const [successor] = livingVoters(state, plan, now)
     .filter((id) => id !== state.id && isServer(plan, id))
@@ -62,21 +65,29 @@ function handOver(step: Step, plan: Plan): void {
 
 /** Describes what would delay or limit an OS upgrade, for a dry run. */
 export function osOutlook(view: StateAt, plan: Plan, { acceptDowntime }: RolloutPolicy): string {
-  const { act, members, voters } = plan
-  const without = members.filter(({ id }) => isSlotless(view.state, id)).length
+  const { act: lock, members, voters } = plan
+  const slotlessCount = members.filter(({ id }) => isSlotless(view.state, id)).length
   const notes: string[] = []
-  if (without > 0) {
+
+  if (slotlessCount > 0) {
     notes.push(
-      `${without} of ${members.length} machines ${without === 1 ? 'has' : 'have'} no A/B slots, and will not be upgraded`,
+      `${slotlessCount} of ${members.length} machines ${slotlessCount === 1 ? 'has' : 'have'} no A/B slots, and will not be upgraded`,
     )
   }
-  const isWell = (id: NodeId): boolean => isReady(view, plan, id)
-  if (act !== null) {
-    notes.push(`the upgrade first waits for ${nameOf(plan, act.node)} (${lockWord(act.kind)})`)
-  } else if (!acceptDowntime && !voters.some((id) => isWell(id) && whyNotSpared(view, plan, id) === null)) {
-    const unwell = voters.filter((id) => !isWell(id)).map((id) => nameOf(plan, id))
-    notes.push(`no server reboots until the following are healthy: ${unwell.join(', ') || 'the datastore'}`)
+
+  const isHealthy = (id: NodeId): boolean => isReady(view, plan, id)
+  if (lock !== null) {
+    notes.push(`the upgrade first waits for ${nameOf(plan, lock.node)} (${lockWord(lock.kind)})`)
+  } else if (
+    !acceptDowntime &&
+    !voters.some((id) => isHealthy(id) && whyNotSpared(view, plan, id) === null)
+  ) {
+    const unhealthyNames = voters.filter((id) => !isHealthy(id)).map((id) => nameOf(plan, id))
+    notes.push(
+      `no server reboots until the following are healthy: ${unhealthyNames.join(', ') || 'the datastore'}`,
+    )
   }
+
   return notes.length === 0 ? 'nothing stands in the way of the upgrade' : notes.join('; ').slice(0, 512)
 }
 
@@ -85,40 +96,42 @@ export function osOutlook(view: StateAt, plan: Plan, { acceptDowntime }: Rollout
 export function imageStrategy(view: StateAt, plan: Plan, rollout: Rollout): RolloutStrategy {
   const { os } = plan
   if (os === null) throw new Error('there is no rollout of an image')
-  const { isCanaryPassed, left } = rollout
-  const hasFallen = (id: NodeId): number => Number(osReportOf(view, plan, id)?.fallback != null)
-  const lacks = lacksFor(view, plan, os)
+
+  const { isCanaryPassed, left: remainingNodes } = rollout
+  const fallbackRank = (id: NodeId): number => Number(osReportOf(view, plan, id)?.fallback != null)
+  const waitReasonOf = waitReasonsFor(view, plan, os)
   // List the servers that must be upgraded before the agents. Skip powered-off servers, which would block the rollout.
-  const servers = left.filter((id) => isServer(plan, id) && isServerPending(view, plan, os, id))
+  const servers = remainingNodes.filter((id) => isServer(plan, id) && isServerPending(view, plan, os, id))
 
   // Try a new OS image on agents first, even if they are still downloading it. A broken agent cannot cost the quorum.
   const isCanary = (id: NodeId): boolean =>
-    !isServer(plan, id) && (lacks(id) === null || isCanaryPending(view, plan, id))
+    !isServer(plan, id) && (waitReasonOf(id) === null || isCanaryPending(view, plan, id))
 
-  const areAgentsNext = isCanaryPassed ? servers.length === 0 : left.some(isCanary)
-  const waiting = left.filter((id) => osRolloutStepOf(plan, id) === null)
+  const areAgentsNext = isCanaryPassed ? servers.length === 0 : remainingNodes.some(isCanary)
+  const waitingNodes = remainingNodes.filter((id) => osRolloutStepOf(plan, id) === null)
   const failures = os.isBack ? [] : failuresSince(plan, 'upgrade-begun', ['fell-back', 'os-failed'])
   const failedOnce = failures.filter((id) => failures.indexOf(id) === failures.lastIndexOf(id))
+
   return retryingFirst(view, plan, failedOnce, {
     rollout,
     next: areAgentsNext ? 'agents' : 'servers',
     // Put machines whose retry has failed too at the end, so that they cannot keep blocking the others.
-    order: [...waiting].sort((a, b) => hasFallen(a) - hasFallen(b)),
+    order: [...waitingNodes].sort((a, b) => fallbackRank(a) - fallbackRank(b)),
     servers: firstToRollBack(os) === null ? servers : [],
-    lacks,
+    lacks: waitReasonOf,
     under: os.under.map(({ node }) => node),
     // Machines that the rollout has not reached may already run the new OS image, for example after a reinstall.
-    unasked: waiting.filter((id) => plan.act?.node !== id),
+    unasked: waitingNodes.filter((id) => plan.act?.node !== id),
     patienceMs: os.policy.healthDeadlineMs + OS_ROLLOUT_STEP_MS,
     // Count a fallback to the previous OS image as an error immediately. The machine reports the result of its upgrade
     // only once it is healthy again, which may never happen.
     errorOf: (id) => {
-      const reported = osReportOf(view, plan, id)
-      const fallback = reported?.fallback ?? null
-      const isOfStep = fallback !== null && fallback.attempt === osRolloutStepOf(plan, id)?.attempt
-      return reported?.problem ?? (isOfStep ? fallback.reason : null)
+      const report = osReportOf(view, plan, id)
+      const fallback = report?.fallback ?? null
+      const isFromCurrentStep = fallback !== null && fallback.attempt === osRolloutStepOf(plan, id)?.attempt
+      return report?.problem ?? (isFromCurrentStep ? fallback.reason : null)
     },
-    endOf: (id) => endOf(view, plan, os, id),
+    endOf: (id) => stepEndChange(view, plan, os, id),
   })
 }
 
@@ -128,70 +141,72 @@ const osReportOf = (view: StateAt, plan: Plan, id: NodeId): NodeReport['os'] =>
 /** Whether the OS rollout should wait for this server. A live server whose status is not known yet is waited for. */
 function isServerPending(view: StateAt, plan: Plan, os: OsRollout, id: NodeId): boolean {
   if (!isAwaited(view, id)) return false
-  const reported = nodeReport(view, plan, id)?.os
-  return reported == null || !os.isBack ? reported !== null : isToRollBack(os, reported)
+  const report = nodeReport(view, plan, id)?.os
+  return report == null || !os.isBack ? report !== null : isToRollBack(os, report)
 }
 
 /**
  * Whether this agent may become a canary for the OS rollout: it is ready and has A/B slots, or has not reported yet.
  */
 function isCanaryPending(view: StateAt, plan: Plan, id: NodeId): boolean {
-  const reported = nodeReport(view, plan, id)
-  return reported === undefined ? isAwaited(view, id) : reported.os !== null && isReady(view, plan, id)
+  const report = nodeReport(view, plan, id)
+  return report === undefined ? isAwaited(view, id) : report.os !== null && isReady(view, plan, id)
 }
 
 const localTimeText = ({ localTime }: Pick<OsReport, 'localTime'>): string =>
   localTime === undefined ? '' : `; its local time is ${localTime}`
 
-function lacksFor(view: StateAt, plan: Plan, os: OsRollout): RolloutStrategy['lacks'] {
+function waitReasonsFor(view: StateAt, plan: Plan, os: OsRollout): RolloutStrategy['lacks'] {
   const { number, isBack, policy } = os
-  const first = firstToRollBack(os)
-  const tooFew = downtimeError(plan, policy)
-  const joiner = joinerOf(view, plan)
+  const snapshotServer = firstToRollBack(os)
+  const tooFewServersError = downtimeError(plan, policy)
+  const joiner = pendingJoinerName(view, plan)
 
-  const ofServer = (id: NodeId): string | null => {
-    if (first !== null && first !== id) return `waits for ${nameOf(plan, first)} to roll back first`
+  const serverWaitReason = (id: NodeId): string | null => {
+    if (snapshotServer !== null && snapshotServer !== id) {
+      return `waits for ${nameOf(plan, snapshotServer)} to roll back first`
+    }
     if (joiner !== undefined) return `waits for ${joiner} to join the datastore`
-    return tooFew === null
+    return tooFewServersError === null
       ? null
-      : `waits: ${tooFew} (${imageRolloutCommandText(plan, 'limit', ' --accept-downtime')})`
+      : `waits: ${tooFewServersError} (${imageRolloutCommandText(plan, 'limit', ' --accept-downtime')})`
   }
 
   return (id) => {
-    const reported = osReportOf(view, plan, id)
-    if (reported === null) return 'has not reported which image it runs'
+    const report = osReportOf(view, plan, id)
+    if (report === null) return 'has not reported which image it runs'
+
     // An OS upgrade waits until the node is ready. An OS rollback does not, because it may be what repairs the node.
-    if (!isBack && reported.trial === null && !isReady(view, plan, id)) {
+    if (!isBack && report.trial === null && !isReady(view, plan, id)) {
       return `is not ready: ${stageText(view, plan, id)}`
     }
     if (awaitsWindow(view, plan, os, id)) {
-      return `waits for its maintenance window, ${policy.window}${localTimeText(reported)}`
+      return `waits for its maintenance window, ${policy.window}${localTimeText(report)}`
     }
-    if (!reported.open) return 'has just started'
+    if (!report.open) return 'has just started'
+
     // Do not reboot a healthy machine that is test-booting an OS image. It is about to make that image its default.
-    if (reported.trial !== null && reported.healthy) return 'keeps the image that it has on trial'
-    if (
-      reported.trial === null &&
-      (reported.staged !== number || (isBack && bootsWantedImage(os, reported)))
-    ) {
+    if (report.trial !== null && report.healthy) return 'keeps the image that it has on trial'
+    if (report.trial === null && (report.staged !== number || (isBack && bootsWantedImage(os, report)))) {
       return 'is not prepared yet'
     }
-    return isServer(plan, id) ? ofServer(id) : null
+
+    return isServer(plan, id) ? serverWaitReason(id) : null
   }
 }
 
 /** Whether a machine is fit for its rollout step, but its maintenance window is closed by its own clock. */
 export function awaitsWindow(view: StateAt, plan: Plan, os: OsRollout, id: NodeId): boolean {
-  const reported = osReportOf(view, plan, id)
-  if (reported === null || reported.open || os.policy.window === null) return false
-  return os.isBack || reported.trial !== null || isReady(view, plan, id)
+  const report = osReportOf(view, plan, id)
+  if (report === null || report.open || os.policy.window === null) return false
+  return os.isBack || report.trial !== null || isReady(view, plan, id)
 }
 
 /**
  * After an OS rollback has restored an etcd snapshot, returns the name of a rolled-back server that still has to join
  * etcd. Servers that are unreachable or have already failed to join are ignored.
  */
-const joinerOf = ({ state, now }: StateAt, plan: Plan): string | undefined =>
+const pendingJoinerName = ({ state, now }: StateAt, plan: Plan): string | undefined =>
   plan.os?.restore?.isBegun === true
     ? plan.members.find(
         ({ id }) =>
@@ -205,16 +220,17 @@ const joinerOf = ({ state, now }: StateAt, plan: Plan): string | undefined =>
 
 // --- detecting finished machines ---------------------------------------------------------------------------
 
-function endOf(view: StateAt, plan: Plan, os: OsRollout, node: NodeId): Cause['what'] | null {
+function stepEndChange(view: StateAt, plan: Plan, os: OsRollout, node: NodeId): Cause['what'] | null {
   if (isUpdated(view, plan, os, node)) return { kind: 'os-moved', node, number: os.number }
-  const attempt = osRolloutStepOf(plan, node)?.attempt
+
+  const stepId = osRolloutStepOf(plan, node)?.attempt
   const fallback = osReportOf(view, plan, node)?.fallback
-  if (attempt === undefined || fallback?.attempt !== attempt || !isReady(view, plan, node)) return null
-  return { kind: 'os-failed', node, attempt, reason: fallback.reason }
+  if (stepId === undefined || fallback?.attempt !== stepId || !isReady(view, plan, node)) return null
+  return { kind: 'os-failed', node, attempt: stepId, reason: fallback.reason }
 }
 
 function isUpdated(view: StateAt, plan: Plan, os: OsRollout, node: NodeId): boolean {
-  const told = osReportOf(view, plan, node)
-  if (told === null || !isReady(view, plan, node)) return false
-  return bootsWantedImage(os, told) && told.trial === null && told.healthy
+  const report = osReportOf(view, plan, node)
+  if (report === null || !isReady(view, plan, node)) return false
+  return bootsWantedImage(os, report) && report.trial === null && report.healthy
 }

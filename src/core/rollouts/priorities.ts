@@ -53,33 +53,37 @@ export function tickPriorities(step: Step): void {
     state.heartbeatChange = null
     return
   }
-  if (!isChanging(state)) proceed(step, plan)
+
+  if (!hasUncommittedChange(state)) startNextOperation(step, plan)
   watchReboots(step, plan)
 }
 
 /** Whether a change to the cluster state is still uncommitted. The leader starts no new work until it commits. */
-const isChanging = (state: NodeState): boolean =>
+const hasUncommittedChange = (state: NodeState): boolean =>
   isProposed(state, ({ kind }) => kind !== 'lead' && kind !== 'admit')
 
-function proceed(step: Step, plan: Plan): void {
+function startNextOperation(step: Step, plan: Plan): void {
   if (takeLockResult(step, plan)) return
+
   if (step.state.shutdown !== null) {
     // During a cluster shutdown no rollout step starts, and the timeouts of running steps are reset.
     for (const kind of ROLLOUT_KINDS) forgetRolloutSteps(step.state.rollouts[kind])
     step.state.acts.heldSince = null
     return
   }
+
   watchHolder(step, plan)
-  if (isChanging(step.state) || ROLLOUT_KINDS.some((kind) => watchRollout(step, plan, kind))) return
+  if (hasUncommittedChange(step.state) || ROLLOUT_KINDS.some((kind) => watchRollout(step, plan, kind))) return
   if (deferRollouts(step, plan)) return
-  const ahead = plan.act === null ? firstDue(step, plan) : null
-  setRolloutWaitReason(step.state, plan.os?.state === 'running' ? ahead : null)
+
+  const pendingWork = plan.act === null ? runMostUrgent(step, plan) : null
+  setRolloutWaitReason(step.state, plan.os?.state === 'running' ? pendingWork : null)
 }
 
-function firstDue(step: Step, plan: Plan): string | null {
-  for (const line of PRIORITIES) {
-    const due = line(step, plan)
-    if (due !== null) return due
+function runMostUrgent(step: Step, plan: Plan): string | null {
+  for (const operation of PRIORITIES) {
+    const pendingWork = operation(step, plan)
+    if (pendingWork !== null) return pendingWork
   }
   return null
 }

@@ -8,11 +8,15 @@ import { isServer, nameOf, type Plan } from '../plan/plan.ts'
 import { isAwaited } from './node-reports.ts'
 import type { RolloutStrategy } from './rollout-steps.ts'
 
-/** Lists the machine of each history entry with one of the `failures` as its cause, since the last `begin` entry. */
-export function failuresSince({ history }: Plan, begin: string, failures: readonly string[]): NodeId[] {
+/** Lists the machine of each history entry that has one of the `failureNames`, since the last `beginName` entry. */
+export function failuresSince(
+  { history }: Plan,
+  beginName: string,
+  failureNames: readonly string[],
+): NodeId[] {
   return history
-    .slice(history.findLastIndex(({ cause }) => cause === begin) + 1)
-    .filter(({ cause }) => failures.includes(cause))
+    .slice(history.findLastIndex(({ cause }) => cause === beginName) + 1)
+    .filter(({ cause }) => failureNames.includes(cause))
     .flatMap(({ node }) => node ?? [])
 }
 
@@ -20,19 +24,21 @@ export function failuresSince({ history }: Plan, begin: string, failures: readon
 export function retryingFirst(
   view: StateAt,
   plan: Plan,
-  failed: readonly NodeId[],
+  failedNodes: readonly NodeId[],
   strategy: RolloutStrategy,
 ): RolloutStrategy {
-  const { rollout, under, lacks } = strategy
-  const retried = failed.find(
-    (id) => rollout.left.includes(id) && (under.includes(id) || isAwaited(view, id)),
+  const { rollout, under: nodesInStep, lacks: waitReasonOf } = strategy
+  const retriedNode = failedNodes.find(
+    (id) => rollout.left.includes(id) && (nodesInStep.includes(id) || isAwaited(view, id)),
   )
-  if (retried === undefined) return strategy
+  if (retriedNode === undefined) return strategy
+
   return {
     ...strategy,
-    next: isServer(plan, retried) ? 'servers' : 'agents',
+    next: isServer(plan, retriedNode) ? 'servers' : 'agents',
     // A failed leader does not wait for the other servers.
     servers: [],
-    lacks: (id) => (id === retried ? lacks(id) : `waits for the retry on ${nameOf(plan, retried)}`),
+    lacks: (id) =>
+      id === retriedNode ? waitReasonOf(id) : `waits for the retry on ${nameOf(plan, retriedNode)}`,
   }
 }

@@ -14,56 +14,60 @@ import { stepError } from '../plan/revisions.ts'
 /** Returns the Kubernetes versions of the reachable servers, if Kubernetes is part of the OS image. */
 export function servingVersions({ state, now }: StateAt, { settings, datastore }: Plan): string[] {
   if (settings.k3s === null || settings.k3s.version !== null) return []
-  const there = datastore.members.filter((id) => isAlive(state, id, now))
-  return there.flatMap((id) => factsOf(state, id)?.distribution?.version ?? [])
+  const reachableServers = datastore.members.filter((id) => isAlive(state, id, now))
+  return reachableServers.flatMap((id) => factsOf(state, id)?.distribution?.version ?? [])
 }
 
 export function rollbackError(view: StateAt, plan: Plan): Explanation | null {
   const { os } = plan
-  const former = os?.before ?? null
-  if (os === null || former === null) return null
-  const errors = servingVersions(view, plan).map((version) => stepError(version, former))
+  const previousVersion = os?.before ?? null
+  if (os === null || previousVersion === null) return null
+
+  const errors = servingVersions(view, plan).map((version) => stepError(version, previousVersion))
   const [error = null] = errors
   // Allow the OS rollback if some server still runs a Kubernetes version compatible with the previous OS image. That
   // proves that the older Kubernetes can read the current data in etcd.
   if (error === null || errors.includes(null)) return null
+
   return {
     message: `the previous image may not be able to read the datastore: ${error}`,
-    hint: `run \`muster upgrade\` with a working image that has the same or a newer Kubernetes version. If you know that the previous image can read the datastore, roll back with --keep-datastore${restoreText(plan, os)}`,
+    hint: `run \`muster upgrade\` with a working image that has the same or a newer Kubernetes version. If you know that the previous image can read the datastore, roll back with --keep-datastore${restoreHint(plan, os)}`,
   }
 }
 
-const restoreText = (plan: Plan, os: OsRollout): string =>
+const restoreHint = (plan: Plan, os: OsRollout): string =>
   os.snapshot?.node == null
     ? ''
     : `; or add --restore-snapshot to restore the datastore too, which loses what was written since${savedText(plan, os)}`
 
 export function restoreErrorNow({ state, now }: StateAt, plan: Plan): Explanation | null {
-  const holder = plan.os?.snapshot?.node ?? null
+  const snapshotServer = plan.os?.snapshot?.node ?? null
   if (plan.settings.distribution === 'k0s') {
     return {
       message: 'with k0s, a rollback cannot restore the datastore’s snapshot',
       hint: 'add --keep-datastore to roll back only the OS. To restore the datastore separately, use `muster snapshot restore`',
     }
   }
-  if (holder !== null && !isAlive(state, holder, now)) {
+  if (snapshotServer !== null && !isAlive(state, snapshotServer, now)) {
     return {
-      message: `${nameOf(plan, holder)} has the snapshot that the rollback must restore, but is unreachable`,
+      message: `${nameOf(plan, snapshotServer)} has the snapshot that the rollback must restore, but is unreachable`,
       hint: 'bring that server back online, then repeat the command',
     }
   }
+
   const servers = plan.members.filter(({ id }) => isServer(plan, id) && isAlive(state, id, now))
 
-  const refusal = (name: string, why: string): Explanation => ({
-    message: `cannot restore the snapshot: the server ${name} ${why}, so it could not rejoin the restored datastore`,
+  const refusal = (name: string, reason: string): Explanation => ({
+    message: `cannot restore the snapshot: the server ${name} ${reason}, so it could not rejoin the restored datastore`,
     hint: 'make that server an agent first, with `muster node demote`',
   })
 
   for (const { id, name } of servers) {
-    const reported = factsOf(state, id)?.os ?? null
-    if (reported === null) return refusal(name, 'has no A/B slots that muster knows')
-    const runsTarget = plan.os !== null && isImageOf(plan.os.target, reported.digest)
-    const canGoBack = reported.trial !== null || reported.reversible
+    const report = factsOf(state, id)?.os ?? null
+    if (report === null) return refusal(name, 'has no A/B slots that muster knows')
+
+    const runsTarget = plan.os !== null && isImageOf(plan.os.target, report.digest)
+    const canGoBack = report.trial !== null || report.reversible
     if (runsTarget && !canGoBack) return refusal(name, 'has no previous image to roll back to')
   }
   return null

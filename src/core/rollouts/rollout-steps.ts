@@ -27,6 +27,7 @@ export interface RolloutStrategy {
   readonly order: readonly NodeId[]
   /** The servers that the rollout still has to update. The leader updates itself only after all the others. */
   readonly servers: readonly NodeId[]
+  /** Returns why a machine cannot start its rollout step yet, or null if it can. */
   readonly lacks: (id: NodeId) => string | null
   /** The agents whose rollout step is in progress, and whose outcome the leader is watching. */
   readonly under: readonly NodeId[]
@@ -41,34 +42,44 @@ export interface RolloutStrategy {
 // --- choosing the next machine -----------------------------------------------------------------------------
 
 export function nextOf(view: StateAt, plan: Plan, strategy: RolloutStrategy): NodeId | undefined {
-  if (othersFirst(plan, strategy, strategy.next === 'servers') !== null) return undefined
+  if (waitForOthersReason(plan, strategy, strategy.next === 'servers') !== null) return undefined
   return strategy.order.find((id) => waitsFor(view, plan, strategy, id) === null)
 }
 
+/** Returns why a machine must wait for its rollout step, or null if the step may start now. */
 export function waitsFor(view: StateAt, plan: Plan, strategy: RolloutStrategy, id: NodeId): string | null {
-  const goesAsServer = isServer(plan, id)
-  const waits = strategy.lacks(id) ?? othersFirst(plan, strategy, goesAsServer)
-  if (waits !== null) return waits
-  const apps = appsAwaited(view.state, strategy.rollout.kind)
-  if (apps !== null) return `waits for ${apps}`
-  if (!goesAsServer) return null
+  const isServerStep = isServer(plan, id)
+  const waitReason = strategy.lacks(id) ?? waitForOthersReason(plan, strategy, isServerStep)
+  if (waitReason !== null) return waitReason
+
+  const awaitedApps = appsAwaited(view.state, strategy.rollout.kind)
+  if (awaitedApps !== null) return `waits for ${awaitedApps}`
+  if (!isServerStep) return null
+
   if (hasUncountedVoter(view, plan)) return 'waits for another server to join the datastore'
-  const lack = strategy.rollout.acceptDowntime ? null : whyNotSpared(view, plan, id)
-  if (lack !== null) return `waits for ${lack.unwell.join(', ') || 'more servers'} to be healthy`
-  const isLast = id === view.state.replication.leader && strategy.servers.some((other) => other !== id)
-  return isLast ? 'is the leader, and goes last of the servers' : null
+  const shortfall = strategy.rollout.acceptDowntime ? null : whyNotSpared(view, plan, id)
+  if (shortfall !== null) return `waits for ${shortfall.unwell.join(', ') || 'more servers'} to be healthy`
+
+  const mustLeaderWait =
+    id === view.state.replication.leader && strategy.servers.some((other) => other !== id)
+  return mustLeaderWait ? 'is the leader, and goes last of the servers' : null
 }
 
-function othersFirst(plan: Plan, { next, rollout }: RolloutStrategy, areServers: boolean): string | null {
-  const { act } = plan
-  const { under, isCanaryPassed, maxUnavailable } = rollout
-  const atOnce = isCanaryPassed ? maxUnavailable : 1
-  if (act !== null) return `waits for ${nameOf(plan, act.node)} (${lockWord(act.kind)})`
-  if (areServers !== (next === 'servers')) {
+function waitForOthersReason(
+  plan: Plan,
+  { next: nextRole, rollout }: RolloutStrategy,
+  areServers: boolean,
+): string | null {
+  const { act: lock } = plan
+  const { under: stepsInProgress, isCanaryPassed, maxUnavailable } = rollout
+  const maxConcurrent = isCanaryPassed ? maxUnavailable : 1
+
+  if (lock !== null) return `waits for ${nameOf(plan, lock.node)} (${lockWord(lock.kind)})`
+  if (areServers !== (nextRole === 'servers')) {
     return areServers ? 'waits for an agent to go first' : 'waits for the servers'
   }
-  if (under.length < (areServers ? 1 : atOnce)) return null
-  return `waits for ${under.map(({ node }) => nameOf(plan, node)).join(', ')}`
+  if (stepsInProgress.length < (areServers ? 1 : maxConcurrent)) return null
+  return `waits for ${stepsInProgress.map(({ node }) => nameOf(plan, node)).join(', ')}`
 }
 
 // --- detecting failures ------------------------------------------------------------------------------------
@@ -76,24 +87,30 @@ function othersFirst(plan: Plan, { next, rollout }: RolloutStrategy, areServers:
 export const startRolloutStepTimes = (): RolloutStepTimes => ({ since: new Map(), faulty: new Map() })
 
 /** Forgets when each machine's rollout step and current error began, which restarts their timeouts. */
-export function forgetRolloutSteps({ since, faulty }: RolloutStepTimes): void {
-  since.clear()
-  faulty.clear()
+export function forgetRolloutSteps({ since: stepSince, faulty: errorSince }: RolloutStepTimes): void {
+  stepSince.clear()
+  errorSince.clear()
 }
 
 /** Checks the running rollout steps. Returns true if it proposed to end a step or to halt the rollout. */
 export function watchRolloutSteps(step: Step, plan: Plan, strategy: RolloutStrategy): boolean {
-  const { rollout, under, unasked, endOf } = strategy
+  const { rollout, under: nodesInStep, unasked: unreachedNodes, endOf: stepEndOf } = strategy
   const { holder } = rollout
-  const { since } = step.state.rollouts[rollout.kind]
-  for (const id of since.keys()) if (id !== holder && !under.includes(id)) since.delete(id)
+  const { since: stepSince } = step.state.rollouts[rollout.kind]
+  for (const id of stepSince.keys()) if (id !== holder && !nodesInStep.includes(id)) stepSince.delete(id)
+
   // Halt the rollout if the holder of the disruption lock has failed. On success, the holder releases the lock itself.
   if (holder !== null && haltIfFailed(step, plan, strategy, holder)) return true
-  for (const id of [...under, ...unasked]) {
-    const end = endOf(id)
-    if (end !== null) propose(step, end)
-    if (end?.kind === 'os-failed') log(step, 'warn', 'os.fell-back', { node: id, reason: end.reason })
-    if (end !== null || (under.includes(id) && haltIfFailed(step, plan, strategy, id))) return true
+
+  for (const id of [...nodesInStep, ...unreachedNodes]) {
+    const endChange = stepEndOf(id)
+    if (endChange !== null) propose(step, endChange)
+    if (endChange?.kind === 'os-failed') {
+      log(step, 'warn', 'os.fell-back', { node: id, reason: endChange.reason })
+    }
+    if (endChange !== null || (nodesInStep.includes(id) && haltIfFailed(step, plan, strategy, id))) {
+      return true
+    }
   }
   return false
 }
@@ -101,37 +118,50 @@ export function watchRolloutSteps(step: Step, plan: Plan, strategy: RolloutStrat
 /** Halts the rollout if a machine fails or times out. Pausing or halting a rollout resets the machine's timeout. */
 function haltIfFailed(step: Step, plan: Plan, strategy: RolloutStrategy, id: NodeId): boolean {
   const { state, now } = step
-  const { patienceMs, rollout } = strategy
-  const { since, faulty } = state.rollouts[rollout.kind]
+  const { patienceMs: stepTimeoutMs, rollout } = strategy
+  const { since: stepSince, faulty: errorSince } = state.rollouts[rollout.kind]
+
   if (rollout.state !== 'running') {
-    since.delete(id)
-    faulty.delete(id)
+    stepSince.delete(id)
+    errorSince.delete(id)
     return false
   }
-  const began = since.get(id) ?? now
-  since.set(id, began)
-  if (haltIfFaulty(step, plan, strategy, id)) return true
-  if (now - began < patienceMs) return false
-  const minutes = Math.round(patienceMs / 60_000)
-  const time = minutes === 1 ? 'a minute' : `${minutes} minutes`
-  if (!isAlive(state, id, now)) return halt(step, plan, strategy, id, `silent for ${time} in its turn`)
-  if (rollout.kind !== 'command') return halt(step, plan, strategy, id, `not healthy for ${time} in its turn`)
-  return halt(step, plan, strategy, id, `not finished after ${time}: ${unfinishedText(step, plan, id)}`)
+
+  const startedAt = stepSince.get(id) ?? now
+  stepSince.set(id, startedAt)
+  if (haltOnLastingError(step, plan, strategy, id)) return true
+  if (now - startedAt < stepTimeoutMs) return false
+
+  const minutes = Math.round(stepTimeoutMs / 60_000)
+  const durationText = minutes === 1 ? 'a minute' : `${minutes} minutes`
+  if (!isAlive(state, id, now)) {
+    return halt(step, plan, strategy, id, `silent for ${durationText} in its turn`)
+  }
+  if (rollout.kind !== 'command') {
+    return halt(step, plan, strategy, id, `not healthy for ${durationText} in its turn`)
+  }
+  return halt(
+    step,
+    plan,
+    strategy,
+    id,
+    `not finished after ${durationText}: ${unfinishedText(step, plan, id)}`,
+  )
 }
 
 function unfinishedText(view: StateAt, plan: Plan, id: NodeId): string {
   if (awaitsReboot(view.state, plan, id, view.now)) {
     return `the command has ended, but ${nameOf(plan, id)} has not rebooted`
   }
-  const reboot = plan.errand?.reboots === true ? 'has not rebooted, or ' : ''
-  return `the command is still running, or the machine ${reboot}is not healthy`
+  const rebootText = plan.errand?.reboots === true ? 'has not rebooted, or ' : ''
+  return `the command is still running, or the machine ${rebootText}is not healthy`
 }
 
 /** Halts the rollout if a machine that is not updated yet has a persistent error, such as a failed download. */
 export const haltForUnprepared = (step: Step, plan: Plan, strategy: RolloutStrategy): boolean =>
-  strategy.rollout.left.some((id) => haltIfFaulty(step, plan, strategy, id))
+  strategy.rollout.left.some((id) => haltOnLastingError(step, plan, strategy, id))
 
-function haltIfFaulty(step: Step, plan: Plan, strategy: RolloutStrategy, id: NodeId): boolean {
+function haltOnLastingError(step: Step, plan: Plan, strategy: RolloutStrategy, id: NodeId): boolean {
   const error = lastingError(step, step.state.rollouts[strategy.rollout.kind], id, strategy.errorOf(id))
   return error !== null && halt(step, plan, strategy, id, error)
 }
@@ -139,32 +169,40 @@ function haltIfFaulty(step: Step, plan: Plan, strategy: RolloutStrategy, id: Nod
 /** Returns an error only after it has lasted for `UPGRADE_ERROR_MS`, because many start-up errors are transient. */
 export function lastingError(
   { now }: Step,
-  { faulty }: RolloutStepTimes,
+  { faulty: errorSince }: RolloutStepTimes,
   id: NodeId,
   error: string | null,
 ): string | null {
   if (error === null) {
-    faulty.delete(id)
+    errorSince.delete(id)
     return null
   }
-  const since = faulty.get(id) ?? now
-  faulty.set(id, since)
-  return now - since < UPGRADE_ERROR_MS ? null : error
+
+  const firstSeenAt = errorSince.get(id) ?? now
+  errorSince.set(id, firstSeenAt)
+  return now - firstSeenAt < UPGRADE_ERROR_MS ? null : error
 }
 
-export function halt(step: Step, plan: Plan, { rollout }: RolloutStrategy, node: NodeId, why: string): true {
+export function halt(
+  step: Step,
+  plan: Plan,
+  { rollout }: RolloutStrategy,
+  node: NodeId,
+  error: string,
+): true {
   const { kind, number } = rollout
   if (kind === 'settings') {
-    const reason = `${nameOf(plan, node)}: ${why}`.slice(0, 512)
+    const reason = `${nameOf(plan, node)}: ${error}`.slice(0, 512)
     log(step, 'warn', 'rollout.halted', { node, reason })
     propose(step, { kind: 'halt', node, number, reason })
   } else if (kind === 'image') {
-    log(step, 'warn', 'os.halted', { node, reason: why })
-    propose(step, { kind: 'os-halt', node, number, reason: why.slice(0, 400) })
+    log(step, 'warn', 'os.halted', { node, reason: error })
+    propose(step, { kind: 'os-halt', node, number, reason: error.slice(0, 400) })
   } else {
-    log(step, 'warn', 'errand.halted', { node, reason: why })
-    propose(step, { kind: 'errand-halt', node, number, reason: why.slice(0, GUARDED_COMMAND_ERROR_MAX) })
+    log(step, 'warn', 'errand.halted', { node, reason: error })
+    propose(step, { kind: 'errand-halt', node, number, reason: error.slice(0, GUARDED_COMMAND_ERROR_MAX) })
   }
+
   forgetRolloutSteps(step.state.rollouts[kind])
   return true
 }

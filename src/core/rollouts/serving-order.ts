@@ -19,39 +19,43 @@ import type { NodeState } from '../state.ts'
  * The default options for the pod and network checks around a machine's update. `baselineMs` limits the checks before
  * the update. Keep it below DECLINE_MS, or `muster run` would give up its disruption lock while they run.
  */
-const DEFAULTS = { isTrial: false, revision: 0, baselineMs: 45_000, deadlineMs: 5 * 60_000 }
-const IMAGE_BASELINE_MS = 120_000
+const DEFAULT_CHECK_OPTIONS = { isTrial: false, revision: 0, baselineMs: 45_000, deadlineMs: 5 * 60_000 }
+const IMAGE_BASELINE_TIMEOUT_MS = 120_000
 
 export function tickServingOrder({ state, effects }: Step): void {
   const { serving } = state
   const plan = planOf(state)
   if (!serving.isEnabled || plan === null) return
-  let order = forImage(state, plan)
+
+  let spec = specForImage(state, plan)
   // Without Kubernetes, only a new image is checked, because no annotation could accept a deliberate change.
-  if (plan.settings.k3s != null) order ??= forCommand(state, plan) ?? forSettings(state, plan)
-  if (isSameOrder(order, serving.order)) return
-  serving.order = order
+  if (plan.settings.k3s != null) spec ??= specForCommand(state, plan) ?? specForSettings(state, plan)
+  if (isSameOrder(spec, serving.order)) return
+
+  serving.order = spec
   serving.drainNote = null
-  if (order !== null) serving.result = null
-  effects.push({ kind: 'serving', order })
+  if (spec !== null) serving.result = null
+  effects.push({ kind: 'serving', order: spec })
 }
 
 /**
  * Schedules the checks that this machine can run pods, before and after an OS upgrade. For an OS rollback, the checks
  * run only beforehand, to detect whether the machine is already broken.
  */
-function forImage({ id, os: { facts } }: NodeState, plan: Plan): ServingOrder | null {
+function specForImage({ id, os: { facts: observed } }: NodeState, plan: Plan): ServingOrder | null {
   const { os } = plan
-  const attempt = facts?.trial ?? osRolloutStepOf(plan, id)?.attempt
-  if (os === null || facts === null || attempt === undefined) return null
-  const hasEnded = facts.fallback?.attempt === attempt || bootsWantedImage(os, facts.booted)
-  if (facts.trial === null && hasEnded) return null
+  const stepId = observed?.trial ?? osRolloutStepOf(plan, id)?.attempt
+  if (os === null || observed === null || stepId === undefined) return null
+
+  const hasEnded = observed.fallback?.attempt === stepId || bootsWantedImage(os, observed.booted)
+  if (observed.trial === null && hasEnded) return null
+
   return {
-    ...DEFAULTS,
-    change: `${plan.era} image ${attempt}`,
-    phase: facts.trial === null ? 'before' : 'after',
+    ...DEFAULT_CHECK_OPTIONS,
+    change: `${plan.era} image ${stepId}`,
+    phase: observed.trial === null ? 'before' : 'after',
     deadlineMs: os.policy.healthDeadlineMs,
-    ...(!os.isBack && { isTrial: true, baselineMs: IMAGE_BASELINE_MS }),
+    ...(!os.isBack && { isTrial: true, baselineMs: IMAGE_BASELINE_TIMEOUT_MS }),
   }
 }
 
@@ -59,38 +63,42 @@ function forImage({ id, os: { facts } }: NodeState, plan: Plan): ServingOrder | 
  * Schedules the pod and network checks before and after a `muster run` command. A retry in a rollout reuses the
  * original "before" results, so that damage from the first attempt is not accepted as normal.
  */
-function forCommand(state: NodeState, plan: Plan): ServingOrder | null {
-  const act = ownLock(state)
+function specForCommand(state: NodeState, plan: Plan): ServingOrder | null {
+  const lock = ownLock(state)
   // A machine without a Node cannot run the checks' pods.
-  if (act?.kind !== 'run' || isRestartLock(plan)) return null
-  const decision = guardedCommandDecision(state, plan, act.attempt)
+  if (lock?.kind !== 'run' || isRestartLock(plan)) return null
+
+  const decision = guardedCommandDecision(state, plan, lock.attempt)
   const rollout = commandRolloutStep(plan) === null ? undefined : plan.errand
   const { verdict } = state.errand
-  const hasFailed = verdict?.attempt === act.attempt && verdict.fault !== null
+  const hasFailed = verdict?.attempt === lock.attempt && verdict.fault !== null
   if (hasFailed || (decision !== null && !(decision.began && isOver(state, decision)))) return null
+
   return {
-    ...DEFAULTS,
-    change: `${plan.era} ${rollout === undefined ? `lock ${act.attempt}` : `command ${rollout.number}`}`,
+    ...DEFAULT_CHECK_OPTIONS,
+    change: `${plan.era} ${rollout === undefined ? `lock ${lock.attempt}` : `command ${rollout.number}`}`,
     phase: decision === null ? 'before' : 'after',
-    ...(rollout && { deadlineMs: Math.min(DEFAULTS.deadlineMs, rollout.timeoutMs / 2) }),
+    ...(rollout && { deadlineMs: Math.min(DEFAULT_CHECK_OPTIONS.deadlineMs, rollout.timeoutMs / 2) }),
   }
 }
 
-function forSettings(state: NodeState, plan: Plan): ServingOrder | null {
-  const act = ownLock(state)
-  const hasLock = act?.kind === 'upgrade'
+function specForSettings(state: NodeState, plan: Plan): ServingOrder | null {
+  const lock = ownLock(state)
+  const hasLock = lock?.kind === 'upgrade'
   if (!hasLock && plan.rollout?.under.includes(state.id) !== true) return null
+
   // Skip the checks while the flannel backend is changing, because pods cannot reach machines with a different backend.
   // Other agents that missed an earlier rollout do not count, because they can stay off for months.
-  const missed = laggingLayers(plan).filter(({ nodes }) => !nodes.includes(state.id))
-  const inUse = revisionsInUse(plan).filter((one) =>
-    missed.every(({ revision }) => revision !== one.revision),
+  const missedLayers = laggingLayers(plan).filter(({ nodes }) => !nodes.includes(state.id))
+  const inUse = revisionsInUse(plan).filter((candidate) =>
+    missedLayers.every(({ revision }) => revision !== candidate.revision),
   )
   if (new Set(inUse.map(({ settings }) => settings.flannel)).size > 1) return null
+
   const revision = revisionOf(plan)
   return {
-    ...DEFAULTS,
-    change: `${plan.era} ${hasLock ? `lock ${act.attempt}` : `settings ${revision}`}`,
+    ...DEFAULT_CHECK_OPTIONS,
+    change: `${plan.era} ${hasLock ? `lock ${lock.attempt}` : `settings ${revision}`}`,
     phase: runsNewest(plan, state.distribution) ? 'after' : 'before',
     revision,
   }

@@ -15,26 +15,29 @@ import { isStepBack, revisionFor, revisionsInUse, stepError } from '../plan/revi
 import { binaryArchitectureError } from './architecture-check.ts'
 
 export function settingsError(view: StateAt, plan: Plan, settings: KubernetesSettings): Explanation | null {
-  const unusable = kubeletError(plan, settings) ?? binaryArchitectureError(view.state, plan, settings)
-  if (unusable !== null || plan.datastore.clusterId === null) return unusable
-  const wanted = settings.version ?? preinstalledVersion(view, plan, settings)
-  const error = wanted === null ? null : versionError(view, plan, wanted)
+  const unusableError = kubeletError(plan, settings) ?? binaryArchitectureError(view.state, plan, settings)
+  if (unusableError !== null || plan.datastore.clusterId === null) return unusableError
+
+  const desiredVersion = settings.version ?? preinstalledVersion(view, plan, settings)
+  const error = desiredVersion === null ? null : versionError(view, plan, desiredVersion)
   if (error !== null) return error
   return plan.settings.distribution === 'k3s' ? bootstrapError(view, plan, settings) : null
 }
 
 /** Rejects a new argument that the kubelet refuses. An argument that is already in use must not block other changes. */
-function kubeletError(plan: Plan, wanted: KubernetesSettings): Explanation | null {
+function kubeletError(plan: Plan, desired: KubernetesSettings): Explanation | null {
   const { distribution } = plan.settings
   if (!isKubernetes(distribution)) return null
 
   for (const role of ['server', 'agent'] as const) {
-    const refusedIn = (settings: KubernetesSettings) =>
+    const refusedArgumentsOf = (settings: KubernetesSettings) =>
       refusedKubeletArguments(distribution, settings[role].args)
 
-    const known = revisionsInUse(plan).flatMap(({ settings }) => refusedIn(settings))
-    const added = refusedIn(wanted).find(({ message }) => known.every((old) => old.message !== message))
-    if (added !== undefined) return { message: added.message, hint: added.hint }
+    const existingRefusals = revisionsInUse(plan).flatMap(({ settings }) => refusedArgumentsOf(settings))
+    const newRefusal = refusedArgumentsOf(desired).find(({ message }) =>
+      existingRefusals.every((existing) => existing.message !== message),
+    )
+    if (newRefusal !== undefined) return { message: newRefusal.message, hint: newRefusal.hint }
   }
   return null
 }
@@ -54,44 +57,50 @@ function preinstalledVersion(
   { artefacts }: KubernetesSettings,
 ): string | null {
   if (plan.settings.k3s?.version == null || artefacts.length > 0) return null
+
   const versions = plan.members.flatMap(({ id }) => {
-    const own = revisionFor(plan, id)
-    const reported = factsOf(state, id)?.distribution
-    const isOwn = own?.settings.version === null && own.settings.artefacts.length === 0
-    return isOwn && reported?.revision === own.revision ? (reported.version ?? []) : []
+    const assigned = revisionFor(plan, id)
+    const report = factsOf(state, id)?.distribution
+    const usesPreinstalled = assigned?.settings.version === null && assigned.settings.artefacts.length === 0
+    return usesPreinstalled && report?.revision === assigned.revision ? (report.version ?? []) : []
   })
   return versions[0] ?? null
 }
 
-/** Checks that every node can safely go from the Kubernetes version that it actually runs to the `wanted` version. */
-function versionError(view: StateAt, plan: Plan, wanted: string): Explanation | null {
+/** Checks that every node can safely go from the Kubernetes version that it actually runs to `desiredVersion`. */
+function versionError(view: StateAt, plan: Plan, desiredVersion: string): Explanation | null {
   const { state, now } = view
   const newestServer = serverVersions(view, plan).at(-1)
   // An agent has no datastore, so it can go from any version to the minor version that the servers already run.
-  const isServersMinor = newestServer !== undefined && minorsAhead(wanted, newestServer) === 0
+  const isServersMinor = newestServer !== undefined && minorsAhead(desiredVersion, newestServer) === 0
+
   for (const { id, name } of plan.members) {
     if (isServersMinor && !isServer(plan, id)) continue
-    const isHere = isAlive(state, id, now)
-    const version = isHere ? (factsOf(state, id)?.distribution?.version ?? null) : null
-    const step = version === null ? null : stepError(version, wanted)
-    if (version !== null && step !== null) {
-      return { message: `${name}: ${step}`, hint: stepHint(view, plan, version, wanted) }
+
+    const isReachable = isAlive(state, id, now)
+    const version = isReachable ? (factsOf(state, id)?.distribution?.version ?? null) : null
+    const versionStepError = version === null ? null : stepError(version, desiredVersion)
+    if (version !== null && versionStepError !== null) {
+      return { message: `${name}: ${versionStepError}`, hint: stepHint(view, plan, version, desiredVersion) }
     }
+
     if (plan.settings.k3s?.external === true || !plan.datastore.members.includes(id)) continue
     // An unreachable server reports no Kubernetes version, so use the version that the plan assigns to it.
-    const last = version ?? revisionFor(plan, id)?.settings.version ?? null
-    const etcd = last === null ? null : etcdError(last, wanted)
-    if (etcd !== null) return { message: `${name}: ${etcd}`, hint: SKIPPED_VERSION_HINT }
+    const effectiveVersion = version ?? revisionFor(plan, id)?.settings.version ?? null
+    const etcdVersionError = effectiveVersion === null ? null : etcdError(effectiveVersion, desiredVersion)
+    if (etcdVersionError !== null) {
+      return { message: `${name}: ${etcdVersionError}`, hint: SKIPPED_VERSION_HINT }
+    }
   }
   return null
 }
 
-function stepHint(view: StateAt, plan: Plan, version: string, wanted: string): string {
+function stepHint(view: StateAt, plan: Plan, version: string, desiredVersion: string): string {
   const differsFromServers = minorsAhead(version, serverVersions(view, plan).at(-1) ?? version) !== 0
   if (differsFromServers && plan.settings.k3s?.version === null) {
     return `first bring all machines to the servers’ version: \`${alignmentCommand(view, plan)}\``
   }
-  return isStepBack(version, wanted) ? DOWNGRADE_HINT : SKIPPED_VERSION_HINT
+  return isStepBack(version, desiredVersion) ? DOWNGRADE_HINT : SKIPPED_VERSION_HINT
 }
 
 /**
@@ -100,21 +109,26 @@ function stepHint(view: StateAt, plan: Plan, version: string, wanted: string): s
  * node still uses, or to its initial value if a server is unhealthy.
  */
 function bootstrapError({ state }: StateAt, plan: Plan, { server }: KubernetesSettings): Explanation | null {
-  const isWell = plan.datastore.members.every((id) => factsOf(state, id)?.distribution?.ready === true)
-  const initial = state.durable.genesis?.genesis.settings.k3s ?? null
-  const known = revisionsInUse(plan).map(({ settings }) => settings)
-  if (!isWell && initial !== null) known.push(initial)
+  const areServersReady = plan.datastore.members.every(
+    (id) => factsOf(state, id)?.distribution?.ready === true,
+  )
+  const initialSettings = state.durable.genesis?.genesis.settings.k3s ?? null
+  const allowedSettings = revisionsInUse(plan).map(({ settings }) => settings)
+  if (!areServersReady && initialSettings !== null) allowedSettings.push(initialSettings)
 
-  const isKnown = (flag: BootstrapFlag): boolean =>
-    known.some((one) => bootstrapValue(one.server.args, flag) === bootstrapValue(server.args, flag))
+  const isAllowedValue = (flag: BootstrapFlag): boolean =>
+    allowedSettings.some(
+      (settings) => bootstrapValue(settings.server.args, flag) === bootstrapValue(server.args, flag),
+    )
 
-  const flag = BOOTSTRAP_FLAGS.find((one) => !isKnown(one))
-  const [now] = known
-  if (flag === undefined || now === undefined) return null
-  const current = bootstrapValue(now.server.args, flag)
-  const wanted = bootstrapValue(server.args, flag)
+  const flag = BOOTSTRAP_FLAGS.find((candidate) => !isAllowedValue(candidate))
+  const [currentSettings] = allowedSettings
+  if (flag === undefined || currentSettings === undefined) return null
+
+  const currentValue = bootstrapValue(currentSettings.server.args, flag)
+  const desiredValue = bootstrapValue(server.args, flag)
   return {
-    message: `k3s accepts --${flag} only when a cluster is created: in this cluster it is ${current}, and cannot become ${wanted}`,
+    message: `k3s accepts --${flag} only when a cluster is created: in this cluster it is ${currentValue}, and cannot become ${desiredValue}`,
     hint: `keep the current value, or create a new cluster with the new value and migrate your apps`,
   }
 }

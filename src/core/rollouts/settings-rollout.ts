@@ -21,40 +21,49 @@ import { halt, haltForUnprepared, lastingError, nextOf, type RolloutStrategy } f
 export function nextSettings(step: Step, plan: Plan): string | null {
   const rollout = rolloutOf(plan, 'settings')
   if (rollout === null) return null
-  const { number, state, left } = rollout
-  const due = 'the new settings to be everywhere'
-  if (isSettingsDeferred(plan) && left.length > 0 && !left.some((id) => isAlive(step.state, id, step.now))) {
+
+  const { number, state, left: remainingNodes } = rollout
+  const pendingWork = 'the new settings to be everywhere'
+  if (
+    isSettingsDeferred(plan) &&
+    remainingNodes.length > 0 &&
+    !remainingNodes.some((id) => isAlive(step.state, id, step.now))
+  ) {
     return null
   }
-  const ifRunning = state === 'running' ? due : null
-  if (plan.datastore.clusterId === null || isOsUnderWay(plan)) return ifRunning
-  if (left.length === 0) {
+
+  const pendingIfRunning = state === 'running' ? pendingWork : null
+  if (plan.datastore.clusterId === null || isOsUnderWay(plan)) return pendingIfRunning
+  if (remainingNodes.length === 0) {
     log(step, 'info', 'rollout.done', { number })
     propose(step, { kind: 'rolled', number })
-    return due
+    return pendingWork
   }
-  const course = settingsStrategy(step, plan, rollout)
-  if (state !== 'running' || haltForUnprepared(step, plan, course)) return ifRunning
-  const node = nextOf(step, plan, course)
+
+  const strategy = settingsStrategy(step, plan, rollout)
+  if (state !== 'running' || haltForUnprepared(step, plan, strategy)) return pendingIfRunning
+  const node = nextOf(step, plan, strategy)
   if (node !== undefined) propose(step, { kind: isServer(plan, node) ? 'upgrade' : 'turn', node })
-  return due
+  return pendingWork
 }
 
 export function settingsStrategy(view: StateAt, plan: Plan, rollout: Rollout): RolloutStrategy {
   const { state, now } = view
-  const { number, left, holder } = rollout
+  const { number, left: remainingNodes, holder } = rollout
   const target = newestSettings(plan)
-  const under = rollout.under.map(({ node }) => node)
+  const nodesInStep = rollout.under.map(({ node }) => node)
   const servers = serversLeft(plan)
-  const agents = left.filter((id) => !servers.includes(id) && !under.includes(id))
+  const agents = remainingNodes.filter((id) => !servers.includes(id) && !nodesInStep.includes(id))
+
   const reportOf = (id: NodeId) => factsOf(state, id)?.distribution
-  const works = (id: NodeId): boolean => reportOf(id)?.ready === true
-  const isUpdating = (id: NodeId): boolean => id === holder || under.includes(id)
+  const isHealthy = (id: NodeId): boolean => reportOf(id)?.ready === true
+  const isUpdating = (id: NodeId): boolean => id === holder || nodesInStep.includes(id)
+
   return {
     rollout,
     next: servers.length > 0 ? 'servers' : 'agents',
     // Update healthy agents first, because a failure on a healthy agent clearly points to the new settings.
-    order: [...servers, ...agents.filter(works), ...agents.filter((id) => !works(id))],
+    order: [...servers, ...agents.filter(isHealthy), ...agents.filter((id) => !isHealthy(id))],
     servers,
     lacks: (id) => {
       if (!isAlive(state, id, now)) return 'is unreachable, and follows once it is back'
@@ -63,7 +72,7 @@ export function settingsStrategy(view: StateAt, plan: Plan, rollout: Rollout): R
         : null
     },
     // Do not evaluate an agent during its OS upgrade, because its health then says nothing about the new settings.
-    under: under.filter((id) => osRolloutStepOf(plan, id) === null),
+    under: nodesInStep.filter((id) => osRolloutStepOf(plan, id) === null),
     unasked: [],
     patienceMs: UPGRADE_DEADLINE_MS,
     errorOf: (id) =>
@@ -87,9 +96,11 @@ const isResumedAfterHalt = (plan: Plan, agent: NodeId): boolean =>
     'halt'
 
 function isUpdated({ state, now }: StateAt, node: NodeId, { revision, settings }: Revision): boolean {
-  const told = factsOf(state, node)?.distribution
-  if (told == null || !isAlive(state, node, now)) return false
-  return told.ready && told.revision === revision && (settings.version ?? told.version) === told.version
+  const report = factsOf(state, node)?.distribution
+  if (report == null || !isAlive(state, node, now)) return false
+  return (
+    report.ready && report.revision === revision && (settings.version ?? report.version) === report.version
+  )
 }
 
 /**
@@ -98,13 +109,15 @@ function isUpdated({ state, now }: StateAt, node: NodeId, { revision, settings }
  */
 export function watchJoiner(step: Step, plan: Plan, { node }: DisruptionLock): string | null {
   const { state, now } = step
-  const reported = factsOf(state, node)?.distribution
-  const error = lastingError(step, state.rollouts.settings, node, reported?.problem ?? null)
+  const report = factsOf(state, node)?.distribution
+  const error = lastingError(step, state.rollouts.settings, node, report?.problem ?? null)
+
   const rollout = rolloutOf(plan, 'settings')
   const joinSettings = joinSettingsOf(plan, (id) => isAlive(state, id, now))
   // A server that joins etcd with older settings switches to the newest ones while it still holds the lock.
-  const hasSwitched = reported?.revision === revisionOf(plan)
+  const hasSwitched = report?.revision === revisionOf(plan)
   const isNewest = hasSwitched || joinSettings === null || joinSettings.revision.revision === revisionOf(plan)
+
   if (error !== null && rollout?.state === 'running' && isNewest) {
     halt(step, plan, settingsStrategy(step, plan, rollout), node, error)
   }

@@ -24,6 +24,7 @@ export function strategyOf(view: StateAt, plan: Plan, kind: RolloutKind): Rollou
 export function watchRollout(step: Step, plan: Plan, kind: RolloutKind): boolean {
   const strategy = strategyOf(step, plan, kind)
   if (strategy !== null) return watchRolloutSteps(step, plan, strategy)
+
   // This rollout is not active, so clear its per-machine timers. Keep them while the disruption lock is held: the
   // holder may be joining etcd, and the timeout for a failing join uses the same timers.
   if (plan.act === null) forgetRolloutSteps(step.state.rollouts[kind])

@@ -11,6 +11,7 @@ import { SKIP_ANNOTATION } from './verdict.ts'
 export function entryPointProblems(state: NodeState): HostProblem[] {
   const failure = state.serving.entryPointFailure
   if (failure === null || servingFailure(state) !== null) return []
+
   return [
     {
       code: 'ingress.unreachable',

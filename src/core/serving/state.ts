@@ -1,6 +1,6 @@
 /**
  * Serving checks show that a machine can run and expose pods (rule 17 of docs/protocol.md). In a machine's rollout step
- * the host layer runs them twice: before the change, which gives the baseline, and after it. rollouts/serving-order.ts
+ * the host layer runs them twice: before the change, which gives the baseline, and after it. rollouts/serving-spec.ts
  * decides when, and verdict.ts compares the results.
  */
 import type { NodeState } from '../state.ts'
@@ -35,14 +35,14 @@ export function takeServingEvent({ serving }: NodeState, event: ServingEvent): v
  * Whether the health checks that run before an upgrade or other change are still in progress. Until they finish, the
  * machine must not be drained or changed.
  */
-export const awaitsBaseline = ({ serving: { order, baseline } }: NodeState): boolean =>
-  order?.phase === 'before' && baseline !== order.change
+export const awaitsBaseline = ({ serving: { order: spec, baseline } }: NodeState): boolean =>
+  spec?.phase === 'before' && baseline !== spec.change
 
 /**
  * Returns why the machine has not yet passed its pod checks after a change. Null if it has, or if nothing was changed.
  */
-export function servingFailure({ serving: { order, result } }: NodeState): string | null {
-  if (order?.phase !== 'after') return null
+export function servingFailure({ serving: { order: spec, result } }: NodeState): string | null {
+  if (spec?.phase !== 'after') return null
   return result === null
     ? 'the serving checks have not finished'
     : (result.failure?.slice(0, TEXT_MAX) ?? null)
@@ -60,6 +60,7 @@ export function servingReport(state: NodeState): ServingReport | undefined {
     : (servingFailure(state) ?? drainNote)
   const skipped = result?.skipped ?? null
   const failed = result?.isOverdue === true ? result.failure : null
+
   if (waiting === null && failed === null && skipped === null && entryPointFailure === null) return undefined
   return {
     ...(waiting !== null && { waiting: waiting.slice(0, TEXT_MAX) }),

@@ -1,4 +1,4 @@
-/** The orders, results and reports of serving checks. state.ts explains the checks. */
+/** The specs, results and reports of serving checks. state.ts explains the checks. */
 import * as z from 'zod'
 
 export interface ServingOrder {

@@ -45,7 +45,7 @@ export const SKIP_ANNOTATION = 'muster.dev/skip-checks'
 export const isWaived = (annotation: string, check: Check): boolean =>
   annotation
     .split(/[\s,]+/)
-    .some((word) => word === check || word === 'all' || (word === 'pod' && POD_CHECKS.includes(check)))
+    .some((entry) => entry === check || entry === 'all' || (entry === 'pod' && POD_CHECKS.includes(check)))
 
 /** The result of a check. `skipped` means that it does not apply, and `unknown` that no result could be obtained. */
 const outcomeSchema = z.object({
@@ -97,6 +97,7 @@ export const compare = (
   mapChecks((check) => {
     const before = outcomeBefore(baseline, check)
     const after = outcomes[check]
+
     if (after.state === 'passed') return after
     if (before.state === 'failed') return skipped(`failed before the change too${causeOf(check, before)}`)
     if (before.state === 'skipped') return before
@@ -108,11 +109,11 @@ export const compare = (
   })
 
 /** The length of a quoted cause, which leaves room in the report for the names of all skipped checks. */
-const CAUSE_MAX = 170
+const CAUSE_LENGTH_MAX = 170
 
 /** Says why no test pod ran, for example because an admission policy refused it. Most other checks depend on that pod. */
 const causeOf = (check: Check, { reason }: Outcome): string =>
-  check === 'pod' ? `: ${reason.slice(-CAUSE_MAX)}` : ''
+  check === 'pod' ? `: ${reason.slice(-CAUSE_LENGTH_MAX)}` : ''
 
 const PREREQUISITES = {
   address: 'an IPv4 address on a LAN, because of the change or because the DHCP server is down',
@@ -129,22 +130,24 @@ export function comparePrerequisites(
   before: Baseline['prerequisites'],
   after: Record<string, boolean>,
 ): Outcome {
-  const lost = Object.entries(PREREQUISITES).find(([name]) => before?.[name] && !after[name])
-  return lost === undefined ? PASSED : failed(`the machine no longer has ${lost[1]}`)
+  const lostPrerequisite = Object.entries(PREREQUISITES).find(([name]) => before?.[name] && !after[name])
+  return lostPrerequisite === undefined ? PASSED : failed(`the machine no longer has ${lostPrerequisite[1]}`)
 }
 
 export const failurePrefix = (check: Check): string => `the ${check} check fails`
 
 export function summarize(outcomes: Outcomes): Omit<ServingResult, 'isOverdue'> {
-  const first = CHECKS.find((check) => outcomes[check].state === 'failed')
-  const left = CHECKS.filter((check) => ['skipped', 'unknown'].includes(outcomes[check].state))
-  const groups = [...new Set(left.map((check) => outcomes[check].reason))].map((reason) => {
-    const checks = left.filter((check) => outcomes[check].reason === reason)
+  const firstFailed = CHECKS.find((check) => outcomes[check].state === 'failed')
+  const inconclusive = CHECKS.filter((check) => ['skipped', 'unknown'].includes(outcomes[check].state))
+  const skippedGroups = [...new Set(inconclusive.map((check) => outcomes[check].reason))].map((reason) => {
+    const checks = inconclusive.filter((check) => outcomes[check].reason === reason)
     return `${checks.length === CHECKS.length ? 'all' : checks.join(', ')} (${reason})`
   })
+
   return {
-    failure: first === undefined ? null : `${failurePrefix(first)}: ${outcomes[first].reason}`,
-    skipped: groups.join('; ') || null,
+    failure:
+      firstFailed === undefined ? null : `${failurePrefix(firstFailed)}: ${outcomes[firstFailed].reason}`,
+    skipped: skippedGroups.join('; ') || null,
   }
 }
 
@@ -165,18 +168,22 @@ export type WorkloadPod = z.infer<typeof workloadPodSchema>
 export function asWorkloadPod(pod: AppPod): WorkloadPod {
   const { isReady, container, startupMs } = pod
   const error = pod.sandboxError ?? pod.containerError?.reason ?? pod.failure
-  const waiting =
+  const waitReason =
     container === null ? (pod.mountError ?? 'it has not started') : 'its readiness probe has not passed'
+
   const owner = `${pod.namespace}/${pod.parent ?? pod.name}`
-  const reason = (error ?? waiting).slice(0, 300)
+  const reason = (error ?? waitReason).slice(0, 300)
   return { owner, isScheduled: pod.machine !== null, isReady, container, startupMs, reason }
 }
 
 /**
  * Marks a pod as not ready if its container is not running, because Kubernetes reports outdated readiness after a boot.
  */
-export const withoutStaleStatus = (pod: WorkloadPod, running: ReadonlyMap<string, unknown>): WorkloadPod =>
-  pod.container === null || running.has(pod.container)
+export const withoutStaleStatus = (
+  pod: WorkloadPod,
+  runningContainers: ReadonlyMap<string, unknown>,
+): WorkloadPod =>
+  pod.container === null || runningContainers.has(pod.container)
     ? pod
     : { ...pod, isReady: false, container: null, reason: 'its container is not running' }
 
@@ -186,9 +193,9 @@ export const withoutStaleStatus = (pod: WorkloadPod, running: ReadonlyMap<string
  */
 export function readyWorkloads(pods: readonly WorkloadPod[], deadlineMs: number): Baseline['workloads'] {
   return [...new Set(pods.map(({ owner }) => owner))].flatMap((owner) => {
-    const own = pods.filter((pod) => pod.owner === owner)
-    const isSlow = own.some(({ startupMs }) => startupMs > deadlineMs / 2)
-    return own.every(({ isReady }) => isReady) ? [{ owner, isSlow }] : []
+    const ownerPods = pods.filter((pod) => pod.owner === owner)
+    const isSlow = ownerPods.some(({ startupMs }) => startupMs > deadlineMs / 2)
+    return ownerPods.every(({ isReady }) => isReady) ? [{ owner, isSlow }] : []
   })
 }
 

@@ -15,7 +15,7 @@ import {
 } from './status.ts'
 
 export const MESSAGE_MAX = 2_048
-const HINT_MAX = 1_024
+const HINT_LENGTH_MAX = 1_024
 
 export const clusterEventSchema = z.object({
   id: z.string().max(256),
@@ -37,7 +37,7 @@ export const clusterEventSchema = z.object({
   severity: z.enum(['info', 'warning', 'error']),
   message: z.string().max(MESSAGE_MAX),
   /** What an operator can do about the event. Empty if there is nothing to do. */
-  hint: z.string().max(HINT_MAX),
+  hint: z.string().max(HINT_LENGTH_MAX),
   /** True if every member sees the event, false if only this machine does. */
   isShared: z.boolean(),
 })
@@ -80,12 +80,12 @@ export const MAINTENANCE_EVENT_DELAY_MS = 10 * 60_000
 export const PROBLEM_PATIENCE_MS = 3 * 60_000
 const OPEN_EVENTS_MAX = 128
 const OPEN_AGENT_EVENTS_MAX = 64
-const ROLLOUTS_KEPT = 16
+const REPORTED_ROLLOUTS_MAX = 16
 const SEPARATE_AGENTS_MAX = 4
-const IS_BACK = ' is back'
+const IS_BACK_SUFFIX = ' is back'
 
 /** Problem codes that have their own event type, and so raise no `problem.appeared`. */
-const HAS_OWN_EVENT: ReadonlySet<string> = new Set([
+const CODES_WITH_DEDICATED_EVENT: ReadonlySet<string> = new Set([
   'leader.none',
   'rollout.halted',
   'os.halted',
@@ -93,7 +93,7 @@ const HAS_OWN_EVENT: ReadonlySet<string> = new Set([
 ])
 
 /** Matches the codes of cluster-wide problems, which every member sees. */
-const CLUSTER_WIDE =
+const CLUSTER_WIDE_PATTERN =
   /^(?:datastore-lost|backup\.too-old|cluster\.limit\..+|genesis\.conflict|era\.conflict|node\.(?:cloned|recovery)\..+|app\.refused\..+|disk\.locked-out\..+|volume\.(?:late|damaged|unfit|shrunk|not-copied|not-off-site)\..+)$/
 
 /** Matches backup problems. They raise events even at warning severity, because they put data at risk. */
@@ -117,68 +117,81 @@ export function clusterEventsOf(
   history: readonly HistoryEntry[],
   wallMs: number,
 ): ClusterEventUpdate {
-  const at = new Date(wallMs).toISOString()
-  const { era } = status.cluster
+  const raisedAt = new Date(wallMs).toISOString()
+  const { era: generation } = status.cluster
   // On the first run, and right after joining a cluster, send no events for what is already in the cluster's history.
-  const isFirst = reported === null || (reported.era === null && era !== null)
-  const finished = [status.rollout, status.beside].flatMap((rollout) =>
+  const isFirstRun = reported === null || (reported.era === null && generation !== null)
+
+  const finishedRollouts = [status.rollout, status.beside].flatMap((rollout) =>
     rollout?.state === 'done' ? [{ rollout, key: `${rolloutKind(rollout)}:${rollout.number}` }] : [],
   )
-  const last = Math.max(0, ...history.map(({ index }) => index))
-  let from = last
-  if (!isFirst) from = reported.era === era ? reported.index : beginOf(history, reported.index)
-  const before = reported?.standing ?? []
-  const passed = history
-    .filter(({ index }) => index > from)
-    .flatMap((entry) => eventsOfEntry(entry, { status, history, before }, at))
-  const known = isFirst ? finished.map(({ key }) => key) : reported.rollouts
-  const done = finished
-    .filter(({ key }) => !known.includes(key))
-    .map(({ key, rollout }) => rolloutDoneEvent(rollout, `${era}:rollout:${key}`, at))
 
-  const lasting = currentConditions(status, wallMs)
-  const begun = withinQuota(
-    before,
-    lasting.filter(({ key, isOld }) => isOld && !before.some((standing) => standing.key === key)),
+  const lastIndex = Math.max(0, ...history.map(({ index }) => index))
+  let processedIndex = lastIndex
+  if (!isFirstRun) {
+    processedIndex = reported.era === generation ? reported.index : resumeIndexOf(history, reported.index)
+  }
+  const openEvents = reported?.standing ?? []
+  const historyEvents = history
+    .filter(({ index }) => index > processedIndex)
+    .flatMap((entry) => eventsOfEntry(entry, { status, history, before: openEvents }, raisedAt))
+
+  const reportedRollouts = isFirstRun ? finishedRollouts.map(({ key }) => key) : reported.rollouts
+  const rolloutEvents = finishedRollouts
+    .filter(({ key }) => !reportedRollouts.includes(key))
+    .map(({ key, rollout }) => rolloutDoneEvent(rollout, `${generation}:rollout:${key}`, raisedAt))
+
+  const conditions = currentConditions(status, wallMs)
+  const newConditions = withinOpenEventLimit(
+    openEvents,
+    conditions.filter(
+      ({ key, isOld: isDue }) => isDue && !openEvents.some((openEvent) => openEvent.key === key),
+    ),
   )
-  const past = before.filter(
+  const endedEvents = openEvents.filter(
     ({ key, isDoubtful }) =>
-      !lasting.some((now) => now.key === key) &&
+      !conditions.some((condition) => condition.key === key) &&
       (!isDoubtful || hasSettledLeader(status, history)) &&
       !mayBeHidden(key, status) &&
       !isStillStarting(key, status),
   )
+
   return {
     told: {
-      era,
-      index: Math.max(from, last),
-      rollouts: [...new Set([...known, ...finished.map(({ key }) => key)])].slice(-ROLLOUTS_KEPT),
+      era: generation,
+      index: Math.max(processedIndex, lastIndex),
+      rollouts: [...new Set([...reportedRollouts, ...finishedRollouts.map(({ key }) => key)])].slice(
+        -REPORTED_ROLLOUTS_MAX,
+      ),
       standing: [
-        ...before.filter((standing) => !past.includes(standing)),
-        ...begun.map(({ key, clusterEvent: { id, isShared }, about, since }) => {
+        ...openEvents.filter((openEvent) => !endedEvents.includes(openEvent)),
+        ...newConditions.map(({ key, clusterEvent: { id, isShared }, about, since }) => {
           const isDoubtful = isShared && status.cluster.leader === null
           return { key, id, about, since, isDoubtful }
         }),
       ],
     },
     events: [
-      ...passed,
-      ...done,
+      ...historyEvents,
+      ...rolloutEvents,
       ...mergeAgentEvents(
-        begun.map((lasting) => ({ ...lasting, clusterEvent: { ...lasting.clusterEvent, at } })),
+        newConditions.map((condition) => ({
+          ...condition,
+          clusterEvent: { ...condition.clusterEvent, at: raisedAt },
+        })),
         'are unreachable: they are off, asleep or disconnected',
       ),
       ...mergeAgentEvents(
-        past
+        endedEvents
           .filter(({ key }) => !hasLeft(key, status))
-          .map((standing) => ({ ...standing, clusterEvent: resolvedEvent(standing, at) })),
+          .map((openEvent) => ({ ...openEvent, clusterEvent: resolvedEvent(openEvent, raisedAt) })),
         'are back',
       ),
-      ...past
+      ...endedEvents
         .filter(({ key }) => hasLeft(key, status))
-        .map((standing) => departureEvent(standing, status, at)),
+        .map((openEvent) => departureEvent(openEvent, status, raisedAt)),
     ].map(truncated),
-    mistaken: past
+    mistaken: endedEvents
       .filter(({ isDoubtful, since }) => isDoubtful && !wasLeaderless(since, history))
       .map(({ id }) => id),
   }
@@ -204,37 +217,41 @@ const isAgent = ({ key }: { readonly key: string }): boolean => key.startsWith('
  * Returns the new alerts that fit within the limit on unresolved alerts. Alerts about agents have a separate limit, so
  * that many powered-off agents cannot crowd out more important alerts.
  */
-function withinQuota(before: readonly OpenEvent[], begun: readonly Condition[]): Condition[] {
-  const agents = before.filter(isAgent).length
-  const rest = OPEN_EVENTS_MAX - OPEN_AGENT_EVENTS_MAX - (before.length - agents)
+function withinOpenEventLimit(
+  openEvents: readonly OpenEvent[],
+  newConditions: readonly Condition[],
+): Condition[] {
+  const openAgentCount = openEvents.filter(isAgent).length
+  const freeSlots = OPEN_EVENTS_MAX - OPEN_AGENT_EVENTS_MAX - (openEvents.length - openAgentCount)
   return [
-    ...begun.filter((one) => !isAgent(one)).slice(0, Math.max(0, rest)),
-    ...begun.filter(isAgent).slice(0, Math.max(0, OPEN_AGENT_EVENTS_MAX - agents)),
+    ...newConditions.filter((candidate) => !isAgent(candidate)).slice(0, Math.max(0, freeSlots)),
+    ...newConditions.filter(isAgent).slice(0, Math.max(0, OPEN_AGENT_EVENTS_MAX - openAgentCount)),
   ]
 }
 
 /** Merges the events of many agents that go down or return at once into one event, which keeps the first event's ID. */
 function mergeAgentEvents(
-  all: readonly { readonly key: string; readonly about: string; readonly clusterEvent: ClusterEvent }[],
-  what: string,
+  alerts: readonly { readonly key: string; readonly about: string; readonly clusterEvent: ClusterEvent }[],
+  text: string,
 ): ClusterEvent[] {
-  const agents = all.filter(isAgent)
-  const [first] = agents
-  if (first === undefined || agents.length <= SEPARATE_AGENTS_MAX) {
-    return all.map(({ clusterEvent }) => clusterEvent)
+  const agents = alerts.filter(isAgent)
+  const [firstAgent] = agents
+  if (firstAgent === undefined || agents.length <= SEPARATE_AGENTS_MAX) {
+    return alerts.map(({ clusterEvent }) => clusterEvent)
   }
-  const names = agents.slice(0, SEPARATE_AGENTS_MAX).map(({ about }) => about.replace(IS_BACK, ''))
-  const message = `${names.join(', ')} and ${agents.length - names.length} other agents ${what}`
+
+  const names = agents.slice(0, SEPARATE_AGENTS_MAX).map(({ about }) => about.replace(IS_BACK_SUFFIX, ''))
+  const message = `${names.join(', ')} and ${agents.length - names.length} other agents ${text}`
   return [
-    ...all.filter((one) => !isAgent(one)).map(({ clusterEvent }) => clusterEvent),
-    { ...first.clusterEvent, message },
+    ...alerts.filter((candidate) => !isAgent(candidate)).map(({ clusterEvent }) => clusterEvent),
+    { ...firstAgent.clusterEvent, message },
   ]
 }
 
 const truncated = (clusterEvent: ClusterEvent): ClusterEvent => ({
   ...clusterEvent,
   message: clusterEvent.message.slice(0, MESSAGE_MAX),
-  hint: clusterEvent.hint.slice(0, HINT_MAX),
+  hint: clusterEvent.hint.slice(0, HINT_LENGTH_MAX),
 })
 
 export const endOf = (id: string): string => `${id}:over`
@@ -244,13 +261,17 @@ export const endOf = (id: string): string => `${id}:over`
  * other members may have recorded one minute earlier or later.
  */
 export function idsOfSame(id: string): string[] {
-  const [, what, minute, end = ''] = /^(.*:)(\d{4}-\d\d-\d\dT\d\d:\d\d)(:over)?$/.exec(id) ?? []
-  const at = timeOf(`${minute}Z`)
-  if (Number.isNaN(at)) return [id]
-  return [0, -1, 1].map((n) => `${what}${minuteOf(new Date(at + n * 60_000).toISOString())}${end}`)
+  const [, prefix, minute, suffix = ''] = /^(.*:)(\d{4}-\d\d-\d\dT\d\d:\d\d)(:over)?$/.exec(id) ?? []
+  const beganAt = parseTime(`${minute}Z`)
+  if (Number.isNaN(beganAt)) return [id]
+
+  return [0, -1, 1].map(
+    (offsetMinutes) =>
+      `${prefix}${minuteOf(new Date(beganAt + offsetMinutes * 60_000).toISOString())}${suffix}`,
+  )
 }
 
-const timeOf = (moment: string): number => new Date(moment).getTime()
+const parseTime = (timestamp: string): number => new Date(timestamp).getTime()
 
 /**
  * Truncates a timestamp to the minute, for use in an event ID. Two occurrences of a problem still get different IDs,
@@ -262,7 +283,7 @@ const minuteOf = (since: string): string => since.slice(0, 16)
  * Returns the position in the cluster's history after which to look for new events. This is the last processed entry
  * (`index`), unless `muster recover` has rewound the history to an earlier entry.
  */
-const beginOf = (history: readonly HistoryEntry[], index: number): number =>
+const resumeIndexOf = (history: readonly HistoryEntry[], index: number): number =>
   Math.min(index, history.findLast(({ cause }) => cause === 'recovered')?.index ?? index)
 
 /** Whether the cluster has a leader, and this node's copy of the cluster history includes that leader's election. */
@@ -274,18 +295,18 @@ const hasSettledLeader = ({ cluster }: StatusDocument, history: readonly History
  * evidence is a leader election in the cluster's history, if the first one after `since` is a minute or more later.
  */
 function wasLeaderless(since: string, history: readonly HistoryEntry[]): boolean {
-  const next = history.find(({ cause, at }) => cause === 'lead' && at !== null && at > since)
-  return next?.at != null && timeOf(next.at) - timeOf(since) >= QUORUM_PATIENCE_MS
+  const nextElection = history.find(({ cause, at }) => cause === 'lead' && at !== null && at > since)
+  return nextElection?.at != null && parseTime(nextElection.at) - parseTime(since) >= QUORUM_PATIENCE_MS
 }
 
 /** Whether an "unreachable" alert ended because the machine left the cluster, rather than because it came back. */
 const hasLeft = (key: string, { nodes }: StatusDocument): boolean => {
-  const [, lost] = /^(?:server|agent) (.*)$/.exec(key) ?? []
-  return lost !== undefined && !nodes.some(({ id, alive }) => alive && id === lost)
+  const [, nodeId] = /^(?:server|agent) (.*)$/.exec(key) ?? []
+  return nodeId !== undefined && !nodes.some(({ id, alive }) => alive && id === nodeId)
 }
 
 /** Maps the history entries that halt a rollout to the kind of that rollout. */
-const HALTS: ReadonlyMap<string, ReturnType<typeof rolloutKind>> = new Map([
+const ROLLOUT_KIND_BY_HALT: ReadonlyMap<string, ReturnType<typeof rolloutKind>> = new Map([
   ['halt', 'distribution'],
   ['fell-back', 'os'],
   ['os-failed', 'os'],
@@ -308,27 +329,33 @@ interface EventContext {
   readonly before: readonly OpenEvent[]
 }
 
-function eventsOfEntry(entry: HistoryEntry, known: EventContext, at: string): ClusterEvent[] {
+function eventsOfEntry(entry: HistoryEntry, context: EventContext, at: string): ClusterEvent[] {
   const { index, cause, text } = entry
-  const { status } = known
-  const common = { id: `${status.cluster.era}:plan:${index}`, at, isShared: true }
+  const { status } = context
+  const commonFields = { id: `${status.cluster.era}:plan:${index}`, at, isShared: true }
+
   if (cause === 'replace-dead') {
-    return [{ ...common, event: 'server.replaced', severity: 'warning', message: text, hint: '' }]
+    return [{ ...commonFields, event: 'server.replaced', severity: 'warning', message: text, hint: '' }]
   }
-  if (isManualReplacement(entry, known)) {
-    return [{ ...common, event: 'server.replaced', severity: 'info', message: text, hint: '' }]
+  if (isManualReplacement(entry, context)) {
+    return [{ ...commonFields, event: 'server.replaced', severity: 'info', message: text, hint: '' }]
   }
-  if (endsBlackout(entry, known)) {
-    return [{ ...common, event: 'quorum.regained', severity: 'warning', message: BLACKOUT, hint: '' }]
+  if (endsBlackout(entry, context)) {
+    return [
+      { ...commonFields, event: 'quorum.regained', severity: 'warning', message: BLACKOUT_MESSAGE, hint: '' },
+    ]
   }
-  const kind = HALTS.get(cause)
+
+  const kind = ROLLOUT_KIND_BY_HALT.get(cause)
   if (kind === undefined) return []
-  const halted = [status.rollout, status.beside, ...(status.otherRollouts ?? [])].find(
+  const haltedRollout = [status.rollout, status.beside, ...(status.otherRollouts ?? [])].find(
     (rollout) => rollout?.state === 'halted' && rolloutKind(rollout) === kind,
   )
-  const why = halted?.reason == null ? '' : ` (${halted.reason})`
+  const reasonText = haltedRollout?.reason == null ? '' : ` (${haltedRollout.reason})`
   const hint = HALTED_HINTS[kind]
-  return [{ ...common, event: 'rollout.halted', severity: 'error', message: `${text}${why}`, hint }]
+  return [
+    { ...commonFields, event: 'rollout.halted', severity: 'error', message: `${text}${reasonText}`, hint },
+  ]
 }
 
 const PROMOTIONS = ['promote', 'promoted']
@@ -337,14 +364,23 @@ const PROMOTIONS = ['promote', 'promoted']
  * Whether a history entry promotes an agent to replace a removed or unreachable server. Returns false for muster's
  * automatic replacement of a dead server, which is reported by a separate event.
  */
-function isManualReplacement({ index, cause }: HistoryEntry, { history, before }: EventContext): boolean {
+function isManualReplacement(
+  { index, cause }: HistoryEntry,
+  { history, before: openEvents }: EventContext,
+): boolean {
   if (!PROMOTIONS.includes(cause)) return false
-  const changes = ['remove', 'replace-dead', ...PROMOTIONS]
-  const last = history.findLast((entry) => entry.index < index && changes.includes(entry.cause))?.cause
-  return last === 'remove' || (last !== 'replace-dead' && before.some(({ key }) => key.startsWith('server ')))
+  const serverChanges = ['remove', 'replace-dead', ...PROMOTIONS]
+  const previousChange = history.findLast(
+    (entry) => entry.index < index && serverChanges.includes(entry.cause),
+  )?.cause
+  return (
+    previousChange === 'remove' ||
+    (previousChange !== 'replace-dead' && openEvents.some(({ key }) => key.startsWith('server ')))
+  )
 }
 
-const BLACKOUT = 'the cluster is back: most of its servers were off at the same time, as in a power cut'
+const BLACKOUT_MESSAGE =
+  'the cluster is back: most of its servers were off at the same time, as in a power cut'
 
 /**
  * Whether a history entry marks the cluster's return from a power cut. A power cut is assumed when a majority of the
@@ -352,14 +388,16 @@ const BLACKOUT = 'the cluster is back: most of its servers were off at the same 
  */
 function endsBlackout(
   { index, term, cause, at }: HistoryEntry,
-  { status, history, before }: EventContext,
+  { status, history, before: openEvents }: EventContext,
 ): boolean {
-  if (cause !== 'unguarded' || at === null || before.some(({ key }) => key === 'quorum')) return false
-  const inTerm = history.filter((entry) => entry.term === term && entry.index <= index)
-  const ledAt = inTerm.find((entry) => entry.cause === 'lead')?.at ?? null
-  if (ledAt === null || timeOf(at) - timeOf(ledAt) > QUORUM_PATIENCE_MS) return false
-  const servers = status.nodes.filter(({ role }) => role === 'server').length
-  return inTerm.filter((entry) => entry.cause === 'unguarded').length === majorityOf(servers)
+  if (cause !== 'unguarded' || at === null || openEvents.some(({ key }) => key === 'quorum')) return false
+
+  const entriesInTerm = history.filter((entry) => entry.term === term && entry.index <= index)
+  const electedAt = entriesInTerm.find((entry) => entry.cause === 'lead')?.at ?? null
+  if (electedAt === null || parseTime(at) - parseTime(electedAt) > QUORUM_PATIENCE_MS) return false
+
+  const serverCount = status.nodes.filter(({ role }) => role === 'server').length
+  return entriesInTerm.filter((entry) => entry.cause === 'unguarded').length === majorityOf(serverCount)
 }
 
 function rolloutDoneEvent({ kind, target, command }: StatusRollout, id: string, at: string): ClusterEvent {
@@ -367,6 +405,7 @@ function rolloutDoneEvent({ kind, target, command }: StatusRollout, id: string, 
   let message = `the rollout of ${subject} is complete`
   if (command !== undefined) message = 'the command has finished on all machines'
   if (target !== null) message += `: ${target}`
+
   return { id, at, event: 'rollout.done', severity: 'info', message, hint: '', isShared: true }
 }
 
@@ -380,67 +419,81 @@ interface Condition {
 
 function currentConditions(status: StatusDocument, wallMs: number): Condition[] {
   const { cluster, problems, self } = status
-  const isOlder = (since: string, ms: number): boolean => since <= new Date(wallMs - ms).toISOString()
-  const [quorum] = problems.filter(({ code }) => code === 'leader.none')
-  const lost: Condition[] =
-    quorum === undefined
+  const isOlder = (since: string, durationMs: number): boolean =>
+    since <= new Date(wallMs - durationMs).toISOString()
+
+  const [noLeaderProblem] = problems.filter(({ code }) => code === 'leader.none')
+  const quorumConditions: Condition[] =
+    noLeaderProblem === undefined
       ? []
       : [
           {
             key: 'quorum',
             about: 'the cluster has a leader again',
-            since: quorum.since,
-            isOld: isOlder(quorum.since, QUORUM_PATIENCE_MS),
+            since: noLeaderProblem.since,
+            isOld: isOlder(noLeaderProblem.since, QUORUM_PATIENCE_MS),
             clusterEvent: clusterEventOf(
-              quorum,
+              noLeaderProblem,
               'quorum.lost',
-              `${cluster.era}:quorum:${cluster.term}:${minuteOf(quorum.since)}`,
+              `${cluster.era}:quorum:${cluster.term}:${minuteOf(noLeaderProblem.since)}`,
               true,
             ),
           },
         ]
-  const errors = problems.filter(
+
+  const reportableProblems = problems.filter(
     ({ code, severity }) =>
-      (severity === 'error' && !HAS_OWN_EVENT.has(code)) ||
+      (severity === 'error' && !CODES_WITH_DEDICATED_EVENT.has(code)) ||
       DATA_AT_RISK.test(code) ||
       code === 'config.file-unusable' ||
       code === 'disk.filling' ||
       code.startsWith('volume.set-aside.'),
   )
+
   return [
-    ...lost,
+    ...quorumConditions,
     ...unreachableMachines(status, isOlder),
-    ...errors.map((problem) => {
+    ...reportableProblems.map((problem) => {
       const { code, since, message, severity } = problem
+
       // A disk can fill within minutes, and its two limits already keep the alert from flapping.
-      const isOld = code === 'disk.filling' ? severity !== 'info' : isOlder(since, PROBLEM_PATIENCE_MS)
+      const isDue = code === 'disk.filling' ? severity !== 'info' : isOlder(since, PROBLEM_PATIENCE_MS)
+
       // Give a cluster-wide problem the same event ID on all members, so that duplicates can be dropped. The ID needs
       // the cluster generation (`era`), so until a cluster has formed, each machine reports separately.
-      if (cluster.era !== null && CLUSTER_WIDE.test(code)) {
+      if (cluster.era !== null && CLUSTER_WIDE_PATTERN.test(code)) {
         const id = `${cluster.era}:${code}:${minuteOf(since)}`
         const clusterEvent = clusterEventOf(problem, 'problem.appeared', id, true)
-        return { key: `cluster ${code}`, about: `${code} is over`, since, isOld, clusterEvent }
+        return { key: `cluster ${code}`, about: `${code} is over`, since, isOld: isDue, clusterEvent }
       }
+
       const details = { ...problem, message: `${self.name}: ${message}` }
       const clusterEvent = clusterEventOf(details, 'problem.appeared', `${self.id}:${code}:${since}`, false)
-      return { key: `problem ${code}`, about: `${self.name}: ${code} is over`, since, isOld, clusterEvent }
+      return {
+        key: `problem ${code}`,
+        about: `${self.name}: ${code} is over`,
+        since,
+        isOld: isDue,
+        clusterEvent,
+      }
     }),
   ]
 }
 
 /** Returns the names of the machines that may be down on purpose, for a rollout step or a guarded command. */
-export const machinesInMaintenance = ({ act, turns }: StatusDocument): string[] =>
-  [act, ...turns].flatMap((lock) => {
-    const kind = lockKindSchema.safeParse(lock?.kind).data
-    return lock !== null && kind !== undefined && restartsHolder(kind) ? [lock.node] : []
+export const machinesInMaintenance = ({ act: lock, turns: agentSteps }: StatusDocument): string[] =>
+  [lock, ...agentSteps].flatMap((entry) => {
+    const kind = lockKindSchema.safeParse(entry?.kind).data
+    return entry !== null && kind !== undefined && restartsHolder(kind) ? [entry.node] : []
   })
 
 function unreachableMachines(
   status: StatusDocument,
-  isOlder: (since: string, ms: number) => boolean,
+  isOlder: (since: string, durationMs: number) => boolean,
 ): Condition[] {
   const { nodes, problems, cluster } = status
   const inMaintenance = machinesInMaintenance(status)
+
   return nodes
     .filter(({ role, alive, path }) => role !== 'pending' && !alive && path !== 'self')
     .map(({ id, name, role }): Condition => {
@@ -449,11 +502,13 @@ function unreachableMachines(
       const problem = problems.find(({ code }) => code === `node.silent.${name}`)
       const since = problem?.since ?? null
       const clusterEventId = `${cluster.era}:lost:${id}:${minuteOf(since ?? '')}`
-      const stopped = problems.find(({ code }) => code === `node.no-daemon.${name}`)
-      const details = stopped ?? problem ?? { message: '', hint: '' }
+
+      const noDaemonProblem = problems.find(({ code }) => code === `node.no-daemon.${name}`)
+      const details = noDaemonProblem ?? problem ?? { message: '', hint: '' }
+
       return {
         key: `${role} ${id}`,
-        about: `${name}${IS_BACK}`,
+        about: `${name}${IS_BACK_SUFFIX}`,
         since: since ?? '',
         isOld:
           since !== null &&
@@ -465,7 +520,7 @@ function unreachableMachines(
           role === 'server'
             ? clusterEventOf({ ...details, severity: 'error' }, 'server.lost', clusterEventId, true)
             : clusterEventOf(
-                stopped ?? agentWarning(details.message),
+                noDaemonProblem ?? agentWarning(details.message),
                 'problem.appeared',
                 clusterEventId,
                 true,
@@ -489,13 +544,13 @@ const clusterEventOf = (
 ): Omit<ClusterEvent, 'at'> => ({ id: id.slice(0, 250), event, severity, message, hint, isShared })
 
 /** Builds the event that resolves a "machine unreachable" alert when the machine is removed or changes its role. */
-function departureEvent(standing: OpenEvent, { nodes }: StatusDocument, at: string): ClusterEvent {
-  const [role, id] = standing.key.split(' ')
-  const what = nodes.some((node) => node.id === id)
+function departureEvent(openEvent: OpenEvent, { nodes }: StatusDocument, at: string): ClusterEvent {
+  const [role, id] = openEvent.key.split(' ')
+  const text = nodes.some((node) => node.id === id)
     ? `is no longer ${role === 'server' ? 'a server' : 'an agent'}`
     : 'has left the cluster'
-  const message = `${standing.about.replace(IS_BACK, '')} ${what}`
-  return { ...resolvedEvent(standing, at), event: 'problem.gone', message }
+  const message = `${openEvent.about.replace(IS_BACK_SUFFIX, '')} ${text}`
+  return { ...resolvedEvent(openEvent, at), event: 'problem.gone', message }
 }
 
 function resolvedEvent({ key, id, about }: OpenEvent, at: string): ClusterEvent {

@@ -28,44 +28,45 @@ function restoredManifestsText(plan: Plan, { manifests }: Extract<Command, { ver
  * Returns the warning that cancelling a datastore restore with `muster lock break` has cleared the cluster's list of
  * manifests. Returns an empty string if no restore was cancelled. On k0s, that command restarts the restore instead.
  */
-function cancelledRestoreText({ act, datastore, settings }: Plan, attempt: number): string {
-  if (act?.attempt !== attempt || !datastore.hasBackupManifests || settings.distribution === 'k0s') return ''
+function cancelledRestoreText({ act: lock, datastore, settings }: Plan, lockId: number): string {
+  if (lock?.attempt !== lockId || !datastore.hasBackupManifests || settings.distribution === 'k0s') return ''
   return '. The backup’s manifests may not match the data that is kept, so the cluster’s manifest list was cleared. No Kubernetes objects are deleted. Apply your manifests again with `muster app apply FILE`'
 }
 
 export function doneText(
   plan: Plan,
   command: Command,
-  { targets, records, shown }: Pick<CommandCause, 'targets' | 'records' | 'shown'>,
+  { targets, records, shown: displayedKind }: Pick<CommandCause, 'targets' | 'records' | 'shown'>,
 ): string {
-  const [id, other] = targets.map(
+  const [nodeName, successorName] = targets.map(
     (target) =>
       memberOf(plan, target)?.name ??
       records.find(({ record }) => record.id === target)?.record.claim.name ??
       nameOf(plan, target),
   )
-  const isLeavingSlowly = targets[0] !== undefined && isCounted(plan, targets[0])
-  const slowly = isLeavingSlowly ? ': it first leaves the datastore, then the servers' : ''
+  const isServerLeaving = targets[0] !== undefined && isCounted(plan, targets[0])
+  const stepsText = isServerLeaving ? ': it first leaves the datastore, then the servers' : ''
+
   switch (command.verb) {
     case 'approve':
-      if (command.as !== 'server') return `${id} is a member now`
+      if (command.as !== 'server') return `${nodeName} is a member now`
       return targets[0] !== undefined && memberOf(plan, targets[0]) !== undefined
-        ? `${id} may become a server now, whenever the cluster needs one`
-        : `${id} is a member now, and may become a server`
+        ? `${nodeName} may become a server now, whenever the cluster needs one`
+        : `${nodeName} is a member now, and may become a server`
     case 'revoke':
-      return `${id} is revoked${slowly}; from now on, new nodes wait for approval`
+      return `${nodeName} is revoked${stepsText}; from now on, new nodes wait for approval`
     case 'remove':
-      return `${id} ${isLeavingSlowly ? 'leaves' : 'has left'} the cluster${slowly}`
+      return `${nodeName} ${isServerLeaving ? 'leaves' : 'has left'} the cluster${stepsText}`
     case 'replace':
-      return `${other} takes the place of ${id}${slowly}`
+      return `${successorName} takes the place of ${nodeName}${stepsText}`
     case 'promote':
-      return `${id} is a server, and joins the datastore next${evenText(plan.voters.length + 1)}`
+      return `${nodeName} is a server, and joins the datastore next${evenServerCountText(plan.voters.length + 1)}`
     case 'demote':
-      return `${id} becomes an agent${slowly}`
+      return `${nodeName} becomes an agent${stepsText}`
     case 'act-break':
       return `lock ${command.attempt} is released${cancelledRestoreText(plan, command.attempt)}`
     case 'act-run':
-      return `${id} holds lock ${plan.acts + 1}`
+      return `${nodeName} holds lock ${plan.acts + 1}`
     case 'run-all':
       return `every machine runs the command, one after another: ${shownCommand(command.words)}`
     case 'config': {
@@ -89,14 +90,14 @@ export function doneText(
       if (
         command.to === 'abort' &&
         command.kind !== 'os' &&
-        shown === undefined &&
+        displayedKind === undefined &&
         plan.errand !== undefined
       ) {
         return 'no other machine runs the command'
       }
       return ROLLOUT_TEXTS[command.to]
     case 'restore':
-      return `${id} rebuilds the datastore from the backup, and the other servers then join it${restoredManifestsText(plan, command)}`
+      return `${nodeName} rebuilds the datastore from the backup, and the other servers then join it${restoredManifestsText(plan, command)}`
     case 'upgrade':
       return `${command.target.version ?? 'the image'} goes to every machine, one after another`
     default:
@@ -104,9 +105,9 @@ export function doneText(
   }
 }
 
-const evenText = (servers: number): string =>
-  servers % 2 === 0
-    ? `; ${servers} servers survive the loss of ${servers / 2 - 1 || 'none'}, the same as ${servers - 1}: an odd number is better`
+const evenServerCountText = (serverCount: number): string =>
+  serverCount % 2 === 0
+    ? `; ${serverCount} servers survive the loss of ${serverCount / 2 - 1 || 'none'}, the same as ${serverCount - 1}: an odd number is better`
     : ''
 
 function rotationText({ settings }: Plan): string {

@@ -8,14 +8,14 @@ import { settingsOf } from '../old-formats/plan.ts'
 import type { Plan } from '../plan/plan.ts'
 
 export function configDiffers({ cluster, omittedKeys = [] }: Settings, plan: Plan): HostProblem[] {
-  const inPlan = settingsOf(plan)
+  const planSettings = settingsOf(plan)
 
-  const keyOf = (setting: string): string | null => {
-    const name = settingsWhere(() => true).find((known) => known === setting)
+  const configKeyOf = (setting: string): string | null => {
+    const name = settingsWhere(() => true).find((candidate) => candidate === setting)
     return name === undefined || omittedKeys.includes(name) ? null : SETTINGS[name].keys[0]
   }
 
-  const list = PLAIN_SETTINGS
+  const differences = PLAIN_SETTINGS
     // Compare operator keys only if the configuration file lists any. Otherwise `muster operator` manages the keys.
     .filter(
       (name) => !omittedKeys.includes(name) && (name !== 'operators' || writtenKeys(cluster).length > 0),
@@ -23,17 +23,25 @@ export function configDiffers({ cluster, omittedKeys = [] }: Settings, plan: Pla
     // Skip the `readers` setting (read-only API keys), because its keys are compared as part of `operators`.
     .filter((name) => name !== 'readers')
     .flatMap((name) => {
-      const [here, there] = [cluster, inPlan].map((all) => String(writtenValue(all, name) ?? '') || 'none')
-      return here === there ? [] : [`${SETTINGS[name].keys[0]} is ${here} here, ${there} in the cluster`]
+      const [localValue, clusterValue] = [cluster, planSettings].map(
+        (settings) => String(writtenValue(settings, name) ?? '') || 'none',
+      )
+      return localValue === clusterValue
+        ? []
+        : [`${SETTINGS[name].keys[0]} is ${localValue} here, ${clusterValue} in the cluster`]
     })
-  list.push(...k3sDifferences(cluster.k3s, inPlan.k3s, (setting) => keyOf(`k3s.${setting}`)))
-  if (list.length === 0) return []
+
+  differences.push(
+    ...k3sDifferences(cluster.k3s, planSettings.k3s, (setting) => configKeyOf(`k3s.${setting}`)),
+  )
+  if (differences.length === 0) return []
+
   return [
     {
       code: 'config.differs',
       // Local and cluster settings often differ, because `muster config apply` does not rewrite the machines' files.
       severity: 'info',
-      message: `this machine’s configuration differs from the cluster’s settings: ${list.join('; ')}`,
+      message: `this machine’s configuration differs from the cluster’s settings: ${differences.join('; ')}`,
       hint: 'the cluster’s settings apply, and nothing needs to be done; to clear this note, remove these keys from this machine’s file and restart muster',
     },
   ]

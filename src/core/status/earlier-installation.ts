@@ -28,29 +28,35 @@ function wipedServersProblem(state: NodeState, now: Millis): HostProblem | null 
   const { leader, leaderlessSince } = state.replication
   if (plan === null || leader !== null || state.blocked !== null) return null
   if (leaderlessSince === null || now - leaderlessSince < LEADERLESS_MS) return null
+
   // Recent gossip also reveals a server that only other machines can reach.
-  const present = new Set(presentRecords(state, now).map(({ id }) => id))
-  if (plan.voters.some((id) => isAlive(state, id, now) || present.has(id))) return null
-  const servers = plan.voters.map((id) => nameOf(plan, id)).sort()
-  const waiting = newcomers(state, plan, now)
+  const presentIds = new Set(presentRecords(state, now).map(({ id }) => id))
+  if (plan.voters.some((id) => isAlive(state, id, now) || presentIds.has(id))) return null
+
+  const serverNames = plan.voters.map((id) => nameOf(plan, id)).sort()
+  const newcomerNames = newcomers(state, plan, now)
     .map(({ name }) => name)
     .sort()
+
   // A wiped machine may get a new host name. The first ones are admitted, but a majority comes too late for that.
   const isSuspicious =
-    waiting.some((name) => servers.includes(name)) || waiting.length >= majorityOf(servers.length)
+    newcomerNames.some((name) => serverNames.includes(name)) ||
+    newcomerNames.length >= majorityOf(serverNames.length)
   if (!isSuspicious) return null
+
   return {
     code: 'cluster.servers-wiped',
     severity: 'error',
-    message: `the servers may have been wiped: none answers (${joinNames(servers)}), and new installations (${joinNames(waiting)}) wait to join their cluster`,
+    message: `the servers may have been wiped: none answers (${joinNames(serverNames)}), and new installations (${joinNames(newcomerNames)}) wait to join their cluster`,
     hint: `if a server still has its data, power it on or reconnect it. Otherwise ${startOverHint(state, now)}`,
   }
 }
 
 /** Replaces the hints that would mislead. The problems themselves stay, because alerts rely on their codes. */
 export function withoutMisleadingHints(problems: HostProblem[]): HostProblem[] {
-  const cause = problems.find((problem) => isRootCause(problem) && problem.severity === 'error')
-  if (cause === undefined) return problems
-  const hint = `first follow the hint of the problem ${cause.code}`
+  const rootCause = problems.find((problem) => isRootCause(problem) && problem.severity === 'error')
+  if (rootCause === undefined) return problems
+
+  const hint = `first follow the hint of the problem ${rootCause.code}`
   return problems.map((problem) => (QUORUM_PROBLEMS.has(problem.code) ? { ...problem, hint } : problem))
 }

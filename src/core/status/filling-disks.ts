@@ -4,9 +4,9 @@ import { type DistributionKind, isKubernetes } from '../base/settings.ts'
 import { shellWord } from '../base/shell-quoted.ts'
 import { type DiskHealth, percent } from './health.ts'
 
-const LIMITS = { note: 0.85, warning: 0.9, eviction: 0.95 }
+const DISK_USAGE_LIMITS = { note: 0.85, warning: 0.9, eviction: 0.95 }
 /** k0s keeps the kubelet's default, which requires 15 % of free space for images. */
-const K0S_LIMITS = { note: 0.75, warning: 0.8, eviction: 0.85 }
+const K0S_DISK_USAGE_LIMITS = { note: 0.75, warning: 0.8, eviction: 0.85 }
 
 /**
  * The problem begins as a note, and becomes a warning at a higher limit. The warning and its alert end only with the
@@ -15,14 +15,17 @@ const K0S_LIMITS = { note: 0.75, warning: 0.8, eviction: 0.85 }
 export function fillingDiskProblems(
   disks: readonly DiskHealth[],
   kind: DistributionKind,
-  before: readonly HostProblem[] = [],
+  previousProblems: readonly HostProblem[] = [],
 ): HostProblem[] {
-  const { note, warning, eviction } = kind === 'k0s' ? K0S_LIMITS : LIMITS
-  const filling = disks.filter(({ used }) => used >= note).sort((a, b) => b.used - a.used)
-  const [fullest] = filling
+  const { note, warning, eviction } = kind === 'k0s' ? K0S_DISK_USAGE_LIMITS : DISK_USAGE_LIMITS
+  const fillingDisks = disks.filter(({ used }) => used >= note).sort((a, b) => b.used - a.used)
+  const [fullest] = fillingDisks
   if (fullest === undefined) return []
-  const isWarning = fullest.used >= warning || before.some(({ severity }) => severity === 'warning')
-  const usage = filling.map(({ path, used }) => `the disk at ${path} is ${percent(used)} full`).join(', ')
+
+  const isWarning = fullest.used >= warning || previousProblems.some(({ severity }) => severity === 'warning')
+  const usage = fillingDisks
+    .map(({ path, used }) => `the disk at ${path} is ${percent(used)} full`)
+    .join(', ')
   return [
     {
       code: 'disk.filling',

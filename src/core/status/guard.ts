@@ -11,11 +11,11 @@ export const rethrow: OnBug = (_part, error) => {
   throw error
 }
 
-export function guarded<T>(onBug: OnBug, part: string, make: () => T, instead: T): T {
+export function guarded<T>(onBug: OnBug, part: string, compute: () => T, fallback: T): T {
   try {
-    return make()
+    return compute()
   } catch (error) {
     onBug(part, error)
-    return instead
+    return fallback
   }
 }

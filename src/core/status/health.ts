@@ -76,6 +76,7 @@ export const appSchema = z.object({
   ready: z.number(),
   /** The desired number of replicas. 0 means that the app was scaled down on purpose. */
   wanted: z.number(),
+  /** The reason why the app is not up, or null. */
   why: z.string().nullable(),
   /** The app has ready pods, but cannot be reached through its Ingress. */
   isUnreachable: z.boolean().optional(),
@@ -157,11 +158,11 @@ export const healthSchema = z.object({
 })
 export type ClusterHealth = Inferred<typeof healthSchema>
 
-const OF_MACHINE =
+const MACHINE_PROBLEM_PATTERN =
   /^(config\.file-unusable|disk\.(filling|noexec)|firewall\.blocks|network\.(duplicate-address|policy-route))$/
 
 export const isOfMachine = ({ code, severity }: StatusProblem): boolean =>
-  severity !== 'info' && OF_MACHINE.test(code)
+  severity !== 'info' && MACHINE_PROBLEM_PATTERN.test(code)
 
 /** Returns the problems in the health reports of the other machines, each with its machine's name. */
 export const problemsElsewhere = (
@@ -178,16 +179,16 @@ export const problemsElsewhere = (
     }))
   })
 
-const DISK_NEARLY_FULL = 0.9
+const DISK_NEARLY_FULL_RATIO = 0.9
 /** Above this usage Linux reclaims memory constantly, and soon kills processes. */
-const MEMORY_NEARLY_FULL = 0.95
-const LOAD_HIGH = 2
+const MEMORY_NEARLY_FULL_RATIO = 0.95
+const HIGH_LOAD_PER_CORE = 2
 
-export const percent = (share: number): string => `${Math.round(100 * share)} %`
+export const percent = (ratio: number): string => `${Math.round(100 * ratio)} %`
 
-export const isDiskNearlyFull = ({ used }: DiskHealth): boolean => used >= DISK_NEARLY_FULL
-export const isMemoryNearlyFull = ({ memory }: MachineHealth): boolean => memory >= MEMORY_NEARLY_FULL
-export const isBusy = ({ load }: MachineHealth): boolean => load >= LOAD_HIGH
+export const isDiskNearlyFull = ({ used }: DiskHealth): boolean => used >= DISK_NEARLY_FULL_RATIO
+export const isMemoryNearlyFull = ({ memory }: MachineHealth): boolean => memory >= MEMORY_NEARLY_FULL_RATIO
+export const isBusy = ({ load }: MachineHealth): boolean => load >= HIGH_LOAD_PER_CORE
 
 /** Describes a machine's resource pressure in phrases that follow "the", such as `disk / is 96 % full`. */
 export const overloads = (machine: MachineHealth): string[] => [
@@ -211,12 +212,13 @@ export const heavyPodLines = ({ nodes }: StatusDocument, { machines }: ClusterHe
 export const isUp = (app: AppHealth): boolean => app.ready >= app.wanted && !isDown(app) && !app.isCrashing
 
 /** Whether the app should be running, but cannot serve any client. */
-export const isDown = ({ ready, wanted, isUnreachable }: AppHealth): boolean =>
-  wanted > 0 && (ready === 0 || isUnreachable === true)
+export const isDown = ({ ready, wanted: desired, isUnreachable }: AppHealth): boolean =>
+  desired > 0 && (ready === 0 || isUnreachable === true)
 
 export const isKubernetesOwn = ({ namespace }: Pick<AppHealth, 'namespace'>): boolean =>
   namespace === 'kube-system'
 
+/** Separates the users' apps (`people`) from those in kube-system. */
 export function appsBy({
   apps,
 }: Pick<ClusterHealth, 'apps'>): Record<'people' | 'kubernetes', AppHealth[]> | null {
@@ -230,16 +232,16 @@ export interface HealthVerdict {
   readonly text: string
 }
 
-/** Summarises the cluster's health. The summary includes app names only if `mayName` is true. */
+/** Summarises the cluster's health. The summary includes app names only if `mayNameApps` is true. */
 export function verdictOf(
   status: StatusDocument,
   health: ClusterHealth | null,
-  mayName: boolean,
+  mayNameApps: boolean,
 ): HealthVerdict {
   const { cluster, nodes } = status
   if (cluster.state === 'discovering' || cluster.state === 'founding') {
-    const what = cluster.id === null ? 'There is no cluster yet' : 'This machine is not in its cluster yet'
-    return { tone: 'warn', text: `${what}: ${nodes.length} of ${cluster.expect} machines were found.` }
+    const summary = cluster.id === null ? 'There is no cluster yet' : 'This machine is not in its cluster yet'
+    return { tone: 'warn', text: `${summary}: ${nodes.length} of ${cluster.expect} machines were found.` }
   }
   if (cluster.state === 'conflict') {
     return { tone: 'bad', text: 'Two clusters are in conflict: an operator has to decide.' }
@@ -248,31 +250,35 @@ export function verdictOf(
     const text = `A restore is under way: waiting for ${joinNames(status.restore.waitsFor)}.`
     return { tone: cluster.state === 'degraded' ? 'bad' : 'warn', text }
   }
+
   const apps = health && appsBy(health)
   const unreachable = unreachableText(status)
-  const down = apps?.people.filter((app) => !isUp(app)) ?? []
-  if (apps !== null && down.length > 0) {
-    const isDead = down.some(isDown)
-    const count = `${down.length} of ${apps.people.length} apps ${down.length === 1 ? 'is' : 'are'}`
-    const names = mayName ? `: ${joinNames(down.map(({ name }) => name))}` : ''
-    const text = `${count} not ${isDead ? 'up' : 'fully up'}${names}.${unreachable === null ? '' : ` ${unreachable}.`}`
-    return { tone: isDead ? 'bad' : 'warn', text }
+  const degradedApps = apps?.people.filter((app) => !isUp(app)) ?? []
+  if (apps !== null && degradedApps.length > 0) {
+    const isAnyAppDown = degradedApps.some(isDown)
+    const count = `${degradedApps.length} of ${apps.people.length} apps ${degradedApps.length === 1 ? 'is' : 'are'}`
+    const names = mayNameApps ? `: ${joinNames(degradedApps.map(({ name }) => name))}` : ''
+    const text = `${count} not ${isAnyAppDown ? 'up' : 'fully up'}${names}.${unreachable === null ? '' : ` ${unreachable}.`}`
+    return { tone: isAnyAppDown ? 'bad' : 'warn', text }
   }
-  const isRunning = apps !== null && apps.people.length > 0
-  const error = unreachable ?? errorOf(status) ?? kubernetesError(apps?.kubernetes ?? [])
+
+  const hasUserApps = apps !== null && apps.people.length > 0
+  const error = unreachable ?? clusterErrorText(status) ?? kubernetesError(apps?.kubernetes ?? [])
   if (error !== null) {
     // Do not capitalise a sentence that starts with a machine name.
-    const alone = error === unreachable ? error : capital(error)
-    return { tone: 'bad', text: isRunning ? `All apps are up, but ${error}.` : `${alone}.` }
+    const standaloneError = error === unreachable ? error : capitalise(error)
+    return { tone: 'bad', text: hasUserApps ? `All apps are up, but ${error}.` : `${standaloneError}.` }
   }
+
   if ((health?.remarks?.unanswered.length ?? 0) > 0) {
     return { tone: 'warn', text: 'The cluster works, but apps may not answer from outside.' }
   }
-  const works = apps === null ? 'The cluster works' : 'Everything works'
-  const need = pressureOf(status, health) ?? warningText(status)
-  return need === null
-    ? { tone: 'good', text: `${works}.` }
-    : { tone: 'warn', text: `${works}, but ${need}.` }
+
+  const summary = apps === null ? 'The cluster works' : 'Everything works'
+  const warning = pressureOf(status, health) ?? warningText(status)
+  return warning === null
+    ? { tone: 'good', text: `${summary}.` }
+    : { tone: 'warn', text: `${summary}, but ${warning}.` }
 }
 
 function unreachableText({ nodes }: StatusDocument): string | null {
@@ -280,14 +286,14 @@ function unreachableText({ nodes }: StatusDocument): string | null {
   return names.length === 0 ? null : `${joinNames(names)} ${names.length === 1 ? 'does' : 'do'} not answer`
 }
 
-function errorOf({ cluster, problems }: StatusDocument): string | null {
+function clusterErrorText({ cluster, problems }: StatusDocument): string | null {
   if (cluster.state !== 'degraded' && problems.every(({ severity }) => severity !== 'error')) return null
   return cluster.leader === null ? 'too few servers are reachable to change anything' : 'something is broken'
 }
 
-function kubernetesError(own: readonly AppHealth[]): string | null {
-  const dead = own.filter(isDown).map(({ name }) => name)
-  return dead.length === 0 ? null : `part of Kubernetes itself is down: ${joinNames(dead)}`
+function kubernetesError(systemApps: readonly AppHealth[]): string | null {
+  const downNames = systemApps.filter(isDown).map(({ name }) => name)
+  return downNames.length === 0 ? null : `part of Kubernetes itself is down: ${joinNames(downNames)}`
 }
 
 function pressureOf({ nodes }: StatusDocument, health: ClusterHealth | null): string | null {
@@ -302,4 +308,4 @@ function pressureOf({ nodes }: StatusDocument, health: ClusterHealth | null): st
 const warningText = ({ problems }: StatusDocument): string | null =>
   problems.some(({ severity }) => severity === 'warning') ? 'something needs attention' : null
 
-const capital = (text: string): string => `${text.slice(0, 1).toUpperCase()}${text.slice(1)}`
+const capitalise = (text: string): string => `${text.slice(0, 1).toUpperCase()}${text.slice(1)}`

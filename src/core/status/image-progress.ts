@@ -12,23 +12,27 @@ import { stageWord } from '../plan/vocabulary.ts'
 import { nodeReport } from '../rollouts/node-reports.ts'
 
 export function imageStepText(view: StateAt, plan: Plan, os: OsRollout, id: NodeId): string {
-  const known = nodeReport(view, plan, id)
+  const report = nodeReport(view, plan, id)
   if (!isAlive(view.state, id, view.now)) return 'is down: it is rebooting, or does not come up'
-  if (known?.os == null) return 'is back, but has not reported which image it runs'
-  const { stage, unready, os: seen } = known
-  if (seen.problem !== null) return seen.problem
-  const deadline = `${Math.round(os.policy.healthDeadlineMs / 60_000)} min after its boot`
-  if (seen.trial !== null && isLeftover(os, osRolloutStepOf(plan, id)?.attempt ?? 0, seen)) {
+  if (report?.os == null) return 'is back, but has not reported which image it runs'
+
+  const { stage, unready, os: osReport } = report
+  if (osReport.problem !== null) return osReport.problem
+
+  const deadlineText = `${Math.round(os.policy.healthDeadlineMs / 60_000)} min after its boot`
+  if (osReport.trial !== null && isLeftover(os, osRolloutStepOf(plan, id)?.attempt ?? 0, osReport)) {
     return 'discards the image that an earlier rollout step left on trial, then reboots'
   }
-  if (seen.trial !== null) {
-    return `${osTargetText(os)} is on trial, ${stageWord(stage, unready)}: it has to stay healthy, or falls back ${deadline}`
+  if (osReport.trial !== null) {
+    return `${osTargetText(os)} is on trial, ${stageWord(stage, unready)}: it has to stay healthy, or falls back ${deadlineText}`
   }
-  if (bootsWantedImage(os, seen)) return `runs ${osTargetText(os)}, ${stageWord(stage, unready)}`
+  if (bootsWantedImage(os, osReport)) return `runs ${osTargetText(os)}, ${stageWord(stage, unready)}`
+
   const cause = causeInRolloutReason(os.reason, nameOf(plan, id))
   if (os.state === 'halted' && cause !== null) return cause
+
   const { window } = os.policy
-  if (!seen.open && window !== null) {
+  if (!osReport.open && window !== null) {
     return `missed its maintenance window, ${window}, and postpones its rollout step`
   }
   return 'is being drained, then reboots'
@@ -36,16 +40,20 @@ export function imageStepText(view: StateAt, plan: Plan, os: OsRollout, id: Node
 
 /** Describes how a machine is preparing for its rollout step. Returns null once the image is written to its slot. */
 export function imagePreparation(view: StateAt, plan: Plan, os: OsRollout, id: NodeId): string | null {
-  const seen = nodeReport(view, plan, id)?.os
-  if (seen == null) return 'has not reported which image it runs; if this persists, check the machine’s log'
-  if (seen.problem !== null) return seen.problem
-  if (seen.trial !== null) {
+  const osReport = nodeReport(view, plan, id)?.os
+  if (osReport == null) {
+    return 'has not reported which image it runs; if this persists, check the machine’s log'
+  }
+  if (osReport.problem !== null) return osReport.problem
+  if (osReport.trial !== null) {
     return 'still has an image on trial, although its rollout step was cancelled: the image is kept if it stays healthy, or rolled back in the next step'
   }
-  if (os.isBack && bootsWantedImage(os, seen)) return `runs ${osTargetText(os)}, and has to stay healthy`
-  if (seen.staged === os.number) return null
-  if (seen.fetched === null) return 'is preparing the image'
-  const { bytes, size } = seen.fetched
+
+  if (os.isBack && bootsWantedImage(os, osReport)) return `runs ${osTargetText(os)}, and has to stay healthy`
+  if (osReport.staged === os.number) return null
+  if (osReport.fetched === null) return 'is preparing the image'
+
+  const { bytes, size } = osReport.fetched
   return `has ${mebibytes(bytes)} of ${mebibytes(size)} MiB of the image`
 }
 

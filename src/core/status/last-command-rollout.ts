@@ -5,47 +5,56 @@ import { redactedText } from '../base/redact.ts'
 import type { Plan } from '../plan/plan.ts'
 import type { StatusRollout } from './status.ts'
 
-type Machine = Pick<StatusRollout['nodes'][number], 'state' | 'detail'>
+type MachineStatus = Pick<StatusRollout['nodes'][number], 'state' | 'detail'>
 
 /** Returns the last finished command rollout, or null if there is none or another rollout followed it. */
 export function lastCommandRollout({ history, members }: Plan): StatusRollout | null {
-  const begin = history.findLastIndex(({ cause }) => cause === 'run-all')
-  const order = history[begin]
-  if (order === undefined) return null
-  const since = history.slice(begin)
-  const done = since.findIndex(({ cause }) => cause === 'errand-done')
-  const end = done >= 0 ? done : since.findIndex(({ cause }) => cause === 'aborted')
-  if (end < 0 || since.slice(end + 1).some(({ cause }) => ROLLOUTS.has(cause))) return null
-  // Collect results up to the start of the next `muster run`, not just to the end of this rollout. After an abort,
-  // machines that were still running the command report their results late.
-  const next = since.findIndex(({ cause }, at) => at > end && cause === 'run')
-  const entries = since.slice(0, next < 0 ? undefined : next)
+  const beginIndex = history.findLastIndex(({ cause }) => cause === 'run-all')
+  const beginEntry = history[beginIndex]
+  if (beginEntry === undefined) return null
 
-  const machineOf = (id: NodeId): Machine | null => {
-    const last = entries.findLast(({ cause, node }) => node === id && Object.hasOwn(STATE_BY_CAUSE, cause))
-    return STATE_BY_CAUSE[last?.cause ?? ''] ?? (done >= 0 ? null : NOT_RUN)
+  const laterEntries = history.slice(beginIndex)
+  const doneIndex = laterEntries.findIndex(({ cause }) => cause === 'errand-done')
+  const endIndex = doneIndex >= 0 ? doneIndex : laterEntries.findIndex(({ cause }) => cause === 'aborted')
+  if (
+    endIndex < 0 ||
+    laterEntries.slice(endIndex + 1).some(({ cause }) => OTHER_ROLLOUT_ENTRIES.has(cause))
+  ) {
+    return null
   }
 
-  const command = redactedText(order.by?.why ?? '')
+  // Collect results up to the start of the next `muster run`, not just to the end of this rollout. After an abort,
+  // machines that were still running the command report their results late.
+  const nextRunIndex = laterEntries.findIndex(({ cause }, position) => position > endIndex && cause === 'run')
+  const entries = laterEntries.slice(0, nextRunIndex < 0 ? undefined : nextRunIndex)
+
+  const machineStatusOf = (id: NodeId): MachineStatus | null => {
+    const lastEntry = entries.findLast(
+      ({ cause, node }) => node === id && Object.hasOwn(STATE_BY_CAUSE, cause),
+    )
+    return STATE_BY_CAUSE[lastEntry?.cause ?? ''] ?? (doneIndex >= 0 ? null : NOT_RUN)
+  }
+
+  const command = redactedText(beginEntry.by?.why ?? '')
   return {
     kind: 'os',
-    number: order.index,
+    number: beginEntry.index,
     reason: null,
     target: command,
     command,
     isBack: false,
-    state: done >= 0 ? 'done' : 'aborted',
+    state: doneIndex >= 0 ? 'done' : 'aborted',
     nodes: sortedBy(members, ({ name }) => name).flatMap(({ id, name, role }) => {
-      const machine = machineOf(id)
+      const machine = machineStatusOf(id)
       return machine === null ? [] : [{ name, role, ...machine }]
     }),
   }
 }
 
-const NOT_RUN: Machine = { state: 'waiting', detail: 'stays as it is' }
+const NOT_RUN: MachineStatus = { state: 'waiting', detail: 'stays as it is' }
 
 /** Maps the type of a machine's latest history entry to the state shown for that machine in `muster run --all`. */
-const STATE_BY_CAUSE: Readonly<Record<string, Machine>> = {
+const STATE_BY_CAUSE: Readonly<Record<string, MachineStatus>> = {
   run: { state: 'changing', detail: 'had begun before the abort' },
   ran: { state: 'done', detail: null },
   'run-failed': { state: 'failed', detail: null },
@@ -54,7 +63,7 @@ const STATE_BY_CAUSE: Readonly<Record<string, Machine>> = {
 }
 
 /** The history entry types that indicate an OS or settings rollout. */
-const ROLLOUTS: ReadonlySet<string> = new Set([
+const OTHER_ROLLOUT_ENTRIES: ReadonlySet<string> = new Set([
   'upgrade-begun',
   'rollback-begun',
   'fell-back',

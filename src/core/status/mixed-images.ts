@@ -8,11 +8,12 @@ import { agentNames } from '../plan/deferral.ts'
 import type { Plan } from '../plan/plan.ts'
 import { nodeReport } from '../rollouts/node-reports.ts'
 
-const IMAGES_NAMED_MAX = 3
+const LISTED_IMAGES_MAX = 3
 
 export function mixedImageProblems(view: StateAt, plan: Plan): HostProblem[] {
   const { os } = plan
   if (os?.isBack !== true) return []
+
   const machines = plan.members.flatMap(({ id }) => {
     const booted = os.moved.includes(id) ? nodeReport(view, plan, id)?.os : null
     return booted == null ? [] : [{ id, digest: booted.digest, version: booted.version }]
@@ -27,7 +28,7 @@ export function mixedImageProblems(view: StateAt, plan: Plan): HostProblem[] {
   if (groups.size < 2) return []
 
   const smallestFirst = [...groups].sort(([, a], [, b]) => a.length - b.length)
-  const texts = smallestFirst.slice(0, IMAGES_NAMED_MAX).map(([image, group]) => {
+  const texts = smallestFirst.slice(0, LISTED_IMAGES_MAX).map(([image, group]) => {
     const ids = group.map(({ id }) => id)
     return `${image ?? 'an unidentified image'} on ${agentNames(plan, ids)}`
   })

@@ -7,10 +7,10 @@ import type { Plan } from '../plan/plan.ts'
 type Machine = Pick<Plan['members'][number], 'id' | 'name' | 'role'>
 
 /** The names of machines without a host name. `localhost` becomes `node`, and the kernel's `(none)` becomes `none`. */
-const UNNAMED = ['node', 'none']
+const UNNAMED_HOST_NAMES = ['node', 'none']
 /** Also the default host names of distributions, which an owner may be content with. */
-const PLACEHOLDERS = [
-  ...UNNAMED,
+const PLACEHOLDER_HOST_NAMES = [
+  ...UNNAMED_HOST_NAMES,
   ...'alpine archlinux armbian debian dietpi fedora kairos linux nixos raspberrypi ubuntu'.split(' '),
   // The names that installers leave behind.
   ...'localhost-live ubuntu-server unassigned-hostname'.split(' '),
@@ -18,7 +18,7 @@ const PLACEHOLDERS = [
 
 /** Checks the name of a machine that has not joined yet. */
 export function placeholderNameProblems(name: string): HostProblem[] {
-  if (!PLACEHOLDERS.includes(name)) return []
+  if (!PLACEHOLDER_HOST_NAMES.includes(name)) return []
   return [
     {
       code: 'name.placeholder',
@@ -33,19 +33,20 @@ export function memberNameProblems(
   members: readonly Machine[],
   hostNameOf: (member: Machine) => string | undefined,
 ): HostProblem[] {
-  const found = members.flatMap((member) => {
+  const affectedMembers = members.flatMap((member) => {
     const joinedAs = preferredName(member.name, member.id)
-    if (!PLACEHOLDERS.includes(joinedAs)) return []
+    if (!PLACEHOLDER_HOST_NAMES.includes(joinedAs)) return []
     const hostName = hostNameOf(member) ?? joinedAs
     if (hostName !== joinedAs) return `${member.name} (its host name is now ${hostName})`
-    return UNNAMED.includes(joinedAs) ? member.name : []
+    return UNNAMED_HOST_NAMES.includes(joinedAs) ? member.name : []
   })
-  if (found.length === 0) return []
+  if (affectedMembers.length === 0) return []
+
   return [
     {
       code: 'name.placeholder',
       severity: 'warning',
-      message: `these machines joined with a placeholder host name, and keep it as their name: ${found.slice(0, 8).join(', ')}`,
+      message: `these machines joined with a placeholder host name, and keep it as their name: ${affectedMembers.slice(0, 8).join(', ')}`,
       hint:
         members.length === 1
           ? 'the name matters only for rules and DNS names. To change it, set the host name and form a new cluster'
@@ -56,17 +57,18 @@ export function memberNameProblems(
 
 /** Rules without names are not checked, because they are meant for any machine that gets the role. */
 export function unmatchedRuleProblems(rules: readonly K3sRule[], members: readonly Machine[]): HostProblem[] {
-  const unmatched = rules
+  const unmatchedRules = rules
     .filter((rule) => !members.some(({ name, role }) => matchesRule(rule, name, role)))
     .flatMap(({ match: { names, role } }) =>
       names === null ? [] : `${role ?? 'machine'} named ${names.join(' or ')}`,
     )
-  if (unmatched.length === 0) return []
+  if (unmatchedRules.length === 0) return []
+
   return [
     {
       code: 'config.unmatched-rule',
       severity: 'warning',
-      message: `a rule in distribution.rules has no effect, because there is no ${unmatched.join(', and no ')}`,
+      message: `a rule in distribution.rules has no effect, because there is no ${unmatchedRules.join(', and no ')}`,
       hint: 'add the machine, or correct the rule with `muster config edit`. Rules match the names in `muster status`, which do not follow later changes of host names',
     },
   ]

@@ -20,17 +20,19 @@ export function podRangeProblems({
   const args = k3s?.server.args ?? []
   // Skip the check if `--kube-controller-manager-arg=node-cidr-mask-size` changes the subnet size per node.
   if (!isKubernetes(distribution) || args.join().includes('node-cidr-mask-size')) return []
+
   // Find the pod CIDR, to count how many nodes fit. For k0s, k3s' default CIDR stands in, as it is equally large.
   const ranges = distribution === 'k3s' ? bootstrapValue(args, 'cluster-cidr') : POD_RANGE
-  const range = ranges.split(',').find((each) => !each.includes(':'))
-  const room =
+  const range = ranges.split(',').find((cidr) => !cidr.includes(':'))
+  const nodeCapacity =
     range === undefined ? Number.POSITIVE_INFINITY : 2 ** (NODE_PREFIX_LENGTH - prefixLength(range))
-  if (members.length < room * WARNING_THRESHOLD) return []
+  if (members.length < nodeCapacity * WARNING_THRESHOLD) return []
+
   return [
     {
       code: 'members.pods-range',
       severity: 'warning',
-      message: `the cluster has ${members.length} machines, and the pod CIDR has room for ${room}: machines beyond that limit cannot run pods`,
+      message: `the cluster has ${members.length} machines, and the pod CIDR has room for ${nodeCapacity}: machines beyond that limit cannot run pods`,
       hint: 'for more machines, create another cluster with a wider range, such as `--cluster-cidr=10.40.0.0/14` for k3s',
     },
   ]

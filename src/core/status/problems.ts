@@ -61,23 +61,23 @@ import { noteSeen, sinceOf } from './since.ts'
 type ProblemSource = (state: NodeState, now: Millis) => readonly HostProblem[]
 
 /** The key in `state.since` that records when the datastore lost its quorum. */
-const QUORUMLESS = 'waiting.quorum'
+const NO_QUORUM_KEY = 'waiting.quorum'
 
 /** The sources of problems, in display order. A bug in one source hides only that source's problems. */
-const SOURCES: Readonly<Record<string, ProblemSource>> = {
+const PROBLEM_SOURCES: Readonly<Record<string, ProblemSource>> = {
   installation: earlierInstallationProblems,
-  own: ownProblems,
+  own: localProblems,
   release: releaseProblems,
   level: levelProblems,
   founding: bootstrapProblems,
   silence: reachabilityProblems,
-  paths: ofMember(pathProblems),
-  membership: ofMember(membershipProblems),
-  sizes: ofMember(smallServerProblems),
-  latency: ofMember(latencyProblems),
-  'pod-range': ofMember((_state, plan) => podRangeProblems(plan)),
+  paths: onlyForMembers(pathProblems),
+  membership: onlyForMembers(membershipProblems),
+  sizes: onlyForMembers(smallServerProblems),
+  latency: onlyForMembers(latencyProblems),
+  'pod-range': onlyForMembers((_state, plan) => podRangeProblems(plan)),
   limits: lifetimeLimitProblems,
-  config: ofMember((state, plan) => configDiffers(state.settings, plan)),
+  config: onlyForMembers((state, plan) => configDiffers(state.settings, plan)),
   names: (state) => {
     const plan = planOf(state)
     if (plan === null || memberOf(plan, state.id) === undefined) {
@@ -85,20 +85,20 @@ const SOURCES: Readonly<Record<string, ProblemSource>> = {
     }
     return memberNameProblems(plan.members, ({ id }) => recordOf(state, id)?.claim.name)
   },
-  rules: ofMember((_state, { settings, members }) =>
+  rules: onlyForMembers((_state, { settings, members }) =>
     unmatchedRuleProblems(settings.k3s?.rules ?? [], members),
   ),
   clones: cloneProblems,
   others: problemsOfOthers,
-  datastore: (state, now) => distributionProblems(state, now, now - sinceOf(state.since, QUORUMLESS, now)),
-  versions: ofMember((state, plan, now) => mixedVersionProblems({ state, now }, plan)),
+  datastore: (state, now) => distributionProblems(state, now, now - sinceOf(state.since, NO_QUORUM_KEY, now)),
+  versions: onlyForMembers((state, plan, now) => mixedVersionProblems({ state, now }, plan)),
   rollouts: (state, now) => {
     const plan = planOf(state)
     return plan === null ? [] : rolloutProblems({ state, now }, plan)
   },
-  reboot: ofMember(awaitedReboot),
+  reboot: onlyForMembers(awaitedReboot),
   os: osProblems,
-  images: ofMember((state, plan, now) => mixedImageProblems({ state, now }, plan)),
+  images: onlyForMembers((state, plan, now) => mixedImageProblems({ state, now }, plan)),
   serving: entryPointProblems,
   host: ({ mesh, distribution }) => [...mesh.problems, ...distribution.problems],
   address: addressProblems,
@@ -106,13 +106,13 @@ const SOURCES: Readonly<Record<string, ProblemSource>> = {
 
 export const problemsOf = (state: NodeState, now: Millis, onBug: OnBug): HostProblem[] =>
   withoutMisleadingHints(
-    Object.entries(SOURCES)
+    Object.entries(PROBLEM_SOURCES)
       .flatMap(([name, source]) => guarded(onBug, `status.problems.${name}`, () => source(state, now), []))
       .map((problem) => excusedByShutdown(state, problem)),
   )
 
 /** Wraps a function that finds problems, so that it reports nothing unless this node is a cluster member. */
-function ofMember(
+function onlyForMembers(
   source: (state: NodeState, plan: Plan, now: Millis) => readonly HostProblem[],
 ): ProblemSource {
   return (state, now) => {
@@ -121,11 +121,12 @@ function ofMember(
   }
 }
 
-function ownProblems(state: NodeState, now: Millis): HostProblem[] {
+function localProblems(state: NodeState, now: Millis): HostProblem[] {
   const { blocked, genesisId, fingerprint } = state
   const problems: HostProblem[] = []
   if (blocked !== null) problems.push({ ...blocked, severity: 'error' })
   if (state.standIn?.code === 'boot.passive') problems.push({ ...state.standIn, severity: 'error' })
+
   if (fingerprint === null) {
     problems.push({
       code: 'state.no-fingerprint',
@@ -134,9 +135,12 @@ function ownProblems(state: NodeState, now: Millis): HostProblem[] {
       hint: 'give the machine a DMI product UUID or /etc/machine-id',
     })
   }
-  const others = conflictingGeneses(state, now)
-  if (genesisId !== null && others.length > 0 && otherTokenProblem(state) === null) {
-    const list = others.map((id) => `${id.slice(0, 12)} (${genesisNodesText(state, id)})`).join(', ')
+
+  const otherGeneses = conflictingGeneses(state, now)
+  if (genesisId !== null && otherGeneses.length > 0 && otherTokenProblem(state) === null) {
+    const listText = otherGeneses
+      .map((id) => `${id.slice(0, 12)} (${genesisNodesText(state, id)})`)
+      .join(', ')
     const choice =
       state.durable.certified?.index === 0
         ? 'this machine has never seen a leader in its cluster. Keep a cluster whose status shows a leader'
@@ -144,24 +148,26 @@ function ownProblems(state: NodeState, now: Millis): HostProblem[] {
     problems.push({
       code: 'genesis.conflict',
       severity: 'error',
-      message: `there are two clusters with this token: this one is ${genesisId.slice(0, 12)}, the other ${list}`,
+      message: `there are two clusters with this token: this one is ${genesisId.slice(0, 12)}, the other ${listText}`,
       hint: `${choice}, and run \`muster token pin\` there. Give that token to the machines of the unwanted cluster, and run \`muster reset\` and \`systemctl restart muster\` on them`,
     })
   }
+
   problems.push(...generationProblems(state, now))
   if (state.distribution.dataPresent && genesisId === null) {
     problems.push({
       code: 'datastore.orphan',
       severity: 'error',
       message: 'this machine has datastore data, but no record of which cluster the data belongs to',
-      hint: `${asideText(state, 'here')}; if the data belongs to a running cluster, restore this machine’s muster state directory instead`,
+      hint: `${quarantineHint(state, 'here')}; if the data belongs to a running cluster, restore this machine’s muster state directory instead`,
     })
   }
+
   return problems
 }
 
 /** Returns a hint that tells the user how to rename the data directory that an earlier installation left behind. */
-function asideText({ settings }: NodeState, where: 'here' | 'there'): string {
+function quarantineHint({ settings }: NodeState, where: 'here' | 'there'): string {
   switch (settings.cluster.distribution) {
     case 'k3s':
       return `if nobody needs the data, run \`systemctl disable --now k3s; mv /var/lib/rancher/k3s/server /var/lib/rancher/k3s/server.old\` ${where}`
@@ -184,7 +190,7 @@ function conflictingGeneses(state: NodeState, now: Millis): string[] {
 
 function genesisNodesText(state: NodeState, genesis: string): string {
   const names = [...state.gossip.records.values()]
-    .map((known) => known.signed.record)
+    .map((entry) => entry.signed.record)
     .filter((record) => record.genesis === genesis)
     .map((record) => record.claim.name)
   return `${names.length} node${names.length === 1 ? '' : 's'}: ${names.sort().slice(0, 5).join(', ')}`
@@ -194,18 +200,22 @@ function bootstrapProblems(state: NodeState, now: Millis): HostProblem[] {
   if (state.genesisId !== null) return []
   const problems: HostProblem[] = []
   const { expect } = state.settings
-  const present = presentRecords(state, now)
-  const differing = present.filter((record) => record.expect !== expect)
-  if (differing.length > 0) {
-    const list = differing.map((record) => `${record.claim.name} expects ${record.expect}`).join(', ')
+
+  const presentMachines = presentRecords(state, now)
+  const withOtherExpect = presentMachines.filter((record) => record.expect !== expect)
+  if (withOtherExpect.length > 0) {
+    const listText = withOtherExpect
+      .map((record) => `${record.claim.name} expects ${record.expect}`)
+      .join(', ')
     problems.push({
       code: 'founding.expect-differs',
       severity: 'error',
-      message: `the machines disagree on the initial size of the cluster: this node expects ${expect} machine${expect === 1 ? '' : 's'}, but ${list}`,
+      message: `the machines disagree on the initial size of the cluster: this node expects ${expect} machine${expect === 1 ? '' : 's'}, but ${listText}`,
       hint: 'give all machines the same token, and the same `muster.expect` where it is set',
     })
   }
-  const withData = present.filter(
+
+  const withData = presentMachines.filter(
     ({ id, datastore, genesis }) => datastore && genesis === null && id !== state.id,
   )
   if (withData.length > 0) {
@@ -213,9 +223,10 @@ function bootstrapProblems(state: NodeState, now: Millis): HostProblem[] {
       code: 'founding.datastore-found',
       severity: 'error',
       message: `there is datastore data of an unknown cluster on ${withData.map((record) => record.claim.name).join(', ')}: ${isDataSeen(state, now) ? 'bootstrap waits until the machines of that cluster have had time to boot' : 'the other machines form a cluster without that data'}`,
-      hint: `${asideText(state, 'there')}; if the data belongs to a running cluster, restore that machine’s muster state directory instead`,
+      hint: `${quarantineHint(state, 'there')}; if the data belongs to a running cluster, restore that machine’s muster state directory instead`,
     })
   }
+
   const geneses = visibleGeneses(state, now)
   if (geneses.length > 1) {
     problems.push({
@@ -225,19 +236,23 @@ function bootstrapProblems(state: NodeState, now: Millis): HostProblem[] {
       hint: 'give this node the token that `muster token pin` prints in the correct cluster, or run `muster reset` on the machines of the other cluster',
     })
   }
+
   const isLate = now - state.startedAt >= DISCOVERY_MS
-  const claiming = present.filter(({ genesis }) => genesis !== null && !isSeen(state, genesis, now))
-  if (claiming.length > 0 && isLate) {
+  const unconfirmedClaims = presentMachines.filter(
+    ({ genesis }) => genesis !== null && !isSeen(state, genesis, now),
+  )
+  if (unconfirmedClaims.length > 0 && isLate) {
     problems.push({
       code: 'genesis.not-given',
       severity: 'warning',
-      message: `only ${claiming.map(({ id, claim }) => `${claim.name} (${id.slice(-8)})`).join(', ')} reported a cluster with this token, and no other machine confirms the report, so this node does not wait for that cluster, and may form a new one`,
+      message: `only ${unconfirmedClaims.map(({ id, claim }) => `${claim.name} (${id.slice(-8)})`).join(', ')} reported a cluster with this token, and no other machine confirms the report, so this node does not wait for that cluster, and may form a new one`,
       hint: 'if that cluster exists, allow TCP between its machines and this one; if not, the report is false, so check whether the token has leaked',
     })
   }
+
   problems.push(...bootstrapLatencyProblems(state, eligibleFounders(state, now)))
-  const lonely = longWaitProblem(state, now)
-  if (lonely !== null) problems.push(lonely)
+  const longWait = longWaitProblem(state, now)
+  if (longWait !== null) problems.push(longWait)
   return problems
 }
 
@@ -252,14 +267,16 @@ const BOOTSTRAP_EXHAUSTED: HostProblem = {
 function longWaitProblem(state: NodeState, now: Millis): HostProblem | null {
   if (state.blocked !== null) return null
   const { key, text } = bootstrapWait(state, now)
+
   // Choose the start time for the "bootstrap is slow" warning. Until enough machines are found, use the daemon's start
   // time, so that peers that connect and disconnect cannot keep resetting the timer.
-  const isEnough = key === 'founding' || key === 'settle' || key === 'genesis'
-  const since = isEnough ? sinceOf(state.since, `waiting.${key}`, now) : state.startedAt
+  const hasEnoughMachines = key === 'founding' || key === 'settle' || key === 'genesis'
+  const since = hasEnoughMachines ? sinceOf(state.since, `waiting.${key}`, now) : state.startedAt
   // Bootstrap includes an intentional wait (`settleMs`) to discover late machines or an existing cluster. That wait
   // does not count toward the "bootstrap is slow" warning.
   const isSettling = key === 'settle' || (key === 'founding' && state.settings.expect === 1)
   if (now - since < DISCOVERY_MS + (isSettling ? state.settings.settleMs : 0)) return null
+
   switch (key) {
     case 'founding':
     case 'settle':
@@ -313,42 +330,45 @@ function reachabilityProblems(state: NodeState, now: Millis): HostProblem[] {
   const plan = planOf(state)
   // Report nothing while this machine runs its recovery OS. It ignores all messages, so every peer looks unreachable.
   if (plan === null || state.blocked?.code === 'boot.recovery') return []
+
   const problems: HostProblem[] = []
   const nameOf = (id: Plan['voters'][number]): string => memberOf(plan, id)?.name ?? id
   const { leader, leaderlessSince } = state.replication
   const isLeaderless = leaderlessSince !== null && now - leaderlessSince >= LEADERLESS_MS
-  const isIn = memberOf(plan, state.id) !== undefined
+  const isMember = memberOf(plan, state.id) !== undefined
   const unreachable = plan.voters.filter((id) => !isAlive(state, id, now)).map(nameOf)
   const isAlone = plan.members.every(({ id }) => id === state.id || !isAlive(state, id, now))
   // Decide whether this node can tell that the cluster has no leader. Members can, because heartbeats stop. A node that
   // is still joining gets no heartbeats, so it checks that no recent join response mentioned a leader.
-  const mayKnow = isIn || now - state.admission.ledAt >= LEADERLESS_MS
-  if (leader === null && isLeaderless && state.blocked === null && mayKnow) {
-    const needed = majorityOf(plan.voters.length)
+  const canDetectLeaderless = isMember || now - state.admission.ledAt >= LEADERLESS_MS
+
+  if (leader === null && isLeaderless && state.blocked === null && canDetectLeaderless) {
+    const quorumSize = majorityOf(plan.voters.length)
     // If a majority of servers is reachable, an election should finish within seconds.
-    const isElecting = isIn && plan.voters.length - unreachable.length >= needed
-    const isShort = isElecting && now - leaderlessSince < ELECTING_MS
+    const isElecting = isMember && plan.voters.length - unreachable.length >= quorumSize
+    const isBriefElection = isElecting && now - leaderlessSince < ELECTING_MS
     const reconnectHint = `; power on or reconnect the unreachable servers${isAlone ? ISOLATED_HINT : ''}; if most are permanently lost, run \`muster recover\`${olderMusterHint(plan)}`
     const neededText =
-      plan.voters.length === 1 ? 'the only server is' : `${needed} of ${plan.voters.length} servers are`
+      plan.voters.length === 1 ? 'the only server is' : `${quorumSize} of ${plan.voters.length} servers are`
     const unreachableText = `${unreachable.join(', ')} ${unreachable.length === 1 ? 'is' : 'are'}`
     const memberHint = `running pods continue, but the shared address and cluster changes need a leader${unreachable.length === 0 ? '' : reconnectHint}`
+
     problems.push({
       code: 'leader.none',
-      severity: isShort ? 'info' : 'error',
+      severity: isBriefElection ? 'info' : 'error',
       message:
-        unreachable.length === 0 || isShort
+        unreachable.length === 0 || isBriefElection
           ? 'no leader at the moment: the servers are electing one'
           : `no leader: ${neededText} needed, but ${unreachableText} unreachable`,
-      hint: isIn
+      hint: isMember
         ? memberHint
         : `power on or reconnect the unreachable servers: only they can admit this node. If most were wiped or are permanently lost, run \`muster recover\` on a remaining server, and then on each agent${olderMusterHint(plan)}`,
     })
-  } else if (isIn && now - state.startedAt >= UNREACHABLE_AFTER_MS) {
-    const unreachable = plan.members.filter(
+  } else if (isMember && now - state.startedAt >= UNREACHABLE_AFTER_MS) {
+    const unreachableMembers = plan.members.filter(
       ({ id }) => !isAlive(state, id, now) && !isInRecovery(state, id, now),
     )
-    for (const member of unreachable) {
+    for (const member of unreachableMembers) {
       problems.push({
         code: `node.silent.${member.name}`,
         severity: 'warning',
@@ -367,6 +387,7 @@ function pathProblems(state: NodeState, plan: Plan, now: Millis): HostProblem[] 
   const unreachable = unreachablePeers(state, now).filter(
     (id) => now - sinceOf(state.since, noPathKey(id), now) >= MESH_WAIT_MS,
   )
+
   if (unreachable.length > 0 && state.mesh.up && state.meshed) {
     const machines = unreachable.map((id) => memberOf(plan, id)?.name ?? id)
     problems.push({
@@ -379,6 +400,7 @@ function pathProblems(state: NodeState, plan: Plan, now: Millis): HostProblem[] 
         .join(', ')})`,
     })
   }
+
   return problems
 }
 
@@ -388,6 +410,7 @@ export function waitingFor(state: NodeState, now: Millis): { readonly key: strin
   if (state.admission.returns) return [{ key: 'admission', text: 'a server to take this node back' }]
   if (state.blocked !== null) return [{ key: 'person', text: 'an operator (see problems)' }]
   if (state.genesisId === null) return [bootstrapWait(state, now)]
+
   if (plan === null || memberOf(plan, state.id) === undefined) {
     if (plan !== null && plan.members.length >= plan.settings.maxNodes) {
       const text = `room in the cluster, which has reached \`max_nodes\` (${plan.settings.maxNodes}): \`muster node remove NAME\` on a server removes a lost or reinstalled machine`
@@ -401,39 +424,45 @@ export function waitingFor(state: NodeState, now: Millis): { readonly key: strin
         },
       ]
     }
-    const pending = plan?.settings.admission === 'approve' || state.admission.answer === 'pending'
-    const text = pending
+
+    const needsApproval = plan?.settings.admission === 'approve' || state.admission.answer === 'pending'
+    const text = needsApproval
       ? `an operator to approve this node: \`muster node approve ${state.claim.name}\` on a server`
       : 'a server to admit this node'
     return [{ key: 'admission', text }]
   }
-  const items: { key: string; text: string }[] = []
+
+  const waits: { key: string; text: string }[] = []
   if (isRecalling(state)) {
-    items.push({ key: 'recall', text: 'the other nodes to return the votes that this server signed before' })
+    waits.push({ key: 'recall', text: 'the other nodes to return the votes that this server signed before' })
   }
   if (!state.mesh.up) {
-    items.push({ key: 'mesh', text: `the mesh interface with ${memberOf(plan, state.id)?.address}` })
+    waits.push({ key: 'mesh', text: `the mesh interface with ${memberOf(plan, state.id)?.address}` })
   }
+
   const unreachable = unreachablePeers(state, now)
   if (state.mesh.up && !state.meshed && unreachable.length > 0) {
     const names = unreachable.map((id) => memberOf(plan, id)?.name ?? id)
-    items.push({ key: 'paths', text: `mesh paths to ${names.join(', ')}` })
+    waits.push({ key: 'paths', text: `mesh paths to ${names.join(', ')}` })
   }
+
   if (plan.settings.distribution !== 'none' || plan.act !== null) {
-    items.push(...waitingForDistribution(state, plan, now).map((item) => withReboot(state, plan, now, item)))
+    waits.push(
+      ...waitingForDistribution(state, plan, now).map((wait) => withAwaitedReboot(state, plan, now, wait)),
+    )
   }
-  items.push(...waitingForRollouts({ state, now }, plan))
-  return items
+  waits.push(...waitingForRollouts({ state, now }, plan))
+  return waits
 }
 
 type Wait = ReturnType<typeof waitingFor>[number]
 
-function withReboot(state: NodeState, plan: Plan, now: Millis, item: Wait): Wait {
-  const { act } = plan
-  if (act === null || item.key !== `act.${act.attempt}` || !awaitsReboot(state, plan, act.node, now)) {
-    return item
+function withAwaitedReboot(state: NodeState, plan: Plan, now: Millis, wait: Wait): Wait {
+  const { act: lock } = plan
+  if (lock === null || wait.key !== `act.${lock.attempt}` || !awaitsReboot(state, plan, lock.node, now)) {
+    return wait
   }
-  return { ...item, text: `${memberOf(plan, act.node)?.name} to reboot: its command has ended` }
+  return { ...wait, text: `${memberOf(plan, lock.node)?.name} to reboot: its command has ended` }
 }
 
 function bootstrapWait(state: NodeState, now: Millis): { key: string; text: string } {
@@ -442,34 +471,45 @@ function bootstrapWait(state: NodeState, now: Millis): { key: string; text: stri
   if (visibleGeneses(state, now).length > 0) {
     return { key: 'genesis', text: 'the discovered cluster to admit this node' }
   }
+
   const eligible = eligibleFounders(state, now)
   if (eligible.length > 0 && eligible.every(({ claim }) => claim.serverPreference === 'never')) {
     return { key: 'servers', text: 'a machine that may be a server: all that were found have `role: agent`' }
   }
-  const here = eligible.length
-  const missing = expect - here
-  const held = blockedMachines(state, now)
-  if (held.length > 0 && here < bootstrapQuorum(expect) && here + held.length >= bootstrapQuorum(expect)) {
+
+  const eligibleCount = eligible.length
+  const missingCount = expect - eligibleCount
+  const blockedNames = blockedMachines(state, now)
+  if (
+    blockedNames.length > 0 &&
+    eligibleCount < bootstrapQuorum(expect) &&
+    eligibleCount + blockedNames.length >= bootstrapQuorum(expect)
+  ) {
     return {
       key: 'held',
-      text: `an operator to fix what keeps ${held.join(', ')} from forming a cluster: ${here} of ${expect} machines are ready`,
+      text: `an operator to fix what keeps ${blockedNames.join(', ')} from forming a cluster: ${eligibleCount} of ${expect} machines are ready`,
     }
   }
-  if (missing > 0 && here < bootstrapQuorum(expect)) {
+  if (missingCount > 0 && eligibleCount < bootstrapQuorum(expect)) {
     return {
       key: 'machines',
-      text: `${missing} more machine${missing === 1 ? '' : 's'}: ${here} of ${expect} are here`,
+      text: `${missingCount} more machine${missingCount === 1 ? '' : 's'}: ${eligibleCount} of ${expect} are here`,
     }
   }
-  if (missing > 0) {
+  if (missingCount > 0) {
     return {
       key: 'settle',
-      text: `late machines: ${here} of ${expect} are here, enough to form a cluster soon`,
+      text: `late machines: ${eligibleCount} of ${expect} are here, enough to form a cluster soon`,
     }
   }
-  const isDiscovering = state.founding.firstCandidacyAt === null && now < discoveryEndsAt(state, here)
+
+  const isDiscovering =
+    state.founding.firstCandidacyAt === null && now < discoveryEndsAt(state, eligibleCount)
   if (isDiscovering && expect > 1) {
-    return { key: 'newcomers', text: `any further machines: ${here} are here, enough to form a cluster soon` }
+    return {
+      key: 'newcomers',
+      text: `any further machines: ${eligibleCount} are here, enough to form a cluster soon`,
+    }
   }
   return { key: 'founding', text: 'the cluster to form' }
 }
@@ -490,26 +530,29 @@ export function tickProblems(step: Step): void {
   const { state, now } = step
   if (now < state.problemsAt) return
   state.problemsAt = after(step, PROBLEMS_MS)
+
   const onBug: OnBug = (part, error) => step.effects.push({ kind: 'bug', part, error })
   // Keep the name `status.troubles`. It appears in the problem code for an exception here, which scripts may match.
   guarded(onBug, 'status.troubles', () => tickSharedProblems(step), undefined)
-  guarded(onBug, 'status.since', () => noteProblems(step, onBug), undefined)
+  guarded(onBug, 'status.since', () => recordProblems(step, onBug), undefined)
 }
 
 /** Records the start time of each current problem and wait, and logs the problems that appeared or ended. */
-function noteProblems(step: Step, onBug: OnBug): void {
+function recordProblems(step: Step, onBug: OnBug): void {
   const { state, now } = step
   const problems = problemsOf(state, now, onBug)
   const plan = planOf(state)
-  const current = new Set([
-    ...(plan !== null && missingForQuorum(state, plan, now).length > 0 ? [QUORUMLESS] : []),
+
+  const currentKeys = new Set([
+    ...(plan !== null && missingForQuorum(state, plan, now).length > 0 ? [NO_QUORUM_KEY] : []),
     ...problems.map((problem) => problem.code),
     ...guarded(onBug, 'status.waiting', () => waitingFor(state, now), []).map(
-      (item) => `waiting.${item.key}`,
+      (wait) => `waiting.${wait.key}`,
     ),
     ...unreachablePeers(state, now).map(noPathKey),
   ])
-  const { appeared, gone } = noteSeen(state.since, 'core', current, (key) => beganAt(state, key, now))
+
+  const { appeared, gone } = noteSeen(state.since, 'core', currentKeys, (key) => beganAt(state, key, now))
   for (const { code, severity, message } of problems) {
     if (appeared.includes(code)) {
       log(step, severity === 'info' ? 'info' : 'warn', 'problem.appeared', { code, message })
@@ -521,7 +564,8 @@ function noteProblems(step: Step, onBug: OnBug): void {
 /** Returns the start time of a newly detected problem: `now`, or for an unreachable member, when it went down. */
 function beganAt(state: NodeState, code: string, now: Millis): Millis {
   const name = /^node\.silent\.(.+)$/.exec(code)?.[1]
-  const member = name === undefined ? undefined : planOf(state)?.members.find((one) => one.name === name)
+  const member =
+    name === undefined ? undefined : planOf(state)?.members.find((candidate) => candidate.name === name)
   return millis(now - (member === undefined ? 0 : (downtimeMs(state, member.id, now) ?? 0)))
 }
 

@@ -30,12 +30,13 @@ import { sinceOf } from './since.ts'
 import type { HistoryEntry, NodeStage, StatusDocument, StatusNode, StatusProblem } from './status.ts'
 
 /** Returns the OS image that a node runs. For other nodes, the data comes from the leader's heartbeats. */
-function osSeen(state: NodeState, id: NodeId): StatusNode['os'] {
-  const { facts } = state.os
-  const own = facts && { ...facts.booted, levels: facts.levels }
-  const seen = id === state.id ? own : state.heartbeats.view.nodes.get(id)?.os
-  if (seen == null) return NO_OS
-  const { slot, version, digest, levels } = seen
+function bootedOsOf(state: NodeState, id: NodeId): StatusNode['os'] {
+  const { facts: observed } = state.os
+  const localOs = observed && { ...observed.booted, levels: observed.levels }
+  const bootedOs = id === state.id ? localOs : state.heartbeats.view.nodes.get(id)?.os
+  if (bootedOs == null) return NO_OS
+
+  const { slot, version, digest, levels } = bootedOs
   return { slot, version, digest, ...(levels !== undefined && { levels }) }
 }
 
@@ -52,22 +53,23 @@ const NO_HOST: HostReport = { problems: [], onBug: rethrow }
 
 /** Builds the status document. If computing a field throws, the field gets a pessimistic value such as degraded. */
 export function statusOf(state: NodeState, now: Millis, host = NO_HOST): StatusDocument {
-  const part = <T>(name: string, make: () => T, instead: T): T =>
-    guarded(host.onBug, `status.${name}`, make, instead)
+  const computePart = <T>(name: string, compute: () => T, fallback: T): T =>
+    guarded(host.onBug, `status.${name}`, compute, fallback)
 
   const plan = planOf(state)
-  const certified = certifiedOf(state)
+  const committed = certifiedOf(state)
   const member = plan === null ? undefined : memberOf(plan, state.id)
   const problems = withKnownCauses([...problemsOf(state, now, host.onBug), ...host.problems]).map((problem) =>
     shownProblem(state, problem, now, host.onBug),
   )
   const kind = plan?.settings.distribution ?? state.settings.cluster.distribution
+
   return {
     apiVersion: 'muster/v1',
     self: {
       id: state.id,
       name: member?.name ?? state.claim.name,
-      stage: part('stage', () => shownStage(state, state.id, stageOf(state, now)), 'blocked'),
+      stage: computePart('stage', () => displayedStage(state, state.id, stageOf(state, now)), 'blocked'),
       ...unreadyOf(state, state.id),
       address: member?.address ?? null,
       role: member?.role ?? 'pending',
@@ -76,25 +78,35 @@ export function statusOf(state: NodeState, now: Millis, host = NO_HOST): StatusD
       id: state.genesisId,
       network: state.settings.network,
       networkId: state.settings.networkId,
-      state: part('cluster', () => clusterState(state, now, problems), 'degraded'),
+      state: computePart('cluster', () => clusterState(state, now, problems), 'degraded'),
       expect: state.settings.expect,
       era: plan?.era ?? null,
       term: state.replication.leaderTerm,
       leader: state.replication.leader,
-      planIndex: certified?.index ?? null,
+      planIndex: committed?.index ?? null,
       ...(plan !== null && { level: levelOf(plan) }),
-      ...part('address', () => sharedAddress(state, plan, now), {}),
+      ...computePart('address', () => sharedAddressStatus(state, plan, now), {}),
     },
     nodes:
-      part('nodes', () => (plan === null ? pendingNodes(state, now) : members(state, plan, now)), null) ??
-      bareMembers(state, plan),
-    distribution: part('datastore', () => datastore(state, plan, kind, problems), { kind, ...NO_DATASTORE }),
-    act: part('act', () => lockOf(state, plan, now), null),
-    turns: part('turns', () => (plan === null ? [] : agentStepsOf(state, plan, now)), []),
-    ...part('rollout', () => (plan === null ? NO_ROLLOUT : rolloutsOf({ state, now }, plan)), NO_ROLLOUT),
-    ...part('restore', () => (plan === null ? {} : restoreOf(state, plan, now)), {}),
-    ...part('address-wait', () => addressWait(state, plan, now), {}),
-    waitingFor: part('waiting', () => waitingFor(state, now), []).map(
+      computePart(
+        'nodes',
+        () => (plan === null ? pendingNodes(state, now) : memberStatuses(state, plan, now)),
+        null,
+      ) ?? minimalMembers(state, plan),
+    distribution: computePart('datastore', () => datastoreStatus(state, plan, kind, problems), {
+      kind,
+      ...NO_DATASTORE,
+    }),
+    act: computePart('act', () => lockOf(state, plan, now), null),
+    turns: computePart('turns', () => (plan === null ? [] : agentStepsOf(state, plan, now)), []),
+    ...computePart(
+      'rollout',
+      () => (plan === null ? NO_ROLLOUT : rolloutsOf({ state, now }, plan)),
+      NO_ROLLOUT,
+    ),
+    ...computePart('restore', () => (plan === null ? {} : restoreOf(state, plan, now)), {}),
+    ...computePart('address-wait', () => addressWait(state, plan, now), {}),
+    waitingFor: computePart('waiting', () => waitingFor(state, now), []).map(
       (item) => `${item.text} (since ${sinceText(state, `waiting.${item.key}`, now, host.onBug)})`,
     ),
     problems,
@@ -127,7 +139,7 @@ const NO_ROLLOUT = { rollout: null, beside: null } as const
  * Builds a minimal member list for the status, in case building the full list throws. An empty list would not do,
  * because backups and pod DNS names are derived from it.
  */
-const bareMembers = (state: NodeState, plan: Plan | null): StatusNode[] =>
+const minimalMembers = (state: NodeState, plan: Plan | null): StatusNode[] =>
   (plan?.members ?? [])
     .map(
       ({ id, name, address, role }): StatusNode => ({
@@ -144,7 +156,7 @@ const bareMembers = (state: NodeState, plan: Plan | null): StatusNode[] =>
     )
     .sort(byName)
 
-function sharedAddress(
+function sharedAddressStatus(
   state: NodeState,
   plan: Plan | null,
   now: Millis,
@@ -169,26 +181,28 @@ function clusterState(
   now: Millis,
   problems: readonly StatusProblem[],
 ): StatusDocument['cluster']['state'] {
-  if (problems.some((problem) => CONFLICTS.has(problem.code))) return 'conflict'
+  if (problems.some((problem) => CONFLICT_CODES.has(problem.code))) return 'conflict'
   const plan = planOf(state)
   if (state.genesisId === null || plan === null) {
     return stageOf(state, now) === 'founding' ? 'founding' : 'discovering'
   }
+
   const servers = plan.members.filter((member) => member.role === 'server')
-  const isIn = memberOf(plan, state.id) !== undefined
+  const isMember = memberOf(plan, state.id) !== undefined
   // Determine whether the cluster lacks a leader. On a node that has not joined yet, `replication.leader` is always
   // null, so such a node checks whether its status reports the problem `leader.none`.
-  const isLeaderless = isIn
+  const isLeaderless = isMember
     ? state.replication.leader === null
     : problems.some(({ code }) => code === 'leader.none')
+
   const isDegraded =
     isLeaderless ||
     servers.some((server) => !isAlive(state, server.id, now)) ||
-    (isIn && problems.some(({ code, severity }) => severity === 'error' || code === 'datastore-lost'))
+    (isMember && problems.some(({ code, severity }) => severity === 'error' || code === 'datastore-lost'))
   return isDegraded ? 'degraded' : 'formed'
 }
 
-const CONFLICTS: ReadonlySet<string> = new Set<ProblemCode>([
+const CONFLICT_CODES: ReadonlySet<string> = new Set<ProblemCode>([
   'genesis.conflict',
   'plan.conflict',
   'era.conflict',
@@ -218,7 +232,7 @@ export const clusterMembers = (state: NodeState, now: Millis): ClusterMember[] =
  * A server whose Kubernetes is stopped for an OS rollback reports `ready` to the leader, so that the rollback can
  * continue. The status must not show that server as ready.
  */
-function shownStage(state: NodeState, id: NodeId, stage: NodeStage): NodeStage {
+function displayedStage(state: NodeState, id: NodeId, stage: NodeStage): NodeStage {
   const plan = planOf(state)
   if (stage !== 'ready' || plan === null) return stage
   const isStopped = id === state.id ? isDistributionHeldBack(state, plan) : isLeftBehind(plan, id)
@@ -244,11 +258,11 @@ function kubernetesVersionOf(
   return distributionVersion === null ? {} : { distributionVersion }
 }
 
-function members(state: NodeState, plan: Plan, now: Millis): StatusNode[] {
-  const listed = clusterMembers(state, now).map(
+function memberStatuses(state: NodeState, plan: Plan, now: Millis): StatusNode[] {
+  const memberNodes = clusterMembers(state, now).map(
     (member): StatusNode => ({
       ...member,
-      stage: member.stage && shownStage(state, member.id, member.stage),
+      stage: member.stage && displayedStage(state, member.id, member.stage),
       ...unreadyOf(state, member.id),
       ...lanAddressOf(state, member.id),
       ...(isInRecovery(state, member.id, now) ? { inRecovery: true } : {}),
@@ -257,23 +271,24 @@ function members(state: NodeState, plan: Plan, now: Millis): StatusNode[] {
       ...relayTo(state, plan, member.id),
       ...versionOf(state, member.id),
       ...kubernetesVersionOf(state, plan, member.id),
-      os: osSeen(state, member.id),
+      os: bootedOsOf(state, member.id),
     }),
   )
-  const pending = presentRecords(state, now)
+
+  const pendingMembers = presentRecords(state, now)
     .filter(({ genesis }) => genesis === null || genesis === state.genesisId)
     .filter(({ id }) => memberOf(plan, id) === undefined && departedOf(plan, id) === undefined)
     .map((record) => pendingNode(state, record.id, now))
-  return [...listed, ...pending].sort(byName)
+  return [...memberNodes, ...pendingMembers].sort(byName)
 }
 
 export function otherMembers(
   state: NodeState,
   now: Millis,
 ): { readonly id: NodeId; readonly alive: boolean; readonly isFar: boolean }[] {
-  const others = planOf(state)?.members.filter(({ id }) => id !== state.id) ?? []
+  const otherNodes = planOf(state)?.members.filter(({ id }) => id !== state.id) ?? []
   const isFar = (id: NodeId): boolean => (state.latencies.get(id) ?? 0) > 0
-  return others.map(({ id }) => ({ id, alive: isAlive(state, id, now), isFar: isFar(id) }))
+  return otherNodes.map(({ id }) => ({ id, alive: isAlive(state, id, now), isFar: isFar(id) }))
 }
 
 const byName = <Node extends Pick<StatusNode, 'id' | 'name'>>(a: Node, b: Node): number =>
@@ -306,8 +321,8 @@ function versionOf(state: NodeState, id: NodeId): Pick<StatusNode, 'version' | '
 
 function lastSeen(state: NodeState, id: NodeId, now: Millis): number | null {
   if (id === state.id) return 0
-  const heard = state.heard.get(id)
-  return heard === undefined ? null : Math.max(0, now - heard)
+  const lastSeenAt = state.heard.get(id)
+  return lastSeenAt === undefined ? null : Math.max(0, now - lastSeenAt)
 }
 
 function pathTo(state: NodeState, plan: Plan, id: NodeId, now: Millis): StatusNode['path'] {
@@ -326,52 +341,54 @@ function relayTo(state: NodeState, plan: Plan, id: NodeId): Pick<StatusNode, 're
 }
 
 /** Returns the datastore's status. An agent has no datastore member, and shows what the leader reports. */
-function datastore(
+function datastoreStatus(
   state: NodeState,
   plan: Plan | null,
   kind: string,
   problems: readonly StatusProblem[],
 ): StatusDocument['distribution'] {
-  const facts = state.distribution
-  const isOwn = facts.running && (plan === null || isServer(plan, state.id))
+  const observed = state.distribution
+  const hasLocalMember = observed.running && (plan === null || isServer(plan, state.id))
   const isReportStale =
     state.replication.leader === null && problems.some(({ code }) => code === 'datastore-lost')
   const reported = isReportStale ? null : state.heartbeats.view.datastore
-  const own = isOwn ? facts : reported
+  const source = hasLocalMember ? observed : reported
+
   if (kind === 'none') return { kind, version: null, healthy: plan !== null, members: [] }
-  const members = own?.members ?? []
+  const members = source?.members ?? []
   const isFormed = plan !== null && (plan.datastore.clusterId ?? plan.datastore.remains) !== null
   return {
     kind,
-    version: facts.version ?? own?.version ?? null,
-    healthy: own?.healthy === true && !problems.some(isSpaceAlarm),
+    version: observed.version ?? source?.version ?? null,
+    healthy: source?.healthy === true && !problems.some(isSpaceAlarm),
     members,
-    ...(isFormed && members.length === 0 && own?.healthy !== true ? { silent: true } : {}),
+    ...(isFormed && members.length === 0 && source?.healthy !== true ? { silent: true } : {}),
   }
 }
 
 function lockOf(state: NodeState, plan: Plan | null, now: Millis): StatusDocument['act'] {
-  const act = plan?.act ?? null
-  if (plan === null || act === null) return null
+  const lock = plan?.act ?? null
+  if (plan === null || lock === null) return null
+
   const ageMs = Math.max(0, Math.round(now - (lockSince(state, plan) ?? now)))
   const by = lockLine(plan)?.by ?? null
   return {
-    kind: act.kind,
-    node: nameOf(plan, act.node),
-    attempt: act.attempt,
+    kind: lock.kind,
+    node: nameOf(plan, lock.node),
+    attempt: lock.attempt,
     ageMs,
     by: by === null ? null : redactedAuthor({ who: by.who, why: by.why }),
   }
 }
 
 function agentStepsOf(state: NodeState, plan: Plan, now: Millis): StatusDocument['turns'] {
-  return (plan.os?.under ?? []).map(({ node, attempt }) => {
+  return (plan.os?.under ?? []).map(({ node, attempt: stepId }) => {
     const ageMs = rolloutStepAgeMs(state, plan, node, now)
-    return { kind: 'reboot', node: nameOf(plan, node), attempt, ageMs, by: null }
+    return { kind: 'reboot', node: nameOf(plan, node), attempt: stepId, ageMs, by: null }
   })
 }
 
-const TEXTS: Readonly<Record<string, string>> = {
+const HISTORY_TEXTS: Readonly<Record<string, string>> = {
   founded: 'has formed',
   lead: 'leads',
   admitted: 'was admitted',
@@ -445,10 +462,10 @@ const TEXTS: Readonly<Record<string, string>> = {
   resumed: 'resumed the rollout',
 }
 
-export const causeText = (cause: string): string => TEXTS[cause] ?? cause
+export const causeText = (cause: string): string => HISTORY_TEXTS[cause] ?? cause
 
-const byText = ({ who, why }: NonNullable<Plan['history'][number]['by']>): string =>
-  `, by ${who}${why === null ? '' : `: ${why}`}`
+const authorText = ({ who, why: reason }: NonNullable<Plan['history'][number]['by']>): string =>
+  `, by ${who}${reason === null ? '' : `: ${reason}`}`
 
 /** Returns a machine's name, with an ID suffix if the machine was removed and another machine has the same name. */
 function unambiguousName(plan: Plan, id: NodeId): string {
@@ -461,8 +478,9 @@ function unambiguousName(plan: Plan, id: NodeId): string {
 export function historyOf(state: NodeState, onBug = rethrow): HistoryEntry[] {
   const plan = planOf(state)
   if (plan === null) return []
+
   const nameOfNode = (id: NodeId | null): string => (id === null ? 'the cluster' : unambiguousName(plan, id))
-  const formed: HistoryEntry = {
+  const formedEntry: HistoryEntry = {
     index: 0,
     term: 0,
     at: null,
@@ -473,15 +491,17 @@ export function historyOf(state: NodeState, onBug = rethrow): HistoryEntry[] {
   }
   let version: string | null = null
 
-  const entryOf = (line: Plan['history'][number]): HistoryEntry => {
-    const { index, term, at, cause, node, by: given } = line
-    const by = given === null ? null : redactedAuthor(given)
-    if (cause === 'configured' || cause === 'rotated') version = line.version ?? null
-    const plain = causeText(cause)
+  const entryOf = (entry: Plan['history'][number]): HistoryEntry => {
+    const { index, term, at, cause, node, by: author } = entry
+    const by = author === null ? null : redactedAuthor(author)
+    if (cause === 'configured' || cause === 'rotated') version = entry.version ?? null
+
+    const baseText = causeText(cause)
     const text =
       version === null
-        ? plain
-        : plain.replace(/(the )?new settings/, `${plan.settings.distribution} ${version}`)
+        ? baseText
+        : baseText.replace(/(the )?new settings/, `${plan.settings.distribution} ${version}`)
+
     return {
       index,
       term,
@@ -489,15 +509,15 @@ export function historyOf(state: NodeState, onBug = rethrow): HistoryEntry[] {
       cause,
       node,
       ...(node !== null && { name: nameOfNode(node) }),
-      text: `${nameOfNode(node)} ${text}${by === null ? '' : byText(by)}`,
+      text: `${nameOfNode(node)} ${text}${by === null ? '' : authorText(by)}`,
       by: by === null ? null : { ...by, where: nameOf(plan, by.where) },
     }
   }
 
-  const rest = fromOldPlan(plan).history.map((line) => {
-    const { index, term, cause, node } = line
-    const bare = { index, term, cause, node, at: null, text: cause, by: null }
-    return guarded(onBug, 'history', () => entryOf(line), bare)
+  const entries = fromOldPlan(plan).history.map((entry) => {
+    const { index, term, cause, node } = entry
+    const fallbackEntry = { index, term, cause, node, at: null, text: cause, by: null }
+    return guarded(onBug, 'history', () => entryOf(entry), fallbackEntry)
   })
-  return [formed, ...rest]
+  return [formedEntry, ...entries]
 }

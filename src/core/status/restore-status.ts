@@ -11,13 +11,13 @@ import type { NodeState } from '../state.ts'
 import type { StatusDocument } from './status.ts'
 
 /** How long the status keeps showing that a datastore restore is waiting for an unreachable or unready machine. */
-const READY_WAIT_MS = 180_000
+const READY_TIMEOUT_MS = 180_000
 
 /** Lists the machines that a restore waits for. */
 export function restoreOf(state: NodeState, plan: Plan, now: Millis): Pick<StatusDocument, 'restore'> {
-  const toJoin = serversToJoin(state, plan, now)
+  const joiningServers = serversToJoin(state, plan, now)
   const waitsFor = plan.members
-    .filter((member) => toJoin.includes(member) || state.restoring.has(member.id))
+    .filter((member) => joiningServers.includes(member) || state.restoring.has(member.id))
     .map(({ name }) => name)
   return waitsFor.length === 0 ? {} : { restore: { waitsFor: waitsFor.sort() } }
 }
@@ -30,21 +30,26 @@ export function trackRestore(step: Step): void {
   const { state, now } = step
   const plan = planOf(state)
   if (plan === null || plan.datastore.epoch === plan.datastore.made) return
+
   for (const [id, until] of state.restoring) {
     const member = memberOf(plan, id)
-    if (member === undefined || now >= until || isReady(state, plan, member, now)) state.restoring.delete(id)
+    if (member === undefined || now >= until || isReadyAfterRestore(state, plan, member, now)) {
+      state.restoring.delete(id)
+    }
   }
-  const toJoin = serversToJoin(state, plan, now)
-  const isRebuilding = toJoin.length > 0 && plan.datastore.remains !== null
-  for (const { id } of isRebuilding ? plan.members : toJoin) {
-    if (isAlive(state, id, now)) state.restoring.set(id, after(step, READY_WAIT_MS))
+
+  const joiningServers = serversToJoin(state, plan, now)
+  const isRebuilding = joiningServers.length > 0 && plan.datastore.remains !== null
+  for (const { id } of isRebuilding ? plan.members : joiningServers) {
+    if (isAlive(state, id, now)) state.restoring.set(id, after(step, READY_TIMEOUT_MS))
     else if (isRebuilding) state.restoring.delete(id)
   }
 }
 
-function isReady(state: NodeState, plan: Plan, { id, name, role }: Member, now: Millis): boolean {
+function isReadyAfterRestore(state: NodeState, plan: Plan, { id, name, role }: Member, now: Millis): boolean {
   const stage = id === state.id ? stageOf(state, now) : state.heartbeats.view.nodes.get(id)?.stage
   if (stage !== 'ready' || role !== 'server') return stage === 'ready'
+
   // Require the server to be a healthy etcd member in this machine's view, so that the result agrees with the status.
   // That view lags by a few seconds. Agents have no list of etcd members, and skip the check.
   const { members } = state.distribution
@@ -54,15 +59,19 @@ function isReady(state: NodeState, plan: Plan, { id, name, role }: Member, now: 
 
 /** Lists the servers that have yet to join a restored datastore. Unreachable ones count only while it is rebuilt. */
 function serversToJoin(state: NodeState, { datastore, history, members }: Plan, now: Millis): Member[] {
-  const begunAt = history.findLastIndex(({ cause }) => cause === 'restore')
-  if (begunAt < 0 && datastore.backup === undefined) return []
-  const since = history.slice(begunAt + 1)
-  if (since.some(({ cause }) => cause === 'recovered')) return []
+  const beginIndex = history.findLastIndex(({ cause }) => cause === 'restore')
+  if (beginIndex < 0 && datastore.backup === undefined) return []
+
+  const laterEntries = history.slice(beginIndex + 1)
+  if (laterEntries.some(({ cause }) => cause === 'recovered')) return []
+
   // Find the servers that have joined or been promoted since the datastore restore began, to leave them out below.
-  const settled = new Set(since.filter(({ cause }) => SETTLES.has(cause)).map(({ node }) => node))
+  const joinedServers = new Set(
+    laterEntries.filter(({ cause }) => JOIN_ENTRIES.has(cause)).map(({ node }) => node),
+  )
   return members
-    .filter(({ id, role }) => role === 'server' && !datastore.members.includes(id) && !settled.has(id))
+    .filter(({ id, role }) => role === 'server' && !datastore.members.includes(id) && !joinedServers.has(id))
     .filter(({ id }) => datastore.remains !== null || isAlive(state, id, now))
 }
 
-const SETTLES: ReadonlySet<string> = new Set(['restored', 'joined', 'promote', 'promoted'])
+const JOIN_ENTRIES: ReadonlySet<string> = new Set(['restored', 'joined', 'promote', 'promoted'])

@@ -17,36 +17,48 @@ export interface RolloutOutcome {
 
 export function rolloutOutcome(status: StatusDocument, kind: StatusRollout['kind']): RolloutOutcome {
   if (status.cluster.leader === null) return { state: 'running', text: `${status.self.name} sees no leader` }
-  const latest = kind === 'os' ? osRolloutOf(status) : settingsRolloutOf(status)
-  if (latest === null || latest.state === 'done') return { state: 'done', text: 'the rollout is done' }
-  const { state, reason, target, nodes } = latest
-  const what = `the rollout of ${kind === 'os' ? target : 'the settings'}`
-  if (state !== 'running') {
-    return { state: 'stopped', text: `${what} is ${state}${reason === null ? '' : `: ${reason}`}` }
+
+  const latestRollout = kind === 'os' ? osRolloutOf(status) : settingsRolloutOf(status)
+  if (latestRollout === null || latestRollout.state === 'done') {
+    return { state: 'done', text: 'the rollout is done' }
   }
+
+  const { state, reason, target, nodes } = latestRollout
+  const subject = `the rollout of ${kind === 'os' ? target : 'the settings'}`
+  if (state !== 'running') {
+    return { state: 'stopped', text: `${subject} is ${state}${reason === null ? '' : `: ${reason}`}` }
+  }
+
   const changing = nodes.find((node) => node.state === 'changing')
   const scheduled = nodes.find(({ isScheduled, detail }) => isScheduled ?? isOldWindowWait(detail))
-  const shown = changing ?? scheduled
-  const details = (shown ? [shown] : nodes.filter((node) => node.state === 'waiting').slice(0, 3)).map(
-    ({ name, detail }) => `; ${name}: ${detail}`,
-  )
-  const { done, all } = countDone(latest)
+  const displayedNode = changing ?? scheduled
+  const details = (
+    displayedNode ? [displayedNode] : nodes.filter((node) => node.state === 'waiting').slice(0, 3)
+  ).map(({ name, detail }) => `; ${name}: ${detail}`)
+
+  const { done: doneCount, all: totalCount } = countDone(latestRollout)
   return {
     state: scheduled && !changing ? 'scheduled' : 'running',
-    text: `${what}: ${done} of ${all} done${details.join('')}`,
+    text: `${subject}: ${doneCount} of ${totalCount} done${details.join('')}`,
   }
 }
 
 /** Whether all machines run this release, and no unfinished rollout can move them to another one. */
 export function runsImage(status: StatusDocument, target: OsRelease): boolean {
-  const latest = osRolloutOf(status)
-  if (status.cluster.leader === null || (latest !== null && latest.state !== 'done')) return false
-  const booted = status.nodes.flatMap(({ role, os }) => (role === 'pending' ? [] : [os.digest]))
+  const latestRollout = osRolloutOf(status)
+  if (status.cluster.leader === null || (latestRollout !== null && latestRollout.state !== 'done')) {
+    return false
+  }
+
+  const bootedDigests = status.nodes.flatMap(({ role, os }) => (role === 'pending' ? [] : [os.digest]))
   // A finished rollout vouches for the machines that report no image now.
-  const known = latest === null || latest.isBack ? booted : booted.filter((digest) => digest !== null)
+  const knownDigests =
+    latestRollout === null || latestRollout.isBack
+      ? bootedDigests
+      : bootedDigests.filter((digest) => digest !== null)
   return (
-    known.length > 0 &&
-    known.every((digest) => isImageOf(target, digest)) &&
-    target.images.every(({ digest }) => latest?.digests?.includes(digest) ?? true)
+    knownDigests.length > 0 &&
+    knownDigests.every((digest) => isImageOf(target, digest)) &&
+    target.images.every(({ digest }) => latestRollout?.digests?.includes(digest) ?? true)
   )
 }

@@ -14,53 +14,62 @@ import { appsAbandoned, appsAwaited, isAwaitedLong } from '../rollouts/apps-wait
 export const rolloutProblems = (view: StateAt, plan: Plan): HostProblem[] =>
   ROLLOUT_KINDS.flatMap((kind) => {
     const rollout = rolloutOf(plan, kind)
-    const left = rollout === null ? [] : leftIn(view, rollout)
-    if (rollout?.state === 'halted') return [halted(view, plan, rollout, left.length)]
-    const apps = isAwaitedLong(view.state, kind, view.now) ? appsAwaited(view.state, kind) : null
-    if (apps !== null) return [awaitsApps(plan, kind, apps)]
+    const remainingNodes = rollout === null ? [] : remainingNodesOf(view, rollout)
+    if (rollout?.state === 'halted') return [haltedProblem(view, plan, rollout, remainingNodes.length)]
+
+    const awaitedApps = isAwaitedLong(view.state, kind, view.now) ? appsAwaited(view.state, kind) : null
+    if (awaitedApps !== null) return [awaitedAppsProblem(plan, kind, awaitedApps)]
+
     const abandoned = rollout?.state === 'running' ? appsAbandoned(view.state, kind) : null
-    if (abandoned !== null) return [stoppedWaiting(plan, kind, abandoned)]
-    return rollout?.state === 'paused' && left.length > 0 ? [paused(plan, rollout, left.length)] : []
+    if (abandoned !== null) return [stoppedWaitingProblem(plan, kind, abandoned)]
+    return rollout?.state === 'paused' && remainingNodes.length > 0
+      ? [pausedProblem(plan, rollout, remainingNodes.length)]
+      : []
   })
 
 /** Returns the machines that the rollout has yet to update. An image rollout skips machines without A/B slots. */
-const leftIn = ({ state }: StateAt, { kind, left }: Rollout): NodeId[] =>
-  left.filter((id) => kind !== 'image' || !isSlotless(state, id))
+const remainingNodesOf = ({ state }: StateAt, { kind, left: remainingNodes }: Rollout): NodeId[] =>
+  remainingNodes.filter((id) => kind !== 'image' || !isSlotless(state, id))
 
-function halted({ state, now }: StateAt, plan: Plan, { kind, reason }: Rollout, left: number): HostProblem {
-  const { act } = plan
+function haltedProblem(
+  { state, now }: StateAt,
+  plan: Plan,
+  { kind, reason }: Rollout,
+  remainingCount: number,
+): HostProblem {
+  const { act: lock } = plan
   const fix =
-    kind === 'command' && act !== null && awaitsReboot(state, plan, act.node, now)
-      ? `${rebootHint(nameOf(plan, act.node), act.attempt)}; then run`
+    kind === 'command' && lock !== null && awaitsReboot(state, plan, lock.node, now)
+      ? `${rebootHint(nameOf(plan, lock.node), lock.attempt)}; then run`
       : 'fix that node and run'
   return {
     code: kind === 'settings' ? 'rollout.halted' : kind === 'image' ? 'os.halted' : 'errand.halted',
     severity: 'error',
-    message: `the rollout of ${contentText(plan, kind)} is halted, and ${left} ${left === 1 ? 'node was' : 'nodes were'} not changed: ${reason ?? ''}`,
+    message: `the rollout of ${contentText(plan, kind)} is halted, and ${remainingCount} ${remainingCount === 1 ? 'node was' : 'nodes were'} not changed: ${reason ?? ''}`,
     hint: `${fix} ${resumeHint(plan, kind)}, or ${cancelHint(plan, kind)}`,
   }
 }
 
-function paused(plan: Plan, { kind, reason }: Rollout, left: number): HostProblem {
+function pausedProblem(plan: Plan, { kind, reason }: Rollout, remainingCount: number): HostProblem {
   return {
     code: kind === 'settings' ? 'rollout.paused' : kind === 'image' ? 'os.paused' : 'errand.paused',
     severity: 'info',
-    message: `the rollout of ${contentText(plan, kind)} is paused, ${left} ${left === 1 ? 'node is' : 'nodes are'} left${reason === null ? '' : `: ${reason}`}`,
+    message: `the rollout of ${contentText(plan, kind)} is paused, ${remainingCount} ${remainingCount === 1 ? 'node is' : 'nodes are'} left${reason === null ? '' : `: ${reason}`}`,
     hint: `${resumeHint(plan, kind)} continues the rollout`,
   }
 }
 
-const awaitsApps = (plan: Plan, kind: RolloutKind, apps: string): HostProblem => ({
+const awaitedAppsProblem = (plan: Plan, kind: RolloutKind, awaitedApps: string): HostProblem => ({
   code: 'rollout.apps',
   severity: 'warning',
-  message: `the rollout of ${contentText(plan, kind)} is blocked while it waits for ${apps}`,
+  message: `the rollout of ${contentText(plan, kind)} is blocked while it waits for ${awaitedApps}`,
   hint: `fix the problems that \`muster status\` shows for these apps. To continue without waiting for them, run \`muster rollout pause\`, then ${resumeHint(plan, kind)}`,
 })
 
-const stoppedWaiting = (plan: Plan, kind: RolloutKind, what: string): HostProblem => ({
+const stoppedWaitingProblem = (plan: Plan, kind: RolloutKind, subject: string): HostProblem => ({
   code: 'rollout.stopped-waiting',
   severity: 'warning',
-  message: `the rollout of ${contentText(plan, kind)} has stopped waiting for ${what}`,
+  message: `the rollout of ${contentText(plan, kind)} has stopped waiting for ${subject}`,
   hint: 'the rollout goes on, because it may be the repair. If it is not, run `muster rollout pause`',
 })
 
@@ -87,19 +96,26 @@ export function waitingForRollouts(
   view: StateAt,
   plan: Plan,
 ): { readonly key: string; readonly text: string }[] {
-  const named = (ids: readonly NodeId[]): string => ids.map((id) => nameOf(plan, id)).join(', ')
+  const formatNames = (ids: readonly NodeId[]): string => ids.map((id) => nameOf(plan, id)).join(', ')
   return ROLLOUT_KINDS.flatMap((kind) => {
     const rollout = rolloutOf(plan, kind)
     if (rollout === null) return []
-    const what = contentText(plan, kind)
-    const under = rollout.under.map(({ node }) => node)
-    const steps =
-      under.length === 0 ? [] : [{ key: `${kind}.turn`, text: `${named(under)} to be healthy with ${what}` }]
+
+    const subject = contentText(plan, kind)
+    const nodesInStep = rollout.under.map(({ node }) => node)
+    const stepWaits =
+      nodesInStep.length === 0
+        ? []
+        : [{ key: `${kind}.turn`, text: `${formatNames(nodesInStep)} to be healthy with ${subject}` }]
+
     // List the machines that the rollout has yet to reach. `muster run --all` skips unreachable machines.
-    const left = leftIn(view, rollout).filter(
-      (id) => !under.includes(id) && (kind !== 'command' || isAlive(view.state, id, view.now)),
+    const remainingNodes = remainingNodesOf(view, rollout).filter(
+      (id) => !nodesInStep.includes(id) && (kind !== 'command' || isAlive(view.state, id, view.now)),
     )
-    if (rollout.state !== 'running' || left.length === 0) return steps
-    return [...steps, { key: `${kind}.rollout`, text: `${what} to reach ${named(left)}` }]
+    if (rollout.state !== 'running' || remainingNodes.length === 0) return stepWaits
+    return [
+      ...stepWaits,
+      { key: `${kind}.rollout`, text: `${subject} to reach ${formatNames(remainingNodes)}` },
+    ]
   })
 }

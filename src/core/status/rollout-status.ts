@@ -20,27 +20,33 @@ import { imagePreparation, imageStepText } from './image-progress.ts'
 import { lastCommandRollout } from './last-command-rollout.ts'
 import type { StatusDocument, StatusRollout } from './status.ts'
 
-type Machine = Pick<StatusRollout['nodes'][number], 'state' | 'detail' | 'isScheduled'>
+type MachineStatus = Pick<StatusRollout['nodes'][number], 'state' | 'detail' | 'isScheduled'>
 
 /** Selects the rollout to show: the most urgent one, or else the last image or command rollout, whichever is newer. */
 export function rolloutsOf(
   view: StateAt,
   plan: Plan,
 ): Pick<StatusDocument, 'rollout' | 'beside' | 'otherRollouts'> {
-  const image = rolloutStatus(view, plan, 'image')
+  const imageRollout = rolloutStatus(view, plan, 'image')
   const unfinished = DEFERRABLE_KINDS.flatMap((kind) => rolloutStatus(view, plan, kind) ?? [])
-  const [first, ...others] = unfinished.sort((a, b) => urgencyOf(b) - urgencyOf(a))
-  if (first !== undefined) {
-    const otherRollouts = [...others, ...queuedCommands(view, plan)]
-    if (first.isDeferred === true && image !== null && isImageAhead(view, plan, image)) {
-      return { rollout: image, beside: null, otherRollouts: [first, ...otherRollouts] }
+  const [mostUrgent, ...lessUrgent] = unfinished.sort((a, b) => urgencyOf(b) - urgencyOf(a))
+
+  if (mostUrgent !== undefined) {
+    const otherRollouts = [...lessUrgent, ...queuedCommands(view, plan)]
+    if (
+      mostUrgent.isDeferred === true &&
+      imageRollout !== null &&
+      isImageRolloutUrgent(view, plan, imageRollout)
+    ) {
+      return { rollout: imageRollout, beside: null, otherRollouts: [mostUrgent, ...otherRollouts] }
     }
-    return { rollout: first, beside: image, ...(otherRollouts.length > 0 && { otherRollouts }) }
+    return { rollout: mostUrgent, beside: imageRollout, ...(otherRollouts.length > 0 && { otherRollouts }) }
   }
-  const last = image?.state === 'running' ? null : lastCommandRollout(plan)
-  return last === null
-    ? { rollout: image ?? lastSettings(plan), beside: null }
-    : { rollout: last, beside: image }
+
+  const lastCommand = imageRollout?.state === 'running' ? null : lastCommandRollout(plan)
+  return lastCommand === null
+    ? { rollout: imageRollout ?? lastSettingsRollout(plan), beside: null }
+    : { rollout: lastCommand, beside: imageRollout }
 }
 
 function urgencyOf(rollout: StatusRollout): number {
@@ -49,33 +55,44 @@ function urgencyOf(rollout: StatusRollout): number {
 }
 
 /** Whether the OS rollout needs an operator, or has a reachable machine left. */
-function isImageAhead({ state, now }: StateAt, { members }: Plan, image: StatusRollout): boolean {
-  if (image.state !== 'running') return image.state === 'paused' || image.state === 'halted'
-  const absent = members.filter(({ id }) => !isAlive(state, id, now)).map(({ name }) => name)
-  return image.nodes.some(
-    (node) => node.state === 'changing' || (node.state === 'waiting' && !absent.includes(node.name)),
+function isImageRolloutUrgent(
+  { state, now }: StateAt,
+  { members }: Plan,
+  imageRollout: StatusRollout,
+): boolean {
+  if (imageRollout.state !== 'running') {
+    return imageRollout.state === 'paused' || imageRollout.state === 'halted'
+  }
+  const unreachableNames = members.filter(({ id }) => !isAlive(state, id, now)).map(({ name }) => name)
+  return imageRollout.nodes.some(
+    (node) =>
+      node.state === 'changing' || (node.state === 'waiting' && !unreachableNames.includes(node.name)),
   )
 }
 
 const queuedCommands = (view: StateAt, plan: Plan): StatusRollout[] =>
-  (plan.errand?.queued ?? []).flatMap((errand) => rolloutStatus(view, { ...plan, errand }, 'command') ?? [])
+  (plan.errand?.queued ?? []).flatMap(
+    (commandRollout) => rolloutStatus(view, { ...plan, errand: commandRollout }, 'command') ?? [],
+  )
 
 function rolloutStatus(view: StateAt, plan: Plan, kind: RolloutKind): StatusRollout | null {
   const strategy = strategyOf(view, plan, kind)
   if (strategy === null) return null
-  const { number, state, reason, left, moved } = strategy.rollout
+
+  const { number, state, reason, left: remainingNodes, moved: completedNodes } = strategy.rollout
   const nodes = sortedBy(plan.members, ({ name }) => name)
     // Machines that joined after the rollout began do not run the command.
-    .filter(({ id }) => kind !== 'command' || left.includes(id) || moved.includes(id))
-    .map(({ id, name, role }) => ({ name, role, ...machineIn(view, plan, strategy, id) }))
+    .filter(({ id }) => kind !== 'command' || remainingNodes.includes(id) || completedNodes.includes(id))
+    .map(({ id, name, role }) => ({ name, role, ...machineStatus(view, plan, strategy, id) }))
+
   const isOver = nodes.every((node) => node.state === 'done' || node.state === 'skipped')
   const isDone = kind === 'image' && state === 'running' && isOver
   const deferred = kind !== 'image' && isDeferred(plan, kind) ? { isDeferred: true } : {}
-  return { ...contentOf(plan, kind), number, state: isDone ? 'done' : state, reason, ...deferred, nodes }
+  return { ...rolloutContent(plan, kind), number, state: isDone ? 'done' : state, reason, ...deferred, nodes }
 }
 
-function contentOf(
-  { settings, os, errand }: Plan,
+function rolloutContent(
+  { settings, os, errand: commandRollout }: Plan,
   kind: RolloutKind,
 ): Pick<StatusRollout, 'kind' | 'target' | 'command' | 'digests' | 'isBack'> {
   if (kind === 'settings') {
@@ -89,24 +106,28 @@ function contentOf(
       ...(os?.isBack === false && { digests: os.target.images.map(({ digest }) => digest) }),
     }
   }
-  const command = shownCommand(errand?.words ?? [])
+
+  const command = shownCommand(commandRollout?.words ?? [])
   return { kind: 'os', target: command, command, isBack: false }
 }
 
-function machineIn(view: StateAt, plan: Plan, strategy: RolloutStrategy, id: NodeId): Machine {
-  const { kind, left, holder, under, failed } = strategy.rollout
-  if (holder === id || under.some(({ node }) => node === id)) {
+function machineStatus(view: StateAt, plan: Plan, strategy: RolloutStrategy, id: NodeId): MachineStatus {
+  const { kind, left: remainingNodes, holder, under: stepsInProgress, failed } = strategy.rollout
+  if (holder === id || stepsInProgress.some(({ node }) => node === id)) {
     return { state: 'changing', detail: rolloutStepText(view, plan, kind, id) }
   }
+
   // Strip the machine's name from the reason, because the status line already begins with it.
   const failure = failed.findLast(({ node }) => node === id)?.reason
   if (failure !== undefined) {
     return { state: 'failed', detail: causeInRolloutReason(failure, nameOf(plan, id)) ?? failure }
   }
-  if (!left.includes(id)) return { state: 'done', detail: null }
+
+  if (!remainingNodes.includes(id)) return { state: 'done', detail: null }
   if (kind === 'image' && isSlotless(view.state, id)) {
     return { state: 'skipped', detail: 'has no A/B slots that muster knows: it stays as it is' }
   }
+
   const detail = waitText(view, plan, strategy, id)
   return { state: 'waiting', detail, ...(isScheduled(view, plan, strategy, id) && { isScheduled: true }) }
 }
@@ -122,16 +143,18 @@ function rolloutStepText(view: StateAt, plan: Plan, kind: RolloutKind, id: NodeI
   const waiting = servingReportOf(view.state, id)?.waiting
   if (waiting !== undefined && isReady(view, plan, id)) return waiting
   if (kind === 'image' && plan.os !== null) return imageStepText(view, plan, plan.os, id)
+
   if (!isAlive(view.state, id, view.now)) {
     return kind === 'command' ? 'is down: it is rebooting, or does not come up' : 'is unreachable'
   }
   if (kind === 'command' && awaitsReboot(view.state, plan, id, view.now)) {
     return 'has finished the command, and has to reboot'
   }
-  const does = kind === 'command' ? 'is running the command' : 'is changing to the new settings'
+
+  const activity = kind === 'command' ? 'is running the command' : 'is changing to the new settings'
   return isReady(view, plan, id)
-    ? `${does}, and has to be healthy afterwards`
-    : `${does}, or is not healthy yet: ${stageText(view, plan, id)}`
+    ? `${activity}, and has to be healthy afterwards`
+    : `${activity}, or is not healthy yet: ${stageText(view, plan, id)}`
 }
 
 function waitText(view: StateAt, plan: Plan, strategy: RolloutStrategy, id: NodeId): string {
@@ -139,29 +162,36 @@ function waitText(view: StateAt, plan: Plan, strategy: RolloutStrategy, id: Node
   if (!isAlive(view.state, id, view.now)) return 'is unreachable, and follows once it is back'
   if (state === 'aborted') return 'stays as it is'
   if (state === 'halted') return 'stays as it is until an operator decides'
-  const image = kind === 'image' ? plan.os : null
-  const preparation = image === null ? null : imagePreparation(view, plan, image, id)
+
+  const imageRollout = kind === 'image' ? plan.os : null
+  const preparation = imageRollout === null ? null : imagePreparation(view, plan, imageRollout, id)
   if (preparation !== null) return preparation
   if (state === 'paused') {
-    return `waits for ${image === null ? '`muster rollout resume`' : imageRolloutCommandText(plan, 'resume')}`
+    return `waits for ${imageRollout === null ? '`muster rollout resume`' : imageRolloutCommandText(plan, 'resume')}`
   }
-  const has = image === null ? '' : image.isBack ? 'can roll back, and ' : 'has the image, and '
-  const waits = waitsFor(view, plan, strategy, id)
-  if (waits !== null) return `${has}${waits}`
+
+  const readinessText =
+    imageRollout === null ? '' : imageRollout.isBack ? 'can roll back, and ' : 'has the image, and '
+  const waitReason = waitsFor(view, plan, strategy, id)
+  if (waitReason !== null) return `${readinessText}${waitReason}`
+
   // `ahead` describes any higher-priority operation that the leader will run before it continues the OS rollout. The
   // leader announces that operation in its heartbeats.
   const { ahead } = view.state.heartbeats.view
-  if (image !== null && ahead !== null) return `${has}waits for ${ahead}`
-  const next = nextOf(view, plan, strategy)
-  return next === undefined || next === id ? `${has}is next` : `${has}comes after ${nameOf(plan, next)}`
+  if (imageRollout !== null && ahead !== null) return `${readinessText}waits for ${ahead}`
+
+  const nextNode = nextOf(view, plan, strategy)
+  return nextNode === undefined || nextNode === id
+    ? `${readinessText}is next`
+    : `${readinessText}comes after ${nameOf(plan, nextNode)}`
 }
 
-function lastSettings(plan: Plan): StatusRollout | null {
+function lastSettingsRollout(plan: Plan): StatusRollout | null {
   const { rollout, members } = plan
   if (rollout === null) return null
   const { number, state, reason } = rollout
   const nodes = sortedBy(members, ({ name }) => name).map(
     ({ name, role }) => ({ name, role, state: 'done', detail: null }) as const,
   )
-  return { ...contentOf(plan, 'settings'), number, state, reason, nodes }
+  return { ...rolloutContent(plan, 'settings'), number, state, reason, nodes }
 }

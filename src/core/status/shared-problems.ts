@@ -23,7 +23,7 @@ export const startSharedProblems = (now: Millis): SharedProblemsState => ({
 })
 
 /** The maximum number of peers whose problems are stored and shown in the status. */
-const OTHERS_MAX = 64
+const PEERS_WITH_PROBLEMS_MAX = 64
 /** The length at which a problem's message and hint are truncated when they are sent to peers. */
 export const SHARED_TEXT_MAX = 400
 
@@ -32,20 +32,22 @@ function problemToShare(state: NodeState, now: Millis): SharedProblem | null {
   const plan = planOf(state)
   // A node that was removed from the cluster does not send its problems to the members, which would ignore them.
   if (blocked?.code === 'node.removed' || blocked?.code === 'node.revoked') return null
-  const found =
+
+  const mostSerious =
     blocked ??
     [...distribution.problems, ...mesh.problems, ...entryPointProblems(state)].find(
-      (one) => excusedByShutdown(state, one).severity === 'error',
+      (candidate) => excusedByShutdown(state, candidate).severity === 'error',
     ) ??
     (plan === null ? undefined : awaitedReboot(state, plan, now)[0]) ??
     state.standIn
-  if (found === null) return null
-  const { code, message, hint } = found
+  if (mostSerious === null) return null
+
+  const { code, message, hint } = mostSerious
   return {
     code: code.slice(0, 64),
     message: message.slice(0, SHARED_TEXT_MAX),
     hint: hint.slice(0, SHARED_TEXT_MAX),
-    ...('isSpaceAlarm' in found && found.isSpaceAlarm === true && { isSpaceAlarm: true }),
+    ...('isSpaceAlarm' in mostSerious && mostSerious.isSpaceAlarm === true && { isSpaceAlarm: true }),
   }
 }
 
@@ -53,12 +55,15 @@ export function tickSharedProblems(step: Step): void {
   const { state, now } = step
   const { sharedProblems } = state
   const problem = problemToShare(state, now)
-  const text = problem === null ? '' : JSON.stringify(problem)
+  const serialized = problem === null ? '' : JSON.stringify(problem)
+
   if (isLeader(state)) notifyOutdatedPeers(step)
-  const isDue = text !== '' && now >= sharedProblems.resendAt
-  if (text === sharedProblems.told && !isDue) return
-  sharedProblems.told = text
+  const isDue = serialized !== '' && now >= sharedProblems.resendAt
+  if (serialized === sharedProblems.told && !isDue) return
+
+  sharedProblems.told = serialized
   sharedProblems.resendAt = after(step, SHARED_PROBLEM_REPEAT_MS)
+
   const inRecovery = state.standIn?.code === 'boot.recovery'
   sendAll(step, state.links.keys(), { kind: 'trouble', problem, ...(inRecovery && { inRecovery }) })
 }
@@ -69,40 +74,49 @@ export function tickSharedProblems(step: Step): void {
  */
 function notifyOutdatedPeers(step: Step): void {
   const { state } = step
-  const older = [...state.links.keys()].filter((id) => isBelowLevel(state, id))
+  const outdatedPeers = [...state.links.keys()].filter((id) => isBelowLevel(state, id))
   const problem = {
     code: 'release.below-level',
     message: `the cluster has format level ${levelOf(planOf(state))}, but the muster version on the machine that shows this message is too old for that level`,
     hint: 'update muster on the machine that shows this message, or boot that machine’s newer OS image',
   }
-  sendAll(step, older, { kind: 'trouble', problem })
+  sendAll(step, outdatedPeers, { kind: 'trouble', problem })
 }
 
 export function handleSharedProblem(
   { state, now }: Step,
-  from: NodeId,
+  sender: NodeId,
   { problem, inRecovery }: MessageOf<'trouble'>,
 ): void {
-  const { others } = state.sharedProblems
-  others.delete(from)
+  const { others: peerProblems } = state.sharedProblems
+  peerProblems.delete(sender)
+
   const plan = planOf(state)
-  if (problem === null || (plan !== null && memberOf(plan, from) === undefined)) return
-  setBounded(others, from, { problem, inRecovery: inRecovery === true, at: now }, OTHERS_MAX)
+  if (problem === null || (plan !== null && memberOf(plan, sender) === undefined)) return
+  setBounded(
+    peerProblems,
+    sender,
+    { problem, inRecovery: inRecovery === true, at: now },
+    PEERS_WITH_PROBLEMS_MAX,
+  )
 }
 
 export function problemsOfOthers(state: NodeState, now: Millis): HostProblem[] {
   const plan = planOf(state)
-  return [...state.sharedProblems.others].flatMap(([id, { problem, inRecovery, at }]): HostProblem | [] => {
-    const member = plan === null ? undefined : memberOf(plan, id)
-    if (now - at >= SHARED_PROBLEM_GONE_MS || (plan !== null && member === undefined)) return []
-    const name = member?.name ?? recordOf(state, id)?.claim.name ?? id
-    const texts = {
-      message: `${name} says: ${problem.message}`,
-      hint: `on ${name}: ${problem.hint}`,
-      ...(problem.isSpaceAlarm && { isSpaceAlarm: true }),
-    }
-    return inRecovery
-      ? { ...texts, code: `node.recovery.${name}`, severity: 'error' }
-      : { ...texts, code: `node.stopped.${name}`, severity: 'warning' }
-  })
+  return [...state.sharedProblems.others].flatMap(
+    ([id, { problem, inRecovery, at: receivedAt }]): HostProblem | [] => {
+      const member = plan === null ? undefined : memberOf(plan, id)
+      if (now - receivedAt >= SHARED_PROBLEM_GONE_MS || (plan !== null && member === undefined)) return []
+
+      const name = member?.name ?? recordOf(state, id)?.claim.name ?? id
+      const texts = {
+        message: `${name} says: ${problem.message}`,
+        hint: `on ${name}: ${problem.hint}`,
+        ...(problem.isSpaceAlarm && { isSpaceAlarm: true }),
+      }
+      return inRecovery
+        ? { ...texts, code: `node.recovery.${name}`, severity: 'error' }
+        : { ...texts, code: `node.stopped.${name}`, severity: 'warning' }
+    },
+  )
 }

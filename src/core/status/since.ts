@@ -26,6 +26,7 @@ export function noteSeen(
     entry.seenBy.add(observer)
     clock.set(key, entry)
   }
+
   const gone: string[] = []
   for (const [key, { seenBy }] of clock) {
     if (!keys.has(key) && seenBy.delete(observer)) gone.push(key)

@@ -116,7 +116,7 @@ export const osRolloutOf = ({ rollout, beside }: StatusDocument): StatusRollout 
 
 /** Returns the current rollout of settings, or the last one if no other rollout followed it. */
 export const settingsRolloutOf = ({ rollout, otherRollouts = [] }: StatusDocument): StatusRollout | null =>
-  [rollout, ...otherRollouts].find((one) => one?.kind === 'distribution') ?? null
+  [rollout, ...otherRollouts].find((candidate) => candidate?.kind === 'distribution') ?? null
 
 export const hasKubernetes = ({ distribution }: StatusDocument): boolean =>
   ['k3s', 'k0s'].includes(distribution.kind)
@@ -128,8 +128,8 @@ export function serverVersionsIn({ nodes }: StatusDocument): string[] {
 }
 
 export function countDone({ nodes }: StatusRollout): { readonly done: number; readonly all: number } {
-  const count = (wanted: StatusRollout['nodes'][number]['state']): number =>
-    nodes.filter(({ state }) => state === wanted).length
+  const count = (nodeState: StatusRollout['nodes'][number]['state']): number =>
+    nodes.filter(({ state }) => state === nodeState).length
 
   return { done: count('done'), all: nodes.length - count('skipped') }
 }

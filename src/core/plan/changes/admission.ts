@@ -13,24 +13,34 @@ import { uniqueName } from '../node-names.ts'
 import { departedOf, memberOf, type NextPlan, type Plan } from '../plan.ts'
 import { isCounted, takenNames } from './membership.ts'
 
-export function admit(crypto: Crypto, plan: Plan, signed: SignedRecord, next: NextPlan): Plan | null {
-  if (departedOf(plan, signed.record.id) !== undefined) return readmit(crypto, plan, signed, next)
-  const isOpen = plan.settings.admission === 'open'
+export function admit(
+  crypto: Crypto,
+  plan: Plan,
+  signedRecord: SignedRecord,
+  buildNextPlan: NextPlan,
+): Plan | null {
+  if (departedOf(plan, signedRecord.record.id) !== undefined) {
+    return readmit(crypto, plan, signedRecord, buildNextPlan)
+  }
+
+  const isAdmissionOpen = plan.settings.admission === 'open'
   const changes =
-    isOpen && admissionError(crypto, plan, signed) === null ? admitMember(plan, signed, false) : null
-  return changes === null ? null : next(changes, signed.record.id, 'admitted')
+    isAdmissionOpen && admissionError(crypto, plan, signedRecord) === null
+      ? admitMember(plan, signedRecord, false)
+      : null
+  return changes === null ? null : buildNextPlan(changes, signedRecord.record.id, 'admitted')
 }
 
 /** Whether the node is a server that was removed as dead and may rejoin, which needs no approval. */
 export function mayComeBack(plan: Plan, id: NodeId): boolean {
-  const left = departedOf(plan, id)
+  const departure = departedOf(plan, id)
   return (
-    left?.why === 'dead' &&
-    left.successor === null &&
-    left.freed === null &&
+    departure?.why === 'dead' &&
+    departure.successor === null &&
+    departure.freed === null &&
     !isCounted(plan, id) &&
     plan.members.length < plan.settings.maxNodes &&
-    !plan.members.some(({ name }) => name === left.name)
+    !plan.members.some(({ name }) => name === departure.name)
   )
 }
 
@@ -38,31 +48,44 @@ export function mayComeBack(plan: Plan, id: NodeId): boolean {
  * Readmits, as an agent, a server that was removed as dead. A machine that returns twice is excluded from automatic
  * promotion, so that machines which are switched off every night do not keep becoming servers.
  */
-function readmit(crypto: Crypto, plan: Plan, signed: SignedRecord, next: NextPlan): Plan | null {
-  const { id, claim } = signed.record
-  const left = departedOf(plan, id)
-  if (left === undefined || !mayComeBack(plan, id) || !verifyRecord(crypto, signed)) return null
-  if (isTooOld(plan, signed)) return null
-  const { name, address } = left
+function readmit(
+  crypto: Crypto,
+  plan: Plan,
+  signedRecord: SignedRecord,
+  buildNextPlan: NextPlan,
+): Plan | null {
+  const { id, claim } = signedRecord.record
+  const departure = departedOf(plan, id)
+  if (departure === undefined || !mayComeBack(plan, id) || !verifyRecord(crypto, signedRecord)) return null
+  if (isTooOld(plan, signedRecord)) return null
+
+  const { name, address } = departure
   const { sealKey, wireguardKey } = claim
   const mayServe = !plan.history.some(({ cause, node }) => cause === 'readmitted' && node === id)
   const member: Member = { id, name, address, role: 'agent', mayServe, sealKey, wireguardKey }
+
   const changes = {
-    members: sortedBy([...plan.members, member], (m) => m.id),
-    departed: plan.departed.filter((one) => one !== left),
+    members: sortedBy([...plan.members, member], (entry) => entry.id),
+    departed: plan.departed.filter((other) => other !== departure),
   }
-  return next(changes, id, 'readmitted')
+  return buildNextPlan(changes, id, 'readmitted')
 }
 
 export const isTooOld = ({ level = 0 }: Plan, { record }: SignedRecord): boolean => record.rules < level
 
-export function admissionError(crypto: Crypto, plan: Plan, signed: SignedRecord): string | null {
-  const { record } = signed
-  const left = departedOf(plan, record.id)
-  if (left !== undefined) return left.why === 'revoked' ? 'it was revoked' : 'it has left the cluster'
+export function admissionError(crypto: Crypto, plan: Plan, signedRecord: SignedRecord): string | null {
+  const { record } = signedRecord
+  const departure = departedOf(plan, record.id)
+  if (departure !== undefined) {
+    return departure.why === 'revoked' ? 'it was revoked' : 'it has left the cluster'
+  }
+
   if (memberOf(plan, record.id) !== undefined) return 'it is already a member'
-  if (!verifyRecord(crypto, signed)) return 'its record is not signed by it'
-  if (isTooOld(plan, signed)) return `its muster is too old for the cluster’s format level ${plan.level}`
+  if (!verifyRecord(crypto, signedRecord)) return 'its record is not signed by it'
+  if (isTooOld(plan, signedRecord)) {
+    return `its muster is too old for the cluster’s format level ${plan.level}`
+  }
+
   if (plan.members.length >= plan.settings.maxNodes) {
     return `the cluster already has its maximum of ${plan.settings.maxNodes} node${plan.settings.maxNodes === 1 ? '' : 's'}`
   }
@@ -88,8 +111,9 @@ export function admitMember(
     sealKey: record.claim.sealKey,
     wireguardKey: record.claim.wireguardKey,
   }
+
   return {
-    members: sortedBy([...plan.members, member], (m) => m.id),
+    members: sortedBy([...plan.members, member], (entry) => entry.id),
     nextAddress: plan.nextAddress + 1,
   }
 }

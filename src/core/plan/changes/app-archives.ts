@@ -15,9 +15,13 @@ export function changeArchives(
       'create a cluster with k3s or k0s to run apps',
     )
   }
-  const staying = archives.filter((one) => one.app !== app || ![...drop, add?.sha256].includes(one.sha256))
-  const changed = add === null ? staying : [...staying, { ...add, app }]
-  if (appArchivesSchema.safeParse(changed).success) return { archives: changed }
+
+  const keptArchives = archives.filter(
+    (archive) => archive.app !== app || ![...drop, add?.sha256].includes(archive.sha256),
+  )
+  const newArchives = add === null ? keptArchives : [...keptArchives, { ...add, app }]
+  if (appArchivesSchema.safeParse(newArchives).success) return { archives: newArchives }
+
   return refusal(
     'the cluster has reached its limit of uploaded app images',
     'remove an app that has uploaded images, or pull images from a registry',

@@ -28,27 +28,32 @@ import {
 } from './guarded-command.ts'
 import { completed, endRollout, failedAt } from './rollout.ts'
 
-type RunAll = Extract<Command, { verb: 'run-all' }>
+type RunAllCommand = Extract<Command, { verb: 'run-all' }>
 
-export function runAllError(plan: Plan, { words, acceptDowntime }: RunAll): GuardedCommandError | null {
+export function runAllError(
+  plan: Plan,
+  { words: args, acceptDowntime }: RunAllCommand,
+): GuardedCommandError | null {
   const { voters } = plan
-  const earlier = earlierCommands(plan, words)
-  const blocking = earlier.find((command) => !isCommandDeferred(plan, command))
-  if (blocking !== undefined) {
+  const earlierRollouts = earlierCommands(plan, args)
+  const blockingRollout = earlierRollouts.find((command) => !isCommandDeferred(plan, command))
+  if (blockingRollout !== undefined) {
     return {
-      message: `cannot start another \`muster run --all\`: the earlier command ${shownCommand(blocking.words)} is ${blocking.state === 'running' ? 'still being run on all machines' : blocking.state}`,
+      message: `cannot start another \`muster run --all\`: the earlier command ${shownCommand(blockingRollout.words)} is ${blockingRollout.state === 'running' ? 'still being run on all machines' : blockingRollout.state}`,
       hint: blockingHint(plan, 'command'),
-      later: blocking.state === 'running',
+      later: blockingRollout.state === 'running',
     }
   }
-  const [oldest] = earlier
-  if (oldest !== undefined && earlier.length >= UNFINISHED_COMMANDS_MAX) {
+
+  const [oldestRollout] = earlierRollouts
+  if (oldestRollout !== undefined && earlierRollouts.length >= UNFINISHED_COMMANDS_MAX) {
     return {
-      message: `cannot start another \`muster run --all\`: ${earlier.length} earlier commands already wait for unreachable agents, the oldest for ${agentNames(plan, oldest.left)}`,
-      hint: absentAgentsHint(plan, oldest.left),
+      message: `cannot start another \`muster run --all\`: ${earlierRollouts.length} earlier commands already wait for unreachable agents, the oldest for ${agentNames(plan, oldestRollout.left)}`,
+      hint: absentAgentsHint(plan, oldestRollout.left),
       later: false,
     }
   }
+
   if (isSettingsBlocking(plan)) {
     return {
       message: 'cannot run a command on all machines while a rollout of new settings is under way',
@@ -56,11 +61,12 @@ export function runAllError(plan: Plan, { words, acceptDowntime }: RunAll): Guar
       later: true,
     }
   }
-  const tooFew = tooFewServers(voters.length, 'the cluster has no quorum while one is down')
-  return tooFew === null || acceptDowntime
+
+  const tooFewServersError = tooFewServers(voters.length, 'the cluster has no quorum while one is down')
+  return tooFewServersError === null || acceptDowntime
     ? null
     : {
-        message: tooFew,
+        message: tooFewServersError,
         hint: 'accept the downtime with --accept-downtime, or add servers first',
         later: false,
       }
@@ -70,18 +76,18 @@ export function runAllError(plan: Plan, { words, acceptDowntime }: RunAll): Guar
  * Returns the unfinished commands that stay in the plan when this command begins. Repeating the newest command restarts
  * it, unless a machine is executing it, so an agent runs a weekly update only once when it returns.
  */
-function earlierCommands(plan: Plan, words: readonly string[]): CommandRollout[] {
+function earlierCommands(plan: Plan, args: readonly string[]): CommandRollout[] {
   const commands = unfinishedCommands(plan)
   const newest = commands.at(-1)
-  const isAgain =
-    newest?.state === 'running' && newest.attempt === null && commandText(newest.words) === commandText(words)
-  return isAgain ? commands.slice(0, -1) : commands
+  const isRepeat =
+    newest?.state === 'running' && newest.attempt === null && commandText(newest.words) === commandText(args)
+  return isRepeat ? commands.slice(0, -1) : commands
 }
 
-export function beginGuardedCommands(plan: Plan, command: RunAll, number: number): Plan['errand'] {
-  const { words, reboots, drains, timeoutMs, acceptDowntime } = command
-  const begun: CommandRollout = {
-    words,
+export function beginGuardedCommands(plan: Plan, command: RunAllCommand, number: number): Plan['errand'] {
+  const { words: args, reboots, drains, timeoutMs, acceptDowntime } = command
+  const rollout: CommandRollout = {
+    words: args,
     reboots,
     drains,
     timeoutMs,
@@ -94,55 +100,87 @@ export function beginGuardedCommands(plan: Plan, command: RunAll, number: number
     attempt: null,
     failed: null,
   }
+
   // Forget which machines have run the earlier commands, so that the plan of a large cluster stays small.
-  const queued = earlierCommands(plan, words).map((earlier) => ({ ...earlier, moved: [] }))
-  return withQueue(begun, queued)
+  const queued = earlierCommands(plan, args).map((earlierRollout) => ({ ...earlierRollout, moved: [] }))
+  return withQueue(rollout, queued)
 }
 
 /** Whether a machine must run an older command before the active one. */
-const hasEarlierCommand = ({ errand }: Plan, node: NodeId): boolean =>
-  errand?.queued?.some(({ number, left }) => number < errand.number && left.includes(node)) === true
+const hasEarlierCommand = ({ errand: activeCommand }: Plan, node: NodeId): boolean =>
+  activeCommand?.queued?.some(
+    ({ number, left: remainingNodes }) => number < activeCommand.number && remainingNodes.includes(node),
+  ) === true
 
-export function switchCommand(plan: Plan, number: number, next: NextPlan): Plan | null {
-  const { errand } = plan
+export function switchCommand(plan: Plan, number: number, buildNextPlan: NextPlan): Plan | null {
+  const { errand: activeCommand } = plan
   const commands = unfinishedCommands(plan)
-  const chosen = commands.find((command) => command.number === number)
-  if (errand?.state !== 'running' || errand.attempt !== null || errand.number === number) return null
-  if (chosen === undefined) return null
-  const queued = commands.filter((command) => command !== chosen)
-  return next({ errand: withQueue(chosen, queued) }, null)
+  const chosenCommand = commands.find((command) => command.number === number)
+  if (
+    activeCommand?.state !== 'running' ||
+    activeCommand.attempt !== null ||
+    activeCommand.number === number
+  ) {
+    return null
+  }
+  if (chosenCommand === undefined) return null
+
+  const queued = commands.filter((command) => command !== chosenCommand)
+  return buildNextPlan({ errand: withQueue(chosenCommand, queued) }, null)
 }
 
 /** Ends the active command. The history distinguishes an older command, because the status shows the newest one. */
-export function endCommandRollout(plan: Plan, number: number, next: NextPlan): Plan | null {
+export function endCommandRollout(plan: Plan, number: number, buildNextPlan: NextPlan): Plan | null {
   const isOlder = plan.history.some(({ cause, index }) => cause === 'run-all' && index > number)
   return endRollout(plan, 'command', number, (changes, node) =>
-    next(changes, node, isOlder ? 'errand-caught-up' : 'errand-done'),
+    buildNextPlan(changes, node, isOlder ? 'errand-caught-up' : 'errand-done'),
   )
 }
 
-export function commandOfRolloutStep(plan: Plan, node: NodeId, by: NodeId, next: NextPlan): Plan | null {
-  const { errand } = plan
-  if (errand?.state !== 'running' || !errand.left.includes(node) || hasEarlierCommand(plan, node)) return null
-  const { acceptDowntime } = errand
+export function commandOfRolloutStep(
+  plan: Plan,
+  node: NodeId,
+  leader: NodeId,
+  buildNextPlan: NextPlan,
+): Plan | null {
+  const { errand: activeCommand } = plan
+  if (
+    activeCommand?.state !== 'running' ||
+    !activeCommand.left.includes(node) ||
+    hasEarlierCommand(plan, node)
+  ) {
+    return null
+  }
+
+  const { acceptDowntime } = activeCommand
   if (guardedCommandError(plan, { node, origin: node, acceptDowntime }) !== null) return null
-  if (leaderError(plan, node, by) !== null) return null
-  const granted = grantCommandLock(plan, node, acceptDowntime)
-  return next({ ...granted, errand: { ...errand, attempt: granted.acts } }, node, 'run')
+  if (leaderError(plan, node, leader) !== null) return null
+
+  const lockChanges = grantCommandLock(plan, node, acceptDowntime)
+  return buildNextPlan(
+    { ...lockChanges, errand: { ...activeCommand, attempt: lockChanges.acts } },
+    node,
+    'run',
+  )
 }
 
-export const endGuardedCommand = (plan: Plan, ran: GuardedCommandResult, next: NextPlan): Plan => {
-  const name = ran.fault !== undefined ? 'run-failed' : ran.began ? 'ran' : 'returned'
-  return next({ act: null, ...guardedCommandAfter(plan, ran) }, ran.node, name)
+export const endGuardedCommand = (
+  plan: Plan,
+  result: GuardedCommandResult,
+  buildNextPlan: NextPlan,
+): Plan => {
+  const historyName = result.fault !== undefined ? 'run-failed' : result.began ? 'ran' : 'returned'
+  return buildNextPlan({ act: null, ...rolloutAfterResult(plan, result) }, result.node, historyName)
 }
 
 /** Updates the command rollout with a machine's result. A machine that never started the command is retried. */
-function guardedCommandAfter(plan: Plan, ran: GuardedCommandResult): Pick<Plan, 'errand'> {
-  const { errand } = plan
+function rolloutAfterResult(plan: Plan, result: GuardedCommandResult): Pick<Plan, 'errand'> {
+  const { errand: activeCommand } = plan
   const rollout = rolloutOf(plan, 'command')
-  if (errand === undefined || rollout?.holder !== ran.node) return {}
-  if (ran.fault !== undefined) return storeRollout(plan, failedAt(plan, rollout, ran, ran.fault))
-  return ran.began
-    ? storeRollout(plan, completed(plan, rollout, ran.node))
-    : { errand: { ...errand, attempt: null } }
+  if (activeCommand === undefined || rollout?.holder !== result.node) return {}
+
+  if (result.fault !== undefined) return storeRollout(plan, failedAt(plan, rollout, result, result.fault))
+  return result.began
+    ? storeRollout(plan, completed(plan, rollout, result.node))
+    : { errand: { ...activeCommand, attempt: null } }
 }

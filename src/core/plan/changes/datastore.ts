@@ -12,42 +12,48 @@ import { snapshotToTake } from '../rollback-restore.ts'
 import { movedBy, withSnapshot } from './settings-rollout.ts'
 
 /** Assigns a server to initialise the datastore. It may replace an earlier server that never finished. */
-export function initialise(plan: Plan, node: NodeId, next: NextPlan): Plan | null {
+export function initialise(plan: Plan, node: NodeId, buildNextPlan: NextPlan): Plan | null {
   if (plan.datastore.clusterId !== null || plan.datastore.remains !== null || !isServer(plan, node)) {
     return null
   }
   if (plan.act !== null && plan.act.kind !== 'initialise') return null
-  const acts = plan.acts + 1
+
+  const lockId = plan.acts + 1
   const datastore = { ...plan.datastore, epoch: plan.datastore.epoch + 1, initialiser: node }
-  return next({ acts, act: { kind: 'initialise', node, attempt: acts }, datastore }, node)
+  return buildNextPlan({ acts: lockId, act: { kind: 'initialise', node, attempt: lockId }, datastore }, node)
 }
 
 /**
  * Assigns a server to rebuild the datastore from its own data. `epoch` gives each attempt a new number (rule 4 of
  * docs/protocol.md).
  */
-export function rebuild(plan: Plan, node: NodeId, next: NextPlan): Plan | null {
+export function rebuild(plan: Plan, node: NodeId, buildNextPlan: NextPlan): Plan | null {
   const { datastore } = plan
   if (plan.act !== null || datastore.remains?.nodes[0] !== node || !isServer(plan, node)) return null
-  const acts = plan.acts + 1
-  const begun = { ...datastore, epoch: datastore.epoch + 1, initialiser: node }
-  return next({ acts, act: { kind: 'reset', node, attempt: acts }, datastore: begun }, node)
+
+  const lockId = plan.acts + 1
+  const newDatastore = { ...datastore, epoch: datastore.epoch + 1, initialiser: node }
+  return buildNextPlan(
+    { acts: lockId, act: { kind: 'reset', node, attempt: lockId }, datastore: newDatastore },
+    node,
+  )
 }
 
 /**
  * Starts restoring the datastore snapshot from before an OS rollout. The other servers keep their data, in case the
  * snapshot is unusable.
  */
-export function restore(plan: Plan, node: NodeId, next: NextPlan): Plan | null {
+export function restore(plan: Plan, node: NodeId, buildNextPlan: NextPlan): Plan | null {
   const { datastore, os } = plan
   if (os?.state !== 'running' || os.restore === null || os.restore.isBegun || os.restore.node !== node) {
     return null
   }
   if (!os.moved.includes(node) || !isServer(plan, node) || isOsUnderWay(plan)) return null
   if (plan.act !== null || datastore.clusterId === null) return null
-  const acts = plan.acts + 1
+
+  const lockId = plan.acts + 1
   const { clusterId, members } = datastore
-  const begun = {
+  const newDatastore = {
     ...datastore,
     epoch: datastore.epoch + 1,
     initialiser: node,
@@ -55,11 +61,12 @@ export function restore(plan: Plan, node: NodeId, next: NextPlan): Plan | null {
     members: [],
     remains: { clusterId, nodes: [node, ...members.filter((id) => id !== node)].slice(0, 8) },
   }
-  return next(
+
+  return buildNextPlan(
     {
-      acts,
-      act: { kind: 'reset', node, attempt: acts },
-      datastore: begun,
+      acts: lockId,
+      act: { kind: 'reset', node, attempt: lockId },
+      datastore: newDatastore,
       os: { ...os, restore: { ...os.restore, isBegun: true } },
     },
     node,
@@ -68,71 +75,75 @@ export function restore(plan: Plan, node: NodeId, next: NextPlan): Plan | null {
 
 /** Cancels the restore of an etcd snapshot. etcd is then rebuilt from another server's current data. */
 export function abandonSnapshot(plan: Plan): Pick<Plan, 'act' | 'datastore'> | null {
-  const { datastore, act, os } = plan
+  const { datastore, act: lock, os } = plan
   if (snapshotToTake(plan) === null || os === null || datastore.remains === null) return null
+
   const { remains } = datastore
-  const others = remains.nodes.filter((id) => id !== os.restore?.node && isServer(plan, id))
-  const nodes = others.length > 0 ? others : remains.nodes
+  const otherServers = remains.nodes.filter((id) => id !== os.restore?.node && isServer(plan, id))
+  const nodes = otherServers.length > 0 ? otherServers : remains.nodes
   return {
-    act: act?.kind === 'reset' ? null : act,
+    act: lock?.kind === 'reset' ? null : lock,
     datastore: { ...datastore, remains: { ...remains, nodes } },
   }
 }
 
-export function join(plan: Plan, node: NodeId, next: NextPlan): Plan | null {
+export function join(plan: Plan, node: NodeId, buildNextPlan: NextPlan): Plan | null {
   const { datastore } = plan
   if (datastore.clusterId === null || plan.act !== null || !isServer(plan, node)) return null
   if (datastore.members.includes(node)) return null
-  const acts = plan.acts + 1
-  return next({ acts, act: { kind: 'join', node, attempt: acts } }, node)
+
+  const lockId = plan.acts + 1
+  return buildNextPlan({ acts: lockId, act: { kind: 'join', node, attempt: lockId } }, node)
 }
 
-export function endLock(plan: Plan, outcome: LockOutcome, next: NextPlan): Plan | null {
+export function endLock(plan: Plan, outcome: LockOutcome, buildNextPlan: NextPlan): Plan | null {
   const { datastore } = plan
   const rollout = movedBy(plan.rollout, outcome.node)
+
   switch (outcome.act) {
     case 'initialise': {
-      const done = {
+      const newDatastore = {
         ...datastore,
         made: datastore.epoch,
         clusterId: outcome.clusterId,
         members: [outcome.node],
       }
-      return next({ act: null, rollout, datastore: done }, outcome.node, 'initialised')
+      return buildNextPlan({ act: null, rollout, datastore: newDatastore }, outcome.node, 'initialised')
     }
     case 'reset': {
       const { clusterId, node } = outcome
-      const done = { ...withoutBackup(datastore), clusterId, members: [node], remains: null }
-      return next({ act: null, rollout, datastore: done }, node, 'restored')
+      const newDatastore = { ...withoutBackup(datastore), clusterId, members: [node], remains: null }
+      return buildNextPlan({ act: null, rollout, datastore: newDatastore }, node, 'restored')
     }
     case 'join': {
-      const joined = {
+      const newDatastore = {
         ...datastore,
         members: [...datastore.members, outcome.node],
         aborted: datastore.aborted.filter((id) => id !== outcome.node),
       }
-      return next({ act: null, rollout, datastore: joined }, outcome.node, 'joined')
+      return buildNextPlan({ act: null, rollout, datastore: newDatastore }, outcome.node, 'joined')
     }
     case 'upgrade':
-      return next({ act: null, rollout: withSnapshot(rollout) }, outcome.node, 'upgraded')
+      return buildNextPlan({ act: null, rollout: withSnapshot(rollout) }, outcome.node, 'upgraded')
     default:
       return assertNever(outcome.act)
   }
 }
 
 /** Releases the lock or rollout step of a machine that postponed its update. The machine is retried later. */
-export function declineLock(plan: Plan, decline: Decline, next: NextPlan): Plan | null {
-  const { node, attempt } = decline
-  if (plan.act?.attempt === attempt) return next({ act: null }, node)
-  const under = plan.os?.under.filter((rolloutStep) => rolloutStep.attempt !== attempt) ?? []
-  return next({ os: plan.os === null ? null : { ...plan.os, under } }, node)
+export function declineLock(plan: Plan, decline: Decline, buildNextPlan: NextPlan): Plan | null {
+  const { node, attempt: lockId } = decline
+  if (plan.act?.attempt === lockId) return buildNextPlan({ act: null }, node)
+
+  const remainingSteps = plan.os?.under.filter((rolloutStep) => rolloutStep.attempt !== lockId) ?? []
+  return buildNextPlan({ os: plan.os === null ? null : { ...plan.os, under: remainingSteps } }, node)
 }
 
 export const abortedWith = ({ datastore }: Plan, node: NodeId): NodeId[] =>
   [...datastore.aborted.filter((id) => id !== node), node].slice(-ABORTED_MAX)
 
-export function abortJoin(plan: Plan, node: NodeId, attempt: number, next: NextPlan): Plan | null {
-  const { act, datastore } = plan
-  if (act === null || act.kind !== 'join' || act.node !== node || act.attempt !== attempt) return null
-  return next({ act: null, datastore: { ...datastore, aborted: abortedWith(plan, node) } }, node)
+export function abortJoin(plan: Plan, node: NodeId, lockId: number, buildNextPlan: NextPlan): Plan | null {
+  const { act: lock, datastore } = plan
+  if (lock === null || lock.kind !== 'join' || lock.node !== node || lock.attempt !== lockId) return null
+  return buildNextPlan({ act: null, datastore: { ...datastore, aborted: abortedWith(plan, node) } }, node)
 }

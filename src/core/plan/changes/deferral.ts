@@ -2,12 +2,22 @@
 import { type DeferrableKind, isDeferred, onlyAgentsLeft } from '../deferral.ts'
 import type { NextPlan, Plan } from '../plan.ts'
 
-export function deferRollout(plan: Plan, kind: DeferrableKind, number: number, next: NextPlan): Plan | null {
-  const { rollout, errand } = plan
+export function deferRollout(
+  plan: Plan,
+  kind: DeferrableKind,
+  number: number,
+  buildNextPlan: NextPlan,
+): Plan | null {
+  const { rollout, errand: commandRollout } = plan
   const [agent] = onlyAgentsLeft(plan, kind)
   if (agent === undefined || isDeferred(plan, kind)) return null
+
   if (kind === 'settings') {
-    return rollout?.number === number ? next({ rollout: { ...rollout, isDeferred: true } }, agent) : null
+    return rollout?.number === number
+      ? buildNextPlan({ rollout: { ...rollout, isDeferred: true } }, agent)
+      : null
   }
-  return errand?.number === number ? next({ errand: { ...errand, isDeferred: true } }, agent) : null
+  return commandRollout?.number === number
+    ? buildNextPlan({ errand: { ...commandRollout, isDeferred: true } }, agent)
+    : null
 }

@@ -23,21 +23,23 @@ export function settingsWithHeartbeat(
   settings: ClusterSettings,
   heartbeatMs: number | null,
 ): ClusterSettings | null {
-  const store = has(plan, 'settings.etcdHeartbeatMs') ? withHeartbeat : withOldHeartbeat
-  const updated = store(settings, heartbeatToStore(settings, heartbeatMs))
-  return clusterSettingsSchema.safeParse(updated).success ? updated : null
+  const setHeartbeat = has(plan, 'settings.etcdHeartbeatMs') ? withHeartbeat : withOldHeartbeat
+  const updatedSettings = setHeartbeat(settings, heartbeatToStore(settings, heartbeatMs))
+  return clusterSettingsSchema.safeParse(updatedSettings).success ? updatedSettings : null
 }
 
-export function changeHeartbeat(plan: Plan, heartbeatMs: number, next: NextPlan): Plan | null {
+export function changeHeartbeat(plan: Plan, heartbeatMs: number, buildNextPlan: NextPlan): Plan | null {
   const { settings } = plan
   const { distribution, k3s } = settings
-  const isNew =
+  const isValidNewInterval =
     heartbeatMs !== heartbeatIn(settingsOf(plan)) && heartbeatsOf(distribution).includes(heartbeatMs)
-  if (!isNew || plan.act !== null || isSettingsBlocking(plan) || isOsUnderWay(plan)) return null
+  if (!isValidNewInterval || plan.act !== null || isSettingsBlocking(plan) || isOsUnderWay(plan)) return null
   if (k3s !== null && (k3s.external || isHeartbeatUserDefined(k3s))) return null
-  const updated = settingsWithHeartbeat(plan, settings, heartbeatMs)
-  if (updated === null) return null
-  if (updated.k3s === null) return next({ settings: updated }, null)
-  const changes = changeKubernetes(plan, { settings: updated.k3s, acceptDowntime: false })
-  return changes === null ? null : next(changes, null)
+
+  const updatedSettings = settingsWithHeartbeat(plan, settings, heartbeatMs)
+  if (updatedSettings === null) return null
+  if (updatedSettings.k3s === null) return buildNextPlan({ settings: updatedSettings }, null)
+
+  const changes = changeKubernetes(plan, { settings: updatedSettings.k3s, acceptDowntime: false })
+  return changes === null ? null : buildNextPlan(changes, null)
 }

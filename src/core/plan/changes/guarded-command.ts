@@ -12,6 +12,7 @@ import { settingsUnderWay } from '../revisions.ts'
 import { lockWord } from '../vocabulary.ts'
 
 export interface GuardedCommandError extends Explanation {
+  /** True if the reason is temporary, so that a retry may succeed. */
   readonly later: boolean
 }
 
@@ -37,7 +38,7 @@ export function guardedCommandError(
   plan: Plan,
   { node, origin, acceptDowntime }: GuardedCommand,
 ): GuardedCommandError | null {
-  const { act, voters } = plan
+  const { act: lock, voters } = plan
   if (memberOf(plan, node) === undefined) {
     return permanentError(
       'the node is not a member of the cluster',
@@ -50,26 +51,34 @@ export function guardedCommandError(
       'run the command on the target machine',
     )
   }
-  const tooFew = tooFewServers(voters.length, 'the cluster has no quorum while one is down')
-  if (isServer(plan, node) && tooFew !== null && !acceptDowntime) {
-    return permanentError(tooFew, 'accept the downtime with --accept-downtime, or add servers first')
-  }
-  if (act !== null) {
-    return waitError(
-      `${nameOf(plan, act.node)} holds the disruption lock: act ${act.attempt} (${lockWord(act.kind)})`,
+
+  const tooFewServersError = tooFewServers(voters.length, 'the cluster has no quorum while one is down')
+  if (isServer(plan, node) && tooFewServersError !== null && !acceptDowntime) {
+    return permanentError(
+      tooFewServersError,
+      'accept the downtime with --accept-downtime, or add servers first',
     )
   }
+  if (lock !== null) {
+    return waitError(
+      `${nameOf(plan, lock.node)} holds the disruption lock: act ${lock.attempt} (${lockWord(lock.kind)})`,
+    )
+  }
+
   // Wait for the datastore to avoid a deadlock. The command keeps the disruption lock until its node is healthy, which
   // needs a datastore, and creating the datastore needs the same lock.
   if (plan.settings.distribution !== 'none' && plan.datastore.clusterId === null) {
     return waitError('there is no datastore yet')
   }
-  const changing = [
+
+  const nodesInRolloutStep = [
     ...(plan.os?.under ?? []).map((rolloutStep) => rolloutStep.node),
     ...(settingsUnderWay(plan)?.under ?? []),
   ]
-  if (changing.length > 0) {
-    const error = waitError(`a rollout is changing ${changing.map((id) => nameOf(plan, id)).join(', ')}`)
+  if (nodesInRolloutStep.length > 0) {
+    const error = waitError(
+      `a rollout is changing ${nodesInRolloutStep.map((id) => nameOf(plan, id)).join(', ')}`,
+    )
     const hint = `wait until that rollout step ends; if it is stuck, run ${osBreakText(plan)}`
     return isOsUnderWay(plan) ? { ...error, hint } : error
   }
@@ -91,17 +100,22 @@ export function grantCommandLock(
   node: NodeId,
   acceptDowntime: boolean,
 ): Pick<Plan, 'acts' | 'act'> {
-  const acts = plan.acts + 1
-  return { acts, act: { kind: 'run', node, attempt: acts, acceptDowntime } }
+  const lockId = plan.acts + 1
+  return { acts: lockId, act: { kind: 'run', node, attempt: lockId, acceptDowntime } }
 }
 
 /** Releases the disruption lock of an agent that leaves the cluster. This is safe, because agents do not vote. */
-export const withoutGuardedCommand = ({ act }: Plan, node: NodeId): Partial<Pick<Plan, 'act'>> =>
-  act?.kind === 'run' && act.node === node ? { act: null } : {}
+export const withoutGuardedCommand = ({ act: lock }: Plan, node: NodeId): Partial<Pick<Plan, 'act'>> =>
+  lock?.kind === 'run' && lock.node === node ? { act: null } : {}
 
-export const isRebootRecorded = ({ history }: Plan, node: NodeId, since: number): boolean =>
-  history.some((line) => line.cause === 'unguarded' && line.node === node && line.index > since)
+export const isRebootRecorded = ({ history }: Plan, node: NodeId, sinceIndex: number): boolean =>
+  history.some((entry) => entry.cause === 'unguarded' && entry.node === node && entry.index > sinceIndex)
 
-export function noteUnguarded(plan: Plan, node: NodeId, since: number, next: NextPlan): Plan | null {
-  return isServer(plan, node) && !isRebootRecorded(plan, node, since) ? next({}, node) : null
+export function noteUnguarded(
+  plan: Plan,
+  node: NodeId,
+  sinceIndex: number,
+  buildNextPlan: NextPlan,
+): Plan | null {
+  return isServer(plan, node) && !isRebootRecorded(plan, node, sinceIndex) ? buildNextPlan({}, node) : null
 }

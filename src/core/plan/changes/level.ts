@@ -21,6 +21,7 @@ export function raiseLevel(plan: Plan, level: number): Plan | CommandRefusal {
       'update muster on the leader first',
     )
   }
+
   if (isOsUnderWay(plan)) {
     return refusal(
       'cannot raise the format level during an OS upgrade: a machine may still roll back to an older muster version',
@@ -34,14 +35,17 @@ export function raiseLevel(plan: Plan, level: number): Plan | CommandRefusal {
       'let the rollback finish, or end it with `muster rollout abort --os`',
     )
   }
-  const raised = { ...fromOldPlan(plan), level, raisedFrom: levelOf(plan) }
-  return has(raised, 'plan.labels') && !has(plan, 'plan.labels') ? withLabelsOfHistory(raised) : raised
+
+  const raisedPlan = { ...fromOldPlan(plan), level, raisedFrom: levelOf(plan) }
+  return has(raisedPlan, 'plan.labels') && !has(plan, 'plan.labels')
+    ? withLabelsOfHistory(raisedPlan)
+    : raisedPlan
 }
 
 function withLabelsOfHistory(plan: Plan): Plan {
   const { operators, readers = [] } = plan.settings
-  const found = labelsInHistory([...operators, ...readers], plan.history)
-  return { ...plan, labels: labelsOfKeys(plan.settings, found) }
+  const labels = labelsInHistory([...operators, ...readers], plan.history)
+  return { ...plan, labels: labelsOfKeys(plan.settings, labels) }
 }
 
 /**
@@ -52,17 +56,19 @@ export function beginAtLevel(
   plan: Plan,
   { level, settings }: Extract<Cause['what'], { kind: 'level' }>,
 ): Plan | null {
-  const isKnown = level > levelOf(plan) && level <= LEVEL && levelNeeded('settings', settings) <= level
-  if (!isKnown || plan.level !== undefined || plan.commands.length > 0) return null
-  const read = fromOldPlan(plan)
+  const isSupportedLevel =
+    level > levelOf(plan) && level <= LEVEL && levelNeeded('settings', settings) <= level
+  if (!isSupportedLevel || plan.level !== undefined || plan.commands.length > 0) return null
+
+  const convertedPlan = fromOldPlan(plan)
   // Add only the settings that the plan lacks, so that the leader cannot override those agreed at bootstrap.
-  return { ...read, level, settings: { ...settings, ...read.settings } }
+  return { ...convertedPlan, level, settings: { ...settings, ...convertedPlan.settings } }
 }
 
-export const levelRefusal = (plan: Plan, needed: number): CommandRefusal | null =>
-  needed <= levelOf(plan)
+export const levelRefusal = (plan: Plan, requiredLevel: number): CommandRefusal | null =>
+  requiredLevel <= levelOf(plan)
     ? null
     : refusal(
-        `this change needs format level ${needed}, and the cluster has level ${levelOf(plan)}`,
+        `this change needs format level ${requiredLevel}, and the cluster has level ${levelOf(plan)}`,
         'run `muster level raise` first',
       )

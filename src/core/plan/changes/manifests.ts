@@ -16,33 +16,40 @@ export function changeManifest(
   plan: Plan,
   { name, file }: Extract<Command, { verb: 'manifest' }>,
 ): Plan['settings'] | CommandRefusal {
-  const all = manifestsOf(plan.settings.k3s)
-  const at = all.findIndex((manifest) => manifest.name === name)
-  if (file !== null) return settingsWith(plan, all.toSpliced(at < 0 ? all.length : at, 1, { name, ...file }))
-  if (at >= 0) return settingsWith(plan, all.toSpliced(at, 1))
+  const manifests = manifestsOf(plan.settings.k3s)
+  const position = manifests.findIndex((manifest) => manifest.name === name)
+
+  if (file !== null) {
+    return settingsWithManifests(
+      plan,
+      manifests.toSpliced(position < 0 ? manifests.length : position, 1, { name, ...file }),
+    )
+  }
+  if (position >= 0) return settingsWithManifests(plan, manifests.toSpliced(position, 1))
   return refusal(
     `the cluster has no manifest called ${name}`,
     'see `muster config print --plan` for the manifest names',
   )
 }
 
-/** Replaces all manifests. To prevent lost updates, this fails if a manifest changed after state index `seen`. */
+/** Replaces all manifests. To prevent lost updates, this fails if a manifest changed after plan index `seenIndex`. */
 export function changeManifests(
   plan: Plan,
   manifests: readonly Manifest[],
-  seen: number,
+  seenIndex: number,
 ): Plan['settings'] | CommandRefusal {
   if (sameManifests(manifests, manifestsOf(plan.settings.k3s))) return plan.settings
-  if (plan.history.some(({ cause, index }) => cause === 'manifest' && index > seen)) {
+  if (plan.history.some(({ cause, index }) => cause === 'manifest' && index > seenIndex)) {
     return refusal(
       'somebody else changed a manifest in the meantime',
       'run the command again to apply your change to the latest version',
     )
   }
-  return settingsWith(plan, manifests)
+
+  return settingsWithManifests(plan, manifests)
 }
 
-function settingsWith(
+function settingsWithManifests(
   { settings, datastore }: Plan,
   manifests: readonly Manifest[],
 ): Plan['settings'] | CommandRefusal {
@@ -59,6 +66,7 @@ function settingsWith(
       true,
     )
   }
+
   const k3s = withManifests(settings.k3s, manifests)
   if (kubernetesSettingsSchema.safeParse(k3s).success) return { ...settings, k3s }
   return refusal(

@@ -28,16 +28,18 @@ export interface ImageUpgrade {
 }
 
 export function upgradeError(plan: Plan, { target, policy }: ImageUpgrade): string | null {
-  const names = osRolloutSteps(plan).map(({ node }) => nameOf(plan, node))
-  if (names.length > 0) {
-    return `${names.join(', ')} ${names.length === 1 ? 'is' : 'are'} changing to another image: wait until that is done, or end it with ${osBreakText(plan)}`
+  const upgradingNames = osRolloutSteps(plan).map(({ node }) => nameOf(plan, node))
+  if (upgradingNames.length > 0) {
+    return `${upgradingNames.join(', ')} ${upgradingNames.length === 1 ? 'is' : 'are'} changing to another image: wait until that is done, or end it with ${osBreakText(plan)}`
   }
   if (isSettingsRunning(plan)) return 'a rollout of Kubernetes settings is under way'
+
   const error = restoreError(plan) ?? downtimeError(plan, policy)
   if (error !== null) return error
-  if (policy.snapshot && !hasSnapshots(plan)) {
+  if (policy.snapshot && !supportsSnapshots(plan)) {
     return 'muster cannot take a snapshot of this cluster’s datastore: leave out --snapshot'
   }
+
   const digests = target.images.map(({ digest }) => digest)
   if (new Set(digests).size < digests.length) return 'two of the images have the same digest'
   return null
@@ -47,38 +49,44 @@ export function downtimeError(
   { voters }: Plan,
   { acceptDowntime }: Pick<RolloutPolicy, 'acceptDowntime'>,
 ): string | null {
-  const tooFew = tooFewServers(voters.length, 'the cluster has no quorum while one reboots')
-  return tooFew === null || acceptDowntime
+  const tooFewServersError = tooFewServers(voters.length, 'the cluster has no quorum while one reboots')
+  return tooFewServersError === null || acceptDowntime
     ? null
-    : `${tooFew}: accept the downtime with --accept-downtime, or add servers first`
+    : `${tooFewServersError}: accept the downtime with --accept-downtime, or add servers first`
 }
 
-export function beginOs(plan: Plan, { target, policy }: ImageUpgrade, before: string | null): OsRollout {
-  const last = plan.os
-  const number = (last?.number ?? 0) + 1
-  const name = `muster-os-${number}-${plan.era.slice(0, 8)}`
+export function beginOs(
+  plan: Plan,
+  { target, policy }: ImageUpgrade,
+  kubernetesVersionBefore: string | null,
+): OsRollout {
+  const lastRollout = plan.os
+  const number = (lastRollout?.number ?? 0) + 1
+  const snapshotName = `muster-os-${number}-${plan.era.slice(0, 8)}`
+
   return {
     number,
     state: 'running',
     reason: null,
     target,
     isBack: false,
-    before: last !== null && isSameAgain(last, target) ? last.before : before,
+    before:
+      lastRollout !== null && isRetryOf(lastRollout, target) ? lastRollout.before : kubernetesVersionBefore,
     policy,
     isCanaryPassed: policy.canary === 0,
     moved: [],
     under: [],
     failed: [],
-    snapshot: policy.snapshot ? { name, node: null, generation: plan.agentGeneration } : null,
+    snapshot: policy.snapshot ? { name: snapshotName, node: null, generation: plan.agentGeneration } : null,
     restore: null,
   }
 }
 
 /** Whether `target` has the same OS images as the last rollout, so that the new rollout is only a retry. */
-const isSameAgain = ({ target: { images }, isBack }: OsRollout, target: OsRelease): boolean =>
+const isRetryOf = ({ target: { images }, isBack }: OsRollout, target: OsRelease): boolean =>
   !isBack && images.every(({ digest }) => isImageOf(target, digest))
 
-const hasSnapshots = ({ settings, datastore }: Plan): boolean =>
+const supportsSnapshots = ({ settings, datastore }: Plan): boolean =>
   isKubernetes(settings.distribution) && settings.k3s?.external !== true && datastore.clusterId !== null
 
 /**
@@ -88,13 +96,21 @@ const hasSnapshots = ({ settings, datastore }: Plan): boolean =>
 export function beginOsRollback(plan: Plan, withDatastore: boolean): OsRollout | string {
   const { os } = plan
   if (os === null) return 'there has been no rollout of the operating system yet'
-  const { target, before, snapshot, restore } = os
+
+  const { target, before: kubernetesVersionBefore, snapshot, restore } = os
   const policy = { ...os.policy, canary: 0, snapshot: false }
-  const back = { ...beginOs(plan, { target, policy }, before), isBack: true, before, snapshot }
+  const rollback = {
+    ...beginOs(plan, { target, policy }, kubernetesVersionBefore),
+    isBack: true,
+    before: kubernetesVersionBefore,
+    snapshot,
+  }
+
   // If the operator repeats an OS rollback, do not restore the etcd snapshot again. That would lose all writes since
   // the first restore.
-  if (os.isBack && restore?.isBegun === true) return { ...back, restore }
-  if (!withDatastore) return back
+  if (os.isBack && restore?.isBegun === true) return { ...rollback, restore }
+  if (!withDatastore) return rollback
+
   if (snapshot?.node == null) {
     return 'there is no snapshot from before the rollout: none was requested, or none has been taken yet'
   }
@@ -104,48 +120,62 @@ export function beginOsRollback(plan: Plan, withDatastore: boolean): OsRollout |
   if (!isServer(plan, snapshot.node)) {
     return `the snapshot is on ${nameOf(plan, snapshot.node)}, which is no longer a server`
   }
-  return { ...back, restore: { name: snapshot.name, node: snapshot.node, isBegun: false } }
+
+  return { ...rollback, restore: { name: snapshot.name, node: snapshot.node, isBegun: false } }
 }
 
-export function rebootServer(plan: Plan, node: NodeId, by: NodeId, next: NextPlan): Plan | null {
+export function rebootServer(plan: Plan, node: NodeId, leader: NodeId, buildNextPlan: NextPlan): Plan | null {
   const { os } = plan
   if (os?.state !== 'running' || plan.act !== null || isSettingsRunning(plan)) return null
   if (!isServer(plan, node) || !osLeft(plan, os).includes(node)) return null
-  // The leader (`by`) may not reboot itself. It must first transfer leadership, unless it is the only server.
-  if (node === by && plan.voters.length > 1) return null
+
+  // The leader may not reboot itself. It must first transfer leadership, unless it is the only server.
+  if (node === leader && plan.voters.length > 1) return null
   if (downtimeError(plan, os.policy) !== null) return null
   if (!os.isCanaryPassed && os.under.length > 0) return null
-  const acts = plan.acts + 1
-  return next({ acts, act: { kind: 'reboot', node, attempt: acts } }, node)
+
+  const lockId = plan.acts + 1
+  return buildNextPlan({ acts: lockId, act: { kind: 'reboot', node, attempt: lockId } }, node)
 }
 
-export function rebootAgent(plan: Plan, node: NodeId, next: NextPlan): Plan | null {
+export function rebootAgent(plan: Plan, node: NodeId, buildNextPlan: NextPlan): Plan | null {
   const { os } = plan
   if (os?.state !== 'running' || isSettingsRunning(plan)) return null
   if (isServer(plan, node) || !osLeft(plan, os).includes(node)) return null
   if (os.under.some((rolloutStep) => rolloutStep.node === node)) return null
-  const atOnce = os.isCanaryPassed ? os.policy.maxUnavailable : 1
-  if (os.under.length >= atOnce) return null
-  const acts = plan.acts + 1
-  return next({ acts, os: { ...os, under: [...os.under, { node, attempt: acts }] } }, node)
+
+  const maxConcurrent = os.isCanaryPassed ? os.policy.maxUnavailable : 1
+  if (os.under.length >= maxConcurrent) return null
+
+  const stepId = plan.acts + 1
+  return buildNextPlan({ acts: stepId, os: { ...os, under: [...os.under, { node, attempt: stepId }] } }, node)
 }
 
-export function movedImage(plan: Plan, node: NodeId, number: number, next: NextPlan): Plan | null {
+export function movedImage(plan: Plan, node: NodeId, number: number, buildNextPlan: NextPlan): Plan | null {
   const rollout = rolloutOf(plan, 'image')
   if (rollout?.number !== number || memberOf(plan, node) === undefined || rollout.moved.includes(node)) {
     return null
   }
-  return next(storeRollout(plan, completed(plan, rollout, node)), node)
+  return buildNextPlan(storeRollout(plan, completed(plan, rollout, node)), node)
 }
 
-export function endReboot(plan: Plan, landing: RebootResult, next: NextPlan): Plan | null {
-  const { node, fault } = landing
-  const saved = withOsSnapshot(plan, node)
-  const rollout = rolloutOf(saved, 'image')
+export function endReboot(plan: Plan, result: RebootResult, buildNextPlan: NextPlan): Plan | null {
+  const { node, fault: error } = result
+  const planWithSnapshot = withOsSnapshot(plan, node)
+  const rollout = rolloutOf(planWithSnapshot, 'image')
   if (rollout === null) return null
-  return fault === null
-    ? next({ act: null, ...storeRollout(saved, completed(saved, rollout, node)) }, node, 'rebooted')
-    : next({ act: null, ...storeRollout(saved, failedAt(saved, rollout, landing, fault)) }, node, 'fell-back')
+
+  return error === null
+    ? buildNextPlan(
+        { act: null, ...storeRollout(planWithSnapshot, completed(planWithSnapshot, rollout, node)) },
+        node,
+        'rebooted',
+      )
+    : buildNextPlan(
+        { act: null, ...storeRollout(planWithSnapshot, failedAt(planWithSnapshot, rollout, result, error)) },
+        node,
+        'fell-back',
+      )
 }
 
 /** Records that `node`, the first server to be upgraded, stores the datastore snapshot taken before the OS rollout. */
@@ -159,12 +189,13 @@ export function failedAgent(
   plan: Plan,
   rolloutStep: { readonly node: NodeId; readonly attempt: number },
   reason: string,
-  next: NextPlan,
+  buildNextPlan: NextPlan,
 ): Plan | null {
   const rollout = rolloutOf(plan, 'image')
   const isCurrentStep = rollout?.under.some(
     ({ node, attempt }) => node === rolloutStep.node && attempt === rolloutStep.attempt,
   )
   if (rollout === null || isCurrentStep !== true) return null
-  return next(storeRollout(plan, failedAt(plan, rollout, rolloutStep, reason)), rolloutStep.node)
+
+  return buildNextPlan(storeRollout(plan, failedAt(plan, rollout, rolloutStep, reason)), rolloutStep.node)
 }

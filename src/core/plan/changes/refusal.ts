@@ -8,8 +8,8 @@ export interface CommandRefusal {
 
 export const isRefusal = (result: object): result is CommandRefusal => 'refused' in result
 
-export const refusal = (refused: string, hint: string, later = false): CommandRefusal => ({
-  refused,
+export const refusal = (message: string, hint: string, isTemporary = false): CommandRefusal => ({
+  refused: message,
   hint,
-  later,
+  later: isTemporary,
 })

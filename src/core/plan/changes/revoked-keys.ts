@@ -12,13 +12,15 @@ export function changeRevokedKeys(
   { revoke = [], reinstate }: Extract<Command, { verb: 'config' }>,
 ): Pick<Plan, 'revokedKeys'> | CommandRefusal {
   if (plan.revokedKeys === undefined && revoke.length === 0) return {}
-  const kept = (plan.revokedKeys ?? []).filter((key) => key !== reinstate)
-  const revokedKeys = [...new Set([...kept, ...revoke])]
-  const [listed] = authorizedAmong(settings, revokedKeys)
-  if (listed !== undefined) {
+
+  const stillRevoked = (plan.revokedKeys ?? []).filter((key) => key !== reinstate)
+  const revokedKeys = [...new Set([...stillRevoked, ...revoke])]
+
+  const [authorizedRevokedKey] = authorizedAmong(settings, revokedKeys)
+  if (authorizedRevokedKey !== undefined) {
     return refusal(
-      `the key ${listed} has been revoked`,
-      `remove it from \`operators\`. If the key is safe, \`muster operator add ${listed}\` lifts the revocation`,
+      `the key ${authorizedRevokedKey} has been revoked`,
+      `remove it from \`operators\`. If the key is safe, \`muster operator add ${authorizedRevokedKey}\` lifts the revocation`,
     )
   }
   if (revokedKeys.length > REVOKED_KEYS_MAX) {
@@ -27,5 +29,6 @@ export function changeRevokedKeys(
       'remove the key with `muster operator remove` instead',
     )
   }
+
   return { revokedKeys }
 }

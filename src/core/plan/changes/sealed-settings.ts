@@ -14,16 +14,17 @@ export function changeSealedSetting(
       'see `muster history`, and run the command again',
     )
   }
+
   const secrets: ServerSecrets[] = []
-  for (const { copies: before = {}, ...server } of plan.secrets) {
-    const { [name]: _, ...others } = before
+  for (const { copies: currentCopies = {}, ...server } of plan.secrets) {
+    const { [name]: _, ...otherCopies } = currentCopies
     const copy = value?.copies.find(({ node }) => node === server.node)
     if (value === null) {
-      secrets.push({ ...server, copies: others })
+      secrets.push({ ...server, copies: otherCopies })
     } else if (copy === undefined) {
       return refusal(`a server was added while the ${name} was being tested`, 'run the command again')
     } else {
-      const copies = { ...others, [name]: { id: value.id, sealed: hexToBytes(copy.sealed) } }
+      const copies = { ...otherCopies, [name]: { id: value.id, sealed: hexToBytes(copy.sealed) } }
       secrets.push({ ...server, copies })
     }
   }

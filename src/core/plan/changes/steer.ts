@@ -18,97 +18,109 @@ import { beginOsRollback, downtimeError, upgradeError } from './os.ts'
 import { type CommandRefusal, refusal } from './refusal.ts'
 import { paused, resumed } from './rollout.ts'
 
-type Steering = Omit<Extract<Command, { verb: 'rollout' }>, 'verb'>
-export type SteeringCommand = Steering['to']
+type RolloutControl = Omit<Extract<Command, { verb: 'rollout' }>, 'verb'>
+export type SteeringCommand = RolloutControl['to']
 
 export function steer(
   plan: Plan,
-  { kind: named, to, limits, restoreSnapshot }: Steering,
-  shown?: RolloutKind,
+  { kind: requestedKind, to: command, limits, restoreSnapshot }: RolloutControl,
+  displayedKind?: RolloutKind,
 ): Partial<Plan> | CommandRefusal {
-  const kind = shown ?? targetKind(plan, named, to)
-  const asked = withoutUndefined(limits ?? {})
-  if (kind === 'settings' && to !== 'rollback' && rolloutOf(plan, kind) === null) {
+  const kind = displayedKind ?? targetKind(plan, requestedKind, command)
+  const requestedLimits = withoutUndefined(limits ?? {})
+  if (kind === 'settings' && command !== 'rollback' && rolloutOf(plan, kind) === null) {
     return refuse('no rollout is under way')
   }
-  const unknown = kind === 'image' ? null : unsupportedError(plan, kind, to, asked)
-  if (unknown !== null) return unknown
-  const on = kind === 'image' ? withLimits(plan, asked) : plan
-  const rollout = rolloutOf(on, kind)
+
+  const unsupported = kind === 'image' ? null : unsupportedError(plan, kind, command, requestedLimits)
+  if (unsupported !== null) return unsupported
+
+  const limitedPlan = kind === 'image' ? withLimits(plan, requestedLimits) : plan
+  const rollout = rolloutOf(limitedPlan, kind)
   if (rollout === null) return refuse('no rollout is under way')
-  if (rollout.state === 'aborted' && (to === 'resume' || to === 'limit')) {
+  if (rollout.state === 'aborted' && (command === 'resume' || command === 'limit')) {
     return refuse('the rollout was aborted: start a new one')
   }
-  switch (to) {
+
+  switch (command) {
     case 'pause':
     case 'resume': {
-      const steered = to === 'pause' ? paused(rollout) : resumed(rollout)
-      return steered === null ? refuse(`the rollout is already ${rollout.state}`) : storeRollout(on, steered)
+      const updatedRollout = command === 'pause' ? paused(rollout) : resumed(rollout)
+      return updatedRollout === null
+        ? refuse(`the rollout is already ${rollout.state}`)
+        : storeRollout(limitedPlan, updatedRollout)
     }
     case 'limit': {
-      if (kind !== 'image') return storeRollout(on, { ...rollout, acceptDowntime: true })
-      const error = downtimeError(on, rollout)
-      return error === null ? storeRollout(on, rollout) : refuse(error)
+      if (kind !== 'image') return storeRollout(limitedPlan, { ...rollout, acceptDowntime: true })
+      const error = downtimeError(limitedPlan, rollout)
+      return error === null ? storeRollout(limitedPlan, rollout) : refuse(error)
     }
     case 'abort':
-      return abort(on, rollout)
+      return abortRollout(limitedPlan, rollout)
     case 'rollback': {
-      const back = beginOsRollback(on, restoreSnapshot === true)
-      if (typeof back === 'string') return refuse(back)
-      const error = upgradeError(on, back)
-      return error === null ? { os: back } : refuse(error)
+      const rollback = beginOsRollback(limitedPlan, restoreSnapshot === true)
+      if (typeof rollback === 'string') return refuse(rollback)
+      const error = upgradeError(limitedPlan, rollback)
+      return error === null ? { os: rollback } : refuse(error)
     }
     default:
-      return assertNever(to)
+      return assertNever(command)
   }
 }
 
 const refuse = (error: string): CommandRefusal => refusal(error, 'see `muster rollout status`')
 
 /** Selects the rollout that a `muster rollout` command applies to. `--os` always selects the OS rollout. */
-function targetKind(plan: Plan, named: Steering['kind'], to: SteeringCommand): RolloutKind {
-  if (named === 'os') return 'image'
+function targetKind(
+  plan: Plan,
+  requestedKind: RolloutControl['kind'],
+  command: SteeringCommand,
+): RolloutKind {
+  if (requestedKind === 'os') return 'image'
+
   const unfinished = DEFERRABLE_KINDS.filter((kind) => rolloutOf(plan, kind) !== null)
-  const [first = plan.os === null ? 'settings' : 'image'] = unfinished
-  if (!has(plan, 'cause.defer') || (to === 'abort' && first === 'command')) return first
+  const [firstKind = plan.os === null ? 'settings' : 'image'] = unfinished
+  if (!has(plan, 'cause.defer') || (command === 'abort' && firstKind === 'command')) return firstKind
 
   // Several rollouts can be unfinished. Prefer one that is not deferred, and that the command can change.
   const deferred = unfinished.filter((kind) => isDeferred(plan, kind))
   const active = unfinished.filter((kind) => !deferred.includes(kind))
   const candidates =
-    active.length === 0 && isImageAhead(plan) ? (['image'] as const) : [...active, ...deferred]
+    active.length === 0 && isImageRolloutPreferred(plan) ? (['image'] as const) : [...active, ...deferred]
 
-  const isFit = (kind: RolloutKind): boolean =>
-    (rolloutOf(plan, kind)?.state === 'running') === (to !== 'resume')
+  const isApplicable = (kind: RolloutKind): boolean =>
+    (rolloutOf(plan, kind)?.state === 'running') === (command !== 'resume')
 
-  return candidates.find(isFit) ?? candidates[0] ?? first
+  return candidates.find(isApplicable) ?? candidates[0] ?? firstKind
 }
 
 /** Whether the OS rollout is stopped, or has a machine left for which no deferred rollout waits. */
-function isImageAhead(plan: Plan): boolean {
-  const image = rolloutOf(plan, 'image')
-  if (image === null || image.state === 'aborted') return false
-  const absent = DEFERRABLE_KINDS.flatMap((kind) => onlyAgentsLeft(plan, kind))
-  return image.state !== 'running' || image.left.some((id) => !absent.includes(id))
+function isImageRolloutPreferred(plan: Plan): boolean {
+  const imageRollout = rolloutOf(plan, 'image')
+  if (imageRollout === null || imageRollout.state === 'aborted') return false
+
+  const awaitedAgents = DEFERRABLE_KINDS.flatMap((kind) => onlyAgentsLeft(plan, kind))
+  return imageRollout.state !== 'running' || imageRollout.left.some((id) => !awaitedAgents.includes(id))
 }
 
 function unsupportedError(
   plan: Plan,
   kind: 'settings' | 'command',
-  to: SteeringCommand,
-  { acceptDowntime, ...others }: Partial<RolloutPolicy>,
+  command: SteeringCommand,
+  { acceptDowntime, ...otherLimits }: Partial<RolloutPolicy>,
 ): CommandRefusal | null {
-  const isLimit = to === 'limit'
-  if (to === 'pause' || to === 'resume' || (to === 'abort' && kind === 'command')) return null
-  if (isLimit && acceptDowntime === true && Object.keys(others).length === 0) return null
-  const what = `\`${to}\`${isLimit ? ', except for --accept-downtime' : ''}`
+  const isLimit = command === 'limit'
+  if (command === 'pause' || command === 'resume' || (command === 'abort' && kind === 'command')) return null
+  if (isLimit && acceptDowntime === true && Object.keys(otherLimits).length === 0) return null
+
+  const commandText = `\`${command}\`${isLimit ? ', except for --accept-downtime' : ''}`
   return kind === 'command'
     ? refusal(
-        `a \`muster run --all\` rollout does not support ${what}`,
+        `a \`muster run --all\` rollout does not support ${commandText}`,
         `\`muster rollout abort\` cancels the rollout${plan.os === null ? '' : '; add `--os` to select the last OS upgrade instead'}`,
       )
     : refusal(
-        `a settings rollout does not support ${what}`,
+        `a settings rollout does not support ${commandText}`,
         `${settingsWayOut(plan)}${plan.os === null ? '' : '; add `--os` if you mean the operating system’s rollout'}`,
       )
 }
@@ -116,14 +128,16 @@ function unsupportedError(
 const withLimits = (plan: Plan, limits: Partial<RolloutPolicy>): Plan =>
   plan.os === null ? plan : { ...plan, os: { ...plan.os, policy: { ...plan.os.policy, ...limits } } }
 
-function abort(plan: Plan, rollout: Rollout): Partial<Plan> | CommandRefusal {
+function abortRollout(plan: Plan, rollout: Rollout): Partial<Plan> | CommandRefusal {
   if (rollout.state === 'aborted') return refuse('the rollout was already aborted')
   const aborted = { ...rollout, state: 'aborted', reason: null } as const
   if (rollout.kind !== 'image') return storeRollout(plan, aborted)
+
   // Refuse to abort an OS rollback that has restored an etcd snapshot, until all servers have rolled back. Aborting
   // during the restore itself is allowed, because a corrupt snapshot would otherwise block the cluster forever.
   const error = snapshotToTake(plan) === null ? restoreError(plan) : null
   if (error !== null) return refuse(error)
-  const withoutRestore = { ...plan, os: plan.os && { ...plan.os, restore: null } }
-  return { ...storeRollout(withoutRestore, aborted), ...abandonSnapshot(plan) }
+
+  const planWithoutRestore = { ...plan, os: plan.os && { ...plan.os, restore: null } }
+  return { ...storeRollout(planWithoutRestore, aborted), ...abandonSnapshot(plan) }
 }

@@ -10,8 +10,10 @@ export interface Crowding {
 
 /** Returns why all ready pods of the app are on one machine, or null if they are on several machines or on none. */
 export function crowdingOf(app: Workload, index: WorkloadIndex): Crowding | null {
-  const [machine, ...others] = index.machinesOf([app])
-  return machine === undefined || others.length > 0 ? null : { machine, cause: causeOf(app, machine, index) }
+  const [machine, ...otherMachines] = index.machinesOf([app])
+  return machine === undefined || otherMachines.length > 0
+    ? null
+    : { machine, cause: causeOf(app, machine, index) }
 }
 
 function causeOf(app: Workload, machine: string, index: WorkloadIndex): Crowding['cause'] {
@@ -20,23 +22,25 @@ function causeOf(app: Workload, machine: string, index: WorkloadIndex): Crowding
   if (pods.some((pod) => index.localVolumeOf(pod) !== undefined)) return 'volume'
   if (app.wanted === 1) return 'single'
   if (app.kind !== 'Deployment' || pods.some(({ isMovable }) => !isMovable)) return 'kept'
+
   const candidates = index.working.filter((node) => node.name !== machine && hasPlace(node, app))
   if (candidates.length === 0) return 'no-place'
+
   // Check whether muster already evicted a pod to spread the app, and Kubernetes put it back on the same machine.
   // Ignore that attempt if another suitable machine has become ready since.
-  const isTried = pods.some(
+  const wasEvictionTried = pods.some(
     ({ notSpread, createdAt }) =>
       notSpread === 'came-back' && candidates.every(({ changedAt }) => changedAt <= createdAt),
   )
-  if (isTried) return 'came-back'
+  if (wasEvictionTried) return 'came-back'
   return pods.some(({ notSpread }) => notSpread === 'refused') ? 'refused' : 'chance'
 }
 
 /** Whether the node's taints and labels allow the workload. Affinities and free resources are not checked. */
 export const hasPlace = (node: AppNode, app: Workload): boolean =>
-  !node.taints.some(isTemporary) && acceptsPod(node, app.tolerations) && isSelected(node, app)
+  !node.taints.some(isTemporary) && acceptsPod(node, app.tolerations) && matchesNodeSelector(node, app)
 
-const isSelected = ({ labels }: AppNode, { nodeSelector }: Workload): boolean =>
+const matchesNodeSelector = ({ labels }: AppNode, { nodeSelector }: Workload): boolean =>
   Object.entries(nodeSelector).every(([key, value]) => labels[key] === value)
 
 /** Returns a machine to uncordon, if an owner has cordoned all machines on which the pod may run. */
@@ -44,10 +48,14 @@ export function cordonedHomeOf(pod: AppPod, app: Workload, index: WorkloadIndex)
   const volume = index.localVolumeOf(pod)
 
   const isAllowed = (node: AppNode): boolean =>
-    isSelected(node, app) && meetsAffinity(node, app.nodeAffinity) && acceptsPod(node, app.tolerations)
+    matchesNodeSelector(node, app) &&
+    meetsAffinity(node, app.nodeAffinity) &&
+    acceptsPod(node, app.tolerations)
 
-  const homes = index.working.filter((node) => (volume ? node.name === volume.machine : isAllowed(node)))
-  return homes.every(({ cordon }) => cordon === 'owner') ? (homes[0]?.name ?? null) : null
+  const allowedNodes = index.working.filter((node) =>
+    volume ? node.name === volume.machine : isAllowed(node),
+  )
+  return allowedNodes.every(({ cordon }) => cordon === 'owner') ? (allowedNodes[0]?.name ?? null) : null
 }
 
 export const CROWDING_HINTS: Readonly<Record<Crowding['cause'], string>> = {

@@ -6,14 +6,14 @@ import { cordonedHomeOf } from './crowding.ts'
 import { type AppPod, fullName, type Workload, type WorkloadIndex } from './workloads.ts'
 
 export function shortWorkloads(index: WorkloadIndex): Omit<Lacking, 'rebuilding'> {
-  const working = new Set(index.working.map(({ name }) => name))
+  const workingNodes = new Set(index.working.map(({ name }) => name))
 
   const isStarting = (pod: AppPod): boolean =>
-    working.has(pod.machine ?? '') && !pod.isReady && !pod.isOver && pod.failure === null
+    workingNodes.has(pod.machine ?? '') && !pod.isReady && !pod.isOver && pod.failure === null
 
-  const short = index.read.workloads.filter((app) => app.isProcessed && index.readyOf(app) < app.wanted)
-  const starting = short.filter((app) => index.readyOf(app) > 0 && index.podsOf(app).some(isStarting))
-  return { short: short.map(fullName), starting: starting.map(fullName) }
+  const degraded = index.read.workloads.filter((app) => app.isProcessed && index.readyOf(app) < app.wanted)
+  const starting = degraded.filter((app) => index.readyOf(app) > 0 && index.podsOf(app).some(isStarting))
+  return { short: degraded.map(fullName), starting: starting.map(fullName) }
 }
 
 /**
@@ -21,32 +21,36 @@ export function shortWorkloads(index: WorkloadIndex): Omit<Lacking, 'rebuilding'
  * @param inMaintenance the machines in a rollout step. Their drain leaves no mark on a Node that an owner has cordoned.
  */
 export function holdsOn(machine: string, index: WorkloadIndex, inMaintenance: readonly string[]): Hold[] {
-  const draining = new Set([machine])
+  const drainingMachines = new Set([machine])
   for (const { name, cordon } of index.nodes.values()) {
-    if (cordon === 'drain' || (cordon === 'owner' && inMaintenance.includes(name))) draining.add(name)
+    if (cordon === 'drain' || (cordon === 'owner' && inMaintenance.includes(name))) drainingMachines.add(name)
   }
 
   function causeOf(pod: AppPod, app: Workload): Hold['cause'] | null {
     const pods = index.podsOf(app).filter(({ isOver }) => !isOver)
-    const ready = pods.filter((each) => index.isServing(each))
-    if (app.wanted < 2 || ready.some((each) => !draining.has(each.machine ?? ''))) return null
+    const readyPods = pods.filter((replica) => index.isServing(replica))
+    if (app.wanted < 2 || readyPods.some((replica) => !drainingMachines.has(replica.machine ?? ''))) {
+      return null
+    }
+
     // All ready replicas are about to be evicted. Every drain chooses the same replica to stay.
-    const [oldest] = ready.sort((a, b) => a.createdAt - b.createdAt || compareText(a.uid, b.uid))
-    if (oldest !== pod) return oldest?.machine === machine ? null : 'other-drain'
-    const isUnschedulable = (each: AppPod): boolean => each.machine === null && each.failure !== null
-    const hasNoPlace =
-      pods.length >= app.wanted && pods.every((each) => each === pod || isUnschedulable(each))
-    return hasNoPlace && draining.size === 1 ? 'no-place' : 'last-replica'
+    const [oldestPod] = readyPods.sort((a, b) => a.createdAt - b.createdAt || compareText(a.uid, b.uid))
+    if (oldestPod !== pod) return oldestPod?.machine === machine ? null : 'other-drain'
+
+    const isUnschedulable = (replica: AppPod): boolean => replica.machine === null && replica.failure !== null
+    const areOthersUnschedulable =
+      pods.length >= app.wanted && pods.every((replica) => replica === pod || isUnschedulable(replica))
+    return areOthersUnschedulable && drainingMachines.size === 1 ? 'no-place' : 'last-replica'
   }
 
   const holds: Hold[] = []
   for (const app of index.read.workloads) {
     for (const pod of index.podsOf(app)) {
       if (app.kind === 'DaemonSet' || pod.machine !== machine || !index.isServing(pod)) continue
-      const held = { uid: pod.uid, app: fullName(app) }
+      const hold = { uid: pod.uid, app: fullName(app) }
       const cause = causeOf(pod, app)
-      if (cause !== null) holds.push({ ...held, cause })
-      if (cordonedHomeOf(pod, app, index) !== null) holds.push({ ...held, cause: 'cordon' })
+      if (cause !== null) holds.push({ ...hold, cause })
+      if (cordonedHomeOf(pod, app, index) !== null) holds.push({ ...hold, cause: 'cordon' })
     }
   }
   return holds

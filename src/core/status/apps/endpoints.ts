@@ -19,7 +19,7 @@ export function endpointsOf(index: WorkloadIndex, sharedAddress: string | undefi
 
   const endpoints = new Map<string, string[]>()
 
-  const add = (service: AppService, endpoint: string): void => {
+  const addEndpoint = (service: AppService, endpoint: string): void => {
     if (endpoint.length > ENDPOINT_LENGTH_MAX) return
     for (const key of index.behind(service).map(keyOf)) {
       endpoints.set(key, [...new Set(endpoints.get(key)).add(endpoint)].slice(0, ENDPOINTS_MAX))
@@ -31,19 +31,23 @@ export function endpointsOf(index: WorkloadIndex, sharedAddress: string | undefi
     for (const route of routes) {
       const service = servicesByName.get(fullName({ namespace, name: route.service }))
       const host = route.host ?? hostOf(addresses)
-      if (service && host) add(service, `${route.hasTls ? 'https' : 'http'}://${host}${route.path}`)
+      if (service && host) addEndpoint(service, `${route.hasTls ? 'https' : 'http'}://${host}${route.path}`)
     }
   }
+
   for (const service of services.filter(({ type }) => type === 'LoadBalancer')) {
     const host = hostOf(service.addresses)
-    if (host) for (const port of service.ports) add(service, portEndpoint(host, port))
+    if (host) for (const port of service.ports) addEndpoint(service, portEndpoint(host, port))
   }
-  const machine = hostOf([...machineAddresses]) ?? (sharedAddress?.includes(':') ? undefined : sharedAddress)
+
+  const nodePortHost =
+    hostOf([...machineAddresses]) ?? (sharedAddress?.includes(':') ? undefined : sharedAddress)
   for (const service of services.filter(({ type }) => type === 'NodePort')) {
     for (const port of service.ports) {
-      if (machine && port.nodePort) add(service, portEndpoint(machine, port, port.nodePort))
+      if (nodePortHost && port.nodePort) addEndpoint(service, portEndpoint(nodePortHost, port, port.nodePort))
     }
   }
+
   return endpoints
 }
 
@@ -51,13 +55,13 @@ export function endpointsOf(index: WorkloadIndex, sharedAddress: string | undefi
 function portEndpoint(
   host: string,
   { port, protocol, label }: AppService['ports'][number],
-  exposed = port,
+  exposedPort = port,
 ): string {
   if (protocol === 'TCP' && (/^(https|websecure)\b/.test(label) || [443, 8443].includes(port))) {
-    return `https://${host}${exposed === 443 ? '' : `:${exposed}`}/`
+    return `https://${host}${exposedPort === 443 ? '' : `:${exposedPort}`}/`
   }
   if (protocol === 'TCP' && (/^(http|web)\b/.test(label) || [80, 8080].includes(port))) {
-    return `http://${host}${exposed === 80 ? '' : `:${exposed}`}/`
+    return `http://${host}${exposedPort === 80 ? '' : `:${exposedPort}`}/`
   }
-  return `${host}:${exposed}/${protocol}`
+  return `${host}:${exposedPort}/${protocol}`
 }

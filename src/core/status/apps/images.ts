@@ -5,9 +5,9 @@ import { hasPlace } from './crowding.ts'
 import type { AppPod, PodImage, Workload, WorkloadIndex } from './workloads.ts'
 
 /** A kubelet lists at most this many images in its Node status, largest first. */
-const LISTED_MAX = 50
+const KUBELET_LISTED_IMAGES_MAX = 50
 /** How many other machines should have an app's container images in advance, so that they can take over the app. */
-const CANDIDATES_MAX = 5
+const PREPULL_MACHINES_MAX = 5
 /** Images are pre-pulled only below this disk usage, because the kubelet deletes unused images at 85 %. */
 const IMAGE_DISK_USED_MAX = 0.8
 
@@ -29,23 +29,26 @@ export const movablePodOf = (app: Workload, index: WorkloadIndex): AppPod | unde
 export function missingImagesOf(app: Workload, index: WorkloadIndex): MissingImage[] {
   const pod = movablePodOf(app, index)
   if (pod === undefined) return []
-  const running = index.machinesOf([app])
+
+  const runningMachines = index.machinesOf([app])
   const candidates = index.working
     .values()
     .filter((node) => hasPlace(node, app))
-    .take(CANDIDATES_MAX)
+    .take(PREPULL_MACHINES_MAX)
+
   return [...candidates].flatMap(({ name: machine, images }) => {
     // Skip machines that already run the app. Also skip machines that report no container images: a kubelet can be
     // configured not to report them, so an empty list does not prove that an image is missing.
-    if (running.has(machine) || images.length === 0) return []
-    const names = new Set(images.flat())
+    if (runningMachines.has(machine) || images.length === 0) return []
+
+    const presentImages = new Set(images.flat())
     return pod.images
-      .filter(({ name, policy }) => policy !== 'Always' && !names.has(fullImageName(name)))
-      .map((image) => ({ pod, image, machine, isCertain: images.length < LISTED_MAX }))
+      .filter(({ name, policy }) => policy !== 'Always' && !presentImages.has(fullImageName(name)))
+      .map((image) => ({ pod, image, machine, isCertain: images.length < KUBELET_LISTED_IMAGES_MAX }))
   })
 }
 
-/** Releases up to 0.8.0 do not report which disk has the images, so all their disks must have room. */
+/** Releases up to 0.8.0 do not report which disk has the images, so all their disks must have free space. */
 export const hasRoomForImages = ({
   imageDiskUsed,
   disks,
@@ -58,7 +61,7 @@ export const noRoomForImagesText = (machines: readonly string[]): string =>
 /** Normalises a name like containerd: `nginx` is `docker.io/library/nginx:latest`, and a digest replaces the tag. */
 export function fullImageName(image: string): string {
   const [, path = '', tag = ':latest', digest] = /^(.*?)(:[^:/@]+)?(@.*)?$/.exec(image) ?? []
-  const hosted = /^(localhost|[^/]*[.:][^/]*)\//.test(path) ? path : `docker.io/${path}`
-  const known = hosted.replace(/^index\.docker\.io\//, 'docker.io/')
-  return `${known.replace(/^docker\.io\/(?=[^/]+$)/, 'docker.io/library/')}${digest ?? tag}`
+  const withRegistry = /^(localhost|[^/]*[.:][^/]*)\//.test(path) ? path : `docker.io/${path}`
+  const canonical = withRegistry.replace(/^index\.docker\.io\//, 'docker.io/')
+  return `${canonical.replace(/^docker\.io\/(?=[^/]+$)/, 'docker.io/library/')}${digest ?? tag}`
 }

@@ -12,7 +12,7 @@ import {
  * Patterns that recognise common Ingress controllers by class and by image or name, because Kubernetes does not record
  * which workload implements an IngressClass. Ingresses of other controllers are not evaluated.
  */
-const CONTROLLERS: readonly { readonly ofClass: RegExp; readonly ofImage: RegExp }[] = [
+const KNOWN_CONTROLLERS: readonly { readonly ofClass: RegExp; readonly ofImage: RegExp }[] = [
   { ofClass: /traefik/, ofImage: /(^|[/-])traefik$/ },
   { ofClass: /nginx/, ofImage: /ingress-nginx[/-]controller|nginx-(plus-)?ingress/ },
   { ofClass: /haproxy/, ofImage: /haproxy.*ingress/ },
@@ -31,37 +31,44 @@ export interface Entrance {
 
 export function ingressGroupsOf(index: WorkloadIndex): Entrance[] {
   const { ingresses, classes, services, workloads } = index.read
-  const serviceNamed = new Map(services.map((service) => [fullName(service), service]))
-  const running = CONTROLLERS.map(({ ofClass, ofImage }) => ({
-    ofClass,
+  const servicesByName = new Map(services.map((service) => [fullName(service), service]))
+
+  const installedControllers = KNOWN_CONTROLLERS.map(({ ofClass: classPattern, ofImage: imagePattern }) => ({
+    ofClass: classPattern,
     found: workloads.filter(({ images, labels }) =>
-      [...images.map(withoutVersion), labels['app.kubernetes.io/name'] ?? ''].some((word) =>
-        ofImage.test(word),
+      [...images.map(withoutVersion), labels['app.kubernetes.io/name'] ?? ''].some((name) =>
+        imagePattern.test(name),
       ),
     ),
   }))
 
   const classesOf = (name: string): IngressClass[] => {
-    if (name !== '') return classes.filter((each) => each.name === name)
+    if (name !== '') return classes.filter((ingressClass) => ingressClass.name === name)
     const defaults = classes.filter(({ isDefault }) => isDefault)
     return defaults.length > 0 ? defaults : [...classes]
   }
 
-  return [...groupBy(ingresses, ({ className }) => [className ?? ''])].map(([name, own]) => {
-    const matching = classesOf(name)
+  return [...groupBy(ingresses, ({ className }) => [className ?? ''])].map(([name, classIngresses]) => {
+    const matchingClasses = classesOf(name)
+
     // Find the Ingress controller from the IngressClass objects. If there are none, guess it from `ingressClassName`,
     // and if that is unset too, accept any controller.
-    const words = matching.length > 0 ? matching.map(({ controller }) => controller) : [name]
-    const matchesClass = (ofClass: RegExp): boolean => words.some((word) => word === '' || ofClass.test(word))
-    const backends = own.flatMap(({ namespace, routes }) =>
-      routes.flatMap(({ service }) => serviceNamed.get(fullName({ namespace, name: service })) ?? []),
+    const controllerNames =
+      matchingClasses.length > 0 ? matchingClasses.map(({ controller }) => controller) : [name]
+    const matchesClass = (classPattern: RegExp): boolean =>
+      controllerNames.some((controllerName) => controllerName === '' || classPattern.test(controllerName))
+    const backends = classIngresses.flatMap(({ namespace, routes }) =>
+      routes.flatMap(({ service }) => servicesByName.get(fullName({ namespace, name: service })) ?? []),
     )
+
     return {
       className: name === '' ? null : name,
-      ingresses: own,
-      controllers: running.flatMap(({ ofClass, found }) => (matchesClass(ofClass) ? found : [])),
-      isKnown: matching.every(({ controller }) =>
-        CONTROLLERS.some(({ ofClass }) => ofClass.test(controller)),
+      ingresses: classIngresses,
+      controllers: installedControllers.flatMap(({ ofClass: classPattern, found: controllerWorkloads }) =>
+        matchesClass(classPattern) ? controllerWorkloads : [],
+      ),
+      isKnown: matchingClasses.every(({ controller }) =>
+        KNOWN_CONTROLLERS.some(({ ofClass: classPattern }) => classPattern.test(controller)),
       ),
       apps: new Set([...new Set(backends)].flatMap((service) => index.behind(service))),
     }

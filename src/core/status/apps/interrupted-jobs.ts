@@ -1,7 +1,7 @@
 /** Names the Jobs that have failed after losing a pod, which is how a drain ends a Job that has no retries left. */
 import { type AppPod, fullName, keyOf } from './workloads.ts'
 
-const LINES_MAX = 8
+const LISTED_JOBS_MAX = 8
 
 export interface AppJob {
   readonly namespace: string
@@ -21,8 +21,8 @@ export function interruptedJobsOf(jobs: readonly AppJob[], pods: readonly AppPod
   const podsByOwner = Map.groupBy(pods, ({ owner }) => owner)
 
   const hasLostPod = (job: AppJob): boolean => {
-    const remaining = podsByOwner.get(keyOf({ ...job, kind: 'Job' })) ?? []
-    return job.keepsFailedPods && remaining.filter(({ isLeaving }) => !isLeaving).length < job.failedPods
+    const jobPods = podsByOwner.get(keyOf({ ...job, kind: 'Job' })) ?? []
+    return job.keepsFailedPods && jobPods.filter(({ isLeaving }) => !isLeaving).length < job.failedPods
   }
 
   const hasLaterRun = ({ namespace, cronJob, createdAt }: AppJob): boolean =>
@@ -34,7 +34,7 @@ export function interruptedJobsOf(jobs: readonly AppJob[], pods: readonly AppPod
   return jobs
     .filter((job) => job.isOutOfRetries && hasLostPod(job) && !hasLaterRun(job))
     .sort((a, b) => b.createdAt - a.createdAt)
-    .slice(0, LINES_MAX)
+    .slice(0, LISTED_JOBS_MAX)
     .map(
       (job) =>
         `${fullName(job)} has no retries left, and lost a pod to a drain or a deletion. To run it again, ${rerunHint(job)}`,

@@ -9,13 +9,13 @@ import { type AppPod, fullName, type Workload, type WorkloadIndex } from './work
 
 /** The grace period for an app's first start or update, which allows for image pulls and slow dependencies. */
 export const START_MS = 10 * 60_000
-const WHY_MAX = 300
+const REASON_LENGTH_MAX = 300
 
 /** The reasons why a pod is not serving, by priority. The first that applies to any pod is shown for the app. */
-const CAUSES = ['lost', 'stuck', 'starting', 'left-behind', 'over'] as const
+const CAUSES_BY_PRIORITY = ['lost', 'stuck', 'starting', 'left-behind', 'over'] as const
 
-interface Reason {
-  readonly cause: (typeof CAUSES)[number]
+interface PodReason {
+  readonly cause: (typeof CAUSES_BY_PRIORITY)[number]
   readonly text: string
 }
 
@@ -24,27 +24,32 @@ export function judgeApps(index: WorkloadIndex, wallMs: number): AppHealth[] {
   const apps = new Map(
     index.read.workloads.map((workload) => [workload, healthFromPods(workload, index, wallMs)]),
   )
-  const entrances = ingressGroupsOf(index)
+  const ingressGroups = ingressGroupsOf(index)
 
   const areDown = (controllers: Entrance['controllers']): boolean =>
     controllers.length > 0 && controllers.every((controller) => apps.get(controller)?.ready === 0)
 
-  const isClosed = ({ controllers }: Entrance): boolean => index.hasNoEntryPoint || areDown(controllers)
-  const reached = new Set(entrances.flatMap((entrance) => (isClosed(entrance) ? [] : [...entrance.apps])))
-  for (const { controllers, apps: behind } of entrances.filter(isClosed)) {
-    const why = areDown(controllers)
+  const isUnreachableGroup = ({ controllers }: Entrance): boolean =>
+    index.hasNoEntryPoint || areDown(controllers)
+
+  const reachableApps = new Set(
+    ingressGroups.flatMap((group) => (isUnreachableGroup(group) ? [] : [...group.apps])),
+  )
+  for (const { controllers, apps: backends } of ingressGroups.filter(isUnreachableGroup)) {
+    const reason = areDown(controllers)
       ? `its Ingress does not answer, because ${joinNames(controllers.map(fullName))} is down`
       : 'its Ingress does not answer through any server'
     const isStarting = controllers.some((controller) => apps.get(controller)?.isStarting === true)
-    for (const workload of behind) {
+    for (const workload of backends) {
       const app = apps.get(workload)
-      if (app === undefined || app.ready === 0 || reached.has(workload)) continue
-      apps.set(workload, { ...app, why: why.slice(0, WHY_MAX), isUnreachable: true, isStarting })
+      if (app === undefined || app.ready === 0 || reachableApps.has(workload)) continue
+      apps.set(workload, { ...app, why: reason.slice(0, REASON_LENGTH_MAX), isUnreachable: true, isStarting })
     }
   }
+
   const rank = (app: AppHealth): number => (isDown(app) ? 0 : isUp(app) ? 2 : 1)
   return [...apps]
-    .map(([workload, app]) => ({ ...app, ...riskOf(workload, index, entrances) }))
+    .map(([workload, app]) => ({ ...app, ...riskOf(workload, index, ingressGroups) }))
     .sort((a, b) => rank(a) - rank(b))
 }
 
@@ -62,17 +67,24 @@ function healthFromPods(workload: Workload, index: WorkloadIndex, wallMs: number
     ...(restarts > 0 && { restarts }),
     ...(pods.some((pod) => crashLoopOf(pod, index) !== null) && { isCrashing: true }),
   }
+
   if (isUp(app) || index.read.placement === null) return app
+
   const reasons = pods.flatMap((pod) => reasonOf(pod, workload, index, wallMs) ?? [])
   if (failure !== null) reasons.push({ cause: 'stuck', text: withQuotaHint(failure, pods) })
-  const [first] = reasons.sort((a, b) => CAUSES.indexOf(a.cause) - CAUSES.indexOf(b.cause))
-  const has = (...causes: Reason['cause'][]): boolean => reasons.some(({ cause }) => causes.includes(cause))
-  const why = first?.text ?? (pods.length === 0 ? 'it has no pods yet' : 'not all of its pods exist yet')
+  const [topReason] = reasons.sort(
+    (a, b) => CAUSES_BY_PRIORITY.indexOf(a.cause) - CAUSES_BY_PRIORITY.indexOf(b.cause),
+  )
+  const hasCause = (...causes: PodReason['cause'][]): boolean =>
+    reasons.some(({ cause }) => causes.includes(cause))
+  const reason =
+    topReason?.text ?? (pods.length === 0 ? 'it has no pods yet' : 'not all of its pods exist yet')
   const isNew = wallMs - workload.createdAt < START_MS
+
   return {
     ...app,
-    why: why.slice(0, WHY_MAX),
-    isStarting: !has('lost', 'left-behind') && (isNew || !has('stuck')),
+    why: reason.slice(0, REASON_LENGTH_MAX),
+    isStarting: !hasCause('lost', 'left-behind') && (isNew || !hasCause('stuck')),
     ...(app.ready === 0 && pods.length > 0 && { downMs: Math.max(0, wallMs - lastServedAt(pods, index)) }),
   }
 }
@@ -82,18 +94,19 @@ function withQuotaHint(failure: string, pods: readonly AppPod[]): string {
   const detached = pods.find(({ isDetached }) => isDetached)
   const quota = /exceeded quota: ([\w.-]+)/.exec(failure)?.[1]
   if (detached === undefined || quota === undefined) return failure
+
   const { namespace, name, machine } = detached
   return `its old pod on ${machine} uses up the ResourceQuota ${quota}: raise the quota, or run \`kubectl -n ${namespace} delete pod --force ${name}\``
 }
 
 const lastServedAt = (pods: readonly AppPod[], { unreachable }: WorkloadIndex): number =>
   pods.reduce(
-    (last, { machine, changedAt }) => Math.max(last, unreachable.get(machine ?? '') ?? changedAt),
+    (latest, { machine, changedAt }) => Math.max(latest, unreachable.get(machine ?? '') ?? changedAt),
     0,
   )
 
 /** The kubelet resets a container's restart back-off after a run of this length. */
-const STABLE_MS = 10 * 60_000
+const STABLE_RUN_DURATION_MS = 10 * 60_000
 
 /**
  * Returns why a pod counts as crashing although it is ready right now, or null. That lasts until the container has run
@@ -102,8 +115,10 @@ const STABLE_MS = 10 * 60_000
 export function crashLoopOf(pod: AppPod, index: WorkloadIndex): string | null {
   const now = index.nodes.get(pod.machine ?? '')?.renewedAt ?? null
   if (now === null || !index.isServing(pod)) return null
+
   const crash = pod.crashes.find(
-    ({ count, ranMs, restartedAt }) => count >= 2 && 2 * ranMs < STABLE_MS && now - restartedAt <= 2 * ranMs,
+    ({ count, ranMs, restartedAt }) =>
+      count >= 2 && 2 * ranMs < STABLE_RUN_DURATION_MS && now - restartedAt <= 2 * ranMs,
   )
   return crash?.text ?? null
 }
@@ -112,14 +127,16 @@ const withRestarts = (text: string, { name, restarts }: AppPod): string =>
   restarts < 2 ? text : `${text} (the pod ${name} has restarted ${restarts} times)`
 
 /** Matches the kubelet's errors for a missing directory of a `local` or `hostPath` volume. */
-const NO_DIRECTORY = /path "([^"]+)" does not exist|hostPath type check failed: (\S+) is not a directory/
+const MISSING_DIRECTORY_PATTERN =
+  /path "([^"]+)" does not exist|hostPath type check failed: (\S+) is not a directory/
 
-function reasonOf(pod: AppPod, workload: Workload, index: WorkloadIndex, wallMs: number): Reason | null {
+function reasonOf(pod: AppPod, workload: Workload, index: WorkloadIndex, wallMs: number): PodReason | null {
   const { kind } = workload
   const crash = crashLoopOf(pod, index)
   if (crash !== null) return { cause: 'stuck', text: withRestarts(crash, pod) }
   if (index.isServing(pod)) return null
   if (pod.isOver) return pod.failure === null ? null : { cause: 'over', text: pod.failure }
+
   const volumeMachine = index.localVolumeOf(pod)?.machine ?? null
   const volumeMachineError = volumeMachine === null ? null : machineError(volumeMachine, index)
   if (volumeMachineError !== null) {
@@ -128,6 +145,7 @@ function reasonOf(pod: AppPod, workload: Workload, index: WorkloadIndex, wallMs:
       text: `its volume is on ${volumeMachine}, which ${volumeMachineError}; if it is lost, use \`muster volume restore\``,
     }
   }
+
   const error = pod.machine === null ? null : machineError(pod.machine, index)
   if (error !== null) {
     const text = `on ${pod.machine}, which ${error}${evictionText(pod, kind, index, wallMs)}`
@@ -136,39 +154,44 @@ function reasonOf(pod: AppPod, workload: Workload, index: WorkloadIndex, wallMs:
     const isReplaced = kind === 'Deployment' && (pod.isLeaving || pod.isDetached)
     return { cause: isReplaced ? 'left-behind' : 'lost', text }
   }
-  const place = pod.machine === null ? '' : ` on ${pod.machine}`
+
+  const locationText = pod.machine === null ? '' : ` on ${pod.machine}`
   if (pod.isLeaving) {
     return {
       cause: wallMs - (pod.graceEndsAt ?? wallMs) < START_MS ? 'over' : 'stuck',
-      text: `the pod ${pod.name}${place} is terminating`,
+      text: `the pod ${pod.name}${locationText} is terminating`,
     }
   }
+
   const pressure = pod.machine === null ? pressureText(index.nodes.get(volumeMachine ?? '')) : null
   if (pressure !== null) {
     return { cause: 'stuck', text: `its volume is on ${volumeMachine}, which ${pressure}` }
   }
-  const cordoned = pod.machine === null ? cordonedHomeOf(pod, workload, index) : null
-  if (cordoned !== null) {
+
+  const cordonedMachine = pod.machine === null ? cordonedHomeOf(pod, workload, index) : null
+  if (cordonedMachine !== null) {
     return {
       cause: 'stuck',
-      text: `it needs ${cordoned}, which is cordoned: run \`kubectl uncordon ${cordoned}\``,
+      text: `it needs ${cordonedMachine}, which is cordoned: run \`kubectl uncordon ${cordonedMachine}\``,
     }
   }
+
   const isYoung = wallMs - pod.createdAt < START_MS
   if (pod.sandboxError !== undefined) return { cause: isYoung ? 'starting' : 'stuck', text: pod.sandboxError }
   if (pod.failure !== null) return { cause: 'stuck', text: withRestarts(pod.failure, pod) }
   if (pod.isRunning) {
     return {
       cause: isYoung && pod.restarts === 0 ? 'starting' : 'stuck',
-      text: withRestarts(`it is running${place}, but not ready`, pod),
+      text: withRestarts(`it is running${locationText}, but not ready`, pod),
     }
   }
-  const [, local, hostPath] = NO_DIRECTORY.exec(pod.mountError ?? '') ?? []
-  const gone = local ?? hostPath
-  if (gone !== undefined) {
-    return { cause: 'lost', text: `the directory of its volume is gone from ${pod.machine}: ${gone}` }
+
+  const [, localPath, hostPath] = MISSING_DIRECTORY_PATTERN.exec(pod.mountError ?? '') ?? []
+  const missingPath = localPath ?? hostPath
+  if (missingPath !== undefined) {
+    return { cause: 'lost', text: `the directory of its volume is gone from ${pod.machine}: ${missingPath}` }
   }
-  return { cause: isYoung ? 'starting' : 'stuck', text: pod.mountError ?? `it is starting${place}` }
+  return { cause: isYoung ? 'starting' : 'stuck', text: pod.mountError ?? `it is starting${locationText}` }
 }
 
 /** Returns a phrase such as "is unreachable" for a machine that cannot run pods, or null if the machine works. */
@@ -184,10 +207,12 @@ function evictionText(pod: AppPod, kind: Workload['kind'], { nodes }: WorkloadIn
   if (kind === 'StatefulSet') return '; a StatefulSet waits until that machine is back, or removed'
   const taint = nodes.get(pod.machine ?? '')?.taint ?? null
   if (kind === 'DaemonSet' || pod.isLeaving || pod.isDetached || taint === null) return ''
-  const matching = pod.tolerations.filter(({ key }) => key === '' || key === taint.key)
+
+  const matchingTolerations = pod.tolerations.filter(({ key }) => key === '' || key === taint.key)
   // Kubernetes applies the first matching toleration.
-  const [{ seconds } = { seconds: 0 }] = matching
+  const [{ seconds } = { seconds: 0 }] = matchingTolerations
   if (seconds === null) return '; its toleration keeps it there'
+
   const minutes = Math.ceil((taint.addedAt + 1_000 * seconds - wallMs) / 60_000)
   return minutes > 0 ? `; Kubernetes starts it elsewhere in ${minutes} min` : ''
 }

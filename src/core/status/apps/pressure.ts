@@ -2,7 +2,7 @@
 import { joinNames } from '../../base/join-names.ts'
 import { type AppNode, fullName, type Pressure, type WorkloadIndex } from './workloads.ts'
 
-const LINES_MAX = 8
+const LISTED_MACHINES_MAX = 8
 const RESOURCES: Readonly<Record<Pressure, string>> = {
   DiskPressure: 'disk',
   MemoryPressure: 'memory',
@@ -17,28 +17,31 @@ export function pressureText(node: AppNode | undefined): string | null {
 }
 
 /** Returns one line for each machine under pressure, with the pods that its kubelet has evicted. */
-export const pressuresOf = ({ working, read }: WorkloadIndex): string[] =>
-  working
+export const pressuresOf = ({ working: workingNodes, read: snapshot }: WorkloadIndex): string[] =>
+  workingNodes
     .filter(({ pressures }) => pressures.length > 0)
-    .slice(0, LINES_MAX)
+    .slice(0, LISTED_MACHINES_MAX)
     .map((node) => {
-      const { pods = [], evictions = [] } = read.placement ?? {}
+      const { pods = [], evictions = [] } = snapshot.placement ?? {}
       const evicted = [...evictions, ...pods.filter(({ failure }) => failure?.startsWith('Evicted'))]
       const names = new Set(evicted.filter(({ machine }) => machine === node.name).map(fullName))
       return `${node.name} ${pressureText(node)}${names.size === 0 ? '' : `. Evicted: ${joinNames([...names])}`}`
     })
 
 /** Longer than the kubelet's longest restart back-off, so that a pod that keeps leaking stays listed. */
-const OOM_SHOWN_MS = 10 * 60_000
+const OOM_KILL_WINDOW_MS = 10 * 60_000
 
 /** Returns one line for each machine with recent OOM kills. The kubelet's lease supplies that machine's current time. */
-export const oomKillsOf = ({ working, read }: WorkloadIndex): string[] =>
-  working
+export const oomKillsOf = ({ working: workingNodes, read: snapshot }: WorkloadIndex): string[] =>
+  workingNodes
     .flatMap(({ name, renewedAt }) => {
-      const isRecent = (at: number): boolean => renewedAt !== null && renewedAt - at < OOM_SHOWN_MS
-      const killed = (read.placement?.pods ?? []).filter(
+      const isRecent = (killedAt: number): boolean =>
+        renewedAt !== null && renewedAt - killedAt < OOM_KILL_WINDOW_MS
+      const killedPods = (snapshot.placement?.pods ?? []).filter(
         (pod) => pod.machine === name && pod.oomKills.some(isRecent),
       )
-      return killed.length === 0 ? [] : `${name}: the kernel killed ${joinNames(killed.map(fullName))}`
+      return killedPods.length === 0
+        ? []
+        : `${name}: the kernel killed ${joinNames(killedPods.map(fullName))}`
     })
-    .slice(0, LINES_MAX)
+    .slice(0, LISTED_MACHINES_MAX)

@@ -7,8 +7,8 @@ import { ingressGroupsOf } from './ingress.ts'
 import { type AppService, fullName, type WorkloadIndex } from './workloads.ts'
 
 /** The time that k3s is given to install Traefik and its load balancer, before they are reported as missing. */
-const INSTALL_MS = 3 * 60_000
-const CLASSES_NAMED = 3
+const INSTALL_GRACE_MS = 3 * 60_000
+const LISTED_CLASSES_MAX = 3
 
 export function unansweredOf(
   index: WorkloadIndex,
@@ -16,22 +16,26 @@ export function unansweredOf(
   settings: Pick<KubernetesSettings, 'server'> | null,
   wallMs: number,
 ): string[] {
-  const isOld = ({ createdAt }: { readonly createdAt: number }): boolean => wallMs - createdAt >= INSTALL_MS
-  const unserved = ingressGroupsOf(index).filter(
-    ({ controllers, isKnown, ingresses }) => controllers.length === 0 && isKnown && ingresses.some(isOld),
+  const isPastGrace = ({ createdAt }: { readonly createdAt: number }): boolean =>
+    wallMs - createdAt >= INSTALL_GRACE_MS
+  const groupsWithoutController = ingressGroupsOf(index).filter(
+    ({ controllers, isKnown, ingresses }) =>
+      controllers.length === 0 && isKnown && ingresses.some(isPastGrace),
   )
+
   // Skip Services that use the built-in load balancer of k3s, because a failure of its DaemonSet is reported
   // separately.
-  const balanced = balancedByK3s(index)
-  const unbalanced = index.read.services.filter(
+  const isBalancedByK3s = balancedByK3s(index)
+  const servicesWithoutAddress = index.read.services.filter(
     (service) =>
       service.type === 'LoadBalancer' &&
       service.addresses.length === 0 &&
-      isOld(service) &&
-      !balanced(service),
+      isPastGrace(service) &&
+      !isBalancedByK3s(service),
   )
+
   return [
-    ...unserved.slice(0, CLASSES_NAMED).map(({ className, ingresses }) => {
+    ...groupsWithoutController.slice(0, LISTED_CLASSES_MAX).map(({ className, ingresses }) => {
       const names = joinNames(ingresses.map(fullName))
       const installation = traefikInstallation(index, className)
       if (installation !== null) return `the Ingress ${names}: ${installation}`
@@ -39,35 +43,43 @@ export function unansweredOf(
         ? `the Ingress ${names}: the cluster has no Ingress controller; install one`
         : `the Ingress ${names}: the cluster has no controller for the class ${className}; install one, or name another class`
     }),
-    ...(unbalanced.length === 0
+    ...(servicesWithoutAddress.length === 0
       ? []
       : [
-          `the LoadBalancer ${joinNames(unbalanced.map(fullName))}: no load balancer gives it an address; install one, or use its NodePort`,
+          `the LoadBalancer ${joinNames(servicesWithoutAddress.map(fullName))}: no load balancer gives it an address; install one, or use its NodePort`,
         ]),
-    ...atSharedAddress(index, status, settings?.server.args ?? []),
+    ...sharedAddressWarnings(index, status, settings?.server.args ?? []),
   ]
 }
 
 /** Describes k3s' unfinished Helm job for Traefik. Null if there is none, or if the class is another controller's. */
-export function traefikInstallation({ read }: WorkloadIndex, className: string | null): string | null {
-  const pod = read.placement?.pods.find(
-    (each) => fullName(each).startsWith('kube-system/helm-install-traefik-') && !each.isOver,
+export function traefikInstallation(
+  { read: snapshot }: WorkloadIndex,
+  className: string | null,
+): string | null {
+  const pod = snapshot.placement?.pods.find(
+    (candidate) => fullName(candidate).startsWith('kube-system/helm-install-traefik-') && !candidate.isOver,
   )
   if (pod === undefined || (className ?? 'traefik') !== 'traefik') return null
-  const place = pod.machine === null ? '' : ` on ${pod.machine}`
+
+  const locationText = pod.machine === null ? '' : ` on ${pod.machine}`
   const state = pod.failure?.slice(0, 500) ?? (pod.isRunning ? 'it is running' : 'it is starting')
-  return `k3s is still installing Traefik with the pod ${fullName(pod)}${place}: ${state}`
+  return `k3s is still installing Traefik with the pod ${fullName(pod)}${locationText}: ${state}`
 }
 
-export function balancedByK3s({ read }: WorkloadIndex): (service: AppService) => boolean {
+export function balancedByK3s({ read: snapshot }: WorkloadIndex): (service: AppService) => boolean {
   const label = 'svccontroller.k3s.cattle.io/svc'
   const names = new Set(
-    read.workloads.map(({ labels }) => `${labels[`${label}namespace`]}/${labels[`${label}name`]}`),
+    snapshot.workloads.map(({ labels }) => `${labels[`${label}namespace`]}/${labels[`${label}name`]}`),
   )
   return (service) => names.has(fullName(service))
 }
 
-function atSharedAddress(index: WorkloadIndex, status: StatusDocument, args: readonly string[]): string[] {
+function sharedAddressWarnings(
+  index: WorkloadIndex,
+  status: StatusDocument,
+  args: readonly string[],
+): string[] {
   if (status.cluster.address === undefined) return []
   const { address, holder } = status.cluster.address
   if (address.includes(':')) {
@@ -75,25 +87,34 @@ function atSharedAddress(index: WorkloadIndex, status: StatusDocument, args: rea
       `any app at ${address}: an IPv6 address serves only Kubernetes’ API; for apps, use an IPv4 address`,
     ]
   }
+
   const { services } = index.read
-  const ports = joinNames(services.filter(({ type }) => type === 'NodePort').map(fullName))
-  const proxyError = ports === '' ? null : nodePortError(args)
-  const balanced = balancedByK3s(index)
-  const local = services
-    .filter((service) => service.isLocal && (service.type === 'NodePort' || balanced(service)))
+  const nodePortServices = joinNames(services.filter(({ type }) => type === 'NodePort').map(fullName))
+  const proxyError = nodePortServices === '' ? null : nodePortError(args)
+
+  const isBalancedByK3s = balancedByK3s(index)
+  const localServices = services
+    .filter((service) => service.isLocal && (service.type === 'NodePort' || isBalancedByK3s(service)))
     .map((service) => ({ name: fullName(service), machines: index.machinesOf(index.behind(service)) }))
     .filter(({ machines }) => machines.size > 0)
+
   const servers = status.nodes.filter(({ role, alive }) => role === 'server' && alive)
-  const now = local.filter(({ machines }) => holder !== null && !machines.has(holder))
-  const later = local.filter(({ machines }) => servers.some(({ name }) => !machines.has(name)))
-  const names = joinNames((now.length > 0 ? now : later).map(({ name }) => name))
-  const where = now.length > 0 ? `: ${holder} has the address, but` : ', once that moves to a server with'
+  const unreachableNow = localServices.filter(({ machines }) => holder !== null && !machines.has(holder))
+  const unreachableAfterMove = localServices.filter(({ machines }) =>
+    servers.some(({ name }) => !machines.has(name)),
+  )
+  const names = joinNames(
+    (unreachableNow.length > 0 ? unreachableNow : unreachableAfterMove).map(({ name }) => name),
+  )
+  const condition =
+    unreachableNow.length > 0 ? `: ${holder} has the address, but` : ', once that moves to a server with'
+
   return [
-    ...(proxyError === null ? [] : [`the NodePort ${ports} at ${address}: ${proxyError}`]),
+    ...(proxyError === null ? [] : [`the NodePort ${nodePortServices} at ${address}: ${proxyError}`]),
     ...(names === ''
       ? []
       : [
-          `the Service ${names} at ${address}${where} none of its pods; run one on every server, or remove \`externalTrafficPolicy: Local\``,
+          `the Service ${names} at ${address}${condition} none of its pods; run one on every server, or remove \`externalTrafficPolicy: Local\``,
         ]),
   ]
 }
@@ -108,15 +129,15 @@ function nodePortError(args: readonly string[]): string | null {
     return 'without kube-proxy the port may be closed on that address, because Cilium serves only one address of a network interface'
   }
 
-  const ofProxy = (wanted: string): string | undefined =>
+  const kubeProxyArgument = (argumentName: string): string | undefined =>
     flags
       .flatMap(({ name, value }) => (name === 'kube-proxy-arg' ? [(value ?? '').replace(/^-+/, '')] : []))
-      .findLast((argument) => argument.startsWith(`${wanted}=`))
-      ?.slice(wanted.length + 1)
+      .findLast((argument) => argument.startsWith(`${argumentName}=`))
+      ?.slice(argumentName.length + 1)
 
-  const addresses = ofProxy('nodeport-addresses')
+  const addresses = kubeProxyArgument('nodeport-addresses')
   if (addresses === 'primary') return 'kube-proxy’s `nodeport-addresses=primary` excludes that address'
-  return addresses === undefined && ofProxy('proxy-mode') === 'nftables'
+  return addresses === undefined && kubeProxyArgument('proxy-mode') === 'nftables'
     ? 'in nftables mode, kube-proxy does not serve that address; run `muster config add distribution.args --kube-proxy-arg=nodeport-addresses=0.0.0.0/0`'
     : null
 }

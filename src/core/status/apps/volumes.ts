@@ -23,7 +23,7 @@ export const volumeSchema = z.object({
 export type Volume = Inferred<typeof volumeSchema>
 
 export const VOLUMES_MAX = 10_000
-const LISTED_MAX = 20
+const LISTED_VOLUMES_MAX = 20
 
 export interface VolumeAge {
   readonly claim: string
@@ -37,50 +37,57 @@ export interface VolumeAge {
 }
 
 /** The maximum number of volumes that the status lists. Volumes with the oldest backups come first. */
-const OLDEST_MAX = 8
+const OLDEST_BACKUPS_MAX = 8
 
 export function savedVolumesOf(ages: readonly VolumeAge[]): Pick<AppWarnings, 'saved' | 'protection'> {
-  const saved = ages
+  const backups = ages
     .flatMap(({ claim, at }) => (at === null ? [] : { claim, at }))
     .sort((a, b) => a.at - b.at)
-  if (saved.length === 0) return {}
+  if (backups.length === 0) return {}
+
   const protection = {
     count: ages.length,
     onOtherServer: ages.filter(({ otherServer }) => otherServer !== null).length,
     offSite: ages.filter(({ offSiteAt }) => offSiteAt !== null).length,
     weakest: ages
       .toSorted((a, b) => (a.offSiteAt ?? 0) - (b.offSiteAt ?? 0))
-      .slice(0, OLDEST_MAX)
+      .slice(0, OLDEST_BACKUPS_MAX)
       .map(({ claim, otherServer, offSiteAt }) => ({ claim, otherServer, offSiteAt })),
   }
-  return { saved: { count: saved.length, oldest: saved.slice(0, OLDEST_MAX) }, protection }
+
+  return { saved: { count: backups.length, oldest: backups.slice(0, OLDEST_BACKUPS_MAX) }, protection }
 }
 
 export type Departure = 'remove' | 'revoke' | 'replace' | 'reset' | 'erase'
 
-const RESTORE_THEM =
+const RESTORE_ELSEWHERE_TEXT =
   'their apps are down until you restore them on another machine, with `muster volume restore`'
 const CONSEQUENCES: Readonly<Record<Departure, string>> = {
-  remove: RESTORE_THEM,
-  revoke: RESTORE_THEM,
+  remove: RESTORE_ELSEWHERE_TEXT,
+  revoke: RESTORE_ELSEWHERE_TEXT,
   replace: 'their apps expect them on the new machine, which has them only if it has the old disk',
   reset: 'their apps are down until the machine rejoins under the same name',
   erase: 'they are erased with it',
 }
 
 /** Returns warnings about the volumes that exist only on a machine that is about to leave the cluster. */
-export function departureLines(volumes: readonly Volume[], machine: string, how: Departure): string[] {
-  const own = volumes.filter((volume) => volume.machine === machine)
-  const last = volumes.filter(
-    ({ replicas = [] }) => replicas.length > 0 && replicas.every((one) => one === machine),
+export function departureLines(volumes: readonly Volume[], machine: string, departure: Departure): string[] {
+  const localVolumes = volumes.filter((volume) => volume.machine === machine)
+  const lastReplicaVolumes = volumes.filter(
+    ({ replicas = [] }) => replicas.length > 0 && replicas.every((replica) => replica === machine),
   )
+
   return [
-    ...listed(
-      `Only ${machine} has these volumes. Unless \`muster volume move\` takes them off first, ${CONSEQUENCES[how]}:`,
-      own,
+    ...formatVolumeList(
+      `Only ${machine} has these volumes. Unless \`muster volume move\` takes them off first, ${CONSEQUENCES[departure]}:`,
+      localVolumes,
       false,
     ),
-    ...listed(`Only ${machine} has a good replica of these Longhorn volumes:`, last, false),
+    ...formatVolumeList(
+      `Only ${machine} has a good replica of these Longhorn volumes:`,
+      lastReplicaVolumes,
+      false,
+    ),
   ]
 }
 
@@ -88,14 +95,15 @@ export function departureLines(volumes: readonly Volume[], machine: string, how:
 export function lastReplicaVeto(
   volumes: readonly Volume[],
   machine: string,
-  alive: readonly string[],
+  liveMachines: readonly string[],
 ): Veto | null {
-  const last = volumes.filter(
-    ({ replicas = [] }) => alive.filter((name) => replicas.includes(name)).join() === machine,
+  const lastReplicaVolumes = volumes.filter(
+    ({ replicas = [] }) => liveMachines.filter((name) => replicas.includes(name)).join() === machine,
   )
-  if (last.length === 0) return null
+  if (lastReplicaVolumes.length === 0) return null
+
   return {
-    message: `${machine} has the last good replica of ${joinNames(last.map(({ claim, name }) => claim ?? name))}`,
+    message: `${machine} has the last good replica of ${joinNames(lastReplicaVolumes.map(({ claim, name }) => claim ?? name))}`,
     hint: `wait until Longhorn has rebuilt another replica. To move the replicas off this machine, run \`kubectl -n longhorn-system patch nodes.longhorn.io ${machine} --type merge -p '{"spec":{"allowScheduling":false,"evictionRequested":true}}'\`. If a volume is no longer needed, delete its claim`,
   }
 }
@@ -107,17 +115,18 @@ export const unknownVolumesVeto = (machine: string): Veto => ({
 })
 
 export function restoreLines(volumes: readonly Volume[], backupAt: number): string[] {
-  const older = volumes.filter(({ createdAt }) => createdAt <= backupAt)
-  const newer = volumes.filter(({ createdAt }) => createdAt > backupAt)
+  const olderVolumes = volumes.filter(({ createdAt }) => createdAt <= backupAt)
+  const newerVolumes = volumes.filter(({ createdAt }) => createdAt > backupAt)
+
   return [
-    ...listed(
+    ...formatVolumeList(
       'These volumes keep the data that they have now, until you run `muster volume restore`:',
-      older,
+      olderVolumes,
       true,
     ),
-    ...listed(
+    ...formatVolumeList(
       'These volumes are newer than the backup, or were restored or moved since. Their data stays, but an app may no longer use it:',
-      newer,
+      newerVolumes,
       true,
     ),
     'A volume that was deleted since the backup comes back without its data. On new machines, muster restores each volume that has a backup.',
@@ -130,12 +139,17 @@ function backupText(ageMs: number | undefined): string {
   return `backup ${minutes < 120 ? `${minutes} min` : `${Math.round(minutes / 60)} h`} old`
 }
 
-function listed(heading: string, volumes: readonly Volume[], withMachine: boolean): string[] {
+function formatVolumeList(heading: string, volumes: readonly Volume[], withMachine: boolean): string[] {
   if (volumes.length === 0) return []
-  const lines = volumes.slice(0, LISTED_MAX).map(({ name, claim, machine, path, backupAgeMs }) => {
-    const on = withMachine && machine !== null ? ` on ${machine}` : ''
-    return `  ${claim ?? name}${on}${path === null ? '' : `: ${path}`} (${backupText(backupAgeMs)})`
+  const lines = volumes.slice(0, LISTED_VOLUMES_MAX).map(({ name, claim, machine, path, backupAgeMs }) => {
+    const machineText = withMachine && machine !== null ? ` on ${machine}` : ''
+    return `  ${claim ?? name}${machineText}${path === null ? '' : `: ${path}`} (${backupText(backupAgeMs)})`
   })
-  const rest = volumes.length - lines.length
-  return [heading, ...lines, ...(rest === 0 ? [] : [`  and ${rest} more: see \`kubectl get pv\``])]
+
+  const unlistedCount = volumes.length - lines.length
+  return [
+    heading,
+    ...lines,
+    ...(unlistedCount === 0 ? [] : [`  and ${unlistedCount} more: see \`kubectl get pv\``]),
+  ]
 }

@@ -216,7 +216,7 @@ export function groupBy<T>(items: readonly T[], keysOf: (item: T) => readonly st
  */
 const LEASE_GRACE_MS = 5_000
 /** The maximum age of a kubelet lease that still counts as fresh. The kubelet renews it every ten seconds. */
-const LEASE_FRESH_MS = 25_000
+const LEASE_FRESH_WINDOW_MS = 25_000
 
 /** Lookup tables for the Kubernetes objects, built once so that evaluating all apps takes linear time. */
 export class WorkloadIndex {
@@ -230,13 +230,14 @@ export class WorkloadIndex {
   readonly hasSecondMachine: boolean
   /** True if the Ingress check fails on every reachable server. */
   readonly hasNoEntryPoint: boolean
-  readonly #pods: ReadonlyMap<string, readonly AppPod[]>
-  readonly #volumes: ReadonlyMap<string | null, Volume>
-  readonly #labelled: ReadonlyMap<string, readonly Workload[]>
+  readonly #podsByOwner: ReadonlyMap<string, readonly AppPod[]>
+  readonly #volumesByClaim: ReadonlyMap<string | null, Volume>
+  readonly #workloadsByLabel: ReadonlyMap<string, readonly Workload[]>
 
-  constructor(read: Workloads, members: readonly MemberLiveness[], wallMs: number) {
-    const { pods = [], nodes = [], volumes = [] } = read.placement ?? {}
-    this.read = read
+  constructor(snapshot: Workloads, members: readonly MemberLiveness[], wallMs: number) {
+    const { pods = [], nodes = [], volumes = [] } = snapshot.placement ?? {}
+    this.read = snapshot
+
     const servers = members.filter(({ role, alive }) => role === 'server' && alive)
     this.hasNoEntryPoint = servers.length > 0 && servers.every(({ serving }) => serving?.isEntryPointDown)
     this.nodes = new Map(nodes.map((node) => [node.name, node]))
@@ -245,27 +246,34 @@ export class WorkloadIndex {
     const hasKubelet = ({ name, lastSeenMs }: MemberLiveness): boolean => {
       const { isReady = false, renewedAt = null } = this.nodes.get(name) ?? {}
       const lastSeenAt = lastSeenMs === null ? 0 : wallMs - lastSeenMs
-      return isReady && (renewedAt ?? 0) > Math.max(lastSeenAt + LEASE_GRACE_MS, read.readAt - LEASE_FRESH_MS)
+      return (
+        isReady &&
+        (renewedAt ?? 0) > Math.max(lastSeenAt + LEASE_GRACE_MS, snapshot.readAt - LEASE_FRESH_WINDOW_MS)
+      )
     }
 
     const unreachable = members.filter((member) => isUnreachableMember(member) && !hasKubelet(member))
     this.unreachable = new Map(unreachable.map(({ name, lastSeenMs }) => [name, wallMs - (lastSeenMs ?? 0)]))
     this.working = nodes.filter(({ name, isReady }) => isReady && !this.unreachable.has(name))
-    const apps = read.workloads.filter(
+
+    const apps = snapshot.workloads.filter(
       ({ kind, namespace }) => kind !== 'DaemonSet' && namespace !== 'kube-system',
     )
 
-    const takesApps = (node: AppNode): boolean =>
+    const acceptsApps = (node: AppNode): boolean =>
       acceptsPod(node, []) || apps.some(({ tolerations }) => acceptsPod(node, tolerations))
 
-    this.hasSecondMachine = this.working.values().filter(takesApps).take(2).toArray().length === 2
-    this.#pods = groupBy(pods, ({ owner }) => [owner])
-    this.#volumes = new Map(volumes.map((volume) => [volume.claim, volume]))
-    this.#labelled = groupBy(read.workloads, ({ namespace, labels }) => labelKeys(namespace, labels))
+    this.hasSecondMachine = this.working.values().filter(acceptsApps).take(2).toArray().length === 2
+
+    this.#podsByOwner = groupBy(pods, ({ owner }) => [owner])
+    this.#volumesByClaim = new Map(volumes.map((volume) => [volume.claim, volume]))
+    this.#workloadsByLabel = groupBy(snapshot.workloads, ({ namespace, labels }) =>
+      labelKeys(namespace, labels),
+    )
   }
 
   podsOf(workload: Workload): readonly AppPod[] {
-    return this.#pods.get(keyOf(workload)) ?? []
+    return this.#podsByOwner.get(keyOf(workload)) ?? []
   }
 
   isServing({ isReady, isLeaving, machine }: AppPod): boolean {
@@ -285,15 +293,18 @@ export class WorkloadIndex {
 
   localVolumeOf({ namespace, claims }: AppPod): Volume | undefined {
     return claims
-      .map((name) => this.#volumes.get(fullName({ namespace, name })))
+      .map((name) => this.#volumesByClaim.get(fullName({ namespace, name })))
       .find((volume) => volume?.machine != null)
   }
 
+  /** Returns the workloads whose pods the Service selects. */
   behind({ namespace, selector }: AppService): Workload[] {
-    const [fewest = []] = labelKeys(namespace, selector)
-      .map((key) => this.#labelled.get(key) ?? [])
+    const [candidates = []] = labelKeys(namespace, selector)
+      .map((key) => this.#workloadsByLabel.get(key) ?? [])
       .sort((a, b) => a.length - b.length)
-    return fewest.filter(({ labels }) => Object.entries(selector).every(([key, is]) => labels[key] === is))
+    return candidates.filter(({ labels }) =>
+      Object.entries(selector).every(([key, value]) => labels[key] === value),
+    )
   }
 }
 
