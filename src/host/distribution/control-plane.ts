@@ -15,25 +15,31 @@ export interface LocalControlPlane {
   kubeconfig(): Promise<string>
 }
 
-export const runsControlPlane = (own: LocalControlPlane): boolean => serving(own) !== null
+export const runsControlPlane = (controlPlane: LocalControlPlane): boolean =>
+  statusIfServing(controlPlane) !== null
 
 /**
  * Whether this machine is both a healthy Kubernetes server and muster's leader. During a change of leader, this can
  * briefly be true on two servers.
  */
-export function leadsControlPlane(own: LocalControlPlane): boolean {
-  const seen = serving(own)
-  return seen !== null && seen.cluster.leader === seen.self.id
+export function leadsControlPlane(controlPlane: LocalControlPlane): boolean {
+  const clusterStatus = statusIfServing(controlPlane)
+  return clusterStatus !== null && clusterStatus.cluster.leader === clusterStatus.self.id
 }
 
 /** Returns the cluster status if this machine is a healthy Kubernetes server, and null otherwise. */
-function serving({ distribution: planned, status }: LocalControlPlane): StatusDocument | null {
-  if (!isKubernetes(planned()?.kind ?? 'none')) return null
-  const seen = status()
-  const { self, distribution, problems } = seen
+function statusIfServing({
+  distribution: plannedDistribution,
+  status,
+}: LocalControlPlane): StatusDocument | null {
+  if (!isKubernetes(plannedDistribution()?.kind ?? 'none')) return null
+
+  const clusterStatus = status()
+  const { self, distribution, problems } = clusterStatus
   // Treat the server as working if etcd has exceeded its storage quota (NOSPACE), because etcd still serves reads.
   const isServing = distribution.healthy || problems.some(isSpaceAlarm)
-  return self.role === 'server' && self.stage === 'ready' && isServing ? seen : null
+
+  return self.role === 'server' && self.stage === 'ready' && isServing ? clusterStatus : null
 }
 
 export interface OwnClient {
@@ -41,34 +47,37 @@ export interface OwnClient {
   readonly api: KubernetesApi
   readonly watchedList: ListCollection
 }
-let client: OwnClient | null = null
+let cachedClient: OwnClient | null = null
 
 /**
  * Returns the administrator's client for the local API server. All components share its connections, so none may close
  * it. New credentials replace the client, and the old connections close once they are unused.
  */
-export async function ownClient(own: Pick<LocalControlPlane, 'kubeconfig'>): Promise<OwnClient> {
-  const kubeconfig = await own.kubeconfig()
-  if (client?.kubeconfig === kubeconfig) return client
+export async function ownClient(controlPlane: Pick<LocalControlPlane, 'kubeconfig'>): Promise<OwnClient> {
+  const kubeconfig = await controlPlane.kubeconfig()
+  if (cachedClient?.kubeconfig === kubeconfig) return cachedClient
+
   const { server, credentials } = parseKubeconfig(kubeconfig)
   const api = connectKubernetes(server, credentials)
-  client = { kubeconfig, api, watchedList: watchedLists(api) }
-  return client
+  cachedClient = { kubeconfig, api, watchedList: watchedLists(api) }
+  return cachedClient
 }
 
 /** Calls `use` with the API of {@link ownClient}. Every read reaches the API server. */
 export const withOwnApi = async <T>(
-  own: Pick<LocalControlPlane, 'kubeconfig'>,
+  controlPlane: Pick<LocalControlPlane, 'kubeconfig'>,
   use: (api: KubernetesApi) => Promise<T>,
-): Promise<T> => await use((await ownClient(own)).api)
+): Promise<T> => await use((await ownClient(controlPlane)).api)
 
-const base64 = z.base64().transform((text) => Buffer.from(text, 'base64').toString('utf8'))
+const base64TextSchema = z.base64().transform((text) => Buffer.from(text, 'base64').toString('utf8'))
 const kubeconfigSchema = z.object({
   clusters: z.tuple([
-    z.object({ cluster: z.object({ server: z.string(), 'certificate-authority-data': base64 }) }),
+    z.object({ cluster: z.object({ server: z.string(), 'certificate-authority-data': base64TextSchema }) }),
   ]),
   users: z.tuple([
-    z.object({ user: z.object({ 'client-certificate-data': base64, 'client-key-data': base64 }) }),
+    z.object({
+      user: z.object({ 'client-certificate-data': base64TextSchema, 'client-key-data': base64TextSchema }),
+    }),
   ]),
 })
 
@@ -79,6 +88,7 @@ export function parseKubeconfig(kubeconfig: string): {
   const { clusters, users } = kubeconfigSchema.parse(parse(kubeconfig))
   const [{ cluster }] = clusters
   const [{ user }] = users
+
   const credentials = {
     ca: cluster['certificate-authority-data'],
     cert: user['client-certificate-data'],

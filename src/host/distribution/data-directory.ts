@@ -8,77 +8,90 @@ import { freeBytes, inMebibytes } from '../base/files/free-space.ts'
 import { noSpace } from './datastore-problems.ts'
 import type { Marker } from './marker.ts'
 
+/** Renames a data directory to an unused `.aside-EPOCH-N` name, and returns the new path. */
 export async function moveAside(directory: string, epoch: number): Promise<string> {
-  let aside: string
-  let n = 1
-  do aside = `${directory}.aside-${epoch}-${n++}`
-  while (existsSync(aside))
-  await rename(directory, aside)
+  let backupPath: string
+  let suffix = 1
+  do backupPath = `${directory}.aside-${epoch}-${suffix++}`
+  while (existsSync(backupPath))
+
+  await rename(directory, backupPath)
   await syncDirectory(dirname(directory))
-  return aside
+  return backupPath
 }
 
 /**
- * Replaces a data directory with one that `make` creates. Returns where the old data was moved, or null if none
+ * Replaces a data directory with one that `createData` fills. Returns where the old data was moved, or null if none
  * existed.
  */
 export async function replaceData(
   directory: string,
   epoch: number,
-  make: (part: string) => Promise<void>,
+  createData: (partialPath: string) => Promise<void>,
 ): Promise<string | null> {
-  const part = `${directory}.part`
-  await rm(part, { recursive: true, force: true })
-  await makeDirectoryDurably(part)
+  const partialPath = `${directory}.part`
+  await rm(partialPath, { recursive: true, force: true })
+  await makeDirectoryDurably(partialPath)
+
   try {
-    await make(part)
-    await syncTree(part)
+    await createData(partialPath)
+    await syncTree(partialPath)
   } catch (error) {
     // Remove the partial data: the disk may be full, and the old datastore needs the space if it resumes.
-    await rm(part, { recursive: true, force: true }).catch(() => undefined)
+    await rm(partialPath, { recursive: true, force: true }).catch(() => undefined)
     throw error
   }
-  const aside = existsSync(directory) ? await moveAside(directory, epoch) : null
-  await rename(part, directory)
+
+  const backupPath = existsSync(directory) ? await moveAside(directory, epoch) : null
+  await rename(partialPath, directory)
   await syncDirectory(dirname(directory))
-  return aside
+  return backupPath
 }
 
 /** Disk space that must remain free after a copy, because etcd allocates its write-ahead log in 64 MiB files. */
-const SPARE_BYTES = 192 * 2 ** 20
+const MIN_FREE_BYTES = 192 * 2 ** 20
 
 /** Makes a safety copy of the directory. Returns the copy's path, or null if the copy already exists. */
 export async function copyAside(directory: string, name: string): Promise<string | null> {
-  const aside = `${directory}.aside-${name}`
-  if (existsSync(aside)) return null
-  const part = `${directory}.part`
-  await rm(part, { recursive: true, force: true })
+  const backupPath = `${directory}.aside-${name}`
+  if (existsSync(backupPath)) return null
+
+  const partialPath = `${directory}.part`
+  await rm(partialPath, { recursive: true, force: true })
   await checkFreeSpace(directory)
+
   try {
-    await cp(directory, part, { recursive: true, preserveTimestamps: true, mode: constants.COPYFILE_FICLONE })
-    await syncTree(part)
+    await cp(directory, partialPath, {
+      recursive: true,
+      preserveTimestamps: true,
+      mode: constants.COPYFILE_FICLONE,
+    })
+    await syncTree(partialPath)
   } catch (error) {
     // Remove the partial copy: the disk may be full, and the datastore needs the space.
-    await rm(part, { recursive: true, force: true }).catch(() => undefined)
+    await rm(partialPath, { recursive: true, force: true }).catch(() => undefined)
     throw error
   }
-  await rename(part, aside)
+
+  await rename(partialPath, backupPath)
   await syncDirectory(dirname(directory))
-  return aside
+  return backupPath
 }
 
 async function checkFreeSpace(directory: string): Promise<void> {
-  const free = await freeBytes(directory)
-  const needed = (await bytesIn(directory)) + SPARE_BYTES
-  if (free >= needed) return
+  const availableBytes = await freeBytes(directory)
+  const neededBytes = (await bytesIn(directory)) + MIN_FREE_BYTES
+  if (availableBytes >= neededBytes) return
+
   throw noSpace(
-    `muster must first make a safety copy of ${directory}, which needs ${inMebibytes(needed)}, but only ${inMebibytes(free)} are free`,
+    `muster must first make a safety copy of ${directory}, which needs ${inMebibytes(neededBytes)}, but only ${inMebibytes(availableBytes)} are free`,
   )
 }
 
 export async function bytesIn(path: string): Promise<number> {
-  const found = await lstat(path)
-  if (!found.isDirectory()) return found.size
+  const stats = await lstat(path)
+  if (!stats.isDirectory()) return stats.size
+
   let bytes = 0
   for (const entry of await readdir(path, { recursive: true, withFileTypes: true })) {
     if (entry.isFile()) bytes += (await lstat(join(entry.parentPath, entry.name))).size
@@ -86,15 +99,18 @@ export async function bytesIn(path: string): Promise<number> {
   return bytes
 }
 
+/** Replaces the directory with its safety copy called `name`. Does nothing if that copy does not exist. */
 export async function restoreCopy(directory: string, name: string): Promise<void> {
-  const aside = `${directory}.aside-${name}`
-  if (!existsSync(aside)) return
-  const part = `${directory}.part`
-  await rm(part, { recursive: true, force: true })
-  if (existsSync(directory)) await rename(directory, part)
-  await rename(aside, directory)
+  const backupPath = `${directory}.aside-${name}`
+  if (!existsSync(backupPath)) return
+
+  const partialPath = `${directory}.part`
+  await rm(partialPath, { recursive: true, force: true })
+  if (existsSync(directory)) await rename(directory, partialPath)
+  await rename(backupPath, directory)
   await syncDirectory(dirname(directory))
-  await rm(part, { recursive: true, force: true })
+
+  await rm(partialPath, { recursive: true, force: true })
 }
 
 export const copyNameBeforeRestore = ({ genesis, epoch }: Marker): string =>
@@ -102,17 +118,24 @@ export const copyNameBeforeRestore = ({ genesis, epoch }: Marker): string =>
 
 /**
  * Rolls back an interrupted restore by putting back the copy of the data directory that was made before the restore.
- * Does nothing if the directory's metadata (`found`) shows that the restore completed.
+ * Does nothing if the directory's metadata (`storedMarker`) shows that the restore completed.
  */
-export async function undoRestore(directory: string, found: Marker | null, wanted: Marker): Promise<void> {
-  const isOther = found === null ? existsSync(directory) : found.genesis !== wanted.genesis
-  if (isOther) return
-  const last = found?.epoch ?? wanted.epoch - 1
-  for (let { epoch } = wanted; epoch > last; epoch--) {
-    await restoreCopy(directory, copyNameBeforeRestore({ ...wanted, epoch }))
+export async function undoRestore(
+  directory: string,
+  storedMarker: Marker | null,
+  desired: Marker,
+): Promise<void> {
+  const isOtherCluster =
+    storedMarker === null ? existsSync(directory) : storedMarker.genesis !== desired.genesis
+  if (isOtherCluster) return
+
+  const storedEpoch = storedMarker?.epoch ?? desired.epoch - 1
+  for (let { epoch } = desired; epoch > storedEpoch; epoch--) {
+    await restoreCopy(directory, copyNameBeforeRestore({ ...desired, epoch }))
   }
 }
 
+/** Lists the safety copies and the moved-away versions of a data directory. */
 export function asideOf(directory: string): string[] {
   const parent = dirname(directory)
   return namesIn(parent)
@@ -124,6 +147,7 @@ export function asideOf(directory: string): string[] {
 /** The placeholder entry for an unreadable directory, so that the directory is not mistaken for an empty one. */
 export const UNREADABLE = '(unreadable)'
 
+/** Lists a directory's entries. A missing directory is empty, and an unreadable one lists only {@link UNREADABLE}. */
 export function namesIn(path: string): string[] {
   try {
     return readdirSync(path)

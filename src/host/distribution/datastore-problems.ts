@@ -23,7 +23,7 @@ export class DatastoreError extends Error {
 export const failure = (code: ProblemCode, message: string, hint: string): DatastoreError =>
   new DatastoreError({ code, severity: 'error', message, hint })
 
-const describe = (marker: Marker | null): string =>
+const describeCluster = (marker: Marker | null): string =>
   marker === null
     ? 'an unknown cluster (its marker is missing or unreadable)'
     : `cluster ${marker.genesis.slice(0, 12)}, epoch ${marker.epoch}`
@@ -34,18 +34,18 @@ export interface ServerAndPeers {
 }
 
 /** Returns instructions for rejoining the datastore, or null if there is no other server to copy the data from. */
-export const howToRejoin = ({ self: { name }, members: [other] }: ServerAndPeers): string | null =>
-  other === undefined
+export const howToRejoin = ({ self: { name }, members: [otherServer] }: ServerAndPeers): string | null =>
+  otherServer === undefined
     ? null
-    : `run this on ${other.name}: \`muster node demote ${name}\`, then, once ${name} is an agent, \`muster node promote ${name}\``
+    : `run this on ${otherServer.name}: \`muster node demote ${name}\`, then, once ${name} is an agent, \`muster node promote ${name}\``
 
 export const RESTORE_HINT =
   'there is no other server to copy from: `muster snapshot list` shows the backups, and `muster snapshot restore` restores one'
 
-export const foreignData = (path: string, found: Marker | null, wanted: Marker): DatastoreError =>
+export const foreignData = (path: string, stored: Marker | null, expected: Marker): DatastoreError =>
   failure(
     'datastore.foreign-data',
-    `${path} holds the datastore of ${describe(found)}, but this node belongs to ${describe(wanted)}; muster does not modify that data`,
+    `${path} holds the datastore of ${describeCluster(stored)}, but this node belongs to ${describeCluster(expected)}; muster does not modify that data`,
     `if you do not need that data on this machine, move it away: \`mv ${path} ${path}.old\`; muster then continues automatically`,
   )
 
@@ -84,10 +84,10 @@ export const staleMember = (cluster: ServerAndPeers): DatastoreError =>
     `put the etcd data directory back; if the data is lost, ${howToRejoin(cluster) ?? RESTORE_HINT}`,
   )
 
-export const wrongCluster = (found: string, wanted: string, cluster: ServerAndPeers): DatastoreError =>
+export const wrongCluster = (reported: string, expected: string, cluster: ServerAndPeers): DatastoreError =>
   failure(
     'datastore.wrong-cluster',
-    `etcd reports the cluster ID ${found}, but the plan records ${wanted}`,
+    `etcd reports the cluster ID ${reported}, but the plan records ${expected}`,
     `muster does not join or change this datastore; if the other servers have the correct data, ${howToRejoin(cluster) ?? RESTORE_HINT}`,
   )
 
@@ -110,10 +110,10 @@ export const etcdNotFetched = (cause: Pick<HostProblem, 'message' | 'hint'> | nu
     hint: cause?.hint ?? 'wait for the download to finish',
   })
 
-export const notAnEtcdRelease = (why: string): DatastoreError =>
+export const notAnEtcdRelease = (reason: string): DatastoreError =>
   failure(
     'datastore.not-fetched',
-    `could not unpack etcd from the file configured in muster.distribution.download: ${why}`,
+    `could not unpack etcd from the file configured in muster.distribution.download: ${reason}`,
     'specify an official release archive, such as etcd-v3.5.21-linux-amd64.tar.gz, and its checksum',
   )
 
@@ -127,10 +127,10 @@ export const unusableEtcd = (binary: string, output: string): DatastoreError =>
 export const notExecutable = (binary: string): DatastoreError =>
   failure('datastore.no-etcd', `${binary} is not executable`, `\`chmod 755 ${binary}\``)
 
-export const brokenEtcd = (binary: string, found: string): DatastoreError =>
+export const brokenEtcd = (binary: string, defect: string): DatastoreError =>
   failure(
     'datastore.no-etcd',
-    `${binary} is ${found}`,
+    `${binary} is ${defect}`,
     'replace the file with an etcd binary for this machine, or reinstall the package that the file came from',
   )
 
@@ -141,10 +141,14 @@ export const slowEtcd = (binary: string, seconds: number): DatastoreError =>
     'muster keeps trying; check the CPU load with `top`, and look for disk errors with `dmesg`',
   )
 
-export const unknownEtcd = (binary: string, version: string, known: readonly string[]): DatastoreError =>
+export const unknownEtcd = (
+  binary: string,
+  version: string,
+  supportedSeries: readonly string[],
+): DatastoreError =>
   failure(
     'datastore.etcd-version',
-    `${binary} is etcd ${version}, but muster supports only ${known.join(' and ')}`,
+    `${binary} is etcd ${version}, but muster supports only ${supportedSeries.join(' and ')}`,
     'specify an etcd 3.5 release in muster.distribution.download, or install etcd-server from Debian 12 or 13; muster has not touched any data',
   )
 
@@ -162,14 +166,14 @@ export const addressMissing = (address: string): DatastoreError =>
     'wait for the mesh interface to come up. If the mesh is disabled (vpn.mode none), restore this IP address, because a server’s address must not change',
   )
 
-export const noSpace = (what: string): DatastoreError =>
+export const noSpace = (detail: string): DatastoreError =>
   failure(
     'datastore.no-space',
-    `no space left for the datastore: ${what}`,
+    `no space left for the datastore: ${detail}`,
     'free some space on the disk; muster keeps trying',
   )
 
-const MAKE_ROOM =
+const FREE_SPACE_HINT =
   'free up space with etcdctl, as described in docs/troubleshooting.md under “A full datastore”'
 
 /** Reports etcd's NOSPACE alarm. Only k3s defragments itself and clears the alarm on restart, so its hint differs. */
@@ -180,8 +184,8 @@ export const spaceAlarm = (kind: 'etcd' | KubernetesKind): HostProblem => ({
   isSpaceAlarm: true,
   hint:
     kind === 'k3s'
-      ? `raise the quota from 2 GiB to 8 GiB with \`muster config add distribution.args --etcd-arg=quota-backend-bytes=8589934592\`, then delete the objects that filled the datastore. Alternatively, ${MAKE_ROOM}`
-      : MAKE_ROOM,
+      ? `raise the quota from 2 GiB to 8 GiB with \`muster config add distribution.args --etcd-arg=quota-backend-bytes=8589934592\`, then delete the objects that filled the datastore. Alternatively, ${FREE_SPACE_HINT}`
+      : FREE_SPACE_HINT,
 })
 
 /**
@@ -229,10 +233,10 @@ export const noMemberReachable = (names: readonly string[], reason: string): Dat
     'muster keeps trying; check those members with `muster status`',
   )
 
-export const changeRefused = (what: string, output: string): DatastoreError =>
+export const changeRefused = (change: string, output: string): DatastoreError =>
   failure(
     'datastore.change-refused',
-    `the datastore cannot ${what} now: ${output}`,
+    `the datastore cannot ${change} now: ${output}`,
     'muster keeps trying; all members must be running, and only one server can join at a time',
   )
 
@@ -271,10 +275,10 @@ export const notSaved = (output: string): DatastoreError =>
     'try again, or run the command on another server',
   )
 
-export const keepsFailing = (times: number, how: string, output: string): DatastoreError =>
+export const keepsFailing = (exitCount: number, exitStatus: string, output: string): DatastoreError =>
   failure(
     'datastore.keeps-failing',
-    `etcd exited ${times} times in a row (${how}); its last message: ${output}`,
+    `etcd exited ${exitCount} times in a row (${exitStatus}); its last message: ${output}`,
     '`muster logs --k3s` shows etcd’s full output; muster keeps restarting etcd, with increasing delays',
   )
 
@@ -306,9 +310,11 @@ export const movedAside = (paths: readonly string[]): HostProblem => ({
   hint: 'delete the data when you no longer need it; muster never deletes it',
 })
 
+/** Converts any error of a reconcile pass into the problem that `muster status` displays. */
 export function problemOf(error: unknown, directory: string): HostProblem {
   if (error instanceof DatastoreError) return error.problem
   const message = errorText(error)
+
   switch (errorCode(error)) {
     case 'ENOSPC':
     case 'EDQUOT':

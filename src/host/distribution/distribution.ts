@@ -1,6 +1,6 @@
 /**
  * Runs the distribution that the plan specifies (k3s, k0s, etcd or none), regardless of the local configuration file.
- * With kind `none`, the running program is stopped and its data is kept.
+ * With kind `none`, the running process is stopped and its data is kept.
  */
 import { resolve } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
@@ -52,7 +52,7 @@ export interface DistributionOptions {
     readonly externalDatastore: () => string | null
   }
   /** Called when the observed state changes, but never synchronously from `apply`. */
-  onFacts(facts: DistributionFacts): void
+  onFacts(observed: DistributionFacts): void
   readonly log: WriteLog
   count(counter: string): void
   readonly onBug?: OnBug
@@ -62,56 +62,61 @@ export function startDistribution(options: DistributionOptions): Distribution {
   return new SwitchingDistribution(options)
 }
 
-type Kind = 'etcd' | KubernetesKind
+type BackendKind = 'etcd' | KubernetesKind
 
-/** Delegates to the current distribution's reconciler. On a switch, it stops the old program first. */
+/** Delegates to the current distribution's reconciler. On a switch, it stops the old distribution first. */
 class SwitchingDistribution implements Distribution {
   readonly #options: DistributionOptions
-  #kind: Kind
+  #kind: BackendKind
   #reconciler: Distribution
-  #order: DistributionOrder | null = null
-  #change: Promise<void> | null = null
+  #spec: DistributionOrder | null = null
+  #pendingSwitch: Promise<void> | null = null
   #isStopped = false
   /** Used to delete the downloaded k3s or k0s binaries and images once the cluster no longer runs Kubernetes. */
-  readonly #left: SharedFiles
+  readonly #leftoverFiles: SharedFiles
   readonly #stopping = new AbortController()
 
   constructor(options: DistributionOptions) {
     this.#options = options
     const { expected = 'etcd', kubernetes } = options
     this.#kind = isKubernetes(expected) && kubernetes !== undefined ? expected : 'etcd'
-    this.#reconciler = this.#start(this.#kind)
-    this.#left = new SharedFiles(kubernetes?.content ?? null, options.count)
-    if (kubernetes?.socketPath !== undefined) void this.#renewal(kubernetes, kubernetes.socketPath)
+    this.#reconciler = this.#startReconciler(this.#kind)
+
+    this.#leftoverFiles = new SharedFiles(kubernetes?.content ?? null, options.count)
+    if (kubernetes?.socketPath !== undefined)
+      void this.#runCertificateRenewal(kubernetes, kubernetes.socketPath)
   }
 
-  #renewal(
+  #runCertificateRenewal(
     { root, serviceManager: manager, dataDirectory }: NonNullable<DistributionOptions['kubernetes']>,
     socketPath: string,
   ): Promise<void> {
     const renewal = new CertificateRenewal({
       manager: manager ?? serviceManager(root),
       socketPath,
-      order: () => this.#order,
+      order: () => this.#spec,
       dataOf: (kind) => dataDirectory ?? DEFAULT_DATA_DIRECTORY[kind],
       log: this.#options.log,
     })
     return renewal.live(this.#stopping.signal)
   }
 
-  apply(order: DistributionOrder): void {
-    this.#order = order
-    if (this.#change !== null) return
-    const kind = order.kind === 'none' ? this.#kind : order.kind
-    const isImpossible = isKubernetes(kind) && this.#options.kubernetes === undefined
-    if (kind !== this.#kind && !isImpossible) {
-      this.#change = this.#changeTo(kind)
+  apply(spec: DistributionOrder): void {
+    this.#spec = spec
+    if (this.#pendingSwitch !== null) return
+
+    const kind = spec.kind === 'none' ? this.#kind : spec.kind
+    const isUnsupported = isKubernetes(kind) && this.#options.kubernetes === undefined
+    if (kind !== this.#kind && !isUnsupported) {
+      this.#pendingSwitch = this.#switchTo(kind)
       return
     }
+
     // If the cluster does not run Kubernetes, delete the downloaded k3s and k0s files. Keep the etcd release archives,
     // because other machines may download them from this machine.
-    if (this.#needsNoFiles(order)) this.#left.keep((this.#options.etcd ?? []).map(({ sha256 }) => sha256))
-    this.#reconciler.apply(order)
+    if (this.#needsNoFiles(spec))
+      this.#leftoverFiles.keep((this.#options.etcd ?? []).map(({ sha256 }) => sha256))
+    this.#reconciler.apply(spec)
   }
 
   /**
@@ -127,8 +132,8 @@ class SwitchingDistribution implements Distribution {
   }
 
   async kubeconfig(address: string): Promise<string> {
-    const isOrdered = this.#order !== null && this.#order.kind !== 'none'
-    if (this.#options.expected === 'none' && !isOrdered) throw meshOnlyCluster()
+    const hasDistribution = this.#spec !== null && this.#spec.kind !== 'none'
+    if (this.#options.expected === 'none' && !hasDistribution) throw meshOnlyCluster()
     return this.#reconciler.kubeconfig(address)
   }
 
@@ -156,44 +161,45 @@ class SwitchingDistribution implements Distribution {
     uncordon: () => this.#reconciler.drainer.uncordon(),
   }
 
-  async stop(keep?: boolean): Promise<void> {
+  async stop(keepRunning?: boolean): Promise<void> {
     this.#isStopped = true
     this.#stopping.abort()
-    await this.#change
-    await this.#reconciler.stop(keep)
+    await this.#pendingSwitch
+    await this.#reconciler.stop(keepRunning)
   }
 
-  async #changeTo(kind: Kind): Promise<void> {
-    const hasEnded = await this.#reconciler.stop().then(
+  async #switchTo(kind: BackendKind): Promise<void> {
+    const hasStopped = await this.#reconciler.stop().then(
       () => true,
       () => false,
     )
-    if (hasEnded) this.#kind = kind
-    this.#reconciler = this.#start(this.#kind)
+    if (hasStopped) this.#kind = kind
+    this.#reconciler = this.#startReconciler(this.#kind)
 
-    if (!hasEnded && this.#order !== null) {
-      // The old distribution's reconciler reports why its program cannot be stopped, until the switch is tried again.
-      this.#reconciler.apply(this.#order)
+    if (!hasStopped && this.#spec !== null) {
+      // The old distribution's reconciler reports why its process cannot be stopped, until the switch is tried again.
+      this.#reconciler.apply(this.#spec)
       await sleep(POLL_BLOCKED_MS, null, { signal: this.#stopping.signal }).catch(() => undefined)
     }
 
-    this.#change = null
+    this.#pendingSwitch = null
     if (this.#isStopped) return
     this.#options.onFacts(this.#reconciler.facts())
-    if (this.#order !== null) this.apply(this.#order)
+    if (this.#spec !== null) this.apply(this.#spec)
   }
 
-  #start(kind: Kind): Distribution {
+  #startReconciler(kind: BackendKind): Distribution {
     const { kubernetes, onFacts, log, count, onBug } = this.#options
     const runDirectory = resolve(this.#options.runDirectory)
-    const report = {
-      onFacts: (facts: DistributionFacts) => {
-        if (this.#kind === kind && this.#change === null) onFacts(facts)
+    const callbacks = {
+      onFacts: (observed: DistributionFacts) => {
+        if (this.#kind === kind && this.#pendingSwitch === null) onFacts(observed)
       },
       log,
       count,
       onBug,
     }
+
     if (kind !== 'etcd' && kubernetes !== undefined) {
       const { directories, dataDirectory, binDirectory, externalDatastore, socketPath, ...options } =
         kubernetes
@@ -205,20 +211,23 @@ class SwitchingDistribution implements Distribution {
         binDirectory,
         dataDirectory: dataDirectory ?? DEFAULT_DATA_DIRECTORY[kind],
       }
+
       const distro =
         kind === 'k3s'
           ? k3sDistro({ ...paths, externalDatastore })
           : k0sDistro({ ...paths, content: options.content })
       return new DatastoreReconciler(
-        { ...report, directory, pollFastMs: KUBERNETES_POLL_FAST_MS },
-        (driving) => new KubernetesBackend({ ...options, ...report }, distro, driving),
+        { ...callbacks, directory, pollFastMs: KUBERNETES_POLL_FAST_MS },
+        (reconciler) => new KubernetesBackend({ ...options, ...callbacks }, distro, reconciler),
       )
     }
+
     const { etcd = [], etcdBinary = '/usr/bin/etcd' } = this.#options
     const directory = resolve(this.#options.directory)
-    const named = etcd.find(({ arch }) => arch === ownArchitecture())
-    const library = kubernetes?.content ?? null
-    const release = (named && library && new EtcdRelease(directory, named, library)) ?? null
+    const archive = etcd.find(({ arch }) => arch === ownArchitecture())
+    const contentStore = kubernetes?.content ?? null
+    const release = (archive && contentStore && new EtcdRelease(directory, archive, contentStore)) ?? null
+
     const paths = {
       directory,
       runDirectory,
@@ -228,9 +237,10 @@ class SwitchingDistribution implements Distribution {
       clientPort: this.#options.clientPort ?? 2379,
       peerPort: this.#options.peerPort ?? 2380,
     }
+
     return new DatastoreReconciler(
-      { ...report, directory, pollFastMs: POLL_FAST_MS },
-      (driving) => new EtcdBackend(paths, driving),
+      { ...callbacks, directory, pollFastMs: POLL_FAST_MS },
+      (reconciler) => new EtcdBackend(paths, reconciler),
     )
   }
 }

@@ -7,6 +7,7 @@ import { addressMissing, portTaken } from './datastore-problems.ts'
 export async function checkPortFree(address: string, port: number): Promise<void> {
   const server = createServer()
   server.listen({ host: address, port, exclusive: true })
+
   try {
     await once(server, 'listening')
   } catch (error) {
@@ -15,6 +16,7 @@ export async function checkPortFree(address: string, port: number): Promise<void
     if (code === 'EADDRNOTAVAIL') throw addressMissing(address)
     throw error
   }
+
   server.close()
   await once(server, 'close')
 }

@@ -42,11 +42,14 @@ export function readMarker(path: string): Marker | null {
 }
 
 /**
- * Whether the etcd data on disk (`found`) is an earlier generation of the `wanted` datastore, and so can be used to
- * rebuild it. Generations before `made` do not qualify, because the datastore was created from scratch at that point.
+ * Whether the etcd data on disk (`stored`) is an earlier generation of the `desired` datastore, and so can be used to
+ * rebuild it. Generations before `bootstrapEpoch` do not qualify, because the datastore was created from scratch then.
  */
-export const isEarlierEpoch = (found: Marker | null, wanted: Marker, made: number): boolean =>
-  found !== null && found.genesis === wanted.genesis && found.epoch >= made && found.epoch < wanted.epoch
+export const isEarlierEpoch = (stored: Marker | null, desired: Marker, bootstrapEpoch: number): boolean =>
+  stored !== null &&
+  stored.genesis === desired.genesis &&
+  stored.epoch >= bootstrapEpoch &&
+  stored.epoch < desired.epoch
 
 const markerSchema = z.strictObject({
   version: z.literal(1),

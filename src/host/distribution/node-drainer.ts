@@ -39,10 +39,10 @@ export class DrainError extends Error {
 export class PodsRemainError extends DrainError {}
 
 /** Returns a drainer that does nothing, for machines that run no pods. */
-export function noDrainer(why: string, log: WriteLog): NodeDrainer {
+export function noDrainer(reason: string, log: WriteLog): NodeDrainer {
   return {
     drain: async () => {
-      log('info', 'drain.nothing', { why })
+      log('info', 'drain.nothing', { why: reason })
       return false
     },
     uncordon: async () => undefined,

@@ -27,13 +27,17 @@ export interface OpenedBackup {
   readonly secrets: BackupSecrets
 }
 
-export const openedBackupPath = (backups: string, id: Digest): string => join(backups, 'open', id)
+export const openedBackupPath = (backupsDirectory: string, id: Digest): string =>
+  join(backupsDirectory, 'open', id)
 
 /** Reads an unpacked backup. `directory` is the distribution's state directory, a sibling of `backups`. */
 export async function readOpenedBackup(directory: string, id: Digest): Promise<OpenedBackup> {
-  const opened = openedBackupPath(join(dirname(directory), 'backups'), id)
-  const path = join(opened, 'snapshot')
-  if (!existsSync(path)) throw backupMissing(id, opened)
-  const secrets = backupSecretsSchema.parse(JSON.parse(await readFile(join(opened, 'secrets.json'), 'utf8')))
+  const backupDirectory = openedBackupPath(join(dirname(directory), 'backups'), id)
+  const path = join(backupDirectory, 'snapshot')
+  if (!existsSync(path)) throw backupMissing(id, backupDirectory)
+
+  const secrets = backupSecretsSchema.parse(
+    JSON.parse(await readFile(join(backupDirectory, 'secrets.json'), 'utf8')),
+  )
   return { path, secrets }
 }

@@ -28,7 +28,7 @@ export const STABLE_MS = 60_000
  * The backoff between bootstrap attempts. Each attempt leaves up to 128 MiB of etcd logs, which muster never deletes. A
  * bootstrap that always fails makes eight attempts on the first day, and ten in a month.
  */
-export const bootstrapBackoffMs = (times: number): number => 10_000 * 4 ** times
+export const bootstrapBackoffMs = (retries: number): number => 10_000 * 4 ** retries
 /**
  * The number of consecutive exits after which a problem is reported. A single exit is normal, because a join can fail
  * while another etcd membership change is in progress.

@@ -32,7 +32,8 @@ export function etcdArguments(member: EtcdMemberConfig, bootstrap: EtcdBootstrap
   const peerUrl = urlOf(address, peerPort)
   const clientUrl = urlOf(address, clientPort)
   // In `--initial-cluster`, the other members can have placeholder names, because etcd matches them by peer URL.
-  const cluster = [`${name}=${peerUrl}`, ...bootstrap.others.map((url, i) => `member-${i}=${url}`)]
+  const initialCluster = [`${name}=${peerUrl}`, ...bootstrap.others.map((url, i) => `member-${i}=${url}`)]
+
   return [
     `--name=${name}`,
     `--data-dir=${member.dataDirectory}`,
@@ -52,7 +53,7 @@ export function etcdArguments(member: EtcdMemberConfig, bootstrap: EtcdBootstrap
     // Do not check a peer's IP address against its certificate, because the peer may connect from a second LAN address.
     // The check adds no security, because anyone with the CA key can issue a certificate for any address.
     '--experimental-peer-skip-client-san-verification',
-    `--initial-cluster=${cluster.join(',')}`,
+    `--initial-cluster=${initialCluster.join(',')}`,
     `--initial-cluster-state=${bootstrap.state}`,
     `--initial-cluster-token=${bootstrap.token}`,
     '--strict-reconfig-check',
@@ -74,7 +75,7 @@ export function etcdArguments(member: EtcdMemberConfig, bootstrap: EtcdBootstrap
 }
 
 /** The flags that identify an etcd member. Other flags are tuning, and changing them does not force a restart. */
-const IDENTITY = [
+const IDENTITY_FLAGS = [
   '--name=',
   '--data-dir=',
   '--listen-peer-urls=',
@@ -85,9 +86,9 @@ const IDENTITY = [
   '--peer-cert-file=',
 ]
 
-export function isSameMember(running: readonly string[], wanted: readonly string[]): boolean {
-  return IDENTITY.every((flag) => {
-    const value = wanted.find((argument) => argument.startsWith(flag))
-    return value !== undefined && running.includes(value)
+export function isSameMember(runningArgs: readonly string[], desiredArgs: readonly string[]): boolean {
+  return IDENTITY_FLAGS.every((flag) => {
+    const value = desiredArgs.find((argument) => argument.startsWith(flag))
+    return value !== undefined && runningArgs.includes(value)
   })
 }

@@ -14,13 +14,16 @@ const INSPECTED_BYTES = 16_384
 
 /** Whether etcd has created its write-ahead log but committed nothing. Returns false if the log is unreadable. */
 export function isLogBlank(etcdDirectory: string): boolean {
-  const wal = join(etcdDirectory, 'member/wal')
-  const segments = namesIn(wal).filter((name) => name.endsWith('.wal'))
+  const walDirectory = join(etcdDirectory, 'member/wal')
+  const segments = namesIn(walDirectory).filter((name) => name.endsWith('.wal'))
   if (segments.join() !== FIRST_SEGMENT) return false
+
   try {
-    const { records, rest } = parseSegment(readPart(join(wal, FIRST_SEGMENT), 0, INSPECTED_BYTES))
-    const isEnd = rest.length > 0 && rest.every((byte) => byte === 0)
-    return isEnd && !records.some((record) => commitIndexOf(record) > 0n)
+    const { records, rest: trailingBytes } = parseSegment(
+      readPart(join(walDirectory, FIRST_SEGMENT), 0, INSPECTED_BYTES),
+    )
+    const hasReachedEnd = trailingBytes.length > 0 && trailingBytes.every((byte) => byte === 0)
+    return hasReachedEnd && !records.some((record) => commitIndexOf(record) > 0n)
   } catch {
     return false
   }

@@ -66,10 +66,10 @@ export interface EtcdClient {
   status(url: string): Promise<MemberStatus>
   linearizableRead(url: string): Promise<void>
   /**
-   * Lists up to `most` keys that have the prefix and sort after the key `after`. An empty prefix matches all keys. If
-   * `most` is 0, the keys are only counted.
+   * Lists up to `limit` keys that have the prefix and sort after the key `after`. An empty prefix matches all keys. If
+   * `limit` is 0, the keys are only counted.
    */
-  list(url: string, prefix: string, most: number, after?: string): Promise<KeyRange>
+  list(url: string, prefix: string, limit: number, after?: string): Promise<KeyRange>
   deleteAll(url: string, prefix: string): Promise<void>
   addLearner(url: string, peerUrl: string): Promise<MemberList>
   /** Changes a voting member's peer URL. Do not use it on a learner, which etcd 3.4 would then list as a voter. */
@@ -85,24 +85,24 @@ export interface EtcdClient {
 /** The size limit for a response. A list of 100 members takes 30 KB, and a snapshot chunk 32 KiB. */
 const MESSAGE_MAX_BYTES = 1024 * 1024
 
-/** Creates an etcd client. `name` is the TLS server name to verify, if the certificates do not contain the address. */
-export function connectEtcd(credentials: ClientCredentials, name?: string): EtcdClient {
+/** Creates an etcd client. `serverName` is the TLS name to verify, if the certificates do not contain the address. */
+export function connectEtcd(credentials: ClientCredentials, serverName?: string): EtcdClient {
   const connections = new Map<string, MemberConnection>()
 
   const connectionTo = (url: string): MemberConnection => {
-    const connection = connections.get(url) ?? new MemberConnection(url, credentials, name)
+    const connection = connections.get(url) ?? new MemberConnection(url, credentials, serverName)
     connections.set(url, connection)
     return connection
   }
 
   const call = async <T>(
     url: string,
-    ask: (connection: MemberConnection, options: CallOptions) => Promise<T>,
+    sendRequest: (connection: MemberConnection, options: CallOptions) => Promise<T>,
     timeoutMs = REQUEST_MS,
   ): Promise<T> => {
     const connection = connectionTo(url)
     try {
-      return await ask(connection, { timeoutMs })
+      return await sendRequest(connection, { timeoutMs })
     } catch (error) {
       throw connection.failed(error)
     }
@@ -114,7 +114,7 @@ export function connectEtcd(credentials: ClientCredentials, name?: string): Etcd
     async status(url) {
       const status = await call(url, ({ maintenance }, options) => maintenance.status({}, options))
       return {
-        clusterId: hexOf(status.header?.clusterId),
+        clusterId: toHex(status.header?.clusterId),
         memberId: String(status.header?.memberId ?? 0),
         version: status.version.slice(0, 32),
         isLearner: status.isLearner,
@@ -126,9 +126,9 @@ export function connectEtcd(credentials: ClientCredentials, name?: string): Etcd
     async linearizableRead(url) {
       await call(url, ({ kv }, options) => kv.range({ key: new TextEncoder().encode('health') }, options))
     },
-    async list(url, prefix, most, after) {
-      const from = after === undefined ? {} : { key: new TextEncoder().encode(`${after}\0`) }
-      const request = { ...rangeOf(prefix), ...from, limit: BigInt(most), countOnly: most === 0 }
+    async list(url, prefix, limit, after) {
+      const startKey = after === undefined ? {} : { key: new TextEncoder().encode(`${after}\0`) }
+      const request = { ...rangeOf(prefix), ...startKey, limit: BigInt(limit), countOnly: limit === 0 }
       const { header, count, kvs } = await call(url, ({ kv }, options) => kv.range(request, options))
       return {
         revision: Number(header?.revision ?? 0n),
@@ -207,20 +207,22 @@ class MemberConnection {
   readonly #connect: () => ClientHttp2Session
   #session: ClientHttp2Session | null = null
 
-  constructor(url: string, credentials: ClientCredentials, name?: string) {
+  constructor(url: string, credentials: ClientCredentials, serverName?: string) {
     this.authority = new URL(url).origin
     const options = {
       ...credentials,
       minVersion: 'TLSv1.2' as const,
-      ...(name === undefined ? {} : { servername: name }),
+      ...(serverName === undefined ? {} : { servername: serverName }),
     }
     this.#connect = () => connect(url, options)
+
     const transport = createGrpcTransport({
       baseUrl: url,
       sessionManager: this,
       readMaxBytes: MESSAGE_MAX_BYTES,
       acceptCompression: [],
     })
+
     this.kv = createClient(KV, transport)
     this.cluster = createClient(Cluster, transport)
     this.maintenance = createClient(Maintenance, transport)
@@ -233,16 +235,19 @@ class MemberConnection {
       this.#session.on('error', () => undefined)
       this.#session.unref()
     }
+
     return this.#session.request({ ...headers, ':method': method, ':path': path })
   }
 
   notifyResponseByteRead(): void {}
 
+  /** Converts a failed call's error into an EtcdError that tells a refusal from an unreachable member. */
   failed(cause: unknown): EtcdError {
     const { code, rawMessage, metadata } = ConnectError.from(cause)
     if (metadata.has('grpc-status')) {
       return new EtcdError('MUSTER_E_ETCD_REFUSED', rawMessage.slice(0, 300) || `code ${code}`, { cause })
     }
+
     // After a timeout, treat the connection as dead, so that the next call reconnects.
     if (code === Code.DeadlineExceeded) this.close()
     const problem = code === Code.DeadlineExceeded ? 'no answer in time' : rawMessage
@@ -256,13 +261,13 @@ class MemberConnection {
   }
 }
 
-function parseMembers(answer: MemberListResponse | MemberAddResponse): MemberList {
-  const members = membersSchema.safeParse(answer.members)
+function parseMembers(response: MemberListResponse | MemberAddResponse): MemberList {
+  const members = membersSchema.safeParse(response.members)
   if (!members.success) throw new EtcdError('MUSTER_E_ETCD_MALFORMED', z.prettifyError(members.error))
-  return { clusterId: hexOf(answer.header?.clusterId), members: members.data }
+  return { clusterId: toHex(response.header?.clusterId), members: members.data }
 }
 
-const hexOf = (id = 0n): string => id.toString(16)
+const toHex = (id = 0n): string => id.toString(16)
 
 /** Validates the member list strictly, because its names and URLs end up on etcd's command line. */
 const membersSchema = z

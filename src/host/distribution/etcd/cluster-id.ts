@@ -21,31 +21,37 @@ import { crc32c, frameOf, METADATA, parseSegment, type WalRecord } from './wal.t
  * future log format does not make restores fail.
  */
 export async function renewClusterId(directory: string, { genesis, epoch }: Marker): Promise<string | null> {
-  const wal = join(directory, 'member/wal')
-  const files = await readLog(wal).catch(errorText)
+  const walDirectory = join(directory, 'member/wal')
+  const files = await readVerifiedLog(walDirectory).catch(errorText)
   if (typeof files === 'string') return files
-  const id = createHash('sha256').update(`${genesis} ${epoch}`).digest().readBigUInt64BE()
+
+  const clusterId = createHash('sha256').update(`${genesis} ${epoch}`).digest().readBigUInt64BE()
   let crc = 0
   for (const { name, records } of files) {
-    const frames = records.map(({ type, data: before }) => {
-      const data = type === METADATA ? withClusterId(before, id) : before
+    const frames = records.map(({ type, data: originalData }) => {
+      const data = type === METADATA ? withClusterId(originalData, clusterId) : originalData
       crc = crc32c(crc, data)
       return frameOf({ type, crc, data })
     })
-    await writeDurably(join(wal, name), Buffer.concat(frames))
+    await writeDurably(join(walDirectory, name), Buffer.concat(frames))
   }
   return null
 }
 
-async function readLog(wal: string): Promise<{ name: string; records: WalRecord[] }[]> {
-  const names = (await readdir(wal)).filter((name) => name.endsWith('.wal')).sort()
+async function readVerifiedLog(walDirectory: string): Promise<{ name: string; records: WalRecord[] }[]> {
+  const names = (await readdir(walDirectory)).filter((name) => name.endsWith('.wal')).sort()
   const files = await Promise.all(
-    names.map(async (name) => ({ name, records: parseSegment(await readFile(join(wal, name))).records })),
+    names.map(async (name) => ({
+      name,
+      records: parseSegment(await readFile(join(walDirectory, name))).records,
+    })),
   )
+
   const records = files.flatMap((file) => file.records)
   if (!records.some(({ type }) => type === METADATA)) {
     throw new Error('etcd’s write-ahead log has no cluster ID')
   }
+
   let crc = 0
   for (const record of records) {
     crc = crc32c(crc, record.data)
@@ -54,14 +60,14 @@ async function readLog(wal: string): Promise<{ name: string; records: WalRecord[
   return files
 }
 
-function withClusterId(metadata: Uint8Array, id: bigint): Uint8Array {
+function withClusterId(metadata: Uint8Array, clusterId: bigint): Uint8Array {
   const reader = new BinaryReader(metadata)
   const writer = new BinaryWriter()
   while (reader.pos < reader.len) {
-    const [field, wire] = reader.tag()
-    const value = reader.skip(wire)
-    if (field === 2) writer.tag(field, wire).uint64(id)
-    else writer.tag(field, wire).raw(value)
+    const [field, wireType] = reader.tag()
+    const value = reader.skip(wireType)
+    if (field === 2) writer.tag(field, wireType).uint64(clusterId)
+    else writer.tag(field, wireType).raw(value)
   }
   return writer.finish()
 }

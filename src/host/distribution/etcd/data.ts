@@ -15,8 +15,10 @@ export const etcdDirectory = (directory: string): string => join(directory, 'dat
 export const markerPath = (directory: string): string => join(directory, 'data', 'marker.json')
 
 export function readData(directory: string): DataState {
-  const member = join(etcdDirectory(directory), 'member')
-  const files = namesIn(member)
-  const hasLog = namesIn(join(member, 'wal')).some((name) => name.endsWith('.wal') || name === UNREADABLE)
+  const memberDirectory = join(etcdDirectory(directory), 'member')
+  const files = namesIn(memberDirectory)
+  const hasLog = namesIn(join(memberDirectory, 'wal')).some(
+    (name) => name.endsWith('.wal') || name === UNREADABLE,
+  )
   return { hasLog, isPresent: files.length > 0, marker: readMarker(markerPath(directory)) }
 }

@@ -59,19 +59,19 @@ export interface EtcdOptions {
   readonly log: WriteLog
 }
 
-type EtcdOrder = Extract<DistributionOrder, { kind: 'etcd' }>
+type EtcdSpec = Extract<DistributionOrder, { kind: 'etcd' }>
 
-export class EtcdBackend implements DatastoreBackend<EtcdOrder, EtcdMemberConfig> {
+export class EtcdBackend implements DatastoreBackend<EtcdSpec, EtcdMemberConfig> {
   readonly kind = 'etcd'
   readonly service: DetachedService
   readonly drainer: NodeDrainer
-  readonly data: DatastoreBackend<EtcdOrder, EtcdMemberConfig>['data']
+  readonly data: DatastoreBackend<EtcdSpec, EtcdMemberConfig>['data']
   readonly #options: EtcdOptions
   readonly #reconciler: ReconcilerHandle
   readonly #orphans = new OrphanedMembers()
-  #opened: {
+  #connection: {
     readonly etcd: EtcdClient
-    readonly self: EtcdOrder['self']
+    readonly self: EtcdSpec['self']
     readonly secret: Uint8Array
   } | null = null
   #version: string | null = null
@@ -81,14 +81,16 @@ export class EtcdBackend implements DatastoreBackend<EtcdOrder, EtcdMemberConfig
     this.#options = options
     this.#reconciler = reconciler
     this.drainer = noDrainer('an etcd member cannot move to another machine', options.log)
+
     this.data = {
       path: dataDirectory(directory),
       markerPath: markerPath(directory),
       etcd: etcdDirectory(directory),
     }
+
     this.service = detachedService(
       {
-        log: this.#log,
+        log: this.#logPath,
         graceMs: END_GRACE_MS,
         find: () => findEtcd(etcdBinary, etcdDirectory(directory)),
         exitReason,
@@ -97,10 +99,10 @@ export class EtcdBackend implements DatastoreBackend<EtcdOrder, EtcdMemberConfig
       },
       {
         ...reconciler.owner,
-        exitProblem: (reason, how, failures) => {
-          const { order } = reconciler.loop
-          const cluster = order?.kind === 'etcd' ? order : { self: { name: 'NAME' }, members: [] }
-          return exitProblem(reason, how, failures, options, cluster)
+        exitProblem: (reason, exitStatus, failures) => {
+          const { order: spec } = reconciler.loop
+          const cluster = spec?.kind === 'etcd' ? spec : { self: { name: 'NAME' }, members: [] }
+          return exitProblem(reason, exitStatus, failures, options, cluster)
         },
       },
     )
@@ -120,156 +122,171 @@ export class EtcdBackend implements DatastoreBackend<EtcdOrder, EtcdMemberConfig
     return asideOf(this.data.path)
   }
 
-  async reset(order: EtcdOrder): Promise<void> {
-    if (order.backup !== undefined) return this.#restore(order, order.backup)
+  async reset(spec: EtcdSpec): Promise<void> {
+    if (spec.backup !== undefined) return this.#restore(spec, spec.backup)
+
     const { directory, etcdBinary } = this.#options
     await etcdVersion(etcdBinary)
     // Create the etcd client before starting etcd, because `#connect` also writes the certificates that etcd needs.
-    await this.#connect(order)
-    const etcd = {
+    await this.#connect(spec)
+
+    const resetOptions = {
       data: { ...this.data, changed: this.data.path },
       dataDirectory: etcdDirectory(directory),
       binary: etcdBinary,
-      args: etcdArguments(this.#config(order), this.#bootstrap(order)),
+      args: etcdArguments(this.#memberConfig(spec), this.#restartBootstrap(spec)),
       environment: ETCD_ENVIRONMENT,
-      log: this.#log,
+      log: this.#logPath,
       isAlone: async () => {
-        const { memberState, hasQuorum, members } = await this.observe(order)
+        const { memberState, hasQuorum, members } = await this.observe(spec)
         return memberState === 'voter' && hasQuorum && members.length === 1
       },
       failed: (reason: Parameters<typeof exitProblem>[0]) => {
-        const known = exitProblem(reason, '', 0, this.#options, order)
-        return known === null ? forceNewClusterFailed(reason.text) : new DatastoreError(known)
+        const knownProblem = exitProblem(reason, '', 0, this.#options, spec)
+        return knownProblem === null ? forceNewClusterFailed(reason.text) : new DatastoreError(knownProblem)
       },
     }
-    await forceNewCluster(order, this.readData(), etcd, this.#reconciler)
+
+    await forceNewCluster(spec, this.readData(), resetOptions, this.#reconciler)
     this.close()
   }
 
-  async #restore(order: EtcdOrder, backup: Digest): Promise<void> {
+  async #restore(spec: EtcdSpec, backup: Digest): Promise<void> {
     const { directory, etcdBinary, peerPort } = this.#options
-    const { loop, note, end } = this.#reconciler
+    const { loop, note: logEvent, end: stopService } = this.#reconciler
     const { isPresent, marker } = this.readData()
-    if (isPresent && !isEarlierEpoch(marker, order, order.made)) {
-      throw foreignData(this.data.path, marker, order)
+    if (isPresent && !isEarlierEpoch(marker, spec, spec.made)) {
+      throw foreignData(this.data.path, marker, spec)
     }
+
     const { path } = await readOpenedBackup(directory, backup)
-    await end('a backup replaces its data')
-    loop.throwIfSuperseded(order)
-    const { genesis, epoch, self } = order
-    const aside = await replaceData(this.data.path, marker?.epoch ?? 0, async (part) => {
+    await stopService('a backup replaces its data')
+    loop.throwIfSuperseded(spec)
+
+    const { genesis, epoch, self } = spec
+    const quarantinePath = await replaceData(this.data.path, marker?.epoch ?? 0, async (partialPath) => {
       await restoreSnapshot(etcdBinary, path, {
         name: self.name,
         peerUrl: urlOf(self.address, peerPort),
         token: `${genesis}.${epoch}`,
-        dataDirectory: join(part, 'etcd'),
+        dataDirectory: join(partialPath, 'etcd'),
       })
-      loop.throwIfSuperseded(order)
-      await writeMarker(join(part, 'marker.json'), { genesis, epoch })
+      loop.throwIfSuperseded(spec)
+      await writeMarker(join(partialPath, 'marker.json'), { genesis, epoch })
     })
-    if (aside !== null) note('datastore.moved-aside', { path: aside })
-    note('datastore.restored', { epoch, backup })
+
+    if (quarantinePath !== null) logEvent('datastore.moved-aside', { path: quarantinePath })
+    logEvent('datastore.restored', { epoch, backup })
   }
 
   // --- Startup ---
 
-  prepare({ action }: EtcdOrder): boolean {
+  prepare({ action }: EtcdSpec): boolean {
     const { release } = this.#options
     if (release === null || action === 'stop') return true
+
     const { loop } = this.#reconciler
     release.want(() => loop.wake())
+
     const { problem } = release
     if (problem !== null && (action === 'reset' || !this.service.isRunning)) loop.addProblem(problem)
     return problem === null
   }
 
-  async desired(order: EtcdOrder): Promise<EtcdMemberConfig> {
-    return this.#config(order)
+  async desired(spec: EtcdSpec): Promise<EtcdMemberConfig> {
+    return this.#memberConfig(spec)
   }
 
-  async whyRestart(order: EtcdOrder, config: EtcdMemberConfig): Promise<string | null> {
+  async whyRestart(spec: EtcdSpec, config: EtcdMemberConfig): Promise<string | null> {
     const { args } = this.service
-    const isSame = isSameMember(args, etcdArguments(config, this.#bootstrap(order)))
+    const isSame = isSameMember(args, etcdArguments(config, this.#restartBootstrap(spec)))
     if (!isSame || args.includes(FORCE_NEW_CLUSTER)) return 'it runs with another name, address or port'
+
     // Restart etcd if the secret from which its CA is derived has changed, because etcd reads its CA only at startup.
-    const hasSecret = this.#opened === null || isDeepStrictEqual(this.#opened.secret, order.secret)
-    return hasSecret ? null : 'the secret has changed'
+    const hasSameSecret = this.#connection === null || isDeepStrictEqual(this.#connection.secret, spec.secret)
+    return hasSameSecret ? null : 'the secret has changed'
   }
 
-  async start(order: EtcdOrder, config: EtcdMemberConfig): Promise<Launch> {
+  async start(spec: EtcdSpec, config: EtcdMemberConfig): Promise<Launch> {
     const { etcdBinary, clientPort, peerPort } = this.#options
     this.#version = await etcdVersion(etcdBinary)
     await checkPortFree(config.address, peerPort)
     await checkPortFree(config.address, clientPort)
-    const etcd = await this.#connect(order)
+
+    const etcd = await this.#connect(spec)
     const { hasLog } = this.readData()
-    const others = order.action === 'join' && !hasLog ? await addAsLearner(etcd, this.#joining(order)) : []
-    this.#reconciler.loop.throwIfSuperseded(order)
-    const state = order.action === 'initialise' && !hasLog ? 'new' : 'existing'
-    const args = etcdArguments(config, { ...this.#bootstrap(order), state, others })
+    const otherPeerUrls =
+      spec.action === 'join' && !hasLog ? await addAsLearner(etcd, this.#joiningMember(spec)) : []
+    this.#reconciler.loop.throwIfSuperseded(spec)
+
+    const state = spec.action === 'initialise' && !hasLog ? 'new' : 'existing'
+    const args = etcdArguments(config, { ...this.#restartBootstrap(spec), state, others: otherPeerUrls })
     return { role: 'server', binary: etcdBinary, args, extra: [], environment: ETCD_ENVIRONMENT }
   }
 
   // --- Monitoring and membership ---
 
-  async observe(order: EtcdOrder): Promise<ClusterObservation> {
-    const { self, members, gone, evict } = order
+  async observe(spec: EtcdSpec): Promise<ClusterObservation> {
+    const { self, members, gone, evict } = spec
     const { clientPort } = this.#options
-    const known = [self, ...members]
-    const seen = await observeMembers(await this.#connect(order), {
+    const knownMembers = [self, ...members]
+    const observed = await observeMembers(await this.#connect(spec), {
       own: urlOf(self.address, clientPort),
       address: self.address,
       clientPort,
       others: members.map(({ address }) => address),
-      nodeOf: (member) => nodeOfMember(member, member.name || null, known, [...gone, ...evict]),
+      nodeOf: (member) => nodeOfMember(member, member.name || null, knownMembers, [...gone, ...evict]),
     })
-    this.#version = seen.version ?? this.#version
+    this.#version = observed.version ?? this.#version
+
     // A datastore over its quota counts as unhealthy: it serves reads, but rejects writes.
-    const healthy = seen.members.map((each) => ({ ...each, isHealthy: each.isHealthy && !seen.isFull }))
-    return { ...NOTHING_OBSERVED, ...seen, members: healthy }
+    const observedMembers = observed.members.map((member) => ({
+      ...member,
+      isHealthy: member.isHealthy && !observed.isFull,
+    }))
+    return { ...NOTHING_OBSERVED, ...observed, members: observedMembers }
   }
 
-  wrongCluster(order: EtcdOrder, found: string, recorded: string): DatastoreError {
-    return wrongCluster(found, recorded, order)
+  wrongCluster(spec: EtcdSpec, reportedId: string, recordedId: string): DatastoreError {
+    return wrongCluster(reportedId, recordedId, spec)
   }
 
-  async promote(order: EtcdOrder, _config: EtcdMemberConfig, observed: ClusterObservation): Promise<boolean> {
-    const etcd = await this.#connect(order)
-    const { url } = await healthyMember(etcd, this.#joining(order))
+  async promote(spec: EtcdSpec, _config: EtcdMemberConfig, observed: ClusterObservation): Promise<boolean> {
+    const etcd = await this.#connect(spec)
+    const { url } = await healthyMember(etcd, this.#joiningMember(spec))
     const isPromoted = await promote(etcd, url, observed)
     if (isPromoted) await flushCommitIndex(etcd, url)
     return isPromoted
   }
 
-  async whyEnd(order: EtcdOrder, _config: EtcdMemberConfig, observed: ClusterObservation): Promise<null> {
+  async whyEnd(spec: EtcdSpec, _config: EtcdMemberConfig, observed: ClusterObservation): Promise<null> {
     // Report why etcd last exited until etcd works again. A member that is still joining counts as working as soon as
     // it responds.
-    const isJoining = order.action === 'join' && observed.memberState !== 'unknown'
-    if (!isJoining && !this.isJoined(order, observed)) this.#reconciler.loop.addProblem(this.service.failure)
+    const isJoining = spec.action === 'join' && observed.memberState !== 'unknown'
+    if (!isJoining && !this.isJoined(spec, observed)) this.#reconciler.loop.addProblem(this.service.failure)
     return null
   }
 
-  isJoined(_order: EtcdOrder, { memberState, hasQuorum }: ClusterObservation): boolean {
+  isJoined(_order: EtcdSpec, { memberState, hasQuorum }: ClusterObservation): boolean {
     return memberState === 'voter' && hasQuorum
   }
 
-  async maintain(
-    order: EtcdOrder,
-    _config: EtcdMemberConfig,
-    observed: ClusterObservation,
-  ): Promise<boolean> {
-    const { self, members, gone, evict } = order
-    const client = await this.#connect(order)
+  async maintain(spec: EtcdSpec, _config: EtcdMemberConfig, observed: ClusterObservation): Promise<boolean> {
+    const { self, members, gone, evict } = spec
+    const client = await this.#connect(spec)
     const url = urlOf(self.address, this.#options.clientPort)
+
     // `evict` lists by name the etcd learners to remove. A learner that never started has no name to match, so remove
     // all unnamed learners whenever the list is not empty.
     const unstartedMs = evict.length > 0 ? EVICT_AFTER_MS : null
     const delays = { removalMs: 0, evictMs: EVICT_AFTER_MS, unstartedMs }
     const plan = { known: [self, ...members], gone, evict }
+
     const now = performance.now()
     const removed = await this.#orphans.remove(observed, plan, delays, { client, url }, now)
     for (const { event, name } of removed) this.#reconciler.note(event, { member: name })
     if (removed.length > 0) await flushCommitIndex(client, url)
+
     return evict.length > 0 && observed.members.some(({ isLearner }) => isLearner)
   }
 
@@ -280,19 +297,19 @@ export class EtcdBackend implements DatastoreBackend<EtcdOrder, EtcdMemberConfig
   }
 
   close(): void {
-    this.#opened?.etcd.close()
-    this.#opened = null
+    this.#connection?.etcd.close()
+    this.#connection = null
   }
 
   // --- Status reporting ---
 
-  isHealthy(order: EtcdOrder, observed: ClusterObservation): boolean {
-    const isExpected = order.clusterId === null || order.clusterId === observed.clusterId
-    return this.isJoined(order, observed) && !observed.isFull && isExpected
+  isHealthy(spec: EtcdSpec, observed: ClusterObservation): boolean {
+    const isExpected = spec.clusterId === null || spec.clusterId === observed.clusterId
+    return this.isJoined(spec, observed) && !observed.isFull && isExpected
   }
 
-  isReady(order: EtcdOrder, observed: ClusterObservation): boolean {
-    return this.isHealthy(order, observed)
+  isReady(spec: EtcdSpec, observed: ClusterObservation): boolean {
+    return this.isHealthy(spec, observed)
   }
 
   version(): string | null {
@@ -300,37 +317,40 @@ export class EtcdBackend implements DatastoreBackend<EtcdOrder, EtcdMemberConfig
   }
 
   readinessProblems(
-    _order: EtcdOrder,
+    _order: EtcdSpec,
     observed: ClusterObservation,
-    shown: readonly HostProblem[],
+    displayedProblems: readonly HostProblem[],
   ): HostProblem[] {
     const { memberState, isFull, hasQuorum, members } = observed
-    const full = isFull ? [spaceAlarm('etcd')] : []
-    if (!this.service.isRunning || shown.length > 0) return full
+    const quotaProblems = isFull ? [spaceAlarm('etcd')] : []
+    if (!this.service.isRunning || displayedProblems.length > 0) return quotaProblems
+
     if (memberState === 'unknown') return [notAnswering()]
-    if (memberState === 'learner' || hasQuorum) return full
-    return [...full, noQuorum(members.filter(({ isHealthy }) => !isHealthy).map(({ node }) => node))]
+    if (memberState === 'learner' || hasQuorum) return quotaProblems
+    return [...quotaProblems, noQuorum(members.filter(({ isHealthy }) => !isHealthy).map(({ node }) => node))]
   }
 
   // --- API requests ---
 
-  async kubeconfig(order: EtcdOrder | null): Promise<never> {
+  async kubeconfig(spec: EtcdSpec | null): Promise<never> {
     const { clientPort } = this.#options
     throw noKubernetes(
-      `https://${order?.self.address ?? 'ADDRESS'}:${clientPort}`,
+      `https://${spec?.self.address ?? 'ADDRESS'}:${clientPort}`,
       credentialPaths(this.#keyDirectory),
     )
   }
 
-  async save({ action, self }: EtcdOrder, directory: string): Promise<DatastoreSnapshot> {
+  async save({ action, self }: EtcdSpec, directory: string): Promise<DatastoreSnapshot> {
     const { etcdBinary, clientPort } = this.#options
     const { ca, client } = credentialPaths(this.#keyDirectory)
-    const keys = await readCredentials(ca, client, client)
-    if (keys === null || action !== 'run') throw nothingToSave()
+    const credentials = await readCredentials(ca, client, client)
+    if (credentials === null || action !== 'run') throw nothingToSave()
+
     const path = join(directory, 'snapshot')
-    await saveSnapshot(urlOf(self.address, clientPort), keys, path).catch((error: Error) => {
+    await saveSnapshot(urlOf(self.address, clientPort), credentials, path).catch((error: Error) => {
       throw notSaved(error.message)
     })
+
     const status = await snapshotStatus(etcdBinary, path).catch(() => null)
     return { path, secrets: {}, version: this.#version, status }
   }
@@ -347,17 +367,18 @@ export class EtcdBackend implements DatastoreBackend<EtcdOrder, EtcdMemberConfig
    * Returns the cached etcd client. If there is none, or the member or the secret has changed, issues new certificates
    * and creates a new client.
    */
-  async #connect({ self, secret }: EtcdOrder): Promise<EtcdClient> {
+  async #connect({ self, secret }: EtcdSpec): Promise<EtcdClient> {
     if (
-      this.#opened !== null &&
-      isDeepStrictEqual([this.#opened.self, this.#opened.secret], [self, secret])
+      this.#connection !== null &&
+      isDeepStrictEqual([this.#connection.self, this.#connection.secret], [self, secret])
     ) {
-      return this.#opened.etcd
+      return this.#connection.etcd
     }
+
     this.close()
     const { issueCredentials } = await import('./pki.ts')
     const etcd = connectEtcd(await issueCredentials(this.#keyDirectory, secret, self))
-    this.#opened = { etcd, self, secret }
+    this.#connection = { etcd, self, secret }
     return etcd
   }
 
@@ -365,13 +386,13 @@ export class EtcdBackend implements DatastoreBackend<EtcdOrder, EtcdMemberConfig
     return join(this.#options.runDirectory, 'etcd')
   }
 
-  get #log(): string {
+  get #logPath(): string {
     return join(this.#options.directory, 'etcd.log')
   }
 
-  #config({ self: { name, address }, heartbeatMs }: EtcdOrder): EtcdMemberConfig {
+  #memberConfig({ self: { name, address }, heartbeatMs }: EtcdSpec): EtcdMemberConfig {
     const { clientPort, peerPort, directory } = this.#options
-    const keys = credentialPaths(this.#keyDirectory)
+    const credentials = credentialPaths(this.#keyDirectory)
     return {
       name,
       address,
@@ -379,16 +400,16 @@ export class EtcdBackend implements DatastoreBackend<EtcdOrder, EtcdMemberConfig
       peerPort,
       heartbeatMs,
       dataDirectory: etcdDirectory(directory),
-      credentials: keys,
+      credentials,
     }
   }
 
   /** Returns the bootstrap settings for a member that restarts with existing data. */
-  #bootstrap({ genesis, epoch }: EtcdOrder): EtcdBootstrap {
+  #restartBootstrap({ genesis, epoch }: EtcdSpec): EtcdBootstrap {
     return { state: 'existing', others: [], token: `${genesis}.${epoch}` }
   }
 
-  #joining({ self, clusterId, members }: EtcdOrder): JoiningMember {
+  #joiningMember({ self, clusterId, members }: EtcdSpec): JoiningMember {
     const { clientPort, peerPort } = this.#options
     return {
       name: self.name,

@@ -5,11 +5,11 @@ import { runProgram } from '../../base/run-program.ts'
 import { noEtcdutl, restoreFailed } from '../datastore-problems.ts'
 import { SNAPSHOT_MS } from '../timing.ts'
 
-const TOOLS = ['etcdutl', 'etcdctl'] as const
+const TOOL_NAMES = ['etcdutl', 'etcdctl'] as const
 
 /** Runs etcdutl or etcdctl. It looks in the directory of the etcd `binary` first, and then in PATH. */
 async function runEtcdutl(binary: string, args: readonly string[]): Promise<string> {
-  for (const tool of [...TOOLS.map((name) => join(dirname(binary), name)), ...TOOLS]) {
+  for (const tool of [...TOOL_NAMES.map((name) => join(dirname(binary), name)), ...TOOL_NAMES]) {
     const result = await runProgram(tool, args, {
       timeoutMs: SNAPSHOT_MS,
       env: { PATH: process.env.PATH, ETCDCTL_API: '3' },
@@ -19,6 +19,7 @@ async function runEtcdutl(binary: string, args: readonly string[]): Promise<stri
     if (!result.ok) throw restoreFailed(result.why)
     return result.stdout
   }
+
   throw noEtcdutl()
 }
 
@@ -47,7 +48,7 @@ export interface RestoredMember {
  * The minimum amount by which a restore raises etcd's revision. The result must exceed any revision that clients saw
  * after the snapshot was taken. This amount equals more than a week of 1,000 writes per second.
  */
-const BUMP_MIN = 1e9
+const REVISION_BUMP_MIN = 1e9
 /**
  * A restore sets etcd's revision to at least the Unix time in milliseconds times this factor. No etcd cluster writes
  * that fast, so the new revision exceeds all earlier ones.
@@ -61,9 +62,10 @@ const REVISIONS_PER_MS = 100
  */
 async function revisionFlags(binary: string, snapshot: string): Promise<string[]> {
   if (!(await runEtcdutl(binary, ['snapshot', 'restore', '--help'])).includes('--bump-revision')) return []
+
   const { revision } = await snapshotStatus(binary, snapshot)
   return [
-    `--bump-revision=${Math.max(BUMP_MIN, Date.now() * REVISIONS_PER_MS - revision)}`,
+    `--bump-revision=${Math.max(REVISION_BUMP_MIN, Date.now() * REVISIONS_PER_MS - revision)}`,
     '--mark-compacted',
   ]
 }

@@ -12,7 +12,7 @@ import {
 import { type CausePatterns, DISK_CAUSES, type ExitReason, findExitReason } from '../service/exit-reason.ts'
 import { FAILURES_SHOWN } from '../timing.ts'
 
-const CAUSES: CausePatterns = [
+const EXIT_CAUSES: CausePatterns = [
   // etcd logs this line only when the local member was removed, never for other members.
   [/^server error: .*permanently removed from the cluster/, 'removed'],
   [/address already in use/, 'port-taken'],
@@ -20,11 +20,11 @@ const CAUSES: CausePatterns = [
   ...DISK_CAUSES,
 ]
 
-export const exitReason = (output: string): ExitReason => findExitReason(CAUSES, output)
+export const exitReason = (output: string): ExitReason => findExitReason(EXIT_CAUSES, output)
 
 export function exitProblem(
   { cause, text }: ExitReason,
-  how: string,
+  exitStatus: string,
   failures: number,
   ports: { readonly clientPort: number; readonly peerPort: number },
   cluster: ServerAndPeers,
@@ -45,6 +45,6 @@ export function exitProblem(
     case 'removed':
       return null
     default:
-      return failures < FAILURES_SHOWN ? null : keepsFailing(failures, how, text).problem
+      return failures < FAILURES_SHOWN ? null : keepsFailing(failures, exitStatus, text).problem
   }
 }

@@ -26,33 +26,48 @@ export interface ForceNewClusterOptions extends Pick<Launch, 'binary' | 'args' |
 }
 
 export async function forceNewCluster(
-  order: MemberOrder,
+  spec: MemberOrder,
   { hasLog, marker }: DataState,
-  { data, dataDirectory, binary, args, environment, log: logPath, isAlone, failed }: ForceNewClusterOptions,
-  { loop, note, end }: Pick<ReconcilerHandle, 'loop' | 'note' | 'end'>,
+  {
+    data,
+    dataDirectory,
+    binary,
+    args,
+    environment,
+    log: logPath,
+    isAlone,
+    failed: toError,
+  }: ForceNewClusterOptions,
+  { loop, note: logEvent, end: stopService }: Pick<ReconcilerHandle, 'loop' | 'note' | 'end'>,
 ): Promise<void> {
-  if (marker === null || !hasLog) throw noData(data.path, order)
-  if (!isEarlierEpoch(marker, order, order.made)) throw foreignData(data.path, marker, order)
-  await end('the datastore is reset to this one member')
+  if (marker === null || !hasLog) throw noData(data.path, spec)
+  if (!isEarlierEpoch(marker, spec, spec.made)) throw foreignData(data.path, marker, spec)
+
+  await stopService('the datastore is reset to this one member')
   const log = new OutputLog(logPath)
-  const ignored = (): void => undefined
+  const ignoreExit = (): void => undefined
+
   // Stop any orphaned etcd process that a killed muster, k3s or k0s left running.
-  const left = await findEtcd(binary, dataDirectory)
-  if (left !== null) await adoptDetached(left, log, ignored)?.end(END_GRACE_MS)
-  loop.throwIfSuperseded(order)
-  const copy = await copyAside(data.changed, `${marker.epoch}-before-${order.epoch}`)
-  if (copy !== null) note('datastore.kept', { path: copy })
-  loop.throwIfSuperseded(order)
-  const etcd = await startDetached(binary, [...args, FORCE_NEW_CLUSTER], environment, log, ignored)
+  const orphanPid = await findEtcd(binary, dataDirectory)
+  if (orphanPid !== null) await adoptDetached(orphanPid, log, ignoreExit)?.end(END_GRACE_MS)
+  loop.throwIfSuperseded(spec)
+
+  const copyPath = await copyAside(data.changed, `${marker.epoch}-before-${spec.epoch}`)
+  if (copyPath !== null) logEvent('datastore.kept', { path: copyPath })
+  loop.throwIfSuperseded(spec)
+
+  const etcd = await startDetached(binary, [...args, FORCE_NEW_CLUSTER], environment, log, ignoreExit)
   const deadline = AbortSignal.any([loop.stopped, AbortSignal.timeout(RESET_MS)])
   let isSingleMember = false
-  while (!isSingleMember && etcd.isRunning() && !deadline.aborted && loop.order === order) {
+  while (!isSingleMember && etcd.isRunning() && !deadline.aborted && loop.order === spec) {
     await sleep(POLL_FAST_MS)
     isSingleMember = await isAlone()
   }
+
   await etcd.end(END_GRACE_MS)
-  loop.throwIfSuperseded(order)
-  if (!isSingleMember) throw failed(exitReason(log.tail(etcd.logOffset)))
-  await writeMarker(data.markerPath, { genesis: order.genesis, epoch: order.epoch })
-  note('datastore.reset', { epoch: order.epoch })
+  loop.throwIfSuperseded(spec)
+  if (!isSingleMember) throw toError(exitReason(log.tail(etcd.logOffset)))
+
+  await writeMarker(data.markerPath, { genesis: spec.genesis, epoch: spec.epoch })
+  logEvent('datastore.reset', { epoch: spec.epoch })
 }

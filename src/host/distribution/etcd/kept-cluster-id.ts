@@ -8,27 +8,30 @@ import { writeDurably } from '../../base/files/durable-file.ts'
 import { readIfExists } from '../kubernetes/managed-files.ts'
 import type { Marker } from '../marker.ts'
 
-const noteOf = (state: string, { epoch }: Marker): string => join(state, `cluster-id-kept-${epoch}`)
+const recordPath = (stateDirectory: string, { epoch }: Marker): string =>
+  join(stateDirectory, `cluster-id-kept-${epoch}`)
 
-export const noteKeptClusterId = (state: string, restored: Marker, why: string): Promise<void> =>
-  writeDurably(noteOf(state, restored), why)
+/** Records on disk why a restore could not change the cluster ID. */
+export const noteKeptClusterId = (stateDirectory: string, restored: Marker, reason: string): Promise<void> =>
+  writeDurably(recordPath(stateDirectory, restored), reason)
 
 /**
  * Returns a warning if a restore could not change etcd's cluster ID and a server has not rejoined yet. That server's
  * old data could overwrite the restored data.
  */
 export async function keptClusterIdWarning(
-  state: string,
-  order: KubernetesOrder,
+  stateDirectory: string,
+  spec: KubernetesOrder,
 ): Promise<HostProblem | null> {
-  const joined = new Set([order.self, ...order.members].map(({ id }) => id))
-  const missing = order.servers.filter(({ id }) => !joined.has(id)).map(({ name }) => name)
-  const why = missing.length === 0 ? null : await readIfExists(noteOf(state, order))
-  if (why === null) return null
+  const joinedIds = new Set([spec.self, ...spec.members].map(({ id }) => id))
+  const missingServers = spec.servers.filter(({ id }) => !joinedIds.has(id)).map(({ name }) => name)
+  const reason = missingServers.length === 0 ? null : await readIfExists(recordPath(stateDirectory, spec))
+  if (reason === null) return null
+
   return {
     code: 'datastore.cluster-id-kept',
     severity: 'warning',
-    message: `muster could not give the restored datastore a new cluster ID (${why}), so the old data on ${missing.join(', ')} could overwrite the restored data`,
+    message: `muster could not give the restored datastore a new cluster ID (${reason}), so the old data on ${missingServers.join(', ')} could overwrite the restored data`,
     hint: 'wait until all servers have rejoined, which clears this warning. Then check that the cluster has the backup’s data, and repeat the restore if it does not',
   }
 }

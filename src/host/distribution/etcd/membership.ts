@@ -24,19 +24,28 @@ const serverAndPeersOf = ({ name, members }: JoiningMember): ServerAndPeers => (
 
 /** Adds this machine, which has no etcd data, as a learner. Returns the other members' peer URLs. */
 export async function addAsLearner(etcd: EtcdClient, joining: JoiningMember): Promise<string[]> {
-  const { url, list } = await healthyMember(etcd, joining)
-  const own = list.members.find((member) => member.peerUrls.includes(joining.peerUrl))
-  if (own === undefined) {
-    return othersOf(await changed('add a learner', () => etcd.addLearner(url, joining.peerUrl)), joining)
+  const { url, list: memberList } = await healthyMember(etcd, joining)
+  const localMember = memberList.members.find((member) => member.peerUrls.includes(joining.peerUrl))
+  if (localMember === undefined) {
+    return otherPeerUrls(
+      await changeMembership('add a learner', () => etcd.addLearner(url, joining.peerUrl)),
+      joining,
+    )
   }
+
   // etcd already lists a member with this machine's peer URL. If that member has no name, an earlier join attempt added
   // the member but never started it, so it can be reused.
-  if (own.name === '') return othersOf(list, joining)
+  if (localMember.name === '') return otherPeerUrls(memberList, joining)
+
   // This machine is a voting member that lost its data. Refuse to start, because the other members rely on the log
   // entries that this member ID has acknowledged.
-  if (!own.isLearner) throw staleMember(serverAndPeersOf(joining))
-  await changed('remove the learner that lost its data', () => etcd.remove(url, own.id))
-  return othersOf(await changed('add a learner', () => etcd.addLearner(url, joining.peerUrl)), joining)
+  if (!localMember.isLearner) throw staleMember(serverAndPeersOf(joining))
+
+  await changeMembership('remove the learner that lost its data', () => etcd.remove(url, localMember.id))
+  return otherPeerUrls(
+    await changeMembership('add a learner', () => etcd.addLearner(url, joining.peerUrl)),
+    joining,
+  )
 }
 
 /**
@@ -48,9 +57,10 @@ export async function removeStaleLearner(etcd: EtcdClient, url: string, address:
     // An outdated member list could show a voter as a learner.
     await etcd.linearizableRead(url)
     const { members } = await etcd.members(url)
-    const own = members.find(({ peerUrls }) => peerUrls.map(hostOf).includes(address))
-    if (own === undefined || !own.isLearner || own.name === '') return false
-    await etcd.remove(url, own.id)
+    const localMember = members.find(({ peerUrls }) => peerUrls.map(hostOf).includes(address))
+    if (localMember === undefined || !localMember.isLearner || localMember.name === '') return false
+
+    await etcd.remove(url, localMember.id)
     return true
   } catch (error) {
     // The join may not need the removal. If it does, it fails, and the next start tries again.
@@ -64,8 +74,11 @@ export async function promote(
   url: string,
   { members }: Pick<EtcdObservation, 'members'>,
 ): Promise<boolean> {
-  const own = members.find(({ isOwn, isLearner }) => isOwn && isLearner)
-  return own !== undefined && changed('promote this learner', () => etcd.promote(url, own.id))
+  const localMember = members.find(({ isOwn, isLearner }) => isOwn && isLearner)
+  return (
+    localMember !== undefined &&
+    changeMembership('promote this learner', () => etcd.promote(url, localMember.id))
+  )
 }
 
 /** Deleting the keys with this prefix adds a Raft entry, but changes neither a key nor the revision. */
@@ -84,7 +97,7 @@ export async function flushCommitIndex(etcd: Pick<EtcdClient, 'deleteAll'>, url:
   }
 }
 
-type Plan = Pick<MemberOrder, 'gone' | 'evict'> & { readonly known: readonly DatastoreMember[] }
+type PlannedMembers = Pick<MemberOrder, 'gone' | 'evict'> & { readonly known: readonly DatastoreMember[] }
 
 export interface RemovalDelays {
   /** How long to wait for k3s or k0s to delete a removed machine's etcd member before muster deletes the member. */
@@ -109,41 +122,45 @@ export interface RemovedMember {
  */
 export class OrphanedMembers {
   /** Maps each etcd member that is due for removal to the monotonic time at which its removal delay began. */
-  #seen: ReadonlyMap<string, number> = new Map()
+  #dueSince: ReadonlyMap<string, number> = new Map()
 
   async remove(
     { members }: Pick<EtcdObservation, 'members'>,
-    plan: Plan,
+    plan: PlannedMembers,
     delays: RemovalDelays,
     etcd: { readonly client: Pick<EtcdClient, 'remove'>; readonly url: string },
     now: number,
   ): Promise<RemovedMember[]> {
-    const due = members.flatMap((member) => {
-      const reason = reasonFor(member, plan, delays)
+    const dueRemovals = members.flatMap((member) => {
+      const reason = decideRemoval(member, plan, delays)
       return reason === null ? [] : [{ member, ...reason }]
     })
-    this.#seen = new Map(due.map(({ member: { id } }) => [id, this.#seen.get(id) ?? now]))
+    this.#dueSince = new Map(dueRemovals.map(({ member: { id } }) => [id, this.#dueSince.get(id) ?? now]))
+
     const removed: RemovedMember[] = []
-    for (const { member, event, delayMs } of due) {
-      if (now - (this.#seen.get(member.id) ?? now) < delayMs) continue
-      await changed(`remove ${member.node}`, () => etcd.client.remove(etcd.url, member.id))
+    for (const { member, event, delayMs } of dueRemovals) {
+      if (now - (this.#dueSince.get(member.id) ?? now) < delayMs) continue
+      await changeMembership(`remove ${member.node}`, () => etcd.client.remove(etcd.url, member.id))
       removed.push({ event, name: member.node })
     }
+
     return removed
   }
 }
 
-function reasonFor(
+function decideRemoval(
   member: ObservedMember,
-  { known, gone, evict }: Plan,
+  { known: knownMembers, gone, evict }: PlannedMembers,
   { removalMs, evictMs, unstartedMs }: RemovalDelays,
 ): { event: RemovedMember['event']; delayMs: number } | null {
   const hosts = member.peerUrls.map(hostOf)
   // Never remove the local etcd member, or a member at the address of a machine in the plan. Addresses are checked
   // before names, because a new machine may have reused the name of a removed machine.
-  if (member.isOwn || known.some(({ address }) => hosts.includes(address))) return null
+  if (member.isOwn || knownMembers.some(({ address }) => hosts.includes(address))) return null
+
   if (gone.includes(member.node)) return { event: 'datastore.removed', delayMs: removalMs }
-  if (known.some(({ name }) => name === member.node)) return null
+  if (knownMembers.some(({ name }) => name === member.node)) return null
+
   // From here on, remove only unhealthy etcd learners. A healthy learner is a server that is still joining.
   if (!member.isLearner || member.isHealthy) return null
   if (evict.includes(member.node)) return { event: 'datastore.evicted', delayMs: evictMs }
@@ -158,32 +175,35 @@ export async function healthyMember(
   etcd: EtcdClient,
   joining: JoiningMember,
 ): Promise<{ url: string; list: MemberList }> {
-  const asked = joining.members.map(async ({ clientUrl }) => {
+  const queries = joining.members.map(async ({ clientUrl }) => {
     await etcd.linearizableRead(clientUrl)
     return { url: clientUrl, list: await etcd.members(clientUrl) }
   })
-  const found = await Promise.any(asked).catch((error: unknown) => {
+
+  const firstHealthy = await Promise.any(queries).catch((error: unknown) => {
     const reasons = error instanceof AggregateError ? error.errors.map(errorText) : []
     throw noMemberReachable(
       joining.members.map(({ name }) => name),
       reasons.join('; ') || 'there is no member to ask',
     )
   })
-  const { clusterId } = found.list
+
+  const { clusterId } = firstHealthy.list
   if (joining.clusterId !== null && clusterId !== joining.clusterId) {
     throw wrongCluster(clusterId, joining.clusterId, serverAndPeersOf(joining))
   }
-  return found
+  return firstHealthy
 }
 
-const othersOf = (list: MemberList, joining: JoiningMember): string[] =>
-  list.members.flatMap(({ peerUrls }) => (peerUrls.includes(joining.peerUrl) ? [] : peerUrls))
+const otherPeerUrls = (memberList: MemberList, joining: JoiningMember): string[] =>
+  memberList.members.flatMap(({ peerUrls }) => (peerUrls.includes(joining.peerUrl) ? [] : peerUrls))
 
-async function changed<T>(what: string, change: () => Promise<T>): Promise<T> {
+/** Runs a membership change, and converts etcd's errors into a problem that names the change. */
+async function changeMembership<T>(description: string, change: () => Promise<T>): Promise<T> {
   try {
     return await change()
   } catch (error) {
-    if (error instanceof EtcdError) throw changeRefused(what, error.message)
+    if (error instanceof EtcdError) throw changeRefused(description, error.message)
     throw error
   }
 }

@@ -58,16 +58,17 @@ export interface EtcdAddresses {
 
 /**
  * Polls the local etcd and its peers. For about 15 s after a start, etcd 3.6 can vote but does not serve clients.
- * `early` returns the local member's role during that time, or null if the role is unknown.
+ * `readEarlyRole` returns the local member's role during that time, or null if the role is unknown.
  */
 export async function observeMembers(
   etcd: EtcdClient,
   addresses: EtcdAddresses,
-  early: () => Promise<RaftRole | null> = async () => null,
+  readEarlyRole: () => Promise<RaftRole | null> = async () => null,
 ): Promise<EtcdObservation> {
-  const pendingStatus = orNull(etcd.status(addresses.own))
-  const earlyRole = await early()
-  const status = await (earlyRole === null ? pendingStatus : within(OWN_ANSWER_MS, pendingStatus))
+  const pendingStatus = nullOnEtcdError(etcd.status(addresses.own))
+  const earlyRole = await readEarlyRole()
+  const status = await (earlyRole === null ? pendingStatus : withTimeout(OWN_ANSWER_MS, pendingStatus))
+
   if (status !== null) return await observeServing(etcd, addresses, status)
   if (earlyRole !== null) return await observeStarting(etcd, addresses, earlyRole)
   return ETCD_UNOBSERVED
@@ -78,13 +79,13 @@ async function observeServing(
   addresses: EtcdAddresses,
   status: MemberStatus,
 ): Promise<EtcdObservation> {
-  const { own, clientPort, nodeOf } = addresses
+  const { own: localUrl, clientPort, nodeOf } = addresses
   const isVoter = !status.isLearner
-  const ownList = isVoter ? await orNull(etcd.members(own)) : null
-  const members = ownList?.members ?? (await listFromOthers(etcd, addresses))
-  const hasQuorum = isVoter && status.hasLeader && (await works(etcd.linearizableRead(own)))
+  const localList = isVoter ? await nullOnEtcdError(etcd.members(localUrl)) : null
+  const members = localList?.members ?? (await listFromOthers(etcd, addresses))
+  const hasQuorum = isVoter && status.hasLeader && (await succeeds(etcd.linearizableRead(localUrl)))
 
-  const observe = async (member: EtcdMember): Promise<ObservedMember> => {
+  const observeMember = async (member: EtcdMember): Promise<ObservedMember> => {
     const isOwn = member.id === status.memberId
     const isHealthy = isOwn ? hasQuorum : await knowsLeader(etcd, member, clientPort)
     return { ...member, isOwn, node: nodeOf(member), isHealthy }
@@ -99,7 +100,7 @@ async function observeServing(
     isLeaderless: !status.hasLeader,
     isFull: status.isFull,
     logIndex: hasQuorum ? null : status.logIndex,
-    members: await Promise.all(members.map(observe)),
+    members: await Promise.all(members.map(observeMember)),
   }
 }
 
@@ -113,12 +114,12 @@ async function observeStarting(
   const members = await listFromOthers(etcd, addresses)
   const hasQuorum = memberState === 'voter'
 
-  const observe = async (member: EtcdMember): Promise<ObservedMember> => {
+  const observeMember = async (member: EtcdMember): Promise<ObservedMember> => {
     const isOwn = member.peerUrls.some((url) => hostOf(url) === address)
     // Wait only briefly for a peer. It may be starting too, and a request to a starting etcd hangs.
     const isHealthy = isOwn
       ? hasQuorum
-      : await within(OTHERS_ANSWER_MS, knowsLeader(etcd, member, clientPort))
+      : await withTimeout(OTHERS_ANSWER_MS, knowsLeader(etcd, member, clientPort))
     return { ...member, isOwn, node: nodeOf(member), isHealthy: isHealthy ?? false }
   }
 
@@ -127,7 +128,7 @@ async function observeStarting(
     memberState,
     isEarly: true,
     hasQuorum,
-    members: await Promise.all(members.map(observe)),
+    members: await Promise.all(members.map(observeMember)),
   }
 }
 
@@ -138,7 +139,7 @@ async function knowsLeader(
 ): Promise<boolean> {
   const hasStarted = url !== undefined && name !== ''
   if (!hasStarted) return false
-  const status = await orNull(etcd.status(urlOf(hostOf(url), clientPort)))
+  const status = await nullOnEtcdError(etcd.status(urlOf(hostOf(url), clientPort)))
   return status?.hasLeader ?? false
 }
 
@@ -149,14 +150,18 @@ async function knowsLeader(
 export function nodeOfMember(
   { id, peerUrls }: EtcdMember,
   memberName: string | null,
-  known: readonly DatastoreMember[],
-  names: readonly string[],
+  knownMembers: readonly DatastoreMember[],
+  departedNames: readonly string[],
 ): string {
-  if (memberName !== null && (names.includes(memberName) || known.some(({ name }) => name === memberName))) {
+  if (
+    memberName !== null &&
+    (departedNames.includes(memberName) || knownMembers.some(({ name }) => name === memberName))
+  ) {
     return memberName
   }
+
   const hosts = peerUrls.map(hostOf)
-  return known.find(({ address }) => hosts.includes(address))?.name ?? memberName ?? hosts[0] ?? id
+  return knownMembers.find(({ address }) => hosts.includes(address))?.name ?? memberName ?? hosts[0] ?? id
 }
 
 export const hostOf = (url: string): string => new URL(url).hostname.replace(/^\[|\]$/g, '')
@@ -164,17 +169,19 @@ export const hostOf = (url: string): string => new URL(url).hostname.replace(/^\
 /** Returns the member list of the first other member that answers. */
 function listFromOthers(
   etcd: EtcdClient,
-  { others, clientPort }: EtcdAddresses,
+  { others: otherAddresses, clientPort }: EtcdAddresses,
 ): Promise<readonly EtcdMember[]> {
-  const lists = others.map(async (other) => (await etcd.members(urlOf(other, clientPort))).members)
+  const lists = otherAddresses.map(
+    async (address) => (await etcd.members(urlOf(address, clientPort))).members,
+  )
   return Promise.any(lists).catch(() => [])
 }
 
-/** Returns etcd's answer, or null if it takes more than `ms`. Requests hang while etcd does not serve clients yet. */
-const within = <T>(ms: number, answer: Promise<T | null>): Promise<T | null> =>
-  Promise.race([answer, sleep(ms, null, { ref: false })])
+/** Returns etcd's response, or null after the timeout. Requests hang while etcd does not serve clients yet. */
+const withTimeout = <T>(timeoutMs: number, response: Promise<T | null>): Promise<T | null> =>
+  Promise.race([response, sleep(timeoutMs, null, { ref: false })])
 
-async function orNull<T>(call: Promise<T>): Promise<T | null> {
+async function nullOnEtcdError<T>(call: Promise<T>): Promise<T | null> {
   try {
     return await call
   } catch (error) {
@@ -183,4 +190,5 @@ async function orNull<T>(call: Promise<T>): Promise<T | null> {
   }
 }
 
-const works = async (call: Promise<void>): Promise<boolean> => (await orNull(call.then(() => true))) ?? false
+const succeeds = async (call: Promise<void>): Promise<boolean> =>
+  (await nullOnEtcdError(call.then(() => true))) ?? false

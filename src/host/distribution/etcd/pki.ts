@@ -13,8 +13,8 @@ import { writeDurably } from '../../base/files/durable-file.ts'
 import type { ClientCredentials } from '../kubernetes/api.ts'
 import { credentialPaths } from './credentials.ts'
 
-const ALGORITHM = { name: 'ECDSA', namedCurve: 'P-256' } as const
-const SIGNING = { name: 'ECDSA', hash: 'SHA-256' } as const
+const KEY_ALGORITHM = { name: 'ECDSA', namedCurve: 'P-256' } as const
+const SIGNING_ALGORITHM = { name: 'ECDSA', hash: 'SHA-256' } as const
 const CA_SUBJECT = 'CN=muster datastore CA'
 const CA_SERIAL = '01'
 
@@ -36,15 +36,18 @@ export async function issueCredentials(
 ): Promise<ClientCredentials> {
   await mkdir(directory, { recursive: true, mode: 0o700 })
   await chmod(directory, 0o700)
+
   const authority = await deriveAuthority(secret)
   const hosts = [member.name, member.address]
   const paths = credentialPaths(directory)
+
   // The server and peer certificates also need client auth, for etcd's gateway and for outgoing peer connections.
   const [server, peer, client] = await Promise.all([
     signLeaf(authority, member.name, hosts, ['server', 'client']),
     signLeaf(authority, member.name, hosts, ['server', 'client']),
     signLeaf(authority, `muster ${member.name}`, [], ['client']),
   ])
+
   const ca = `${authority.certificate.toString('pem')}\n`
   await writeDurably(paths.ca, ca)
   await writeDurably(paths.server, server)
@@ -64,6 +67,7 @@ async function deriveAuthority(secret: Uint8Array): Promise<Authority> {
   // The 48-byte seed is reduced to a 32-byte scalar without bias (FIPS 186-5 A.2.1).
   const scalar = p256.utils.randomSecretKey(seed)
   const point = p256.getPublicKey(scalar, false)
+
   const base64url = (bytes: Uint8Array): string => Buffer.from(bytes).toString('base64url')
   const publicJwk = {
     kty: 'EC',
@@ -72,16 +76,17 @@ async function deriveAuthority(secret: Uint8Array): Promise<Authority> {
     y: base64url(point.subarray(33)),
   }
   const [key, publicKey] = await Promise.all([
-    crypto.subtle.importKey('jwk', { ...publicJwk, d: base64url(scalar) }, ALGORITHM, false, ['sign']),
-    crypto.subtle.importKey('jwk', publicJwk, ALGORITHM, true, ['verify']),
+    crypto.subtle.importKey('jwk', { ...publicJwk, d: base64url(scalar) }, KEY_ALGORITHM, false, ['sign']),
+    crypto.subtle.importKey('jwk', publicJwk, KEY_ALGORITHM, true, ['verify']),
   ])
+
   const certificate = await x509.X509CertificateGenerator.createSelfSigned(
     {
       serialNumber: CA_SERIAL,
       name: CA_SUBJECT,
       notBefore: NOT_BEFORE,
       notAfter: NOT_AFTER,
-      signingAlgorithm: SIGNING,
+      signingAlgorithm: SIGNING_ALGORITHM,
       keys: { privateKey: key, publicKey },
       extensions: [
         new x509.BasicConstraintsExtension(true, 0, true),
@@ -98,34 +103,36 @@ async function signLeaf(
   authority: Authority,
   commonName: string,
   hosts: readonly string[],
-  uses: readonly ('server' | 'client')[],
+  usages: readonly ('server' | 'client')[],
 ): Promise<string> {
-  const pair = await crypto.subtle.generateKey(ALGORITHM, true, ['sign', 'verify'])
-  const names = hosts.map((host) => ({
+  const keyPair = await crypto.subtle.generateKey(KEY_ALGORITHM, true, ['sign', 'verify'])
+  const alternativeNames = hosts.map((host) => ({
     type: isIP(host) === 0 ? ('dns' as const) : ('ip' as const),
     value: host,
   }))
+
   const certificate = await x509.X509CertificateGenerator.create(
     {
       subject: [{ CN: [commonName] }],
       issuer: authority.certificate.subject,
       notBefore: NOT_BEFORE,
       notAfter: NOT_AFTER,
-      signingAlgorithm: SIGNING,
-      publicKey: pair.publicKey,
+      signingAlgorithm: SIGNING_ALGORITHM,
+      publicKey: keyPair.publicKey,
       signingKey: authority.key,
       extensions: [
         new x509.BasicConstraintsExtension(false, undefined, true),
         new x509.KeyUsagesExtension(x509.KeyUsageFlags.digitalSignature, true),
         new x509.ExtendedKeyUsageExtension(
-          uses.map((use) => x509.ExtendedKeyUsage[use === 'server' ? 'serverAuth' : 'clientAuth']),
+          usages.map((usage) => x509.ExtendedKeyUsage[usage === 'server' ? 'serverAuth' : 'clientAuth']),
         ),
         await x509.AuthorityKeyIdentifierExtension.create(authority.certificate, false, crypto),
-        ...(names.length > 0 ? [new x509.SubjectAlternativeNameExtension(names)] : []),
+        ...(alternativeNames.length > 0 ? [new x509.SubjectAlternativeNameExtension(alternativeNames)] : []),
       ],
     },
     crypto,
   )
-  const key = await crypto.subtle.exportKey('pkcs8', pair.privateKey)
+
+  const key = await crypto.subtle.exportKey('pkcs8', keyPair.privateKey)
   return `${certificate.toString('pem')}\n${x509.PemConverter.encode(key, 'PRIVATE KEY')}\n`
 }

@@ -18,49 +18,55 @@ import { ownArchitecture, readProgramFormat } from '../kubernetes/program/elf.ts
 import { identity } from '../service/detached.ts'
 
 /** The supported etcd versions. 3.3 lacks learners; 3.6 and later may reject our flags or migrate data irreversibly. */
-const KNOWN_SERIES: readonly string[] = ['3.4', '3.5']
+const SUPPORTED_SERIES: readonly string[] = ['3.4', '3.5']
 
 /** The timeout for `etcd --version`, long enough for a cold start from a slow SD card. */
-const VERSION_MS = 60_000
+const VERSION_TIMEOUT_MS = 60_000
 
 export async function etcdVersion(binary: string): Promise<string> {
   const result = await runProgram(binary, ['--version'], {
-    timeoutMs: VERSION_MS,
+    timeoutMs: VERSION_TIMEOUT_MS,
     env: ETCD_ENVIRONMENT,
     isEnvWhole: true,
   })
   if (result.errno === 'ENOENT' && !existsSync(binary)) throw noEtcd(binary)
-  if (result.isTimedOut) throw slowEtcd(binary, VERSION_MS / 1_000)
+  if (result.isTimedOut) throw slowEtcd(binary, VERSION_TIMEOUT_MS / 1_000)
+
   const version = /^etcd Version: (\S{1,32})/m.exec(result.stdout)?.[1]
   if (!result.ok || version === undefined) {
     throw await whyUnusable(binary, result.stderr || result.stdout || result.why)
   }
+
   const series = version.split('.').slice(0, 2).join('.')
-  if (!KNOWN_SERIES.includes(series)) throw unknownEtcd(binary, version, KNOWN_SERIES)
+  if (!SUPPORTED_SERIES.includes(series)) throw unknownEtcd(binary, version, SUPPORTED_SERIES)
   return version
 }
 
 export async function whyUnusable(binary: string, output: string): Promise<DatastoreError> {
   if (!(await isExecutable(binary))) return notExecutable(binary)
-  const program = await readProgramFormat(binary).catch(() => null)
-  if (program?.kind === 'none') return brokenEtcd(binary, 'not a program: the file is damaged')
-  const own = ownArchitecture()
-  if (program?.kind === 'elf' && own !== null && program.architecture !== own) {
+
+  const format = await readProgramFormat(binary).catch(() => null)
+  if (format?.kind === 'none') return brokenEtcd(binary, 'not a program: the file is damaged')
+
+  const localArchitecture = ownArchitecture()
+  if (format?.kind === 'elf' && localArchitecture !== null && format.architecture !== localArchitecture) {
     return brokenEtcd(
       binary,
-      `built for ${program.architecture === 'other' ? 'another architecture' : program.architecture}, but this machine is ${own}`,
+      `built for ${format.architecture === 'other' ? 'another architecture' : format.architecture}, but this machine is ${localArchitecture}`,
     )
   }
+
   return unusableEtcd(binary, output)
 }
 
 export async function findEtcd(binary: string, dataDirectory: string): Promise<number | null> {
-  const own = await identity(dataDirectory)
-  if (own === null) return null
+  const directoryIdentity = await identity(dataDirectory)
+  if (directoryIdentity === null) return null
+
   return findProcess(async (pid) => {
-    const [program = '', ...args] = commandLineOf(pid)
-    if (basename(program) !== basename(binary) || !args.includes(`--data-dir=${dataDirectory}`)) return false
-    return (await identity(`/proc/${pid}/root${dataDirectory}`)) === own
+    const [command = '', ...args] = commandLineOf(pid)
+    if (basename(command) !== basename(binary) || !args.includes(`--data-dir=${dataDirectory}`)) return false
+    return (await identity(`/proc/${pid}/root${dataDirectory}`)) === directoryIdentity
   })
 }
 

@@ -22,22 +22,22 @@ import { POLL_BLOCKED_MS } from '../timing.ts'
 
 export type EtcdArchives = KubernetesSettings['artefacts']
 
-const PROGRAMS: ReadonlySet<string> = new Set(['etcd', 'etcdctl', 'etcdutl'])
+const BINARY_NAMES: ReadonlySet<string> = new Set(['etcd', 'etcdctl', 'etcdutl'])
 
 export class EtcdRelease {
   readonly binary: string
   readonly #release: EtcdArchives[number]
-  readonly #library: Pick<Content, 'ensure'>
+  readonly #contentStore: Pick<Content, 'ensure'>
   readonly #stopping = new AbortController()
-  #isGetting = false
+  #isDownloading = false
   /** When fetching or unpacking the archive last failed, in monotonic milliseconds. */
   #failedAt = Number.NEGATIVE_INFINITY
   #problem: HostProblem | null = null
 
-  constructor(directory: string, release: EtcdArchives[number], library: Pick<Content, 'ensure'>) {
+  constructor(directory: string, release: EtcdArchives[number], contentStore: Pick<Content, 'ensure'>) {
     this.binary = join(directory, `program-${release.sha256.slice(0, 16)}`, 'etcd')
     this.#release = release
-    this.#library = library
+    this.#contentStore = contentStore
   }
 
   /**
@@ -45,8 +45,8 @@ export class EtcdRelease {
    * changes.
    */
   want(onChange: () => void): void {
-    const isDue = !this.#isGetting && performance.now() - this.#failedAt > POLL_BLOCKED_MS
-    if (isDue && !existsSync(this.binary)) void this.#get(onChange)
+    const isDue = !this.#isDownloading && performance.now() - this.#failedAt > POLL_BLOCKED_MS
+    if (isDue && !existsSync(this.binary)) void this.#download(onChange)
   }
 
   get problem(): HostProblem | null {
@@ -57,8 +57,8 @@ export class EtcdRelease {
     this.#stopping.abort()
   }
 
-  async #get(onChange: () => void): Promise<void> {
-    this.#isGetting = true
+  async #download(onChange: () => void): Promise<void> {
+    this.#isDownloading = true
     const { sha256, url } = this.#release
 
     const reportProblem = (problem: HostProblem | null): void => {
@@ -68,7 +68,7 @@ export class EtcdRelease {
     }
 
     try {
-      const archive = await this.#library.ensure(
+      const archive = await this.#contentStore.ensure(
         { sha256, size: null, url, name: 'etcd' },
         {
           signal: this.#stopping.signal,
@@ -82,31 +82,35 @@ export class EtcdRelease {
       this.#failedAt = performance.now()
       reportProblem(notAnEtcdRelease(errorText(error)).problem)
     } finally {
-      this.#isGetting = false
+      this.#isDownloading = false
     }
   }
 }
 
 /** Extracts etcd's binaries into `directory` atomically, and removes earlier releases that no longer run. */
 async function unpack(archive: string, directory: string): Promise<void> {
-  const staging = `${directory}.new`
-  await rm(staging, { recursive: true, force: true })
-  await mkdir(staging, { recursive: true })
-  const bytes = createReadStream(archive)
-  const plain = createGunzip()
-  pipeline(bytes, plain).catch((error: Error) => plain.destroy(error))
-  for await (const { header, body } of tarEntries(plain)) {
+  const stagingDirectory = `${directory}.new`
+  await rm(stagingDirectory, { recursive: true, force: true })
+  await mkdir(stagingDirectory, { recursive: true })
+
+  const compressed = createReadStream(archive)
+  const tarStream = createGunzip()
+  pipeline(compressed, tarStream).catch((error: Error) => tarStream.destroy(error))
+  for await (const { header, body } of tarEntries(tarStream)) {
     const name = basename(header.name)
-    if (header.type === 'file' && PROGRAMS.has(name)) {
-      await pipeline(body, createWriteStream(join(staging, name), { mode: 0o755 }))
+    if (header.type === 'file' && BINARY_NAMES.has(name)) {
+      await pipeline(body, createWriteStream(join(stagingDirectory, name), { mode: 0o755 }))
     }
   }
-  if (!(await readdir(staging)).includes('etcd')) throw new Error('it does not contain etcd')
-  await syncTree(staging)
+
+  if (!(await readdir(stagingDirectory)).includes('etcd')) throw new Error('it does not contain etcd')
+  await syncTree(stagingDirectory)
+
   // The directory still exists if only its etcd binary was deleted.
   await rm(directory, { recursive: true, force: true })
-  await rename(staging, directory)
+  await rename(stagingDirectory, directory)
   await syncDirectory(dirname(directory))
+
   for (const name of await readdir(dirname(directory))) {
     if (
       /^program-[0-9a-f]{16}(\.new)?$/.test(name) &&

@@ -6,7 +6,7 @@ import { hashFile } from '../../base/files/checksum.ts'
 import type { ClientCredentials } from '../kubernetes/api.ts'
 import { connectEtcd } from './client.ts'
 
-const SUM_BYTES = 32
+const CHECKSUM_BYTES = 32
 
 export async function saveSnapshot(url: string, credentials: ClientCredentials, path: string): Promise<void> {
   const etcd = connectEtcd(credentials)
@@ -21,9 +21,10 @@ export async function saveSnapshot(url: string, credentials: ClientCredentials, 
 async function checkSnapshot(path: string): Promise<void> {
   await using file = await open(path, 'r')
   const { size } = await file.stat()
-  if (size <= SUM_BYTES) throw new Error('etcd sent an empty snapshot')
-  const sum = await hashFile('sha256', file, { bytes: size - SUM_BYTES })
-  const expected = Buffer.alloc(SUM_BYTES)
-  await file.read(expected, 0, SUM_BYTES, size - SUM_BYTES)
-  if (!sum.digest().equals(expected)) throw new Error('the snapshot does not match its checksum')
+  if (size <= CHECKSUM_BYTES) throw new Error('etcd sent an empty snapshot')
+
+  const checksum = await hashFile('sha256', file, { bytes: size - CHECKSUM_BYTES })
+  const expected = Buffer.alloc(CHECKSUM_BYTES)
+  await file.read(expected, 0, CHECKSUM_BYTES, size - CHECKSUM_BYTES)
+  if (!checksum.digest().equals(expected)) throw new Error('the snapshot does not match its checksum')
 }

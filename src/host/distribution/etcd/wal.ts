@@ -21,18 +21,18 @@ export const HARD_STATE = 3
  */
 export function parseSegment(file: Buffer): { records: WalRecord[]; rest: Buffer } {
   const records: WalRecord[] = []
-  let at = 0
-  while (at + 8 <= file.length) {
-    const length = file.readUIntLE(at, 6)
+  let offset = 0
+  while (offset + 8 <= file.length) {
+    const length = file.readUIntLE(offset, 6)
     if (length === 0) break
-    if (at + 8 + length > file.length) throw new Error('a record in etcd’s write-ahead log is truncated')
-    records.push(recordOf(file.subarray(at + 8, at + 8 + length)))
-    at += 8 + length + (file.readUInt8(at + 7) & 7)
+    if (offset + 8 + length > file.length) throw new Error('a record in etcd’s write-ahead log is truncated')
+    records.push(parseRecord(file.subarray(offset + 8, offset + 8 + length)))
+    offset += 8 + length + (file.readUInt8(offset + 7) & 7)
   }
-  return { records, rest: file.subarray(at) }
+  return { records, rest: file.subarray(offset) }
 }
 
-function recordOf(bytes: Uint8Array): WalRecord {
+function parseRecord(bytes: Uint8Array): WalRecord {
   const reader = new BinaryReader(bytes)
   let record: WalRecord = { type: 0, crc: 0, data: new Uint8Array() }
   while (reader.pos < reader.len) {
@@ -48,6 +48,7 @@ function recordOf(bytes: Uint8Array): WalRecord {
 /** Returns the commit index of a hard state record (field 3 of raftpb.HardState), or 0 for any other record. */
 export function commitIndexOf({ type, data }: WalRecord): bigint {
   if (type !== HARD_STATE) return 0n
+
   const reader = new BinaryReader(data)
   while (reader.pos < reader.len) {
     const [field, wireType] = reader.tag()
@@ -61,6 +62,7 @@ export function frameOf({ type, crc, data }: WalRecord): Buffer {
   const writer = new BinaryWriter().tag(1, WireType.Varint).uint32(type).tag(2, WireType.Varint).uint32(crc)
   if (data.length > 0) writer.tag(3, WireType.LengthDelimited).bytes(data)
   const record = writer.finish()
+
   const padding = (8 - (record.length % 8)) % 8
   const frame = Buffer.alloc(8 + record.length + padding)
   frame.writeUIntLE(record.length, 0, 6)
@@ -76,8 +78,8 @@ const CRC_TABLE = Uint32Array.from({ length: 256 }, (_, byte) => {
   return crc
 })
 
-export function crc32c(before: number, data: Uint8Array): number {
-  let crc = ~before
+export function crc32c(previousCrc: number, data: Uint8Array): number {
+  let crc = ~previousCrc
   for (const byte of data) crc = (CRC_TABLE[(crc ^ byte) & 0xff] ?? 0) ^ (crc >>> 8)
   return ~crc >>> 0
 }

@@ -17,17 +17,17 @@ import { resolveReleasedPods } from './released-pods.ts'
  * The poll interval while a pod on a failed machine is being replaced. It is short because, once the replacement is
  * ready, the Service sends half of its requests to the unreachable pod until muster deletes that pod.
  */
-const FAST_POLL_MS = 400
+const FAST_POLL_INTERVAL_MS = 400
 /** After this many polls for a replacement pod to become ready, the failover cleanup polls less often. */
 const FAST_POLLS_MAX = 300
-const PENDING_POLL_MS = 3_000
-const IDLE_MS = 30_000
+const PENDING_POLL_INTERVAL_MS = 3_000
+const IDLE_POLL_INTERVAL_MS = 30_000
 
 export function startFailoverCleanup(
   options: LocalControlPlane & { readonly log: WriteLog },
   withApi: <T>(use: (api: KubernetesApi) => Promise<T>) => Promise<T>,
 ): ControllerLoop {
-  let polls = 0
+  let waitingPolls = 0
 
   const isAlive = (name: string): boolean =>
     options.status().nodes.some((node) => node.name === name && node.alive)
@@ -37,25 +37,30 @@ export function startFailoverCleanup(
 
   return new ControllerLoop({
     async reconcile() {
-      if (!isKubernetes(options.distribution()?.kind ?? 'none')) return IDLE_MS
+      if (!isKubernetes(options.distribution()?.kind ?? 'none')) return IDLE_POLL_INTERVAL_MS
       // Only servers clean up after a failover. Do not also require etcd to be reported as healthy, because that status
       // lags seconds behind an etcd leader election and would delay the cleanup.
-      if (options.status().self.role !== 'server') return IDLE_MS
+      if (options.status().self.role !== 'server') return IDLE_POLL_INTERVAL_MS
+
       return await withApi(async (api) => {
-        const tainted = await untaintReturned(api, isAlive)
+        const taintedNodes = await untaintReturned(api, isAlive)
         const { cluster, self } = options.status()
         if (cluster.leader === self.id) {
-          for (const name of tainted) await endHelmPods(api, name).catch(logError)
+          for (const name of taintedNodes) await endHelmPods(api, name).catch(logError)
         }
-        const waiting = await resolveReleasedPods(api, (node) => isAlive(node) && !tainted.includes(node))
-        polls = waiting === 0 ? 0 : polls + 1
-        if (waiting > 0 && polls < FAST_POLLS_MAX) return FAST_POLL_MS
-        return waiting + tainted.length > 0 ? PENDING_POLL_MS : IDLE_MS
+
+        const waitingPods = await resolveReleasedPods(
+          api,
+          (node) => isAlive(node) && !taintedNodes.includes(node),
+        )
+        waitingPolls = waitingPods === 0 ? 0 : waitingPolls + 1
+        if (waitingPods > 0 && waitingPolls < FAST_POLLS_MAX) return FAST_POLL_INTERVAL_MS
+        return waitingPods + taintedNodes.length > 0 ? PENDING_POLL_INTERVAL_MS : IDLE_POLL_INTERVAL_MS
       })
     },
     onError(error, failures) {
       logError(error)
-      return failures === 1 ? FAST_POLL_MS : PENDING_POLL_MS
+      return failures === 1 ? FAST_POLL_INTERVAL_MS : PENDING_POLL_INTERVAL_MS
     },
   })
 }

@@ -3,13 +3,13 @@ import * as z from 'zod'
 import { listObjects, patchObject, pathOf, type Requests } from '../kubernetes/objects.ts'
 import { listOf, metadataSchema } from '../kubernetes/schemas.ts'
 
-const SLICES = '/apis/discovery.k8s.io/v1'
+const DISCOVERY_API = '/apis/discovery.k8s.io/v1'
 
-const flag = z.boolean().optional()
+const optionalBoolean = z.boolean().optional()
 const endpointSchema = z.looseObject({
   nodeName: z.string().optional(),
   targetRef: z.looseObject({ uid: z.string().optional() }).optional(),
-  conditions: z.looseObject({ serving: flag, terminating: flag }).prefault({}),
+  conditions: z.looseObject({ serving: optionalBoolean, terminating: optionalBoolean }).prefault({}),
 })
 type Endpoint = z.infer<typeof endpointSchema>
 
@@ -19,7 +19,7 @@ type Slice = z.infer<typeof sliceSchema>
 export function readSlices(api: Requests): Promise<Slice[]> {
   // Leave EndpointSlices alone if users or other controllers manage them.
   const labelSelector = 'endpointslice.kubernetes.io/managed-by=endpointslice-controller.k8s.io'
-  return listObjects(api, `${SLICES}/endpointslices`, sliceSchema, { labelSelector })
+  return listObjects(api, `${DISCOVERY_API}/endpointslices`, sliceSchema, { labelSelector })
 }
 
 /** Whether an endpoint can take requests. `ready` is unsuitable: `publishNotReadyAddresses` makes it always true. */
@@ -30,33 +30,37 @@ export function lastPodsOn(node: string, slices: readonly Slice[]): Set<string> 
   const serviceOf = ({ metadata }: Slice): string =>
     `${metadata.namespace}/${metadata.labels['kubernetes.io/service-name']}`
 
-  const isOther = (one: Endpoint): boolean =>
-    one.nodeName !== node && isServing(one) && !one.conditions.terminating
+  const isServingElsewhere = (endpoint: Endpoint): boolean =>
+    endpoint.nodeName !== node && isServing(endpoint) && !endpoint.conditions.terminating
 
-  const covered = new Set(slices.filter(({ endpoints }) => endpoints.some(isOther)).map(serviceOf))
+  const coveredServices = new Set(
+    slices.filter(({ endpoints }) => endpoints.some(isServingElsewhere)).map(serviceOf),
+  )
 
-  const podsIn = (some: readonly Slice[]): string[] =>
-    some
+  const podUidsIn = (selectedSlices: readonly Slice[]): string[] =>
+    selectedSlices
       .flatMap(({ endpoints }) => endpoints)
-      .flatMap((one) => (one.nodeName === node && one.targetRef?.uid) || [])
+      .flatMap((endpoint) => (endpoint.nodeName === node && endpoint.targetRef?.uid) || [])
 
-  const dispensable = new Set(podsIn(slices.filter((slice) => covered.has(serviceOf(slice)))))
-  return new Set(podsIn(slices).filter((uid) => !dispensable.has(uid)))
+  const dispensablePods = new Set(podUidsIn(slices.filter((slice) => coveredServices.has(serviceOf(slice)))))
+  return new Set(podUidsIn(slices).filter((uid) => !dispensablePods.has(uid)))
 }
 
-/** Marks the node's endpoints in the slice as not ready, except for the pods whose UIDs are in `spared`. */
+/** Marks the node's endpoints in the slice as not ready, except for the pods whose UIDs are in `sparedPods`. */
 export async function disableEndpoints(
   api: Requests,
   slice: Slice,
   node: string,
-  spared: ReadonlySet<string>,
+  sparedPods: ReadonlySet<string>,
 ): Promise<void> {
-  const isDue = (one: Endpoint): boolean =>
-    one.nodeName === node && isServing(one) && !spared.has(one.targetRef?.uid ?? '')
+  const shouldDisable = (endpoint: Endpoint): boolean =>
+    endpoint.nodeName === node && isServing(endpoint) && !sparedPods.has(endpoint.targetRef?.uid ?? '')
 
-  if (!slice.endpoints.some(isDue)) return
-  const endpoints = slice.endpoints.map((one) =>
-    isDue(one) ? { ...one, conditions: { ...one.conditions, ready: false, serving: false } } : one,
+  if (!slice.endpoints.some(shouldDisable)) return
+  const endpoints = slice.endpoints.map((endpoint) =>
+    shouldDisable(endpoint)
+      ? { ...endpoint, conditions: { ...endpoint.conditions, ready: false, serving: false } }
+      : endpoint,
   )
-  await patchObject(api, pathOf(SLICES, 'endpointslices', slice.metadata), slice, { endpoints })
+  await patchObject(api, pathOf(DISCOVERY_API, 'endpointslices', slice.metadata), slice, { endpoints })
 }

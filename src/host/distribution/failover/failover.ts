@@ -26,15 +26,15 @@ export interface Failover {
  * The delay before a failed failover is retried. It is short, because client requests fail in the meantime. The first
  * attempts often fail because etcd is electing a leader, which takes 5 to 10 s in k3s.
  */
-const RETRY_MS = 200
+const RETRY_DELAY_MS = 200
 /** How many times a failover is retried quickly, to outlast an etcd election. Later retries are slower and warn. */
 const FAST_RETRIES_MAX = 20
 /**
  * How often a failed machine is marked as failed in Kubernetes again. Since the last time, new pods may have been
  * scheduled on the machine, or a controller with a stale cache may have undone muster's changes.
  */
-const REPEAT_MS = 5_000
-const IDLE_MS = 3_600_000
+const REPEAT_INTERVAL_MS = 5_000
+const IDLE_INTERVAL_MS = 3_600_000
 
 interface FailoverOptions extends LocalControlPlane {
   readonly log: WriteLog
@@ -47,10 +47,10 @@ class FailoverController implements Failover {
   readonly #options: FailoverOptions
   readonly #loop: ControllerLoop
   readonly #cleanup: ControllerLoop
-  #order: FailoverOrder | null = null
+  #spec: FailoverOrder | null = null
   #markedNames = new Set<string>()
   #failures = 0
-  /** Each server's latest error since the last successful attempt. Ready servers are tried first, so they lead. */
+  /** Each server's latest error since the last successful attempt, in the order tried: ready servers come first. */
   readonly #errors = new Map<string, unknown>()
   /** The server whose API was used for the last successful attempt. */
   #workingServer: string | null = null
@@ -61,28 +61,29 @@ class FailoverController implements Failover {
     this.#loop = new ControllerLoop({ reconcile: () => this.#reconcile() })
   }
 
-  apply = (next: FailoverOrder): void => {
+  apply = (spec: FailoverOrder): void => {
     const lostBefore = new Set(this.#lostMachines().map(({ name }) => name))
-    this.#order = next
+    this.#spec = spec
     this.#markedNames = new Set(
-      next.lost.map(({ name }) => name).filter((name) => this.#markedNames.has(name)),
+      spec.lost.map(({ name }) => name).filter((name) => this.#markedNames.has(name)),
     )
-    if (next.lost.every(({ name }) => lostBefore.has(name))) return
+    if (spec.lost.every(({ name }) => lostBefore.has(name))) return
 
     this.#forgetFailures()
     this.#loop.wake()
   }
 
   problems = (): HostProblem[] => {
-    const names = this.#lostMachines()
+    const unmarkedNames = this.#lostMachines()
       .map(({ name }) => name)
       .filter((name) => !this.#markedNames.has(name))
-    if (names.length === 0 || this.#failures < FAST_RETRIES_MAX) return []
+    if (unmarkedNames.length === 0 || this.#failures < FAST_RETRIES_MAX) return []
+
     return [
       {
         code: 'failover.not-told',
         severity: 'warning',
-        message: `cannot mark ${names.join(', ')} as failed in Kubernetes, so traffic is still routed to unreachable pods: ${errorText(this.#mainError())}`,
+        message: `cannot mark ${unmarkedNames.join(', ')} as failed in Kubernetes, so traffic is still routed to unreachable pods: ${errorText(this.#mainError())}`,
         hint: 'muster keeps trying; `muster status` shows whether the datastore is healthy',
       },
     ]
@@ -93,24 +94,24 @@ class FailoverController implements Failover {
   }
 
   #lostMachines(): FailoverOrder['lost'] {
-    return this.#order !== null && performance.now() < this.#order.until ? this.#order.lost : []
+    return this.#spec !== null && performance.now() < this.#spec.until ? this.#spec.lost : []
   }
 
   async #reconcile(): Promise<number> {
-    const servers = this.#order?.servers ?? []
+    const servers = this.#spec?.servers ?? []
     const server = servers[this.#failures % servers.length]
-    if (server === undefined || this.#lostMachines().length === 0) return IDLE_MS
+    if (server === undefined || this.#lostMachines().length === 0) return IDLE_INTERVAL_MS
 
     try {
       await this.#withApiOf(server, (api) => this.#markAll(api))
       this.#workingServer = server
       this.#forgetFailures()
-      return REPEAT_MS
+      return REPEAT_INTERVAL_MS
     } catch (error) {
       this.#failures += 1
       this.#errors.set(server, error)
       this.#options.log('debug', 'failover.retry', { message: errorText(error) })
-      return this.#failures < FAST_RETRIES_MAX ? RETRY_MS : REPEAT_MS
+      return this.#failures < FAST_RETRIES_MAX ? RETRY_DELAY_MS : REPEAT_INTERVAL_MS
     } finally {
       this.#cleanup.wake()
     }
@@ -126,6 +127,7 @@ class FailoverController implements Failover {
         this.#markedNames.add(name)
       }),
     )
+
     for (const result of results) if (result.status === 'rejected') throw result.reason
   }
 

@@ -14,11 +14,12 @@ const runsHelm = ({ metadata, controller }: Pod): boolean =>
 const isHook = ({ metadata, controller }: Pod): boolean =>
   !controller && 'helm.sh/hook' in metadata.annotations
 
-/** Force-deletes those pods from a machine that was marked as failed, and whose kubelet has not returned. */
+/** Force-deletes Helm's pods and hook pods from a machine that was marked as failed and whose kubelet is still gone. */
 export async function endHelmPods(api: Requests, machine: string): Promise<void> {
   const node = await readObject(api, nodePath(machine), nodeSchema)
   // Wait until Kubernetes has lost the Node too, so that a brief network outage does not interrupt Helm.
   if (!node?.spec.taints.some(({ key }) => key === UNREACHABLE)) return
+
   const pods = await listPods(api, { fieldSelector: `spec.nodeName=${machine}` })
   // Hooks go first. Helm 4 can take an old hook's terminating pod for its new one, and then waits until its timeout.
   for (const { metadata, isFinished } of [...pods.filter(isHook), ...pods.filter(runsHelm)]) {

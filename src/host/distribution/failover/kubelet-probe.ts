@@ -20,6 +20,7 @@ export async function isKubeletUnreachable(address: string, port = KUBELET_PORT)
   socket.on('error', (error) => {
     isUnreachable &&= UNREACHABLE_ERRORS.has(errorCode(error) ?? '')
   })
+
   await sleep(PROBE_MS)
   await readSockets()
   socket.destroy()

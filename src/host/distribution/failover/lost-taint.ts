@@ -20,33 +20,37 @@ export async function leaseOf(api: Requests, { metadata }: NodeObject): Promise<
   return (await readObject(api, path, leaseSchema))?.metadata.resourceVersion ?? NO_LEASE
 }
 
-const lostAt = ({ spec }: NodeObject): string | undefined =>
+const leaseVersionInTaint = ({ spec }: NodeObject): string | undefined =>
   spec.taints.find(({ key }) => key === LOST)?.value
 
 export const hasReportedSince = async (api: Requests, node: NodeObject): Promise<boolean> =>
-  lostAt(node) !== undefined && lostAt(node) !== (await leaseOf(api, node))
+  leaseVersionInTaint(node) !== undefined && leaseVersionInTaint(node) !== (await leaseOf(api, node))
 
 export async function taintAsLost(api: Requests, node: NodeObject): Promise<void> {
-  const lease = await leaseOf(api, node)
-  if (lostAt(node) !== lease) await setTaint(api, node, lease)
+  const leaseVersion = await leaseOf(api, node)
+  if (leaseVersionInTaint(node) !== leaseVersion) await setLostTaint(api, node, leaseVersion)
 }
 
 /** Removes the failover taint from Nodes whose kubelet is back. Returns the names of the Nodes that remain tainted. */
 export async function untaintReturned(api: Requests, isAlive: (name: string) => boolean): Promise<string[]> {
-  const still: string[] = []
+  const stillTainted: string[] = []
   for (const node of await listObjects(api, '/api/v1/nodes', nodeSchema, { labelSelector: LOST })) {
     const { name } = node.metadata
-    const isBack = isAlive(name) && (lostAt(node) === NO_LEASE || lostAt(node) !== (await leaseOf(api, node)))
-    if (isBack) await setTaint(api, node, null)
-    else still.push(name)
+    const isBack =
+      isAlive(name) &&
+      (leaseVersionInTaint(node) === NO_LEASE || leaseVersionInTaint(node) !== (await leaseOf(api, node)))
+    if (isBack) await setLostTaint(api, node, null)
+    else stillTainted.push(name)
   }
-  return still
+  return stillTainted
 }
 
-async function setTaint(api: Requests, node: NodeObject, value: string | null): Promise<void> {
-  const others = node.spec.taints.filter(({ key }) => key !== LOST)
+async function setLostTaint(api: Requests, node: NodeObject, value: string | null): Promise<void> {
+  const otherTaints = node.spec.taints.filter(({ key }) => key !== LOST)
   await patchObject(api, nodePath(node.metadata.name), node, {
     metadata: { labels: { [LOST]: value === null ? null : 'true' } },
-    spec: { taints: value === null ? others : [...others, { key: LOST, value, effect: 'NoSchedule' }] },
+    spec: {
+      taints: value === null ? otherTaints : [...otherTaints, { key: LOST, value, effect: 'NoSchedule' }],
+    },
   })
 }

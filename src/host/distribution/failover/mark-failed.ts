@@ -26,7 +26,7 @@ import { hasReportedSince, taintAsLost } from './lost-taint.ts'
 import { mayMove, mayMoveWithClaims, UNREACHABLE } from './movable-pods.ts'
 import { replacePod } from './released-pods.ts'
 
-const MESSAGE = 'muster: most servers reach neither the daemon nor the kubelet of this machine.'
+const LOST_MESSAGE = 'muster: most servers reach neither the daemon nor the kubelet of this machine.'
 const REMOVED_MESSAGE = 'muster: the Node of this pod is being deleted.'
 
 /**
@@ -44,12 +44,13 @@ export async function markAsFailed(
   // only release its leader election leases.
   if (node === null) return await releaseLeases(api, machine)
   if (isRepeat && (await hasReportedSince(api, node))) return
+
   const tainting = taintAsLost(api, node)
-  await all([releaseLeases(api, machine), tainting, failOverPods(api, node, tainting, readVolumes)])
+  await settleAll([releaseLeases(api, machine), tainting, failOverPods(api, node, tainting, readVolumes)])
 }
 
 /** Works like Promise.all, but waits for every promise to settle before it rejects. */
-async function all(steps: readonly Promise<unknown>[]): Promise<void> {
+async function settleAll(steps: readonly Promise<unknown>[]): Promise<void> {
   await Promise.allSettled(steps)
   await Promise.all(steps)
 }
@@ -66,21 +67,25 @@ async function failOverPods(
     listPods(api, { fieldSelector: `spec.nodeName=${name}` }),
     readSlices(api),
   ])
-  const last = lastPodsOn(name, slices)
-  const isLast = ({ metadata }: Pod): boolean => last.has(metadata.uid)
-  const marking = all(pods.filter((pod) => !isLast(pod)).map((pod) => retire(api, pod)))
+
+  const lastServingPods = lastPodsOn(name, slices)
+  const isLastServing = ({ metadata }: Pod): boolean => lastServingPods.has(metadata.uid)
+  const marking = settleAll(
+    pods.filter((pod) => !isLastServing(pod)).map((pod) => takePodOutOfService(api, pod)),
+  )
+
   // Run every failover step even if another step fails. An admission webhook that ran on the failed machine can make
   // the API server reject some of the requests, while the others still succeed.
-  await all([
+  await settleAll([
     marking,
     moveReplicatedPods(api, name, hasKubernetesNoticed ? pods : [], readVolumes),
     // Mark pods as not ready first, or the EndpointSlice controller would restore their endpoints.
     Promise.allSettled([marking]).then(() =>
-      all(slices.map((slice) => disableEndpoints(api, slice, name, last))),
+      settleAll(slices.map((slice) => disableEndpoints(api, slice, name, lastServingPods))),
     ),
     // Replace the failed machine's pods only after tainting its Node, or the new pods could be scheduled there too.
     Promise.allSettled([marking, tainting]).then(() =>
-      all(pods.filter(mayMove).map((pod) => replacePod(api, pod, isLast(pod)))),
+      settleAll(pods.filter(mayMove).map((pod) => replacePod(api, pod, isLastServing(pod)))),
     ),
   ])
 }
@@ -94,43 +99,47 @@ export async function withdrawPods(api: Requests, name: string): Promise<void> {
     listPods(api, { fieldSelector: `spec.nodeName=${name}` }),
     readSlices(api),
   ])
-  const marking = all(pods.map((pod) => markNotReady(api, pod, REMOVED_MESSAGE)))
+
+  const marking = settleAll(pods.map((pod) => markNotReady(api, pod, REMOVED_MESSAGE)))
   // Mark pods as not ready first, or the EndpointSlice controller would restore their endpoints.
   await Promise.allSettled([marking])
-  await all([
+  await settleAll([
     marking,
     ...slices.map((slice) => disableEndpoints(api, slice, name, new Set())),
     ...pods.filter(mayMove).map((pod) => deletePod(api, pod.metadata)),
   ])
 }
 
-const ENDS_WHEN_LOST = 'muster.dev/end-when-lost'
+const END_WHEN_LOST_ANNOTATION = 'muster.dev/end-when-lost'
 
 /**
  * Marks a pod as not ready. A pod annotated `end-when-lost` is also deleted, because operators such as CloudNativePG
  * would otherwise wait 30 s for the pod to respond. Its data is safe, because the deleted pod stays Terminating until
  * the kubelet has stopped it.
  */
-async function retire(api: Requests, pod: Pod): Promise<void> {
+async function takePodOutOfService(api: Requests, pod: Pod): Promise<void> {
   const { annotations, deletionTimestamp } = pod.metadata
-  if (annotations[ENDS_WHEN_LOST] !== 'true' || deletionTimestamp != null) return await markNotReady(api, pod)
+  if (annotations[END_WHEN_LOST_ANNOTATION] !== 'true' || deletionTimestamp != null)
+    return await markNotReady(api, pod)
+
   await deletePod(api, pod.metadata)
-  const ending = await readObject(api, podPath(pod.metadata), podSchema)
-  if (ending?.metadata.uid === pod.metadata.uid) await markNotReady(api, ending)
+  const terminatingPod = await readObject(api, podPath(pod.metadata), podSchema)
+  if (terminatingPod?.metadata.uid === pod.metadata.uid) await markNotReady(api, terminatingPod)
 }
 
-async function markNotReady(api: Requests, pod: Pod, message = MESSAGE): Promise<void> {
-  const ready = conditionOf(pod.status.conditions, 'Ready', 'True')
-  if (ready === undefined) return
+async function markNotReady(api: Requests, pod: Pod, message = LOST_MESSAGE): Promise<void> {
+  const readyCondition = conditionOf(pod.status.conditions, 'Ready', 'True')
+  if (readyCondition === undefined) return
+
   const lastTransitionTime = `${new Date().toISOString().slice(0, 19)}Z`
-  const conditions = pod.status.conditions.map((one) =>
-    one === ready ? { ...one, status: 'False', message, lastTransitionTime } : one,
+  const conditions = pod.status.conditions.map((condition) =>
+    condition === readyCondition ? { ...condition, status: 'False', message, lastTransitionTime } : condition,
   )
   await patchObject(api, `${podPath(pod.metadata)}/status`, pod, { status: { conditions } })
 }
 
-const LEASES = '/apis/coordination.k8s.io/v1/namespaces/kube-system/leases'
-const CONTROLLERS = ['kube-controller-manager', 'kube-scheduler']
+const LEASES_PATH = '/apis/coordination.k8s.io/v1/namespaces/kube-system/leases'
+const CONTROLLER_LEASES = ['kube-controller-manager', 'kube-scheduler']
 
 /**
  * Releases the leader election leases that the failed machine holds, so that another server acquires them at once. A
@@ -139,12 +148,13 @@ const CONTROLLERS = ['kube-controller-manager', 'kube-scheduler']
  */
 async function releaseLeases(api: Requests, { hostName }: LostMachine): Promise<void> {
   if (hostName === null) return
-  await all(
-    CONTROLLERS.map(async (name) => {
-      const lease = await readObject(api, `${LEASES}/${name}`, leaseSchema)
+
+  await settleAll(
+    CONTROLLER_LEASES.map(async (name) => {
+      const lease = await readObject(api, `${LEASES_PATH}/${name}`, leaseSchema)
       const holder = /^([^._]+)(?:\.[^_]*)?_[^_]+$/.exec(lease?.spec.holderIdentity ?? '')?.[1]?.toLowerCase()
       if (lease !== null && holder === hostName) {
-        await patchObject(api, `${LEASES}/${name}`, lease, { spec: { holderIdentity: '' } })
+        await patchObject(api, `${LEASES_PATH}/${name}`, lease, { spec: { holderIdentity: '' } })
       }
     }),
   )
@@ -158,11 +168,17 @@ async function moveReplicatedPods(
 ): Promise<void> {
   const candidates = pods.filter((pod) => claimsOf(pod).length > 0 && mayMoveWithClaims(pod))
   if (candidates.length === 0) return
-  const elsewhere = (await readVolumes(api)).filter(({ good }) => good.some((name) => name !== machine))
-  const claims = new Set(elsewhere.map(({ claim }) => claim))
+
+  const volumesElsewhere = (await readVolumes(api)).filter(({ good }) =>
+    good.some((name) => name !== machine),
+  )
+  const movableClaims = new Set(volumesElsewhere.map(({ claim }) => claim))
+
   // Use a grace period of 1 s instead of 0, because Longhorn releases a pod's volume only if it sees the pod in the
   // Terminating state.
-  for (const pod of candidates.filter((one) => claimsOf(one).every((claim) => claims.has(claim)))) {
+  for (const pod of candidates.filter((candidate) =>
+    claimsOf(candidate).every((claim) => movableClaims.has(claim)),
+  )) {
     await deletePod(api, pod.metadata, { gracePeriodSeconds: 1 })
   }
 }

@@ -6,9 +6,9 @@ import type { Pod } from '../kubernetes/schemas.ts'
 
 export const UNREACHABLE = 'node.kubernetes.io/unreachable'
 
-const REPLACING = ['ReplicaSet', 'ReplicationController']
+const REPLICA_CONTROLLERS = ['ReplicaSet', 'ReplicationController']
 /** The volume types that store no persistent data, plus the `name` field that every volume has. */
-const WITHOUT_DATA: ReadonlySet<string> = new Set([
+const STATELESS_VOLUME_FIELDS: ReadonlySet<string> = new Set([
   'name',
   'configMap',
   'secret',
@@ -18,23 +18,30 @@ const WITHOUT_DATA: ReadonlySet<string> = new Set([
   'image',
 ])
 /** The `tolerationSeconds` for unreachable Nodes that Kubernetes adds to every pod by default. */
-const DEFAULT_SECONDS = 300
+const DEFAULT_TOLERATION_SECONDS = 300
 
 const isRunBy = (pod: Pod, kinds: readonly string[]): boolean =>
   !pod.isTerminating && !pod.isFinished && kinds.includes(pod.controller?.kind ?? '')
 
-export const mayMove = (pod: Pod): boolean => isRunBy(pod, REPLACING) && mayRunElsewhere(pod.spec)
+export const mayMove = (pod: Pod): boolean => isRunBy(pod, REPLICA_CONTROLLERS) && mayRunElsewhere(pod.spec)
 
 /** Whether the pod can be replaced on another machine, provided that its PersistentVolumeClaims are usable there. */
 export const mayMoveWithClaims = (pod: Pod): boolean =>
-  isRunBy(pod, [...REPLACING, 'StatefulSet']) &&
-  mayRunElsewhere({ ...pod.spec, volumes: pod.spec.volumes.filter((one) => !one.persistentVolumeClaim) })
+  isRunBy(pod, [...REPLICA_CONTROLLERS, 'StatefulSet']) &&
+  mayRunElsewhere({
+    ...pod.spec,
+    volumes: pod.spec.volumes.filter((volume) => !volume.persistentVolumeClaim),
+  })
 
 export const mayRunElsewhere = (spec: Pod['spec']): boolean =>
-  spec.volumes.every((volume) => Object.keys(volume).every((field) => WITHOUT_DATA.has(field))) &&
-  !spec.tolerations.some(isOwnToleration)
+  spec.volumes.every((volume) => Object.keys(volume).every((field) => STATELESS_VOLUME_FIELDS.has(field))) &&
+  !spec.tolerations.some(isCustomToleration)
 
-const isOwnToleration = ({ key, effect, tolerationSeconds }: Pod['spec']['tolerations'][number]): boolean =>
+const isCustomToleration = ({
+  key,
+  effect,
+  tolerationSeconds,
+}: Pod['spec']['tolerations'][number]): boolean =>
   ['', UNREACHABLE].includes(key) &&
   ['', 'NoExecute'].includes(effect) &&
-  !(key === UNREACHABLE && tolerationSeconds === DEFAULT_SECONDS)
+  !(key === UNREACHABLE && tolerationSeconds === DEFAULT_TOLERATION_SECONDS)

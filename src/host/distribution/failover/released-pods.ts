@@ -12,7 +12,7 @@ import { deletePod, listPods, podPath } from '../kubernetes/pods.ts'
 import type { Pod } from '../kubernetes/schemas.ts'
 import { lastPodsOn, readSlices } from './endpoints.ts'
 
-const TEMPLATE = 'pod-template-hash'
+const TEMPLATE_HASH_LABEL = 'pod-template-hash'
 /**
  * The key of the label and the annotation on a pod that a failover detached from its ReplicaSet. The label stores the
  * pod's template hash, and the annotation stores the ReplicaSet's name.
@@ -26,10 +26,11 @@ export const RELEASED = 'muster.dev/released'
 export async function replacePod(api: Requests, pod: Pod, isLast: boolean): Promise<void> {
   const { labels } = pod.metadata
   if (RELEASED in labels) return
-  if (!isLast || !(TEMPLATE in labels)) return await deletePod(api, pod.metadata)
+  if (!isLast || !(TEMPLATE_HASH_LABEL in labels)) return await deletePod(api, pod.metadata)
+
   await patchObject(api, podPath(pod.metadata), pod, {
     metadata: {
-      labels: { [TEMPLATE]: null, [RELEASED]: labels[TEMPLATE] },
+      labels: { [TEMPLATE_HASH_LABEL]: null, [RELEASED]: labels[TEMPLATE_HASH_LABEL] },
       annotations: { [RELEASED]: pod.controller?.name },
     },
   })
@@ -39,27 +40,33 @@ export async function replacePod(api: Requests, pod: Pod, isLast: boolean): Prom
 export async function resolveReleasedPods(api: Requests, isBack: (node: string) => boolean): Promise<number> {
   const pods = (await listPods(api, { labelSelector: RELEASED })).filter((pod) => !pod.isTerminating)
   if (pods.length === 0) return 0
+
   const slices = await readSlices(api)
   const nodes = new Set(pods.map(({ spec }) => spec.nodeName))
-  const last = new Set([...nodes].flatMap((node) => [...lastPodsOn(node, slices)]))
-  let waiting = 0
+  const lastServingPods = new Set([...nodes].flatMap((node) => [...lastPodsOn(node, slices)]))
+
+  let waitingPods = 0
   for (const pod of pods) {
-    if (!last.has(pod.metadata.uid)) await deletePod(api, pod.metadata)
+    if (!lastServingPods.has(pod.metadata.uid)) await deletePod(api, pod.metadata)
     else if (isBack(pod.spec.nodeName)) await reattachPod(api, pod)
-    else waiting += 1
+    else waitingPods += 1
   }
-  return waiting
+  return waitingPods
 }
 
 async function reattachPod(api: Requests, pod: Pod): Promise<void> {
   const { namespace, labels, annotations } = pod.metadata
-  const owner = pathOf('/apis/apps/v1', 'replicasets', { namespace, name: annotations[RELEASED] ?? '' })
+  const replicaSetPath = pathOf('/apis/apps/v1', 'replicasets', {
+    namespace,
+    name: annotations[RELEASED] ?? '',
+  })
   // Delete the detached pod if its former ReplicaSet is gone. The pod has no owner, so Kubernetes would never delete
   // it.
-  if ((await readObject(api, owner, z.unknown())) === null) return await deletePod(api, pod.metadata)
+  if ((await readObject(api, replicaSetPath, z.unknown())) === null) return await deletePod(api, pod.metadata)
+
   await patchObject(api, podPath(pod.metadata), pod, {
     metadata: {
-      labels: { [TEMPLATE]: labels[RELEASED], [RELEASED]: null },
+      labels: { [TEMPLATE_HASH_LABEL]: labels[RELEASED], [RELEASED]: null },
       annotations: { [RELEASED]: null },
     },
   })

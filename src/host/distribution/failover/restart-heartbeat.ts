@@ -18,13 +18,13 @@ import { conditionOf, nodeSchema } from '../kubernetes/schemas.ts'
 import type { ExitReason } from '../service/exit-reason.ts'
 import { leaseOf } from './lost-taint.ts'
 
-const HEARTBEAT_MS = 10_000
-const RETRY_MS = 1_000
+const HEARTBEAT_INTERVAL_MS = 10_000
+const RETRY_DELAY_MS = 1_000
 /**
  * The maximum time for which muster sends Node heartbeats in place of a restarting kubelet. The time is limited,
  * because nothing probes or restarts the Node's pods while the kubelet is down.
  */
-const RESTART_LIMIT_MS = 120_000
+const RESTART_TIMEOUT_MS = 120_000
 
 interface Server {
   readonly name: string
@@ -43,7 +43,7 @@ export class RestartHeartbeat {
    * While k3s restarts, muster sends the Node's heartbeats, at most until the time `until`. `lease` is the
    * resourceVersion of the kubelet's Lease when k3s exited, which is used to detect that the kubelet has run since.
    */
-  #last: { readonly lease: string; readonly until: number } | null = null
+  #heartbeatWindow: { readonly lease: string; readonly until: number } | null = null
 
   constructor(options: RestartHeartbeatOptions) {
     this.#options = options
@@ -56,28 +56,29 @@ export class RestartHeartbeat {
   onExit({ text }: ExitReason, node: string, servers: readonly Server[]): void {
     this.stop()
     if (!/leaderelection lost/i.test(text)) return
+
     const { connect, log } = this.#options
-    const others = servers.filter(({ name }) => name !== node)
-    const restart: Restart = { node, lease: null, until: performance.now() + RESTART_LIMIT_MS }
+    const otherServers = servers.filter(({ name }) => name !== node)
+    const restart: Restart = { node, lease: null, until: performance.now() + RESTART_TIMEOUT_MS }
     let failures = 0
 
-    const attempt = async (): Promise<boolean> => {
-      const server = others[failures % others.length]
+    const tryHeartbeat = async (): Promise<boolean> => {
+      const server = otherServers[failures % otherServers.length]
       if (server === undefined || performance.now() >= restart.until) return false
       const api = await connect(server.address)
-      return await this.#send(api, restart).finally(() => api.close())
+      return await this.#sendHeartbeat(api, restart).finally(() => api.close())
     }
 
     const loop: ControllerLoop = new ControllerLoop({
       async reconcile() {
-        if (await attempt()) log('info', 'node.heartbeat-sent', { name: node })
+        if (await tryHeartbeat()) log('info', 'node.heartbeat-sent', { name: node })
         else void loop.stop()
-        return HEARTBEAT_MS
+        return HEARTBEAT_INTERVAL_MS
       },
       onError(error) {
         failures += 1
         log('debug', 'node.heartbeat-failed', { message: errorText(error) })
-        return RETRY_MS
+        return RETRY_DELAY_MS
       },
     })
     this.#loop = loop
@@ -92,21 +93,24 @@ export class RestartHeartbeat {
    * Sends one Node heartbeat in place of the restarting kubelet. Sends nothing and returns false if the kubelet is
    * running again, the Node is not ready, or the restart has taken too long.
    */
-  async #send(api: Requests, restart: Restart): Promise<boolean> {
+  async #sendHeartbeat(api: Requests, restart: Restart): Promise<boolean> {
     const path = nodePath(restart.node)
     const node = await readObject(api, path, nodeSchema)
-    const ready = conditionOf(node?.status.conditions ?? [], 'Ready', 'True')
-    if (node === null || ready === undefined) return false
+    const readyCondition = conditionOf(node?.status.conditions ?? [], 'Ready', 'True')
+    if (node === null || readyCondition === undefined) return false
+
     const lease = await leaseOf(api, node)
     restart.lease ??= lease
     if (lease !== restart.lease) return false
+
     // Set a new deadline for muster's substitute Node heartbeats only if the kubelet has renewed its Lease since k3s
     // last exited. Otherwise muster could keep the Node of a crash-looping k3s ready forever.
-    if (this.#last?.lease !== lease) this.#last = { lease, until: restart.until }
-    if (performance.now() >= this.#last.until) return false
+    if (this.#heartbeatWindow?.lease !== lease) this.#heartbeatWindow = { lease, until: restart.until }
+    if (performance.now() >= this.#heartbeatWindow.until) return false
+
     const lastHeartbeatTime = `${new Date().toISOString().slice(0, 19)}Z`
-    const conditions = node.status.conditions.map((one) =>
-      one === ready ? { ...one, lastHeartbeatTime } : one,
+    const conditions = node.status.conditions.map((condition) =>
+      condition === readyCondition ? { ...condition, lastHeartbeatTime } : condition,
     )
     await patchObject(api, `${path}/status`, node, { status: { conditions } })
     return true

@@ -10,21 +10,21 @@ import { ControllerLoop } from '../../base/controller-loop.ts'
 
 const SYSCTL_PATH = '/proc/sys/net/netfilter/nf_conntrack_tcp_timeout_syn_sent'
 /** The kernel's default conntrack timeout for SYN_SENT. muster leaves any other value alone, as an operator set it. */
-const KERNEL_SECONDS = '120'
-const SECONDS = '5'
+const KERNEL_TIMEOUT_SECONDS = '120'
+const SHORT_TIMEOUT_SECONDS = '5'
 /** How often to check the conntrack timeout sysctl, which appears only after kube-proxy loads the kernel module. */
-const POLL_MS = 10_000
+const POLL_INTERVAL_MS = 10_000
 
-export const shortenConntrackTimeout = (isWanted: () => boolean, sysctlPath = SYSCTL_PATH): ControllerLoop =>
+export const shortenConntrackTimeout = (isEnabled: () => boolean, sysctlPath = SYSCTL_PATH): ControllerLoop =>
   new ControllerLoop({
     async reconcile() {
-      if (isWanted() && (await readFile(sysctlPath, 'utf8')).trim() === KERNEL_SECONDS) {
-        await writeFile(sysctlPath, SECONDS)
+      if (isEnabled() && (await readFile(sysctlPath, 'utf8')).trim() === KERNEL_TIMEOUT_SECONDS) {
+        await writeFile(sysctlPath, SHORT_TIMEOUT_SECONDS)
       }
-      return POLL_MS
+      return POLL_INTERVAL_MS
     },
     // Ignore a failure to lower the conntrack timeout, for example if /proc/sys is read-only in a container. The lower
     // timeout is only an optimisation that reduces failed requests during a failover.
-    onError: () => POLL_MS,
+    onError: () => POLL_INTERVAL_MS,
     isCoalesced: true,
   })

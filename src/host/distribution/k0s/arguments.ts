@@ -24,19 +24,20 @@ export const HEADER = fileHeader(K0S)
 
 /** Builds the ClusterConfig for k0s.yaml. It is identical on every controller, except for the name and address. */
 export function k0sClusterConfig(
-  order: KubernetesOrder,
+  spec: KubernetesOrder,
   { machine, version }: Pick<StartContext, 'machine' | 'version'>,
 ): object {
-  const { self, servers, settings } = order
-  const names = [self, ...servers].flatMap(({ name, address }) => [address, name])
-  const lan = [machine.lanAddress, order.address ?? null].filter((address) => address !== null)
-  const clients = ['127.0.0.1', self.address].map((host) => serverUrl(host, ETCD_CLIENT_PORT)).join(',')
+  const { self, servers, settings } = spec
+  const serverNames = [self, ...servers].flatMap(({ name, address }) => [address, name])
+  const lanAddresses = [machine.lanAddress, spec.address ?? null].filter((address) => address !== null)
+  const clientUrls = ['127.0.0.1', self.address].map((host) => serverUrl(host, ETCD_CLIENT_PORT)).join(',')
+
   return {
     apiVersion: 'k0s.k0sproject.io/v1beta1',
     kind: 'ClusterConfig',
     metadata: { name: 'k0s' },
     spec: {
-      api: { address: self.address, sans: [...new Set([...names, ...lan])] },
+      api: { address: self.address, sans: [...new Set([...serverNames, ...lanAddresses])] },
       storage: {
         type: 'etcd',
         etcd: {
@@ -45,15 +46,15 @@ export function k0sClusterConfig(
           // Access requires a client certificate, which only servers have.
           extraArgs: {
             name: self.name,
-            'listen-client-urls': clients,
+            'listen-client-urls': clientUrls,
             'advertise-client-urls': serverUrl(self.address, ETCD_CLIENT_PORT),
             ...etcdTimingFlags(settings),
           },
         },
       },
       network: {
-        nodeLocalLoadBalancing: balancer(settings, version),
-        ...(needsFullOverlay(machine, version) ? { kuberouter: kubeRouter(machine) } : {}),
+        nodeLocalLoadBalancing: loadBalancerConfig(settings, version),
+        ...(needsFullOverlay(machine, version) ? { kuberouter: kubeRouterConfig(machine) } : {}),
       },
     },
   }
@@ -74,14 +75,14 @@ function etcdTimingFlags(settings: KubernetesSettings): Readonly<Record<string, 
  * be encapsulated (`full`). The automatic MTU ignores the extra IP header, which would fragment full-size packets. The
  * other values repeat k0s' defaults, which k0s drops if this section is present.
  */
-const kubeRouter = ({ mtu }: MachineNetwork): object => ({
-  ...(mtu === null ? { autoMTU: true } : { autoMTU: false, mtu: mtu - IP_HEADER }),
+const kubeRouterConfig = ({ mtu }: MachineNetwork): object => ({
+  ...(mtu === null ? { autoMTU: true } : { autoMTU: false, mtu: mtu - IP_HEADER_BYTES }),
   metricsPort: 8080,
   hairpin: 'Enabled',
   extraArgs: { 'overlay-type': 'full' },
 })
 
-const IP_HEADER = 20
+const IP_HEADER_BYTES = 20
 
 const needsFullOverlay = ({ isTunnel }: MachineNetwork, version: string | null): boolean =>
   isTunnel && releasesWith('pods-on-mesh', version) === null
@@ -90,51 +91,58 @@ const needsFullOverlay = ({ isTunnel }: MachineNetwork, version: string | null):
  * Configures node-local load balancing, which lets a worker fail over to another controller. Envoy is not available for
  * ARMv7 (k0s: docs/nllb.md), and all workers must use the same type of load balancer.
  */
-function balancer({ artefacts }: KubernetesSettings, version: string | null): object {
+function loadBalancerConfig({ artefacts }: KubernetesSettings, version: string | null): object {
   const isOnArm = process.arch === 'arm' || artefacts.some(({ arch }) => arch === 'arm')
   if (!isOnArm) return { enabled: true, type: 'EnvoyProxy' }
+
   const hasTraefik = releasesWith('balancer-on-arm', version) === null
   return hasTraefik ? { enabled: true, type: 'Traefik' } : { enabled: false }
 }
 
 export const k0sYaml = (config: object): string => `${HEADER}\n${stringify(config, { lineWidth: 0 })}`
 
-/** Builds k0s' command line. With `isNew`, the join token is omitted, so that k0s creates a new cluster. */
-export function k0sArguments(order: KubernetesOrder, paths: K0sPaths, isNew: boolean): string[] {
-  const { role, self, settings } = order
-  const { own: args, kubelet: more } = splitKubeletArguments(settings[role].args)
+/** Builds k0s' command line. With `isNewCluster`, the join token is omitted, so that k0s creates a new cluster. */
+export function k0sArguments(spec: KubernetesOrder, paths: K0sPaths, isNewCluster: boolean): string[] {
+  const { role, self, settings } = spec
+  const { own: args, kubelet: userKubeletArgs } = splitKubeletArguments(settings[role].args)
   const { labels, taints } = labelsAndTaintsFor(settings.rules, self.name, role)
-  const own = Object.entries(labels).filter(([label]) => isForKubelet(label))
-  const kubelet = [`--hostname-override=${self.name}`, `--node-ip=${self.address}`, ...more]
+  const kubeletLabels = Object.entries(labels).filter(([label]) => isForKubelet(label))
+  const kubeletArgs = [`--hostname-override=${self.name}`, `--node-ip=${self.address}`, ...userKubeletArgs]
+
   return [
     ...(role === 'server'
       ? ['controller', '--config', paths.config, '--enable-worker', '--no-taints']
       : ['worker']),
     ...['--data-dir', paths.data],
-    ...(isNew ? [] : ['--token-file', paths.joinToken]),
-    `--kubelet-extra-args=${kubelet.join(' ')}`,
-    ...(own.length > 0 ? [`--labels=${own.map(([label, value]) => `${label}=${value}`).join()}`] : []),
+    ...(isNewCluster ? [] : ['--token-file', paths.joinToken]),
+    `--kubelet-extra-args=${kubeletArgs.join(' ')}`,
+    ...(kubeletLabels.length > 0
+      ? [`--labels=${kubeletLabels.map(([label, value]) => `${label}=${value}`).join()}`]
+      : []),
     ...(taints.length > 0 ? [`--taints=${taints.join()}`] : []),
     ...args,
   ]
 }
 
-export const k0sEnvironment = (order: KubernetesOrder, path: string): Readonly<Record<string, string>> => ({
-  PATH: path,
+export const k0sEnvironment = (
+  spec: KubernetesOrder,
+  searchPath: string,
+): Readonly<Record<string, string>> => ({
+  PATH: searchPath,
   // On 32-bit ARM, which etcd does not officially support, k0s exits unless this variable is set.
   ...(process.arch === 'arm' ? { ETCD_UNSUPPORTED_ARCH: 'arm' } : {}),
-  ...environmentOf(order.settings, order.role),
+  ...environmentOf(spec.settings, spec.role),
 })
 
 /** Serialises the settings that require a k0s restart when they change. The list of other servers is excluded. */
-export function restartFingerprint(order: KubernetesOrder, paths: K0sPaths, path: string): string {
-  const { version, role, self } = order
-  const variables = Object.entries(k0sEnvironment(order, path)).sort()
-  return JSON.stringify([role, version, self.address, k0sArguments(order, paths, false), variables])
+export function restartFingerprint(spec: KubernetesOrder, paths: K0sPaths, searchPath: string): string {
+  const { version, role, self } = spec
+  const variables = Object.entries(k0sEnvironment(spec, searchPath)).sort()
+  return JSON.stringify([role, version, self.address, k0sArguments(spec, paths, false), variables])
 }
 
 /** Returns the last value of a k0s flag, ignoring the flags that are passed on to the kubelet. */
-const lastValue = (args: readonly string[], name: string): string | null =>
+const lastFlagValue = (args: readonly string[], name: string): string | null =>
   parseFlags(splitKubeletArguments(args).own, RESERVED.k0s.letters).findLast((flag) => flag.name === name)
     ?.value ?? null
 
@@ -142,4 +150,4 @@ export const hasNode = ({
   role,
   settings,
 }: { readonly role: string } & Pick<KubernetesOrder, 'settings'>): boolean =>
-  role === 'agent' || lastValue(settings.server.args, 'enable-worker') !== 'false'
+  role === 'agent' || lastFlagValue(settings.server.args, 'enable-worker') !== 'false'

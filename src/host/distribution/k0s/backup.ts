@@ -22,44 +22,48 @@ export async function ensureBackup(
   name: string,
   binary: string,
   paths: K0sPaths,
-  path: string,
+  searchPath: string,
 ): Promise<void> {
   if (readSnapshot(paths.state) === name) return
+
   const directory = join(paths.backups, name)
   // Remove the temporary files that an interrupted `k0s backup` leaves behind.
   await rm(directory, { recursive: true, force: true })
   await makeDirectoryDurably(directory)
-  await writeSnapshot(paths.state, name, await makeBackup(directory, binary, paths, path))
-  await dropOldBackups(paths.backups)
+
+  await writeSnapshot(paths.state, name, await makeBackup(directory, binary, paths, searchPath))
+  await deleteOldBackups(paths.backups)
 }
 
 /** How many pre-rollout k0s backups to keep. Each backup is large, because it includes k0s' container images. */
 const BACKUPS_KEPT = 2
-const ROLLOUT_BACKUP = /^muster-(?:os-)?\d+-[0-9a-f]{8}$/
+const ROLLOUT_BACKUP_PATTERN = /^muster-(?:os-)?\d+-[0-9a-f]{8}$/
 
 /** Deletes old backups that muster made before rollouts. Backups made by an operator are never deleted. */
-async function dropOldBackups(backups: string): Promise<void> {
-  const made = namesIn(backups).filter((name) => ROLLOUT_BACKUP.test(name))
-  const ages = await Promise.all(
-    made.map(async (name) => ({ name, at: (await stat(join(backups, name))).mtimeMs })),
+async function deleteOldBackups(backupsDirectory: string): Promise<void> {
+  const rolloutBackups = namesIn(backupsDirectory).filter((name) => ROLLOUT_BACKUP_PATTERN.test(name))
+  const datedBackups = await Promise.all(
+    rolloutBackups.map(async (name) => ({ name, at: (await stat(join(backupsDirectory, name))).mtimeMs })),
   )
-  const old = ages.sort((a, b) => b.at - a.at).slice(BACKUPS_KEPT)
-  for (const { name } of old) await rm(join(backups, name), { recursive: true, force: true })
+
+  const oldBackups = datedBackups.sort((a, b) => b.at - a.at).slice(BACKUPS_KEPT)
+  for (const { name } of oldBackups) await rm(join(backupsDirectory, name), { recursive: true, force: true })
 }
 
 export async function makeBackup(
   directory: string,
   binary: string,
   paths: K0sPaths,
-  path: string,
+  searchPath: string,
 ): Promise<string> {
   const result = await runProgram(binary, ['backup', '--save-path', directory, '--data-dir', paths.data], {
     timeoutMs: SNAPSHOT_MS,
     // Set TMPDIR, because `k0s backup` stages all data there, including container images, and /tmp may be too small.
-    env: { PATH: path, TMPDIR: directory },
+    env: { PATH: searchPath, TMPDIR: directory },
     isEnvWhole: true,
   })
   if (!result.ok) throw snapshotFailed('k0s', result.why)
+
   const file = (await readdir(directory)).sort().at(-1)
   if (file === undefined) throw snapshotFailed('k0s', `k0s reported success, but ${directory} is empty`)
   return join(directory, file)
@@ -75,51 +79,65 @@ const restoreRecordPath = ({ state }: K0sPaths, epoch: number): string => join(s
 export async function undoRestore(paths: K0sPaths, { genesis }: Pick<Marker, 'genesis'>): Promise<boolean> {
   const { marker } = readData(paths)
   const epochs = namesIn(paths.state).flatMap((name) => /^restoring-(\d+)$/.exec(name)?.slice(1) ?? [])
+
   let isUndone = false
   for (const epoch of epochs.map(Number)) {
-    const note = restoreRecordPath(paths, epoch)
-    const hasEnded = marker?.genesis === genesis && marker.epoch >= epoch
-    if (hasEnded) await rm(note, { force: true })
-    else await rollBack(paths, note)
-    isUndone ||= !hasEnded
+    const recordPath = restoreRecordPath(paths, epoch)
+    const hasCompleted = marker?.genesis === genesis && marker.epoch >= epoch
+    if (hasCompleted) await rm(recordPath, { force: true })
+    else await rollBack(paths, recordPath)
+    isUndone ||= !hasCompleted
   }
   return isUndone
 }
 
 async function rollBack(paths: K0sPaths, recordPath: string): Promise<void> {
-  const aside = await readFile(recordPath, 'utf8')
-  await takeBack(paths, aside)
+  const quarantinePath = await readFile(recordPath, 'utf8')
+  await takeBack(paths, quarantinePath)
   await removeDurably(recordPath)
   // Each attempt creates a new directory. This call fails if the directory still has any data, which is then kept.
-  await rmdir(aside).catch(() => undefined)
+  await rmdir(quarantinePath).catch(() => undefined)
 }
 
 /** Restores a backup. `k0s restore` needs empty directories, so old data is moved aside, and put back on failure. */
 export async function restoreBackup(
-  order: KubernetesOrder,
+  spec: KubernetesOrder,
   backup: Digest,
   paths: K0sPaths,
-  path: string,
-  { install, loop, note }: ResetContext,
+  searchPath: string,
+  { install, loop, note: logEvent }: ResetContext,
 ): Promise<void> {
-  await undoRestore(paths, order)
-  const recordPath = restoreRecordPath(paths, order.epoch)
+  await undoRestore(paths, spec)
+  const recordPath = restoreRecordPath(paths, spec.epoch)
   const { isPresent, marker } = readData(paths)
-  if (isPresent && !isEarlierEpoch(marker, order, order.made)) throw foreignData(paths.data, marker, order)
+  if (isPresent && !isEarlierEpoch(marker, spec, spec.made)) throw foreignData(paths.data, marker, spec)
+
   const { path: archive } = await readOpenedBackup(paths.state, backup)
   const binary = await install()
-  loop.throwIfSuperseded(order)
-  const aside = await setAside(paths, marker?.epoch ?? 0, (made) => writeDurably(recordPath, made))
-  const temporary = join(paths.state, 'restoring')
-  await mkdir(temporary, { recursive: true, mode: 0o700 })
-  const args = ['restore', archive, '--data-dir', paths.data, '--config-out', join(temporary, 'k0s.yaml')]
+  loop.throwIfSuperseded(spec)
+
+  const quarantinePath = await setAside(paths, marker?.epoch ?? 0, (directory) =>
+    writeDurably(recordPath, directory),
+  )
+  const temporaryDirectory = join(paths.state, 'restoring')
+  await mkdir(temporaryDirectory, { recursive: true, mode: 0o700 })
+
+  const args = [
+    'restore',
+    archive,
+    '--data-dir',
+    paths.data,
+    '--config-out',
+    join(temporaryDirectory, 'k0s.yaml'),
+  ]
   const result = await runProgram(binary, args, {
     timeoutMs: RESET_MS,
-    env: { PATH: path, TMPDIR: temporary },
+    env: { PATH: searchPath, TMPDIR: temporaryDirectory },
     isEnvWhole: true,
     signal: loop.stopped,
   })
-  await rm(temporary, { recursive: true, force: true })
+  await rm(temporaryDirectory, { recursive: true, force: true })
+
   if (!result.ok || !readData(paths).hasLog) {
     // These directories now have only the restore's partial data. On a server that had lost its own data, nothing would
     // replace them, and they would block the next attempt as the data of an unknown cluster.
@@ -127,13 +145,16 @@ export async function restoreBackup(
     await rollBack(paths, recordPath)
     throw restoreFailed(result.why || result.stderr || result.stdout)
   }
-  const why = await renewClusterId(paths.etcd, order)
-  if (why !== null) await noteKeptClusterId(paths.state, order, why)
+
+  const clusterIdError = await renewClusterId(paths.etcd, spec)
+  if (clusterIdError !== null) await noteKeptClusterId(paths.state, spec, clusterIdError)
+
   // Flush the restored data before writing the marker file, which records the restore as complete.
   for (const restored of [paths.etcd, paths.pki]) await syncTree(restored)
-  loop.throwIfSuperseded(order)
-  await writeMarker(paths.marker, { genesis: order.genesis, epoch: order.epoch })
+  loop.throwIfSuperseded(spec)
+  await writeMarker(paths.marker, { genesis: spec.genesis, epoch: spec.epoch })
   await rm(recordPath, { force: true })
-  note('datastore.moved-aside', { path: aside })
-  note('datastore.restored', { epoch: order.epoch, backup })
+
+  logEvent('datastore.moved-aside', { path: quarantinePath })
+  logEvent('datastore.restored', { epoch: spec.epoch, backup })
 }

@@ -24,12 +24,12 @@ interface Connections {
   readonly etcd: EtcdClient | null
 }
 
-const OWN = '127.0.0.1'
+const LOOPBACK = '127.0.0.1'
 
 export class K0sClients {
   readonly #paths: K0sPaths
   readonly #authority: ClusterCa
-  #opened: { readonly connections: Connections; readonly of: unknown } | null = null
+  #cached: { readonly connections: Connections; readonly of: unknown } | null = null
 
   constructor(paths: K0sPaths, authority: ClusterCa) {
     this.#paths = paths
@@ -37,11 +37,11 @@ export class K0sClients {
   }
 
   get api(): KubernetesApi | null {
-    return this.#opened?.connections.apis.get(OWN) ?? null
+    return this.#cached?.connections.apis.get(LOOPBACK) ?? null
   }
 
   get etcd(): EtcdClient | null {
-    return this.#opened?.connections.etcd ?? null
+    return this.#cached?.connections.etcd ?? null
   }
 
   admin(): Promise<ClientCredentials | null> {
@@ -53,13 +53,14 @@ export class K0sClients {
    * Connects with the kubelet's credentials to the first API server that accepts them. Throws if none does, because
    * null would tell a drain that this machine has no Node.
    */
-  async kubelet(order: KubernetesOrder): Promise<KubernetesApi | null> {
-    const known = await this.#kubeletCredentials(order)
-    const addresses = order.role === 'server' ? [OWN] : order.members.map(({ address }) => address)
-    for (const address of known === null ? [] : addresses) {
-      const api = connectKubernetes(serverUrl(address), known)
+  async kubelet(spec: KubernetesOrder): Promise<KubernetesApi | null> {
+    const apiCredentials = await this.#kubeletCredentials(spec)
+    const addresses = spec.role === 'server' ? [LOOPBACK] : spec.members.map(({ address }) => address)
+
+    for (const address of apiCredentials === null ? [] : addresses) {
+      const api = connectKubernetes(serverUrl(address), apiCredentials)
       try {
-        await api.node(order.self.name)
+        await api.node(spec.self.name)
         return api
       } catch (error) {
         api.close()
@@ -69,33 +70,33 @@ export class K0sClients {
     return null
   }
 
-  async observe(order: KubernetesOrder): Promise<ClusterObservation> {
-    const connections = await this.#connect(order)
-    return order.role === 'server'
-      ? this.#observeServer(order, connections)
-      : observeAgent(order, connections)
+  async observe(spec: KubernetesOrder): Promise<ClusterObservation> {
+    const connections = await this.#connect(spec)
+    return spec.role === 'server' ? this.#observeServer(spec, connections) : observeAgent(spec, connections)
   }
 
   close(): void {
-    for (const api of this.#opened?.connections.apis.values() ?? []) api.close()
-    this.#opened?.connections.etcd?.close()
-    this.#opened = null
+    for (const api of this.#cached?.connections.apis.values() ?? []) api.close()
+    this.#cached?.connections.etcd?.close()
+    this.#cached = null
   }
 
-  async #observeServer(order: KubernetesOrder, { etcd }: Connections): Promise<ClusterObservation> {
+  async #observeServer(spec: KubernetesOrder, { etcd }: Connections): Promise<ClusterObservation> {
     const { api } = this
     const [isReady, isJoinable, nodes, datastore] = await Promise.all([
       api?.isHealthy('/readyz') ?? false,
-      isHttpsReachable(serverUrl(OWN, JOIN_PORT)),
+      isHttpsReachable(serverUrl(LOOPBACK, JOIN_PORT)),
       api === null ? null : nullOnApiError(api.nodes()),
       // Member names need no conversion to node names, because muster names k0s' etcd members after their nodes.
-      observeEtcd(order, etcd, (member) => member),
+      observeEtcd(spec, etcd, (member) => member),
     ])
-    if (etcd !== null) await correctPeerUrl(order, etcd, datastore)
+    if (etcd !== null) await correctPeerUrl(spec, etcd, datastore)
+
     // Ignore the kubelet version of each Node, because it is incomplete: v1.36.1+k0s for the k0s release v1.36.1+k0s.0.
-    const all = nodes?.map((node) => ({ ...node, version: null })) ?? []
+    const observedNodes = nodes?.map((node) => ({ ...node, version: null })) ?? []
     const apiReady = isReady && isJoinable
-    if (apiReady && api !== null) await ensureBootstrapSecrets(order, api)
+    if (apiReady && api !== null) await ensureBootstrapSecrets(spec, api)
+
     return {
       ...datastore,
       // The cluster ID is the hash of the CA certificate on disk. Report the ID only if etcd or the API server has
@@ -103,23 +104,27 @@ export class K0sClients {
       clusterId: datastore.memberState !== 'unknown' || nodes !== null ? this.#authority.own() : null,
       version: null,
       apiReady,
-      nodes: all,
-      self: all.find(({ name }) => name === order.self.name) ?? null,
+      nodes: observedNodes,
+      self: observedNodes.find(({ name }) => name === spec.self.name) ?? null,
     }
   }
 
-  #kubeletCredentials(order: KubernetesOrder): Promise<ClientCredentials | null> {
+  #kubeletCredentials(spec: KubernetesOrder): Promise<ClientCredentials | null> {
     // The kubelet keeps its current client certificate and private key together in this file.
-    const kubelet = join(this.#paths.kubeletPki, 'kubelet-client-current.pem')
-    return readCredentials(this.#authority.path(order) ?? this.#paths.authority, kubelet, kubelet)
+    const certificatePath = join(this.#paths.kubeletPki, 'kubelet-client-current.pem')
+    return readCredentials(
+      this.#authority.path(spec) ?? this.#paths.authority,
+      certificatePath,
+      certificatePath,
+    )
   }
 
-  async #connect(order: KubernetesOrder): Promise<Connections> {
-    const { role, members } = order
+  async #connect(spec: KubernetesOrder): Promise<Connections> {
+    const { role, members } = spec
     const { pki } = this.#paths
     const isServer = role === 'server'
-    const [known, datastore] = await Promise.all([
-      isServer ? this.admin() : this.#kubeletCredentials(order),
+    const [apiCredentials, etcdCredentials] = await Promise.all([
+      isServer ? this.admin() : this.#kubeletCredentials(spec),
       isServer
         ? readCredentials(
             join(pki, 'etcd/ca.crt'),
@@ -128,18 +133,24 @@ export class K0sClients {
           )
         : null,
     ])
-    const addresses = isServer ? [OWN] : members.map(({ address }) => address)
-    const of = [role, known, datastore, addresses]
-    if (this.#opened !== null && isDeepStrictEqual(this.#opened.of, of)) return this.#opened.connections
+
+    const addresses = isServer ? [LOOPBACK] : members.map(({ address }) => address)
+    const cacheKey = [role, apiCredentials, etcdCredentials, addresses]
+    if (this.#cached !== null && isDeepStrictEqual(this.#cached.of, cacheKey)) return this.#cached.connections
+
     this.close()
     const apis = new Map(
-      known === null
+      apiCredentials === null
         ? []
-        : addresses.map((address) => [address, connectKubernetes(serverUrl(address), known)]),
+        : addresses.map((address) => [address, connectKubernetes(serverUrl(address), apiCredentials)]),
     )
     // Verify etcd's certificate as `localhost`, because k0s issues it only for loopback.
-    const connections = { apis, etcd: datastore === null ? null : connectEtcd(datastore, 'localhost') }
-    this.#opened = { connections, of }
+    const connections = {
+      apis,
+      etcd: etcdCredentials === null ? null : connectEtcd(etcdCredentials, 'localhost'),
+    }
+
+    this.#cached = { connections, of: cacheKey }
     return connections
   }
 }
@@ -151,11 +162,17 @@ export class K0sClients {
 async function correctPeerUrl(
   { self }: KubernetesOrder,
   etcd: EtcdClient,
-  { members: [own, ...others], hasQuorum }: EtcdObservation,
+  { members: [localMember, ...otherMembers], hasQuorum }: EtcdObservation,
 ): Promise<void> {
   const url = urlOf(self.address, ETCD_PEER_PORT)
-  if (!hasQuorum || own === undefined || others.length > 0 || own.peerUrls.includes(url)) return
-  await etcd.updatePeerUrl(urlOf(OWN, ETCD_CLIENT_PORT), own.id, url)
+  if (
+    !hasQuorum ||
+    localMember === undefined ||
+    otherMembers.length > 0 ||
+    localMember.peerUrls.includes(url)
+  )
+    return
+  await etcd.updatePeerUrl(urlOf(LOOPBACK, ETCD_CLIENT_PORT), localMember.id, url)
 }
 
 async function observeAgent({ self }: KubernetesOrder, { apis }: Connections): Promise<ClusterObservation> {

@@ -14,54 +14,57 @@ import type { K0sPaths } from './paths.ts'
 
 export class ClusterCa {
   readonly #paths: K0sPaths
-  readonly #library: ArtefactStore | null
-  #fetching: { readonly clusterId: string; readonly abort: AbortController } | null = null
+  readonly #contentStore: ArtefactStore | null
+  #download: { readonly clusterId: string; readonly abort: AbortController } | null = null
 
-  constructor(paths: K0sPaths, library: ArtefactStore | null) {
+  constructor(paths: K0sPaths, contentStore: ArtefactStore | null) {
     this.#paths = paths
-    this.#library = library
+    this.#contentStore = contentStore
   }
 
   /** Returns the SHA-256 of the CA certificate in k0s' data directory, or null if there is no certificate. */
   own(): string | null {
-    const text = read(join(this.#paths.pki, 'ca.crt'))
+    const text = readTextIfExists(join(this.#paths.pki, 'ca.crt'))
     return text === null ? null : sha256Hex(text)
   }
 
   /** Returns the path of a local CA certificate that matches the hash in the plan, or null. */
   path({ clusterId }: KubernetesOrder): string | null {
     const candidates = [join(this.#paths.pki, 'ca.crt'), this.#paths.authority]
-    return candidates.find((path) => sha256Hex(read(path) ?? '') === clusterId) ?? null
+    return candidates.find((path) => sha256Hex(readTextIfExists(path) ?? '') === clusterId) ?? null
   }
 
   /** Returns the CA certificate as PEM. If it is missing, this starts the download and throws a DatastoreError. */
-  text(order: KubernetesOrder): string {
-    const path = this.path(order)
+  text(spec: KubernetesOrder): string {
+    const path = this.path(spec)
     if (path !== null) return readFileSync(path, 'utf8')
-    this.#fetch(order)
+    this.#fetch(spec)
     throw noAuthority('k0s')
   }
 
   stop(): void {
-    this.#fetching?.abort.abort()
-    this.#fetching = null
+    this.#download?.abort.abort()
+    this.#download = null
   }
 
   #fetch({ clusterId }: KubernetesOrder): void {
-    if (clusterId === null || this.#library === null || this.#fetching?.clusterId === clusterId) return
+    if (clusterId === null || this.#contentStore === null || this.#download?.clusterId === clusterId) return
+
     this.stop()
     const abort = new AbortController()
-    this.#fetching = { clusterId, abort }
+    this.#download = { clusterId, abort }
+
     const artefact = { sha256: clusterId, size: null, url: null, name: 'the CA certificate of k0s' }
-    this.#library
+    this.#contentStore
       .ensure(artefact, { signal: abort.signal })
       .then((path) => writeIfChanged(this.#paths.authority, readFileSync(path, 'utf8'), 0o644))
       // Ignore a failed download of the CA certificate. The next reconcile pass reports it as missing and retries.
       .catch(() => undefined)
       .finally(() => {
-        if (this.#fetching?.abort === abort) this.#fetching = null
+        if (this.#download?.abort === abort) this.#download = null
       })
   }
 }
 
-const read = (path: string): string | null => (existsSync(path) ? readFileSync(path, 'utf8') : null)
+const readTextIfExists = (path: string): string | null =>
+  existsSync(path) ? readFileSync(path, 'utf8') : null

@@ -29,63 +29,76 @@ export function readData({ etcd, pki, data, marker }: K0sPaths): KubernetesData 
   return { hasLog, isPresent, marker: readMarker(marker), isTombstone: false }
 }
 
-const asideName = ({ data }: K0sPaths): string => join(data, 'server')
+const quarantineBaseName = ({ data }: K0sPaths): string => join(data, 'server')
 
-export const asideIn = (paths: K0sPaths): string[] => [asideName(paths), paths.etcd].flatMap(asideOf)
+export const asideIn = (paths: K0sPaths): string[] => [quarantineBaseName(paths), paths.etcd].flatMap(asideOf)
 
 /**
- * Moves k0s' cluster data into a new backup directory, after calling `before` with that directory's path. muster.json,
- * which identifies the data's cluster, moves last, so that an interrupted move can resume.
+ * Moves k0s' cluster data into a new quarantine directory, after calling `beforeMove` with that directory's path.
+ * muster.json, which identifies the data's cluster, moves last, so that an interrupted move can resume.
  */
 export async function setAside(
   paths: K0sPaths,
   epoch: number,
-  before?: (aside: string) => Promise<void>,
+  beforeMove?: (quarantinePath: string) => Promise<void>,
 ): Promise<string> {
-  const aside = await asideDirectory(paths, epoch)
-  await before?.(aside)
+  const quarantinePath = await createQuarantineDirectory(paths, epoch)
+  await beforeMove?.(quarantinePath)
+
   const { etcd, data, pki } = paths
-  for (const path of [etcd, join(data, 'db')]) await moveInto(aside, path)
-  await setKubeletAside(paths, aside)
-  await moveInto(aside, pki)
-  return aside
+  for (const path of [etcd, join(data, 'db')]) await moveInto(quarantinePath, path)
+  await setKubeletAside(paths, quarantinePath)
+  await moveInto(quarantinePath, pki)
+  return quarantinePath
 }
 
 /** Undoes {@link setAside}, and deletes any partially restored data at the original paths. */
-export async function takeBack(paths: K0sPaths, aside: string): Promise<void> {
+export async function takeBack(paths: K0sPaths, quarantinePath: string): Promise<void> {
   const { etcd, data, pki, kubeletConfig, kubeletPki } = paths
-  const kept = { etcd, db: join(data, 'db'), 'kubelet-pki': kubeletPki, 'kubelet.conf': kubeletConfig, pki }
-  for (const [name, path] of Object.entries(kept)) {
-    if (!existsSync(join(aside, name))) continue
+  const originalPaths = {
+    etcd,
+    db: join(data, 'db'),
+    'kubelet-pki': kubeletPki,
+    'kubelet.conf': kubeletConfig,
+    pki,
+  }
+  for (const [name, path] of Object.entries(originalPaths)) {
+    if (!existsSync(join(quarantinePath, name))) continue
     await rm(path, { recursive: true, force: true })
-    await move(join(aside, name), path)
+    await move(join(quarantinePath, name), path)
     await syncDirectory(dirname(path))
   }
 }
 
 /** Moves the kubelet's kubeconfig and certificates to a backup directory, so that k0s requests new credentials. */
-export async function setKubeletAside(paths: K0sPaths, given: string | null = null): Promise<void> {
+export async function setKubeletAside(
+  paths: K0sPaths,
+  existingQuarantine: string | null = null,
+): Promise<void> {
   const { kubeletConfig, kubeletPki } = paths
   if (![kubeletConfig, kubeletPki].some(existsSync)) return
-  const aside = given ?? (await asideDirectory(paths, readMarker(paths.marker)?.epoch ?? 0))
-  await moveInto(aside, kubeletPki, 'kubelet-pki')
-  await moveInto(aside, kubeletConfig)
+
+  const quarantinePath =
+    existingQuarantine ?? (await createQuarantineDirectory(paths, readMarker(paths.marker)?.epoch ?? 0))
+  await moveInto(quarantinePath, kubeletPki, 'kubelet-pki')
+  await moveInto(quarantinePath, kubeletConfig)
 }
 
-async function asideDirectory(paths: K0sPaths, epoch: number): Promise<string> {
-  let aside: string
-  let n = 1
-  do aside = `${asideName(paths)}.aside-${epoch}-${n++}`
-  while (existsSync(aside))
-  await mkdir(aside, { recursive: true, mode: 0o700 })
-  await syncDirectory(dirname(aside))
-  return aside
+async function createQuarantineDirectory(paths: K0sPaths, epoch: number): Promise<string> {
+  let quarantinePath: string
+  let suffix = 1
+  do quarantinePath = `${quarantineBaseName(paths)}.aside-${epoch}-${suffix++}`
+  while (existsSync(quarantinePath))
+
+  await mkdir(quarantinePath, { recursive: true, mode: 0o700 })
+  await syncDirectory(dirname(quarantinePath))
+  return quarantinePath
 }
 
-async function moveInto(aside: string, path: string, name = basename(path)): Promise<void> {
+async function moveInto(quarantinePath: string, path: string, name = basename(path)): Promise<void> {
   if (!existsSync(path)) return
-  await move(path, join(aside, name))
-  await syncDirectory(aside)
+  await move(path, join(quarantinePath, name))
+  await syncDirectory(quarantinePath)
   await syncDirectory(dirname(path))
 }
 
@@ -95,11 +108,12 @@ async function move(from: string, to: string): Promise<void> {
     await rename(from, to)
   } catch (error) {
     if (errorCode(error) !== 'EXDEV') throw error
-    const part = `${to}.part`
-    await rm(part, { recursive: true, force: true })
-    await cp(from, part, { recursive: true, preserveTimestamps: true })
-    await syncTree(part)
-    await rename(part, to)
+
+    const partialPath = `${to}.part`
+    await rm(partialPath, { recursive: true, force: true })
+    await cp(from, partialPath, { recursive: true, preserveTimestamps: true })
+    await syncTree(partialPath)
+    await rename(partialPath, to)
     await rm(from, { recursive: true, force: true })
   }
 }

@@ -12,28 +12,28 @@ import { readData } from './data.ts'
 import type { K0sPaths } from './paths.ts'
 
 export function forceNewK0sCluster(
-  order: KubernetesOrder,
+  spec: KubernetesOrder,
   paths: K0sPaths,
   environment: Readonly<Record<string, string>>,
-  by: ResetContext,
+  resetContext: ResetContext,
 ): Promise<void> {
-  const etcd = {
+  const resetOptions = {
     data: { path: paths.data, markerPath: paths.marker, changed: paths.etcd },
     dataDirectory: paths.etcd,
-    binary: programOf(paths),
-    args: loopbackArguments(order.self.name, paths),
+    binary: findEtcdBinary(paths),
+    args: loopbackArguments(spec.self.name, paths),
     environment,
     log: join(paths.state, 'etcd.log'),
     isAlone: hasQuorumAlone,
     failed: ({ text }: { readonly text: string }) => resetFailed('k0s', text),
   }
-  return forceNewCluster(order, readData(paths), etcd, by)
+  return forceNewCluster(spec, readData(paths), resetOptions, resetContext)
 }
 
 /** Returns the etcd binary that k0s has extracted, or the system's etcd for k0s builds that embed none. */
-function programOf({ data }: K0sPaths): string {
-  const own = join(data, 'bin/etcd')
-  return existsSync(own) ? own : 'etcd'
+function findEtcdBinary({ data }: K0sPaths): string {
+  const extractedBinary = join(data, 'bin/etcd')
+  return existsSync(extractedBinary) ? extractedBinary : 'etcd'
 }
 
 /** etcd's metrics listener, which serves health checks without a client certificate, and exposes no data. */
@@ -41,23 +41,23 @@ const HEALTH_URL = 'http://127.0.0.1:2381'
 
 /** Builds the flags to run etcd on loopback only. Client certificates are required, to keep local users out. */
 function loopbackArguments(name: string, { etcd, pki }: K0sPaths): string[] {
-  const [clients, peers] = [ETCD_CLIENT_PORT, ETCD_PEER_PORT].map((port) => urlOf('127.0.0.1', port))
-  const keys = join(pki, 'etcd')
+  const [clientUrl, peerUrl] = [ETCD_CLIENT_PORT, ETCD_PEER_PORT].map((port) => urlOf('127.0.0.1', port))
+  const keyDirectory = join(pki, 'etcd')
   return [
     `--name=${name}`,
     `--data-dir=${etcd}`,
-    `--listen-client-urls=${clients}`,
-    `--advertise-client-urls=${clients}`,
-    `--trusted-ca-file=${keys}/ca.crt`,
-    `--cert-file=${keys}/server.crt`,
-    `--key-file=${keys}/server.key`,
+    `--listen-client-urls=${clientUrl}`,
+    `--advertise-client-urls=${clientUrl}`,
+    `--trusted-ca-file=${keyDirectory}/ca.crt`,
+    `--cert-file=${keyDirectory}/server.crt`,
+    `--key-file=${keyDirectory}/server.key`,
     '--client-cert-auth=true',
-    `--listen-peer-urls=${peers}`,
-    `--initial-advertise-peer-urls=${peers}`,
-    `--initial-cluster=${name}=${peers}`,
-    `--peer-trusted-ca-file=${keys}/ca.crt`,
-    `--peer-cert-file=${keys}/peer.crt`,
-    `--peer-key-file=${keys}/peer.key`,
+    `--listen-peer-urls=${peerUrl}`,
+    `--initial-advertise-peer-urls=${peerUrl}`,
+    `--initial-cluster=${name}=${peerUrl}`,
+    `--peer-trusted-ca-file=${keyDirectory}/ca.crt`,
+    `--peer-cert-file=${keyDirectory}/peer.crt`,
+    `--peer-key-file=${keyDirectory}/peer.key`,
     '--peer-client-cert-auth=true',
     `--listen-metrics-urls=${HEALTH_URL}`,
   ]
@@ -69,10 +69,10 @@ function loopbackArguments(name: string, { etcd, pki }: K0sPaths): string[] {
  */
 async function hasQuorumAlone(): Promise<boolean> {
   try {
-    const answer = await fetch(`${HEALTH_URL}/health?exclude=NOSPACE`, {
+    const response = await fetch(`${HEALTH_URL}/health?exclude=NOSPACE`, {
       signal: AbortSignal.timeout(REQUEST_MS),
     })
-    return answer.ok
+    return response.ok
   } catch {
     return false
   }

@@ -56,20 +56,20 @@ export function k0sDistro(options: K0sOptions): Distro {
   const paths = k0sPaths(options)
   const authority = new ClusterCa(paths, options.content)
   const clients = new K0sClients(paths, authority)
-  const departed = new DepartedNodes({ removalMs: 0, evictMs: EVICT_AFTER_MS, unstartedMs: UNSTARTED_MS })
+  const departedNodes = new DepartedNodes({
+    removalMs: 0,
+    evictMs: EVICT_AFTER_MS,
+    unstartedMs: UNSTARTED_MS,
+  })
 
-  const tokenFor = (order: KubernetesOrder, target: string | null): string | null => {
-    const secret = order.role === 'server' ? order.secret : order.agentSecret
-    if (order.clusterId === null || secret === null) return null
+  const joinTokenFor = (spec: KubernetesOrder, target: string | null): string | null => {
+    const secret = spec.role === 'server' ? spec.secret : spec.agentSecret
+    if (spec.clusterId === null || secret === null) return null
+
     // Without another server, the join token points to this server itself. A token is still needed, because k0s would
     // otherwise create a new cluster if this server lost its data.
-    const address = target ?? order.self.address
-    return joinToken(
-      order.role,
-      address,
-      authority.text(order),
-      bootstrapToken(order.role, secret, order.made),
-    )
+    const address = target ?? spec.self.address
+    return joinToken(spec.role, address, authority.text(spec), bootstrapToken(spec.role, secret, spec.made))
   }
 
   /**
@@ -77,12 +77,15 @@ export function k0sDistro(options: K0sOptions): Distro {
    * demotion. A kubelet renews its certificate only while running, and k0s ignores the join token if `kubelet.conf`
    * exists, so a node that was off for too long could otherwise never rejoin.
    */
-  const resetStaleKubelet = async (order: KubernetesOrder): Promise<void> => {
-    if (order.clusterId === null) return
-    const known = kubeletCluster(paths.kubeletConfig)
-    if (known === null) return
-    const isOwn = ['localhost', '127.0.0.1', '[::1]', order.self.address].includes(hostOf(known.server))
-    const isStale = known.ca !== authority.text(order) || (order.role === 'agent' && isOwn)
+  const resetStaleKubelet = async (spec: KubernetesOrder): Promise<void> => {
+    if (spec.clusterId === null) return
+    const kubeletTarget = readKubeletCluster(paths.kubeletConfig)
+    if (kubeletTarget === null) return
+
+    const pointsToSelf = ['localhost', '127.0.0.1', '[::1]', spec.self.address].includes(
+      hostOf(kubeletTarget.server),
+    )
+    const isStale = kubeletTarget.ca !== authority.text(spec) || (spec.role === 'agent' && pointsToSelf)
     const certificate = join(paths.kubeletPki, 'kubelet-client-current.pem')
     if (isStale || (await isExpired(certificate))) await setKubeletAside(paths)
   }
@@ -91,37 +94,39 @@ export function k0sDistro(options: K0sOptions): Distro {
     paths,
     readData: () => readData(paths),
     setAside: (epoch) => setAside(paths, epoch),
-    undoRestore: (order) => undoRestore(paths, order),
+    undoRestore: (spec) => undoRestore(paths, spec),
     aside: () => asideIn(paths),
     // Make containerd flush images to disk, so that they survive a power cut. k0s already flushes its own files.
     async repair(version) {
-      const dropIns = join(dirname(paths.config), 'containerd.d')
-      if (releasesWith('containerd-2', version) === null) await writeSyncDropIn(paths.program, dropIns, 3)
-      else await rm(syncDropIn(dropIns), { force: true })
+      const dropInDirectory = join(dirname(paths.config), 'containerd.d')
+      if (releasesWith('containerd-2', version) === null)
+        await writeSyncDropIn(paths.program, dropInDirectory, 3)
+      else await rm(syncDropIn(dropInDirectory), { force: true })
       return []
     },
     sync: async () => undefined,
-    check: async (order, machine) => checkOrder(order, machine),
-    checkPorts: (order) => checkPorts(order),
-    async writeFiles(order, { machine, target, version }) {
-      const token = tokenFor(order, target)
-      await resetStaleKubelet(order)
+    check: async (spec, machine) => checkOrder(spec, machine),
+    checkPorts: (spec) => checkPorts(spec),
+    async writeFiles(spec, { machine, target, version }) {
+      const token = joinTokenFor(spec, target)
+      await resetStaleKubelet(spec)
       if (token !== null) await writeIfChanged(paths.joinToken, token)
-      if (order.role === 'agent') return
+
+      if (spec.role === 'agent') return
       await moveForeignAside(paths.config, (text) => text.startsWith(HEADER))
-      await writeIfChanged(paths.config, k0sYaml(k0sClusterConfig(order, { machine, version })))
+      await writeIfChanged(paths.config, k0sYaml(k0sClusterConfig(spec, { machine, version })))
     },
-    restartFingerprint: (order) => restartFingerprint(order, paths, PATH),
-    launch: (order, { isNew, machine }) => ({
-      role: order.role,
-      args: k0sArguments(order, paths, isNew),
+    restartFingerprint: (spec) => restartFingerprint(spec, paths, PATH),
+    launch: (spec, { isNew, machine }) => ({
+      role: spec.role,
+      args: k0sArguments(spec, paths, isNew),
       extra: [],
-      environment: withNoProxy(k0sEnvironment(order, PATH), order, machine),
+      environment: withNoProxy(k0sEnvironment(spec, PATH), spec, machine),
     }),
-    reset: (order, _, by) =>
-      order.backup === undefined
-        ? forceNewK0sCluster(order, paths, k0sEnvironment(order, PATH), by)
-        : restoreBackup(order, order.backup, paths, PATH, by),
+    reset: (spec, _, resetContext) =>
+      spec.backup === undefined
+        ? forceNewK0sCluster(spec, paths, k0sEnvironment(spec, PATH), resetContext)
+        : restoreBackup(spec, spec.backup, paths, PATH, resetContext),
     podNetworkState: () => ({
       rangeFile: '/etc/cni/net.d/10-kuberouter.conflist',
       interfaces: ['kube-bridge'],
@@ -129,34 +134,35 @@ export function k0sDistro(options: K0sOptions): Distro {
       routes: K0S_CIDRS['cluster-cidr'].map((range) => ['root', range, 'proto', '17']),
       bundledTools: join(paths.data, 'bin'),
     }),
-    warnings: (order, context) => k0sWarnings(order, paths, context),
+    warnings: (spec, context) => k0sWarnings(spec, paths, context),
     // k0s never needs a restart to repair the pod network, because kube-router restores lost routes itself.
     isPodNetworkLost: () => false,
-    sharedFiles(order) {
-      const path = authority.path(order)
-      return order.clusterId === null || path === null ? [] : [{ sha256: order.clusterId, path }]
+    sharedFiles(spec) {
+      const path = authority.path(spec)
+      return spec.clusterId === null || path === null ? [] : [{ sha256: spec.clusterId, path }]
     },
     isReachable: (address, role) =>
       isHttpsReachable(serverUrl(address, ...(role === 'server' ? [JOIN_PORT] : []))),
-    observe: (order) => clients.observe(order),
+    observe: (spec) => clients.observe(spec),
     hasNode,
     hasFormerToken: () => false,
     // Rotating the token needs no restart, because nodes authenticate with certificates once they have joined.
-    async renewToken(order) {
+    async renewToken(spec) {
       // Update the join token Secrets only if the API server is ready. A healthy etcd does not imply that: the API
       // server becomes ready seconds later, or never if its settings are invalid.
-      const isOpen = order.role === 'server' && (await clients.api?.isHealthy('/readyz')) === true
-      if (isOpen && clients.api !== null) await ensureBootstrapSecrets(order, clients.api)
+      const isApiReady = spec.role === 'server' && (await clients.api?.isHealthy('/readyz')) === true
+      if (isApiReady && clients.api !== null) await ensureBootstrapSecrets(spec, clients.api)
       return true
     },
-    async removeDepartedNodes(order, observed, now) {
+    async removeDepartedNodes(spec, observed, now) {
       const { api, etcd } = clients
       if (api === null) return []
-      const own = etcd === null ? null : { client: etcd, url: urlOf('127.0.0.1', ETCD_CLIENT_PORT) }
+
+      const localEtcd = etcd === null ? null : { client: etcd, url: urlOf('127.0.0.1', ETCD_CLIENT_PORT) }
 
       // Delete a removed controller's ControlNode and EtcdMember, because k0s does not
       // (k0s: docs/remove_controller.md).
-      const forget = (name: string): Promise<unknown> =>
+      const deleteK0sObjects = (name: string): Promise<unknown> =>
         Promise.all(
           [
             `/apis/autopilot.k0sproject.io/v1beta2/controlnodes/${name}`,
@@ -164,20 +170,21 @@ export function k0sDistro(options: K0sOptions): Distro {
           ].map((path) => api.delete(path)),
         )
 
-      return departed.clear(order, observed, { api, forget, etcd: own }, now)
+      return departedNodes.clear(spec, observed, { api, forget: deleteK0sObjects, etcd: localEtcd }, now)
     },
-    syncLabels: async (order, { nodes }) =>
-      clients.api === null ? [] : syncLabelsAndTaints(order, nodes, clients.api),
-    promote: async (observed, through) =>
-      clients.etcd !== null && promoteLearner(observed, clients.etcd, through),
-    ensureSnapshot: (name, program, path) => ensureBackup(name, program.path, paths, path),
-    async save(_, program, directory, path) {
-      const archive = await makeBackup(directory, program.path, paths, path)
-      return { path: archive, secrets: {}, version: program.version, status: null }
+    syncLabels: async (spec, { nodes }) =>
+      clients.api === null ? [] : syncLabelsAndTaints(spec, nodes, clients.api),
+    promote: async (observed, memberAddress) =>
+      clients.etcd !== null && promoteLearner(observed, clients.etcd, memberAddress),
+    ensureSnapshot: (name, binary, path) => ensureBackup(name, binary.path, paths, path),
+    async save(_, binary, directory, path) {
+      const archive = await makeBackup(directory, binary.path, paths, path)
+      return { path: archive, secrets: {}, version: binary.version, status: null }
     },
     checkBackup: () => undefined,
-    exitProblem: (reason, how, failures, order) => kubernetesExitProblem(reason, how, failures, order, paths),
-    kubeletApi: (order) => clients.kubelet(order),
+    exitProblem: (reason, exitStatus, failures, spec) =>
+      kubernetesExitProblem(reason, exitStatus, failures, spec, paths),
+    kubeletApi: (spec) => clients.kubelet(spec),
     currentApi: () => clients.api,
     adminCredentials: () => clients.admin(),
     close() {
@@ -193,11 +200,13 @@ const kubeletSchema = z.object({
     .min(1),
 })
 
-function kubeletCluster(path: string): { readonly server: string; readonly ca: string } | null {
+function readKubeletCluster(path: string): { readonly server: string; readonly ca: string } | null {
   if (!existsSync(path)) return null
+
   const parsed = kubeletSchema.safeParse(parse(readFileSync(path, 'utf8')))
-  const [first] = parsed.data?.clusters ?? []
-  if (first === undefined) return null
-  const { server, 'certificate-authority-data': ca } = first.cluster
+  const [firstCluster] = parsed.data?.clusters ?? []
+  if (firstCluster === undefined) return null
+
+  const { server, 'certificate-authority-data': ca } = firstCluster.cluster
   return { server, ca: Buffer.from(ca, 'base64').toString('utf8') }
 }

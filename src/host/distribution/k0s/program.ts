@@ -8,7 +8,7 @@ import {
   findExitReason,
 } from '../service/exit-reason.ts'
 
-const CAUSES: CausePatterns = [
+const EXIT_CAUSES: CausePatterns = [
   [/unknown (?:shorthand )?flag: /, 'unknown-flag'],
   [/certificate signed by unknown authority/, 'ca-mismatch'],
   [/wrong token type|go away|\bUnauthorized\b|asked for the client to provide credentials/, 'token-refused'],
@@ -27,7 +27,7 @@ const CAUSES: CausePatterns = [
   [CONNECTION_REFUSED, 'unreachable'],
 ]
 
-const exitReason = (output: string): ExitReason => findExitReason(CAUSES, output)
+const exitReason = (output: string): ExitReason => findExitReason(EXIT_CAUSES, output)
 
 export const K0S: ProgramInfo = {
   kind: 'k0s',

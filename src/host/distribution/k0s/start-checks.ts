@@ -11,11 +11,12 @@ import { noAgentSecret, rangesOverlap } from '../kubernetes/problems/kubernetes-
 import { checkReservedSettings } from '../kubernetes/start/reserved-settings.ts'
 import { JOIN_PORT, KONNECTIVITY_PORT } from './paths.ts'
 
-export function checkOrder(order: KubernetesOrder, machine: MachineNetwork): void {
-  const { role, agentSecret } = order
-  checkReservedSettings('k0s', order)
+export function checkOrder(spec: KubernetesOrder, machine: MachineNetwork): void {
+  const { role, agentSecret } = spec
+  checkReservedSettings('k0s', spec)
   if (role === 'agent' && agentSecret === null) throw noAgentSecret('k0s')
-  const overlap = findCidrOverlap(order, machine)
+
+  const overlap = findCidrOverlap(spec, machine)
   if (overlap !== null) {
     throw rangesOverlap(
       'k0s',
@@ -27,18 +28,18 @@ export function checkOrder(order: KubernetesOrder, machine: MachineNetwork): voi
 
 /**
  * Checks that k0s' ports are free. The check is skipped if child processes of a previous k0s are still running (PID
- * files in `run`), because they hold the ports and k0s stops them when it starts.
+ * files in `runDirectory`), because they hold the ports and k0s stops them when it starts.
  */
-export async function checkPorts({ role, self }: KubernetesOrder, run = '/run/k0s'): Promise<void> {
-  if (role === 'agent' || hasChildren(run)) return
+export async function checkPorts({ role, self }: KubernetesOrder, runDirectory = '/run/k0s'): Promise<void> {
+  if (role === 'agent' || hasRunningChildren(runDirectory)) return
   for (const port of [API_PORT, JOIN_PORT, KONNECTIVITY_PORT]) await checkPortFree('0.0.0.0', port)
   for (const port of [ETCD_PEER_PORT, ETCD_CLIENT_PORT]) await checkPortFree(self.address, port)
 }
 
-const hasChildren = (run: string): boolean =>
-  namesIn(run)
+const hasRunningChildren = (runDirectory: string): boolean =>
+  namesIn(runDirectory)
     .filter((name) => name.endsWith('.pid'))
     .some((name) => {
-      const pid = /^\d+/.exec(readFileSync(join(run, name), 'utf8'))?.[0]
+      const pid = /^\d+/.exec(readFileSync(join(runDirectory, name), 'utf8'))?.[0]
       return pid !== undefined && existsSync(`/proc/${pid}`)
     })

@@ -22,10 +22,10 @@ export interface BootstrapToken {
   readonly secret: string
 }
 
-const NAMES = { server: 'controller', agent: 'worker' } as const
+const K0S_ROLE_NAMES = { server: 'controller', agent: 'worker' } as const
 
 export function bootstrapToken(role: Role, secret: Uint8Array, epoch: number): BootstrapToken {
-  const text = derive(secret, `k0s ${NAMES[role]} token ${epoch}`, 22)
+  const text = deriveBase36(secret, `k0s ${K0S_ROLE_NAMES[role]} token ${epoch}`, 22)
   return { id: text.slice(0, 6), secret: text.slice(6) }
 }
 
@@ -48,6 +48,7 @@ export function joinToken(role: Role, address: string, ca: string, { id, secret 
     'current-context': 'k0s',
     users: [{ name: user, user: { token: `${id}.${secret}` } }],
   }
+
   return gzipSync(stringify(kubeconfig, { lineWidth: 0 })).toString('base64')
 }
 
@@ -63,17 +64,18 @@ export function bootstrapSecret(role: Role, token: BootstrapToken): BootstrapSec
   const data = {
     'token-id': token.id,
     'token-secret': token.secret,
-    description: `${NAMES[role]}s of this cluster join with it; muster keeps it`,
+    description: `${K0S_ROLE_NAMES[role]}s of this cluster join with it; muster keeps it`,
     ...Object.fromEntries(usages.map((usage) => [usage, 'true'])),
   }
   const encoded = Object.entries(data).map(([key, value]) => [key, Buffer.from(value).toString('base64')])
+
   return {
     apiVersion: 'v1',
     kind: 'Secret',
     metadata: {
       name: `bootstrap-token-${token.id}`,
       namespace: 'kube-system',
-      labels: { [BOOTSTRAP_LABEL]: NAMES[role] },
+      labels: { [BOOTSTRAP_LABEL]: K0S_ROLE_NAMES[role] },
     },
     type: 'bootstrap.kubernetes.io/token',
     data: Object.fromEntries(encoded),
@@ -92,14 +94,14 @@ export interface BootstrapSecret {
   readonly data: Readonly<Record<string, string>>
 }
 
-const DIGITS = '0123456789abcdefghijklmnopqrstuvwxyz'
+const BASE36_DIGITS = '0123456789abcdefghijklmnopqrstuvwxyz'
 
 /** Derives a base-36 string from the secret. It uses rejection sampling to avoid modulo bias. */
-function derive(secret: Uint8Array, purpose: string, length: number): string {
+function deriveBase36(secret: Uint8Array, purpose: string, length: number): string {
   const bytes = hkdf(sha256, secret, undefined, new TextEncoder().encode(purpose), 8 * length)
-  const even = [...bytes].filter((byte) => byte < 256 - (256 % DIGITS.length))
-  return even
+  const unbiasedBytes = [...bytes].filter((byte) => byte < 256 - (256 % BASE36_DIGITS.length))
+  return unbiasedBytes
     .slice(0, length)
-    .map((byte) => DIGITS[byte % DIGITS.length])
+    .map((byte) => BASE36_DIGITS[byte % BASE36_DIGITS.length])
     .join('')
 }

@@ -13,14 +13,14 @@ import { HEADER, k0sClusterConfig } from './arguments.ts'
 import type { K0sPaths } from './paths.ts'
 
 export async function k0sWarnings(
-  order: KubernetesOrder,
+  spec: KubernetesOrder,
   paths: K0sPaths,
   context: Pick<StartContext, 'machine' | 'version'>,
   arch: string = process.arch,
 ): Promise<HostProblem[]> {
-  const { role, settings } = order
+  const { role, settings } = spec
   const { machine, version } = context
-  const wanted: readonly (readonly [isNeeded: boolean, feature: ReleaseFeature, cannot: string])[] = [
+  const features: readonly (readonly [isNeeded: boolean, feature: ReleaseFeature, cannot: string])[] = [
     [true, 'settings', 'does not support the settings that muster generates, and does not start'],
     [
       machine.isTunnel,
@@ -29,38 +29,48 @@ export async function k0sWarnings(
     ],
     [arch === 'arm', 'balancer-on-arm', 'connects each agent only to the server that it joined through'],
   ]
-  const lacking = wanted.flatMap(([isNeeded, feature, cannot]) => {
+
+  const missingFeatureProblems = features.flatMap(([isNeeded, feature, limitation]) => {
     const releases = isNeeded && role === 'server' ? releasesWith(feature, version) : null
     return releases === null || version === null
       ? []
-      : [tooOld('k0s', version, cannot, releases, feature === 'settings' ? 'error' : 'warning')]
+      : [tooOld('k0s', version, limitation, releases, feature === 'settings' ? 'error' : 'warning')]
   })
-  const isAlone = role === 'agent' && arch === 'arm' && !settings.artefacts.some((one) => one.arch === 'arm')
+
+  const hasNoBalancer =
+    role === 'agent' && arch === 'arm' && !settings.artefacts.some((artefact) => artefact.arch === 'arm')
   return [
     ...(await movedFileWarnings('k0s', paths.config)),
-    ...lacking.slice(0, 1),
-    ...(isAlone ? [noBalancer()] : []),
+    ...missingFeatureProblems.slice(0, 1),
+    ...(hasNoBalancer ? [noBalancer()] : []),
     ...(role === 'agent' ? [] : await expiryWarnings(role, paths, join(paths.pki, 'admin.crt'))),
-    ...(role === 'agent' || !(await isOutdated(order, paths, context)) ? [] : [oldNetwork('k0scontroller')]),
+    ...(role === 'agent' || !(await isNetworkOutdated(spec, paths, context))
+      ? []
+      : [oldNetwork('k0scontroller')]),
   ]
 }
 
 const networkSchema = z.object({ spec: z.object({ network: z.unknown() }) })
 
 /** Whether k0s.yaml has outdated network settings. This can happen because updating muster does not restart k0s. */
-async function isOutdated(
-  order: KubernetesOrder,
+async function isNetworkOutdated(
+  spec: KubernetesOrder,
   { config }: K0sPaths,
   context: Pick<StartContext, 'machine' | 'version'>,
 ): Promise<boolean> {
   const text = await readIfExists(config)
   if (text === null || !text.startsWith(HEADER)) return false
+
   // An edit may have broken the file. That must not fail the reconcile pass, which goes on to rewrite the file.
-  const [has, wanted] = [parseDocument(text).toJS(), k0sClusterConfig(order, context)].map((one) => {
-    const network = networkSchema.safeParse(one).data?.spec.network
-    // Ignore the MTU when comparing k0s.yaml with the desired network settings. A changed MTU does not deserve a
-    // warning, and takes effect at k0s' next start.
-    return JSON.stringify(network, (key, value: unknown) => (/^(mtu|autoMTU)$/.test(key) ? undefined : value))
-  })
-  return has !== wanted
+  const [currentNetwork, desiredNetwork] = [parseDocument(text).toJS(), k0sClusterConfig(spec, context)].map(
+    (document) => {
+      const network = networkSchema.safeParse(document).data?.spec.network
+      // Ignore the MTU when comparing k0s.yaml with the desired network settings. A changed MTU does not deserve a
+      // warning, and takes effect at k0s' next start.
+      return JSON.stringify(network, (key, value: unknown) =>
+        /^(mtu|autoMTU)$/.test(key) ? undefined : value,
+      )
+    },
+  )
+  return currentNetwork !== desiredNetwork
 }

@@ -32,8 +32,8 @@ export interface K3sConfigInput extends StartContext {
   readonly isRooted: boolean
 }
 
-type Value = string | boolean | readonly string[]
-export type K3sConfig = Readonly<Record<string, Value>>
+type ConfigValue = string | boolean | readonly string[]
+export type K3sConfig = Readonly<Record<string, ConfigValue>>
 
 export const HEADER = fileHeader(K3S)
 
@@ -41,20 +41,21 @@ export const configYaml = memoize(
   (configuration: K3sConfig): string => `${HEADER}\n${stringify(configuration, { lineWidth: 0 })}`,
 )
 
-export function k3sConfig(order: KubernetesOrder, input: K3sConfigInput): K3sConfig {
-  const { role, self, settings } = order
+export function k3sConfig(spec: KubernetesOrder, input: K3sConfigInput): K3sConfig {
+  const { role, self, settings } = spec
   const { paths, machine, target } = input
   const { args, replaceArgs } = settings[role]
-  const marks = labelsAndTaintsFor(settings.rules, self.name, role)
-  const labels = Object.entries(marks.labels).filter(([label]) => isForKubelet(label))
+  const nodeMarks = labelsAndTaintsFor(settings.rules, self.name, role)
+  const labels = Object.entries(nodeMarks.labels).filter(([label]) => isForKubelet(label))
   const { outsideAddress } = machine
+
   return {
     'data-dir': paths.data,
     'node-name': self.name,
     'node-ip': self.address,
     'token-file': role === 'server' ? paths.serverToken : paths.agentToken,
     ...(target === null ? {} : { server: serverUrl(target) }),
-    ...(role === 'server' ? serverPart(order, input) : {}),
+    ...(role === 'server' ? serverConfig(spec, input) : {}),
     // The external IP is the address at which k3s exposes the API server, ingress and load balancers to the LAN.
     ...(outsideAddress === null || replaceArgs || bypassesMesh(settings, machine)
       ? {}
@@ -67,27 +68,30 @@ export function k3sConfig(order: KubernetesOrder, input: K3sConfigInput): K3sCon
       ? {}
       : { 'flannel-iface': machine.interface }),
     ...(labels.length > 0 ? { 'node-label': labels.map(([label, value]) => `${label}=${value}`) } : {}),
-    ...(marks.taints.length > 0 ? { 'node-taint': marks.taints } : {}),
+    ...(nodeMarks.taints.length > 0 ? { 'node-taint': nodeMarks.taints } : {}),
   }
 }
 
 export const externalIpIn = (configuration: K3sConfig): string | null =>
   [configuration['node-external-ip'] ?? []].flat().map(String)[0] ?? null
 
-function serverPart(order: KubernetesOrder, input: K3sConfigInput): K3sConfig {
-  const { self, servers, settings, agentSecret, address = null } = order
+function serverConfig(spec: KubernetesOrder, input: K3sConfigInput): K3sConfig {
+  const { self, servers, settings, agentSecret, address = null } = spec
   const { paths, machine, endpoint, isRooted, version } = input
-  const names = [self, ...servers].flatMap(({ name, address }) => [address, name])
-  const more = [machine.lanAddress, settings.kubevip?.eip ?? null, address].filter((name) => name !== null)
+  const serverNames = [self, ...servers].flatMap(({ name, address }) => [address, name])
+  const extraAddresses = [machine.lanAddress, settings.kubevip?.eip ?? null, address].filter(
+    (name) => name !== null,
+  )
   const { replaceArgs, args } = settings.server
+
   return {
     'advertise-address': self.address,
-    'tls-san': [...new Set([...names, ...more, '127.0.0.1'])],
+    'tls-san': [...new Set([...serverNames, ...extraAddresses, '127.0.0.1'])],
     ...(agentSecret === null ? {} : { 'agent-token-file': paths.agentToken }),
     ...(settings.external && endpoint !== null ? { 'datastore-endpoint': endpoint } : {}),
     ...(isRooted ? { 'write-kubeconfig': paths.kubeconfig } : {}),
     ...(sharesImages(settings, version) ? { 'embedded-registry': true } : {}),
-    ...etcdPart(settings, version),
+    ...etcdConfig(settings, version),
     ...(replaceArgs || isFlagSet(args, 'flannel-backend')
       ? {}
       : {
@@ -105,9 +109,10 @@ function serverPart(order: KubernetesOrder, input: K3sConfigInput): K3sConfig {
 const bypassesMesh = ({ server }: KubernetesSettings, { isTunnel }: MachineNetwork): boolean =>
   isTunnel && isFlagSet(server.args, 'flannel-external-ip')
 
-function etcdPart(settings: KubernetesSettings, version: string | null): K3sConfig {
+function etcdConfig(settings: KubernetesSettings, version: string | null): K3sConfig {
   const heartbeatMs = settings.etcdHeartbeatMs ?? null
   if (heartbeatMs === null || releasesWith('etcd-arguments', version) !== null) return {}
+
   const electionMs = heartbeatMs * ELECTION_HEARTBEATS
   return { 'etcd-arg': [`heartbeat-interval=${heartbeatMs}`, `election-timeout=${electionMs}`] }
 }
@@ -116,14 +121,17 @@ export const sharesImages = ({ registry }: KubernetesSettings, version: string |
   registry && releasesWith('registry', version) === null
 
 /** Builds k3s' command line. `extra` holds flags for this start only, such as `--cluster-reset`. */
-export function k3sArguments(order: KubernetesOrder, paths: K3sPaths, extra: readonly string[]): string[] {
-  return [order.role, '--config', paths.config, ...order.settings[order.role].args, ...extra]
+export function k3sArguments(spec: KubernetesOrder, paths: K3sPaths, extra: readonly string[]): string[] {
+  return [spec.role, '--config', paths.config, ...spec.settings[spec.role].args, ...extra]
 }
 
 /** Builds k3s' environment. PATH is always set, because k3s exits if kube-proxy cannot find iptables. */
-export const k3sEnvironment = (order: KubernetesOrder, path: string): Readonly<Record<string, string>> => ({
-  PATH: path,
-  ...environmentOf(order.settings, order.role),
+export const k3sEnvironment = (
+  spec: KubernetesOrder,
+  searchPath: string,
+): Readonly<Record<string, string>> => ({
+  PATH: searchPath,
+  ...environmentOf(spec.settings, spec.role),
 })
 
 /**
@@ -132,17 +140,23 @@ export const k3sEnvironment = (order: KubernetesOrder, path: string): Readonly<R
 const KEYS_WITHOUT_RESTART: ReadonlySet<string> = new Set(['server', 'tls-san', 'node-external-ip'])
 
 export function restartFingerprint(
-  order: KubernetesOrder,
+  spec: KubernetesOrder,
   configuration: K3sConfig,
   environment: Readonly<Record<string, string>>,
 ): string {
-  const kept = Object.entries(configuration).filter(([key]) => !KEYS_WITHOUT_RESTART.has(key))
-  const { version, settings, role, secret, agentSecret, made } = order
+  const restartEntries = Object.entries(configuration).filter(([key]) => !KEYS_WITHOUT_RESTART.has(key))
+  const { version, settings, role, secret, agentSecret, made: secretEpoch } = spec
+
   // Include the tokens, so that a changed token restarts k3s. k3s reads its tokens only at startup.
-  const tokens = [secret && serverPassword(secret, made), agentSecret && agentPassword(agentSecret, made)]
+  const tokens = [
+    secret && serverPassword(secret, secretEpoch),
+    agentSecret && agentPassword(agentSecret, secretEpoch),
+  ]
   const variables = Object.entries(environment).sort()
+
   // Include the registry mirror setting, so that changing it restarts k3s, which reads registries.yaml only at startup.
   // Comparing config.yaml is not enough, because an agent's config.yaml does not contain this setting.
   const mirrors = settings.registry ? ['registry'] : []
-  return JSON.stringify([role, version, kept, settings[role].args, variables, tokens, ...mirrors])
+
+  return JSON.stringify([role, version, restartEntries, settings[role].args, variables, tokens, ...mirrors])
 }

@@ -19,8 +19,8 @@ const AUTHORITIES = {
   'etcd/server-ca': 'etcd-server-ca',
   'etcd/peer-ca': 'etcd-peer-ca',
 }
-const ALGORITHM = { name: 'ECDSA', namedCurve: 'P-256', hash: 'SHA-256' } as const
-const LIFETIME_MS = 10 * 365 * 24 * 3_600_000
+const KEY_ALGORITHM = { name: 'ECDSA', namedCurve: 'P-256', hash: 'SHA-256' } as const
+const CA_LIFETIME_MS = 10 * 365 * 24 * 3_600_000
 const { digitalSignature, keyEncipherment, keyCertSign } = x509.KeyUsageFlags
 
 /** Creates the missing CAs. A CA that exists, such as a custom CA from a hook, is kept. */
@@ -31,14 +31,15 @@ export async function createAuthorities(
   for (const [file, name] of Object.entries(AUTHORITIES)) {
     const path = join(server, 'tls', file)
     if (existsSync(`${path}.key`) || existsSync(`${path}.crt`)) continue
-    const keys = await crypto.subtle.generateKey(ALGORITHM, true, ['sign', 'verify'])
+
+    const keys = await crypto.subtle.generateKey(KEY_ALGORITHM, true, ['sign', 'verify'])
     const certificate = await x509.X509CertificateGenerator.createSelfSigned(
       {
         name: `CN=${name}@${Math.floor(now / 1_000)}`,
         serialNumber: '01',
         notBefore: new Date(now - CLOCK_AHEAD_MAX_MS),
-        notAfter: new Date(now + LIFETIME_MS),
-        signingAlgorithm: ALGORITHM,
+        notAfter: new Date(now + CA_LIFETIME_MS),
+        signingAlgorithm: KEY_ALGORITHM,
         keys,
         extensions: [
           new x509.BasicConstraintsExtension(true, undefined, true),
@@ -48,6 +49,7 @@ export async function createAuthorities(
       },
       crypto,
     )
+
     await makeDirectoryDurably(dirname(path))
     await writeDurably(`${path}.key`, KeyObject.from(keys.privateKey).export({ type: 'sec1', format: 'pem' }))
     await writeDurably(`${path}.crt`, `${certificate.toString('pem')}\n`)

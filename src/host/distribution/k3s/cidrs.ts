@@ -5,9 +5,9 @@ import { flagValues } from './user-flags.ts'
 export type Cidrs = Readonly<Record<'cluster-cidr' | 'service-cidr', readonly string[]>>
 
 export function k3sCidrs(args: readonly string[]): Cidrs {
-  const valuesOf = (flag: keyof Cidrs, standard: string): string[] => {
+  const valuesOf = (flag: keyof Cidrs, defaultCidr: string): string[] => {
     const values = flagValues(args, flag)
-    return values.length > 0 ? values : [standard]
+    return values.length > 0 ? values : [defaultCidr]
   }
 
   return {

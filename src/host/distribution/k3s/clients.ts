@@ -22,13 +22,13 @@ export async function kubeletApi(
   paths: K3sPaths,
   role: KubernetesOrder['role'],
 ): Promise<KubernetesApi | null> {
-  const kubelet = await apiCredentials(paths, 'agent')
-  return kubelet === null ? null : connectKubernetes(apiUrl(role), kubelet)
+  const credentials = await apiCredentials(paths, 'agent')
+  return credentials === null ? null : connectKubernetes(apiUrl(role), credentials)
 }
 
 export class K3sClients {
   readonly #paths: K3sPaths
-  #opened: { readonly connections: K3sClientset; readonly of: unknown } | null = null
+  #cached: { readonly connections: K3sClientset; readonly of: unknown } | null = null
   /** True from the start of k3s until its API server is ready for the first time. */
   #isStarting = true
 
@@ -37,27 +37,29 @@ export class K3sClients {
   }
 
   get current(): K3sClientset | null {
-    return this.#opened?.connections ?? null
+    return this.#cached?.connections ?? null
   }
 
-  async observe(order: KubernetesOrder): Promise<ClusterObservation> {
-    const connections = await this.connect(order)
-    if (order.role === 'agent') return observeAgent(order, connections.api)
-    const seen = await observeServer(order, connections, await this.#nodePassword(order), this.#isStarting)
-    this.#isStarting &&= !seen.apiReady
-    return seen
+  async observe(spec: KubernetesOrder): Promise<ClusterObservation> {
+    const connections = await this.connect(spec)
+    if (spec.role === 'agent') return observeAgent(spec, connections.api)
+
+    const observed = await observeServer(spec, connections, await this.#nodePassword(spec), this.#isStarting)
+    this.#isStarting &&= !observed.apiReady
+    return observed
   }
 
   /**
    * Returns the password with which agents join. The password in k3s' token file is preferred, because the plan may
    * contain a new secret that k3s does not use yet.
    */
-  async #nodePassword({ agentSecret, secret, made }: KubernetesOrder): Promise<string | null> {
+  async #nodePassword({ agentSecret, secret, made: secretEpoch }: KubernetesOrder): Promise<string | null> {
     const tokenFile = await readIfExists(join(this.#paths.server, 'agent-token'))
-    const written = tokenFile === null ? undefined : /::node:(\S+)/.exec(tokenFile)?.[1]
-    if (written !== undefined) return written
-    if (agentSecret !== null) return agentPassword(agentSecret, made)
-    return secret === null ? null : serverPassword(secret, made)
+    const storedPassword = tokenFile === null ? undefined : /::node:(\S+)/.exec(tokenFile)?.[1]
+    if (storedPassword !== undefined) return storedPassword
+
+    if (agentSecret !== null) return agentPassword(agentSecret, secretEpoch)
+    return secret === null ? null : serverPassword(secret, secretEpoch)
   }
 
   close(): void {
@@ -66,28 +68,30 @@ export class K3sClients {
   }
 
   #disconnect(): void {
-    this.#opened?.connections.anonymous.close()
-    this.#opened?.connections.api?.close()
-    this.#opened?.connections.etcd?.close()
-    this.#opened = null
+    this.#cached?.connections.anonymous.close()
+    this.#cached?.connections.api?.close()
+    this.#cached?.connections.etcd?.close()
+    this.#cached = null
   }
 
-  async connect(order: KubernetesOrder): Promise<K3sClientset> {
-    const { role, members } = order
-    const [api, etcd] = await Promise.all([
+  async connect(spec: KubernetesOrder): Promise<K3sClientset> {
+    const { role, members } = spec
+    const [apiKeys, etcdKeys] = await Promise.all([
       apiCredentials(this.#paths, role),
-      role === 'server' && !order.settings.external ? etcdCredentials(this.#paths) : null,
+      role === 'server' && !spec.settings.external ? etcdCredentials(this.#paths) : null,
     ])
+
     const url = apiUrl(role)
-    const of = [role, api, etcd, members.length]
-    if (this.#opened !== null && isDeepStrictEqual(this.#opened.of, of)) return this.#opened.connections
+    const cacheKey = [role, apiKeys, etcdKeys, members.length]
+    if (this.#cached !== null && isDeepStrictEqual(this.#cached.of, cacheKey)) return this.#cached.connections
+
     this.#disconnect()
     const connections: K3sClientset = {
       anonymous: connectKubernetes(url, null),
-      api: api === null ? null : connectKubernetes(url, api),
-      etcd: etcd === null ? null : connectEtcd(etcd),
+      api: apiKeys === null ? null : connectKubernetes(url, apiKeys),
+      etcd: etcdKeys === null ? null : connectEtcd(etcdKeys),
     }
-    this.#opened = { connections, of }
+    this.#cached = { connections, of: cacheKey }
     return connections
   }
 }

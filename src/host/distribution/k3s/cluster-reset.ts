@@ -30,61 +30,72 @@ import { checkPorts } from './start-checks.ts'
 
 /** Resets k3s' etcd to one member. `config` must not set `server`, because k3s refuses to reset a joining server. */
 export async function resetDatastore(
-  order: KubernetesOrder,
+  spec: KubernetesOrder,
   config: K3sConfig,
   context: StartContext,
   paths: K3sPaths,
-  { install, loop, note }: ResetContext,
+  { install, loop, note: logEvent }: ResetContext,
 ): Promise<void> {
   const { server } = paths
-  const backup = order.backup === undefined ? null : await readOpenedBackup(paths.state, order.backup)
+  const backup = spec.backup === undefined ? null : await readOpenedBackup(paths.state, spec.backup)
+
   // Roll back any interrupted restore, which may have left partial data.
-  await undoRestore(server, readData(paths).marker, order)
-  const kept = copyNameBeforeRestore(order)
+  await undoRestore(server, readData(paths).marker, spec)
+  const copyName = copyNameBeforeRestore(spec)
+
   // A backup needs no local data. The marker identifies the partial data that an interrupted restore leaves.
   if (backup !== null && !readData(paths).isPresent) {
-    await writeMarker(paths.marker, { genesis: order.genesis, epoch: order.epoch - 1 })
+    await writeMarker(paths.marker, { genesis: spec.genesis, epoch: spec.epoch - 1 })
   }
+
   const { hasLog, marker } = readData(paths)
-  const hasSource = hasLog || order.source !== null || backup !== null
-  if (marker === null || !hasSource) throw noData(server, order)
-  if (context.machine.interface === null) throw addressMissing('k3s', order.self.address)
-  if (!isEarlierEpoch(marker, order, order.made)) throw foreignData(server, marker, order)
-  const saved = order.source === null ? null : await findSnapshot(order.source, paths)
-  const snapshot = backup?.path ?? saved
-  await checkPorts(order)
-  loop.throwIfSuperseded(order)
-  const copy = await copyAside(server, backup === null ? `${marker.epoch}-${kept}` : kept)
-  if (copy !== null) note('datastore.kept', { path: copy })
-  if (snapshot !== null) await noteRestore(paths, order, backup && (backup.secrets[SERVER_PASSWORD] ?? ''))
-  await writeFiles(order, config, paths, context)
+  const hasSource = hasLog || spec.source !== null || backup !== null
+  if (marker === null || !hasSource) throw noData(server, spec)
+  if (context.machine.interface === null) throw addressMissing('k3s', spec.self.address)
+  if (!isEarlierEpoch(marker, spec, spec.made)) throw foreignData(server, marker, spec)
+
+  const savedSnapshot = spec.source === null ? null : await findSnapshot(spec.source, paths)
+  const snapshot = backup?.path ?? savedSnapshot
+  await checkPorts(spec)
+  loop.throwIfSuperseded(spec)
+
+  const copyPath = await copyAside(server, backup === null ? `${marker.epoch}-${copyName}` : copyName)
+  if (copyPath !== null) logEvent('datastore.kept', { path: copyPath })
+  if (snapshot !== null) await noteRestore(paths, spec, backup && (backup.secrets[SERVER_PASSWORD] ?? ''))
+
+  await writeFiles(spec, config, paths, context)
   const binary = await install()
-  loop.throwIfSuperseded(order)
+  loop.throwIfSuperseded(spec)
   await rm(join(server, 'db/reset-flag'), { force: true })
+
   // With a user's --etcd-s3, k3s would look for this local path in its bucket.
-  const how = snapshot === null ? [] : [`--cluster-reset-restore-path=${snapshot}`, '--etcd-s3=false']
+  const restoreFlags =
+    snapshot === null ? [] : [`--cluster-reset-restore-path=${snapshot}`, '--etcd-s3=false']
   // Pass --alsologtostderr even if the user logs to a file, because muster reads stderr to see if the reset succeeded.
-  const flags = ['--cluster-reset', '--alsologtostderr', ...how]
-  const result = await runProgram(binary, k3sArguments(order, paths, flags), {
+  const flags = ['--cluster-reset', '--alsologtostderr', ...restoreFlags]
+  const result = await runProgram(binary, k3sArguments(spec, paths, flags), {
     timeoutMs: RESET_MS,
-    env: { ...k3sEnvironment(order, PATH), ...paths.program.environment(paths) },
+    env: { ...k3sEnvironment(spec, PATH), ...paths.program.environment(paths) },
     isEnvWhole: true,
     signal: loop.stopped,
   })
+
   const output = result.stderr || result.stdout || result.why
   if (!wasReset(output)) {
-    if (backup !== null) await restoreCopy(server, kept)
+    if (backup !== null) await restoreCopy(server, copyName)
     throw resetFailed('k3s', k3sExitReason(output).text)
   }
+
   // After restoring a snapshot, change etcd's cluster ID so that the former members cannot reconnect. A cluster reset
   // without a snapshot does not need this, because etcd's log then records those members as removed.
-  const why = snapshot === null ? null : await renewClusterId(paths.etcd, order)
-  if (why !== null) await noteKeptClusterId(paths.state, order, why)
+  const clusterIdError = snapshot === null ? null : await renewClusterId(paths.etcd, spec)
+  if (clusterIdError !== null) await noteKeptClusterId(paths.state, spec, clusterIdError)
+
   // Flush the restored data before writing the marker file, which records the restore as complete.
   await syncTree(server)
-  loop.throwIfSuperseded(order)
-  await writeMarker(paths.marker, { genesis: order.genesis, epoch: order.epoch })
-  note('datastore.reset', { epoch: order.epoch, ...(snapshot !== null && { snapshot }) })
+  loop.throwIfSuperseded(spec)
+  await writeMarker(paths.marker, { genesis: spec.genesis, epoch: spec.epoch })
+  logEvent('datastore.reset', { epoch: spec.epoch, ...(snapshot !== null && { snapshot }) })
 }
 
 /**

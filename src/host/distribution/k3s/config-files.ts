@@ -15,18 +15,19 @@ import { passwordOfBackup } from './restored-token.ts'
 import { agentPassword, pinnedToken, serverPassword } from './tokens.ts'
 
 export async function writeFiles(
-  order: KubernetesOrder,
+  spec: KubernetesOrder,
   configuration: K3sConfig,
   paths: K3sPaths,
   { machine, version }: Pick<StartContext, 'machine' | 'version'>,
 ): Promise<void> {
   await moveForeignAside(paths.config, (text) => text.startsWith(HEADER))
-  await writeTokens(order, paths)
+  await writeTokens(spec, paths)
   await writeIfChanged(paths.config, configYaml(configuration))
-  await writeMirrors(order.settings, paths, version)
+  await writeMirrors(spec.settings, paths, version)
   await writeKubeletDefaults(paths)
-  if (order.role === 'agent') return
-  await writeKubeVip(order.settings, paths, machine.lanInterface)
+  if (spec.role === 'agent') return
+
+  await writeKubeVip(spec.settings, paths, machine.lanInterface)
   await backdatePasswd(join(paths.server, 'cred/passwd'))
 }
 
@@ -45,25 +46,28 @@ export function writtenEndpoint({ config }: K3sPaths): string | null {
  * outage"). That would happen at every second start after the agent token changes, because k3s rewrites the file at
  * each start but updates the copy only in a token rotation.
  */
-async function backdatePasswd(passwd: string): Promise<void> {
-  const found = await stat(passwd).catch(() => null)
-  if (found !== null && found.mtimeMs > 0) await utimes(passwd, 0, 0)
+async function backdatePasswd(passwdPath: string): Promise<void> {
+  const stats = await stat(passwdPath).catch(() => null)
+  if (stats !== null && stats.mtimeMs > 0) await utimes(passwdPath, 0, 0)
 }
 
 /** Writes k3s' token files. A token includes the cluster CA's hash, unless the CA has not been created yet. */
-async function writeTokens(order: KubernetesOrder, paths: K3sPaths): Promise<void> {
-  const { role, secret, agentSecret, made, clusterId } = order
+async function writeTokens(spec: KubernetesOrder, paths: K3sPaths): Promise<void> {
+  const { role, secret, agentSecret, made: secretEpoch, clusterId } = spec
   if (role === 'server' && secret !== null) {
-    const password = passwordOfBackup(paths, order) ?? serverPassword(secret, made)
+    const password = passwordOfBackup(paths, spec) ?? serverPassword(secret, secretEpoch)
     await writeIfChanged(
       paths.serverToken,
       `${clusterId === null ? password : pinnedToken(clusterId, 'server', password)}\n`,
     )
   }
+
   if (agentSecret === null) return
-  const password = agentPassword(agentSecret, made)
+  const password = agentPassword(agentSecret, secretEpoch)
+
   // On an agent, the token includes the CA's hash to verify the server. A server needs only the password, to check
   // agents.
-  const text = role === 'agent' && clusterId !== null ? pinnedToken(clusterId, 'node', password) : password
-  await writeIfChanged(paths.agentToken, `${text}\n`)
+  const agentToken =
+    role === 'agent' && clusterId !== null ? pinnedToken(clusterId, 'node', password) : password
+  await writeIfChanged(paths.agentToken, `${agentToken}\n`)
 }

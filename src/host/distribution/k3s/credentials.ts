@@ -16,11 +16,13 @@ import type { K3sPaths } from './paths.ts'
 export async function discardTornCredentials(paths: K3sPaths): Promise<string[]> {
   const texts = new Map<string, string>()
   for (const path of await credentialFiles(paths)) texts.set(path, (await readIfExists(path)) ?? '')
-  const intact = new Map([...texts].filter(([path, text]) => !isTorn(path, text)))
-  const stale = [...intact.keys()].filter((path) => isStale(path, intact, paths))
-  const all = [...stale, ...[...texts.keys()].filter((path) => !intact.has(path))]
-  for (const path of all) await discard(path)
-  return all
+
+  const intactFiles = new Map([...texts].filter(([path, text]) => !isTorn(path, text)))
+  const stalePaths = [...intactFiles.keys()].filter((path) => isStale(path, intactFiles, paths))
+  const discardedPaths = [...stalePaths, ...[...texts.keys()].filter((path) => !intactFiles.has(path))]
+
+  for (const path of discardedPaths) await discard(path)
+  return discardedPaths
 }
 
 export const syncCredentials = async (paths: K3sPaths): Promise<void> =>
@@ -32,14 +34,16 @@ export const syncCredentials = async (paths: K3sPaths): Promise<void> =>
  * The copy in muster's state takes precedence, because an OS upgrade can replace /etc.
  */
 export async function ensureNodePassword({ nodePassword, savedNodePassword }: K3sPaths): Promise<void> {
-  const saved = await readPassword(savedNodePassword)
-  const current = await readPassword(nodePassword)
-  const password = saved ?? current ?? `${randomBytes(16).toString('hex')}\n`
-  if (saved === null) {
+  const savedPassword = await readPassword(savedNodePassword)
+  const currentPassword = await readPassword(nodePassword)
+  const password = savedPassword ?? currentPassword ?? `${randomBytes(16).toString('hex')}\n`
+
+  if (savedPassword === null) {
     await makeDirectoryDurably(dirname(savedNodePassword))
     await writeDurably(savedNodePassword, password)
   }
-  if (current === password) return
+
+  if (currentPassword === password) return
   await makeDirectoryDurably(dirname(nodePassword), 0o755)
   await writeDurably(nodePassword, password)
 }
@@ -48,15 +52,15 @@ const readPassword = async (path: string): Promise<string | null> =>
   existsSync(path) && !(await isBlank(path)) ? await readIfExists(path) : null
 
 /** Matches the files that k3s can regenerate if they are corrupt: its credentials and its etcd member `name` file. */
-const CREDENTIAL = /\.(?:crt|key|kubeconfig|json|psk)$|\/(?:passwd|name)$/
+const CREDENTIAL_FILE_PATTERN = /\.(?:crt|key|kubeconfig|json|psk)$|\/(?:passwd|name)$/
 
 async function credentialFiles({ server, agent, etcd }: K3sPaths): Promise<string[]> {
-  const found = await Promise.all([
+  const fileLists = await Promise.all([
     filesIn(join(server, 'tls'), { recursive: true }),
     // Also search containerd's directory for credentials, because k3s keeps its embedded registry's private key there.
     ...[join(server, 'cred'), etcd, agent, join(agent, 'containerd')].map((directory) => filesIn(directory)),
   ])
-  return found.flat().filter((path) => CREDENTIAL.test(path))
+  return fileLists.flat().filter((path) => CREDENTIAL_FILE_PATTERN.test(path))
 }
 
 function isTorn(path: string, text: string): boolean {
@@ -87,15 +91,17 @@ const RELATED_FILES: Readonly<Record<string, readonly string[]>> = {
 /**
  * Whether a readable certificate must be reissued, because its key does not match or its kubeconfig or CA is corrupt.
  */
-function isStale(path: string, intact: ReadonlyMap<string, string>, { server }: K3sPaths): boolean {
-  if (RELATED_FILES[basename(path)]?.some((other) => !intact.has(join(server, other)))) return true
+function isStale(path: string, intactFiles: ReadonlyMap<string, string>, { server }: K3sPaths): boolean {
+  if (RELATED_FILES[basename(path)]?.some((relatedFile) => !intactFiles.has(join(server, relatedFile))))
+    return true
   if (!path.endsWith('.crt') || path.endsWith('-ca.crt')) return false
+
   // Check that the certificate matches its private key. A power cut during a renewal can leave only the key renewed.
-  const key = path.replace(/crt$/, 'key')
-  return intact.has(key) && !isPair(intact.get(path), intact.get(key))
+  const keyPath = path.replace(/crt$/, 'key')
+  return intactFiles.has(keyPath) && !isMatchingKeyPair(intactFiles.get(path), intactFiles.get(keyPath))
 }
 
-function isPair(certificate = '', key = ''): boolean {
+function isMatchingKeyPair(certificate = '', key = ''): boolean {
   try {
     return new X509Certificate(certificate).checkPrivateKey(createPrivateKey(key))
   } catch {

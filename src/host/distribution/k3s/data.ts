@@ -16,13 +16,14 @@ import type { ServerPaths } from './paths.ts'
 
 export function readData({ server, etcd, marker }: ServerPaths): KubernetesData {
   // k3s treats etcd as initialised if the `wal` directory exists, even if it is empty.
-  const wal = join(etcd, 'member/wal')
-  const hasLog = existsSync(wal) || namesIn(wal).length > 0
+  const walDirectory = join(etcd, 'member/wal')
+  const hasLog = existsSync(walDirectory) || namesIn(walDirectory).length > 0
   const isPresent =
     hasLog ||
     namesIn(join(etcd, 'member')).length > 0 ||
     existsSync(join(server, 'db/state.db')) ||
     existsSync(join(server, 'tls/server-ca.key'))
+
   return {
     hasLog,
     isPresent,

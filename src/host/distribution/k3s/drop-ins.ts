@@ -7,14 +7,15 @@ import { readIfExists } from '../kubernetes/managed-files.ts'
 import { reservedArgument, unreadableConfiguration } from '../kubernetes/problems/kubernetes-problems.ts'
 import { reservedKey } from './user-flags.ts'
 
-export async function checkDropIns(config: string): Promise<void> {
-  const directory = `${config}.d`
+export async function checkDropIns(configPath: string): Promise<void> {
+  const directory = `${configPath}.d`
   for (const name of namesIn(directory).sort()) {
     if (!/\.ya?ml$/.test(name)) continue
+
     const path = join(directory, name)
     let keys: string[]
     try {
-      keys = Object.keys(schema.parse(parse((await readIfExists(path)) ?? '')) ?? {})
+      keys = Object.keys(dropInSchema.parse(parse((await readIfExists(path)) ?? '')) ?? {})
     } catch (error) {
       if (error instanceof z.ZodError) {
         throw unreadableConfiguration(
@@ -29,9 +30,10 @@ export async function checkDropIns(config: string): Promise<void> {
         error instanceof Error ? (error.message.split('\n')[0] ?? '') : String(error),
       )
     }
-    const reserved = reservedKey(keys)
-    if (reserved !== null) throw reservedArgument('k3s', reserved, path)
+
+    const reservedFlag = reservedKey(keys)
+    if (reservedFlag !== null) throw reservedArgument('k3s', reservedFlag, path)
   }
 }
 
-const schema = z.record(z.string(), z.unknown()).nullable()
+const dropInSchema = z.record(z.string(), z.unknown()).nullable()

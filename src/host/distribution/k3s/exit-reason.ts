@@ -10,7 +10,7 @@ import {
 } from '../service/exit-reason.ts'
 
 /** Log patterns and the exit causes that they indicate, with the most specific first. */
-const CAUSES: CausePatterns = [
+const EXIT_CAUSES: CausePatterns = [
   [/flag provided but not defined: -+\S+|unknown (?:shorthand )?flag: /, 'unknown-flag'],
   [/Unable to register node.*(?:failed calling|admission) webhook/, 'webhook'],
   // k3s renews its serving certificate at startup, but keeps the expired one in memory if a client connects at that
@@ -62,45 +62,49 @@ const INCOMPLETE_BOOTSTRAP: CausePatterns = [
 ]
 
 export function k3sExitReason(output: string): ExitReason {
-  const last = output.slice(Math.max(0, output.lastIndexOf('Starting k3s')))
-  const began = findExitReason(INCOMPLETE_BOOTSTRAP, last)
-  if (began.cause === 'never-began') return began
+  const latestRun = output.slice(Math.max(0, output.lastIndexOf('Starting k3s')))
+  const bootstrapReason = findExitReason(INCOMPLETE_BOOTSTRAP, latestRun)
+  if (bootstrapReason.cause === 'never-began') return bootstrapReason
+
   // Check for a webhook first, because its error quotes a network or certificate error that matches other causes.
-  const webhook = fatalLineIn(last)?.match(WEBHOOK)?.[0]
-  if (webhook !== undefined) {
-    return { cause: 'webhook', text: shortened(webhook.replaceAll(/\\+(?=")|[\\"]+$/g, '')) }
+  const webhookError = fatalLineIn(latestRun)?.match(WEBHOOK)?.[0]
+  if (webhookError !== undefined) {
+    return { cause: 'webhook', text: shortened(webhookError.replaceAll(/\\+(?=")|[\\"]+$/g, '')) }
   }
-  const reason = findExitReason(CAUSES, output)
-  if (reason.cause === 'other-settings') return { ...reason, text: mismatched(last) ?? reason.text }
+
+  const reason = findExitReason(EXIT_CAUSES, output)
+  if (reason.cause === 'other-settings') return { ...reason, text: mismatchedFlags(latestRun) ?? reason.text }
+
   // If the log shows no known cause for the exit, or only a network error, report k3s' fatal message. A disconnected
   // machine logs many network errors that are not why k3s exited.
   const isVague = reason.cause === 'other' || reason.cause === 'unreachable'
-  return isVague ? { ...reason, text: reasonIn(last) ?? reason.text } : reason
+  return isVague ? { ...reason, text: fatalMessageIn(latestRun) ?? reason.text } : reason
 }
 
-const SHUTDOWN = 'Shutdown request received: '
+const SHUTDOWN_PREFIX = 'Shutdown request received: '
 /** Matches fatal log lines. Losing a leader election also terminates k3s, although it is logged only as an error. */
 const FATAL_LINE = /level=fatal|leaderelection lost|^panic: /i
 
 const fatalLineIn = (output: string): string | undefined =>
-  output.split('\n').find((line) => line.includes(SHUTDOWN) || FATAL_LINE.test(line))
+  output.split('\n').find((line) => line.includes(SHUTDOWN_PREFIX) || FATAL_LINE.test(line))
 
 /**
  * Returns the first fatal message in k3s' output. Later errors are only consequences, because releases since November
  * 2025 shut their components down one by one.
  */
-function reasonIn(last: string): string | null {
-  const line = fatalLineIn(last)
+function fatalMessageIn(latestRun: string): string | null {
+  const line = fatalLineIn(latestRun)
   if (line === undefined) return null
+
   const { text } = findExitReason([], line)
-  if (!line.includes(SHUTDOWN)) return text
+  if (!line.includes(SHUTDOWN_PREFIX)) return text
   // Extract REASON from `Shutdown request received: "REASON"`. The closing quote is missing if the line was truncated.
   return /: "(.+?)"?$/.exec(text)?.[1]?.replaceAll('\\"', '"') ?? null
 }
 
 /** Returns the flags that k3s logged as differing between servers, or null for old releases, which do not log them. */
-function mismatched(last: string): string | null {
-  const flags = [...last.matchAll(/critical configuration mismatched: ([\w-]+)/g)].map(
+function mismatchedFlags(latestRun: string): string | null {
+  const flags = [...latestRun.matchAll(/critical configuration mismatched: ([\w-]+)/g)].map(
     ([, flag]) => `--${flag}`,
   )
   return flags.length === 0 ? null : [...new Set(flags)].join(', ')

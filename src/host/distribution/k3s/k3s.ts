@@ -68,19 +68,19 @@ export function k3sDistro(options: K3sOptions): Distro {
   const paths = k3sPaths(options)
 
   // While the file with the URL is missing, a server that has joined keeps the URL that it was started with.
-  const endpoint = ({ action }: KubernetesOrder): string | null =>
+  const datastoreEndpoint = ({ action }: KubernetesOrder): string | null =>
     externalDatastore() ?? (action === 'run' ? writtenEndpoint(paths) : null)
 
   const clients = new K3sClients(paths)
-  const departed = new DepartedNodes({
+  const departedNodes = new DepartedNodes({
     // k3s itself removes the etcd member of a deleted Node, and a learner that has not started after five minutes.
     removalMs: MEMBER_REMOVAL_MS,
     evictMs: EVICT_AFTER_MS,
     unstartedMs: null,
   })
 
-  const configure = (order: KubernetesOrder, context: StartContext): K3sConfig =>
-    k3sConfig(order, { ...context, paths, endpoint: endpoint(order), isRooted: root !== '/' })
+  const buildConfig = (spec: KubernetesOrder, context: StartContext): K3sConfig =>
+    k3sConfig(spec, { ...context, paths, endpoint: datastoreEndpoint(spec), isRooted: root !== '/' })
 
   const podNetwork = new PodNetwork()
   const strandedPods = new StrandedPods(root)
@@ -116,39 +116,42 @@ export function k3sDistro(options: K3sOptions): Distro {
     aside: () => asideOf(paths.server),
     repair: () => repair(paths),
     sync: () => syncCredentials(paths),
-    check: (order, machine) => checkOrder(order, machine, paths, endpoint(order)),
+    check: (spec, machine) => checkOrder(spec, machine, paths, datastoreEndpoint(spec)),
     checkPorts,
-    async writeFiles(order, context) {
-      config = configure(order, context)
+    async writeFiles(spec, context) {
+      config = buildConfig(spec, context)
       // Keep the files of a running k3s, because the service manager may restart k3s with them.
-      if (!lacksEndpoint(order, endpoint(order))) await writeFiles(order, config, paths, context)
+      if (!lacksEndpoint(spec, datastoreEndpoint(spec))) await writeFiles(spec, config, paths, context)
     },
-    restartFingerprint: (order, context) =>
-      restartFingerprint(order, configure(order, context), k3sEnvironment(order, PATH)),
+    restartFingerprint: (spec, context) =>
+      restartFingerprint(spec, buildConfig(spec, context), k3sEnvironment(spec, PATH)),
     createAuthorities: async () => (await import('./authorities.ts')).createAuthorities(paths),
-    launch: (order, { isNew, machine }) => ({
-      role: order.role,
-      args: k3sArguments(order, paths, []),
+    launch: (spec, { isNew, machine }) => ({
+      role: spec.role,
+      args: k3sArguments(spec, paths, []),
       extra: isNew ? ['--cluster-init'] : [],
       environment: {
         ...iptablesMode(root),
-        ...withNoProxy(k3sEnvironment(order, PATH), order, machine),
+        ...withNoProxy(k3sEnvironment(spec, PATH), spec, machine),
         ...K3S.environment(paths),
       },
     }),
-    reset: (order, context, by) => resetDatastore(order, configure(order, context), context, paths, by),
-    podNetworkState: (order, machine) => flannelState(order.settings, machine.interface, paths.data),
-    async warnings(order, { version, machine }) {
+    reset: (spec, context, resetContext) =>
+      resetDatastore(spec, buildConfig(spec, context), context, paths, resetContext),
+    podNetworkState: (spec, machine) => flannelState(spec.settings, machine.interface, paths.data),
+    async warnings(spec, { version, machine }) {
       // Ignore flannel's configuration file if flannel is disabled, because the file survives a switch to another CNI.
-      const backend = order.settings.flannel === 'none' ? null : readFlannelBackend(paths.agent)
+      const backend = spec.settings.flannel === 'none' ? null : readFlannelBackend(paths.agent)
       podNetwork.check(backend, machine.interface, performance.now())
-      const warnings = await k3sWarnings(order, paths, version)
-      if (lacksEndpoint(order, externalDatastore())) {
+
+      const warnings = await k3sWarnings(spec, paths, version)
+      if (lacksEndpoint(spec, externalDatastore())) {
         warnings.push({ ...noEndpoint('k3s').problem, severity: 'warning' })
       }
+
       // Do not restart a server automatically to repair its pod network. Several servers may be affected at once, and
       // restarting them together could break the etcd quorum.
-      const needsManualRestart = podNetwork.isLost && order.role === 'server'
+      const needsManualRestart = podNetwork.isLost && spec.role === 'server'
       return needsManualRestart ? [...warnings, podsCutOff(K3S.services.server)] : warnings
     },
     isPodNetworkLost: () => podNetwork.isLost,
@@ -156,62 +159,69 @@ export function k3sDistro(options: K3sOptions): Distro {
     // Unlike with k0s, muster need not distribute the CA certificate, because joining nodes download it from k3s.
     sharedFiles: () => [],
     isReachable: (address) => answersPing(serverUrl(address)),
-    async observe(order) {
+    async observe(spec) {
       // Save the password of a k3s that an earlier release has started. After a failure, the next poll retries.
       if (!existsSync(paths.savedNodePassword)) await ensureNodePassword(paths).catch(() => undefined)
-      const observed = await clients.observe(order)
-      if (order.role === 'server') await reissueServingCertificate(paths)
-      await correctInternalIp(order, observed.self)
-      await updateExternalIp(order, observed.self)
+
+      const observed = await clients.observe(spec)
+      if (spec.role === 'server') await reissueServingCertificate(paths)
+
+      await correctInternalIp(spec, observed.self)
+      await updateExternalIp(spec, observed.self)
+
       const api = observed.self?.ready === true ? (clients.current?.api ?? null) : null
       // Ignore a failure to update the pods' DNS servers, because the next poll retries.
-      await nameServers.follow(order.self.name, api).catch(() => undefined)
-      if (!isRestoreUnfinished(paths, order)) return observed
+      await nameServers.follow(spec.self.name, api).catch(() => undefined)
+
+      if (!isRestoreUnfinished(paths, spec)) return observed
       // Report no cluster ID until the restore is complete, because a reported ID tells the other nodes to join. k3s
       // may still expect the old join token from the backup, and would reject them.
       return { ...observed, clusterId: null, hasQuorum: observed.hasQuorum && observed.apiReady }
     },
     hasNode: ({ role, settings }) => role === 'agent' || !isFlagSet(settings.server.args, 'disable-agent'),
-    hasFormerToken: (order) => order !== null && hasFormerToken(paths, order),
-    async renewToken(order) {
-      const { api } = await clients.connect(order)
-      return api !== null && (await finishRestore(order, api, paths)) && (await ensureNewToken(order, api))
+    hasFormerToken: (spec) => spec !== null && hasFormerToken(paths, spec),
+    async renewToken(spec) {
+      const { api } = await clients.connect(spec)
+      return api !== null && (await finishRestore(spec, api, paths)) && (await ensureNewToken(spec, api))
     },
-    async removeDepartedNodes(order, observed, now) {
+    async removeDepartedNodes(spec, observed, now) {
       const { api, etcd } = clients.current ?? { api: null, etcd: null }
       if (api === null) return []
-      const own = etcd === null ? null : { client: etcd, url: urlOf('127.0.0.1', ETCD_CLIENT_PORT) }
-      const forget = (name: string): Promise<boolean> => deleteNodePassword(api, name)
-      return departed.clear(order, observed, { api, forget, etcd: own }, now)
+
+      const localEtcd = etcd === null ? null : { client: etcd, url: urlOf('127.0.0.1', ETCD_CLIENT_PORT) }
+      const deletePassword = (name: string): Promise<boolean> => deleteNodePassword(api, name)
+      return departedNodes.clear(spec, observed, { api, forget: deletePassword, etcd: localEtcd }, now)
     },
-    async syncLabels(order, { nodes }) {
+    async syncLabels(spec, { nodes }) {
       const api = clients.current?.api ?? null
-      return api === null ? [] : syncLabelsAndTaints(order, nodes, api)
+      return api === null ? [] : syncLabelsAndTaints(spec, nodes, api)
     },
-    async promote(observed, through) {
+    async promote(observed, voterAddress) {
       const etcd = clients.current?.etcd ?? null
-      return etcd !== null && promoteLearner(observed, etcd, through)
+      return etcd !== null && promoteLearner(observed, etcd, voterAddress)
     },
     // k3s rejects this server's name as a duplicate while the old learner exists, and never removes that learner. The
     // etcd credentials are missing until k3s has tried to join once.
-    async removeStaleLearner(order, through) {
-      const { etcd } = await clients.connect(order)
-      return etcd !== null && removeStaleLearner(etcd, urlOf(through, ETCD_CLIENT_PORT), order.self.address)
+    async removeStaleLearner(spec, voterAddress) {
+      const { etcd } = await clients.connect(spec)
+      return (
+        etcd !== null && removeStaleLearner(etcd, urlOf(voterAddress, ETCD_CLIENT_PORT), spec.self.address)
+      )
     },
-    ensureSnapshot: (name, program, path) => ensureSnapshot(name, program.path, paths, path),
-    async save(order, { version }, directory) {
+    ensureSnapshot: (name, binary, searchPath) => ensureSnapshot(name, binary.path, paths, searchPath),
+    async save(spec, { version }, directory) {
       const token = await readIfExists(paths.serverToken)
-      const keys = await etcdCredentials(paths)
-      if (token === null || keys === null) throw nothingToSave()
+      const credentials = await etcdCredentials(paths)
+      if (token === null || credentials === null) throw nothingToSave()
+
       // Refuse to back up if this server's k3s token may be outdated by a rotation. The backup stores the token, and a
       // restore could not decrypt the datastore's CA keys with an outdated token.
-      const isNewest =
-        order.renews &&
-        order.secret !== null &&
-        passwordOf(token) === serverPassword(order.secret, order.made)
-      if (!isNewest) throw formerTokenHere()
+      const hasNewestToken =
+        spec.renews && spec.secret !== null && passwordOf(token) === serverPassword(spec.secret, spec.made)
+      if (!hasNewestToken) throw formerTokenHere()
+
       const path = join(directory, 'snapshot')
-      await saveSnapshot(urlOf('127.0.0.1', ETCD_CLIENT_PORT), keys, path).catch((error: Error) => {
+      await saveSnapshot(urlOf('127.0.0.1', ETCD_CLIENT_PORT), credentials, path).catch((error: Error) => {
         throw notSaved(error.message)
       })
       const secrets = { [SERVER_PASSWORD]: passwordOf(token) }
@@ -222,9 +232,9 @@ export function k3sDistro(options: K3sOptions): Distro {
       if (password === undefined) throw noTokenInBackup('k3s')
       checkTokenCanChange(paths, password)
     },
-    exitProblem(reason, how, failures, order) {
-      if (order !== null && how !== STILL_RUNS && isTokenError(reason)) tryOtherToken(paths, order)
-      return kubernetesExitProblem(reason, how, failures, order, paths)
+    exitProblem(reason, exitStatus, failures, spec) {
+      if (spec !== null && exitStatus !== STILL_RUNS && isTokenError(reason)) tryOtherToken(paths, spec)
+      return kubernetesExitProblem(reason, exitStatus, failures, spec, paths)
     },
     kubeletApi: ({ role }) => kubeletApi(paths, role),
     currentApi: () => clients.current?.api ?? null,
@@ -238,6 +248,6 @@ export function k3sDistro(options: K3sOptions): Distro {
 
 /** Selects the kernel's only iptables back end. k3s' bundled iptables would guess by the distribution's name. */
 function iptablesMode(root: string): Record<string, string> {
-  const [only, other] = iptablesBackEnds(root)
-  return only !== undefined && other === undefined ? { IPTABLES_MODE: only } : {}
+  const [firstBackEnd, secondBackEnd] = iptablesBackEnds(root)
+  return firstBackEnd !== undefined && secondBackEnd === undefined ? { IPTABLES_MODE: firstBackEnd } : {}
 }

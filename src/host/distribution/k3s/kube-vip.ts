@@ -24,23 +24,25 @@ export async function writeKubeVip(
     'static-pod': join(paths.agent, 'pod-manifests/muster-kube-vip.yaml'),
   }
   const kubeconfig = flagValues(settings.server.args, 'write-kubeconfig').at(-1) ?? paths.kubeconfig
+
   for (const mode of ['manifest', 'static-pod'] as const) {
-    if (kubevip?.mode === mode) await writeIfChanged(files[mode], textOf(kubevip, kubeconfig, lanInterface))
+    if (kubevip?.mode === mode)
+      await writeIfChanged(files[mode], renderManifest(kubevip, kubeconfig, lanInterface))
     else await removeManagedFile(files[mode], (text) => text.includes(HEADER))
   }
 }
 
-function textOf(kubevip: Kubevip, kubeconfig: string, lanInterface: string | null): string {
+function renderManifest(kubevip: Kubevip, kubeconfig: string, lanInterface: string | null): string {
   const documents =
     kubevip.mode === 'manifest' ? daemonSet(kubevip) : [staticPod(kubevip, kubeconfig, lanInterface)]
   return `${HEADER}\n${documents.map((document) => stringify(document)).join('---\n')}`
 }
 
 const NAME = 'kube-vip'
-const META = { name: NAME, namespace: 'kube-system' } as const
+const METADATA = { name: NAME, namespace: 'kube-system' } as const
 
 /** Builds the kube-vip container. If no interface is given, kube-vip uses the interface of the default route. */
-function container(kubevip: Kubevip, networkInterface: string | null): object {
+function kubeVipContainer(kubevip: Kubevip, networkInterface: string | null): object {
   const env = {
     vip_arp: 'true',
     port: String(API_PORT),
@@ -75,13 +77,13 @@ function staticPod(kubevip: Kubevip, kubeconfig: string, lanInterface: string | 
   return {
     apiVersion: 'v1',
     kind: 'Pod',
-    metadata: META,
+    metadata: METADATA,
     spec: {
       hostNetwork: true,
       hostAliases: [{ hostnames: ['kubernetes'], ip: '127.0.0.1' }],
       containers: [
         {
-          ...container(kubevip, kubevip.interface ?? lanInterface),
+          ...kubeVipContainer(kubevip, kubevip.interface ?? lanInterface),
           volumeMounts: [{ mountPath, name: 'kubeconfig' }],
         },
       ],
@@ -93,12 +95,12 @@ function staticPod(kubevip: Kubevip, kubeconfig: string, lanInterface: string | 
 function daemonSet(kubevip: Kubevip): object[] {
   const labels = { 'app.kubernetes.io/name': NAME }
 
-  const server = (role: string): object => ({
+  const hasRoleTerm = (role: string): object => ({
     matchExpressions: [{ key: `node-role.kubernetes.io/${role}`, operator: 'Exists' }],
   })
 
   return [
-    { apiVersion: 'v1', kind: 'ServiceAccount', metadata: META },
+    { apiVersion: 'v1', kind: 'ServiceAccount', metadata: METADATA },
     {
       apiVersion: 'rbac.authorization.k8s.io/v1',
       kind: 'ClusterRole',
@@ -133,7 +135,7 @@ function daemonSet(kubevip: Kubevip): object[] {
     {
       apiVersion: 'apps/v1',
       kind: 'DaemonSet',
-      metadata: { ...META, labels },
+      metadata: { ...METADATA, labels },
       spec: {
         selector: { matchLabels: labels },
         template: {
@@ -144,7 +146,7 @@ function daemonSet(kubevip: Kubevip): object[] {
             affinity: {
               nodeAffinity: {
                 requiredDuringSchedulingIgnoredDuringExecution: {
-                  nodeSelectorTerms: [server('control-plane'), server('master')],
+                  nodeSelectorTerms: [hasRoleTerm('control-plane'), hasRoleTerm('master')],
                 },
               },
             },
@@ -152,7 +154,7 @@ function daemonSet(kubevip: Kubevip): object[] {
               { effect: 'NoSchedule', operator: 'Exists' },
               { effect: 'NoExecute', operator: 'Exists' },
             ],
-            containers: [container(kubevip, kubevip.interface)],
+            containers: [kubeVipContainer(kubevip, kubevip.interface)],
           },
         },
       },

@@ -5,7 +5,7 @@ import { writeIfChanged } from '../kubernetes/managed-files.ts'
 import { fileHeader } from '../kubernetes/program/program-info.ts'
 import type { K3sPaths } from './paths.ts'
 
-const DEFAULTS = {
+const KUBELET_DEFAULTS = {
   apiVersion: 'kubelet.config.k8s.io/v1beta1',
   kind: 'KubeletConfiguration',
   // There is no memory threshold, because the kubelet counts active page cache as used, and would evict a pod for
@@ -26,6 +26,6 @@ const DEFAULTS = {
 export async function writeKubeletDefaults({ agent, program }: K3sPaths): Promise<void> {
   await writeIfChanged(
     join(agent, 'etc/kubelet.conf.d/00-muster.conf'),
-    `${fileHeader(program)}\n${stringify(DEFAULTS)}`,
+    `${fileHeader(program)}\n${stringify(KUBELET_DEFAULTS)}`,
   )
 }

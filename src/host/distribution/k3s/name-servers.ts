@@ -15,16 +15,16 @@ const HOST_RESOLVER_FILES = ['etc/resolv.conf', 'run/systemd/resolve/resolv.conf
 const UNUSABLE_IN_PODS = ['loopback', 'linkLocal', 'multicast', 'broadcast', 'unspecified']
 
 /** Limits the restarts of CoreDNS if two programs keep overwriting the machine's resolv.conf. */
-const RESTART_PAUSE_MS = 60_000
+const RESTART_MIN_INTERVAL_MS = 60_000
 
 export class PodNameServers {
   readonly #root: string
-  readonly #etc: string
+  readonly #etcDirectory: string
   #restartedAt = Number.NEGATIVE_INFINITY
 
   constructor(root: string, agentDirectory: string) {
     this.#root = root
-    this.#etc = join(agentDirectory, 'etc')
+    this.#etcDirectory = join(agentDirectory, 'etc')
   }
 
   /**
@@ -32,30 +32,36 @@ export class PodNameServers {
    * ready. After a KubernetesApiError, the next call retries.
    */
   async follow(node: string, api: Pick<KubernetesApi, 'pods' | 'evict'> | null): Promise<void> {
-    const generated = join(this.#etc, 'resolv.conf')
+    const generatedPath = join(this.#etcDirectory, 'resolv.conf')
     // If this k3s release has no kubelet configuration file, assume that the kubelet uses the generated file.
-    const kubelet = await readIfExists(join(this.#etc, 'kubelet.conf.d/00-k3s-defaults.conf'))
-    const configured = kubelet === null ? generated : /^resolvConf: (\/.*)/m.exec(kubelet)?.[1]
-    if (configured === undefined) return
-    const path = configured === generated ? generated : join(this.#root, configured)
+    const kubeletConfig = await readIfExists(join(this.#etcDirectory, 'kubelet.conf.d/00-k3s-defaults.conf'))
+    const configuredPath =
+      kubeletConfig === null ? generatedPath : /^resolvConf: (\/.*)/m.exec(kubeletConfig)?.[1]
+    if (configuredPath === undefined) return
+
+    const path = configuredPath === generatedPath ? generatedPath : join(this.#root, configuredPath)
     const text = await readIfExists(path)
     if (text === null) return
+
     // The servers that CoreDNS started with are kept on disk, so that a restart of muster misses no change. k3s writes
     // its file anew at each start, and CoreDNS may have started with that.
-    const record = join(this.#etc, 'muster-name-servers')
-    const isFromK3s = path === generated && !text.startsWith(HEADER)
-    const before = (isFromK3s ? null : await readIfExists(record)) ?? serversIn(text)
-    await writeIfChanged(record, before, 0o644)
-    const servers = serversIn((path === generated ? await this.#correctFile(path) : null) ?? text)
+    const recordPath = join(this.#etcDirectory, 'muster-name-servers')
+    const isFromK3s = path === generatedPath && !text.startsWith(HEADER)
+    const previousServers = (isFromK3s ? null : await readIfExists(recordPath)) ?? serversIn(text)
+    await writeIfChanged(recordPath, previousServers, 0o644)
+
+    const servers = serversIn((path === generatedPath ? await this.#correctFile(path) : null) ?? text)
     // A new CoreDNS would exit if it had no server, or forwarded to its own loopback.
-    if (servers === before || servers === '' || /^(127\.|::1$)/m.test(servers)) return
-    if (api === null || performance.now() - this.#restartedAt < RESTART_PAUSE_MS) return
+    if (servers === previousServers || servers === '' || /^(127\.|::1$)/m.test(servers)) return
+    if (api === null || performance.now() - this.#restartedAt < RESTART_MIN_INTERVAL_MS) return
+
     for (const { metadata: pod, controller } of await api.pods(node)) {
       const isDns = pod.namespace === 'kube-system' && pod.name.startsWith('coredns-') && controller !== null
       if (isDns && (await api.evict(pod)) !== null) return
     }
+
     this.#restartedAt = performance.now()
-    await writeIfChanged(record, servers, 0o644)
+    await writeIfChanged(recordPath, servers, 0o644)
   }
 
   /** Returns the file's new text, or null if the machine has no usable server. */

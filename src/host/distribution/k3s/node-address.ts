@@ -8,23 +8,29 @@ import type { Requests } from '../kubernetes/objects.ts'
 
 /**
  * The two Node annotations from which k3s' cloud controller reads the node's IP. They must have the same value. The
- * kubelet writes PROVIDED_IP.
+ * kubelet writes PROVIDED_IP_ANNOTATION.
  */
-const INTERNAL_IP = 'k3s.io/internal-ip'
-const PROVIDED_IP = 'alpha.kubernetes.io/provided-node-ip'
+const INTERNAL_IP_ANNOTATION = 'k3s.io/internal-ip'
+const PROVIDED_IP_ANNOTATION = 'alpha.kubernetes.io/provided-node-ip'
 const UNSPECIFIED_IP = '0.0.0.0'
 
 export async function setInternalIp(node: KubernetesNode, address: string, api: Requests): Promise<boolean> {
-  const others = node.addresses.filter(({ type }) => type !== 'InternalIP')
-  if (node.addresses.some((one) => one.type === 'InternalIP' && one.address === address)) return false
-  const addresses = [{ type: 'InternalIP', address }, ...others]
-  await patchStatus(node, { [INTERNAL_IP]: address, [PROVIDED_IP]: address }, addresses, api)
+  const otherAddresses = node.addresses.filter(({ type }) => type !== 'InternalIP')
+  if (node.addresses.some((entry) => entry.type === 'InternalIP' && entry.address === address)) return false
+
+  const addresses = [{ type: 'InternalIP', address }, ...otherAddresses]
+  await patchStatus(
+    node,
+    { [INTERNAL_IP_ANNOTATION]: address, [PROVIDED_IP_ANNOTATION]: address },
+    addresses,
+    api,
+  )
   return true
 }
 
 /** Clears the Node's addresses. The cloud controller then ignores the Node until its kubelet reports an address. */
 export async function clearAddress(node: KubernetesNode, api: Requests): Promise<void> {
-  await patchStatus(node, { [PROVIDED_IP]: UNSPECIFIED_IP }, null, api)
+  await patchStatus(node, { [PROVIDED_IP_ANNOTATION]: UNSPECIFIED_IP }, null, api)
 }
 
 async function patchStatus(

@@ -27,20 +27,22 @@ export async function etcdCredentials({
 }
 
 /** etcd's readiness endpoint (3.6 and later), which responds even before etcd serves clients. */
-const HEALTH = 'http://127.0.0.1:2381/readyz'
+const ETCD_READY_URL = 'http://127.0.0.1:2381/readyz'
 
 /** Returns the role of a local etcd member that does not serve clients yet, or null if a linearizable read fails. */
 async function startupMemberState(): Promise<'voter' | 'learner' | null> {
-  const [votes, reads] = await Promise.all(['non_learner', 'linearizable_read'].map(statusOf))
-  if (reads !== 200) return null
-  return votes === 200 ? 'voter' : votes === 503 ? 'learner' : null
+  const [voterStatus, readStatus] = await Promise.all(
+    ['non_learner', 'linearizable_read'].map(etcdCheckStatus),
+  )
+  if (readStatus !== 200) return null
+  return voterStatus === 200 ? 'voter' : voterStatus === 503 ? 'learner' : null
 }
 
-const statusOf = (check: string): Promise<number | null> =>
+const etcdCheckStatus = (check: string): Promise<number | null> =>
   new Promise((resolve) => {
-    get(`${HEALTH}/${check}`, { signal: AbortSignal.timeout(REQUEST_MS) }, (answer) => {
-      answer.resume()
-      resolve(answer.statusCode ?? null)
+    get(`${ETCD_READY_URL}/${check}`, { signal: AbortSignal.timeout(REQUEST_MS) }, (response) => {
+      response.resume()
+      resolve(response.statusCode ?? null)
     }).on('error', () => resolve(null))
   })
 
@@ -49,12 +51,12 @@ export function apiCredentials(
   paths: K3sPaths,
   role: KubernetesOrder['role'],
 ): Promise<ClientCredentials | null> {
-  const tls = join(paths.server, 'tls')
+  const tlsDirectory = join(paths.server, 'tls')
   return role === 'server'
     ? readCredentials(
-        join(tls, 'server-ca.crt'),
-        join(tls, 'client-admin.crt'),
-        join(tls, 'client-admin.key'),
+        join(tlsDirectory, 'server-ca.crt'),
+        join(tlsDirectory, 'client-admin.crt'),
+        join(tlsDirectory, 'client-admin.key'),
       )
     : readCredentials(
         join(paths.agent, 'server-ca.crt'),
@@ -71,46 +73,49 @@ export interface K3sClientset {
 }
 
 export async function observeServer(
-  order: KubernetesOrder,
+  spec: KubernetesOrder,
   { anonymous, api, etcd }: K3sClientset,
   password: string | null,
   isStarting: boolean,
 ): Promise<ClusterObservation> {
   const [clusterId, datastore] = await Promise.all([
     nullOnApiError(cacerts(anonymous).then(caHash)),
-    order.settings.external
+    spec.settings.external
       ? null
-      : observeEtcd(order, etcd, nodeOfMember, isStarting ? startupMemberState : undefined),
+      : observeEtcd(spec, etcd, nodeOfMember, isStarting ? startupMemberState : undefined),
   ])
+
   // Do not query the API server until the local etcd serves clients. The request would hang, and muster cannot promote
   // the local etcd member from learner to voter until this poll returns.
   if (datastore?.isEarly === true) return { ...NOTHING_OBSERVED, ...datastore, clusterId }
+
   const isReady = (await api?.isHealthy('/readyz')) ?? false
   // Until a starting API server passes /readyz, do not ask it for its version or Nodes. It would reject the requests,
   // and each request would cost a new connection.
-  const asked = isStarting && !isReady ? null : api
-  const [isSupervising, version, nodes] = await Promise.all([
-    password === null || asked === null ? password === null : isSupervised(asked, password),
-    asked === null ? null : nullOnApiError(asked.version()),
-    asked === null ? null : nullOnApiError(asked.nodes()),
+  const queryApi = isStarting && !isReady ? null : api
+  const [isSupervisorUp, version, nodes] = await Promise.all([
+    password === null || queryApi === null ? password === null : isSupervisorReady(queryApi, password),
+    queryApi === null ? null : nullOnApiError(queryApi.version()),
+    queryApi === null ? null : nullOnApiError(queryApi.nodes()),
   ])
-  const elsewhere: EtcdObservation = {
+
+  const externalDatastore: EtcdObservation = {
     ...ETCD_UNOBSERVED,
     memberState: isReady ? 'voter' : 'unknown',
     hasQuorum: isReady,
   }
   return {
-    ...(datastore ?? elsewhere),
+    ...(datastore ?? externalDatastore),
     clusterId,
     version,
-    apiReady: isReady && isSupervising,
+    apiReady: isReady && isSupervisorUp,
     nodes: nodes ?? [],
-    self: nodes?.find(({ name }) => name === order.self.name) ?? null,
+    self: nodes?.find(({ name }) => name === spec.self.name) ?? null,
   }
 }
 
 /** Whether k3s' supervisor is ready for nodes to join. Old releases lack this endpoint, so HTTP 404 counts as ready. */
-async function isSupervised(api: KubernetesApi, password: string): Promise<boolean> {
+async function isSupervisorReady(api: KubernetesApi, password: string): Promise<boolean> {
   try {
     await api.request('GET', '/v1-k3s/readyz', null, { user: 'node', password })
     return true
@@ -121,9 +126,9 @@ async function isSupervised(api: KubernetesApi, password: string): Promise<boole
 }
 
 export async function observeAgent(
-  order: KubernetesOrder,
+  spec: KubernetesOrder,
   api: KubernetesApi | null,
 ): Promise<ClusterObservation> {
-  const self = api === null ? null : await nullOnApiError(api.node(order.self.name))
+  const self = api === null ? null : await nullOnApiError(api.node(spec.self.name))
   return { ...NOTHING_OBSERVED, self, version: self?.version ?? null, apiReady: self !== null }
 }

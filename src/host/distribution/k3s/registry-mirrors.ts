@@ -7,7 +7,7 @@ import { noMirrors } from '../kubernetes/problems/warnings.ts'
 import { HEADER, sharesImages } from './arguments.ts'
 import type { K3sPaths } from './paths.ts'
 
-const isOurs = (text: string): boolean => text.startsWith(HEADER)
+const isManaged = (text: string): boolean => text.startsWith(HEADER)
 
 export async function writeMirrors(
   settings: KubernetesSettings,
@@ -15,8 +15,9 @@ export async function writeMirrors(
   version: string | null,
 ): Promise<void> {
   const text = await readIfExists(registries)
-  if (text !== null && !isOurs(text)) return
-  if (!sharesImages(settings, version)) await removeManagedFile(registries, isOurs)
+  if (text !== null && !isManaged(text)) return
+
+  if (!sharesImages(settings, version)) await removeManagedFile(registries, isManaged)
   // With an empty mirror entry, k3s tries the other nodes first, and then the upstream registry.
   else await writeIfChanged(registries, `${HEADER}\n${stringify({ mirrors: { '*': {} } })}`)
 }
@@ -24,10 +25,12 @@ export async function writeMirrors(
 export async function mirrorsMissing(registries: string): Promise<HostProblem | null> {
   const text = await readIfExists(registries)
   if (text === null) return null
+
   const document = parseDocument(text, { uniqueKeys: false })
   // Invalid YAML is not reported here, because k3s reports it.
   if (document.errors.length > 0) return null
-  const found = document.get('mirrors', true)
-  const mirrors = isAlias(found) ? found.resolve(document) : found
+
+  const mirrorsNode = document.get('mirrors', true)
+  const mirrors = isAlias(mirrorsNode) ? mirrorsNode.resolve(document) : mirrorsNode
   return isMap(mirrors) && mirrors.items.length > 0 ? null : noMirrors(registries)
 }

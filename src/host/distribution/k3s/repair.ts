@@ -8,12 +8,14 @@ import type { K3sPaths } from './paths.ts'
 
 /** Repairs k3s' files after a power cut or a clock change. Returns the discarded paths, which k3s regenerates. */
 export async function repair(paths: K3sPaths): Promise<string[]> {
-  const torn = [...(await removeTornVersions(paths.data)), ...(await discardTornCredentials(paths))]
+  const discardedPaths = [...(await removeTornVersions(paths.data)), ...(await discardTornCredentials(paths))]
   await ensureNodePassword(paths)
+
   // k3s releases since March 2026 import containerd drop-ins from config-v3.toml.d, or from config.toml.d if the user's
   // containerd template has version 2.
-  const containerd = join(paths.agent, 'etc/containerd')
-  await writeSyncDropIn(paths.program, join(containerd, 'config-v3.toml.d'), 3)
-  await writeSyncDropIn(paths.program, join(containerd, 'config.toml.d'), 2)
-  return [...torn, ...(await removeFutureCertificates(paths))]
+  const containerdDirectory = join(paths.agent, 'etc/containerd')
+  await writeSyncDropIn(paths.program, join(containerdDirectory, 'config-v3.toml.d'), 3)
+  await writeSyncDropIn(paths.program, join(containerdDirectory, 'config.toml.d'), 2)
+
+  return [...discardedPaths, ...(await removeFutureCertificates(paths))]
 }

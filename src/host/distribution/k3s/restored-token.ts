@@ -22,7 +22,7 @@ import { deleteNodePassword, rotateToken } from './supervisor-api.ts'
 import { acceptsPassword } from './token-rotation.ts'
 import { passwordOf, serverPassword } from './tokens.ts'
 
-const formerSchema = z.strictObject({
+const restoreRecordSchema = z.strictObject({
   version: z.literal(1),
   /** The datastore's generation number, which each restore increments. It tells which restore this file belongs to. */
   epoch: z.number().int().min(1),
@@ -34,16 +34,16 @@ const formerSchema = z.strictObject({
   /** Whether to start k3s with the server password from the restored backup instead of the cluster's current one. */
   isTold: z.boolean(),
 })
-type RestoreNote = z.infer<typeof formerSchema>
+type RestoreRecord = z.infer<typeof restoreRecordSchema>
 
-const pathIn = ({ state }: K3sPaths): string => join(state, 'former-token.json')
-const textOf = (former: RestoreNote): string => `${JSON.stringify(former)}\n`
+const recordPath = ({ state }: K3sPaths): string => join(state, 'former-token.json')
+const serializeRecord = (record: RestoreRecord): string => `${JSON.stringify(record)}\n`
 
 type WithEpoch = Pick<KubernetesOrder, 'epoch'>
 
-function readFormer(paths: K3sPaths, { epoch }: WithEpoch): RestoreNote | null {
-  const former = readJsonFile(pathIn(paths), formerSchema)
-  return former?.epoch === epoch ? former : null
+function readRestoreRecord(paths: K3sPaths, { epoch }: WithEpoch): RestoreRecord | null {
+  const record = readJsonFile(recordPath(paths), restoreRecordSchema)
+  return record?.epoch === epoch ? record : null
 }
 
 export async function noteRestore(
@@ -51,7 +51,7 @@ export async function noteRestore(
   { epoch }: WithEpoch,
   password: string | null,
 ): Promise<void> {
-  await writeDurably(pathIn(paths), textOf({ version: 1, epoch, password, isTold: true }))
+  await writeDurably(recordPath(paths), serializeRecord({ version: 1, epoch, password, isTold: true }))
 }
 
 /**
@@ -66,41 +66,46 @@ export function checkTokenCanChange(paths: K3sPaths, password: string): void {
   }
 }
 
-export const isRestoreUnfinished = (paths: K3sPaths, order: WithEpoch): boolean =>
-  readFormer(paths, order) !== null
+export const isRestoreUnfinished = (paths: K3sPaths, spec: WithEpoch): boolean =>
+  readRestoreRecord(paths, spec) !== null
 
-export const hasFormerToken = (paths: K3sPaths, order: WithEpoch): boolean =>
-  readFormer(paths, order)?.password != null
+export const hasFormerToken = (paths: K3sPaths, spec: WithEpoch): boolean =>
+  readRestoreRecord(paths, spec)?.password != null
 
-export function passwordOfBackup(paths: K3sPaths, order: WithEpoch): string | null {
-  const former = readFormer(paths, order)
-  return former?.isTold === true ? former.password : null
+export function passwordOfBackup(paths: K3sPaths, spec: WithEpoch): string | null {
+  const record = readRestoreRecord(paths, spec)
+  return record?.isTold === true ? record.password : null
 }
 
-export function tryOtherToken(paths: K3sPaths, order: WithEpoch): void {
-  const former = readFormer(paths, order)
-  if (former !== null) writeDurablySync(pathIn(paths), textOf({ ...former, isTold: !former.isTold }))
+export function tryOtherToken(paths: K3sPaths, spec: WithEpoch): void {
+  const record = readRestoreRecord(paths, spec)
+  if (record !== null)
+    writeDurablySync(recordPath(paths), serializeRecord({ ...record, isTold: !record.isTold }))
 }
 
 export async function finishRestore(
-  order: KubernetesOrder,
+  spec: KubernetesOrder,
   api: KubernetesApi,
   paths: K3sPaths,
 ): Promise<boolean> {
-  const former = readFormer(paths, order)
-  if (former === null || order.secret === null) return true
-  const wanted = serverPassword(order.secret, order.made)
+  const record = readRestoreRecord(paths, spec)
+  if (record === null || spec.secret === null) return true
+
+  const desiredPassword = serverPassword(spec.secret, spec.made)
   try {
     for (const node of await api.nodes()) {
       await deleteNodePassword(api, node.name)
-      const known = order.servers.find(({ name }) => name === node.name)
-      await (known === undefined ? clearAddress(node, api) : setInternalIp(node, known.address, api))
+      const plannedServer = spec.servers.find(({ name }) => name === node.name)
+      await (plannedServer === undefined
+        ? clearAddress(node, api)
+        : setInternalIp(node, plannedServer.address, api))
     }
-    const { password } = former
-    const isNew = password === null || (await acceptsPassword(api, wanted))
-    if (!isNew) await rotateToken(api, password, wanted)
-    await rm(pathIn(paths))
-    return isNew
+
+    const { password } = record
+    const usesCurrentToken = password === null || (await acceptsPassword(api, desiredPassword))
+    if (!usesCurrentToken) await rotateToken(api, password, desiredPassword)
+    await rm(recordPath(paths))
+    return usesCurrentToken
   } catch (error) {
     if (error instanceof KubernetesApiError) throw tokenNotRotated('k3s', error.message)
     throw error

@@ -16,25 +16,28 @@ export async function ensureSnapshot(
   name: string,
   binary: string,
   paths: KubernetesPaths,
-  path: string,
+  searchPath: string,
 ): Promise<void> {
   if (readSnapshot(paths.state) === name) return
+
   // Create the snapshot directory here, because k3s does not create a directory that is passed with --dir.
-  await mkdir(directoryOf(paths), { recursive: true, mode: 0o700 })
+  await mkdir(snapshotDirectory(paths), { recursive: true, mode: 0o700 })
+
   // Override any --etcd-snapshot-dir that the user has set. --dir is an alias that all k3s releases accept.
-  const where = ['--data-dir', paths.data, '--dir', directoryOf(paths)]
-  const result = await runProgram(binary, ['etcd-snapshot', 'save', '--name', name, ...where], {
+  const directoryFlags = ['--data-dir', paths.data, '--dir', snapshotDirectory(paths)]
+  const result = await runProgram(binary, ['etcd-snapshot', 'save', '--name', name, ...directoryFlags], {
     timeoutMs: SNAPSHOT_MS,
     // Ignore config.yaml: its `server` key would send the command to another server.
-    env: { PATH: path, K3S_CONFIG_FILE: '/dev/null', K3S_DATA_DIR: paths.data },
+    env: { PATH: searchPath, K3S_CONFIG_FILE: '/dev/null', K3S_DATA_DIR: paths.data },
     isEnvWhole: true,
   })
   if (!result.ok) throw snapshotFailed('k3s', result.why)
-  const file = await newestOf(name, paths)
+
+  const file = await findNewestSnapshot(name, paths)
   if (file === null) {
     throw snapshotFailed(
       'k3s',
-      `k3s reported success, but ${directoryOf(paths)} has no snapshot called ${name}`,
+      `k3s reported success, but ${snapshotDirectory(paths)} has no snapshot called ${name}`,
     )
   }
   await writeSnapshot(paths.state, name, file)
@@ -42,12 +45,12 @@ export async function ensureSnapshot(
 
 /** Returns the path of a snapshot that k3s can restore. */
 export async function findSnapshot(name: string, paths: KubernetesPaths): Promise<string> {
-  const file = await newestOf(name, paths)
-  if (file === null) throw snapshotMissing('k3s', name, directoryOf(paths))
-  return file.endsWith(ZIP) ? await unzip(file) : file
+  const file = await findNewestSnapshot(name, paths)
+  if (file === null) throw snapshotMissing('k3s', name, snapshotDirectory(paths))
+  return file.endsWith(ZIP_EXTENSION) ? await unzip(file) : file
 }
 
-const ZIP = '.zip'
+const ZIP_EXTENSION = '.zip'
 /** The fixed part of a zip entry's header, and where it has the lengths of the two fields that follow it. */
 const ZIP_HEADER = { bytes: 30, nameLengthAt: 26, extraLengthAt: 28 }
 
@@ -57,7 +60,8 @@ const ZIP_HEADER = { bytes: 30, nameLengthAt: 26, extraLengthAt: 28 }
  */
 async function unzip(archive: string): Promise<string> {
   const { bytes, nameLengthAt, extraLengthAt } = ZIP_HEADER
-  const path = archive.slice(0, -ZIP.length)
+  const path = archive.slice(0, -ZIP_EXTENSION.length)
+
   try {
     const header = await buffer(createReadStream(archive, { end: bytes - 1 }))
     const start = bytes + header.readUInt16LE(nameLengthAt) + header.readUInt16LE(extraLengthAt)
@@ -73,10 +77,10 @@ async function unzip(archive: string): Promise<string> {
   }
 }
 
-const directoryOf = ({ server }: KubernetesPaths): string => join(server, 'db/snapshots')
+const snapshotDirectory = ({ server }: KubernetesPaths): string => join(server, 'db/snapshots')
 
-async function newestOf(name: string, paths: KubernetesPaths): Promise<string | null> {
-  const directory = directoryOf(paths)
+async function findNewestSnapshot(name: string, paths: KubernetesPaths): Promise<string | null> {
+  const directory = snapshotDirectory(paths)
   const files = (await readdir(directory).catch(() => []))
     .filter((file) => isSnapshotNamed(file, name))
     .sort()

@@ -15,23 +15,24 @@ export const lacksEndpoint = ({ role, settings }: KubernetesOrder, endpoint: str
   role === 'server' && settings.external && endpoint === null
 
 export async function checkOrder(
-  order: KubernetesOrder,
+  spec: KubernetesOrder,
   machine: MachineNetwork,
   paths: K3sPaths,
   endpoint: string | null,
 ): Promise<void> {
-  const { role, agentSecret } = order
-  checkReservedSettings('k3s', order)
+  const { role, agentSecret } = spec
+  checkReservedSettings('k3s', spec)
   await checkDropIns(paths.config)
   if (role === 'agent' && agentSecret === null) throw noAgentSecret('k3s')
-  if (lacksEndpoint(order, endpoint)) throw noEndpoint('k3s')
-  const clusterExists = order.clusterId !== null
-  const overlap = findCidrOverlap(order, machine)
+  if (lacksEndpoint(spec, endpoint)) throw noEndpoint('k3s')
+
+  const clusterExists = spec.clusterId !== null
+  const overlap = findCidrOverlap(spec, machine)
   if (overlap !== null) {
-    const how = clusterExists
+    const hint = clusterExists
       ? 'change the address range of the conflicting network, because k3s cannot change the pod and service ranges of an existing cluster'
       : `choose another range, such as \`args: [--${flagOf(overlap.range.purpose)}=172.20.0.0/16]\` under muster.distribution, and apply it with \`muster config apply FILE\``
-    throw rangesOverlap('k3s', overlap, how)
+    throw rangesOverlap('k3s', overlap, hint)
   }
 }
 

@@ -13,12 +13,12 @@ import { stopContainers } from '../kubernetes/restore/stop-containers.ts'
 import { SUBNET_FILE } from './pod-network.ts'
 
 /** The leases of flannel's CNI plugin. Each file is named after a pod's address, and starts with its sandbox ID. */
-const LEASES = '/var/lib/cni/networks/cbr0'
+const CNI_LEASE_DIRECTORY = '/var/lib/cni/networks/cbr0'
 
 export class StrandedPods {
   readonly #root: string
   /** The sandboxes that are already stopped. Their leases can remain for a long time. */
-  #stopped: readonly string[] = []
+  #stoppedSandboxes: readonly string[] = []
 
   constructor(root: string) {
     this.#root = root
@@ -26,19 +26,22 @@ export class StrandedPods {
 
   /** Returns the number of pods that were stopped. The kubelet starts them again with new addresses. */
   async restart(): Promise<number> {
-    const stranded = this.#sandboxesOutsideRange()
-    const due = stranded.filter((id) => !this.#stopped.includes(id))
-    const pods = due.length === 0 ? 0 : await stopContainers(due)
-    this.#stopped = stranded
-    return pods
+    const strandedSandboxes = this.#sandboxesOutsideRange()
+    const sandboxesToStop = strandedSandboxes.filter((id) => !this.#stoppedSandboxes.includes(id))
+    const stoppedPods = sandboxesToStop.length === 0 ? 0 : await stopContainers(sandboxesToStop)
+    this.#stoppedSandboxes = strandedSandboxes
+    return stoppedPods
   }
 
   #sandboxesOutsideRange(): string[] {
-    const range = readTextOrNull(join(this.#root, SUBNET_FILE))?.match(/^FLANNEL_SUBNET=([\d.]+\/\d+)$/m)?.[1]
-    if (range === undefined) return []
-    const leases = join(this.#root, LEASES)
-    return namesIn(leases)
-      .filter((address) => isIPv4(address) && !isInCidr(address, range))
-      .flatMap((address) => readTextOrNull(join(leases, address))?.match(/^\w+/)?.[0] ?? [])
+    const podCidr = readTextOrNull(join(this.#root, SUBNET_FILE))?.match(
+      /^FLANNEL_SUBNET=([\d.]+\/\d+)$/m,
+    )?.[1]
+    if (podCidr === undefined) return []
+
+    const leaseDirectory = join(this.#root, CNI_LEASE_DIRECTORY)
+    return namesIn(leaseDirectory)
+      .filter((address) => isIPv4(address) && !isInCidr(address, podCidr))
+      .flatMap((address) => readTextOrNull(join(leaseDirectory, address))?.match(/^\w+/)?.[0] ?? [])
   }
 }

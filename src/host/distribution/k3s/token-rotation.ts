@@ -7,16 +7,17 @@ import { serverPassword } from './tokens.ts'
 
 /** Rotates the server token if needed. Returns false if k3s must restart to use the new token. */
 export async function ensureNewToken(
-  order: KubernetesOrder,
+  spec: KubernetesOrder,
   api: Pick<KubernetesApi, 'request'>,
 ): Promise<boolean> {
-  const { secret, otherSecret, made, renews } = order
+  const { secret, otherSecret, made: secretEpoch, renews } = spec
   if (!renews || secret === null || otherSecret === null) return true
-  const wanted = serverPassword(secret, made)
-  const former = serverPassword(otherSecret, made)
+
+  const desiredPassword = serverPassword(secret, secretEpoch)
+  const previousPassword = serverPassword(otherSecret, secretEpoch)
   try {
-    if (await acceptsPassword(api, wanted)) return true
-    await rotateToken(api, former, wanted)
+    if (await acceptsPassword(api, desiredPassword)) return true
+    await rotateToken(api, previousPassword, desiredPassword)
   } catch (error) {
     if (error instanceof KubernetesApiError) throw tokenNotRotated('k3s', error.message)
     throw error

@@ -9,11 +9,11 @@ import { sha256Hex } from '../../base/files/checksum.ts'
 import { memoize } from '../../base/memoize.ts'
 
 export function serverPassword(secret: Uint8Array, epoch: number): string {
-  return derive(secret, `k3s server token ${epoch}`)
+  return deriveHex(secret, `k3s server token ${epoch}`)
 }
 
 export function agentPassword(agentSecret: Uint8Array, epoch: number): string {
-  return derive(agentSecret, `k3s agent token ${epoch}`)
+  return deriveHex(agentSecret, `k3s agent token ${epoch}`)
 }
 
 /** Builds a token in k3s' secure format, with which k3s connects only to servers that use the given CA. */
@@ -29,14 +29,17 @@ export const passwordOf = (token: string): string => token.trim().split(':').at(
 export const caHash = memoize((pem: string): string | null => {
   const certificates = [...pem.matchAll(/-----BEGIN CERTIFICATE-----[\s\S]+?-----END CERTIFICATE-----/g)]
   try {
-    const [first, ...more] = certificates.map(([text]) => new X509Certificate(text))
-    if (first === undefined) return null
-    let last = first
-    for (let steps = more.length; steps > 0; steps--) {
-      const issuer = more.find((candidate) => last.checkIssued(candidate) && last.verify(candidate.publicKey))
+    const [leaf, ...issuers] = certificates.map(([text]) => new X509Certificate(text))
+    if (leaf === undefined) return null
+
+    let current = leaf
+    for (let steps = issuers.length; steps > 0; steps--) {
+      const issuer = issuers.find(
+        (candidate) => current.checkIssued(candidate) && current.verify(candidate.publicKey),
+      )
       if (issuer === undefined) break
       if (issuer.issuer === issuer.subject) return sha256Hex(issuer.raw)
-      last = issuer
+      current = issuer
     }
     return sha256Hex(pem)
   } catch {
@@ -44,6 +47,6 @@ export const caHash = memoize((pem: string): string | null => {
   }
 })
 
-const derive = memoize((secret: Uint8Array, purpose: string): string =>
+const deriveHex = memoize((secret: Uint8Array, purpose: string): string =>
   Buffer.from(hkdf(sha256, secret, undefined, new TextEncoder().encode(purpose), 32)).toString('hex'),
 )

@@ -1,7 +1,7 @@
 /** Parses the user-supplied k3s flags that affect muster's own behaviour. */
 import { type Flag, parseFlags as parse, RESERVED } from '../../../core/kubernetes/reserved-flags.ts'
 
-const { letters, flags: reserved } = RESERVED.k3s
+const { letters, flags: reservedFlags } = RESERVED.k3s
 
 export const parseFlags = (args: readonly string[]): Flag[] => parse(args, letters)
 
@@ -14,4 +14,4 @@ export const isFlagSet = (args: readonly string[], name: string): boolean =>
 
 /** Returns the first configuration key that only muster may set. k3s' append syntax (`key+`) is also recognised. */
 export const reservedKey = (keys: readonly string[]): string | null =>
-  keys.find((key) => Object.hasOwn(reserved, key.replace(/\+$/, ''))) ?? null
+  keys.find((key) => Object.hasOwn(reservedFlags, key.replace(/\+$/, ''))) ?? null

@@ -17,30 +17,35 @@ export async function k3sWarnings(
 ): Promise<HostProblem[]> {
   // The user can point k3s at another registries file with --private-registry.
   const registries = flagValues(settings[role].args, 'private-registry').at(-1) ?? paths.registries
-  const mirrors = settings.registry ? await mirrorsMissing(registries) : null
-  const certificate =
+  const mirrorsWarning = settings.registry ? await mirrorsMissing(registries) : null
+  const certificatePath =
     role === 'server' ? join(paths.server, 'tls/client-admin.crt') : join(paths.agent, 'client-kubelet.crt')
+
   return [
     ...(await movedFileWarnings('k3s', paths.config)),
-    ...(await expiryWarnings(role, paths, certificate)),
-    ...(mirrors === null ? [] : [mirrors]),
+    ...(await expiryWarnings(role, paths, certificatePath)),
+    ...(mirrorsWarning === null ? [] : [mirrorsWarning]),
     ...(version === null || role === 'agent' ? [] : versionWarnings(settings.registry, version)),
   ]
 }
 
-function versionWarnings(isRegistryWanted: boolean, version: string): HostProblem[] {
-  const rotation = releasesWith('token-rotation', version)
-  const registry = isRegistryWanted ? releasesWith('registry', version) : null
-  if (registry !== null) {
-    const cannot = 'has no embedded registry, which muster.distribution.registry needs'
-    return [tooOld('k3s', version, cannot, registry, 'warning')]
+function versionWarnings(isRegistryEnabled: boolean, version: string): HostProblem[] {
+  const rotationReleases = releasesWith('token-rotation', version)
+  const registryReleases = isRegistryEnabled ? releasesWith('registry', version) : null
+  if (registryReleases !== null) {
+    const limitation = 'has no embedded registry, which muster.distribution.registry needs'
+    return [tooOld('k3s', version, limitation, registryReleases, 'warning')]
   }
-  const authentication = isRegistryWanted ? releasesWith('registry-authentication', version) : null
-  if (authentication !== null) {
+
+  const authenticationReleases = isRegistryEnabled ? releasesWith('registry-authentication', version) : null
+  if (authenticationReleases !== null) {
     const risk =
       'may let anyone who reaches port 6443 pull cached images, including private ones, because muster.distribution.registry is enabled'
-    return [tooOld('k3s', version, risk, authentication, 'warning')]
+    return [tooOld('k3s', version, risk, authenticationReleases, 'warning')]
   }
-  if (rotation === null) return []
-  return [tooOld('k3s', version, 'cannot rotate its tokens (`muster token rotate`)', rotation, 'info')]
+
+  if (rotationReleases === null) return []
+  return [
+    tooOld('k3s', version, 'cannot rotate its tokens (`muster token rotate`)', rotationReleases, 'info'),
+  ]
 }

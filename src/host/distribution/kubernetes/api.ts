@@ -70,32 +70,38 @@ export interface KubernetesApi {
 }
 
 /** An unused connection is closed after this time. At 90 s the API server would close it, and could hit a request. */
-const UNUSED_MS = 75_000
+const IDLE_CONNECTION_TIMEOUT_MS = 75_000
 
 /** Creates an API client. Without `credentials`, the server's certificate is not verified, so send no secrets. */
 export function connectKubernetes(url: string, credentials: ClientCredentials | null): KubernetesApi {
   const agent = new Agent({
     keepAlive: true,
     maxFreeSockets: 8,
-    timeout: UNUSED_MS,
+    timeout: IDLE_CONNECTION_TIMEOUT_MS,
     minVersion: 'TLSv1.2',
     ...(credentials ?? { rejectUnauthorized: false }),
   })
 
   const request: KubernetesApi['request'] = async (method, path, body = null, user = undefined) => {
-    const answer = await exchange({ agent, method, url: `${url}${path}`, body, user })
-    if (answer.status >= 200 && answer.status < 300) return answer.text
-    throw new KubernetesApiError('MUSTER_E_KUBERNETES_REFUSED', refusalOf(answer), answer.status)
+    const response = await sendApiRequest({ agent, method, url: `${url}${path}`, body, user })
+    if (response.status >= 200 && response.status < 300) return response.text
+    throw new KubernetesApiError('MUSTER_E_KUBERNETES_REFUSED', refusalMessage(response), response.status)
   }
 
-  const remove = async (path: string): Promise<boolean> =>
+  const deleteIfExists = async (path: string): Promise<boolean> =>
     (await nullOnStatus(404, request('DELETE', path))) !== null
 
   return {
     request,
     async isHealthy(path, user) {
       try {
-        const { status } = await exchange({ agent, method: 'GET', url: `${url}${path}`, body: null, user })
+        const { status } = await sendApiRequest({
+          agent,
+          method: 'GET',
+          url: `${url}${path}`,
+          body: null,
+          user,
+        })
         return status === 200
       } catch (error) {
         if (error instanceof KubernetesApiError) return false
@@ -110,9 +116,9 @@ export function connectKubernetes(url: string, credentials: ClientCredentials | 
     },
     pods: (node) => listPods({ request }, { fieldSelector: `spec.nodeName=${node}`, isRequired: true }),
     evict: (pod) => evictPod({ request }, pod),
-    deleteNode: (name) => remove(nodePath(name)),
-    delete: remove,
-    watch: (path, resourceVersion, signal, idleMs = WATCH_IDLE_MS) =>
+    deleteNode: (name) => deleteIfExists(nodePath(name)),
+    delete: deleteIfExists,
+    watch: (path, resourceVersion, signal, idleMs = WATCH_IDLE_TIMEOUT_MS) =>
       watch(
         agent,
         `${url}${path}?${new URLSearchParams({ watch: 'true', resourceVersion })}`,
@@ -126,7 +132,7 @@ export function connectKubernetes(url: string, credentials: ClientCredentials | 
 export async function isHttpsReachable(url: string): Promise<boolean> {
   const agent = new Agent({ rejectUnauthorized: false })
   try {
-    await exchange({ agent, method: 'GET', url, body: null, user: undefined })
+    await sendApiRequest({ agent, method: 'GET', url, body: null, user: undefined })
     return true
   } catch (error) {
     if (error instanceof KubernetesApiError) return false
@@ -144,7 +150,7 @@ export const nodePath = (name: string): string => `/api/v1/nodes/${encodeURIComp
 /** The size limit for a response. For comparison, 1,000 Nodes with their image lists take 20 MB. */
 const RESPONSE_MAX_BYTES = 32 * 1024 * 1024
 
-async function exchange(
+async function sendApiRequest(
   request: Pick<HttpsRequest, 'agent' | 'method' | 'url' | 'body' | 'user'>,
 ): Promise<HttpsResponse> {
   const headers = {
@@ -155,6 +161,7 @@ async function exchange(
           'content-type': request.method === 'PATCH' ? 'application/merge-patch+json' : 'application/json',
         }),
   }
+
   try {
     return await sendRequest({ ...request, headers, timeoutMs: REQUEST_MS, bytesMax: RESPONSE_MAX_BYTES })
   } catch (cause) {
@@ -164,7 +171,7 @@ async function exchange(
 }
 
 /** The idle timeout for a watch. Without a timeout, a watch on a half-open connection would wait forever. */
-const WATCH_IDLE_MS = 30_000
+const WATCH_IDLE_TIMEOUT_MS = 30_000
 
 /** Parses a watch event. An ERROR event, such as for an expired resourceVersion, fails to parse and ends the watch. */
 const watchEventSchema = z.object({ type: z.enum(['ADDED', 'MODIFIED', 'DELETED']), object: z.unknown() })
@@ -183,11 +190,13 @@ async function* watch(
     headers: { accept: 'application/json' },
   })
   outgoing.on('timeout', () => outgoing.destroy()).on('error', () => undefined)
+
   try {
     const [incoming] = (await once(outgoing, 'response')) as [IncomingMessage]
     if (incoming.statusCode !== 200) return
     outgoing.setTimeout(idleMs)
-    for await (const line of pipe(incoming, bounded, textLines)) yield parseResponse(watchEventSchema, line)
+    for await (const line of pipe(incoming, limitResponseSize, textLines))
+      yield parseResponse(watchEventSchema, line)
   } catch {
     // Ignore a failed watch. The caller then lists the objects again, and that request reports any lasting error.
   } finally {
@@ -195,7 +204,7 @@ async function* watch(
   }
 }
 
-async function* bounded(chunks: AsyncIterable<Buffer>): AsyncGenerator<Buffer, void> {
+async function* limitResponseSize(chunks: AsyncIterable<Buffer>): AsyncGenerator<Buffer, void> {
   let size = 0
   for await (const chunk of chunks) {
     size += chunk.length
@@ -204,7 +213,7 @@ async function* bounded(chunks: AsyncIterable<Buffer>): AsyncGenerator<Buffer, v
   }
 }
 
-function refusalOf({ status, text }: HttpsResponse): string {
+function refusalMessage({ status, text }: HttpsResponse): string {
   return refusalSchema.safeParse(jsonOrNull(text)).data?.message.slice(0, 300) ?? `HTTP status ${status}`
 }
 

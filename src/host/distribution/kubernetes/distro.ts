@@ -47,7 +47,7 @@ export interface Distro {
   // --- Data directory ---
   readData(): KubernetesData
   setAside(epoch: number): Promise<string>
-  undoRestore(order: KubernetesOrder): Promise<boolean>
+  undoRestore(spec: KubernetesOrder): Promise<boolean>
   aside(): string[]
   /**
    * Discards files that a power cut has corrupted, and enables durable writes, before each start. Returns the discarded
@@ -59,19 +59,19 @@ export interface Distro {
 
   // --- Startup ---
   /** Validates the settings before a start, and before the running process is stopped for a restart. */
-  check(order: KubernetesOrder, machine: MachineNetwork): Promise<void>
-  checkPorts(order: KubernetesOrder): Promise<void>
+  check(spec: KubernetesOrder, machine: MachineNetwork): Promise<void>
+  checkPorts(spec: KubernetesOrder): Promise<void>
   /** Writes the configuration files. It is also called while k3s or k0s runs, to prepare the next start. */
-  writeFiles(order: KubernetesOrder, context: StartContext): Promise<void>
+  writeFiles(spec: KubernetesOrder, context: StartContext): Promise<void>
   /** Serialises the settings that require a restart of k3s or k0s when they change. */
-  restartFingerprint(order: KubernetesOrder, context: StartContext): string
+  restartFingerprint(spec: KubernetesOrder, context: StartContext): string
   /** Creates the certificate authorities of a new cluster, before its first start. */
   createAuthorities?(): Promise<void>
-  launch(order: KubernetesOrder, start: LaunchContext): Omit<Launch, 'binary'>
-  reset(order: KubernetesOrder, context: StartContext, by: ResetContext): Promise<void>
-  podNetworkState(order: KubernetesOrder, machine: MachineNetwork): PodNetworkState
-  warnings(order: KubernetesOrder, context: StartContext): Promise<HostProblem[]>
-  sharedFiles(order: KubernetesOrder): readonly { readonly sha256: string; readonly path: string }[]
+  launch(spec: KubernetesOrder, start: LaunchContext): Omit<Launch, 'binary'>
+  reset(spec: KubernetesOrder, context: StartContext, resetContext: ResetContext): Promise<void>
+  podNetworkState(spec: KubernetesOrder, machine: MachineNetwork): PodNetworkState
+  warnings(spec: KubernetesOrder, context: StartContext): Promise<HostProblem[]>
+  sharedFiles(spec: KubernetesOrder): readonly { readonly sha256: string; readonly path: string }[]
 
   // --- Monitoring and membership ---
   /** Whether the last check found that local pods cannot reach pods on other machines. Restarting k3s repairs that. */
@@ -81,39 +81,39 @@ export interface Distro {
   /** Whether a server responds at the address. This does not check which cluster the server belongs to. */
   isReachable(address: string, role: KubernetesOrder['role']): Promise<boolean>
   /** Polls the cluster's state. On a k0s server it also creates the Secrets that other nodes need to join. */
-  observe(order: KubernetesOrder): Promise<ClusterObservation>
+  observe(spec: KubernetesOrder): Promise<ClusterObservation>
   /** Whether this machine runs a kubelet, and therefore has a Node. */
-  hasNode(order: KubernetesOrder): boolean
+  hasNode(spec: KubernetesOrder): boolean
   /** Whether k3s was restored from a backup and still expects the join token from the time of that backup. */
-  hasFormerToken(order: KubernetesOrder | null): boolean
+  hasFormerToken(spec: KubernetesOrder | null): boolean
   /** Rotates the datastore to the plan's current token. Returns false if k3s or k0s must restart to use it. */
-  renewToken(order: KubernetesOrder): Promise<boolean>
-  /** Asks the voting etcd member at the address `through` to promote the local learner. */
-  promote(observed: ClusterObservation, through: string): Promise<boolean>
-  /** Asks the etcd member at the address `through` to remove the learner of this server's interrupted join, if any. */
-  removeStaleLearner?(order: KubernetesOrder, through: string): Promise<boolean>
+  renewToken(spec: KubernetesOrder): Promise<boolean>
+  /** Asks the voting etcd member at `voterAddress` to promote the local learner. */
+  promote(observed: ClusterObservation, voterAddress: string): Promise<boolean>
+  /** Asks the etcd member at `voterAddress` to remove the learner of this server's interrupted join, if any. */
+  removeStaleLearner?(spec: KubernetesOrder, voterAddress: string): Promise<boolean>
   removeDepartedNodes(
-    order: KubernetesOrder,
+    spec: KubernetesOrder,
     observed: ClusterObservation,
     now: number,
   ): Promise<RemovedNode[]>
-  syncLabels(order: KubernetesOrder, observed: ClusterObservation): Promise<string[]>
-  ensureSnapshot(name: string, program: InstalledProgram, path: string): Promise<void>
+  syncLabels(spec: KubernetesOrder, observed: ClusterObservation): Promise<string[]>
+  ensureSnapshot(name: string, binary: InstalledProgram, path: string): Promise<void>
   save(
-    order: KubernetesOrder,
-    program: InstalledProgram,
+    spec: KubernetesOrder,
+    binary: InstalledProgram,
     directory: string,
     path: string,
   ): Promise<DatastoreSnapshot>
   checkBackup(backup: OpenedBackup): void
   exitProblem(
     reason: ExitReason,
-    how: string,
+    exitStatus: string,
     failures: number,
-    order: KubernetesOrder | null,
+    spec: KubernetesOrder | null,
   ): HostProblem | null
   /** Connects with the kubelet's credentials, or returns null without a kubelet. The caller must close the client. */
-  kubeletApi(order: KubernetesOrder): Promise<KubernetesApi | null>
+  kubeletApi(spec: KubernetesOrder): Promise<KubernetesApi | null>
   /** Returns the client with which `observe` polls the local API server. The caller must not close it. */
   currentApi(): KubernetesApi | null
   adminCredentials(): Promise<ClientCredentials | null>

@@ -10,17 +10,19 @@ import { noSuchAddress, notAServer, notServingYet } from './problems/kubernetes-
 
 export function kubeconfig(
   address: string,
-  order: KubernetesOrder,
+  spec: KubernetesOrder,
   machine: MachineNetwork,
   credentials: ClientCredentials | null,
   cluster: string,
 ): string {
-  if (order.role !== 'server') throw notAServer(order.kind)
-  if (credentials === null) throw notServingYet(order.kind)
-  const host = hostFor(address, order, machine)
+  if (spec.role !== 'server') throw notAServer(spec.kind)
+  if (credentials === null) throw notServingYet(spec.kind)
+
+  const host = hostFor(address, spec, machine)
   const base64 = (text: string): string => Buffer.from(text).toString('base64')
   const user = `admin@${cluster}`
-  const entry = {
+
+  const document = {
     apiVersion: 'v1',
     kind: 'Config',
     clusters: [
@@ -47,35 +49,35 @@ export function kubeconfig(
     contexts: [{ name: cluster, context: { cluster, user } }],
     'current-context': cluster,
   }
-  return toYaml(entry)
+  return toYaml(document)
 }
 
-const toYaml = memoize((entry: object): string => stringify(entry, { lineWidth: 0 }))
+const toYaml = memoize((document: object): string => stringify(document, { lineWidth: 0 }))
 
-function hostFor(address: string, order: KubernetesOrder, machine: MachineNetwork): string {
+function hostFor(address: string, spec: KubernetesOrder, machine: MachineNetwork): string {
   switch (address) {
     case 'lan':
       // Prefer the servers' virtual IP, then the LAN address. Without a mesh, the node's address is the LAN address.
-      return order.address ?? machine.lanAddress ?? order.self.address
+      return spec.address ?? machine.lanAddress ?? spec.self.address
     case 'mesh':
-      return order.self.address
+      return spec.self.address
     case 'vip': {
-      const address = order.address ?? order.settings.kubevip?.eip
-      if (address === undefined) {
+      const virtualIp = spec.address ?? spec.settings.kubevip?.eip
+      if (virtualIp === undefined) {
         throw noSuchAddress(
-          order.kind,
+          spec.kind,
           'vip',
           'set a virtual IP address with `muster config set address IP`, or use lan, mesh or a host name',
         )
       }
-      return address
+      return virtualIp
     }
     default:
-      if (isIP(address) === 0 && !HOST.test(address)) {
-        throw noSuchAddress(order.kind, address, 'use lan, mesh, vip, or a server’s host name or IP address')
+      if (isIP(address) === 0 && !HOST_NAME_PATTERN.test(address)) {
+        throw noSuchAddress(spec.kind, address, 'use lan, mesh, vip, or a server’s host name or IP address')
       }
       return address
   }
 }
 
-const HOST = /^(?=.{1,253}$)[A-Za-z0-9](?:[A-Za-z0-9.-]*[A-Za-z0-9])?$/
+const HOST_NAME_PATTERN = /^(?=.{1,253}$)[A-Za-z0-9](?:[A-Za-z0-9.-]*[A-Za-z0-9])?$/

@@ -96,17 +96,17 @@ export interface KubernetesOptions {
   count(counter: string): void
 }
 
-interface DesiredProgramStart extends DesiredStart {
+interface DesiredBinaryStart extends DesiredStart {
   readonly program: InstalledProgram | null
   /** Whether `program` runs in place of the machine's own binary. */
   readonly isSubstitute: boolean
 }
 
-export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, DesiredProgramStart> {
+export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, DesiredBinaryStart> {
   readonly kind: KubernetesKind
   readonly service: Service
   readonly drainer: NodeDrainer
-  readonly data: DatastoreBackend<KubernetesOrder, DesiredProgramStart>['data']
+  readonly data: DatastoreBackend<KubernetesOrder, DesiredBinaryStart>['data']
   readonly #options: KubernetesOptions
   readonly #distro: Distro
   readonly #reconciler: ReconcilerHandle
@@ -116,24 +116,24 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
    * Downloads k3s if it is not installed. This field is null if the cluster runs k0s or has disabled such downloads.
    */
   readonly #supply: K3sSupply | null
-  readonly #target: ServerToJoin
+  readonly #serverToJoin: ServerToJoin
   readonly #tokens = new TokenChoice()
   readonly #outputErrors = new OutputErrors()
   readonly #certificates: InvalidCertificateWatch
-  readonly #hang = new HangWatch()
-  readonly #shared: SharedFiles
+  readonly #hangWatch = new HangWatch()
+  readonly #sharedFiles: SharedFiles
   readonly #checksums = new ChecksumCache()
   /** The revision of the cluster settings for which the k3s or k0s binary and all images have been downloaded. */
-  #prepared: number | null = null
+  #preparedRevision: number | null = null
   /** Whether the service has been enabled for boot since it was last started. */
   #isEnabled = false
   /** Whether the running k3s or k0s is known to use the cluster's current join token. It is reset at each start. */
-  #isRenewed = false
+  #usesCurrentToken = false
   /** Whether the keys and certificates that k3s or k0s wrote at its last start have been flushed to disk. */
-  #isSynced = false
+  #areKeysFlushed = false
   #isRemoved = false
   /** The error message with which k3s or k0s first exited in the current crash loop. */
-  #firstExit: string | null = null
+  #firstExitMessage: string | null = null
   /**
    * When the node was last seen ready, or -Infinity if it has not been ready since k3s or k0s started. When the daemon
    * starts, it assumes that an already running k3s or k0s was ready until then.
@@ -152,12 +152,14 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
   constructor(options: KubernetesOptions, distro: Distro, reconciler: ReconcilerHandle) {
     const { root, binary, content, serviceManager: chosenManager, ask, releases, count } = options
     const { paths } = distro
+
     this.#options = options
     this.#distro = distro
     this.#reconciler = reconciler
     this.#paths = paths
     this.kind = paths.program.kind
     this.data = { path: paths.server, markerPath: paths.marker, etcd: paths.etcd }
+
     this.#certificates = new InvalidCertificateWatch(paths.data)
     this.#wasReady = new ReadyMarker(paths.run)
     this.#fallback = new FallbackGuard(this.kind, paths.state, options.isStandIn === true)
@@ -167,46 +169,55 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
       connect: async (address) => connectKubernetes(serverUrl(address), await distro.adminCredentials()),
       log: options.log,
     })
-    this.#shared = new SharedFiles(content, count)
-    this.#target = new ServerToJoin(distro.isReachable)
+
+    this.#sharedFiles = new SharedFiles(content, count)
+    this.#serverToJoin = new ServerToJoin(distro.isReachable)
     this.drainer = localDrainer(
       distro,
       { order: () => reconciler.loop.order, isAlone: () => reconciler.facts().nodes.length === 1 },
       options,
     )
+
     const sources = { paths, local: binary, store: content, checksums: this.#checksums, path: PATH, ask }
     this.#supply =
       this.kind === 'k3s' && releases !== undefined && content !== null
-        ? new K3sSupply(releases, { ...sources, store: content }, () => this.#ownOrder())
+        ? new K3sSupply(releases, { ...sources, store: content }, () => this.#currentSpec())
         : null
     this.#preparations = new Preparations(
       { ...sources, supply: this.#supply?.find.bind(this.#supply) },
       () => reconciler.loop.wake(),
       () => count('content.not-offered'),
     )
+
     this.service = createService(chosenManager ?? serviceManager(root), paths, root, {
       ...reconciler.owner,
-      exitProblem: (reason, how, failures) => this.#exitProblem(reason, how, failures),
+      exitProblem: (reason, exitStatus, failures) => this.#exitProblem(reason, exitStatus, failures),
     })
   }
 
-  #ownOrder(): KubernetesOrder | null {
-    const { order } = this.#reconciler.loop
-    return order?.kind === this.kind ? order : null
+  #currentSpec(): KubernetesOrder | null {
+    const { order: spec } = this.#reconciler.loop
+    return spec?.kind === this.kind ? spec : null
   }
 
-  #exitProblem(reason: ExitReason, how: string, failures: number): HostProblem | null {
-    const own = this.#ownOrder()
-    if (own?.kind === 'k3s' && own.role === 'server') {
-      this.#heartbeat.onExit(reason, own.self.name, own.servers)
+  #exitProblem(reason: ExitReason, exitStatus: string, failures: number): HostProblem | null {
+    const spec = this.#currentSpec()
+    if (spec?.kind === 'k3s' && spec.role === 'server') {
+      this.#heartbeat.onExit(reason, spec.self.name, spec.servers)
     }
-    if (isTokenError(reason) && !this.#distro.hasFormerToken(own)) this.#tokens.switchToken()
+
+    if (isTokenError(reason) && !this.#distro.hasFormerToken(spec)) this.#tokens.switchToken()
     // Remember the first error of a crash loop, which may show the root cause. `failures === 1` marks a new crash loop,
     // except during cluster bootstrap (`initialise`), where every retry resets the counter.
-    const isFirst = failures === 1 && own?.action !== 'initialise'
-    const first = isFirst ? reason.text : (this.#firstExit ?? reason.text)
-    this.#firstExit = first
-    return this.#distro.exitProblem(first === reason.text ? reason : { ...reason, first }, how, failures, own)
+    const isFirst = failures === 1 && spec?.action !== 'initialise'
+    const first = isFirst ? reason.text : (this.#firstExitMessage ?? reason.text)
+    this.#firstExitMessage = first
+    return this.#distro.exitProblem(
+      first === reason.text ? reason : { ...reason, first },
+      exitStatus,
+      failures,
+      spec,
+    )
   }
 
   // --- Data directory ---
@@ -219,8 +230,8 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
     return settings.external
   }
 
-  isBootstrapBroken(order: KubernetesOrder): boolean {
-    return isBootstrapBroken(order, this.service.failure)
+  isBootstrapBroken(spec: KubernetesOrder): boolean {
+    return isBootstrapBroken(spec, this.service.failure)
   }
 
   isUnfinished({ action }: KubernetesOrder): boolean {
@@ -239,8 +250,8 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
     return findExistingCluster(this.#paths, this.#distro.readData(), this.#options.root)
   }
 
-  undoRestore(order: KubernetesOrder): Promise<boolean> {
-    return this.#distro.undoRestore(order)
+  undoRestore(spec: KubernetesOrder): Promise<boolean> {
+    return this.#distro.undoRestore(spec)
   }
 
   async setAside(epoch: number): Promise<string> {
@@ -253,202 +264,236 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
     return this.#distro.aside()
   }
 
-  async reset(order: KubernetesOrder): Promise<void> {
-    const program = this.#programFor(order)
+  async reset(spec: KubernetesOrder): Promise<void> {
+    const program = this.#binaryFor(spec)
     if (program === null) return
+
     await this.#reconciler.end('the datastore is reset to this one member')
     await this.#clearManifests()
-    const by = { ...this.#reconciler, install: () => this.#repairAndInstall(order, program) }
-    const machine = readMachineNetwork(order.self.address, this.#options.memberAddresses?.())
-    await this.#distro.reset(order, { machine, target: null, version: program.version }, by)
+
+    const resetContext = { ...this.#reconciler, install: () => this.#repairAndInstall(spec, program) }
+    const machine = readMachineNetwork(spec.self.address, this.#options.memberAddresses?.())
+    await this.#distro.reset(spec, { machine, target: null, version: program.version }, resetContext)
   }
 
   // --- Startup ---
 
-  prepare(order: KubernetesOrder): boolean {
-    const [now, next] = this.#preparationsFor(order)
-    this.#prepared = next?.program != null ? order.prepare.revision : null
-    for (const prepared of [now, next]) this.#reconciler.loop.addProblem(prepared?.problem ?? null)
-    this.#shared.keep(this.#kept(order))
-    return now?.program != null
+  prepare(spec: KubernetesOrder): boolean {
+    const [current, upcoming] = this.#preparationsFor(spec)
+    this.#preparedRevision = upcoming?.program != null ? spec.prepare.revision : null
+
+    for (const prepared of [current, upcoming]) this.#reconciler.loop.addProblem(prepared?.problem ?? null)
+    this.#sharedFiles.keep(this.#checksumsToKeep(spec))
+    return current?.program != null
   }
 
-  async desired(order: KubernetesOrder): Promise<DesiredProgramStart> {
-    const { role, revision, self } = order
-    await this.#stalePods.adopt(order)
-    const program = this.#programFor(order)
-    const isSubstitute = this.#replacementFor(order.settings)?.substitute != null
+  async desired(spec: KubernetesOrder): Promise<DesiredBinaryStart> {
+    const { role, revision, self } = spec
+    await this.#stalePods.adopt(spec)
+
+    const program = this.#binaryFor(spec)
+    const isSubstitute = this.#replacementFor(spec.settings)?.substitute != null
     const machine = readMachineNetwork(
       self.address,
       this.#options.memberAddresses?.(),
       this.#options.isAway?.() === true,
     )
-    const last = readStarted(this.#paths.state)
+
+    const previousStart = readStarted(this.#paths.state)
     const { ready } = this.#reconciler.facts()
-    const target = await this.#target.choose(order, last?.target ?? null, ready, performance.now())
-    const context: StartContext = { machine, target, version: program?.version ?? last?.k3s ?? null }
-    for (const warning of await this.#distro.warnings(order, context)) {
+    const target = await this.#serverToJoin.choose(
+      spec,
+      previousStart?.target ?? null,
+      ready,
+      performance.now(),
+    )
+    const context: StartContext = { machine, target, version: program?.version ?? previousStart?.k3s ?? null }
+
+    for (const warning of await this.#distro.warnings(spec, context)) {
       this.#reconciler.loop.addProblem(warning)
     }
-    this.#reconciler.loop.addProblem(await keptClusterIdWarning(this.#paths.state, order))
+    this.#reconciler.loop.addProblem(await keptClusterIdWarning(this.#paths.state, spec))
 
     const digestWith = (version: string | null): string =>
-      sha256Hex(this.#distro.restartFingerprint({ ...order, version }, context))
+      sha256Hex(this.#distro.restartFingerprint({ ...spec, version }, context))
 
-    const proxy = runtimeProxyDigest(this.#options.outbound ?? {}, order)
-    if (ready && last?.revision === revision && last.proxy !== proxy) {
+    const proxy = runtimeProxyDigest(this.#options.outbound ?? {}, spec)
+    if (ready && previousStart?.revision === revision && previousStart.proxy !== proxy) {
       this.#reconciler.loop.addProblem(proxyNotApplied(this.#paths.program.services[role]))
     }
-    const started = { role, name: self.name, revision, digest: digestWith(order.version), target }
+
+    const started = { role, name: self.name, revision, digest: digestWith(spec.version), target }
     return { ...context, program, isSubstitute, started, alike: [null, context.version].map(digestWith) }
   }
 
-  async whyRestart(order: KubernetesOrder, wanted: DesiredProgramStart): Promise<string | null> {
-    const { program, machine } = wanted
-    const last = lastStart(this.#paths.state)
+  async whyRestart(spec: KubernetesOrder, desired: DesiredBinaryStart): Promise<string | null> {
+    const { program, machine } = desired
+    const previousStart = lastStart(this.#paths.state)
     const now = performance.now()
     if (this.#reconciler.facts().ready) this.#readyAt = now
-    const why = restartReason(order, wanted, program, {
-      ...last,
+
+    const reason = restartReason(spec, desired, program, {
+      ...previousStart,
       hasLog: this.readData().hasLog,
       sinceReadyMs: now - this.#readyAt,
       isCutOff: this.#distro.isPodNetworkLost(),
-      hasStalePods: this.#stalePods.exist(order),
-      answers: (address) => this.#target.answers(address),
+      hasStalePods: this.#stalePods.exist(spec),
+      answers: (address) => this.#serverToJoin.answers(address),
     })
-    if (why === null) return null
-    await this.#distro.check(order, machine)
-    await checkCgroups(order, last.started, program, this.#distro)
-    if (order.role === 'server') await this.#distro.renewToken(order)
-    return why
+    if (reason === null) return null
+
+    await this.#distro.check(spec, machine)
+    await checkCgroups(spec, previousStart.started, program, this.#distro)
+    if (spec.role === 'server') await this.#distro.renewToken(spec)
+    return reason
   }
 
-  async start(order: KubernetesOrder, wanted: DesiredProgramStart): Promise<Launch | null> {
-    const { machine, target, version, started, program } = wanted
+  async start(spec: KubernetesOrder, desired: DesiredBinaryStart): Promise<Launch | null> {
+    const { machine, target, version, started, program } = desired
     const { state } = this.#paths
     const { loop } = this.#reconciler
     if (program === null) return null
+
     if ((await fileIdentity(program.path)) !== program.identity) {
       this.#preparations.forget()
       return null
     }
-    await this.#distro.check(order, machine)
-    if (machine.interface === null) throw addressMissing(this.kind, order.self.address)
+
+    await this.#distro.check(spec, machine)
+    if (machine.interface === null) throw addressMissing(this.kind, spec.self.address)
     const { hasLog } = this.readData()
-    if (order.action === 'initialise' && !hasLog) checkClock(this.kind)
-    this.#target.check(order, target, hasLog)
-    await this.#distro.checkPorts(order)
-    await runHooks('before', this.#options.hooks, order, state)
-    loop.throwIfSuperseded(order)
+    if (spec.action === 'initialise' && !hasLog) checkClock(this.kind)
+    this.#serverToJoin.check(spec, target, hasLog)
+    await this.#distro.checkPorts(spec)
+
+    await runHooks('before', this.#options.hooks, spec, state)
+    loop.throwIfSuperseded(spec)
     await this.#clearManifests()
-    await this.#writeFiles(order, wanted)
-    const binary = await this.#repairAndInstall(order, program)
-    await this.#stalePods.clear(order, () => this.#stopPods(order, wanted))
-    const isJoiningWithoutData = order.action === 'join' && !hasLog && target !== null
-    if (isJoiningWithoutData && (await this.#distro.removeStaleLearner?.(order, target)) === true) {
-      this.#reconciler.note('datastore.evicted', { name: order.self.name })
+    await this.#writeFiles(spec, desired)
+    const binary = await this.#repairAndInstall(spec, program)
+    await this.#stalePods.clear(spec, () => this.#stopPods(spec, desired))
+
+    const isJoiningWithoutData = spec.action === 'join' && !hasLog && target !== null
+    if (isJoiningWithoutData && (await this.#distro.removeStaleLearner?.(spec, target)) === true) {
+      this.#reconciler.note('datastore.evicted', { name: spec.self.name })
     }
-    const isNew = order.action === 'initialise' && !hasLog && !order.settings.external
-    loop.throwIfSuperseded(order)
-    const ran = artefactsToNote(order.settings, readStarted(state), this.#supply?.checksumFor(order.settings))
-    if (isNew) {
+
+    const isNewCluster = spec.action === 'initialise' && !hasLog && !spec.settings.external
+    loop.throwIfSuperseded(spec)
+    const artefacts = artefactsToNote(
+      spec.settings,
+      readStarted(state),
+      this.#supply?.checksumFor(spec.settings),
+    )
+
+    if (isNewCluster) {
       await beginBootstrap(this.#paths)
       await this.#distro.createAuthorities?.()
     }
+
     await makeDirectoryDurably(state)
     const { outbound = {} } = this.#options
-    const proxy = runtimeProxyDigest(outbound, order)
-    const substitute = wanted.isSubstitute ? { isSubstitute: true as const } : {}
-    await noteStart(state, order, { ...started, ...ran, ...substitute, proxy, k3s: program.version })
-    await this.#certificates.noteStart(order)
+    const proxy = runtimeProxyDigest(outbound, spec)
+    const substitute = desired.isSubstitute ? { isSubstitute: true as const } : {}
+    await noteStart(state, spec, { ...started, ...artefacts, ...substitute, proxy, k3s: program.version })
+    await this.#certificates.noteStart(spec)
+
     this.#readyAt = Number.NEGATIVE_INFINITY
     this.#wasReady.clear()
     this.#isEnabled = false
-    this.#isRenewed = false
-    this.#isSynced = false
+    this.#usesCurrentToken = false
+    this.#areKeysFlushed = false
     this.#outputErrors.forget()
     this.close()
-    const launch = this.#distro.launch(order, { machine, target, version, isNew })
-    const environment = { ...launch.environment, ...runtimeVariables(outbound, order, machine) }
+
+    const launch = this.#distro.launch(spec, { machine, target, version, isNew: isNewCluster })
+    const environment = { ...launch.environment, ...runtimeVariables(outbound, spec, machine) }
     return { ...launch, environment, binary }
   }
 
   // --- Monitoring and membership ---
 
-  async observe(order: KubernetesOrder): Promise<ClusterObservation> {
+  async observe(spec: KubernetesOrder): Promise<ClusterObservation> {
     const pods = (await this.#distro.restartStrandedPods?.()) ?? 0
     if (pods > 0) this.#reconciler.note('pods.readdressed', { pods })
-    const observed = await this.#withUnreadyPart(order, await this.#distro.observe(order))
+    const observed = await this.#withUnreadyPart(spec, await this.#distro.observe(spec))
     // Flush keys and certificates before first reporting this member as healthy, because the cluster then relies on it.
-    if (!this.#isSynced && isHealthy(order, observed)) {
-      if (order.action !== 'run') await this.#distro.sync()
+    if (!this.#areKeysFlushed && isHealthy(spec, observed)) {
+      if (spec.action !== 'run') await this.#distro.sync()
       await finishBootstrap(this.#paths)
-      this.#isSynced = true
+      this.#areKeysFlushed = true
     }
-    if (!isRestoring(order)) return observed
+    if (!isRestoring(spec)) return observed
     const api = observed.apiReady ? this.#distro.currentApi() : null
-    const isAnnotated = api !== null && (await this.#restoredNodes.annotate(order, api, performance.now()))
+    const isAnnotated = api !== null && (await this.#restoredNodes.annotate(spec, api, performance.now()))
     // Reporting a cluster ID tells the other machines that the restore has finished. Report none until the restored
     // Nodes have the annotation that muster later uses to find and delete obsolete Nodes.
     return isAnnotated ? observed : { ...observed, clusterId: null }
   }
 
-  async #withUnreadyPart(order: KubernetesOrder, observed: ClusterObservation): Promise<ClusterObservation> {
-    const hasNode = this.#distro.hasNode(order)
-    if (isReady(order, observed, hasNode)) {
+  async #withUnreadyPart(spec: KubernetesOrder, observed: ClusterObservation): Promise<ClusterObservation> {
+    const hasNode = this.#distro.hasNode(spec)
+    if (isReady(spec, observed, hasNode)) {
       await this.#wasReady.set()
       return observed
     }
+
     // A kubelet adopts a terminating Node, and so needs the same restart as after the deletion of a ready Node.
-    if (order.role === 'agent' && observed.self?.isTerminating === true) await this.#wasReady.set()
+    if (spec.role === 'agent' && observed.self?.isTerminating === true) await this.#wasReady.set()
     if (!this.#wasReady.isSet) return observed
-    const unready = { ...observed, unready: unreadyPart(order, observed) }
-    const isDeleted = hasNode && (await isNodeDeleted(order, unready, this.#distro.currentApi()))
-    return isDeleted ? { ...unready, restartToRegister: restartToRegister(order) } : unready
+
+    const unready = { ...observed, unready: unreadyPart(spec, observed) }
+    const isDeleted = hasNode && (await isNodeDeleted(spec, unready, this.#distro.currentApi()))
+    return isDeleted ? { ...unready, restartToRegister: restartToRegister(spec) } : unready
   }
 
-  wrongCluster(order: KubernetesOrder, found: string, recorded: string): DatastoreError {
-    return wrongCa(order, found, recorded)
+  wrongCluster(spec: KubernetesOrder, reportedId: string, recordedId: string): DatastoreError {
+    return wrongCa(spec, reportedId, recordedId)
   }
 
   async promote(
     _order: KubernetesOrder,
-    { target }: DesiredProgramStart,
+    { target }: DesiredBinaryStart,
     observed: ClusterObservation,
   ): Promise<boolean> {
     return target !== null && this.#distro.promote(observed, target)
   }
 
   async whyEnd(
-    order: KubernetesOrder,
-    wanted: DesiredProgramStart,
+    spec: KubernetesOrder,
+    desired: DesiredBinaryStart,
     observed: ClusterObservation,
   ): Promise<string | null> {
-    const isAgent = order.role === 'agent'
-    if (order.action !== 'reset' && (await this.#certificates.mustRestart(order))) {
+    const isAgent = spec.role === 'agent'
+
+    if (spec.action !== 'reset' && (await this.#certificates.mustRestart(spec))) {
       return 'its certificates are not valid by this machine’s clock, and a start renews them'
     }
-    if (!isAgent && this.#hang.isHung(observed, performance.now())) {
+    if (!isAgent && this.#hangWatch.isHung(observed, performance.now())) {
       return 'it hangs: neither its API nor its datastore has answered for minutes'
     }
-    if (wanted.program !== null) await this.#updateFiles(order, wanted, wanted.program)
-    if (!this.#isRenewed && (isAgent || isHealthy(order, observed))) {
-      this.#isRenewed = isAgent || (await this.#distro.renewToken(order))
-      if (!this.#isRenewed) return 'it restarts with its new token'
+
+    if (desired.program !== null) await this.#updateFiles(spec, desired, desired.program)
+    if (!this.#usesCurrentToken && (isAgent || isHealthy(spec, observed))) {
+      this.#usesCurrentToken = isAgent || (await this.#distro.renewToken(spec))
+      if (!this.#usesCurrentToken) return 'it restarts with its new token'
     }
-    if (isReady(order, observed, this.#distro.hasNode(order))) {
-      this.#firstExit = null
+
+    if (isReady(spec, observed, this.#distro.hasNode(spec))) {
+      this.#firstExitMessage = null
       this.#outputErrors.forget()
       return null
     }
+
     if (observed.restartToRegister !== undefined) {
-      if (observed.restartToRegister === 'at-once' || order.mayRestart) {
+      if (observed.restartToRegister === 'at-once' || spec.mayRestart) {
         return 'its Node was deleted, and a start registers the Node again'
       }
       this.#reconciler.loop.addProblem(nodeDeleted(this.kind, observed.restartToRegister === 'under-lock'))
     }
+
     const reason = await this.#outputErrors.read(this.service, performance.now())
-    if (reason !== null && isTokenError(reason) && isAgent && order.otherAgentSecret !== null) {
+    if (reason !== null && isTokenError(reason) && isAgent && spec.otherAgentSecret !== null) {
       this.#tokens.switchToken()
       return 'the servers refuse its token, so it tries the other one'
     }
@@ -464,7 +509,8 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
     if (reason?.cause === 'expired-port' && observed.memberState === 'unknown') {
       return 'it has renewed its certificate, but still serves the expired certificate'
     }
-    const problem = reason && this.#distro.exitProblem(reason, STILL_RUNS, FAILURES_SHOWN, order)
+
+    const problem = reason && this.#distro.exitProblem(reason, STILL_RUNS, FAILURES_SHOWN, spec)
     const { loop } = this.#reconciler
     // k3s or k0s is still running and may recover, so report its logged error as a warning, which fails no rollout.
     if (problem !== null) {
@@ -472,52 +518,56 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
     }
     // Keep reporting why k3s or k0s last exited, so that a crash loop halts a rollout. The report ends when the node is
     // ready or, during a join, when the local etcd responds.
-    else if (!(order.action === 'join' && observed.memberState !== 'unknown')) {
+    else if (!(spec.action === 'join' && observed.memberState !== 'unknown')) {
       loop.addProblem(this.service.failure)
     }
     return null
   }
 
-  isJoined(order: KubernetesOrder, observed: ClusterObservation): boolean {
-    return order.role === 'agent' ? this.isReady(order, observed) : isHealthy(order, observed)
+  isJoined(spec: KubernetesOrder, observed: ClusterObservation): boolean {
+    return spec.role === 'agent' ? this.isReady(spec, observed) : isHealthy(spec, observed)
   }
 
   async maintain(
-    order: KubernetesOrder,
-    wanted: DesiredProgramStart,
+    spec: KubernetesOrder,
+    desired: DesiredBinaryStart,
     observed: ClusterObservation,
   ): Promise<boolean> {
-    const { program } = wanted
+    const { program } = desired
+
     if (!this.#isEnabled && program !== null) {
-      this.#reconciler.loop.throwIfSuperseded(order)
-      await this.service.enable(await this.#nextLaunch(order, wanted, program))
+      this.#reconciler.loop.throwIfSuperseded(spec)
+      await this.service.enable(await this.#nextLaunch(spec, desired, program))
       this.#isEnabled = true
     }
-    await this.#shared.offer(this.#distro.sharedFiles(order))
-    if (this.isReady(order, observed)) await runHooks('after', this.#options.hooks, order, this.#paths.state)
-    if (order.role === 'server' && observed.apiReady) await this.#maintainCluster(order, observed, program)
-    return order.evict.length > 0 || order.gone.length > 0
+
+    await this.#sharedFiles.offer(this.#distro.sharedFiles(spec))
+    if (this.isReady(spec, observed)) await runHooks('after', this.#options.hooks, spec, this.#paths.state)
+    if (spec.role === 'server' && observed.apiReady) await this.#maintainCluster(spec, observed, program)
+    return spec.evict.length > 0 || spec.gone.length > 0
   }
 
   onExit(): void {
     this.#wasReady.clear()
     this.close()
-    this.#target.askAgain()
+    this.#serverToJoin.askAgain()
   }
 
   close(): void {
-    this.#hang.forget()
+    this.#hangWatch.forget()
     this.#distro.close()
   }
 
   // --- Status reporting ---
 
-  isHealthy(order: KubernetesOrder, observed: ClusterObservation): boolean {
-    return isHealthy(order, observed)
+  isHealthy(spec: KubernetesOrder, observed: ClusterObservation): boolean {
+    return isHealthy(spec, observed)
   }
 
-  isReady(order: KubernetesOrder, observed: ClusterObservation): boolean {
-    return this.#isRenewed && !awaitsRebuild(order) && isReady(order, observed, this.#distro.hasNode(order))
+  isReady(spec: KubernetesOrder, observed: ClusterObservation): boolean {
+    return (
+      this.#usesCurrentToken && !awaitsRebuild(spec) && isReady(spec, observed, this.#distro.hasNode(spec))
+    )
   }
 
   version(): string | null {
@@ -528,45 +578,45 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
     const { state } = this.#paths
     return {
       revision: readStarted(state)?.revision ?? null,
-      prepared: this.#prepared,
+      prepared: this.#preparedRevision,
       snapshot: readSnapshot(state),
     }
   }
 
   readinessProblems(
-    order: KubernetesOrder,
+    spec: KubernetesOrder,
     observed: ClusterObservation,
-    shown: readonly HostProblem[],
+    displayedProblems: readonly HostProblem[],
   ): HostProblem[] {
     const { isRunning } = this.service
-    const hasNode = this.#distro.hasNode(order)
-    return readinessProblems(order, {
+    const hasNode = this.#distro.hasNode(spec)
+    return readinessProblems(spec, {
       observed,
       isRunning,
-      unreachable: this.#target.unreachable,
-      told: shown,
+      unreachable: this.#serverToJoin.unreachable,
+      told: displayedProblems,
       hasNode,
     })
   }
 
   // --- API requests ---
 
-  async kubeconfig(order: KubernetesOrder | null, address: string): Promise<string> {
-    if (order === null) throw notServingYet(this.kind)
-    const machine = readMachineNetwork(order.self.address, this.#options.memberAddresses?.())
+  async kubeconfig(spec: KubernetesOrder | null, address: string): Promise<string> {
+    if (spec === null) throw notServingYet(this.kind)
+    const machine = readMachineNetwork(spec.self.address, this.#options.memberAddresses?.())
     return kubeconfig(
       address,
-      order,
+      spec,
       machine,
       await this.#distro.adminCredentials(),
       this.#options.clusterName,
     )
   }
 
-  async save(order: KubernetesOrder, directory: string): Promise<DatastoreSnapshot> {
-    const program = order.settings.external ? null : this.#programFor(order)
+  async save(spec: KubernetesOrder, directory: string): Promise<DatastoreSnapshot> {
+    const program = spec.settings.external ? null : this.#binaryFor(spec)
     if (program === null) throw nothingToSave()
-    return this.#distro.save(order, program, directory, PATH)
+    return this.#distro.save(spec, program, directory, PATH)
   }
 
   async checkBackup(backup: OpenedBackup): Promise<void> {
@@ -574,22 +624,23 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
   }
 
   async offerProgram(
-    order: KubernetesOrder | null,
+    spec: KubernetesOrder | null,
     { kind, arch, version }: ProgramRequest,
   ): Promise<ProgramOffer | null> {
-    if (order?.role !== 'server' || order.kind !== kind || arch !== ownArchitecture()) return null
+    if (spec?.role !== 'server' || spec.kind !== kind || arch !== ownArchitecture()) return null
 
-    const fits = ({ program }: PreparedProgram): boolean =>
+    const hasRequestedVersion = ({ program }: PreparedProgram): boolean =>
       program !== null && (version === null || program.version === version)
 
-    const program = this.#preparationsFor(order).find(fits)?.program ?? null
+    const program = this.#preparationsFor(spec).find(hasRequestedVersion)?.program ?? null
     const sha256 = program && (await this.#checksums.sha256(program.path))
     // Do not offer a binary that was replaced after its version was checked.
     if (program === null || sha256 === null || (await fileIdentity(program.path)) !== program.identity) {
       return null
     }
+
     this.#offeredSha256 = sha256
-    await this.#shared.offer([{ sha256, path: program.path }])
+    await this.#sharedFiles.offer([{ sha256, path: program.path }])
     return { version: program.version, sha256 }
   }
 
@@ -603,22 +654,31 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
     this.#supply?.stop()
   }
 
-  #preparationsFor(order: KubernetesOrder): PreparedProgram[] {
-    const { kind, settings, prepare } = order
-    const last = readStarted(this.#paths.state)
-    if (this.#supply?.mustChooseAgain(order) === true) this.#preparations.forget()
-    const again = this.#fallback.hasRefused && last !== null ? [{ ...settings, version: last.k3s }] : []
-    const replacements = [settings, prepare.settings].map((each) => this.#replacementFor(each))
-    const substitutes = replacements.flatMap((each) => each?.substitute ?? [])
-    const all = this.#preparations.want(
-      [settings, prepare.settings, ...again, ...substitutes],
+  #preparationsFor(spec: KubernetesOrder): PreparedProgram[] {
+    const { kind, settings, prepare } = spec
+    const previousStart = readStarted(this.#paths.state)
+    if (this.#supply?.mustChooseAgain(spec) === true) this.#preparations.forget()
+
+    const previousSettings =
+      this.#fallback.hasRefused && previousStart !== null ? [{ ...settings, version: previousStart.k3s }] : []
+    const replacements = [settings, prepare.settings].map((revisionSettings) =>
+      this.#replacementFor(revisionSettings),
+    )
+    const substitutes = replacements.flatMap((replacement) => replacement?.substitute ?? [])
+    const preparations = this.#preparations.want(
+      [settings, prepare.settings, ...previousSettings, ...substitutes],
       performance.now(),
     )
-    return all.slice(0, 2).map((prepared, at) => {
-      const revision = at === 0 ? order : prepare
-      const isOfSystem = last !== null && revision.settings.version === null
-      const instead = isOfSystem ? this.#fallback.inPlaceOf(prepared, all[2], last) : null
-      return instead ?? replacements[at]?.prepared ?? unlessOlderMinor(kind, prepared, revision, last)
+
+    return preparations.slice(0, 2).map((prepared, index) => {
+      const revision = index === 0 ? spec : prepare
+      const usesOsBinary = previousStart !== null && revision.settings.version === null
+      const fallback = usesOsBinary
+        ? this.#fallback.inPlaceOf(prepared, preparations[2], previousStart)
+        : null
+      return (
+        fallback ?? replacements[index]?.prepared ?? unlessOlderMinor(kind, prepared, revision, previousStart)
+      )
     })
   }
 
@@ -634,49 +694,65 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
     )
   }
 
-  #programFor(order: KubernetesOrder): InstalledProgram | null {
-    return this.#preparationsFor(order)[0]?.program ?? null
+  #binaryFor(spec: KubernetesOrder): InstalledProgram | null {
+    return this.#preparationsFor(spec)[0]?.program ?? null
   }
 
-  #kept(order: KubernetesOrder): string[] {
-    const shared = this.#distro.sharedFiles(order).map(({ sha256 }) => sha256)
-    const given = this.#offeredSha256 === null ? [] : [this.#offeredSha256]
-    const named = keptArtefacts([order.settings, order.prepare.settings], readStarted(this.#paths.state))
-    return [...named, ...shared, ...given, ...(this.#supply?.kept(order) ?? [])]
+  #checksumsToKeep(spec: KubernetesOrder): string[] {
+    const sharedChecksums = this.#distro.sharedFiles(spec).map(({ sha256 }) => sha256)
+    const offeredChecksums = this.#offeredSha256 === null ? [] : [this.#offeredSha256]
+    const configuredChecksums = keptArtefacts(
+      [spec.settings, spec.prepare.settings],
+      readStarted(this.#paths.state),
+    )
+    return [
+      ...configuredChecksums,
+      ...sharedChecksums,
+      ...offeredChecksums,
+      ...(this.#supply?.kept(spec) ?? []),
+    ]
   }
 
-  async #repairAndInstall(order: KubernetesOrder, program: InstalledProgram): Promise<string> {
-    const own = await this.#distro.repair(program.version)
-    const torn = [...own, ...(await removeBlankCniState(this.#options.root))]
-    if (torn.length > 0) this.#reconciler.note('datastore.repaired', { torn: torn.join(' ') })
-    return this.#install(order, program)
+  async #repairAndInstall(spec: KubernetesOrder, program: InstalledProgram): Promise<string> {
+    const repairedPaths = await this.#distro.repair(program.version)
+    const discardedPaths = [...repairedPaths, ...(await removeBlankCniState(this.#options.root))]
+    if (discardedPaths.length > 0)
+      this.#reconciler.note('datastore.repaired', { torn: discardedPaths.join(' ') })
+    return this.#install(spec, program)
   }
 
-  async #stopPods(order: KubernetesOrder, { machine }: StartContext): Promise<void> {
+  async #stopPods(spec: KubernetesOrder, { machine }: StartContext): Promise<void> {
     // Tests run muster with a root directory other than `/`. Do nothing in that case, so that a test never stops the
     // host's real containers or deletes its network interfaces.
-    if (this.#options.root !== '/' || !this.#distro.hasNode(order)) return
-    this.#reconciler.loop.throwIfSuperseded(order)
-    const pods = await stopContainers()
-    await resetPodNetwork(this.#distro.podNetworkState(order, machine))
-    this.#reconciler.note('pods.stopped', { pods, epoch: order.epoch })
+    if (this.#options.root !== '/' || !this.#distro.hasNode(spec)) return
+
+    this.#reconciler.loop.throwIfSuperseded(spec)
+    const stoppedPods = await stopContainers()
+    await resetPodNetwork(this.#distro.podNetworkState(spec, machine))
+    this.#reconciler.note('pods.stopped', { pods: stoppedPods, epoch: spec.epoch })
   }
 
-  #install(order: KubernetesOrder, program: InstalledProgram): Promise<string> {
-    return install(program, this.#paths, new Set(this.#kept(order)))
+  #install(spec: KubernetesOrder, program: InstalledProgram): Promise<string> {
+    return install(program, this.#paths, new Set(this.#checksumsToKeep(spec)))
   }
 
   /** Keeps the configuration files current while k3s or k0s runs, because the service manager may restart it. */
-  async #updateFiles(order: KubernetesOrder, wanted: DesiredStart, program: InstalledProgram): Promise<void> {
-    await this.#writeFiles(order, wanted)
-    const last = readStarted(this.#paths.state)
-    if (last === null || last.revision === order.revision || last.k3s !== program.version) return
+  async #updateFiles(spec: KubernetesOrder, desired: DesiredStart, program: InstalledProgram): Promise<void> {
+    await this.#writeFiles(spec, desired)
+
+    const previousStart = readStarted(this.#paths.state)
+    if (
+      previousStart === null ||
+      previousStart.revision === spec.revision ||
+      previousStart.k3s !== program.version
+    )
+      return
     // Record the new settings revision as applied without a restart, because it changes nothing for this node.
-    await writeStarted(this.#paths.state, { ...last, revision: wanted.started.revision })
+    await writeStarted(this.#paths.state, { ...previousStart, revision: desired.started.revision })
   }
 
-  async #writeFiles(order: KubernetesOrder, wanted: DesiredStart): Promise<void> {
-    await this.#distro.writeFiles(this.#tokens.orderWithToken(order), wanted)
+  async #writeFiles(spec: KubernetesOrder, desired: DesiredStart): Promise<void> {
+    await this.#distro.writeFiles(this.#tokens.orderWithToken(spec), desired)
   }
 
   /**
@@ -689,32 +765,35 @@ export class KubernetesBackend implements DatastoreBackend<KubernetesOrder, Desi
 
   /** Builds the command with which the service starts k3s or k0s after a reboot. It never creates a new cluster. */
   async #nextLaunch(
-    order: KubernetesOrder,
-    wanted: DesiredStart,
+    spec: KubernetesOrder,
+    desired: DesiredStart,
     program: InstalledProgram,
   ): Promise<Launch> {
-    const binary = await this.#install(order, program)
-    return { ...this.#distro.launch(order, { ...wanted, isNew: false }), binary, extra: [] }
+    const binary = await this.#install(spec, program)
+    return { ...this.#distro.launch(spec, { ...desired, isNew: false }), binary, extra: [] }
   }
 
   async #maintainCluster(
-    order: KubernetesOrder,
+    spec: KubernetesOrder,
     observed: ClusterObservation,
     program: InstalledProgram | null,
   ): Promise<void> {
-    const { note } = this.#reconciler
+    const { note: logEvent } = this.#reconciler
+
     const api = this.#distro.currentApi()
     const now = performance.now()
-    const lost = api === null ? [] : await this.#restoredNodes.release(order, observed.nodes, api, now)
-    const gone = [...new Set([...order.gone, ...lost])]
-    for (const { event, name } of await this.#distro.removeDepartedNodes({ ...order, gone }, observed, now)) {
-      note(event, { name })
+    const lostNodes = api === null ? [] : await this.#restoredNodes.release(spec, observed.nodes, api, now)
+    const gone = [...new Set([...spec.gone, ...lostNodes])]
+    for (const { event, name } of await this.#distro.removeDepartedNodes({ ...spec, gone }, observed, now)) {
+      logEvent(event, { name })
     }
-    for (const name of await this.#distro.syncLabels(order, observed)) note('node.marked', { name })
-    const { snapshot, settings } = order
+
+    for (const name of await this.#distro.syncLabels(spec, observed)) logEvent('node.marked', { name })
+
+    const { snapshot, settings } = spec
     if (snapshot === null || settings.external || program === null) return
     // Skip the backup during a token rotation, because a k3s backup from that time could not be restored.
-    if (order.renews && readSnapshot(this.#paths.state) !== snapshot) await this.#options.backUp?.(snapshot)
+    if (spec.renews && readSnapshot(this.#paths.state) !== snapshot) await this.#options.backUp?.(snapshot)
     await this.#distro.ensureSnapshot(snapshot, program, PATH)
   }
 }

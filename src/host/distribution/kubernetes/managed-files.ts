@@ -16,44 +16,50 @@ export async function writeIfChanged(path: string, text: string, mode = 0o600): 
   return true
 }
 
-export async function moveForeignAside(path: string, isOurs: (text: string) => boolean): Promise<void> {
-  const found = await readIfExists(path)
-  if (found !== null && !isOurs(found)) await rename(path, besideName(path))
+/** Renames an existing file that muster did not generate, so that muster does not overwrite it. */
+export async function moveForeignAside(path: string, isManaged: (text: string) => boolean): Promise<void> {
+  const text = await readIfExists(path)
+  if (text !== null && !isManaged(text)) await rename(path, backupPathOf(path))
 }
 
-const besideName = (path: string): string => `${path}.before-muster`
+const backupPathOf = (path: string): string => `${path}.before-muster`
 
 export async function movedFileWarnings(kind: KubernetesKind, path: string): Promise<HostProblem[]> {
-  const beside = besideName(path)
-  return (await readIfExists(beside)) === null ? [] : [fileMovedAside(kind, beside)]
+  const backupPath = backupPathOf(path)
+  return (await readIfExists(backupPath)) === null ? [] : [fileMovedAside(kind, backupPath)]
 }
 
 /** Deletes the file only if muster generated it. Returns whether the file was deleted. */
-export async function removeManagedFile(path: string, isOurs: (text: string) => boolean): Promise<boolean> {
-  const found = await readIfExists(path)
-  if (found === null || !isOurs(found)) return false
+export async function removeManagedFile(
+  path: string,
+  isManaged: (text: string) => boolean,
+): Promise<boolean> {
+  const text = await readIfExists(path)
+  if (text === null || !isManaged(text)) return false
   await rm(path)
   return true
 }
 
 /** A file that changed this recently could change again without getting a new timestamp. */
-const SETTLED_MS = 3_000
-const texts = new Map<string, { readonly identity: string; readonly text: string }>()
+const SETTLED_AFTER_MS = 3_000
+const textCache = new Map<string, { readonly identity: string; readonly text: string }>()
 
 /** Reads a small file. Each poll needs dozens of them, so the text is kept until the file changes. */
 export async function readIfExists(path: string): Promise<string | null> {
   try {
-    const found = statSync(path, { throwIfNoEntry: false })
-    const identity = [found?.dev, found?.ino, found?.size, found?.ctimeMs].join()
-    const kept = texts.get(path)
-    if (kept?.identity === identity) return kept.text
-    texts.delete(path)
-    if (found === undefined) return null
-    const isSettled = Math.abs(Date.now() - found.ctimeMs) > SETTLED_MS
+    const stats = statSync(path, { throwIfNoEntry: false })
+    const identity = [stats?.dev, stats?.ino, stats?.size, stats?.ctimeMs].join()
+    const cached = textCache.get(path)
+    if (cached?.identity === identity) return cached.text
+
+    textCache.delete(path)
+    if (stats === undefined) return null
+
+    const isSettled = Math.abs(Date.now() - stats.ctimeMs) > SETTLED_AFTER_MS
     const text = await readFile(path, 'utf8')
     // Files in /proc and /sys change without a new timestamp, and report a false size.
-    if (isSettled && text !== '' && Buffer.byteLength(text) === found.size) {
-      texts.set(path, { identity, text })
+    if (isSettled && text !== '' && Buffer.byteLength(text) === stats.size) {
+      textCache.set(path, { identity, text })
     }
     return text
   } catch (error) {

@@ -13,6 +13,7 @@ export function parseResponse<T>(schema: z.ZodType<T>, body: string): T {
   const value = jsonOrNull(body)
   const parsed = value === null ? null : schema.safeParse(value)
   if (parsed?.success) return parsed.data
+
   const message = parsed === null ? 'the API server’s response is not JSON' : z.prettifyError(parsed.error)
   throw new KubernetesApiError('MUSTER_E_KUBERNETES_MALFORMED', message, null)
 }
@@ -33,18 +34,18 @@ export interface ListOptions {
 }
 
 /** The number of objects per page. A page of a few megabytes is parsed without delaying the daemon's heartbeats. */
-const PAGE_ITEMS = 250
+const PAGE_SIZE = 250
 /** The maximum number of pages in a list. It allows for 150,000 pods, the most that Kubernetes supports. */
 const PAGES_MAX = 600
 
 /** The page schema for each item schema. zod compiles a schema on its first use, which costs more than a short list. */
 const pageSchemas = new WeakMap<z.ZodType, z.ZodType>()
 
-const pageSchemaOf = <T>(item: z.ZodType<T>) =>
+const pageSchemaOf = <T>(itemSchema: z.ZodType<T>) =>
   z
     .object({
       metadata: pageMetadataSchema,
-      items: z.array(item).nullish(),
+      items: z.array(itemSchema).nullish(),
     })
     .refine(
       ({ metadata, items }) => metadata !== undefined || items !== undefined,
@@ -59,19 +60,22 @@ const pageMetadataSchema = z
 export const listObjects = async <T>(
   api: Requests,
   path: string,
-  item: z.ZodType<T>,
+  itemSchema: z.ZodType<T>,
   options?: ListOptions,
-): Promise<T[]> => (await listWithVersion(api, path, item, options)).items
+): Promise<T[]> => (await listWithVersion(api, path, itemSchema, options)).items
 
 /** Like `listObjects`, but also returns the resource version at which a watch can continue. */
 export async function listWithVersion<T>(
   api: Requests,
   path: string,
-  item: z.ZodType<T>,
-  { isRequired = false, limit = PAGE_ITEMS, ...selectors }: ListOptions = {},
+  itemSchema: z.ZodType<T>,
+  { isRequired = false, limit = PAGE_SIZE, ...selectors }: ListOptions = {},
 ): Promise<{ readonly items: T[]; readonly version: string | null }> {
-  const schema = (pageSchemas.get(item) ?? pageSchemaOf(item)) as ReturnType<typeof pageSchemaOf<T>>
-  pageSchemas.set(item, schema)
+  const schema = (pageSchemas.get(itemSchema) ?? pageSchemaOf(itemSchema)) as ReturnType<
+    typeof pageSchemaOf<T>
+  >
+  pageSchemas.set(itemSchema, schema)
+
   const items: T[] = []
   const query = new URLSearchParams({ ...selectors, limit: String(limit) })
   for (let pages = 0; pages < PAGES_MAX; pages++) {
@@ -79,7 +83,7 @@ export async function listWithVersion<T>(
     const page = isRequired
       ? parseResponse(schema, await api.request('GET', url))
       : await readObject(api, url, schema)
-    for (const each of page?.items ?? []) items.push(each)
+    for (const item of page?.items ?? []) items.push(item)
     if (!page?.metadata?.continue) return { items, version: page?.metadata?.resourceVersion || null }
     query.set('continue', page.metadata.continue)
   }

@@ -16,23 +16,28 @@ export async function readCredentials(
 }
 
 export async function observeEtcd(
-  order: KubernetesOrder,
+  spec: KubernetesOrder,
   etcd: EtcdClient | null,
   nodeOf: (member: string) => string,
-  early?: () => Promise<'voter' | 'learner' | null>,
+  readEarlyRole?: () => Promise<'voter' | 'learner' | null>,
 ): Promise<EtcdObservation> {
   if (etcd === null) return ETCD_UNOBSERVED
-  const { self, members, servers, gone, evict } = order
-  const known = [self, ...members, ...servers]
+
+  const { self, members, servers, gone, evict } = spec
+  const knownMembers = [self, ...members, ...servers]
   const addresses = {
     own: urlOf('127.0.0.1', ETCD_CLIENT_PORT),
     address: self.address,
     clientPort: ETCD_CLIENT_PORT,
     others: members.map(({ address }) => address),
     nodeOf: (member: EtcdMember) =>
-      nodeOfMember(member, member.name === '' ? null : nodeOf(member.name), known, [...gone, ...evict]),
+      nodeOfMember(member, member.name === '' ? null : nodeOf(member.name), knownMembers, [
+        ...gone,
+        ...evict,
+      ]),
   }
-  return observeMembers(etcd, addresses, early)
+
+  return observeMembers(etcd, addresses, readEarlyRole)
 }
 
 /** Returns null on any API error, including timeouts. */

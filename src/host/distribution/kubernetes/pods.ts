@@ -10,21 +10,21 @@ export const podPath = (pod: ObjectName): string => pathOf('/api/v1', 'pods', po
 
 export type PodListOptions = ListOptions & { readonly namespace?: string }
 
-function listAs<T>(
+function listPodsWithSchema<T>(
   api: Requests,
   { namespace, ...options }: PodListOptions,
-  item: z.ZodType<T>,
+  itemSchema: z.ZodType<T>,
 ): Promise<T[]> {
   const scope = namespace === undefined ? '' : `/namespaces/${encodeURIComponent(namespace)}`
-  return listObjects(api, `/api/v1${scope}/pods`, item, options)
+  return listObjects(api, `/api/v1${scope}/pods`, itemSchema, options)
 }
 
 /** Lists pods and converts each page as it arrives, so that a large list keeps only the results in memory. */
 export const mapPods = <T>(api: Requests, options: PodListOptions, convert: (pod: Pod) => T): Promise<T[]> =>
-  listAs(api, options, podSchema.transform(convert))
+  listPodsWithSchema(api, options, podSchema.transform(convert))
 
 export const listPods = (api: Requests, options: PodListOptions): Promise<Pod[]> =>
-  listAs(api, options, podSchema)
+  listPodsWithSchema(api, options, podSchema)
 
 /** Returns the pod's PersistentVolumeClaims as `namespace/name`. */
 export const claimsOf = ({ metadata, spec }: Pod): string[] =>
@@ -37,9 +37,12 @@ export const claimsOf = ({ metadata, spec }: Pod): string[] =>
  * a pod without a controller would be lost. Static pods and pods without a controller restart after the reboot.
  */
 export const isDrainable = ({ metadata, isFinished, controller }: Pod): boolean =>
-  !(MIRROR in metadata.annotations) && !isFinished && controller !== null && controller.kind !== 'DaemonSet'
+  !(MIRROR_POD_ANNOTATION in metadata.annotations) &&
+  !isFinished &&
+  controller !== null &&
+  controller.kind !== 'DaemonSet'
 
-const MIRROR = 'kubernetes.io/config.mirror'
+const MIRROR_POD_ANNOTATION = 'kubernetes.io/config.mirror'
 
 /** Evicts a pod. Returns the reason for a refusal, such as a disruption budget, or null if it is evicted or gone. */
 export async function evictPod(

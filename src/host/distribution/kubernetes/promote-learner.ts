@@ -10,10 +10,10 @@ import { ETCD_CLIENT_PORT } from './paths.ts'
 export async function promoteLearner(
   observed: ClusterObservation,
   etcd: Pick<EtcdClient, 'promote'>,
-  through: string,
+  voterAddress: string,
 ): Promise<boolean> {
   try {
-    return await promote(etcd, urlOf(through, ETCD_CLIENT_PORT), observed)
+    return await promote(etcd, urlOf(voterAddress, ETCD_CLIENT_PORT), observed)
   } catch (error) {
     if (error instanceof DatastoreError) return false
     throw error

@@ -7,8 +7,8 @@ export class ReadyMarker {
   readonly #path: string
   #isSet: boolean
 
-  constructor(run: string) {
-    this.#path = join(run, 'was-ready')
+  constructor(runDirectory: string) {
+    this.#path = join(runDirectory, 'was-ready')
     this.#isSet = existsSync(this.#path)
   }
 

@@ -8,7 +8,7 @@ export const text = orEmpty(z.string(), () => '')
 /** Parses a timestamp into milliseconds since the epoch, or null if it is absent. */
 export const time = text.transform((timestamp) => Date.parse(timestamp) || null)
 export const stringMap = orEmpty(z.record(z.string(), z.string()), (): Record<string, string> => ({}))
-export const listOf = <T>(item: z.ZodType<T>) => orEmpty(z.array(item), (): T[] => [])
+export const listOf = <T>(itemSchema: z.ZodType<T>) => orEmpty(z.array(itemSchema), (): T[] => [])
 
 /** Parses a nested object, such as `status`. An absent object is parsed as `{}`. */
 export const section = <Shape extends z.ZodRawShape>(shape: Shape) =>
@@ -38,8 +38,10 @@ export const conditions = listOf(
 )
 export type Conditions = z.infer<typeof conditions>
 
-export const conditionOf = (all: Conditions, type: string, status?: 'True' | 'False') =>
-  all.find((condition) => condition.type === type && condition.status === (status ?? condition.status))
+export const conditionOf = (conditionList: Conditions, type: string, status?: 'True' | 'False') =>
+  conditionList.find(
+    (condition) => condition.type === type && condition.status === (status ?? condition.status),
+  )
 
 const containers = listOf(
   z.object({

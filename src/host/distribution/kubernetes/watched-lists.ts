@@ -8,25 +8,26 @@ import type * as z from 'zod'
 import type { KubernetesApi } from './api.ts'
 import { listWithVersion } from './objects.ts'
 
-export type ListCollection = <T>(path: string, item: z.ZodType<T>) => Promise<readonly T[]>
+export type ListCollection = <T>(path: string, itemSchema: z.ZodType<T>) => Promise<readonly T[]>
 
 /** An unchanged list is dropped after this time, which also ends the watches that nobody needs any more. */
-const KEEP_MS = 5 * 60_000
+const CACHE_TTL_MS = 5 * 60_000
 
 export function watchedLists(api: Pick<KubernetesApi, 'request' | 'watch'>): ListCollection {
-  const kept = new Map<string, { readonly item: z.ZodType; readonly items: readonly unknown[] }>()
+  const cache = new Map<string, { readonly item: z.ZodType; readonly items: readonly unknown[] }>()
 
   const dropOnChange = async (path: string, version: string): Promise<void> => {
-    for await (const _ of api.watch(path, version, undefined, KEEP_MS)) break
-    kept.delete(path)
+    for await (const _ of api.watch(path, version, undefined, CACHE_TTL_MS)) break
+    cache.delete(path)
   }
 
-  return async <T>(path: string, item: z.ZodType<T>) => {
-    const found = kept.get(path)
-    if (found?.item === item) return found.items as readonly T[]
-    const { items, version } = await listWithVersion(api, path, item)
-    if (version !== null && !kept.has(path)) {
-      kept.set(path, { item, items })
+  return async <T>(path: string, itemSchema: z.ZodType<T>) => {
+    const cached = cache.get(path)
+    if (cached?.item === itemSchema) return cached.items as readonly T[]
+
+    const { items, version } = await listWithVersion(api, path, itemSchema)
+    if (version !== null && !cache.has(path)) {
+      cache.set(path, { item: itemSchema, items })
       void dropOnChange(path, version)
     }
     return items

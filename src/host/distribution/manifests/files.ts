@@ -18,37 +18,42 @@ import { DEFAULT_DATA_DIRECTORY } from '../kubernetes/paths.ts'
 import { replaceFile } from '../kubernetes/program/program.ts'
 
 /** The file name prefix that distinguishes muster's manifests from those of k3s and the user. */
-const PREFIX = 'muster-app-'
+const MANIFEST_PREFIX = 'muster-app-'
 const STACK_FILE = 'manifest.yaml'
 /**
  * The placeholder content of a suspended k0s manifest. k0s rejects this text, and so leaves the app's objects alone. A
  * YAML comment would not work, because k0s would read it as an empty manifest and delete the objects.
  */
-const WITHDRAWN = 'muster holds this manifest back until it knows that it is the newest'
+const WITHDRAWN_TEXT = 'muster holds this manifest back until it knows that it is the newest'
 
 export interface ManifestDirectory {
   readonly kind: KubernetesKind
   readonly path: string
 }
 
-export const manifestDirectory = (kind: KubernetesKind, data: string | null): ManifestDirectory => ({
+export const manifestDirectory = (kind: KubernetesKind, dataDirectory: string | null): ManifestDirectory => ({
   kind,
-  path: join(data ?? DEFAULT_DATA_DIRECTORY[kind], kind === 'k3s' ? 'server/manifests' : 'manifests'),
+  path: join(
+    dataDirectory ?? DEFAULT_DATA_DIRECTORY[kind],
+    kind === 'k3s' ? 'server/manifests' : 'manifests',
+  ),
 })
 
 /** Returns the name of the k3s Addon or k0s stack that owns a manifest's objects. */
-export const ownerOf = (name: string): string => `${PREFIX}${name}`
+export const ownerOf = (name: string): string => `${MANIFEST_PREFIX}${name}`
 
-const entryOf = ({ kind, path }: ManifestDirectory, name: string): string =>
+const entryPath = ({ kind, path }: ManifestDirectory, name: string): string =>
   join(path, `${ownerOf(name)}${kind === 'k3s' ? '.yaml' : ''}`)
 
 export const manifestPath = (directory: ManifestDirectory, name: string): string =>
-  directory.kind === 'k3s' ? entryOf(directory, name) : join(entryOf(directory, name), STACK_FILE)
+  directory.kind === 'k3s' ? entryPath(directory, name) : join(entryPath(directory, name), STACK_FILE)
 
 /** Lists muster's manifests in the directory, including k0s manifests that are currently withdrawn. */
 export async function manifestNames({ kind, path }: ManifestDirectory): Promise<string[]> {
   const entries = (await nullIfMissing(readdir(path))) ?? []
-  const names = entries.filter((entry) => entry.startsWith(PREFIX)).map((entry) => entry.slice(PREFIX.length))
+  const names = entries
+    .filter((entry) => entry.startsWith(MANIFEST_PREFIX))
+    .map((entry) => entry.slice(MANIFEST_PREFIX.length))
   return kind === 'k0s' ? names : names.flatMap((name) => (name.endsWith('.yaml') ? name.slice(0, -5) : []))
 }
 
@@ -57,25 +62,27 @@ export async function placeManifest(
   name: string,
   source: string,
 ): Promise<void> {
-  const entry = entryOf(directory, name)
+  const entry = entryPath(directory, name)
   await makeDirectoryDurably(directory.path)
   if (directory.kind === 'k3s' || existsSync(entry)) {
     return await replaceFile(source, manifestPath(directory, name), 0o600)
   }
+
   // Build the manifest's directory elsewhere and rename it into place. If k0s saw the directory while it was still
   // empty, k0s would delete all of the app's Kubernetes objects.
-  const beside = join(dirname(directory.path), `${PREFIX}stack.new`)
-  await replaceFile(source, join(beside, STACK_FILE), 0o600)
-  await rename(beside, entry)
+  const stagingDirectory = join(dirname(directory.path), `${MANIFEST_PREFIX}stack.new`)
+  await replaceFile(source, join(stagingDirectory, STACK_FILE), 0o600)
+  await rename(stagingDirectory, entry)
 }
 
 /** Withdraws a manifest, so that k3s or k0s neither applies it nor deletes its objects. */
 export async function withdrawManifest(directory: ManifestDirectory, name: string): Promise<void> {
   const path = manifestPath(directory, name)
   if (directory.kind === 'k3s') return await rm(path, { force: true })
-  const text = `${WITHDRAWN}\n`
+
+  const text = `${WITHDRAWN_TEXT}\n`
   const size = await stat(path).then(
-    (found) => found.size,
+    (stats) => stats.size,
     () => null,
   )
   if (size !== text.length || (await readFile(path, 'utf8')) !== text) await writeDurably(path, text)
@@ -83,15 +90,15 @@ export async function withdrawManifest(directory: ManifestDirectory, name: strin
 
 /** Shell scripts that do {@link withdrawManifest} for all manifests in the directory `$1`. */
 export const WITHDRAW_SCRIPT: Readonly<Record<KubernetesKind, string>> = {
-  k3s: `rm -f "$1"/${PREFIX}*.yaml`,
-  k0s: `for stack in "$1"/${PREFIX}*/; do
-  echo '${WITHDRAWN}' >"$stack/withdrawn" && mv -f "$stack/withdrawn" "$stack/${STACK_FILE}"
+  k3s: `rm -f "$1"/${MANIFEST_PREFIX}*.yaml`,
+  k0s: `for stack in "$1"/${MANIFEST_PREFIX}*/; do
+  echo '${WITHDRAWN_TEXT}' >"$stack/withdrawn" && mv -f "$stack/withdrawn" "$stack/${STACK_FILE}"
 done`,
 }
 
 /** Deletes a manifest. If the local k0s is running and is the leader, it then deletes the manifest's objects. */
 export const removeManifest = (directory: ManifestDirectory, name: string): Promise<void> =>
-  rm(entryOf(directory, name), { recursive: true, force: true })
+  rm(entryPath(directory, name), { recursive: true, force: true })
 
 /** Deletes all of muster's manifests, which a power cut or a k0s restore may have left. k3s or k0s must be stopped. */
 export async function clearManifests(directory: ManifestDirectory): Promise<void> {

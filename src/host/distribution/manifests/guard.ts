@@ -18,23 +18,28 @@ export interface ManifestGuard {
   release(): void
 }
 
-const SECONDS = MANIFEST_LEASE_MS / 1_000
+const LEASE_SECONDS = MANIFEST_LEASE_MS / 1_000
 /**
  * A shell loop that ends when the daemon stops writing heartbeat bytes to the shell's stdin. dash has no `read -t`, so
  * without bash each heartbeat starts `timeout` and `dd`.
  */
-const WAIT = `if command -v bash; then bash --norc -c 'while read -t ${SECONDS}; do :; done'
-else while [ -n "$(timeout ${SECONDS} dd bs=64 count=1)" ]; do :; done; fi`
+const WAIT_SCRIPT = `if command -v bash; then bash --norc -c 'while read -t ${LEASE_SECONDS}; do :; done'
+else while [ -n "$(timeout ${LEASE_SECONDS} dd bs=64 count=1)" ]; do :; done; fi`
 
 export function startManifestGuard({ kind, path }: ManifestDirectory): ManifestGuard {
   // The watchdog runs in its own session, so that signals to the daemon's process group do not reach it.
-  const child = startProgram('/bin/sh', ['-c', `${WAIT}\n${WITHDRAW_SCRIPT[kind]}`, 'manifest-guard', path], {
-    stdio: ['pipe', 'ignore', 'ignore'],
-    env: { PATH },
-    cwd: '/',
-    detached: true,
-  })
+  const child = startProgram(
+    '/bin/sh',
+    ['-c', `${WAIT_SCRIPT}\n${WITHDRAW_SCRIPT[kind]}`, 'manifest-guard', path],
+    {
+      stdio: ['pipe', 'ignore', 'ignore'],
+      env: { PATH },
+      cwd: '/',
+      detached: true,
+    },
+  )
   child.unref()
+
   return {
     get isRunning() {
       return child.exit() === null && child.input?.writable === true

@@ -39,7 +39,7 @@ export interface ManifestReconcilerOptions {
   readonly log: WriteLog
 }
 
-interface Fetch {
+interface ManifestDownload {
   readonly abort: AbortController
   problem: HostProblem | null
   hasEnded: boolean
@@ -49,42 +49,46 @@ export class ManifestReconciler {
   readonly #options: ManifestReconcilerOptions
   readonly #checksums = new ChecksumCache()
   /** The manifest downloads, keyed by checksum and URL. */
-  readonly #fetches = new Map<string, Fetch>()
+  readonly #downloads = new Map<string, ManifestDownload>()
   /** The planned manifests that are encrypted, by checksum. They are never handed to k3s or k0s. */
   readonly #encrypted = new Map<string, HostProblem>()
   readonly #loop = new ControllerLoop({
-    reconcile: () => this.#pass().then(() => POLL_BLOCKED_MS),
+    reconcile: () => this.#reconcile().then(() => POLL_BLOCKED_MS),
     isCoalesced: true,
   })
-  #order: ManifestsOrder | null
+  #spec: ManifestsOrder | null
   #guard: ManifestGuard | null = null
   #failure: HostProblem | null = null
 
   constructor(options: ManifestReconcilerOptions) {
     this.#options = options
     const { expected: kind } = options
-    this.#order = isKubernetes(kind) ? noManifests(kind) : null
+    this.#spec = isKubernetes(kind) ? noManifests(kind) : null
   }
 
-  apply(order: ManifestsOrder): void {
+  apply(spec: ManifestsOrder): void {
     if (this.#loop.stopped.aborted) return
-    const before = this.#order
-    const isGuarded = before !== null && this.#holds(before) && this.#guard?.isRunning === true
-    this.#order = order
-    if (order.due.length > 0) this.#guard?.renew()
+
+    const previousSpec = this.#spec
+    const isGuarded = previousSpec !== null && this.#hasLease(previousSpec) && this.#guard?.isRunning === true
+    this.#spec = spec
+    if (spec.due.length > 0) this.#guard?.renew()
+
     // A timely renewal of the lease changes no file.
-    if (isGuarded && this.#holds(order) && isDeepStrictEqual({ ...before, until: order.until }, order)) return
-    for (const { sha256 } of order.planned) this.#options.content.withhold(sha256)
+    if (isGuarded && this.#hasLease(spec) && isDeepStrictEqual({ ...previousSpec, until: spec.until }, spec))
+      return
+
+    for (const { sha256 } of spec.planned) this.#options.content.withhold(sha256)
     this.#loop.wake()
   }
 
   problems(): HostProblem[] {
-    const all = [
+    const candidates = [
       this.#failure,
       ...this.#encrypted.values(),
-      ...[...this.#fetches.values()].map(({ problem }) => problem),
+      ...[...this.#downloads.values()].map(({ problem }) => problem),
     ]
-    return all.filter((problem) => problem !== null).slice(0, 1)
+    return candidates.filter((problem) => problem !== null).slice(0, 1)
   }
 
   /**
@@ -92,91 +96,102 @@ export class ManifestReconciler {
    * which may outlive the daemon, could reapply an old manifest over a newer version from another server.
    */
   async stop(): Promise<void> {
-    if (this.#order !== null) this.apply(noManifests(this.#order.kind))
+    if (this.#spec !== null) this.apply(noManifests(this.#spec.kind))
     await this.#loop.stop()
-    await this.#pass()
+    await this.#reconcile()
     this.#guard?.release()
   }
 
-  async #pass(): Promise<void> {
-    const order = this.#order
-    if (order === null) return
-    const directory = manifestDirectory(order.kind, this.#options.dataDirectory)
-    this.#failure = await this.#carryOut(order, directory).then(
+  async #reconcile(): Promise<void> {
+    const spec = this.#spec
+    if (spec === null) return
+
+    const directory = manifestDirectory(spec.kind, this.#options.dataDirectory)
+    this.#failure = await this.#applySpec(spec, directory).then(
       () => null,
       (error: unknown) => problemOf(error, directory.path),
     )
   }
 
-  async #carryOut(order: ManifestsOrder, directory: ManifestDirectory): Promise<void> {
-    const wanted = order.isWanted ? order.planned : []
-    const placed = new Set<string>()
+  async #applySpec(spec: ManifestsOrder, directory: ManifestDirectory): Promise<void> {
+    const desiredManifests = spec.isWanted ? spec.planned : []
+    const upToDateNames = new Set<string>()
+
     // Disable outdated manifest files before any slower work. Other servers may be about to apply a newer version, and
     // the local k3s or k0s could overwrite that version with the outdated file.
     for (const name of await manifestNames(directory)) {
-      const manifest = order.planned.find((planned) => planned.name === name)
-      const onDisk = await this.#checksums.sha256(manifestPath(directory, name))
-      if (manifest === undefined && this.#holds(order)) await removeManifest(directory, name)
-      else if (onDisk === manifest?.sha256 && this.#isDue(manifest)) placed.add(name)
+      const manifest = spec.planned.find((planned) => planned.name === name)
+      const sha256OnDisk = await this.#checksums.sha256(manifestPath(directory, name))
+      if (manifest === undefined && this.#hasLease(spec)) await removeManifest(directory, name)
+      else if (sha256OnDisk === manifest?.sha256 && this.#isDue(manifest)) upToDateNames.add(name)
       else await withdrawManifest(directory, name)
     }
-    for (const [key, { abort }] of this.#fetches) {
-      if (wanted.some((manifest) => keyOf(manifest) === key)) continue
+
+    for (const [key, { abort }] of this.#downloads) {
+      if (desiredManifests.some((manifest) => downloadKey(manifest) === key)) continue
       abort.abort()
-      this.#fetches.delete(key)
+      this.#downloads.delete(key)
     }
     for (const sha256 of this.#encrypted.keys()) {
-      if (!wanted.some((manifest) => manifest.sha256 === sha256)) this.#encrypted.delete(sha256)
+      if (!desiredManifests.some((manifest) => manifest.sha256 === sha256)) this.#encrypted.delete(sha256)
     }
-    for (const [index, manifest] of wanted.entries()) {
+
+    for (const [index, manifest] of desiredManifests.entries()) {
       const { name, sha256 } = manifest
-      if (placed.has(name) || this.#encrypted.has(sha256)) continue
+      if (upToDateNames.has(name) || this.#encrypted.has(sha256)) continue
+
       const source = await this.#options.content.find(sha256)
-      if (source === null) this.#fetch(order.kind, manifest, index)
-      else this.#fetches.delete(keyOf(manifest))
+      if (source === null) this.#startDownload(spec.kind, manifest, index)
+      else this.#downloads.delete(downloadKey(manifest))
       if (source === null || !this.#isDue(manifest)) continue
-      const tool = encryptionOf(await readFile(source))
-      if (tool !== null) this.#encrypted.set(sha256, encryptedProblem(name, tool))
-      if (tool !== null || !this.#isDue(manifest)) continue
-      this.#keepGuard(directory)
+
+      const encryptionTool = encryptionOf(await readFile(source))
+      if (encryptionTool !== null) this.#encrypted.set(sha256, encryptedProblem(name, encryptionTool))
+      if (encryptionTool !== null || !this.#isDue(manifest)) continue
+
+      this.#ensureGuard(directory)
       await placeManifest(directory, name, source)
       this.#options.log('info', 'manifest.placed', { name, sha256 })
     }
-    if (placed.size > 0) this.#keepGuard(directory)
+
+    if (upToDateNames.size > 0) this.#ensureGuard(directory)
   }
 
-  /**
-   * Whether this server may still apply the manifests in `order`: no newer list has arrived, and its lease is valid.
-   */
-  #holds(order: ManifestsOrder): boolean {
-    return order === this.#order && order.until !== null && performance.now() < order.until
+  /** Whether this server may still apply these manifests: no newer list has arrived, and its lease is valid. */
+  #hasLease(spec: ManifestsOrder): boolean {
+    return spec === this.#spec && spec.until !== null && performance.now() < spec.until
   }
 
   /** Whether the manifest should be applied according to the latest desired state, which can change during a pass. */
   #isDue({ name, sha256 }: Manifest): boolean {
-    const order = this.#order
-    if (order === null || !this.#holds(order) || !order.due.includes(name)) return false
-    return order.planned.some((planned) => planned.name === name && planned.sha256 === sha256)
+    const spec = this.#spec
+    if (spec === null || !this.#hasLease(spec) || !spec.due.includes(name)) return false
+    return spec.planned.some((planned) => planned.name === name && planned.sha256 === sha256)
   }
 
-  #keepGuard(directory: ManifestDirectory): void {
+  #ensureGuard(directory: ManifestDirectory): void {
     if (this.#guard?.isRunning !== true) this.#guard = startManifestGuard(directory)
   }
 
-  #fetch(kind: KubernetesKind, manifest: Manifest, index: number): void {
-    const last = this.#fetches.get(keyOf(manifest))
-    if (last?.hasEnded === false) return
-    const fetch: Fetch = { abort: new AbortController(), problem: last?.problem ?? null, hasEnded: false }
-    this.#fetches.set(keyOf(manifest), fetch)
+  #startDownload(kind: KubernetesKind, manifest: Manifest, index: number): void {
+    const previousDownload = this.#downloads.get(downloadKey(manifest))
+    if (previousDownload?.hasEnded === false) return
+
+    const download: ManifestDownload = {
+      abort: new AbortController(),
+      problem: previousDownload?.problem ?? null,
+      hasEnded: false,
+    }
+    this.#downloads.set(downloadKey(manifest), download)
 
     const onProblem = (problem: HostProblem | null): void => {
-      fetch.problem = problem
+      download.problem = problem
     }
 
     const key = `muster.distribution.manifests.${index}`
     const { content, dataDirectory } = this.#options
     void fetchArtefact(kind, content, { ...manifest, size: null }, key, {
-      signal: fetch.abort.signal,
+      signal: download.abort.signal,
       onProblem,
     })
       .then(
@@ -184,19 +199,19 @@ export class ManifestReconciler {
         (error: unknown) => onProblem(problemOf(error, manifestDirectory(kind, dataDirectory).path)),
       )
       .finally(() => {
-        fetch.hasEnded = true
+        download.hasEnded = true
       })
   }
 }
 
-const encryptedProblem = (name: string, tool: string): HostProblem => ({
+const encryptedProblem = (name: string, encryptionTool: string): HostProblem => ({
   code: 'config.manifest',
   severity: 'error',
-  message: `the manifest ${name} is encrypted with ${tool}, so it is not applied`,
+  message: `the manifest ${name} is encrypted with ${encryptionTool}, so it is not applied`,
   hint: `pass its file or URL to \`muster app apply --name ${name}\` on a computer that can decrypt it`,
 })
 
-const keyOf = ({ sha256, url }: Manifest): string => `${sha256} ${url}`
+const downloadKey = ({ sha256, url }: Manifest): string => `${sha256} ${url}`
 
 const noManifests = (kind: KubernetesKind): ManifestsOrder => ({
   kind,

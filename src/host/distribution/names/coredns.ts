@@ -26,28 +26,31 @@ export interface PodNamesOptions extends LocalControlPlane {
  * How often to check whether the machines' DNS names have changed. Faster polling would gain little, because an updated
  * ConfigMap takes about a minute to reach CoreDNS.
  */
-const POLL_MS = 10_000
+const POLL_INTERVAL_MS = 10_000
 /** How often to rewrite the machines' DNS names to CoreDNS even if unchanged, in case its Corefile was overwritten. */
-const REAPPLY_MS = 60_000
+const REAPPLY_INTERVAL_MS = 60_000
 
 export function startPodNames(options: PodNamesOptions): { stop(): Promise<void> } {
-  let written: readonly MeshName[] | null = null
-  let again = 0
-  let last = ''
+  let writtenNames: readonly MeshName[] | null = null
+  let reapplyAt = 0
+  let lastProblem = ''
+
   const loop = new ControllerLoop({
     isCoalesced: true,
     async reconcile() {
       const names = options.names()
-      const isDue = names !== written || performance.now() >= again
+      const isDue = names !== writtenNames || performance.now() >= reapplyAt
       if (names === null || !isDue || !(options.isOn ? leadsControlPlane : runsControlPlane)(options)) {
-        return POLL_MS
+        return POLL_INTERVAL_MS
       }
+
       const problem = await withOwnApi(options, (api) => syncNames(api, options, names)).catch(errorText)
-      if (problem !== null && problem !== last) options.log('warn', 'names.pods', { message: problem })
-      last = problem ?? ''
-      written = names
-      again = performance.now() + REAPPLY_MS
-      return POLL_MS
+      if (problem !== null && problem !== lastProblem) options.log('warn', 'names.pods', { message: problem })
+
+      lastProblem = problem ?? ''
+      writtenNames = names
+      reapplyAt = performance.now() + REAPPLY_INTERVAL_MS
+      return POLL_INTERVAL_MS
     },
   })
   return { stop: () => loop.stop() }
@@ -60,19 +63,22 @@ async function syncNames(
 ): Promise<string | null> {
   const { self, nodes } = options.status()
   if (options.isOn) return await updateCoreDns(api, names, self.name)
-  const others = nodes.filter(({ id, role }) => role === 'server' && id !== self.id).map(({ name }) => name)
+
+  const otherServers = nodes
+    .filter(({ id, role }) => role === 'server' && id !== self.id)
+    .map(({ name }) => name)
 
   const mayRemove = (writer: string): boolean =>
-    writer === self.name || (leadsControlPlane(options) && !others.includes(writer))
+    writer === self.name || (leadsControlPlane(options) && !otherServers.includes(writer))
 
   await clearCoreDns(api, mayRemove)
   return null
 }
 
-const PATH = '/api/v1/namespaces/kube-system/configmaps'
-const CUSTOM = 'coredns-custom'
-const KEY = 'muster.server'
-const IMPORT = /^\s*import\s+\/etc\/coredns\/custom\/\*\.server\s*$/m
+const CONFIG_MAPS_PATH = '/api/v1/namespaces/kube-system/configmaps'
+const CUSTOM_CONFIG_MAP = 'coredns-custom'
+const CUSTOM_KEY = 'muster.server'
+const IMPORT_PATTERN = /^\s*import\s+\/etc\/coredns\/custom\/\*\.server\s*$/m
 
 const configMapSchema = z.object({
   metadata: z.object({ resourceVersion: z.string() }),
@@ -86,25 +92,35 @@ export async function updateCoreDns(
   names: readonly MeshName[],
   writer: string,
 ): Promise<string | null> {
-  const main = await read(api, 'coredns')
-  const { Corefile: corefile } = main?.data ?? {}
-  if (main === null || corefile === undefined) return null
-  const hasImport = IMPORT.test(corefile)
-  const custom = hasImport ? await read(api, CUSTOM) : null
-  const { [KEY]: own = '', ...others } = custom?.data ?? {}
-  const taken = hasOtherBlock(names, [withoutBlock(corefile), ...Object.values(others)])
-  const block = taken ? '' : corefileBlock(names, writer)
+  const mainConfigMap = await readConfigMap(api, 'coredns')
+  const { Corefile: corefile } = mainConfigMap?.data ?? {}
+  if (mainConfigMap === null || corefile === undefined) return null
 
-  const wanted = withBlock(corefile, hasImport ? '' : block)
-  if (wanted !== corefile) await write(api, 'coredns', main, { Corefile: wanted })
-  if (custom !== null && own !== block) {
-    await write(api, CUSTOM, custom, { [KEY]: block === '' ? null : block })
+  const hasImport = IMPORT_PATTERN.test(corefile)
+  const customConfigMap = hasImport ? await readConfigMap(api, CUSTOM_CONFIG_MAP) : null
+  const { [CUSTOM_KEY]: currentBlock = '', ...otherBlocks } = customConfigMap?.data ?? {}
+  const isDomainTaken = hasOtherBlock(names, [withoutBlock(corefile), ...Object.values(otherBlocks)])
+  const block = isDomainTaken ? '' : corefileBlock(names, writer)
+
+  const desiredCorefile = withBlock(corefile, hasImport ? '' : block)
+  if (desiredCorefile !== corefile)
+    await patchConfigMap(api, 'coredns', mainConfigMap, { Corefile: desiredCorefile })
+  if (customConfigMap !== null && currentBlock !== block) {
+    await patchConfigMap(api, CUSTOM_CONFIG_MAP, customConfigMap, {
+      [CUSTOM_KEY]: block === '' ? null : block,
+    })
   }
-  if (hasImport && custom === null && block !== '') {
-    const metadata = { name: CUSTOM, namespace: 'kube-system' }
-    await api.request('POST', PATH, { apiVersion: 'v1', kind: 'ConfigMap', metadata, data: { [KEY]: block } })
+  if (hasImport && customConfigMap === null && block !== '') {
+    const metadata = { name: CUSTOM_CONFIG_MAP, namespace: 'kube-system' }
+    await api.request('POST', CONFIG_MAPS_PATH, {
+      apiVersion: 'v1',
+      kind: 'ConfigMap',
+      metadata,
+      data: { [CUSTOM_KEY]: block },
+    })
   }
-  return taken
+
+  return isDomainTaken
     ? 'CoreDNS already has a configuration for the machines’ DNS domain, so muster does not add the machine names'
     : null
 }
@@ -113,20 +129,23 @@ export async function clearCoreDns(
   api: KubernetesApi,
   mayRemove: (writer: string) => boolean,
 ): Promise<void> {
-  const texts = [(await read(api, 'coredns'))?.data.Corefile, (await read(api, CUSTOM))?.data[KEY]]
+  const texts = [
+    (await readConfigMap(api, 'coredns'))?.data.Corefile,
+    (await readConfigMap(api, CUSTOM_CONFIG_MAP))?.data[CUSTOM_KEY],
+  ]
   const writers = texts.flatMap((text) => writerIn(text ?? '') ?? [])
   if (writers.length > 0 && writers.every(mayRemove)) await updateCoreDns(api, [], '')
 }
 
-const read = (api: KubernetesApi, name: string): Promise<ConfigMap | null> =>
-  readObject(api, `${PATH}/${name}`, configMapSchema)
+const readConfigMap = (api: KubernetesApi, name: string): Promise<ConfigMap | null> =>
+  readObject(api, `${CONFIG_MAPS_PATH}/${name}`, configMapSchema)
 
 /** Patches a ConfigMap. It fails if the ConfigMap has changed since it was read, and a later pass retries. */
-async function write(
+async function patchConfigMap(
   api: KubernetesApi,
   name: string,
   { metadata: { resourceVersion } }: ConfigMap,
   data: Readonly<Record<string, string | null>>,
 ): Promise<void> {
-  await api.request('PATCH', `${PATH}/${name}`, { metadata: { resourceVersion }, data })
+  await api.request('PATCH', `${CONFIG_MAPS_PATH}/${name}`, { metadata: { resourceVersion }, data })
 }

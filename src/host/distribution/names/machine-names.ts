@@ -6,7 +6,7 @@ import { ControllerLoop } from '../../base/controller-loop.ts'
 import type { WriteLog } from '../../base/log/log.ts'
 import { fileFingerprint, HOSTS_FILE, writeHostNames } from '../../net/hosts-file.ts'
 
-const POLL_MS = 60_000
+const POLL_INTERVAL_MS = 60_000
 
 interface MachineNamesOptions {
   readonly path?: string
@@ -27,49 +27,51 @@ export function startMachineNames({
   interfaceName,
   log,
 }: MachineNamesOptions): MachineNames {
-  let wanted: readonly MeshName[] | null = null
+  let desiredNames: readonly MeshName[] | null = null
   let problem: HostProblem | null = null
-  let settled: { readonly names: readonly MeshName[]; readonly file: string } | null = null
+  let upToDate: { readonly names: readonly MeshName[]; readonly file: string } | null = null
 
-  const settle = async (names: readonly MeshName[]): Promise<void> => {
-    const file = await fileFingerprint(path)
-    if (settled?.names === names && settled.file === file) return
+  const syncHostsFile = async (names: readonly MeshName[]): Promise<void> => {
+    const fingerprint = await fileFingerprint(path)
+    if (upToDate?.names === names && upToDate.file === fingerprint) return
+
     try {
       const isWritten = await writeHostNames(path, interfaceName, names)
       // Remember /etc/hosts as up to date only if it needed no change. After a write, the next pass reads the file
       // again, in case another program wrote to it at the same time.
-      settled = isWritten ? null : { names, file }
+      upToDate = isWritten ? null : { names, file: fingerprint }
       if (isWritten) log('info', 'names.written', { count: names.length })
       problem = null
     } catch (error) {
       const message = errorText(error)
       if (problem === null) log('warn', 'names.unwritten', { message })
-      problem = unwritten(path, message)
+      problem = unwrittenProblem(path, message)
     }
   }
 
   const loop = new ControllerLoop({
     isCoalesced: true,
     async reconcile() {
-      if (wanted !== null) await settle(wanted)
-      return POLL_MS
+      if (desiredNames !== null) await syncHostsFile(desiredNames)
+      return POLL_INTERVAL_MS
     },
   })
+
   return {
     update(names) {
-      wanted = names
+      desiredNames = names
       loop.wake()
     },
-    current: () => wanted,
+    current: () => desiredNames,
     problems: () => (problem === null ? [] : [problem]),
     async stop(keep) {
       await loop.stop()
-      if (!keep) await settle([])
+      if (!keep) await syncHostsFile([])
     },
   }
 }
 
-const unwritten = (path: string, reason: string): HostProblem => ({
+const unwrittenProblem = (path: string, reason: string): HostProblem => ({
   code: 'names.unwritten',
   severity: 'info',
   message: `cannot write the machines’ names into ${path}, so this machine cannot resolve them: ${reason}`,

@@ -21,35 +21,35 @@ export interface ReconcilerHandle {
   readonly owner: Pick<ServiceOwner, 'onExit' | 'note'>
   facts(): DistributionFacts
   note(event: string, fields: LogFields): void
-  end(why: string): Promise<void>
+  end(reason: string): Promise<void>
 }
 
 /**
  * The operations of one distribution. They throw DatastoreError for problems that an operator can fix. `Desired` is the
- * local configuration that each pass derives from the desired state (`Order`). Only k3s and k0s implement the optional
+ * local configuration that each pass derives from the desired state (`Spec`). Only k3s and k0s implement the optional
  * methods.
  */
-export interface DatastoreBackend<Order extends MemberOrder, Desired> {
-  readonly kind: Order['kind']
+export interface DatastoreBackend<Spec extends MemberOrder, Desired> {
+  readonly kind: Spec['kind']
   readonly service: Service
   readonly drainer: NodeDrainer
 
   // --- Data directory ---
   readonly data: { readonly path: string; readonly markerPath: string; readonly etcd: string }
   readData(): DataState
-  isExternal?(order: Order): boolean
+  isExternal?(spec: Spec): boolean
   /** Whether an interrupted bootstrap left data from which k3s or k0s cannot start. */
-  isBootstrapBroken?(order: Order): boolean
+  isBootstrapBroken?(spec: Spec): boolean
   /**
    * Whether the etcd data was left by a cluster bootstrap that never completed. No other server relies on such data.
    */
-  isUnfinished?(order: Order): boolean
+  isUnfinished?(spec: Spec): boolean
   /** Whether there is evidence, other than the process's exit message, that this machine was removed from etcd. */
   wasRemoved?(): boolean
   /** Returns a specific error for cluster data that muster did not create, such as that of a manually installed k3s. */
   explainForeign?(): DatastoreError | null
   /** Rolls back an interrupted restore, and returns whether there was one. */
-  undoRestore?(order: Order): Promise<boolean>
+  undoRestore?(spec: Spec): Promise<boolean>
   /**
    * Moves the datastore's data to a backup directory, and returns that directory's path. The marker file, which
    * identifies the data's cluster, moves last, so that an interrupted move leaves no unidentified data.
@@ -60,50 +60,54 @@ export interface DatastoreBackend<Order extends MemberOrder, Desired> {
    * Rebuilds the datastore as a single-member cluster, from a backup or from this machine's existing data, and keeps a
    * copy of the old data. The marker file is written last, because it records the reset as complete.
    */
-  reset(order: Order): Promise<void>
+  reset(spec: Spec): Promise<void>
 
   // --- Startup ---
   /** Starts any necessary downloads in the background, and returns whether all files are available. */
-  prepare(order: Order): boolean
-  desired(order: Order): Promise<Desired>
+  prepare(spec: Spec): boolean
+  desired(spec: Spec): Promise<Desired>
   /**
    * Returns the reason why the process must restart, or null if no restart is needed. Throws if the process could not
    * be started again, so that the caller leaves it running.
    */
-  whyRestart(order: Order, desired: Desired): Promise<string | null>
+  whyRestart(spec: Spec, desired: Desired): Promise<string | null>
   /** Prepares to start etcd, k3s or k0s, and returns the command to run. Null means that the caller must try again. */
-  start(order: Order, desired: Desired): Promise<Launch | null>
+  start(spec: Spec, desired: Desired): Promise<Launch | null>
 
   // --- Monitoring and membership ---
-  observe(order: Order): Promise<ClusterObservation>
-  wrongCluster(order: Order, found: string, recorded: string): DatastoreError
+  observe(spec: Spec): Promise<ClusterObservation>
+  wrongCluster(spec: Spec, reportedId: string, recorded: string): DatastoreError
   /** Tries to promote the local etcd learner, and returns whether it is now a voting member. */
-  promote(order: Order, desired: Desired, observed: ClusterObservation): Promise<boolean>
+  promote(spec: Spec, desired: Desired, observed: ClusterObservation): Promise<boolean>
   /**
    * Checks the running etcd, k3s or k0s and reports its problems. Returns a reason to stop it, or null if there is
    * none.
    */
-  whyEnd(order: Order, desired: Desired, observed: ClusterObservation): Promise<string | null>
+  whyEnd(spec: Spec, desired: Desired, observed: ClusterObservation): Promise<string | null>
   /** Whether this node has fully joined the cluster. The periodic tasks in `maintain` run only after that. */
-  isJoined(order: Order, observed: ClusterObservation): boolean
+  isJoined(spec: Spec, observed: ClusterObservation): boolean
   /** Runs periodic tasks, such as removing departed nodes. Returns whether more work is pending. */
-  maintain(order: Order, desired: Desired, observed: ClusterObservation): Promise<boolean>
+  maintain(spec: Spec, desired: Desired, observed: ClusterObservation): Promise<boolean>
   /** Called when the process has exited unexpectedly. */
   onExit(): void
   close(): void
 
   // --- Status reporting ---
-  isHealthy(order: Order, observed: ClusterObservation): boolean
-  isReady(order: Order, observed: ClusterObservation): boolean
+  isHealthy(spec: Spec, observed: ClusterObservation): boolean
+  isReady(spec: Spec, observed: ClusterObservation): boolean
   version(): string | null
   recorded?(): Pick<DistributionFacts, 'revision' | 'prepared' | 'snapshot'>
-  readinessProblems(order: Order, observed: ClusterObservation, found: readonly HostProblem[]): HostProblem[]
+  readinessProblems(
+    spec: Spec,
+    observed: ClusterObservation,
+    reportedProblems: readonly HostProblem[],
+  ): HostProblem[]
 
-  // --- API requests. `order` is null if the distribution should not run on this machine. ---
-  kubeconfig(order: Order | null, address: string): Promise<string>
-  save(order: Order, directory: string): Promise<DatastoreSnapshot>
+  // --- API requests. `spec` is null if the distribution should not run on this machine. ---
+  kubeconfig(spec: Spec | null, address: string): Promise<string>
+  save(spec: Spec, directory: string): Promise<DatastoreSnapshot>
   checkBackup(backup: OpenedBackup): Promise<void>
-  offerProgram?(order: Order | null, request: ProgramRequest): Promise<ProgramOffer | null>
+  offerProgram?(spec: Spec | null, request: ProgramRequest): Promise<ProgramOffer | null>
   versionReport?(request: VersionQuery): Promise<VersionReport>
   /** Cancels any running downloads of etcd, k3s or k0s when the backend is shut down. */
   stop(): void

@@ -18,14 +18,14 @@ export interface OwnedData {
   readonly markerPath: string
   read(): DataState
   wasRemoved(): boolean
-  end(why: string): Promise<unknown>
+  end(reason: string): Promise<unknown>
   undoRestore(): Promise<boolean>
   setAside(epoch: number): Promise<void>
   explainForeign(): DatastoreError | null
   throwIfSuperseded(): void
 }
 
-type Order = ServerAndPeers &
+type DatastoreSpec = ServerAndPeers &
   Pick<Extract<DistributionOrder, { genesis: unknown }>, 'action' | 'genesis' | 'epoch'>
 
 /**
@@ -34,22 +34,24 @@ type Order = ServerAndPeers &
  */
 export async function ensureOwnData(
   data: OwnedData,
-  order: Order,
+  spec: DatastoreSpec,
   isMember = true,
   isIncomplete = false,
 ): Promise<void> {
-  const { action, genesis, epoch } = order
-  const wanted: Marker = { genesis, epoch }
+  const { action, genesis, epoch } = spec
+  const desiredMarker: Marker = { genesis, epoch }
   const { isPresent, marker } = data.read()
-  const isOurs = isMember && sameDatastore(marker, wanted)
+  const isOurs = isMember && sameDatastore(marker, desiredMarker)
+
   // Local etcd data is obsolete if this machine became an agent, etcd was rebuilt since, or its first start never
   // finished.
   const isAbandoned = marker?.genesis === genesis && (!isMember || marker.epoch < epoch || isIncomplete)
   if (isPresent && !isOurs && !(isAbandoned && (!isMember || action !== 'run'))) {
     await data.end('its data belongs to another datastore')
-    if (await data.undoRestore()) return ensureOwnData(data, order, isMember, isIncomplete)
-    throw data.explainForeign() ?? foreignData(data.path, marker, wanted)
+    if (await data.undoRestore()) return ensureOwnData(data, spec, isMember, isIncomplete)
+    throw data.explainForeign() ?? foreignData(data.path, marker, desiredMarker)
   }
+
   const wasRemoved = isMember && data.wasRemoved()
   if (wasRemoved && action !== 'join') {
     // This machine was removed from the etcd cluster and is not meant to rejoin. Stop the service, because k3s would
@@ -57,11 +59,13 @@ export async function ensureOwnData(
     await data.end('the datastore has removed its member')
     throw memberRemoved(data.path)
   }
+
   if (isPresent && (isAbandoned || wasRemoved)) await data.setAside(marker?.epoch ?? epoch)
   if (!isMember) return
-  const { hasLog, marker: found } = data.read()
-  if (action === 'run' && !hasLog) throw noData(data.path, order)
-  if (sameDatastore(found, wanted)) return
+
+  const { hasLog, marker: currentMarker } = data.read()
+  if (action === 'run' && !hasLog) throw noData(data.path, spec)
+  if (sameDatastore(currentMarker, desiredMarker)) return
   data.throwIfSuperseded()
-  await writeMarker(data.markerPath, wanted)
+  await writeMarker(data.markerPath, desiredMarker)
 }

@@ -15,27 +15,27 @@ export interface ReconcileSteps {
   readonly pollFastMs: number
   begin(): Promise<unknown>
   /** Runs one pass, and returns the milliseconds until the next. An exception is reported as a problem and retried. */
-  reconcile(order: DistributionOrder | null): Promise<number>
-  report(order: DistributionOrder | null): void
+  reconcile(spec: DistributionOrder | null): Promise<number>
+  report(spec: DistributionOrder | null): void
 }
 
-class Superseded extends Error {}
+class SupersededError extends Error {}
 
 export class ReconcileLoop {
-  readonly #driver: ReconcileSteps
+  readonly #steps: ReconcileSteps
   readonly #loop: ControllerLoop
-  #order: DistributionOrder | null = null
+  #spec: DistributionOrder | null = null
   #problems: readonly HostProblem[] = []
   /** When the process last started or the desired state last changed, in monotonic milliseconds. */
   #changedAt = 0
 
-  constructor(driver: ReconcileSteps) {
-    this.#driver = driver
+  constructor(steps: ReconcileSteps) {
+    this.#steps = steps
     this.#loop = new ControllerLoop(this.#begin())
   }
 
   get order(): DistributionOrder | null {
-    return this.#order
+    return this.#spec
   }
 
   get problems(): readonly HostProblem[] {
@@ -47,9 +47,10 @@ export class ReconcileLoop {
     this.#problems = [...this.#problems, problem]
   }
 
-  apply(order: DistributionOrder): boolean {
-    if (isDeepStrictEqual(order, this.#order)) return false
-    this.#order = order
+  apply(spec: DistributionOrder): boolean {
+    if (isDeepStrictEqual(spec, this.#spec)) return false
+
+    this.#spec = spec
     this.noteChange()
     this.wake()
     return true
@@ -71,15 +72,15 @@ export class ReconcileLoop {
   }
 
   pollMs(): number {
-    return performance.now() - this.#changedAt < FAST_PHASE_MS ? this.#driver.pollFastMs : POLL_UNHEALTHY_MS
+    return performance.now() - this.#changedAt < FAST_PHASE_MS ? this.#steps.pollFastMs : POLL_UNHEALTHY_MS
   }
 
   /**
    * Aborts the reconcile pass if the desired state has changed or the loop has stopped. Call this before every
    * irreversible step.
    */
-  throwIfSuperseded(order: DistributionOrder): void {
-    if (this.#order !== order || this.stopped.aborted) throw new Superseded()
+  throwIfSuperseded(spec: DistributionOrder): void {
+    if (this.#spec !== spec || this.stopped.aborted) throw new SupersededError()
   }
 
   stop(): Promise<void> {
@@ -89,22 +90,23 @@ export class ReconcileLoop {
   async #begin(): Promise<Controller> {
     // The constructor calls this method. Yield once, so that construction finishes before any callback runs.
     await Promise.resolve()
-    await this.#driver.begin().catch((error: unknown) => this.#fail(error))
-    return { reconcile: () => this.#pass() }
+    await this.#steps.begin().catch((error: unknown) => this.#recordFailure(error))
+    return { reconcile: () => this.#runPass() }
   }
 
-  async #pass(): Promise<number> {
-    const order = this.#order
+  async #runPass(): Promise<number> {
+    const spec = this.#spec
     this.#problems = []
-    const restMs = await this.#driver
-      .reconcile(order)
-      .catch((error: unknown) => (error instanceof Superseded ? 0 : this.#fail(error)))
-    if (!this.stopped.aborted) this.#driver.report(order)
-    return restMs
+    const delayMs = await this.#steps
+      .reconcile(spec)
+      .catch((error: unknown) => (error instanceof SupersededError ? 0 : this.#recordFailure(error)))
+
+    if (!this.stopped.aborted) this.#steps.report(spec)
+    return delayMs
   }
 
-  #fail(error: unknown): number {
-    const problem = problemOf(error, this.#driver.directory)
+  #recordFailure(error: unknown): number {
+    const problem = problemOf(error, this.#steps.directory)
     this.#problems = [...this.#problems.filter(({ code }) => code !== problem.code), problem]
     return isTransient(problem) ? this.pollMs() : POLL_BLOCKED_MS
   }

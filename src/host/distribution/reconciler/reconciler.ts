@@ -2,12 +2,12 @@
  * Keeps this machine's etcd, k3s or k0s running: compares the desired state with the disk, process and cluster,
  * takes the next step, and reports the result. After a crash, the daemon resumes at the same step:
  *
- *     data is ours → program downloaded → ports free → files written → running → learner → voter → ready
+ *     data is ours → binary downloaded → ports free → files written → running → learner → voter → ready
  *
  * It never creates a datastore over foreign data, never writes a bootstrap flag into a file that survives a reboot,
  * never starts anything before the desired state is known, and never deletes data (rules 4 and 8 of docs/protocol.md).
- * It restarts a program only for a new role or new settings, or if the program is already unusable, because the quorum
- * may depend on it (rule 6 of docs/protocol.md).
+ * It restarts the process only for a new role or new settings, or if the process is already unusable, because the
+ * quorum may depend on it (rule 6 of docs/protocol.md).
  */
 import { isDeepStrictEqual } from 'node:util'
 import { isKubernetes } from '../../../core/base/settings.ts'
@@ -44,7 +44,7 @@ export interface ReconcilerOptions {
   /** The directory in which muster keeps its own state about etcd, k3s or k0s. */
   readonly directory: string
   readonly pollFastMs: number
-  onFacts(facts: DistributionFacts): void
+  onFacts(observedState: DistributionFacts): void
   readonly log: WriteLog
   count(counter: string): void
   readonly onBug?: OnBug | undefined
@@ -62,26 +62,28 @@ export class DatastoreReconciler<Order extends MemberOrder, Desired> implements 
 
   constructor(
     options: ReconcilerOptions,
-    backend: (reconciler: ReconcilerHandle) => DatastoreBackend<Order, Desired>,
+    createBackend: (reconciler: ReconcilerHandle) => DatastoreBackend<Order, Desired>,
   ) {
     this.#options = options
     this.#loop = new ReconcileLoop({
       directory: options.directory,
       pollFastMs: options.pollFastMs,
       begin: () => this.#backend.service.adopt(),
-      reconcile: (order) => this.#pass(order),
-      report: (order) => this.#report(order),
+      reconcile: (spec) => this.#reconcile(spec),
+      report: (spec) => this.#report(spec),
     })
-    this.#backend = backend({
+
+    this.#backend = createBackend({
       loop: this.#loop,
       owner: {
         onExit: () => this.#loop.wake(),
-        note: (level, event, fields) => this.#note(event, fields, level),
+        note: (level, event, fields) => this.#logEvent(event, fields, level),
       },
       facts: () => this.facts(),
-      note: (event, fields) => this.#note(event, fields),
-      end: (why) => this.#end(why),
+      note: (event, fields) => this.#logEvent(event, fields),
+      end: (reason) => this.#stopService(reason),
     })
+
     this.#reported = new ReportedFacts(factsFromDisk(this.#backend), () => this.#backend.aside())
   }
 
@@ -89,11 +91,12 @@ export class DatastoreReconciler<Order extends MemberOrder, Desired> implements 
     return this.#backend.drainer
   }
 
-  apply(order: DistributionOrder): void {
-    const before = this.#loop.order
-    if (!this.#loop.apply(order)) return
+  apply(spec: DistributionOrder): void {
+    const previousSpec = this.#loop.order
+    if (!this.#loop.apply(spec)) return
     // If this node's own desired state has changed, reset the restart backoff to try the new settings at once.
-    if (!isDeepStrictEqual(ownPart(order), before && ownPart(before))) this.#backend.service.forgetFailures()
+    if (!isDeepStrictEqual(localPart(spec), previousSpec && localPart(previousSpec)))
+      this.#backend.service.forgetFailures()
   }
 
   facts(): DistributionFacts {
@@ -101,17 +104,17 @@ export class DatastoreReconciler<Order extends MemberOrder, Desired> implements 
   }
 
   async kubeconfig(address: string): Promise<string> {
-    return this.#backend.kubeconfig(this.#ownOrder(), address)
+    return this.#backend.kubeconfig(this.#backendSpec(), address)
   }
 
   async save(directory: string): Promise<DatastoreSnapshot> {
-    const order = this.#ownOrder()
-    if (order === null || !this.facts().healthy) throw nothingToSave()
-    return this.#backend.save(order, directory)
+    const spec = this.#backendSpec()
+    if (spec === null || !this.facts().healthy) throw nothingToSave()
+    return this.#backend.save(spec, directory)
   }
 
   async offerProgram(request: ProgramRequest): Promise<ProgramOffer | null> {
-    return (await this.#backend.offerProgram?.(this.#ownOrder(), request)) ?? null
+    return (await this.#backend.offerProgram?.(this.#backendSpec(), request)) ?? null
   }
 
   async versionReport(request: VersionQuery): Promise<VersionReport> {
@@ -122,51 +125,58 @@ export class DatastoreReconciler<Order extends MemberOrder, Desired> implements 
     return this.#backend.checkBackup(backup)
   }
 
-  async stop(keep = false): Promise<void> {
-    const ended = this.#loop.stop()
+  async stop(keepRunning = false): Promise<void> {
+    const loopStopped = this.#loop.stop()
     this.#backend.stop()
     this.#backend.close()
-    await ended
-    if (keep) this.#backend.close()
-    else await this.#end('the daemon stops')
+
+    await loopStopped
+    if (keepRunning) this.#backend.close()
+    else await this.#stopService('the daemon stops')
   }
 
-  async #pass(order: DistributionOrder | null): Promise<number> {
+  async #reconcile(spec: DistributionOrder | null): Promise<number> {
     this.#observed = NOTHING_OBSERVED
     if (await this.#backend.service.checkExit(performance.now())) this.#backend.onExit()
+
     // There is no desired state yet. Leftover etcd data on disk prevents this machine from forming a cluster, so poll
     // more often in that case, to notice quickly when an operator removes the data.
-    if (order === null) return this.#backend.readData().isPresent ? POLL_BLOCKED_MS : POLL_IDLE_MS
-    const own = this.#isOwn(order) ? order : null
-    const isPrepared = own === null || this.#backend.prepare(own)
-    if (own !== null && own.action !== 'stop') return this.#carryOut(own, isPrepared)
-    await this.#end('it should not run here')
+    if (spec === null) return this.#backend.readData().isPresent ? POLL_BLOCKED_MS : POLL_IDLE_MS
+
+    const backendSpec = this.#isForBackend(spec) ? spec : null
+    const isPrepared = backendSpec === null || this.#backend.prepare(backendSpec)
+    if (backendSpec !== null && backendSpec.action !== 'stop') return this.#applySpec(backendSpec, isPrepared)
+
+    await this.#stopService('it should not run here')
     return isPrepared ? POLL_IDLE_MS : POLL_BLOCKED_MS
   }
 
-  async #carryOut(order: Order, isPrepared: boolean): Promise<number> {
+  async #applySpec(spec: Order, isPrepared: boolean): Promise<number> {
     const { service } = this.#backend
-    if (order.action === 'reset' && !sameDatastore(this.#backend.readData().marker, order)) {
+    if (spec.action === 'reset' && !sameDatastore(this.#backend.readData().marker, spec)) {
       if (!isPrepared) return POLL_BLOCKED_MS
-      await this.#backend.reset(order)
+      await this.#backend.reset(spec)
       return 0
     }
-    await this.#settleData(order)
-    const desired = await this.#backend.desired(order)
+
+    await this.#ensureOwnData(spec)
+    const desired = await this.#backend.desired(spec)
     if (service.isRunning) {
-      const why = await this.#backend.whyRestart(order, desired)
-      if (why === null) return this.#observe(order, desired)
-      this.#loop.throwIfSuperseded(order)
-      await this.#end(why)
+      const reason = await this.#backend.whyRestart(spec, desired)
+      if (reason === null) return this.#observe(spec, desired)
+      this.#loop.throwIfSuperseded(spec)
+      await this.#stopService(reason)
     }
+
     const waitMs = service.restartAt - performance.now()
     this.#loop.addProblem(service.failure)
     if (waitMs > 0) return waitMs
     if (!isPrepared) return POLL_BLOCKED_MS
+
     // Check once more for a running etcd, k3s or k0s, to avoid starting a duplicate. If the previous daemon crashed
     // just after forking the process, the process may not have been recognisable at the earlier check.
     if (await service.adopt()) return this.#loop.pollMs()
-    const launch = await this.#backend.start(order, desired)
+    const launch = await this.#backend.start(spec, desired)
     if (launch !== null) {
       this.#hasStarted = true
       await service.start(launch)
@@ -175,135 +185,145 @@ export class DatastoreReconciler<Order extends MemberOrder, Desired> implements 
     return this.#loop.pollMs()
   }
 
-  #settleData(order: Order): Promise<void> {
+  #ensureOwnData(spec: Order): Promise<void> {
     const backend = this.#backend
     const { service } = backend
-    const isBootstrapBroken = this.#isBootstrapBroken(order)
+    const isBootstrapBroken = this.#isBootstrapBroken(spec)
+
     const data = {
       ...backend.data,
       read: () => {
-        const found = backend.readData()
-        return { ...found, hasLog: found.hasLog || backend.isExternal?.(order) === true }
+        const dataState = backend.readData()
+        return { ...dataState, hasLog: dataState.hasLog || backend.isExternal?.(spec) === true }
       },
       wasRemoved: () =>
         service.wasRemoved ||
         backend.wasRemoved?.() === true ||
         // An etcd with corrupt data cannot start, so it never learns that it was removed from the cluster. Assume that
         // it was removed if the plan tells it to join again. The other members still have the data.
-        (order.action === 'join' && service.failure?.code === DATA_DAMAGED),
-      end: (why: string) => this.#end(why),
-      undoRestore: async () => (await backend.undoRestore?.(order)) === true,
+        (spec.action === 'join' && service.failure?.code === DATA_DAMAGED),
+      end: (reason: string) => this.#stopService(reason),
+      undoRestore: async () => (await backend.undoRestore?.(spec)) === true,
       setAside: async (epoch: number) => {
-        await this.#end('its data is moved aside')
-        this.#loop.throwIfSuperseded(order)
+        await this.#stopService('its data is moved aside')
+        this.#loop.throwIfSuperseded(spec)
         const path = await backend.setAside(epoch)
         service.forgetFailures()
         if (isBootstrapBroken) {
-          const { times } = this.#bootstrapRetries
+          const { times: retries } = this.#bootstrapRetries
           this.#bootstrapRetries = {
-            times: times + 1,
-            notBefore: performance.now() + bootstrapBackoffMs(times),
+            times: retries + 1,
+            notBefore: performance.now() + bootstrapBackoffMs(retries),
           }
         }
-        this.#note('datastore.moved-aside', { path })
+        this.#logEvent('datastore.moved-aside', { path })
       },
       explainForeign: () => backend.explainForeign?.() ?? null,
-      throwIfSuperseded: () => this.#loop.throwIfSuperseded(order),
+      throwIfSuperseded: () => this.#loop.throwIfSuperseded(spec),
     }
-    return ensureOwnData(data, order, isMember(order), isBootstrapBroken)
+
+    return ensureOwnData(data, spec, isMember(spec), isBootstrapBroken)
   }
 
-  #isBootstrapBroken(order: Order): boolean {
+  #isBootstrapBroken(spec: Order): boolean {
     const backend = this.#backend
-    if (backend.isBootstrapBroken?.(order) === true) {
+    if (backend.isBootstrapBroken?.(spec) === true) {
       return performance.now() >= this.#bootstrapRetries.notBefore
     }
+
     // Discard the data of an interrupted bootstrap or join only before this daemon first starts the datastore, and
     // never while it runs. Discarded data is kept on disk, so discarding it after every crash would fill the disk.
     if (this.#hasStarted || backend.service.isRunning) return false
-    if (backend.isUnfinished?.(order) === true) return true
-    return (order.action === 'initialise' || order.action === 'join') && isLogBlank(backend.data.etcd)
+    if (backend.isUnfinished?.(spec) === true) return true
+    return (spec.action === 'initialise' || spec.action === 'join') && isLogBlank(backend.data.etcd)
   }
 
-  async #observe(order: Order, desired: Desired): Promise<number> {
+  async #observe(spec: Order, desired: Desired): Promise<number> {
     const backend = this.#backend
-    const observed = await backend.observe(order)
+    const observed = await backend.observe(spec)
     this.#observed = observed
     const { clusterId, memberState } = observed
-    if (clusterId !== null && order.clusterId !== null && clusterId !== order.clusterId) {
-      throw backend.wrongCluster(order, clusterId, order.clusterId)
+
+    if (clusterId !== null && spec.clusterId !== null && clusterId !== spec.clusterId) {
+      throw backend.wrongCluster(spec, clusterId, spec.clusterId)
     }
-    if (order.action === 'join' && memberState === 'learner') {
-      this.#loop.throwIfSuperseded(order)
-      if (await backend.promote(order, desired, observed)) {
-        this.#note('datastore.promoted', { member: order.self.name })
+
+    if (spec.action === 'join' && memberState === 'learner') {
+      this.#loop.throwIfSuperseded(spec)
+      if (await backend.promote(spec, desired, observed)) {
+        this.#logEvent('datastore.promoted', { member: spec.self.name })
         return 0
       }
     }
-    const why = await backend.whyEnd(order, desired, observed)
-    if (why !== null) {
-      this.#loop.throwIfSuperseded(order)
-      await this.#end(why)
+
+    const reason = await backend.whyEnd(spec, desired, observed)
+    if (reason !== null) {
+      this.#loop.throwIfSuperseded(spec)
+      await this.#stopService(reason)
       return 0
     }
-    if (order.action !== 'run' || !backend.isJoined(order, observed)) return this.#loop.pollMs()
-    const isBusy = await backend.maintain(order, desired, observed)
-    if (!backend.isReady(order, observed)) return this.#loop.pollMs()
+
+    if (spec.action !== 'run' || !backend.isJoined(spec, observed)) return this.#loop.pollMs()
+    const isBusy = await backend.maintain(spec, desired, observed)
+    if (!backend.isReady(spec, observed)) return this.#loop.pollMs()
     return isBusy ? POLL_EVICT_MS : POLL_HEALTHY_MS
   }
 
-  async #end(why: string): Promise<void> {
-    await this.#backend.service.end(why)
+  async #stopService(reason: string): Promise<void> {
+    await this.#backend.service.end(reason)
     this.#backend.close()
   }
 
-  #isOwn(order: DistributionOrder): order is Order {
-    return order.kind === this.#backend.kind
+  #isForBackend(spec: DistributionOrder): spec is Order {
+    return spec.kind === this.#backend.kind
   }
 
-  #ownOrder(): Order | null {
-    const { order } = this.#loop
-    return order !== null && this.#isOwn(order) ? order : null
+  #backendSpec(): Order | null {
+    const { order: spec } = this.#loop
+    return spec !== null && this.#isForBackend(spec) ? spec : null
   }
 
-  #report(order: DistributionOrder | null): void {
-    const before = this.facts()
-    const own = order !== null && this.#isOwn(order) ? order : null
-    const facts = this.#reported.update(
-      ...factsOf(this.#backend, own, this.#observed, this.#loop.problems, this.#options.onBug),
+  #report(spec: DistributionOrder | null): void {
+    const previousState = this.facts()
+    const backendSpec = spec !== null && this.#isForBackend(spec) ? spec : null
+    const observedState = this.#reported.update(
+      ...factsOf(this.#backend, backendSpec, this.#observed, this.#loop.problems, this.#options.onBug),
     )
-    if (facts === null) return
-    const { healthy, ready, members } = facts
-    if (ready && !before.ready) this.#backend.service.forgetFailures()
-    if (healthy !== before.healthy) {
-      this.#note(healthy ? 'datastore.healthy' : 'datastore.unhealthy', { members: members.length })
+    if (observedState === null) return
+
+    const { healthy, ready, members } = observedState
+    if (ready && !previousState.ready) this.#backend.service.forgetFailures()
+    if (healthy !== previousState.healthy) {
+      this.#logEvent(healthy ? 'datastore.healthy' : 'datastore.unhealthy', { members: members.length })
     }
+
     // Log readiness changes only for k3s and k0s. For standalone etcd, they would duplicate the health log entries.
     const { kind } = this.#backend
-    if (isKubernetes(kind) && ready !== before.ready) {
-      this.#note(`${kind}.${ready ? 'ready' : 'not-ready'}`, {})
+    if (isKubernetes(kind) && ready !== previousState.ready) {
+      this.#logEvent(`${kind}.${ready ? 'ready' : 'not-ready'}`, {})
     }
-    this.#options.onFacts(facts)
+
+    this.#options.onFacts(observedState)
   }
 
-  #note(event: string, fields: LogFields, level: LogLevel = 'info'): void {
+  #logEvent(event: string, fields: LogFields, level: LogLevel = 'info'): void {
     this.#options.count(event)
     this.#options.log(level, event, fields)
   }
 }
 
-const isMember = (order: MemberOrder): boolean => order.kind === 'etcd' || order.role === 'server'
+const isMember = (spec: MemberOrder): boolean => spec.kind === 'etcd' || spec.role === 'server'
 
-function ownPart(order: DistributionOrder): unknown {
-  if (order.kind === 'none') return order
-  const { kind, action, epoch, genesis, self } = order
-  const ofKubernetes = order.kind === 'etcd' ? [] : [order.role, order.revision, order.clusterId]
-  return [kind, action, epoch, genesis, self, ...ofKubernetes]
+function localPart(spec: DistributionOrder): unknown {
+  if (spec.kind === 'none') return spec
+  const { kind, action, epoch, genesis, self } = spec
+  const kubernetesFields = spec.kind === 'etcd' ? [] : [spec.role, spec.revision, spec.clusterId]
+  return [kind, action, epoch, genesis, self, ...kubernetesFields]
 }
 
-/** Reconciles the local k3s, k0s or etcd with the latest order (the desired state) in the background. */
+/** Reconciles the local k3s, k0s or etcd with the latest desired state in the background. */
 export interface Distribution {
-  apply(order: DistributionOrder): void
+  apply(spec: DistributionOrder): void
   /** Returns the observed state of k3s, k0s or etcd. Before the first poll, only the data on disk is known. */
   facts(): DistributionFacts
   /** Returns the administrator's kubeconfig. `address` is `lan`, `mesh`, `vip`, or a server's host name or IP. */

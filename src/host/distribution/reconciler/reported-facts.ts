@@ -8,15 +8,12 @@ import type { DatastoreBackend, MemberOrder } from './backend.ts'
 import type { ClusterObservation } from './observation.ts'
 import { TransientProblems } from './transient-problems.ts'
 
-type Facts = Omit<DistributionFacts, 'problems'>
+type StateWithoutProblems = Omit<DistributionFacts, 'problems'>
 type DiskReader = Pick<DatastoreBackend<MemberOrder, unknown>, 'readData' | 'recorded'>
-type StateReporter<Order extends MemberOrder> = DiskReader &
-  Pick<
-    DatastoreBackend<Order, unknown>,
-    'service' | 'version' | 'isHealthy' | 'isReady' | 'readinessProblems'
-  >
+type StateReporter<Spec extends MemberOrder> = DiskReader &
+  Pick<DatastoreBackend<Spec, unknown>, 'service' | 'version' | 'isHealthy' | 'isReady' | 'readinessProblems'>
 
-export function factsFromDisk(backend: DiskReader): Facts {
+export function factsFromDisk(backend: DiskReader): StateWithoutProblems {
   const { isPresent, hasLog, marker } = backend.readData()
   return {
     version: null,
@@ -39,24 +36,25 @@ export function factsFromDisk(backend: DiskReader): Facts {
   }
 }
 
-export function factsOf<Order extends MemberOrder>(
-  backend: StateReporter<Order>,
-  order: Order | null,
+export function factsOf<Spec extends MemberOrder>(
+  backend: StateReporter<Spec>,
+  spec: Spec | null,
   observed: ClusterObservation,
-  found: readonly HostProblem[],
+  passProblems: readonly HostProblem[],
   onBug = rethrow,
-): [facts: Facts, problems: readonly HostProblem[]] {
+): [facts: StateWithoutProblems, problems: readonly HostProblem[]] {
   const { memberState, isLeaderless, logIndex, version, clusterId, members, nodes, unready } = observed
   const { isRunning } = backend.service
-  const facts = {
+
+  const state = {
     ...factsFromDisk(backend),
     running: isRunning,
     voter: memberState === 'voter',
     ...(!isRunning || isLeaderless ? { leaderless: true as const } : {}),
     logIndex,
     version: version ?? (isRunning ? backend.version() : null),
-    healthy: order !== null && backend.isHealthy(order, observed),
-    ready: order !== null && backend.isReady(order, observed),
+    healthy: spec !== null && backend.isHealthy(spec, observed),
+    ready: spec !== null && backend.isReady(spec, observed),
     ...(isRunning && unready && { unready }),
     ...(isRunning && observed.restartToRegister === 'under-lock' && { awaitsRestart: true as const }),
     clusterId,
@@ -72,33 +70,38 @@ export function factsOf<Order extends MemberOrder>(
       ...(architecture && { architecture }),
     })),
   }
-  const lacking = () => (order === null ? [] : backend.readinessProblems(order, observed, found))
-  return [facts, [...found, ...guarded(onBug, 'status.problems.readiness', lacking, [])]]
+
+  const readinessProblems = () =>
+    spec === null ? [] : backend.readinessProblems(spec, observed, passProblems)
+  return [state, [...passProblems, ...guarded(onBug, 'status.problems.readiness', readinessProblems, [])]]
 }
 
 export class ReportedFacts {
-  readonly #aside: () => string[]
-  readonly #lasting = new TransientProblems()
+  readonly #listQuarantined: () => string[]
+  readonly #transientProblems = new TransientProblems()
   #current: DistributionFacts
 
-  constructor(facts: Facts, aside: () => string[]) {
-    this.#aside = aside
-    this.#current = { ...facts, problems: this.#movedAside() }
+  constructor(state: StateWithoutProblems, listQuarantined: () => string[]) {
+    this.#listQuarantined = listQuarantined
+    this.#current = { ...state, problems: this.#quarantineProblems() }
   }
 
   get current(): DistributionFacts {
     return this.#current
   }
 
-  update(found: Facts, problems: readonly HostProblem[]): DistributionFacts | null {
-    const facts = { ...found, problems: this.#lasting.of([...problems, ...this.#movedAside()]) }
-    if (isDeepStrictEqual(facts, this.#current)) return null
-    this.#current = facts
-    return facts
+  update(newState: StateWithoutProblems, problems: readonly HostProblem[]): DistributionFacts | null {
+    const state = {
+      ...newState,
+      problems: this.#transientProblems.of([...problems, ...this.#quarantineProblems()]),
+    }
+    if (isDeepStrictEqual(state, this.#current)) return null
+    this.#current = state
+    return state
   }
 
-  #movedAside(): HostProblem[] {
-    const paths = this.#aside()
+  #quarantineProblems(): HostProblem[] {
+    const paths = this.#listQuarantined()
     return paths.length > 0 ? [movedAside(paths)] : []
   }
 }

@@ -21,7 +21,7 @@ const REPORT_DELAYS: Readonly<Partial<Record<ProblemCode, number>>> = {
   'datastore.not-answering': NO_RESPONSE_GRACE_MS,
   ...Object.fromEntries(
     ['k3s', 'k0s'].flatMap((kind) =>
-      Object.entries(KUBERNETES_DELAYS).map(([row, ms]) => [row.replace('KIND', kind), ms]),
+      Object.entries(KUBERNETES_DELAYS).map(([row, delayMs]) => [row.replace('KIND', kind), delayMs]),
     ),
   ),
 }
@@ -30,11 +30,13 @@ export const isTransient = ({ code }: HostProblem): boolean => code in REPORT_DE
 
 export class TransientProblems {
   /** When each problem code first appeared, in monotonic milliseconds. */
-  #since: ReadonlyMap<string, number> = new Map()
+  #firstSeenAt: ReadonlyMap<string, number> = new Map()
 
   of(problems: readonly HostProblem[]): HostProblem[] {
     const now = performance.now()
-    this.#since = new Map(problems.map(({ code }) => [code, this.#since.get(code) ?? now]))
-    return problems.filter(({ code }) => now - (this.#since.get(code) ?? now) >= (REPORT_DELAYS[code] ?? 0))
+    this.#firstSeenAt = new Map(problems.map(({ code }) => [code, this.#firstSeenAt.get(code) ?? now]))
+    return problems.filter(
+      ({ code }) => now - (this.#firstSeenAt.get(code) ?? now) >= (REPORT_DELAYS[code] ?? 0),
+    )
   }
 }

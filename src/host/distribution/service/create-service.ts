@@ -20,9 +20,9 @@ export function createService(
     case 'openrc':
       return managedService(openrc(paths, root), paths.run, owner)
     case 'own': {
-      const { log, program } = paths
-      const { kind, exitReason, withoutEtcd } = program
-      const own = {
+      const { log, program: binaryInfo } = paths
+      const { kind, exitReason, withoutEtcd } = binaryInfo
+      const processOptions = {
         log,
         exitReason,
         withoutEtcd,
@@ -30,7 +30,7 @@ export function createService(
         find: () => pidByOutput({ path: log }),
         unusable: async (binary: string, output: string) => unusableBinary(kind, binary, output),
       }
-      return detachedService(own, owner)
+      return detachedService(processOptions, owner)
     }
   }
 }

@@ -1,4 +1,4 @@
-/** Runs a program as a detached process that muster supervises itself, without a service manager. */
+/** Runs etcd, k3s or k0s as a detached process that muster supervises itself, without a service manager. */
 import { errorText } from '../../../core/base/error-text.ts'
 import { OutputLog } from '../../base/log/output-log.ts'
 import { findProcess, leadsSession } from '../../base/processes.ts'
@@ -23,14 +23,15 @@ export interface DetachedService extends Service {
   readonly args: readonly string[]
 }
 
-export function detachedService(program: DetachedProgram, owner: ServiceOwner): DetachedService {
-  const log = new OutputLog(program.log)
+export function detachedService(options: DetachedProgram, owner: ServiceOwner): DetachedService {
+  const log = new OutputLog(options.log)
   let launch: Launch | null = null
-  const supervised: SupervisedProgram = {
+
+  const supervisedProcess: SupervisedProgram = {
     onExit: owner.onExit,
     note: owner.note,
     async find(onExit) {
-      const pid = await program.find()
+      const pid = await options.find()
       return pid === null ? null : adoptDetached(pid, log, onExit)
     },
     async start(args, onExit) {
@@ -40,19 +41,20 @@ export function detachedService(program: DetachedProgram, owner: ServiceOwner): 
       } catch (error) {
         // Rethrow errors that do not come from spawning the binary, such as a failure to open the log file.
         if (!errorText(error).includes('spawn ')) throw error
-        throw await program.unusable(launch.binary, errorText(error))
+        throw await options.unusable(launch.binary, errorText(error))
       }
     },
-    explainExit(ended, failures) {
-      const reason = program.exitReason(log.tail(ended.logOffset))
+    explainExit(endedProcess, failures) {
+      const reason = options.exitReason(log.tail(endedProcess.logOffset))
       return {
         said: reason.text,
         wasRemoved: reason.cause === 'removed',
-        failure: owner.exitProblem(reason, ended.howItEnded(), failures),
+        failure: owner.exitProblem(reason, endedProcess.howItEnded(), failures),
       }
     },
   }
-  const supervisor = new Supervisor(supervised, program.graceMs)
+
+  const supervisor = new Supervisor(supervisedProcess, options.graceMs)
   return {
     get isRunning() {
       return supervisor.process !== null
@@ -71,17 +73,17 @@ export function detachedService(program: DetachedProgram, owner: ServiceOwner): 
     },
     adopt: () => supervisor.adopt(),
     async checkExit(now) {
-      const hasEnded = supervisor.checkExit(now)
+      const hasExited = supervisor.checkExit(now)
       // Rotate the log on every check, because an unhealthy program logs the most.
       log.rotate()
-      return hasEnded
+      return hasExited
     },
-    async start(next) {
-      launch = next
-      await supervisor.start([...next.args, ...next.extra])
+    async start(nextLaunch) {
+      launch = nextLaunch
+      await supervisor.start([...nextLaunch.args, ...nextLaunch.extra])
     },
-    currentReason: async () => reasonWhileRunning(program, log.tail(supervisor.process?.logOffset ?? 0)),
-    end: (why) => supervisor.end(why),
+    currentReason: async () => reasonWhileRunning(options, log.tail(supervisor.process?.logOffset ?? 0)),
+    end: (reason) => supervisor.end(reason),
     // There is nothing to enable: after a reboot, muster starts the program itself.
     enable: async () => undefined,
     forgetFailures: () => supervisor.forgetFailures(),
@@ -90,7 +92,9 @@ export function detachedService(program: DetachedProgram, owner: ServiceOwner): 
 
 /** Finds the session leader whose stderr is the log file, because k3s overwrites its command line and environment. */
 export async function pidByOutput({ path }: Pick<OutputLog, 'path'>): Promise<number | null> {
-  const own = await identity(path)
-  if (own === null) return null
-  return findProcess(async (pid) => leadsSession(pid) && (await identity(`/proc/${pid}/fd/2`)) === own)
+  const logIdentity = await identity(path)
+  if (logIdentity === null) return null
+  return findProcess(
+    async (pid) => leadsSession(pid) && (await identity(`/proc/${pid}/fd/2`)) === logIdentity,
+  )
 }

@@ -35,22 +35,24 @@ export async function startDetached(
   onExit: OnExit,
 ): Promise<DetachedProcess> {
   const logOffset = log.size()
-  const output = log.open()
+  const logDescriptor = log.open()
   let child: StartedProgram
   try {
     child = startProgram(binary, args, {
       detached: true,
-      stdio: ['ignore', output, output],
+      stdio: ['ignore', logDescriptor, logDescriptor],
       cwd: '/',
       env: environment,
     })
   } finally {
-    closeSync(output)
+    closeSync(logDescriptor)
   }
+
   const { pid } = child
   if (pid === null) throw (await child.ended).startError
   void child.ended.then(onExit)
   child.unref()
+
   const isRunning = (): boolean => child.exit() === null
   return {
     pid,
@@ -70,12 +72,14 @@ export function adoptDetached(pid: number, log: OutputLog, onExit: OnExit): Deta
   const args = commandLineOf(pid).slice(1)
   const startTime = startTimeOf(pid)
   if (startTime === null) return null
+
   const isRunning = (): boolean => startTimeOf(pid) === startTime
   const stopPolling = pollEvery(PRESENCE_MS, () => {
     if (isRunning()) return
     stopPolling()
     onExit()
   })
+
   return {
     pid,
     args,
@@ -89,6 +93,6 @@ export function adoptDetached(pid: number, log: OutputLog, onExit: OnExit): Deta
 
 /** Returns the device and inode, which identify a file regardless of its path. */
 export async function identity(path: string): Promise<string | null> {
-  const found = await stat(path).catch(() => null)
-  return found === null ? null : `${found.dev}:${found.ino}`
+  const stats = await stat(path).catch(() => null)
+  return stats === null ? null : `${stats.dev}:${stats.ino}`
 }

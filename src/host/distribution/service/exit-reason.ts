@@ -52,17 +52,17 @@ export interface ExitReason {
  *     invalid database, failed to get all reachable pages         a page of the database is corrupt
  *     Was the raft log corrupted, truncated, or lost?             the log lacks entries that it had acknowledged
  */
-const DAMAGE =
+const DATA_DAMAGE_PATTERN =
   /(?:walpb|wal|snap): crc mismatch|proto: (?:\w+: )?(?:illegal|wrong) |wal: max entry size limit exceeded|cannot use none as id|failed to recover v3 backend from snapshot|invalid database|failed to get all reachable pages|Was the raft log corrupted/
 
 /** Matches read-only and I/O errors of a disk. /proc and /sys are excluded, as containers make them read-only. */
-const UNWRITABLE = /^(?!.*\/(?:proc|sys)\/).*(?:read-only file system|input\/output error)/i
+const UNWRITABLE_PATTERN = /^(?!.*\/(?:proc|sys)\/).*(?:read-only file system|input\/output error)/i
 
 /** The log patterns for disk errors, which are the same for etcd, k3s and k0s. */
 export const DISK_CAUSES: readonly (readonly [RegExp, ExitCause])[] = [
-  [DAMAGE, 'damaged'],
+  [DATA_DAMAGE_PATTERN, 'damaged'],
   [/no space left on device|disk quota exceeded/, 'no-space'],
-  [UNWRITABLE, 'unwritable'],
+  [UNWRITABLE_PATTERN, 'unwritable'],
 ]
 
 /** Matches the error for a request that an admission webhook has denied or not answered, and captures its name. */
@@ -80,29 +80,32 @@ export const CONNECTION_REFUSED = /(?<!127\.0\.0\.1:\d{1,5}: (?:connect: )?)conn
 export function findExitReason(causes: CausePatterns, output: string): ExitReason {
   const lines = output.split('\n').flatMap((line) => parseLine(line) ?? [])
   const errors = lines.filter(({ isError }) => isError)
+
   // First search the entire log for the message that this member was removed from the etcd cluster. The program may log
   // retries for minutes after that message, so a search of only the last lines would miss it.
   const isRemoval = ([, cause]: CausePatterns[number]): boolean => cause === 'removed'
   for (const [pattern, cause] of causes.filter(isRemoval)) {
-    const found = lines.findLast(({ text }) => pattern.test(text))
-    if (found !== undefined) return { cause, text: shortened(found.text) }
+    const matchingLine = lines.findLast(({ text }) => pattern.test(text))
+    if (matchingLine !== undefined) return { cause, text: shortened(matchingLine.text) }
   }
+
   // Search error-level lines before the other recent lines. An info or warning line can match a pattern merely because
   // it quotes another machine's error.
-  for (const group of [errors, lines.slice(-LINES_READ)]) {
+  for (const group of [errors, lines.slice(-RECENT_LINES)]) {
     for (const [pattern, cause] of causes) {
-      const found = group.findLast(({ text }) => pattern.test(text))
-      if (found !== undefined) return { cause, text: shortened(found.text) }
+      const matchingLine = group.findLast(({ text }) => pattern.test(text))
+      if (matchingLine !== undefined) return { cause, text: shortened(matchingLine.text) }
     }
   }
-  const last = errors.at(-1) ?? lines.at(-1)
-  return { cause: 'other', text: shortened(last?.text ?? 'nothing') }
+
+  const lastLine = errors.at(-1) ?? lines.at(-1)
+  return { cause: 'other', text: shortened(lastLine?.text ?? 'nothing') }
 }
 
 /**
  * How many of a program's last log lines are searched for the cause of a failure, if no error-level line explains it.
  */
-const LINES_READ = 20
+const RECENT_LINES = 20
 
 /**
  * Finds out from its latest log lines why a running k3s or k0s does not work. Older lines count only if they show a
@@ -115,46 +118,50 @@ export function reasonWhileRunning(
   }: { exitReason(output: string): ExitReason; readonly withoutEtcd: RegExp | null },
   output: string,
 ): ExitReason {
-  const all = exitReason(output)
-  if (all.cause === 'removed') return all
+  const reasonInWholeLog = exitReason(output)
+  if (reasonInWholeLog.cause === 'removed') return reasonInWholeLog
   if (withoutEtcd?.test(output)) return { cause: 'no-etcd', text: 'its etcd has stopped' }
-  return exitReason(output.trimEnd().split('\n').slice(-LINES_READ).join('\n'))
+  return exitReason(output.trimEnd().split('\n').slice(-RECENT_LINES).join('\n'))
 }
 
-interface Line {
+interface LogLine {
   readonly text: string
   readonly isError: boolean
 }
 
 const zapSchema = z.object({ level: z.string(), msg: z.string(), error: z.string().optional() })
 
-function parseLine(line: string): Line | null {
+function parseLine(line: string): LogLine | null {
   const text = line.trim()
   if (text === '') return null
+
   // Parse a logrus line, `level=… msg=… error=…`. Allow other fields between `msg` and `error`, as k0s logs them there.
-  const logrus =
+  const logrusMatch =
     /\blevel=(\w+) msg=("(?:[^"\\]|\\.)*"|\S+)(?:(?: \w+=(?:"(?:[^"\\]|\\.)*"|[^"\s]\S*))*? error=("(?:[^"\\]|\\.)*"|\S+))?/.exec(
       text,
     )
-  if (logrus !== null) {
-    const [, level = '', message = '', error] = logrus
-    const combined = error === undefined ? unquoted(message) : `${unquoted(message)}: ${unquoted(error)}`
+  if (logrusMatch !== null) {
+    const [, level = '', message = '', error] = logrusMatch
+    const combined = error === undefined ? unquote(message) : `${unquote(message)}: ${unquote(error)}`
     return { text: combined, isError: /^(error|fatal|panic)$/.test(level) }
   }
+
   if (text.startsWith('{')) {
-    const zap = zapSchema.safeParse(jsonOrNull(text)).data
-    if (zap === undefined) return null
-    const combined = zap.error === undefined ? zap.msg : `${zap.msg}: ${zap.error}`
-    return { text: combined, isError: /^(error|dpanic|panic|fatal)$/.test(zap.level) }
+    const zapEntry = zapSchema.safeParse(jsonOrNull(text)).data
+    if (zapEntry === undefined) return null
+    const combined = zapEntry.error === undefined ? zapEntry.msg : `${zapEntry.msg}: ${zapEntry.error}`
+    return { text: combined, isError: /^(error|dpanic|panic|fatal)$/.test(zapEntry.level) }
   }
-  const klog = /^([IWEF])\d{4} [\d:.]+\s+\d+ \S+\] (.*)$/.exec(text)
-  if (klog !== null) return { text: klog[2] ?? '', isError: klog[1] === 'F' }
+
+  const klogMatch = /^([IWEF])\d{4} [\d:.]+\s+\d+ \S+\] (.*)$/.exec(text)
+  if (klogMatch !== null) return { text: klogMatch[2] ?? '', isError: klogMatch[1] === 'F' }
+
   // Skip stack traces, and the usage text that follows an unknown flag.
   if (/^(goroutine |\S+\.go:\d+|--?\w|\S+\(.*\)$)/.test(text)) return null
   return { text, isError: /^(panic: |fatal error: |Incorrect Usage|error: |Error: )/.test(text) }
 }
 
-function unquoted(text: string): string {
+function unquote(text: string): string {
   if (!text.startsWith('"')) return text
   try {
     return z.string().parse(JSON.parse(text))

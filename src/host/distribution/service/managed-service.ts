@@ -48,19 +48,19 @@ export interface InitSystem {
 
 const ROLES: readonly NodeRole[] = ['server', 'agent']
 
-export function managedService(manager: InitSystem, run: string, owner: ServiceOwner): Service {
+export function managedService(manager: InitSystem, runDirectory: string, owner: ServiceOwner): Service {
   const { program } = manager
   let role: NodeRole | null = null
-  let seen: ServiceStatus | null = null
+  let lastStatus: ServiceStatus | null = null
   let failures = 0
   let failure: HostProblem | null = null
   let wasRemoved = false
 
-  const isOurs = (text: string): boolean => text.includes(fileHeader(program))
+  const isManaged = (text: string): boolean => text.includes(fileHeader(program))
 
   /** Whether muster wrote the unit file. muster never starts or stops another unit with the same name. */
-  const isOurUnit = async (which: NodeRole): Promise<boolean> =>
-    isOurs((await readIfExists(manager.unitPath(which))) ?? '')
+  const isManagedUnit = async (unitRole: NodeRole): Promise<boolean> =>
+    isManaged((await readIfExists(manager.unitPath(unitRole))) ?? '')
 
   const forgetFailures = (): void => {
     failures = 0
@@ -78,33 +78,34 @@ export function managedService(manager: InitSystem, run: string, owner: ServiceO
   }
 
   /** Disables and deletes a unit and its environment file, which contains secrets. The next start rewrites both. */
-  const retire = async (which: NodeRole): Promise<void> => {
-    await manager.disable(which)
-    for (const path of [manager.unitPath(which), manager.environmentPath(which)]) {
+  const removeUnit = async (unitRole: NodeRole): Promise<void> => {
+    await manager.disable(unitRole)
+    for (const path of [manager.unitPath(unitRole), manager.environmentPath(unitRole)]) {
       await rm(path, { force: true })
     }
     await manager.reload()
   }
 
-  const endAll = async (why: string): Promise<void> => {
-    await rm(permitPath(run), { force: true })
-    for (const each of ROLES) {
-      if (!(await isOurUnit(each))) continue
-      const found = await manager.status(each)
-      if (found.isActive || found.pid !== null) {
-        owner.note('info', 'datastore.ending', { unit: program.services[each], why })
-        await manager.stop(each)
+  const stopAllUnits = async (reason: string): Promise<void> => {
+    await rm(permitPath(runDirectory), { force: true })
+    for (const unitRole of ROLES) {
+      if (!(await isManagedUnit(unitRole))) continue
+      const status = await manager.status(unitRole)
+      if (status.isActive || status.pid !== null) {
+        owner.note('info', 'datastore.ending', { unit: program.services[unitRole], why: reason })
+        await manager.stop(unitRole)
       }
-      await retire(each)
+      await removeUnit(unitRole)
     }
+
     role = null
-    seen = null
+    lastStatus = null
     forgetFailures()
   }
 
   return {
     get isRunning() {
-      return seen?.isActive ?? false
+      return lastStatus?.isActive ?? false
     },
     get failure() {
       return failure
@@ -115,67 +116,74 @@ export function managedService(manager: InitSystem, run: string, owner: ServiceO
     // muster adds no restart delay, because systemd or OpenRC applies its own backoff.
     restartAt: 0,
     async adopt() {
-      for (const each of ROLES) {
-        if (!(await isOurUnit(each))) continue
-        const found = await manager.status(each)
+      for (const unitRole of ROLES) {
+        if (!(await isManagedUnit(unitRole))) continue
+        const status = await manager.status(unitRole)
         // After a boot, the unit is active but waits for muster to create the `may-run` file before it starts k3s or
         // k0s. A unit that is still waiting does not count as running.
-        if (found.pid === null && !(found.isActive && existsSync(permitPath(run)))) continue
-        role = each
-        seen = found
-        owner.note('info', 'datastore.adopted', { unit: program.services[each], pid: found.pid ?? 0 })
+        if (status.pid === null && !(status.isActive && existsSync(permitPath(runDirectory)))) continue
+        role = unitRole
+        lastStatus = status
+        owner.note('info', 'datastore.adopted', { unit: program.services[unitRole], pid: status.pid ?? 0 })
         return true
       }
       return false
     },
     async checkExit() {
-      if (role === null || seen === null) return false
-      const before = seen
-      seen = await manager.status(role)
-      const hasEnded = seen.restarts > before.restarts || (!seen.isActive && before.isActive)
-      const ended = hasEnded ? await manager.endedRun(role) : null
+      if (role === null || lastStatus === null) return false
+
+      const previousStatus = lastStatus
+      lastStatus = await manager.status(role)
+      const hasEnded =
+        lastStatus.restarts > previousStatus.restarts || (!lastStatus.isActive && previousStatus.isActive)
+      const endedRun = hasEnded ? await manager.endedRun(role) : null
       await manager.maintain(role)
-      if (ended === null) return false
-      failures += Math.max(1, seen.restarts - before.restarts)
-      const reason = program.exitReason(ended.output)
-      const how = ended.how ?? 'code unknown'
+      if (endedRun === null) return false
+
+      failures += Math.max(1, lastStatus.restarts - previousStatus.restarts)
+      const reason = program.exitReason(endedRun.output)
+      const exitStatus = endedRun.how ?? 'code unknown'
       wasRemoved = reason.cause === 'removed'
-      failure = owner.exitProblem(reason, how, failures)
-      owner.note('warn', 'datastore.exited', { how, said: reason.text, failures })
+      failure = owner.exitProblem(reason, exitStatus, failures)
+      owner.note('warn', 'datastore.exited', { how: exitStatus, said: reason.text, failures })
       return true
     },
     async start(launch) {
       // Fail if a k3s or k0s service that muster did not install is running. muster uses the same service name, so the
       // init system would consider muster's service already started and keep the other process.
-      for (const each of ROLES) {
-        const isForeign = existsSync(manager.unitPath(each)) && !(await isOurUnit(each))
-        if (isForeign && (await manager.status(each)).pid !== null) {
-          throw existingInstallation(program.kind, [program.services[each]], null)
+      for (const unitRole of ROLES) {
+        const isForeign = existsSync(manager.unitPath(unitRole)) && !(await isManagedUnit(unitRole))
+        if (isForeign && (await manager.status(unitRole)).pid !== null) {
+          throw existingInstallation(program.kind, [program.services[unitRole]], null)
         }
       }
-      const other = launch.role === 'server' ? 'agent' : 'server'
-      if (await isOurUnit(other)) {
-        await manager.stop(other)
-        await retire(other)
+
+      const otherRole = launch.role === 'server' ? 'agent' : 'server'
+      if (await isManagedUnit(otherRole)) {
+        await manager.stop(otherRole)
+        await removeUnit(otherRole)
       }
-      await moveForeignAside(manager.unitPath(launch.role), isOurs)
+
+      await moveForeignAside(manager.unitPath(launch.role), isManaged)
       await writeIfChanged(manager.environmentPath(launch.role), environmentText(program, launch.environment))
       await writeUnit(launch)
-      await mkdir(run, { recursive: true, mode: 0o700 })
+
+      await mkdir(runDirectory, { recursive: true, mode: 0o700 })
       await writeDurably(
-        startPath(run),
+        startPath(runDirectory),
         environmentText(program, { [startVariable(program)]: launch.extra.join(' ') }),
       )
-      await writeDurably(permitPath(run), '')
+      await writeDurably(permitPath(runDirectory), '')
+
       await manager.start(launch.role)
       role = launch.role
-      seen = await manager.status(role)
+      lastStatus = await manager.status(role)
       owner.note('info', 'datastore.started', { unit: program.services[role], failures })
     },
     currentReason: async () => reasonWhileRunning(program, role === null ? '' : await manager.output(role)),
-    end: endAll,
+    end: stopAllUnits,
     async enable(launch) {
-      await rm(startPath(run), { force: true })
+      await rm(startPath(runDirectory), { force: true })
       await writeUnit(launch)
       await manager.enable(launch.role)
     },

@@ -12,12 +12,12 @@ const CODE_MAX_BYTES = 320 * 2 ** 20
 const HEADROOM_BYTES = 24 * 2 ** 20
 
 const systemSlice = (root: string): string => join(root, 'sys/fs/cgroup/system.slice')
-const protectedBytes = (group: string): number => cgroupCounter(group, 'memory.min', /(\d+)/) || 0
+const protectedBytes = (cgroup: string): number => cgroupCounter(cgroup, 'memory.min', /(\d+)/) || 0
 const sum = (amounts: readonly number[]): number => amounts.reduce((total, amount) => total + amount, 0)
 
-function neededBytes(group: string): number {
-  const code = Math.min(memoryStat(group)('file_mapped'), CODE_MAX_BYTES)
-  return uncachedBytes(group) + code + HEADROOM_BYTES
+function neededBytes(cgroup: string): number {
+  const codeBytes = Math.min(memoryStat(cgroup)('file_mapped'), CODE_MAX_BYTES)
+  return uncachedBytes(cgroup) + codeBytes + HEADROOM_BYTES
 }
 
 /**
@@ -31,27 +31,29 @@ export async function adjustMemoryProtection(
 ): Promise<void> {
   const slice = systemSlice(root)
   if (Number.isNaN(usedBytes(slice))) return
+
   for (const service of services) {
-    const group = join(slice, service)
-    await protect(group, neededBytes(group), memoryMin(service))
+    const cgroup = join(slice, service)
+    await setMemoryMin(cgroup, neededBytes(cgroup), memoryMin(service))
   }
+
   // The slice must cover all its services, including the user's. Otherwise the kernel scales down their protection.
   const children = await childCgroups(slice)
-  await protect(slice, sum(children.map(protectedBytes)), memoryMin('system.slice'))
+  await setMemoryMin(slice, sum(children.map(protectedBytes)), memoryMin('system.slice'))
 }
 
-async function protect(group: string, needed: number, limit: number): Promise<void> {
+async function setMemoryMin(cgroup: string, needed: number, limit: number): Promise<void> {
   const bytes = Math.min(needed, limit)
   if (Number.isNaN(bytes)) return
   // The write fails if the service has just stopped, or if a container's cgroups are read-only.
-  await writeFile(join(group, 'memory.min'), String(bytes)).catch(() => undefined)
+  await writeFile(join(cgroup, 'memory.min'), String(bytes)).catch(() => undefined)
 }
 
 /** Returns the cache that the kernel reports as available, although pods cannot take it from the system services. */
 export async function protectedCacheBytes(root: string): Promise<number> {
   const slice = systemSlice(root)
-  const services = (await childCgroups(slice)).filter((group) => protectedBytes(group) > 0)
-  const granted = services.map((group) => Math.min(protectedBytes(group), usedBytes(group)))
-  const cache = Math.min(sum(granted), protectedBytes(slice)) - sum(services.map(uncachedBytes))
-  return Number.isNaN(cache) ? 0 : Math.max(cache, 0)
+  const services = (await childCgroups(slice)).filter((cgroup) => protectedBytes(cgroup) > 0)
+  const grantedBytes = services.map((cgroup) => Math.min(protectedBytes(cgroup), usedBytes(cgroup)))
+  const cacheBytes = Math.min(sum(grantedBytes), protectedBytes(slice)) - sum(services.map(uncachedBytes))
+  return Number.isNaN(cacheBytes) ? 0 : Math.max(cacheBytes, 0)
 }

@@ -21,11 +21,12 @@ export function openrc(paths: KubernetesPaths, root: string): InitSystem {
 
   /** supervise-daemon does not report restarts, so each new PID counts as one restart. */
   let restarts = 0
-  let last: number | null = null
+  let lastPid: number | null = null
   /** The offset in the log file at which the output of the service's latest start begins. */
-  let offset = log.size()
+  let logOffset = log.size()
   /** The last log output, captured between the service's exit and its restart by OpenRC. Null if not captured. */
-  let inPause: string | null = null
+  let outputBeforeRestart: string | null = null
+
   return {
     program,
     unitPath: (role) => join(root, 'etc/init.d', services[role]),
@@ -35,41 +36,44 @@ export function openrc(paths: KubernetesPaths, root: string): InitSystem {
     unitText: (launch) => openrcScript(unitSettings(paths, launch, environmentPath(launch.role))),
     reload: async () => undefined,
     async status(role) {
-      const exitCode = await statusOf(kind, services[role])
-      const isStarted = exitCode === 0 && (await exists(kind, services[role]))
+      const exitCode = await serviceStatusCode(kind, services[role])
+      const isStarted = exitCode === 0 && (await serviceExists(kind, services[role]))
       const pid = isStarted ? await pidByOutput(log) : null
+
       if (pid !== null) {
-        if (last !== null && last !== pid) restarts += 1
-        last = pid
-      } else if (last !== null) {
-        inPause = log.tail(offset)
+        if (lastPid !== null && lastPid !== pid) restarts += 1
+        lastPid = pid
+      } else if (lastPid !== null) {
+        outputBeforeRestart = log.tail(logOffset)
       }
       return { pid, isActive: isStarted, restarts }
     },
     async start(role) {
-      last = null
-      offset = log.size()
-      inPause = null
+      lastPid = null
+      logOffset = log.size()
+      outputBeforeRestart = null
+
       await mkdir(dirname(paths.log), { recursive: true, mode: 0o700 })
       // After a boot, the OpenRC service stays in the state "starting" until muster permits k3s or k0s to run. It then
       // continues by itself, so it needs no second start command.
-      if ((await statusOf(kind, services[role])) === STARTING) return
-      await tool(kind, 'rc-service', services[role], 'start')
+      if ((await serviceStatusCode(kind, services[role])) === STARTING_EXIT_CODE) return
+      await runOrThrow(kind, 'rc-service', services[role], 'start')
     },
     async stop(role) {
-      last = null
-      if (await exists(kind, services[role])) await tool(kind, 'rc-service', services[role], 'stop')
+      lastPid = null
+      if (await serviceExists(kind, services[role]))
+        await runOrThrow(kind, 'rc-service', services[role], 'stop')
     },
-    enable: (role) => tool(kind, 'rc-update', 'add', services[role], 'default'),
+    enable: (role) => runOrThrow(kind, 'rc-update', 'add', services[role], 'default'),
     async disable(role) {
-      if (await exists(kind, services[role])) {
-        await runProgram('rc-update', ['del', services[role], 'default'], { timeoutMs: TOOL_MS })
+      if (await serviceExists(kind, services[role])) {
+        await runProgram('rc-update', ['del', services[role], 'default'], { timeoutMs: COMMAND_TIMEOUT_MS })
       }
     },
-    output: async () => log.tail(offset),
+    output: async () => log.tail(logOffset),
     async endedRun() {
-      const output = inPause ?? log.tail(offset)
-      inPause = null
+      const output = outputBeforeRestart ?? log.tail(logOffset)
+      outputBeforeRestart = null
       // The exit code is unknown (`how: null`), because OpenRC's supervise-daemon reports it only to syslog.
       return { how: null, output }
     },
@@ -77,24 +81,24 @@ export function openrc(paths: KubernetesPaths, root: string): InitSystem {
   }
 }
 
-const TOOL_MS = 120_000
+const COMMAND_TIMEOUT_MS = 120_000
 /** openrc-run's exit code for a service that is starting. */
-const STARTING = 8
+const STARTING_EXIT_CODE = 8
 
-const statusOf = (kind: KubernetesKind, name: string): Promise<number> =>
-  query(kind, '--ifexists', name, 'status')
+const serviceStatusCode = (kind: KubernetesKind, name: string): Promise<number> =>
+  rcServiceExitCode(kind, '--ifexists', name, 'status')
 
-const exists = async (kind: KubernetesKind, name: string): Promise<boolean> =>
-  (await query(kind, '--exists', name)) === 0
+const serviceExists = async (kind: KubernetesKind, name: string): Promise<boolean> =>
+  (await rcServiceExitCode(kind, '--exists', name)) === 0
 
 /** Returns the exit code of `rc-service`. Throws if there is none, because the service may still be running. */
-async function query(kind: KubernetesKind, ...args: string[]): Promise<number> {
-  const { exitCode, why } = await runProgram('rc-service', args, { timeoutMs: TOOL_MS })
-  if (exitCode === null) throw serviceFailed(kind, ['rc-service', ...args].join(' '), why)
+async function rcServiceExitCode(kind: KubernetesKind, ...args: string[]): Promise<number> {
+  const { exitCode, why: reason } = await runProgram('rc-service', args, { timeoutMs: COMMAND_TIMEOUT_MS })
+  if (exitCode === null) throw serviceFailed(kind, ['rc-service', ...args].join(' '), reason)
   return exitCode
 }
 
-async function tool(kind: KubernetesKind, program: string, ...args: string[]): Promise<void> {
-  const result = await runProgram(program, args, { timeoutMs: TOOL_MS })
-  if (!result.ok) throw serviceFailed(kind, [program, ...args].join(' '), result.why)
+async function runOrThrow(kind: KubernetesKind, command: string, ...args: string[]): Promise<void> {
+  const result = await runProgram(command, args, { timeoutMs: COMMAND_TIMEOUT_MS })
+  if (!result.ok) throw serviceFailed(kind, [command, ...args].join(' '), result.why)
 }

@@ -14,12 +14,12 @@ const CODE_BYTES = 320 * 2 ** 20
 /** Stays available for the services' next allocations, and for the code of systemd and journald. */
 const SPARE_BYTES = 96 * 2 ** 20
 
-const V1 = {
+const CGROUP_V1 = {
   limitFile: 'memory.limit_in_bytes',
   usedBytes: unreclaimableBytes,
   withheldBytes: async (): Promise<number> => CODE_BYTES,
 }
-const V2 = {
+const CGROUP_V2 = {
   limitFile: 'memory.max',
   usedBytes: uncachedBytes,
   withheldBytes: async (root: string): Promise<number> => (await protectedCacheBytes(root)) + SPARE_BYTES,
@@ -28,8 +28,8 @@ const V2 = {
 const podsSlice = (root: string): string => join(cgroupRoot('memory', root), 'kubepods.slice')
 
 /** Returns undefined if the kubelet does not use systemd's cgroups, or has not started yet. */
-const versionOf = (root: string): typeof V2 | undefined =>
-  [V1, V2].find(({ limitFile }) => existsSync(join(podsSlice(root), limitFile)))
+const detectCgroupVersion = (root: string): typeof CGROUP_V2 | undefined =>
+  [CGROUP_V1, CGROUP_V2].find(({ limitFile }) => existsSync(join(podsSlice(root), limitFile)))
 
 /** Amounts of memory in bytes. */
 export interface MachineMemory {
@@ -54,16 +54,21 @@ export function podMemoryLimit(machine: MachineMemory): number | null {
 
 /** Returns the memory that the kernel reports as available, although pods cannot get it. */
 export const withheldCacheBytes = (root: string): Promise<number> =>
-  versionOf(root)?.withheldBytes(root) ?? protectedCacheBytes(root)
+  detectCgroupVersion(root)?.withheldBytes(root) ?? protectedCacheBytes(root)
 
 /**
  * Must run periodically, because the system's needs change, and the kubelet and systemd reset the limit.
  * @param memoryMin the `MemoryMin` of system.slice
- * @param configured the limit from the kubelet's reservations or from the user, which stays in force if it is lower
+ * @param configuredLimit the limit from the kubelet's reservations or from the user, which stays in force if lower
  */
-export async function limitPodMemory(root: string, memoryMin: number, configured: number): Promise<void> {
-  const version = versionOf(root)
+export async function limitPodMemory(
+  root: string,
+  memoryMin: number,
+  configuredLimit: number,
+): Promise<void> {
+  const version = detectCgroupVersion(root)
   if (version === undefined) return
+
   const limit = podMemoryLimit({
     memoryMin,
     withheld: await version.withheldBytes(root),
@@ -71,8 +76,9 @@ export async function limitPodMemory(root: string, memoryMin: number, configured
     available: freemem(),
     usedByPods: version.usedBytes(podsSlice(root)),
   })
-  if (limit === null || Number.isNaN(configured)) return
+  if (limit === null || Number.isNaN(configuredLimit)) return
+
   const file = join(podsSlice(root), version.limitFile)
   // cgroup v1 refuses the limit if the pods have just outgrown it. The previous limit then stays.
-  await writeFile(file, String(Math.min(limit, configured))).catch(() => undefined)
+  await writeFile(file, String(Math.min(limit, configuredLimit))).catch(() => undefined)
 }

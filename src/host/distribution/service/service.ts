@@ -33,7 +33,7 @@ export interface Service {
   start(launch: Launch): Promise<void>
   currentReason(): Promise<ExitReason>
   /** Stops the process, and prevents the service manager from restarting it. */
-  end(why: string): Promise<void>
+  end(reason: string): Promise<void>
   /** Enables the service at boot with these arguments. It is called once the machine has joined the cluster. */
   enable(launch: Launch): Promise<void>
   forgetFailures(): void
@@ -44,7 +44,7 @@ export interface ServiceOwner {
   onExit(): void
   readonly note: WriteLog
   /** Converts an exit into a problem for the status, or returns null if the exit is not worth reporting yet. */
-  exitProblem(reason: ExitReason, how: string, failures: number): HostProblem | null
+  exitProblem(reason: ExitReason, exitStatus: string, failures: number): HostProblem | null
 }
 
 export type ServiceManager = 'systemd' | 'openrc' | 'own'

@@ -17,7 +17,7 @@ export interface SupervisedProgram {
   find(onExit: OnExit): Promise<DetachedProcess | null>
   start(args: readonly string[], onExit: OnExit): Promise<DetachedProcess>
   /** Determines why the process exited. `failures` is the number of consecutive exits. */
-  explainExit(ended: DetachedProcess, failures: number): ExitReport
+  explainExit(endedProcess: DetachedProcess, failures: number): ExitReport
   onExit(): void
   readonly note: WriteLog
 }
@@ -66,25 +66,32 @@ export class Supervisor {
   }
 
   checkExit(now: number): boolean {
-    const ended = this.#process
-    if (ended === null || ended.isRunning()) return false
+    const endedProcess = this.#process
+    if (endedProcess === null || endedProcess.isRunning()) return false
+
     this.#process = null
-    this.#failures = now - ended.since > STABLE_MS ? 1 : this.#failures + 1
+    this.#failures = now - endedProcess.since > STABLE_MS ? 1 : this.#failures + 1
     this.#restartAt = now + backOffMs(this.#failures, RESTART_MIN_MS, RESTART_MAX_MS)
-    const { said, wasRemoved, failure } = this.#supervised.explainExit(ended, this.#failures)
+
+    const {
+      said: lastMessage,
+      wasRemoved,
+      failure,
+    } = this.#supervised.explainExit(endedProcess, this.#failures)
     this.#wasRemoved = wasRemoved
     this.#failure = failure
     this.#supervised.note('warn', 'datastore.exited', {
-      how: ended.howItEnded(),
-      said,
+      how: endedProcess.howItEnded(),
+      said: lastMessage,
       failures: this.#failures,
     })
     return true
   }
 
-  async end(why: string): Promise<void> {
+  async end(reason: string): Promise<void> {
     if (this.#process === null) return
-    this.#supervised.note('info', 'datastore.ending', { pid: this.#process.pid, why })
+
+    this.#supervised.note('info', 'datastore.ending', { pid: this.#process.pid, why: reason })
     await this.#process.end(this.#graceMs)
     this.#process = null
     this.forgetFailures()

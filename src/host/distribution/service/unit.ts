@@ -21,15 +21,15 @@ export interface UnitSettings {
 }
 
 export const unitSettings = (
-  { program, run, log }: KubernetesPaths,
+  { program, run: runDirectory, log }: KubernetesPaths,
   { role, binary, args }: Launch,
   environmentFile: string,
-): UnitSettings => ({ program, role, binary, args, environmentFile, run, log })
+): UnitSettings => ({ program, role, binary, args, environmentFile, run: runDirectory, log })
 
 /** Returns the path of the flag file with which muster permits the systemd or OpenRC service to start k3s or k0s. */
-export const permitPath = (run: string): string => join(run, 'may-run')
+export const permitPath = (runDirectory: string): string => join(runDirectory, 'may-run')
 /** Returns the path of the file that passes one-time arguments in `MUSTER_K3S_START` or `MUSTER_K0S_START`. */
-export const startPath = (run: string): string => join(run, 'start.env')
+export const startPath = (runDirectory: string): string => join(runDirectory, 'start.env')
 export const startVariable = ({ kind }: ProgramInfo): string => `MUSTER_${kind.toUpperCase()}_START`
 
 /** Generates a systemd drop-in that replaces any other ExecStart of the unit with muster's command line. */
@@ -44,7 +44,7 @@ const EXECUTABLE_DIRECTORIES = /^\/(?:usr|opt|s?bin)\//
 
 const execStart = ({ program, binary, args }: UnitSettings): string => {
   const command = [...(EXECUTABLE_DIRECTORIES.test(binary) ? [] : ['/usr/bin/env']), binary, ...args]
-  return `ExecStart=${command.map(systemdWord).join(' ')} $${startVariable(program)}`
+  return `ExecStart=${command.map(quoteSystemdArg).join(' ')} $${startVariable(program)}`
 }
 
 /**
@@ -62,27 +62,27 @@ const MUSTER_MEMORY_MIN_MIB = 384
  * because backups and image transfers run in it, and a higher weight would let them starve the pods.
  */
 export function systemdSlice({ program, role }: UnitSettings, machineBytes: number): string {
-  const services = MEMORY_MIN_MIB[role] + MUSTER_MEMORY_MIN_MIB
-  const mebibytes = Math.min(services, (machineBytes / 2 ** 20) * (2 / 3))
+  const servicesMebibytes = MEMORY_MIN_MIB[role] + MUSTER_MEMORY_MIN_MIB
+  const mebibytes = Math.min(servicesMebibytes, (machineBytes / 2 ** 20) * (2 / 3))
   return `${fileHeader(program)}\n[Slice]\nMemoryMin=${Math.floor(mebibytes)}M\n`
 }
 
 /** The kubelet lowers only its own OOM score. `OOMScoreAdjust` also covers containerd; pods get their own scores. */
 export function systemdUnit(settings: UnitSettings): string {
-  const { program, role, environmentFile, run } = settings
-  const other = role === 'server' ? 'agent' : 'server'
+  const { program, role, environmentFile, run: runDirectory } = settings
+  const otherRole = role === 'server' ? 'agent' : 'server'
   return `${fileHeader(program)}
 [Unit]
 Description=${program.description} (${role}), managed by muster
 Documentation=${program.documentation}
 Wants=network-online.target
 After=network-online.target muster.service
-Conflicts=${program.services[other]}.service
+Conflicts=${program.services[otherRole]}.service
 
 [Service]
 Type=${program.unitType[role]}
 EnvironmentFile=-${environmentFile}
-EnvironmentFile=-${startPath(run)}
+EnvironmentFile=-${startPath(runDirectory)}
 KillMode=process
 Delegate=yes
 LimitNOFILE=1048576
@@ -94,7 +94,7 @@ OOMScoreAdjust=-999
 TimeoutStartSec=0
 Restart=always
 RestartSec=5s
-ExecStartPre=/bin/sh -c 'until [ -e ${permitPath(run)} ]; do sleep 1; done'
+ExecStartPre=/bin/sh -c 'until [ -e ${permitPath(runDirectory)} ]; do sleep 1; done'
 ExecStartPre=-/sbin/modprobe br_netfilter
 ExecStartPre=-/sbin/modprobe overlay
 ${execStart(settings)}
@@ -105,7 +105,7 @@ WantedBy=multi-user.target
 }
 
 export function openrcScript(settings: UnitSettings): string {
-  const { program, role, binary, args, environmentFile, run, log } = settings
+  const { program, role, binary, args, environmentFile, run: runDirectory, log } = settings
   return `#!/sbin/openrc-run
 ${fileHeader(program)}
 description="${program.description} (${role}), managed by muster"
@@ -119,10 +119,10 @@ respawn_max=0
 openrc_path=$PATH
 set -o allexport
 [ -r ${shellWord(environmentFile)} ] && . ${shellWord(environmentFile)}
-[ -r ${shellWord(startPath(run))} ] && . ${shellWord(startPath(run))}
+[ -r ${shellWord(startPath(runDirectory))} ] && . ${shellWord(startPath(runDirectory))}
 set +o allexport
 export PATH="$openrc_path:$PATH"
-command_args="${[...args].map(shellWord).map(withinQuotes).join(' ')} \${${startVariable(program)}}"
+command_args="${[...args].map(shellWord).map(escapeForDoubleQuotes).join(' ')} \${${startVariable(program)}}"
 
 depend() {
     need net
@@ -131,7 +131,7 @@ depend() {
 }
 
 start_pre() {
-    until [ -e ${shellWord(permitPath(run))} ]; do sleep 1; done
+    until [ -e ${shellWord(permitPath(runDirectory))} ]; do sleep 1; done
 }
 `
 }
@@ -146,14 +146,14 @@ export const environmentText = (
     .join('')}`
 
 /** Quotes one ExecStart argument, in which `%` and `$` have a special meaning (systemd.service(5)). */
-function systemdWord(word: string): string {
-  const escaped = word
+function quoteSystemdArg(arg: string): string {
+  const escaped = arg
     .replace(/\\/g, '\\\\')
     .replace(/"/g, '\\"')
     .replace(/%/g, '%%')
     .replace(/\$/g, '$$$$')
     .replace(/\n/g, '\\n')
-  return /^[\w@%+=:,./-]+$/.test(word) ? escaped : `"${escaped}"`
+  return /^[\w@%+=:,./-]+$/.test(arg) ? escaped : `"${escaped}"`
 }
 
-const withinQuotes = (text: string): string => text.replace(/[\\"`$]/g, '\\$&')
+const escapeForDoubleQuotes = (text: string): string => text.replace(/[\\"`$]/g, '\\$&')

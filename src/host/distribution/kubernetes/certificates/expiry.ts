@@ -19,11 +19,11 @@ const WARN_BEFORE_MS = 60 * DAY_MS
  * The earliest plausible time. An earlier time means that the clock is unset, because a machine without an RTC boots in
  * 1970 or 2000. A clock that systemd has advanced to its own build date is accepted.
  */
-const EARLIEST = Date.UTC(2022, 0, 1)
+const EARLIEST_PLAUSIBLE_TIME = Date.UTC(2022, 0, 1)
 
 /** Throws if the clock is unset, because a ten-year CA dated 2000 would expire as soon as the clock is corrected. */
 export function checkClock(kind: KubernetesKind, now = Date.now()): void {
-  if (now >= EARLIEST) return
+  if (now >= EARLIEST_PLAUSIBLE_TIME) return
   throw new DatastoreError({
     code: `${kind}.clock-past`,
     severity: 'error',
@@ -36,25 +36,28 @@ export function checkClock(kind: KubernetesKind, now = Date.now()): void {
  * The certificate to monitor for each role. One is enough, because all certificates are renewed together at startup.
  * k0s agents need no monitoring, because they renew their certificates while running.
  */
-const CERTIFICATES: Readonly<Record<KubernetesKind, Readonly<Record<NodeRole, string | null>>>> = {
+const MONITORED_CERTIFICATES: Readonly<Record<KubernetesKind, Readonly<Record<NodeRole, string | null>>>> = {
   k3s: { server: 'server/tls/client-admin.crt', agent: 'agent/client-kubelet.crt' },
   k0s: { server: 'pki/admin.crt', agent: null },
 }
 
 /** Reads the one certificate whose expiry muster monitors on this machine. Returns null if there is none. */
 export async function readCertificate(
-  data: string,
+  dataDirectory: string,
   kind: KubernetesKind,
   role: NodeRole,
 ): Promise<string | null> {
-  const file = CERTIFICATES[kind][role]
-  return file === null ? null : await readIfExists(join(data, file))
+  const file = MONITORED_CERTIFICATES[kind][role]
+  return file === null ? null : await readIfExists(join(dataDirectory, file))
 }
 
 /** Whether the certificate is expired or not yet valid. Returns false if it cannot be parsed, as during a write. */
 export function isOutsideValidity(pem: string, now: number): boolean {
-  const end = expiryOf(pem)
-  return end !== null && (end <= now || Date.parse(new X509Certificate(pem).validFrom) - now > MINUTE_MS)
+  const expiresAt = expiryOf(pem)
+  return (
+    expiresAt !== null &&
+    (expiresAt <= now || Date.parse(new X509Certificate(pem).validFrom) - now > MINUTE_MS)
+  )
 }
 
 /** Warns if the certificate at `path`, which a restart would renew, has expired or will expire soon. */
@@ -64,14 +67,14 @@ export async function expiryWarnings(
   path: string,
   now = Date.now(),
 ): Promise<HostProblem[]> {
-  const end = expiryOf((await readIfExists(path)) ?? '')
-  if (end === null || end - now > WARN_BEFORE_MS) return []
-  return [certificatesExpiring(program.kind, program.services[role], new Date(end), end <= now)]
+  const expiresAt = expiryOf((await readIfExists(path)) ?? '')
+  if (expiresAt === null || expiresAt - now > WARN_BEFORE_MS) return []
+  return [certificatesExpiring(program.kind, program.services[role], new Date(expiresAt), expiresAt <= now)]
 }
 
 export async function isExpired(path: string, now = Date.now()): Promise<boolean> {
-  const end = expiryOf((await readIfExists(path)) ?? '')
-  return end !== null && end <= now
+  const expiresAt = expiryOf((await readIfExists(path)) ?? '')
+  return expiresAt !== null && expiresAt <= now
 }
 
 function expiryOf(pem: string): number | null {

@@ -2,7 +2,7 @@
  * Restarts k3s or k0s to renew its certificates before they expire, which would take down an unattended cluster.
  *
  * A server first acquires the disruption lock, like `muster run`. An agent restarts at once, because its pods keep
- * running. void-watch.ts handles certificates that are already invalid.
+ * running. InvalidCertificateWatch handles certificates that are already invalid.
  */
 import { X509Certificate } from 'node:crypto'
 import { setTimeout as sleep } from 'node:timers/promises'
@@ -24,9 +24,9 @@ const RENEW_BEFORE_MS = 45 * DAY_MS
  * If its certificates expire within this period, a server restarts to renew them even if etcd briefly loses its quorum,
  * because expired certificates would stop all servers.
  */
-const URGENT_MS = 30 * DAY_MS
+const URGENT_BEFORE_MS = 30 * DAY_MS
 
-const PROGRAMS = { k3s: K3S, k0s: K0S } as const
+const BINARIES = { k3s: K3S, k0s: K0S } as const
 
 export interface RenewalOptions {
   readonly manager: ServiceManager
@@ -42,7 +42,7 @@ export class CertificateRenewal {
   /**
    * The certificate that muster last tried to renew by restarting k3s or k0s. Remembering it prevents a restart loop.
    */
-  #before: string | null = null
+  #lastRenewedPem: string | null = null
 
   constructor(options: RenewalOptions) {
     this.#options = options
@@ -50,8 +50,8 @@ export class CertificateRenewal {
 
   /** Checks the certificate hourly until aborted. A random initial delay staggers the machines. */
   async live(signal: AbortSignal): Promise<void> {
-    for (let restMs = Math.random() * HOUR_MS; ; restMs = HOUR_MS) {
-      await sleep(restMs, null, { signal, ref: false }).catch(() => undefined)
+    for (let delayMs = Math.random() * HOUR_MS; ; delayMs = HOUR_MS) {
+      await sleep(delayMs, null, { signal, ref: false }).catch(() => undefined)
       if (signal.aborted) return
       await this.reconcile().catch((error: unknown) =>
         this.#options.log('warn', 'certificates.not-renewed', { message: String(error) }),
@@ -61,25 +61,32 @@ export class CertificateRenewal {
 
   async reconcile(now = Date.now()): Promise<void> {
     const { manager, dataOf, log, run = runRestart } = this.#options
-    const order = this.#options.order()
+    const spec = this.#options.order()
     // Certificate renewal restarts a systemd or OpenRC service, so skip it if muster runs k3s or k0s directly.
-    if (order === null || manager === 'own') return
-    if ((order.kind !== 'k3s' && order.kind !== 'k0s') || order.action !== 'run') return
-    const { kind, role } = order
+    if (spec === null || manager === 'own') return
+    if ((spec.kind !== 'k3s' && spec.kind !== 'k0s') || spec.action !== 'run') return
+
+    const { kind, role } = spec
     const pem = await readCertificate(dataOf(kind), kind, role)
-    if (pem === null || pem === this.#before || isOutsideValidity(pem, now)) return
+    if (pem === null || pem === this.#lastRenewedPem || isOutsideValidity(pem, now)) return
+
     const { validTo } = new X509Certificate(pem)
-    const restMs = Date.parse(validTo) - now
-    if (restMs > RENEW_BEFORE_MS) return
-    const service = PROGRAMS[kind].services[role]
-    const restart =
+    const remainingMs = Date.parse(validTo) - now
+    if (remainingMs > RENEW_BEFORE_MS) return
+
+    const service = BINARIES[kind].services[role]
+    const restartCommand =
       manager === 'systemd' ? ['systemctl', 'restart', service] : ['rc-service', service, 'restart']
     log('info', 'certificates.ending', { service, validTo })
-    const isDone = await run(
-      role === 'agent' ? restart : this.#withDisruptionLock(restart, restMs <= URGENT_MS),
+
+    const isRenewed = await run(
+      role === 'agent'
+        ? restartCommand
+        : this.#withDisruptionLock(restartCommand, remainingMs <= URGENT_BEFORE_MS),
     )
-    if (isDone) this.#before = pem
-    log(isDone ? 'info' : 'warn', `certificates.${isDone ? 'renewed' : 'not-renewed'}`, { service })
+
+    if (isRenewed) this.#lastRenewedPem = pem
+    log(isRenewed ? 'info' : 'warn', `certificates.${isRenewed ? 'renewed' : 'not-renewed'}`, { service })
   }
 
   #withDisruptionLock(command: readonly string[], isUrgent: boolean): string[] {
@@ -107,6 +114,6 @@ export class CertificateRenewal {
  * Runs the command that restarts k3s or k0s, and returns whether it succeeded. The command is not killed if muster
  * exits, because an interrupted restart could leave the service stopped.
  */
-async function runRestart([program = '', ...command]: readonly string[]): Promise<boolean> {
-  return (await runProgram(program, command, { stdio: 'ignore', survivesExit: true })).ok
+async function runRestart([binary = '', ...args]: readonly string[]): Promise<boolean> {
+  return (await runProgram(binary, args, { stdio: 'ignore', survivesExit: true })).ok
 }

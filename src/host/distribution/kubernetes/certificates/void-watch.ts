@@ -11,12 +11,12 @@ import { isOutsideValidity, readCertificate } from './expiry.ts'
  * The minimum time between restarts for invalid certificates. Without this pause, an agent would restart in a loop if
  * the server that issues its certificates has a wrong clock.
  */
-const PAUSE_MS = 10 * 60_000
+const RESTART_MIN_INTERVAL_MS = 10 * 60_000
 
-type Program = Pick<KubernetesOrder, 'kind' | 'role'>
+type KindAndRole = Pick<KubernetesOrder, 'kind' | 'role'>
 
 export class InvalidCertificateWatch {
-  readonly #data: string
+  readonly #dataDirectory: string
   /**
    * A certificate that was already invalid when k3s or k0s started. It is ignored, as another restart would not fix it.
    */
@@ -24,23 +24,24 @@ export class InvalidCertificateWatch {
   #restartedAt = Number.NEGATIVE_INFINITY
 
   constructor(dataDirectory: string) {
-    this.#data = dataDirectory
+    this.#dataDirectory = dataDirectory
   }
 
-  async noteStart(program: Program, wallMs = Date.now()): Promise<void> {
-    this.#invalidAtStart = await this.#invalidCertificate(program, wallMs)
+  async noteStart(node: KindAndRole, wallMs = Date.now()): Promise<void> {
+    this.#invalidAtStart = await this.#invalidCertificate(node, wallMs)
   }
 
-  async mustRestart(program: Program, wallMs = Date.now(), now = performance.now()): Promise<boolean> {
-    const pem = await this.#invalidCertificate(program, wallMs)
+  async mustRestart(node: KindAndRole, wallMs = Date.now(), now = performance.now()): Promise<boolean> {
+    const pem = await this.#invalidCertificate(node, wallMs)
     if (pem === null) this.#invalidAtStart = null
-    if (pem === this.#invalidAtStart || now < this.#restartedAt + PAUSE_MS) return false
+    if (pem === this.#invalidAtStart || now < this.#restartedAt + RESTART_MIN_INTERVAL_MS) return false
+
     this.#restartedAt = now
     return true
   }
 
-  async #invalidCertificate({ kind, role }: Program, wallMs: number): Promise<string | null> {
-    const pem = await readCertificate(this.#data, kind, role)
+  async #invalidCertificate({ kind, role }: KindAndRole, wallMs: number): Promise<string | null> {
+    const pem = await readCertificate(this.#dataDirectory, kind, role)
     return pem !== null && isOutsideValidity(pem, wallMs) ? pem : null
   }
 }

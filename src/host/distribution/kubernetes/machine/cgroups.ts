@@ -20,22 +20,24 @@ const REFUSED_SINCE_MINOR = 35
 const ALLOWS_CGROUP_V1 = /fail-?cgroupv1\W+false/i
 
 export async function checkCgroups(
-  order: KubernetesOrder,
-  last: Pick<LastStart, 'k3s'> | null,
-  next: Pick<InstalledProgram, 'version'> | null,
+  spec: KubernetesOrder,
+  previousStart: Pick<LastStart, 'k3s'> | null,
+  nextBinary: Pick<InstalledProgram, 'version'> | null,
   { paths, hasNode }: Pick<Distro, 'paths' | 'hasNode'>,
-  groups = '/sys/fs/cgroup',
+  cgroupRoot = '/sys/fs/cgroup',
 ): Promise<void> {
-  const from = k3sVersion(last?.k3s ?? '')
-  const to = k3sVersion(next?.version ?? '')
-  if (from === null || to === null) return
-  if (from.minor >= REFUSED_SINCE_MINOR || to.minor < REFUSED_SINCE_MINOR) return
-  const isOld = existsSync(groups) && !existsSync(join(groups, 'cgroup.controllers'))
-  if (!isOld || !hasNode(order)) return
-  const kubeletSettings = [...order.settings[order.role].args, ...(await readUserDropIns(paths))]
+  const fromVersion = k3sVersion(previousStart?.k3s ?? '')
+  const toVersion = k3sVersion(nextBinary?.version ?? '')
+  if (fromVersion === null || toVersion === null) return
+  if (fromVersion.minor >= REFUSED_SINCE_MINOR || toVersion.minor < REFUSED_SINCE_MINOR) return
+
+  const isCgroupV1 = existsSync(cgroupRoot) && !existsSync(join(cgroupRoot, 'cgroup.controllers'))
+  if (!isCgroupV1 || !hasNode(spec)) return
+
+  const kubeletSettings = [...spec.settings[spec.role].args, ...(await readUserDropIns(paths))]
   if (kubeletSettings.some((text) => ALLOWS_CGROUP_V1.test(text))) return
   throw new DatastoreError(
-    noCgroups(to.kind, `${next?.version} does not support cgroup v1, which this machine uses`),
+    noCgroups(toVersion.kind, `${nextBinary?.version} does not support cgroup v1, which this machine uses`),
   )
 }
 

@@ -9,13 +9,14 @@ export function findCidrOverlap(
   { kind, settings, self, servers, clusterId }: KubernetesOrder,
   { ranges }: MachineNetwork,
 ): RangeConflict | null {
-  const uses: AddressUse[] = []
+  const addressUses: AddressUse[] = []
   for (const { interface: device, cidr } of ranges) {
-    uses.push({ kind: 'network', role: 'local network', cidr, device })
+    addressUses.push({ kind: 'network', role: 'local network', cidr, device })
   }
   for (const { name, address } of [self, ...servers]) {
-    uses.push({ kind: 'server', role: `machine ${name} at`, cidr: asCidr(address) })
+    addressUses.push({ kind: 'server', role: `machine ${name} at`, cidr: asCidr(address) })
   }
-  const own = kubernetesRanges({ distribution: kind, k3s: settings })
-  return findConflicts(own, uses, clusterId === null ? 'new' : 'formed')[0] ?? null
+
+  const clusterRanges = kubernetesRanges({ distribution: kind, k3s: settings })
+  return findConflicts(clusterRanges, addressUses, clusterId === null ? 'new' : 'formed')[0] ?? null
 }

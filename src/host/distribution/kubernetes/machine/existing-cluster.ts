@@ -12,7 +12,7 @@ export function findExistingCluster(
   { isPresent, marker }: DataState,
   root: string,
 ): DatastoreError | null {
-  const services = Object.values(program.services).filter((name) => isForeign(program, name, root))
+  const services = Object.values(program.services).filter((name) => isUnmanagedService(program, name, root))
   const hasData = isPresent && marker === null
   // A k3s or k0s service without a data directory has never run, so it does not count as an existing installation.
   if (!hasData && (services.length === 0 || !existsSync(data))) return null
@@ -20,14 +20,17 @@ export function findExistingCluster(
 }
 
 /** The paths of the service file and of the symlink that enables the service, for systemd and for OpenRC. */
-const UNITS = [
+const SERVICE_PATHS = [
   ['etc/systemd/system/NAME.service', 'etc/systemd/system/multi-user.target.wants/NAME.service'],
   ['etc/init.d/NAME', 'etc/runlevels/default/NAME'],
 ] as const
 
-const isForeign = (program: ProgramInfo, name: string, root: string): boolean =>
-  UNITS.some(([unit, enabled]) => {
-    const at = (path: string): string => join(root, path.replace('NAME', name))
-    if (lstatSync(at(enabled), { throwIfNoEntry: false }) === undefined) return false
-    return existsSync(at(unit)) && !readFileSync(at(unit), 'utf8').includes(fileHeader(program))
+const isUnmanagedService = (program: ProgramInfo, name: string, root: string): boolean =>
+  SERVICE_PATHS.some(([unitPath, enabledLink]) => {
+    const resolvePath = (path: string): string => join(root, path.replace('NAME', name))
+    if (lstatSync(resolvePath(enabledLink), { throwIfNoEntry: false }) === undefined) return false
+    return (
+      existsSync(resolvePath(unitPath)) &&
+      !readFileSync(resolvePath(unitPath), 'utf8').includes(fileHeader(program))
+    )
   })

@@ -47,21 +47,26 @@ export function readMachineNetwork(
     isTunnelDevice,
     memberAddresses,
   )
+
   const outsideAddress = isAway && isPrivateIp(machine.lanAddress ?? '') ? null : machine.lanAddress
   return { ...machine, outsideAddress, mtu: machine.interface === null ? null : mtuOf(machine.interface) }
 }
 
 export function machineNetworkOf(
   address: string,
-  all: Interfaces,
+  interfaces: Interfaces,
   defaultRoute: string | null,
   isTunnel: (name: string) => boolean = () => false,
   memberAddresses: readonly string[] = [],
 ): MachineNetwork {
-  const held = Object.entries(all).map(([name, infos]) => ({ name, infos: infos ?? [] }))
-  const own = held.find(({ infos }) => infos.some((info) => info.address === address))?.name ?? null
-  const outer = held.filter(({ name }) => name !== own && name !== 'lo' && !isVirtualOrTunnel(name))
-  const candidates = [...outer]
+  const namedInterfaces = Object.entries(interfaces).map(([name, infos]) => ({ name, infos: infos ?? [] }))
+  const nodeInterface =
+    namedInterfaces.find(({ infos }) => infos.some((info) => info.address === address))?.name ?? null
+
+  const physicalInterfaces = namedInterfaces.filter(
+    ({ name }) => name !== nodeInterface && name !== 'lo' && !isVirtualOrTunnel(name),
+  )
+  const candidates = [...physicalInterfaces]
     .sort((a, b) => Number(b.name === defaultRoute) - Number(a.name === defaultRoute))
     .flatMap(({ name, infos }) =>
       infos
@@ -75,15 +80,16 @@ export function machineNetworkOf(
     candidates.filter(({ name }, index) => index === 0 || !isTunnel(name)),
     memberAddresses,
   )
+
   return {
-    interface: own,
-    isTunnel: own !== null && isTunnel(own),
+    interface: nodeInterface,
+    isTunnel: nodeInterface !== null && isTunnel(nodeInterface),
     mtu: null,
     lanAddress: lan?.address ?? null,
     outsideAddress: lan?.address ?? null,
-    lanInterface: lan?.name ?? own,
-    ranges: held
-      .filter(({ name }) => name !== 'lo' && (name === own || !isVirtualOrTunnel(name)))
+    lanInterface: lan?.name ?? nodeInterface,
+    ranges: namedInterfaces
+      .filter(({ name }) => name !== 'lo' && (name === nodeInterface || !isVirtualOrTunnel(name)))
       .flatMap(({ name, infos }) =>
         infos.flatMap(({ cidr }) =>
           cidr !== null && isIPv4(cidr.split('/')[0] ?? '') ? [{ interface: name, cidr }] : [],
@@ -92,7 +98,7 @@ export function machineNetworkOf(
   }
 }
 
-interface Candidate {
+interface LanCandidate {
   readonly name: string
   readonly address: string
   readonly cidr: string | null
@@ -100,17 +106,19 @@ interface Candidate {
 
 /** Chooses the first candidate, unless its address is private and only another candidate leads to other members. */
 function chooseLan(
-  candidates: readonly Candidate[],
+  candidates: readonly LanCandidate[],
   memberAddresses: readonly string[],
-): Candidate | undefined {
-  const [first] = candidates
-  if (first === undefined || !isPrivateIp(first.address)) return first
+): LanCandidate | undefined {
+  const [firstCandidate] = candidates
+  if (firstCandidate === undefined || !isPrivateIp(firstCandidate.address)) return firstCandidate
 
-  const hasMembers = ({ address, cidr }: Candidate): boolean =>
+  const hasMembers = ({ address, cidr }: LanCandidate): boolean =>
     cidr !== null && !memberAddresses.includes(address) && memberAddresses.some((ip) => isInCidr(ip, cidr))
 
   return (
-    candidates.find(hasMembers) ?? candidates.find(({ address }) => address !== GUEST_NAT_ADDRESS) ?? first
+    candidates.find(hasMembers) ??
+    candidates.find(({ address }) => address !== GUEST_NAT_ADDRESS) ??
+    firstCandidate
   )
 }
 

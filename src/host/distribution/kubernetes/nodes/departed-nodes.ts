@@ -1,6 +1,7 @@
 /**
- * Cleans up after machines that were removed from the plan. It takes their pods out of their Services, and deletes their
- * Node, related objects and etcd member, so that a reinstalled machine can reuse the name. Every server runs this cleanup.
+ * Cleans up after machines that were removed from the plan. It takes their pods out of their Services, and deletes
+ * their Node, related objects and etcd member, so that a reinstalled machine can reuse the name. Every server runs
+ * this cleanup.
  */
 
 import type { KubernetesOrder } from '../../../../core/plan/orders.ts'
@@ -51,49 +52,53 @@ export class DepartedNodes {
   readonly #delays: RemovalDelays
   readonly #orphans = new OrphanedMembers()
   /** The names of removed nodes whose related objects, such as the node password, have already been deleted. */
-  readonly #forgotten = new Set<string>()
+  readonly #cleanedUpNames = new Set<string>()
   /** The Node objects whose deletion is waiting for finalizers, by name. */
-  readonly #leaving = new Map<string, { readonly since: number; readonly attempts: number }>()
+  readonly #terminatingNodes = new Map<string, { readonly since: number; readonly attempts: number }>()
 
   constructor(delays: RemovalDelays) {
     this.#delays = delays
   }
 
   async clear(
-    order: KubernetesOrder,
+    spec: KubernetesOrder,
     observed: ClusterObservation,
     clients: ClusterClients,
     now: number,
   ): Promise<RemovedNode[]> {
-    // Do not delete a removed machine's Node if a current etcd member has reused its name. `order.servers` cannot be
+    // Do not delete a removed machine's Node if a current etcd member has reused its name. `spec.servers` cannot be
     // used for this check, because it still includes removed servers.
-    const present = new Set([order.self, ...order.members].map(({ name }) => name))
-    const gone = order.gone.filter((name) => !present.has(name))
-    for (const names of [this.#forgotten, this.#leaving]) {
-      for (const name of names.keys()) if (!gone.includes(name)) names.delete(name)
+    const memberNames = new Set([spec.self, ...spec.members].map(({ name }) => name))
+    const departedNames = spec.gone.filter((name) => !memberNames.has(name))
+
+    for (const names of [this.#cleanedUpNames, this.#terminatingNodes]) {
+      for (const name of names.keys()) if (!departedNames.includes(name)) names.delete(name)
     }
-    const cleared: RemovedNode[] = []
-    for (const name of gone) {
+
+    const events: RemovedNode[] = []
+    for (const name of departedNames) {
       const node = observed.nodes.find((node) => node.name === name)
       if (node !== undefined) {
-        this.#forgotten.delete(name)
-        if (!this.#leaving.has(name) && !(await takeOutOfService(clients.api, name))) {
-          cleared.push({ event: 'node.pods-not-withdrawn', name })
+        this.#cleanedUpNames.delete(name)
+        if (!this.#terminatingNodes.has(name) && !(await takeOutOfService(clients.api, name))) {
+          events.push({ event: 'node.pods-not-withdrawn', name })
         }
         const hasMember = observed.members.some((member) => member.node === name)
         if (await this.#deleteNode(node, hasMember, clients, now)) {
-          cleared.push({ event: 'node.deleted', name })
+          events.push({ event: 'node.deleted', name })
         }
       } else {
-        this.#leaving.delete(name)
+        this.#terminatingNodes.delete(name)
       }
-      if (this.#forgotten.has(name)) continue
+
+      if (this.#cleanedUpNames.has(name)) continue
       await clients.forget(name)
-      this.#forgotten.add(name)
+      this.#cleanedUpNames.add(name)
     }
-    if (clients.etcd === null) return cleared
-    const plan = { known: [order.self, ...order.members], gone, evict: order.evict }
-    return [...cleared, ...(await this.#orphans.remove(observed, plan, this.#delays, clients.etcd, now))]
+
+    if (clients.etcd === null) return events
+    const plan = { known: [spec.self, ...spec.members], gone: departedNames, evict: spec.evict }
+    return [...events, ...(await this.#orphans.remove(observed, plan, this.#delays, clients.etcd, now))]
   }
 
   async #deleteNode(
@@ -102,15 +107,18 @@ export class DepartedNodes {
     { api }: ClusterClients,
     now: number,
   ): Promise<boolean> {
-    const wasThere = await api.deleteNode(name)
-    const { since, attempts } = this.#leaving.get(name) ?? { since: null, attempts: 0 }
+    const existed = await api.deleteNode(name)
+
+    const { since, attempts } = this.#terminatingNodes.get(name) ?? { since: null, attempts: 0 }
     if (since === null) {
-      this.#leaving.set(name, { since: now, attempts })
-      return wasThere
+      this.#terminatingNodes.set(name, { since: now, attempts })
+      return existed
     }
-    if (!wasThere || now - since < this.#delays.removalMs) return false
-    this.#leaving.set(name, { since: now, attempts: attempts + 1 })
-    const others = finalizers.filter((finalizer) => !K3S_FINALIZERS.includes(finalizer))
+
+    if (!existed || now - since < this.#delays.removalMs) return false
+    this.#terminatingNodes.set(name, { since: now, attempts: attempts + 1 })
+
+    const otherFinalizers = finalizers.filter((finalizer) => !K3S_FINALIZERS.includes(finalizer))
     // Update an annotation to make k3s run the Node's finalizers. k3s runs them only when the Node changes, and a newly
     // elected controller may have missed the deletion.
     if (attempts === 0) {
@@ -119,8 +127,8 @@ export class DepartedNodes {
     // If the deleted Node still exists, remove k3s' finalizers, which k3s 1.21.3 can stop running after a leader
     // change. Skipping them is safe. They delete the node's etcd member and password, which are already gone, and its
     // CoreDNS hosts entry, which is harmless.
-    else if (!hasMember && others.length < finalizers.length) {
-      await api.patchNode(name, { metadata: { finalizers: others, resourceVersion } })
+    else if (!hasMember && otherFinalizers.length < finalizers.length) {
+      await api.patchNode(name, { metadata: { finalizers: otherFinalizers, resourceVersion } })
     }
     return false
   }

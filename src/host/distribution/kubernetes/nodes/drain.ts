@@ -27,40 +27,41 @@ export interface DrainOptions extends EvictionOptions {
 }
 
 /** The delay before retrying a refused eviction, which is the same as in `kubectl drain`. */
-const REFUSED_MS = 5_000
+const EVICTION_RETRY_DELAY_MS = 5_000
 /** How often a drain checks whether the evicted pods have terminated. A longer interval would delay the reboot. */
-const LEAVING_MS = 1_000
+const TERMINATION_POLL_INTERVAL_MS = 1_000
 /** The minimum time for which a drain keeps trying to reach the API server, even with a drain timeout of 0. */
-const REACH_MS = 60_000
+const API_MIN_TIMEOUT_MS = 60_000
 
 export function localDrainer(
   { kubeletApi, hasNode }: Pick<Distro, 'kubeletApi' | 'hasNode'>,
-  { order: orderOf, isAlone }: { order(): DistributionOrder | null; isAlone(): boolean },
+  { order: currentSpec, isAlone }: { order(): DistributionOrder | null; isAlone(): boolean },
   {
     drainTimeoutMs,
     drainGuard,
     log,
   }: { readonly drainTimeoutMs: number; readonly drainGuard?: DrainGuard; log: DrainOptions['log'] },
 ): NodeDrainer {
-  const order = (): KubernetesOrder | null => {
-    const latest = orderOf()
-    if (latest === null) {
+  const specIfHasNode = (): KubernetesOrder | null => {
+    const spec = currentSpec()
+    if (spec === null) {
       throw new KubernetesApiError(
         'MUSTER_E_KUBERNETES_UNREACHABLE',
         'muster has not yet determined whether this machine runs Kubernetes',
         null,
       )
     }
-    if (latest.kind !== 'k3s' && latest.kind !== 'k0s') return null
-    return latest.action !== 'stop' && hasNode(latest) ? latest : null
+
+    if (spec.kind !== 'k3s' && spec.kind !== 'k0s') return null
+    return spec.action !== 'stop' && hasNode(spec) ? spec : null
   }
 
   return nodeDrainer({
     connect: async () => {
-      const latest = order()
-      return latest === null ? null : kubeletApi(latest)
+      const spec = specIfHasNode()
+      return spec === null ? null : kubeletApi(spec)
     },
-    name: () => order()?.self.name ?? null,
+    name: () => specIfHasNode()?.self.name ?? null,
     timeoutMs: drainTimeoutMs,
     isAlone,
     guard: drainGuard,
@@ -74,12 +75,13 @@ export function nodeDrainer(options: DrainOptions): NodeDrainer {
   const withNode = async <T>(
     use: (api: KubernetesApi, node: KubernetesNode) => Promise<T>,
   ): Promise<T | null> => {
-    const own = name()
-    if (own === null) return null
+    const nodeName = name()
+    if (nodeName === null) return null
+
     const api = await connect()
     if (api === null) return null
     try {
-      const node = await api.node(own)
+      const node = await api.node(nodeName)
       return node === null ? null : await use(api, node)
     } finally {
       api.close()
@@ -91,34 +93,40 @@ export function nodeDrainer(options: DrainOptions): NodeDrainer {
       const evictions = new Evictions(options)
       let reachedAt = performance.now()
       let lastError = ''
+
       for (;;) {
         signal.throwIfAborted()
         try {
-          const left = await withNode(async (api, node) => {
+          const remainingPods = await withNode(async (api, node) => {
             await cordon(api, node, log)
             return options.timeoutMs === 0 || options.isAlone?.()
               ? 0
               : await evictions.pass(api, node.name, signal)
           })
-          if (left === null) {
+          if (remainingPods === null) {
             log('info', 'drain.nothing', { why: 'this machine has no Kubernetes Node' })
             return false
           }
+
           lastError = ''
           reachedAt = performance.now()
-          if (left === 0) return true
-          log('debug', 'drain.waiting', { pods: left })
+          if (remainingPods === 0) return true
+          log('debug', 'drain.waiting', { pods: remainingPods })
           onProgress?.(evictions.waiting)
         } catch (error) {
           if (!(error instanceof KubernetesApiError)) throw error
           lastError = error.message
           onProgress?.(`waits for the Kubernetes API: ${lastError}`)
         }
-        if (performance.now() - reachedAt >= Math.max(options.timeoutMs, REACH_MS)) {
-          throw unreachable(lastError)
+
+        if (performance.now() - reachedAt >= Math.max(options.timeoutMs, API_MIN_TIMEOUT_MS)) {
+          throw apiUnreachableError(lastError)
         }
         await sleep(
-          options.pauseMs ?? (evictions.isBlocked || lastError !== '' ? REFUSED_MS : LEAVING_MS),
+          options.pauseMs ??
+            (evictions.isBlocked || lastError !== ''
+              ? EVICTION_RETRY_DELAY_MS
+              : TERMINATION_POLL_INTERVAL_MS),
           undefined,
           { signal },
         )
@@ -146,7 +154,7 @@ async function cordon(api: KubernetesApi, node: KubernetesNode, log: DrainOption
   log('info', 'drain.cordoned', { node: node.name })
 }
 
-const unreachable = (lastError: string): DrainError =>
+const apiUnreachableError = (lastError: string): DrainError =>
   new DrainError(
     `could not cordon or drain this machine through the API server: ${lastError}`,
     'check with `muster status` whether Kubernetes is ready on this machine',

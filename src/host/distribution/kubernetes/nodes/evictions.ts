@@ -14,13 +14,15 @@ export interface EvictionOptions {
   readonly log: WriteLog
 }
 
-const SHOWN = 4
+const DISPLAYED_PODS_MAX = 4
 const NO_HOLDS = { state: 'known', value: [] } as const
 
-function namesOf(pods: readonly Pod[]): string {
-  const names = pods.slice(0, SHOWN).map(({ metadata: { namespace, name } }) => `${namespace}/${name}`)
-  const more = pods.length > SHOWN ? ` and ${pods.length - SHOWN} more` : ''
-  return `${names.join(', ')}${more}`
+function formatPodNames(pods: readonly Pod[]): string {
+  const names = pods
+    .slice(0, DISPLAYED_PODS_MAX)
+    .map(({ metadata: { namespace, name } }) => `${namespace}/${name}`)
+  const remainder = pods.length > DISPLAYED_PODS_MAX ? ` and ${pods.length - DISPLAYED_PODS_MAX} more` : ''
+  return `${names.join(', ')}${remainder}`
 }
 
 function jobWarningOf({ metadata, controller, isTerminating }: Pod): string[] {
@@ -37,7 +39,7 @@ export class Evictions {
   waiting = ''
   readonly #options: EvictionOptions
   /** When each pod was first due to leave, and why its last eviction was refused. */
-  readonly #due = new Map<string, { readonly since: number; readonly refusal: string | null }>()
+  readonly #evictionAttempts = new Map<string, { readonly since: number; readonly refusal: string | null }>()
   readonly #warnings = new Set<string>()
   #cordonedAt: number | null = null
 
@@ -49,34 +51,40 @@ export class Evictions {
   async pass(api: KubernetesApi, machine: string, signal: AbortSignal): Promise<number> {
     const { guard, timeoutMs } = this.#options
     const pods = (await api.pods(machine)).filter(isDrainable)
-    const askedAt = performance.now()
-    this.#cordonedAt ??= askedAt
-    this.#throwIfOverdue(pods, askedAt)
+    const passStartedAt = performance.now()
+    this.#cordonedAt ??= passStartedAt
+    this.#throwIfOverdue(pods, passStartedAt)
+
     const isServing = (pod: Pod): boolean => pod.isReady && !pod.isTerminating
     const holds = guard && pods.some(isServing) ? await guard.holds(signal) : NO_HOLDS
     signal.throwIfAborted()
-    const decision = drainPass(holds, { machine, waitedMs: askedAt - this.#cordonedAt, timeoutMs })
+    const decision = drainPass(holds, { machine, waitedMs: passStartedAt - this.#cordonedAt, timeoutMs })
     this.#report({ ...decision, warnings: [...decision.warnings, ...pods.flatMap(jobWarningOf)] })
+
     this.isBlocked = false
     for (const pod of pods) {
       const { uid } = pod.metadata
-      const isExpired = holds.state === 'known' && performance.now() - askedAt > DRAIN_ANSWER_MS
+      const isExpired = holds.state === 'known' && performance.now() - passStartedAt > DRAIN_ANSWER_MS
       if (!pod.isTerminating && (isExpired || !decision.mayEvict(uid))) {
         this.isBlocked = true
         continue
       }
       const refusal = pod.isTerminating ? null : await api.evict(pod.metadata)
-      this.#due.set(uid, { since: this.#due.get(uid)?.since ?? askedAt, refusal })
+      this.#evictionAttempts.set(uid, {
+        since: this.#evictionAttempts.get(uid)?.since ?? passStartedAt,
+        refusal,
+      })
       if (refusal !== null) this.isBlocked = true
     }
+
     const refusal = this.#firstRefusal(pods)
     const reason = refusal === undefined ? '' : `: ${refusal}`
-    this.waiting = decision.waiting ?? `waits for ${namesOf(pods)} to leave${reason}`
+    this.waiting = decision.waiting ?? `waits for ${formatPodNames(pods)} to leave${reason}`
     return pods.length
   }
 
   #firstRefusal(pods: readonly Pod[]): string | undefined {
-    return pods.flatMap(({ metadata }) => this.#due.get(metadata.uid)?.refusal ?? [])[0]
+    return pods.flatMap(({ metadata }) => this.#evictionAttempts.get(metadata.uid)?.refusal ?? [])[0]
   }
 
   #report({ waiting, warnings }: DrainPass): void {
@@ -84,18 +92,22 @@ export class Evictions {
       if (!this.#warnings.has(message)) this.#options.log('warn', 'drain.app-at-risk', { message })
       this.#warnings.add(message)
     }
+
     const notes = waiting === null ? [...this.#warnings] : [waiting, ...this.#warnings]
     this.#options.guard?.show(notes.length === 0 ? null : `the drain ${notes.join(', and ')}`)
   }
 
   #throwIfOverdue(pods: readonly Pod[], now: number): void {
     const { timeoutMs } = this.#options
-    const left = pods.filter(({ metadata }) => now - (this.#due.get(metadata.uid)?.since ?? now) >= timeoutMs)
-    if (left.length === 0) return
-    const why = this.#firstRefusal(left) ?? 'they need more time to terminate'
+    const overduePods = pods.filter(
+      ({ metadata }) => now - (this.#evictionAttempts.get(metadata.uid)?.since ?? now) >= timeoutMs,
+    )
+    if (overduePods.length === 0) return
+
+    const reason = this.#firstRefusal(overduePods) ?? 'they need more time to terminate'
     this.#options.guard?.show(null)
     throw new PodsRemainError(
-      `${namesOf(left)} could not be evicted within ${Math.round(timeoutMs / 1_000)} s: ${why}`,
+      `${formatPodNames(overduePods)} could not be evicted within ${Math.round(timeoutMs / 1_000)} s: ${reason}`,
       'run replicas on other machines, correct the pods’ PodDisruptionBudget, or increase os.drain_timeout',
     )
   }

@@ -10,10 +10,10 @@ export interface LabelsAndTaints {
 
 /** Merges the labels and taints of all rules that match the node. Later rules override earlier rules. */
 export function labelsAndTaintsFor(rules: readonly K3sRule[], name: string, role: NodeRole): LabelsAndTaints {
-  const matching = rules.filter((rule) => matchesRule(rule, name, role))
-  const taints = matching.flatMap((rule) => rule.taints)
+  const matchingRules = rules.filter((rule) => matchesRule(rule, name, role))
+  const taints = matchingRules.flatMap((rule) => rule.taints)
   return {
-    labels: Object.assign({}, ...matching.map((rule) => rule.labels)),
+    labels: Object.assign({}, ...matchingRules.map((rule) => rule.labels)),
     taints: [...new Map(taints.map((text) => [withoutValue(text), text])).values()].sort(),
   }
 }

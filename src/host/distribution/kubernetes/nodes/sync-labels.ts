@@ -12,63 +12,69 @@ import { type LabelsAndTaints, labelsAndTaintsFor, withoutValue } from './labels
 
 export const GIVEN = 'muster.dev/given'
 /** The Node annotations in which k3s records the external IP and its own command line. */
-const EXTERNAL_IP = 'k3s.io/external-ip'
-const ARGUMENTS = 'k3s.io/node-args'
+const EXTERNAL_IP_ANNOTATION = 'k3s.io/external-ip'
+const NODE_ARGS_ANNOTATION = 'k3s.io/node-args'
 
 type Taint = KubernetesNode['taints'][number]
 
-const givenSchema = z.object({ labels: z.array(z.string()), taints: z.array(z.string()) })
+const managedRecordSchema = z.object({ labels: z.array(z.string()), taints: z.array(z.string()) })
 
 export async function syncLabelsAndTaints(
-  order: KubernetesOrder,
+  spec: KubernetesOrder,
   nodes: readonly KubernetesNode[],
   api: Pick<KubernetesApi, 'patchNode'>,
 ): Promise<string[]> {
-  const changed: string[] = []
+  const changedNodes: string[] = []
   for (const node of nodes) {
     // A newly registered Node has no control-plane label yet, so also look for its name among the plan's servers.
-    const isServer = node.isServer || order.servers.some(({ name }) => name === node.name)
+    const isServer = node.isServer || spec.servers.some(({ name }) => name === node.name)
     const role = isServer ? 'server' : 'agent'
-    const patch = labelPatch(node, labelsAndTaintsFor(order.settings.rules, node.name, role))
+    const patch = labelPatch(node, labelsAndTaintsFor(spec.settings.rules, node.name, role))
     if (patch === null) continue
     // A conflict means that the Node has changed since it was read. The next pass reads the Node again.
-    if ((await nullOnStatus(409, api.patchNode(node.name, patch))) !== null) changed.push(node.name)
+    if ((await nullOnStatus(409, api.patchNode(node.name, patch))) !== null) changedNodes.push(node.name)
   }
-  return changed
+  return changedNodes
 }
 
-/** Returns the JSON merge patch (RFC 7386) that sets the wanted labels and taints, or null if nothing changes. */
-export function labelPatch(node: KubernetesNode, wanted: LabelsAndTaints): object | null {
-  const given = givenTo(node)
-  const now = { labels: Object.keys(wanted.labels).sort(), taints: wanted.taints }
+/** Returns the JSON merge patch (RFC 7386) that sets the desired labels and taints, or null if nothing changes. */
+export function labelPatch(node: KubernetesNode, desired: LabelsAndTaints): object | null {
+  const previouslyManaged = readManagedRecord(node)
+  const nowManaged = { labels: Object.keys(desired.labels).sort(), taints: desired.taints }
+
   const labels: Record<string, string | null> = {}
-  for (const label of given.labels) {
-    if (!(label in wanted.labels) && label in node.labels) labels[label] = null
+  for (const label of previouslyManaged.labels) {
+    if (!(label in desired.labels) && label in node.labels) labels[label] = null
   }
-  for (const [label, value] of Object.entries(wanted.labels)) {
+  for (const [label, value] of Object.entries(desired.labels)) {
     if (node.labels[label] !== value) labels[label] = value
   }
-  const replaced = wanted.taints.map(withoutValue)
-  const kept = node.taints.filter((taint) => {
+
+  const desiredTaintKeys = desired.taints.map(withoutValue)
+  const keptTaints = node.taints.filter((taint) => {
     const text = taintText(taint)
-    if (wanted.taints.includes(text)) return true
-    return !given.taints.includes(text) && !replaced.includes(withoutValue(text))
+    if (desired.taints.includes(text)) return true
+    return !previouslyManaged.taints.includes(text) && !desiredTaintKeys.includes(withoutValue(text))
   })
-  const added = wanted.taints.filter((text) => !kept.some((taint) => taintText(taint) === text))
-  const hasWantedTaints = kept.length === node.taints.length && added.length === 0
-  const isKnown = JSON.stringify(given) === JSON.stringify(now)
-  const isMoved = hasFormerAddress(node)
-  if (Object.keys(labels).length === 0 && hasWantedTaints && isKnown && !isMoved) return null
-  const isEmpty = now.labels.length === 0 && now.taints.length === 0
+  const addedTaints = desired.taints.filter((text) => !keptTaints.some((taint) => taintText(taint) === text))
+
+  const hasDesiredTaints = keptTaints.length === node.taints.length && addedTaints.length === 0
+  const isRecordCurrent = JSON.stringify(previouslyManaged) === JSON.stringify(nowManaged)
+  const hasStaleExternalIp = hasFormerAddress(node)
+  if (Object.keys(labels).length === 0 && hasDesiredTaints && isRecordCurrent && !hasStaleExternalIp)
+    return null
+
+  const isEmpty = nowManaged.labels.length === 0 && nowManaged.taints.length === 0
   const annotations = {
-    [GIVEN]: isEmpty ? null : JSON.stringify(now),
-    ...(isMoved ? { [EXTERNAL_IP]: null } : {}),
+    [GIVEN]: isEmpty ? null : JSON.stringify(nowManaged),
+    ...(hasStaleExternalIp ? { [EXTERNAL_IP_ANNOTATION]: null } : {}),
   }
-  if (hasWantedTaints) return { metadata: { labels, annotations } }
+
+  if (hasDesiredTaints) return { metadata: { labels, annotations } }
   // A merge patch replaces the whole list of taints. Without the precondition, it could drop a concurrently added taint.
   return {
     metadata: { labels, annotations, ...versionPrecondition(node) },
-    spec: { taints: [...kept, ...added.flatMap((text) => parseTaint(text) ?? [])] },
+    spec: { taints: [...keptTaints, ...addedTaints.flatMap((text) => parseTaint(text) ?? [])] },
   }
 }
 
@@ -77,11 +83,13 @@ export function labelPatch(node: KubernetesNode, wanted: LabelsAndTaints): objec
  * not remove that IP, and load balancers would keep using it.
  */
 function hasFormerAddress({ annotations }: KubernetesNode): boolean {
-  const nodeArgs = annotations[ARGUMENTS] ?? ''
+  const nodeArgs = annotations[NODE_ARGS_ANNOTATION] ?? ''
   // `nodeArgs` is the Node annotation in which k3s lists its flags. muster sets --node-ip, so a list without that flag
   // is incomplete and cannot prove that --node-external-ip is unset.
   return (
-    EXTERNAL_IP in annotations && nodeArgs.includes('--node-ip') && !nodeArgs.includes('--node-external-ip')
+    EXTERNAL_IP_ANNOTATION in annotations &&
+    nodeArgs.includes('--node-ip') &&
+    !nodeArgs.includes('--node-external-ip')
   )
 }
 
@@ -91,14 +99,19 @@ export async function setExternalIp(
   address: string | null,
   api: Pick<KubernetesApi, 'patchNode'>,
 ): Promise<boolean> {
-  const isConfigured = annotations[ARGUMENTS]?.includes('--node-external-ip') === true
-  if (!isConfigured || (annotations[EXTERNAL_IP] ?? null) === address) return false
-  await api.patchNode(name, { metadata: { annotations: { [EXTERNAL_IP]: address } } })
+  const isConfigured = annotations[NODE_ARGS_ANNOTATION]?.includes('--node-external-ip') === true
+  if (!isConfigured || (annotations[EXTERNAL_IP_ANNOTATION] ?? null) === address) return false
+  await api.patchNode(name, { metadata: { annotations: { [EXTERNAL_IP_ANNOTATION]: address } } })
   return true
 }
 
-function givenTo(node: KubernetesNode): z.infer<typeof givenSchema> {
-  return givenSchema.safeParse(jsonOrNull(node.annotations[GIVEN] ?? '')).data ?? { labels: [], taints: [] }
+function readManagedRecord(node: KubernetesNode): z.infer<typeof managedRecordSchema> {
+  return (
+    managedRecordSchema.safeParse(jsonOrNull(node.annotations[GIVEN] ?? '')).data ?? {
+      labels: [],
+      taints: [],
+    }
+  )
 }
 
 export function parseTaint(text: string): Taint | null {

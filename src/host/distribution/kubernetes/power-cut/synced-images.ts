@@ -15,8 +15,12 @@ export const syncDropIn = (directory: string): string => join(directory, '00-mus
  * Writes the containerd drop-in. `format` is its configuration version, which must not be higher than the version of
  * containerd's main configuration file.
  */
-export async function writeSyncDropIn(program: ProgramInfo, directory: string, format: 2 | 3): Promise<void> {
-  const text = `${fileHeader(program)}
+export async function writeSyncDropIn(
+  binaryInfo: ProgramInfo,
+  directory: string,
+  format: 2 | 3,
+): Promise<void> {
+  const text = `${fileHeader(binaryInfo)}
 version = ${format}
 
 [plugins."io.containerd.service.v1.diff-service"]

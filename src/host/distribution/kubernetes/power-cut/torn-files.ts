@@ -31,13 +31,13 @@ export async function discard(path: string): Promise<void> {
  * makes some plugins fail to tear down the old sandbox, so that the pod cannot restart.
  */
 export async function removeBlankCniState(root: string): Promise<string[]> {
-  const removed: string[] = []
-  for (const part of ['networks', 'results', 'flannel']) {
-    for (const path of await filesIn(join(root, 'var/lib/cni', part), { recursive: true })) {
+  const removedPaths: string[] = []
+  for (const subdirectory of ['networks', 'results', 'flannel']) {
+    for (const path of await filesIn(join(root, 'var/lib/cni', subdirectory), { recursive: true })) {
       if (basename(path) === 'lock' || !(await isBlank(path))) continue
       await rm(path, { force: true })
-      removed.push(path)
+      removedPaths.push(path)
     }
   }
-  return removed
+  return removedPaths
 }

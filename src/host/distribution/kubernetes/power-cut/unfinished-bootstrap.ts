@@ -9,12 +9,12 @@ import { dirname, join } from 'node:path'
 import { removeDurably, writeDurably } from '../../../base/files/durable-file.ts'
 import type { KubernetesPaths } from '../paths.ts'
 
-const noteOf = ({ marker }: KubernetesPaths): string => join(dirname(marker), 'muster-founding')
+const flagFilePath = ({ marker }: KubernetesPaths): string => join(dirname(marker), 'muster-founding')
 
-export const beginBootstrap = (paths: KubernetesPaths): Promise<void> => writeDurably(noteOf(paths), '')
+export const beginBootstrap = (paths: KubernetesPaths): Promise<void> => writeDurably(flagFilePath(paths), '')
 
-export const isBootstrapUnfinished = (paths: KubernetesPaths): boolean => existsSync(noteOf(paths))
+export const isBootstrapUnfinished = (paths: KubernetesPaths): boolean => existsSync(flagFilePath(paths))
 
 export async function finishBootstrap(paths: KubernetesPaths): Promise<void> {
-  if (isBootstrapUnfinished(paths)) await removeDurably(noteOf(paths))
+  if (isBootstrapUnfinished(paths)) await removeDurably(flagFilePath(paths))
 }

@@ -31,15 +31,16 @@ import { formerAddress } from './restore-problems.ts'
 
 export function kubernetesExitProblem(
   reason: ExitReason,
-  how: string,
+  exitStatus: string,
   failures: number,
-  order: KubernetesOrder | null,
+  spec: KubernetesOrder | null,
   paths: KubernetesPaths,
 ): HostProblem | null {
   const { cause, text } = reason
   const { kind } = paths.program
-  const name = order?.self.name ?? 'this machine'
-  const cluster = order ?? { self: { name }, members: [] }
+  const name = spec?.self.name ?? 'this machine'
+  const cluster = spec ?? { self: { name }, members: [] }
+
   switch (cause) {
     case 'unknown-flag':
       return unknownFlag(kind, flagIn(text))
@@ -89,13 +90,13 @@ export function kubernetesExitProblem(
     case 'no-etcd':
       return null
     case 'never-began':
-      return bootstrapDataMissing(kind, reason, cluster, order?.action ?? 'run')
+      return bootstrapDataMissing(kind, reason, cluster, spec?.action ?? 'run')
     case 'webhook':
       return webhookBlocks(kind, text)
     case 'unreachable':
-      return serverUnreachable(kind, order?.members.map(({ address }) => address) ?? [], text)
+      return serverUnreachable(kind, spec?.members.map(({ address }) => address) ?? [], text)
     case 'other':
-      return failures < FAILURES_SHOWN ? null : keepsFailing(kind, name, failures, how, reason)
+      return failures < FAILURES_SHOWN ? null : keepsFailing(kind, name, failures, exitStatus, reason)
     default:
       return assertNever(cause)
   }

@@ -19,10 +19,10 @@ import { type ExitReason, WEBHOOK } from '../../service/exit-reason.ts'
 
 // --- Problems with the binary ---
 
-export const noBinary = (kind: KubernetesKind, searched: readonly string[]): DatastoreError =>
+export const noBinary = (kind: KubernetesKind, searchedPaths: readonly string[]): DatastoreError =>
   failure(
     `${kind}.no-binary`,
-    `${kind} is not installed on this machine: the binary was not found at ${searched.join(', ')}`,
+    `${kind} is not installed on this machine: the binary was not found at ${searchedPaths.join(', ')}`,
     `install a ${kind} release binary on this machine, or on one server, which then shares the binary with the other machines`,
   )
 
@@ -59,36 +59,41 @@ export const notFetched = (
 export const notFromServers = (kind: KubernetesKind, { message, hint }: ContentError): HostProblem =>
   failure(`${kind}.not-fetched`, message, hint).problem
 
-export const notHere = (kind: KubernetesKind, what: string, sha256: string, place: string): DatastoreError =>
+export const notHere = (
+  kind: KubernetesKind,
+  fileName: string,
+  sha256: string,
+  path: string,
+): DatastoreError =>
   failure(
     `${kind}.not-fetched`,
-    `${what} is not on this machine, and muster has no way to download the file`,
-    `put the file with the SHA-256 ${sha256} at ${place}`,
+    `${fileName} is not on this machine, and muster has no way to download the file`,
+    `put the file with the SHA-256 ${sha256} at ${path}`,
   )
 
 export const wrongChecksum = (
   kind: KubernetesKind,
   path: string,
-  found: string,
-  wanted: string,
+  actual: string,
+  expected: string,
 ): DatastoreError =>
   failure(
     `${kind}.wrong-checksum`,
-    `${path} has the SHA-256 ${found}, but the configuration expects ${wanted}, so muster does not use the file`,
+    `${path} has the SHA-256 ${actual}, but the configuration expects ${expected}, so muster does not use the file`,
     'compare both checksums with the release’s sha256sum file, then correct muster.distribution.download or replace the file',
   )
 
 export const wrongArchitecture = (
   kind: KubernetesKind,
   path: string,
-  found: string,
-  own: string,
-  called: string,
+  actual: string,
+  localArchitecture: string,
+  releaseFileName: string,
 ): DatastoreError =>
   failure(
     `${kind}.wrong-architecture`,
-    `${path} is built for ${found === 'other' ? 'another architecture' : found}, but this machine is ${own}`,
-    `use the binary for ${own}, which is named ${called} in ${kind} releases`,
+    `${path} is built for ${actual === 'other' ? 'another architecture' : actual}, but this machine is ${localArchitecture}`,
+    `use the binary for ${localArchitecture}, which is named ${releaseFileName} in ${kind} releases`,
   )
 
 const replaceHint = (kind: KubernetesKind): string =>
@@ -110,22 +115,22 @@ export const unusableBinary = (kind: KubernetesKind, path: string, output: strin
 export const wrongVersion = (
   kind: KubernetesKind,
   path: string,
-  found: string,
-  wanted: string,
+  actual: string,
+  expected: string,
 ): DatastoreError =>
   failure(
     `${kind}.wrong-version`,
-    `${path} is ${kind} ${found}, but this node must run ${wanted}`,
-    `install ${kind} ${wanted} at that path, or on one server, which then shares the binary with the other machines`,
+    `${path} is ${kind} ${actual}, but this node must run ${expected}`,
+    `install ${kind} ${expected} at that path, or on one server, which then shares the binary with the other machines`,
   )
 
 // --- Problems with the configuration ---
 
-export const reservedArgument = (kind: KubernetesKind, flag: string, where: string): DatastoreError =>
+export const reservedArgument = (kind: KubernetesKind, flag: string, source: string): DatastoreError =>
   failure(
     `${kind}.reserved-argument`,
-    `${where} sets ${flag}, which only muster may set, so muster does not start ${kind}`,
-    `remove ${flag} from ${where}`,
+    `${source} sets ${flag}, which only muster may set, so muster does not start ${kind}`,
+    `remove ${flag} from ${source}`,
   )
 
 export const existingInstallation = (
@@ -134,15 +139,18 @@ export const existingInstallation = (
   data: string | null,
 ): DatastoreError => {
   const units = services.map((name) => `${name}.service`).join(' and ')
-  const what = [units, data === null ? '' : `the data of a cluster in ${data}`].filter((text) => text !== '')
+  const findings = [units, data === null ? '' : `the data of a cluster in ${data}`].filter(
+    (text) => text !== '',
+  )
   const steps = [
     services.length === 0 ? '' : `systemctl disable --now ${services.join(' ')}`,
     data === null ? '' : `mv ${data} ${data}.old`,
   ].filter((text) => text !== '')
+
   return new DatastoreError({
     code: 'datastore.foreign-data',
     severity: 'error',
-    message: `this machine already has a ${kind} that muster did not set up: ${what.join(', and ')}. muster does not modify that installation`,
+    message: `this machine already has a ${kind} that muster did not set up: ${findings.join(', and ')}. muster does not modify that installation`,
     hint: `\`${steps.join(' && ')}\` hands the machine over to muster, which then continues automatically. This deletes nothing${kind === 'k3s' ? ', while `k3s-uninstall.sh` would delete the data, the volumes and the program. To keep what runs in that cluster, first run `systemctl stop k3s; muster snapshot import`' : ''}`,
   })
 }
@@ -154,8 +162,8 @@ export const unreadableConfiguration = (kind: KubernetesKind, path: string, reas
     `correct or remove the file, because ${kind} reads it too`,
   )
 
-export const rangesOverlap = (kind: KubernetesKind, conflict: RangeConflict, how: string): DatastoreError =>
-  failure(`${kind}.range-overlap`, conflictText(conflict), how)
+export const rangesOverlap = (kind: KubernetesKind, conflict: RangeConflict, hint: string): DatastoreError =>
+  failure(`${kind}.range-overlap`, conflictText(conflict), hint)
 
 const dropInHint = (kind: KubernetesKind): string =>
   kind === 'k3s'
@@ -185,13 +193,13 @@ export const noEndpoint = (kind: KubernetesKind): DatastoreError =>
 
 export const hookFailed = (
   kind: KubernetesKind,
-  which: string,
+  hookName: string,
   command: string,
   output: string,
 ): DatastoreError =>
   failure(
     `${kind}.hook-failed`,
-    `a command in muster.distribution.hooks.${which} failed (${command.slice(0, 120)}): ${output.trim().slice(0, 300) || 'no output'}`,
+    `a command in muster.distribution.hooks.${hookName} failed (${command.slice(0, 120)}): ${output.trim().slice(0, 300) || 'no output'}`,
     'correct the command in this machine’s configuration; muster keeps trying',
   )
 
@@ -250,11 +258,11 @@ export const caMismatch = (kind: KubernetesKind, output: string): HostProblem =>
     `either another ${kind} cluster answers at that address, or somebody replaced the CA; this machine does not join that server`,
   ).problem
 
-export const wrongCa = (order: KubernetesOrder, found: string, wanted: string): DatastoreError =>
+export const wrongCa = (spec: KubernetesOrder, actual: string, expected: string): DatastoreError =>
   failure(
-    `${order.kind}.ca-mismatch`,
-    `${order.kind} on this machine has the certificate authority (CA) ${found.slice(0, 16)}…, but the plan records ${wanted.slice(0, 16)}…`,
-    `the local data belongs to another cluster, or somebody replaced the CA, which muster does not support; if the other servers have the correct data, ${howToRejoin(order) ?? RESTORE_HINT}`,
+    `${spec.kind}.ca-mismatch`,
+    `${spec.kind} on this machine has the certificate authority (CA) ${actual.slice(0, 16)}…, but the plan records ${expected.slice(0, 16)}…`,
+    `the local data belongs to another cluster, or somebody replaced the CA, which muster does not support; if the other servers have the correct data, ${howToRejoin(spec) ?? RESTORE_HINT}`,
   )
 
 export const tokenMismatch = (kind: KubernetesKind, cluster: ServerAndPeers): HostProblem =>
@@ -359,7 +367,7 @@ export const learnerWaits = (kind: KubernetesKind): HostProblem =>
     'muster keeps trying; a server that does not finish joining is removed from the datastore after a few minutes',
   ).problem
 
-const logsOf = (name: string): string => `\`muster logs ${name} --k3s\``
+const logsCommand = (name: string): string => `\`muster logs ${name} --k3s\``
 
 export function bootstrapDataMissing(
   kind: KubernetesKind,
@@ -367,37 +375,40 @@ export function bootstrapDataMissing(
   cluster: ServerAndPeers,
   action: KubernetesOrder['action'],
 ): HostProblem {
-  const before = first === undefined ? '' : `${kind} first exited with: ${first}; now `
+  const firstExitText = first === undefined ? '' : `${kind} first exited with: ${first}; now `
   const fix =
     action === 'initialise'
       ? 'muster moves this unfinished datastore aside and starts over, with increasing delays'
       : `if this persists, the data is damaged; ${howToRejoin(cluster) ?? RESTORE_HINT}`
+
   return failure(
     `${kind}.never-began`,
-    `${before}the datastore on this machine lacks the ${kind} bootstrap data: ${text}`,
-    `${fix}. ${logsOf(cluster.self.name)} shows the full output`,
+    `${firstExitText}the datastore on this machine lacks the ${kind} bootstrap data: ${text}`,
+    `${fix}. ${logsCommand(cluster.self.name)} shows the full output`,
   ).problem
 }
 
-export const isBootstrapBroken = ({ action }: KubernetesOrder, failed: HostProblem | null): boolean =>
-  action === 'initialise' && failed?.code === 'k3s.never-began'
+export const isBootstrapBroken = ({ action }: KubernetesOrder, exitProblem: HostProblem | null): boolean =>
+  action === 'initialise' && exitProblem?.code === 'k3s.never-began'
 
 export const newerFiles = (kind: KubernetesKind, output: string, cluster: ServerAndPeers): HostProblem => {
   const files = output.match(/\/[^\s,]+(?=,| newer )/g) ?? []
-  const keep = files.some((file) => file.includes('encryption'))
+  const keepAdvice = files.some((file) => file.includes('encryption'))
     ? '; keep them, because Secrets may be encrypted with a key that is only in these files'
     : ''
-  const listed = `move these files away, so that ${kind} uses the datastore’s copies: ${files.join(' ')}${keep}`
-  const unlisted = `move away the files that ${kind} names in its log${keep}`
-  const remotely = `. If you cannot log in there, ${howToRejoin(cluster) ?? RESTORE_HINT}`
+
+  const hintWithFiles = `move these files away, so that ${kind} uses the datastore’s copies: ${files.join(' ')}${keepAdvice}`
+  const hintWithoutFiles = `move away the files that ${kind} names in its log${keepAdvice}`
+  const remoteAdvice = `. If you cannot log in there, ${howToRejoin(cluster) ?? RESTORE_HINT}`
   // Pick the most detailed wording of the hint that fits the length limit for status text sent to other machines.
-  const hint = [listed + remotely, listed, unlisted + remotely].find(
+  const hint = [hintWithFiles + remoteAdvice, hintWithFiles, hintWithoutFiles + remoteAdvice].find(
     ({ length }) => length <= SHARED_TEXT_MAX,
   )
+
   return failure(
     `${kind}.newer-files`,
     `${kind} does not start, because local files differ from their copies in the datastore and are newer: ${output}`,
-    hint ?? unlisted,
+    hint ?? hintWithoutFiles,
   ).problem
 }
 
@@ -411,14 +422,14 @@ export const otherSettings = (kind: KubernetesKind, output: string): HostProblem
 export const keepsFailing = (
   kind: KubernetesKind,
   name: string,
-  times: number,
-  how: string,
+  exitCount: number,
+  exitStatus: string,
   { text, first }: ExitReason,
 ): HostProblem =>
   failure(
     `${kind}.keeps-failing`,
-    `${kind} exited ${times} times in a row (${how})${first === undefined ? '' : `, first with: ${first}`}; its last message: ${text}`,
-    `${logsOf(name)} shows its full output; ${kind} is restarted automatically, and recovers once the cause is fixed`,
+    `${kind} exited ${exitCount} times in a row (${exitStatus})${first === undefined ? '' : `, first with: ${first}`}; its last message: ${text}`,
+    `${logsCommand(name)} shows its full output; ${kind} is restarted automatically, and recovers once the cause is fixed`,
   ).problem
 
 // --- Problems with the local machine ---
@@ -437,10 +448,10 @@ export const addressMissing = (kind: KubernetesKind, address: string): Datastore
     'wait for the mesh interface to come up. If the mesh is disabled (vpn.mode none), restore this IP address, because a server’s address must not change',
   )
 
-export const serviceFailed = (kind: KubernetesKind, what: string, output: string): DatastoreError =>
+export const serviceFailed = (kind: KubernetesKind, operation: string, output: string): DatastoreError =>
   failure(
     `${kind}.service-manager`,
-    `${what} failed: ${output.trim().slice(0, 300) || 'no output'}`,
+    `${operation} failed: ${output.trim().slice(0, 300) || 'no output'}`,
     `muster keeps trying; \`systemctl status ${kind === 'k3s' ? 'k3s k3s-agent' : 'k0scontroller k0sworker'}\` shows more`,
   )
 
@@ -451,16 +462,16 @@ export const fileMovedAside = (kind: KubernetesKind, path: string): HostProblem 
   hint: 'copy the settings that you need into muster.distribution.args, then delete the file; muster never deletes the file itself',
 })
 
-export const notReady = (kind: KubernetesKind, name: string, what: string): HostProblem => ({
+export const notReady = (kind: KubernetesKind, name: string, detail: string): HostProblem => ({
   code: `${kind}.not-ready`,
   severity: 'warning',
-  message: `${kind} is running, but ${what}`,
-  hint: `startup can take several minutes on a slow machine; ${logsOf(name)} shows what ${kind} is waiting for`,
+  message: `${kind} is running, but ${detail}`,
+  hint: `startup can take several minutes on a slow machine; ${logsCommand(name)} shows what ${kind} is waiting for`,
 })
 
 export const noLongerReady = (kind: KubernetesKind, name: string, part: UnreadyPart): HostProblem => ({
   ...notReady(kind, name, UNREADY_REASONS[part]),
-  hint: `check whether the machine's CPU, memory or disk is overloaded; ${logsOf(name)} shows what ${kind} reports`,
+  hint: `check whether the machine's CPU, memory or disk is overloaded; ${logsCommand(name)} shows what ${kind} reports`,
 })
 
 export const notAServer = (kind: KubernetesKind): DatastoreError =>

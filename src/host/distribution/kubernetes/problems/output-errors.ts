@@ -27,23 +27,24 @@ export const isTokenError = ({ cause }: ExitReason): boolean =>
   cause === 'token-mismatch' || cause === 'token-refused'
 
 export class OutputErrors {
-  #since: number | null = null
+  #firstReadAt: number | null = null
   #scannedAt = Number.NEGATIVE_INFINITY
-  #last: ExitReason | null = null
+  #lastReason: ExitReason | null = null
 
   forget(): void {
-    this.#since = null
-    this.#last = null
+    this.#firstReadAt = null
+    this.#lastReason = null
   }
 
   async read(service: Pick<Service, 'currentReason'>, now: number): Promise<ExitReason | null> {
-    this.#since ??= now
-    if (now - this.#since < LOG_SCAN_DELAY_MS) return null
+    this.#firstReadAt ??= now
+    if (now - this.#firstReadAt < LOG_SCAN_DELAY_MS) return null
+
     if (now - this.#scannedAt >= LOG_SCAN_INTERVAL_MS) {
       this.#scannedAt = now
       const reason = await service.currentReason()
-      this.#last = REPORTED_CAUSES.has(reason.cause) ? reason : null
+      this.#lastReason = REPORTED_CAUSES.has(reason.cause) ? reason : null
     }
-    return this.#last
+    return this.#lastReason
   }
 }

@@ -35,19 +35,24 @@ export function downloadFails(
 ): DatastoreError {
   const reason = problem.code === 'k3s.no-binary' ? 'k3s is not installed on this machine' : problem.message
   const message = `${reason}, and downloading k3s failed: ${error.message}`
-  return new DatastoreError({ ...problem, message, hint: hintOf(error, version, arch) })
+  return new DatastoreError({ ...problem, message, hint: downloadHint(error, version, arch) })
 }
 
-function hintOf({ code, hint, cause }: ContentError, version: string, arch: ReleaseArchitecture): string {
+function downloadHint(
+  { code, hint, cause }: ContentError,
+  version: string,
+  arch: ReleaseArchitecture,
+): string {
   if (code === 'MUSTER_E_CONTENT_FILE' || code === 'MUSTER_E_CONTENT_SPACE') return hint
-  const byHand = `put the binary ${K3S_FILES[arch]} from release ${version} on one ${arch} server as /usr/local/bin/k3s, or load a bundle on a server (\`muster bundle make --k3s\`); muster then continues automatically`
-  if (code === 'MUSTER_E_CONTENT_NOBODY') return byHand
+
+  const manualInstallHint = `put the binary ${K3S_FILES[arch]} from release ${version} on one ${arch} server as /usr/local/bin/k3s, or load a bundle on a server (\`muster bundle make --k3s\`); muster then continues automatically`
+  if (code === 'MUSTER_E_CONTENT_NOBODY') return manualInstallHint
   if (code === 'MUSTER_E_CONTENT_CHECKSUM') {
-    return `muster does not use the downloaded file. Check whether a login page, a proxy or a mirror returns a different file. Alternatively, ${byHand}`
+    return `muster does not use the downloaded file. Check whether a login page, a proxy or a mirror returns a different file. Alternatively, ${manualInstallHint}`
   }
-  if (isCausedByProxy(cause)) return `${PROXY_HINT}. Alternatively, ${byHand}`
+  if (isCausedByProxy(cause)) return `${PROXY_HINT}. Alternatively, ${manualInstallHint}`
   if (cause instanceof OriginError && cause.status === 404) {
-    return `the download URL has no such release for ${arch}: choose another version with \`muster k3s upgrade VERSION\`. Alternatively, ${byHand}`
+    return `the download URL has no such release for ${arch}: choose another version with \`muster k3s upgrade VERSION\`. Alternatively, ${manualInstallHint}`
   }
-  return `give one server access to the internet (for a proxy, set HTTPS_PROXY in /etc/default/muster and restart muster). Alternatively, ${byHand}`
+  return `give one server access to the internet (for a proxy, set HTTPS_PROXY in /etc/default/muster and restart muster). Alternatively, ${manualInstallHint}`
 }

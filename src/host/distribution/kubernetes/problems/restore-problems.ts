@@ -3,12 +3,12 @@ import type { HostProblem } from '../../../../core/base/problem.ts'
 import type { KubernetesKind } from '../../../../core/base/settings.ts'
 import { type DatastoreError, failure } from '../../datastore-problems.ts'
 
-const RESETS = { k3s: 'k3s server --cluster-reset', k0s: 'etcd --force-new-cluster of k0s' } as const
+const RESET_COMMANDS = { k3s: 'k3s server --cluster-reset', k0s: 'etcd --force-new-cluster of k0s' } as const
 
 export const resetFailed = (kind: KubernetesKind, output: string): DatastoreError =>
   failure(
     `${kind}.reset-failed`,
-    `${RESETS[kind]} failed: ${output.trim().slice(-300) || 'no output'}`,
+    `${RESET_COMMANDS[kind]} failed: ${output.trim().slice(-300) || 'no output'}`,
     'muster keeps trying, and has kept the old data. The problem `datastore.moved-aside` in `muster status` shows the data’s location',
   )
 

@@ -5,13 +5,13 @@ import type { KubernetesKind } from '../../../../core/base/settings.ts'
 export const tooOld = (
   kind: KubernetesKind,
   version: string,
-  cannot: string,
+  limitation: string,
   releases: string,
   severity: HostProblem['severity'],
 ): HostProblem => ({
   code: `${kind}.old-release`,
   severity,
-  message: `${kind} ${version} ${cannot}`,
+  message: `${kind} ${version} ${limitation}`,
   hint: `${releases} do not have this limitation: upgrade by setting muster.distribution.version, one minor version at a time`,
 })
 
@@ -41,12 +41,12 @@ export const oldNetwork = (service: string): HostProblem => ({
 export const certificatesExpiring = (
   kind: KubernetesKind,
   service: string,
-  end: Date,
-  isOver: boolean,
+  expiresAt: Date,
+  hasExpired: boolean,
 ): HostProblem => ({
   code: `${kind}.certificates`,
   severity: 'warning',
-  message: `the ${kind} certificates on this machine ${isOver ? 'expired' : 'expire'} on ${end.toISOString().slice(0, 10)}; ${kind} cannot work without them, and renews them only at startup`,
+  message: `the ${kind} certificates on this machine ${hasExpired ? 'expired' : 'expire'} on ${expiresAt.toISOString().slice(0, 10)}; ${kind} cannot work without them, and renews them only at startup`,
   hint: `${rollingRestartHint(service)}; if systemd or OpenRC manages the service, muster does this automatically in the last 45 days`,
 })
 

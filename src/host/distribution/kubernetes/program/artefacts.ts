@@ -22,25 +22,35 @@ export function artefactsOf({ artefacts, images }: KubernetesSettings): NamedArt
  * Returns the checksums of the downloads to keep: the files that the settings list, the files in use, and the previous
  * binary and images, which a rollback needs.
  */
-export function keptArtefacts(named: readonly KubernetesSettings[], started: LastStart | null): string[] {
-  const ran = started === null ? [] : [...started.artefacts, ...started.before]
-  const manifests = named.flatMap(manifestsOf).map(({ sha256 }) => sha256)
+export function keptArtefacts(
+  settingsList: readonly KubernetesSettings[],
+  lastStart: LastStart | null,
+): string[] {
+  const usedChecksums = lastStart === null ? [] : [...lastStart.artefacts, ...lastStart.before]
+  const manifests = settingsList.flatMap(manifestsOf).map(({ sha256 }) => sha256)
   return [
-    ...new Set([...named.flatMap((settings) => artefactsOf(settings).all), ...manifests, ...ran]),
+    ...new Set([
+      ...settingsList.flatMap((settings) => artefactsOf(settings).all),
+      ...manifests,
+      ...usedChecksums,
+    ]),
   ].sort()
 }
 
 /**
  * Returns the checksums of the binaries and images that k3s or k0s starts with, and those of the previous version, so
- * that both sets stay on disk. `supplied` is the checksum of an automatically downloaded k3s binary.
+ * that both sets stay on disk. `downloadedSha256` is the checksum of an automatically downloaded k3s binary.
  */
 export function artefactsToNote(
   settings: KubernetesSettings,
-  last: LastStart | null,
-  supplied: string | null = null,
+  previousStart: LastStart | null,
+  downloadedSha256: string | null = null,
 ): Pick<LastStart, 'artefacts' | 'before'> {
-  const artefacts = [...artefactsOf(settings).all, ...(supplied === null ? [] : [supplied])].sort()
-  if (last === null) return { artefacts, before: [] }
-  const isSame = last.artefacts.join() === artefacts.join()
-  return { artefacts, before: isSame ? last.before : last.artefacts }
+  const artefacts = [
+    ...artefactsOf(settings).all,
+    ...(downloadedSha256 === null ? [] : [downloadedSha256]),
+  ].sort()
+  if (previousStart === null) return { artefacts, before: [] }
+  const isSame = previousStart.artefacts.join() === artefacts.join()
+  return { artefacts, before: isSame ? previousStart.before : previousStart.artefacts }
 }

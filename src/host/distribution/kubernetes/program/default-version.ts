@@ -7,16 +7,16 @@ import * as z from 'zod'
 import { makeDirectoryDurably, writeDurably } from '../../../base/files/durable-file.ts'
 import { readJsonFile } from '../../../base/files/json.ts'
 
-const noteSchema = z.object({ version: z.literal(1), k3s: z.string().max(128) })
+const recordSchema = z.object({ version: z.literal(1), k3s: z.string().max(128) })
 
-export function readDefaultVersion(state: string): string | null {
-  return readJsonFile(pathIn(state), noteSchema)?.k3s ?? null
+export function readDefaultVersion(stateDirectory: string): string | null {
+  return readJsonFile(recordPath(stateDirectory), recordSchema)?.k3s ?? null
 }
 
-export async function writeDefaultVersion(state: string, k3s: string): Promise<void> {
-  if (readDefaultVersion(state) === k3s) return
-  await makeDirectoryDurably(state)
-  await writeDurably(pathIn(state), `${JSON.stringify({ version: 1, k3s })}\n`)
+export async function writeDefaultVersion(stateDirectory: string, k3s: string): Promise<void> {
+  if (readDefaultVersion(stateDirectory) === k3s) return
+  await makeDirectoryDurably(stateDirectory)
+  await writeDurably(recordPath(stateDirectory), `${JSON.stringify({ version: 1, k3s })}\n`)
 }
 
-const pathIn = (state: string): string => join(state, 'default-version.json')
+const recordPath = (stateDirectory: string): string => join(stateDirectory, 'default-version.json')

@@ -1,4 +1,4 @@
-/** Reads a program's architecture from its ELF header (elf(5)). */
+/** Reads a binary's architecture from its ELF header (elf(5)). */
 import { readRange } from '../../../base/files/file-part.ts'
 
 export type Architecture = 'amd64' | 'arm64' | 'arm'
@@ -26,14 +26,15 @@ export async function readProgramFormat(path: string): Promise<ProgramFormat> {
   return programFormat(await readRange(path, 0, 20))
 }
 
-export function programFormat(head: Uint8Array): ProgramFormat {
-  const bytes = Buffer.from(head)
+export function programFormat(header: Uint8Array): ProgramFormat {
+  const bytes = Buffer.from(header)
   if (bytes.subarray(0, 2).toString('latin1') === '#!') return { kind: 'script' }
   if (bytes.length < 20 || bytes.subarray(0, 4).toString('latin1') !== '\x7fELF') return { kind: 'none' }
-  const isLittle = bytes[5] === 1
-  const machine = isLittle ? bytes.readUInt16LE(18) : bytes.readUInt16BE(18)
-  return { kind: 'elf', architecture: MACHINES[machine] ?? 'other' }
+
+  const isLittleEndian = bytes[5] === 1
+  const machine = isLittleEndian ? bytes.readUInt16LE(18) : bytes.readUInt16BE(18)
+  return { kind: 'elf', architecture: ELF_MACHINES[machine] ?? 'other' }
 }
 
 /** Maps the ELF header's `e_machine` field to an architecture. */
-const MACHINES: Readonly<Record<number, Architecture>> = { 40: 'arm', 62: 'amd64', 183: 'arm64' }
+const ELF_MACHINES: Readonly<Record<number, Architecture>> = { 40: 'arm', 62: 'amd64', 183: 'arm64' }

@@ -37,16 +37,18 @@ function statOrNull(path: string): BigIntStats | null {
 }
 
 export class ChecksumCache {
-  readonly #seen = new Map<string, { readonly of: string; readonly sha256: string }>()
+  readonly #checksums = new Map<string, { readonly of: string; readonly sha256: string }>()
 
   async sha256(path: string): Promise<string | null> {
-    const found = statOrNull(path)
-    if (found === null || !found.isFile()) return null
-    const of = [found.dev, found.ino, found.size, found.mtimeNs, found.ctimeNs].join()
-    const seen = this.#seen.get(path)
-    if (seen?.of === of) return seen.sha256
+    const stats = statOrNull(path)
+    if (stats === null || !stats.isFile()) return null
+
+    const fileIdentity = [stats.dev, stats.ino, stats.size, stats.mtimeNs, stats.ctimeNs].join()
+    const cached = this.#checksums.get(path)
+    if (cached?.of === fileIdentity) return cached.sha256
+
     const sha256 = await sha256Of(path)
-    this.#seen.set(path, { of, sha256 })
+    this.#checksums.set(path, { of: fileIdentity, sha256 })
     return sha256
   }
 }

@@ -25,7 +25,7 @@ export type ProgramOffer = z.infer<typeof programOfferSchema>
 export type AskServers = (request: ProgramRequest, signal: AbortSignal) => Promise<ProgramOffer | null>
 
 /** How many servers are asked for a k3s or k0s binary at most. During an upgrade, only some have the new version. */
-const ASKED_MAX = 7
+const QUERIED_SERVERS_MAX = 7
 
 /** The peer RPC that asks a server to share its k3s or k0s binary. The response is empty if it lacks the binary. */
 export const PROGRAM_CALL = peerCall({
@@ -38,8 +38,8 @@ export const PROGRAM_CALL = peerCall({
 export function askServers(
   { status: { self, nodes, cluster }, ask }: { readonly status: StatusDocument; readonly ask: AskPeer },
   request: ProgramRequest,
-  stopped: AbortSignal,
+  signal: AbortSignal,
 ): Promise<ProgramOffer | null> {
-  const servers = liveServers(nodes, { first: cluster.leader, except: self.id }).slice(0, ASKED_MAX)
-  return firstResponse(servers, (id) => itemFrom(ask, id, PROGRAM_CALL, request, stopped))
+  const servers = liveServers(nodes, { first: cluster.leader, except: self.id }).slice(0, QUERIED_SERVERS_MAX)
+  return firstResponse(servers, (id) => itemFrom(ask, id, PROGRAM_CALL, request, signal))
 }

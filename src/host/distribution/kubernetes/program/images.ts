@@ -1,4 +1,4 @@
-/** Places image archives where k3s or k0s imports them at startup. Since January 2025, k3s also imports at runtime. */
+/** Installs image archives where k3s or k0s imports them at startup. Since January 2025, k3s also imports later. */
 import { existsSync } from 'node:fs'
 import { open, rename } from 'node:fs/promises'
 import { join } from 'node:path'
@@ -11,7 +11,7 @@ import { type ProgramSources, placeCopy } from './program.ts'
 /** The file extensions from which k3s detects an archive's format. They must be in lower case. */
 const KNOWN_EXTENSION = /\.(?:tar\.(?:bz2|gz|lz4|zst)|tbz|tgz|tzst|txt)$/
 
-const COMPRESSED = [
+const COMPRESSION_MAGICS = [
   ['1f8b', '.tar.gz'],
   ['28b52ffd', '.tar.zst'],
   ['425a68', '.tar.bz2'],
@@ -20,16 +20,23 @@ const COMPRESSED = [
 
 export function imagePath({ images, program }: KubernetesPaths, name: string): string {
   if (program.kind === 'k0s' || KNOWN_EXTENSION.test(name)) return join(images, name)
-  const names = [plain(name), ...COMPRESSED.map(([, extension]) => `${name}${extension}`), name]
-  return names.map((each) => join(images, each)).find((path) => existsSync(path)) ?? join(images, plain(name))
+  const candidateNames = [
+    withTarExtension(name),
+    ...COMPRESSION_MAGICS.map(([, extension]) => `${name}${extension}`),
+    name,
+  ]
+  return (
+    candidateNames.map((fileName) => join(images, fileName)).find((path) => existsSync(path)) ??
+    join(images, withTarExtension(name))
+  )
 }
 
-const plain = (name: string): string => (name.endsWith('.tar') ? name : `${name}.tar`)
+const withTarExtension = (name: string): string => (name.endsWith('.tar') ? name : `${name}.tar`)
 
 export async function placeImages(
   settings: KubernetesSettings,
   sources: ProgramSources,
-  fetching: FetchOptions,
+  fetchOptions: FetchOptions,
 ): Promise<void> {
   const { paths, store, checksums } = sources
   const { kind } = paths.program
@@ -38,9 +45,10 @@ export async function placeImages(
     if ((await checksums.sha256(path)) !== image.sha256) {
       if (store === null) throw notHere(kind, image.name, image.sha256, path)
       const key = `muster.distribution.images.${index}`
-      const source = await fetchArtefact(kind, store, { ...image, size: null }, key, fetching)
+      const source = await fetchArtefact(kind, store, { ...image, size: null }, key, fetchOptions)
       await placeCopy(source, { path, mode: 0o600, sha256: image.sha256 }, sources)
     }
+
     if (kind === 'k3s' && !KNOWN_EXTENSION.test(image.name)) {
       await rename(path, await pathWithExtension(paths, image.name, path))
     }
@@ -51,6 +59,6 @@ async function pathWithExtension({ images }: KubernetesPaths, name: string, path
   await using file = await open(path, 'r')
   const head = Buffer.alloc(4)
   await file.read(head, 0, head.length, 0)
-  const extension = COMPRESSED.find(([begin]) => head.toString('hex').startsWith(begin))?.[1]
-  return join(images, extension === undefined ? plain(name) : `${name}${extension}`)
+  const extension = COMPRESSION_MAGICS.find(([magic]) => head.toString('hex').startsWith(magic))?.[1]
+  return join(images, extension === undefined ? withTarExtension(name) : `${name}${extension}`)
 }

@@ -20,28 +20,34 @@ export interface ProgramFile {
   readonly version: string | null
 }
 
-const VERSION_MS = 60_000
+const VERSION_TIMEOUT_MS = 60_000
 
 export async function inspectProgram(kind: KubernetesKind, path: string): Promise<ProgramFile | Explanation> {
-  const release = `use an official ${kind} release binary`
-  const found = await readProgramFormat(path).catch(() => null)
-  const own = ownArchitecture()
-  if (found === null) return { message: `cannot read the file ${path}`, hint: release }
-  const arch = found.kind === 'elf' ? found.architecture : own
-  if (found.kind === 'none' || arch === null || arch === 'other') {
-    return { message: `${path} is not a program for amd64, arm64 or arm`, hint: release }
+  const releaseHint = `use an official ${kind} release binary`
+  const format = await readProgramFormat(path).catch(() => null)
+  const localArchitecture = ownArchitecture()
+  if (format === null) return { message: `cannot read the file ${path}`, hint: releaseHint }
+
+  const arch = format.kind === 'elf' ? format.architecture : localArchitecture
+  if (format.kind === 'none' || arch === null || arch === 'other') {
+    return { message: `${path} is not a program for amd64, arm64 or arm`, hint: releaseHint }
   }
+
   const sha256 = await sha256Of(path)
-  if (arch !== own) return { path, arch, sha256, version: null }
+  if (arch !== localArchitecture) return { path, arch, sha256, version: null }
   if (!(await isExecutable(path))) {
     return (
       noexecMountOf(path) ?? { message: `${path} is not executable`, hint: `run \`chmod +x ${path}\` first` }
     )
   }
-  const program = kind === 'k3s' ? K3S : K0S
-  const { stdout, stderr } = await runProgram(path, program.versionArguments, { timeoutMs: VERSION_MS })
-  const version = versionIn(program, stdout)
+
+  const binaryInfo = kind === 'k3s' ? K3S : K0S
+  const { stdout, stderr } = await runProgram(path, binaryInfo.versionArguments, {
+    timeoutMs: VERSION_TIMEOUT_MS,
+  })
+  const version = versionIn(binaryInfo, stdout)
   if (version !== null && k3sVersion(version)?.kind === kind) return { path, arch, sha256, version }
+
   const output = (stderr || stdout).slice(0, 200) || 'no output'
-  return { message: `${path} does not report a ${kind} version: ${output}`, hint: release }
+  return { message: `${path} does not report a ${kind} version: ${output}`, hint: releaseHint }
 }

@@ -46,16 +46,16 @@ export interface SupplyOptions {
 }
 
 /** How long to wait for other machines to report their k3s version. Reachable machines need only seconds. */
-const RESPONSE_WAIT_MS = 30_000
+const RESPONSE_TIMEOUT_MS = 30_000
 /** How long to wait for a running k3s download before checking again whether a server or the local disk has k3s. */
-const ATTEMPT_MS = 2_000
+const DOWNLOAD_POLL_INTERVAL_MS = 2_000
 /** How long the local k3s version is cached. Many machines may ask at once, and each check runs the binary. */
-const VERSION_CACHE_MS = 2_000
+const VERSION_CACHE_TTL_MS = 2_000
 
 /** The k3s version in the settings, or null if they specify none. */
 type PinnedVersion = string | null
 
-interface Search {
+interface VersionSearch {
   /** The k3s version that is being downloaded, or null if no download has started. */
   version: string | null
   /** When this machine began waiting for others to report their k3s versions (monotonic ms), or null if not waiting. */
@@ -65,21 +65,21 @@ interface Search {
 export class K3sSupply {
   readonly #options: SupplyOptions
   readonly #sources: ProgramSources & { readonly store: ArtefactStore }
-  readonly #order: () => KubernetesOrder | null
+  readonly #currentSpec: () => KubernetesOrder | null
   readonly #downloads: ReleaseDownloads
-  readonly #searches = new Map<PinnedVersion, Search>()
-  readonly #found = new Map<PinnedVersion, { readonly version: string; readonly sha256: string }>()
-  #own: { readonly at: number; readonly version: Promise<string | null> } | null = null
-  #choseEarly = false
+  readonly #searches = new Map<PinnedVersion, VersionSearch>()
+  readonly #obtained = new Map<PinnedVersion, { readonly version: string; readonly sha256: string }>()
+  #cachedLocalVersion: { readonly at: number; readonly version: Promise<string | null> } | null = null
+  #choseBeforeBootstrap = false
 
   constructor(
     options: SupplyOptions,
     sources: ProgramSources & { readonly store: ArtefactStore },
-    order: () => KubernetesOrder | null,
+    currentSpec: () => KubernetesOrder | null,
   ) {
     this.#options = options
     this.#sources = sources
-    this.#order = order
+    this.#currentSpec = currentSpec
     this.#downloads = new ReleaseDownloads(options.source, options.origin, sources.store)
   }
 
@@ -88,35 +88,40 @@ export class K3sSupply {
    * the binary is available, even while a background download is making normal progress.
    */
   async find(
-    named: PinnedVersion,
+    pinnedVersion: PinnedVersion,
     arch: Architecture,
     localError: unknown,
-    how: FetchOptions,
+    fetchOptions: FetchOptions,
   ): Promise<InstalledProgram> {
-    const order = this.#order()
-    if (order === null || !(localError instanceof DatastoreError)) throw localError
-    const search = this.#searches.get(named) ?? { version: null, waitsSince: null }
-    this.#searches.set(named, search)
-    if (named === null && order.clusterId === null) this.#choseEarly = true
-    const version = named ?? (await this.#defaultVersion(order, arch, search, how.signal))
-    how.signal.throwIfAborted()
-    if (version === null) throw hasWaited(search) ? localError : seekingProgram()
+    const spec = this.#currentSpec()
+    if (spec === null || !(localError instanceof DatastoreError)) throw localError
+
+    const search = this.#searches.get(pinnedVersion) ?? { version: null, waitsSince: null }
+    this.#searches.set(pinnedVersion, search)
+    if (pinnedVersion === null && spec.clusterId === null) this.#choseBeforeBootstrap = true
+
+    const version = pinnedVersion ?? (await this.#defaultVersion(spec, arch, search, fetchOptions.signal))
+    fetchOptions.signal.throwIfAborted()
+    if (version === null) throw hasTimedOut(search) ? localError : seekingProgram()
+
     if (search.version !== version) this.#endDownload(search, arch)
-    const program =
+    const binary =
       (await fetchedEarlier(version, this.#sources)) ??
-      (await this.#get({ version, arch }, search, localError, how))
+      (await this.#obtainBinary({ version, arch }, search, localError, fetchOptions))
+
     const { checksums, store, paths } = this.#sources
-    const sha256 = await checksums.sha256(program.path)
-    how.signal.throwIfAborted()
-    if (named === null && order.clusterId !== null) await writeDefaultVersion(paths.state, version)
+    const sha256 = await checksums.sha256(binary.path)
+    fetchOptions.signal.throwIfAborted()
+    if (pinnedVersion === null && spec.clusterId !== null) await writeDefaultVersion(paths.state, version)
     if (sha256 !== null) {
-      this.#found.set(named, { version, sha256 })
+      this.#obtained.set(pinnedVersion, { version, sha256 })
       // Let machines without internet access download k3s from this one. Ignore errors, as the local k3s is unaffected.
-      void store.offer(sha256, program.path).catch(() => undefined)
+      void store.offer(sha256, binary.path).catch(() => undefined)
     }
+
     this.#endDownload(search, arch)
-    this.#searches.delete(named)
-    return program
+    this.#searches.delete(pinnedVersion)
+    return binary
   }
 
   /**
@@ -124,42 +129,52 @@ export class K3sSupply {
    * pick again, so that the version matches what the servers actually run.
    */
   mustChooseAgain({ clusterId }: KubernetesOrder): boolean {
-    if (!this.#choseEarly || clusterId === null) return false
-    this.#choseEarly = false
+    if (!this.#choseBeforeBootstrap || clusterId === null) return false
+    this.#choseBeforeBootstrap = false
     return true
   }
 
   /** Returns the SHA-256 of the k3s binary that was obtained for these settings, if any. */
   checksumFor({ version, artefacts }: KubernetesSettings): string | null {
-    return artefacts.length > 0 ? null : (this.#found.get(version)?.sha256 ?? null)
+    return artefacts.length > 0 ? null : (this.#obtained.get(version)?.sha256 ?? null)
   }
 
   /** Returns the checksums of the k3s binaries that must be kept in the content store. */
   kept({ settings, prepare }: KubernetesOrder): string[] {
-    const found = [settings, prepare.settings].flatMap((each) => this.checksumFor(each) ?? [])
-    return [...found, ...this.#downloads.checksums()]
+    const obtainedChecksums = [settings, prepare.settings].flatMap(
+      (revisionSettings) => this.checksumFor(revisionSettings) ?? [],
+    )
+    return [...obtainedChecksums, ...this.#downloads.checksums()]
   }
 
   /** Answers another machine's query about which k3s version this machine has. */
   async versionReport({ arch, version, isStuck }: VersionQuery): Promise<VersionReport> {
-    const order = this.#order()
-    const own = await this.#ownVersion()
-    const chose = this.#searches.get(null)?.version ?? this.#found.get(null)?.version ?? null
-    const unpinned = this.#unpinnedVersion(order, own)
-    if (version === null) return { ...EMPTY_VERSION_REPORT, has: unpinned, chose }
-    if (order?.role !== 'server') return EMPTY_VERSION_REPORT
+    const spec = this.#currentSpec()
+    const localVersion = await this.#localVersion()
+    const chosenVersion = this.#searches.get(null)?.version ?? this.#obtained.get(null)?.version ?? null
+    const unpinnedVersion = this.#unpinnedVersion(spec, localVersion)
+    if (version === null) return { ...EMPTY_VERSION_REPORT, has: unpinnedVersion, chose: chosenVersion }
+    if (spec?.role !== 'server') return EMPTY_VERSION_REPORT
+
     const file = { version, arch }
-    const named = [order.settings.version, order.prepare.settings.version]
-    const bundled = this.#bundledChecksum(file)
+    const pinnedVersions = [spec.settings.version, spec.prepare.settings.version]
+    const bundledSha256 = this.#bundledChecksum(file)
     if (arch === ownArchitecture()) {
-      const isHere = own === version || named.some((each) => this.#found.get(each)?.version === version)
-      const sha256 = this.#downloads.peek(file)?.sha256 ?? bundled
-      return { ...EMPTY_VERSION_REPORT, has: isHere ? version : null, sha256 }
+      const hasVersion =
+        localVersion === version ||
+        pinnedVersions.some((pinnedVersion) => this.#obtained.get(pinnedVersion)?.version === version)
+      const sha256 = this.#downloads.peek(file)?.sha256 ?? bundledSha256
+      return { ...EMPTY_VERSION_REPORT, has: hasVersion ? version : null, sha256 }
     }
+
     // A peer may ask this server to download k3s for it. Allow that only for k3s versions that this cluster uses.
-    const isOfCluster = [...named, unpinned, chose].includes(version) && k3sVersion(version) !== null
-    const helps = isOfCluster && (isStuck || this.#downloads.peek(file) !== null)
-    return { ...EMPTY_VERSION_REPORT, sha256: helps ? this.#downloads.want(file, bundled).sha256 : bundled }
+    const isClusterVersion =
+      [...pinnedVersions, unpinnedVersion, chosenVersion].includes(version) && k3sVersion(version) !== null
+    const downloadsForPeer = isClusterVersion && (isStuck || this.#downloads.peek(file) !== null)
+    return {
+      ...EMPTY_VERSION_REPORT,
+      sha256: downloadsForPeer ? this.#downloads.want(file, bundledSha256).sha256 : bundledSha256,
+    }
   }
 
   stop(): void {
@@ -170,98 +185,115 @@ export class K3sSupply {
 
   /** Chooses the k3s version if the settings specify none. Returns null while it cannot be determined yet. */
   async #defaultVersion(
-    order: KubernetesOrder,
+    spec: KubernetesOrder,
     arch: Architecture,
-    search: Search,
+    search: VersionSearch,
     signal: AbortSignal,
   ): Promise<string | null> {
     const { state } = this.#sources.paths
-    const noted = readDefaultVersion(state)
-    if (noted !== null) return noted
+    const recordedVersion = readDefaultVersion(state)
+    if (recordedVersion !== null) return recordedVersion
+
     // No k3s version is configured or saved as the default, so reuse the version that last ran on this machine. That
     // avoids asking the other machines, which may be down.
-    const ran = order.action === 'run' && order.version === null ? readStarted(state)?.k3s : undefined
-    if (ran !== undefined && (await fetchedEarlier(ran, this.#sources)) !== null) return ran
-    const isBootstrapping = order.clusterId === null && order.role === 'server'
+    const lastRunVersion =
+      spec.action === 'run' && spec.version === null ? readStarted(state)?.k3s : undefined
+    if (lastRunVersion !== undefined && (await fetchedEarlier(lastRunVersion, this.#sources)) !== null)
+      return lastRunVersion
+
+    const isBootstrapping = spec.clusterId === null && spec.role === 'server'
     const request = { arch, version: null, isStuck: false }
-    const others = await this.#options.queryVersions(request, isBootstrapping ? 'members' : 'servers', signal)
-    const servers = others.filter(({ isServer }) => isServer)
-    const unpinned = this.#unpinnedVersion(order, null)
-    if (order.clusterId !== null) {
-      const isMember = (id: string): boolean => order.members.some((member) => member.id === id)
-      const running = firstReported(
+    const responses = await this.#options.queryVersions(
+      request,
+      isBootstrapping ? 'members' : 'servers',
+      signal,
+    )
+    const servers = responses.filter(({ isServer }) => isServer)
+    const unpinnedVersion = this.#unpinnedVersion(spec, null)
+
+    if (spec.clusterId !== null) {
+      const isMember = (id: string): boolean => spec.members.some((member) => member.id === id)
+      const runningVersion = firstReported(
         servers.filter(({ id }) => isMember(id)),
         'has',
       )
-      return running ?? (isMember(order.self.id) ? unpinned : null)
+      return runningVersion ?? (isMember(spec.self.id) ? unpinnedVersion : null)
     }
+
     if (!isBootstrapping) return firstReported(servers, 'has') ?? firstReported(servers, 'chose')
-    return firstReported(servers, 'has') ?? unpinned ?? this.#builtInVersion(others, search)
+    return firstReported(servers, 'has') ?? unpinnedVersion ?? this.#builtInVersion(responses, search)
   }
 
   /** Falls back to muster's default k3s version, for a new cluster whose servers have no k3s installed. */
-  #builtInVersion(others: readonly VersionResponse[], search: Search): string | null {
+  #builtInVersion(responses: readonly VersionResponse[], search: VersionSearch): string | null {
     const { version } = this.#options.source.tested
     // Fail instead of using muster's default k3s version if an agent has another version installed. The operator
     // probably wants the agent's version, and a cluster that starts on a newer k3s cannot be downgraded to it.
-    for (const { name, versionReport } of others) {
+    for (const { name, versionReport } of responses) {
       if (versionReport?.has != null && versionReport.has !== version) {
         throw onlyAgentHas(name, versionReport.has)
       }
     }
-    return search.version !== null || haveAllResponded(others) || hasWaited(search) ? version : null
+
+    return search.version !== null || haveAllResponded(responses) || hasTimedOut(search) ? version : null
   }
 
   /** Returns the k3s version that this machine runs, or would run, if the settings specify no version. */
-  #unpinnedVersion(order: KubernetesOrder | null, own: string | null): string | null {
+  #unpinnedVersion(spec: KubernetesOrder | null, localVersion: string | null): string | null {
     const { state } = this.#sources.paths
-    const ran = readStarted(state)?.k3s ?? null
-    // Report the k3s version that is running (`ran`) rather than the version on disk (`own`). They differ if the binary
-    // was replaced and k3s has not restarted yet.
-    if (own !== null) return order?.version === null ? (ran ?? own) : own
-    return readDefaultVersion(state) ?? ran ?? this.#options.bundled()[0]?.version ?? null
+    const lastRunVersion = readStarted(state)?.k3s ?? null
+    // Report the k3s version that is running rather than the version on disk. They differ if the binary was replaced
+    // and k3s has not restarted yet.
+    if (localVersion !== null) return spec?.version === null ? (lastRunVersion ?? localVersion) : localVersion
+    return readDefaultVersion(state) ?? lastRunVersion ?? this.#options.bundled()[0]?.version ?? null
   }
 
-  #ownVersion(): Promise<string | null> {
+  #localVersion(): Promise<string | null> {
     const now = performance.now()
-    if (this.#own === null || now - this.#own.at >= VERSION_CACHE_MS) {
+    if (this.#cachedLocalVersion === null || now - this.#cachedLocalVersion.at >= VERSION_CACHE_TTL_MS) {
       const version = ownProgram(null, this.#sources).then(
-        (program) => program.version,
+        (binary) => binary.version,
         () => null,
       )
-      this.#own = { at: now, version }
+      this.#cachedLocalVersion = { at: now, version }
     }
-    return this.#own.version
+    return this.#cachedLocalVersion.version
   }
 
   // --- Fetching the binary ---
 
-  async #get(
+  async #obtainBinary(
     file: ReleaseFile,
-    search: Search,
+    search: VersionSearch,
     localError: DatastoreError,
-    how: FetchOptions,
+    fetchOptions: FetchOptions,
   ): Promise<InstalledProgram> {
     const { version, arch } = file
     const isStuck = this.#downloads.peek(file)?.failure != null
-    const servers = await this.#options.queryVersions({ ...file, isStuck }, 'servers', how.signal)
+    const servers = await this.#options.queryVersions({ ...file, isStuck }, 'servers', fetchOptions.signal)
     const isOnServer = firstReported(servers, 'has') !== null
-    const given = isOnServer ? await fromServers({ kind: 'k3s', ...file }, this.#sources, how) : null
-    if (given !== null) return given
+
+    const serverBinary = isOnServer
+      ? await fromServers({ kind: 'k3s', ...file }, this.#sources, fetchOptions)
+      : null
+    if (serverBinary !== null) return serverBinary
+
     if (!mayDownload(localError.problem, this.#sources.local) || k3sVersion(version) === null) {
       throw localError
     }
     if (search.version === null && (isOnServer || !haveAllResponded(servers))) {
-      if (!hasWaited(search)) throw seekingProgram()
+      if (!hasTimedOut(search)) throw seekingProgram()
       if (isOnServer) throw localError
     }
-    how.signal.throwIfAborted()
+
+    fetchOptions.signal.throwIfAborted()
     search.version = version
     const download = this.#downloads.want(
       file,
       this.#bundledChecksum(file) ?? firstReported(servers, 'sha256'),
     )
-    await Promise.race([download.ended, sleep(ATTEMPT_MS, undefined, { ref: false })])
+    await Promise.race([download.ended, sleep(DOWNLOAD_POLL_INTERVAL_MS, undefined, { ref: false })])
+
     const { path, sha256, failure } = download
     if (path !== null && sha256 !== null) {
       return placeProgram(sha256, async () => path, version, this.#sources)
@@ -271,11 +303,13 @@ export class K3sSupply {
 
   #bundledChecksum({ version, arch }: ReleaseFile): string | null {
     return (
-      this.#options.bundled().find((each) => each.version === version && each.arch === arch)?.sha256 ?? null
+      this.#options
+        .bundled()
+        .find((bundledFile) => bundledFile.version === version && bundledFile.arch === arch)?.sha256 ?? null
     )
   }
 
-  #endDownload(search: Search, arch: Architecture): void {
+  #endDownload(search: VersionSearch, arch: Architecture): void {
     if (search.version === null) return
     this.#downloads.drop({ version: search.version, arch })
     search.version = null
@@ -297,8 +331,8 @@ const haveAllResponded = (responses: readonly VersionResponse[]): boolean =>
   responses.every(({ versionReport }) => versionReport !== null)
 
 /** Whether the wait for other machines' responses has timed out. The first call starts the timer. */
-function hasWaited(search: Search): boolean {
+function hasTimedOut(search: VersionSearch): boolean {
   const now = performance.now()
   search.waitsSince ??= now
-  return now - search.waitsSince >= RESPONSE_WAIT_MS
+  return now - search.waitsSince >= RESPONSE_TIMEOUT_MS
 }

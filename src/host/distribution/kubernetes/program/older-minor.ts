@@ -16,19 +16,25 @@ export function unlessOlderMinor(
   kind: KubernetesKind,
   prepared: PreparedProgram,
   { revision, settings }: Revision,
-  last: LastStart | null,
+  previousStart: LastStart | null,
 ): PreparedProgram {
-  const { program } = prepared
+  const { program: binary } = prepared
   // Check for a Kubernetes downgrade only if the cluster settings have changed and now specify no version.
   // FallbackGuard handles the other cause of downgrades, which is booting an older OS image.
-  if (program === null || settings.version !== null || last === null || last.revision === revision) {
+  if (
+    binary === null ||
+    settings.version !== null ||
+    previousStart === null ||
+    previousStart.revision === revision
+  ) {
     return prepared
   }
-  if (!isStepBack(last.k3s, program.version)) return prepared
+  if (!isStepBack(previousStart.k3s, binary.version)) return prepared
+
   const { problem } = failure(
     `${kind}.wrong-version`,
-    `the settings specify no version, and ${program.path} is ${kind} ${program.version}: an older minor version than ${last.k3s}, which this machine ran before`,
-    `an older minor version may be unable to read the newer version’s data. Install ${last.k3s} or later on all machines with \`muster ${kind} upgrade ./${kind}\``,
+    `the settings specify no version, and ${binary.path} is ${kind} ${binary.version}: an older minor version than ${previousStart.k3s}, which this machine ran before`,
+    `an older minor version may be unable to read the newer version’s data. Install ${previousStart.k3s} or later on all machines with \`muster ${kind} upgrade ./${kind}\``,
   )
   return { program: null, problem }
 }
@@ -45,33 +51,40 @@ export class FallbackGuard {
    */
   hasRefused = false
   readonly #kind: KubernetesKind
-  readonly #state: string
-  readonly #isStandIn: boolean
+  readonly #stateDirectory: string
+  readonly #isFallbackBoot: boolean
 
-  constructor(kind: KubernetesKind, state: string, isStandIn: boolean) {
+  constructor(kind: KubernetesKind, stateDirectory: string, isFallbackBoot: boolean) {
     this.#kind = kind
-    this.#state = state
-    this.#isStandIn = isStandIn
+    this.#stateDirectory = stateDirectory
+    this.#isFallbackBoot = isFallbackBoot
   }
 
   /**
-   * Chooses a replacement if the k3s or k0s binary in the OS image (`own`) would downgrade Kubernetes. Returns the
-   * previously used binary (`ran`), an error if that binary is unavailable, or null if no replacement is needed.
+   * Chooses a replacement if the k3s or k0s binary in the OS image would downgrade Kubernetes. Returns the previously
+   * used binary, an error if that binary is unavailable, or null if no replacement is needed.
    */
-  inPlaceOf(own: PreparedProgram, ran: PreparedProgram | undefined, last: LastStart): PreparedProgram | null {
-    const { program } = own
-    if (program === null || !isStepBack(last.k3s, program.version)) return null
+  inPlaceOf(
+    osBinary: PreparedProgram,
+    previousBinary: PreparedProgram | undefined,
+    previousStart: LastStart,
+  ): PreparedProgram | null {
+    const { program: binary } = osBinary
+    if (binary === null || !isStepBack(previousStart.k3s, binary.version)) return null
+
     const kind = this.#kind
-    const note = join(this.#state, `refused-${program.version.replaceAll('/', '-')}`)
-    if (!this.#isStandIn && !existsSync(note)) return null
+    const recordPath = join(this.#stateDirectory, `refused-${binary.version.replaceAll('/', '-')}`)
+    if (!this.#isFallbackBoot && !existsSync(recordPath)) return null
+
     // Record on disk that this older version must not run. If the write fails, it is still blocked until the next boot.
-    if (!this.hasRefused) void writeDurably(note, '').catch(() => undefined)
+    if (!this.hasRefused) void writeDurably(recordPath, '').catch(() => undefined)
     this.hasRefused = true
-    if (ran?.program != null) return ran
+    if (previousBinary?.program != null) return previousBinary
+
     const { problem } = failure(
       `${kind}.wrong-version`,
-      `this machine fell back to an OS image with ${kind} ${program.version}, an older minor version than ${last.k3s}, which it ran before. Kubernetes does not start until this machine has ${last.k3s} again, from a server or a download`,
-      `an older minor version may be unable to read the newer version’s data. If no other server runs, choose "recovery" in this machine’s boot menu, and run \`muster boot restore\`. To start the older version anyway, delete ${note}, and choose "passive" in the boot menu`,
+      `this machine fell back to an OS image with ${kind} ${binary.version}, an older minor version than ${previousStart.k3s}, which it ran before. Kubernetes does not start until this machine has ${previousStart.k3s} again, from a server or a download`,
+      `an older minor version may be unable to read the newer version’s data. If no other server runs, choose "recovery" in this machine’s boot menu, and run \`muster boot restore\`. To start the older version anyway, delete ${recordPath}, and choose "passive" in the boot menu`,
     )
     return { program: null, problem }
   }

@@ -16,9 +16,9 @@ export interface PreparedProgram {
   readonly problem: HostProblem | null
 }
 
-const NOTHING: PreparedProgram = { program: null, problem: null }
+const NOT_PREPARED: PreparedProgram = { program: null, problem: null }
 
-interface Task {
+interface PreparationTask {
   readonly abort: AbortController
   /** When this attempt to download the k3s or k0s files ended, in monotonic milliseconds. Null while it is running. */
   endedAt: number | null
@@ -29,7 +29,7 @@ export class Preparations {
   readonly #sources: ProgramSources
   readonly #onEnd: () => void
   readonly #onNotOffered: (error: unknown) => void
-  readonly #tasks = new Map<string, Task>()
+  readonly #tasks = new Map<string, PreparationTask>()
 
   /**
    * `onEnd` is called when the k3s or k0s binary and images are downloaded, and when a download error appears or
@@ -42,26 +42,28 @@ export class Preparations {
   }
 
   /** Starts or retries the downloads for these settings, cancels all other downloads, and returns the results. */
-  want(all: readonly KubernetesSettings[], now: number): PreparedProgram[] {
-    const wanted = new Map(all.map((settings) => [keyOf(settings), settings]))
+  want(settingsList: readonly KubernetesSettings[], now: number): PreparedProgram[] {
+    const desiredSettings = new Map(settingsList.map((settings) => [taskKey(settings), settings]))
     for (const [key, task] of this.#tasks) {
-      if (wanted.has(key)) continue
+      if (desiredSettings.has(key)) continue
       task.abort.abort()
       this.#tasks.delete(key)
     }
-    for (const [key, settings] of wanted) {
+
+    for (const [key, settings] of desiredSettings) {
       const task = this.#tasks.get(key)
       const isDue =
         task === undefined ||
         (task.result.program === null && task.endedAt !== null && now - task.endedAt >= POLL_BLOCKED_MS)
-      if (isDue) this.#begin(key, settings, task?.result ?? NOTHING)
+      if (isDue) this.#startTask(key, settings, task?.result ?? NOT_PREPARED)
     }
-    return all.map((settings) => this.result(settings))
+
+    return settingsList.map((settings) => this.result(settings))
   }
 
   /** Returns the result so far for these settings, without starting a download. */
   result(settings: KubernetesSettings): PreparedProgram {
-    return this.#tasks.get(keyOf(settings))?.result ?? NOTHING
+    return this.#tasks.get(taskKey(settings))?.result ?? NOT_PREPARED
   }
 
   /**
@@ -77,10 +79,10 @@ export class Preparations {
     this.forget()
   }
 
-  #begin(key: string, settings: KubernetesSettings, before: PreparedProgram): void {
+  #startTask(key: string, settings: KubernetesSettings, previousResult: PreparedProgram): void {
     // A retried download starts with the previous attempt's result, so that `muster status` keeps showing the last
     // error.
-    const task: Task = { abort: new AbortController(), endedAt: null, result: before }
+    const task: PreparationTask = { abort: new AbortController(), endedAt: null, result: previousResult }
     this.#tasks.set(key, task)
     const { signal } = task.abort
 
@@ -91,9 +93,9 @@ export class Preparations {
     }
 
     const prepare = async (): Promise<PreparedProgram> => {
-      const program = await findProgram(settings, this.#sources, { signal, onProblem: onProblem })
+      const binary = await findProgram(settings, this.#sources, { signal, onProblem: onProblem })
       await placeImages(settings, this.#sources, { signal, onProblem: onProblem })
-      return { program, problem: null }
+      return { program: binary, problem: null }
     }
 
     void prepare()
@@ -108,6 +110,7 @@ export class Preparations {
         task.result = result
         task.endedAt = performance.now()
         this.#onEnd()
+
         if (result.program === null) return
         void this.#unpack(result.program, signal)
         await this.#offer(settings, result.program, signal)
@@ -118,21 +121,22 @@ export class Preparations {
   }
 
   async #unpack({ path }: InstalledProgram, signal: AbortSignal): Promise<void> {
-    const { program, data } = this.#sources.paths
-    if (program.kind !== 'k3s') return
-    const isWanted = await sleep(UNPACK_AFTER_MS, true, { signal, ref: false }).catch(() => false)
-    if (isWanted) await unpackAhead(path, data, signal)
+    const { program: binaryInfo, data } = this.#sources.paths
+    if (binaryInfo.kind !== 'k3s') return
+    const shouldUnpack = await sleep(UNPACK_AFTER_MS, true, { signal, ref: false }).catch(() => false)
+    if (shouldUnpack) await unpackAhead(path, data, signal)
   }
 
-  async #offer(settings: KubernetesSettings, program: InstalledProgram, signal: AbortSignal): Promise<void> {
+  async #offer(settings: KubernetesSettings, binary: InstalledProgram, signal: AbortSignal): Promise<void> {
     const { store, paths } = this.#sources
     if (store === null) return
-    const { own } = artefactsOf(settings)
+
+    const { own: binarySha256 } = artefactsOf(settings)
     const files = settings.images.map(({ sha256, name }) => ({ sha256, path: imagePath(paths, name) }))
-    if (own !== null) files.unshift({ sha256: own, path: program.path })
+    if (binarySha256 !== null) files.unshift({ sha256: binarySha256, path: binary.path })
     for (const { sha256, path } of files) if (!signal.aborted) await store.offer(sha256, path)
   }
 }
 
-const keyOf = ({ version, artefacts, images }: KubernetesSettings): string =>
+const taskKey = ({ version, artefacts, images }: KubernetesSettings): string =>
   JSON.stringify([version, artefacts, images])

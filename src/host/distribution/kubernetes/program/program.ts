@@ -36,7 +36,7 @@ const USUAL_DIRECTORIES = ['/usr/local/bin', '/usr/bin', '/opt/bin', '/usr/local
  * If the download of the k3s or k0s binary stalls for this long, this machine asks the servers again to share the
  * binary. A server shares its binary only on request, and forgets the request when its daemon restarts.
  */
-const REPEAT_REQUEST_MS = 15_000
+const REPEAT_REQUEST_AFTER_MS = 15_000
 
 export interface InstalledProgram {
   readonly path: string
@@ -58,7 +58,7 @@ export interface ProgramSources {
         version: string | null,
         arch: Architecture,
         localError: unknown,
-        how: FetchOptions,
+        fetchOptions: FetchOptions,
       ) => Promise<InstalledProgram>)
     | undefined
 }
@@ -66,38 +66,45 @@ export interface ProgramSources {
 export async function findProgram(
   settings: Pick<KubernetesSettings, 'artefacts' | 'version'>,
   sources: ProgramSources,
-  fetching: FetchOptions,
+  fetchOptions: FetchOptions,
 ): Promise<InstalledProgram> {
   const architecture = ownArchitecture()
   const { kind } = sources.paths.program
   if (architecture === null) throw unsupportedArchitecture(kind, process.arch)
+
   const { artefacts, version } = settings
   const artefact = artefacts.find(({ arch }) => arch === architecture)
   if (artefact === undefined) {
-    const own = async (): Promise<InstalledProgram> => {
+    const findLocal = async (): Promise<InstalledProgram> => {
       if (artefacts.length > 0) throw noArtefact(kind, architecture, version)
       return ownProgram(version, sources)
     }
 
-    return own().catch(async (error: unknown) => {
+    return findLocal().catch(async (error: unknown) => {
       if (sources.supply !== undefined && artefacts.length === 0) {
-        return sources.supply(version, architecture, error, fetching)
+        return sources.supply(version, architecture, error, fetchOptions)
       }
-      const given =
+      const obtained =
         (await fetchedEarlier(version, sources)) ??
-        (await fromServers({ kind, arch: architecture, version }, sources, fetching))
-      if (given === null) throw error
-      return given
+        (await fromServers({ kind, arch: architecture, version }, sources, fetchOptions))
+      if (obtained === null) throw error
+      return obtained
     })
   }
-  return placeProgram(artefact.sha256, () => sourceOf(artefact, version, sources, fetching), version, sources)
+
+  return placeProgram(
+    artefact.sha256,
+    () => locateOrFetchArtefact(artefact, version, sources, fetchOptions),
+    version,
+    sources,
+  )
 }
 
 /** Finds and verifies the binary that the operator or the OS image has installed on this machine. */
 export const ownProgram = async (
   version: string | null,
   sources: ProgramSources,
-): Promise<InstalledProgram> => verified(await localProgram(sources), version, sources)
+): Promise<InstalledProgram> => verifyBinary(await findLocalBinaryPath(sources), version, sources)
 
 /** Installs and verifies the k3s or k0s binary with this checksum. Calls `fetch` only if it is not installed yet. */
 export async function placeProgram(
@@ -107,11 +114,11 @@ export async function placeProgram(
   sources: ProgramSources,
 ): Promise<InstalledProgram> {
   const { kind } = sources.paths.program
-  const path = join(dirname(sources.paths.binary), fetchedName(kind, sha256))
+  const path = join(dirname(sources.paths.binary), downloadedName(kind, sha256))
   if ((await sources.checksums.sha256(path)) !== sha256) {
     await placeCopy(await fetch(), { path, mode: 0o755, sha256 }, sources)
   }
-  return verified(path, version, sources)
+  return verifyBinary(path, version, sources)
 }
 
 /** Copies a file into place. A copy with a wrong checksum is deleted, because it would later be run or imported. */
@@ -121,11 +128,11 @@ export async function placeCopy(
   { paths, checksums }: ProgramSources,
 ): Promise<void> {
   await replaceFile(source, path, mode)
-  const found = await checksums.sha256(path)
-  if (found === sha256) return
+  const actualSha256 = await checksums.sha256(path)
+  if (actualSha256 === sha256) return
 
   await rm(path, { force: true })
-  throw wrongChecksum(paths.program.kind, source, found ?? 'of nothing', sha256)
+  throw wrongChecksum(paths.program.kind, source, actualSha256 ?? 'of nothing', sha256)
 }
 
 export async function fetchedEarlier(
@@ -133,10 +140,12 @@ export async function fetchedEarlier(
   sources: ProgramSources,
 ): Promise<InstalledProgram | null> {
   const directory = dirname(sources.paths.binary)
-  const before = (await readdir(directory).catch(() => [])).filter((name) => FETCHED.test(name))
-  for (const name of before) {
-    const found = await verified(join(directory, name), version, sources).catch(() => null)
-    if (found !== null) return found
+  const downloadedNames = (await readdir(directory).catch(() => [])).filter((name) =>
+    DOWNLOADED_NAME_PATTERN.test(name),
+  )
+  for (const name of downloadedNames) {
+    const binary = await verifyBinary(join(directory, name), version, sources).catch(() => null)
+    if (binary !== null) return binary
   }
   return null
 }
@@ -149,48 +158,58 @@ export async function fromServers(
   const { paths, store, ask } = sources
   const { kind, version } = request
   const directory = dirname(paths.binary)
-  const given = ask === undefined || store === null ? null : await ask(request, signal)
-  if (given === null || store === null) return null
-  const { sha256 } = given
-  const path = join(directory, fetchedName(kind, sha256))
-  const artefact = { sha256, size: null, url: null, name: `${kind} ${given.version}` }
-  const repeat = setInterval(() => void ask?.(request, signal).catch(() => undefined), REPEAT_REQUEST_MS)
-  let received = 0
+
+  const offer = ask === undefined || store === null ? null : await ask(request, signal)
+  if (offer === null || store === null) return null
+
+  const { sha256 } = offer
+  const path = join(directory, downloadedName(kind, sha256))
+  const artefact = { sha256, size: null, url: null, name: `${kind} ${offer.version}` }
+  const repeatTimer = setInterval(
+    () => void ask?.(request, signal).catch(() => undefined),
+    REPEAT_REQUEST_AFTER_MS,
+  )
+  let receivedBytes = 0
 
   const progress = ({ bytes, problem }: Progress): void => {
-    if (bytes > received) repeat.refresh()
-    received = bytes
+    if (bytes > receivedBytes) repeatTimer.refresh()
+    receivedBytes = bytes
     onProblem(problem && notFromServers(kind, problem))
   }
 
-  const stored = await store.ensure(artefact, { signal, progress }).finally(() => clearInterval(repeat))
-  await placeCopy(stored, { path, mode: 0o755, sha256 }, sources)
-  return verified(path, version, sources)
+  const storedPath = await store
+    .ensure(artefact, { signal, progress })
+    .finally(() => clearInterval(repeatTimer))
+  await placeCopy(storedPath, { path, mode: 0o755, sha256 }, sources)
+  return verifyBinary(path, version, sources)
 }
 
-async function sourceOf(
+async function locateOrFetchArtefact(
   artefact: KubernetesSettings['artefacts'][number],
   version: string | null,
-  { paths, local, store, checksums, path }: ProgramSources,
-  fetching: FetchOptions,
+  { paths, local, store, checksums, path: searchPath }: ProgramSources,
+  fetchOptions: FetchOptions,
 ): Promise<string> {
   const { arch, sha256, url } = artefact
   const { kind } = paths.program
-  let other: DatastoreError | null = null
+
+  let checksumError: DatastoreError | null = null
   if (local !== null) {
-    const found = await checksums.sha256(local)
-    if (found === sha256) return local
+    const localSha256 = await checksums.sha256(local)
+    if (localSha256 === sha256) return local
     // The installed binary has the wrong checksum, and there is no URL to download the right one from. Save the error
     // for later, because another machine may still supply the right binary.
-    if (found !== null && url === null) other = wrongChecksum(kind, local, found, sha256)
+    if (localSha256 !== null && url === null) checksumError = wrongChecksum(kind, local, localSha256, sha256)
   }
+
   const name = `${kind} ${version ?? sha256.slice(0, 12)}`
-  for (const candidate of local === null ? usualPaths(kind, path) : []) {
+  for (const candidate of local === null ? usualPaths(kind, searchPath) : []) {
     if ((await checksums.sha256(candidate)) === sha256) return candidate
   }
+
   if (store === null) {
     throw (
-      other ??
+      checksumError ??
       notHere(kind, name, sha256, local ?? `/usr/local/bin/${kind}, or the path in muster.distribution.bin`)
     )
   }
@@ -200,79 +219,89 @@ async function sourceOf(
     { sha256, size: null, url, name },
     `muster.distribution.download.${arch}`,
     {
-      signal: fetching.signal,
+      signal: fetchOptions.signal,
       onProblem: (problem) =>
-        fetching.onProblem(problem === null || other === null ? problem : other.problem),
+        fetchOptions.onProblem(problem === null || checksumError === null ? problem : checksumError.problem),
     },
   )
 }
 
 /** Matches downloaded binaries, which are named by checksum. muster deletes no other files in their directory. */
-const FETCHED = /^k[03]s-[0-9a-f]{16}$/
-const fetchedName = (kind: KubernetesKind, sha256: string): string => `${kind}-${sha256.slice(0, 16)}`
+const DOWNLOADED_NAME_PATTERN = /^k[03]s-[0-9a-f]{16}$/
+const downloadedName = (kind: KubernetesKind, sha256: string): string => `${kind}-${sha256.slice(0, 16)}`
 
-function usualPaths(kind: KubernetesKind, path: string): string[] {
-  const directories = [...path.split(':').filter((directory) => directory !== ''), ...USUAL_DIRECTORIES]
+function usualPaths(kind: KubernetesKind, searchPath: string): string[] {
+  const directories = [...searchPath.split(':').filter((directory) => directory !== ''), ...USUAL_DIRECTORIES]
   return [...new Set(directories.map((directory) => join(directory, kind)))]
 }
 
-async function localProgram({ local, paths, path }: ProgramSources): Promise<string> {
+async function findLocalBinaryPath({ local, paths, path: searchPath }: ProgramSources): Promise<string> {
   const { kind } = paths.program
-  const usual = usualPaths(kind, path)
-  const candidates = local === null ? usual : [local]
+  const defaultPaths = usualPaths(kind, searchPath)
+  const candidates = local === null ? defaultPaths : [local]
   for (const candidate of candidates) {
-    if ((await isExecutable(candidate)) && !(await isInstalled(candidate, paths))) return candidate
+    if ((await isExecutable(candidate)) && !(await isManagedLink(candidate, paths))) return candidate
   }
-  throw noBinary(kind, local === null ? usual : [local])
+  throw noBinary(kind, local === null ? defaultPaths : [local])
 }
 
 /** Whether the path is muster's link to a downloaded binary, as opposed to a binary that the operator installed. */
-const isInstalled = async (path: string, paths: KubernetesPaths): Promise<boolean> =>
-  path === paths.binary && FETCHED.test(await readlink(path).catch(() => ''))
+const isManagedLink = async (path: string, paths: KubernetesPaths): Promise<boolean> =>
+  path === paths.binary && DOWNLOADED_NAME_PATTERN.test(await readlink(path).catch(() => ''))
 
-async function verified(
+async function verifyBinary(
   path: string,
   version: string | null,
   sources: ProgramSources,
 ): Promise<InstalledProgram> {
-  const own = ownArchitecture() ?? process.arch
-  const { program: kindOf } = sources.paths
-  const { kind } = kindOf
-  const program = await readProgramFormat(path)
-  if (program.kind === 'none') throw noProgram(kind, path)
-  if (program.kind === 'elf' && program.architecture !== own) {
-    throw wrongArchitecture(kind, path, program.architecture, own, kindOf.releaseName(own))
+  const localArchitecture = ownArchitecture() ?? process.arch
+  const { program: binaryInfo } = sources.paths
+  const { kind } = binaryInfo
+
+  const format = await readProgramFormat(path)
+  if (format.kind === 'none') throw noProgram(kind, path)
+  if (format.kind === 'elf' && format.architecture !== localArchitecture) {
+    throw wrongArchitecture(
+      kind,
+      path,
+      format.architecture,
+      localArchitecture,
+      binaryInfo.releaseName(localArchitecture),
+    )
   }
-  const result = await runProgram(path, kindOf.versionArguments, {
-    timeoutMs: VERSION_MS,
-    env: { PATH: sources.path, ...kindOf.environment(sources.paths) },
+
+  const result = await runProgram(path, binaryInfo.versionArguments, {
+    timeoutMs: VERSION_TIMEOUT_MS,
+    env: { PATH: sources.path, ...binaryInfo.environment(sources.paths) },
     isEnvWhole: true,
   })
-  const found = versionIn(kindOf, result.stdout)
-  if (!result.ok || found === null) {
+
+  const reportedVersion = versionIn(binaryInfo, result.stdout)
+  if (!result.ok || reportedVersion === null) {
     throw unusableBinary(kind, path, result.stderr || result.why || result.stdout)
   }
-  if (version !== null && found !== version) throw wrongVersion(kind, path, found, version)
-  return { path, version: found, identity: await fileIdentity(path) }
+  if (version !== null && reportedVersion !== version)
+    throw wrongVersion(kind, path, reportedVersion, version)
+  return { path, version: reportedVersion, identity: await fileIdentity(path) }
 }
 
 export async function fileIdentity(path: string): Promise<string | null> {
-  const found = await stat(path, { bigint: true }).catch(() => null)
-  return found === null ? null : [found.dev, found.ino, found.size, found.mtimeNs].join()
+  const stats = await stat(path, { bigint: true }).catch(() => null)
+  return stats === null ? null : [stats.dev, stats.ino, stats.size, stats.mtimeNs].join()
 }
 
 /** The timeout for the version command, long enough for a cold start from a slow SD card. */
-const VERSION_MS = 60_000
+const VERSION_TIMEOUT_MS = 60_000
 
 export async function replaceFile(source: string, path: string, mode: number): Promise<void> {
   await mkdir(dirname(path), { recursive: true, mode: 0o755 })
-  const temporary = `${path}.new`
+  const temporaryPath = `${path}.new`
   try {
-    await copyFile(source, temporary, constants.COPYFILE_FICLONE)
-    await chmod(temporary, mode)
-    await moveDurably(temporary, path)
+    await copyFile(source, temporaryPath, constants.COPYFILE_FICLONE)
+    await chmod(temporaryPath, mode)
+    await moveDurably(temporaryPath, path)
   } catch (error) {
-    await rm(temporary, { force: true })
+    await rm(temporaryPath, { force: true })
     throw error
   }
 }
@@ -282,27 +311,33 @@ export async function replaceFile(source: string, path: string, mode: number): P
  * preinstalled binary runs from its own path.
  */
 export async function install(
-  program: InstalledProgram,
+  binary: InstalledProgram,
   paths: KubernetesPaths,
-  keep: ReadonlySet<string>,
+  checksumsToKeep: ReadonlySet<string>,
 ): Promise<string> {
   // Removing old extracted versions only frees disk space, so errors are ignored.
   if (paths.program.kind === 'k3s') await removeOldVersions(paths.data).catch(() => undefined)
+
   const directory = dirname(paths.binary)
-  const target = basename(program.path)
-  if (dirname(program.path) !== directory || !FETCHED.test(target)) return program.path
+  const target = basename(binary.path)
+  if (dirname(binary.path) !== directory || !DOWNLOADED_NAME_PATTERN.test(target)) return binary.path
+
   if ((await readlink(paths.binary).catch(() => null)) !== target) {
-    const before = await lstat(paths.binary).catch(() => null)
-    if (before?.isFile()) await rename(paths.binary, `${paths.binary}.before-muster`)
-    const temporary = `${paths.binary}.new`
-    await rm(temporary, { force: true })
-    await symlink(target, temporary)
-    await rename(temporary, paths.binary)
+    const existing = await lstat(paths.binary).catch(() => null)
+    if (existing?.isFile()) await rename(paths.binary, `${paths.binary}.before-muster`)
+    const temporaryPath = `${paths.binary}.new`
+    await rm(temporaryPath, { force: true })
+    await symlink(target, temporaryPath)
+    await rename(temporaryPath, paths.binary)
     await syncDirectory(directory)
   }
-  const kept = new Set([target, ...[...keep].map((sha256) => fetchedName(paths.program.kind, sha256))])
+
+  const keptNames = new Set([
+    target,
+    ...[...checksumsToKeep].map((sha256) => downloadedName(paths.program.kind, sha256)),
+  ])
   for (const name of await readdir(directory)) {
-    if (FETCHED.test(name) && !kept.has(name)) await rm(join(directory, name))
+    if (DOWNLOADED_NAME_PATTERN.test(name) && !keptNames.has(name)) await rm(join(directory, name))
   }
   return paths.binary
 }

@@ -13,9 +13,9 @@ import type { ArtefactStore } from './fetch.ts'
  * A k3s download is cancelled if no caller has asked for it for this long. The timeout is long, because between two
  * polls a caller may be waiting for unreachable servers.
  */
-const LEASE_MS = 60_000
+const IDLE_TIMEOUT_MS = 60_000
 /** The delay before retrying a failed download of a k3s release's checksum file. */
-const RETRY_MS = 30_000
+const RETRY_DELAY_MS = 30_000
 
 export interface ReleaseDownload {
   sha256: string | null
@@ -26,7 +26,7 @@ export interface ReleaseDownload {
   ended: Promise<void>
 }
 
-interface Task {
+interface DownloadTask {
   readonly download: ReleaseDownload
   readonly abort: AbortController
   readonly lease: NodeJS.Timeout
@@ -38,7 +38,7 @@ export class ReleaseDownloads {
   readonly #source: ReleaseSource
   readonly #origin: OriginOptions
   readonly #store: Pick<ArtefactStore, 'ensure'>
-  readonly #tasks = new Map<string, Task>()
+  readonly #tasks = new Map<string, DownloadTask>()
 
   constructor(source: ReleaseSource, origin: OriginOptions, store: Pick<ArtefactStore, 'ensure'>) {
     this.#source = source
@@ -49,20 +49,22 @@ export class ReleaseDownloads {
   /** Starts or continues downloading a k3s release. Passing `knownSha256` avoids looking up the checksum online. */
   want(file: ReleaseFile, knownSha256: string | null): Readonly<ReleaseDownload> {
     const sha256 = pinnedChecksum(this.#source, file.version, file.arch) ?? knownSha256
-    const task = this.#tasks.get(keyOf(file))
-    if (task === undefined) return this.#begin(file, sha256, null)
+    const task = this.#tasks.get(taskKey(file))
+    if (task === undefined) return this.#startDownload(file, sha256, null)
+
     const { download, failedAt, lease } = task
-    if (download.sha256 === null && sha256 !== null) return this.#begin(file, sha256, null)
-    if (failedAt !== null && performance.now() - failedAt >= RETRY_MS) {
-      return this.#begin(file, download.sha256, download.failure)
+    if (download.sha256 === null && sha256 !== null) return this.#startDownload(file, sha256, null)
+    if (failedAt !== null && performance.now() - failedAt >= RETRY_DELAY_MS) {
+      return this.#startDownload(file, download.sha256, download.failure)
     }
+
     lease.refresh()
     return download
   }
 
   /** Returns a download's state, without starting the download or postponing its idle timeout. */
   peek(file: ReleaseFile): Readonly<ReleaseDownload> | null {
-    return this.#tasks.get(keyOf(file))?.download ?? null
+    return this.#tasks.get(taskKey(file))?.download ?? null
   }
 
   checksums(): string[] {
@@ -70,7 +72,7 @@ export class ReleaseDownloads {
   }
 
   drop(file: ReleaseFile): void {
-    this.#drop(keyOf(file))
+    this.#drop(taskKey(file))
   }
 
   stop(): void {
@@ -84,12 +86,13 @@ export class ReleaseDownloads {
     this.#tasks.delete(key)
   }
 
-  #begin(file: ReleaseFile, sha256: string | null, failure: ContentError | null): ReleaseDownload {
+  #startDownload(file: ReleaseFile, sha256: string | null, failure: ContentError | null): ReleaseDownload {
     this.drop(file)
     const download: ReleaseDownload = { sha256, path: null, failure, ended: Promise.resolve() }
-    const lease = setTimeout(() => this.drop(file), LEASE_MS).unref()
-    const task: Task = { download, abort: new AbortController(), lease, failedAt: null }
-    this.#tasks.set(keyOf(file), task)
+    const lease = setTimeout(() => this.drop(file), IDLE_TIMEOUT_MS).unref()
+    const task: DownloadTask = { download, abort: new AbortController(), lease, failedAt: null }
+    this.#tasks.set(taskKey(file), task)
+
     download.ended = this.#run(file, task).catch((error: unknown) => {
       download.failure = diskError(error, `cannot get k3s ${file.version}`)
       task.failedAt = performance.now()
@@ -97,7 +100,7 @@ export class ReleaseDownloads {
     return download
   }
 
-  async #run(file: ReleaseFile, { download, abort }: Task): Promise<void> {
+  async #run(file: ReleaseFile, { download, abort }: DownloadTask): Promise<void> {
     const { signal } = abort
     download.sha256 ??= await releaseChecksum(this.#source, file, this.#origin, signal)
     download.failure = null
@@ -115,4 +118,4 @@ export class ReleaseDownloads {
   }
 }
 
-const keyOf = ({ version, arch }: ReleaseFile): string => `${version} ${arch}`
+const taskKey = ({ version, arch }: ReleaseFile): string => `${version} ${arch}`

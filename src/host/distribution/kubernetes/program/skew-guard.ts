@@ -17,15 +17,19 @@ export function replacementFor(
   kind: KubernetesKind,
   settings: KubernetesSettings,
   preparations: Pick<Preparations, 'result'>,
-  last: LastStart | null,
+  previousStart: LastStart | null,
   context: () => SkewContext,
 ): Replacement | null {
   if (settings.version !== null || settings.artefacts.length > 0) return null
-  const own = preparations.result(settings).program
-  if (own === null) return null
+  const localBinary = preparations.result(settings).program
+  if (localBinary === null) return null
 
-  const lastVersion = last && { version: last.k3s, role: last.role, isSubstitute: last.isSubstitute === true }
-  const choice = chooseVersion(own.version, lastVersion, context())
+  const lastVersion = previousStart && {
+    version: previousStart.k3s,
+    role: previousStart.role,
+    isSubstitute: previousStart.isSubstitute === true,
+  }
+  const choice = chooseVersion(localBinary.version, lastVersion, context())
   switch (choice.kind) {
     case 'own':
       return null
@@ -38,7 +42,7 @@ export function replacementFor(
     case 'refuse': {
       const { problem } = failure(
         `${kind}.wrong-version`,
-        `${own.path} is ${kind} ${own.version}, more than one minor version from ${choice.serverVersion}, which another server runs`,
+        `${localBinary.path} is ${kind} ${localBinary.version}, more than one minor version from ${choice.serverVersion}, which another server runs`,
         `put ${kind} ${choice.serverVersion} at that path and restart muster, or boot the previous OS image. Then upgrade by one minor version at a time`,
       )
       return { substitute: null, prepared: { program: null, problem } }

@@ -44,7 +44,7 @@ export interface VersionResponse {
  */
 export type QueryVersions = (
   request: VersionQuery,
-  whom: 'servers' | 'members',
+  recipients: 'servers' | 'members',
   signal: AbortSignal,
 ) => Promise<VersionResponse[]>
 
@@ -58,18 +58,21 @@ export const K3S_VERSION_CALL = peerCall({
 
 export const k3sVersionQuerier =
   ({ status, ask }: ClusterCaller): QueryVersions =>
-  (request, whom, stopped) => {
+  (request, recipients, signal) => {
     const { self, nodes, cluster } = status()
-    const asked = nodes
+    const queriedNodes = nodes
       .filter(({ id }) => id !== self.id)
-      .filter(({ role, alive }) => role === 'server' || (whom === 'members' && role === 'agent' && alive))
+      .filter(
+        ({ role, alive }) => role === 'server' || (recipients === 'members' && role === 'agent' && alive),
+      )
       .sort((a, b) => Number(b.id === cluster.leader) - Number(a.id === cluster.leader))
+
     return Promise.all(
-      asked.map(async ({ id, name, role, alive }) => ({
+      queriedNodes.map(async ({ id, name, role, alive }) => ({
         id,
         name,
         isServer: role === 'server',
-        versionReport: alive ? await itemFrom(ask, id, K3S_VERSION_CALL, request, stopped) : null,
+        versionReport: alive ? await itemFrom(ask, id, K3S_VERSION_CALL, request, signal) : null,
       })),
     )
   }

@@ -15,7 +15,7 @@ export interface PodNetworkState {
   readonly bundledTools: string
 }
 
-const TIMEOUT_MS = 15_000
+const COMMAND_TIMEOUT_MS = 15_000
 
 export async function resetPodNetwork(state: PodNetworkState): Promise<void> {
   const { rangeFile, interfaces, routes, bundledTools } = state
@@ -23,15 +23,18 @@ export async function resetPodNetwork(state: PodNetworkState): Promise<void> {
     await rm(rangeFile)
     await syncDirectory(dirname(rangeFile))
   }
+
   // Ignore failed cleanup commands, because each machine has only some of the interfaces, programs and iptables chains.
-  const run = (program: string, ...args: string[]) => runProgram(program, args, { timeoutMs: TIMEOUT_MS })
+  const run = (binary: string, ...args: string[]) =>
+    runProgram(binary, args, { timeoutMs: COMMAND_TIMEOUT_MS })
   for (const name of interfaces) await run('ip', 'link', 'delete', name)
   for (const selector of routes) await run('ip', 'route', 'flush', ...selector)
+
   // Flush the hostPort rules of the stopped pods. They would take precedence over the rules of the new pods, and the
   // kubelet can take a minute to remove them.
   for (const name of ['iptables', 'ip6tables']) {
-    for (const program of [name, join(bundledTools, name)]) {
-      await run(program, '-w', '-t', 'nat', '-F', 'CNI-HOSTPORT-DNAT')
+    for (const binary of [name, join(bundledTools, name)]) {
+      await run(binary, '-w', '-t', 'nat', '-F', 'CNI-HOSTPORT-DNAT')
     }
   }
 }

@@ -21,23 +21,23 @@ export const RESTORED = 'muster.dev/restored'
  * After a restore, how long muster waits for all machines to be ready before it reschedules the pods of machines that
  * no longer exist. Without the wait, the first ready machine would get all of those pods.
  */
-const SPREAD_WAIT_MS = 180_000
+const SPREAD_TIMEOUT_MS = 180_000
 /**
  * How long a restore keeps trying to annotate the restored Nodes before it continues anyway. An admission webhook whose
  * pod is not running yet could otherwise block the restore forever.
  */
-const ANNOTATE_MS = 30_000
+const ANNOTATE_TIMEOUT_MS = 30_000
 const STARTUP_TAINT = /^node\.(?:cloudprovider\.)?kubernetes\.io\/(?:not-ready|unreachable|uninitialized)$/
 
 export const isRestoring = ({ action, backup, source }: KubernetesOrder): boolean =>
   action === 'reset' && (backup !== undefined || source !== null)
 
 export class RestoredNodes {
-  readonly #hasNode: (order: KubernetesOrder) => boolean
+  readonly #hasNode: (spec: KubernetesOrder) => boolean
   #annotating: { readonly epoch: number; readonly since: number } | null = null
   #waiting: { readonly epoch: number; readonly since: number } | null = null
 
-  constructor(hasNode: (order: KubernetesOrder) => boolean) {
+  constructor(hasNode: (spec: KubernetesOrder) => boolean) {
     this.#hasNode = hasNode
   }
 
@@ -47,7 +47,9 @@ export class RestoredNodes {
    */
   async annotate({ epoch }: KubernetesOrder, api: KubernetesApi, now: number): Promise<boolean> {
     if (this.#annotating?.epoch !== epoch) this.#annotating = { epoch, since: now }
-    return (await nullOnApiError(annotateAll(api))) !== null || now - this.#annotating.since >= ANNOTATE_MS
+    return (
+      (await nullOnApiError(annotateAll(api))) !== null || now - this.#annotating.since >= ANNOTATE_TIMEOUT_MS
+    )
   }
 
   /**
@@ -55,41 +57,46 @@ export class RestoredNodes {
    * has passed. Returns the names of those Nodes, which the caller then deletes.
    */
   async release(
-    order: KubernetesOrder,
+    spec: KubernetesOrder,
     nodes: readonly KubernetesNode[],
     api: KubernetesApi,
     now: number,
   ): Promise<string[]> {
-    const { machines, epoch } = order
+    const { machines, epoch } = spec
     if (machines === undefined) return []
-    const lost: KubernetesNode[] = []
+
+    const lostNodes: KubernetesNode[] = []
     for (const node of nodes.filter(({ annotations }) => RESTORED in annotations)) {
       if (machines.includes(node.name)) await nullOnApiError(setAnnotation(node, null, api))
-      else lost.push(node)
+      else lostNodes.push(node)
     }
-    if (lost.length === 0) return []
+    if (lostNodes.length === 0) return []
+
     if (this.#waiting?.epoch !== epoch) this.#waiting = { epoch, since: now }
-    const hasBegun = lost.some(({ annotations }) => annotations[RESTORED] === 'lost')
-    const isDue = hasBegun || areAllReady(order, nodes, this.#hasNode(order))
-    if (!isDue && now - this.#waiting.since < SPREAD_WAIT_MS) return []
+    const hasBegun = lostNodes.some(({ annotations }) => annotations[RESTORED] === 'lost')
+    const isDue = hasBegun || areAllReady(spec, nodes, this.#hasNode(spec))
+    if (!isDue && now - this.#waiting.since < SPREAD_TIMEOUT_MS) return []
+
     // Cordon the Nodes whose machines no longer exist before deleting their pods, or the scheduler could place the
     // replacements there. Ignore API errors: these Nodes are deleted next, and Kubernetes removes any remaining pods
     // about a minute later.
-    const fresh = lost.filter(({ annotations }) => annotations[RESTORED] !== 'lost')
+    const newlyLostNodes = lostNodes.filter(({ annotations }) => annotations[RESTORED] !== 'lost')
     const patch = { metadata: { annotations: { [RESTORED]: 'lost' } }, spec: { unschedulable: true } }
-    for (const { name } of fresh) await nullOnApiError(api.patchNode(name, patch))
-    for (const { name } of fresh) {
+    for (const { name } of newlyLostNodes) await nullOnApiError(api.patchNode(name, patch))
+    for (const { name } of newlyLostNodes) {
       for (const { metadata } of (await nullOnApiError(api.pods(name))) ?? []) {
         await nullOnApiError(deletePod(api, metadata, { gracePeriodSeconds: 0 }))
       }
     }
-    return lost.map(({ name }) => name)
+
+    return lostNodes.map(({ name }) => name)
   }
 }
 
 async function annotateAll(api: KubernetesApi): Promise<void> {
   const nodes = await api.nodes()
   for (const node of nodes) if (!(RESTORED in node.annotations)) await setAnnotation(node, 'unchecked', api)
+
   const uncordon = { metadata: { annotations: { [CORDONED]: null } }, spec: { unschedulable: null } }
   for (const { name, annotations } of nodes) if (CORDONED in annotations) await api.patchNode(name, uncordon)
 }
@@ -113,10 +120,10 @@ function areAllReady(
   nodes: readonly KubernetesNode[],
   serversHaveNodes: boolean,
 ): boolean {
-  const usable = nodes.filter(
+  const usableNodes = nodes.filter(
     ({ ready, taints }) => ready && !taints.some(({ key }) => STARTUP_TAINT.test(key)),
   )
   const withoutKubelet = serversHaveNodes ? [] : servers
-  const done = new Set([...usable, ...withoutKubelet].map(({ name }) => name))
-  return members.length + 1 >= servers.length && machines.every((name) => done.has(name))
+  const readyNames = new Set([...usableNodes, ...withoutKubelet].map(({ name }) => name))
+  return members.length + 1 >= servers.length && machines.every((name) => readyNames.has(name))
 }

@@ -12,44 +12,45 @@ import { readStarted } from '../start/last-start.ts'
  * Whether this machine is an agent whose servers are still restoring or rebuilding etcd. The agent must restart its
  * pods after a restore, but waits for the restore to succeed first.
  */
-export const awaitsRebuild = ({ role, members, epoch, made }: KubernetesOrder): boolean =>
-  role === 'agent' && epoch > made && members.length === 0
+export const awaitsRebuild = ({ role, members, epoch, made: bootstrapEpoch }: KubernetesOrder): boolean =>
+  role === 'agent' && epoch > bootstrapEpoch && members.length === 0
 
 export class StalePods {
-  readonly #state: string
+  readonly #stateDirectory: string
   /** The path of pods.json, which muster uses to tell whether the local pods started before the last etcd restore. */
   readonly #path: string
 
-  constructor(state: string) {
-    this.#state = state
-    this.#path = join(state, 'pods.json')
+  constructor(stateDirectory: string) {
+    this.#stateDirectory = stateDirectory
+    this.#path = join(stateDirectory, 'pods.json')
   }
 
   /**
    * Records in pods.json that the running pods started after the last etcd restore. Older muster releases did not write
    * this file, so without this step an update of muster would needlessly restart the pods.
    */
-  async adopt(order: KubernetesOrder): Promise<void> {
-    const { role, action, genesis, epoch, made } = order
+  async adopt(spec: KubernetesOrder): Promise<void> {
+    const { role, action, genesis, epoch, made: bootstrapEpoch } = spec
     if (action !== 'run') return
-    const recorded = readMarker(this.#path)
+
+    const recordedMarker = readMarker(this.#path)
     // pods.json records the last etcd restore after which the pods were restarted. Write the file if it is missing, or
     // if it is outdated on a server, which happens when an older muster release ran the restore.
-    if (role === 'server' ? sameDatastore(recorded, order) : recorded !== null) return
-    await writeMarker(this.#path, { genesis, epoch: awaitsRebuild(order) ? made : epoch })
+    if (role === 'server' ? sameDatastore(recordedMarker, spec) : recordedMarker !== null) return
+    await writeMarker(this.#path, { genesis, epoch: awaitsRebuild(spec) ? bootstrapEpoch : epoch })
   }
 
-  exist(order: KubernetesOrder): boolean {
-    return order.epoch > order.made && !awaitsRebuild(order) && !sameDatastore(readMarker(this.#path), order)
+  exist(spec: KubernetesOrder): boolean {
+    return spec.epoch > spec.made && !awaitsRebuild(spec) && !sameDatastore(readMarker(this.#path), spec)
   }
 
   /**
    * Calls `stop` if this machine's pods were started before the last datastore restore or rebuild. Completion is saved
    * to disk only afterwards, so that `stop` runs again after a crash.
    */
-  async clear(order: KubernetesOrder, stop: () => Promise<void>): Promise<void> {
-    if (!this.exist(order)) return
-    if (readStarted(this.#state) !== null) await stop()
-    await writeMarker(this.#path, { genesis: order.genesis, epoch: order.epoch })
+  async clear(spec: KubernetesOrder, stop: () => Promise<void>): Promise<void> {
+    if (!this.exist(spec)) return
+    if (readStarted(this.#stateDirectory) !== null) await stop()
+    await writeMarker(this.#path, { genesis: spec.genesis, epoch: spec.epoch })
   }
 }

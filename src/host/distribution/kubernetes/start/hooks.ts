@@ -19,27 +19,30 @@ export interface Hooks {
   readonly after: readonly string[]
 }
 
-type When = keyof Hooks
+type HookPhase = keyof Hooks
 
 const OUTPUT_TAIL_BYTES = 4 * 1024
 
-const ranSchema = z.strictObject({ version: z.literal(1), ran: z.array(z.string().max(256)) })
+const completedHooksSchema = z.strictObject({ version: z.literal(1), ran: z.array(z.string().max(256)) })
 
 /** Runs the hook commands that have not succeeded yet. A failed command throws, and the next call retries it. */
 export async function runHooks(
-  when: When,
+  phase: HookPhase,
   hooks: Hooks,
-  order: KubernetesOrder,
-  state: string,
+  spec: KubernetesOrder,
+  stateDirectory: string,
 ): Promise<void> {
-  const commands = hooks[when]
+  const commands = hooks[phase]
   if (commands.length === 0) return
-  const path = join(state, 'hooks.json')
-  await mkdir(state, { recursive: true, mode: 0o700 })
-  const ran = readJsonFile(path, ranSchema)?.ran ?? []
-  for (const [i, command] of commands.entries()) {
-    const key = `${order.genesis.slice(0, 16)} ${order.epoch} ${order.role} ${when} ${i}`
-    if (ran.includes(key)) continue
+
+  const path = join(stateDirectory, 'hooks.json')
+  await mkdir(stateDirectory, { recursive: true, mode: 0o700 })
+  const completedKeys = readJsonFile(path, completedHooksSchema)?.ran ?? []
+
+  for (const [index, command] of commands.entries()) {
+    const key = `${spec.genesis.slice(0, 16)} ${spec.epoch} ${spec.role} ${phase} ${index}`
+    if (completedKeys.includes(key)) continue
+
     await using outputFile = await anonymousFile()
     const result = await runProgram('/bin/sh', ['-c', command], {
       stdio: ['ignore', 'ignore', outputFile],
@@ -47,17 +50,18 @@ export async function runHooks(
       killDescendants: true,
       env: {
         PATH: process.env.PATH,
-        MUSTER_ROLE: order.role,
-        MUSTER_NODE: order.self.name,
-        MUSTER_ADDRESS: order.self.address,
+        MUSTER_ROLE: spec.role,
+        MUSTER_NODE: spec.self.name,
+        MUSTER_ADDRESS: spec.self.address,
       },
       isEnvWhole: true,
     })
     if (!result.ok) {
       const output = await readTail(outputFile, OUTPUT_TAIL_BYTES)
-      throw hookFailed(order.kind, when, command, output || result.why)
+      throw hookFailed(spec.kind, phase, command, output || result.why)
     }
-    ran.push(key)
-    await writeDurably(path, `${JSON.stringify({ version: 1, ran })}\n`)
+
+    completedKeys.push(key)
+    await writeDurably(path, `${JSON.stringify({ version: 1, ran: completedKeys })}\n`)
   }
 }

@@ -34,63 +34,67 @@ const startedSchema = z.object({
 const withoutVersion = startedSchema.transform(({ version: _, ...started }) => started)
 export type LastStart = z.infer<typeof withoutVersion>
 
-export function readStarted(state: string): LastStart | null {
-  return readJsonFile(pathIn(state), withoutVersion)
+export function readStarted(stateDirectory: string): LastStart | null {
+  return readJsonFile(startedPath(stateDirectory), withoutVersion)
 }
 
-export const writeStarted = (state: string, started: LastStart): Promise<void> =>
-  writeDurably(pathIn(state), `${JSON.stringify({ version: 1, ...started })}\n`)
+export const writeStarted = (stateDirectory: string, started: LastStart): Promise<void> =>
+  writeDurably(startedPath(stateDirectory), `${JSON.stringify({ version: 1, ...started })}\n`)
 
 const authoritySchema = z.strictObject({ version: z.literal(1), clusterId: z.string().max(64).nullable() })
 
 /** Returns the hash of the cluster CA with which this agent was last started. */
-function readAuthority(state: string): string | null {
-  return readJsonFile(join(state, 'authority.json'), authoritySchema)?.clusterId ?? null
+function readAuthority(stateDirectory: string): string | null {
+  return readJsonFile(join(stateDirectory, 'authority.json'), authoritySchema)?.clusterId ?? null
 }
 
-export const lastStart = (state: string): { started: LastStart | null; authority: string | null } => ({
-  started: readStarted(state),
-  authority: readAuthority(state),
+export const lastStart = (
+  stateDirectory: string,
+): { started: LastStart | null; authority: string | null } => ({
+  started: readStarted(stateDirectory),
+  authority: readAuthority(stateDirectory),
 })
 
 export async function noteStart(
-  state: string,
+  stateDirectory: string,
   { role, clusterId }: Pick<KubernetesOrder, 'role' | 'clusterId'>,
   started: LastStart,
 ): Promise<void> {
   const text = `${JSON.stringify({ version: 1, clusterId })}\n`
-  if (role === 'agent') await writeDurably(join(state, 'authority.json'), text)
-  await writeStarted(state, started)
+  if (role === 'agent') await writeDurably(join(stateDirectory, 'authority.json'), text)
+  await writeStarted(stateDirectory, started)
 }
 
-const pathIn = (state: string): string => join(state, 'started.json')
+const startedPath = (stateDirectory: string): string => join(stateDirectory, 'started.json')
 
 const snapshotSchema = z.strictObject({ version: z.literal(1), name: z.string(), file: z.string() })
 
 /** Returns the name of the last etcd snapshot taken before a rollout, or null if its file no longer exists. */
-export function readSnapshot(state: string): string | null {
-  const snapshot = readJsonFile(join(state, 'snapshot.json'), snapshotSchema)
+export function readSnapshot(stateDirectory: string): string | null {
+  const snapshot = readJsonFile(join(stateDirectory, 'snapshot.json'), snapshotSchema)
   return snapshot !== null && existsSync(snapshot.file) ? snapshot.name : null
 }
 
-export async function writeSnapshot(state: string, name: string, file: string): Promise<void> {
+export async function writeSnapshot(stateDirectory: string, name: string, file: string): Promise<void> {
   await syncFiles([file])
-  await writeDurably(join(state, 'snapshot.json'), `${JSON.stringify({ version: 1, name, file })}\n`)
-  await dropOldSnapshots(dirname(file))
+  await writeDurably(join(stateDirectory, 'snapshot.json'), `${JSON.stringify({ version: 1, name, file })}\n`)
+  await deleteOldSnapshots(dirname(file))
 }
 
 /** How many snapshots are kept for each kind of rollout. */
 const SNAPSHOTS_KEPT = 2
 /** The name prefixes of the snapshots taken before OS rollouts and before settings rollouts. */
-const OF_ROLLOUTS = [/^muster-os-\d+-[0-9a-f]{8}-/, /^muster-\d+-[0-9a-f]{8}-/] as const
+const ROLLOUT_SNAPSHOT_PATTERNS = [/^muster-os-\d+-[0-9a-f]{8}-/, /^muster-\d+-[0-9a-f]{8}-/] as const
 
 /** Prunes muster's rollout snapshots. k3s' own retention works per name, and every rollout uses a new name. */
-async function dropOldSnapshots(directory: string): Promise<void> {
+async function deleteOldSnapshots(directory: string): Promise<void> {
   const names = await readdir(directory)
-  for (const pattern of OF_ROLLOUTS) {
-    const made = names.filter((each) => pattern.test(each)).map((each) => join(directory, each))
-    const ages = await Promise.all(made.map(async (path) => ({ path, at: (await stat(path)).mtimeMs })))
-    const old = ages.sort((a, b) => b.at - a.at).slice(SNAPSHOTS_KEPT)
-    for (const { path } of old) await rm(path, { force: true })
+  for (const pattern of ROLLOUT_SNAPSHOT_PATTERNS) {
+    const snapshotPaths = names.filter((name) => pattern.test(name)).map((name) => join(directory, name))
+    const datedSnapshots = await Promise.all(
+      snapshotPaths.map(async (path) => ({ path, at: (await stat(path)).mtimeMs })),
+    )
+    const oldSnapshots = datedSnapshots.sort((a, b) => b.at - a.at).slice(SNAPSHOTS_KEPT)
+    for (const { path } of oldSnapshots) await rm(path, { force: true })
   }
 }

@@ -12,26 +12,30 @@ type Environment = Readonly<Record<string, string>>
  */
 export function nodeNetworks(
   { servers }: KubernetesOrder,
-  { interface: own, ranges }: MachineNetwork,
+  { interface: nodeInterface, ranges }: MachineNetwork,
 ): string[] {
-  const [ip, length] = ranges.find((range) => range.interface === own)?.cidr.split('/') ?? []
+  const [ip, prefixLength] = ranges.find((range) => range.interface === nodeInterface)?.cidr.split('/') ?? []
   if (ip === undefined) return []
+
   const networks = [ip, ...servers.map(({ address }) => address)].map((address) =>
-    isIPv4(address) ? `${ipaddr.IPv4.networkAddressFromCIDR(`${address}/${length}`)}/${length}` : address,
+    isIPv4(address)
+      ? `${ipaddr.IPv4.networkAddressFromCIDR(`${address}/${prefixLength}`)}/${prefixLength}`
+      : address,
   )
   return [...new Set(networks)].sort()
 }
 
 export function withNoProxy(
   environment: Environment,
-  order: KubernetesOrder,
+  spec: KubernetesOrder,
   machine: MachineNetwork,
 ): Environment {
-  const networks = nodeNetworks(order, machine)
+  const networks = nodeNetworks(spec, machine)
   const isProxied = Object.keys(environment).some((name) => /^https?_proxy$/i.test(name))
-  if (!isProxied || networks.length === 0 || order.settings[order.role].replaceEnv) return environment
+  if (!isProxied || networks.length === 0 || spec.settings[spec.role].replaceEnv) return environment
+
   // Go reads no_proxy only if NO_PROXY is empty, so extend whichever is in effect.
   const name = !environment.NO_PROXY && environment.no_proxy ? 'no_proxy' : 'NO_PROXY'
-  const existing = environment[name] ? [environment[name]] : []
-  return { ...environment, [name]: [...existing, ...networks].join() }
+  const existingEntries = environment[name] ? [environment[name]] : []
+  return { ...environment, [name]: [...existingEntries, ...networks].join() }
 }

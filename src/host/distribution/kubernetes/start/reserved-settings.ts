@@ -8,9 +8,10 @@ export function checkReservedSettings(
   { role, settings }: KubernetesOrder,
 ): void {
   const { args, env } = settings[role]
-  const where = role === 'server' ? 'muster.distribution' : 'muster.distribution.agent'
+  const configKey = role === 'server' ? 'muster.distribution' : 'muster.distribution.agent'
   const flag = reservedFlag(kind, args)
-  if (flag !== null) throw reservedArgument(kind, `--${flag.name}`, `${where}.args`)
+  if (flag !== null) throw reservedArgument(kind, `--${flag.name}`, `${configKey}.args`)
+
   const variable = reservedVariable(kind, env)
-  if (variable !== null) throw reservedArgument(kind, variable.name, `${where}.env`)
+  if (variable !== null) throw reservedArgument(kind, variable.name, `${configKey}.env`)
 }

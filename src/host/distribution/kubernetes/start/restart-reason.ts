@@ -14,7 +14,7 @@ export interface DesiredStart extends StartContext {
   readonly alike: readonly string[]
 }
 
-interface Found {
+interface RunningState {
   readonly started: LastStart | null
   readonly authority: string | null
   readonly hasLog: boolean
@@ -26,41 +26,48 @@ interface Found {
 }
 
 export function restartReason(
-  order: KubernetesOrder,
-  { started: wanted, target, alike }: DesiredStart,
-  program: InstalledProgram | null,
-  { started, authority, hasLog, sinceReadyMs, isCutOff, hasStalePods, answers }: Found,
+  spec: KubernetesOrder,
+  { started: desired, target, alike: equivalentDigests }: DesiredStart,
+  binary: InstalledProgram | null,
+  { started, authority, hasLog, sinceReadyMs, isCutOff, hasStalePods, answers }: RunningState,
 ): string | null {
-  if (started !== null && started.role !== order.role) return 'its role has changed'
-  if (order.role === 'agent' && started?.name != null && started.name !== order.self.name) {
+  if (started !== null && started.role !== spec.role) return 'its role has changed'
+  if (spec.role === 'agent' && started?.name != null && started.name !== spec.self.name) {
     return 'its name has changed'
   }
+
   // Restart an agent if the cluster's CA has changed, because the agent reads the CA only at startup. The CA changes
   // when another cluster's backup is restored.
   if (
-    order.role === 'agent' &&
+    spec.role === 'agent' &&
     authority !== null &&
-    order.clusterId !== null &&
-    authority !== order.clusterId
+    spec.clusterId !== null &&
+    authority !== spec.clusterId
   ) {
     return 'the cluster has a different CA'
   }
-  if (program === null) return null
-  if (order.role === 'agent' && hasStalePods) return 'the datastore was restored or rebuilt'
-  if (order.role === 'agent' && isCutOff) return 'its pod network is lost'
+
+  if (binary === null) return null
+  if (spec.role === 'agent' && hasStalePods) return 'the datastore was restored or rebuilt'
+  if (spec.role === 'agent' && isCutOff) return 'its pod network is lost'
+
   // An agent that ran the servers' version in place of its own follows them as soon as they are upgraded.
-  const isSubstituteOutdated = started?.isSubstitute === true && started.k3s !== program.version
-  if (order.role === 'agent' && isSubstituteOutdated) return 'the servers run another version now'
-  if (started?.revision === order.revision) {
+  const isSubstituteOutdated = started?.isSubstitute === true && started.k3s !== binary.version
+  if (spec.role === 'agent' && isSubstituteOutdated) return 'the servers run another version now'
+
+  if (started?.revision === spec.revision) {
     // Restart a node that stays unready if it should now join through a different, reachable server. A node that has
     // never joined only retries the server address that it was started with.
-    const isElsewhere = target !== null && started.target !== target && answers(target)
+    const hasBetterServer = target !== null && started.target !== target && answers(target)
     // A server with an external database never has an etcd log, although it has joined.
-    const hasJoined = order.settings.external ? order.action === 'run' : hasLog
-    const isStuck = (order.role === 'agent' || !hasJoined) && sinceReadyMs >= OWN_FAILOVER_MS
-    return isElsewhere && isStuck ? 'it connects through another server now' : null
+    const hasJoined = spec.settings.external ? spec.action === 'run' : hasLog
+    const isStuck = (spec.role === 'agent' || !hasJoined) && sinceReadyMs >= OWN_FAILOVER_MS
+    return hasBetterServer && isStuck ? 'it connects through another server now' : null
   }
+
   const isSame =
-    started !== null && [wanted.digest, ...alike].includes(started.digest) && started.k3s === program.version
+    started !== null &&
+    [desired.digest, ...equivalentDigests].includes(started.digest) &&
+    started.k3s === binary.version
   return isSame ? null : 'its settings have changed'
 }

@@ -15,30 +15,31 @@ import { nodeNetworks } from './no-proxy.ts'
 
 export function runtimeVariables(
   env: Variables,
-  order: KubernetesOrder,
+  spec: KubernetesOrder,
   machine: MachineNetwork,
 ): Record<string, string> {
-  const variables = applicable(env, order)
+  const variables = applicableVariables(env, spec)
   if (hasProxy(variables)) {
     // A registry can run in the cluster, and CNI plugins, which inherit containerd's environment, call the API server.
-    const ranges = Object.values(clusterCidrs({ distribution: order.kind, k3s: order.settings })).flat()
-    const internal = [
-      ...nodeNetworks(order, machine),
+    const ranges = Object.values(clusterCidrs({ distribution: spec.kind, k3s: spec.settings })).flat()
+    const internalHosts = [
+      ...nodeNetworks(spec, machine),
       ...ranges,
-      order.address ?? [],
+      spec.address ?? [],
       '.svc',
       '.cluster.local',
     ]
-    variables.NO_PROXY = [variables.NO_PROXY ?? [], ...internal].flat().join()
+    variables.NO_PROXY = [variables.NO_PROXY ?? [], ...internalHosts].flat().join()
   }
+
   return Object.fromEntries(Object.entries(variables).map(([name, value]) => [`CONTAINERD_${name}`, value]))
 }
 
 /** Identifies the proxy settings that containerd gets from this machine. Returns undefined if it gets no proxy. */
-export function runtimeProxyDigest(env: Variables, order: KubernetesOrder): string | undefined {
+export function runtimeProxyDigest(env: Variables, spec: KubernetesOrder): string | undefined {
   // The bundle's path never changes, so the digest covers the first CA file that the settings name, as in 0.5.0.
-  const named = CA_FILE_VARIABLES.map((name) => env[name]).find(Boolean)
-  const variables = applicable({ ...env, ORIGIN_CA_BUNDLE: named }, order)
+  const firstCaFile = CA_FILE_VARIABLES.map((name) => env[name]).find(Boolean)
+  const variables = applicableVariables({ ...env, ORIGIN_CA_BUNDLE: firstCaFile }, spec)
   return hasProxy(variables) ? hash('sha256', JSON.stringify(variables)) : undefined
 }
 
@@ -54,18 +55,24 @@ const hasProxy = (variables: Variables): boolean =>
   Object.keys(variables).some((name) => /^https?_proxy$/i.test(name))
 
 /** Returns the machine's settings that `distribution.env` does not override. Exemptions from both places apply. */
-function applicable(env: Variables, { settings, role }: KubernetesOrder): Record<string, string> {
+function applicableVariables(env: Variables, { settings, role }: KubernetesOrder): Record<string, string> {
   if (settings[role].replaceEnv) return {}
-  const configured: Variables = Object.fromEntries(
+
+  const configuredVariables: Variables = Object.fromEntries(
     Object.entries(environmentOf(settings, role)).map(([name, value]) => [
       name.toUpperCase().replace(/^CONTAINERD_/, ''),
       value,
     ]),
   )
-  const own = goVariables(env)
-  if (configured.NO_PROXY) own.NO_PROXY = [own.NO_PROXY ?? [], configured.NO_PROXY].flat().join()
-  const usesOwnProxy = hasProxy(own) && !hasProxy(configured)
+
+  const machineVariables = goVariables(env)
+  if (configuredVariables.NO_PROXY)
+    machineVariables.NO_PROXY = [machineVariables.NO_PROXY ?? [], configuredVariables.NO_PROXY].flat().join()
+
+  const usesMachineProxy = hasProxy(machineVariables) && !hasProxy(configuredVariables)
   return Object.fromEntries(
-    Object.entries(own).filter(([name]) => (name.endsWith('_PROXY') ? usesOwnProxy : !(name in configured))),
+    Object.entries(machineVariables).filter(([name]) =>
+      name.endsWith('_PROXY') ? usesMachineProxy : !(name in configuredVariables),
+    ),
   )
 }

@@ -5,15 +5,15 @@ import { TARGET_MS } from '../../timing.ts'
 import { noAnswer, noTarget } from '../problems/kubernetes-problems.ts'
 
 /** How often a node that is not ready checks which servers it can reach, while at least one server is unreachable. */
-const FAST_PROBE_MS = 5_000
+const FAST_PROBE_INTERVAL_MS = 5_000
 
 export type ServerProbe = (address: string, role: KubernetesOrder['role']) => Promise<boolean>
 
 export class ServerToJoin {
   readonly #probe: ServerProbe
-  #current: string | null = null
-  #answering: ReadonlySet<string> = new Set()
-  #asked: { readonly at: number; readonly of: string } | null = null
+  #currentAddress: string | null = null
+  #reachableAddresses: ReadonlySet<string> = new Set()
+  #lastProbe: { readonly at: number; readonly of: string } | null = null
   #unreachable: readonly string[] = []
 
   constructor(probe: ServerProbe) {
@@ -26,18 +26,19 @@ export class ServerToJoin {
   }
 
   answers(address: string): boolean {
-    return this.#answering.has(address)
+    return this.#reachableAddresses.has(address)
   }
 
-  check(order: KubernetesOrder, target: string | null, hasLog: boolean): void {
-    const isJoining = order.action === 'join'
+  check(spec: KubernetesOrder, target: string | null, hasLog: boolean): void {
+    const isJoining = spec.action === 'join'
     if (target === null) {
-      if (order.role === 'agent' || isJoining) throw noTarget(order.kind)
+      if (spec.role === 'agent' || isJoining) throw noTarget(spec.kind)
       return
     }
+
     // Delay the first start until the target server responds. Otherwise k3s or k0s would exit, and the restart backoff
     // would slow down the join.
-    if (isJoining && !hasLog && !order.settings.external && !this.answers(target)) throw noAnswer(order)
+    if (isJoining && !hasLog && !spec.settings.external && !this.answers(target)) throw noAnswer(spec)
   }
 
   /**
@@ -45,44 +46,51 @@ export class ServerToJoin {
    * the server through which this node connects may have gone down.
    */
   askAgain(): void {
-    this.#asked = null
+    this.#lastProbe = null
   }
 
   /**
-   * Chooses the address of the server to connect through, preferring the address used at the previous start (`last`).
+   * Chooses the address of the server to connect through, preferring the address used at the previous start.
    * The servers are probed less often while this node is ready.
    */
   async choose(
-    order: KubernetesOrder,
-    last: string | null,
+    spec: KubernetesOrder,
+    previousAddress: string | null,
     isReady: boolean,
     now: number,
   ): Promise<string | null> {
-    const addresses = order.members
+    const addresses = spec.members
       .map(({ address }) => address)
-      .filter((address) => address !== order.self.address)
-    if (order.action === 'initialise' || addresses.length === 0) {
+      .filter((address) => address !== spec.self.address)
+    if (spec.action === 'initialise' || addresses.length === 0) {
       this.#unreachable = []
       return null
     }
-    const current =
-      [this.#current, last].find((address) => address !== null && addresses.includes(address)) ?? null
-    const of = addresses.join()
-    const intervalMs = isReady || this.#unreachable.length === 0 ? TARGET_MS : FAST_PROBE_MS
-    if (this.#asked === null || this.#asked.of !== of || now - this.#asked.at >= intervalMs) {
-      this.#asked = { at: now, of }
-      const asked = await Promise.all(
-        addresses.map(async (address) => ((await this.#probe(address, order.role)) ? [address] : [])),
+
+    const currentAddress =
+      [this.#currentAddress, previousAddress].find(
+        (address) => address !== null && addresses.includes(address),
+      ) ?? null
+
+    const addressesKey = addresses.join()
+    const intervalMs = isReady || this.#unreachable.length === 0 ? TARGET_MS : FAST_PROBE_INTERVAL_MS
+    if (
+      this.#lastProbe === null ||
+      this.#lastProbe.of !== addressesKey ||
+      now - this.#lastProbe.at >= intervalMs
+    ) {
+      this.#lastProbe = { at: now, of: addressesKey }
+      const reachable = await Promise.all(
+        addresses.map(async (address) => ((await this.#probe(address, spec.role)) ? [address] : [])),
       )
-      this.#answering = new Set(asked.flat())
-      this.#unreachable = order.members
-        .filter(({ address }) => !this.answers(address))
-        .map(({ name }) => name)
+      this.#reachableAddresses = new Set(reachable.flat())
+      this.#unreachable = spec.members.filter(({ address }) => !this.answers(address)).map(({ name }) => name)
     }
-    this.#current =
-      current !== null && this.answers(current)
-        ? current
-        : (addresses.find((address) => this.answers(address)) ?? current ?? addresses[0] ?? null)
-    return this.#current
+
+    this.#currentAddress =
+      currentAddress !== null && this.answers(currentAddress)
+        ? currentAddress
+        : (addresses.find((address) => this.answers(address)) ?? currentAddress ?? addresses[0] ?? null)
+    return this.#currentAddress
   }
 }

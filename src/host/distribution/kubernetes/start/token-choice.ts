@@ -5,23 +5,24 @@
 import type { KubernetesOrder } from '../../../../core/plan/orders.ts'
 
 export class TokenChoice {
-  #isOther = false
-  #pair = ''
+  #usesOtherToken = false
+  #tokenPair = ''
 
-  orderWithToken(order: KubernetesOrder): KubernetesOrder {
-    const { role, secret, otherSecret, agentSecret, otherAgentSecret } = order
-    const pair = [role, secret, otherSecret, agentSecret, otherAgentSecret].map(String).join(' ')
-    if (pair !== this.#pair) {
-      this.#pair = pair
-      this.#isOther = false
+  orderWithToken(spec: KubernetesOrder): KubernetesOrder {
+    const { role, secret, otherSecret, agentSecret, otherAgentSecret } = spec
+    const tokenPair = [role, secret, otherSecret, agentSecret, otherAgentSecret].map(String).join(' ')
+    if (tokenPair !== this.#tokenPair) {
+      this.#tokenPair = tokenPair
+      this.#usesOtherToken = false
     }
-    if (!this.#isOther) return order
+
+    if (!this.#usesOtherToken) return spec
     return role === 'server'
-      ? { ...order, secret: otherSecret ?? secret, otherSecret: secret }
-      : { ...order, agentSecret: otherAgentSecret ?? agentSecret, otherAgentSecret: agentSecret }
+      ? { ...spec, secret: otherSecret ?? secret, otherSecret: secret }
+      : { ...spec, agentSecret: otherAgentSecret ?? agentSecret, otherAgentSecret: agentSecret }
   }
 
   switchToken(): void {
-    this.#isOther = !this.#isOther
+    this.#usesOtherToken = !this.#usesOtherToken
   }
 }
