@@ -68,7 +68,7 @@ const REF = 'org.opencontainers.image.ref.name'
 async function apply(
   image: string,
   archive: Uint8Array,
-  { isArriving = true, outages = 0, flags = [] as string[] } = {},
+  { isArriving = true, outages = 0, losesUpload = false, flags = [] as string[] } = {},
 ) {
   const { daemon, socket } = lab()
   const sumOf = (content: Uint8Array) => createHash('sha256').update(content).digest('hex')
@@ -84,12 +84,15 @@ async function apply(
     ready: isArriving ? [sumOf(archive)] : [],
     faults: { [sumOf(archive)]: 'the disk is full' },
   }
+  let lostOrders = 0
   const images = () => ({
     archives: [
       FORMER,
-      ...daemon.orders.flatMap(({ command }) =>
-        command.verb === 'archives' && command.add ? { ...command.add, app: 'shop' } : [],
-      ),
+      ...daemon.orders
+        .slice(lostOrders)
+        .flatMap(({ command }) =>
+          command.verb === 'archives' && command.add ? { ...command.add, app: 'shop' } : [],
+        ),
     ],
     machines: [{ name: 'rack-2', report }],
   })
@@ -100,6 +103,8 @@ async function apply(
     return images()
   }
   daemon.onOrder = () => {
+    if (losesUpload && lostOrders === 0 && daemon.receivedManifests.length > 0)
+      lostOrders = daemon.orders.length
     if (daemon.receivedManifests.length > 0)
       daemon.appsNow = [
         {
@@ -318,6 +323,14 @@ it('`app apply --image --dry-run` sends the request to add the container image t
 
 it('`app apply --image` keeps waiting for the images if the daemon is briefly unavailable', async () => {
   expect(await apply('shop:2', await saved(['shop:2']), { outages: 1 })).toMatchObject({ code: 0 })
+})
+
+it('`app apply --image` fails if its upload was deleted before the manifest arrived', async () => {
+  expect(await apply('shop:2', await saved(['shop:2']), { losesUpload: true })).toMatchObject({
+    code: 1,
+    stdout: '',
+    stderr: expect.stringMatching(/somebody else changed shop.*run the command again/s),
+  })
 })
 
 it('a machine deletes an uploaded image that has left the plan, but no image that a container uses or that muster did not import', async () => {

@@ -117,6 +117,33 @@ describe('on a computer without Helm,', () => {
     expect(daemon.orders).toEqual([])
   })
 
+  it('`muster app remove` changes nothing if it cannot read which objects a chart’s release has', async () => {
+    const { daemon, socket } = lab()
+    const objects = wrapperObjects('till')
+    daemon.appsNow = [{ name: 'till', sha256: sha256Hex('till'), state: 'applied', reason: null, objects }]
+    readRelease.mockRejectedValueOnce(noApiHere('no answer'))
+
+    expect(await run(['app', 'remove', 'till', '--yes', '--socket', socket])).toMatchObject({
+      code: 1,
+      stderr: expect.stringContaining('cannot read the Helm release till'),
+    })
+    expect(daemon.orders).toEqual([])
+  })
+
+  it('`muster app remove` keeps a chart in the plan if it cannot check that Helm has uninstalled it', async () => {
+    const { daemon, socket } = lab()
+    const objects = wrapperObjects('till')
+    daemon.appsNow = [{ name: 'till', sha256: sha256Hex('till'), state: 'applied', reason: null, objects }]
+    readRelease.mockResolvedValueOnce(release).mockRejectedValueOnce(noApiHere('no answer'))
+
+    expect(await run(['app', 'remove', 'till', '--yes', '--socket', socket])).toMatchObject({
+      code: 1,
+      stderr: expect.stringContaining('cannot read the Helm release till'),
+    })
+    expect(daemon.receivedManifests.map(({ text }) => sha256Hex(text))).toEqual([NO_OBJECTS_SHA256])
+    expect(daemon.orders).toHaveLength(1)
+  })
+
   it.for([
     ['has a duplicate key', 'twice', 'a: 1\na: 2'],
     ['is indented with no-break spaces', 'no-break space', 'a:\n\u00a0\u00a0b: 2'],

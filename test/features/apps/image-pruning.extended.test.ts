@@ -1,8 +1,10 @@
 /** Tests when the leader deletes uploaded images and old versions of an app. */
+import { existsSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, it, onTestFinished } from 'vitest'
 import { FakeKubernetes } from '../../../sim/volumes/kubernetes.ts'
-import type { AppArchive } from '../../../src/core/kubernetes/app-archives.ts'
+import { chartManifest } from '../../../src/config/manifest/chart-manifest.ts'
+import { type AppArchive, ARCHIVES_CHARACTERS_MAX } from '../../../src/core/kubernetes/app-archives.ts'
 import { HistoryRecorder } from '../../../src/features/apps/history/recorder.ts'
 import { sha256Hex } from '../../../src/host/base/files/checksum.ts'
 import { putFile, testDirectory } from '../../directories.ts'
@@ -12,8 +14,20 @@ import { serveKubernetes } from '../served-kubernetes.ts'
 
 const imageOf = (version: number): string => `docker.io/library/shop:${version}`
 
-/** Applies versions of the app "shop", each with its own uploaded image, and then makes the server the leader. */
-async function leaderAfter(versions: number, { isDiskLow = false, runningVersion = versions }) {
+/**
+ * Applies versions of the app "shop", each with its own uploaded image, and then makes the server the leader.
+ * `otherImages` pads the list of each upload's images. `lastManifest` replaces the last version's manifest, and null
+ * means that this server lacks its file.
+ */
+async function leaderAfter(
+  versions: number,
+  {
+    isDiskLow = false,
+    runningVersion = versions,
+    otherImages = [] as string[],
+    lastManifest = undefined as string | null | undefined,
+  },
+) {
   const directory = testDirectory()
   const kubernetes = new FakeKubernetes()
   const kubeconfig = await serveKubernetes(kubernetes)
@@ -33,7 +47,9 @@ async function leaderAfter(versions: number, { isDiskLow = false, runningVersion
       about === 'app-images' ? [{ architecture: 'amd64', ready: [], faults: {}, isDiskLow }] : [],
     clock: { now: Date.now, monotonic: () => state.now },
     log: () => undefined,
-    content: { find: async (sha256: string) => join(directory, sha256) },
+    content: {
+      find: async (sha256: string) => (existsSync(join(directory, sha256)) ? join(directory, sha256) : null),
+    },
     driver: {
       plan: () => ({
         era: 'era',
@@ -56,20 +72,22 @@ async function leaderAfter(versions: number, { isDiskLow = false, runningVersion
 
   for (let index = 1; index <= versions; index++) {
     const image = imageOf(index)
-    const manifest = `apiVersion: v1\nkind: Pod\nmetadata: {name: web}\nspec: {containers: [{image: "${image}"}]}\n`
-    putFile(join(directory, sha256Hex(manifest)), manifest)
+    const pod = `apiVersion: v1\nkind: Pod\nmetadata: {name: web}\nspec: {containers: [{image: "${image}"}]}\n`
+    const replacement = index === versions ? lastManifest : undefined
+    const manifest = replacement ?? pod
+    if (replacement !== null) putFile(join(directory, sha256Hex(manifest)), manifest)
     const upload = {
       app: 'shop',
       sha256: sha256Hex(image),
       size: 1,
-      images: [image],
+      images: [image, ...otherImages],
       architectures: ['amd64'],
     }
     Object.assign(state, { index, sha256: sha256Hex(manifest), archives: [...state.archives, upload] })
     await recorder.record()
   }
   Object.assign(state, { isLeader: true, now: 2 * 60_000 })
-  return { recorder, uploads: () => state.archives.flatMap(({ images }) => images) }
+  return { recorder, uploads: () => state.archives.map(({ images }) => images[0] ?? '') }
 }
 
 it('the leader deletes the image of a version that has left the history, but not an older image that a pod runs', async () => {
@@ -83,4 +101,26 @@ it('if a disk is nearly full, the leader deletes an app’s oldest version with 
   const { recorder, uploads } = await leaderAfter(4, { isDiskLow: true })
   await eventually(() => expect(uploads()).toEqual([2, 3, 4].map(imageOf)))
   expect(recorder.problems()).toMatchObject([{ code: 'app.history-trimmed' }])
+})
+
+it('if the list of uploaded images is nearly full, the leader deletes an app’s oldest version with its image', async () => {
+  // Four uploads fill 80% of the list.
+  const length = Math.round(ARCHIVES_CHARACTERS_MAX / 5 / 300)
+  const otherImages = Array.from({ length }, (_, index) => `other:${index}`.padEnd(300, 'x'))
+  const { recorder, uploads } = await leaderAfter(4, { otherImages })
+  await eventually(() => expect(uploads()).toEqual([2, 3, 4].map(imageOf)))
+  expect(recorder.problems()).toMatchObject([{ code: 'app.history-trimmed' }])
+})
+
+it.for([
+  ['this server does not have the app’s manifest', null],
+  [
+    'Helm has not deployed the app’s chart',
+    chartManifest('shop', 'shop', { source: { chart: 'shop', version: '1.0.0' }, values: [] }),
+  ],
+] as const)('all uploads of an app count as needed while %s', async ([, lastManifest]) => {
+  const { recorder } = await leaderAfter(7, { runningVersion: 6, lastManifest })
+  expect(await recorder.needed()).toEqual(
+    new Set([1, 2, 3, 4, 5, 6, 7].map((version) => sha256Hex(imageOf(version)))),
+  )
 })

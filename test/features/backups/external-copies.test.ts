@@ -1,4 +1,4 @@
-import { mkdirSync, rmSync } from 'node:fs'
+import { mkdirSync, readdirSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, it } from 'vitest'
 import { backupProblems } from '../../../src/features/backups/backup-problems.ts'
@@ -109,4 +109,16 @@ it('a new backup counts as copied even if an expired backup cannot be deleted fr
 
   await externalCopies.put(CLUSTER, backups[1] ?? expect.fail())
   expect([await copiedNames(), problems()]).toEqual([['a', 'b'], []])
+})
+
+it('a copy that its folder does not list counts as neither stored nor verified', async () => {
+  const directory = testDirectory()
+  const { path, ...backup } = await backupIn(testDirectory(), 'a')
+  // A folder does not list a file whose name differs from the name in its header.
+  const renamed = { ...backup, about: { ...backup.about, name: 'b' } }
+
+  await expect(new BackupFolder('usb', directory, false).put(renamed, path)).rejects.toThrow(
+    'does not list the stored copy',
+  )
+  expect(readdirSync(directory)).toEqual(['b.backup'])
 })

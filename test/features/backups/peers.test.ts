@@ -8,6 +8,7 @@ import { BackupPeer, serveBackups } from '../../../src/features/backups/peers.ts
 import { SYSTEM_CLOCK } from '../../../src/host/base/clock.ts'
 import { SerialQueue } from '../../../src/host/base/serial-queue.ts'
 import { ByteRateLimit } from '../../../src/host/downloads/byte-rate-limit.ts'
+import { serveFiles, wholeFile } from '../../../src/host/downloads/serve-files.ts'
 import type { Streams } from '../../../src/host/net/p2p/streams/streams.ts'
 import { testDirectory } from '../../directories.ts'
 import { makePeers } from '../../host/net/p2p/peers.ts'
@@ -76,13 +77,10 @@ describe('over peer RPC, a server', { timeout: 60_000 }, () => {
   })
 })
 
-it('a server keeps nothing of another server’s damaged backup, and copies that backup from a third server', async () => {
-  const made = await backupIn(testDirectory())
-  writeFileSync(join(directory, 'first.backup'), Buffer.concat([readFileSync(made.path), Buffer.from('x')]))
-  const [local, third] = [
-    new BackupFolder('here', testDirectory(), true),
-    new BackupFolder('rack-3', testDirectory(), true),
-  ]
+/** Creates a server without backups, whose peers are `server` and the folder `third`. */
+function copyingServer() {
+  const local = new BackupFolder('here', testDirectory(), true)
+  const third = new BackupFolder('rack-3', testDirectory(), true)
   const work = testDirectory()
   const self = { id: 'self' }
   const options = {
@@ -93,6 +91,13 @@ it('a server keeps nothing of another server’s damaged backup, and copies that
   }
   const places = { local, work, jobs: new SerialQueue(), peersOf: () => [server, third] }
   const copies = new PeerCopies(options as never, places as never, {} as never, new AbortController().signal)
+  return { local, third, work, copies }
+}
+
+it('a server keeps nothing of another server’s damaged backup, and copies that backup from a third server', async () => {
+  const made = await backupIn(testDirectory())
+  writeFileSync(join(directory, 'first.backup'), Buffer.concat([readFileSync(made.path), Buffer.from('x')]))
+  const { local, third, work, copies } = copyingServer()
 
   await copies.catchUp()
   expect([await local.list(), readdirSync(work)]).toEqual([[], []])
@@ -101,4 +106,52 @@ it('a server keeps nothing of another server’s damaged backup, and copies that
   await third.put(made, made.path)
   await copies.catchUp()
   expect([(await local.verify('first')).id, copies.lacking.size]).toEqual([made.id, 0])
+})
+
+it('a server keeps nothing of a valid backup that is not the one that the other server has listed', async () => {
+  const [listed, other] = [await backupIn(testDirectory()), await backupIn(testDirectory())]
+  copyFileSync(listed.path, join(directory, 'first.backup'))
+  const list = server.list.bind(server)
+  server.list = () => list().finally(() => copyFileSync(other.path, join(directory, 'first.backup')))
+  const { local, work, copies } = copyingServer()
+
+  await copies.catchUp()
+  expect([await local.list(), readdirSync(work)]).toEqual([[], []])
+  expect(copies.lacking.get('first')?.message).toContain('rack-1 sent a different backup')
+})
+
+it('a server stores no more bytes than another server has announced', async () => {
+  const peers = makePeers()
+  onTestFinished(() => peers.end())
+  const sender = await peers.start()
+  const receiver = await peers.start({ peers: [sender.address] })
+  await expect.poll(() => receiver.network.connected()).toContain(sender.id)
+  // The first two reads of the size are for the announcement, and the later ones for the transfer.
+  let sizeReads = 0
+  const given = {
+    ...wholeFile(new Uint8Array(1_000), 0),
+    get bytes() {
+      sizeReads += 1
+      return sizeReads <= 2 ? 10 : 1_000
+    },
+  }
+  await serveFiles(sender.network.streams, {
+    protocol: '/muster/backups/2',
+    pace: new ByteRateLimit(null),
+    mayHave: () => true,
+    onBreach: () => undefined,
+    fileStatus: async () => ({
+      given,
+      wants: false,
+      asks: false,
+      follows: false,
+      failed: false,
+      wrong: null,
+    }),
+  })
+
+  const peer = new BackupPeer(sender.id, 'rack-2', receiver.network.streams, SYSTEM_CLOCK)
+  const copy = join(testDirectory(), 'copy')
+  await expect(peer.fetch('first', copy)).rejects.toThrow('sends more than it announced')
+  expect(readFileSync(copy).length).toBeLessThanOrEqual(10)
 })

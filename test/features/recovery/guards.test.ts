@@ -1,11 +1,16 @@
 /** Tests when disaster recovery refuses to replace a cluster's datastore. */
 import { mkdirSync } from 'node:fs'
 import { join } from 'node:path'
-import { describe, expect, it } from 'vitest'
+import { describe, expect, it, onTestFinished, vi } from 'vitest'
+import { CLUSTER } from '../../../sim/engine/defaults.ts'
 import type { BackupListing, ListedBackup } from '../../../src/features/backups/list-backups.ts'
+import { RECOVERY_ROUTES } from '../../../src/features/recovery/api.ts'
+import { recoveryFeature } from '../../../src/features/recovery/feature.ts'
 import { newestOfLostCluster } from '../../../src/features/recovery/lost-cluster.ts'
 import { NotRecovered } from '../../../src/features/recovery/not-recovered.ts'
 import { prepareRecovery } from '../../../src/features/recovery/prepare.ts'
+import { FILES_OF_MACHINE } from '../../../src/host/api/remote-access.ts'
+import { SYSTEM_CLOCK } from '../../../src/host/base/clock.ts'
 import { testDirectory } from '../../directories.ts'
 
 const DAY = 86_400_000
@@ -117,5 +122,70 @@ describe('disaster recovery opens no backup', () => {
 
     const backups = [backup('ours', 0, { restoredFrom: 'lost-1' }), backup('lost', 1)]
     expect(await prepare(contextOf(), { backups }, directory)).toEqual({ preview: null, missing })
+  })
+})
+
+describe('the preview of a recovery', () => {
+  /** Serves the recovery of a new cluster without a shared address, from a backup that has `address`. */
+  function serveRecovery(address: string) {
+    const settings = { ...CLUSTER, address }
+    const openWithImages = vi.fn(async () => ({
+      ...backup('lost', 1),
+      setup: { settings, configured: settings, archives: [] },
+      lostImages: [],
+      other: {},
+    }))
+    const context = {
+      ...(contextOf() as object),
+      clock: SYSTEM_CLOCK,
+      settings: () => CLUSTER,
+      config: {
+        stateDirectory: testDirectory(),
+        backups: { isDrill: false, folder: null },
+        settings: { cluster: CLUSTER },
+        omittedKeys: ['address'],
+      },
+    }
+    const backups = { list: async () => listingOf({}), bucket: () => null, openWithImages }
+    const feature = recoveryFeature(
+      context as never,
+      backups as never,
+      { webhook: {}, heartbeat: {} } as never,
+    )
+    onTestFinished(() => void feature.stop?.())
+
+    const { method, path } = RECOVERY_ROUTES.prepareRecovery
+    const route =
+      feature.routes?.find((each) => each.method === method && each.path === path) ?? expect.fail()
+    const prepare = async (from: string, isLocal: boolean) =>
+      await route.handle(
+        { from, token: null, keepsSettings: false } as never,
+        new AbortController().signal,
+        isLocal,
+        null,
+      )
+    return { prepare, openWithImages }
+  }
+
+  it.for([
+    ['is this server’s own', '127.0.0.1', 'it is this server’s own address'],
+    ['is in none of this server’s LANs', '127.0.0.9', 'it is not in this server’s network'],
+  ] as const)('leaves out a shared address that %s', { tags: ['iproute2'] }, async ([, address, why]) => {
+    const answer = await serveRecovery(address).prepare('lost-1', false)
+    expect(answer).toMatchObject({
+      ok: true,
+      missing: [{ what: `the setting address (${address})`, why: expect.stringContaining(why) }],
+    })
+    expect(answer).not.toHaveProperty('preview.wanted.address')
+  })
+
+  it('opens a file on the server only for a local caller', async () => {
+    const { prepare, openWithImages } = serveRecovery('127.0.0.1')
+    const file = join(testDirectory(), 'lost.backup')
+    expect(await prepare(file, false)).toMatchObject({ ok: false, message: FILES_OF_MACHINE.message })
+    expect(openWithImages).not.toHaveBeenCalled()
+
+    expect(await prepare(file, true)).toMatchObject({ ok: true })
+    expect(openWithImages).toHaveBeenCalledWith(file, null)
   })
 })

@@ -10,6 +10,7 @@ import { type RolloutResource, resourceSchema } from '../../../src/features/roll
 import {
   DEFINITION,
   DEFINITIONS_PATH,
+  REVISION_KEY,
   ROLLOUTS_PATH,
 } from '../../../src/features/rollout-resource/resource-definition.ts'
 import { SYSTEM_CLOCK } from '../../../src/host/base/clock.ts'
@@ -158,6 +159,24 @@ describe('the Rollout controller', () => {
       by: { who: 'Kubernetes, Rollout os (2)' },
     })
     expect(lines.filter((line) => !line.startsWith('rollouts.ordered'))).toEqual([])
+  })
+
+  it.for([
+    ['replaces the CRD of an older release', '0', DEFINITION.metadata.annotations],
+    ['keeps the CRD of a newer release', '9999', null],
+  ] as const)('%s', async ([, revision, replaced], test) => {
+    await using api = await ApiServerFake.start()
+    const annotations = { [REVISION_KEY]: revision }
+    await api.request('POST', DEFINITIONS_PATH, {
+      ...DEFINITION,
+      metadata: { ...DEFINITION.metadata, annotations },
+    })
+
+    serverOf(new Cluster(), api, 'a', test)
+    await create(api, 'os')
+    await untilPhase(api, 'os', 'Running')
+    const { text } = await api.request('GET', `${DEFINITIONS_PATH}/${DEFINITION.metadata.name}`)
+    expect(JSON.parse(text).metadata.annotations).toEqual(replaced ?? annotations)
   })
 
   it('refuses an OS image that has already failed in this cluster, until spec.resume is incremented', async (test) => {

@@ -188,6 +188,30 @@ describe('a cluster shutdown', () => {
     expect(at(0).disk?.remarks.backup).toBe('no backup was complete in time')
   })
 
+  it('reports a failed datastore backup, and powers off the servers without waiting', async () => {
+    cluster()
+    for (const each of machines) each.backUp = () => Promise.reject(new Error('the disk is full'))
+    expect(await shutDown(at(1))).toMatchObject({
+      stage: 'off',
+      remarks: { backup: 'no backup: the disk is full' },
+    })
+    await expect.poll(isAllOff).toBe(true)
+  })
+
+  it('stops waiting for the apps after 40% of the shutdown timeout, and still backs up and powers off', async () => {
+    cluster('k3s')
+    const last = shutDown(at(0))
+    await expect.poll(() => happened.filter((each) => each === 'apps').length).toBeGreaterThan(1)
+    expect(new Set(happened)).toEqual(new Set(['apps']))
+
+    pass(0.4 * TIMEOUT_MS)
+    expect((await last)?.remarks).toEqual({
+      apps: 'not all apps stopped in time: the rest stop with their machines',
+      backup: 'the backup is shop-12-today',
+    })
+    await expect.poll(isAllOff).toBe(true)
+  })
+
   it('switches to the timeout of a second shutdown request if that timeout is shorter', async () => {
     cluster()
     await untilBackupHangs()

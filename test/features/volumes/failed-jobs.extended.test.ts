@@ -282,6 +282,52 @@ it.for([
   expect(world.snapshots).toHaveLength(1)
 })
 
+it('a volume keeps its earlier backup as the newest if its machine reports a backup without uploading it', async () => {
+  const { world, servers, order } = await startCluster()
+  const before = defined(world.record?.backup)
+  for (const { tools } of servers) {
+    tools.lend = async (repository, { signal }, job) => ({
+      given: await job(repository, signal),
+      snapshot: null,
+    })
+  }
+
+  await order({ kind: 'save' })
+  expect(world.record).toMatchObject({
+    backup: before,
+    outcome: { ok: false, message: expect.stringContaining('d did not upload a backup') },
+  })
+})
+
+describe('a requested backup of a claim whose backups are disabled', () => {
+  const disable = ({ setMetadata }: Cluster): void =>
+    setMetadata(`persistentvolumeclaims/${CLAIM.split('/')[1]}`, { annotations: { [HOW]: 'none' } })
+
+  it('is refused', async () => {
+    const cluster = await startCluster()
+    disable(cluster)
+    expect(await cluster.order({ kind: 'save' })).toContain('backups are disabled')
+    expect(cluster.world.snapshots).toHaveLength(1)
+  })
+
+  it('fails if they are disabled just after the request', async () => {
+    const cluster = await startCluster()
+    const { api } = cluster.server
+    const { request } = api
+    api.request = (method, path, body) => {
+      if (method === 'PATCH') disable(cluster)
+      return request(method, path, body)
+    }
+
+    await cluster.order({ kind: 'save' })
+    expect(cluster.world.record?.outcome).toMatchObject({
+      ok: false,
+      message: expect.stringContaining('disables its backups'),
+    })
+    expect(cluster.world.snapshots).toHaveLength(1)
+  })
+})
+
 it('the bucket does not count as up to date if the server’s own repository has lost the newest backup', async () => {
   const { world, servers, during } = await startCluster()
   world.repositories.delete('a')

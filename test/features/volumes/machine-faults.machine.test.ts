@@ -324,3 +324,16 @@ it('a repository whose creation was interrupted is not used, and is created agai
   expect(await listSnapshots(await store.findOrCreate('key', 'shop/new', PACE), PACE)).toEqual([])
   expect(await store.claims('key')).toEqual(['shop/new', 'shop/till'])
 })
+
+it('a machine with a restic older than 0.14 neither saves a volume nor begins its restore', async () => {
+  await using rig = await createRig(SMALL)
+  replaceProgram(
+    rig,
+    'restic',
+    'if [ "$1" = version ]; then echo "restic 0.13.1 compiled"; else real "$@"; fi',
+  )
+
+  await expect(rig.save()).rejects.toThrow('restic 0.13 is too old')
+  await expect(rig.machine.handlers.clear({ path: rig.path, bytes: 0 }, signal)).rejects.toThrow('is too old')
+  expect(await listSnapshots(rig.repository, PACE)).toEqual([])
+})

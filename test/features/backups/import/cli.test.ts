@@ -52,3 +52,9 @@ it('importing from k3s never overwrites a file', async () => {
   expect((await run(['snapshot', 'import', file, ...places])).stderr).toContain('already exists')
   expect(readFileSync(file, 'utf8')).toBe('an earlier import')
 })
+
+it('importing from k3s refuses a k3s that muster already manages', async () => {
+  const marker = { version: 1, genesis: 'a'.repeat(64), epoch: 1 }
+  putFile(join(lab().directory, 'k3s/server/muster.json'), JSON.stringify(marker))
+  expect(await importError('server/db/state.db')).toMatch(/already managed by muster\n.*muster snapshot save/)
+})

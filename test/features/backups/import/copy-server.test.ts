@@ -50,6 +50,13 @@ describe('copying an existing k3s server’s data for an import into muster', ()
     expect(readFileSync(at('copy/db/state.db-wal'), 'utf8')).toBe('ssd/k3s.db-wal')
   })
 
+  it('fails if the copy contains a symlink, through which k3s could write to the original', async () => {
+    const at = disk([...KEYS, 'server/db/state.db'], { 'copy/db/etcd': 'server/db' })
+    await expect(copyServer(at('server'), at('copy'), true)).rejects.toThrow(
+      'contains the symbolic link etcd',
+    )
+  })
+
   it('fails with a hint if a symlink points to an unmounted disk', async () => {
     const at = disk([...KEYS, 'server/db/etcd/member/snap/db'], { 'server/db/etcd/member/wal': 'unmounted' })
     await expect(copyServer(at('server'), at('copy'), false)).rejects.toMatchObject({
