@@ -15,7 +15,7 @@ export const failoverMutants: readonly Mutant[] = [
     seedKind: 'failover',
     name: 'failover: the leader needs no other witness',
     file,
-    from: " && voteOutcome(jointConfigOf(state), agreeing) === 'won'",
+    from: " && voteOutcome(jointConfigOf(state), agreeingVoters) === 'won'",
     to: '',
   },
   {
@@ -37,8 +37,8 @@ export const failoverMutants: readonly Mutant[] = [
     seedKind: 'failover',
     name: 'failover: most machines are marked as failed at once',
     file,
-    from: '2 * answering.length < counted.length',
-    to: 'answering.length === 0',
+    from: '2 * respondingMembers.length < countedMembers.length',
+    to: 'respondingMembers.length === 0',
   },
   {
     seedKind: 'failover',
@@ -59,7 +59,7 @@ export const failoverMutants: readonly Mutant[] = [
     seedKind: 'failover',
     name: 'failover: the configured delay is ignored',
     file,
-    from: 'since + Math.max(waitMs(state), peerTimeoutMs(state, id))',
+    from: 'since + Math.max(failoverDelayMs(state), peerTimeoutMs(state, id))',
     to: 'since + peerTimeoutMs(state, id)',
   },
   {

@@ -12,7 +12,7 @@ export const k3sMutants: readonly Mutant[] = [
   {
     name: 'rollout: a permit ignores the health of other servers',
     file: 'locks/permits.ts',
-    from: '  return !isTakenDown || certified === null || mayGoDown(state, certified.plan, act)\n',
+    from: '  return !isTakenDown || committed === null || mayGoDown(state, committed.plan, lock)\n',
     to: '  return true\n',
     also: {
       file: 'locks/reboot-preview.ts',
@@ -95,8 +95,8 @@ export const k3sMutants: readonly Mutant[] = [
     to: '  if (target === null || rollout === null || node.length > 0) return target\n',
     also: {
       file: 'datastore/distribution.ts',
-      from: '  return revisionsInUse(plan).find(({ revision }) => revision === started) ?? revisionFor(plan, state.id)\n',
-      to: '  return started === -1 ? null : revisionFor(plan, state.id)\n',
+      from: 'revisionsInUse(plan).find(({ revision }) => revision === startedRevision) ?? revisionFor(plan, state.id)',
+      to: 'startedRevision === -1 ? null : revisionFor(plan, state.id)',
     },
   },
   {

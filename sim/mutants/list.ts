@@ -26,14 +26,14 @@ export const mutants: readonly Mutant[] = [
   {
     name: 'bootstrap: a promise is not persisted',
     file: 'bootstrap/bootstrap.ts',
-    from: '  persist(step, { founding: { ...state.durable.founding, term: promised, candidate } })\n',
+    from: '  persist(step, { founding: { ...state.durable.founding, term: promisedTerm, candidate } })\n',
     to: '',
   },
   {
     name: 'bootstrap: a second candidate is promised the same term',
     file: 'bootstrap/bootstrap.ts',
-    from: 'const repeated = message.term === founding.term && founding.candidate === from',
-    to: 'const repeated = message.term === founding.term',
+    from: 'const isRetransmission = message.term === persisted.term && persisted.candidate === from',
+    to: 'const isRetransmission = message.term === persisted.term',
   },
   {
     seedKind: 'racks',
@@ -66,8 +66,8 @@ export const mutants: readonly Mutant[] = [
   {
     name: 'bootstrap: a candidate ignores what was accepted',
     file: 'bootstrap/bootstrap.ts',
-    from: '  const highest = highestAccepted(promises)\n  const adopted',
-    to: '  const highest = highestAccepted([])\n  const adopted',
+    from: '  const highestProposal = highestAccepted(promises)\n  const adopted',
+    to: '  const highestProposal = highestAccepted([])\n  const adopted',
   },
   {
     name: 'bootstrap: acceptors check nothing',
@@ -91,7 +91,7 @@ export const mutants: readonly Mutant[] = [
   {
     name: 'bootstrap: a value is accepted after a higher promise',
     file: 'bootstrap/bootstrap.ts',
-    from: 'if (message.term < founding.term || promisedToAnother) {',
+    from: 'if (message.term < persisted.term || promisedToAnother) {',
     to: 'if (promisedToAnother) {',
   },
   {
@@ -104,8 +104,8 @@ export const mutants: readonly Mutant[] = [
     name: 'bootstrap: a promise forgets what was accepted',
     schedule: 'bootstrap-a-candidate-ignores-what-was-accepted',
     file: 'bootstrap/bootstrap.ts',
-    from: '      accepted === null || last === undefined\n',
-    to: '      true || accepted === null || last === undefined\n',
+    from: '      accepted === null || lastLayer === undefined\n',
+    to: '      true || accepted === null || lastLayer === undefined\n',
   },
   {
     name: 'bootstrap: an acceptance is not persisted',
@@ -116,13 +116,13 @@ export const mutants: readonly Mutant[] = [
   {
     name: 'bootstrap: nodes form a second cluster despite a known genesis',
     file: 'bootstrap/refusal.ts',
-    from: 'if (!(isFormed || isOrphan) || !isPresent(state, known, now)) continue',
+    from: 'if (!(isFormed || isOrphan) || !isPresent(state, knownRecord, now)) continue',
     to: 'continue',
   },
   {
     name: 'bootstrap: a candidate may campaign without a rate limit',
     file: 'bootstrap/candidates.ts',
-    from: '  if (last !== undefined && now < last.at + pauseMs) return false\n',
+    from: '  if (previous !== undefined && now < previous.at + pauseMs) return false\n',
     to: '',
   },
   {
@@ -174,15 +174,15 @@ export const mutants: readonly Mutant[] = [
     name: 'replication: a new leader drops its uncommitted entry',
     schedule: 'replication-a-vote-goes-to-a-candidate-with-an-older-log',
     file: 'consensus/replication.ts',
-    from: '  const causes: Cause[] = [...(voting.accepted?.causes ?? [])]\n  let plan = voting.accepted?.plan ?? certified.plan',
-    to: '  const causes: Cause[] = []\n  let plan = certified.plan',
+    from: '  const loggedChanges: Cause[] = [...(voting.accepted?.causes ?? [])]\n  let plan = voting.accepted?.plan ?? committed.plan',
+    to: '  const loggedChanges: Cause[] = []\n  let plan = committed.plan',
   },
   {
     name: 'replication: a new leader reuses a log index that it signed',
     schedule: 'replication-a-vote-goes-to-a-candidate-with-an-older-log',
     file: 'consensus/replication.ts',
-    from: 'Math.max(certified.index, voting.accepted?.index ?? 0, leadership.withdrawnIndex) + 1',
-    to: 'certified.index + 1',
+    from: 'Math.max(committed.index, voting.accepted?.index ?? 0, leadership.withdrawnIndex) + 1',
+    to: 'committed.index + 1',
   },
   {
     name: 'replication: a minority counts as a quorum',
@@ -194,26 +194,26 @@ export const mutants: readonly Mutant[] = [
     name: 'replication: a new term keeps the old vote',
     schedule: 'replication-two-votes-in-a-term',
     file: 'consensus/roles.ts',
-    from: 'persist(step, { voting: { ...state.durable.voting, term: entered, vote: null } })',
-    to: 'persist(step, { voting: { ...state.durable.voting, term: entered } })',
+    from: 'persist(step, { voting: { ...state.durable.voting, term: newTerm, vote: null } })',
+    to: 'persist(step, { voting: { ...state.durable.voting, term: newTerm } })',
   },
   {
     name: 'replication: a new term is not persisted',
     file: 'consensus/roles.ts',
-    from: '  persist(step, { voting: { ...state.durable.voting, term: entered, vote: null } })\n',
-    to: '  state.durable = { ...state.durable, voting: { ...state.durable.voting, term: entered, vote: null } }\n',
+    from: '  persist(step, { voting: { ...state.durable.voting, term: newTerm, vote: null } })\n',
+    to: '  state.durable = { ...state.durable, voting: { ...state.durable.voting, term: newTerm, vote: null } }\n',
   },
   {
     name: 'replication: a leader of an old term is followed',
     file: 'consensus/terms.ts',
-    from: '  if (claimed < own) {\n',
-    to: "  if (message.kind !== 'poll' && message.kind !== 'poll.answer') return true\n  if (claimed < own) {\n",
+    from: '  if (claimedTerm < localTerm) {\n',
+    to: "  if (message.kind !== 'poll' && message.kind !== 'poll.answer') return true\n  if (claimedTerm < localTerm) {\n",
     also: { from: 'return message.term >= leaderTerm &&', to: 'return' },
   },
   {
     name: 'replication: an older certified plan replaces a newer one',
     file: 'consensus/plan-sync.ts',
-    from: '  if (certified.index < own.index) return\n',
+    from: '  if (committed.index < localPlan.index) return\n',
     to: '',
   },
   {
@@ -231,13 +231,13 @@ export const mutants: readonly Mutant[] = [
   {
     name: 'replication: a vote counts for any term',
     file: 'consensus/terms.ts',
-    from: 'message.granted) return claimed === own',
+    from: 'message.granted) return claimedTerm === localTerm',
     to: 'message.granted) return true',
   },
   {
     name: 'replication: the leader counts signatures of another entry',
     file: 'consensus/replication.ts',
-    from: '  if (message.term !== entry.term || message.index !== entry.index) return\n  const { signature }',
+    from: '  if (message.term !== entry.term || message.index !== entry.index) return\n\n  const { signature }',
     to: '  const { signature }',
     also: { from: '!crypto.verify(from, entryStatement(step, entry), signature)', to: 'false' },
   },
@@ -281,8 +281,8 @@ export const mutants: readonly Mutant[] = [
     to: '',
     also: {
       file: 'membership/admission.ts',
-      from: '  if (memberOf(plan, from) !== undefined) {\n    const certified',
-      to: '  if (memberOf(plan, from) !== undefined && state.links.size === 0) {\n    const certified',
+      from: '  if (memberOf(plan, from) !== undefined) {\n    const committed',
+      to: '  if (memberOf(plan, from) !== undefined && state.links.size === 0) {\n    const committed',
     },
   },
   {
@@ -296,14 +296,14 @@ export const mutants: readonly Mutant[] = [
   {
     name: 'locks: no permit is needed',
     file: 'datastore/distribution.ts',
-    from: 'if (act === null || !isPermitted(state)) return',
-    to: 'if (act === null) return',
+    from: 'if (lock === null || !isPermitted(state)) return',
+    to: 'if (lock === null) return',
   },
   {
     name: 'locks: one permit is enough',
     file: 'locks/permits.ts',
-    from: "if (acts.asking === null || voteOutcome(simpleConfig(plan.voters), acts.asking.signers) !== 'won')\n    return false",
-    to: 'if (acts.asking === null || acts.asking.signers.size === 0) return false',
+    from: "voteOutcome(simpleConfig(plan.voters), lockState.asking.signers) !== 'won'",
+    to: 'lockState.asking.signers.size === 0',
   },
   {
     name: 'distribution: a dead holder keeps its lock',
@@ -314,7 +314,7 @@ export const mutants: readonly Mutant[] = [
   {
     name: 'distribution: a server that needs an operator keeps the lock',
     file: 'consensus/heartbeats.ts',
-    from: 'isAlive(state, id, now) && !hasStaleFacts(state, id)',
+    from: 'isAlive(state, id, now) && !hasStaleStatus(state, id)',
     to: 'isAlive(state, id, now)',
   },
   {
@@ -349,13 +349,13 @@ export const mutants: readonly Mutant[] = [
   {
     name: 'certified: receiving a plan drops a newer signed entry',
     file: 'consensus/plan-sync.ts',
-    from: '  if (accepted === null || before === null || !isAfter(accepted, certified)) return null\n',
-    to: '  if (accepted !== null || before !== null || !isAfter(certified, certified)) return null\n',
+    from: '  if (accepted === null || previous === null || !isAfter(accepted, committed)) return null\n',
+    to: '  if (accepted !== null || previous !== null || !isAfter(committed, committed)) return null\n',
   },
   {
     name: 'recall: an intact disk is mistaken for an old copy',
     file: 'consensus/recall.ts',
-    from: '|| !isAfter(certified, remembered(state).last)) return\n',
+    from: '|| !isAfter(committed, positionAtStartup(state).last))\n    return\n',
     to: ') return\n',
   },
   {
@@ -367,7 +367,7 @@ export const mutants: readonly Mutant[] = [
   {
     name: 'recall: unreachable voters block the check forever',
     file: 'consensus/recall.ts',
-    from: 'isComplete || now >= recall.until || state.blocked !== null',
+    from: 'isComplete || now >= diskCheck.until || state.blocked !== null',
     to: 'isComplete || state.blocked !== null',
   },
   {
@@ -384,10 +384,10 @@ export const mutants: readonly Mutant[] = [
   {
     name: 'plans: a patch is applied without checking its base',
     file: 'consensus/plan-sync.ts',
-    from: 'if (patch.base === planHashOf(step.crypto, own.plan)) {',
-    to: 'if (patch.baseIndex <= own.index) {',
+    from: 'if (patch.base === planHashOf(step.crypto, localPlan.plan)) {',
+    to: 'if (patch.baseIndex <= localPlan.index) {',
     also: {
-      from: 'if (!verifyCertifiedPlan(crypto, root, certified)) {',
+      from: 'if (!verifyCertifiedPlan(crypto, root, committed)) {',
       to: 'if (false) {',
     },
   },

@@ -30,8 +30,8 @@ export const manifestMutants: readonly Mutant[] = [
     name: 'manifests: a new version is applied before all servers have the plan',
     schedule: 'manifests-a-new-version-skips-the-handover-delay',
     file: 'consensus/heartbeats.ts',
-    from: 'return Math.min(own, ...others',
-    to: 'return Math.max(-1, ...others',
+    from: 'return Math.min(localIndex, ...otherVoters',
+    to: 'return Math.max(-1, ...otherVoters',
   },
   {
     seedKind: 'manifests',

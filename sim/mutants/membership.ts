@@ -11,8 +11,8 @@ export const membershipMutants: readonly Mutant[] = [
   {
     name: 'membership: a lock is broken after the datastore removed the member',
     file: 'membership/server-replacement.ts',
-    from: '  if (first === undefined) return null\n  const [node, since] = first\n',
-    to: '  if (first === undefined || plan.acts >= 0) return null\n  const [node, since] = first\n',
+    from: '  if (firstEntry === undefined) return null\n  const [node, since] = firstEntry\n',
+    to: '  if (firstEntry === undefined || plan.acts >= 0) return null\n  const [node, since] = firstEntry\n',
   },
   {
     name: 'replication: a future second voter does not report its term',
@@ -23,7 +23,7 @@ export const membershipMutants: readonly Mutant[] = [
   {
     name: 'heartbeats: a delayed view replaces a newer one',
     file: 'consensus/heartbeats.ts',
-    from: '  if (isSameTerm && told.version < heartbeats.view.version) return\n',
+    from: '  if (isSameTerm && leaderView.version < heartbeats.view.version) return\n',
     to: '',
   },
   {
@@ -49,18 +49,18 @@ export const membershipMutants: readonly Mutant[] = [
   {
     name: 'membership: a server is removed without a quorum check',
     file: 'membership/server-replacement.ts',
-    from: '  const few = isLeader(state) ? lackOfVoters(state, plan, id, now) : null\n',
-    to: '  const few = lackOfVoters(state, plan, id, now)\n  if (now >= 0) return null\n',
+    from: '  const raftShortfall = isLeader(state) ? lackOfVoters(state, plan, id, now) : null\n',
+    to: '  const raftShortfall = lackOfVoters(state, plan, id, now)\n  if (now >= 0) return null\n',
     also: {
       file: 'consensus/replication.ts',
-      from: 'losesQuorum(step, plan, changed)',
+      from: 'losesQuorum(step, plan, nextPlan)',
       to: 'false',
     },
   },
   {
     name: 'membership: a queued change is not rechecked before it is proposed',
     file: 'consensus/replication.ts',
-    from: 'losesQuorum(step, plan, changed)',
+    from: 'losesQuorum(step, plan, nextPlan)',
     to: 'false',
   },
   {
@@ -84,15 +84,15 @@ export const membershipMutants: readonly Mutant[] = [
     name: 'membership: dead servers are never replaced',
     schedule: 'membership-downtime-is-not-reset-when-a-server-returns',
     file: 'membership/server-replacement.ts',
-    from: '>= replaceAfterMs && !isCountedOn',
-    to: '>= replaceAfterMs * 1e6 && !isCountedOn',
+    from: '>= replaceAfterMs && !isHealthyInEtcd',
+    to: '>= replaceAfterMs * 1e6 && !isHealthyInEtcd',
   },
   {
     name: 'membership: nobody is promoted',
     schedule: 'membership-downtime-is-not-reset-when-a-server-returns',
     file: 'membership/server-replacement.ts',
-    from: '  return count < target(plan) && spares >=',
-    to: '  return count < 0 && spares >=',
+    from: '  return count < desiredServerCount(plan) && spareCount >=',
+    to: '  return count < 0 && spareCount >=',
   },
   {
     name: 'membership: a spare is promoted that nobody approved',
@@ -114,9 +114,9 @@ export const membershipMutants: readonly Mutant[] = [
   {
     name: 'membership: a leader outside the datastore keeps the lead',
     file: 'membership/server-replacement.ts',
-    from: '  if (act.node === state.id || (isMember(act.node) && !isMember(state.id) && successor !== null)) {',
-    to: '  if (act.node === state.id) {',
-    also: { from: '  if (handsOverRemoval(step, plan, act, removal)) return\n', to: '' },
+    from: 'lock.node === state.id ||\n    (isDatastoreMember(lock.node) && !isDatastoreMember(state.id) && successor !== null)',
+    to: 'lock.node === state.id',
+    also: { from: '  if (handOverStalledRemoval(step, plan, lock, removal)) return\n', to: '' },
   },
   {
     name: 'commands: the claimed origin is not verified',
@@ -150,8 +150,8 @@ export const membershipMutants: readonly Mutant[] = [
     to: 'const isAdmissionOpen = plan.members.length > 0',
     also: {
       file: 'membership/admission.ts',
-      from: "if (plan.settings.admission === 'approve' && !isBack) answer('pending')",
-      to: "if (plan.members.length === 0) answer('pending')",
+      from: "plan.settings.admission === 'approve' && !isReturning",
+      to: 'plan.members.length === 0',
     },
   },
   {
@@ -164,8 +164,8 @@ export const membershipMutants: readonly Mutant[] = [
   {
     name: 'membership: admissions delay the replacement of a server',
     file: 'membership/server-replacement.ts',
-    from: "line?.cause === 'readmitted'",
-    to: "line?.cause.endsWith('admitted') === true",
+    from: "entry?.cause === 'readmitted'",
+    to: "entry?.cause.endsWith('admitted') === true",
   },
   {
     name: 'departed: the address of a removed node is reused',
@@ -183,12 +183,12 @@ export const membershipMutants: readonly Mutant[] = [
   {
     name: 'departed: removed nodes are not notified',
     file: 'membership/departure.ts',
-    from: "  send(step, to, { kind: 'plan.share', certified })\n",
+    from: "  send(step, to, { kind: 'plan.share', certified: committed })\n",
     to: '',
     also: {
       file: 'consensus/replication.ts',
-      from: '  const others = [...members].filter((id) => !voters.includes(id))\n',
-      to: '  const others = [...members].filter((id) => !voters.includes(id) && !certified.plan.departed.some((left) => left.id === id))\n',
+      from: '  const agents = [...members].filter((id) => !voters.includes(id))\n',
+      to: '  const agents = [...members].filter((id) => !voters.includes(id) && !committed.plan.departed.some((left) => left.id === id))\n',
     },
   },
 ]

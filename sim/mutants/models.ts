@@ -26,8 +26,8 @@ export const modelMutants: readonly Mutant[] = [
   {
     name: 'voters: an index that was withdrawn is used again',
     file: 'consensus/replication.ts',
-    from: 'Math.max(certified.index, voting.accepted?.index ?? 0, leadership.withdrawnIndex) + 1',
-    to: 'Math.max(certified.index, voting.accepted?.index ?? 0) + 1',
+    from: 'Math.max(committed.index, voting.accepted?.index ?? 0, leadership.withdrawnIndex) + 1',
+    to: 'Math.max(committed.index, voting.accepted?.index ?? 0) + 1',
   },
   {
     name: 'voters: a new voter signs without adopting the leader’s term',

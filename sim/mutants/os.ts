@@ -81,7 +81,7 @@ export const osMutants: readonly Mutant[] = [
     seedKind: 'slots',
     name: 'os: a permit ignores the health of other servers',
     file: 'locks/permits.ts',
-    from: '  if (!facts.healthy) return false\n',
+    from: '  if (!observed.healthy) return false\n',
     to: '  if (id !== node) return true\n',
     also: {
       file: 'locks/reboot-preview.ts',
@@ -105,8 +105,8 @@ export const osMutants: readonly Mutant[] = [
     seedKind: 'slots',
     name: 'decline: a server goes down after releasing the lock',
     file: 'locks/permits.ts',
-    from: '  declined?.era === era && declined.attempt === attempt\n',
-    to: '  declined?.era === era && declined.attempt < 0 && attempt > 0\n',
+    from: 'declined?.era === generationId && declined.attempt === lockId',
+    to: 'declined?.era === generationId && declined.attempt < 0 && lockId > 0',
     also: { file: 'rollouts/decline.ts', from: '    lockState.asking = null\n', to: '' },
   },
   {

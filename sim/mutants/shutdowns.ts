@@ -13,14 +13,14 @@ export const shutdownMutants: readonly Mutant[] = [
     seedKind: 'shutdowns',
     name: 'shutdown: an expired request is accepted',
     file: 'shutdown/order.ts',
-    from: ' || now >= order.until',
+    from: ' || now >= request.until',
     to: '',
   },
   {
     seedKind: 'shutdowns',
     name: 'shutdown: a request for a different boot is accepted',
     file: 'shutdown/order.ts',
-    from: 'order.boot !== boot || ',
+    from: 'request.boot !== boot || ',
     to: '',
   },
   {
@@ -41,7 +41,7 @@ export const shutdownMutants: readonly Mutant[] = [
     seedKind: 'shutdowns',
     name: 'shutdown: the earlier deadline of a second request is ignored',
     file: 'shutdown/order.ts',
-    from: 'news.length > 0 && order.until < record.until',
+    from: 'newIds.length > 0 && request.until < record.until',
     to: 'false',
   },
   {

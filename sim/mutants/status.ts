@@ -6,8 +6,8 @@ export const statusMutants: readonly Mutant[] = [
     name: 'status: a dead leader is shown as the leader of a new term',
     schedule: 'replication-two-votes-in-a-term',
     file: 'consensus/election.ts',
-    from: '  loseLeader(step)\n  becomeLeaderless(step, proven)\n',
-    to: '  Object.assign(replication, { leaderTerm: proven })\n',
+    from: '  loseLeader(step)\n  becomeLeaderless(step, provenTerm)\n',
+    to: '  Object.assign(replication, { leaderTerm: provenTerm })\n',
   },
   {
     name: 'status: ready without the mesh',
@@ -66,7 +66,7 @@ export const statusMutants: readonly Mutant[] = [
     name: 'status: an unreachable node never times out',
     schedule: 'address-an-unreachable-holder-keeps-the-address',
     file: 'consensus/heartbeats.ts',
-    from: 'return now - heard < peerTimeoutMs(state, id) ||',
-    to: 'return heard >= 0 ||',
+    from: 'return now - lastSeenAt < peerTimeoutMs(state, id) ||',
+    to: 'return lastSeenAt >= 0 ||',
   },
 ]

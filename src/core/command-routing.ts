@@ -63,18 +63,19 @@ export const startCommands = (): CommandState => ({
 
 // --- on the node that receives the command ----------------------------------------------------------------
 
-export function takeCommand(step: Step, given: CommandEvent): void {
-  const refused = sendCommand(step, given)
-  if (refused !== null) answerHere(step, given.request, refused)
+export function takeCommand(step: Step, event: CommandEvent): void {
+  const refusal = queueCommand(step, event)
+  if (refusal !== null) answerLocally(step, event.request, refusal)
 }
 
 /** Queues a command for the leader. Returns the rejection, or null if the command was queued. */
-function sendCommand(step: Step, given: CommandEvent): CommandAnswer | null {
+function queueCommand(step: Step, event: CommandEvent): CommandAnswer | null {
   const { state } = step
   const { commands } = state
-  const { request, operator, basis } = given
-  const certified = certifiedOf(state)
-  if (certified === null) {
+  const { request, operator, basis } = event
+  const committed = certifiedOf(state)
+
+  if (committed === null) {
     return no('this node is not in a cluster yet', '`muster status` shows what the node is waiting for')
   }
   if (commands.waiting.size >= COMMANDS_MAX) {
@@ -85,27 +86,31 @@ function sendCommand(step: Step, given: CommandEvent): CommandAnswer | null {
   if (state.blocked !== null && (operator === null || state.blocked.code === 'boot.recovery')) {
     return no(state.blocked.message, state.blocked.hint)
   }
+
   // Host names in a signed command are not resolved, because any change would invalidate the signature.
-  const command = operator === null ? resolveHostNames(state, certified.plan, given.command) : given.command
-  const index = operator?.index ?? given.once?.index ?? certified.index
+  const command = operator === null ? resolveHostNames(state, committed.plan, event.command) : event.command
+  const index = operator?.index ?? event.once?.index ?? committed.index
   commands.given += 1
-  const number = idStatement(state, certified.plan, given, index)
+  const idData = idStatement(state, committed.plan, event, index)
+
   const ordered: OrderedCommand = {
-    id: step.crypto.hash(number),
+    id: step.crypto.hash(idData),
     command,
     origin: state.id,
     index,
-    who: redactedText(given.who).slice(0, 64),
-    why: historyReason(command, given),
+    who: redactedText(event.who).slice(0, 64),
+    why: historyReason(command, event),
     operator,
   }
-  const unauthorized = authorityError(step.crypto, certified.plan, ordered)
-  if (unauthorized !== null) return no(unauthorized.message, unauthorized.hint)
-  const tooNew = levelError(state, certified.plan, command)
-  if (tooNew !== null) return tooNew
+
+  const authError = authorityError(step.crypto, committed.plan, ordered)
+  if (authError !== null) return no(authError.message, authError.hint)
+  const levelFailure = levelError(state, committed.plan, command)
+  if (levelFailure !== null) return levelFailure
   if (commands.waiting.has(ordered.id)) {
     return no('the same command is already under way', 'wait for that command to finish')
   }
+
   const until = after(step, COMMAND_WAIT_MS)
   commands.waiting.set(ordered.id, { request, ordered, basis, until, askAt: step.now, asked: null })
   log(step, 'info', 'command.given', { verb: command.verb, who: ordered.who })
@@ -118,86 +123,104 @@ function sendCommand(step: Step, given: CommandEvent): CommandAnswer | null {
  */
 function levelError(state: NodeState, plan: Plan, command: Command): CommandAnswer | null {
   if (command.verb === 'raise') return olderMembersError(state, plan, command.level)
-  const found = levelRefusal(plan, levelOfCommand(command))
-  return found && no(found.refused, found.hint)
+  const refusal = levelRefusal(plan, levelOfCommand(command))
+  return refusal && no(refusal.refused, refusal.hint)
 }
 
 /** How many characters of a `muster run --all` command go into the cluster history, leaving room for the --why text. */
-const COMMAND_SHOWN = 160
+const HISTORY_COMMAND_LENGTH_MAX = 160
 
-const shortened = (text: string): string =>
-  text.length <= COMMAND_SHOWN ? text : `${text.slice(0, COMMAND_SHOWN - 1)}…`
+const truncateCommand = (text: string): string =>
+  text.length <= HISTORY_COMMAND_LENGTH_MAX ? text : `${text.slice(0, HISTORY_COMMAND_LENGTH_MAX - 1)}…`
 
 export const manifestAction = (name: string, isSet: boolean): string => `${isSet ? 'set' : 'removed'} ${name}`
 
-function historyReason(command: Command, given: CommandEvent): string | null {
-  const why = given.why === null ? null : redactedText(given.why)
-  const listsSettings = given.listsSettings ?? listsSettingsInOldReason(why)
-  const unlisted = command.verb === 'config' && !listsSettings ? Object.keys(command.settings) : []
-  const content: string[] = []
-  if (unlisted.length > 0) content.push(`changed: ${unlisted.join(', ')}`)
-  if (command.verb === 'run-all') content.push(shortened(shownCommand(command.words)))
-  if (command.verb === 'manifest') content.push(manifestAction(command.name, command.file !== null))
-  if (why !== null) content.push(why)
-  return content.length === 0 ? null : content.join('; ').slice(0, 256)
+function historyReason(command: Command, event: CommandEvent): string | null {
+  const reason = event.why === null ? null : redactedText(event.why)
+  const listsSettings = event.listsSettings ?? listsSettingsInOldReason(reason)
+
+  const unlistedSettings = command.verb === 'config' && !listsSettings ? Object.keys(command.settings) : []
+  const parts: string[] = []
+  if (unlistedSettings.length > 0) parts.push(`changed: ${unlistedSettings.join(', ')}`)
+  if (command.verb === 'run-all') parts.push(truncateCommand(shownCommand(command.words)))
+  if (command.verb === 'manifest') parts.push(manifestAction(command.name, command.file !== null))
+  if (reason !== null) parts.push(reason)
+
+  return parts.length === 0 ? null : parts.join('; ').slice(0, 256)
 }
 
 /** Returns the data that is hashed into a command's ID. Retries with the same idempotency key get the same ID. */
 function idStatement(
   { id, session, commands }: NodeState,
-  { era }: Plan,
+  { era: generationId }: Plan,
   { command, operator, once }: CommandEvent,
   index: number,
 ): Statement {
-  if (operator !== null) return commandStatement(era, command, index)
-  if (once !== undefined) return statement('command once', era, once.name, index)
+  if (operator !== null) return commandStatement(generationId, command, index)
+  if (once !== undefined) return statement('command once', generationId, once.name, index)
   return statement('command number', id, session, commands.given)
 }
 
 export function tickCommands(step: Step): void {
   const { state, now } = step
-  for (const [id, waiting] of state.commands.waiting) {
-    if (now >= waiting.until) timeOut(step, id, waiting)
-    else forwardToLeader(step, waiting)
+  for (const [id, pendingCommand] of state.commands.waiting) {
+    if (now >= pendingCommand.until) timeOutCommand(step, id, pendingCommand)
+    else forwardToLeader(step, pendingCommand)
   }
   if (state.proposals.size > 0) answerProposals(step)
 }
 
-function forwardToLeader(step: Step, waiting: PendingCommand): void {
+function forwardToLeader(step: Step, pendingCommand: PendingCommand): void {
   const { state, now } = step
   const { leader, role } = state.replication
-  const isNewLeader = leader !== null && leader !== waiting.asked
-  if (now < waiting.askAt && !isNewLeader) return
-  waiting.askAt = after(step, COMMAND_RETRY_MS)
+  const isNewLeader = leader !== null && leader !== pendingCommand.asked
+  if (now < pendingCommand.askAt && !isNewLeader) return
+
+  pendingCommand.askAt = after(step, COMMAND_RETRY_MS)
+
   // If no leader is known, a server waits for the election, but an agent sends the command to each server in turn.
   if (leader === null) state.commands.askNext += 1
-  const to = leader ?? (role === 'idle' ? connectedServer(state, state.commands.askNext) : undefined)
-  const era = planOf(state)?.era
-  if (to === undefined || era === undefined) return
-  waiting.asked = to
-  const { ordered, basis } = waiting
-  if (to === state.id) execute(step, to, ordered, basis)
-  else send(step, to, { kind: 'command', era, ordered, ...(basis && { basis }) })
+  const recipient = leader ?? (role === 'idle' ? connectedServer(state, state.commands.askNext) : undefined)
+  const generationId = planOf(state)?.era
+  if (recipient === undefined || generationId === undefined) return
+
+  pendingCommand.asked = recipient
+  const { ordered, basis } = pendingCommand
+  if (recipient === state.id) executeCommand(step, recipient, ordered, basis)
+  else send(step, recipient, { kind: 'command', era: generationId, ordered, ...(basis && { basis }) })
 }
 
-function timeOut(step: Step, id: Digest, waiting: PendingCommand): void {
+function timeOutCommand(step: Step, id: Digest, pendingCommand: PendingCommand): void {
   step.state.commands.waiting.delete(id)
-  answerHere(step, waiting.request, waiting.asked === null ? NO_LEADER : LEADER_TIMEOUT)
+  answerLocally(step, pendingCommand.request, pendingCommand.asked === null ? NO_LEADER : LEADER_TIMEOUT)
 }
 
 export function handleCommandAnswer(step: Step, from: NodeId, message: MessageOf<'command.answer'>): void {
   const { state } = step
   const plan = planOf(state)
-  const waiting = state.commands.waiting.get(message.id)
+  const pendingCommand = state.commands.waiting.get(message.id)
   // Accept the answer only from the server to which the command was sent.
-  if (plan === null || waiting === undefined || waiting.asked !== from || message.era !== plan.era) return
+  if (
+    plan === null ||
+    pendingCommand === undefined ||
+    pendingCommand.asked !== from ||
+    message.era !== plan.era
+  )
+    return
+
   state.commands.waiting.delete(message.id)
   const { ok, message: text, hint, later, outdated } = message
-  answerHere(step, waiting.request, { ok, message: text, hint, later, ...(outdated && { outdated }) })
+  answerLocally(step, pendingCommand.request, {
+    ok,
+    message: text,
+    hint,
+    later,
+    ...(outdated && { outdated }),
+  })
 }
 
-function answerHere(step: Step, request: string, content: CommandAnswer): void {
-  step.effects.push({ kind: 'answer', request, ...content })
+function answerLocally(step: Step, request: string, commandAnswer: CommandAnswer): void {
+  step.effects.push({ kind: 'answer', request, ...commandAnswer })
 }
 
 // --- handling operator commands on the leader ------------------------------------------------------------
@@ -207,87 +230,108 @@ export function handleCommand(step: Step, from: NodeId, message: MessageOf<'comm
   const plan = planOf(state)
   const { ordered } = message
   if (plan === null || message.era !== plan.era || !isLeader(state)) return
+
   if (ordered.operator === null && (ordered.origin !== from || !isServer(plan, from))) {
     refuse(step, from, 'command', 'the command was neither run on a server nor signed by an operator')
     return
   }
-  execute(step, from, ordered, message.basis)
+  executeCommand(step, from, ordered, message.basis)
 }
 
 /** Handles the leave request of an agent that is being reset, like an operator's `muster node remove`. */
 export function handleLeave(step: Step, from: NodeId, message: MessageOf<'leave'>): void {
   const { state, crypto } = step
-  const certified = certifiedOf(state)
-  if (certified === null || message.era !== certified.plan.era || !isLeader(state)) return
-  const member = memberOf(certified.plan, from)
+  const committed = certifiedOf(state)
+  if (committed === null || message.era !== committed.plan.era || !isLeader(state)) return
+
+  const member = memberOf(committed.plan, from)
   if (member?.role !== 'agent') return
+
   const id = crypto.hash(statement('leave', message.era, from))
   const command = { verb: 'remove', node: from } as const
   const who = `muster reset on ${member.name}`.slice(0, 64)
-  execute(step, state.id, {
+  executeCommand(step, state.id, {
     id,
     command,
     origin: state.id,
-    index: certified.index,
+    index: committed.index,
     who,
     why: null,
     operator: null,
   })
 }
 
-function execute(step: Step, to: NodeId, ordered: OrderedCommand, basis?: Basis): void {
+/** Validates a command on the leader and proposes it, or answers at once if it is invalid or already applied. */
+function executeCommand(step: Step, replyTo: NodeId, ordered: OrderedCommand, basis?: Basis): void {
   const { state } = step
   const { proposals } = state
-  const certified = certifiedOf(state)
-  if (certified === null) return
-  const { plan } = certified
-  const known = proposals.get(ordered.id)
-  if (known !== undefined) {
-    known.to = to
+  const committed = certifiedOf(state)
+  if (committed === null) return
+
+  const { plan } = committed
+  const existingProposal = proposals.get(ordered.id)
+  if (existingProposal !== undefined) {
+    existingProposal.to = replyTo
     return
   }
+
   if (plan.commands.some(({ id }) => id === ordered.id)) {
-    answer(step, to, ordered.id, yes('this command was already carried out'))
+    sendAnswer(step, replyTo, ordered.id, yes('this command was already carried out'))
     return
   }
+
   if (isTooEarly(step, plan, ordered.command)) return
   // Do not raise the format level while a change is pending, because that change may admit a node that is too old.
   if (ordered.command.verb === 'raise' && isProposed(state, () => true)) return
+
   const resolved =
     basisError(plan, basis) ??
     renameRefusal(plan, ordered.command) ??
     commandTargets(state, plan, ordered.command)
   if ('ok' in resolved) {
-    answer(step, to, ordered.id, resolved)
+    sendAnswer(step, replyTo, ordered.id, resolved)
     return
   }
-  const untimely = liveStateError(step, plan, ordered.command, resolved.targets)
-  if (untimely !== null) {
-    answer(step, to, ordered.id, untimely)
+
+  const liveError = liveStateError(step, plan, ordered.command, resolved.targets)
+  if (liveError !== null) {
+    sendAnswer(step, replyTo, ordered.id, liveError)
     return
   }
-  const what = causeOf(step, plan, ordered, resolved)
-  const immediate = refusalNow(step, certified, what) ?? dryRunAnswer(step, plan, ordered.command)
-  if (immediate !== null) {
-    answer(step, to, ordered.id, immediate)
+
+  const planChange = buildCommandChange(step, plan, ordered, resolved)
+  const immediateAnswer =
+    trialRefusal(step, committed, planChange) ?? dryRunAnswer(step, plan, ordered.command)
+  if (immediateAnswer !== null) {
+    sendAnswer(step, replyTo, ordered.id, immediateAnswer)
     return
   }
-  const [first] = resolved.targets
-  const far = ordered.command.verb === 'promote' && first !== undefined ? latencyText(state, plan, first) : ''
-  const done = `${doneText(plan, ordered.command, what)}${far}`
-  proposals.set(ordered.id, { what, basis, done, to, term: state.replication.leaderTerm })
-  propose(step, what)
+
+  const [firstTarget] = resolved.targets
+  const latencyWarning =
+    ordered.command.verb === 'promote' && firstTarget !== undefined
+      ? latencyText(state, plan, firstTarget)
+      : ''
+  const successText = `${doneText(plan, ordered.command, planChange)}${latencyWarning}`
+  proposals.set(ordered.id, {
+    what: planChange,
+    basis,
+    done: successText,
+    to: replyTo,
+    term: state.replication.leaderTerm,
+  })
+  propose(step, planChange)
 }
 
 /** Adds the values that only the leader can supply, so that every voter computes the same plan from the command. */
-function causeOf(
+function buildCommandChange(
   step: Step,
   plan: Plan,
   ordered: OrderedCommand,
   resolved: Pick<CommandCause, 'targets' | 'records'>,
 ): CommandCause {
   const { verb } = ordered.command
-  const cause: CommandCause = {
+  const baseChange: CommandCause = {
     kind: 'command',
     ordered,
     ...resolved,
@@ -295,23 +339,26 @@ function causeOf(
     rotated: [],
     before: null,
   }
-  if (verb === 'rollout') return { ...cause, ...shownRollout(step, plan, ordered.command) }
-  if (verb === 'config') return { ...cause, manifestsAtOnce: true }
-  if (verb === 'upgrade') return { ...cause, before: servingVersions(step, plan)[0] ?? null }
+
+  if (verb === 'rollout') return { ...baseChange, ...displayedRollout(step, plan, ordered.command) }
+  if (verb === 'config') return { ...baseChange, manifestsAtOnce: true }
+  if (verb === 'upgrade') return { ...baseChange, before: servingVersions(step, plan)[0] ?? null }
   if (verb === 'rotate') {
-    return { ...cause, rotated: rotatedSecrets(step, plan) ?? [], ...absentMembers(step, plan) }
+    return { ...baseChange, rotated: rotatedSecrets(step, plan) ?? [], ...absentMembers(step, plan) }
   }
+
   const member = plan.members.find(({ id }) => id === resolved.targets[0])
   if (verb === 'promote' && member !== undefined) {
-    return { ...cause, sealed: sealServerSecret(step, plan, member) }
+    return { ...baseChange, sealed: sealServerSecret(step, plan, member) }
   }
-  return cause
+  return baseChange
 }
 
-/** Makes an abort apply to the rollout that the status shows, if that is not the deferred command. */
-function shownRollout(step: Step, plan: Plan, command: Command): Pick<CommandCause, 'shown'> {
+/** Makes an abort apply to the rollout that the status displays, unless that rollout is the deferred command. */
+function displayedRollout(step: Step, plan: Plan, command: Command): Pick<CommandCause, 'shown'> {
   const isBareAbort = command.verb === 'rollout' && command.to === 'abort' && command.kind === undefined
   if (!isBareAbort || !isDeferred(plan, 'command')) return {}
+
   const { rollout } = rolloutsOf(step, plan)
   if (rollout === null || rollout.command !== undefined) return {}
   return { shown: rollout.kind === 'os' ? 'image' : 'settings' }
@@ -334,11 +381,19 @@ function dryRunAnswer(step: Step, plan: Plan, command: Command): CommandAnswer |
   return yes('the cluster would accept the command')
 }
 
-function refusalNow(step: Step, certified: CertifiedPlan, what: CommandCause): CommandAnswer | null {
+/** Applies the command to the committed plan on trial. Returns the refusal, or null if the command would succeed. */
+function trialRefusal(step: Step, committed: CertifiedPlan, planChange: CommandCause): CommandAnswer | null {
   const { state, crypto } = step
-  const { plan } = certified
-  const index = Math.max(certified.index + 1, firstIndexForCommand(plan))
-  const result = change(crypto, plan, { what, by: state.id, term: state.durable.voting.term, index, at: 0 })
+  const { plan } = committed
+  const index = Math.max(committed.index + 1, firstIndexForCommand(plan))
+
+  const result = change(crypto, plan, {
+    what: planChange,
+    by: state.id,
+    term: state.durable.voting.term,
+    index,
+    at: 0,
+  })
   if (result === null) {
     return no(
       'the command cannot be applied in the cluster’s current state',
@@ -354,22 +409,23 @@ function refusalNow(step: Step, certified: CertifiedPlan, what: CommandCause): C
  */
 function answerProposals(step: Step): void {
   const { state } = step
-  const certified = certifiedOf(state)
-  if (certified === null) return
-  for (const [id, { what, basis, done, to, term }] of state.proposals) {
-    if (certified.plan.commands.some((known) => known.id === id)) {
+  const committed = certifiedOf(state)
+  if (committed === null) return
+
+  for (const [id, { what: planChange, basis, done: successText, to: replyTo, term }] of state.proposals) {
+    if (committed.plan.commands.some((applied) => applied.id === id)) {
       state.proposals.delete(id)
-      answer(step, to, id, yes(done))
+      sendAnswer(step, replyTo, id, yes(successText))
     } else if (!isLeader(state) || state.replication.leaderTerm !== term) {
       state.proposals.delete(id)
     } else if (!isProposed(state, (queued) => queued.kind === 'command' && queued.ordered.id === id)) {
       state.proposals.delete(id)
-      const refused = basisError(certified.plan, basis) ?? refusalNow(step, certified, what)
-      answer(
+      const refusal = basisError(committed.plan, basis) ?? trialRefusal(step, committed, planChange)
+      sendAnswer(
         step,
-        to,
+        replyTo,
         id,
-        refused ??
+        refusal ??
           no(
             'the command was not applied, because a concurrent change was committed first',
             'check `muster status`, then repeat the command',
@@ -380,17 +436,19 @@ function answerProposals(step: Step): void {
   }
 }
 
-function answer(step: Step, to: NodeId, id: Digest, content: CommandAnswer): void {
+function sendAnswer(step: Step, replyTo: NodeId, id: Digest, commandAnswer: CommandAnswer): void {
   const { state } = step
-  if (to !== state.id) {
-    const era = planOf(state)?.era
-    if (era !== undefined) send(step, to, { kind: 'command.answer', era, id, ...content })
+  if (replyTo !== state.id) {
+    const generationId = planOf(state)?.era
+    if (generationId !== undefined)
+      send(step, replyTo, { kind: 'command.answer', era: generationId, id, ...commandAnswer })
     return
   }
-  const waiting = state.commands.waiting.get(id)
-  if (waiting === undefined) return
+
+  const pendingCommand = state.commands.waiting.get(id)
+  if (pendingCommand === undefined) return
   state.commands.waiting.delete(id)
-  answerHere(step, waiting.request, content)
+  answerLocally(step, pendingCommand.request, commandAnswer)
 }
 
 /** Whether a command must wait because checking it needs status reports that this new leader has not received yet. */
@@ -403,12 +461,13 @@ const isTooEarly = ({ state, now }: Step, plan: Plan, { verb }: Command): boolea
 /** Refuses to promote an agent that is about to be renamed, because a node cannot be renamed once it is a server. */
 function renameRefusal(plan: Plan, command: Command): CommandAnswer | null {
   if (command.verb !== 'promote') return null
+
   for (const { id, name } of plan.members) {
-    const next = pendingName(plan, id)
-    if (next !== null && ([name, next].includes(command.node) || id.startsWith(command.node))) {
+    const newName = pendingName(plan, id)
+    if (newName !== null && ([name, newName].includes(command.node) || id.startsWith(command.node))) {
       return no(
-        `${name} is about to be renamed to ${next}, and cannot be promoted until then`,
-        `another node still uses the name ${next}. Repeat the command when that node has left the cluster and \`kubectl get nodes\` no longer lists it`,
+        `${name} is about to be renamed to ${newName}, and cannot be promoted until then`,
+        `another node still uses the name ${newName}. Repeat the command when that node has left the cluster and \`kubectl get nodes\` no longer lists it`,
         true,
       )
     }
@@ -463,6 +522,7 @@ function upgradeErrorNow(
 ): CommandAnswer | null {
   const mismatch = imageArchitectureError(state, plan, target)
   if (mismatch !== null) return no(mismatch.message, mismatch.hint)
+
   if (plan.members.some(({ id }) => factsOf(state, id)?.os != null)) return null
   return no(
     'no machine in this cluster has A/B slots to upgrade',
@@ -477,8 +537,10 @@ function configError(
 ): CommandAnswer | null {
   const { k3s } = command.settings
   if (k3s == null) return null
-  const invalid = settingsError(step, plan, k3s)
-  if (invalid !== null) return no(invalid.message, invalid.hint)
+
+  const settingsFailure = settingsError(step, plan, k3s)
+  if (settingsFailure !== null) return no(settingsFailure.message, settingsFailure.hint)
+
   if (command.allowDowngrade === true) return null
   const downgrade = downgradeError(step, plan, k3s)
   return downgrade === null ? null : no(downgrade.message, downgrade.hint)
@@ -489,9 +551,10 @@ function rollbackErrorNow(
   plan: Plan,
   command: Extract<Command, { verb: 'rollout' }>,
 ): CommandAnswer | null {
-  const older = olderSlotsError(step.state, plan)
-  if (older !== null) return older
+  const slotsError = olderSlotsError(step.state, plan)
+  if (slotsError !== null) return slotsError
   if (command.keepDatastore === true) return null
+
   const error = command.restoreSnapshot ? restoreErrorNow(step, plan) : rollbackError(step, plan)
   return error === null ? null : no(error.message, error.hint)
 }
@@ -505,6 +568,7 @@ export function removalErrorNow(
 ): CommandAnswer | null {
   const name = nameOf(plan, id)
   const isVoter = plan.voters.includes(id)
+
   if (isVoter && isGenerationFull(state)) return no(GENERATION_FULL.message, GENERATION_FULL.hint)
   // A revoked server can no longer sign. With two servers, the remaining one could never commit the removal.
   if (verb === 'revoke' && isVoter && plan.voters.length === 2) {
@@ -513,8 +577,10 @@ export function removalErrorNow(
       `first run \`muster node demote ${name}\`; if that server is permanently lost, run \`muster recover\``,
     )
   }
+
   const isUnderWay = plan.act?.kind === 'remove' && plan.act.node === id
   if (isUnderWay || !isCounted(plan, id)) return null
+
   const obstacle = removalObstacle(state, plan, id, now)
   if (obstacle === null) return null
   return no(
@@ -526,6 +592,7 @@ export function removalErrorNow(
 
 function promotionErrorNow({ state, now }: Step, plan: Plan, id: NodeId): CommandAnswer | null {
   if (isGenerationFull(state)) return no(GENERATION_FULL.message, GENERATION_FULL.hint)
+
   const error = promotionError(state, plan, now)
   if (error !== null) {
     return no(
@@ -534,12 +601,14 @@ function promotionErrorNow({ state, now }: Step, plan: Plan, id: NodeId): Comman
       plan.act !== null,
     )
   }
+
   if (recordOf(state, id)?.claim.serverPreference === 'never') {
     return no(
       `${nameOf(plan, id)} is configured never to be a server`,
       'change `role` in that machine’s configuration first',
     )
   }
+
   if (memberOf(plan, id)?.role !== 'agent' || isCaughtUp(state, id, now)) return null
   return no(
     `${nameOf(plan, id)} is not ready, or has not received the latest cluster state yet`,
@@ -559,6 +628,7 @@ function rotationError({ state }: Step, plan: Plan): CommandAnswer | null {
       )
     }
   }
+
   return null
 }
 

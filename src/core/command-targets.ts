@@ -46,42 +46,44 @@ const nodeArguments = (command: Command): string[] => {
 
 /** Replaces host names in a command with node IDs, because the plan does not store host names. */
 export function resolveHostNames(state: NodeState, plan: Plan, command: Command): Command {
-  const idFor = (word: string): string => {
-    if (candidates(state, plan, word).length > 0) return word
-    const found = [byHostName(state, plan, word), byIdSuffix(state, plan, word)].find(
+  const resolveArg = (arg: string): string => {
+    if (matchingNodes(state, plan, arg).length > 0) return arg
+
+    const matches = [findByHostName(state, plan, arg), findByIdSuffix(state, plan, arg)].find(
       ({ length }) => length > 0,
     )
     // `revoke` also accepts former members, because a removed machine may later turn out to be stolen.
-    const left = command.verb === 'revoke' ? formerMembers(plan, word) : []
-    const [id, ...others] = found ?? left
-    return id === undefined || others.length > 0 ? word : id
+    const formerIds = command.verb === 'revoke' ? formerMembers(plan, arg) : []
+
+    const [id, ...otherIds] = matches ?? formerIds
+    return id === undefined || otherIds.length > 0 ? arg : id
   }
 
-  if ('node' in command) return { ...command, node: idFor(command.node) }
+  if ('node' in command) return { ...command, node: resolveArg(command.node) }
   return command.verb === 'replace'
-    ? { ...command, old: idFor(command.old), new: idFor(command.new) }
+    ? { ...command, old: resolveArg(command.old), new: resolveArg(command.new) }
     : command
 }
 
-const byHostName = (state: NodeState, plan: Plan, word: string): NodeId[] =>
+const findByHostName = (state: NodeState, plan: Plan, arg: string): NodeId[] =>
   plan.members
     .map(({ id }) => id)
-    .filter((id) => state.gossip.records.get(id)?.signed.record.claim.name === word)
+    .filter((id) => state.gossip.records.get(id)?.signed.record.claim.name === arg)
 
 /** The minimum length of a node ID suffix. The abbreviated IDs in status and history output are longer. */
-const ID_SUFFIX_MIN = 6
+const ID_SUFFIX_LENGTH_MIN = 6
 
 /** Finds nodes by ID suffix. Accepts the leading `…` that status and history print. */
-function byIdSuffix(state: NodeState, plan: Plan, word: string): NodeId[] {
-  const end = word.startsWith('…') ? word.slice(1) : word
+function findByIdSuffix(state: NodeState, plan: Plan, arg: string): NodeId[] {
+  const suffix = arg.startsWith('…') ? arg.slice(1) : arg
   const ids = [...plan.members, ...plan.departed].map(({ id }) => id)
-  return end.length < ID_SUFFIX_MIN
+  return suffix.length < ID_SUFFIX_LENGTH_MIN
     ? []
-    : [...new Set([...ids, ...state.gossip.records.keys()])].filter((id) => id.endsWith(end))
+    : [...new Set([...ids, ...state.gossip.records.keys()])].filter((id) => id.endsWith(suffix))
 }
 
-const formerMembers = (plan: Plan, word: string): NodeId[] =>
-  plan.departed.filter(({ name }) => name === word).map(({ id }) => id)
+const formerMembers = (plan: Plan, arg: string): NodeId[] =>
+  plan.departed.filter(({ name }) => name === arg).map(({ id }) => id)
 
 export function commandTargets(
   state: NodeState,
@@ -89,20 +91,22 @@ export function commandTargets(
   command: Command,
 ): CommandTargets | CommandAnswer {
   const resolved: CommandTargets = { targets: [], records: [] }
-  for (const word of nodeArguments(command)) {
-    const found = candidates(state, plan, word)
-    const [id] = found
-    if (id === undefined) return no(`no node is called ${word}`, suggestion(state, plan, word))
-    if (found.length > 1) {
+  for (const arg of nodeArguments(command)) {
+    const matches = matchingNodes(state, plan, arg)
+    const [id] = matches
+    if (id === undefined) return no(`no node is called ${arg}`, unknownNodeHint(state, plan, arg))
+    if (matches.length > 1) {
       return no(
-        `${word} is ambiguous: it could mean the node ${found.join(' or ')}`,
+        `${arg} is ambiguous: it could mean the node ${matches.join(' or ')}`,
         'use a longer prefix of the node ID',
       )
     }
+
     resolved.targets.push(id)
     const nonMember = memberOf(plan, id) === undefined ? state.gossip.records.get(id)?.signed : undefined
     if (nonMember !== undefined) resolved.records.push(nonMember)
   }
+
   return resolved
 }
 
@@ -112,38 +116,44 @@ export function targetsOf(state: NodeState, command: Command): NodeId[] {
   return resolved !== null && 'targets' in resolved ? resolved.targets : []
 }
 
-const SUGGESTED_MAX = 5
+const SUGGESTED_NAMES_MAX = 5
 
-function suggestion(state: NodeState, plan: Plan, word: string): string {
-  const left = formerMembers(plan, word)
-  if (left.length > 0) {
-    return `that node has left the cluster; if it was stolen, run ${left.map((id) => `\`muster node revoke ${id}\``).join(' or ')}`
+function unknownNodeHint(state: NodeState, plan: Plan, arg: string): string {
+  const formerIds = formerMembers(plan, arg)
+  if (formerIds.length > 0) {
+    return `that node has left the cluster; if it was stolen, run ${formerIds.map((id) => `\`muster node revoke ${id}\``).join(' or ')}`
   }
-  const same = new Set(byHostName(state, plan, word))
-  const stem = word.replace(/-?[0-9]*$/, '')
 
-  const isAlike = (name: string): boolean =>
-    name.startsWith(`${word}-`) || (stem !== '' && name.startsWith(stem))
+  const hostNameMatches = new Set(findByHostName(state, plan, arg))
+  const stem = arg.replace(/-?[0-9]*$/, '')
 
-  const certain = plan.members.filter(({ id, name }) => same.has(id) || name.startsWith(`${word}-`))
-  const names = (certain.length > 0 ? certain : plan.members.filter(({ name }) => isAlike(name)))
+  const isSimilar = (name: string): boolean =>
+    name.startsWith(`${arg}-`) || (stem !== '' && name.startsWith(stem))
+
+  const exactMatches = plan.members.filter(
+    ({ id, name }) => hostNameMatches.has(id) || name.startsWith(`${arg}-`),
+  )
+  const names = (exactMatches.length > 0 ? exactMatches : plan.members.filter(({ name }) => isSimilar(name)))
     .map(({ name }) => name)
     .sort(compareText)
-    .slice(0, SUGGESTED_MAX)
-  const list = 'see `muster node list` for names and IDs'
-  return names.length === 0 ? list : `did you mean ${names.join(' or ')}? ${list}`
+    .slice(0, SUGGESTED_NAMES_MAX)
+
+  const listHint = 'see `muster node list` for names and IDs'
+  return names.length === 0 ? listHint : `did you mean ${names.join(' or ')}? ${listHint}`
 }
 
-function candidates(state: NodeState, plan: Plan, word: string): NodeId[] {
-  const member = plan.members.find(({ name }) => name === word)
+function matchingNodes(state: NodeState, plan: Plan, arg: string): NodeId[] {
+  const member = plan.members.find(({ name }) => name === arg)
   if (member !== undefined) return [member.id]
+
   const nonMembers = sortedBy(state.gossip.records.values(), ({ signed }) => signed.record.id)
     .map(({ signed }) => signed.record)
     .filter(({ id, genesis }) => memberOf(plan, id) === undefined && genesis === state.genesisId)
-  const named = nonMembers.filter(
-    ({ id, claim }) => claim.name === word && departedOf(plan, id) === undefined,
+  const nameMatches = nonMembers.filter(
+    ({ id, claim }) => claim.name === arg && departedOf(plan, id) === undefined,
   )
-  if (named.length > 0) return named.map(({ id }) => id)
+  if (nameMatches.length > 0) return nameMatches.map(({ id }) => id)
+
   const ids = [...plan.members, ...plan.departed, ...nonMembers].map(({ id }) => id)
-  return [...new Set(ids.filter((id) => id.startsWith(word)))].sort(compareText)
+  return [...new Set(ids.filter((id) => id.startsWith(arg)))].sort(compareText)
 }

@@ -44,33 +44,34 @@ export interface DeparturePreview {
 }
 
 /** How long a machine stays drained after the last request. */
-const LEASE_MS = 20_000
-/** How long it stays drained for its new name, which a Node that cannot be deleted withholds indefinitely. */
-const RENAME_WAIT_MS = 5 * 60_000
+const DRAIN_TTL_MS = 20_000
+/** How long a machine stays drained while it waits for its new name, which an undeletable Node may withhold forever. */
+const RENAME_TIMEOUT_MS = 5 * 60_000
 
 const NO_DRAIN: DeparturePreview = { machines: [], busy: null }
 
 /** Runs the leader's checks on this node's copy of the plan, so that a command that will be refused drains nothing. */
-export function previewDeparture(step: Step, given: DepartureCommand): DeparturePreview {
+export function previewDeparture(step: Step, request: DepartureCommand): DeparturePreview {
   const { state, crypto, now } = step
-  const certified = certifiedOf(state)
-  if (certified === null || state.blocked !== null || !drainsFirst(given.command)) return NO_DRAIN
+  const committed = certifiedOf(state)
+  if (committed === null || state.blocked !== null || !drainsFirst(request.command)) return NO_DRAIN
 
-  const { plan } = certified
-  const { origin, operator } = given
-  const command = operator === null ? resolveHostNames(state, plan, given.command) : given.command
-  const resolved = basisError(plan, given.basis) ?? commandTargets(state, plan, command)
+  const { plan } = committed
+  const { origin, operator } = request
+  const command = operator === null ? resolveHostNames(state, plan, request.command) : request.command
+  const resolved = basisError(plan, request.basis) ?? commandTargets(state, plan, command)
   if ('ok' in resolved) return NO_DRAIN
+
   const [target] = resolved.targets
   // If the removal is under way, only the leader can tell whether this command is a repeated one.
   if (target === undefined || isLeaving(plan, target)) return NO_DRAIN
 
-  const index = operator?.index ?? certified.index
+  const index = operator?.index ?? committed.index
   const id = crypto.hash(
     operator === null ? statement('preview') : commandStatement(plan.era, command, index),
   )
   const ordered = { id, command, origin, index, who: '', why: null, operator }
-  const what: CommandCause = {
+  const planChange: CommandCause = {
     kind: 'command',
     ordered,
     ...resolved,
@@ -78,25 +79,32 @@ export function previewDeparture(step: Step, given: DepartureCommand): Departure
     rotated: [],
     before: null,
   }
-  const nextIndex = Math.max(certified.index + 1, firstIndexForCommand(plan))
-  const next = change(crypto, plan, { what, by: state.id, term: certified.term, index: nextIndex, at: 0 })
-  if (next === null || (isRefusal(next) && !next.later)) return NO_DRAIN
 
-  const reachable = (isAffected: (id: NodeId) => boolean): Member[] =>
+  const nextIndex = Math.max(committed.index + 1, firstIndexForCommand(plan))
+  const nextPlan = change(crypto, plan, {
+    what: planChange,
+    by: state.id,
+    term: committed.term,
+    index: nextIndex,
+    at: 0,
+  })
+  if (nextPlan === null || (isRefusal(nextPlan) && !nextPlan.later)) return NO_DRAIN
+
+  const reachableMembers = (isAffected: (id: NodeId) => boolean): Member[] =>
     plan.members.filter((member) => isAffected(member.id) && isAlive(state, member.id, now))
 
-  const refused = (answer: CommandAnswer): DeparturePreview =>
-    answer.later ? { machines: reachable((member) => member === target), busy: answer } : NO_DRAIN
+  const previewOfRefusal = (answer: CommandAnswer): DeparturePreview =>
+    answer.later ? { machines: reachableMembers((member) => member === target), busy: answer } : NO_DRAIN
 
   const obstacle = removalErrorNow(step, plan, command, target)
-  if (obstacle !== null) return refused(obstacle)
-  if (isRefusal(next)) return refused(no(next.refused, next.hint, next.later))
+  if (obstacle !== null) return previewOfRefusal(obstacle)
+  if (isRefusal(nextPlan)) return previewOfRefusal(no(nextPlan.refused, nextPlan.hint, nextPlan.later))
 
   // An agent that takes over the departing machine's name loses its own Node too.
   const isRenamed = (member: NodeId): boolean =>
-    pendingName(next, member) !== null && pendingName(plan, member) === null
+    pendingName(nextPlan, member) !== null && pendingName(plan, member) === null
 
-  return { machines: reachable((member) => member === target || isRenamed(member)), busy: null }
+  return { machines: reachableMembers((member) => member === target || isRenamed(member)), busy: null }
 }
 
 /**
@@ -119,5 +127,5 @@ export function staysDrained(plan: Plan, drained: Member, idleMs: number): boole
   const { id, name, role } = drained
   const member = memberOf(plan, id)
   if (member?.name !== name || member.role !== role) return false
-  return isLeaving(plan, id) || idleMs < (pendingName(plan, id) === null ? LEASE_MS : RENAME_WAIT_MS)
+  return isLeaving(plan, id) || idleMs < (pendingName(plan, id) === null ? DRAIN_TTL_MS : RENAME_TIMEOUT_MS)
 }

@@ -53,10 +53,12 @@ export interface NodeStart {
   readonly downtime?: SavedDowntime | null
   readonly bootstrapLevels?: BootstrapLevels
   readonly reachedMembers?: ReachedMembers | null
+  /** The kernel's boot ID, or null if it is unknown. */
   readonly boot: string | null
   readonly shutdown?: ShutdownHold
   /** The reason why the state directory does not survive a reboot, or null if it does. */
   readonly ephemeral: string | null
+  /** Set if the machine booted its previous OS image or its recovery OS (a fallback boot). */
   readonly standIn?: StandIn | null
   /** The problem to report if the state file was unreadable, and null otherwise. */
   readonly damaged: { readonly message: string; readonly hint: string } | null
@@ -71,6 +73,10 @@ export interface NodeStart {
   readonly hasServingChecks?: boolean
 }
 
+/**
+ * An input to the core. `facts` is the observed state of a component, `errand.*` events concern guarded commands
+ * (`muster run`), and `attempt` is the ID of a disruption lock.
+ */
 export type Event =
   | { readonly kind: 'timer' }
   | ServingEvent
@@ -98,7 +104,7 @@ export type Event =
   | { readonly kind: 'address.leave' }
   /** This machine is being drained for its departure, or has returned to service (departure-drain.ts). */
   | { readonly kind: 'address.drain'; readonly isDraining: boolean }
-  /** The result of probing kubelet ports. `unanswered` lists the nodes that did not respond within PROBE_MS. */
+  /** The result of probing kubelet ports. `unanswered` lists the nodes that did not respond in time. */
   | { readonly kind: 'probed'; readonly at: Millis; readonly unanswered: readonly NodeId[] }
   /** The result of an `ask-apps` effect, which lists the apps that lack replicas. */
   | { readonly kind: 'apps'; readonly at: Millis; readonly lacking: Observation<Lacking> }
@@ -158,7 +164,10 @@ export type Event =
 
 export type LogFields = Readonly<Record<string, string | number | boolean | null>>
 
-/** An I/O action that the core requests. Effects run in order, and only after any state change is on disk. */
+/**
+ * An I/O action that the core requests. Effects run in order, and only after any state change is on disk. `order` is
+ * the desired state (spec) of a component.
+ */
 export type Effect =
   | { readonly kind: 'persist'; readonly durable: Durable }
   /**
@@ -181,6 +190,7 @@ export type Effect =
   | { readonly kind: 'ask-apps'; readonly at: Millis }
   | { readonly kind: 'os'; readonly order: OsOrder }
   | { readonly kind: 'serving'; readonly order: ServingOrder | null }
+  /** Saves this machine's hardware IDs in a separate file. */
   | { readonly kind: 'signs'; readonly signs: HardwareIds }
   /** Saves how long members have been unreachable, in a separate file. A failed write is harmless. */
   | { readonly kind: 'downtime'; readonly downtime: SavedDowntime }

@@ -30,6 +30,7 @@ export interface FilePeer {
   /** How many bytes the member has, counted from the start of the file. */
   readonly bytes: number
   readonly isWhole: boolean
+  /** Whether the member needs the file. */
   readonly wants: boolean
   /** Whether the member is downloading from the file's origin URL. */
   readonly asks: boolean
@@ -42,9 +43,11 @@ export interface FilePeer {
   readonly isFar: boolean
   /** Whether downloads from this peer are abnormally slow, in which case other peers are preferred. */
   readonly isSlow: boolean
+  /** When the member's download last made progress. */
   readonly movedAt: Millis
 }
 
+/** What this node knows about one download, from which {@link chooseSource} decides. */
 export interface SourceView {
   readonly sha256: string
   readonly self: NodeId
@@ -78,8 +81,8 @@ export const FOLLOWERS_MAX = 2
  * Returns the order in which nodes try to download a file. Every node computes the same order, by rendezvous hashing
  * (Thaler and Ravishankar, 1998).
  */
-export function originOrder(artefact: string, nodes: readonly NodeId[]): NodeId[] {
-  const score = (id: NodeId): string => bytesToHex(sha256(utf8ToBytes(`muster origin ${artefact} ${id}`)))
+export function originOrder(fileKey: string, nodes: readonly NodeId[]): NodeId[] {
+  const score = (id: NodeId): string => bytesToHex(sha256(utf8ToBytes(`muster origin ${fileKey} ${id}`)))
   return nodes
     .map((id) => ({ id, score: score(id) }))
     .sort((a, b) => compareText(a.score, b.score) || compareText(a.id, b.id))
@@ -91,76 +94,86 @@ export function originOrder(artefact: string, nodes: readonly NodeId[]): NodeId[
  * Cycles cannot form, because a node picks only members with more bytes and never overtakes its source.
  */
 export function chooseSource(view: SourceView): FileSource {
-  const { now, bytes, source, others, idleSince, originAt } = view
+  const { now, bytes, source, others: peers, idleSince, originAt } = view
   const isStalled = ({ movedAt }: FilePeer): boolean => now - movedAt >= CONTENT_STALL_MS
-  const none = (why: string): FileSource => ({ kind: 'none', why })
+  const noSource = (reason: string): FileSource => ({ kind: 'none', why: reason })
+
   // List the peers to download from: those that have more of the file than this node, and the current source as long as
   // its own download is making progress.
-  const ahead = others.filter(
-    (other) => other.isWhole || other.bytes > bytes || (other.id === source && !isStalled(other)),
+  const peersAhead = peers.filter(
+    (peer) => peer.isWhole || peer.bytes > bytes || (peer.id === source && !isStalled(peer)),
   )
-  const near = ahead.filter(({ isFar }) => !isFar)
-  const isHere = near.some(({ isSlow }) => !isSlow)
-  const best = bestOf(isHere ? near : ahead, view) ?? ahead.find(({ id }) => id === source)
-  const level = others.filter((other) => other.wants && !other.isWhole && other.bytes === bytes)
+  const nearPeers = peersAhead.filter(({ isFar }) => !isFar)
+  const hasFastNearPeer = nearPeers.some(({ isSlow }) => !isSlow)
+  const bestPeer =
+    bestPeerOf(hasFastNearPeer ? nearPeers : peersAhead, view) ?? peersAhead.find(({ id }) => id === source)
+  const peersAtSameOffset = peers.filter((peer) => peer.wants && !peer.isWhole && peer.bytes === bytes)
 
-  if (best !== undefined) {
-    if (best.followers > 0 && expectsIdleSource(view)) {
-      return none('an idle machine will soon have more of the file')
+  if (bestPeer !== undefined) {
+    if (bestPeer.followers > 0 && expectsIdleSource(view)) {
+      return noSource('an idle machine will soon have more of the file')
     }
     // If only a remote site has the file, stagger the downloads of the local machines. The first machine then fetches
     // the file over the WAN, and the others copy it from that machine.
-    const rivals = isHere || best.id === source ? [] : level.filter(({ isFar }) => !isFar)
-    if (!mayStartNow(view, rivals)) return none('another machine at this site gets it first')
-    return { kind: 'member', id: best.id, others: Math.min(best.followers, FOLLOWERS_MAX - 1) }
+    const rivals =
+      hasFastNearPeer || bestPeer.id === source ? [] : peersAtSameOffset.filter(({ isFar }) => !isFar)
+    if (!mayStartNow(view, rivals)) return noSource('another machine at this site gets it first')
+    return { kind: 'member', id: bestPeer.id, others: Math.min(bestPeer.followers, FOLLOWERS_MAX - 1) }
   }
+
   if (source === 'origin') return { kind: 'origin' }
-  if (ahead.length > 0 && now - idleSince < CONTENT_STALL_MS) {
-    return none('all machines that have more are busy sending it to others')
+  if (peersAhead.length > 0 && now - idleSince < CONTENT_STALL_MS) {
+    return noSource('all machines that have more are busy sending it to others')
   }
-  if (originAt === null) return none('no reachable machine has more')
-  if (originAt > now) return none('the download from the origin failed')
+  if (originAt === null) return noSource('no reachable machine has more')
+  if (originAt > now) return noSource('the download from the origin failed')
   if (!view.isComplete && now - idleSince < CONTENT_SETTLE_MS) {
-    return none('the others have not reported yet what they have')
+    return noSource('the others have not reported yet what they have')
   }
+
   // Avoid downloading the file from its URL twice. If a peer is already doing so, wait and copy the data from it.
-  if (level.some((other) => other.asks && !isStalled(other))) {
-    return none('another machine is asking the origin')
+  if (peersAtSameOffset.some((peer) => peer.asks && !isStalled(peer))) {
+    return noSource('another machine is asking the origin')
   }
-  const rivals = level.filter(({ asks }) => !asks)
-  return mayStartNow(view, rivals) ? { kind: 'origin' } : none('another machine asks the origin first')
+
+  const rivals = peersAtSameOffset.filter(({ asks }) => !asks)
+  return mayStartNow(view, rivals) ? { kind: 'origin' } : noSource('another machine asks the origin first')
 }
 
 /**
  * Whether a peer that is not uploading to anyone will soon have more of the file than this node. Waiting to download
  * from that peer is faster than sharing the bandwidth of a peer that is already uploading.
  */
-function expectsIdleSource({ others, bytes, size, now, isPatient }: SourceView): boolean {
-  const rest = size === null ? Number.POSITIVE_INFINITY : size - bytes
+function expectsIdleSource({ others: peers, bytes, size, now, isPatient }: SourceView): boolean {
+  const remainingBytes = size === null ? Number.POSITIVE_INFINITY : size - bytes
 
-  const isSoon = (other: FilePeer): boolean =>
-    other.follows && other.followers === 0 && !other.isFar && !other.isSlow && bytes - other.bytes < rest
+  const willSoonBeAhead = (peer: FilePeer): boolean =>
+    peer.follows && peer.followers === 0 && !peer.isFar && !peer.isSlow && bytes - peer.bytes < remainingBytes
 
-  return isPatient && others.some((other) => isSoon(other) && now - other.movedAt < CONTENT_STALL_MS)
+  return isPatient && peers.some((peer) => willSoonBeAhead(peer) && now - peer.movedAt < CONTENT_STALL_MS)
 }
 
 /** Picks the best member to download from, preferring the current source. Returns undefined if all are busy. */
-function bestOf(holders: readonly FilePeer[], { self, sha256, source }: SourceView): FilePeer | undefined {
-  const free = holders.filter(({ id, followers }) => id === source || followers < FOLLOWERS_MAX)
+function bestPeerOf(
+  holders: readonly FilePeer[],
+  { self, sha256, source }: SourceView,
+): FilePeer | undefined {
+  const availablePeers = holders.filter(({ id, followers }) => id === source || followers < FOLLOWERS_MAX)
 
   const rank = ({ isSlow, followers, isWhole }: FilePeer): number =>
     (isSlow ? 4 : 0) + (followers > 0 ? 2 : 0) + (isWhole ? 0 : 1)
 
-  const least = Math.min(...free.map(rank))
-  const equals = free.filter((holder) => rank(holder) === least)
-  const kept = equals.find(({ id }) => id === source)
-  if (kept !== undefined || equals.length < 2) return kept ?? equals[0]
+  const bestRank = Math.min(...availablePeers.map(rank))
+  const bestPeers = availablePeers.filter((holder) => rank(holder) === bestRank)
+  const currentSource = bestPeers.find(({ id }) => id === source)
+  if (currentSource !== undefined || bestPeers.length < 2) return currentSource ?? bestPeers[0]
+
   // Several peers are equally good download sources. Choose by a hash of this node's ID, to spread the load.
-  const [first] = originOrder(
+  const [firstId] = originOrder(
     `${sha256} ${self}`,
-    equals.map(({ id }) => id),
+    bestPeers.map(({ id }) => id),
   )
-  return equals.find(({ id }) => id === first)
+  return bestPeers.find(({ id }) => id === firstId)
 }
 
 /**
@@ -168,8 +181,8 @@ function bestOf(holders: readonly FilePeer[], { self, sha256, source }: SourceVi
  * DOWNLOAD_STAGGER_MS apart, so that the later ones can download from the first.
  */
 function mayStartNow({ sha256, self, now, idleSince }: SourceView, rivals: readonly FilePeer[]): boolean {
-  const able = rivals.filter(({ failed }) => !failed).map(({ id }) => id)
-  if (able.length === 0) return true
-  const place = originOrder(sha256, [self, ...able]).indexOf(self)
-  return now - idleSince >= place * DOWNLOAD_STAGGER_MS
+  const activeRivals = rivals.filter(({ failed }) => !failed).map(({ id }) => id)
+  if (activeRivals.length === 0) return true
+  const position = originOrder(sha256, [self, ...activeRivals]).indexOf(self)
+  return now - idleSince >= position * DOWNLOAD_STAGGER_MS
 }

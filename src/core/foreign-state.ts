@@ -21,20 +21,21 @@ import {
 } from './membership/hardware-ids.ts'
 import type { Durable, NodeState } from './state.ts'
 
-export function blockIfForeign(step: Step, given: NodeStart): void {
+export function blockIfForeign(step: Step, startInfo: NodeStart): void {
   const { state } = step
-  const known = state.durable.fingerprint
-  if (given.standIn?.code === 'boot.recovery') {
+  const storedFingerprint = state.durable.fingerprint
+
+  if (startInfo.standIn?.code === 'boot.recovery') {
     // A machine that booted its recovery OS must never vote, because it would forget its votes at the next reboot.
-    state.blocked = { ...given.standIn, code: 'boot.recovery' }
-  } else if (given.damaged !== null) {
+    state.blocked = { ...startInfo.standIn, code: 'boot.recovery' }
+  } else if (startInfo.damaged !== null) {
     // The state file is damaged, so the node has forgotten its earlier votes and must never vote again (rule 2 of
     // docs/protocol.md).
-    state.blocked = { code: 'state.damaged', ...given.damaged }
-  } else if (given.ephemeral !== null && !state.settings.allowEphemeral) {
+    state.blocked = { code: 'state.damaged', ...startInfo.damaged }
+  } else if (startInfo.ephemeral !== null && !state.settings.allowEphemeral) {
     state.blocked = {
       code: 'state.ephemeral',
-      message: `the state directory does not survive a reboot: ${given.ephemeral}`,
+      message: `the state directory does not survive a reboot: ${startInfo.ephemeral}`,
       hint: 'put the directory on a persistent disk (--state DIR), or set `muster.allow_ephemeral: true` in a lab',
     }
   } else if (isForeign(state)) {
@@ -50,32 +51,39 @@ export function blockIfForeign(step: Step, given: NodeStart): void {
     state.blocked = OLD_COPY
   } else {
     // Keep a stored fingerprint, because a fallback to the previous OS image can bring it back.
-    if (known === null && given.fingerprint !== null) persist(step, { fingerprint: given.fingerprint })
+    if (storedFingerprint === null && startInfo.fingerprint !== null)
+      persist(step, { fingerprint: startInfo.fingerprint })
     saveHardwareIds(step, renewedHardwareIds(state.knownSigns ?? NO_HARDWARE_IDS, state.signs))
   }
 }
 
-function isForeign({ durable, fingerprint, signs, knownSigns }: NodeState): boolean {
+function isForeign({
+  durable,
+  fingerprint,
+  signs: hardwareIds,
+  knownSigns: storedHardwareIds,
+}: NodeState): boolean {
   const hasNewFingerprint =
     durable.fingerprint !== null && fingerprint !== null && durable.fingerprint !== fingerprint
-  return isOtherMachine(knownSigns ?? NO_HARDWARE_IDS, signs, hasNewFingerprint)
+  return isOtherMachine(storedHardwareIds ?? NO_HARDWARE_IDS, hardwareIds, hasNewFingerprint)
 }
 
-function saveHardwareIds({ state, effects }: Step, signs: HardwareIds): void {
-  if (sameHardwareIds(state.knownSigns ?? NO_HARDWARE_IDS, signs)) return
-  state.knownSigns = signs
-  if (!isHardwareInState(state.durable)) effects.push({ kind: 'signs', signs })
+function saveHardwareIds({ state, effects }: Step, hardwareIds: HardwareIds): void {
+  if (sameHardwareIds(state.knownSigns ?? NO_HARDWARE_IDS, hardwareIds)) return
+
+  state.knownSigns = hardwareIds
+  if (!isHardwareInState(state.durable)) effects.push({ kind: 'signs', signs: hardwareIds })
 }
 
 /** Whether to store hardware IDs in the main state file: the format level allows it, or the file already has them. */
-const isHardwareInState = ({ hardware, certified }: Durable): boolean =>
-  hardware !== undefined || has(certified?.plan, 'state.hardware')
+const isHardwareInState = ({ hardware, certified: committed }: Durable): boolean =>
+  hardware !== undefined || has(committed?.plan, 'state.hardware')
 
 /** Saves this machine's hardware IDs, which reveal a moved disk, unless the format level has no field for them. */
 export function storeHardware(step: Step): void {
-  const { knownSigns, durable } = step.state
-  if (knownSigns !== null && knownSigns !== durable.hardware && isHardwareInState(durable)) {
-    persist(step, { hardware: knownSigns })
+  const { knownSigns: storedHardwareIds, durable } = step.state
+  if (storedHardwareIds !== null && storedHardwareIds !== durable.hardware && isHardwareInState(durable)) {
+    persist(step, { hardware: storedHardwareIds })
   }
 }
 
@@ -83,18 +91,20 @@ export function storeHardware(step: Step): void {
 export function adoptMachine(step: Step): void {
   const { state } = step
   if (state.blocked?.code !== 'state.other-machine') return
+
   persist(step, { fingerprint: state.fingerprint })
   saveHardwareIds(step, state.signs)
   log(step, 'info', 'node.adopted')
-  resume(step)
+  resumeNode(step)
 }
 
 /** Lets the node take part in the cluster again after a problem with its state is resolved, unless another remains. */
-function resume(step: Step): void {
+function resumeNode(step: Step): void {
   const { state } = step
-  const oldCopy = isOldCopy(state) ? OLD_COPY : null
-  state.blocked = leavingBlock(state) ?? oldCopy ?? cloneBlock(state, step.now)
+  const staleDiskBlock = isOldCopy(state) ? OLD_COPY : null
+  state.blocked = leavingBlock(state) ?? staleDiskBlock ?? cloneBlock(state, step.now)
   blockIfRemoved(step)
+
   if (state.durable.certified === null) return
   beginRecall(step)
   beginReplication(step, false)
@@ -103,5 +113,5 @@ function resume(step: Step): void {
 export function tickClone(step: Step): void {
   if (!isCloneGone(step.state, step.now)) return
   log(step, 'info', 'node.alone')
-  resume(step)
+  resumeNode(step)
 }

@@ -1,4 +1,4 @@
-/** Derives the desired state of this machine's services ("orders"), and sends it to the host layer. */
+/** Derives the desired state (spec) of this machine's services, and sends it to the host layer. */
 
 import { asText, sameItems } from './base/codec.ts'
 import type { Step } from './base/step.ts'
@@ -16,78 +16,93 @@ import { osOrder } from './os/os-rollout-step.ts'
 import { awaitsBaseline } from './serving/state.ts'
 
 export function giveHostOrders(step: Step): void {
-  orderMeshAndDistribution(step)
-  orderSlots(step)
-  orderGuardedCommand(step)
+  emitMeshAndDistributionSpecs(step)
+  emitOsSpec(step)
+  emitGuardedCommandSpec(step)
   disconnectRevoked(step)
   passNetworkSecret(step)
 }
 
 /** Updates the desired state of the VPN and of Kubernetes. Each is recomputed only if its inputs changed. */
-function orderMeshAndDistribution(step: Step): void {
+function emitMeshAndDistributionSpecs(step: Step): void {
   const { state } = step
-  const { lastOrders, distribution } = state
-  const certified = certifiedOf(state)
-  if (certified === null || !mayGiveHostOrders(state)) return
-  const { term, index } = certified
-  const { era } = certified.plan
-  const meshBasis = [era, term, index, isOldCopy(state), isRecalling(state), state.gossip.moves]
-  if (!sameItems(lastOrders.meshBasis, meshBasis)) {
-    lastOrders.meshBasis = meshBasis
-    const order = meshOrder(state)
-    const text = order === null ? '' : meshOrderText(order)
-    if (order !== null && text !== lastOrders.mesh) {
-      lastOrders.mesh = text
-      step.effects.push({ kind: 'mesh', order })
+  const { lastOrders: lastSent, distribution } = state
+  const committed = certifiedOf(state)
+  if (committed === null || !mayGiveHostOrders(state)) return
+
+  const { term, index } = committed
+  const { era: generationId } = committed.plan
+  const meshInputs = [generationId, term, index, isOldCopy(state), isRecalling(state), state.gossip.moves]
+  if (!sameItems(lastSent.meshBasis, meshInputs)) {
+    lastSent.meshBasis = meshInputs
+    const spec = meshOrder(state)
+    const specText = spec === null ? '' : meshOrderText(spec)
+    if (spec !== null && specText !== lastSent.mesh) {
+      lastSent.mesh = specText
+      step.effects.push({ kind: 'mesh', order: spec })
     }
   }
+
   const { permitted } = state.acts
   const { dataEpoch, revision, voter } = distribution
-  const generation = state.durable.agentSecret?.generation ?? null
-  const owned = [isLeader(state), permitted, removalUnderWay(state), dataEpoch, revision, voter, generation]
-  const mayRestart = isRestartPermitted(state, certified.plan)
-  const distributionBasis = [
-    era,
+  const secretGeneration = state.durable.agentSecret?.generation ?? null
+  const localInputs = [
+    isLeader(state),
+    permitted,
+    removalUnderWay(state),
+    dataEpoch,
+    revision,
+    voter,
+    secretGeneration,
+  ]
+  const mayRestart = isRestartPermitted(state, committed.plan)
+  const distributionInputs = [
+    generationId,
     term,
     index,
     isOldCopy(state),
     isRecalling(state),
     awaitsBaseline(state),
     mayRestart,
-    ...owned,
+    ...localInputs,
   ]
-  if (!sameItems(lastOrders.distributionBasis, distributionBasis)) {
-    lastOrders.distributionBasis = distributionBasis
-    const order = distributionOrder(step, mayRestart)
+
+  if (!sameItems(lastSent.distributionBasis, distributionInputs)) {
+    lastSent.distributionBasis = distributionInputs
+    const spec = distributionOrder(step, mayRestart)
     if (ownLock(state)?.kind !== 'upgrade') {
-      lastOrders.permittedRevision = null
-    } else if (isPermitted(state) && order !== null && 'revision' in order) {
-      lastOrders.permittedRevision = order.revision
+      lastSent.permittedRevision = null
+    } else if (isPermitted(state) && spec !== null && 'revision' in spec) {
+      lastSent.permittedRevision = spec.revision
     }
-    const text = asText(order)
-    if (order !== null && text !== lastOrders.distribution) {
-      lastOrders.distribution = text
-      step.effects.push({ kind: 'distribution', order })
+
+    const specText = asText(spec)
+    if (spec !== null && specText !== lastSent.distribution) {
+      lastSent.distribution = specText
+      step.effects.push({ kind: 'distribution', order: spec })
     }
   }
 }
 
 /** Sends the desired state of the A/B OS slots to the host layer, if that state has changed. */
-function orderSlots(step: Step): void {
-  const { lastOrders } = step.state
-  const order = osOrder(step)
-  const text = order === null ? '' : JSON.stringify(order)
-  if (text === lastOrders.os) return
-  lastOrders.os = text
-  if (order !== null) step.effects.push({ kind: 'os', order })
+function emitOsSpec(step: Step): void {
+  const { lastOrders: lastSent } = step.state
+  const spec = osOrder(step)
+  const specText = spec === null ? '' : JSON.stringify(spec)
+  if (specText === lastSent.os) return
+
+  lastSent.os = specText
+  if (spec !== null) step.effects.push({ kind: 'os', order: spec })
 }
 
-function orderGuardedCommand(step: Step): void {
+function emitGuardedCommandSpec(step: Step): void {
   const { state } = step
   if (state.blocked !== null || isRecalling(state)) return
-  const order = guardedCommandOrder(state)
-  const text = order === null ? '' : JSON.stringify(order)
-  if (text === state.lastOrders.errand) return
-  state.lastOrders.errand = text
-  step.effects.push({ kind: 'errand-order', order })
+
+  const spec = guardedCommandOrder(state)
+  const specText = spec === null ? '' : JSON.stringify(spec)
+  if (specText === state.lastOrders.errand) return
+
+  state.lastOrders.errand = specText
+  step.effects.push({ kind: 'errand-order', order: spec })
 }

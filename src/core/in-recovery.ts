@@ -14,7 +14,8 @@ import type { Message } from './protocol.ts'
 import type { NodeState } from './state.ts'
 import { handleSharedProblem } from './status/shared-problems.ts'
 
-const isRecovery = ({ standIn }: NodeState): boolean => standIn?.code === 'boot.recovery'
+const isRecoveryBoot = ({ standIn: fallbackBoot }: NodeState): boolean =>
+  fallbackBoot?.code === 'boot.recovery'
 
 /**
  * Drops all messages while this machine runs its recovery OS, and tracks which peers run theirs. Returns true if the
@@ -22,11 +23,13 @@ const isRecovery = ({ standIn }: NodeState): boolean => standIn?.code === 'boot.
  */
 export function isAboutRecovery(step: Step, from: NodeId, message: Message): boolean {
   const { state, now } = step
-  if (isRecovery(state)) return true
+  if (isRecoveryBoot(state)) return true
+
   if (message.kind === 'trouble' && message.inRecovery === true) {
     handleSharedProblem(step, from, message)
     return true
   }
+
   // If the sender was running its recovery OS, clear that warning. Only the normal OS sends this kind of message.
   if (isInRecovery(state, from, now)) state.sharedProblems.others.delete(from)
   return false
@@ -34,14 +37,16 @@ export function isAboutRecovery(step: Step, from: NodeId, message: Message): boo
 
 /** Tells the peers if this machine runs its recovery OS, so that they treat it as down. Returns whether it does. */
 export function announceRecovery({ state, now }: Step): boolean {
-  if (!isRecovery(state)) return false
+  if (!isRecoveryBoot(state)) return false
+
   state.sharedProblems.resendAt = now
   state.problemsAt = now
   return true
 }
 
+/** Drops the effects that a recovery system must not have: DHT records, and all messages except problem reports. */
 export const onlyReports = (state: NodeState, effects: Effect[]): Effect[] =>
-  isRecovery(state) ? effects.filter(isReport) : effects
+  isRecoveryBoot(state) ? effects.filter(isReport) : effects
 
 const isReport = (effect: Effect): boolean =>
   effect.kind === 'send' ? effect.message.kind === 'trouble' : effect.kind !== 'publish'

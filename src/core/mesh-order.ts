@@ -9,16 +9,17 @@ import type { NodeState } from './state.ts'
 
 export function meshOrder(state: NodeState): MeshOrder | null {
   const plan = planOf(state)
-  const left = departureOf(state)
-  const self = plan === null ? undefined : (memberOf(plan, state.id) ?? left)
-  if (plan === null || self === undefined || (state.blocked !== null && left === undefined)) return null
+  const departure = departureOf(state)
+  const self = plan === null ? undefined : (memberOf(plan, state.id) ?? departure)
+  if (plan === null || self === undefined || (state.blocked !== null && departure === undefined)) return null
+
   return {
     mode: plan.settings.vpnMode,
     address: self.address,
     cidr: plan.settings.vpnCidr,
     network: state.settings.network,
-    name: left === undefined ? self.name : null,
-    peers: (left === undefined ? plan.members : [])
+    name: departure === undefined ? self.name : null,
+    peers: (departure === undefined ? plan.members : [])
       .filter((member) => member.id !== state.id)
       .map(({ id, name, address, wireguardKey }) => {
         const { endpoints = [], session = null } = recordOf(state, id) ?? {}
@@ -43,12 +44,15 @@ export interface MeshName {
 }
 
 /** The top-level domain of all mesh host names. It cannot be registered in the public DNS. */
-const TOP = 'muster'
+const MESH_TOP_LEVEL_DOMAIN = 'muster'
 
 /** Returns the members' mesh host names. Without a mesh there are none, because the LAN provides the names. */
 export function meshNames({ mode, network, name, address, peers }: MeshOrder): readonly MeshName[] {
   if (mode === 'none' || name === null) return []
   return [{ name, address }, ...peers]
-    .map((member) => ({ name: `${member.name}.${network}.${TOP}`, address: member.address }))
+    .map((member) => ({
+      name: `${member.name}.${network}.${MESH_TOP_LEVEL_DOMAIN}`,
+      address: member.address,
+    }))
     .sort((a, b) => compareText(a.name, b.name))
 }

@@ -117,26 +117,26 @@ import { startSharedProblems } from './status/shared-problems.ts'
 export function start(
   crypto: Crypto,
   now: Millis,
-  given: NodeStart,
+  startInfo: NodeStart,
 ): { state: NodeState; effects: Effect[] } {
-  const durable = given.durable ?? freshDurable(given.fingerprint)
-  const seed = crypto.hash(given.entropy)
+  const durable = startInfo.durable ?? freshDurable(startInfo.fingerprint)
+  const seed = crypto.hash(startInfo.entropy)
   const state: NodeState = {
-    id: given.id,
-    settings: given.settings,
+    id: startInfo.id,
+    settings: startInfo.settings,
     session: seed.slice(0, 16),
-    version: given.version,
-    architecture: given.architecture ?? null,
-    fingerprint: given.fingerprint,
-    signs: given.signs ?? NO_HARDWARE_IDS,
-    knownSigns: durable.hardware ?? given.knownSigns ?? null,
-    boot: given.boot,
-    wallOffsetMs: given.wallMs - now,
-    entropy: given.entropy,
+    version: startInfo.version,
+    architecture: startInfo.architecture ?? null,
+    fingerprint: startInfo.fingerprint,
+    signs: startInfo.signs ?? NO_HARDWARE_IDS,
+    knownSigns: durable.hardware ?? startInfo.knownSigns ?? null,
+    boot: startInfo.boot,
+    wallOffsetMs: startInfo.wallMs - now,
+    entropy: startInfo.entropy,
     draws: 0,
     jitter: Number.parseInt(seed.slice(16, 24), 16) || 1,
-    claim: given.claim,
-    preference: given.claim.serverPreference,
+    claim: startInfo.claim,
+    preference: startInfo.claim.serverPreference,
     addresses: [],
     endpoints: [],
     places: '',
@@ -144,18 +144,18 @@ export function start(
     genesisId: durable.genesis === null ? null : genesisIdOf(crypto, durable.genesis.genesis),
     ...startOfGeneration(now, rootOnDisk(crypto, durable)),
     blocked: null,
-    shutdown: given.shutdown ?? null,
-    standIn: given.standIn ?? null,
+    shutdown: startInfo.shutdown ?? null,
+    standIn: startInfo.standIn ?? null,
     links: new Map(),
     latencies: new Map(),
     heard: new Map(),
     gossip: startGossip(now, durable.seq),
-    founding: { ...startBootstrap(now), problems: (given.preflight ?? []).filter(blocksBootstrap) },
-    bootstrapLevels: new Map(given.bootstrapLevels),
+    founding: { ...startBootstrap(now), problems: (startInfo.preflight ?? []).filter(blocksBootstrap) },
+    bootstrapLevels: new Map(startInfo.bootstrapLevels),
     recover: startRecover(),
     joining: startJoining(now),
     membership: startMembership(now),
-    downtime: restoreDowntime(now, given.downtime ?? null, given.wallMs),
+    downtime: restoreDowntime(now, startInfo.downtime ?? null, startInfo.wallMs),
     restoring: new Map(),
     commands: startCommands(),
     errand: startGuardedCommand(),
@@ -169,15 +169,15 @@ export function start(
       command: startRolloutStepTimes(),
     },
     heartbeatChange: null,
-    os: startOs(given.reachedMembers ?? null),
-    serving: startServing(given.hasServingChecks === true),
+    os: startOs(startInfo.reachedMembers ?? null),
+    serving: startServing(startInfo.hasServingChecks === true),
     address: startAddress(now),
     manifests: startManifests(now),
     failover: startFailover(),
     probing: null,
     appsWaits: new Map(),
     mesh: { up: false, peers: [], problems: [] },
-    distribution: given.distribution,
+    distribution: startInfo.distribution,
     meshUpAt: null,
     meshed: false,
     startedAt: now,
@@ -196,12 +196,15 @@ export function start(
     problemsAt: now,
     since: new Map(),
   }
-  const isNew = given.durable === null && given.damaged === null
+
+  const isNew = startInfo.durable === null && startInfo.damaged === null
   const step: Step = { now, crypto, state, effects: [], dirty: isNew }
-  blockIfForeign(step, given)
+
+  blockIfForeign(step, startInfo)
   blockIfRemoved(step)
-  if (given.damaged === null) rememberBoot(step)
+  if (startInfo.damaged === null) rememberBoot(step)
   resumeGuardedCommand(step)
+
   log(step, 'info', 'node.started', { id: state.id, name: state.claim.name, version: state.version })
   if (state.durable.certified !== null) {
     becomeLeaderless(step, term(state.durable.certified.term))
@@ -209,7 +212,7 @@ export function start(
     beginRecall(step)
     beginReplication(step, false)
   }
-  return { state, effects: finish(step) }
+  return { state, effects: finishStep(step) }
 }
 
 /** Handles one event and returns the effects. `isBehind` is true if more events are already queued. */
@@ -222,7 +225,7 @@ export function step(
 ): Effect[] {
   const step: Step = { now, crypto, state, effects: [], isBehind, dirty: false }
   handleEvent(step, event)
-  return finish(step)
+  return finishStep(step)
 }
 
 function handleEvent(step: Step, event: Event): void {
@@ -235,7 +238,7 @@ function handleEvent(step: Step, event: Event): void {
       if (isAboutRecovery(step, event.from, message)) return
       noteAlive(step, event.from)
       if (isCompatibleMessage(state, event.from, message) && acceptsMessageFrom(step, event.from, message)) {
-        handleMessage(step, event.from, message, factsNow)
+        handleMessage(step, event.from, message, buildLocalStatus)
       }
       return
     }
@@ -351,26 +354,28 @@ function handleEvent(step: Step, event: Event): void {
  * Runs the periodic logic after each event. The event is handled first, so that a process that was paused sees its
  * queued messages before any timeout fires. The order matters, because each stage reads what earlier stages wrote:
  *
- *     stage             reads                               writes
- *     takePart          the event                           whether this node takes part, and in which cluster
- *     tickReplication   whether this node takes part        the leader, the certified plan
- *     keepLock          the leader, the plan                permits, and the signed result that releases the lock
- *     tickHeartbeats    the signed result                   for a leader: its view of the cluster
- *     proposeChanges    the leader's view                   for a leader: the next changes of the plan
- *     askForMissing     the leader, the plan
- *     giveHostOrders    the plan, the permits
- *     tickManifests     the plan, the leader's heartbeats   which manifests k3s or k0s may see
- *     tickAddress       the voters, the permits             who has the shared address
- *     tickFailover      the plan, peer liveness             which machines to mark as failed
- *     showAll           everything                          gossip, recovery reports and problems
+ *     stage               reads                               writes
+ *     participation       the event                           whether this node takes part, and in which cluster
+ *     replication         whether this node takes part        the leader, the committed plan
+ *     lock holder         the leader, the plan                permits, and the signed result that releases the lock
+ *     heartbeats          the signed result                   for a leader: its view of the cluster
+ *     proposals           the leader's view                   for a leader: the next changes of the plan
+ *     missing data        the leader, the plan                requests for secrets and admission
+ *     host specs          the plan, the permits               the desired state of this machine's services
+ *     manifests           the plan, the leader's heartbeats   which manifests k3s or k0s may see
+ *     shared address      the voters, the permits             who has the shared address
+ *     failover            the plan, peer liveness             which machines to mark as failed
+ *     publishing          everything                          gossip, recovery reports and problems
  */
-function finish(step: Step): Effect[] {
-  takePart(step)
+function finishStep(step: Step): Effect[] {
+  tickParticipation(step)
   tickReplication(step)
-  keepLock(step)
-  if (certifiedOf(step.state) !== null) tickHeartbeats(step, OWN_FACTS)
+  tickLockHolder(step)
+
+  if (certifiedOf(step.state) !== null) tickHeartbeats(step, LOCAL_STATUS)
   proposeChanges(step)
-  askForMissing(step)
+  requestMissing(step)
+
   // Schedule the pod and network checks again. A single server commits plan changes immediately, so it may just have
   // begun its own update, and those checks must run before the update does.
   tickServingOrder(step)
@@ -378,9 +383,11 @@ function finish(step: Step): Effect[] {
   tickManifests(step)
   tickAddress(step)
   tickFailover(step, (request) => handleProbe(step, step.state.id, request))
-  showAll(step)
+
+  publishState(step)
   storeHardware(step)
   storeBootstrapLevels(step)
+
   if (step.dirty) step.effects.unshift({ kind: 'persist', durable: step.state.durable })
   return onlyReports(step.state, step.effects).map((effect) => forReceiver(step.state, effect))
 }
@@ -391,7 +398,7 @@ const forReceiver = (state: NodeState, effect: Effect): Effect =>
     ? { ...effect, message: toOldMessage(effect.message, state.claim.name) }
     : effect
 
-function takePart(step: Step): void {
+function tickParticipation(step: Step): void {
   tickClone(step)
   // Update the server preference before bootstrap, so that peers know if this node's latency is too high.
   tickServerLatency(step)
@@ -402,7 +409,7 @@ function takePart(step: Step): void {
   if (tickRecall(step)) beginReplication(step, false)
 }
 
-function keepLock(step: Step): void {
+function tickLockHolder(step: Step): void {
   tickOwnRestart(step)
   tickServingOrder(step)
   // Update the machine's health first, because the next calls use it to decide whether to release the disruption lock.
@@ -420,63 +427,70 @@ function proposeChanges(step: Step): void {
   tickPriorities(step)
 }
 
-function askForMissing(step: Step): void {
+function requestMissing(step: Step): void {
   tickSecrets(step)
   tickAdmission(step)
 }
 
-function showAll(step: Step): void {
+function publishState(step: Step): void {
   trackRestore(step)
   // Renew this node's gossip record first, so that the gossip round spreads the new version.
-  showChanges(step)
+  publishRecordChanges(step)
   tickGossip(step)
   tickRecover(step)
   tickProblems(step)
 }
 
+/** Adopts the first plan once this node has a verified genesis, and starts Raft. */
 function enterCluster(step: Step): void {
   const { state, crypto } = step
-  const { genesis, certified, founding } = state.durable
+  const { genesis, certified: committed, founding: bootstrap } = state.durable
   const { hasAccepted } = state.founding
-  if (genesis === null || certified !== null || state.blocked !== null) return
-  const id = genesisIdOf(crypto, genesis.genesis)
-  state.genesisId = id
-  state.root = genesisRoot(crypto, genesis.genesis, id)
+  if (genesis === null || committed !== null || state.blocked !== null) return
+
+  const genesisId = genesisIdOf(crypto, genesis.genesis)
+  state.genesisId = genesisId
+  state.root = genesisRoot(crypto, genesis.genesis, genesisId)
   persist(step, { certified: state.root.first })
-  const isOwn = founding.candidate === state.id && founding.term === genesis.certificate.term
-  log(step, 'info', isOwn ? 'cluster.founded' : 'cluster.joined', {
-    genesis: id,
+
+  const isProposer = bootstrap.candidate === state.id && bootstrap.term === genesis.certificate.term
+  log(step, 'info', isProposer ? 'cluster.founded' : 'cluster.joined', {
+    genesis: genesisId,
     members: genesis.genesis.members.length,
     servers: genesis.genesis.voters.length,
   })
-  if (isOwn) {
+  if (isProposer) {
     for (const peer of state.links.keys()) send(step, peer, { kind: 'genesis.share', certified: genesis })
   }
+
   renewRecord(step)
   announce(step)
+
   // The node that proposed the cluster starts the first election at once. If that node is an agent, the first server
   // does.
-  const leads = genesis.genesis.voters.includes(founding.candidate ?? state.id)
-    ? isOwn
+  const startsFirstElection = genesis.genesis.voters.includes(bootstrap.candidate ?? state.id)
+    ? isProposer
     : genesis.genesis.voters[0] === state.id
   // Before voting, check with the peers that this node's disk was not restored from an old copy. That is unnecessary if
   // this daemon process has just helped to form the cluster.
   if (!hasAccepted) beginRecall(step)
-  beginReplication(step, leads)
+  beginReplication(step, startsFirstElection)
 }
 
-function showChanges(step: Step): void {
+function publishRecordChanges(step: Step): void {
   const { state } = step
-  const { lastOrders } = state
+  const { lastOrders: lastSent } = state
   if (!state.meshed && isMeshedNow(step)) {
     state.meshed = true
     log(step, 'info', 'mesh.up', { peers: state.mesh.peers.length })
   }
+
   const { lanAddress, name } = state.claim
   const { dataPresent } = state.distribution
-  const shown = [state.genesisId, dataPresent, mayPromise(state), state.places, lanAddress, name]
-  if (sameItems(lastOrders.shown, shown)) return
-  lastOrders.shown = shown
+  const recordInputs = [state.genesisId, dataPresent, mayPromise(state), state.places, lanAddress, name]
+  if (sameItems(lastSent.shown, recordInputs)) return
+
+  lastSent.shown = recordInputs
   renewRecord(step)
 }
 
@@ -486,39 +500,40 @@ function isMeshedNow(step: Step): boolean {
   return now >= state.meshUpAt + MESH_WAIT_MS || !isAnyUnreachable(state, now)
 }
 
-function factsNow(step: Step): NodeFacts {
+function buildLocalStatus(step: Step): NodeFacts {
   const { state, now } = step
   const { outcome, decline, landing, ran } = lockResultReport(state)
-  const far = farServers(state)
-  const system = osReport(state, now)
+  const farServerLatencies = farServers(state)
+  const osStatus = osReport(state, now)
   const serving = servingReport(state)
   const { unready } = state.distribution
+
   return {
     stage: stageOf(state, now),
     ...(unready && { unready }),
     mesh: state.mesh.up,
     ...(state.architecture !== null && { architecture: state.architecture }),
-    datastore: ownRole(state) === 'server' ? datastoreNow(state) : null,
+    datastore: ownRole(state) === 'server' ? localDatastoreStatus(state) : null,
     distribution: rolloutFacts(state),
     outcome,
     decline,
-    os: system && { ...system, fetched: reportedProgress(system, planOf(state)), landing },
+    os: osStatus && { ...osStatus, fetched: reportedProgress(osStatus, planOf(state)), landing },
     slotless: state.os.slotless,
     ran,
     unguarded: state.durable.boot?.unguarded ?? null,
-    ...(far.length === 0 ? {} : { far }),
+    ...(farServerLatencies.length === 0 ? {} : { far: farServerLatencies }),
     ...(serving && { serving }),
   }
 }
 
-function datastoreNow({ distribution }: NodeState): NodeFacts['datastore'] {
+function localDatastoreStatus({ distribution }: NodeState): NodeFacts['datastore'] {
   const { running, version, healthy, members, problems } = distribution
   if (!healthy && hasDamage(problems)) return { version: null, healthy, members: [], damaged: true }
   return running ? { version, healthy, members: members.slice(0, 16).map((member) => ({ ...member })) } : null
 }
 
-const OWN_FACTS: OwnFacts = {
-  whole: factsNow,
+const LOCAL_STATUS: OwnFacts = {
+  whole: buildLocalStatus,
   news: (step) => {
     const { result } = step.state.acts
     const stage = stageOf(step.state, step.now)
@@ -526,15 +541,16 @@ const OWN_FACTS: OwnFacts = {
   },
 }
 
+/** Returns the earliest time at which the core needs a `timer` event. */
 export function nextDeadline(state: NodeState, now: Millis): Deadline {
-  let first: Deadline = { at: NEVER, why: 'nothing' }
-  for (const deadlines of DEADLINES) {
-    for (const next of deadlines(state, now)) if (next.at < first.at) first = next
+  let earliest: Deadline = { at: NEVER, why: 'nothing' }
+  for (const deadlinesOf of DEADLINE_SOURCES) {
+    for (const deadline of deadlinesOf(state, now)) if (deadline.at < earliest.at) earliest = deadline
   }
-  return first
+  return earliest
 }
 
-const DEADLINES: readonly ((state: NodeState, now: Millis) => readonly Deadline[])[] = [
+const DEADLINE_SOURCES: readonly ((state: NodeState, now: Millis) => readonly Deadline[])[] = [
   gossipDeadlines,
   bootstrapDeadlines,
   replicationDeadlines,

@@ -14,7 +14,7 @@ import type { Plan } from './plan/plan.ts'
 import { LEAST_SERVERS } from './plan/quorum.ts'
 
 /** The pauses grow until the request drops out of the leader's queue, where it would block an operator's repair. */
-const RETRY_MS = { min: 1_000, max: 30_000 } as const
+const RETRY_BACKOFF_MS = { min: 1_000, max: 30_000 } as const
 /** The leader lets the others ask first. Otherwise two servers could pass the leadership back and forth for ever. */
 const LEADER_DELAY_MS = 5_000
 
@@ -23,29 +23,44 @@ export function tickOwnRestart(step: Step): void {
   const { state } = step
   const plan = planOf(state)
   if (plan === null || state.distribution.awaitsRestart !== true || state.shutdown !== null) return
+
   if (plan.act === null) {
     requestLock(step, plan)
     return
   }
+
   state.errand.restart = null
-  const { attempt } = plan.act
+  const { attempt: lockId } = plan.act
   if (ownLock(state) === null || !isRestartLock(plan)) return
-  if (state.errand.asking !== null || guardedCommandDecision(state, plan, attempt) !== null) return
+  if (state.errand.asking !== null || guardedCommandDecision(state, plan, lockId) !== null) return
+
   // No process has this identity, so the command ends at once, and only the server's health keeps the lock.
   const { request } = OWN_RESTART
-  beginGuardedCommand(step, { kind: 'errand.begin', request, attempt, process: request, reboots: false })
+  beginGuardedCommand(step, {
+    kind: 'errand.begin',
+    request,
+    attempt: lockId,
+    process: request,
+    reboots: false,
+  })
 }
 
 function requestLock(step: Step, plan: Plan): void {
-  const { id, errand, replication } = step.state
+  const { id, errand: commandState, replication } = step.state
   const { leader } = replication
   if (leader === null) return
-  if (errand.restart?.leader !== leader) {
-    errand.restart = { leader, tries: 0, askAt: after(step, leader === id ? LEADER_DELAY_MS : 0) }
+
+  if (commandState.restart?.leader !== leader) {
+    commandState.restart = { leader, tries: 0, askAt: after(step, leader === id ? LEADER_DELAY_MS : 0) }
   }
-  if (step.now < errand.restart.askAt) return
-  errand.restart.tries += 1
-  errand.restart.askAt = after(step, backOffMs(errand.restart.tries, RETRY_MS.min, RETRY_MS.max))
+  if (step.now < commandState.restart.askAt) return
+
+  commandState.restart.tries += 1
+  commandState.restart.askAt = after(
+    step,
+    backOffMs(commandState.restart.tries, RETRY_BACKOFF_MS.min, RETRY_BACKOFF_MS.max),
+  )
+
   // One of two servers is no majority, but it suffices here: muster and the external database keep running.
   const acceptDowntime = plan.voters.length < LEAST_SERVERS
   const command = { verb: 'act-run', node: id, acceptDowntime } as const

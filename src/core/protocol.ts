@@ -64,7 +64,7 @@ export const proposalSchema = z.strictObject({
 })
 export type Proposal = z.infer<typeof proposalSchema>
 
-const refusalReasons = [
+const BOOTSTRAP_REFUSAL_REASONS = [
   'term',
   'term-jump',
   'expect',
@@ -78,7 +78,8 @@ const refusalReasons = [
 
 const generationTagSchema = z.string().length(8)
 
-const osSeenSchema = osFactsSchema.pick({
+/** The part of a node's OS status that the leader passes on to all members. */
+const osSummarySchema = osFactsSchema.pick({
   slot: true,
   version: true,
   digest: true,
@@ -90,20 +91,20 @@ const osSeenSchema = osFactsSchema.pick({
   problem: true,
   levels: true,
 })
-export type OsSeen = z.infer<typeof osSeenSchema>
+export type OsSeen = z.infer<typeof osSummarySchema>
 
-const aliveSchema = z.object({
+const nodeViewSchema = z.object({
   id: nodeIdSchema,
   alive: z.boolean(),
   stage: stageSchema,
   unready: unreadySchema,
-  os: osSeenSchema.nullable(),
+  os: osSummarySchema.nullable(),
   serving: servingReportSchema.optional(),
   slotless: z.boolean(),
   /** The version of k3s or k0s that the node runs. Releases up to 0.8.0 omit it. */
   distributionVersion: z.string().max(64).optional(),
 })
-export type NodeView = z.infer<typeof aliveSchema>
+export type NodeView = z.infer<typeof nodeViewSchema>
 
 const datastoreViewSchema = z.object({
   version: z.string().max(64).nullable(),
@@ -112,7 +113,8 @@ const datastoreViewSchema = z.object({
 })
 export type DatastoreView = z.infer<typeof datastoreViewSchema>
 
-const factsSchema = z.object({
+/** The status that a node reports to the leader in its heartbeats. */
+const nodeReportSchema = z.object({
   stage: stageSchema,
   unready: unreadySchema,
   mesh: z.boolean(),
@@ -135,6 +137,7 @@ const factsSchema = z.object({
   os: osFactsSchema.nullable(),
   /** Whether the node lacks A/B slots. OS image rollouts do not wait for such a node. */
   slotless: z.boolean(),
+  /** The signed result of the node's `muster run` command. */
   ran: ranSchema.nullable(),
   serving: servingReportSchema.optional(),
   /**
@@ -148,14 +151,14 @@ const factsSchema = z.object({
     .max(8)
     .optional(),
 })
-export type NodeFacts = z.infer<typeof factsSchema>
+export type NodeFacts = z.infer<typeof nodeReportSchema>
 
 /** The leader's view of the cluster, either complete or as the changes since the receiver's version. */
-const viewSchema = z.object({
+const leaderViewSchema = z.object({
   version: countSchema,
   /** True if `nodes` lists all members, false if only the changed ones. A new leader first sends the full list. */
   whole: z.boolean(),
-  nodes: z.array(aliveSchema).max(RECORDS_MAX),
+  nodes: z.array(nodeViewSchema).max(RECORDS_MAX),
   datastore: datastoreViewSchema.nullable(),
   /** The more urgent operation that is delaying an OS rollout, as text for the status. */
   ahead: z.string().max(160).optional(),
@@ -166,9 +169,9 @@ const viewSchema = z.object({
   /** The server that holds the cluster's virtual IP. */
   holder: nodeIdSchema.optional(),
 })
-export type LeaderView = z.infer<typeof viewSchema>
+export type LeaderView = z.infer<typeof leaderViewSchema>
 
-const partSchema = z
+const bucketIndexSchema = z
   .number()
   .int()
   .min(0)
@@ -191,7 +194,7 @@ export const messageSchema = z.discriminatedUnion('kind', [
     kind: z.literal('inventory'),
     seqs: z.array(z.tuple([nodeIdSchema, countSchema])).max(RECORDS_MAX),
     /** The hash buckets of gossip records that this message covers, or null for all buckets. */
-    parts: z.array(partSchema).max(RECORD_BUCKETS).nullable(),
+    parts: z.array(bucketIndexSchema).max(RECORD_BUCKETS).nullable(),
     pull: z.boolean(),
   }),
   z.object({
@@ -217,7 +220,7 @@ export const messageSchema = z.discriminatedUnion('kind', [
   z.object({
     kind: z.literal('founding.refused'),
     term: termSchema,
-    reason: z.enum(refusalReasons),
+    reason: z.enum(BOOTSTRAP_REFUSAL_REASONS),
     promised: termSchema,
     expect: expectSchema,
   }),
@@ -231,6 +234,7 @@ export const messageSchema = z.discriminatedUnion('kind', [
   z.object({ kind: z.literal('genesis.pull') }),
   z.object({ kind: z.literal('genesis.share'), certified: certifiedGenesisSchema }),
   // Raft elections and replication (election.ts, replication.ts)
+  /** Requests a vote, or a pre-vote if `pre` is set (Raft's RequestVote). */
   z.object({
     kind: z.literal('poll'),
     pre: z.boolean(),
@@ -248,6 +252,7 @@ export const messageSchema = z.discriminatedUnion('kind', [
     /** The voter's signature, which the leader publishes as proof of election. Null for rejections and pre-votes. */
     signature: signatureSchema.nullable(),
   }),
+  /** Offers a log entry for signing (Raft's AppendEntries). `causes` lists the changes since the plan `base`. */
   z.object({
     kind: z.literal('offer'),
     era: digestSchema,
@@ -258,6 +263,7 @@ export const messageSchema = z.discriminatedUnion('kind', [
     baseIndex: countSchema,
     causes: z.array(causeSchema).max(CAUSES_MAX),
   }),
+  /** A voter's signature over an offered entry. */
   z.object({
     kind: z.literal('signed'),
     era: digestSchema,
@@ -266,6 +272,7 @@ export const messageSchema = z.discriminatedUnion('kind', [
     plan: digestSchema,
     signature: planSignatureSchema,
   }),
+  /** Tells the voters that a majority has signed the entry, so that it is committed. */
   z.object({
     kind: z.literal('certify'),
     era: digestSchema,
@@ -313,6 +320,7 @@ export const messageSchema = z.discriminatedUnion('kind', [
       .nullable(),
   }),
   // Heartbeats (heartbeats.ts)
+  /** The leader's heartbeat to a voter. */
   z.object({
     kind: z.literal('lead'),
     era: generationTagSchema,
@@ -323,8 +331,9 @@ export const messageSchema = z.discriminatedUnion('kind', [
      * overwrite them with older ones. Omitted if the cluster has no manifests.
      */
     indexOfAll: countSchema.optional(),
-    view: viewSchema.nullable(),
+    view: leaderViewSchema.nullable(),
   }),
+  /** A member's heartbeat to the leader. */
   z.object({
     kind: z.literal('beat'),
     era: generationTagSchema,
@@ -333,7 +342,7 @@ export const messageSchema = z.discriminatedUnion('kind', [
     /** The version of the member status table that the sender has, so that the leader can send only the changes. */
     seen: countSchema,
     /** The sender's status, or null if it has not changed since it was last sent. */
-    facts: factsSchema.nullable(),
+    facts: nodeReportSchema.nullable(),
   }),
   z.object({
     kind: z.literal('beat.answer'),
@@ -342,7 +351,7 @@ export const messageSchema = z.discriminatedUnion('kind', [
     /** The leader's ID, or `me` if the sender is the leader. This saves a 53-byte ID in a frequent message. */
     leader: z.union([z.literal('me'), nodeIdSchema]).nullable(),
     planIndex: countSchema,
-    view: viewSchema.nullable(),
+    view: leaderViewSchema.nullable(),
   }),
   // The shared address lease, if the cluster has a shared address (shared-address/lease.ts)
   z.object({
@@ -503,6 +512,7 @@ export function decodeMessage(bytes: Uint8Array): Message {
   if (bytes.length > MESSAGE_BYTES_MAX) {
     throw new ProtocolError(`the peer’s message of ${bytes.length} bytes is too large`)
   }
+
   let value: unknown
   try {
     value = decode(bytes)
@@ -511,6 +521,7 @@ export function decodeMessage(bytes: Uint8Array): Message {
       `the peer’s message is not DAG-CBOR: ${error instanceof Error ? error.message : 'unreadable'}`,
     )
   }
+
   const parsed = messageSchema.safeParse(value)
   if (parsed.success) return parsed.data
   const issue = parsed.error.issues[0]

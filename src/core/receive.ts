@@ -41,25 +41,27 @@ import { handleAddressAnswer, handleAddressAsk, handleAddressRelease } from './s
 import { handleSharedProblem } from './status/shared-problems.ts'
 
 /**
- * Records when a peer was last heard. The map is bounded by evicting non-members, because anyone with the token can
+ * Records when a peer was last seen. The map is bounded by evicting non-members, because anyone with the token can
  * create any number of peer IDs.
  */
 export function noteAlive(step: Step, from: NodeId): void {
-  const { heard, links, durable } = step.state
-  if (!heard.has(from) && heard.size >= RECORDS_MAX) {
-    const members = new Set(durable.certified?.plan.members.map((member) => member.id))
-    for (const id of heard.keys()) if (!members.has(id) && !links.has(id)) heard.delete(id)
+  const { heard: lastSeen, links, durable } = step.state
+  if (!lastSeen.has(from) && lastSeen.size >= RECORDS_MAX) {
+    const memberIds = new Set(durable.certified?.plan.members.map((member) => member.id))
+    for (const id of lastSeen.keys()) if (!memberIds.has(id) && !links.has(id)) lastSeen.delete(id)
   }
-  heard.set(from, step.now)
+
+  lastSeen.set(from, step.now)
 }
 
 export function handleMessage(
   step: Step,
   from: NodeId,
   message: Message,
-  factsOf: (step: Step) => NodeFacts,
+  buildLocalStatus: (step: Step) => NodeFacts,
 ): void {
   if (!checkTerm(step, from, message)) return
+
   switch (message.kind) {
     case 'digest':
       if (message.genesis !== null) considerGenesis(step, from, message.genesis)
@@ -138,7 +140,7 @@ export function handleMessage(
       handleSurveyAnswer(step, from, message)
       return
     case 'lead':
-      handleLeaderHeartbeat(step, from, message, factsOf(step))
+      handleLeaderHeartbeat(step, from, message, buildLocalStatus(step))
       return
     case 'beat':
       handleMemberHeartbeat(step, from, message)
@@ -202,14 +204,19 @@ export function handleMessage(
   }
 }
 
-const isOfAnotherGeneration = ({ state }: Step, { certified }: MessageOf<'plan.share'>): boolean =>
-  certifiedOf(state) !== null && certified.plan.era !== generationOf(state)
+const isOfAnotherGeneration = ({ state }: Step, { certified: committed }: MessageOf<'plan.share'>): boolean =>
+  certifiedOf(state) !== null && committed.plan.era !== generationOf(state)
 
-function compareGeneration(step: Step, from: NodeId, { genesis, era, plan }: MessageOf<'digest'>): void {
+function compareGeneration(
+  step: Step,
+  from: NodeId,
+  { genesis, era: generationId, plan }: MessageOf<'digest'>,
+): void {
   const { genesisId } = step.state
-  const certified = certifiedOf(step.state)
-  if (certified === null || genesis === null || genesis !== genesisId) return
-  const shown = era ?? genesis
-  seeGeneration(step, from, shown)
-  if (shown === certified.plan.era && plan !== null) pullNewer(step, from, plan.index)
+  const committed = certifiedOf(step.state)
+  if (committed === null || genesis === null || genesis !== genesisId) return
+
+  const peerGenerationId = generationId ?? genesis
+  seeGeneration(step, from, peerGenerationId)
+  if (peerGenerationId === committed.plan.era && plan !== null) pullNewer(step, from, plan.index)
 }

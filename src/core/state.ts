@@ -43,7 +43,10 @@ import type { ServingState } from './serving/types.ts'
 import type { ShutdownHold } from './shutdown/order.ts'
 import type { SinceClock } from './status/since.ts'
 
-/** The state on disk. It is written in full, and fsynced before any message that depends on it is sent. */
+/**
+ * The state on disk. It is written in full, and fsynced before any message that depends on it is sent. The fields keep
+ * their released names: `era` is a cluster generation ID, and `attempt` is the ID of a disruption lock.
+ */
 export const durableSchema = z.strictObject({
   version: z.literal(1),
   /** The hashed unique ID of the machine that created this state. */
@@ -52,6 +55,7 @@ export const durableSchema = z.strictObject({
   hardware: hardwareIdsSchema.optional(),
   /** The highest sequence number reserved for this node's gossip records. */
   seq: countSchema,
+  /** This node's Paxos acceptor state during bootstrap. */
   founding: z.strictObject({
     /**
      * The highest Paxos round that this node has promised during bootstrap, always to one proposer only (rule 2 of
@@ -72,6 +76,7 @@ export const durableSchema = z.strictObject({
   /** Whether this disk was found to be a stale copy. If so, the node no longer votes (recall.ts). */
   restored: z.boolean(),
   voting: votingSchema,
+  /** The latest committed plan, with the signatures that prove it. */
   certified: certifiedPlanSchema.nullable(),
   /** The agent secret received from a server, encrypted to this node's key. */
   agentSecret: z
@@ -106,10 +111,16 @@ export const durableSchema = z.strictObject({
 export type Durable = z.infer<typeof durableSchema>
 
 /** Returns the format level that a release must support to read this state. */
-export const levelOfState = ({ certified, voting, eras, consent, ...rest }: Durable): number =>
+export const levelOfState = ({
+  certified: committed,
+  voting,
+  eras: generations,
+  consent,
+  ...otherFields
+}: Durable): number =>
   Math.max(
-    levelNeeded('state', rest),
-    ...[certified, voting.accepted, consent?.start.base, ...eras.map(({ start }) => start.base)].map(
+    levelNeeded('state', otherFields),
+    ...[committed, voting.accepted, consent?.start.base, ...generations.map(({ start }) => start.base)].map(
       (entry) => levelOf(entry?.plan),
     ),
   )
@@ -171,16 +182,18 @@ export interface StateOfGeneration {
 export interface NodeState extends StateOfGeneration {
   readonly id: NodeId
   readonly settings: Settings
+  /** A random ID of this daemon process. */
   readonly session: string
   readonly version: string
   readonly architecture: string | null
   readonly fingerprint: Digest | null
   readonly signs: HardwareIds
   knownSigns: HardwareIds | null
+  /** The kernel's boot ID, or null if it is unknown. */
   readonly boot: string | null
   /** The wall clock minus the monotonic clock, for converting times to timestamps. */
   wallOffsetMs: number
-  /** The random seed from which secrets are derived. `draws` counts the derived secrets. */
+  /** The random seed from which secrets are derived, together with the counter below. */
   readonly entropy: Uint8Array
   draws: number
   /** The xorshift32 state for timer jitter. It is predictable, so never use it for secrets. */
@@ -278,7 +291,9 @@ export type Proposals = Map<
   Digest,
   {
     readonly what: CommandCause
+    /** The part of the plan that the operator saw when issuing the command, which must not have changed since. */
     readonly basis: Basis | undefined
+    /** The message with which the command is answered once it is committed. */
     readonly done: string
     to: NodeId
     readonly term: number
@@ -321,11 +336,13 @@ export interface AddressState {
   votersSince: Millis
   /** The servers that granted this node the lease on the virtual IP, each with the time when it was last requested. */
   readonly granted: Map<NodeId, Millis>
+  /** The voters that answered the last request with `taken`. */
   readonly taken: Set<NodeId>
   heldUntil: Millis | null
   /** When this node last requested the lease on the virtual IP. */
   askedAt: Millis
   askedAs: Fitness
+  /** Answers to requests that were sent up to this time are ignored, because their grants were given back. */
   void: Millis
   /** The earliest time at which this server may try again to acquire the virtual IP. It does not delay renewals. */
   askAt: Millis

@@ -8,6 +8,7 @@ export const encode = (value: unknown): Uint8Array => encodeCbor(value)
 
 export const decode = (bytes: Uint8Array): unknown => decodeCbor(bytes)
 
+/** Builds the data to sign or hash. The label keeps a signature from being valid for another purpose. */
 export const statement = (label: string, ...parts: readonly unknown[]): Statement => ({ label, parts })
 
 export const bytesOf = (data: Statement | Uint8Array): Uint8Array =>

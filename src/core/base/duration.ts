@@ -10,16 +10,18 @@ const UNITS: readonly (readonly [name: RegExp, ms: number])[] = [
   [/^(d|days?)$/i, 86_400_000],
   [/^(w|weeks?)$/i, 604_800_000],
 ]
-const PART = /(\d{1,9}(?:\.\d{1,3})?) ?([a-z]{1,7}) ?/gi
+const NUMBER_WITH_UNIT = /(\d{1,9}(?:\.\d{1,3})?) ?([a-z]{1,7}) ?/gi
 
 /** @returns milliseconds, or null if the text is not a duration. A non-zero duration is never rounded to 0. */
 export function durationMs(text: string): number | null {
-  if (text === '' || text.replace(PART, '') !== '') return null
-  let sum = 0
-  for (const [, count, name = ''] of text.matchAll(PART)) {
-    const unit = UNITS.find(([pattern]) => pattern.test(name))
+  if (text === '' || text.replace(NUMBER_WITH_UNIT, '') !== '') return null
+
+  let totalMs = 0
+  for (const [, count, unitName = ''] of text.matchAll(NUMBER_WITH_UNIT)) {
+    const unit = UNITS.find(([pattern]) => pattern.test(unitName))
     if (unit === undefined) return null
-    sum += Number(count) * unit[1]
+    totalMs += Number(count) * unit[1]
   }
-  return sum === 0 ? 0 : Math.max(1, Math.round(sum))
+
+  return totalMs === 0 ? 0 : Math.max(1, Math.round(totalMs))
 }

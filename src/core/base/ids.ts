@@ -21,7 +21,7 @@ export const millis = (value: number): Millis => value as Millis
 export const term = (value: number): Term => value as Term
 
 /** Shortens a cluster generation ID for heartbeats, which make up most of an idle cluster's traffic. */
-export const generationTag = (era: Digest): string => era.slice(0, 8)
+export const generationTag = (generationId: Digest): string => generationId.slice(0, 8)
 
 /** Compares strings by code unit, so that the order does not depend on the locale. */
 export function compareText(a: string, b: string): number {

@@ -1,6 +1,6 @@
 /**
- * Defines the format levels. Like etcd's cluster version, the plan's level determines which fields, causes and commands
- * the cluster may use. Each node advertises the highest level it supports in its record (`rules`).
+ * Defines the format levels. Like etcd's cluster version, the plan's level determines which fields, plan changes and
+ * commands the cluster may use. Each node advertises the highest level it supports in its record (`rules`).
  *
  *     15   0.2.0, and each plan that names no level
  *     16   0.3.0 to 0.5.0
@@ -99,38 +99,44 @@ export interface Levelled {
 
 export const levelOf = (cluster: Levelled | null | undefined): number => cluster?.level ?? FIRST_LEVEL
 
+/** Whether the cluster's format level allows the field at `path`. */
 export const has = (cluster: Levelled | null | undefined, path: keyof typeof SINCE): boolean =>
   levelOf(cluster) >= SINCE[path]
 
-const ROWS = Object.entries(SINCE)
+const FIELD_LEVEL_ENTRIES = Object.entries(SINCE)
 
 /** Returns the lowest format level that can represent `value`. `root` is its path, such as `command.remove`. */
 export function levelNeeded(root: string, value: unknown): number {
   const isUsed = (path: string): boolean =>
-    path === root || (path.startsWith(`${root}.`) && without(value, keysBelow(root, path)) !== value)
+    path === root || (path.startsWith(`${root}.`) && withoutPath(value, keysBelow(root, path)) !== value)
 
-  return Math.max(FIRST_LEVEL, ...ROWS.filter(([path]) => isUsed(path)).map(([, level]) => level))
+  return Math.max(
+    FIRST_LEVEL,
+    ...FIELD_LEVEL_ENTRIES.filter(([path]) => isUsed(path)).map(([, level]) => level),
+  )
 }
 
 /** Removes the keys that are newer than format level `level`. They are all optional, so the type is unchanged. */
 export const upToLevel = <T>(level: number, root: string, value: T): T =>
-  ROWS.filter(([path, since]) => since > level && path.startsWith(`${root}.`)).reduce<unknown>(
-    (rest, [path]) => without(rest, keysBelow(root, path)),
-    value,
-  ) as T
+  FIELD_LEVEL_ENTRIES.filter(
+    ([path, fieldLevel]) => fieldLevel > level && path.startsWith(`${root}.`),
+  ).reduce<unknown>((stripped, [path]) => withoutPath(stripped, keysBelow(root, path)), value) as T
 
 const keysBelow = (root: string, path: string): string[] => path.slice(root.length + 1).split('.')
 
 /** Removes the key at `path`, descending into every array item. Returns the same object if nothing matches. */
-function without(value: unknown, path: readonly string[]): unknown {
+function withoutPath(value: unknown, path: readonly string[]): unknown {
   if (Array.isArray(value)) {
-    const items = value.map((item) => without(item, path))
+    const items = value.map((item) => withoutPath(item, path))
     return items.every((item, i) => item === value[i]) ? value : items
   }
-  const [key = '', ...deeper] = path
+
+  const [key = '', ...remainingPath] = path
   if (typeof value !== 'object' || value === null || !(key in value)) return value
-  const { [key]: inner, ...others } = value as Record<string, unknown>
-  if (deeper.length === 0) return others
-  const rest = without(inner, deeper)
-  return rest === inner ? value : { ...others, [key]: rest }
+
+  const { [key]: child, ...otherFields } = value as Record<string, unknown>
+  if (remainingPath.length === 0) return otherFields
+
+  const strippedChild = withoutPath(child, remainingPath)
+  return strippedChild === child ? value : { ...otherFields, [key]: strippedChild }
 }

@@ -11,6 +11,7 @@ export const digestSchema = z
   .transform(digest)
 export const countSchema = z.number().int().min(0).max(MAX_TERM)
 export const termSchema = countSchema.transform(term)
+/** The upper limit of `expect`, the number of machines to wait for before forming a cluster. */
 export const EXPECT_MAX = 512
 export const expectSchema = z.number().int().min(1).max(EXPECT_MAX)
 /**
@@ -31,6 +32,7 @@ export const signatureSchema = bytesSchema(128)
 /** Matches a DNS label (RFC 1123), which Kubernetes and etcd require for names. */
 export const NAME_PATTERN = /^[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?$/
 
+/** What a node states about itself when it asks to become a member: its name, public keys and resources. */
 export const claimSchema = z.strictObject({
   name: z.string().regex(NAME_PATTERN),
   sealKey: keySchema,

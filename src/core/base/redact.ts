@@ -2,14 +2,14 @@
 
 export const REDACTED = '[secret]'
 
-const TOKEN = /()muster1[1-9A-HJ-NP-Za-km-z]{20,}/g
+const NETWORK_TOKEN = /()muster1[1-9A-HJ-NP-Za-km-z]{20,}/g
 
 /**
  * Patterns that match secrets. Capture group 1 is a prefix that stays visible. Avoid repetitions that backtrack without
  * a bound, because any pod can write the log lines that are scanned (ReDoS).
  */
 const SECRET_PATTERNS: readonly RegExp[] = [
-  TOKEN,
+  NETWORK_TOKEN,
   /()\/key\/swarm\/psk\S*[\s\S]*/g,
   /()-----BEGIN [A-Z0-9 ]*PRIVATE KEY-----[\s\S]*?(?:-----END [A-Z0-9 ]*PRIVATE KEY-----|$)/g,
   // Base64-encoded PEM keys, as in kubeconfigs. This also matches certificates, which have the same prefix.
@@ -29,7 +29,7 @@ const NAMED_SECRET =
   /((?:token|password|passwd|passphrase|secret|psk|(?:private|secret|access|preshared)[-_ ]?key|client-key-data)\\?["']?\s*[=:]\s*)(?:\\?"[^"]*"?|'[^']*'?|[^\s,;&"'}]+)/gi
 
 const redactPatterns = (text: string): string =>
-  SECRET_PATTERNS.reduce((shown, shape) => shown.replace(shape, `$1${REDACTED}`), text)
+  SECRET_PATTERNS.reduce((redacted, pattern) => redacted.replace(pattern, `$1${REDACTED}`), text)
 
 export const redactSecrets = (text: string): string =>
   redactPatterns(text).replace(NAMED_SECRET, `$1${REDACTED}`)
@@ -42,20 +42,20 @@ const PROSE_AFTER_COLON = /^: `?[a-z]{1,12},? /
  * function for program output, where a password may look like an ordinary word.
  */
 export const redactOwnSentence = (text: string): string =>
-  redactPatterns(text).replace(NAMED_SECRET, (found, name: string, at: number, whole: string) =>
-    PROSE_AFTER_COLON.test(whole.slice(at + name.length - 2)) ? found : `${name}${REDACTED}`,
+  redactPatterns(text).replace(NAMED_SECRET, (match, name: string, offset: number, fullText: string) =>
+    PROSE_AFTER_COLON.test(fullText.slice(offset + name.length - 2)) ? match : `${name}${REDACTED}`,
   )
 
-const SPACE = /[\s\p{Zl}\p{Zp}]+/gu
+const WHITESPACE = /[\s\p{Zl}\p{Zp}]+/gu
 /** Matches Unicode control and format characters. */
 const INVISIBLE = /[\p{Cc}\p{Cf}]/gu
 
 /** Reduces text to a single line of printable characters. */
 export const printableText = (text: string): string =>
-  text.toWellFormed().replace(SPACE, ' ').replace(INVISIBLE, '')
+  text.toWellFormed().replace(WHITESPACE, ' ').replace(INVISIBLE, '')
 
 /** Redacts only network tokens. Use it for muster's own messages, which {@link redactSecrets} would garble. */
-export const plainText = (text: string): string => printableText(text).replace(TOKEN, REDACTED)
+export const plainText = (text: string): string => printableText(text).replace(NETWORK_TOKEN, REDACTED)
 
 /** Sanitises user text that every member can read, such as the reason given for a command. */
 export const redactedText = (text: string): string => redactSecrets(printableText(text))
@@ -66,19 +66,21 @@ interface Author {
 }
 
 /** Redacts a command's author and reason, which an older release may have stored in the plan unredacted. */
-export const redactedAuthor = <T extends Author>(by: T): T => ({
-  ...by,
-  who: redactedText(by.who),
-  why: by.why === null ? null : redactedText(by.why),
+export const redactedAuthor = <T extends Author>(author: T): T => ({
+  ...author,
+  who: redactedText(author.who),
+  why: author.why === null ? null : redactedText(author.why),
 })
 
-export const mapTexts = <T>(value: T, change: (text: string) => string): T => mapStrings(value, change) as T
+/** Applies `transform` to every string in a value, including those in nested arrays and objects. */
+export const mapTexts = <T>(value: T, transform: (text: string) => string): T =>
+  mapStrings(value, transform) as T
 
-function mapStrings(value: unknown, change: (text: string) => string): unknown {
-  if (typeof value === 'string') return change(value)
-  if (Array.isArray(value)) return value.map((item) => mapStrings(item, change))
+function mapStrings(value: unknown, transform: (text: string) => string): unknown {
+  if (typeof value === 'string') return transform(value)
+  if (Array.isArray(value)) return value.map((item) => mapStrings(item, transform))
   if (typeof value !== 'object' || value === null) return value
-  return Object.fromEntries(Object.entries(value).map(([key, item]) => [key, mapStrings(item, change)]))
+  return Object.fromEntries(Object.entries(value).map(([key, item]) => [key, mapStrings(item, transform)]))
 }
 
 /**

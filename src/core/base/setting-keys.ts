@@ -12,6 +12,7 @@ import { withoutUndefined } from './without-undefined.ts'
 type Role = 'server' | 'agent'
 /** Settings that muster manages automatically. They have no configuration key. */
 type ManagedSetting = 'etcdHeartbeatMs'
+/** A top-level setting, as opposed to one that is nested under `k3s`. */
 export type PlainSetting = Exclude<keyof ClusterSettings, 'k3s' | ManagedSetting>
 /** The dotted path of a field in `ClusterSettings`. */
 export type SettingName =
@@ -43,15 +44,15 @@ interface SettingRow {
 export const exactDurationText = (ms: number): string => (ms % 1_000 === 0 ? `${ms / 1_000}s` : `${ms}ms`)
 const durationOrNever = (ms: number): string => (ms === 0 ? 'never' : exactDurationText(ms))
 
-const roleRow = (under: string): SettingRow => ({
-  keys: [`${under}.args`, `${under}.env`, `${under}.replace_args`, `${under}.replace_env`],
+const roleRow = (keyPrefix: string): SettingRow => ({
+  keys: [`${keyPrefix}.args`, `${keyPrefix}.env`, `${keyPrefix}.replace_args`, `${keyPrefix}.replace_env`],
 })
 
-const PLAIN: Readonly<Record<PlainSetting, SettingRow>> = {
+const PLAIN_SETTING_ROWS: Readonly<Record<PlainSetting, SettingRow>> = {
   servers: { keys: ['servers'] },
   admission: { keys: ['admission'] },
   promote: { keys: ['promote'] },
-  replaceAfterMs: { keys: ['replace_after'], written: (all) => durationOrNever(all.replaceAfterMs) },
+  replaceAfterMs: { keys: ['replace_after'], written: (cluster) => durationOrNever(cluster.replaceAfterMs) },
   operators: { keys: ['operators'], leftOut: 'stays', written: writtenKeys },
   readers: { keys: ['operators'], leftOut: 'stays', written: writtenKeys },
   maxNodes: { keys: ['max_nodes'] },
@@ -78,7 +79,7 @@ const PLAIN: Readonly<Record<PlainSetting, SettingRow>> = {
 }
 
 export const SETTINGS: Readonly<Record<SettingName, SettingRow>> = {
-  ...PLAIN,
+  ...PLAIN_SETTING_ROWS,
   'k3s.version': { keys: ['distribution.version'], leftOut: 'program' },
   'k3s.artefacts': { keys: ['distribution.download'], leftOut: 'program' },
   'k3s.images': { keys: ['distribution.images'] },
@@ -100,13 +101,13 @@ export const SETTINGS: Readonly<Record<SettingName, SettingRow>> = {
   'k3s.rules': { keys: ['distribution.rules'] },
 }
 
-export const PLAIN_SETTINGS = Object.keys(PLAIN) as readonly PlainSetting[]
+export const PLAIN_SETTINGS = Object.keys(PLAIN_SETTING_ROWS) as readonly PlainSetting[]
 
-export const settingsWhere = (test: (row: SettingRow) => boolean): SettingName[] =>
-  (Object.keys(SETTINGS) as SettingName[]).filter((name) => test(SETTINGS[name]))
+export const settingsWhere = (predicate: (row: SettingRow) => boolean): SettingName[] =>
+  (Object.keys(SETTINGS) as SettingName[]).filter((name) => predicate(SETTINGS[name]))
 
-export const keysWhere = (test: (row: SettingRow) => boolean): string[] => [
-  ...new Set(settingsWhere(test).flatMap((name) => SETTINGS[name].keys)),
+export const keysWhere = (predicate: (row: SettingRow) => boolean): string[] => [
+  ...new Set(settingsWhere(predicate).flatMap((name) => SETTINGS[name].keys)),
 ]
 
 /** Returns a setting's value in configuration syntax, or undefined if it is not set. */
@@ -115,6 +116,8 @@ export const writtenValue = (cluster: ClusterSettings, name: PlainSetting): unkn
 
 /** Fills in the new-cluster default for each named setting that is absent. */
 export const withDefaults = (cluster: ClusterSettings, names = PLAIN_SETTINGS): ClusterSettings => ({
-  ...withoutUndefined(Object.fromEntries(names.map((name) => [name, PLAIN[name].ofNewCluster?.(cluster)]))),
+  ...withoutUndefined(
+    Object.fromEntries(names.map((name) => [name, PLAIN_SETTING_ROWS[name].ofNewCluster?.(cluster)])),
+  ),
   ...cluster,
 })

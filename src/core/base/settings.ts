@@ -21,7 +21,7 @@ export const KEYS_MAX = 16
 export const LABEL_MAX = 200
 
 /** The prefix that marks a read-only key in the configuration's `operators` list. */
-const READER = 'reader:'
+const READER_PREFIX = 'reader:'
 
 export interface AuthorizedKeys {
   readonly operators: readonly NodeId[]
@@ -30,19 +30,23 @@ export interface AuthorizedKeys {
 
 type KeySettings = Pick<ClusterSettings, 'operators' | 'readers'>
 
-export function readKeys(words: readonly NodeId[]): KeySettings {
-  const readers = words.flatMap((word) =>
-    word.startsWith(READER) && word !== READER ? [nodeId(word.slice(READER.length))] : [],
+/** Splits the configuration's `operators` list into operator keys and read-only keys. */
+export function readKeys(entries: readonly NodeId[]): KeySettings {
+  const readers = entries.flatMap((entry) =>
+    entry.startsWith(READER_PREFIX) && entry !== READER_PREFIX
+      ? [nodeId(entry.slice(READER_PREFIX.length))]
+      : [],
   )
   return {
-    operators: words.filter((word) => !word.startsWith(READER)),
+    operators: entries.filter((entry) => !entry.startsWith(READER_PREFIX)),
     ...(readers.length > 0 && { readers }),
   }
 }
 
+/** Joins operator keys and read-only keys into the configuration's `operators` list. */
 export const writtenKeys = ({ operators, readers = [] }: KeySettings): readonly NodeId[] => [
   ...operators,
-  ...readers.map((key) => nodeId(`${READER}${key}`)),
+  ...readers.map((key) => nodeId(`${READER_PREFIX}${key}`)),
 ]
 
 /** Servers are replaced after 15 minutes by default, which is enough time for a reboot or a short power cut. */

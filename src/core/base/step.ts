@@ -17,6 +17,7 @@ export interface Step {
    * be missing may be among those events.
    */
   readonly isBehind?: boolean
+  /** Whether the durable state has changed during this step and must be written to disk. */
   dirty: boolean
 }
 
@@ -37,24 +38,36 @@ export function sendAll(step: Step, to: Iterable<NodeId>, message: Message): voi
   for (const id of to) send(step, id, message)
 }
 
-type Fields = Readonly<Record<string, string | number | boolean | null>>
+type LogFields = Readonly<Record<string, string | number | boolean | null>>
 
 /** Emits a log entry. `event` must be a stable name, because entries are also counted by it. */
-export function log(step: Step, level: 'debug' | 'info' | 'warn', event: string, fields: Fields = {}): void {
+export function log(
+  step: Step,
+  level: 'debug' | 'info' | 'warn',
+  event: string,
+  fields: LogFields = {},
+): void {
   step.effects.push({ kind: 'log', level, event, fields })
 }
 
 /** Logs that a peer's message was rejected as invalid. The peer is not penalised. */
-export function refuse(step: Step, from: NodeId, what: string, why: string): void {
-  step.effects.push({ kind: 'log', level: 'warn', event: 'message.refused', fields: { from, what, why } })
+export function refuse(step: Step, from: NodeId, messageKind: string, reason: string): void {
+  step.effects.push({
+    kind: 'log',
+    level: 'warn',
+    event: 'message.refused',
+    fields: { from, what: messageKind, why: reason },
+  })
 }
 
 /** Returns a pseudo-random integer below `bound` (xorshift32), for timer jitter. */
 export function jitter(state: NodeState, bound: number): number {
   let x = state.jitter
+
   x ^= x << 13
   x ^= x >>> 17
   x ^= x << 5
+
   state.jitter = x >>> 0
   return state.jitter % Math.max(1, Math.floor(bound))
 }
@@ -63,15 +76,18 @@ export function jitter(state: NodeState, bound: number): number {
 export function drawSecret(step: Step, label: string): Uint8Array {
   const { state } = step
   state.draws += 1
+
   const hex = step.crypto.hash(statement('draw', state.entropy, state.draws, label))
   return Uint8Array.from({ length: 32 }, (_, i) => Number.parseInt(hex.slice(2 * i, 2 * i + 2), 16))
 }
 
+/** Returns the time `ms` milliseconds after the current step. */
 export const after = (step: Step, ms: number): Millis => millis(step.now + ms)
 
 /** Returns Unix time in milliseconds, for display. Never compare it with another machine's clock. */
 export const wallNow = ({ now, state }: Step): number => Math.max(0, Math.round(now + state.wallOffsetMs))
 
+/** A time at which the core must run again. `why` names the timer, for debugging. */
 export interface Deadline {
   readonly at: Millis
   readonly why: string

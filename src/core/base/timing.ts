@@ -32,6 +32,7 @@ export const PLANS_REMEMBERED = 16
 /** How long a large cluster pauses between batches of joining nodes. Each batch makes every node write to disk. */
 export const ADMIT_PAUSE_MS = 2_000
 
+/** The gossip interval until the cluster has formed. */
 export const GOSSIP_BOOTSTRAP_MS = 1_000
 /** How long non-urgent timers may be delayed, so that they can share a wake-up with other work. */
 export const TIMER_SLACK_MS = 1_000
@@ -44,6 +45,7 @@ export const GOSSIP_IDLE_MS = 20_000
  * daemon process still answers, the new process is really a cloned machine with the same node key.
  */
 export const RESTART_ASKED_MS = 60_000
+/** The maximum number of recently restarted peers that this node includes in every gossip round. */
 export const RESTARTS_ASKED_MAX = 8
 /** The minimum interval between requests for gossip records, because all peers would send the same ones. */
 export const RECORDS_ASK_MS = 500
@@ -60,7 +62,7 @@ export const PUSH_MAX = 64
  * five seconds for a late link, and three for an mDNS query and a handshake.
  */
 export const STABLE_DISCOVERY_MS = 8_000
-/** A `settle` of up to this long leaves no time for a late link, so the expected machines form a cluster at once. */
+/** With a `settle` setting of up to this long, the expected machines form a cluster without waiting for a late link. */
 export const SHORT_SETTLE_MS = 3_000
 /**
  * How long a bootstrap candidate insists on a majority of the machines that it knows, because they may be fake. This
@@ -139,6 +141,7 @@ export const SURVEY_MS = 3_000
  */
 export const VOTER_CHANGES_MAX = 250
 
+/** The maximum number of plan changes in one Raft log entry. */
 export const CAUSES_MAX = 64
 
 /**
@@ -146,7 +149,9 @@ export const CAUSES_MAX = 64
  * 4 to 5 s: the rest of the lease, plus one second as a margin for clock drift.
  */
 export const ADDRESS_RENEW_MS = 1_000
+/** How long the holder may use the virtual IP after it requested a lease that a majority granted. */
 export const ADDRESS_LEASE_MS = 4_000
+/** How long a server that granted the lease refuses it to others. This exceeds the lease, to allow for clock drift. */
 export const ADDRESS_PROMISE_MS = 5_000
 
 /**
@@ -197,11 +202,12 @@ export const APPS_ANSWER_MS = 30_000
 export const APPS_OVERDUE_MS = 5 * 60_000
 /** How long a rollout waits for the leader's Kubernetes API. It then goes on, because it may be the repair. */
 export const APPS_UNKNOWN_MS = 2 * 60_000
-/** How long after asking a drain may act on the answer which pods must stay. */
+/** How long a drain may rely on the answer about which pods must stay, counted from when it sent the query. */
 export const DRAIN_ANSWER_MS = 15_000
 /** How long a drain gives other drains, the scheduler and the owner to react to its cordon or its warning. */
 export const DRAIN_NOTICE_MS = 2 * DRAIN_ANSWER_MS
 
+/** How often the leader resends a log entry to the voters that have not signed it. */
 export const REPLICATION_RETRY_MS = 400
 
 /**
@@ -314,6 +320,7 @@ export const SECRET_RETRY_MS = 1_000
 export const PROBLEMS_MS = 5_000
 /** How often a node resends its most serious problem to its peers, so that newly connected peers receive it. */
 export const SHARED_PROBLEM_REPEAT_MS = 10_000
+/** A problem that a peer reported is dropped if the peer has not resent it for this long. */
 export const SHARED_PROBLEM_GONE_MS = 30_000
 /** How often the leader checks for failed servers and advances removals. */
 export const MEMBERSHIP_MS = 500
@@ -347,6 +354,7 @@ export const COMMAND_RETRY_MS = 1_000
 export const CLONE_SEARCH_MS = 3_000
 /** A clone of this machine counts as gone if it is not seen for this long. The daemon checks every ten seconds. */
 export const CLONE_GONE_MS = 60_000
+/** The minimum interval between messages that tell a node about its removal from the cluster. */
 export const REMOVED_NOTIFY_MS = 5_000
 /** The status reports a disruption lock that is held for longer than this. */
 export const LOCK_LONG_MS = 5 * 60_000

@@ -12,14 +12,14 @@ import { type Digest, digest, type NodeId } from './ids.ts'
 import { EXPECT_MAX, NAME_PATTERN } from './record.ts'
 import { Secret } from './secret.ts'
 
-const PREFIX = 'muster1'
+const TOKEN_PREFIX = 'muster1'
 export const TOKEN_VERSION = 1
 const SECRET_BYTES = 32
 const PIN_BYTES = 32
-const ID_BYTES = 32
+const NETWORK_ID_BYTES = 32
 const CHECKSUM_BYTES = 4
-const TABLE_NAME_BYTES = 16
-const TEXT_MAX = 512
+const RENDEZVOUS_NAME_BYTES = 16
+const TOKEN_LENGTH_MAX = 512
 
 export interface Token {
   readonly secret: Secret<Uint8Array>
@@ -69,6 +69,7 @@ export function makeToken(
       'use up to 63 characters from a-z, 0-9 and -, such as shop-12',
     )
   }
+
   return { secret: new Secret(secret), expect, network, pin, networkId: null }
 }
 
@@ -82,38 +83,40 @@ export const rotatedToken = (
 
 /** Encodes a token as text. The result is secret, because anyone who has it can join the network. */
 export function encodeToken(token: Token): string {
-  const name = utf8ToBytes(token.network)
+  const nameBytes = utf8ToBytes(token.network)
   const expect = token.expect ?? 0
   const body = concatBytes(
     Uint8Array.of(TOKEN_VERSION),
     token.secret.reveal(),
-    Uint8Array.of(expect >> 8, expect & 0xff, name.length),
-    name,
+    Uint8Array.of(expect >> 8, expect & 0xff, nameBytes.length),
+    nameBytes,
     hexToBytes(`${token.pin ?? ''}${token.networkId ?? ''}`),
   )
-  return PREFIX + base58btc.baseEncode(concatBytes(body, checksumOf(body)))
+
+  return TOKEN_PREFIX + base58btc.baseEncode(concatBytes(body, checksumOf(body)))
 }
 
 const checksumOf = (body: Uint8Array): Uint8Array =>
-  sha256(concatBytes(utf8ToBytes(PREFIX), body)).slice(0, CHECKSUM_BYTES)
+  sha256(concatBytes(utf8ToBytes(TOKEN_PREFIX), body)).slice(0, CHECKSUM_BYTES)
 
 export function parseToken(text: string): Token {
   const trimmed = text.trim()
-  if (!trimmed.startsWith(PREFIX) || trimmed.length > TEXT_MAX) {
+  if (!trimmed.startsWith(TOKEN_PREFIX) || trimmed.length > TOKEN_LENGTH_MAX) {
     throw new TokenError(
       'not-a-token',
-      `the token does not begin with ${PREFIX}`,
+      `the token does not begin with ${TOKEN_PREFIX}`,
       'copy the token of the other machines; for a new network, create one with `muster token new`',
     )
   }
-  if (trimmed === PREFIX) {
+  if (trimmed === TOKEN_PREFIX) {
     throw new TokenError(
       'truncated',
       'the token is an abbreviated placeholder, as in examples',
       'use the token of the other machines; for a new network, create one with `muster token new`',
     )
   }
-  const bytes = decodeBase58(trimmed.slice(PREFIX.length))
+
+  const bytes = decodeBase58(trimmed.slice(TOKEN_PREFIX.length))
   const body = bytes.subarray(0, Math.max(0, bytes.length - CHECKSUM_BYTES))
   if (!sameBytes(bytes.subarray(body.length), checksumOf(body))) {
     throw new TokenError(
@@ -122,6 +125,7 @@ export function parseToken(text: string): Token {
       'copy the whole token again',
     )
   }
+
   return parseBody(body)
 }
 
@@ -146,22 +150,27 @@ function parseBody(body: Uint8Array): Token {
       'update muster to a version that supports this token',
     )
   }
-  const head = 1 + SECRET_BYTES
-  const length = body[head + 2]
-  if (length === undefined) throw truncated()
-  const expect = (body[head] ?? 0) * 256 + (body[head + 1] ?? 0)
-  const nameEnd = head + 3 + length
-  const more = body.subarray(nameEnd)
-  if (body.length < nameEnd || ![0, PIN_BYTES, PIN_BYTES + ID_BYTES].includes(more.length)) throw truncated()
+
+  const secretEnd = 1 + SECRET_BYTES
+  const nameLength = body[secretEnd + 2]
+  if (nameLength === undefined) throw truncatedTokenError()
+  const expect = (body[secretEnd] ?? 0) * 256 + (body[secretEnd + 1] ?? 0)
+  const nameEnd = secretEnd + 3 + nameLength
+  const optionalFields = body.subarray(nameEnd)
+  if (body.length < nameEnd || ![0, PIN_BYTES, PIN_BYTES + NETWORK_ID_BYTES].includes(optionalFields.length))
+    throw truncatedTokenError()
+
   // Decoding as ASCII is enough, because a network name that is not a DNS label is rejected below.
-  const network = String.fromCharCode(...body.subarray(head + 3, nameEnd))
-  const pin = more.length === 0 ? null : digest(bytesToHex(more.subarray(0, PIN_BYTES)))
-  const networkId = more.length <= PIN_BYTES ? null : digest(bytesToHex(more.subarray(PIN_BYTES)))
-  const token = makeToken(body.slice(1, head), expect === 0 ? null : expect, network, pin)
+  const network = String.fromCharCode(...body.subarray(secretEnd + 3, nameEnd))
+  const pin = optionalFields.length === 0 ? null : digest(bytesToHex(optionalFields.subarray(0, PIN_BYTES)))
+  const networkId =
+    optionalFields.length <= PIN_BYTES ? null : digest(bytesToHex(optionalFields.subarray(PIN_BYTES)))
+
+  const token = makeToken(body.slice(1, secretEnd), expect === 0 ? null : expect, network, pin)
   return { ...token, networkId }
 }
 
-const truncated = (): TokenError =>
+const truncatedTokenError = (): TokenError =>
   new TokenError('truncated', 'the token ends too early', 'copy the whole token again')
 
 export function pinToken(token: Token, genesis: string): Token {
@@ -172,6 +181,7 @@ export function pinToken(token: Token, genesis: string): Token {
       'copy the cluster.id field from the output of `muster status --json`',
     )
   }
+
   return { ...token, pin: digest(genesis) }
 }
 
@@ -189,15 +199,15 @@ export const backupKey = ({ secret }: Token, salt: Uint8Array): Secret<Uint8Arra
 export const rendezvousKey = ({ secret, network }: Token, day: number): Uint8Array =>
   hkdf(sha256, secret.reveal(), utf8ToBytes(network), utf8ToBytes(`muster rendezvous ${day}`), 32)
 
-/** Derives the opaque name under which the network, or the node with the ID `seat`, is known at a rendezvous server. */
-export const tableName = ({ secret, network }: Token, seat: NodeId | null): string =>
+/** Derives the opaque name under which the network, or the given node in it, is known at a rendezvous server. */
+export const tableName = ({ secret, network }: Token, node: NodeId | null): string =>
   bytesToHex(
     hkdf(
       sha256,
       secret.reveal(),
       utf8ToBytes(network),
-      utf8ToBytes(`muster rendezvous ${seat === null ? 'table' : `seat ${seat}`}`),
-      TABLE_NAME_BYTES,
+      utf8ToBytes(`muster rendezvous ${node === null ? 'table' : `seat ${node}`}`),
+      RENDEZVOUS_NAME_BYTES,
     ),
   )
 

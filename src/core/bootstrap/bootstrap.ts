@@ -54,73 +54,82 @@ export const startBootstrap = (now: Millis): BootstrapState => ({
   hasAccepted: false,
 })
 
+/** Returns the records of the nodes that may form the cluster, in the order in which they become candidates. */
 export function eligibleFounders(state: NodeState, now: Millis): NodeRecord[] {
-  const { expect, founders } = state.settings
+  const { expect, founders: allowedMembers } = state.settings
   const eligible: KnownRecord[] = []
-  for (const known of state.gossip.records.values()) {
-    const { record } = known.signed
+
+  for (const knownRecord of state.gossip.records.values()) {
+    const { record } = knownRecord.signed
     const isEligible =
       (record.id === state.id ? mayPromise(state) : record.founding) &&
       record.expect === expect &&
-      (founders === null || founders.includes(record.id)) &&
-      isFresh(state, known, now)
-    if (isEligible) eligible.push(known)
+      (allowedMembers === null || allowedMembers.includes(record.id)) &&
+      isFresh(state, knownRecord, now)
+    if (isEligible) eligible.push(knownRecord)
   }
-  return eligible.sort((a, b) => compareText(a.rank, b.rank)).map((known) => known.signed.record)
+
+  return eligible.sort((a, b) => compareText(a.rank, b.rank)).map((knownRecord) => knownRecord.signed.record)
 }
 
 // --- becoming a candidate ------------------------------------------------------------------------------
 
 export function tickBootstrap(step: Step): void {
   const { state, now } = step
-  const { founding } = state
+  const { founding: bootstrap } = state
+
   // Once the nodes have agreed on a genesis, abandon this node's own attempt to form a cluster.
   if (state.durable.genesis !== null) {
-    founding.candidacy = null
+    bootstrap.candidacy = null
     return
   }
   if (bootstrapRefusal(state, now) !== null) {
-    founding.candidacy = null
-    resetWaits(founding)
+    bootstrap.candidacy = null
+    resetWaits(bootstrap)
     return
   }
-  if (founding.candidacy !== null) {
-    advanceCandidacy(step, founding.candidacy)
+
+  if (bootstrap.candidacy !== null) {
+    advanceCandidacy(step, bootstrap.candidacy)
     return
   }
+
   const dueAt = candidacyDueAt(state, now)
   if (dueAt !== null && now >= dueAt) startCandidacy(step)
 }
 
-function resetWaits(founding: BootstrapState): void {
-  founding.readySince = null
-  founding.firstCandidacyAt = null
+function resetWaits(bootstrap: BootstrapState): void {
+  bootstrap.readySince = null
+  bootstrap.firstCandidacyAt = null
 }
 
 /**
  * Each newly found machine delays bootstrap by up to `settleMs`. Once there is a quorum, the total delay is limited to
  * this multiple of `settleMs`.
  */
-const SETTLE_TIMES = 6
+const SETTLE_MULTIPLE_MAX = 6
 
+/** Returns when this node should propose a new cluster, or null if it cannot do so yet. */
 function candidacyDueAt(state: NodeState, now: Millis): Millis | null {
-  const { founding, settings } = state
+  const { founding: bootstrap, settings } = state
   const eligible = eligibleFounders(state, now)
   const rank = eligible.findIndex((record) => record.id === state.id)
   const quorum = bootstrapQuorum(settings.expect)
   if (rank < 0 || eligible.length < quorum || !mayPropose(state)) {
-    resetWaits(founding)
+    resetWaits(bootstrap)
     return null
   }
-  founding.readySince ??= now
+
+  bootstrap.readySince ??= now
   // Each newly found machine delays bootstrap. Limit the total delay, so that fake nodes cannot block it forever.
-  const latestAt = founding.readySince + SETTLE_TIMES * settings.settleMs
+  const latestAt = bootstrap.readySince + SETTLE_MULTIPLE_MAX * settings.settleMs
   const settledAt = Math.min(discoveryEndsAt(state, eligible.length), latestAt)
+
   // If another node is trying to form the cluster, wait for its attempt to time out. The nodes then start at staggered
   // times, so that their attempts do not collide.
-  const rivalEndsAt = rivalUntil(founding, state.durable.founding.accepted?.layers.length ?? 0)
-  const rankedAt = Math.max(founding.readySince, settledAt, rivalEndsAt) + rank * CANDIDATE_RANK_WAIT_MS
-  return Math.max(rankedAt, founding.standAt, Math.min(latencyKnownAt(state), latestAt)) as Millis
+  const rivalEndsAt = rivalUntil(bootstrap, state.durable.founding.accepted?.layers.length ?? 0)
+  const rankedAt = Math.max(bootstrap.readySince, settledAt, rivalEndsAt) + rank * CANDIDATE_RANK_WAIT_MS
+  return Math.max(rankedAt, bootstrap.standAt, Math.min(latencyKnownAt(state), latestAt)) as Millis
 }
 
 /**
@@ -134,11 +143,12 @@ function mayPropose({ claim, durable }: NodeState): boolean {
 
 function startCandidacy(step: Step): void {
   const { state } = step
-  const { founding, durable } = state
-  const next = term(durable.founding.term + 1)
-  founding.firstCandidacyAt ??= step.now
-  founding.candidacy = {
-    term: next,
+  const { founding: bootstrap, durable } = state
+
+  const nextTerm = term(durable.founding.term + 1)
+  bootstrap.firstCandidacyAt ??= step.now
+  bootstrap.candidacy = {
+    term: nextTerm,
     startedAt: step.now,
     promises: new Map(),
     proposals: new Map(),
@@ -149,25 +159,29 @@ function startCandidacy(step: Step): void {
     retryAt: step.now,
     retryMs: BOOTSTRAP_RETRY_MS,
   }
-  log(step, 'info', 'founding.candidate', { term: next })
-  const promise = makePromise(step, next, state.id)
-  collectPromise(step, founding.candidacy, promise, durable.founding.accepted)
-  advanceCandidacy(step, founding.candidacy)
+
+  log(step, 'info', 'founding.candidate', { term: nextTerm })
+  const promise = makePromise(step, nextTerm, state.id)
+  collectPromise(step, bootstrap.candidacy, promise, durable.founding.accepted)
+  advanceCandidacy(step, bootstrap.candidacy)
 }
 
+/** Moves to the next Paxos phase if enough peers have answered, and resends the current requests when they are due. */
 function advanceCandidacy(step: Step, candidacy: Candidacy): void {
   const { state, now } = step
-  const known = eligibleFounders(state, now).map((record) => record.id)
+  const eligibleIds = eligibleFounders(state, now).map((record) => record.id)
+
   // The number of votes needed changes during a candidacy, as machines appear and vanish.
   if (candidacy.proposal !== null) {
-    certifyIfAccepted(step, candidacy)
-  } else if (candidacy.promises.size < votesNeeded(state, known.length, now)) {
+    commitIfAccepted(step, candidacy)
+  } else if (candidacy.promises.size < votesNeeded(state, eligibleIds.length, now)) {
     candidacy.quorumAt = null
   } else {
     candidacy.quorumAt ??= now
-    const missing = known.filter((id) => !candidacy.promises.has(id))
-    if (now >= awaitedUntil(state, candidacy.quorumAt, missing)) propose(step, candidacy)
+    const unansweredIds = eligibleIds.filter((id) => !candidacy.promises.has(id))
+    if (now >= promiseDeadline(state, candidacy.quorumAt, unansweredIds)) propose(step, candidacy)
   }
+
   if (state.founding.candidacy === null || now < candidacy.retryAt) return
   candidacy.retryAt = after(step, candidacy.retryMs)
   // Back off once this node has accepted a proposal for the new cluster, because the Paxos messages then carry that
@@ -175,12 +189,13 @@ function advanceCandidacy(step: Step, candidacy: Candidacy): void {
   if (state.durable.founding.accepted !== null) {
     candidacy.retryMs = nextBackOffMs(candidacy.retryMs, BOOTSTRAP_BACKOFF_MAX_MS)
   }
+
   const prepare: MessageOf<'prepare'> = {
     kind: 'prepare',
     term: candidacy.term,
     expect: state.settings.expect,
   }
-  for (const id of known) {
+  for (const id of eligibleIds) {
     if (candidacy.proposal === null) {
       if (!candidacy.promises.has(id)) send(step, id, prepare)
     } else if (candidacy.acceptances.has(id)) {
@@ -196,75 +211,83 @@ function advanceCandidacy(step: Step, candidacy: Candidacy): void {
  * Returns until when the proposer of a new cluster waits for the peers that have not answered. A newly connected peer
  * gets extra time, because it measures network latencies before it answers.
  */
-const awaitedUntil = ({ links }: NodeState, quorumAt: Millis, missing: readonly NodeId[]): number =>
+const promiseDeadline = ({ links }: NodeState, quorumAt: Millis, unansweredIds: readonly NodeId[]): number =>
   Math.max(
     0,
-    ...missing.map((id) => {
+    ...unansweredIds.map((id) => {
       const linkedAt = links.get(id)
       const measuredAt = linkedAt === undefined ? 0 : Math.min(linkedAt, quorumAt) + LATENCY_MEASURED_MS
       return Math.max(quorumAt, measuredAt) + BOOTSTRAP_GRACE_MS
     }),
   )
 
+/** Abandons this node's candidacy, and delays the next one with exponential backoff. */
 function backOff(step: Step): void {
-  const { founding } = step.state
-  if (founding.candidacy === null) return
-  founding.candidacy = null
-  founding.standAt = after(step, founding.backoffMs + jitter(step.state, founding.backoffMs))
-  founding.backoffMs = nextBackOffMs(founding.backoffMs, BOOTSTRAP_BACKOFF_MAX_MS)
+  const { founding: bootstrap } = step.state
+  if (bootstrap.candidacy === null) return
+
+  bootstrap.candidacy = null
+  bootstrap.standAt = after(step, bootstrap.backoffMs + jitter(step.state, bootstrap.backoffMs))
+  bootstrap.backoffMs = nextBackOffMs(bootstrap.backoffMs, BOOTSTRAP_BACKOFF_MAX_MS)
 }
 
 // --- Paxos phase 1: prepare requests and promises ------------------------------------------------------
 
 /** Signs a Paxos promise. The promised term is persisted before the promise is sent. */
-function makePromise(step: Step, promised: Term, candidate: NodeId): BootstrapPromise {
+function makePromise(step: Step, promisedTerm: Term, candidate: NodeId): BootstrapPromise {
   const { state, crypto } = step
   const { accepted } = state.durable.founding
-  const last = accepted?.layers.at(-1)
+  const lastLayer = accepted?.layers.at(-1)
   const content = {
     node: state.id,
-    term: promised,
+    term: promisedTerm,
     candidate,
     expect: state.settings.expect,
     accepted:
-      accepted === null || last === undefined
+      accepted === null || lastLayer === undefined
         ? null
-        : { term: last.term, genesis: genesisIdOf(crypto, accepted.genesis) },
+        : { term: lastLayer.term, genesis: genesisIdOf(crypto, accepted.genesis) },
     claim: state.claim,
   }
-  persist(step, { founding: { ...state.durable.founding, term: promised, candidate } })
+
+  persist(step, { founding: { ...state.durable.founding, term: promisedTerm, candidate } })
   return { ...content, signature: crypto.sign(promiseStatement(state.settings.networkId, content)) }
 }
 
 export function handlePrepare(step: Step, from: NodeId, message: MessageOf<'prepare'>): void {
   const { state } = step
-  const { founding } = state.durable
+  const { founding: persisted } = state.durable
+
   const refusal = refusalFor(step, from, message.term, message.expect)
   if (refusal !== null) {
     sendRefusal(step, from, message.term, refusal)
     return
   }
+
   // Recognise a retransmitted Paxos prepare request, so that it is not rejected for reusing the current term.
-  const repeated = message.term === founding.term && founding.candidate === from
-  if (message.term <= founding.term && !repeated) {
+  const isRetransmission = message.term === persisted.term && persisted.candidate === from
+  if (message.term <= persisted.term && !isRetransmission) {
     sendRefusal(step, from, message.term, 'term')
     return
   }
-  if ((founding.accepted?.layers.at(-1)?.term ?? -1) >= message.term) {
+  if ((persisted.accepted?.layers.at(-1)?.term ?? -1) >= message.term) {
     noteRepeat(state.founding, from, step.now)
     return
   }
-  if (isMeasuring(state, from, step.now)) {
+
+  if (isMeasuringLatency(state, from, step.now)) {
     // Another node is trying to form the cluster, so this node postpones its own attempt.
     state.founding.othersAt ??= step.now
     return
   }
-  if (!repeated) {
+
+  if (!isRetransmission) {
     if (!noteCandidacy(state.founding.stood, from, step.now)) return
     backOff(step)
     state.founding.othersAt = step.now
   }
-  const { accepted } = founding
+
+  const { accepted } = persisted
   const promise = makePromise(step, message.term, from)
   send(step, from, { kind: 'promise', promise, proposal: accepted })
 }
@@ -273,25 +296,26 @@ export function handlePrepare(step: Step, from: NodeId, message: MessageOf<'prep
  * Whether this node is still measuring its latency to its peers, and so delays its answer to a bootstrap request. The
  * latency decides whether the node should become a server. LATENCY_MEASURED_MS limits the delay.
  */
-const isMeasuring = (state: NodeState, candidate: NodeId, now: Millis): boolean =>
+const isMeasuringLatency = (state: NodeState, candidate: NodeId, now: Millis): boolean =>
   now < Math.min(latencyKnownAt(state), (state.links.get(candidate) ?? 0) + LATENCY_MEASURED_MS)
 
-function refusalFor(step: Step, from: NodeId, asked: Term, expect: number): BootstrapRefusal | null {
+function refusalFor(step: Step, from: NodeId, requestedTerm: Term, expect: number): BootstrapRefusal | null {
   const { state, now } = step
-  const { founders } = state.settings
-  const against = bootstrapRefusal(state, now)
-  if (against !== null) return against
+  const { founders: allowedMembers } = state.settings
+
+  const localRefusal = bootstrapRefusal(state, now)
+  if (localRefusal !== null) return localRefusal
   if (expect !== state.settings.expect) return 'expect'
-  if (founders !== null && !founders.includes(from)) return 'not-founder'
-  return asked > state.durable.founding.term + TERM_JUMP_MAX ? 'term-jump' : null
+  if (allowedMembers !== null && !allowedMembers.includes(from)) return 'not-founder'
+  return requestedTerm > state.durable.founding.term + TERM_JUMP_MAX ? 'term-jump' : null
 }
 
-function sendRefusal(step: Step, to: NodeId, asked: Term, reason: BootstrapRefusal): void {
+function sendRefusal(step: Step, to: NodeId, requestedTerm: Term, reason: BootstrapRefusal): void {
   const { state } = step
-  log(step, 'debug', 'founding.refused', { to, reason, term: asked })
+  log(step, 'debug', 'founding.refused', { to, reason, term: requestedTerm })
   send(step, to, {
     kind: 'founding.refused',
-    term: asked,
+    term: requestedTerm,
     reason,
     promised: state.durable.founding.term,
     expect: state.settings.expect,
@@ -302,24 +326,25 @@ export function handleRefused(step: Step, from: NodeId, message: MessageOf<'foun
   const { state } = step
   const { candidacy } = state.founding
   if (candidacy === null || message.term !== candidacy.term || candidacy.acceptances.has(from)) return
+
   if (message.reason === 'term' && message.promised >= candidacy.term) {
     candidacy.refusals.set(from, message.promised)
-    const founders = eligibleFounders(state, step.now).map((record) => record.id)
+    const eligibleIds = eligibleFounders(state, step.now).map((record) => record.id)
     const elapsedMs = step.now - candidacy.startedAt
-    const quorum = votesNeeded(state, founders.length, step.now)
-    const blockingTerm = termToExceed(founders, candidacy.refusals, quorum, elapsedMs)
+    const quorum = votesNeeded(state, eligibleIds.length, step.now)
+    const blockingTerm = termToExceed(eligibleIds, candidacy.refusals, quorum, elapsedMs)
     if (blockingTerm !== null) yieldToTerm(step, candidacy, blockingTerm)
   } else if (message.reason === 'term-jump') {
     // A peer raises its Paxos term by at most TERM_JUMP_MAX per message, and this peer is further behind than that.
     // Send it the highest term that it accepts, so that it catches up in steps.
-    const reachable = term(Math.min(candidacy.term, message.promised + TERM_JUMP_MAX))
-    send(step, from, { kind: 'prepare', term: reachable, expect: state.settings.expect })
+    const reachableTerm = term(Math.min(candidacy.term, message.promised + TERM_JUMP_MAX))
+    send(step, from, { kind: 'prepare', term: reachableTerm, expect: state.settings.expect })
   }
 }
 
 function yieldToTerm(step: Step, candidacy: Candidacy, blockingTerm: Term): void {
   const { state, now } = step
-  const { founding } = state.durable
+  const { founding: persisted } = state.durable
   if (blockingTerm > candidacy.term) {
     // Another node is trying to form the cluster in a higher Paxos term. Withdraw, so that its attempt can finish.
     state.founding.candidacy = null
@@ -327,8 +352,10 @@ function yieldToTerm(step: Step, candidacy: Candidacy, blockingTerm: Term): void
   } else {
     backOff(step)
   }
-  const raised = term(Math.min(blockingTerm, founding.term + TERM_JUMP_MAX))
-  if (raised > founding.term) persist(step, { founding: { ...founding, term: raised, candidate: null } })
+
+  const raisedTerm = term(Math.min(blockingTerm, persisted.term + TERM_JUMP_MAX))
+  if (raisedTerm > persisted.term)
+    persist(step, { founding: { ...persisted, term: raisedTerm, candidate: null } })
 }
 
 export function handlePromise(step: Step, from: NodeId, message: MessageOf<'promise'>): void {
@@ -337,6 +364,7 @@ export function handlePromise(step: Step, from: NodeId, message: MessageOf<'prom
   if (candidacy === null || promise.term !== candidacy.term || candidacy.proposal !== null) return
   // A genesis has room for only this many members. The other machines join afterwards.
   if (candidacy.promises.size >= FOUNDERS_MAX) return
+
   if (promise.node !== from || !validPromise(step, promise, candidacy.term, step.state.id)) {
     refuse(step, from, 'promise', 'not a valid promise for this term and candidate')
     return
@@ -345,6 +373,7 @@ export function handlePromise(step: Step, from: NodeId, message: MessageOf<'prom
     refuse(step, from, 'promise', 'names an accepted genesis without proof')
     return
   }
+
   collectPromise(step, candidacy, promise, proposal)
   advanceCandidacy(step, candidacy)
 }
@@ -357,10 +386,11 @@ function collectPromise(
 ): void {
   candidacy.promises.set(promise.node, promise)
   if (promise.accepted !== null && proposal !== null) {
-    const known = candidacy.proposals.get(promise.accepted.genesis)
-    const newer = (proposal.layers.at(-1)?.term ?? 0) > (known?.layers.at(-1)?.term ?? -1)
-    if (newer) candidacy.proposals.set(promise.accepted.genesis, proposal)
+    const storedProposal = candidacy.proposals.get(promise.accepted.genesis)
+    const isNewer = (proposal.layers.at(-1)?.term ?? 0) > (storedProposal?.layers.at(-1)?.term ?? -1)
+    if (isNewer) candidacy.proposals.set(promise.accepted.genesis, proposal)
   }
+
   log(step, 'debug', 'founding.promise', { from: promise.node, term: promise.term })
 }
 
@@ -370,66 +400,73 @@ function propose(step: Step, candidacy: Candidacy): void {
   const { state, crypto } = step
   const { networkId, expect } = state.settings
   const promises = sortedBy(candidacy.promises.values(), (promise) => promise.node)
-  const highest = highestAccepted(promises)
-  const adopted = highest === null ? null : candidacy.proposals.get(highest.genesis)
+
+  const highestProposal = highestAccepted(promises)
+  const adopted = highestProposal === null ? null : candidacy.proposals.get(highestProposal.genesis)
   if (adopted === undefined) return
   if (isExhausted(adopted)) {
     backOff(step)
     return
   }
+
   const genesis = adopted?.genesis ?? newGenesis(step, promises)
-  const id = genesisIdOf(crypto, genesis)
+  const genesisId = genesisIdOf(crypto, genesis)
   const layer: ProposalLayer = {
     term: candidacy.term,
     candidate: state.id,
     promises,
-    signature: crypto.sign(proposalStatement(networkId, expect, candidacy.term, id)),
+    signature: crypto.sign(proposalStatement(networkId, expect, candidacy.term, genesisId)),
   }
-  const value: Proposal = { genesis, layers: [...(adopted?.layers ?? []), layer] }
-  candidacy.proposal = { value, id }
+  const proposal: Proposal = { genesis, layers: [...(adopted?.layers ?? []), layer] }
+
+  candidacy.proposal = { value: proposal, id: genesisId }
   candidacy.retryAt = step.now
   candidacy.retryMs = BOOTSTRAP_RETRY_MS
   log(step, 'info', adopted === null ? 'founding.propose' : 'founding.adopt', {
     term: candidacy.term,
-    genesis: id,
+    genesis: genesisId,
     members: genesis.members.length,
   })
-  accept(step, candidacy.term, state.id, value)
-  candidacy.acceptances.set(state.id, signAcceptance(step, candidacy.term, id))
-  certifyIfAccepted(step, candidacy)
+
+  acceptProposal(step, candidacy.term, state.id, proposal)
+  candidacy.acceptances.set(state.id, signAcceptance(step, candidacy.term, genesisId))
+  commitIfAccepted(step, candidacy)
 }
 
 // --- Paxos phase 2: accepting a proposed cluster -------------------------------------------------------
 
 export function handlePropose(step: Step, from: NodeId, message: MessageOf<'propose'>): void {
   const { state } = step
-  const { founding } = state.durable
+  const { founding: persisted } = state.durable
   const { proposal } = message
-  const last = proposal.layers.at(-1)
+  const lastLayer = proposal.layers.at(-1)
+
   const refusal = refusalFor(step, from, message.term, state.settings.expect)
   if (refusal !== null) {
     sendRefusal(step, from, message.term, refusal)
     return
   }
-  const promisedToAnother = message.term === founding.term && founding.candidate !== from
-  if (message.term < founding.term || promisedToAnother) {
+
+  const promisedToAnother = message.term === persisted.term && persisted.candidate !== from
+  if (message.term < persisted.term || promisedToAnother) {
     sendRefusal(step, from, message.term, 'term')
     return
   }
-  const id = genesisIdOf(step.crypto, proposal.genesis)
-  const held = founding.accepted
-  const again = held !== null && held.layers.at(-1)?.term === message.term
-  if (again) {
+
+  const genesisId = genesisIdOf(step.crypto, proposal.genesis)
+  const acceptedProposal = persisted.accepted
+  const isRetransmission = acceptedProposal !== null && acceptedProposal.layers.at(-1)?.term === message.term
+  if (isRetransmission) {
     // Accept only one cluster proposal per term (rule 2 of docs/protocol.md). A retransmitted proposal gets the same
     // answer.
-    if (genesisIdOf(step.crypto, held.genesis) !== id) {
+    if (genesisIdOf(step.crypto, acceptedProposal.genesis) !== genesisId) {
       refuse(step, from, 'propose', 'a second genesis in one term')
       return
     }
     noteRepeat(state.founding, from, step.now)
   } else {
     const error =
-      last?.term !== message.term || last.candidate !== from
+      lastLayer?.term !== message.term || lastLayer.candidate !== from
         ? 'it is not this candidate’s for this term'
         : proposalError(step, proposal)
     if (error !== null) {
@@ -438,51 +475,56 @@ export function handlePropose(step: Step, from: NodeId, message: MessageOf<'prop
       return
     }
     backOff(step)
-    accept(step, message.term, from, proposal)
+    acceptProposal(step, message.term, from, proposal)
     state.founding.othersAt = step.now
   }
-  const signature = signAcceptance(step, message.term, id)
+
+  const signature = signAcceptance(step, message.term, genesisId)
   send(step, from, {
     kind: 'accepted',
     term: message.term,
-    genesis: id,
+    genesis: genesisId,
     acceptance: { node: state.id, signature },
   })
 }
 
-function accept(step: Step, inTerm: Term, candidate: NodeId, accepted: Proposal): void {
+function acceptProposal(step: Step, inTerm: Term, candidate: NodeId, accepted: Proposal): void {
   step.state.founding.hasAccepted = true
   persist(step, { founding: { term: inTerm, candidate, accepted } })
 }
 
-function signAcceptance(step: Step, inTerm: Term, id: Digest): Uint8Array {
+function signAcceptance(step: Step, inTerm: Term, genesisId: Digest): Uint8Array {
   const { networkId, expect } = step.state.settings
-  return step.crypto.sign(acceptanceStatement(networkId, expect, inTerm, id))
+  return step.crypto.sign(acceptanceStatement(networkId, expect, inTerm, genesisId))
 }
 
 export function handleAccepted(step: Step, from: NodeId, message: MessageOf<'accepted'>): void {
   const { state } = step
   const { candidacy } = state.founding
   if (candidacy?.proposal == null || message.term !== candidacy.term) return
+
   const { networkId, expect } = state.settings
-  const bytes = acceptanceStatement(networkId, expect, candidacy.term, candidacy.proposal.id)
+  const signedData = acceptanceStatement(networkId, expect, candidacy.term, candidacy.proposal.id)
   const { node, signature } = message.acceptance
-  if (node !== from || !step.crypto.verify(node, bytes, signature)) {
+  if (node !== from || !step.crypto.verify(node, signedData, signature)) {
     refuse(step, from, 'accepted', 'not signed over the proposed genesis')
     return
   }
+
   candidacy.acceptances.set(node, signature)
-  certifyIfAccepted(step, candidacy)
+  commitIfAccepted(step, candidacy)
 }
 
-function certifyIfAccepted(step: Step, candidacy: Candidacy): void {
+function commitIfAccepted(step: Step, candidacy: Candidacy): void {
   const { state, now } = step
   const quorum = votesNeeded(state, eligibleFounders(state, now).length, now)
   if (candidacy.proposal === null || candidacy.acceptances.size < quorum) return
-  const acceptances = sortedBy(candidacy.acceptances, ([id]) => id).map(([id, s]) => ({
+
+  const acceptances = sortedBy(candidacy.acceptances, ([id]) => id).map(([id, signature]) => ({
     node: id,
-    signature: s,
+    signature,
   }))
+
   step.state.founding.candidacy = null
   persist(step, {
     genesis: {
@@ -496,11 +538,15 @@ export function bootstrapDeadlines(state: NodeState, now: Millis): Deadline[] {
   const { candidacy } = state.founding
   if (state.genesisId !== null || bootstrapRefusal(state, now) !== null) return []
   if (candidacy === null) return [{ at: candidacyDueAt(state, now) ?? NEVER, why: 'standing as candidate' }]
+
   const deadlines = [{ at: candidacy.retryAt, why: 'asking founders again' }]
   const { quorumAt, promises, proposal } = candidacy
   if (quorumAt !== null && proposal === null) {
-    const missing = eligibleFounders(state, now).flatMap(({ id }) => (promises.has(id) ? [] : [id]))
-    deadlines.push({ at: awaitedUntil(state, quorumAt, missing) as Millis, why: 'the last founders' })
+    const unansweredIds = eligibleFounders(state, now).flatMap(({ id }) => (promises.has(id) ? [] : [id]))
+    deadlines.push({
+      at: promiseDeadline(state, quorumAt, unansweredIds) as Millis,
+      why: 'the last founders',
+    })
   }
   return deadlines
 }

@@ -15,24 +15,26 @@ import {
 } from '../base/timing.ts'
 import type { BootstrapState, CandidacyCount } from './state.ts'
 
-const CANDIDATES_MAX = 1_024
+const TRACKED_CANDIDATES_MAX = 1_024
 
 /** Records a bootstrap attempt. Returns false if it comes sooner than an honest candidate's backoff allows. */
 export function noteCandidacy(counts: Map<NodeId, CandidacyCount>, candidate: NodeId, now: Millis): boolean {
-  const last = counts.get(candidate)
-  const times = last?.times ?? 0
-  const pauseMs = times === 0 ? 0 : backOffMs(times, BOOTSTRAP_BACKOFF_MS, CANDIDACY_PAUSE_MAX_MS)
-  if (last !== undefined && now < last.at + pauseMs) return false
-  setBounded(counts, candidate, { times: times + 1, at: now }, CANDIDATES_MAX)
+  const previous = counts.get(candidate)
+  const attempts = previous?.times ?? 0
+  const pauseMs = attempts === 0 ? 0 : backOffMs(attempts, BOOTSTRAP_BACKOFF_MS, CANDIDACY_PAUSE_MAX_MS)
+  if (previous !== undefined && now < previous.at + pauseMs) return false
+
+  setBounded(counts, candidate, { times: attempts + 1, at: now }, TRACKED_CANDIDATES_MAX)
   return true
 }
 
 /** Records that a candidate still collects signatures. The pause before its next attempt starts again. */
-export function noteRepeat(founding: BootstrapState, candidate: NodeId, now: Millis): void {
-  founding.othersAt ??= now
-  founding.repeatedAt = now
-  const last = founding.stood.get(candidate)
-  if (last !== undefined) founding.stood.set(candidate, { ...last, at: now })
+export function noteRepeat(bootstrap: BootstrapState, candidate: NodeId, now: Millis): void {
+  bootstrap.othersAt ??= now
+  bootstrap.repeatedAt = now
+
+  const previous = bootstrap.stood.get(candidate)
+  if (previous !== undefined) bootstrap.stood.set(candidate, { ...previous, at: now })
 }
 
 /**
@@ -42,6 +44,7 @@ export function noteRepeat(founding: BootstrapState, candidate: NodeId, now: Mil
  */
 export function rivalUntil({ othersAt, repeatedAt }: BootstrapState, rounds: number): number {
   if (othersAt === null) return 0
+
   const timeoutAt = othersAt + CANDIDATE_TIMEOUT_MS * 2 ** Math.max(0, rounds - 1)
   const goneAt = Math.max(othersAt, repeatedAt ?? othersAt) + CANDIDATE_GONE_MS
   return Math.min(timeoutAt, goneAt)
@@ -55,13 +58,14 @@ export function rivalUntil({ othersAt, repeatedAt }: BootstrapState, rounds: num
  * malicious peer can already interrupt an attempt that often by becoming a candidate itself.
  */
 export function termToExceed(
-  founders: readonly NodeId[],
+  eligibleIds: readonly NodeId[],
   refusals: ReadonlyMap<NodeId, Term>,
   quorum: number,
   elapsedMs: number,
 ): Term | null {
-  const terms = founders.flatMap((id) => refusals.get(id) ?? []).sort((a, b) => a - b)
-  if (elapsedMs >= CANDIDACY_PAUSE_MAX_MS) return terms.at(-1) ?? null
-  const lacking = quorum - (founders.length - terms.length)
-  return lacking <= 0 ? null : (terms[lacking - 1] ?? terms.at(-1) ?? null)
+  const refusedTerms = eligibleIds.flatMap((id) => refusals.get(id) ?? []).sort((a, b) => a - b)
+  if (elapsedMs >= CANDIDACY_PAUSE_MAX_MS) return refusedTerms.at(-1) ?? null
+
+  const missingVotes = quorum - (eligibleIds.length - refusedTerms.length)
+  return missingVotes <= 0 ? null : (refusedTerms[missingVotes - 1] ?? refusedTerms.at(-1) ?? null)
 }

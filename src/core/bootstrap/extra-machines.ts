@@ -11,7 +11,7 @@ import { majorityOf } from '../plan/quorum.ts'
 import type { NodeState } from '../state.ts'
 
 /** A candidate connects to every voter, so this stays below the host's limit for connections to non-members. */
-const MAJORITY_MAX = 256
+const MAJORITY_VOTES_MAX = 256
 
 /** Returns when this node stops waiting for further machines, unless it finds a new one before then. */
 export function discoveryEndsAt({ settings, gossip }: NodeState, eligibleCount: number): number {
@@ -26,10 +26,15 @@ export function discoveryEndsAt({ settings, gossip }: NodeState, eligibleCount: 
  * Returns how many promises and acceptances this candidate needs now. Other nodes cannot verify which machines it
  * knows, so they check only `bootstrapQuorum`.
  */
-export function votesNeeded({ settings, founding }: NodeState, eligibleCount: number, now: Millis): number {
+export function votesNeeded(
+  { settings, founding: bootstrap }: NodeState,
+  eligibleCount: number,
+  now: Millis,
+): number {
   const quorum = bootstrapQuorum(settings.expect)
-  const campaignedMs = now - (founding.firstCandidacyAt ?? now)
+  const campaignedMs = now - (bootstrap.firstCandidacyAt ?? now)
   if (settings.expect === 1 || campaignedMs >= MAJORITY_WAIT_MS) return quorum
-  const majority = Math.min(majorityOf(eligibleCount), MAJORITY_MAX)
+
+  const majority = Math.min(majorityOf(eligibleCount), MAJORITY_VOTES_MAX)
   return Math.max(quorum, majority)
 }

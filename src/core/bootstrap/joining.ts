@@ -24,18 +24,20 @@ export const startJoining = (now: Millis): JoiningState => ({
 })
 
 /** How many other clusters are remembered. The limit is low, because one token should have only one cluster. */
-const PROVEN_MAX = 4
-const CLAIMED_MAX = 64
+const PROVEN_CLUSTERS_MAX = 4
+const CLAIMED_CLUSTERS_MAX = 64
 /**
  * Bootstrap pauses when a peer claims that a cluster already exists. Only this many unproven claims are honoured, so
  * that false claims cannot block bootstrap forever.
  */
-const TRUSTED_MAX = 3
+const TRUSTED_CLAIMS_MAX = 3
 
+/** Whether this node believes that the cluster exists: it is proven, or the time for proving it has not run out. */
 export function isSeen({ genesisId, joining }: NodeState, id: Digest, now: Millis): boolean {
   return id === genesisId || joining.proven.has(id) || now < (joining.claimed.get(id) ?? now)
 }
 
+/** Whether bootstrap should still wait because of a peer that has datastore files but no cluster. */
 export const isDataSeen = ({ joining }: NodeState, now: Millis): boolean =>
   now < (joining.dataShownAt ?? now) + ORPHAN_DATA_MS
 
@@ -44,43 +46,50 @@ export function considerRecord(step: Step, from: NodeId, { genesis, datastore }:
   considerGenesis(step, from, genesis)
 }
 
+/** Returns the IDs of this node's cluster and of the credible clusters that its present peers belong to. */
 export function visibleGeneses(state: NodeState, now: Millis): Digest[] {
-  const ids = [...state.gossip.records.values()]
-    .filter((known) => isPresent(state, known, now))
+  const genesisIds = [...state.gossip.records.values()]
+    .filter((knownRecord) => isPresent(state, knownRecord, now))
     .map(({ signed }) => signed.record.genesis)
     .filter((id) => id !== null)
     .filter((id) => isSeen(state, id, now))
-  return [...new Set(state.genesisId === null ? ids : [state.genesisId, ...ids])].sort()
+  return [...new Set(state.genesisId === null ? genesisIds : [state.genesisId, ...genesisIds])].sort()
 }
 
-export function considerGenesis(step: Step, from: NodeId, shown: Digest | null): void {
+/** Requests the genesis of a cluster that a peer advertises, in order to verify or join that cluster. */
+export function considerGenesis(step: Step, from: NodeId, advertisedId: Digest | null): void {
   const { state, now } = step
   const { joining, settings, genesisId } = state
-  if (shown === null || shown === genesisId) return
-  const isProven = joining.proven.has(shown)
-  if (!isProven) noteClaim(step, shown)
+  if (advertisedId === null || advertisedId === genesisId) return
+
+  const isProven = joining.proven.has(advertisedId)
+  if (!isProven) recordClaim(step, advertisedId)
+
   // A node without a cluster fetches the genesis of the peer's cluster even if it refused to join that cluster before,
   // because the reason may have been fixed since.
   const mayJoin = genesisId === null && state.blocked === null
   if ((isProven && !mayJoin) || now < joining.askAt) return
-  if (genesisId === null && settings.pin !== null && settings.pin !== shown) return
+  if (genesisId === null && settings.pin !== null && settings.pin !== advertisedId) return
+
   joining.askAt = after(step, joining.refused === '' || !isProven ? GENESIS_ASK_MS : GENESIS_REFUSED_MS)
   send(step, from, { kind: 'genesis.pull' })
 }
 
-function noteClaim(step: Step, shown: Digest): void {
+function recordClaim(step: Step, advertisedId: Digest): void {
   const { joining } = step.state
-  if (joining.claimed.has(shown)) return
-  const isTrusted = joining.trusted < TRUSTED_MAX
+  if (joining.claimed.has(advertisedId)) return
+
+  const isTrusted = joining.trusted < TRUSTED_CLAIMS_MAX
   if (isTrusted) joining.trusted += 1
-  const until = isTrusted ? after(step, GENESIS_PROOF_MS) : step.now
-  setBounded(joining.claimed, shown, until, CLAIMED_MAX)
+
+  const trustedUntil = isTrusted ? after(step, GENESIS_PROOF_MS) : step.now
+  setBounded(joining.claimed, advertisedId, trustedUntil, CLAIMED_CLUSTERS_MAX)
 }
 
 export function handleGenesisPull(step: Step, from: NodeId): void {
   const { durable, joining } = step.state
-  const own = durable.genesis === null ? [] : [durable.genesis]
-  for (const certified of [...own, ...joining.proven.values()]) {
+  const localGenesis = durable.genesis === null ? [] : [durable.genesis]
+  for (const certified of [...localGenesis, ...joining.proven.values()]) {
     send(step, from, { kind: 'genesis.share', certified })
   }
 }
@@ -92,24 +101,29 @@ export function handleGenesisShare(
 ): void {
   const { state, crypto } = step
   const { joining } = state
-  const named = genesisIdOf(crypto, certified.genesis)
-  if (named === state.genesisId) return
+  const advertisedId = genesisIdOf(crypto, certified.genesis)
+  if (advertisedId === state.genesisId) return
+
   const mayJoin = state.genesisId === null && state.blocked === null
   // Skip the costly verification of the received genesis, which can have hundreds of signatures, unless this node could
   // join that cluster or a peer has advertised it.
-  if (!mayJoin && !joining.claimed.has(named)) return
+  if (!mayJoin && !joining.claimed.has(advertisedId)) return
+
   const id = verifyCertifiedGenesis(crypto, state.settings.networkId, certified)
   if (id === null) {
     refuse(step, from, 'genesis', 'its certificate does not prove it')
     return
   }
+
   const reason = mayJoin ? joinRefusal(step, id, certified) : 'this node has its own'
   if (reason === null) {
     persist(step, { genesis: certified })
     return
   }
+
   joining.claimed.delete(id)
-  setBounded(joining.proven, id, certified, PROVEN_MAX)
+  setBounded(joining.proven, id, certified, PROVEN_CLUSTERS_MAX)
+
   const refusal = `${id} ${reason}`
   if (!mayJoin || joining.refused === refusal) return
   joining.refused = refusal
@@ -119,9 +133,10 @@ export function handleGenesisShare(
 function joinRefusal(step: Step, id: Digest, { genesis }: CertifiedGenesis): string | null {
   const { state, now } = step
   const { pin, expect } = state.settings
+
   if (pin !== null) return pin === id ? null : 'the token is pinned to another cluster'
   if (genesis.expect !== expect) {
     return `it expects ${genesis.expect} machine${genesis.expect === 1 ? '' : 's'}, this node ${expect}`
   }
-  return visibleGeneses(state, now).some((other) => other !== id) ? 'two clusters are in sight' : null
+  return visibleGeneses(state, now).some((otherId) => otherId !== id) ? 'two clusters are in sight' : null
 }

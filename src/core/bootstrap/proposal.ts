@@ -70,9 +70,14 @@ export function provesAccepted(
   )
 }
 
-export const proposalStatement = (networkId: Digest, expect: number, inTerm: Term, id: Digest): Statement =>
-  statement('proposal', networkId, expect, inTerm, id)
+export const proposalStatement = (
+  networkId: Digest,
+  expect: number,
+  inTerm: Term,
+  genesisId: Digest,
+): Statement => statement('proposal', networkId, expect, inTerm, genesisId)
 
+/** Returns the accepted proposal with the highest term among the promises, which Paxos requires a proposer to adopt. */
 export function highestAccepted(
   promises: Iterable<BootstrapPromise>,
 ): { term: Term; genesis: Digest } | null {
@@ -89,18 +94,21 @@ const MINIMUM_FIRST_LEVEL = 19
 export function newGenesis(step: Step, promises: readonly BootstrapPromise[]): Genesis {
   const { state, crypto } = step
   const { cluster } = state.settings
+
   // @until 18: older releases reject a proposal whose servers were not ranked by size alone.
   const hasOlderRelease = presentRecords(state, step.now).some(({ rules }) => rules < MINIMUM_FIRST_LEVEL)
   const ranking = hasOlderRelease ? 'size' : rankingFor(cluster)
   const content = genesisContent(step, promises, settingsAt(FIRST_LEVEL, cluster), ranking)
+
   const secret = drawSecret(step, 'servers')
   const secrets = content.voters.map((node) => {
-    const key = content.members.find((member) => member.id === node)?.sealKey ?? new Uint8Array(32)
+    const sealKey = content.members.find((member) => member.id === node)?.sealKey ?? new Uint8Array(32)
     return {
       node,
-      sealed: crypto.seal(key, `servers ${state.settings.networkId}`, secret, drawSecret(step, node)),
+      sealed: crypto.seal(sealKey, `servers ${state.settings.networkId}`, secret, drawSecret(step, node)),
     }
   })
+
   return { ...content, secrets }
 }
 
@@ -111,49 +119,57 @@ function genesisContent(
   ranking: ServerRanking,
 ) {
   const { network, networkId, expect } = step.state.settings
-  const founders = promises.map(({ node, claim }): Founder => ({ node, claim }))
-  return genesisWithoutSecrets(step.crypto, network, networkId, expect, cluster, founders, ranking)
+  const initialMembers = promises.map(({ node, claim }): Founder => ({ node, claim }))
+  return genesisWithoutSecrets(step.crypto, network, networkId, expect, cluster, initialMembers, ranking)
 }
 
 /** Returns why a genesis proposal is invalid, or null if it is consistent with its Paxos promises. */
 export function proposalError(step: Step, proposal: Proposal): string | null {
   const { crypto } = step
   const { genesis, layers } = proposal
-  const id = genesisIdOf(crypto, genesis)
-  let previous: ProposalLayer | null = null
+  const genesisId = genesisIdOf(crypto, genesis)
+
+  let previousLayer: ProposalLayer | null = null
   for (const layer of layers) {
-    const error = layerError(step, layer, id)
+    const error = layerError(step, layer, genesisId)
     if (error !== null) return error
+
     const highest = highestAccepted(layer.promises)
-    if (previous === null) {
+    if (previousLayer === null) {
       if (highest !== null) return 'its promises name an accepted genesis, but it proposes another'
-    } else if (highest === null || highest.term !== previous.term || highest.genesis !== id) {
+    } else if (highest === null || highest.term !== previousLayer.term || highest.genesis !== genesisId) {
       return 'it is not the highest accepted genesis of its promises'
     }
-    previous = layer
+    previousLayer = layer
   }
-  const first = layers[0]
-  if (first === undefined) return 'it has no promises'
+
+  const firstLayer = layers[0]
+  if (firstLayer === undefined) return 'it has no promises'
   const { secrets, ...content } = genesis
 
   const followsFrom = (ranking: ServerRanking): boolean =>
-    sameBytes(encode(content), encode(genesisContent(step, first.promises, genesis.settings, ranking)))
+    sameBytes(encode(content), encode(genesisContent(step, firstLayer.promises, genesis.settings, ranking)))
 
   if (!followsFrom(rankingFor(genesis.settings)) && !followsFrom('size')) {
     return 'its genesis does not follow from its promises'
   }
+
   const sealedTo = secrets.map((secret) => secret.node)
   if (sealedTo.join() !== genesis.voters.join()) return 'its secrets are not sealed to its servers'
   return null
 }
 
-function layerError(step: Step, layer: ProposalLayer, id: Digest): string | null {
+function layerError(step: Step, layer: ProposalLayer, genesisId: Digest): string | null {
   const { networkId, expect } = step.state.settings
   const nodes = new Set(layer.promises.map((promise) => promise.node))
   if (nodes.size !== layer.promises.length || nodes.size < bootstrapQuorum(expect)) return 'it lacks a quorum'
+
   if (!layer.promises.every((promise) => validPromise(step, promise, layer.term, layer.candidate))) {
     return 'a promise in it is not valid'
   }
-  const bytes = proposalStatement(networkId, expect, layer.term, id)
-  return step.crypto.verify(layer.candidate, bytes, layer.signature) ? null : 'its candidate did not sign it'
+
+  const signedData = proposalStatement(networkId, expect, layer.term, genesisId)
+  return step.crypto.verify(layer.candidate, signedData, layer.signature)
+    ? null
+    : 'its candidate did not sign it'
 }

@@ -15,17 +15,20 @@ export type BootstrapRefusal = MessageOf<'founding.refused'>['reason']
 export const blocksBootstrap = (code: string): boolean =>
   code.endsWith('.range-overlap') || code === 'datastore.port-taken' || code === 'datastore.foreign-data'
 
+/** Returns the reason that keeps this node from taking part in bootstrap, or null if there is none. */
 export function bootstrapRefusal(state: NodeState, now: Millis): BootstrapRefusal | null {
   if (state.blocked !== null || state.founding.problems.length > 0) return 'blocked'
   if (state.genesisId !== null) return 'formed'
   if (state.settings.pin !== null) return 'pinned'
   if (state.distribution.dataPresent) return 'datastore'
-  for (const known of state.gossip.records.values()) {
-    const { genesis, datastore } = known.signed.record
+
+  for (const knownRecord of state.gossip.records.values()) {
+    const { genesis, datastore } = knownRecord.signed.record
     const isFormed = genesis !== null && isSeen(state, genesis, now)
     const isOrphan = genesis === null && datastore && isDataSeen(state, now)
-    if (!(isFormed || isOrphan) || !isPresent(state, known, now)) continue
+    if (!(isFormed || isOrphan) || !isPresent(state, knownRecord, now)) continue
     return isFormed ? 'formed' : 'datastore'
   }
+
   return null
 }

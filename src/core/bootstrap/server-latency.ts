@@ -17,17 +17,19 @@ import { eligibleFounders } from './bootstrap.ts'
 /** Updates the server preference. This must run before bootstrap, which chooses the servers from preferences. */
 export function tickServerLatency(step: Step): void {
   const { state, now } = step
-  const serverPreference = preferenceNow(state, now)
+  const serverPreference = currentPreference(state, now)
   if (serverPreference === state.claim.serverPreference) return
+
   state.claim = { ...state.claim, serverPreference }
   renewRecord(step)
 }
 
-function preferenceNow(state: NodeState, now: Millis): Claim['serverPreference'] {
+function currentPreference(state: NodeState, now: Millis): Claim['serverPreference'] {
   const { preference, latencies } = state
   if (preference !== 'neutral' || latencies.size === 0) return preference
+
   const plan = planOf(state)
-  const isDistant = plan === null ? isFarFromFounders(state, now) : isFarFromMost(state, plan.voters)
+  const isDistant = plan === null ? isFarFromBootstrapMembers(state, now) : isFarFromMost(state, plan.voters)
   return isDistant ? 'avoid' : 'neutral'
 }
 
@@ -43,11 +45,17 @@ const isFarFromMost = (state: NodeState, servers: readonly NodeId[]): boolean =>
  *
  * A peer that is not connected yet never counts as near, because its latency is unknown.
  */
-function isFarFromFounders(state: NodeState, now: Millis): boolean {
-  const founders = eligibleFounders(state, now)
-  const far = founders.filter(({ id }) => isFar(state, id))
-  const near = founders.filter(({ id }) => id === state.id || (state.links.has(id) && !isFar(state, id)))
-  const wanted = serverTarget(state.settings.cluster.servers, founders.length)
-  if (far.length === 0) return false
-  return near.length < wanted || (far.length >= wanted && far[0] === founders[0])
+function isFarFromBootstrapMembers(state: NodeState, now: Millis): boolean {
+  const eligibleMembers = eligibleFounders(state, now)
+  const farMembers = eligibleMembers.filter(({ id }) => isFar(state, id))
+  const nearMembers = eligibleMembers.filter(
+    ({ id }) => id === state.id || (state.links.has(id) && !isFar(state, id)),
+  )
+  const desiredServers = serverTarget(state.settings.cluster.servers, eligibleMembers.length)
+
+  if (farMembers.length === 0) return false
+  return (
+    nearMembers.length < desiredServers ||
+    (farMembers.length >= desiredServers && farMembers[0] === eligibleMembers[0])
+  )
 }

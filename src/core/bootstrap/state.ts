@@ -15,6 +15,7 @@ export interface Candidacy {
   readonly promises: Map<NodeId, BootstrapPromise>
   /** The cluster proposals that peers had already accepted and reported in their Paxos promises, by cluster ID. */
   readonly proposals: Map<Digest, Proposal>
+  /** When a quorum of promises was reached, or null while there is none. */
   quorumAt: Millis | null
   proposal: { readonly value: Proposal; readonly id: Digest } | null
   readonly acceptances: Map<NodeId, Uint8Array>
@@ -37,6 +38,7 @@ export interface BootstrapState {
   othersAt: Millis | null
   /** When that node last showed that it is still collecting signatures for its proposal. */
   repeatedAt: Millis | null
+  /** How often and when each other node has tried to form the cluster, for rate limiting. */
   readonly stood: Map<NodeId, CandidacyCount>
   /** The codes of the problems that prevent this machine from taking part in bootstrap. */
   problems: readonly string[]

@@ -9,11 +9,12 @@ import { certifiedOf } from './voters.ts'
 
 export function publishLeaderRecord(step: Step, leadership: Leadership): void {
   const { state } = step
-  const certified = certifiedOf(state)
+  const committed = certifiedOf(state)
   leadership.publishAt = after(step, PUBLISH_MS)
-  if (certified === null) return
+  if (committed === null) return
+
   const record: LeaderRecord = {
-    era: certified.plan.era,
+    era: committed.plan.era,
     term: state.replication.leaderTerm,
     leader: state.id,
     addresses: state.addresses.slice(0, 32),
@@ -27,11 +28,13 @@ export function handleLeaderRecords(step: Step, records: readonly LeaderRecord[]
   const { state, crypto } = step
   const { root } = state
   if (root === null) return
+
   for (const record of records) {
     if (!verifyLeaderRecord(crypto, root, record)) {
       log(step, 'warn', 'leader-record.refused', { key: leaderRecordKey(record.era), leader: record.leader })
       continue
     }
+
     checkForgottenVote(step, record)
     if (record.leader === state.id || state.links.has(record.leader)) continue
     log(step, 'info', 'leader-record.found', { leader: record.leader, term: record.term })

@@ -48,15 +48,18 @@ import { certifiedOf, generationOf, isAfter, isVoter, jointConfigOf, lastEntry, 
 
 // --- asking for votes ------------------------------------------------------------------------------------
 
-export function beginReplication(step: Step, quickly: boolean): void {
+/** Starts taking part in Raft as a follower, or as an idle node if this node may not vote. */
+export function beginReplication(step: Step, electImmediately: boolean): void {
   const { state } = step
   const { replication } = state
   replication.leaderlessSince = step.now
+
   if (!isVoter(state) || state.blocked !== null || isRecalling(state)) {
     becomeIdle(step, 'may not vote')
     return
   }
-  becomeFollower(step, replication, quickly ? step.now : electionDue(step))
+
+  becomeFollower(step, replication, electImmediately ? step.now : electionDue(step))
   // An idle node follows a leader without entering its term. Enter it now, so that earlier leaders are still rejected.
   if (replication.leaderTerm > state.durable.voting.term) enterTerm(step, replication.leaderTerm)
 }
@@ -64,9 +67,10 @@ export function beginReplication(step: Step, quickly: boolean): void {
 export function tickElection(step: Step): void {
   const { state, now } = step
   if (step.isBehind) return
+
   const { replication } = state
   if (now >= leaderLostAt(state)) loseLeader(step)
-  if (replication.role !== 'idle' && now >= replication.electionAt) askForVotes(step, true)
+  if (replication.role !== 'idle' && now >= replication.electionAt) requestVotes(step, true)
 }
 
 /**
@@ -74,12 +78,21 @@ export function tickElection(step: Step): void {
  * agent also waits until one of its own heartbeats has gone unanswered.
  */
 function leaderLostAt(state: NodeState): Millis {
-  const { leader, role, heardLeader, askedLeader, reconnectBy } = state.replication
+  const {
+    leader,
+    role,
+    heardLeader: leaderLastSeenAt,
+    askedLeader: unansweredHeartbeatAt,
+    reconnectBy,
+  } = state.replication
   if (leader === null) return NEVER
   if (role === 'idle' && reconnectBy !== null) return reconnectBy
-  const timeoutAt = heardLeader + leaderTimeoutMs(state)
+
+  const timeoutAt = leaderLastSeenAt + leaderTimeoutMs(state)
   if (role !== 'idle' || state.blocked !== null) return millis(timeoutAt)
-  return askedLeader === null ? NEVER : millis(Math.max(timeoutAt, askedLeader + LEADERLESS_ELECTION_MIN_MS))
+  return unansweredHeartbeatAt === null
+    ? NEVER
+    : millis(Math.max(timeoutAt, unansweredHeartbeatAt + LEADERLESS_ELECTION_MIN_MS))
 }
 
 function loseLeader(step: Step): void {
@@ -90,11 +103,11 @@ function loseLeader(step: Step): void {
 }
 
 /** Forgets the current leader if a committed log entry has a later Raft term, which proves that it was replaced. */
-export function leaveTermBehind(step: Step, proven: Term): void {
+export function leaveTermBehind(step: Step, provenTerm: Term): void {
   const { replication } = step.state
-  if (proven <= replication.leaderTerm) return
+  if (provenTerm <= replication.leaderTerm) return
   loseLeader(step)
-  becomeLeaderless(step, proven)
+  becomeLeaderless(step, provenTerm)
   // Send a heartbeat now, because an agent learns who the new leader is from a server's reply to its heartbeat.
   step.state.heartbeats.nextAt = step.now
 }
@@ -104,35 +117,40 @@ export function leaderDisconnected(step: Step, peer: NodeId): void {
   const { state } = step
   const { replication } = state
   if (replication.leader !== peer) return
-  const soon = after(step, ELECTION_BROKEN_MIN_MS + jitter(state, ELECTION_BROKEN_JITTER_MS))
-  if (soon < replication.electionAt) replication.electionAt = soon
+
+  const earlyElectionAt = after(step, ELECTION_BROKEN_MIN_MS + jitter(state, ELECTION_BROKEN_JITTER_MS))
+  if (earlyElectionAt < replication.electionAt) replication.electionAt = earlyElectionAt
+
   if (replication.role !== 'idle') return
   // Keep an earlier deadline, or a connection that keeps breaking would hide that the leader never replies.
   replication.reconnectBy ??= after(step, LEADER_RECONNECT_MS)
   state.heartbeats.told = { facts: '', planIndex: 0, at: step.now }
-  state.heartbeats.nextAt = soon
+  state.heartbeats.nextAt = earlyElectionAt
 }
 
-function askForVotes(step: Step, pre: boolean): void {
+function requestVotes(step: Step, isPreVote: boolean): void {
   const { state } = step
   const { replication, durable } = state
-  const certified = certifiedOf(state)
-  const era = generationOf(state)
-  if (certified === null || era === null) return
-  const asked = term(durable.voting.term + 1)
+  const committed = certifiedOf(state)
+  const generationId = generationOf(state)
+  if (committed === null || generationId === null) return
+
+  const electionTerm = term(durable.voting.term + 1)
   replication.electionAt = electionDue(step)
+
   // A server that is being removed still votes, but does not become a candidate.
-  if (isLeaving(certified.plan, state.id)) return
-  if (pre) becomePreCandidate(step)
-  else becomeCandidate(step, era, asked)
-  const last = lastEntry(state)
+  if (isLeaving(committed.plan, state.id)) return
+  if (isPreVote) becomePreCandidate(step)
+  else becomeCandidate(step, generationId, electionTerm)
+
+  const lastPosition = lastEntry(state)
   sendAll(step, votersOf(state), {
     kind: 'poll',
-    pre,
-    era,
-    term: asked,
-    lastTerm: last.term,
-    lastIndex: last.index,
+    pre: isPreVote,
+    era: generationId,
+    term: electionTerm,
+    lastTerm: lastPosition.term,
+    lastIndex: lastPosition.index,
   })
   countVotes(step)
 }
@@ -144,10 +162,11 @@ function askForVotes(step: Step, pre: boolean): void {
 function countVotes(step: Step): void {
   const { state } = step
   const { replication } = state
-  const certified = certifiedOf(state)
-  if (certified === null || voteOutcome(jointConfigOf(state), replication.votes) !== 'won') return
-  if (replication.role === 'pre-candidate') askForVotes(step, false)
-  else becomeLeader(step, certified)
+  const committed = certifiedOf(state)
+  if (committed === null || voteOutcome(jointConfigOf(state), replication.votes) !== 'won') return
+
+  if (replication.role === 'pre-candidate') requestVotes(step, false)
+  else becomeLeader(step, committed)
 }
 
 // --- voting ----------------------------------------------------------------------------------------------
@@ -155,6 +174,7 @@ function countVotes(step: Step): void {
 export function handleVoteRequest(step: Step, from: NodeId, message: MessageOf<'poll'>): void {
   const { state } = step
   const { voting } = state.durable
+
   const isGranted =
     !hearsLeader(step, from) &&
     !isAfter(lastEntry(state), { term: message.lastTerm, index: message.lastIndex }) &&
@@ -164,53 +184,77 @@ export function handleVoteRequest(step: Step, from: NodeId, message: MessageOf<'
     refuseVote(step, from, message.pre)
     return
   }
-  const { pre, era } = message
-  const answer = { kind: 'poll.answer', pre, era, term: message.term, granted: true } as const
-  if (pre) {
+
+  const { pre: isPreVote, era: generationId } = message
+  const answer = {
+    kind: 'poll.answer',
+    pre: isPreVote,
+    era: generationId,
+    term: message.term,
+    granted: true,
+  } as const
+  if (isPreVote) {
     send(step, from, { ...answer, signature: null })
     return
   }
+
   noteSigned(state)
   if (voting.vote === null) persist(step, { voting: { ...voting, vote: from } })
   state.replication.electionAt = electionDue(step)
-  send(step, from, { ...answer, signature: step.crypto.sign(voteStatement(era, message.term, from)) })
+  send(step, from, {
+    ...answer,
+    signature: step.crypto.sign(voteStatement(generationId, message.term, from)),
+  })
 }
 
 /** Whether this node has a live leader other than the candidate. If so, it refuses to vote (leader stickiness). */
 export function hearsLeader({ state, now }: Step, candidate: NodeId): boolean {
-  const { leader, heardLeader } = state.replication
+  const { leader, heardLeader: leaderLastSeenAt } = state.replication
   if (leader === null || leader === candidate) return false
-  return leader === state.id || (now < heardLeader + ELECTION_TIMEOUT_MS && state.links.has(leader))
+  return leader === state.id || (now < leaderLastSeenAt + ELECTION_TIMEOUT_MS && state.links.has(leader))
 }
 
 /**
  * Rejects a vote request, and includes this node's Raft term. The same message is sent to a leader with an outdated
  * term, so that the leader steps down.
  */
-export function refuseVote(step: Step, to: NodeId, pre = false): void {
+export function refuseVote(step: Step, to: NodeId, isPreVote = false): void {
   const { state } = step
-  const era = generationOf(state)
-  if (era === null) return
-  const { term: own } = state.durable.voting
-  send(step, to, { kind: 'poll.answer', pre, era, term: own, granted: false, signature: null })
+  const generationId = generationOf(state)
+  if (generationId === null) return
+
+  const { term: localTerm } = state.durable.voting
+  send(step, to, {
+    kind: 'poll.answer',
+    pre: isPreVote,
+    era: generationId,
+    term: localTerm,
+    granted: false,
+    signature: null,
+  })
 }
 
 export function handleVote(step: Step, from: NodeId, message: MessageOf<'poll.answer'>): void {
   const { state, crypto } = step
   const { replication } = state
-  const asked = message.pre ? 'pre-candidate' : 'candidate'
-  if (!message.granted || replication.role !== asked) return
+  const expectedRole = message.pre ? 'pre-candidate' : 'candidate'
+  if (!message.granted || replication.role !== expectedRole) return
+
   if (message.pre) {
     replication.votes.set(from, new Uint8Array())
   } else {
-    const { era, signature } = message
-    if (signature === null || !crypto.verify(from, voteStatement(era, message.term, state.id), signature)) {
+    const { era: generationId, signature } = message
+    if (
+      signature === null ||
+      !crypto.verify(from, voteStatement(generationId, message.term, state.id), signature)
+    ) {
       refuse(step, from, 'vote', 'not signed by the voter')
       return
     }
     replication.votes.set(from, signature)
     keepVote(state, from, { term: message.term, candidate: state.id, signature })
   }
+
   countVotes(step)
 }
 
@@ -219,10 +263,11 @@ export function handleVote(step: Step, from: NodeId, message: MessageOf<'poll.an
 /** Steps down and tells the voters which successor should start an election immediately (Raft §3.10). */
 export function transferLeadership(step: Step, successor: NodeId | null): void {
   const { state } = step
-  const era = generationOf(state)
-  if (era === null) return
+  const generationId = generationOf(state)
+  if (generationId === null) return
+
   const { leaderTerm } = state.replication
-  sendAll(step, votersOf(state), { kind: 'resign', era, term: leaderTerm, successor })
+  sendAll(step, votersOf(state), { kind: 'resign', era: generationId, term: leaderTerm, successor })
   stepDown(step, 'hands over')
 }
 
@@ -231,6 +276,7 @@ export function handleTransfer(step: Step, from: NodeId, message: MessageOf<'res
   const { replication } = state
   const isFollowed = replication.leader === from && replication.leaderTerm === message.term
   if (message.era !== generationOf(state) || !isFollowed) return
+
   loseLeader(step)
   replication.electionAt = message.successor === state.id ? step.now : electionDue(step)
 }
@@ -239,6 +285,7 @@ export function checkQuorum(step: Step): void {
   const { state, now } = step
   const { acked, leadership } = state.replication
   if (leadership === null || step.isBehind) return
+
   // A voter that has not responded yet gets the full timeout, measured from the start of this leadership.
   const isUnreachable = (id: NodeId): boolean => now - (acked.get(id) ?? leadership.since) >= LEADER_QUORUM_MS
   const unreachable = votersOf(state).filter((id) => id !== state.id && isUnreachable(id))
@@ -260,6 +307,7 @@ export function followLeader(step: Step, leader: NodeId, inTerm: Term): boolean 
     refuse(step, leader, 'lead', 'a second leader in one term')
     return false
   }
+
   if (!isKnown) log(step, 'info', 'leader.followed', { leader, term: inTerm })
   becomeFollowerOf(step, leader, inTerm)
   return true
@@ -267,17 +315,18 @@ export function followLeader(step: Step, leader: NodeId, inTerm: Term): boolean 
 
 export function electionDeadlines(state: NodeState): Deadline[] {
   const { replication } = state
-  const election = replication.role === 'idle' ? NEVER : replication.electionAt
+  const electionAt = replication.role === 'idle' ? NEVER : replication.electionAt
   return [
     { at: leaderLostAt(state), why: 'the leader is silent' },
-    { at: election, why: 'asking for votes' },
+    { at: electionAt, why: 'asking for votes' },
   ]
 }
 
+/** Leader only: returns this node and the voters that have responded within the check-quorum timeout. */
 export const livingVoters = (state: NodeState, plan: Plan, now: Millis): NodeId[] =>
   plan.voters.filter((id) => {
-    const at = state.replication.acked.get(id)
-    return id === state.id || (at !== undefined && now - at < LEADER_QUORUM_MS)
+    const ackedAt = state.replication.acked.get(id)
+    return id === state.id || (ackedAt !== undefined && now - ackedAt < LEADER_QUORUM_MS)
   })
 
 /**
@@ -285,7 +334,7 @@ export const livingVoters = (state: NodeState, plan: Plan, now: Millis): NodeId[
  * is missing.
  */
 export function lackOfVoters(state: NodeState, plan: Plan, id: NodeId, now: Millis): QuorumLack | null {
-  const living = livingVoters(state, plan, now)
-  const voters = quorumMembersOf(plan, plan.voters, (voter) => living.includes(voter))
+  const liveVoters = livingVoters(state, plan, now)
+  const voters = quorumMembersOf(plan, plan.voters, (voter) => liveVoters.includes(voter))
   return quorumLackWithout(nameOf(plan, id), { voters, datastore: null }, true)
 }

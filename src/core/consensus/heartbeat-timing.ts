@@ -15,20 +15,20 @@ import { isLargeCluster, planOf, votersOf } from './voters.ts'
 
 /** Returns the member heartbeat interval for the cluster's size, for example 16 s with 1,000 members. */
 export function memberHeartbeatMs(state: NodeState): number {
-  const members = planOf(state)?.members.length ?? 0
-  return Math.round(MEMBER_HEARTBEAT_MS * Math.max(1, members / FULL_RATE_HEARTBEATS_MAX))
+  const memberCount = planOf(state)?.members.length ?? 0
+  return Math.round(MEMBER_HEARTBEAT_MS * Math.max(1, memberCount / FULL_RATE_HEARTBEATS_MAX))
 }
 
 /**
  * Whether the machine is test-booting a new OS image. It then sends heartbeats more often, to notice sooner if the
  * image has broken its network.
  */
-const isOnTrial = ({ os: { facts } }: NodeState): boolean => facts?.trial != null
+const isTrialBoot = ({ os: { facts: observedOs } }: NodeState): boolean => observedOs?.trial != null
 
 export function agentHeartbeatMs(state: NodeState): number {
   // An agent that is being promoted to server already has a Raft role, and sends heartbeats more often.
-  const mayStand = state.replication.role !== 'idle'
-  return mayStand || isOnTrial(state)
+  const hasRaftRole = state.replication.role !== 'idle'
+  return hasRaftRole || isTrialBoot(state)
     ? MEMBER_HEARTBEAT_MS
     : Math.max(memberHeartbeatMs(state), IDLE_MEMBER_HEARTBEAT_MS)
 }
@@ -41,6 +41,7 @@ export function peerTimeoutMs(state: NodeState, id: NodeId): number {
   return isScaled ? Math.max(LARGE_CLUSTER_TIMEOUT_MS, 2 * memberHeartbeatMs(state)) : CONNECTED_TIMEOUT_MS
 }
 
+/** Returns how long the leader trusts a node's last status report without a new heartbeat. */
 export const factsStaleAfterMs = (state: NodeState): number =>
   Math.max(FACTS_REPEAT_MS, 2 * memberHeartbeatMs(state))
 
@@ -50,7 +51,7 @@ export const factsStaleAfterMs = (state: NodeState): number =>
  */
 export function leaderTimeoutMs(state: NodeState): number {
   const isAgent = state.replication.role === 'idle'
-  return isAgent && !isOnTrial(state)
+  return isAgent && !isTrialBoot(state)
     ? Math.max(LEADER_QUORUM_MS, 2 * memberHeartbeatMs(state))
     : LEADER_QUORUM_MS
 }

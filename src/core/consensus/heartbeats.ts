@@ -48,26 +48,30 @@ export const startHeartbeats = (now: Millis): HeartbeatState => ({
   lastLead: null,
 })
 
+/** Whether a node is alive. A follower trusts the leader's view, and otherwise uses its own last contact. */
 export function isAlive(state: NodeState, id: NodeId, now: Millis): boolean {
   if (id === state.id) return true
-  const told = state.heartbeats.view.nodes.get(id)
-  const leads = state.replication.leader !== null
-  if (leads && !isLeader(state) && id !== state.replication.leader && told !== undefined) return told.alive
-  return hearsFrom(state, id, now)
+  const nodeView = state.heartbeats.view.nodes.get(id)
+  const hasLeader = state.replication.leader !== null
+  if (hasLeader && !isLeader(state) && id !== state.replication.leader && nodeView !== undefined)
+    return nodeView.alive
+
+  return isRecentlySeen(state, id, now)
 }
 
 /** Whether the peer recently reported that it is running its recovery system (in-recovery.ts). */
 export function isInRecovery({ sharedProblems }: NodeState, id: NodeId, now: Millis): boolean {
-  const told = sharedProblems.others.get(id)
-  return told?.inRecovery === true && now - told.at < SHARED_PROBLEM_GONE_MS
+  const report = sharedProblems.others.get(id)
+  return report?.inRecovery === true && now - report.at < SHARED_PROBLEM_GONE_MS
 }
 
-const hearsFrom = (state: NodeState, id: NodeId, now: Millis): boolean => {
+const isRecentlySeen = (state: NodeState, id: NodeId, now: Millis): boolean => {
   if (isInRecovery(state, id, now)) return false
   if (!isLeader(state) && state.links.has(id)) return true
-  const heard = state.heard.get(id)
-  if (heard === undefined) return false
-  return now - heard < peerTimeoutMs(state, id) || now < (state.heartbeats.backBy.get(id) ?? 0)
+
+  const lastSeenAt = state.heard.get(id)
+  if (lastSeenAt === undefined) return false
+  return now - lastSeenAt < peerTimeoutMs(state, id) || now < (state.heartbeats.backBy.get(id) ?? 0)
 }
 
 /** Whether a node is known to have no A/B slots. A new leader returns false until the node has reported. */
@@ -78,28 +82,30 @@ export const isSlotless = (state: NodeState, id: NodeId): boolean =>
  * Whether a node's last status report is outdated: the node still sends messages, but has stopped sending the
  * heartbeats that carry its status. This happens when a node learns that it was removed.
  */
-function hasStaleFacts(state: NodeState, id: NodeId): boolean {
-  const { replication, heartbeats, heard } = state
+function hasStaleStatus(state: NodeState, id: NodeId): boolean {
+  const { replication, heartbeats, heard: lastSeen } = state
   const { leadership } = replication
   if (leadership === null) return false
-  const lastAt = Math.max(heartbeats.heartbeatsAt.get(id) ?? 0, leadership.since)
-  return (heard.get(id) ?? 0) - lastAt >= factsStaleAfterMs(state)
+  const lastHeartbeatAt = Math.max(heartbeats.heartbeatsAt.get(id) ?? 0, leadership.since)
+  return (lastSeen.get(id) ?? 0) - lastHeartbeatAt >= factsStaleAfterMs(state)
 }
 
 /**
  * Returns a node's state for `muster status`, such as `ready`. A connected node that sends no heartbeats is shown as
  * `blocked`, but only after a delay, because it may just have resumed from suspend.
  */
-function stageIn(state: NodeState, id: NodeId): NodeStage {
-  const told = state.heartbeats.facts.get(id)
-  if (told === undefined) return 'discovering'
-  if (!hasStaleFacts(state, id)) return told.stage
+function reportedStage(state: NodeState, id: NodeId): NodeStage {
+  const status = state.heartbeats.facts.get(id)
+  if (status === undefined) return 'discovering'
+  if (!hasStaleStatus(state, id)) return status.stage
+
   const connectedMs = (state.heard.get(id) ?? 0) - (state.links.get(id) ?? 0)
   return connectedMs >= factsStaleAfterMs(state) ? 'blocked' : 'discovering'
 }
 
+/** Whether a node is alive and still sends its status. */
 export const isReporting = (state: NodeState, id: NodeId, now: Millis): boolean =>
-  isAlive(state, id, now) && !hasStaleFacts(state, id)
+  isAlive(state, id, now) && !hasStaleStatus(state, id)
 
 /** Sends heartbeats immediately when a voter connects, so that a starting voter learns who the leader is. */
 export function voterConnected({ state, now }: Step, id: NodeId): void {
@@ -110,48 +116,55 @@ export function voterConnected({ state, now }: Step, id: NodeId): void {
 /** Gives a peer time to reconnect before it counts as down. Call this while `state.links` still lists the peer. */
 export function nodeDisconnected(step: Step, id: NodeId): void {
   const { state, now } = step
-  if (isLeader(state) && hearsFrom(state, id, now)) state.heartbeats.backBy.set(id, after(step, RECONNECT_MS))
+  if (isLeader(state) && isRecentlySeen(state, id, now))
+    state.heartbeats.backBy.set(id, after(step, RECONNECT_MS))
   else state.heartbeats.backBy.delete(id)
 }
 
 /**
- * The functions that build this node's status for the leader. `whole` returns the full status. `news` returns only the
- * fields whose changes must be sent at once, without waiting for the next heartbeat.
+ * The functions that build this node's status for the leader: either the full status, or only the fields whose changes
+ * must be sent at once, without waiting for the next heartbeat.
  */
 export interface OwnFacts {
   readonly whole: (step: Step) => NodeFacts
   readonly news: (step: Step) => string
 }
 
-export function tickHeartbeats(step: Step, own: OwnFacts): void {
+export function tickHeartbeats(step: Step, localStatus: OwnFacts): void {
   const { state, now } = step
   if (certifiedOf(state) === null || state.blocked !== null) return
+
   const { leadership } = state.replication
   if (leadership !== null) {
     // The leader's heartbeat lists the live nodes. Delay it while received messages are unprocessed, or their senders
     // could be listed as unreachable. A new leader's first heartbeat is never delayed.
-    const isNew = state.heartbeats.view.term !== state.replication.leaderTerm
-    if (now < leadership.heartbeatAt || (step.isBehind && !isNew)) return
+    const isNewLeader = state.heartbeats.view.term !== state.replication.leaderTerm
+    if (now < leadership.heartbeatAt || (step.isBehind && !isNewLeader)) return
+
     leadership.heartbeatAt = after(step, LEADER_HEARTBEAT_MS)
-    refreshView(step, own.whole(step))
+    refreshView(step, localStatus.whole(step))
     sendLeaderHeartbeats(step)
     return
   }
+
   const { leader } = state.replication
-  const news = own.news(step)
-  if (leader !== null && news !== state.heartbeats.sentNews) {
-    state.heartbeats.sentNews = news
+  const urgentStatus = localStatus.news(step)
+  if (leader !== null && urgentStatus !== state.heartbeats.sentNews) {
+    state.heartbeats.sentNews = urgentStatus
     state.heartbeats.nextAt = after(step, MEMBER_HEARTBEAT_MS)
-    sendMemberHeartbeat(step, leader, own.whole(step))
+    sendMemberHeartbeat(step, leader, localStatus.whole(step))
   }
+
   if (now < state.heartbeats.nextAt) return
   state.heartbeats.nextAt = after(step, MEMBER_HEARTBEAT_MS)
-  sendDueHeartbeat(step, own.whole(step))
+  sendDueHeartbeat(step, localStatus.whole(step))
 }
 
-function refreshView(step: Step, own: NodeFacts): void {
+/** Leader only: updates the view of all members, and raises its version if anything has changed. */
+function refreshView(step: Step, localStatus: NodeFacts): void {
   const { state, now } = step
   const { heartbeats, replication } = state
+
   if (heartbeats.view.term !== replication.leaderTerm) {
     heartbeats.view = {
       term: replication.leaderTerm,
@@ -169,24 +182,28 @@ function refreshView(step: Step, own: NodeFacts): void {
     heartbeats.indexes.clear()
     heartbeats.seen.clear()
   }
-  heartbeats.facts.set(state.id, own)
+
+  heartbeats.facts.set(state.id, localStatus)
   const { view } = heartbeats
   const version = view.version + 1
-  let changed = false
+  let hasChanged = false
+
   for (const { id } of planOf(state)?.members ?? []) {
-    const alive = id === state.id || hearsFrom(state, id, now)
-    const told = heartbeats.facts.get(id)
-    const stage = stageIn(state, id)
-    const os = osSummary(told?.os ?? null)
-    const slotless = told?.slotless ?? false
-    const known = view.nodes.get(id)
-    const isSame = known?.alive === alive && known.stage === stage && known.slotless === slotless
-    const { serving, unready } = told ?? {}
+    const alive = id === state.id || isRecentlySeen(state, id, now)
+    const status = heartbeats.facts.get(id)
+    const stage = reportedStage(state, id)
+    const os = osSummary(status?.os ?? null)
+    const slotless = status?.slotless ?? false
+
+    const previous = view.nodes.get(id)
+    const isSame = previous?.alive === alive && previous.stage === stage && previous.slotless === slotless
+    const { serving, unready } = status ?? {}
     const hasSameChecks =
-      known?.unready === unready && JSON.stringify(known?.serving) === JSON.stringify(serving)
-    const distributionVersion = told?.distribution?.version ?? undefined
-    const hasSameVersion = known?.distributionVersion === distributionVersion
-    if (isSame && isSameOs(known.os, os) && hasSameChecks && hasSameVersion) continue
+      previous?.unready === unready && JSON.stringify(previous?.serving) === JSON.stringify(serving)
+    const distributionVersion = status?.distribution?.version ?? undefined
+    const hasSameVersion = previous?.distributionVersion === distributionVersion
+    if (isSame && isSameOs(previous.os, os) && hasSameChecks && hasSameVersion) continue
+
     const checks = { ...(serving && { serving }), ...(unready && { unready }) }
     view.nodes.set(id, {
       id,
@@ -198,23 +215,25 @@ function refreshView(step: Step, own: NodeFacts): void {
       ...checks,
       ...(distributionVersion && { distributionVersion }),
     })
-    changed = true
+    hasChanged = true
   }
-  const datastore = datastoreOf(state, now)
+
+  const datastore = bestDatastoreReport(state, now)
   if (JSON.stringify(datastore) !== JSON.stringify(view.datastore)) {
     view.datastore = datastore
     view.datastoreVersion = version
-    changed = true
+    hasChanged = true
   }
-  if (changed) view.version = version
+
+  if (hasChanged) view.version = version
 }
 
 /** The maximum length of a node's OS upgrade error in the status that the leader sends to all members. */
 const PROBLEM_LENGTH_MAX = 160
 
-function osSummary(told: OsReport | null): OsSeen | null {
-  if (told === null) return null
-  const { slot, version, digest, staged, fetched, open, localTime, trial, problem, levels } = told
+function osSummary(report: OsReport | null): OsSeen | null {
+  if (report === null) return null
+  const { slot, version, digest, staged, fetched, open, localTime, trial, problem, levels } = report
   return {
     slot,
     version,
@@ -247,14 +266,16 @@ function isSameOs(a: OsSeen | null, b: OsSeen | null): boolean {
   )
 }
 
-function datastoreOf(state: NodeState, now: Millis): DatastoreView | null {
+function bestDatastoreReport(state: NodeState, now: Millis): DatastoreView | null {
   const members = new Set(planOf(state)?.members.map(({ id }) => id))
-  const heard = [...state.heartbeats.facts].filter(
+  const reportingNodes = [...state.heartbeats.facts].filter(
     ([id]) => id === state.id || (members.has(id) && isReporting(state, id, now)),
   )
-  const reports = sortedBy(heard, ([id]) => id)
-    .map(([, facts]) => facts.datastore)
+
+  const reports = sortedBy(reportingNodes, ([id]) => id)
+    .map(([, status]) => status.datastore)
     .filter((report): report is DatastoreView => report !== null && report.damaged !== true)
+
   const weight = (report: DatastoreView): number => (report.healthy ? 1_000 : 0) + report.members.length
   return reports.reduce<DatastoreView | null>(
     (best, report) => (best === null || weight(report) > weight(best) ? report : best),
@@ -264,15 +285,16 @@ function datastoreOf(state: NodeState, now: Millis): DatastoreView | null {
 
 function sendLeaderHeartbeats(step: Step): void {
   const { state } = step
-  const certified = certifiedOf(state)
-  if (certified === null) return
-  const indexOfAll = certified.plan.settings.k3s?.manifests === undefined ? -1 : indexOfAllVoters(state)
+  const committed = certifiedOf(state)
+  if (committed === null) return
+
+  const indexOfAll = committed.plan.settings.k3s?.manifests === undefined ? -1 : indexOfAllVoters(state)
   for (const id of votersOf(state)) {
     send(step, id, {
       kind: 'lead',
-      era: generationTag(certified.plan.era),
+      era: generationTag(committed.plan.era),
       term: state.replication.leaderTerm,
-      planIndex: certified.index,
+      planIndex: committed.index,
       ...(indexOfAll >= 0 && { indexOfAll }),
       view: viewSince(state, state.heartbeats.seen.get(id) ?? 0),
     })
@@ -281,33 +303,39 @@ function sendLeaderHeartbeats(step: Step): void {
 
 /** Leader only: returns the highest plan index that all voters have reached, or -1 if one has not reported. */
 export function indexOfAllVoters(state: NodeState): number {
-  const own = certifiedOf(state)?.index ?? -1
-  const others = votersOf(state).filter((id) => id !== state.id)
-  return Math.min(own, ...others.map((id) => state.heartbeats.indexes.get(id) ?? -1))
+  const localIndex = certifiedOf(state)?.index ?? -1
+  const otherVoters = votersOf(state).filter((id) => id !== state.id)
+  return Math.min(localIndex, ...otherVoters.map((id) => state.heartbeats.indexes.get(id) ?? -1))
 }
 
-function viewSince(state: NodeState, seen: number): LeaderView | null {
+/** Returns the changes to the leader's view since `seenVersion`: the full view for 0, and null if nothing changed. */
+function viewSince(state: NodeState, seenVersion: number): LeaderView | null {
   const { view } = state.heartbeats
-  const whole = seen === 0
-  if (!whole && seen === view.version) return null
-  const changed = [...view.nodes.values()].filter((node) => whole || node.version > seen)
-  const nodes = sortedBy(changed, (node) => node.id).map(({ version: _, ...node }) => node)
-  const { version, datastore, ahead, apps, excused, holder } = view
+  const isFullView = seenVersion === 0
+  if (!isFullView && seenVersion === view.version) return null
+
+  const changedNodes = [...view.nodes.values()].filter((node) => isFullView || node.version > seenVersion)
+  const nodes = sortedBy(changedNodes, (node) => node.id).map(({ version: _, ...node }) => node)
+
+  const { version, datastore, ahead: rolloutWaitReason, apps, excused, holder } = view
   return {
     version,
-    whole,
+    whole: isFullView,
     nodes,
     datastore,
-    ...(ahead === null ? {} : { ahead }),
+    ...(rolloutWaitReason === null ? {} : { ahead: rolloutWaitReason }),
     ...(apps === undefined ? {} : { apps }),
     ...(excused === undefined ? {} : { excused }),
     ...(holder === null ? {} : { holder }),
   }
 }
 
-export function setRolloutWaitReason({ heartbeats: { view } }: NodeState, ahead: string | null): void {
-  if (view.ahead === ahead) return
-  view.ahead = ahead
+export function setRolloutWaitReason(
+  { heartbeats: { view } }: NodeState,
+  rolloutWaitReason: string | null,
+): void {
+  if (view.ahead === rolloutWaitReason) return
+  view.ahead = rolloutWaitReason
   view.version += 1
 }
 
@@ -329,109 +357,119 @@ export function setAddressHolder({ heartbeats: { view } }: NodeState, holder: No
 }
 
 /** Sends an agent's periodic heartbeat. If no leader is known, asks the servers round-robin who the leader is. */
-function sendDueHeartbeat(step: Step, facts: NodeFacts): void {
+function sendDueHeartbeat(step: Step, status: NodeFacts): void {
   const { state } = step
-  const certified = certifiedOf(state)
+  const committed = certifiedOf(state)
   const { leader, role } = state.replication
-  if (certified === null) return
+  if (committed === null) return
+
   // A node whose promotion is uncommitted counts as an agent, because the leader may have withdrawn that entry.
-  const isAgent = role === 'idle' || !certified.plan.voters.includes(state.id)
+  const isAgent = role === 'idle' || !committed.plan.voters.includes(state.id)
   if (leader !== null) {
-    if (isAgent && !isLeaderUpToDate(step, leader, facts)) sendMemberHeartbeat(step, leader, facts)
+    if (isAgent && !isLeaderUpToDate(step, leader, status)) sendMemberHeartbeat(step, leader, status)
     return
   }
-  if (!isAgent || facts.stage === 'joining') return
+
+  if (!isAgent || status.stage === 'joining') return
   state.heartbeats.askNext += 1
-  const asked = connectedServer(state, state.heartbeats.askNext)
-  if (asked !== undefined) sendMemberHeartbeat(step, asked, facts)
+  const server = connectedServer(state, state.heartbeats.askNext)
+  if (server !== undefined) sendMemberHeartbeat(step, server, status)
 }
 
-function isLeaderUpToDate({ state, now }: Step, leader: NodeId, facts: NodeFacts): boolean {
-  const { told } = state.heartbeats
+function isLeaderUpToDate({ state, now }: Step, leader: NodeId, status: NodeFacts): boolean {
+  const { told: lastSent } = state.heartbeats
   if (
-    now >= told.at + agentHeartbeatMs(state) - MEMBER_HEARTBEAT_MS / 2 ||
-    told.planIndex !== certifiedOf(state)?.index
+    now >= lastSent.at + agentHeartbeatMs(state) - MEMBER_HEARTBEAT_MS / 2 ||
+    lastSent.planIndex !== certifiedOf(state)?.index
   ) {
     return false
   }
-  return told.facts === textOf(state, leader, facts)
+  return lastSent.facts === serialiseStatus(state, leader, status)
 }
 
-const textOf = ({ replication }: NodeState, to: NodeId, facts: NodeFacts): string =>
-  `${to} ${replication.leaderTerm} ${asText(facts)}`
+const serialiseStatus = ({ replication }: NodeState, to: NodeId, status: NodeFacts): string =>
+  `${to} ${replication.leaderTerm} ${asText(status)}`
 
-function sendMemberHeartbeat(step: Step, to: NodeId, facts: NodeFacts): void {
+function sendMemberHeartbeat(step: Step, to: NodeId, status: NodeFacts): void {
   const { state } = step
-  const certified = certifiedOf(state)
-  if (certified === null) return
+  const committed = certifiedOf(state)
+  if (committed === null) return
+
   const { heartbeats, replication } = state
-  const current = textOf(state, to, facts)
+  const serialisedStatus = serialiseStatus(state, to, status)
   const isSameLeader = heartbeats.view.term === replication.leaderTerm
-  const isKnown = current === heartbeats.sentFacts && step.now < heartbeats.sentFactsAt + FACTS_REPEAT_MS
+  const isAlreadySent =
+    serialisedStatus === heartbeats.sentFacts && step.now < heartbeats.sentFactsAt + FACTS_REPEAT_MS
+
   send(step, to, {
     kind: 'beat',
-    era: generationTag(certified.plan.era),
+    era: generationTag(committed.plan.era),
     term: replication.leaderTerm,
-    planIndex: certified.index,
+    planIndex: committed.index,
     seen: isSameLeader ? heartbeats.view.version : 0,
-    facts: isKnown ? null : facts,
+    facts: isAlreadySent ? null : status,
   })
-  heartbeats.told = { facts: current, planIndex: certified.index, at: step.now }
+
+  heartbeats.told = { facts: serialisedStatus, planIndex: committed.index, at: step.now }
   if (to === replication.leader) replication.askedLeader ??= step.now
-  if (isKnown) return
-  heartbeats.sentFacts = current
+  if (isAlreadySent) return
+  heartbeats.sentFacts = serialisedStatus
   heartbeats.sentFactsAt = step.now
 }
 
-const isOwnGeneration = ({ root }: NodeState, tag: string): boolean =>
+const isLocalGeneration = ({ root }: NodeState, tag: string): boolean =>
   root !== null && generationTag(root.id) === tag
 
 export function handleLeaderHeartbeat(
   step: Step,
   from: NodeId,
   message: MessageOf<'lead'>,
-  facts: NodeFacts,
+  status: NodeFacts,
 ): void {
   if (!followLeader(step, from, message.term)) return
+
   const { planIndex, indexOfAll } = message
   step.state.heartbeats.lastLead = { term: message.term, planIndex, indexOfAll, at: step.now }
   applyView(step.state, message.term, message.view)
-  sendMemberHeartbeat(step, from, facts)
+  sendMemberHeartbeat(step, from, status)
 }
 
 export function handleMemberHeartbeat(step: Step, from: NodeId, message: MessageOf<'beat'>): void {
   const { state } = step
   const plan = planOf(state)
-  if (!isOwnGeneration(state, message.era) || plan === null || memberOf(plan, from) === undefined) return
+  if (!isLocalGeneration(state, message.era) || plan === null || memberOf(plan, from) === undefined) return
+
   if (!isLeader(state)) {
     answerHeartbeat(step, from, 0)
     return
   }
+
   voterAnswered(step, from)
   state.heartbeats.indexes.set(from, message.planIndex)
   state.heartbeats.heartbeatsAt.set(from, step.now)
-  const isOurTerm = message.term === state.replication.leaderTerm
-  state.heartbeats.seen.set(from, isOurTerm ? message.seen : 0)
+  const isCurrentTerm = message.term === state.replication.leaderTerm
+  state.heartbeats.seen.set(from, isCurrentTerm ? message.seen : 0)
   if (message.facts !== null) state.heartbeats.facts.set(from, message.facts)
-  const certified = certifiedOf(state)
-  if (certified !== null && message.planIndex < certified.index) {
+
+  const committed = certifiedOf(state)
+  if (committed !== null && message.planIndex < committed.index) {
     sharePlan(step, from, message.planIndex)
   }
   // Reply only to agents, because servers get the leader's periodic heartbeats anyway.
-  if (!votersOf(state).includes(from)) answerHeartbeat(step, from, isOurTerm ? message.seen : 0)
+  if (!votersOf(state).includes(from)) answerHeartbeat(step, from, isCurrentTerm ? message.seen : 0)
 }
 
-function answerHeartbeat(step: Step, to: NodeId, seen: number): void {
+function answerHeartbeat(step: Step, to: NodeId, seenVersion: number): void {
   const { state } = step
-  const certified = certifiedOf(state)
-  if (certified === null) return
+  const committed = certifiedOf(state)
+  if (committed === null) return
   send(step, to, {
     kind: 'beat.answer',
-    era: generationTag(certified.plan.era),
+    era: generationTag(committed.plan.era),
     term: state.replication.leaderTerm,
     leader: state.replication.leader === state.id ? 'me' : state.replication.leader,
-    planIndex: certified.index,
-    view: isLeader(state) ? viewSince(state, seen) : null,
+    planIndex: committed.index,
+    view: isLeader(state) ? viewSince(state, seenVersion) : null,
   })
 }
 
@@ -441,55 +479,58 @@ export function handleHeartbeatAnswer(step: Step, from: NodeId, message: Message
   if (message.leader !== 'me') {
     // This node sent its heartbeat to a server that is not the leader. If the reply says who the leader is, contact
     // that node, but wait for its answer before accepting it as leader, because it may have failed.
-    const mayHelp = isOwnGeneration(state, message.era) && leader === null && role === 'idle'
-    if (mayHelp && message.leader !== null && message.term >= leaderTerm) askNamedLeader(step, message.leader)
+    const needsLeader = isLocalGeneration(state, message.era) && leader === null && role === 'idle'
+    if (needsLeader && message.leader !== null && message.term >= leaderTerm)
+      contactReportedLeader(step, message.leader)
     return
   }
-  const hadFacts = leader === from && leaderTerm === message.term
+
+  const wasFollowing = leader === from && leaderTerm === message.term
   if (!followLeader(step, from, message.term)) return
   applyView(state, message.term, message.view)
-  if (!hadFacts) state.heartbeats.nextAt = step.now
+  if (!wasFollowing) state.heartbeats.nextAt = step.now
 }
 
-function askNamedLeader(step: Step, leader: NodeId): void {
-  const certified = certifiedOf(step.state)
-  if (certified === null || !certified.plan.voters.includes(leader) || leader === step.state.id) return
+function contactReportedLeader(step: Step, leader: NodeId): void {
+  const committed = certifiedOf(step.state)
+  if (committed === null || !committed.plan.voters.includes(leader) || leader === step.state.id) return
   send(step, leader, {
     kind: 'beat',
-    era: generationTag(certified.plan.era),
+    era: generationTag(committed.plan.era),
     term: step.state.replication.leaderTerm,
-    planIndex: certified.index,
+    planIndex: committed.index,
     seen: 0,
     facts: null,
   })
 }
 
-function applyView(state: NodeState, fromTerm: Term, told: LeaderView | null): void {
+function applyView(state: NodeState, fromTerm: Term, leaderView: LeaderView | null): void {
   const { heartbeats } = state
-  if (told === null) return
+  if (leaderView === null) return
   // The leader sends the members' status once in full and then as diffs. Ignore diffs that precede the full copy.
   const isSameTerm = heartbeats.view.term === fromTerm
-  if (!told.whole && !isSameTerm) return
+  if (!leaderView.whole && !isSameTerm) return
   // Ignore an update that arrives out of order, because it would overwrite newer data that the leader will not resend.
-  if (isSameTerm && told.version < heartbeats.view.version) return
-  const nodes = told.whole ? new Map<NodeId, VersionedNodeView>() : heartbeats.view.nodes
-  for (const node of told.nodes) nodes.set(node.id, { ...node, version: told.version })
+  if (isSameTerm && leaderView.version < heartbeats.view.version) return
+
+  const nodes = leaderView.whole ? new Map<NodeId, VersionedNodeView>() : heartbeats.view.nodes
+  for (const node of leaderView.nodes) nodes.set(node.id, { ...node, version: leaderView.version })
   heartbeats.view = {
     term: fromTerm,
-    version: told.version,
+    version: leaderView.version,
     nodes,
-    datastore: told.datastore,
+    datastore: leaderView.datastore,
     datastoreVersion: 0,
-    ahead: told.ahead ?? null,
-    apps: told.apps,
-    excused: told.excused,
-    holder: told.holder ?? null,
+    ahead: leaderView.ahead ?? null,
+    apps: leaderView.apps,
+    excused: leaderView.excused,
+    holder: leaderView.holder ?? null,
   }
 }
 
 /** Returns the status that a node last reported to this leader, or undefined if it is missing or stale. */
 export const factsOf = (state: NodeState, id: NodeId): NodeFacts | undefined =>
-  hasStaleFacts(state, id) ? undefined : state.heartbeats.facts.get(id)
+  hasStaleStatus(state, id) ? undefined : state.heartbeats.facts.get(id)
 
 export function heartbeatDeadlines(state: NodeState): Deadline[] {
   if (certifiedOf(state) === null || state.blocked !== null || isLeader(state)) return []

@@ -20,6 +20,7 @@ export const latencyKnownAt = ({ latencies, links }: NodeState): number =>
     ),
   )
 
+/** Returns the servers to which this node has a high latency, for its status report. */
 export function farServers(state: NodeState): NonNullable<NodeFacts['far']> {
   const plan = planOf(state)
   if (plan === null || state.latencies.size === 0) return []
@@ -33,10 +34,10 @@ export function farServers(state: NodeState): NonNullable<NodeFacts['far']> {
 export function latenciesFrom(state: NodeState, from: NodeId, to: readonly NodeId[]): LatencyBetween[] {
   return to.flatMap((id) => {
     if (id === from) return []
-    const own =
+    const localMs =
       from === state.id ? state.latencies.get(id) : id === state.id ? state.latencies.get(from) : null
-    const measured = [reportedLatency(state, from, id), reportedLatency(state, id, from), own ?? 0]
-    const ms = Math.max(...measured)
+    const measurementsMs = [reportedLatency(state, from, id), reportedLatency(state, id, from), localMs ?? 0]
+    const ms = Math.max(...measurementsMs)
     return ms === 0 ? [] : { between: [from, id] as const, ms }
   })
 }
@@ -50,8 +51,8 @@ export const isAnyNodeFar = (state: NodeState): boolean =>
 const reportedLatency = (state: NodeState, from: NodeId, to: NodeId): number =>
   (isLeader(state) ? factsOf(state, from)?.far?.find(({ id }) => id === to)?.ms : null) ?? 0
 
-export const longestLatency = (distances: readonly LatencyBetween[]): LatencyBetween | null =>
-  distances.reduce<LatencyBetween | null>(
-    (most, one) => (most === null || one.ms > most.ms ? one : most),
+export const longestLatency = (latencies: readonly LatencyBetween[]): LatencyBetween | null =>
+  latencies.reduce<LatencyBetween | null>(
+    (longest, latency) => (longest === null || latency.ms > longest.ms ? latency : longest),
     null,
   )

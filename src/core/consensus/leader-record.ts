@@ -26,11 +26,11 @@ export type LeaderRecord = z.infer<typeof leaderRecordSchema>
 const LEADER_RECORD_BYTES_MAX = 64 * 1024
 const KEY_PREFIX = '/muster/leader/'
 
-export const leaderRecordKey = (era: Digest): string => `${KEY_PREFIX}${era}`
+export const leaderRecordKey = (generationId: Digest): string => `${KEY_PREFIX}${generationId}`
 
 /** The data that a vote signs. It omits the voter list, so that the vote stays valid when the voters change. */
-export const voteStatement = (era: Digest, termOfVote: number, candidate: NodeId): Statement =>
-  statement('vote', era, termOfVote, candidate)
+export const voteStatement = (generationId: Digest, termOfVote: number, candidate: NodeId): Statement =>
+  statement('vote', generationId, termOfVote, candidate)
 
 export const encodeLeaderRecord = (record: LeaderRecord): Uint8Array => encode(record)
 
@@ -48,33 +48,37 @@ export function verifyLeaderRecord(crypto: Crypto, root: GenerationRoot, record:
   if (record.era !== root.id) return false
   const voters = provenVoters(crypto, root, record.chain)
   if (voters === null) return false
+
   const vote = voteStatement(root.id, record.term, record.leader)
   return voteOutcome(simpleConfig(voters), signersOf(crypto, vote, voters, record.votes)) === 'won'
 }
 
+/** Returns the index of the encoded record with the highest term. The DHT uses it to choose among several records. */
 export function newestLeaderRecord(values: readonly Uint8Array[]): number {
-  let best = 0
+  let bestIndex = 0
   let bestTerm = -1
   values.forEach((value, i) => {
-    const found = decodeLeaderRecord(value)?.term ?? -1
-    if (found > bestTerm) {
-      best = i
-      bestTerm = found
+    const recordTerm = decodeLeaderRecord(value)?.term ?? -1
+    if (recordTerm > bestTerm) {
+      bestIndex = i
+      bestTerm = recordTerm
     }
   })
-  return best
+
+  return bestIndex
 }
 
 /** Validates a leader record before the DHT stores it. Returns the error, or null if the record is acceptable. */
 export function leaderRecordError(
   crypto: Crypto,
-  known: GenerationRoot | null,
+  knownRoot: GenerationRoot | null,
   key: string,
   value: Uint8Array,
 ): string | null {
   const record = decodeLeaderRecord(value)
   if (record === null) return 'not a leader record'
   if (key !== leaderRecordKey(record.era)) return 'key and record name different clusters'
-  if (known === null || known.id !== record.era) return null
-  return verifyLeaderRecord(crypto, known, record) ? null : 'votes do not prove the leader'
+
+  if (knownRoot === null || knownRoot.id !== record.era) return null
+  return verifyLeaderRecord(crypto, knownRoot, record) ? null : 'votes do not prove the leader'
 }

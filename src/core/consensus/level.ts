@@ -15,9 +15,9 @@ import type { NodeState } from '../state.ts'
 import type { BootstrapLevels, Leadership } from './state.ts'
 
 /** How long a new cluster's leader waits to learn which format level each initial member supports. */
-const UNKNOWN_FOUNDER_WAIT_MS = 60_000
+const UNKNOWN_LEVEL_TIMEOUT_MS = 60_000
 
-const levelOfFounder = (state: NodeState, id: NodeId): number | undefined =>
+const supportedLevelOf = (state: NodeState, id: NodeId): number | undefined =>
   recordOf(state, id)?.rules ?? state.bootstrapLevels.get(id)
 
 /**
@@ -26,17 +26,19 @@ const levelOfFounder = (state: NodeState, id: NodeId): number | undefined =>
  * of a member that is still powered off would otherwise be unknown.
  */
 export function storeBootstrapLevels({ state, effects }: Step): void {
-  const { founding, genesis, certified } = state.durable
-  if ((certified?.index ?? 0) > 0 || state.blocked !== null) return
-  const mayLead = genesis === null ? founding.term > 0 : genesis.genesis.voters.includes(state.id)
+  const { founding: bootstrap, genesis, certified: committed } = state.durable
+  if ((committed?.index ?? 0) > 0 || state.blocked !== null) return
+  const mayLead = genesis === null ? bootstrap.term > 0 : genesis.genesis.voters.includes(state.id)
   if (!mayLead) return
+
   // Save the format level that each initial member supports. Until the members are chosen, include every known node.
-  const founders =
+  const initialMembers =
     genesis?.genesis.members.map(({ id }) => id) ??
     [...new Set([...state.bootstrapLevels.keys(), ...state.gossip.records.keys()])].slice(0, FOUNDERS_MAX)
-  if (founders.every((id) => levelOfFounder(state, id) === state.bootstrapLevels.get(id))) return
-  const levels = founders.flatMap((id): BootstrapLevels => {
-    const level = levelOfFounder(state, id)
+  if (initialMembers.every((id) => supportedLevelOf(state, id) === state.bootstrapLevels.get(id))) return
+
+  const levels = initialMembers.flatMap((id): BootstrapLevels => {
+    const level = supportedLevelOf(state, id)
     return level === undefined ? [] : [[id, level]]
   })
   state.bootstrapLevels = new Map(levels)
@@ -45,30 +47,34 @@ export function storeBootstrapLevels({ state, effects }: Step): void {
 
 /**
  * Proposes a new cluster's format level: the highest that all initial members support. If a member's level is unknown,
- * waits for up to UNKNOWN_FOUNDER_WAIT_MS and then keeps the lowest level.
+ * waits for up to UNKNOWN_LEVEL_TIMEOUT_MS and then keeps the lowest level.
  */
 export function chooseInitialLevel(step: Step, leadership: Leadership, plan: Plan): void {
   const { state, now } = step
   if (!leadership.isFirst) return
-  const levels = plan.members.map(({ id }) => levelOfFounder(state, id))
+
+  const levels = plan.members.map(({ id }) => supportedLevelOf(state, id))
   if (levels.includes(undefined) && !levels.includes(FIRST_LEVEL)) {
-    if (now - leadership.since < UNKNOWN_FOUNDER_WAIT_MS) return
-    const unknown = plan.members.filter((_, i) => levels[i] === undefined).map(({ name }) => name)
-    log(step, 'warn', 'level.founders-unknown', { founders: unknown.join(), formatLevel: FIRST_LEVEL })
+    if (now - leadership.since < UNKNOWN_LEVEL_TIMEOUT_MS) return
+    const unknownNames = plan.members.filter((_, i) => levels[i] === undefined).map(({ name }) => name)
+    log(step, 'warn', 'level.founders-unknown', { founders: unknownNames.join(), formatLevel: FIRST_LEVEL })
   }
+
   leadership.isFirst = false
-  const level = Math.min(LEVEL, ...levels.map((known) => known ?? FIRST_LEVEL))
+  const level = Math.min(LEVEL, ...levels.map((memberLevel) => memberLevel ?? FIRST_LEVEL))
   if (level <= FIRST_LEVEL) return
+
   // The genesis is always written at the oldest format level, which lacks the newer settings. Take those settings from
   // this node's configuration, to add them to the plan together with the new level.
-  const later = Object.entries(upToLevel(level, 'settings', toOldSettings(state.settings.cluster))).filter(
-    ([name, value]) => name !== 'k3s' && levelNeeded('settings', { [name]: value }) > FIRST_LEVEL,
-  )
+  const newerSettings = Object.entries(
+    upToLevel(level, 'settings', toOldSettings(state.settings.cluster)),
+  ).filter(([name, value]) => name !== 'k3s' && levelNeeded('settings', { [name]: value }) > FIRST_LEVEL)
+
   // Put the format level change ahead of any queued join requests. Otherwise a node could be admitted whose muster
   // release is too old for that level.
   leadership.queue.unshift({
     kind: 'level',
     level,
-    settings: { ...settingsOf(plan), ...Object.fromEntries(later) },
+    settings: { ...settingsOf(plan), ...Object.fromEntries(newerSettings) },
   })
 }

@@ -12,26 +12,30 @@ export const unreachablePeers = (state: NodeState, now: Millis): Plan['voters'] 
 export const isAnyUnreachable = (state: NodeState, now: Millis): boolean =>
   planOf(state)?.members.some((member) => isUnreachable(state, member.id, now)) ?? false
 
+/** Whether a peer is alive, but this node has no path to it through the mesh. */
 export const isUnreachable = (state: NodeState, id: NodeId, now: Millis): boolean =>
   id !== state.id && pathTo(state.mesh, id) === 'none' && isAlive(state, id, now)
 
-export const pathTo = (facts: MeshFacts, id: NodeId): PathKind => pathsOf(facts).get(id)?.path ?? 'none'
+export const pathTo = (observedMesh: MeshFacts, id: NodeId): PathKind =>
+  pathsOf(observedMesh).get(id)?.path ?? 'none'
 
 /** Returns the round-trip time to a mesh peer in milliseconds, or null if it has not been measured. */
-export const rttTo = (facts: MeshFacts, id: NodeId): number | null => pathsOf(facts).get(id)?.rttMs ?? null
+export const rttTo = (observedMesh: MeshFacts, id: NodeId): number | null =>
+  pathsOf(observedMesh).get(id)?.rttMs ?? null
 
-export const relayTo = (facts: MeshFacts, id: NodeId): RelayFacts | null =>
-  pathsOf(facts).get(id)?.relay ?? null
+export const relayTo = (observedMesh: MeshFacts, id: NodeId): RelayFacts | null =>
+  pathsOf(observedMesh).get(id)?.relay ?? null
 
 type Path = MeshFacts['peers'][number]
 
-const paths = new WeakMap<MeshFacts, ReadonlyMap<NodeId, Path>>()
+const pathCache = new WeakMap<MeshFacts, ReadonlyMap<NodeId, Path>>()
 
 /** Indexes a mesh report by peer. The result is cached, because reports are immutable. */
-function pathsOf(facts: MeshFacts): ReadonlyMap<NodeId, Path> {
-  const known = paths.get(facts)
-  if (known !== undefined) return known
-  const byPeer = new Map(facts.peers.map((path) => [path.id, path]))
-  paths.set(facts, byPeer)
+function pathsOf(observedMesh: MeshFacts): ReadonlyMap<NodeId, Path> {
+  const cached = pathCache.get(observedMesh)
+  if (cached !== undefined) return cached
+
+  const byPeer = new Map(observedMesh.peers.map((path) => [path.id, path]))
+  pathCache.set(observedMesh, byPeer)
   return byPeer
 }

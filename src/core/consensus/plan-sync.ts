@@ -20,8 +20,8 @@ import type { PlanEntry } from './state.ts'
 import { certifiedOf, generationOf, isAfter, isLargeCluster, isMember, isOldCopy, isVoter } from './voters.ts'
 
 export function handlePlanPull(step: Step, from: NodeId, message: MessageOf<'plan.pull'>): void {
-  const certified = certifiedOf(step.state)
-  if (certified === null || message.era !== generationOf(step.state) || certified.index <= message.index) {
+  const committed = certifiedOf(step.state)
+  if (committed === null || message.era !== generationOf(step.state) || committed.index <= message.index) {
     return
   }
   sharePlan(step, from, message.index)
@@ -29,36 +29,43 @@ export function handlePlanPull(step: Step, from: NodeId, message: MessageOf<'pla
 
 /** Requests the peer's plan if it is newer than the local plan. Returns whether a request was sent. */
 export function pullNewer(step: Step, from: NodeId, index: number): boolean {
-  const certified = certifiedOf(step.state)
-  if (certified === null || index <= certified.index) return false
-  send(step, from, { kind: 'plan.pull', era: certified.plan.era, index: certified.index })
+  const committed = certifiedOf(step.state)
+  if (committed === null || index <= committed.index) return false
+  send(step, from, { kind: 'plan.pull', era: committed.plan.era, index: committed.index })
   return true
 }
 
-/** Sends the plan to a peer. In large clusters, an agent gets only a diff against the version that it has (`known`). */
-export function sharePlan(step: Step, to: NodeId, known: number): void {
+/** Sends the plan to a peer. In large clusters, an agent gets only a diff against its version (`peerIndex`). */
+export function sharePlan(step: Step, to: NodeId, peerIndex: number): void {
   const { state, crypto } = step
-  const certified = certifiedOf(state)
-  if (certified === null) return
-  const { plan, ...proof } = certified
-  const base = state.formerPlans.find(({ index }) => index === known && index > 0)
+  const committed = certifiedOf(state)
+  if (committed === null) return
+
+  const { plan, ...proof } = committed
+  const base = state.formerPlans.find(({ index }) => index === peerIndex && index > 0)
   const isPatched = base !== undefined && !plan.voters.includes(to)
   const patch = isPatched ? patchTo(crypto, base.plan, base.index, plan) : null
-  if (patch === null) send(step, to, { kind: 'plan.share', certified })
+
+  if (patch === null) send(step, to, { kind: 'plan.share', certified: committed })
   else send(step, to, { kind: 'plan.patch', certified: proof, patch })
 }
 
 export function handlePlanPatch(step: Step, from: NodeId, message: MessageOf<'plan.patch'>): void {
-  const own = certifiedOf(step.state)
-  const { certified, patch } = message
+  const localPlan = certifiedOf(step.state)
+  const { certified: committed, patch } = message
   const { era } = patch.rest
-  if (own === null || era !== generationOf(step.state) || certified.index <= own.index) return
-  if (patch.base === planHashOf(step.crypto, own.plan)) {
-    const plan = patched(own.plan, patch)
+  if (localPlan === null || era !== generationOf(step.state) || committed.index <= localPlan.index) return
+
+  if (patch.base === planHashOf(step.crypto, localPlan.plan)) {
+    const plan = patched(localPlan.plan, patch)
     keepPatch(plan, patch)
-    verifyAndAdopt(step, from, { ...certified, plan })
+    verifyAndAdopt(step, from, { ...committed, plan })
   } else {
-    send(step, from, { kind: 'plan.pull', era, index: patch.baseIndex === own.index ? 0 : own.index })
+    send(step, from, {
+      kind: 'plan.pull',
+      era,
+      index: patch.baseIndex === localPlan.index ? 0 : localPlan.index,
+    })
   }
 }
 
@@ -67,33 +74,39 @@ export function handlePlanShare(step: Step, from: NodeId, message: MessageOf<'pl
 }
 
 /** Verifies and adopts a received plan. The sender need not be trusted, because the plan carries signatures. */
-function verifyAndAdopt(step: Step, from: NodeId, certified: CertifiedPlan): void {
+function verifyAndAdopt(step: Step, from: NodeId, committed: CertifiedPlan): void {
   const { state, crypto } = step
   const { root } = state
-  const own = certifiedOf(state)
-  if (root === null || own === null) return
-  if (certified.index < own.index) return
-  const same = planHashOf(crypto, certified.plan) === planHashOf(crypto, own.plan)
-  if (certified.index === own.index && same) return
-  if (!verifyCertifiedPlan(crypto, root, certified)) {
+  const localPlan = certifiedOf(state)
+  if (root === null || localPlan === null) return
+
+  if (committed.index < localPlan.index) return
+  const isSamePlan = planHashOf(crypto, committed.plan) === planHashOf(crypto, localPlan.plan)
+  if (committed.index === localPlan.index && isSamePlan) return
+
+  if (!verifyCertifiedPlan(crypto, root, committed)) {
     refuse(step, from, 'plan', 'its signatures and chain do not prove it')
     return
   }
-  checkForgottenEntry(step, certified)
+
+  checkForgottenEntry(step, committed)
   if (isOldCopy(state)) {
     // This node must not use the received plan, because its disk was restored from an old copy. Still record who signed
     // the plan, because other servers rely on such records to detect that their own disks are outdated.
-    keepSignatures(step, certified)
+    keepSignatures(step, committed)
     return
   }
-  if (certified.index === own.index) {
+
+  if (committed.index === localPlan.index) {
     enterConflict(
       step,
-      `the servers have committed two conflicting versions of the cluster state, both at index ${own.index}`,
+      `the servers have committed two conflicting versions of the cluster state, both at index ${localPlan.index}`,
     )
     return
   }
-  adoptCertified(step, certified)
+
+  adoptCertified(step, committed)
+
   // Tell a few peers about the new plan, in case they do not hear of it from the leader soon. That is likely if this
   // node did not get it from the leader either, or if the cluster is so large that heartbeats are infrequent.
   if (from !== state.replication.leader || memberHeartbeatMs(state) > IDLE_MEMBER_HEARTBEAT_MS) {
@@ -112,33 +125,40 @@ function enterConflict(step: Step, message: string): void {
   becomeIdle(step, 'blocked')
 }
 
-export function adoptCertified(step: Step, certified: CertifiedPlan): void {
+/** Persists a verified, committed plan, and updates this node's term and role to match it. */
+export function adoptCertified(step: Step, committed: CertifiedPlan): void {
   const { state } = step
   const { durable, replication } = state
   const { voting } = durable
   const wasVoter = isVoter(state)
-  const carried = rebaseEntry(step, voting.accepted, durable.certified, certified)
-  if (carried === 'lost') {
+
+  const rebasedEntry = rebaseEntry(step, voting.accepted, durable.certified, committed)
+  if (rebasedEntry === 'lost') {
     enterConflict(
       step,
-      `the entry signed at ${voting.accepted?.index} does not continue the plan at ${certified.index}`,
+      `the entry signed at ${voting.accepted?.index} does not continue the plan at ${committed.index}`,
     )
     return
   }
-  persist(step, { certified, voting: { ...voting, accepted: carried } })
-  if (durable.certified !== null && isLargeCluster(certified.plan)) {
+
+  persist(step, { certified: committed, voting: { ...voting, accepted: rebasedEntry } })
+  if (durable.certified !== null && isLargeCluster(committed.plan)) {
     state.formerPlans = [...state.formerPlans, durable.certified].slice(-PLANS_REMEMBERED)
   }
-  keepSignatures(step, certified)
+  keepSignatures(step, committed)
   blockIfRemoved(step)
+
   // A committed entry proves that its term had a leader, so this node must leave any earlier term.
-  if (certified.term > voting.term) enterTerm(step, certified.term)
-  if (replication.leadership === null) leaveTermBehind(step, certified.term)
+  if (committed.term > voting.term) enterTerm(step, committed.term)
+  if (replication.leadership === null) leaveTermBehind(step, committed.term)
+
   log(step, 'info', 'plan.certified', {
-    term: certified.term,
-    index: certified.index,
-    cause: certified.plan.history.at(-1)?.cause ?? null,
+    term: committed.term,
+    index: committed.index,
+    cause: committed.plan.history.at(-1)?.cause ?? null,
   })
+
+  // This node has just been admitted, so it sends its first heartbeat at once.
   if (
     durable.certified !== null &&
     memberOf(durable.certified.plan, state.id) === undefined &&
@@ -146,6 +166,7 @@ export function adoptCertified(step: Step, certified: CertifiedPlan): void {
   ) {
     state.heartbeats.nextAt = step.now
   }
+
   const { leadership } = replication
   // Drop the leader's pending entry, because it is based on the cluster state that has just been superseded.
   if (leadership !== null) leadership.pending = null
@@ -161,20 +182,22 @@ export function adoptCertified(step: Step, certified: CertifiedPlan): void {
 function rebaseEntry(
   step: Step,
   accepted: PlanEntry | null,
-  before: CertifiedPlan | null,
-  certified: CertifiedPlan,
+  previous: CertifiedPlan | null,
+  committed: CertifiedPlan,
 ): PlanEntry | null | 'lost' {
-  if (accepted === null || before === null || !isAfter(accepted, certified)) return null
+  if (accepted === null || previous === null || !isAfter(accepted, committed)) return null
+
   const { crypto } = step
-  const target = planHashOf(crypto, certified.plan)
-  let plan: Plan | null = before.plan
+  const committedHash = planHashOf(crypto, committed.plan)
+  let plan: Plan | null = previous.plan
+
   for (let i = 0; i <= accepted.causes.length; i++) {
     if (plan === null) break
-    if (planHashOf(crypto, plan) === target) {
-      return { ...accepted, base: target, causes: accepted.causes.slice(i) }
+    if (planHashOf(crypto, plan) === committedHash) {
+      return { ...accepted, base: committedHash, causes: accepted.causes.slice(i) }
     }
-    const cause = accepted.causes[i]
-    if (cause !== undefined) plan = applyCause(crypto, plan, cause)
+    const planChange = accepted.causes[i]
+    if (planChange !== undefined) plan = applyCause(crypto, plan, planChange)
   }
   return 'lost'
 }

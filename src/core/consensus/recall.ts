@@ -2,7 +2,7 @@
  * Detects that a voter's disk is a stale copy, such as a restored snapshot. A voter persists everything that it signs,
  * so its own signature on anything newer than its disk proves that the disk is stale.
  *
- * A starting voter asks all members what it has signed ("recall"). Until they answer, or for at most {@link RECALL_MS},
+ * A starting voter asks all members what it has signed (the `recall` message). Until they answer or a timeout expires,
  * it does not vote, sign, allow reboots or start its datastore. The timeout lets a site recover from a power cut. Proof
  * of a stale disk, even if it arrives later, stops the voter until an operator resets the machine.
  */
@@ -42,15 +42,16 @@ export const isRecalling = (state: NodeState): boolean => state.recall.until !==
 export function beginRecall(step: Step): void {
   const { state, now } = step
   if (!isVoter(state) || state.blocked !== null) return
-  const { recall } = state
-  recall.remembered = { last: lastEntry(state), voting: state.durable.voting }
-  recall.began = true
-  recall.until = after(step, RECALL_MS)
-  recall.askAt = now
+
+  const { recall: diskCheck } = state
+  diskCheck.remembered = { last: lastEntry(state), voting: state.durable.voting }
+  diskCheck.began = true
+  diskCheck.until = after(step, RECALL_MS)
+  diskCheck.askAt = now
 }
 
-export function noteSigned({ recall }: NodeState): void {
-  recall.remembered = null
+export function noteSigned({ recall: diskCheck }: NodeState): void {
+  diskCheck.remembered = null
 }
 
 /**
@@ -59,18 +60,20 @@ export function noteSigned({ recall }: NodeState): void {
  */
 export function tickRecall(step: Step): boolean {
   const { state, now } = step
-  const { recall } = state
-  if (recall.until === null) return false
-  const missing = awaitedMembers(state)
-  const isComplete = missing.length === 0 && !seeksClone(state, now)
-  if (isComplete || now >= recall.until || state.blocked !== null) {
-    recall.until = null
-    log(step, 'info', 'voter.recalled', { silent: missing.length })
+  const { recall: diskCheck } = state
+  if (diskCheck.until === null) return false
+
+  const unansweredIds = awaitedMembers(state)
+  const isComplete = unansweredIds.length === 0 && !seeksClone(state, now)
+  if (isComplete || now >= diskCheck.until || state.blocked !== null) {
+    diskCheck.until = null
+    log(step, 'info', 'voter.recalled', { silent: unansweredIds.length })
     return state.blocked === null
   }
-  if (now < recall.askAt) return false
-  recall.askAt = after(step, RECALL_RETRY_MS)
-  for (const id of missing) if (state.links.has(id)) ask(step, id)
+
+  if (now < diskCheck.askAt) return false
+  diskCheck.askAt = after(step, RECALL_RETRY_MS)
+  for (const id of unansweredIds) if (state.links.has(id)) requestSignatures(step, id)
   return false
 }
 
@@ -82,34 +85,39 @@ function awaitedMembers(state: NodeState): NodeId[] {
 /** Asks a newly connected member what this server has signed, to detect that its disk was restored from an old copy. */
 export function recallFrom(step: Step, peer: NodeId): void {
   const { state } = step
-  if (state.recall.began && state.blocked === null && awaitedMembers(state).includes(peer)) ask(step, peer)
+  if (state.recall.began && state.blocked === null && awaitedMembers(state).includes(peer))
+    requestSignatures(step, peer)
 }
 
-function ask(step: Step, to: NodeId): void {
-  const era = generationOf(step.state)
-  if (era !== null) send(step, to, { kind: 'recall', era })
+function requestSignatures(step: Step, to: NodeId): void {
+  const generationId = generationOf(step.state)
+  if (generationId !== null) send(step, to, { kind: 'recall', era: generationId })
 }
 
 export function handleRecalled(step: Step, from: NodeId, message: MessageOf<'recalled'>): void {
   const { state, crypto } = step
-  const { entry, vote, era } = message
-  if (era !== generationOf(state)) return
+  const { entry, vote, era: generationId } = message
+  if (generationId !== generationOf(state)) return
+
   if (awaitedMembers(state).includes(from)) state.recall.told.add(from)
-  const { last, voting } = remembered(state)
-  if (entry !== null && isAfter(entry, last)) {
+  const { last: lastPosition, voting } = positionAtStartup(state)
+
+  if (entry !== null && isAfter(entry, lastPosition)) {
     const electorate = { outgoing: entry.before, incoming: entry.voters }
-    const bytes = planStatement(crypto, era, electorate, entry, entry.plan, entry.base)
-    if (crypto.verify(state.id, bytes, entry.signature)) {
-      markOldCopy(step, `the entry ${entry.term}.${entry.index}`)
+    const signedData = planStatement(crypto, generationId, electorate, entry, entry.plan, entry.base)
+    if (crypto.verify(state.id, signedData, entry.signature)) {
+      markDiskStale(step, `the entry ${entry.term}.${entry.index}`)
     }
   }
+
   if (vote !== null && isForgotten(voting, vote)) {
-    const bytes = voteStatement(era, vote.term, vote.candidate)
-    if (crypto.verify(state.id, bytes, vote.signature)) markOldCopy(step, `the vote in term ${vote.term}`)
+    const signedData = voteStatement(generationId, vote.term, vote.candidate)
+    if (crypto.verify(state.id, signedData, vote.signature))
+      markDiskStale(step, `the vote in term ${vote.term}`)
   }
 }
 
-const remembered = (state: NodeState): NonNullable<RecallState['remembered']> =>
+const positionAtStartup = (state: NodeState): NonNullable<RecallState['remembered']> =>
   state.recall.remembered ?? { last: lastEntry(state), voting: state.durable.voting }
 
 const isForgotten = (
@@ -120,14 +128,14 @@ const isForgotten = (
 // --- telling a restarted server what it has signed -----------------------------------------------------
 
 export function handleRecall(step: Step, from: NodeId, message: MessageOf<'recall'>): void {
-  const { recall } = step.state
-  const era = generationOf(step.state)
-  if (era === null || message.era !== era) return
+  const { recall: diskCheck } = step.state
+  const generationId = generationOf(step.state)
+  if (generationId === null || message.era !== generationId) return
   send(step, from, {
     kind: 'recalled',
-    era,
-    entry: recall.entries.get(from) ?? null,
-    vote: recall.votes.get(from) ?? null,
+    era: generationId,
+    entry: diskCheck.entries.get(from) ?? null,
+    vote: diskCheck.votes.get(from) ?? null,
   })
 }
 
@@ -138,60 +146,77 @@ export function keepSignatures(
 ): void {
   const { root } = step.state
   if (root === null) return
-  const hash = planHashOf(step.crypto, plan)
-  const before = [...votersBefore(root, chain)]
+
+  const planHash = planHashOf(step.crypto, plan)
+  const previousVoters = [...votersBefore(root, chain)]
   for (const { node, signature } of signatures) {
-    keepEntry(step.state, node, { before, voters: plan.voters, term, index, plan: hash, base, signature })
+    keepEntry(step.state, node, {
+      before: previousVoters,
+      voters: plan.voters,
+      term,
+      index,
+      plan: planHash,
+      base,
+      signature,
+    })
   }
 }
 
-export function keepEntry({ recall, id }: NodeState, node: NodeId, entry: SignedEntry): void {
-  const known = recall.entries.get(node)
-  if (node !== id && (known === undefined || isAfter(entry, known))) recall.entries.set(node, entry)
+export function keepEntry({ recall: diskCheck, id }: NodeState, node: NodeId, entry: SignedEntry): void {
+  const storedEntry = diskCheck.entries.get(node)
+  if (node !== id && (storedEntry === undefined || isAfter(entry, storedEntry)))
+    diskCheck.entries.set(node, entry)
 }
 
-export function keepVote({ recall }: NodeState, node: NodeId, vote: SignedVote): void {
-  if (vote.term >= (recall.votes.get(node)?.term ?? -1)) recall.votes.set(node, vote)
+export function keepVote({ recall: diskCheck }: NodeState, node: NodeId, vote: SignedVote): void {
+  if (vote.term >= (diskCheck.votes.get(node)?.term ?? -1)) diskCheck.votes.set(node, vote)
 }
 
 // --- detecting an outdated disk from this node's own signatures ----------------------------------------
 
-export function checkForgottenEntry(step: Step, certified: CertifiedPlan): void {
+/** Marks the disk as stale if the committed plan has a signature of this node that the disk knows nothing of. */
+export function checkForgottenEntry(step: Step, committed: CertifiedPlan): void {
   const { state, crypto } = step
   const { root } = state
-  const own = certified.signatures.find(({ node }) => node === state.id)
-  if (root === null || own === undefined || !isAfter(certified, remembered(state).last)) return
-  const { plan, base, chain } = certified
+  const localSignature = committed.signatures.find(({ node }) => node === state.id)
+  if (root === null || localSignature === undefined || !isAfter(committed, positionAtStartup(state).last))
+    return
+
+  const { plan, base, chain } = committed
   const electorate = { outgoing: votersBefore(root, chain), incoming: plan.voters }
-  const bytes = planStatement(crypto, plan.era, electorate, certified, planHashOf(crypto, plan), base)
-  if (crypto.verify(state.id, bytes, own.signature)) {
-    markOldCopy(step, `plan ${certified.term}.${certified.index}`)
+  const signedData = planStatement(crypto, plan.era, electorate, committed, planHashOf(crypto, plan), base)
+  if (crypto.verify(state.id, signedData, localSignature.signature)) {
+    markDiskStale(step, `plan ${committed.term}.${committed.index}`)
   }
 }
 
+/** Marks the disk as stale if the leader record has a vote of this node that the disk knows nothing of. */
 export function checkForgottenVote(step: Step, record: LeaderRecord): void {
   const { state, crypto } = step
-  const own = record.votes.find(({ node }) => node === state.id)
+  const localSignature = record.votes.find(({ node }) => node === state.id)
   const vote = { term: record.term, candidate: record.leader }
-  if (own === undefined || !isForgotten(remembered(state).voting, vote)) return
-  const bytes = voteStatement(record.era, record.term, record.leader)
-  if (crypto.verify(state.id, bytes, own.signature)) markOldCopy(step, `the vote in term ${record.term}`)
+  if (localSignature === undefined || !isForgotten(positionAtStartup(state).voting, vote)) return
+
+  const signedData = voteStatement(record.era, record.term, record.leader)
+  if (crypto.verify(state.id, signedData, localSignature.signature))
+    markDiskStale(step, `the vote in term ${record.term}`)
 }
 
-function markOldCopy(step: Step, forgotten: string): void {
+function markDiskStale(step: Step, forgotten: string): void {
   const { state } = step
   if (isOldCopy(state)) return
+
   persist(step, { restored: true })
   state.blocked ??= OLD_COPY
   log(step, 'warn', 'state.restored', { forgotten })
 }
 
 export function recallDeadlines(state: NodeState, now: Millis): Deadline[] {
-  const { recall } = state
-  if (recall.until === null) return []
+  const { recall: diskCheck } = state
+  if (diskCheck.until === null) return []
   return [
     ...cloneDeadlines(state, now),
-    { at: recall.until, why: 'silence permits' },
-    { at: recall.askAt, why: 'asking what this voter signed' },
+    { at: diskCheck.until, why: 'silence permits' },
+    { at: diskCheck.askAt, why: 'asking what this voter signed' },
   ]
 }

@@ -14,42 +14,52 @@ export function blockIfRemoved(step: Step): void {
   const { state } = step
   const { admission, root } = state
   if (state.blocked?.code === 'boot.recovery') return
+
   const plan = planOf(state)
-  const left = departureOf(state)
-  if (left === undefined && admission.returns) {
+  const departure = departureOf(state)
+  if (departure === undefined && admission.returns) {
     admission.returns = false
     state.blocked = null
     log(step, 'info', 'node.returned')
   }
-  if (left === undefined || state.blocked?.code === 'node.revoked') return
-  if (state.blocked?.code === 'node.removed' && left.why !== 'revoked') return
+
+  if (departure === undefined || state.blocked?.code === 'node.revoked') return
+  if (state.blocked?.code === 'node.removed' && departure.why !== 'revoked') return
+
   // A server that was removed for being unreachable normally rejoins automatically. It must not if its removal dates
   // from the last `muster recover` or earlier, or if it has another fatal problem, such as a cloned disk.
   const wasDropped = root !== null && departedOf(root.first.plan, state.id) !== undefined
   admission.returns = state.blocked === null && !wasDropped && plan !== null && mayComeBack(plan, state.id)
-  state.blocked = blockedAs(state, left)
-  log(step, 'warn', state.blocked.code, { name: left.name, why: left.why })
+
+  state.blocked = removalBlock(state, departure)
+  log(step, 'warn', state.blocked.code, { name: departure.name, why: departure.why })
 }
 
-function blockedAs(state: NodeState, left: DepartedMember): Blocked {
-  const by = planOf(state)?.history.findLast((line) => line.node === state.id && line.by !== null)?.by
-  const author = by == null ? null : redactedAuthor(by)
-  const who = author === null ? '' : ` by ${author.who}${author.why === null ? '' : ` (${author.why})`}`
-  if (left.why === 'revoked') {
+function removalBlock(state: NodeState, departure: DepartedMember): Blocked {
+  const recordedAuthor = planOf(state)?.history.findLast(
+    (entry) => entry.node === state.id && entry.by !== null,
+  )?.by
+  const author = recordedAuthor == null ? null : redactedAuthor(recordedAuthor)
+  const authorText =
+    author === null ? '' : ` by ${author.who}${author.why === null ? '' : ` (${author.why})`}`
+
+  if (departure.why === 'revoked') {
     return {
       code: 'node.revoked',
-      message: `this node was revoked${who}: it is no longer in the cluster`,
+      message: `this node was revoked${authorText}: it is no longer in the cluster`,
       hint: `if that was a mistake, ${rejoinHint(state)}, and approve the new node on a server`,
     }
   }
-  const why = left.why === 'dead' ? ': it was unreachable for too long, and was replaced' : who
-  const reset = `${rejoinHint(state)}: the machine joins again as a new node, and gets its old name back once the others have finished removing the old node`
+
+  const reasonText =
+    departure.why === 'dead' ? ': it was unreachable for too long, and was replaced' : authorText
+  const resetHint = `${rejoinHint(state)}: the machine joins again as a new node, and gets its old name back once the others have finished removing the old node`
   return {
     code: 'node.removed',
-    message: `this node was removed from the cluster${why}`,
+    message: `this node was removed from the cluster${reasonText}`,
     hint: state.admission.returns
-      ? `the node rejoins automatically, as an agent, once all servers run this release; or ${reset}`
-      : reset,
+      ? `the node rejoins automatically, as an agent, once all servers run this release; or ${resetHint}`
+      : resetHint,
   }
 }
 

@@ -1,8 +1,8 @@
 /**
  * Replicates the plan among the servers. This is Raft, except that each entry holds the whole state, as in CASPaxos.
  *
- * An entry lists the changes (`causes`) since a certified plan (`base`). Each voter computes the new plan itself, and
- * signs its hash and position (term, index). The signatures of a majority certify, or commit, the entry.
+ * An entry lists the changes (`causes`) since a committed plan (`base`). Each voter computes the new plan itself, and
+ * signs its hash and position (term, index). The signatures of a majority commit the entry.
  *
  * Voters sign an entry only in its own term. A new leader first re-proposes any uncommitted entry that it has signed.
  * Each term has at most one pending entry at a time.
@@ -75,10 +75,12 @@ export function tickReplication(step: Step): void {
   const { state, now } = step
   const { replication } = state
   const { leadership } = replication
+
   if (state.blocked !== null) {
     becomeIdle(step, 'blocked')
     return
   }
+
   if (leadership !== null) {
     checkQuorum(step)
     if (replication.leadership === null) return
@@ -88,24 +90,27 @@ export function tickReplication(step: Step): void {
     if (now >= leadership.publishAt) publishLeaderRecord(step, leadership)
     return
   }
+
   tickElection(step)
   // A single server wins its election immediately, so it may now be the leader and able to append queued plan changes.
   appendNext(step)
 }
 
-export function propose(step: Step, what: Cause['what']): void {
+/** Queues a plan change for replication. Does nothing unless this node is the leader. */
+export function propose(step: Step, change: Cause['what']): void {
   const { leadership } = step.state.replication
   if (leadership === null) return
-  leadership.queue.push(what)
+  leadership.queue.push(change)
   appendNext(step)
 }
 
-export const isProposed = (state: NodeState, test: (what: Cause['what']) => boolean): boolean => {
+/** Whether a matching change is queued or is in the pending entry. */
+export const isProposed = (state: NodeState, predicate: (change: Cause['what']) => boolean): boolean => {
   const { leadership } = state.replication
   if (leadership === null) return false
   return (
-    leadership.queue.some(test) ||
-    (leadership.pending?.entry.causes.some((cause) => test(cause.what)) ?? false)
+    leadership.queue.some(predicate) ||
+    (leadership.pending?.entry.causes.some((loggedChange) => predicate(loggedChange.what)) ?? false)
   )
 }
 
@@ -116,111 +121,126 @@ export const isQueueFull = (state: NodeState): boolean =>
 function appendNext(step: Step): void {
   const { state } = step
   const { leadership } = state.replication
-  const certified = certifiedOf(state)
-  if (leadership === null || leadership.pending !== null || certified === null) return
+  const committed = certifiedOf(state)
+  if (leadership === null || leadership.pending !== null || committed === null) return
+
   const { voting } = state.durable
-  chooseInitialLevel(step, leadership, certified.plan)
+  chooseInitialLevel(step, leadership, committed.plan)
   if (leadership.isFirst) return
   if (voting.accepted === null && (leadership.queue.length === 0 || isBatching(step, leadership))) return
-  const entry = buildEntry(step, leadership, certified)
+
+  const entry = buildEntry(step, leadership, committed)
   if (entry.causes.length === 0) return
-  offerEntry(step, leadership, certified, entry)
+  offerEntry(step, leadership, committed, entry)
 }
 
 /** Builds an entry from the uncommitted changes that this node has signed, and as many queued changes as may follow. */
-function buildEntry(step: Step, leadership: Leadership, certified: CertifiedPlan): PlanEntry {
+function buildEntry(step: Step, leadership: Leadership, committed: CertifiedPlan): PlanEntry {
   const { state, crypto } = step
   const { voting } = state.durable
-  const unusedIndex = Math.max(certified.index, voting.accepted?.index ?? 0, leadership.withdrawnIndex) + 1
-  const causes: Cause[] = [...(voting.accepted?.causes ?? [])]
-  let plan = voting.accepted?.plan ?? certified.plan
+
+  const unusedIndex = Math.max(committed.index, voting.accepted?.index ?? 0, leadership.withdrawnIndex) + 1
+  const loggedChanges: Cause[] = [...(voting.accepted?.causes ?? [])]
+  let plan = voting.accepted?.plan ?? committed.plan
   const index = Math.max(unusedIndex, firstIndexForCommand(plan))
-  const at = wallNow(step)
-  while (causes.length < CAUSES_MAX) {
-    const what = leadership.queue[0]
-    if (what === undefined) break
-    const cause: Cause = { what, by: state.id, term: voting.term, index, at }
-    const changed = tryCause(step, plan, cause, causes.length === 0)
-    if (changed === 'later') break
+  const wallTime = wallNow(step)
+
+  while (loggedChanges.length < CAUSES_MAX) {
+    const change = leadership.queue[0]
+    if (change === undefined) break
+
+    const loggedChange: Cause = { what: change, by: state.id, term: voting.term, index, at: wallTime }
+    const nextPlan = tryChange(step, plan, loggedChange, loggedChanges.length === 0)
+    if (nextPlan === 'later') break
+
     leadership.queue.shift()
     if (
-      changed === null ||
-      exceedsVoterChanges(certified, plan, changed, what) ||
-      losesQuorum(step, plan, changed)
+      nextPlan === null ||
+      exceedsVoterChanges(committed, plan, nextPlan, change) ||
+      losesQuorum(step, plan, nextPlan)
     ) {
-      log(step, 'debug', 'plan.cause-dropped', { cause: what.kind })
+      log(step, 'debug', 'plan.cause-dropped', { cause: change.kind })
       continue
     }
-    const endsEntry = changesVoters(plan, changed)
-    plan = changed
-    causes.push(cause)
+
+    const endsEntry = changesVoters(plan, nextPlan)
+    plan = nextPlan
+    loggedChanges.push(loggedChange)
     if (endsEntry) break
   }
-  return { term: voting.term, index, base: planHashOf(crypto, certified.plan), plan, causes }
+
+  return { term: voting.term, index, base: planHashOf(crypto, committed.plan), plan, causes: loggedChanges }
 }
 
 /** Applies a queued change. Returns `later` if the change must wait for another entry, and null if it is invalid. */
-function tryCause(
+function tryChange(
   { state, crypto }: Step,
   plan: Plan,
   cause: Cause,
   isFirstInEntry: boolean,
 ): Plan | 'later' | null {
-  const { what, index } = cause
-  if (what.kind === 'command') {
-    const basis = state.proposals.get(what.ordered.id)?.basis
+  const { what: change, index } = cause
+  if (change.kind === 'command') {
+    const basis = state.proposals.get(change.ordered.id)?.basis
     // A command with a basis is checked against a committed plan, so it waits for earlier changes (rule 23).
     if (basis !== undefined && !isFirstInEntry) return 'later'
     if (index < firstIndexForCommand(plan)) return 'later'
     if (basisError(plan, basis) !== null) return null
   }
-  const changed = applyCause(crypto, plan, cause)
+
+  const nextPlan = applyCause(crypto, plan, cause)
   // Give each change of the voters its own log entry, because two such changes in one entry are unsafe.
-  if (changed !== null && changesVoters(plan, changed) && !isFirstInEntry) return 'later'
-  return changed
+  if (nextPlan !== null && changesVoters(plan, nextPlan) && !isFirstInEntry) return 'later'
+  return nextPlan
 }
 
-const changesVoters = (plan: Plan, next: Plan): boolean => !sameItems(next.voters, plan.voters)
+const changesVoters = (plan: Plan, nextPlan: Plan): boolean => !sameItems(nextPlan.voters, plan.voters)
 
 /** The set of servers may change only VOTER_CHANGES_MAX times. After that, only a removal in progress may finish. */
-function exceedsVoterChanges(certified: CertifiedPlan, plan: Plan, next: Plan, what: Cause['what']): boolean {
-  if (!isChainFull(certified) || what.kind === 'left') return false
-  return changesVoters(plan, next) || leavingWith(plan, next) !== null
+function exceedsVoterChanges(
+  committed: CertifiedPlan,
+  plan: Plan,
+  nextPlan: Plan,
+  change: Cause['what'],
+): boolean {
+  if (!isChainFull(committed) || change.kind === 'left') return false
+  return changesVoters(plan, nextPlan) || leavingNode(plan, nextPlan) !== null
 }
 
-/** Whether `next` removes a server without which the other servers would not form a quorum. */
-function losesQuorum({ state, now }: Step, plan: Plan, next: Plan): boolean {
-  const leaving = leavingWith(plan, next)
+/** Whether `nextPlan` removes a server without which the other servers would not form a quorum. */
+function losesQuorum({ state, now }: Step, plan: Plan, nextPlan: Plan): boolean {
+  const leaving = leavingNode(plan, nextPlan)
   return leaving !== null && lackOfVoters(state, plan, leaving, now) !== null
 }
 
-function offerEntry(step: Step, leadership: Leadership, certified: CertifiedPlan, entry: PlanEntry): void {
+function offerEntry(step: Step, leadership: Leadership, committed: CertifiedPlan, entry: PlanEntry): void {
   const { state, now } = step
-  const isSecond = needsSecondFirst(certified, entry)
+  const addsSecondVoter = mustNewVoterSignFirst(committed, entry)
   leadership.pending = {
     entry,
     config: jointConfigFor(state, entry),
-    signatures: isSecond ? new Map() : new Map([[state.id, acceptEntry(step, entry)]]),
+    signatures: addsSecondVoter ? new Map() : new Map([[state.id, acceptEntry(step, entry)]]),
     retryAt: now,
-    withdrawAt: isSecond ? after(step, SECOND_VOTER_MS) : null,
+    withdrawAt: addsSecondVoter ? after(step, SECOND_VOTER_MS) : null,
   }
+
   log(step, 'debug', 'plan.offered', { term: entry.term, index: entry.index })
   sendAppend(step, leadership.pending)
   countSignatures(step)
 }
 
-/** Returns the node that `next` starts to remove or drops from the voters, or null if there is none. */
-function leavingWith({ act, voters }: Plan, next: Plan): NodeId | null {
-  if (next.act?.kind === 'remove' && next.act.attempt !== act?.attempt) return next.act.node
-  return voters.find((id) => !next.voters.includes(id)) ?? null
+/** Returns the node that `nextPlan` starts to remove or drops from the voters, or null if there is none. */
+function leavingNode({ act: lock, voters }: Plan, nextPlan: Plan): NodeId | null {
+  if (nextPlan.act?.kind === 'remove' && nextPlan.act.attempt !== lock?.attempt) return nextPlan.act.node
+  return voters.find((id) => !nextPlan.voters.includes(id)) ?? null
 }
 
 /**
  * Whether the entry grows the cluster from one voter to two. The new voter must then sign before the leader does. Once
  * the leader has signed, every commit needs both voters, so a failed new voter would block the cluster.
  */
-const needsSecondFirst = (certified: CertifiedPlan, { plan }: PlanEntry): boolean =>
-  certified.plan.voters.length === 1 && plan.voters.length === 2
+const mustNewVoterSignFirst = (committed: CertifiedPlan, { plan }: PlanEntry): boolean =>
+  committed.plan.voters.length === 1 && plan.voters.length === 2
 
 /**
  * Cancels the log entry that adds a second server if that server has not signed it within SECOND_VOTER_MS. The entry
@@ -229,22 +249,23 @@ const needsSecondFirst = (certified: CertifiedPlan, { plan }: PlanEntry): boolea
 function withdrawUnsigned(step: Step, leadership: Leadership): void {
   const { pending } = leadership
   if (pending?.withdrawAt == null || step.now < pending.withdrawAt) return
+
   leadership.withdrawnIndex = pending.entry.index
   leadership.pending = null
   log(step, 'info', 'voters.withdrawn', { index: pending.entry.index })
 }
 
 /** Whether a log entry changes the set of voters more than once, which is unsafe (see docs/protocol.md). */
-function changesVotersTwice(step: Step, certified: CertifiedPlan, causes: readonly Cause[]): boolean {
-  let { plan } = certified
-  let changes = 0
-  for (const cause of causes) {
-    const next = applyCause(step.crypto, plan, cause)
-    if (next === null) return true
-    if (changesVoters(plan, next)) changes += 1
-    plan = next
+function changesVotersTwice(step: Step, committed: CertifiedPlan, loggedChanges: readonly Cause[]): boolean {
+  let { plan } = committed
+  let voterChangeCount = 0
+  for (const loggedChange of loggedChanges) {
+    const nextPlan = applyCause(step.crypto, plan, loggedChange)
+    if (nextPlan === null) return true
+    if (changesVoters(plan, nextPlan)) voterChangeCount += 1
+    plan = nextPlan
   }
-  return changes > 1
+  return voterChangeCount > 1
 }
 
 /** Whether to delay queued admissions, so that a large cluster admits new nodes in batches. */
@@ -265,9 +286,9 @@ function acceptEntry(step: Step, entry: PlanEntry): Uint8Array {
 
 function entryStatement(step: Step, entry: PlanEntry): Statement {
   const { state, crypto } = step
-  const { era } = entry.plan
-  const hash = planHashOf(crypto, entry.plan)
-  return planStatement(crypto, era, jointConfigFor(state, entry), entry, hash, entry.base)
+  const { era: generationId } = entry.plan
+  const planHash = planHashOf(crypto, entry.plan)
+  return planStatement(crypto, generationId, jointConfigFor(state, entry), entry, planHash, entry.base)
 }
 
 const jointConfigFor = (state: NodeState, { plan }: PlanEntry): JointConfig => ({
@@ -278,6 +299,7 @@ const jointConfigFor = (state: NodeState, { plan }: PlanEntry): JointConfig => (
 function sendAppend(step: Step, pending: NonNullable<Leadership['pending']>): void {
   const { state, crypto } = step
   const { entry } = pending
+
   pending.retryAt = after(step, REPLICATION_RETRY_MS)
   for (const id of everyVoter(pending.config)) {
     if (pending.signatures.has(id)) continue
@@ -294,38 +316,48 @@ function sendAppend(step: Step, pending: NonNullable<Leadership['pending']>): vo
   }
 }
 
+/** Verifies an entry that the leader offers by computing its plan, and replies with this node's signature. */
 export function handleAppend(step: Step, from: NodeId, message: MessageOf<'offer'>): void {
   const { state, crypto } = step
   if (isRecalling(state) || !followLeader(step, from, message.term)) return
-  const certified = certifiedOf(state)
-  if (certified === null || pullNewer(step, from, message.baseIndex)) return
-  if (message.base !== planHashOf(crypto, certified.plan)) {
-    send(step, from, { kind: 'plan.share', certified })
+
+  const committed = certifiedOf(state)
+  if (committed === null || pullNewer(step, from, message.baseIndex)) return
+  if (message.base !== planHashOf(crypto, committed.plan)) {
+    send(step, from, { kind: 'plan.share', certified: committed })
     return
   }
+
   const { accepted } = state.durable.voting
   const position = { term: message.term, index: message.index }
-  const held = accepted !== null && !isAfter(position, accepted) ? accepted : null
-  if (held !== null && (isAfter(held, position) || planHashOf(crypto, held.plan) !== message.plan)) {
+  const signedEntry = accepted !== null && !isAfter(position, accepted) ? accepted : null
+  if (
+    signedEntry !== null &&
+    (isAfter(signedEntry, position) || planHashOf(crypto, signedEntry.plan) !== message.plan)
+  ) {
     refuse(step, from, 'offer', 'another entry was signed at this position or after it')
     return
   }
-  const plan = held?.plan ?? applyCauses(crypto, certified.plan, message.causes)
-  if (plan === null || planHashOf(crypto, plan) !== message.plan || message.index <= certified.index) {
+
+  const plan = signedEntry?.plan ?? applyCauses(crypto, committed.plan, message.causes)
+  if (plan === null || planHashOf(crypto, plan) !== message.plan || message.index <= committed.index) {
     refuse(step, from, 'offer', 'its plan does not follow from its base and causes')
     return
   }
+
   if (state.replication.role === 'idle' && !plan.voters.includes(state.id)) return
-  if (held === null && changesVotersTwice(step, certified, message.causes)) {
+  if (signedEntry === null && changesVotersTwice(step, committed, message.causes)) {
     refuse(step, from, 'offer', 'it changes the voters twice')
     return
   }
   // An agent gets this far only if the log entry promotes it to server. It must then apply the Raft term rules before
   // it signs: reject an older term, or advance to a newer one.
   if (state.replication.role === 'idle' && !catchUpTerm(step, from, message)) return
-  const entry: PlanEntry = held ?? { ...position, base: message.base, plan, causes: message.causes }
+
+  const entry: PlanEntry = signedEntry ?? { ...position, base: message.base, plan, causes: message.causes }
   const signature = acceptEntry(step, entry)
   if (state.replication.role === 'idle') beginReplication(step, false)
+
   send(step, from, {
     kind: 'signed',
     era: message.era,
@@ -340,8 +372,10 @@ export function handleAppended(step: Step, from: NodeId, message: MessageOf<'sig
   const { state, crypto } = step
   const pending = state.replication.leadership?.pending
   if (pending == null || message.era !== generationOf(state)) return
+
   const { entry } = pending
   if (message.term !== entry.term || message.index !== entry.index) return
+
   const { signature } = message.signature
   if (
     !everyVoter(pending.config).includes(from) ||
@@ -350,9 +384,11 @@ export function handleAppended(step: Step, from: NodeId, message: MessageOf<'sig
     refuse(step, from, 'signed', 'not a voter’s signature over the entry')
     return
   }
+
   pending.signatures.set(from, signature)
   if (!pending.signatures.has(state.id)) pending.signatures.set(state.id, acceptEntry(step, entry))
   voterAnswered(step, from)
+
   const { base, plan } = entry
   keepEntry(state, from, {
     before: [...pending.config.outgoing],
@@ -363,9 +399,11 @@ export function handleAppended(step: Step, from: NodeId, message: MessageOf<'sig
     base,
     signature,
   })
+
   countSignatures(step)
 }
 
+/** Commits the pending entry once a majority has signed it, and tells the voters and agents. */
 function countSignatures(step: Step): void {
   const { state } = step
   const { leadership } = state.replication
@@ -373,62 +411,78 @@ function countSignatures(step: Step): void {
   if (leadership == null || pending == null || voteOutcome(pending.config, pending.signatures) !== 'won') {
     return
   }
+
   const { entry } = pending
   const signatures = sortedBy(pending.signatures, ([id]) => id).map(([node, signature]) => ({
     node,
     signature,
   }))
+
   leadership.pending = null
-  if (entry.causes.some(({ what }) => what.kind === 'admit')) leadership.admitAt = after(step, ADMIT_PAUSE_MS)
+  if (entry.causes.some(({ what: change }) => change.kind === 'admit'))
+    leadership.admitAt = after(step, ADMIT_PAUSE_MS)
   const voters = everyVoter(pending.config)
-  const base = certifiedOf(state)
-  const certified = certifyEntry(step, entry, signatures)
+  const previous = certifiedOf(state)
+  const committed = commitEntry(step, entry, signatures)
+
   const { term: inTerm, index } = entry
-  const plan = planHashOf(step.crypto, entry.plan)
-  sendAll(step, voters, { kind: 'certify', era: entry.plan.era, term: inTerm, index, plan, signatures })
+  const planHash = planHashOf(step.crypto, entry.plan)
+  sendAll(step, voters, {
+    kind: 'certify',
+    era: entry.plan.era,
+    term: inTerm,
+    index,
+    plan: planHash,
+    signatures,
+  })
+
   // Send the new plan to the agents too, including those that this entry removes.
-  const members = new Set([...(base?.plan.members ?? []), ...certified.plan.members].map(({ id }) => id))
-  const others = [...members].filter((id) => !voters.includes(id))
-  const linked = others.filter((id) => state.links.has(id)).slice(0, PUSH_MAX)
-  for (const id of linked) sharePlan(step, id, base?.index ?? 0)
+  const members = new Set([...(previous?.plan.members ?? []), ...committed.plan.members].map(({ id }) => id))
+  const agents = [...members].filter((id) => !voters.includes(id))
+  const connectedAgents = agents.filter((id) => state.links.has(id)).slice(0, PUSH_MAX)
+  for (const id of connectedAgents) sharePlan(step, id, previous?.index ?? 0)
+
   appendNext(step)
 }
 
-function certifyEntry(step: Step, entry: PlanEntry, signatures: readonly PlanSignature[]): CertifiedPlan {
+function commitEntry(step: Step, entry: PlanEntry, signatures: readonly PlanSignature[]): CertifiedPlan {
   const { state } = step
-  const before = certifiedOf(state)
-  const chain = before === null ? [] : chainAfter(step, before)
+  const previous = certifiedOf(state)
+  const chain = previous === null ? [] : chainAfter(step, previous)
   const { plan, base, index } = entry
-  const certified: CertifiedPlan = { term: entry.term, index, base, plan, signatures: [...signatures], chain }
-  adoptCertified(step, certified)
-  return certified
+  const committed: CertifiedPlan = { term: entry.term, index, base, plan, signatures: [...signatures], chain }
+  adoptCertified(step, committed)
+  return committed
 }
 
 export function handleCommit(step: Step, from: NodeId, message: MessageOf<'certify'>): void {
   const { state, crypto } = step
-  const certified = certifiedOf(state)
-  if (message.era !== generationOf(state) || certified === null || message.index <= certified.index) return
+  const committed = certifiedOf(state)
+  if (message.era !== generationOf(state) || committed === null || message.index <= committed.index) return
+
   const { accepted } = state.durable.voting
-  const isHeld =
+  const isSignedEntry =
     accepted !== null &&
     accepted.term === message.term &&
     accepted.index === message.index &&
     planHashOf(crypto, accepted.plan) === message.plan
-  if (!isHeld) {
-    send(step, from, { kind: 'plan.pull', era: message.era, index: certified.index })
+
+  if (!isSignedEntry) {
+    send(step, from, { kind: 'plan.pull', era: message.era, index: committed.index })
     return
   }
-  const { era } = accepted.plan
-  const valid = certifies(
+
+  const { era: generationId } = accepted.plan
+  const isValid = certifies(
     crypto,
-    era,
+    generationId,
     jointConfigFor(state, accepted),
     accepted,
     message.plan,
     accepted.base,
     message.signatures,
   )
-  if (valid) certifyEntry(step, accepted, message.signatures)
+  if (isValid) commitEntry(step, accepted, message.signatures)
   else refuse(step, from, 'certify', 'its signatures do not certify the entry')
 }
 

@@ -24,11 +24,11 @@ import { noteSigned } from './recall.ts'
 import type { Leadership, ReplicationState, RoleState } from './state.ts'
 import { chainAfter } from './voters.ts'
 
-/** Creates the initial Raft state. `since` is the term in which the cluster generation begins. */
-export const startReplication = (now: Millis, since: Term = term(0)): ReplicationState => ({
+/** Creates the initial Raft state. `initialTerm` is the term in which the cluster generation begins. */
+export const startReplication = (now: Millis, initialTerm: Term = term(0)): ReplicationState => ({
   role: 'idle',
   leader: null,
-  leaderTerm: since,
+  leaderTerm: initialTerm,
   leadership: null,
   heardLeader: now,
   askedLeader: null,
@@ -39,18 +39,18 @@ export const startReplication = (now: Millis, since: Term = term(0)): Replicatio
   leaderlessSince: now,
 })
 
-function become({ state, now }: Step, next: RoleState): void {
+function become({ state, now }: Step, nextRole: RoleState): void {
   const { replication } = state
-  if (next.leader !== null) replication.leaderlessSince = null
+  if (nextRole.leader !== null) replication.leaderlessSince = null
   else if (replication.leader !== null) replication.leaderlessSince = now
-  Object.assign(replication, next)
+  Object.assign(replication, nextRole)
 }
 
 type KnownLeader = Pick<RoleState, 'leader' | 'leaderTerm'>
 
-export function becomeIdle(step: Step, why: string): void {
+export function becomeIdle(step: Step, reason: string): void {
   const { replication } = step.state
-  if (replication.leadership !== null) stepDown(step, why)
+  if (replication.leadership !== null) stepDown(step, reason)
   const { leader, leaderTerm } = replication
   become(step, { role: 'idle', leader, leaderTerm, leadership: null })
 }
@@ -67,6 +67,7 @@ export function becomeFollowerOf(step: Step, leader: NodeId, leaderTerm: Term): 
   } else {
     become(step, { role: 'idle', leader, leaderTerm, leadership: null })
   }
+
   replication.heardLeader = step.now
   replication.askedLeader = null
   replication.reconnectBy = null
@@ -79,9 +80,11 @@ export function becomeLeaderless(step: Step, leaderTerm: Term): void {
 
 export function becomePreCandidate(step: Step): void {
   const { id, replication } = step.state
+
   // A Raft pre-vote only tests whether an election could succeed, so keep the current leader, which may be alive.
   const { leader, leaderTerm } = replication
   become(step, { role: 'pre-candidate', leader, leaderTerm, leadership: null })
+
   replication.votes.clear()
   replication.votes.set(id, new Uint8Array())
 }
@@ -89,60 +92,68 @@ export function becomePreCandidate(step: Step): void {
 /**
  * Starts an election. The node persists its own vote before it requests votes from others (rule 2 of docs/protocol.md).
  */
-export function becomeCandidate(step: Step, era: Digest, asked: Term): void {
+export function becomeCandidate(step: Step, generationId: Digest, electionTerm: Term): void {
   const { state, crypto } = step
   const { replication } = state
+
   noteSigned(state)
-  persist(step, { voting: { ...state.durable.voting, term: asked, vote: state.id } })
+  persist(step, { voting: { ...state.durable.voting, term: electionTerm, vote: state.id } })
   become(step, { role: 'candidate', leader: null, leaderTerm: replication.leaderTerm, leadership: null })
+
   replication.votes.clear()
-  replication.votes.set(state.id, crypto.sign(voteStatement(era, asked, state.id)))
-  log(step, 'info', 'election.candidate', { term: asked })
+  replication.votes.set(state.id, crypto.sign(voteStatement(generationId, electionTerm, state.id)))
+  log(step, 'info', 'election.candidate', { term: electionTerm })
 }
 
-export function becomeLeader(step: Step, certified: CertifiedPlan): void {
+export function becomeLeader(step: Step, committed: CertifiedPlan): void {
   const { state, now } = step
   const { replication } = state
   const leaderTerm = state.durable.voting.term
   const votes = sortedBy(replication.votes, ([id]) => id).map(([node, signature]) => ({ node, signature }))
+
   const leadership: Leadership = {
     since: now,
     votes,
     queue: [{ kind: 'lead' }],
     pending: null,
     withdrawnIndex: 0,
-    chain: chainAfter(step, certified),
+    chain: chainAfter(step, committed),
     heartbeatAt: now,
     publishAt: now,
     admitAt: now,
-    isFirst: certified.index === 0 && state.durable.voting.accepted === null,
+    isFirst: committed.index === 0 && state.durable.voting.accepted === null,
   }
+
   become(step, { role: 'leader', leader: state.id, leaderTerm, leadership })
   replication.acked.clear()
+
   // Treat each vote as a heartbeat reply, so that the new leader knows at once which servers are alive. It needs that
   // to allow removals and reboots (rule 6 of docs/protocol.md).
   for (const id of replication.votes.keys()) replication.acked.set(id, now)
   log(step, 'info', 'leader.elected', { leader: state.id, term: leaderTerm })
 }
 
-export function stepDown(step: Step, why: string): void {
+export function stepDown(step: Step, reason: string): void {
   const { leaderTerm } = step.state.replication
-  log(step, 'warn', 'leader.stepped-down', { term: leaderTerm, why })
+  log(step, 'warn', 'leader.stepped-down', { term: leaderTerm, why: reason })
   becomeFollower(step, { leader: null, leaderTerm }, electionDue(step))
 }
 
-export function enterTerm(step: Step, entered: Term): void {
+export function enterTerm(step: Step, newTerm: Term): void {
   const { state } = step
   const { replication } = state
-  persist(step, { voting: { ...state.durable.voting, term: entered, vote: null } })
+  persist(step, { voting: { ...state.durable.voting, term: newTerm, vote: null } })
+
   if (replication.leadership !== null) stepDown(step, 'a higher term')
   // Agents have the Raft role `idle`. Unlike servers, they keep their current leader when the term changes.
   if (replication.role === 'idle') return
+
   // Become a follower in the new Raft term, and forget a leader from an earlier term. Keep a leader of the new term,
   // which a server that has just started may already know.
   const { leader, leaderTerm, electionAt } = replication
-  becomeFollower(step, { leader: leaderTerm < entered ? null : leader, leaderTerm }, electionAt)
+  becomeFollower(step, { leader: leaderTerm < newTerm ? null : leader, leaderTerm }, electionAt)
 }
 
+/** Returns a randomised election deadline. */
 export const electionDue = (step: Step, minMs = LEADERLESS_ELECTION_MIN_MS): Millis =>
   after(step, minMs + jitter(step.state, LEADERLESS_ELECTION_JITTER_MS))

@@ -26,6 +26,7 @@ export const votingSchema = z.strictObject({
       index: countSchema,
       base: digestSchema,
       plan: planSchema,
+      /** The plan changes that lead from `base` to `plan`. */
       causes: z.array(causeSchema),
     })
     .nullable(),
@@ -69,6 +70,7 @@ export interface HeartbeatState {
   told: { readonly facts: string; readonly planIndex: number; readonly at: Millis }
   /** The urgent part of this node's status, as last sent to the leader. If it changes, a heartbeat is sent at once. */
   sentNews: string
+  /** A counter for contacting the servers round-robin while no leader is known. */
   askNext: number
   /** Voters only: the last heartbeat received from the leader. */
   lastLead: (Pick<MessageOf<'lead'>, 'term' | 'planIndex' | 'indexOfAll'> & { readonly at: Millis }) | null
@@ -146,6 +148,7 @@ export interface ReplicationState extends RoleState {
   electionAt: Millis
   /** Signatures of the votes for this node; empty for pre-votes. */
   readonly votes: Map<NodeId, Uint8Array>
+  /** Leader only: when each voter last responded. */
   readonly acked: Map<NodeId, Millis>
   leaderlessSince: Millis | null
 }

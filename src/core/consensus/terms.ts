@@ -39,11 +39,14 @@ const claimsTerm = (message: Message): message is TermMessage => {
 /** Applies Raft's term rules to a message. Returns whether the message should be passed to its handler. */
 export function checkTerm(step: Step, from: NodeId, message: Message): boolean {
   if (!claimsTerm(message)) return true
+
   const { state } = step
-  if (!isOfGeneration(state, message) || !mayClaim(step, from, message)) return false
+  if (!isOfLocalGeneration(state, message) || !isEligibleSender(step, from, message)) return false
+
   const { role, leaderTerm } = state.replication
-  const isAsked = message.kind === 'poll' || message.kind === 'poll.answer'
-  if (isAsked || role !== 'idle') return catchUpTerm(step, from, message)
+  const isElectionMessage = message.kind === 'poll' || message.kind === 'poll.answer'
+  if (isElectionMessage || role !== 'idle') return catchUpTerm(step, from, message)
+
   // An agent accepts messages from the Raft term of its last known leader onwards. It does not compare with its own
   // term, which is higher than the leader's if the agent voted in an election that failed.
   return message.term >= leaderTerm && message.term <= leaderTerm + TERM_JUMP_MAX
@@ -52,38 +55,42 @@ export function checkTerm(step: Step, from: NodeId, message: Message): boolean {
 /** Rejects an older term or advances to a newer one. Applies to voters, and to agents that are becoming voters. */
 export function catchUpTerm(step: Step, from: NodeId, message: TermMessage): boolean {
   const { state } = step
-  const own = state.durable.voting.term
-  const claimed = termOf(message)
-  if (message.kind === 'poll.answer' && message.granted) return claimed === own
-  if (claimed < own) {
+  const localTerm = state.durable.voting.term
+  const claimedTerm = senderTerm(message)
+
+  if (message.kind === 'poll.answer' && message.granted) return claimedTerm === localTerm
+  if (claimedTerm < localTerm) {
     if (message.kind !== 'poll.answer') refuseVote(step, from, message.kind === 'poll' && message.pre)
     return false
   }
+
   // A vote request does not raise this node's Raft term if it is only a pre-vote, or if the current leader is alive.
   const keepsTerm = message.kind === 'poll' && (message.pre || hearsLeader(step, from))
-  if (claimed === own || keepsTerm) return true
-  enterTerm(step, cappedTerm(own, claimed))
-  return claimed === state.durable.voting.term
+  if (claimedTerm === localTerm || keepsTerm) return true
+
+  enterTerm(step, cappedTerm(localTerm, claimedTerm))
+  return claimedTerm === state.durable.voting.term
 }
 
 /** Returns the sender's current term. Pre-vote requests and granted pre-votes carry the next term instead. */
-function termOf(message: TermMessage): Term {
-  const isOfNext =
+function senderTerm(message: TermMessage): Term {
+  const carriesNextTerm =
     message.kind === 'poll' ? message.pre : message.kind === 'poll.answer' && message.pre && message.granted
-  return isOfNext ? term(message.term - 1) : message.term
+  return carriesNextTerm ? term(message.term - 1) : message.term
 }
 
 /**
  * Limits how far one message can raise this node's Raft term, so that a malicious peer cannot use up all term numbers.
  * A node that is further behind catches up over several messages.
  */
-const cappedTerm = (own: Term, claimed: Term): Term => term(Math.min(claimed, own + TERM_JUMP_MAX))
+const cappedTerm = (localTerm: Term, claimedTerm: Term): Term =>
+  term(Math.min(claimedTerm, localTerm + TERM_JUMP_MAX))
 
 /** Whether a message belongs to this cluster generation. Heartbeats carry only a prefix of the generation ID. */
-const isOfGeneration = ({ root }: NodeState, { era }: TermMessage): boolean =>
-  root !== null && (era === root.id || era === generationTag(root.id))
+const isOfLocalGeneration = ({ root }: NodeState, { era: generationId }: TermMessage): boolean =>
+  root !== null && (generationId === root.id || generationId === generationTag(root.id))
 
-function mayClaim(step: Step, from: NodeId, message: TermMessage): boolean {
+function isEligibleSender(step: Step, from: NodeId, message: TermMessage): boolean {
   const { state } = step
   const isVoter = votersOf(state).includes(from)
   switch (message.kind) {

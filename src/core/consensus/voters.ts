@@ -21,8 +21,8 @@ export const certifiedOf = (state: NodeState): CertifiedPlan | null => state.dur
 /** Returns the ID of the current cluster generation, or null if the node has no cluster yet. */
 export const generationOf = ({ root }: NodeState): Digest | null => root?.id ?? null
 
-export const isOwnOrEarlierGeneration = ({ root, durable }: NodeState, era: Digest): boolean =>
-  root?.id === era || durable.eras.some(({ start }) => start.base.plan.era === era)
+export const isOwnOrEarlierGeneration = ({ root, durable }: NodeState, generationId: Digest): boolean =>
+  root?.id === generationId || durable.eras.some(({ start }) => start.base.plan.era === generationId)
 
 export const planOf = (state: NodeState): Plan | null => state.durable.certified?.plan ?? null
 
@@ -48,13 +48,14 @@ export function departureOf(state: NodeState): DepartedMember | undefined {
   return plan === null ? undefined : departedOf(plan, state.id)
 }
 
+/** Picks one of the connected servers, round-robin by `attempt`. */
 export function connectedServer(state: NodeState, attempt: number): NodeId | undefined {
   const servers = planOf(state)?.voters.filter((id) => state.links.has(id)) ?? []
   return servers[attempt % Math.max(1, servers.length)]
 }
 
-export function jointConfigOf({ durable: { certified, voting } }: NodeState): JointConfig {
-  const outgoing = certified?.plan.voters ?? []
+export function jointConfigOf({ durable: { certified: committed, voting } }: NodeState): JointConfig {
+  const outgoing = committed?.plan.voters ?? []
   return { outgoing, incoming: voting.accepted?.plan.voters ?? outgoing }
 }
 
@@ -65,31 +66,32 @@ export const isAfter = (a: EntryPosition, b: EntryPosition): boolean =>
   a.term > b.term || (a.term === b.term && a.index > b.index)
 
 export function lastEntry(state: NodeState): { readonly term: Term; readonly index: number } {
-  const { certified, voting } = state.durable
-  // `accepted` is the uncommitted log entry, and `certified` the last committed one. `accepted` is newer whenever it
-  // exists, because it is cleared when a commit supersedes it.
-  return voting.accepted ?? certified ?? { term: term(0), index: -1 }
+  const { certified: committed, voting } = state.durable
+  // The uncommitted entry (`accepted`) is newer than the committed one whenever it exists, because it is cleared when a
+  // commit supersedes it.
+  return voting.accepted ?? committed ?? { term: term(0), index: -1 }
 }
 
 /** Whether the limit on voter changes is reached. Servers then cannot change until `muster recover` is run. */
 export const isChainFull = ({ chain }: CertifiedPlan): boolean => chain.length >= VOTER_CHANGES_MAX
 
 export function isGenerationFull(state: NodeState): boolean {
-  const certified = certifiedOf(state)
-  return certified !== null && isChainFull(certified)
+  const committed = certifiedOf(state)
+  return committed !== null && isChainFull(committed)
 }
 
 /** Returns the signed history of voter changes up to and including this plan. */
-export function chainAfter(step: Step, certified: CertifiedPlan): CertifiedPlan['chain'] {
+export function chainAfter(step: Step, committed: CertifiedPlan): CertifiedPlan['chain'] {
   const { state, crypto } = step
   const { root } = state
-  if (root === null) return certified.chain
-  const { term: inTerm, index, plan, base, signatures, chain } = certified
+  if (root === null) return committed.chain
+
+  const { term: inTerm, index, plan, base, signatures, chain } = committed
   const { voters } = plan
-  const all = sameItems(votersBefore(root, chain), voters)
+  const fullChain = sameItems(votersBefore(root, chain), voters)
     ? chain
     : [...chain, { term: inTerm, index, plan: planHashOf(crypto, plan), base, voters, signatures }]
-  return withoutDetours(root, all)
+  return withoutDetours(root, fullChain)
 }
 
 /** Whether this server has learnt that a `muster recover` on other servers removed it from the cluster. */

@@ -9,27 +9,32 @@ import type { Plan } from '../plan/plan.ts'
 import { newestSettings } from '../plan/revisions.ts'
 import { isLeftBehind } from '../plan/rollback-restore.ts'
 
+/** Proposes a server to initialise or rebuild the datastore. Returns what the cluster then waits for, or null. */
 export function beginDatastore(step: Step, plan: Plan): string | null {
   const { remains, clusterId } = plan.datastore
   if (plan.settings.distribution === 'none' || (remains === null && clusterId !== null)) return null
-  const isNamed = remains === null ? proposeInitialiser(step, plan) : proposeRebuild(step, remains.nodes)
-  return isNamed ? 'the datastore to begin' : null
+  const isProposed = remains === null ? proposeInitialiser(step, plan) : proposeRebuild(step, remains.nodes)
+  return isProposed ? 'the datastore to begin' : null
 }
 
 /** Proposes the next server to initialise the datastore, round-robin by ID. Returns false if there is none. */
 export function proposeInitialiser(step: Step, plan: Plan): boolean {
-  const last = plan.datastore.initialiser
-  const ready = serversReady(step, plan)
-  const next = ready.find((member) => last === null || compareText(member.id, last) > 0) ?? ready[0]
-  if (next === undefined || next.id === plan.act?.node) return false
-  propose(step, { kind: 'initialise', node: next.id })
+  const previousInitialiser = plan.datastore.initialiser
+  const readyServers = serversReady(step, plan)
+  const nextServer =
+    readyServers.find(
+      (member) => previousInitialiser === null || compareText(member.id, previousInitialiser) > 0,
+    ) ?? readyServers[0]
+
+  if (nextServer === undefined || nextServer.id === plan.act?.node) return false
+  propose(step, { kind: 'initialise', node: nextServer.id })
   return true
 }
 
 /** Proposes that the best remaining server rebuilds the datastore, after an operator aborted the last attempt. */
-function proposeRebuild(step: Step, [best]: readonly NodeId[]): boolean {
-  if (best !== undefined) propose(step, { kind: 'reset', node: best })
-  return best !== undefined
+function proposeRebuild(step: Step, [bestServer]: readonly NodeId[]): boolean {
+  if (bestServer !== undefined) propose(step, { kind: 'reset', node: bestServer })
+  return bestServer !== undefined
 }
 
 /**
@@ -38,18 +43,21 @@ function proposeRebuild(step: Step, [best]: readonly NodeId[]): boolean {
  */
 export function proposeJoiner(step: Step, plan: Plan): string | null {
   if (plan.datastore.clusterId === null) return null
+
   const { aborted } = plan.datastore
-  const counted = new Set(
+  const etcdVoterNames = new Set(
     step.state.heartbeats.view.datastore?.members.filter(({ voter }) => voter).map(({ name }) => name),
   )
-  const missing = ({ name }: Member): number => (counted.has(name) ? 0 : 1)
-  const [next] = joinersReady(step, plan).sort(
+  const voterRank = ({ name }: Member): number => (etcdVoterNames.has(name) ? 0 : 1)
+
+  const [nextServer] = joinersReady(step, plan).sort(
     (a, b) =>
-      missing(a) - missing(b) || aborted.indexOf(a.id) - aborted.indexOf(b.id) || compareText(a.id, b.id),
+      voterRank(a) - voterRank(b) || aborted.indexOf(a.id) - aborted.indexOf(b.id) || compareText(a.id, b.id),
   )
-  if (next === undefined) return null
-  propose(step, { kind: 'join', node: next.id })
-  return `${next.name} to join the datastore`
+
+  if (nextServer === undefined) return null
+  propose(step, { kind: 'join', node: nextServer.id })
+  return `${nextServer.name} to join the datastore`
 }
 
 export const joinersReady = (step: Step, plan: Plan): Member[] =>
@@ -60,8 +68,10 @@ function serversReady(step: Step, plan: Plan): Member[] {
   return plan.members.filter((member) => {
     if (member.role !== 'server' || !isAlive(state, member.id, now)) return false
     if (isLeftBehind(plan, member.id)) return false
+
     const stage = factsOf(state, member.id)?.stage
     if (stage !== 'distributing' && stage !== 'ready') return false
+
     const target = newestSettings(plan)
     return target === null || factsOf(state, member.id)?.distribution?.prepared === target.revision
   })

@@ -21,9 +21,9 @@ export function distributionProblems(state: NodeState, now: Millis, quorumlessMs
   const plan = planOf(state)
   if (plan === null || plan.settings.distribution === 'none') return []
   return [
-    ...datastoreLost(state, plan, now, quorumlessMs),
-    ...serversUnreachable(state, plan, now),
-    ...rolloutWaits(plan),
+    ...datastoreLostProblems(state, plan, now, quorumlessMs),
+    ...unreachableServerProblems(state, plan, now),
+    ...blockedRolloutProblems(plan),
     ...nodeProblems(state, plan, now),
   ]
 }
@@ -33,35 +33,45 @@ export function missingForQuorum(state: NodeState, plan: Plan, now: Millis): Nod
   const { clusterId, members } = plan.datastore
   const isEmbedded = plan.settings.k3s?.external !== true
   if (clusterId === null || !isEmbedded || now - state.startedAt < LEADERLESS_MS) return []
+
   const health = datastoreHealth(state, plan)
   // A healthy etcd has a quorum, even if the plan's list of etcd members is outdated and suggests otherwise.
   if (health?.healthy === true) return []
-  const down = members.filter((id) => {
+
+  const downMembers = members.filter((id) => {
     const reported = health?.members.find(({ name }) => name === nameOf(plan, id))
     return !isAlive(state, id, now) || reported?.healthy === false
   })
-  return isMajorityOf(members.length - down.length, members.length) ? [] : down
+  return isMajorityOf(members.length - downMembers.length, members.length) ? [] : downMembers
 }
 
 /** Reports a lost datastore quorum on every node, with the missing members, because an operator has to act. */
-function datastoreLost(state: NodeState, plan: Plan, now: Millis, lastedMs: number): HostProblem[] {
+function datastoreLostProblems(
+  state: NodeState,
+  plan: Plan,
+  now: Millis,
+  quorumlessMs: number,
+): HostProblem[] {
   const { members } = plan.datastore
-  const down = missingForQuorum(state, plan, now)
-  const needed = majorityOf(members.length)
+  const downMembers = missingForQuorum(state, plan, now)
+  const quorumSize = majorityOf(members.length)
+
   // All etcd members report as unhealthy during an election. If a majority of the machines is up, allow time for an
   // election before reporting a lost quorum.
-  const mayElect = members.filter((id) => isAlive(state, id, now)).length >= needed
-  if (down.length === 0 || (mayElect && lastedMs < ELECTING_MS)) return []
+  const mayElect = members.filter((id) => isAlive(state, id, now)).length >= quorumSize
+  if (downMembers.length === 0 || (mayElect && quorumlessMs < ELECTING_MS)) return []
+
   // Without a quorum, every etcd member reports as unhealthy. If the local member is running, leave it out of the error
   // message's list of members that are down.
-  const others = down.filter((id) => id !== state.id || !state.distribution.voter)
-  const names = (others.length > 0 ? others : down).map((id) => nameOf(plan, id))
-  const are = names.length === 1 ? 'does' : 'do'
+  const otherDownMembers = downMembers.filter((id) => id !== state.id || !state.distribution.voter)
+  const names = (otherDownMembers.length > 0 ? otherDownMembers : downMembers).map((id) => nameOf(plan, id))
+  const auxiliaryVerb = names.length === 1 ? 'does' : 'do'
+
   return [
     {
       code: 'datastore-lost',
       severity: 'error',
-      message: `the datastore has no quorum: ${members.length === 1 ? 'its only member is' : `${needed} of its ${members.length} members are`} needed, but ${names.join(', ')} ${are} not answer`,
+      message: `the datastore has no quorum: ${members.length === 1 ? 'its only member is' : `${quorumSize} of its ${members.length} members are`} needed, but ${names.join(', ')} ${auxiliaryVerb} not answer`,
       hint: `power on or reconnect those servers: the datastore cannot accept writes without them. If they are permanently lost, run \`muster recover\` on a server that still works${olderMusterHint(plan)}`,
     },
   ]
@@ -81,11 +91,12 @@ function datastoreHealth(
 }
 
 /** Reports an agent that cannot reach any API server. Its pods keep running, but it receives no new ones. */
-function serversUnreachable(state: NodeState, plan: Plan, now: Millis): HostProblem[] {
+function unreachableServerProblems(state: NodeState, plan: Plan, now: Millis): HostProblem[] {
   const { clusterId, members } = plan.datastore
   if (!isKubernetes(plan.settings.distribution) || isServer(plan, state.id) || clusterId === null) return []
   if (memberOf(plan, state.id) === undefined || state.distribution.ready || !state.mesh.up) return []
   if (members.some((id) => isAlive(state, id, now) && !isUnreachable(state, id, now))) return []
+
   return [
     {
       code: 'distribution.no-server',
@@ -96,14 +107,14 @@ function serversUnreachable(state: NodeState, plan: Plan, now: Millis): HostProb
   ]
 }
 
-function rolloutWaits(plan: Plan): HostProblem[] {
-  const few = asksForDowntime(plan)
-  if (few === null) return []
+function blockedRolloutProblems(plan: Plan): HostProblem[] {
+  const downtimeReason = asksForDowntime(plan)
+  if (downtimeReason === null) return []
   return [
     {
       code: 'rollout.few-servers',
       severity: 'warning',
-      message: `the rollout of ${targetText(plan)} is blocked: ${few}`,
+      message: `the rollout of ${targetText(plan)} is blocked: ${downtimeReason}`,
       hint: 'allow the downtime with `muster rollout limit --accept-downtime`, or add servers',
     },
   ]
@@ -118,6 +129,7 @@ function nodeProblems(state: NodeState, plan: Plan, now: Millis): HostProblem[] 
   for (const { name, ready, version } of state.distribution.nodes) {
     const member = plan.members.find((candidate) => candidate.name === name)
     if (member === undefined || !isAlive(state, member.id, now) || isChanging(plan, member.id)) continue
+
     if (!ready) {
       problems.push({
         code: `distribution.not-ready.${name}`,
@@ -126,20 +138,22 @@ function nodeProblems(state: NodeState, plan: Plan, now: Millis): HostProblem[] 
         hint: `\`kubectl describe node ${name}\` and \`muster logs ${name} --k3s\` show the cause`,
       })
     }
-    const wanted = revisionFor(plan, member.id)?.settings.version ?? null
-    if (wanted === null || version === null || version === wanted) continue
+
+    const desiredVersion = revisionFor(plan, member.id)?.settings.version ?? null
+    if (desiredVersion === null || version === null || version === desiredVersion) continue
     problems.push({
       code: `distribution.version.${name}`,
       severity: 'warning',
-      message: `${name} runs ${version}, but the cluster’s settings specify ${wanted}`,
+      message: `${name} runs ${version}, but the cluster’s settings specify ${desiredVersion}`,
       hint: 'see `muster status` on that machine; to change the version use `muster config apply FILE`',
     })
   }
+
   return problems
 }
 
-const isChanging = ({ act, rollout }: Plan, id: NodeId): boolean =>
-  (act?.kind === 'upgrade' && act.node === id) || (rollout?.under.includes(id) ?? false)
+const isChanging = ({ act: lock, rollout }: Plan, id: NodeId): boolean =>
+  (lock?.kind === 'upgrade' && lock.node === id) || (rollout?.under.includes(id) ?? false)
 
 const LOCK_TEXTS = {
   initialise: 'initialise the datastore',
@@ -150,46 +164,54 @@ const LOCK_TEXTS = {
   run: 'finish its command and become healthy',
 } as const
 
-function lockText(state: NodeState, plan: Plan, act: DisruptionLock, now: Millis): string {
-  if (act.kind === 'reset' && backupToTake(plan) !== null) return 'rebuild the datastore from the backup'
-  if (act.kind !== 'remove') return LOCK_TEXTS[act.kind]
-  const where = plan.datastore.members.includes(act.node) ? 'the datastore and the servers' : 'the servers'
-  const rest = plan.voters.filter((id) => id !== act.node)
-  const unreachable = rest.filter((id) => !isAlive(state, id, now))
-  if (isMajorityOf(rest.length - unreachable.length, rest.length)) return `leave ${where}`
-  return `leave ${where}, which need it for a quorum while these are unreachable: ${unreachable.map((id) => nameOf(plan, id)).join(', ')}`
+function lockText(state: NodeState, plan: Plan, lock: DisruptionLock, now: Millis): string {
+  if (lock.kind === 'reset' && backupToTake(plan) !== null) return 'rebuild the datastore from the backup'
+  if (lock.kind !== 'remove') return LOCK_TEXTS[lock.kind]
+
+  const groupsToLeave = plan.datastore.members.includes(lock.node)
+    ? 'the datastore and the servers'
+    : 'the servers'
+  const remainingVoters = plan.voters.filter((id) => id !== lock.node)
+  const unreachable = remainingVoters.filter((id) => !isAlive(state, id, now))
+  if (isMajorityOf(remainingVoters.length - unreachable.length, remainingVoters.length))
+    return `leave ${groupsToLeave}`
+  return `leave ${groupsToLeave}, which need it for a quorum while these are unreachable: ${unreachable.map((id) => nameOf(plan, id)).join(', ')}`
 }
 
+/** Lists what this node is waiting for until the datastore and Kubernetes run on it. */
 export function waitingForDistribution(
   state: NodeState,
   plan: Plan,
   now: Millis,
 ): { readonly key: string; readonly text: string }[] {
-  const { act, datastore } = plan
+  const { act: lock, datastore } = plan
   const servers = plan.members.filter((member) => member.role === 'server')
-  const items: { key: string; text: string }[] = []
-  if (act !== null) {
-    items.push({
-      key: `act.${act.attempt}`,
-      text: `${nameOf(plan, act.node)} to ${lockText(state, plan, act, now)}`,
+  const waits: { key: string; text: string }[] = []
+
+  if (lock !== null) {
+    waits.push({
+      key: `act.${lock.attempt}`,
+      text: `${nameOf(plan, lock.node)} to ${lockText(state, plan, lock, now)}`,
     })
   } else {
-    const missing = servers.filter((server) => !datastore.members.includes(server.id))
-    if (missing.length > 0) {
-      const names = missing.map((m) => m.name).join(', ')
-      items.push({ key: 'members', text: `${names} to be ready for the datastore` })
+    const unjoinedServers = servers.filter((server) => !datastore.members.includes(server.id))
+    if (unjoinedServers.length > 0) {
+      const names = unjoinedServers.map((server) => server.name).join(', ')
+      waits.push({ key: 'members', text: `${names} to be ready for the datastore` })
     }
   }
+
   const name = awaitedName(state, plan)
   if (name !== null) {
-    items.push({
+    waits.push({
       key: 'name',
       text: `the old Node ${name} to be deleted, so that this machine can take its name`,
     })
   }
-  if (lacksSecret(state)) items.push({ key: 'secret', text: 'a server to send the agents’ secret' })
-  if (items.length > 0 || isDistributed(state)) return items
+  if (lacksSecret(state)) waits.push({ key: 'secret', text: 'a server to send the agents’ secret' })
+  if (waits.length > 0 || isDistributed(state)) return waits
+
   const { distribution: kind } = plan.settings
-  const what = isKubernetes(kind) ? `${kind} to be ready here` : 'the datastore to be healthy here'
-  return [{ key: 'healthy', text: what }]
+  const text = isKubernetes(kind) ? `${kind} to be ready here` : 'the datastore to be healthy here'
+  return [{ key: 'healthy', text }]
 }

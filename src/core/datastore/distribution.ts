@@ -32,7 +32,7 @@ import type { NodeState } from '../state.ts'
 
 /**
  * Returns the desired state of k3s, k0s or etcd, or null while a starting server is still checking that its disk is up
- * to date. The caller must check `mayGiveHostOrders` first.
+ * to date. The caller must first check that it may configure the host.
  */
 export function distributionOrder(step: Step, mayRestart = false): DistributionOrder | null {
   const { state } = step
@@ -42,11 +42,13 @@ export function distributionOrder(step: Step, mayRestart = false): DistributionO
   const self = member ?? departedOf(plan, state.id)
   if (plan.settings.distribution === 'none') return { kind: 'none' }
   if (self === undefined || state.genesisId === null) return null
+
   const secrets = serverSecretsOf(step, plan)
   const members = plan.datastore.members
     .flatMap((id) => memberOf(plan, id) ?? [])
-    .filter((m) => m.id !== self.id && !isLeaving(plan, m.id))
-  const common = {
+    .filter((peer) => peer.id !== self.id && !isLeaving(plan, peer.id))
+
+  const commonSpec = {
     epoch: plan.datastore.epoch,
     made: madeIn(plan),
     genesis: state.genesisId,
@@ -55,59 +57,77 @@ export function distributionOrder(step: Step, mayRestart = false): DistributionO
     clusterId: plan.datastore.clusterId,
     evict: failedJoinerNames(plan),
   }
-  const action = secrets === null || isOldCopy(state) ? 'stop' : actionOf(state, plan)
+
+  const action = secrets === null || isOldCopy(state) ? 'stop' : datastoreAction(state, plan)
   const backup = action === 'reset' ? backupToTake(plan) : null
-  const from = backup === null ? {} : { backup }
-  const gone = isLeader(state) && action === 'run' ? namesToDelete(state, plan) : []
+  const backupField = backup === null ? {} : { backup }
+  const removedNames = isLeader(state) && action === 'run' ? namesToDelete(state, plan) : []
+
   if (plan.settings.distribution === 'etcd') {
     const heartbeatMs = settingsOf(plan).etcdHeartbeatMs
-    const pace = heartbeatMs === undefined ? {} : { heartbeatMs }
+    const heartbeatField = heartbeatMs === undefined ? {} : { heartbeatMs }
     const secret = secrets?.current ?? new Uint8Array()
-    return { kind: 'etcd', ...common, ...from, ...pace, gone, action, secret }
+    return {
+      kind: 'etcd',
+      ...commonSpec,
+      ...backupField,
+      ...heartbeatField,
+      gone: removedNames,
+      action,
+      secret,
+    }
   }
-  const target = newestSettings(plan)
-  const joining = action === 'join' ? ownJoinSettings(step, plan) : null
-  const revision = joining?.revision ?? ownRevision(state, plan)
-  if (target === null || revision === null) return { kind: 'none' }
-  const isBefore = settingsUnderWay(plan)?.rotates === true && revision.revision !== target.revision
-  const [secret, otherSecret] = activeSecretFirst(secrets, isBefore)
-  const [agentSecret, otherAgentSecret] = activeSecretFirst(agentSecretsOf(step, plan), isBefore)
+
+  const newestRevision = newestSettings(plan)
+  const joinSettings = action === 'join' ? localJoinSettings(step, plan) : null
+  const revision = joinSettings?.revision ?? localRevision(state, plan)
+  if (newestRevision === null || revision === null) return { kind: 'none' }
+
+  const prefersOldSecret =
+    settingsUnderWay(plan)?.rotates === true && revision.revision !== newestRevision.revision
+  const [secret, otherSecret] = activeSecretFirst(secrets, prefersOldSecret)
+  const [agentSecret, otherAgentSecret] = activeSecretFirst(agentSecretsOf(step, plan), prefersOldSecret)
+
   // An agent stops Kubernetes if the datastore has no cluster ID. The ID is cleared while etcd is being rebuilt, so use
   // the previous ID meanwhile.
   const clusterId = plan.datastore.clusterId ?? plan.datastore.remains?.clusterId ?? null
   const mayRun =
     member !== undefined && clusterId !== null && agentSecret !== null && awaitedName(state, plan) === null
   const agentAction = mayRun ? 'run' : 'stop'
-  const isServing =
+
+  const isServerRole =
     member === undefined ? departedOf(plan, state.id)?.server === true : member.role === 'server'
-  const manifests = member?.role === 'server' ? manifestsOf(target.settings) : []
-  const forHost = ({ settings }: Revision) => withManifests(fromOldKubernetes(settings), manifests)
-  const next = settingsUnderWay(plan)?.state === 'halted' ? revision : target
-  const checksNodes = isLeader(state) && action === 'run' && common.epoch > common.made
+  const manifests = member?.role === 'server' ? manifestsOf(newestRevision.settings) : []
+  const hostSettingsOf = ({ settings }: Revision) => withManifests(fromOldKubernetes(settings), manifests)
+  const revisionToPrepare = settingsUnderWay(plan)?.state === 'halted' ? revision : newestRevision
+  const checksNodes = isLeader(state) && action === 'run' && commonSpec.epoch > commonSpec.made
+
   return {
     kind: plan.settings.distribution,
-    ...common,
-    ...(joining === null ? {} : { members: common.members.filter(({ id }) => joining.through.includes(id)) }),
-    gone,
+    ...commonSpec,
+    ...(joinSettings === null
+      ? {}
+      : { members: commonSpec.members.filter(({ id }) => joinSettings.through.includes(id)) }),
+    gone: removedNames,
     ...(checksNodes && { machines: plan.members.map(({ name }) => name) }),
-    ...(isServing ? {} : { clusterId }),
-    role: isServing ? 'server' : 'agent',
-    action: isServing ? action : agentAction,
+    ...(isServerRole ? {} : { clusterId }),
+    role: isServerRole ? 'server' : 'agent',
+    action: isServerRole ? action : agentAction,
     servers: plan.members.filter(({ role }) => role === 'server').map(asDatastoreMember),
     ...(plan.settings.address === undefined ? {} : { address: plan.settings.address }),
     secret,
     otherSecret,
     agentSecret,
     otherAgentSecret,
-    renews: !isBefore,
+    renews: !prefersOldSecret,
     ...(mayRestart && { mayRestart }),
-    settings: forHost(revision),
+    settings: hostSettingsOf(revision),
     revision: revision.revision,
     version: revision.settings.version,
-    prepare: { revision: next.revision, settings: forHost(next) },
-    snapshot: snapshotWanted(state, plan),
+    prepare: { revision: revisionToPrepare.revision, settings: hostSettingsOf(revisionToPrepare) },
+    snapshot: desiredSnapshot(state, plan),
     source: action === 'reset' ? snapshotToTake(plan) : null,
-    ...from,
+    ...backupField,
   }
 }
 
@@ -121,25 +141,29 @@ export function awaitedName(state: NodeState, plan: Plan): string | null {
   return isFirstStart && plan.act?.node !== state.id ? pendingName(plan, state.id) : null
 }
 
-/** Orders the old and new secret of a token rotation as [preferred, fallback]. `isBefore` prefers the old secret. */
+/** Orders the old and new secret of a token rotation as [preferred, fallback]. */
 function activeSecretFirst(
   secrets: { readonly current: Uint8Array | null; readonly former: Uint8Array | null } | null,
-  isBefore: boolean,
+  prefersOldSecret: boolean,
 ): [Uint8Array | null, Uint8Array | null] {
   const { current, former } = secrets ?? { current: null, former: null }
-  const both = isBefore ? [former, current] : [current, former]
-  const [first = null, second = null] = both.filter((secret) => secret !== null)
-  return [first, second]
+  const orderedSecrets = prefersOldSecret ? [former, current] : [current, former]
+  const [preferred = null, fallback = null] = orderedSecrets.filter((secret) => secret !== null)
+  return [preferred, fallback]
 }
 
 /** Returns the settings revision to run: the newest once the rollout reaches this node, else the one on disk. */
-function ownRevision(state: NodeState, plan: Plan): Revision | null {
+function localRevision(state: NodeState, plan: Plan): Revision | null {
   if (hasMoved(plan, state.id) && !awaitsBaseline(state)) return newestSettings(plan)
   const isUpgrading = ownLock(state)?.kind === 'upgrade'
   if (isUpgrading && isPermitted(state)) return newestSettings(plan)
+
   // New settings cancel the permit. The permitted revision may already run, although the host has not reported it yet.
-  const started = (isUpgrading ? state.lastOrders.permittedRevision : null) ?? state.distribution.revision
-  return revisionsInUse(plan).find(({ revision }) => revision === started) ?? revisionFor(plan, state.id)
+  const startedRevision =
+    (isUpgrading ? state.lastOrders.permittedRevision : null) ?? state.distribution.revision
+  return (
+    revisionsInUse(plan).find(({ revision }) => revision === startedRevision) ?? revisionFor(plan, state.id)
+  )
 }
 
 /**
@@ -147,21 +171,29 @@ function ownRevision(state: NodeState, plan: Plan): Revision | null {
  * this server can join, and the servers that accept them. Returns null if this server has already joined, if every
  * server accepts the newest settings, or if the settings for the join would undo a version change on this server.
  */
-function ownJoinSettings({ state, now }: Step, plan: Plan): JoinSettings | null {
+function localJoinSettings({ state, now }: Step, plan: Plan): JoinSettings | null {
   const { voter, dataBegun, revision } = state.distribution
   // Return null if this server has already joined etcd. A restarting etcd cannot confirm that, so also assume it if the
   // server has etcd data and runs the newest settings.
   if (voter || (dataBegun && revision === newestSettings(plan)?.revision)) return null
-  const joining = joinSettingsOf(plan, (id) => isAlive(state, id, now))
-  if (joining === null || !dataBegun || revision === null || revision <= joining.revision.revision) {
-    return joining
+
+  const joinSettings = joinSettingsOf(plan, (id) => isAlive(state, id, now))
+  if (
+    joinSettings === null ||
+    !dataBegun ||
+    revision === null ||
+    revision <= joinSettings.revision.revision
+  ) {
+    return joinSettings
   }
+
   // The k3s version of a later revision may have migrated the etcd data, so keep the server off an earlier version.
-  const started = revisionsInUse(plan).find((one) => one.revision === revision)
-  return started?.settings.version === joining.revision.settings.version ? joining : null
+  const startedRevision = revisionsInUse(plan).find((inUse) => inUse.revision === revision)
+  return startedRevision?.settings.version === joinSettings.revision.settings.version ? joinSettings : null
 }
 
-function snapshotWanted(state: NodeState, plan: Plan): string | null {
+/** Returns the name of the datastore snapshot that this lock holder must take before its upgrade, or null. */
+function desiredSnapshot(state: NodeState, plan: Plan): string | null {
   const kind = ownLock(state)?.kind
   if (kind === undefined) return null
   switch (kind) {
@@ -179,13 +211,15 @@ function snapshotWanted(state: NodeState, plan: Plan): string | null {
   }
 }
 
-function actionOf(state: NodeState, plan: Plan): 'initialise' | 'join' | 'run' | 'reset' | 'stop' {
+function datastoreAction(state: NodeState, plan: Plan): 'initialise' | 'join' | 'run' | 'reset' | 'stop' {
   const { datastore } = plan
   if (isDistributionHeldBack(state, plan)) return 'stop'
   if (datastore.members.includes(state.id)) return 'run'
-  const act = ownLock(state)
-  if (act === null || !isPermitted(state)) return 'stop'
-  switch (act.kind) {
+
+  const lock = ownLock(state)
+  if (lock === null || !isPermitted(state)) return 'stop'
+
+  switch (lock.kind) {
     case 'reboot':
     case 'run':
       return 'stop'
@@ -194,21 +228,23 @@ function actionOf(state: NodeState, plan: Plan): 'initialise' | 'join' | 'run' |
     case 'initialise':
     case 'join':
     case 'reset':
-      return act.kind
+      return lock.kind
     default:
-      return assertNever(act)
+      return assertNever(lock)
   }
 }
 
 /** Returns the names of the servers whose etcd join was aborted. etcd may still list them as non-voting members. */
 function failedJoinerNames(plan: Plan): string[] {
-  const { act, datastore, members } = plan
+  const { act: lock, datastore, members } = plan
 
-  const isOthers = (id: NodeId, name: string): boolean =>
+  const isNameOfOtherMember = (id: NodeId, name: string): boolean =>
     members.some((member) => member.name === name && member.id !== id)
 
   return datastore.aborted
-    .filter((id) => !(act?.kind === 'join' && act.node === id) && !isOthers(id, nameOf(plan, id)))
+    .filter(
+      (id) => !(lock?.kind === 'join' && lock.node === id) && !isNameOfOtherMember(id, nameOf(plan, id)),
+    )
     .map((id) => nameOf(plan, id))
 }
 
@@ -217,16 +253,18 @@ function failedJoinerNames(plan: Plan): string[] {
  * may delete them, because another node may not know yet that a name now belongs to a new machine.
  */
 function namesToDelete(state: NodeState, plan: Plan): string[] {
-  const { act } = plan
-  const target =
-    act?.kind === 'remove' && act.attempt === removalUnderWay(state) ? nameOf(plan, act.node) : null
+  const { act: lock } = plan
+  const leavingName =
+    lock?.kind === 'remove' && lock.attempt === removalUnderWay(state) ? nameOf(plan, lock.node) : null
+
   const hasAgents = isKubernetes(plan.settings.distribution)
-  const left = plan.departed.filter(({ server }) => server || hasAgents)
+  const departedMembers = plan.departed.filter(({ server }) => server || hasAgents)
   // A replacement machine takes over its predecessor's name. Delete the Node that it had under its own former name.
-  const freed = hasAgents ? plan.departed.flatMap((one) => one.freed ?? []) : []
-  const names = [...left.map(({ name }) => name), ...freed]
-  const unused = names.filter((name) => !plan.members.some((member) => member.name === name))
-  return [...new Set([...(target === null ? [] : [target]), ...unused])]
+  const freedNames = hasAgents ? plan.departed.flatMap((departed) => departed.freed ?? []) : []
+
+  const names = [...departedMembers.map(({ name }) => name), ...freedNames]
+  const unusedNames = names.filter((name) => !plan.members.some((member) => member.name === name))
+  return [...new Set([...(leavingName === null ? [] : [leavingName]), ...unusedNames])]
 }
 
 const asDatastoreMember = ({ id, name, address }: DatastoreMember): DatastoreMember => ({ id, name, address })
@@ -241,6 +279,7 @@ export function isDistributed(state: NodeState): boolean {
 export function isDistributionReady(state: NodeState): boolean {
   const plan = planOf(state)
   if (plan === null || isDistributionHeldBack(state, plan)) return false
+
   const { healthy, running, ready } = state.distribution
   const isMember = plan.datastore.members.includes(state.id)
   switch (plan.settings.distribution) {
@@ -256,10 +295,13 @@ export function isDistributionReady(state: NodeState): boolean {
   }
 }
 
+/** Builds the k3s or k0s part of this node's status report, which the leader uses for settings rollouts. */
 export function rolloutFacts(state: NodeState): NodeFacts['distribution'] {
   const plan = planOf(state)
   if (plan === null || !isKubernetes(plan.settings.distribution)) return null
+
   const { version, revision, prepared, ready, problems } = state.distribution
+
   // Find an error that should halt a settings rollout. A full etcd does not, as the rollout may raise etcd's quota.
   const error = problems.find((problem) => problem.severity === 'error' && !isSpaceAlarm(problem))
   const problem = error?.message.slice(0, 400) ?? overdueServingFailure(state)

@@ -12,20 +12,24 @@ import { change } from '../plan/changes.ts'
 import type { Plan } from '../plan/plan.ts'
 import type { NodeState } from '../state.ts'
 
+/** Proposes a new heartbeat interval if one is due. Returns what the cluster then waits for, or null. */
 export function adaptEtcdHeartbeat(step: Step, plan: Plan): string | null {
   const { state, now } = step
-  const current = heartbeatIn(settingsOf(plan))
-  const heartbeatMs = current === null ? null : desiredHeartbeatMs(step, plan, current)
-  if (current === null || heartbeatMs === null || heartbeatMs === current) {
+  const currentMs = heartbeatIn(settingsOf(plan))
+  const heartbeatMs = currentMs === null ? null : desiredHeartbeatMs(step, plan, currentMs)
+  if (currentMs === null || heartbeatMs === null || heartbeatMs === currentMs) {
     state.heartbeatChange = null
     return null
   }
+
   if (state.heartbeatChange?.heartbeatMs !== heartbeatMs) state.heartbeatChange = { heartbeatMs, since: now }
-  if (now - state.heartbeatChange.since < changeDelayMs(plan, heartbeatMs > current)) return null
-  const what = { kind: 'pace', heartbeatMs } as const
-  if (!isPossible(step, plan, what)) return null
+  if (now - state.heartbeatChange.since < changeDelayMs(plan, heartbeatMs > currentMs)) return null
+
+  const heartbeatChange = { kind: 'pace', heartbeatMs } as const
+  if (!canChangeHeartbeat(step, plan, heartbeatChange)) return null
+
   log(step, 'info', 'datastore.pace', { heartbeatMs })
-  propose(step, what)
+  propose(step, heartbeatChange)
   return 'etcd to follow the latency between the servers'
 }
 
@@ -36,24 +40,32 @@ const changeDelayMs = ({ datastore }: Plan, isSlower: boolean): number =>
  * Returns the etcd heartbeat interval that suits the latencies between servers, or null to change nothing. The interval
  * is shortened only if every server has reported, because a missing server may be the most distant one.
  */
-function desiredHeartbeatMs(step: Step, plan: Plan, current: number): number | null {
+function desiredHeartbeatMs(step: Step, plan: Plan, currentMs: number): number | null {
   const { state, now } = step
-  const distances = plan.voters.flatMap((id) => latenciesFrom(state, id, plan.voters))
-  const heartbeatMs = heartbeatFor(plan.settings.distribution, longestLatency(distances)?.ms ?? 0, current)
+  const latencies = plan.voters.flatMap((id) => latenciesFrom(state, id, plan.voters))
+  const heartbeatMs = heartbeatFor(plan.settings.distribution, longestLatency(latencies)?.ms ?? 0, currentMs)
 
   const hasReported = (id: Plan['voters'][number]): boolean =>
     id === state.id || (isAlive(state, id, now) && factsOf(state, id) !== undefined)
 
-  return heartbeatMs > current || plan.voters.every(hasReported) ? heartbeatMs : null
+  return heartbeatMs > currentMs || plan.voters.every(hasReported) ? heartbeatMs : null
 }
 
-function isPossible(
+function canChangeHeartbeat(
   { state, crypto }: Step,
   plan: Plan,
-  what: { kind: 'pace'; heartbeatMs: number },
+  heartbeatChange: { kind: 'pace'; heartbeatMs: number },
 ): boolean {
-  const cause = { what, by: state.id, term: state.replication.leaderTerm, index: 0, at: 0 }
-  return plan.voters.every((id) => acceptsEtcdArguments(state, id)) && change(crypto, plan, cause) !== null
+  const loggedChange = {
+    what: heartbeatChange,
+    by: state.id,
+    term: state.replication.leaderTerm,
+    index: 0,
+    at: 0,
+  }
+  return (
+    plan.voters.every((id) => acceptsEtcdArguments(state, id)) && change(crypto, plan, loggedChange) !== null
+  )
 }
 
 /** Whether the server's k3s release has `--etcd-arg`, which muster needs to change etcd's heartbeat interval. */

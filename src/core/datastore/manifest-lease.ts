@@ -31,45 +31,63 @@ export const startManifests = (now: Millis): ManifestState => ({
  * A server may apply manifests only while it has a lease. Renewals are passed to the manifest reconciler at most this
  * often, because the leader renews its own lease on every event.
  */
-const RENEWAL_MIN_MS = 1_000
+const RENEWAL_MIN_INTERVAL_MS = 1_000
 
 export function tickManifests(step: Step): void {
   const { state } = step
-  const certified = certifiedOf(state)
-  if (certified === null) return
-  const { distribution: kind, k3s } = certified.plan.settings
+  const committed = certifiedOf(state)
+  if (committed === null) return
+  const { distribution: kind, k3s } = committed.plan.settings
   if (!isKubernetes(kind)) return
-  const { manifests: own } = state
-  own.lease = renewed(step, certified)
+
+  const { manifests: manifestState } = state
+  manifestState.lease = renewLease(step, committed)
+
   // Apply manifests only after being in contact with the leader for MANIFEST_STEADY_MS. A shorter contact could be a
   // burst of old heartbeats from a stalled connection, and this server's manifests could be outdated.
   const lease =
-    own.lease !== null && own.lease.renewedAt - own.lease.since >= MANIFEST_STEADY_MS ? own.lease : null
-  const due = lease === null ? [] : dueNames(step, lease)
-  const until = lease === null ? null : endOf(lease)
-  const isWanted = isServer(certified.plan, state.id)
-  const basis = [k3s?.manifests, isWanted, lease, due.length]
-  const isRenewal = until !== null && due.length > 0 && until - own.orderedUntil >= RENEWAL_MIN_MS
-  if (sameItems(own.ordered, basis) && !isRenewal) return
-  own.ordered = basis
-  own.orderedUntil = until ?? step.now
-  step.effects.push({ kind: 'manifests', order: { kind, planned: manifestsOf(k3s), isWanted, due, until } })
+    manifestState.lease !== null &&
+    manifestState.lease.renewedAt - manifestState.lease.since >= MANIFEST_STEADY_MS
+      ? manifestState.lease
+      : null
+  const dueManifests = lease === null ? [] : dueManifestNames(step, lease)
+  const until = lease === null ? null : leaseExpiry(lease)
+  const isServerRole = isServer(committed.plan, state.id)
+
+  const inputs = [k3s?.manifests, isServerRole, lease, dueManifests.length]
+  const isRenewal =
+    until !== null && dueManifests.length > 0 && until - manifestState.orderedUntil >= RENEWAL_MIN_INTERVAL_MS
+  if (sameItems(manifestState.ordered, inputs) && !isRenewal) return
+
+  manifestState.ordered = inputs
+  manifestState.orderedUntil = until ?? step.now
+  step.effects.push({
+    kind: 'manifests',
+    order: { kind, planned: manifestsOf(k3s), isWanted: isServerRole, due: dueManifests, until },
+  })
 }
 
-const endOf = ({ renewedAt }: Lease): Millis => millis(renewedAt + MANIFEST_LEASE_MS)
+const leaseExpiry = ({ renewedAt }: Lease): Millis => millis(renewedAt + MANIFEST_LEASE_MS)
 
-function renewed({ state, now }: Step, certified: CertifiedPlan): Lease | null {
-  const { plan, index } = certified
+/** Starts or renews the lease if the leader has confirmed this node's plan, and tracks the plan's manifests in it. */
+function renewLease({ state, now }: Step, committed: CertifiedPlan): Lease | null {
+  const { plan, index } = committed
   if (!mayApply(state, plan)) return null
-  const at = confirmedAt(state, certified, now)
-  const last = state.manifests.lease
-  const running = last !== null && now < endOf(last) ? last : null
-  const isFresh = at !== null && now < at + MANIFEST_LEASE_MS
-  const lease = running ?? (isFresh ? { since: at, renewedAt: at, seen: [], planned: undefined } : null)
+
+  const confirmationAt = confirmedAt(state, committed, now)
+  const previousLease = state.manifests.lease
+  const activeLease = previousLease !== null && now < leaseExpiry(previousLease) ? previousLease : null
+  const isFresh = confirmationAt !== null && now < confirmationAt + MANIFEST_LEASE_MS
+  const lease =
+    activeLease ??
+    (isFresh ? { since: confirmationAt, renewedAt: confirmationAt, seen: [], planned: undefined } : null)
   if (lease === null) return null
-  if (isFresh) lease.renewedAt = at
+
+  if (isFresh) lease.renewedAt = confirmationAt
+
   const planned = plan.settings.k3s?.manifests
   if (lease.planned === planned) return lease
+
   lease.planned = planned
   lease.seen = (planned ?? []).map(
     (manifest) =>
@@ -101,14 +119,19 @@ function confirmedAt(state: NodeState, { term, index }: CertifiedPlan, now: Mill
   return lastLead !== null && lastLead.term === term && lastLead.planIndex <= index ? lastLead.at : null
 }
 
-function dueNames({ state }: Step, { seen, renewedAt }: Lease): string[] {
-  for (const manifest of seen) {
+function dueManifestNames({ state }: Step, { seen: seenManifests, renewedAt }: Lease): string[] {
+  for (const manifest of seenManifests) {
     if (manifest.isDue) continue
-    const ofAll = isLeader(state) ? indexOfAllVoters(state) : (state.heartbeats.lastLead?.indexOfAll ?? -1)
-    manifest.isDue = ofAll >= manifest.index || renewedAt - manifest.at >= MANIFEST_HANDOVER_MS
+    const indexOfAll = isLeader(state)
+      ? indexOfAllVoters(state)
+      : (state.heartbeats.lastLead?.indexOfAll ?? -1)
+    manifest.isDue = indexOfAll >= manifest.index || renewedAt - manifest.at >= MANIFEST_HANDOVER_MS
   }
-  return seen.filter(({ isDue }) => isDue).map(({ name }) => name)
+
+  return seenManifests.filter(({ isDue }) => isDue).map(({ name }) => name)
 }
 
 export const manifestDeadlines = ({ manifests: { lease } }: NodeState): Deadline[] =>
-  lease === null || lease.seen.length === 0 ? [] : [{ at: endOf(lease), why: 'the manifests’ lease ends' }]
+  lease === null || lease.seen.length === 0
+    ? []
+    : [{ at: leaseExpiry(lease), why: 'the manifests’ lease ends' }]

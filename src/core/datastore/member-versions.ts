@@ -17,14 +17,14 @@ import type { NodeState } from '../state.ts'
 export function distributionVersionOf(state: NodeState, plan: Plan, id: NodeId): string | null {
   if (plan.settings.k3s === null) return null
   if (id === state.id) return state.distribution.version
-  const reported = state.heartbeats.view.nodes.get(id)?.distributionVersion
-  if (reported !== undefined) return reported
+  const reportedVersion = state.heartbeats.view.nodes.get(id)?.distributionVersion
+  if (reportedVersion !== undefined) return reportedVersion
 
   // A leader with 0.8.0 passes on no versions, and a new leader knows none for a machine that is off. A server can use
   // the Kubernetes Node instead, except with k0s, whose kubelet does not report the full release name.
   const name = nameOf(plan, id)
-  const ofNode = state.distribution.nodes.find((node) => node.name === name)?.version ?? ''
-  return k3sVersion(ofNode) === null ? null : ofNode
+  const kubeletVersion = state.distribution.nodes.find((node) => node.name === name)?.version ?? ''
+  return k3sVersion(kubeletVersion) === null ? null : kubeletVersion
 }
 
 const liveServers = ({ state, now }: StateAt, plan: Plan): NodeId[] =>
@@ -44,18 +44,18 @@ export function skewContext(view: StateAt): SkewContext {
   if (plan === null || plan.datastore.members.length === 0) return { place: 'member', serverVersions: [] }
 
   const { nodes, datastore } = state.heartbeats.view
-  const others = liveServers(view, plan).filter((id) => id !== state.id)
+  const otherServers = liveServers(view, plan).filter((id) => id !== state.id)
   if (plan.datastore.members.includes(state.id)) {
     // Only ready servers count, so that the servers never keep each other from starting after a power cut.
-    const ready = others.filter((id) => nodes.get(id)?.stage === 'ready')
-    return { place: 'member', serverVersions: versionsOf(state, plan, ready) }
+    const readyServers = otherServers.filter((id) => nodes.get(id)?.stage === 'ready')
+    return { place: 'member', serverVersions: versionsOf(state, plan, readyServers) }
   }
 
-  const place = isServer(plan, state.id) ? 'joining-server' : 'agent'
-  const versions = versionsOf(state, plan, others)
+  const role = isServer(plan, state.id) ? 'joining-server' : 'agent'
+  const versions = versionsOf(state, plan, otherServers)
   // @until 18: an older leader passes on only the version of one server.
   if (versions.length === 0 && datastore?.version != null) versions.push(datastore.version)
-  return { place, serverVersions: versions }
+  return { place: role, serverVersions: versions }
 }
 
 /** Returns the command that brings all reachable members to the servers' minor version, or null if that is unknown. */
@@ -63,13 +63,14 @@ export function alignmentCommand(view: StateAt, plan: Plan): string | null {
   const newestServer = serverVersions(view, plan).at(-1)
   if (newestServer === undefined) return null
 
-  const live = plan.members.map(({ id }) => id).filter((id) => isAlive(view.state, id, view.now))
-  const all = sortedVersions(versionsOf(view.state, plan, live))
-  const target = all.findLast((version) => minorsAhead(version, newestServer) === 0) ?? newestServer
-  const words = ['muster', plan.settings.distribution, 'upgrade', target]
-  if (target !== all.at(-1)) words.push(DOWNGRADE_FLAG)
-  if (restartError(plan) !== null) words.push('--accept-downtime')
-  return words.join(' ')
+  const liveMembers = plan.members.map(({ id }) => id).filter((id) => isAlive(view.state, id, view.now))
+  const liveVersions = sortedVersions(versionsOf(view.state, plan, liveMembers))
+  const target = liveVersions.findLast((version) => minorsAhead(version, newestServer) === 0) ?? newestServer
+
+  const args = ['muster', plan.settings.distribution, 'upgrade', target]
+  if (target !== liveVersions.at(-1)) args.push(DOWNGRADE_FLAG)
+  if (restartError(plan) !== null) args.push('--accept-downtime')
+  return args.join(' ')
 }
 
 /** Reports members that run different versions while the settings specify none, and no rollout explains it. */
@@ -77,20 +78,21 @@ export function mixedVersionProblems(view: StateAt, plan: Plan): HostProblem[] {
   const { state, now } = view
   if (plan.settings.k3s?.version !== null || isUpgrading(view, plan)) return []
 
-  const names = new Map<string, string[]>()
+  const namesByVersion = new Map<string, string[]>()
   for (const { id, name } of plan.members) {
     const version = isAlive(state, id, now) ? distributionVersionOf(state, plan, id) : null
     if (version === null) continue
-    const group = names.get(version) ?? []
+    const group = namesByVersion.get(version) ?? []
     group.push(name)
-    names.set(version, group)
+    namesByVersion.set(version, group)
   }
-  const command = names.size > 1 ? alignmentCommand(view, plan) : null
+
+  const command = namesByVersion.size > 1 ? alignmentCommand(view, plan) : null
   if (command === null) return []
 
   const kind = plan.settings.distribution
-  const versions = sortedVersions([...names.keys()])
-  const groups = versions.map((version) => `${version} on ${joinNames(names.get(version) ?? [])}`)
+  const versions = sortedVersions([...namesByVersion.keys()])
+  const groups = versions.map((version) => `${version} on ${joinNames(namesByVersion.get(version) ?? [])}`)
   const hasOneMinor = minorsAhead(versions.at(-1) ?? '', versions[0] ?? '') === 0
   return [
     {

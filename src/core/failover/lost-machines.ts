@@ -46,7 +46,7 @@ export const startFailover = (): FailoverState => ({
 })
 
 /** Returns how long a machine must be unreachable before its pods are moved, or 0 if this node starts no failovers. */
-function waitMs(state: NodeState): number {
+function failoverDelayMs(state: NodeState): number {
   if (!isLeader(state) || state.blocked !== null || state.shutdown !== null) return 0
   return failoverAfterMs(planOf(state))
 }
@@ -56,32 +56,36 @@ const failoverAfterMs = (plan: Plan | null): number =>
 
 export function tickFailover(step: Step, probe: (request: MessageOf<'probe'>) => void): void {
   const { state, now } = step
-  const own = state.failover
+  const failover = state.failover
   const { leader } = state.replication
   const plan = planOf(state)
-  if (failoverAfterMs(plan) > 0 && leader !== null && leader !== state.id) own.formerLeader = leader
-  if (plan === null || waitMs(state) === 0) {
-    own.suspects.clear()
-    order(step, [])
+
+  if (failoverAfterMs(plan) > 0 && leader !== null && leader !== state.id) failover.formerLeader = leader
+  if (plan === null || failoverDelayMs(state) === 0) {
+    failover.suspects.clear()
+    emitFailoverSpec(step, [])
     return
   }
+
   // Do not look for failed machines while received messages are unprocessed, because their senders would look dead.
-  if (now < own.checkAt || step.isBehind === true) return
-  const hasNew = findSuspects(step, plan)
-  if (own.suspects.size > 0 && now >= (own.askedAt ?? Number.NEGATIVE_INFINITY) + PROBE_ROUND_MS) {
-    const nodes = [...own.suspects.keys()]
+  if (now < failover.checkAt || step.isBehind === true) return
+
+  const hasNewSuspect = updateSuspects(step, plan)
+  if (failover.suspects.size > 0 && now >= (failover.askedAt ?? Number.NEGATIVE_INFINITY) + PROBE_ROUND_MS) {
+    const nodes = [...failover.suspects.keys()]
     const request: MessageOf<'probe'> = { kind: 'probe', run: state.session, asked: now, nodes }
-    own.askedAt = now
+    failover.askedAt = now
     sendAll(step, votersOf(state), request)
     probe(request)
   }
+
   // A machine is failed over only if half of the members have responded since it became unreachable. Ping them now,
   // because waiting for their next heartbeats would delay the failover by seconds.
-  if (hasNew && !isLargeCluster(plan)) ping(step, idsOf(plan))
-  order(step, lostMembers(step, plan))
+  if (hasNewSuspect && !isLargeCluster(plan)) ping(step, memberIds(plan))
+  emitFailoverSpec(step, lostMembers(step, plan))
 }
 
-const idsOf = ({ members }: Plan): NodeId[] => members.map(({ id }) => id)
+const memberIds = ({ members }: Plan): NodeId[] => members.map(({ id }) => id)
 
 /** Sends an empty probe request, which each receiver answers immediately. */
 export function ping(step: Step, ids: readonly NodeId[]): void {
@@ -90,88 +94,104 @@ export function ping(step: Step, ids: readonly NodeId[]): void {
 }
 
 /** Updates the set of machines that are suspected to have failed. Returns whether a machine was added. */
-function findSuspects(step: Step, plan: Plan): boolean {
+function updateSuspects(step: Step, plan: Plan): boolean {
   const { state, now } = step
-  const own = state.failover
-  const before = new Map(own.suspects)
-  own.suspects.clear()
-  own.checkAt = after(step, IDLE_MEMBER_HEARTBEAT_MS)
+  const failover = state.failover
+  const previousSuspects = new Map(failover.suspects)
+  failover.suspects.clear()
+  failover.checkAt = after(step, IDLE_MEMBER_HEARTBEAT_MS)
+
   for (const { id } of plan.members) {
     if (id === state.id || (downtimeMs(state, id, now) ?? 0) >= FAILOVER_END_MS) continue
+
     const dueAt = suspectAt(state, id, now)
-    own.checkAt = millis(Math.min(own.checkAt, dueAt > now ? dueAt : now + MEMBERSHIP_MS))
-    if (now < dueAt || isAlive(state, id, now) || own.suspects.size === PROBED_MAX) continue
-    const known = before.get(id)
-    const isSame = known !== undefined && !isHeardSince(state, id, known.since)
-    const suspect = isSame ? known : { since: now, witnesses: new Map(), heldAt: null }
-    own.suspects.set(id, suspect)
+    failover.checkAt = millis(Math.min(failover.checkAt, dueAt > now ? dueAt : now + MEMBERSHIP_MS))
+    if (now < dueAt || isAlive(state, id, now) || failover.suspects.size === PROBED_MAX) continue
+
+    const previous = previousSuspects.get(id)
+    const isStillSuspect = previous !== undefined && !isHeardSince(state, id, previous.since)
+    const suspect = isStillSuspect ? previous : { since: now, witnesses: new Map(), heldAt: null }
+    failover.suspects.set(id, suspect)
+
     // Count the responding machines when the first probe ends, even if its result arrives slightly earlier.
     const probedAt = suspect.since + PROBE_MS
-    if (now < probedAt) own.checkAt = millis(Math.min(own.checkAt, probedAt))
+    if (now < probedAt) failover.checkAt = millis(Math.min(failover.checkAt, probedAt))
   }
-  return [...own.suspects.values()].some(({ since }) => since === now)
+
+  return [...failover.suspects.values()].some(({ since }) => since === now)
 }
 
+/** Returns the time from which a machine that stays unreachable is suspected to have failed. */
 function suspectAt(state: NodeState, id: NodeId, now: Millis): number {
   const { formerLeader, directUntil } = state.failover
-  const leadsSince = state.replication.leadership?.since ?? now
-  const heard = state.heard.get(id) ?? leadsSince
-  const since = id === formerLeader ? heard : Math.max(heard, leadsSince)
-  const dueAt = since + Math.max(waitMs(state), peerTimeoutMs(state, id))
+  const leaderSince = state.replication.leadership?.since ?? now
+  const lastSeenAt = state.heard.get(id) ?? leaderSince
+  const since = id === formerLeader ? lastSeenAt : Math.max(lastSeenAt, leaderSince)
+  const dueAt = since + Math.max(failoverDelayMs(state), peerTimeoutMs(state, id))
   if (now < dueAt) return dueAt
+
   // Delay the failover of a machine that had no direct WireGuard connection. Its traffic is relayed through the muster
   // daemon, so a mere restart of that daemon makes the machine look dead.
   const wasDirect =
     state.mesh.peers.some((peer) => peer.id === id && peer.path === 'direct') ||
-    (directUntil.get(id) ?? Number.NEGATIVE_INFINITY) >= heard
+    (directUntil.get(id) ?? Number.NEGATIVE_INFINITY) >= lastSeenAt
   return wasDirect ? dueAt : Math.max(dueAt, since + FAILOVER_RELAYED_MS)
 }
 
 /** Records when each peer lost its direct WireGuard connection. Call this before `state.mesh` is updated. */
-export function noteDirectPaths({ state, now }: Step, facts: MeshFacts): void {
+export function noteDirectPaths({ state, now }: Step, observedMesh: MeshFacts): void {
   const { directUntil } = state.failover
-  const paths = new Map(facts.peers.map(({ id, path }) => [id, path]))
+  const paths = new Map(observedMesh.peers.map(({ id, path }) => [id, path]))
   for (const { id, path } of state.mesh.peers) {
     if (path === 'direct' && paths.get(id) !== 'direct') directUntil.set(id, now)
   }
+
   for (const id of directUntil.keys()) if (!paths.has(id)) directUntil.delete(id)
 }
 
-export const isHeardSince = ({ heard }: NodeState, id: NodeId, since: Millis): boolean =>
-  (heard.get(id) ?? Number.NEGATIVE_INFINITY) >= since
+export const isHeardSince = ({ heard: lastSeen }: NodeState, id: NodeId, since: Millis): boolean =>
+  (lastSeen.get(id) ?? Number.NEGATIVE_INFINITY) >= since
 
 export function handleProbeAnswer(step: Step, from: NodeId, answer: MessageOf<'probe.answer'>): void {
   const { state, now } = step
-  const own = state.failover
-  const { run, asked, unreachable } = answer
-  if (run !== state.session || asked !== own.askedAt || unreachable === null) return
-  for (const [id, { since, witnesses }] of own.suspects) {
-    if (asked >= since && unreachable.includes(id)) witnesses.set(from, millis(asked))
+  const failover = state.failover
+  const { run: session, asked: requestedAt, unreachable } = answer
+  if (session !== state.session || requestedAt !== failover.askedAt || unreachable === null) return
+
+  for (const [id, { since, witnesses }] of failover.suspects) {
+    if (requestedAt >= since && unreachable.includes(id)) witnesses.set(from, millis(requestedAt))
     else witnesses.delete(from)
   }
-  own.checkAt = now
+  failover.checkAt = now
 }
 
+/** Returns the suspects that the leader and a majority of the voters cannot reach. */
 function lostMembers({ state, now }: Step, plan: Plan): Member[] {
   const { suspects } = state.failover
   if (suspects.size === 0) return []
-  const counted = idsOf(plan).filter((id) => (downtimeMs(state, id, now) ?? 0) < FAILOVER_FORGET_MS)
+
+  const countedMembers = memberIds(plan).filter(
+    (id) => (downtimeMs(state, id, now) ?? 0) < FAILOVER_FORGET_MS,
+  )
   return plan.members.filter(({ id }) => {
     const suspect = suspects.get(id)
     if (suspect === undefined) return false
-    const answering = counted.filter(
-      (other) => other === state.id || isHeardSince(state, other, suspect.since),
+
+    const respondingMembers = countedMembers.filter(
+      (otherId) => otherId === state.id || isHeardSince(state, otherId, suspect.since),
     )
-    if (2 * answering.length < counted.length) {
+    if (2 * respondingMembers.length < countedMembers.length) {
       // Machines reconnect one by one after a partition, so probes from during it would fail over the later ones.
       if (now >= suspect.since + PROBE_MS) suspect.heldAt = now
       return false
     }
+
     const witnesses = [...suspect.witnesses].filter(
-      ([, asked]) => now < asked + PROBE_VALID_MS && asked > (suspect.heldAt ?? Number.NEGATIVE_INFINITY),
+      ([, requestedAt]) =>
+        now < requestedAt + PROBE_VALID_MS && requestedAt > (suspect.heldAt ?? Number.NEGATIVE_INFINITY),
     )
-    const agreeing = new Set(witnesses.map(([voter]) => voter))
-    return agreeing.has(state.id) && voteOutcome(jointConfigOf(state), agreeing) === 'won'
+    const agreeingVoters = new Set(witnesses.map(([voter]) => voter))
+    return agreeingVoters.has(state.id) && voteOutcome(jointConfigOf(state), agreeingVoters) === 'won'
   })
 }
 
@@ -179,18 +199,24 @@ function lostMembers({ state, now }: Step, plan: Plan): Member[] {
  * Requests that these machines be marked as failed in Kubernetes. The request expires unless it is repeated, so that a
  * stalled daemon does not mark a machine that has come back in the meantime.
  */
-function order(step: Step, lost: readonly Member[]): void {
+function emitFailoverSpec(step: Step, lost: readonly Member[]): void {
   const { state } = step
-  const own = state.failover
-  if (lost.length === 0 && own.lost.length === 0) return
-  for (const { id, name } of lost) if (!own.lost.includes(id)) log(step, 'warn', 'failover.begun', { name })
-  own.lost = lost.map(({ id }) => id)
+  const failover = state.failover
+  if (lost.length === 0 && failover.lost.length === 0) return
+
+  for (const { id, name } of lost)
+    if (!failover.lost.includes(id)) log(step, 'warn', 'failover.begun', { name })
+  failover.lost = lost.map(({ id }) => id)
+
   const members = planOf(state)?.members ?? []
   const hostNameOf = (id: NodeId): string | null => recordOf(state, id)?.claim.name ?? null
 
-  const isOnlyOne = (id: NodeId): boolean =>
+  const hasUniqueHostName = (id: NodeId): boolean =>
     members.every(
-      (other) => other.id === id || other.role === 'agent' || hostNameOf(other.id) !== hostNameOf(id),
+      (otherMember) =>
+        otherMember.id === id ||
+        otherMember.role === 'agent' ||
+        hostNameOf(otherMember.id) !== hostNameOf(id),
     )
 
   step.effects.push({
@@ -199,7 +225,7 @@ function order(step: Step, lost: readonly Member[]): void {
       lost: lost.map(({ id, name, address }) => ({
         name,
         address,
-        hostName: isOnlyOne(id) ? hostNameOf(id) : null,
+        hostName: hasUniqueHostName(id) ? hostNameOf(id) : null,
       })),
       servers: apiServers(step).map(({ address }) => address),
       until: after(step, PROBE_ROUND_MS),
@@ -223,4 +249,4 @@ function apiServers(step: Step): Member[] {
 }
 
 export const failoverDeadlines = (state: NodeState): Deadline[] =>
-  waitMs(state) === 0 ? [] : [{ at: state.failover.checkAt, why: 'looking for lost machines' }]
+  failoverDelayMs(state) === 0 ? [] : [{ at: state.failover.checkAt, why: 'looking for lost machines' }]

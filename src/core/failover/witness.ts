@@ -15,14 +15,16 @@ export function handleProbe(step: Step, from: NodeId, request: MessageOf<'probe'
   const { state, now } = step
   const plan = planOf(state)
   if (plan === null || memberOf(plan, from) === undefined) return
-  const { run, asked, nodes } = request
+
+  const { run: session, asked: requestedAt, nodes } = request
   const machines = nodes.flatMap((id) => (id === state.id ? [] : (memberOf(plan, id) ?? [])))
   // Only servers probe machines for failure, and only at the leader's request. Send an empty answer in all other cases,
   // and also if this node's mesh is down, because every machine would then look unreachable.
   if (machines.length === 0 || from !== state.replication.leader || !isVoter(state) || !state.mesh.up) {
-    send(step, from, { kind: 'probe.answer', run, asked, unreachable: null })
+    send(step, from, { kind: 'probe.answer', run: session, asked: requestedAt, unreachable: null })
     return
   }
+
   state.probing = { at: now, leader: from, request }
   ping(step, nodes)
   step.effects.push({
@@ -36,12 +38,19 @@ export function takeProbed(step: Step, { at, unanswered }: Extract<Event, { kind
   const { state, now } = step
   const { probing } = state
   if (probing?.at !== at) return
+
   state.probing = null
   // Discard the kubelet probe's result if this daemon stalled or its mesh is down, as healthy machines would look dead.
   if (now >= at + PROBE_ROUND_MS || !state.mesh.up) return
-  const { run, asked } = probing.request
+
+  const { run: session, asked: requestedAt } = probing.request
   const unreachable = unanswered.filter((id) => !isHeardSince(state, id, at))
-  const answer: MessageOf<'probe.answer'> = { kind: 'probe.answer', run, asked, unreachable }
+  const answer: MessageOf<'probe.answer'> = {
+    kind: 'probe.answer',
+    run: session,
+    asked: requestedAt,
+    unreachable,
+  }
   if (probing.leader === state.id) handleProbeAnswer(step, state.id, answer)
   else send(step, probing.leader, answer)
 }

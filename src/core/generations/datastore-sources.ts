@@ -9,24 +9,26 @@ export function sourcesOf(
   plan: Plan,
   survivors: readonly NodeId[],
   answers: ReadonlyMap<NodeId, SurveyAnswer>,
-  certified: CertifiedPlan,
+  committed: CertifiedPlan,
 ): NodeId[] {
   const { distribution, k3s } = plan.settings
   if (distribution === 'none' || k3s?.external === true) return []
-  const made = madeIn(plan)
-  const found = survivors.flatMap((id) => {
-    const word = answers.get(id)
-    return word?.datastore == null || word.datastore.epoch < made || !hasDatastore(plan, id)
+
+  const creationEpoch = madeIn(plan)
+  const candidates = survivors.flatMap((id) => {
+    const answer = answers.get(id)
+    return answer?.datastore == null || answer.datastore.epoch < creationEpoch || !hasDatastore(plan, id)
       ? []
-      : [{ id, word, data: word.datastore }]
+      : [{ id, word: answer, data: answer.datastore }]
   })
-  const at = (word: SurveyAnswer): number => word.plan.index - certified.index
-  return found
+
+  const planLead = (answer: SurveyAnswer): number => answer.plan.index - committed.index
+  return candidates
     .sort(
       (a, b) =>
         b.data.epoch - a.data.epoch ||
         (b.data.logIndex ?? -1) - (a.data.logIndex ?? -1) ||
-        at(b.word) - at(a.word) ||
+        planLead(b.word) - planLead(a.word) ||
         compareText(a.id, b.id),
     )
     .map(({ id }) => id)

@@ -27,14 +27,16 @@ import { type ClusterGeneration, follows, proofOf, rootOf, withConfirmations } f
 import type { NextGeneration } from './state.ts'
 
 /** The maximum number of disaster recoveries (`muster recover`) announced by peers that a node remembers. */
-const NEXT_MAX = 8
+const ANNOUNCED_GENERATIONS_MAX = 8
 
+/** Returns the block that applies while this server has confirmed a recovery that other survivors have not. */
 export function leavingBlock(state: NodeState): Blocked | null {
   const { consent } = state.durable
   if (consent === null) return null
+
   const { survivors, base } = consent.start
-  const missing = survivors.filter((id) => !consent.confirmations.some(({ node }) => node === id))
-  const names = missing.map((id) => base.plan.members.find((member) => member.id === id)?.name ?? id)
+  const unconfirmedIds = survivors.filter((id) => !consent.confirmations.some(({ node }) => node === id))
+  const names = unconfirmedIds.map((id) => base.plan.members.find((member) => member.id === id)?.name ?? id)
   return {
     code: 'era.leaving',
     message: `this server has confirmed the recovery of the cluster, and waits for ${names.join(', ')} to confirm it too`,
@@ -42,48 +44,63 @@ export function leavingBlock(state: NodeState): Blocked | null {
   }
 }
 
-export function handleGenerationShare(step: Step, from: NodeId, { era }: MessageOf<'era.share'>): void {
+export function handleGenerationShare(
+  step: Step,
+  from: NodeId,
+  { era: generation }: MessageOf<'era.share'>,
+): void {
   const { state, crypto } = step
   const { root } = state
-  if (root === null || era.start.base.plan.era !== root.id) return
-  const begun = follows(crypto, root, era)
-  const proof = begun === null ? null : proofOf(crypto, begun.id, era)
-  if (begun === null || proof === null) {
+  if (root === null || generation.start.base.plan.era !== root.id) return
+
+  const newRoot = follows(crypto, root, generation)
+  const proof = newRoot === null ? null : proofOf(crypto, newRoot.id, generation)
+  if (newRoot === null || proof === null) {
     refuse(step, from, 'era', 'nothing proves it')
     return
   }
+
   const { consent } = state.durable
-  const known = state.eras.next.get(begun.id)
-  const isConsented = consent !== null && rootOf(crypto, consent.start)?.id === begun.id
-  const mine = isConsented ? consent : (known?.era ?? era)
-  const whole = withConfirmations(crypto, begun.id, mine, era)
-  const next: NextGeneration = { id: begun.id, era: whole, proof: proofOf(crypto, begun.id, whole) ?? proof }
-  if (next.proof !== 'proposed' && (isConsented || entersUnattended(state, next))) {
-    enterGeneration(step, next.era, begun)
+  const announced = state.eras.next.get(newRoot.id)
+  const isConsented = consent !== null && rootOf(crypto, consent.start)?.id === newRoot.id
+  const localCopy = isConsented ? consent : (announced?.era ?? generation)
+  const merged = withConfirmations(crypto, newRoot.id, localCopy, generation)
+  const nextGeneration: NextGeneration = {
+    id: newRoot.id,
+    era: merged,
+    proof: proofOf(crypto, newRoot.id, merged) ?? proof,
+  }
+
+  if (nextGeneration.proof !== 'proposed' && (isConsented || entersUnattended(state, nextGeneration))) {
+    enterGeneration(step, nextGeneration.era, newRoot)
     return
   }
+
   if (isConsented) {
-    if (whole.confirmations.length > consent.confirmations.length) saveConsent(step, whole)
+    if (merged.confirmations.length > consent.confirmations.length) saveConsent(step, merged)
     return
   }
-  if (next.proof === 'proposed' && !era.start.survivors.includes(state.id)) return
-  if (known === undefined) {
-    log(step, 'warn', 'era.seen', { era: next.id, proof: next.proof })
-    setBounded(state.eras.next, next.id, next, NEXT_MAX)
+
+  if (nextGeneration.proof === 'proposed' && !generation.start.survivors.includes(state.id)) return
+  if (announced === undefined) {
+    log(step, 'warn', 'era.seen', { era: nextGeneration.id, proof: nextGeneration.proof })
+    setBounded(state.eras.next, nextGeneration.id, nextGeneration, ANNOUNCED_GENERATIONS_MAX)
   } else {
-    state.eras.next.set(next.id, next)
+    state.eras.next.set(nextGeneration.id, nextGeneration)
   }
 }
 
-function entersUnattended(state: NodeState, { era, proof }: NextGeneration): boolean {
+function entersUnattended(state: NodeState, { era: generation, proof }: NextGeneration): boolean {
   const { durable, blocked, replication } = state
   if (durable.consent !== null || (blocked !== null && !ENDS_WITH_GENERATION.has(blocked.code))) return false
-  const { base } = era.start
-  const isLed = replication.leader !== null && !isChainFull(base)
-  if (isLed || (certifiedOf(state)?.index ?? 0) > base.index) return false
+
+  const { base } = generation.start
+  const hasLeader = replication.leader !== null && !isChainFull(base)
+  if (hasLeader || (certifiedOf(state)?.index ?? 0) > base.index) return false
   return proof === 'operator' || (!isMember(state) && state.eras.next.size === 0)
 }
 
+/** The codes of the blocks that end when the node enters a new cluster generation. */
 export const ENDS_WITH_GENERATION: ReadonlySet<string> = new Set([
   'state.restored',
   'plan.conflict',
@@ -96,8 +113,8 @@ export const ENDS_WITH_GENERATION: ReadonlySet<string> = new Set([
  * Records the operator's confirmation of `muster recover`, and stops voting in the old cluster generation. The
  * confirmation is written to disk before any peer is told.
  */
-export function giveConsent(step: Step, era: ClusterGeneration): void {
-  saveConsent(step, era)
+export function giveConsent(step: Step, generation: ClusterGeneration): void {
+  saveConsent(step, generation)
   const { state } = step
   becomeIdle(step, 'leaves the era')
   becomeLeaderless(step, state.replication.leaderTerm)
@@ -105,8 +122,8 @@ export function giveConsent(step: Step, era: ClusterGeneration): void {
   log(step, 'warn', 'era.left', { era: generationOf(state) })
 }
 
-function saveConsent(step: Step, era: ClusterGeneration): void {
-  persist(step, { consent: era })
+function saveConsent(step: Step, generation: ClusterGeneration): void {
+  persist(step, { consent: generation })
   const { state } = step
   // Stop voting until `muster recover` completes. If the node is already stopped for an unrelated reason, such as a
   // disk from another machine, keep reporting that reason.
@@ -116,57 +133,66 @@ function saveConsent(step: Step, era: ClusterGeneration): void {
 }
 
 /** Switches to a new cluster generation and resets the consensus state. `durable.eras` keeps the history. */
-export function enterGeneration(step: Step, era: ClusterGeneration, begun: GenerationRoot): void {
+export function enterGeneration(step: Step, generation: ClusterGeneration, newRoot: GenerationRoot): void {
   const { state, now } = step
   const { durable, blocked } = state
-  const left = generationOf(state)
+  const previousId = generationOf(state)
   becomeIdle(step, 'a new era')
+
   const { voting, agentSecret } = durable
   // If `muster recover` undid a token rotation, discard the secret from that rotation. Otherwise this node would
   // mistake it for the secret of the next rotation, which gets the same sequence number.
-  const isLost = agentSecret !== null && agentSecret.generation > begun.first.plan.agentGeneration
+  const isSecretLost = agentSecret !== null && agentSecret.generation > newRoot.first.plan.agentGeneration
+
   persist(step, {
-    eras: [...durable.eras, era],
+    eras: [...durable.eras, generation],
     consent: null,
     restored: false,
-    agentSecret: isLost ? null : agentSecret,
-    certified: begun.first,
+    agentSecret: isSecretLost ? null : agentSecret,
+    certified: newRoot.first,
     // After `muster recover`, move to a higher Raft term and clear this node's vote, which no longer counts.
-    voting: { term: term(Math.max(voting.term, begun.first.term) + 1), vote: null, accepted: null },
+    voting: { term: term(Math.max(voting.term, newRoot.first.term) + 1), vote: null, accepted: null },
   })
-  Object.assign(state, startOfGeneration(now, begun))
+
+  Object.assign(state, startOfGeneration(now, newRoot))
   // A concurrent `muster recover` must not use answers from the previous generation. They show the other survivors as
   // unable to vote, so the command would propose a second recovery.
   state.recover.words.clear()
+
   // Let the node take part in the cluster again if `muster recover` has fixed what stopped it. That includes a removed
   // node, because the recovered plan may still list it as a member.
   if (blocked !== null && (ENDS_WITH_GENERATION.has(blocked.code) || blocked.code === 'node.removed')) {
     state.blocked = null
   }
   blockIfRemoved(step)
+
   log(step, 'warn', 'era.entered', {
-    era: begun.id,
-    left,
-    index: begun.first.index,
-    voters: begun.first.plan.voters.length,
+    era: newRoot.id,
+    left: previousId,
+    index: newRoot.first.index,
+    voters: newRoot.first.plan.voters.length,
   })
+
   // Before voting after `muster recover`, ask the peers whether they hold votes that this node has forgotten. That
   // would mean that its disk was restored from an old copy.
   beginRecall(step)
-  beginReplication(step, begun.first.plan.voters[0] === state.id)
+  beginReplication(step, newRoot.first.plan.voters[0] === state.id)
+
   renewRecord(step)
   announce(step)
   const peers = [...state.links.keys()]
-  for (const peer of peers) send(step, peer, { kind: 'era.share', era })
+  for (const peer of peers) send(step, peer, { kind: 'era.share', era: generation })
 }
 
 export function tickGenerations(step: Step): void {
   const { state, now } = step
   const { consent } = state.durable
-  const { others } = state.eras
-  for (const [id, { at }] of others) {
-    if (now - at >= GENERATION_SHOWN_MS && !state.links.has(id)) others.delete(id)
+  const { others: divergedPeers } = state.eras
+
+  for (const [id, { at: lastSeenAt }] of divergedPeers) {
+    if (now - lastSeenAt >= GENERATION_SHOWN_MS && !state.links.has(id)) divergedPeers.delete(id)
   }
+
   if (consent === null || now < state.eras.resendConsentAt) return
   state.eras.resendConsentAt = after(step, GENERATION_RETRY_MS)
   for (const id of consent.start.survivors) {

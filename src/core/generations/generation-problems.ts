@@ -15,51 +15,63 @@ import type { NodeState } from '../state.ts'
 
 export function generationProblems(state: NodeState, now: Millis): HostProblem[] {
   if (planOf(state) === null) return []
-  return [...conflict(state, now), ...proposed(state), ...(isGenerationFull(state) ? [GENERATION_FULL] : [])]
+  return [
+    ...conflictProblems(state, now),
+    ...proposedRecoveryProblems(state),
+    ...(isGenerationFull(state) ? [GENERATION_FULL] : []),
+  ]
 }
 
 /** Reports a split cluster, in which some nodes remain in a different cluster generation. */
-function conflict(state: NodeState, now: Millis): HostProblem[] {
-  const own = generationOf(state)
+function conflictProblems(state: NodeState, now: Millis): HostProblem[] {
+  const localId = generationOf(state)
   const plan = planOf(state)
-  if (own === null || plan === null) return []
-  const begun = [...state.eras.next.values()].find(({ proof }) => proof !== 'proposed')
+  if (localId === null || plan === null) return []
+
+  const newerGeneration = [...state.eras.next.values()].find(({ proof }) => proof !== 'proposed')
   // Find the current and former members that disagree with this node about the last `muster recover`. A node that
   // merely missed the recovery gets GENERATION_BEHIND_MS to catch up before it is reported.
-  const others = [...state.eras.others].filter(
-    ([id, { era, since }]) =>
+  const divergedPeers = [...state.eras.others].filter(
+    ([id, { era: generationId, since }]) =>
       (memberOf(plan, id) ?? departedOf(plan, id)) !== undefined &&
-      (!isOwnOrEarlierGeneration(state, era) || now - since >= GENERATION_BEHIND_MS),
+      (!isOwnOrEarlierGeneration(state, generationId) || now - since >= GENERATION_BEHIND_MS),
   )
-  const eras = new Set([...(begun === undefined ? [] : [begun.id]), ...others.map(([, { era }]) => era)])
-  if (eras.size === 0) return []
-  const name = (id: NodeId): string => recordOf(state, id)?.claim.name ?? nameOf(plan, id)
-  const who = others
-    .map(([id]) => name(id))
+  const otherGenerationIds = new Set([
+    ...(newerGeneration === undefined ? [] : [newerGeneration.id]),
+    ...divergedPeers.map(([, { era: generationId }]) => generationId),
+  ])
+  if (otherGenerationIds.size === 0) return []
+
+  const displayName = (id: NodeId): string => recordOf(state, id)?.claim.name ?? nameOf(plan, id)
+  const peerNames = divergedPeers
+    .map(([id]) => displayName(id))
     .sort()
     .slice(0, 5)
     .join(', ')
-  const list = [...eras].map(
-    (era) => `${era.slice(0, 12)}${isOwnOrEarlierGeneration(state, era) ? ' (the one before)' : ''}`,
+  const generationLabels = [...otherGenerationIds].map(
+    (generationId) =>
+      `${generationId.slice(0, 12)}${isOwnOrEarlierGeneration(state, generationId) ? ' (the one before)' : ''}`,
   )
+
   return [
     {
       code: 'era.conflict',
       severity: 'error',
-      message: `this cluster was recovered more than once, and has split into two generations (independent copies): this machine’s is ${own.slice(0, 12)}, the other ${list.sort().join(', ')}${who === '' ? '' : `: ${who}`}`,
+      message: `this cluster was recovered more than once, and has split into two generations (independent copies): this machine’s is ${localId.slice(0, 12)}, the other ${generationLabels.sort().join(', ')}${peerNames === '' ? '' : `: ${peerNames}`}`,
       hint: isDroppedByRecovery(state)
         ? 'both generations keep running, but the other one continues without this server: after `muster reset` here, this machine can join it as a new node'
-        : begun === undefined
+        : newerGeneration === undefined
           ? 'both generations keep running, so choose one to keep. `muster recover` moves a machine from a replaced generation to the new one; after `muster reset`, any machine can join as a new node'
           : 'the other generation replaced this one, and both keep running: run `muster recover` here to follow it, or `muster reset` to join it as a new node',
     },
   ]
 }
 
-function proposed(state: NodeState): HostProblem[] {
-  const asked = [...state.eras.next.values()].find(({ proof }) => proof === 'proposed')
-  if (asked === undefined) return []
-  const { by, base } = asked.era.start
+function proposedRecoveryProblems(state: NodeState): HostProblem[] {
+  const proposal = [...state.eras.next.values()].find(({ proof }) => proof === 'proposed')
+  if (proposal === undefined) return []
+
+  const { by, base } = proposal.era.start
   return [
     {
       code: 'era.proposed',

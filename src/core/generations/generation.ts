@@ -72,10 +72,11 @@ export const generationStatement = (id: Digest): Statement => statement('era', i
  */
 export function addressGap({ settings }: Plan, nextAddress: number): number {
   if (settings.vpnMode === 'none') return settings.maxNodes
-  const left = Math.max(0, addressCapacity(settings.vpnCidr) - nextAddress)
-  return Math.min(settings.maxNodes, Math.floor(left / 2))
+  const freeAddresses = Math.max(0, addressCapacity(settings.vpnCidr) - nextAddress)
+  return Math.min(settings.maxNodes, Math.floor(freeAddresses / 2))
 }
 
+/** Whether the datastore still has a quorum with only the surviving servers, or is external. */
 export function keepsDatastore({ settings, datastore }: Plan, survivors: readonly NodeId[]): boolean {
   const { clusterId, members } = datastore
   if (clusterId === null) return false
@@ -99,9 +100,10 @@ export const maySurvive = (plan: Plan, id: NodeId): boolean => isServer(plan, id
 export function rootOf(crypto: Crypto, start: GenerationStart): GenerationRoot | null {
   const plan = firstPlanOf(start)
   if (plan === null) return null
+
   const { base } = start
   const id = digest(crypto.hash(statement('era plan', plan)))
-  const first: CertifiedPlan = {
+  const firstPlan: CertifiedPlan = {
     term: term(base.term),
     index: base.index + 1,
     base: planHashOf(crypto, base.plan),
@@ -109,84 +111,94 @@ export function rootOf(crypto: Crypto, start: GenerationStart): GenerationRoot |
     signatures: [],
     chain: [],
   }
-  return { id, first }
+  return { id, first: firstPlan }
 }
 
 /** Builds the first plan after `muster recover`. The caller must still set `era`, the new cluster generation's ID. */
 function firstPlanOf({ base, survivors, sources, nextAddress, by, at }: GenerationStart): Plan | null {
-  const before = base.plan
-  const isInOrder = survivors.every((id, i) => i === 0 || compareText(survivors[i - 1] ?? id, id) < 0)
-  if (!isInOrder || !survivors.every((id) => maySurvive(before, id))) return null
-  const datastore = datastoreOf(before, survivors, sources)
-  if (datastore === null || nextAddress < before.nextAddress) return null
-  const settings = datastore.backup === undefined ? settingsAfterCancelledRestore(before) : before.settings
+  const previousPlan = base.plan
+  const isSorted = survivors.every((id, i) => i === 0 || compareText(survivors[i - 1] ?? id, id) < 0)
+  if (!isSorted || !survivors.every((id) => maySurvive(previousPlan, id))) return null
+
+  const datastore = recoveredDatastore(previousPlan, survivors, sources)
+  if (datastore === null || nextAddress < previousPlan.nextAddress) return null
+
+  const settings =
+    datastore.backup === undefined ? settingsAfterCancelledRestore(previousPlan) : previousPlan.settings
   let plan: Plan = {
-    ...withoutLock(before, survivors, datastore),
+    ...withoutLock(previousPlan, survivors, datastore),
     settings,
     voters: [...survivors],
     datastore,
   }
-  for (const member of before.members) {
+
+  for (const member of previousPlan.members) {
     if (member.role !== 'server' || survivors.includes(member.id)) continue
-    const { act } = before
-    const leaving = act?.kind === 'remove' && act.node === member.id ? act : null
-    const why = leaving === null ? 'dead' : leaving.why === 'demoted' ? 'removed' : leaving.why
-    const departed = removeMember(plan, member, why, leaving?.successor ?? null, leaving?.reset)
+    const { act: lock } = previousPlan
+    const removalLock = lock?.kind === 'remove' && lock.node === member.id ? lock : null
+    const reason = removalLock === null ? 'dead' : removalLock.why === 'demoted' ? 'removed' : removalLock.why
+    const departed = removeMember(plan, member, reason, removalLock?.successor ?? null, removalLock?.reset)
     if (departed === null) return null
     plan = { ...plan, ...departed }
   }
+
   const source = datastore.remains?.nodes[0]
-  const acts = before.acts + 1
-  const line = { index: base.index + 1, term: base.term, cause: 'recovered', node: null, at, by }
+  const lockCount = previousPlan.acts + 1
+  const historyEntry = { index: base.index + 1, term: base.term, cause: 'recovered', node: null, at, by }
   return {
     ...plan,
-    nextAddress: nextAddress + addressGap(before, nextAddress),
-    acts,
-    act: source === undefined ? plan.act : { kind: 'reset', node: source, attempt: acts },
+    nextAddress: nextAddress + addressGap(previousPlan, nextAddress),
+    acts: lockCount,
+    act: source === undefined ? plan.act : { kind: 'reset', node: source, attempt: lockCount },
     secrets: plan.secrets.filter(({ node }) => survivors.includes(node)),
-    history: [...plan.history, line].slice(-HISTORY_MAX),
+    history: [...plan.history, historyEntry].slice(-HISTORY_MAX),
   }
 }
 
 /** Clears the disruption lock during disaster recovery, unless a surviving server holds it to initialise etcd. */
 function withoutLock(plan: Plan, survivors: readonly NodeId[], { remains }: Plan['datastore']): Plan {
-  const { act } = plan
-  if (act?.kind === 'initialise' && remains === null && survivors.includes(act.node)) return plan
-  const why = 'a new era began meanwhile'
-  const after = { ...plan, ...haltedWithoutLock(plan, why), act: null }
-  const os = withoutRestore(after.os, why)
-  return { ...after, os: os && { ...os, restore: null } }
+  const { act: lock } = plan
+  if (lock?.kind === 'initialise' && remains === null && survivors.includes(lock.node)) return plan
+
+  const reason = 'a new era began meanwhile'
+  const unlockedPlan = { ...plan, ...haltedWithoutLock(plan, reason), act: null }
+  const os = withoutRestore(unlockedPlan.os, reason)
+  return { ...unlockedPlan, os: os && { ...os, restore: null } }
 }
 
-function datastoreOf(
+/** Returns the plan's datastore after the recovery, or null if `sources` contradicts the previous plan. */
+function recoveredDatastore(
   plan: Plan,
   survivors: readonly NodeId[],
   sources: readonly NodeId[],
 ): Plan['datastore'] | null {
   const { datastore } = plan
-  const left = (ids: readonly NodeId[]): NodeId[] => ids.filter((id) => survivors.includes(id))
-  const kept = { ...datastore, members: left(datastore.members) }
-  const [first] = sources
-  if (first === undefined) {
-    const { act } = plan
-    if (!isThereDatastore(plan)) return kept
+  const onlySurvivors = (ids: readonly NodeId[]): NodeId[] => ids.filter((id) => survivors.includes(id))
+  const keptDatastore = { ...datastore, members: onlySurvivors(datastore.members) }
+
+  const [firstSource] = sources
+  if (firstSource === undefined) {
+    const { act: lock } = plan
+    if (!isThereDatastore(plan)) return keptDatastore
     if (!keepsDatastore(plan, survivors)) return null
-    const isStranded = act?.kind === 'join' && !survivors.includes(act.node)
-    return isStranded ? { ...kept, aborted: abortedWith(plan, act.node) } : kept
+    const isJoinerLost = lock?.kind === 'join' && !survivors.includes(lock.node)
+    return isJoinerLost ? { ...keptDatastore, aborted: abortedWith(plan, lock.node) } : keptDatastore
   }
-  const isSound =
+
+  const areSourcesValid =
     sources.length === new Set(sources).size &&
-    left(sources).length === sources.length &&
+    onlySurvivors(sources).length === sources.length &&
     sources.every((id) => hasDatastore(plan, id))
-  if (!isSound || plan.settings.distribution === 'none') return null
+  if (!areSourcesValid || plan.settings.distribution === 'none') return null
+
   return {
     ...withoutBackup(datastore),
     epoch: datastore.epoch + 1,
-    initialiser: first,
+    initialiser: firstSource,
     made: madeIn(plan),
     clusterId: null,
     members: [],
-    aborted: left(datastore.aborted),
+    aborted: onlySurvivors(datastore.aborted),
     remains: {
       clusterId: datastore.clusterId ?? datastore.remains?.clusterId ?? null,
       nodes: [...sources],
@@ -204,15 +216,17 @@ export function proofOf(
   id: Digest,
   { start, operator, confirmations }: ClusterGeneration,
 ): GenerationProof | null {
-  const signed = generationStatement(id)
+  const signedData = generationStatement(id)
   const { operators } = start.base.plan.settings
+
   if (
     operator !== null &&
     operators.includes(operator.operator) &&
-    crypto.verify(operator.operator, signed, operator.signature)
+    crypto.verify(operator.operator, signedData, operator.signature)
   ) {
     return 'operator'
   }
+
   const signers = confirmedBy(crypto, id, start, confirmations)
   if (signers.size === 0) return null
   return signers.size === start.survivors.length ? 'confirmed' : 'proposed'
@@ -227,27 +241,32 @@ function confirmedBy(
   return signersOf(crypto, generationStatement(id), survivors, confirmations)
 }
 
+/** Returns the root of a generation if it starts from a committed plan of the previous generation, or else null. */
 export function follows(
   crypto: Crypto,
-  before: GenerationRoot,
+  previousRoot: GenerationRoot,
   { start }: ClusterGeneration,
 ): GenerationRoot | null {
-  return verifyCertifiedPlan(crypto, before, start.base) ? rootOf(crypto, start) : null
+  return verifyCertifiedPlan(crypto, previousRoot, start.base) ? rootOf(crypto, start) : null
 }
 
+/** Merges two copies of a generation, keeping one valid confirmation per survivor. */
 export function withConfirmations(
   crypto: Crypto,
   id: Digest,
-  era: ClusterGeneration,
-  more: ClusterGeneration,
+  generation: ClusterGeneration,
+  otherCopy: ClusterGeneration,
 ): ClusterGeneration {
-  const all = [...era.confirmations, ...more.confirmations]
+  const allConfirmations = [...generation.confirmations, ...otherCopy.confirmations]
   const confirmations: PlanSignature[] = []
-  for (const node of confirmedBy(crypto, id, era.start, all)) {
-    const own = all.find(
-      (one) => one.node === node && crypto.verify(node, generationStatement(id), one.signature),
+
+  for (const node of confirmedBy(crypto, id, generation.start, allConfirmations)) {
+    const validConfirmation = allConfirmations.find(
+      (confirmation) =>
+        confirmation.node === node && crypto.verify(node, generationStatement(id), confirmation.signature),
     )
-    if (own !== undefined) confirmations.push(own)
+    if (validConfirmation !== undefined) confirmations.push(validConfirmation)
   }
-  return { ...era, operator: era.operator ?? more.operator, confirmations }
+
+  return { ...generation, operator: generation.operator ?? otherCopy.operator, confirmations }
 }

@@ -22,10 +22,11 @@ export const startGenerations = (now: Millis): GenerationsState => ({
   resendConsentAt: now,
 })
 
-export function rootOnDisk(crypto: Crypto, { genesis, eras }: Durable): GenerationRoot | null {
+export function rootOnDisk(crypto: Crypto, { genesis, eras: generations }: Durable): GenerationRoot | null {
   if (genesis === null) return null
+
   let root: GenerationRoot = genesisRoot(crypto, genesis.genesis, genesisIdOf(crypto, genesis.genesis))
-  for (const { start } of eras) root = rootOf(crypto, start) ?? root
+  for (const { start } of generations) root = rootOf(crypto, start) ?? root
   return root
 }
 
@@ -33,30 +34,34 @@ export function rootOnDisk(crypto: Crypto, { genesis, eras }: Durable): Generati
  * Handles a peer's cluster generation ID, which changes with each `muster recover`. Sends the newer generations if the
  * peer is behind, and otherwise requests them from the peer.
  */
-export function seeGeneration(step: Step, from: NodeId, shown: Digest): void {
+export function seeGeneration(step: Step, from: NodeId, peerGenerationId: Digest): void {
   const { state, now } = step
-  const own = generationOf(state)
-  if (own === null) return
-  const { others, nextContactAt } = state.eras
-  if (shown === own) {
-    others.delete(from)
+  const localId = generationOf(state)
+  if (localId === null) return
+
+  const { others: divergedPeers, nextContactAt } = state.eras
+  if (peerGenerationId === localId) {
+    divergedPeers.delete(from)
     return
   }
-  const isBehind = isOwnOrEarlierGeneration(state, shown)
-  others.set(from, { era: shown, since: others.get(from)?.since ?? now, at: now })
-  if (now < (nextContactAt.get(from) ?? now) || state.eras.next.has(shown)) return
+
+  const isBehind = isOwnOrEarlierGeneration(state, peerGenerationId)
+  divergedPeers.set(from, { era: peerGenerationId, since: divergedPeers.get(from)?.since ?? now, at: now })
+  if (now < (nextContactAt.get(from) ?? now) || state.eras.next.has(peerGenerationId)) return
+
   nextContactAt.set(from, after(step, GENERATION_RETRY_MS))
-  if (isBehind) shareAfter(step, from, shown)
-  else send(step, from, { kind: 'era.pull', era: own })
+  if (isBehind) shareGenerationsAfter(step, from, peerGenerationId)
+  else send(step, from, { kind: 'era.pull', era: localId })
 }
 
 export function handleGenerationPull(step: Step, from: NodeId, message: MessageOf<'era.pull'>): void {
-  shareAfter(step, from, message.era)
+  shareGenerationsAfter(step, from, message.era)
 }
 
-function shareAfter(step: Step, to: NodeId, known: Digest): void {
-  const { eras } = step.state.durable
-  const first = eras.findIndex(({ start }) => start.base.plan.era === known)
-  if (first < 0) return
-  for (const era of eras.slice(first)) send(step, to, { kind: 'era.share', era })
+function shareGenerationsAfter(step: Step, to: NodeId, peerGenerationId: Digest): void {
+  const { eras: generations } = step.state.durable
+  const firstIndex = generations.findIndex(({ start }) => start.base.plan.era === peerGenerationId)
+  if (firstIndex < 0) return
+  for (const generation of generations.slice(firstIndex))
+    send(step, to, { kind: 'era.share', era: generation })
 }

@@ -47,35 +47,38 @@ import type { GenerationProposal, RecoverySurvey, SurveyNode } from './survey.ts
 export const startRecover = (): RecoverState => ({ asked: [], words: new Map(), drafts: new Map() })
 
 /** How many recovery proposals are kept. An operator may do several dry runs before confirming one. */
-const DRAFTS_MAX = 8
+const RECOVERY_DRAFTS_MAX = 8
 
 // --- querying the remaining servers ----------------------------------------------------------------------
 
 export function takeSurvey(
   step: Step,
-  { request, from, who, why }: Extract<Event, { kind: 'survey' }>,
+  { request, from, who, why: reason }: Extract<Event, { kind: 'survey' }>,
 ): void {
   const { state } = step
-  const era = generationOf(state)
+  const generationId = generationOf(state)
   const { recover } = state
   if (recover.asked.length === 0) recover.words.clear()
-  const author = redactedAuthor({ who, why })
+
+  const author = redactedAuthor({ who, why: reason })
   const by = { who: author.who.slice(0, 64), where: state.id, why: author.why?.slice(0, 256) ?? null }
-  recover.asked.push({ request, from, by, until: after(step, era === null ? 0 : SURVEY_MS) })
-  if (era !== null) for (const id of state.links.keys()) send(step, id, { kind: 'survey', era })
+  recover.asked.push({ request, from, by, until: after(step, generationId === null ? 0 : SURVEY_MS) })
+
+  if (generationId !== null)
+    for (const id of state.links.keys()) send(step, id, { kind: 'survey', era: generationId })
 }
 
 export function handleSurvey(step: Step, from: NodeId, message: MessageOf<'survey'>): void {
   const { state } = step
-  const certified = certifiedOf(state)
-  if (certified === null || message.era !== certified.plan.era) return
-  send(step, from, { kind: 'survey.word', era: message.era, ...ownAnswer(state, certified) })
+  const committed = certifiedOf(state)
+  if (committed === null || message.era !== committed.plan.era) return
+  send(step, from, { kind: 'survey.word', era: message.era, ...localAnswer(state, committed) })
 }
 
-function ownAnswer(state: NodeState, { plan, term, index }: CertifiedPlan): SurveyAnswer {
+function localAnswer(state: NodeState, { plan, term, index }: CertifiedPlan): SurveyAnswer {
   const { accepted } = state.durable.voting
-  const { distribution: facts, replication, blocked } = state
-  const isOurs = facts.dataBegun && facts.dataGenesis === state.genesisId
+  const { distribution: observed, replication, blocked } = state
+  const hasClusterData = observed.dataBegun && observed.dataGenesis === state.genesisId
   return {
     plan: { term, index },
     signed: accepted === null ? null : { term: accepted.term, index: accepted.index },
@@ -83,15 +86,15 @@ function ownAnswer(state: NodeState, { plan, term, index }: CertifiedPlan): Surv
     blocked: blocked?.code ?? (isRecalling(state) ? 'recalling' : null),
     leader: replication.leader,
     datastore:
-      isOurs && facts.dataEpoch !== null
+      hasClusterData && observed.dataEpoch !== null
         ? {
-            epoch: facts.dataEpoch,
-            healthy: facts.healthy,
-            voters: facts.members
+            epoch: observed.dataEpoch,
+            healthy: observed.healthy,
+            voters: observed.members
               .filter(({ voter }) => voter)
               .map(({ name }) => name)
               .slice(0, 16),
-            logIndex: facts.logIndex,
+            logIndex: observed.logIndex,
           }
         : null,
   }
@@ -99,56 +102,70 @@ function ownAnswer(state: NodeState, { plan, term, index }: CertifiedPlan): Surv
 
 export function handleSurveyAnswer(step: Step, from: NodeId, message: MessageOf<'survey.word'>): void {
   const { state } = step
-  const certified = certifiedOf(state)
-  if (certified === null || message.era !== certified.plan.era || state.recover.asked.length === 0) return
-  const { kind: _, era, ...reply } = message
+  const committed = certifiedOf(state)
+  if (committed === null || message.era !== committed.plan.era || state.recover.asked.length === 0) return
+
+  const { kind: _, era: generationId, ...reply } = message
   state.recover.words.set(from, reply)
-  if (reply.plan.index > certified.index) send(step, from, { kind: 'plan.pull', era, index: certified.index })
+  if (reply.plan.index > committed.index)
+    send(step, from, { kind: 'plan.pull', era: generationId, index: committed.index })
 }
 
 export function tickRecover(step: Step): void {
   const { state, now } = step
   const { recover } = state
   if (recover.asked.length === 0) return
-  const isDone = hasHeardAll(state)
-  const due = recover.asked.filter(({ until }) => isDone || now >= until)
-  recover.asked = recover.asked.filter((asked) => !due.includes(asked))
-  for (const asked of due) {
-    step.effects.push({ kind: 'surveyed', request: asked.request, survey: surveyOf(step, asked) })
+
+  const isDone = hasAllAnswers(state)
+  const dueRequests = recover.asked.filter(({ until }) => isDone || now >= until)
+  recover.asked = recover.asked.filter((scanRequest) => !dueRequests.includes(scanRequest))
+
+  for (const scanRequest of dueRequests) {
+    step.effects.push({
+      kind: 'surveyed',
+      request: scanRequest.request,
+      survey: buildScanReport(step, scanRequest),
+    })
   }
 }
 
-function hasHeardAll({ links, recover, durable }: NodeState): boolean {
-  const { certified } = durable
-  if (certified === null) return true
-  const connected = certified.plan.members.filter(({ id }) => links.has(id))
-  const newest = Math.max(-1, ...[...recover.words.values()].map(({ plan }) => plan.index))
-  return connected.every(({ id }) => recover.words.has(id)) && newest <= certified.index
+function hasAllAnswers({ links, recover, durable }: NodeState): boolean {
+  const { certified: committed } = durable
+  if (committed === null) return true
+
+  const connected = committed.plan.members.filter(({ id }) => links.has(id))
+  const newestIndex = Math.max(-1, ...[...recover.words.values()].map(({ plan }) => plan.index))
+  return connected.every(({ id }) => recover.words.has(id)) && newestIndex <= committed.index
 }
 
-function surveyOf(step: Step, { from, by }: SurveyRequest): RecoverySurvey {
+function buildScanReport(step: Step, { from, by }: SurveyRequest): RecoverySurvey {
   const { state } = step
-  const certified = certifiedOf(state)
-  if (certified === null) {
-    const refused = {
+  const committed = certifiedOf(state)
+  if (committed === null) {
+    const refusal = {
       message: 'this node is not in a cluster yet',
       hint: '`muster status` shows what the node is waiting for',
     }
-    return { era: null, nodes: [], proposal: null, refused }
+    return { era: null, nodes: [], proposal: null, refused: refusal }
   }
-  const { plan } = certified
+
+  const { plan } = committed
   // Ignore replies from non-members, because anyone with the token can reply.
-  const heard = [...state.recover.words].filter(([id]) => memberOf(plan, id) !== undefined)
-  const replies = new Map([...heard, [state.id, ownAnswer(state, certified)] as const])
-  const found = from === null ? existingProposal(state) : null
-  const outcome = found === null ? propose(step, certified, replies, from, by) : found
-  const seen = { era: plan.era, nodes: plan.members.map((member) => nodeOf(member, replies.get(member.id))) }
+  const memberReplies = [...state.recover.words].filter(([id]) => memberOf(plan, id) !== undefined)
+  const replies = new Map([...memberReplies, [state.id, localAnswer(state, committed)] as const])
+
+  const existing = from === null ? existingProposal(state) : null
+  const outcome = existing === null ? proposeRecovery(step, committed, replies, from, by) : existing
+  const report = {
+    era: plan.era,
+    nodes: plan.members.map((member) => scannedNode(member, replies.get(member.id))),
+  }
   return 'message' in outcome
-    ? { ...seen, proposal: null, refused: outcome }
-    : { ...seen, proposal: outcome, refused: null }
+    ? { ...report, proposal: null, refused: outcome }
+    : { ...report, proposal: outcome, refused: null }
 }
 
-const nodeOf = (
+const scannedNode = (
   { id, name, role }: Plan['members'][number],
   reply: SurveyAnswer | undefined,
 ): SurveyNode => ({
@@ -166,34 +183,39 @@ const nodeOf = (
  * authorised proposals are preferred.
  */
 function existingProposal(state: NodeState): GenerationProposal | null {
-  const known = certifiedOf(state)?.index ?? 0
+  const localIndex = certifiedOf(state)?.index ?? 0
   // Skip a proposed disaster recovery that starts from an outdated plan, unless it is already fully authorised.
-  const all = [...state.eras.next.values()].filter(
-    ({ era, proof }) => proof !== 'proposed' || era.start.base.index >= known,
+  const candidates = [...state.eras.next.values()].filter(
+    ({ era: generation, proof }) => proof !== 'proposed' || generation.start.base.index >= localIndex,
   )
-  const next = all.find(({ proof }) => proof !== 'proposed') ?? all[0]
-  if (next === undefined) return null
-  return proposalOf(next.id, next.era, next.proof === 'proposed' ? 'confirm' : 'follow', [])
+  const nextGeneration = candidates.find(({ proof }) => proof !== 'proposed') ?? candidates[0]
+  if (nextGeneration === undefined) return null
+  return proposalOf(
+    nextGeneration.id,
+    nextGeneration.era,
+    nextGeneration.proof === 'proposed' ? 'confirm' : 'follow',
+    [],
+  )
 }
 
-function propose(
+function proposeRecovery(
   step: Step,
-  certified: CertifiedPlan,
+  committed: CertifiedPlan,
   replies: ReadonlyMap<NodeId, SurveyAnswer>,
   from: string | null,
   by: GenerationStart['by'],
 ): GenerationProposal | Explanation {
   const { state, crypto } = step
-  const { plan } = certified
-  const isForPlan = !isChainFull(certified) && !isDatastoreLost(plan, replies)
-  const refused = recoverError(step, certified, replies, isForPlan)
-  if (refused !== null) return refused
+  const { plan } = committed
+  const requiresNoLeader = !isChainFull(committed) && !isDatastoreLost(plan, replies)
+  const refusal = recoverError(step, committed, replies, requiresNoLeader)
+  if (refusal !== null) return refusal
 
-  const isLeft = (id: NodeId): boolean => {
+  const isSurvivor = (id: NodeId): boolean => {
     const reply = replies.get(id)
     return (
       reply !== undefined &&
-      (reply.blocked === null || RECOVERABLE.has(reply.blocked)) &&
+      (reply.blocked === null || RECOVERABLE_BLOCKS.has(reply.blocked)) &&
       maySurvive(plan, id)
     )
   }
@@ -208,11 +230,13 @@ function propose(
       hint: 'try again in a moment, when those servers have responded or their connections have timed out',
     }
   }
-  const survivors = plan.voters.filter(isLeft).sort(compareText)
+
+  const survivors = plan.voters.filter(isSurvivor).sort(compareText)
   const isHealthy = datastoreSurvives(plan, survivors, replies)
-  const sources = isHealthy ? [] : sourcesOf(plan, survivors, replies, certified)
-  const chosen =
+  const sources = isHealthy ? [] : sourcesOf(plan, survivors, replies, committed)
+  const chosenSource =
     from === null ? undefined : sources.find((id) => nameOf(plan, id) === from || id.startsWith(from))
+
   if (from !== null && isHealthy) {
     return {
       message:
@@ -220,7 +244,7 @@ function propose(
       hint: 'run the command without --from',
     }
   }
-  if (from !== null && chosen === undefined) {
+  if (from !== null && chosenSource === undefined) {
     const names = sources.map((id) => nameOf(plan, id)).join(', ') || 'none that answers'
     return {
       message: `${from} has no datastore data to recover from`,
@@ -233,9 +257,10 @@ function propose(
       hint: 'bring back a server that has the data, or restore its disk. If neither is possible, run `muster reset` on all machines to start a new cluster',
     }
   }
-  const [source] = chosen === undefined ? sources : [chosen]
+
+  const [source] = chosenSource === undefined ? sources : [chosenSource]
   const start: GenerationStart = {
-    base: certified,
+    base: committed,
     survivors,
     // List the servers whose data can rebuild the datastore, starting with the chosen one. If an operator aborts its
     // rebuild, the next server in the list takes over.
@@ -245,6 +270,7 @@ function propose(
     by,
     at: wallNow(step),
   }
+
   const root = rootOf(crypto, start)
   if (root === null) {
     return {
@@ -252,13 +278,19 @@ function propose(
       hint: 'form a new cluster, and restore a backup into it (docs/recovery.md)',
     }
   }
-  const era: ClusterGeneration = { start, operator: null, confirmations: [] }
-  setBounded(state.recover.drafts, root.id, { era, root, isForPlan }, DRAFTS_MAX)
-  return proposalOf(root.id, era, 'new', uncommittedWarnings(plan, certified, replies))
+
+  const generation: ClusterGeneration = { start, operator: null, confirmations: [] }
+  setBounded(
+    state.recover.drafts,
+    root.id,
+    { era: generation, root, isForPlan: requiresNoLeader },
+    RECOVERY_DRAFTS_MAX,
+  )
+  return proposalOf(root.id, generation, 'new', uncommittedWarnings(plan, committed, replies))
 }
 
 /** The problem codes that do not exclude a server from `muster recover`, although they keep it from voting. */
-const RECOVERABLE: ReadonlySet<string> = new Set([...ENDS_WITH_GENERATION, 'recalling'])
+const RECOVERABLE_BLOCKS: ReadonlySet<string> = new Set([...ENDS_WITH_GENERATION, 'recalling'])
 
 /**
  * Whether etcd still works with only the servers that survive `muster recover`. This checks etcd's own member list,
@@ -271,6 +303,7 @@ function datastoreSurvives(
 ): boolean {
   if (!keepsDatastore(plan, survivors)) return false
   if (plan.settings.k3s?.external === true) return true
+
   const names = new Set(survivors.map((id) => nameOf(plan, id)))
   return survivors.some((id) => {
     const data = replies.get(id)?.datastore
@@ -282,22 +315,27 @@ function datastoreSurvives(
 function isDatastoreLost(plan: Plan, replies: ReadonlyMap<NodeId, SurveyAnswer>): boolean {
   const { clusterId, members } = plan.datastore
   if (clusterId === null || !isDatastoreInternal(plan)) return false
-  const left = members.filter((id) => (replies.get(id)?.datastore?.epoch ?? -1) >= plan.datastore.made)
-  return !isMajority(members, new Set(left))
+  const membersWithData = members.filter(
+    (id) => (replies.get(id)?.datastore?.epoch ?? -1) >= plan.datastore.made,
+  )
+  return !isMajority(members, new Set(membersWithData))
 }
 
+/** Returns the reason why this node must not propose a recovery now, or null. */
 function recoverError(
   { state, now }: Step,
   { plan, term, index }: CertifiedPlan,
   replies: ReadonlyMap<NodeId, SurveyAnswer>,
-  isForPlan: boolean,
+  requiresNoLeader: boolean,
 ): Explanation | null {
   const { blocked } = state
   if (blocked !== null && !ENDS_WITH_GENERATION.has(blocked.code)) {
     return { message: blocked.message, hint: blocked.hint }
   }
+
   const otherToken = otherTokenProblem(state)
   if (otherToken?.severity === 'error') return { message: otherToken.message, hint: otherToken.hint }
+
   if (!maySurvive(plan, state.id)) {
     const names = plan.voters.map((id) => nameOf(plan, id)).join(', ')
     return {
@@ -305,40 +343,46 @@ function recoverError(
       hint: `run the command on one of these servers that still works: ${names}. If all of them were wiped or are permanently lost, ${startOverHint(state, now)}`,
     }
   }
+
   if (state.durable.eras.length >= GENERATIONS_MAX) {
     return {
       message: `this cluster has already been recovered ${GENERATIONS_MAX} times, which is the maximum`,
       hint: `copy your backups to a safe place, and ${startOverHint(state, now)}`,
     }
   }
+
   // Refuse to recover from this node's plan if another server has a newer one, because that server would reject the
   // recovery. Agents are ignored, because the reported version cannot be verified.
-  const ahead = [...replies].find(
+  const newerServer = [...replies].find(
     ([id, reply]) => maySurvive(plan, id) && isAfter(reply.plan, { term, index }),
   )
-  if (ahead !== undefined) {
-    const [id, reply] = ahead
+  if (newerServer !== undefined) {
+    const [id, reply] = newerServer
     const hint = `run the command on ${nameOf(plan, id)}, or try again in a moment`
     return {
       message: `${nameOf(plan, id)} has a newer cluster state (revision ${reply.plan.index}) than this node (revision ${index})`,
       hint,
     }
   }
-  if (!isForPlan) return null
-  for (const [id, { leader, blocked: why }] of replies) {
-    if (leader === null || why !== null) continue
-    const by = id === leader ? '' : `, says ${nameOf(plan, id)}`
+
+  if (!requiresNoLeader) return null
+  for (const [id, { leader, blocked: blockedCode }] of replies) {
+    if (leader === null || blockedCode !== null) continue
+    const reporterText = id === leader ? '' : `, says ${nameOf(plan, id)}`
     return {
-      message: `there is nothing to recover: the cluster still has a quorum, and ${nameOf(plan, leader)} is the leader${by}`,
+      message: `there is nothing to recover: the cluster still has a quorum, and ${nameOf(plan, leader)} is the leader${reporterText}`,
       hint: 'run `muster status` to see which servers are unreachable; remove lost servers with `muster node remove`',
     }
   }
+
   // A server that has just started (`recalling`) will be able to vote within seconds, so count it towards the quorum.
-  const isAble = ({ blocked: why }: SurveyAnswer): boolean => why === null || why === 'recalling'
-  const able = new Set([...replies].filter(([, reply]) => isAble(reply)).map(([id]) => id))
+  const canVote = ({ blocked: blockedCode }: SurveyAnswer): boolean =>
+    blockedCode === null || blockedCode === 'recalling'
+  const ableVoters = new Set([...replies].filter(([, reply]) => canVote(reply)).map(([id]) => id))
   // After signing a change of the voters, this server also needs a majority of the new voters.
-  if (voteOutcome(jointConfigOf(state), able) !== 'won') return null
-  const names = plan.voters.filter((id) => able.has(id)).map((id) => nameOf(plan, id))
+  if (voteOutcome(jointConfigOf(state), ableVoters) !== 'won') return null
+
+  const names = plan.voters.filter((id) => ableVoters.has(id)).map((id) => nameOf(plan, id))
   return {
     message: `there is nothing to recover: a majority of the servers answers (${names.join(', ')})`,
     hint: 'the servers will elect a leader in a moment: see `muster status`',
@@ -351,101 +395,116 @@ function recoverError(
  */
 function uncommittedWarnings(
   plan: Plan,
-  certified: CertifiedPlan,
+  committed: CertifiedPlan,
   replies: ReadonlyMap<NodeId, SurveyAnswer>,
 ): string[] {
-  const signed = [...replies].filter(([, reply]) => reply.signed !== null && isAfter(reply.signed, certified))
-  if (signed.length === 0) return []
-  const names = signed.map(([id]) => nameOf(plan, id)).join(', ')
+  const signers = [...replies].filter(
+    ([, reply]) => reply.signed !== null && isAfter(reply.signed, committed),
+  )
+  if (signers.length === 0) return []
+  const names = signers.map(([id]) => nameOf(plan, id)).join(', ')
   return [`${names} signed a change that may already have been committed: it is lost`]
 }
 
 function proposalOf(
   id: Digest,
-  era: ClusterGeneration,
+  generation: ClusterGeneration,
   kind: GenerationProposal['kind'],
-  more: readonly string[],
+  extraConsequences: readonly string[],
 ): GenerationProposal {
-  const { base, survivors, sources } = era.start
+  const { base, survivors, sources } = generation.start
   const { plan } = base
-  const name = (node: NodeId): string => nameOf(plan, node)
+  const nameOfNode = (node: NodeId): string => nameOf(plan, node)
   const dropped = plan.members
     .filter((member) => member.role === 'server' && !survivors.includes(member.id))
     .map((member) => member.name)
-  const [first, ...others] = sources
+
+  const [firstSource, ...otherSources] = sources
   const consequences = [
     `changes after plan ${base.index} that only the lost servers know, such as a revocation, are lost`,
-    ...more,
+    ...extraConsequences,
   ]
   if (dropped.length > 0) {
     consequences.push(
       `${dropped.join(', ')} will leave the cluster: after \`muster reset\`, dropped servers can join again as new nodes${plan.agentGeneration > 0 ? ', once their configuration has the token that `muster token pin` prints here: theirs was replaced' : ''}`,
     )
   }
-  if (first !== undefined) {
+  if (firstSource !== undefined) {
     consequences.push(
-      `the datastore continues from the data of ${name(first)}: what that server had not received is lost`,
+      `the datastore continues from the data of ${nameOfNode(firstSource)}: what that server had not received is lost`,
     )
   }
-  if (first !== undefined && isKubernetes(plan.settings.distribution)) consequences.push('all pods restart')
-  if (first === undefined && plan.settings.distribution !== 'none' && !isThereDatastore(plan)) {
+  if (firstSource !== undefined && isKubernetes(plan.settings.distribution))
+    consequences.push('all pods restart')
+  if (firstSource === undefined && plan.settings.distribution !== 'none' && !isThereDatastore(plan)) {
     consequences.push('no datastore is known: if only the lost servers have one, it is lost')
   }
-  if (others.length > 0) {
+  if (otherSources.length > 0) {
     consequences.push(
-      `the datastore’s data on ${others.map(name).join(', ')} is moved aside; ${others.length === 1 ? 'that server then rejoins' : 'those servers then rejoin'} the datastore`,
+      `the datastore’s data on ${otherSources.map(nameOfNode).join(', ')} is moved aside; ${otherSources.length === 1 ? 'that server then rejoins' : 'those servers then rejoin'} the datastore`,
     )
   }
+
   return {
     id,
     kind,
-    survivors: survivors.map(name),
+    survivors: survivors.map(nameOfNode),
     dropped,
-    source: first === undefined ? null : name(first),
+    source: firstSource === undefined ? null : nameOfNode(firstSource),
     plan: { term: base.term, index: base.index },
     waitsFor:
       kind === 'follow'
         ? []
-        : survivors.filter((node) => !era.confirmations.some((one) => one.node === node)).map(name),
+        : survivors
+            .filter((node) => !generation.confirmations.some((confirmation) => confirmation.node === node))
+            .map(nameOfNode),
     consequences,
   }
 }
 
 // --- handling the operator's confirmation of `muster recover` --------------------------------------------
 
-export function takeRecover(step: Step, given: Extract<Event, { kind: 'recover' }>): void {
-  step.effects.push({ kind: 'answer', request: given.request, ...recover(step, given) })
+export function takeRecover(step: Step, event: Extract<Event, { kind: 'recover' }>): void {
+  step.effects.push({ kind: 'answer', request: event.request, ...applyRecovery(step, event) })
 }
 
-function recover(step: Step, { era: id, operator }: Extract<Event, { kind: 'recover' }>): CommandAnswer {
+function applyRecovery(
+  step: Step,
+  { era: id, operator }: Extract<Event, { kind: 'recover' }>,
+): CommandAnswer {
   const { state, crypto } = step
   const { blocked } = state
   const draft = state.recover.drafts.get(id)
-  const next = state.eras.next.get(id)
-  const isBegun = next !== undefined && next.proof !== 'proposed'
-  const mayGo =
+  const nextGeneration = state.eras.next.get(id)
+  const isBegun = nextGeneration !== undefined && nextGeneration.proof !== 'proposed'
+
+  const mayRecover =
     blocked === null || ENDS_WITH_GENERATION.has(blocked.code) || (isBegun && blocked.code === 'node.removed')
-  if (!mayGo) return no(blocked.message, blocked.hint)
-  const target = draft ?? fromOthers(step, next)
+  if (!mayRecover) return no(blocked.message, blocked.hint)
+
+  const target = draft ?? draftFromPeer(step, nextGeneration)
   if (target === null || target.era.start.base.plan.era !== generationOf(state)) {
     return no(
       'this node does not know the recovery proposal that you confirmed',
       'run `muster recover --dry-run` again to get a current proposal, then confirm it with `muster recover`',
     )
   }
-  const known = certifiedOf(state)?.index ?? 0
-  if (known > target.era.start.base.index && !isBegun) {
+
+  const localIndex = certifiedOf(state)?.index ?? 0
+  if (localIndex > target.era.start.base.index && !isBegun) {
     return no(
-      `the recovery proposal is outdated, because the cluster state has changed (it is now at revision ${known})`,
+      `the recovery proposal is outdated, because the cluster state has changed (it is now at revision ${localIndex})`,
       'run `muster recover --dry-run` again to get a current proposal',
     )
   }
-  if (target.isForPlan && state.replication.leader !== null && next?.proof !== 'operator') {
+
+  if (target.isForPlan && state.replication.leader !== null && nextGeneration?.proof !== 'operator') {
     return no(
       'the servers have elected a leader in the meantime: there is nothing to recover',
       'run `muster status` to check the cluster’s health',
     )
   }
+
   const proposed: ClusterGeneration = { ...target.era, operator: operator ?? target.era.operator }
   const proof = proofOf(crypto, id, proposed)
   if (operator !== null && proof !== 'operator') {
@@ -454,14 +513,19 @@ function recover(step: Step, { era: id, operator }: Extract<Event, { kind: 'reco
       'sign the command with a key listed in the cluster’s `operators`',
     )
   }
-  if (proof === 'operator') return begin(step, proposed, target.root)
+  if (proof === 'operator') return beginGeneration(step, proposed, target.root)
+
   const { survivors } = proposed.start
-  const own = { node: state.id, signature: crypto.sign(generationStatement(id)) }
-  const confirmed = withConfirmations(crypto, id, proposed, { ...proposed, confirmations: [own] })
-  if (proofOf(crypto, id, confirmed) === 'confirmed') return begin(step, confirmed, target.root)
+  const localConfirmation = { node: state.id, signature: crypto.sign(generationStatement(id)) }
+  const confirmed = withConfirmations(crypto, id, proposed, {
+    ...proposed,
+    confirmations: [localConfirmation],
+  })
+  if (proofOf(crypto, id, confirmed) === 'confirmed') return beginGeneration(step, confirmed, target.root)
+
   giveConsent(step, confirmed)
   const names = survivors
-    .filter((node) => !confirmed.confirmations.some((one) => one.node === node))
+    .filter((node) => !confirmed.confirmations.some((confirmation) => confirmation.node === node))
     .map((node) => nameOf(proposed.start.base.plan, node))
   return yes(
     `this server has confirmed the recovery, and waits for ${names.join(', ')} to confirm it too`,
@@ -469,25 +533,30 @@ function recover(step: Step, { era: id, operator }: Extract<Event, { kind: 'reco
   )
 }
 
-function fromOthers({ crypto }: Step, next: NextGeneration | undefined): Draft | null {
-  const root = next === undefined ? null : rootOf(crypto, next.era.start)
-  return next === undefined || root === null
+function draftFromPeer({ crypto }: Step, nextGeneration: NextGeneration | undefined): Draft | null {
+  const root = nextGeneration === undefined ? null : rootOf(crypto, nextGeneration.era.start)
+  return nextGeneration === undefined || root === null
     ? null
-    : { era: next.era, root, isForPlan: next.proof === 'proposed' && !isChainFull(next.era.start.base) }
+    : {
+        era: nextGeneration.era,
+        root,
+        isForPlan: nextGeneration.proof === 'proposed' && !isChainFull(nextGeneration.era.start.base),
+      }
 }
 
-function begin(step: Step, era: ClusterGeneration, root: GenerationRoot): CommandAnswer {
+function beginGeneration(step: Step, generation: ClusterGeneration, root: GenerationRoot): CommandAnswer {
   const { state } = step
   state.recover.drafts.clear()
-  enterGeneration(step, era, root)
+  enterGeneration(step, generation, root)
   log(step, 'warn', 'era.begun', { era: root.id })
-  const isIn = memberOf(root.first.plan, state.id) !== undefined
-  const message = isIn
+
+  const isStillMember = memberOf(root.first.plan, state.id) !== undefined
+  const message = isStillMember
     ? `the cluster is recovered: cluster generation ${root.id.slice(0, 12)} has begun with plan ${root.first.index}`
     : `the cluster was recovered as generation ${root.id.slice(0, 12)}, but this node is not a member of it`
   return yes(
     message,
-    isIn ? 'see `muster status`' : 'run `muster reset` here to let this machine join as a new node',
+    isStillMember ? 'see `muster status`' : 'run `muster reset` here to let this machine join as a new node',
   )
 }
 

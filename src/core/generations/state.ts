@@ -4,6 +4,7 @@ import type { GenerationRoot } from '../plan/plan.ts'
 import type { MessageOf } from '../protocol.ts'
 import type { ClusterGeneration, GenerationProof, GenerationStart } from './generation.ts'
 
+/** A cluster generation that a peer has announced, and that this node has not entered. */
 export interface NextGeneration {
   readonly id: Digest
   readonly era: ClusterGeneration
@@ -23,6 +24,7 @@ export interface GenerationsState {
 
 export type SurveyAnswer = Omit<MessageOf<'survey.word'>, 'kind' | 'era'>
 
+/** A request of `muster recover` that waits for the peers to report their state. */
 export interface SurveyRequest {
   readonly request: string
   readonly from: string | null
@@ -30,6 +32,7 @@ export interface SurveyRequest {
   readonly until: Millis
 }
 
+/** A recovery that this node has proposed, and that waits for the operator's confirmation. */
 export interface Draft {
   readonly era: ClusterGeneration
   readonly root: GenerationRoot

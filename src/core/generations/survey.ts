@@ -43,6 +43,7 @@ const proposalSchema = z.object({
 export type GenerationProposal = Inferred<typeof proposalSchema>
 
 export const surveySchema = z.object({
+  /** The ID of the current cluster generation, or null if the node has no cluster. */
   era: digestSchema.nullable(),
   nodes: z.array(nodeSchema),
   proposal: proposalSchema.nullable(),

@@ -7,7 +7,7 @@ import { LEVEL, levelOf } from '../base/levels.ts'
 import type { NodeRecord } from '../base/record.ts'
 import { memberOf, type Plan } from '../plan/plan.ts'
 
-/** Whether a release with this format level ignores a peer that advertises {@link LEVEL}. */
+/** Whether a release with this format level ignores a peer that advertises this release's level. */
 export const isFarBehind = (level: number): boolean => level + 1 < LEVEL
 
 interface Peer {
@@ -17,13 +17,17 @@ interface Peer {
 
 export function advertisedLevel(self: NodeId, plan: Plan | undefined, peers: () => readonly Peer[]): number {
   if (!isFarBehind(levelOf(plan))) return LEVEL
+
   const isMember = (id: NodeId): boolean => plan !== undefined && memberOf(plan, id) !== undefined
-  const others = peers().filter(({ record }) => record.id !== self && record.rules >= levelOf(plan))
-  const ofMembers = others.filter(({ record }) => isMember(record.id)).map(({ record }) => record.rules)
-  if (isMember(self)) return highestAcceptedBy(ofMembers)
+  const usablePeers = peers().filter(({ record }) => record.id !== self && record.rules >= levelOf(plan))
+  const memberLevels = usablePeers
+    .filter(({ record }) => isMember(record.id))
+    .map(({ record }) => record.rules)
+  if (isMember(self)) return highestAcceptedBy(memberLevels)
+
   // A joining node knows only the genesis, which always has the lowest level. It therefore follows the members.
-  const ofPresent = others.filter(({ isPresent }) => isPresent).map(({ record }) => record.rules)
-  return Math.min(LEVEL, Math.max(highestAcceptedBy(ofPresent), ...ofMembers))
+  const presentLevels = usablePeers.filter(({ isPresent }) => isPresent).map(({ record }) => record.rules)
+  return Math.min(LEVEL, Math.max(highestAcceptedBy(presentLevels), ...memberLevels))
 }
 
 const highestAcceptedBy = (levels: readonly number[]): number =>

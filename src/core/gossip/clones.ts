@@ -19,23 +19,26 @@ export const startClones = (): CloneState => ({ provenAt: null, others: new Map(
  * A peer counts as cloned if its old daemon process sends this many gossip updates after a new process with the same
  * key has started. A single update is no proof, because it may have been delayed in the network.
  */
-const PROOF_RECORDS = 2
-const OTHERS_MAX = 64
+const CLONE_PROOF_UPDATES = 2
+const SUSPECTED_CLONES_MAX = 64
 
 /**
  * Whether a starting server is still checking if a machine with the same node key runs at its previous addresses.
  * Without this check, a server booted from a copied disk would start a duplicate of the original's etcd member.
  */
-export function seeksClone({ clones: { earlier }, addresses }: NodeState, now: Millis): boolean {
-  if (earlier === null || now >= searchEndsAt(earlier)) return false
-  return earlier.addresses.some((address) => !addresses.includes(address))
+export function seeksClone(
+  { clones: { earlier: formerAddresses }, addresses }: NodeState,
+  now: Millis,
+): boolean {
+  if (formerAddresses === null || now >= searchEndsAt(formerAddresses)) return false
+  return formerAddresses.addresses.some((address) => !addresses.includes(address))
 }
 
 const searchEndsAt = ({ at }: NonNullable<CloneState['earlier']>): Millis => millis(at + CLONE_SEARCH_MS)
 
-export function cloneDeadlines({ clones: { earlier } }: NodeState, now: Millis): Deadline[] {
-  if (earlier === null || now >= searchEndsAt(earlier)) return []
-  return [{ at: searchEndsAt(earlier), why: 'nobody answers where this node ran before' }]
+export function cloneDeadlines({ clones: { earlier: formerAddresses } }: NodeState, now: Millis): Deadline[] {
+  if (formerAddresses === null || now >= searchEndsAt(formerAddresses)) return []
+  return [{ at: searchEndsAt(formerAddresses), why: 'nobody answers where this node ran before' }]
 }
 
 /** Stops this node from taking part in the cluster, after a handshake proved that another machine has the same key. */
@@ -64,28 +67,31 @@ export const isCloneGone = ({ blocked, clones }: NodeState, now: Millis): boolea
   blocked?.code === 'node.cloned' && clones.provenAt !== null && now - clones.provenAt >= CLONE_GONE_MS
 
 /** Counts gossip updates from a peer's superseded daemon process. Repeated updates mean that the peer was cloned. */
-export function watchOtherRun(step: Step, { record }: SignedRecord, newer: SignedRecord): void {
+export function watchOtherRun(step: Step, { record }: SignedRecord, newerRecord: SignedRecord): void {
   const { state, now } = step
-  const { others } = state.clones
-  const known = others.get(record.id)
-  const isSame = known?.session === record.session
-  if (isSame && record.seq <= known.seq) return
-  const times = isSame ? known.times + 1 : 1
-  const rival = { session: record.session, seq: record.seq, times, at: now }
-  setBounded(others, record.id, rival, OTHERS_MAX)
-  if (times < PROOF_RECORDS) return
-  if (times === PROOF_RECORDS) log(step, 'warn', 'record.clone', { id: record.id, name: record.claim.name })
+  const { others: suspectedClones } = state.clones
+  const previous = suspectedClones.get(record.id)
+  const isSameSession = previous?.session === record.session
+  if (isSameSession && record.seq <= previous.seq) return
+
+  const updateCount = isSameSession ? previous.times + 1 : 1
+  const olderSession = { session: record.session, seq: record.seq, times: updateCount, at: now }
+  setBounded(suspectedClones, record.id, olderSession, SUSPECTED_CLONES_MAX)
+
+  if (updateCount < CLONE_PROOF_UPDATES) return
+  if (updateCount === CLONE_PROOF_UPDATES)
+    log(step, 'warn', 'record.clone', { id: record.id, name: record.claim.name })
   // Two machines use the same node key. Tell the one that started first the other's addresses, so that it can verify
   // that it was cloned.
-  send(step, record.id, { kind: 'records', records: [newer] })
+  send(step, record.id, { kind: 'records', records: [newerRecord] })
 }
 
 export function cloneProblems(state: NodeState, now: Millis): HostProblem[] {
   const plan = state.durable.certified?.plan ?? null
-  return [...state.clones.others].flatMap(([id, { times, at }]) => {
-    if (times < PROOF_RECORDS || now - at >= CLONE_GONE_MS) return []
-    const claimed = state.gossip.records.get(id)?.signed.record.claim.name ?? id
-    const name = plan === null ? claimed : nameOf(plan, id) === id ? claimed : nameOf(plan, id)
+  return [...state.clones.others].flatMap(([id, { times: updateCount, at }]) => {
+    if (updateCount < CLONE_PROOF_UPDATES || now - at >= CLONE_GONE_MS) return []
+    const advertisedName = state.gossip.records.get(id)?.signed.record.claim.name ?? id
+    const name = plan === null ? advertisedName : nameOf(plan, id) === id ? advertisedName : nameOf(plan, id)
     return [
       {
         code: `node.cloned.${name}`,

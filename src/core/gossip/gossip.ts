@@ -55,30 +55,32 @@ export const recordOf = (state: NodeState, id: NodeId): NodeRecord | undefined =
 /** Returns the gossip records of the nodes that are present, sorted by node ID. */
 export const presentRecords = (state: NodeState, now: Millis): NodeRecord[] =>
   sortedBy(state.gossip.records.values(), ({ signed }) => signed.record.id)
-    .filter((known) => isPresent(state, known, now))
+    .filter((knownRecord) => isPresent(state, knownRecord, now))
     .map(({ signed }) => signed.record)
 
 /** A connected peer counts even if its record is stale, because members of a large cluster renew their records rarely. */
-export const isPresent = (state: NodeState, known: KnownRecord, now: Millis): boolean =>
-  isFresh(state, known, now) || state.links.has(known.signed.record.id)
+export const isPresent = (state: NodeState, knownRecord: KnownRecord, now: Millis): boolean =>
+  isFresh(state, knownRecord, now) || state.links.has(knownRecord.signed.record.id)
 
 export const isFresh = (state: NodeState, { signed, advancedAt }: KnownRecord, now: Millis): boolean =>
   signed.record.id === state.id || now - advancedAt < RECORD_FRESH_MS
 
-const ownLevel = ({ state, now }: Step): number =>
+const localLevel = ({ state, now }: Step): number =>
   advertisedLevel(state.id, state.durable.certified?.plan, () =>
-    [...state.gossip.records.values()].map((known) => ({
-      record: known.signed.record,
-      isPresent: isPresent(state, known, now),
+    [...state.gossip.records.values()].map((knownRecord) => ({
+      record: knownRecord.signed.record,
+      isPresent: isPresent(state, knownRecord, now),
     })),
   )
 
+/** Signs a new version of this node's gossip record, and sends it to the peers. */
 export function renewRecord(step: Step): void {
   const { state } = step
   const { gossip } = state
   gossip.seq += 1
   // Reserve sequence numbers on disk before using them, so that a restart never signs a number twice.
   if (gossip.seq > state.durable.seq) persist(step, { seq: gossip.seq + RECORD_SEQ_BLOCK })
+
   const signed = signRecord(step.crypto, {
     id: state.id,
     seq: gossip.seq,
@@ -93,25 +95,29 @@ export function renewRecord(step: Step): void {
     addresses: [...state.addresses],
     endpoints: [...state.endpoints],
     version: state.version,
-    rules: ownLevel(step),
+    rules: localLevel(step),
   })
+
   storeRecord(step, signed)
-  gossip.renewAt = after(step, renewalPeriod(step))
-  sendAll(step, somePeers(state, PUSH_MAX), { kind: 'records', records: [signed] })
+  gossip.renewAt = after(step, renewalIntervalMs(step))
+  sendAll(step, samplePeers(state, PUSH_MAX), { kind: 'records', records: [signed] })
 }
 
 /**
  * Returns how often this node renews its gossip record. The interval is short while any node is looking for a cluster,
  * because such a node relies on renewals to tell which peers are alive.
  */
-function renewalPeriod(step: Step): number {
+function renewalIntervalMs(step: Step): number {
   const { state, now } = step
   if (state.genesisId === null) return RECORD_RENEW_MS
-  let searched = false
+
+  let isAnyNodeSearching = false
   for (const { signed, advancedAt } of state.gossip.records.values()) {
-    if (signed.record.genesis !== state.genesisId && now - advancedAt < RECORD_FRESH_MS) searched = true
+    if (signed.record.genesis !== state.genesisId && now - advancedAt < RECORD_FRESH_MS)
+      isAnyNodeSearching = true
   }
-  return searched
+
+  return isAnyNodeSearching
     ? workShare(state, SHARED_WORK_FROM) * RECORD_RENEW_MS
     : workShare(state, LARGE_CLUSTER_FROM) * RECORD_FORMED_RENEW_MS
 }
@@ -135,16 +141,17 @@ export function mayPromise(state: NodeState): boolean {
 }
 
 export function handleConnected(step: Step, peer: NodeId): void {
-  const { gossip, id, recall } = step.state
-  const own = gossip.records.get(id)
-  if (own !== undefined) {
+  const { gossip, id, recall: diskCheck } = step.state
+  const localRecord = gossip.records.get(id)
+  if (localRecord !== undefined) {
     // A restarted server asks the peer which addresses it had before, and only then announces its new addresses. If a
     // machine with the same node key still answers at the old addresses, this server is a clone.
-    if (recall.until !== null) {
-      send(step, peer, { kind: 'inventory', seqs: [], parts: [bucketOf(own.rank)], pull: false })
+    if (diskCheck.until !== null) {
+      send(step, peer, { kind: 'inventory', seqs: [], parts: [bucketOf(localRecord.rank)], pull: false })
     }
-    send(step, peer, { kind: 'records', records: [own.signed] })
+    send(step, peer, { kind: 'records', records: [localRecord.signed] })
   }
+
   // Start a gossip exchange with the newly connected peer. In larger clusters only the node with the lower ID starts
   // it, so that the same data is not exchanged twice.
   if (gossip.records.size < SHARED_WORK_FROM || id < peer) sendDigest(step, peer, true)
@@ -153,23 +160,23 @@ export function handleConnected(step: Step, peer: NodeId): void {
 export function handleDigest(step: Step, from: NodeId, message: MessageOf<'digest'>): void {
   const { state } = step
   if (message.records !== recordsDigest(step)) {
-    const { parts } = state.gossip
-    if (parts === null) askForRecords(step, from, null, true)
-    else send(step, from, { kind: 'summary', parts: parts.map((part) => bucketDigest(step, part)) })
-  } else if (message.pull && differs(state, message)) {
+    const { parts: buckets } = state.gossip
+    if (buckets === null) requestRecords(step, from, null, true)
+    else send(step, from, { kind: 'summary', parts: buckets.map((bucket) => bucketDigest(step, bucket)) })
+  } else if (message.pull && isPeerBehind(state, message)) {
     sendDigest(step, from, false)
   }
 }
 
 /** Requests missing gossip records. Larger networks rate-limit this, because every peer would send the same records. */
-function askForRecords(step: Step, peer: NodeId, parts: number[] | null, pull: boolean): void {
+function requestRecords(step: Step, peer: NodeId, buckets: number[] | null, pull: boolean): void {
   const { gossip } = step.state
   if (gossip.records.size >= SHARED_WORK_FROM && step.now - gossip.askedAt < RECORDS_ASK_MS) return
   gossip.askedAt = step.now
-  send(step, peer, { kind: 'inventory', seqs: inventoryOf(step.state, parts), parts, pull })
+  send(step, peer, { kind: 'inventory', seqs: inventoryOf(step.state, buckets), parts: buckets, pull })
 }
 
-function differs(state: NodeState, message: MessageOf<'digest'>): boolean {
+function isPeerBehind(state: NodeState, message: MessageOf<'digest'>): boolean {
   const index = state.durable.certified?.index ?? -1
   return message.genesis !== state.genesisId || (message.plan?.index ?? -1) < index
 }
@@ -180,123 +187,148 @@ function differs(state: NodeState, message: MessageOf<'digest'>): boolean {
  */
 export function handleSummary(step: Step, from: NodeId, message: MessageOf<'summary'>): void {
   const { state } = step
-  const own = state.gossip.parts
-  if (own === null) {
-    askForRecords(step, from, null, true)
+  const localBuckets = state.gossip.parts
+  if (localBuckets === null) {
+    requestRecords(step, from, null, true)
     return
   }
-  const parts = own.flatMap((part, i) => (message.parts[i] === bucketDigest(step, part) ? [] : i))
-  if (parts.length > 0) askForRecords(step, from, parts, true)
+
+  const buckets = localBuckets.flatMap((bucket, i) =>
+    message.parts[i] === bucketDigest(step, bucket) ? [] : i,
+  )
+  if (buckets.length > 0) requestRecords(step, from, buckets, true)
 }
 
 export function handleInventory(step: Step, from: NodeId, message: MessageOf<'inventory'>): void {
   const { state } = step
-  const { parts } = message
-  const theirs = new Map(message.seqs)
-  const newer = seqsIn(state, parts)
-    .filter(([id, seq]) => seq > (theirs.get(id) ?? -1))
+  const { parts: buckets } = message
+  const peerSeqs = new Map(message.seqs)
+  const newerRecords = seqsIn(state, buckets)
+    .filter(([id, seq]) => seq > (peerSeqs.get(id) ?? -1))
     .sort(([a], [b]) => compareText(a, b))
     .flatMap(([id]) => state.gossip.records.get(id)?.signed ?? [])
-  const answer = newer.length <= RECORDS_PER_ANSWER ? newer : someOf(state, newer, RECORDS_PER_ANSWER)
-  for (let i = 0; i < answer.length; i += RECORDS_PER_MESSAGE) {
-    send(step, from, { kind: 'records', records: answer.slice(i, i + RECORDS_PER_MESSAGE) })
+
+  const recordsToSend =
+    newerRecords.length <= RECORDS_PER_ANSWER
+      ? newerRecords
+      : sampleItems(state, newerRecords, RECORDS_PER_ANSWER)
+  for (let i = 0; i < recordsToSend.length; i += RECORDS_PER_MESSAGE) {
+    send(step, from, { kind: 'records', records: recordsToSend.slice(i, i + RECORDS_PER_MESSAGE) })
   }
-  const behind = message.seqs.some(([id, seq]) => seq > (recordOf(state, id)?.seq ?? -1))
-  if (message.pull && behind) askForRecords(step, from, parts, false)
+
+  const isLocalBehind = message.seqs.some(([id, seq]) => seq > (recordOf(state, id)?.seq ?? -1))
+  if (message.pull && isLocalBehind) requestRecords(step, from, buckets, false)
 }
 
+/** Stores the valid records that are newer than the local copies, and returns them. */
 export function handleRecords(step: Step, from: NodeId, message: MessageOf<'records'>): NodeRecord[] {
   const { state } = step
   const { gossip } = state
-  const fresh: NodeRecord[] = []
+  const newRecords: NodeRecord[] = []
   for (const signed of message.records) {
     const { record } = signed
-    const known = recordOf(state, record.id)
-    if (known !== undefined && record.seq <= known.seq && record.id !== state.id) {
-      const newer = gossip.records.get(record.id)?.signed
-      const isRival = record.session !== known.session && record.id === from && newer !== undefined
-      if (isRival && verifyRecord(step.crypto, signed)) watchOtherRun(step, signed, newer)
+    const storedRecord = recordOf(state, record.id)
+    if (storedRecord !== undefined && record.seq <= storedRecord.seq && record.id !== state.id) {
+      const newerRecord = gossip.records.get(record.id)?.signed
+      const isOlderSession =
+        record.session !== storedRecord.session && record.id === from && newerRecord !== undefined
+      if (isOlderSession && verifyRecord(step.crypto, signed)) watchOtherRun(step, signed, newerRecord)
       continue
     }
+
     if (record.network !== state.settings.networkId || !verifyRecord(step.crypto, signed)) {
       refuse(step, from, 'record', 'not signed by the node that it names')
       continue
     }
     if (record.id === state.id) {
-      handleOwnRecord(step, record)
+      handleRecordWithLocalKey(step, record)
       continue
     }
+
     if (!storeRecord(step, signed)) continue
-    fresh.push(record)
+    newRecords.push(record)
   }
+
   // A full batch means that the peer probably has more gossip records, so start the next gossip round soon.
-  if (message.records.length === RECORDS_PER_MESSAGE && fresh.length > 0) {
+  if (message.records.length === RECORDS_PER_MESSAGE && newRecords.length > 0) {
     gossip.roundAt = millis(Math.min(gossip.roundAt, step.now + GOSSIP_BOOTSTRAP_MS))
   }
-  return fresh
+  return newRecords
 }
 
 /**
  * Handles a gossip record that another daemon process signed with this node's key. Normally the record is from before a
  * restart, and this node publishes a newer one. If the other process then publishes again, it is a running clone.
  */
-function handleOwnRecord(step: Step, record: NodeRecord): void {
+function handleRecordWithLocalKey(step: Step, record: NodeRecord): void {
   const { state } = step
   const { gossip } = state
   if (record.session === state.session) return
+
   // This gossip record has this node's key, but comes from another daemon process. Dial those of its addresses that are
   // not this machine's: a machine that answers there with the same key is a clone.
-  const elsewhere = record.addresses.filter((address) => !state.addresses.includes(address))
-  if (elsewhere.length > 0) {
-    step.effects.push({ kind: 'dial', peer: state.id, addresses: elsewhere })
-    state.clones.earlier ??= { addresses: elsewhere, at: step.now }
+  const foreignAddresses = record.addresses.filter((address) => !state.addresses.includes(address))
+  if (foreignAddresses.length > 0) {
+    step.effects.push({ kind: 'dial', peer: state.id, addresses: foreignAddresses })
+    state.clones.earlier ??= { addresses: foreignAddresses, at: step.now }
   }
+
   if (record.seq < gossip.seq) return
   if (gossip.suspectedCloneSession === record.session && state.blocked === null) {
     state.blocked = clonedBlock(`another machine runs with this node’s identity (${state.id})`)
     log(step, 'warn', 'node.cloned')
   }
+
   gossip.suspectedCloneSession = record.session
   gossip.seq = record.seq
   renewRecord(step)
 }
 
+/** Stores a verified record. Returns false if the store is full. */
 function storeRecord(step: Step, signed: SignedRecord): boolean {
   const { gossip, durable, settings } = step.state
   const { id } = signed.record
-  const before = gossip.records.get(id)
-  if (before === undefined) {
+  const previous = gossip.records.get(id)
+  if (previous === undefined) {
     if (gossip.records.size >= RECORDS_MAX && !evictNonMember(step)) return false
     gossip.newcomerAt = step.now
     if (id !== step.state.id && durable.certified === null) {
       log(step, 'info', 'node.found', { id, name: signed.record.claim.name })
     }
   }
+
   // Announce this cluster promptly to a new or returning machine, before that machine forms a cluster of its own.
-  const isBack = before === undefined || !isFresh(step.state, before, step.now)
-  if (isBack && step.state.genesisId !== null && signed.record.genesis === null) {
-    const share = workShare(step.state, SHARED_WORK_FROM)
-    const isSpared =
-      (gossip.parts !== null || share > 1) && (isRenewedLately(step) || jitter(step.state, share) > 0)
-    if (!isSpared) gossip.renewAt = step.now
+  const isNewOrReturning = previous === undefined || !isFresh(step.state, previous, step.now)
+  if (isNewOrReturning && step.state.genesisId !== null && signed.record.genesis === null) {
+    const slowdown = workShare(step.state, SHARED_WORK_FROM)
+    const skipsRenewal =
+      (gossip.parts !== null || slowdown > 1) &&
+      (wasRenewedRecently(step) || jitter(step.state, slowdown) > 0)
+    if (!skipsRenewal) gossip.renewAt = step.now
   }
-  const rank = before?.rank ?? rankOf(step.crypto, settings.networkId, id)
+
+  const rank = previous?.rank ?? rankOf(step.crypto, settings.networkId, id)
   gossip.records.set(id, { signed, advancedAt: step.now, rank })
   gossip.digest = null
   gossip.changes += 1
-  const known = before?.signed.record
-  const isNewRun = known?.session !== signed.record.session
-  const hasMoved = isNewRun || !sameItems(known.endpoints, signed.record.endpoints)
+
+  const previousRecord = previous?.signed.record
+  const isNewSession = previousRecord?.session !== signed.record.session
+  const hasMoved = isNewSession || !sameItems(previousRecord.endpoints, signed.record.endpoints)
   // Trigger an update of the WireGuard configuration if a cluster member has restarted or changed its endpoints.
   const plan = durable.certified?.plan
   if (hasMoved && plan !== undefined && memberOf(plan, id) !== undefined) gossip.moves += 1
   addToBucket(gossip, rank, signed)
+
   // A peer that starts or stops running a much older release can change the level that this node advertises.
-  const concernsOldRelease = [signed.record, known].some((record) => record && isFarBehind(record.rules))
-  if (concernsOldRelease && ownLevel(step) !== recordOf(step.state, step.state.id)?.rules) {
+  const concernsOldRelease = [signed.record, previousRecord].some(
+    (record) => record && isFarBehind(record.rules),
+  )
+  if (concernsOldRelease && localLevel(step) !== recordOf(step.state, step.state.id)?.rules) {
     gossip.renewAt = step.now
   }
-  if (known !== undefined && isNewRun) checkForClone(step, id)
+
+  if (previousRecord !== undefined && isNewSession) checkForClone(step, id)
   return true
 }
 
@@ -310,37 +342,40 @@ function checkForClone(step: Step, id: NodeId): void {
   // A peer that seems to have restarted may really be a second machine with a copy of its disk. To limit traffic, each
   // node decides at random whether to check for that, so that only a few nodes do.
   if (state.genesisId === null || !links.has(id) || jitter(state, links.size / SHARED_WORK_FROM) > 0) return
-  const isAsked = step.now - (gossip.restartSeenAt.get(id) ?? -RECORDS_ASK_MS) < RECORDS_ASK_MS
+
+  const wasRecentlyQueried = step.now - (gossip.restartSeenAt.get(id) ?? -RECORDS_ASK_MS) < RECORDS_ASK_MS
   setBounded(gossip.restartSeenAt, id, step.now, RESTARTS_ASKED_MAX)
   gossip.roundAt = millis(Math.min(gossip.roundAt, step.now + GOSSIP_FORMED_MS))
-  if (!isAsked) sendDigest(step, id, true)
+  if (!wasRecentlyQueried) sendDigest(step, id, true)
 }
 
-/** Whether this node has published its gossip record within the last RECORD_RENEW_MS. */
-function isRenewedLately({ state, now }: Step): boolean {
-  const own = state.gossip.records.get(state.id)
-  return own !== undefined && now - own.advancedAt < RECORD_RENEW_MS
+/** Whether this node has published its gossip record within the last renewal interval. */
+function wasRenewedRecently({ state, now }: Step): boolean {
+  const localRecord = state.gossip.records.get(state.id)
+  return localRecord !== undefined && now - localRecord.advancedAt < RECORD_RENEW_MS
 }
 
 /** Evicts the oldest gossip record of a non-member. Returns false if there is none. */
 function evictNonMember(step: Step): boolean {
   const { gossip, durable, id: self } = step.state
-  const admitted = new Set(durable.certified?.plan.members.map((member) => member.id))
-  let oldest: NodeId | null = null
+  const memberIds = new Set(durable.certified?.plan.members.map((member) => member.id))
+
+  let oldestId: NodeId | null = null
   let oldestAt = Number.POSITIVE_INFINITY
-  for (const [id, known] of gossip.records) {
-    if (id !== self && !admitted.has(id) && known.advancedAt < oldestAt) {
-      oldest = id
-      oldestAt = known.advancedAt
+  for (const [id, knownRecord] of gossip.records) {
+    if (id !== self && !memberIds.has(id) && knownRecord.advancedAt < oldestAt) {
+      oldestId = id
+      oldestAt = knownRecord.advancedAt
     }
   }
-  if (oldest === null) return false
-  const part = gossip.parts?.[bucketOf(gossip.records.get(oldest)?.rank ?? '')]
-  if (part !== undefined) {
-    part.seqs.delete(oldest)
-    part.digest = null
+  if (oldestId === null) return false
+
+  const bucket = gossip.parts?.[bucketOf(gossip.records.get(oldestId)?.rank ?? '')]
+  if (bucket !== undefined) {
+    bucket.seqs.delete(oldestId)
+    bucket.digest = null
   }
-  gossip.records.delete(oldest)
+  gossip.records.delete(oldestId)
   return true
 }
 
@@ -349,14 +384,16 @@ export function tickGossip(step: Step): void {
   const { gossip } = state
   if (now >= gossip.renewAt) renewRecord(step)
   if (now < gossip.roundAt) return
+
   const isBootstrapping = state.genesisId === null
   const { restartSeenAt } = gossip
-  for (const [id, at] of restartSeenAt) if (now - at >= RESTART_ASKED_MS) restartSeenAt.delete(id)
-  const formed = restartSeenAt.size > 0 || gossip.parts !== null ? GOSSIP_FORMED_MS : GOSSIP_IDLE_MS
-  const period = isBootstrapping ? GOSSIP_BOOTSTRAP_MS : formed
-  gossip.roundAt = millis(now + period + jitter(state, period / 4))
-  const restarted = [...restartSeenAt.keys()].filter((id) => state.links.has(id))
-  const peers = new Set([...restarted, ...somePeers(state, isBootstrapping ? GOSSIP_FANOUT : 1)])
+  for (const [id, seenAt] of restartSeenAt) if (now - seenAt >= RESTART_ASKED_MS) restartSeenAt.delete(id)
+  const formedIntervalMs = restartSeenAt.size > 0 || gossip.parts !== null ? GOSSIP_FORMED_MS : GOSSIP_IDLE_MS
+  const intervalMs = isBootstrapping ? GOSSIP_BOOTSTRAP_MS : formedIntervalMs
+  gossip.roundAt = millis(now + intervalMs + jitter(state, intervalMs / 4))
+
+  const restartedPeers = [...restartSeenAt.keys()].filter((id) => state.links.has(id))
+  const peers = new Set([...restartedPeers, ...samplePeers(state, isBootstrapping ? GOSSIP_FANOUT : 1)])
   for (const peer of peers) sendDigest(step, peer, true)
 }
 
@@ -368,8 +405,9 @@ export function gossipDeadlines({ gossip, genesisId }: NodeState): Deadline[] {
   ]
 }
 
+/** Sends a digest of this node's state to some peers, so that they fetch what they are missing. */
 export function announce(step: Step, fanout: number = PUSH_MAX): void {
-  for (const peer of somePeers(step.state, fanout)) sendDigest(step, peer, false)
+  for (const peer of samplePeers(step.state, fanout)) sendDigest(step, peer, false)
 }
 
 function sendDigest(step: Step, peer: NodeId, pull: boolean): void {
@@ -387,12 +425,16 @@ function sendDigest(step: Step, peer: NodeId, pull: boolean): void {
   })
 }
 
-const somePeers = (state: NodeState, count: number): NodeId[] => {
+const samplePeers = (state: NodeState, count: number): NodeId[] => {
   const peers = [...state.links.keys()]
-  return peers.length <= count ? peers : someOf(state, peers, count)
+  return peers.length <= count ? peers : sampleItems(state, peers, count)
 }
 
-function someOf<T>(state: NodeState, items: readonly T[], count: number): T[] {
-  const first = jitter(state, items.length)
-  return [...items.slice(first, first + count), ...items.slice(0, Math.max(0, first + count - items.length))]
+/** Returns `count` consecutive items from a random offset, wrapping around at the end. */
+function sampleItems<T>(state: NodeState, items: readonly T[], count: number): T[] {
+  const offset = jitter(state, items.length)
+  return [
+    ...items.slice(offset, offset + count),
+    ...items.slice(0, Math.max(0, offset + count - items.length)),
+  ]
 }

@@ -7,35 +7,42 @@ import { LARGE_CLUSTER_FROM, RECORD_BUCKETS } from '../base/timing.ts'
 import type { NodeState } from '../state.ts'
 import type { RecordBucket, RecordStore } from './state.ts'
 
+/** Indexes a record in its bucket. The buckets are created once the store is large enough to need them. */
 export function addToBucket(store: RecordStore, rank: string, { record }: SignedRecord): void {
   if (store.parts === null) {
     if (store.records.size < LARGE_CLUSTER_FROM) return
     store.parts = Array.from({ length: RECORD_BUCKETS }, () => ({ seqs: new Map(), digest: null }))
-    for (const known of store.records.values()) {
-      store.parts[bucketOf(known.rank)]?.seqs.set(known.signed.record.id, known.signed.record.seq)
+    for (const knownRecord of store.records.values()) {
+      store.parts[bucketOf(knownRecord.rank)]?.seqs.set(
+        knownRecord.signed.record.id,
+        knownRecord.signed.record.seq,
+      )
     }
     return
   }
-  const part = store.parts[bucketOf(rank)]
-  if (part === undefined) return
-  part.seqs.set(record.id, record.seq)
-  part.digest = null
+
+  const bucket = store.parts[bucketOf(rank)]
+  if (bucket === undefined) return
+  bucket.seqs.set(record.id, record.seq)
+  bucket.digest = null
 }
 
 export const bucketOf = (rank: string): number => Number.parseInt(rank.slice(0, 2), 16) >> 2
 
-export const inventoryOf = (state: NodeState, parts: readonly number[] | null = null): [NodeId, number][] =>
-  seqsIn(state, parts).sort(([a], [b]) => compareText(a, b))
+/** Returns the node ID and sequence number of each stored record, sorted by ID. */
+export const inventoryOf = (state: NodeState, buckets: readonly number[] | null = null): [NodeId, number][] =>
+  seqsIn(state, buckets).sort(([a], [b]) => compareText(a, b))
 
-export function seqsIn({ gossip }: NodeState, parts: readonly number[] | null): [NodeId, number][] {
-  if (parts !== null && gossip.parts !== null) {
-    const own = gossip.parts
-    return parts.flatMap((i) => [...(own[i]?.seqs ?? [])])
+export function seqsIn({ gossip }: NodeState, buckets: readonly number[] | null): [NodeId, number][] {
+  if (buckets !== null && gossip.parts !== null) {
+    const localBuckets = gossip.parts
+    return buckets.flatMap((i) => [...(localBuckets[i]?.seqs ?? [])])
   }
-  const wanted = parts === null ? null : new Set(parts)
+
+  const requestedBuckets = buckets === null ? null : new Set(buckets)
   const seqs: [NodeId, number][] = []
   for (const [id, { signed, rank }] of gossip.records) {
-    if (wanted === null || wanted.has(bucketOf(rank))) seqs.push([id, signed.record.seq])
+    if (requestedBuckets === null || requestedBuckets.has(bucketOf(rank))) seqs.push([id, signed.record.seq])
   }
   return seqs
 }
@@ -45,16 +52,18 @@ export function recordsDigest(step: Step): string {
   gossip.digest ??= hashOf(
     step.crypto,
     'records',
-    gossip.parts === null ? inventoryOf(step.state) : gossip.parts.map((part) => bucketDigest(step, part)),
+    gossip.parts === null
+      ? inventoryOf(step.state)
+      : gossip.parts.map((bucket) => bucketDigest(step, bucket)),
   ).slice(0, 16)
   return gossip.digest
 }
 
-export function bucketDigest(step: Step, part: RecordBucket): string {
-  part.digest ??= hashOf(
+export function bucketDigest(step: Step, bucket: RecordBucket): string {
+  bucket.digest ??= hashOf(
     step.crypto,
     'records',
-    sortedBy(part.seqs, ([id]) => id),
+    sortedBy(bucket.seqs, ([id]) => id),
   ).slice(0, 8)
-  return part.digest
+  return bucket.digest
 }

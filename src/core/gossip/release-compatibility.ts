@@ -26,7 +26,7 @@ const DISCOVERY_MESSAGES: ReadonlySet<Message['kind']> = new Set([
 /** The oldest supported format level (0.2.0). When you raise it, test/architecture lists the obsolete code. */
 export const OLDEST = 15
 
-const isCompatible = (release: number): boolean => release >= OLDEST && release <= LEVEL + 1
+const isCompatible = (level: number): boolean => level >= OLDEST && level <= LEVEL + 1
 
 const clusterLevel = ({ durable }: NodeState): number => levelOf(durable.certified?.plan)
 
@@ -57,10 +57,12 @@ export function levelProblems(state: NodeState, now: Millis): HostProblem[] {
 }
 
 export function releaseProblems(state: NodeState, now: Millis): HostProblem[] {
-  const others = presentRecords(state, now).filter(({ rules }) => !isCompatible(rules))
+  const incompatibleRecords = presentRecords(state, now).filter(({ rules }) => !isCompatible(rules))
 
   const problemOf = (isOlder: boolean, where: string): HostProblem[] => {
-    const names = others.filter(({ rules }) => rules < LEVEL === isOlder).map(({ claim }) => claim.name)
+    const names = incompatibleRecords
+      .filter(({ rules }) => rules < LEVEL === isOlder)
+      .map(({ claim }) => claim.name)
     if (names.length === 0) return []
     return [
       {

@@ -20,10 +20,12 @@ export interface RecordBucket {
 export interface RecordStore {
   readonly records: Map<NodeId, KnownRecord>
   digest: string | null
+  /** The hash buckets, or null while there are too few records to need them. */
   parts: readonly RecordBucket[] | null
 }
 
 export interface CloneState {
+  /** When another machine last proved that it has this node's key. */
   provenAt: Millis | null
   /** Other nodes that appear to be running on two machines. */
   readonly others: Map<NodeId, OlderSession>

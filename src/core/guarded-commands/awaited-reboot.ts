@@ -9,7 +9,7 @@ import { ownLock } from '../locks/permits.ts'
 import { nameOf, type Plan } from '../plan/plan.ts'
 import type { NodeState } from '../state.ts'
 
-const NO_REBOOT = 'act.no-reboot'
+const NO_REBOOT_CODE = 'act.no-reboot'
 
 /** How long to wait before warning that a machine has not rebooted. A script may delay the reboot by seconds. */
 export const REBOOT_PATIENCE_MS = 20_000
@@ -18,10 +18,11 @@ export function awaitedReboot(state: NodeState, plan: Plan, now: Millis): HostPr
   const { ended } = state.errand
   if (ended === null || ended.attempt !== ownLock(state)?.attempt) return []
   if (state.errand.over === ended.attempt || now - ended.at < REBOOT_PATIENCE_MS) return []
+
   const name = nameOf(plan, state.id)
   return [
     {
-      code: NO_REBOOT,
+      code: NO_REBOOT_CODE,
       severity: 'warning',
       message: `the command has ended, but the expected reboot has not happened; other disruptive operations wait for ${name} to reboot`,
       hint: rebootHint(name, ended.attempt),
@@ -29,15 +30,16 @@ export function awaitedReboot(state: NodeState, plan: Plan, now: Millis): HostPr
   ]
 }
 
-export const rebootHint = (name: string, attempt: number): string =>
-  `reboot ${name}; if it needs no reboot, run \`muster lock break ${attempt}\``
+export const rebootHint = (name: string, lockId: number): string =>
+  `reboot ${name}; if it needs no reboot, run \`muster lock break ${lockId}\``
 
 export function awaitsReboot(state: NodeState, plan: Plan, id: NodeId, now: Millis): boolean {
   if (id === state.id) return awaitedReboot(state, plan, now).length > 0
-  const reported = state.sharedProblems.others.get(id)
+
+  const report = state.sharedProblems.others.get(id)
   return (
     plan.act?.node === id &&
-    reported?.problem.code === NO_REBOOT &&
-    now - reported.at < SHARED_PROBLEM_GONE_MS
+    report?.problem.code === NO_REBOOT_CODE &&
+    now - report.at < SHARED_PROBLEM_GONE_MS
   )
 }

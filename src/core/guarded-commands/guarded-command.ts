@@ -34,81 +34,90 @@ const LONG_AGO = millis(Number.MIN_SAFE_INTEGER)
 
 // --- requests from the local socket ------------------------------------------------------------------------
 
-export function beginGuardedCommand(step: Step, asked: Extract<Event, { kind: 'errand.begin' }>): void {
+/** Handles a `muster run` process's request to start its command. The answer follows once the servers approve. */
+export function beginGuardedCommand(
+  step: Step,
+  startRequest: Extract<Event, { kind: 'errand.begin' }>,
+): void {
   const { state } = step
-  const act = ownLock(state)
+  const lock = ownLock(state)
   const plan = planOf(state)
-  const { errand } = state
-  if (plan === null || act?.kind !== 'run' || act.attempt !== asked.attempt) {
-    answer(
+  const { errand: commandState } = state
+
+  if (plan === null || lock?.kind !== 'run' || lock.attempt !== startRequest.attempt) {
+    emitAnswer(
       step,
-      asked.request,
+      startRequest.request,
       no(
-        `the command cannot start: this node does not hold lock ${asked.attempt}, which would permit it to go offline`,
+        `the command cannot start: this node does not hold lock ${startRequest.attempt}, which would permit it to go offline`,
         'run the command again to request a new lock',
       ),
     )
     return
   }
-  const decided = guardedCommandDecision(state, plan, act.attempt)
+
+  const decision = guardedCommandDecision(state, plan, lock.attempt)
   // If this `muster run` process was already allowed to start its command, allow it again. It repeats the request if
   // the daemon crashed before replying.
-  if (decided?.began === true && decided.process === asked.process) {
-    answer(
+  if (decision?.began === true && decision.process === startRequest.process) {
+    emitAnswer(
       step,
-      asked.request,
-      yes(`this node has permission to go offline (lock ${act.attempt}): the command may start`),
+      startRequest.request,
+      yes(`this node has permission to go offline (lock ${lock.attempt}): the command may start`),
     )
     return
   }
-  if (decided !== null || errand.asking !== null) {
-    answer(
+
+  if (decision !== null || commandState.asking !== null) {
+    emitAnswer(
       step,
-      asked.request,
+      startRequest.request,
       no(
-        `the permission to go offline (lock ${act.attempt}) belongs to another command on this node`,
+        `the permission to go offline (lock ${lock.attempt}) belongs to another command on this node`,
         'run the command again to request a new lock',
       ),
     )
     return
   }
-  errand.wanted = { attempt: act.attempt, at: step.now }
-  if (errand.waitsSince?.attempt !== act.attempt) errand.waitsSince = errand.wanted
-  errand.asking = { ...asked, until: after(step, GUARDED_COMMAND_ASK_MS) }
+
+  commandState.wanted = { attempt: lock.attempt, at: step.now }
+  if (commandState.waitsSince?.attempt !== lock.attempt) commandState.waitsSince = commandState.wanted
+  commandState.asking = { ...startRequest, until: after(step, GUARDED_COMMAND_ASK_MS) }
 }
 
 /** Cancels a waiting command. The disruption lock is then released, unless the command has already started. */
 export function cancelGuardedCommand(
   step: Step,
-  { attempt }: Extract<Event, { kind: 'errand.cancel' }>,
+  { attempt: lockId }: Extract<Event, { kind: 'errand.cancel' }>,
 ): void {
-  const { errand } = step.state
-  if (errand.asking?.attempt === attempt) {
+  const { errand: commandState } = step.state
+  if (commandState.asking?.attempt === lockId) {
     answerPending(step, no('the command was cancelled', 'run the command again'))
   }
-  errand.wanted = { attempt, at: LONG_AGO }
+  commandState.wanted = { attempt: lockId, at: LONG_AGO }
 }
 
 /** Records a command's exit. A successful command that is expected to reboot is complete only after the reboot. */
-export function noteGuardedCommandExit(step: Step, ended: Extract<Event, { kind: 'errand.over' }>): void {
+export function noteGuardedCommandExit(step: Step, exitEvent: Extract<Event, { kind: 'errand.over' }>): void {
   const { state, now } = step
-  const { errand } = state.durable
-  if (errand === null || errand.process !== ended.process) return
-  const isFailed = ended.code !== null && ended.code !== 0
-  if (!errand.reboots || isFailed) {
-    endWithoutReboot(step, errand)
-  } else if (state.errand.ended?.attempt !== errand.attempt) {
-    state.errand.ended = { attempt: errand.attempt, at: now }
+  const { errand: decision } = state.durable
+  if (decision === null || decision.process !== exitEvent.process) return
+
+  const isFailed = exitEvent.code !== null && exitEvent.code !== 0
+  if (!decision.reboots || isFailed) {
+    endWithoutReboot(step, decision)
+  } else if (state.errand.ended?.attempt !== decision.attempt) {
+    state.errand.ended = { attempt: decision.attempt, at: now }
   }
 }
 
 /** Ends a command, and persists that no reboot is expected, because a restarted daemon may not learn the exit code. */
-function endWithoutReboot(step: Step, command: GuardedCommandDecision): void {
-  step.state.errand.over = command.attempt
-  if (command.reboots) persist(step, { errand: { ...command, reboots: false } })
+function endWithoutReboot(step: Step, decision: GuardedCommandDecision): void {
+  step.state.errand.over = decision.attempt
+  if (decision.reboots) persist(step, { errand: { ...decision, reboots: false } })
 }
 
-function answer(step: Step, request: string, reply: CommandAnswer): void {
+function emitAnswer(step: Step, request: string, reply: CommandAnswer): void {
   step.effects.push({ kind: 'answer', request, ...reply })
 }
 
@@ -116,12 +125,13 @@ function answer(step: Step, request: string, reply: CommandAnswer): void {
 
 export function tickGuardedCommand(step: Step): void {
   const { state, now } = step
-  noteReboot(step)
-  const { errand } = state
+  clearRecordedReboot(step)
+  const { errand: commandState } = state
   const plan = planOf(state)
-  const act = ownLock(state)
-  const holds = act?.kind === 'run' && plan !== null && state.blocked === null && !isRecalling(state)
-  if (errand.asking !== null && !holds) {
+  const lock = ownLock(state)
+
+  const holdsLock = lock?.kind === 'run' && plan !== null && state.blocked === null && !isRecalling(state)
+  if (commandState.asking !== null && !holdsLock) {
     answerPending(
       step,
       no(
@@ -130,35 +140,42 @@ export function tickGuardedCommand(step: Step): void {
       ),
     )
   }
-  if (!holds) {
-    errand.wanted = null
-    errand.waitsSince = null
-    errand.ordered = null
-    errand.wellSince = null
+
+  if (!holdsLock) {
+    commandState.wanted = null
+    commandState.waitsSince = null
+    commandState.ordered = null
+    commandState.wellSince = null
     return
   }
-  const { attempt } = act
-  if (errand.wanted?.attempt !== attempt) errand.wellSince = null
+
+  const { attempt: lockId } = lock
+  if (commandState.wanted?.attempt !== lockId) commandState.wellSince = null
+
   // The disruption lock is normally released if the `muster run` client stops polling. With `muster run --all` the
   // daemon runs the command itself and no client polls, so keep marking the lock as in use.
-  const isOrdered = commandRolloutStep(plan) !== null
-  if (errand.wanted?.attempt !== attempt || isOrdered) errand.wanted = { attempt, at: now }
-  if (isOrdered) errand.ordered = attempt
+  const isRolloutStep = commandRolloutStep(plan) !== null
+  if (commandState.wanted?.attempt !== lockId || isRolloutStep)
+    commandState.wanted = { attempt: lockId, at: now }
+  if (isRolloutStep) commandState.ordered = lockId
   // After `muster rollout abort`, a command that still waits for permits must not start.
-  else if (errand.ordered === attempt) cancelGuardedCommand(step, { kind: 'errand.cancel', attempt })
-  const begun = guardedCommandDecision(state, plan, attempt) ?? decide(step, plan, attempt)
-  if (begun === null) return
-  if (!begun.began) {
-    signResult(step, plan, begun)
+  else if (commandState.ordered === lockId)
+    cancelGuardedCommand(step, { kind: 'errand.cancel', attempt: lockId })
+
+  const decision = guardedCommandDecision(state, plan, lockId) ?? decideStart(step, plan, lockId)
+  if (decision === null) return
+
+  if (!decision.began) {
+    signResult(step, plan, decision)
   } else if (
-    !isOver(state, begun) ||
+    !isOver(state, decision) ||
     !isHealthyAgain(state, plan) ||
-    (isOrdered && verdictOn(state, attempt) === null)
+    (isRolloutStep && verdictFor(state, lockId) === null)
   ) {
-    errand.wellSince = null
+    commandState.wellSince = null
   } else {
-    errand.wellSince ??= now
-    if (now - errand.wellSince >= OS_STEADY_MS && !awaitsChecks(state)) signResult(step, plan, begun)
+    commandState.wellSince ??= now
+    if (now - commandState.wellSince >= OS_STEADY_MS && !awaitsChecks(state)) signResult(step, plan, decision)
   }
 }
 
@@ -180,43 +197,52 @@ const awaitsChecks = (state: NodeState): boolean =>
  * Decides whether a `muster run` command starts, or its disruption lock is released unused. The decision is saved to
  * disk and never changed (rule 2 of docs/protocol.md).
  */
-function decide(step: Step, { era }: Plan, attempt: number): GuardedCommandDecision | null {
+function decideStart(step: Step, { era: generationId }: Plan, lockId: number): GuardedCommandDecision | null {
   const { state, now } = step
-  const { asking, wanted, waitsSince } = state.errand
-  if (asking !== null && state.acts.permitted === attempt) {
-    const { process, reboots } = asking
-    const begun: GuardedCommandDecision = { era, attempt, began: true, process, reboots, boot: state.boot }
-    persist(step, { errand: begun })
-    log(step, 'info', 'errand.begun', { attempt })
+  const { asking: pendingStart, wanted: lastUse, waitsSince } = state.errand
+
+  if (pendingStart !== null && state.acts.permitted === lockId) {
+    const { process, reboots } = pendingStart
+    const decision: GuardedCommandDecision = {
+      era: generationId,
+      attempt: lockId,
+      began: true,
+      process,
+      reboots,
+      boot: state.boot,
+    }
+    persist(step, { errand: decision })
+    log(step, 'info', 'errand.begun', { attempt: lockId })
     step.effects.push({ kind: 'errand', process })
-    answerPending(
-      step,
-      yes(`this node has permission to go offline (lock ${attempt}): the command may start`),
-    )
-    return begun
+    answerPending(step, yes(`this node has permission to go offline (lock ${lockId}): the command may start`))
+    return decision
   }
-  if (asking !== null && now < asking.until) return null
+
+  if (pendingStart !== null && now < pendingStart.until) return null
   // If the servers do not approve the `muster run` command in time, release the disruption lock for other operations.
-  const isKeptWaiting = asking !== null && waitsSince !== null && now - waitsSince.at >= DECLINE_MS
-  if (asking !== null) {
+  const isKeptWaiting = pendingStart !== null && waitsSince !== null && now - waitsSince.at >= DECLINE_MS
+  if (pendingStart !== null) {
     answerPending(
       step,
       no(noPermitReason(state), 'wait, then try again; `muster run` retries automatically', true),
     )
   }
-  const isAbandoned = asking === null && wanted !== null && now - wanted.at >= GUARDED_COMMAND_ABANDONED_MS
-  const isImpossible = asking === null && verdictOn(state, attempt) !== null
+
+  const isAbandoned =
+    pendingStart === null && lastUse !== null && now - lastUse.at >= GUARDED_COMMAND_ABANDONED_MS
+  const isImpossible = pendingStart === null && verdictFor(state, lockId) !== null
   if (!isKeptWaiting && !isAbandoned && !isImpossible) return null
-  const unused: GuardedCommandDecision = {
-    era,
-    attempt,
+
+  const unusedDecision: GuardedCommandDecision = {
+    era: generationId,
+    attempt: lockId,
     began: false,
     process: '',
     reboots: false,
     boot: null,
   }
-  persist(step, { errand: unused })
-  return unused
+  persist(step, { errand: unusedDecision })
+  return unusedDecision
 }
 
 function noPermitReason(state: NodeState): string {
@@ -225,40 +251,53 @@ function noPermitReason(state: NodeState): string {
   if (state.os.facts?.armed != null) {
     return 'this machine must first cancel the pending boot into another OS image'
   }
-  const missing = plan?.voters.filter((id) => !state.acts.asking?.signers.has(id) && id !== state.id) ?? []
-  const names = plan === null ? [] : missing.map((id) => nameOf(plan, id))
+
+  const missingVoters =
+    plan?.voters.filter((id) => !state.acts.asking?.signers.has(id) && id !== state.id) ?? []
+  const names = plan === null ? [] : missingVoters.map((id) => nameOf(plan, id))
   return `a majority of the servers must approve the command; still waiting for ${names.join(', ')}`
 }
 
 function answerPending(step: Step, reply: CommandAnswer): void {
-  const { errand } = step.state
-  if (errand.asking === null) return
-  errand.wanted = { attempt: errand.asking.attempt, at: step.now }
-  answer(step, errand.asking.request, reply)
-  errand.asking = null
+  const { errand: commandState } = step.state
+  if (commandState.asking === null) return
+  commandState.wanted = { attempt: commandState.asking.attempt, at: step.now }
+  emitAnswer(step, commandState.asking.request, reply)
+  commandState.asking = null
 }
 
-function signResult(step: Step, plan: Plan, { attempt, began }: GuardedCommandDecision): void {
+/** Signs the result that lets the leader release the disruption lock. */
+function signResult(step: Step, plan: Plan, { attempt: lockId, began }: GuardedCommandDecision): void {
   const { state, crypto } = step
   if (state.acts.result !== null) return
-  const fault =
-    commandRolloutStep(plan) === null ? null : (verdictOn(state, attempt)?.fault ?? servingFailure(state))
-  const ran = { node: state.id, attempt, began, ...(fault !== null && { fault }) }
-  state.acts.result = { kind: 'ran', ran: signGuardedCommandResult(crypto, plan.era, ran) }
-  log(step, 'info', 'errand.over', { attempt, began })
+
+  const error =
+    commandRolloutStep(plan) === null ? null : (verdictFor(state, lockId)?.fault ?? servingFailure(state))
+  const result = { node: state.id, attempt: lockId, began, ...(error !== null && { fault: error }) }
+  state.acts.result = { kind: 'ran', ran: signGuardedCommandResult(crypto, plan.era, result) }
+  log(step, 'info', 'errand.over', { attempt: lockId, began })
 }
 
 // --- this machine's rollout step in `muster run --all` -----------------------------------------------------
 
 export function guardedCommandOrder(state: NodeState): GuardedCommandOrder | null {
   const plan = planOf(state)
-  const act = ownLock(state)
-  if (plan?.errand === undefined || act === null || commandRolloutStep(plan) !== act) return null
-  const begun = guardedCommandDecision(state, plan, act.attempt)
-  if (begun?.began === false) return null
-  const { words, reboots, drains } = plan.errand
-  const hasBooted = begun !== null && begun.boot !== state.boot
-  return { attempt: act.attempt, words, reboots, drains, process: begun?.process ?? null, hasBooted }
+  const lock = ownLock(state)
+  if (plan?.errand === undefined || lock === null || commandRolloutStep(plan) !== lock) return null
+
+  const decision = guardedCommandDecision(state, plan, lock.attempt)
+  if (decision?.began === false) return null
+
+  const { words: args, reboots, drains } = plan.errand
+  const hasBooted = decision !== null && decision.boot !== state.boot
+  return {
+    attempt: lock.attempt,
+    words: args,
+    reboots,
+    drains,
+    process: decision?.process ?? null,
+    hasBooted,
+  }
 }
 
 /**
@@ -266,25 +305,26 @@ export function guardedCommandOrder(state: NodeState): GuardedCommandOrder | nul
  */
 export function noteGuardedCommandVerdict(
   step: Step,
-  { attempt, fault }: Extract<Event, { kind: 'errand.verdict' }>,
+  { attempt: lockId, fault: error }: Extract<Event, { kind: 'errand.verdict' }>,
 ): void {
-  const { errand, durable } = step.state
-  errand.verdict = {
-    attempt,
-    fault: fault === null ? null : fault.slice(0, GUARDED_COMMAND_ERROR_MAX) || 'it failed',
+  const { errand: commandState, durable } = step.state
+  commandState.verdict = {
+    attempt: lockId,
+    fault: error === null ? null : error.slice(0, GUARDED_COMMAND_ERROR_MAX) || 'it failed',
   }
-  if (fault !== null && durable.errand?.attempt === attempt) endWithoutReboot(step, durable.errand)
+  if (error !== null && durable.errand?.attempt === lockId) endWithoutReboot(step, durable.errand)
 }
 
-const verdictOn = ({ errand: { verdict } }: NodeState, attempt: number): GuardedCommandState['verdict'] =>
-  verdict?.attempt === attempt ? verdict : null
+const verdictFor = ({ errand: { verdict } }: NodeState, lockId: number): GuardedCommandState['verdict'] =>
+  verdict?.attempt === lockId ? verdict : null
 
 /** Clears the local "rebooted without the disruption lock" flag once the cluster history records the reboot. */
-function noteReboot(step: Step): void {
+function clearRecordedReboot(step: Step): void {
   const { state } = step
   const { boot } = state.durable
   const plan = planOf(state)
   if (boot?.unguarded == null || plan === null) return
+
   const isRecorded = isRebootRecorded(plan, state.id, boot.unguarded)
   if (isRecorded || !isServer(plan, state.id)) persist(step, { boot: { ...boot, unguarded: null } })
 }
@@ -292,33 +332,36 @@ function noteReboot(step: Step): void {
 /** Persists the boot ID, and whether the machine rebooted without holding the disruption lock. */
 export function rememberBoot(step: Step): void {
   const { state } = step
-  const { boot, certified } = state.durable
+  const { boot, certified: committed } = state.durable
   if (state.boot === null || boot?.id === state.boot) return
-  const act = certified?.plan.act ?? null
-  const isGuarded = act?.node === state.id && restartsHolder(act.kind)
-  const isUnguarded = boot !== null && certified !== null && !isGuarded && state.shutdown === null
+
+  const lock = committed?.plan.act ?? null
+  const isGuarded = lock?.node === state.id && restartsHolder(lock.kind)
+  const isUnguarded = boot !== null && committed !== null && !isGuarded && state.shutdown === null
   persist(step, {
-    boot: { id: state.boot, unguarded: isUnguarded ? certified.index : (boot?.unguarded ?? null) },
+    boot: { id: state.boot, unguarded: isUnguarded ? committed.index : (boot?.unguarded ?? null) },
   })
 }
 
 /** Tells the host layer to resume watching a running command's process after the daemon restarts. */
 export function resumeGuardedCommand({ state, effects }: Step): void {
-  const { errand } = state.durable
-  if (errand?.began === true && !isOver(state, errand)) {
-    effects.push({ kind: 'errand', process: errand.process })
+  const { errand: decision } = state.durable
+  if (decision?.began === true && !isOver(state, decision)) {
+    effects.push({ kind: 'errand', process: decision.process })
   }
 }
 
 export function guardedCommandDeadlines(state: NodeState): Deadline[] {
-  const { asking, wanted, wellSince } = state.errand
+  const { asking: pendingStart, wanted: lastUse, wellSince: healthySince } = state.errand
   const plan = planOf(state)
-  const act = ownLock(state)
-  if (act?.kind !== 'run' || plan === null || state.blocked !== null || isRecalling(state)) return []
+  const lock = ownLock(state)
+  if (lock?.kind !== 'run' || plan === null || state.blocked !== null || isRecalling(state)) return []
   if (state.acts.result !== null) return []
-  if (asking !== null) return [{ at: asking.until, why: 'permits for a command' }]
+
+  if (pendingStart !== null) return [{ at: pendingStart.until, why: 'permits for a command' }]
   if (awaitsChecks(state)) return []
-  if (wellSince !== null) return [{ at: millis(wellSince + OS_STEADY_MS), why: 'healthy after a command' }]
-  if (wanted === null || guardedCommandDecision(state, plan, act.attempt) !== null) return []
-  return [{ at: millis(wanted.at + GUARDED_COMMAND_ABANDONED_MS), why: 'an act that nobody wants' }]
+  if (healthySince !== null)
+    return [{ at: millis(healthySince + OS_STEADY_MS), why: 'healthy after a command' }]
+  if (lastUse === null || guardedCommandDecision(state, plan, lock.attempt) !== null) return []
+  return [{ at: millis(lastUse.at + GUARDED_COMMAND_ABANDONED_MS), why: 'an act that nobody wants' }]
 }

@@ -22,26 +22,29 @@ export const startGuardedCommand = (): GuardedCommandState => ({
 export type GuardedCommandDecision = NonNullable<Durable['errand']>
 
 export function guardedCommandDecision(
-  { durable: { errand } }: NodeState,
-  { era }: Plan,
-  attempt: number,
+  { durable: { errand: decision } }: NodeState,
+  { era: generationId }: Plan,
+  lockId: number,
 ): GuardedCommandDecision | null {
-  return errand !== null && errand.era === era && errand.attempt === attempt ? errand : null
+  return decision !== null && decision.era === generationId && decision.attempt === lockId ? decision : null
 }
 
 /**
  * Whether to ask the servers for permission to start a `muster run` command. False while a new OS image is selected for
  * the next boot, because a command that reboots would then upgrade the OS by accident.
  */
-export const wantsGuardedCommandPermit = ({ errand, os }: NodeState, { attempt }: OwnLock): boolean =>
-  errand.asking?.attempt === attempt && (os.facts?.armed ?? null) === null
+export const wantsGuardedCommandPermit = (
+  { errand: commandState, os }: NodeState,
+  { attempt: lockId }: OwnLock,
+): boolean => commandState.asking?.attempt === lockId && (os.facts?.armed ?? null) === null
 
-export const commandRolloutStep = ({ act, errand }: Plan): OwnLock | null =>
-  act?.kind === 'run' && errand?.attempt === act.attempt ? act : null
+/** Returns the disruption lock if it was taken for a rollout step of `muster run --all`, or else null. */
+export const commandRolloutStep = ({ act: lock, errand: commandRollout }: Plan): OwnLock | null =>
+  lock?.kind === 'run' && commandRollout?.attempt === lock.attempt ? lock : null
 
-export function isOver({ boot, errand }: NodeState, begun: GuardedCommandDecision): boolean {
-  const isAnotherBoot = boot !== null && begun.boot !== null && boot !== begun.boot
-  return isAnotherBoot || errand.over === begun.attempt
+export function isOver({ boot, errand: commandState }: NodeState, decision: GuardedCommandDecision): boolean {
+  const isAnotherBoot = boot !== null && decision.boot !== null && boot !== decision.boot
+  return isAnotherBoot || commandState.over === decision.attempt
 }
 
 /** Identifies the daemon's own requests for the disruption lock (core/own-restart.ts). */
@@ -51,26 +54,27 @@ export const OWN_RESTART = {
   why: 'restart k3s to register its deleted Node',
 } as const
 
-export const isRestartLock = ({ act, history }: Plan): boolean =>
-  act?.kind === 'run' && history.findLast(({ cause }) => cause === 'run')?.by?.who === OWN_RESTART.who
+export const isRestartLock = ({ act: lock, history }: Plan): boolean =>
+  lock?.kind === 'run' && history.findLast(({ cause }) => cause === 'run')?.by?.who === OWN_RESTART.who
 
 /**
  * Whether a server that awaits a restart may go down now. Any permitted use of the lock counts, because the server
  * releases no lock while its Node is missing.
  */
 export function isRestartPermitted(state: NodeState, plan: Plan): boolean {
-  const act = ownLock(state)
-  if (state.distribution.awaitsRestart !== true || act === null || state.acts.result !== null) return false
-  switch (act.kind) {
+  const lock = ownLock(state)
+  if (state.distribution.awaitsRestart !== true || lock === null || state.acts.result !== null) return false
+
+  switch (lock.kind) {
     case 'run':
-      return guardedCommandDecision(state, plan, act.attempt)?.began === true
+      return guardedCommandDecision(state, plan, lock.attempt)?.began === true
     case 'initialise':
     case 'join':
     case 'upgrade':
     case 'reboot':
     case 'reset':
-      return isPermitted(state) || state.os.facts?.trial === act.attempt
+      return isPermitted(state) || state.os.facts?.trial === lock.attempt
     default:
-      return assertNever(act)
+      return assertNever(lock)
   }
 }

@@ -34,62 +34,74 @@ export function commandLockError(
   node: NodeId,
 ): GuardedCommandError | null {
   const { state, now } = step
-  forgetStale(state, now)
-  const waits = errorNow(step, plan, node, acceptDowntime) ?? queueError(state, plan, node)
-  const leads = waits === null ? leaderError(plan, node, state.id) : null
-  const error = waits ?? leads
+  dropStaleRequests(state, now)
+
+  const waitReason = startError(step, plan, node, acceptDowntime) ?? queueError(state, plan, node)
+  const leaderReason = waitReason === null ? leaderError(plan, node, state.id) : null
+  const error = waitReason ?? leaderReason
+
   if (error === null) state.lockQueue.delete(node)
   else if (error.later) state.lockQueue.set(node, { at: now, acceptDowntime })
-  if (leads !== null) handOver(step, plan)
+  if (leaderReason !== null) handOver(step, plan)
   return error
 }
 
-function forgetStale({ lockQueue }: NodeState, now: Millis): void {
-  for (const [id, { at }] of lockQueue) if (now - at >= GUARDED_COMMAND_FRESH_MS) lockQueue.delete(id)
+function dropStaleRequests({ lockQueue }: NodeState, now: Millis): void {
+  for (const [id, { at: polledAt }] of lockQueue)
+    if (now - polledAt >= GUARDED_COMMAND_FRESH_MS) lockQueue.delete(id)
 }
 
 /**
  * Returns why a node's `muster run` command cannot start now, or null. The caller must also check that the command is
  * first in the queue, and that the node is not the leader.
  */
-function errorNow(step: Step, plan: Plan, node: NodeId, acceptDowntime: boolean): GuardedCommandError | null {
+function startError(
+  step: Step,
+  plan: Plan,
+  node: NodeId,
+  acceptDowntime: boolean,
+): GuardedCommandError | null {
   const { state, now } = step
-  const { act, datastore, settings } = plan
-  if (act !== null) {
+  const { act: lock, datastore, settings } = plan
+
+  if (lock !== null) {
     return {
-      ...waitError(holderText(state, plan, act, now)),
-      hint: `wait until the lock is released; if the lock holder is stuck, run \`muster lock break ${act.attempt}\``,
+      ...waitError(holderText(state, plan, lock, now)),
+      hint: `wait until the lock is released; if the lock holder is stuck, run \`muster lock break ${lock.attempt}\``,
     }
   }
+
   const error = guardedCommandError(plan, { node, origin: node, acceptDowntime })
   if (error !== null) return error
   if (serversChange(step, plan) !== null) return waitError('a lost server is being replaced')
   // The node may not become healthy before the restore, and would then keep the lock that the restore needs.
   if (isRestoreDue(plan)) return waitError('a rollback is about to restore the datastore from a snapshot')
+
   if (!isServer(plan, node)) return null
   if (settings.distribution !== 'none' && !datastore.members.includes(node)) {
     return waitError(`${nameOf(plan, node)} is not a member of the datastore yet`)
   }
+
   if (hasUncountedVoter(step, plan)) return waitError('another server is joining the datastore')
-  const lack = acceptDowntime ? null : whyNotSpared(step, plan, node)
-  return lack === null
+  const shortfall = acceptDowntime ? null : whyNotSpared(step, plan, node)
+  return shortfall === null
     ? null
     : waitError(
-        `without ${nameOf(plan, node)} there is no healthy majority; unreachable or not healthy: ${lack.unwell.join(', ')}`,
+        `without ${nameOf(plan, node)} there is no healthy majority; unreachable or not healthy: ${shortfall.unwell.join(', ')}`,
       )
 }
 
 /** Describes who holds the disruption lock. Keep "act N " in the text, because released clients parse it. */
-function holderText(state: NodeState, plan: Plan, act: DisruptionLock, now: Millis): string {
-  const suffix = isAlive(state, act.node, now) ? '' : ', and is unreachable'
-  return `${nameOf(plan, act.node)} holds the disruption lock: act ${act.attempt} (${lockWord(act.kind)})${suffix}`
+function holderText(state: NodeState, plan: Plan, lock: DisruptionLock, now: Millis): string {
+  const suffix = isAlive(state, lock.node, now) ? '' : ', and is unreachable'
+  return `${nameOf(plan, lock.node)} holds the disruption lock: act ${lock.attempt} (${lockWord(lock.kind)})${suffix}`
 }
 
 function queueError({ lockQueue }: NodeState, plan: Plan, node: NodeId): GuardedCommandError | null {
-  const [first] = lockQueue.keys()
-  return first === undefined || first === node
+  const [firstNode] = lockQueue.keys()
+  return firstNode === undefined || firstNode === node
     ? null
-    : waitError(`${nameOf(plan, first)} is ahead in the queue for the disruption lock`)
+    : waitError(`${nameOf(plan, firstNode)} is ahead in the queue for the disruption lock`)
 }
 
 /**
@@ -99,13 +111,19 @@ function queueError({ lockQueue }: NodeState, plan: Plan, node: NodeId): Guarded
 export function guardedCommandDue(step: Step, plan: Plan): string | null {
   const { state, now } = step
   if (state.lockQueue.size === 0) return null
-  forgetStale(state, now)
-  const [first] = state.lockQueue
-  if (first === undefined) return null
-  const [node, { acceptDowntime }] = first
+
+  dropStaleRequests(state, now)
+  const [firstEntry] = state.lockQueue
+  if (firstEntry === undefined) return null
+
+  const [node, { acceptDowntime }] = firstEntry
   const { os, rollout } = plan
-  const without = { ...plan, os: os && { ...os, under: [] }, rollout: rollout && { ...rollout, under: [] } }
-  const isFree = errorNow(step, without, node, acceptDowntime) === null
+  const planWithoutAgentSteps = {
+    ...plan,
+    os: os && { ...os, under: [] },
+    rollout: rollout && { ...rollout, under: [] },
+  }
+  const isFree = startError(step, planWithoutAgentSteps, node, acceptDowntime) === null
   return isFree ? `${nameOf(plan, node)} to run its command` : null
 }
 
@@ -113,6 +131,7 @@ export function handOver(step: Step, plan: Plan): void {
   const { state, now } = step
   const successor = successorOf(state, plan, now, () => true)
   if (successor === null) return
+
   log(step, 'info', 'errand.hands-over', { successor })
   transferLeadership(step, successor)
 }
@@ -124,11 +143,13 @@ export function watchReboots(step: Step, plan: Plan): void {
   const { state } = step
   for (const { id, role } of plan.members) {
     if (role !== 'server') continue
-    const own = state.durable.boot?.unguarded ?? null
-    const since = id === state.id ? own : (factsOf(state, id)?.unguarded ?? null)
-    if (since === null || isRebootRecorded(plan, id, since)) continue
+
+    const localRebootIndex = state.durable.boot?.unguarded ?? null
+    const rebootIndex = id === state.id ? localRebootIndex : (factsOf(state, id)?.unguarded ?? null)
+    if (rebootIndex === null || isRebootRecorded(plan, id, rebootIndex)) continue
     if (isProposed(state, ({ kind }) => kind === 'unguarded')) return
+
     log(step, 'warn', 'server.rebooted-unguarded', { node: id })
-    propose(step, { kind: 'unguarded', node: id, since })
+    propose(step, { kind: 'unguarded', node: id, since: rebootIndex })
   }
 }

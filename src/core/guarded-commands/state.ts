@@ -1,6 +1,7 @@
 /** The part of a node's state that belongs to guarded commands. */
 import type { Millis, NodeId } from '../base/ids.ts'
 
+/** The progress of `muster run` on this node. Each `attempt` is the ID of a disruption lock. */
 export interface GuardedCommandState {
   /**
    * The pending request of `muster run` to start its command. The command's process waits until the servers approve.
@@ -8,15 +9,19 @@ export interface GuardedCommandState {
   asking: (CommandStartRequest & { readonly until: Millis }) | null
   /** When a command last asked to use this node's disruption lock. A lock that stays unused is released. */
   wanted: { readonly attempt: number; readonly at: Millis } | null
+  /** When a command first asked to start under this lock. */
   waitsSince: { readonly attempt: number; readonly at: Millis } | null
   /** The last disruption lock that this node held as a rollout step of `muster run --all`. */
   ordered: number | null
+  /** The last disruption lock whose command has ended without a reboot. */
   over: number | null
   /** When the `muster run` command exited, if it should reboot the machine and the reboot has not happened yet. */
   ended: { readonly attempt: number; readonly at: Millis } | null
+  /** Since when the machine has been continuously healthy after its command. */
   wellSince: Millis | null
   /** This daemon's requests for the disruption lock, if it must restart k3s (core/own-restart.ts). */
   restart: { readonly leader: NodeId; tries: number; askAt: Millis } | null
+  /** The result of a `muster run --all` command. `fault` is the error, or null on success. */
   verdict: { readonly attempt: number; readonly fault: string | null } | null
 }
 

@@ -13,8 +13,8 @@
  * frozen. If the image isolates only muster, the datastore must have a healthy majority without this server.
  *
  * Even if the network recovers during the reboot, no needed server goes down too. This server holds the disruption lock
- * in its own plan, and grants no permits after the reboot order (permits.ts). If another server still gets its permits,
- * a majority is healthy without this server. Two isolated servers may therefore roll back at once.
+ * in its own plan, and grants no permits once it has requested the reboot (permits.ts). If another server still gets
+ * its permits, a majority is healthy without this server. Two isolated servers may therefore roll back at once.
  */
 
 import { type Millis, millis } from '../base/ids.ts'
@@ -30,17 +30,20 @@ export function tickIsolated({ state, now }: Step): void {
   const { os, replication } = state
   const plan = planOf(state)
   if (os.selfRollbackAt !== null && now - os.selfRollbackAt >= OS_ROLLOUT_STEP_MS) os.selfRollbackAt = null
+
   const isOnTrial = plan !== null && os.facts?.trial != null
   // During the trial boot of a new OS image, track how long this node has been without a leader. A long time suggests
   // that the image has broken the network.
-  os.leaderless = isOnTrial ? lasting(os.leaderless, replication.leader === null, now, ISOLATED_GAP_MS) : null
+  os.leaderless = isOnTrial
+    ? trackCondition(os.leaderless, replication.leader === null, now, ISOLATED_GAP_MS)
+    : null
   if (isOnTrial) watchDatastoreLeader(state, plan, now)
   else os.datastoreLeaderless = null
 }
 
 export function watchDatastoreLeader(state: NodeState, plan: Plan, now: Millis): void {
   const { os } = state
-  os.datastoreLeaderless = lasting(
+  os.datastoreLeaderless = trackCondition(
     os.datastoreLeaderless,
     isMemberLeaderless(state, plan),
     now,
@@ -50,34 +53,34 @@ export function watchDatastoreLeader(state: NodeState, plan: Plan, now: Millis):
 
 /**
  * Tracks how long a condition has been continuously true. `isTrue` is null if the condition could not be checked. The
- * time starts again from zero if two observations are more than `breakMs` apart.
+ * time starts again from zero if two observations are more than `maxGapMs` apart.
  */
-function lasting(
-  before: LastingCondition | null,
+function trackCondition(
+  previous: LastingCondition | null,
   isTrue: boolean | null,
   now: Millis,
-  breakMs: number,
+  maxGapMs: number,
 ): LastingCondition | null {
-  const known = before !== null && now - before.seenAt <= breakMs ? before : null
-  if (isTrue === null) return known
-  return isTrue ? { since: known?.since ?? now, seenAt: now } : null
+  const current = previous !== null && now - previous.seenAt <= maxGapMs ? previous : null
+  if (isTrue === null) return current
+  return isTrue ? { since: current?.since ?? now, seenAt: now } : null
 }
 
 function isMemberLeaderless(state: NodeState, plan: Plan): boolean | null {
   const { healthy, voter, leaderless } = state.distribution
   if (healthy) return false
-  if (leaderless === true || isWithoutPaths(state, plan)) return true
+  if (leaderless === true || hasNoMeshPaths(state, plan)) return true
   return voter ? false : null
 }
 
 /** Whether the VPN reports every other member as unreachable. A member missing from the report may be reachable. */
-function isWithoutPaths({ id, mesh }: NodeState, plan: Plan): boolean {
-  const lost = new Set(mesh.peers.filter(({ path }) => path === 'none').map((peer) => peer.id))
-  return plan.members.every((member) => member.id === id || lost.has(member.id))
+function hasNoMeshPaths({ id, mesh }: NodeState, plan: Plan): boolean {
+  const unreachableIds = new Set(mesh.peers.filter(({ path }) => path === 'none').map((peer) => peer.id))
+  return plan.members.every((member) => member.id === id || unreachableIds.has(member.id))
 }
 
-const hasLasted = (known: LastingCondition | null): boolean =>
-  known !== null && known.seenAt - known.since >= ISOLATED_MS
+const hasLasted = (condition: LastingCondition | null): boolean =>
+  condition !== null && condition.seenAt - condition.since >= ISOLATED_MS
 
 export const isIsolated = (state: NodeState, plan: Plan): boolean =>
   hasLasted(state.os.leaderless) && isDatastoreUnaffected(state, plan)
@@ -85,6 +88,7 @@ export const isIsolated = (state: NodeState, plan: Plan): boolean =>
 export function isDatastoreUnaffected(state: NodeState, plan: Plan): boolean {
   if (!isDatastoreInternal(plan) || isDowntimeAccepted(plan)) return true
   if (state.distribution.healthy) return canDatastoreSpare(state, plan, state.id)
+
   // Rebooting cannot harm etcd if the local member has long been without a leader. Also check its current state,
   // because the recorded time includes periods in which etcd did not respond.
   return hasLasted(state.os.datastoreLeaderless) && isMemberLeaderless(state, plan) === true

@@ -17,6 +17,7 @@ import type { Plan } from '../plan/plan.ts'
 import type { NodeFacts } from '../protocol.ts'
 import type { NodeState } from '../state.ts'
 
+/** Returns this node's signed lock result as fields of its status report. At most one field is set. */
 export function lockResultReport({ acts: { result } }: NodeState): Pick<
   NodeFacts,
   'outcome' | 'decline' | 'ran'
@@ -44,9 +45,10 @@ export function takeLockResult(step: Step, plan: Plan): boolean {
     .flatMap(({ node }) => lockResultsOf(state, node))
     .find((result) => isValidResult(crypto, plan, result))
   if (result === undefined) return false
+
   if (result.kind === 'landed') {
-    const { node, fault } = result.landing
-    log(step, 'info', 'os.landed', { node, fault })
+    const { node, fault: error } = result.landing
+    log(step, 'info', 'os.landed', { node, fault: error })
   }
   propose(step, result)
   return true
@@ -57,6 +59,7 @@ function lockResultsOf(state: NodeState, node: NodeId): LockResult[] {
   if (node === state.id) return result === null ? [] : [result]
   const { outcome = null, decline = null, ran = null, os = null } = factsOf(state, node) ?? {}
   const landing = os?.landing ?? null
+
   return [
     ...(decline === null ? [] : [{ kind: 'declined', decline } as const]),
     ...(outcome === null ? [] : [{ kind: 'outcome', outcome } as const]),

@@ -35,47 +35,59 @@ export const startLocks = (now: Millis): LockState => ({
 
 /** Returns the disruption lock if this node holds it. Returns null if the lock was taken to remove this node. */
 export function ownLock(state: NodeState): OwnLock | null {
-  const act = planOf(state)?.act ?? null
-  return act !== null && act.kind !== 'remove' && act.node === state.id ? act : null
+  const lock = planOf(state)?.act ?? null
+  return lock !== null && lock.kind !== 'remove' && lock.node === state.id ? lock : null
 }
 
+/** Whether this node holds the disruption lock, and a majority of the servers has approved its operation. */
 export const isPermitted = (state: NodeState): boolean => {
-  const act = ownLock(state)
-  return act !== null && state.acts.permitted === act.attempt
+  const lock = ownLock(state)
+  return lock !== null && state.acts.permitted === lock.attempt
 }
 
-export const hasDeclined = ({ durable: { declined } }: NodeState, { era }: Plan, attempt: number): boolean =>
-  declined?.era === era && declined.attempt === attempt
+export const hasDeclined = (
+  { durable: { declined } }: NodeState,
+  { era: generationId }: Plan,
+  lockId: number,
+): boolean => declined?.era === generationId && declined.attempt === lockId
 
 type LockIdentity = Pick<OwnLock, 'kind' | 'node' | 'attempt'>
 
-const permitStatement = (era: Digest, act: LockIdentity, nonce: string): Statement =>
-  statement('permit', era, act.kind, act.node, act.attempt, nonce)
+const permitStatement = (generationId: Digest, lock: LockIdentity, nonce: string): Statement =>
+  statement('permit', generationId, lock.kind, lock.node, lock.attempt, nonce)
 
-export function askForPermits(step: Step, plan: Plan, act: OwnLock, wanted: LockStep | null): void {
-  const { acts } = step.state
+/** Asks the servers to approve `operation` until a majority has done so. Null withdraws the request. */
+export function askForPermits(step: Step, plan: Plan, lock: OwnLock, operation: LockStep | null): void {
+  const { acts: lockState } = step.state
   const { now } = step
   // The servers' approval of a reboot expires, because another server may have gone down since.
-  const isOld = wanted === 'reboot' && now - acts.permittedAt >= REBOOT_PERMIT_MS
-  if (acts.permitted === act.attempt && acts.permittedFor === wanted && !isOld) return
-  acts.permitted = null
-  if (wanted === null || acts.permittedFor !== wanted) acts.asking = null
-  if (wanted === null) return
-  acts.permittedFor = wanted
-  if (acts.asking === null || acts.asking.attempt !== act.attempt || now >= acts.asking.until) {
-    acts.asking = startPermitRound(step, act)
-    acts.askAt = now
+  const isExpired = operation === 'reboot' && now - lockState.permittedAt >= REBOOT_PERMIT_MS
+  if (lockState.permitted === lock.attempt && lockState.permittedFor === operation && !isExpired) return
+
+  lockState.permitted = null
+  if (operation === null || lockState.permittedFor !== operation) lockState.asking = null
+  if (operation === null) return
+
+  lockState.permittedFor = operation
+  if (
+    lockState.asking === null ||
+    lockState.asking.attempt !== lock.attempt ||
+    now >= lockState.asking.until
+  ) {
+    lockState.asking = startPermitRound(step, lock)
+    lockState.askAt = now
   }
-  if (countPermits(step, plan, act) || now < acts.askAt) return
-  acts.askAt = after(step, PERMIT_RETRY_MS)
+  if (countPermits(step, plan, lock) || now < lockState.askAt) return
+
+  lockState.askAt = after(step, PERMIT_RETRY_MS)
   for (const voter of plan.voters) {
-    if (acts.asking.signers.has(voter)) continue
+    if (lockState.asking.signers.has(voter)) continue
     send(step, voter, {
       kind: 'permit.ask',
       era: plan.era,
-      act: act.kind,
-      attempt: act.attempt,
-      nonce: acts.asking.nonce,
+      act: lock.kind,
+      attempt: lock.attempt,
+      nonce: lockState.asking.nonce,
     })
   }
 }
@@ -84,14 +96,14 @@ export function askForPermits(step: Step, plan: Plan, act: OwnLock, wanted: Lock
  * Starts a new round of asking the servers for approval (permits). Only approvals from one short round count together,
  * because approvals given a minute apart do not prove that a majority agreed at any one moment.
  */
-function startPermitRound(step: Step, act: OwnLock): NonNullable<LockState['asking']> {
+function startPermitRound(step: Step, lock: OwnLock): NonNullable<LockState['asking']> {
   const { state } = step
   state.acts.rounds += 1
   return {
-    attempt: act.attempt,
+    attempt: lock.attempt,
     nonce: `${state.session}.${state.acts.rounds}`,
     until: after(step, PERMIT_ROUND_MS),
-    signers: new Set(mayPermit(state, act) ? [state.id] : []),
+    signers: new Set(mayPermit(state, lock) ? [state.id] : []),
   }
 }
 
@@ -100,32 +112,36 @@ function startPermitRound(step: Step, act: OwnLock): NonNullable<LockState['aski
  * the lock as held, so that a released lock is never approved. An operation that takes a server down also requires the
  * other servers to be a healthy majority, unless an operator accepted downtime (rule 6 of docs/protocol.md).
  */
-function mayPermit(state: NodeState, act: LockIdentity): boolean {
+function mayPermit(state: NodeState, lock: LockIdentity): boolean {
   if (state.blocked !== null || isRecalling(state)) return false
   // Approve nothing while this server is about to reboot into its previous OS image (isolated.ts). Otherwise two
   // servers could be down at once.
   if (state.os.selfRollbackAt !== null) return false
-  const { certified, voting } = state.durable
+  const { certified: committed, voting } = state.durable
 
-  const holds = (plan: Plan | undefined): boolean =>
-    plan?.act?.kind === act.kind && plan.act.node === act.node && plan.act.attempt === act.attempt
+  const showsLock = (plan: Plan | undefined): boolean =>
+    plan?.act?.kind === lock.kind && plan.act.node === lock.node && plan.act.attempt === lock.attempt
 
-  if (!holds(certified?.plan) || (voting.accepted !== null && !holds(voting.accepted.plan))) return false
-  const isTakenDown = restartsHolder(act.kind)
-  return !isTakenDown || certified === null || mayGoDown(state, certified.plan, act)
+  if (!showsLock(committed?.plan) || (voting.accepted !== null && !showsLock(voting.accepted.plan)))
+    return false
+
+  const isTakenDown = restartsHolder(lock.kind)
+  return !isTakenDown || committed === null || mayGoDown(state, committed.plan, lock)
 }
 
 function mayGoDown(state: NodeState, plan: Plan, { node }: LockIdentity): boolean {
-  const { id, distribution: facts } = state
+  const { id, distribution: observed } = state
   if (isDowntimeAccepted(plan)) return true
+
   // An agent may always go down, because it is not part of any quorum.
   if (!isServer(plan, node)) return true
   if (node === id) return false
   if (!needsHealthyDatastore(plan, node)) return true
-  if (!facts.healthy) return false
+  if (!observed.healthy) return false
   return canDatastoreSpare(state, plan, node)
 }
 
+/** Whether the datastore keeps a healthy majority without the node, according to the local member. */
 export function canDatastoreSpare({ distribution }: NodeState, plan: Plan, node: NodeId): boolean {
   if (!isDatastoreInternal(plan)) return true
   const members = distribution.members.filter(({ voter }) => voter)
@@ -133,10 +149,10 @@ export function canDatastoreSpare({ distribution }: NodeState, plan: Plan, node:
   return quorumLackWithout(nameOf(plan, node), { voters: null, datastore }) === null
 }
 
-export function isDowntimeAccepted({ act, os, rollout }: Plan): boolean {
-  switch (act?.kind) {
+export function isDowntimeAccepted({ act: lock, os, rollout }: Plan): boolean {
+  switch (lock?.kind) {
     case 'run':
-      return act.acceptDowntime
+      return lock.acceptDowntime
     case 'reboot':
       return os?.policy.acceptDowntime === true
     case undefined:
@@ -147,47 +163,54 @@ export function isDowntimeAccepted({ act, os, rollout }: Plan): boolean {
     case 'remove':
       return rollout?.acceptDowntime === true
     default:
-      return assertNever(act)
+      return assertNever(lock)
   }
 }
 
 export function handlePermitAsk(step: Step, from: NodeId, message: MessageOf<'permit.ask'>): void {
   const { state } = step
-  const act: LockIdentity = { kind: message.act, node: from, attempt: message.attempt }
-  if (message.era !== generationOf(state) || !mayPermit(state, act)) {
-    log(step, 'debug', 'permit.refused', { to: from, act: act.kind, attempt: act.attempt })
+  const lock: LockIdentity = { kind: message.act, node: from, attempt: message.attempt }
+  if (message.era !== generationOf(state) || !mayPermit(state, lock)) {
+    log(step, 'debug', 'permit.refused', { to: from, act: lock.kind, attempt: lock.attempt })
     return
   }
-  const signature = step.crypto.sign(permitStatement(message.era, act, message.nonce))
+
+  const signature = step.crypto.sign(permitStatement(message.era, lock, message.nonce))
   send(step, from, { ...message, kind: 'permit', signature })
 }
 
 export function handlePermit(step: Step, from: NodeId, message: MessageOf<'permit'>): void {
   const { state } = step
-  const act = ownLock(state)
+  const lock = ownLock(state)
   const plan = planOf(state)
-  const { asking } = state.acts
+  const { asking: round } = state.acts
   // Ignore a server's approval unless it is for the disruption lock that this node is currently asking to use.
-  if (act === null || plan === null || asking?.attempt !== message.attempt) return
+  if (lock === null || plan === null || round?.attempt !== message.attempt) return
+
   // Silently ignore an approval that answers an earlier request or arrives too late.
-  if (message.nonce !== asking.nonce || step.now >= asking.until) return
-  const bytes = permitStatement(plan.era, act, message.nonce)
-  if (!plan.voters.includes(from) || !step.crypto.verify(from, bytes, message.signature)) {
+  if (message.nonce !== round.nonce || step.now >= round.until) return
+  const signedData = permitStatement(plan.era, lock, message.nonce)
+  if (!plan.voters.includes(from) || !step.crypto.verify(from, signedData, message.signature)) {
     refuse(step, from, 'permit', 'not a voter’s signature for this attempt')
     return
   }
-  asking.signers.add(from)
-  countPermits(step, plan, act)
+
+  round.signers.add(from)
+  countPermits(step, plan, lock)
 }
 
-function countPermits(step: Step, plan: Plan, act: OwnLock): boolean {
-  const { acts } = step.state
-  if (acts.asking === null || voteOutcome(simpleConfig(plan.voters), acts.asking.signers) !== 'won') {
+function countPermits(step: Step, plan: Plan, lock: OwnLock): boolean {
+  const { acts: lockState } = step.state
+  if (
+    lockState.asking === null ||
+    voteOutcome(simpleConfig(plan.voters), lockState.asking.signers) !== 'won'
+  ) {
     return false
   }
-  acts.permitted = act.attempt
-  acts.permittedAt = step.now
-  acts.asking = null
-  log(step, 'info', 'act.permitted', { act: act.kind, attempt: act.attempt })
+
+  lockState.permitted = lock.attempt
+  lockState.permittedAt = step.now
+  lockState.asking = null
+  log(step, 'info', 'act.permitted', { act: lock.kind, attempt: lock.attempt })
   return true
 }

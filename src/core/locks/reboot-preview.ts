@@ -14,17 +14,20 @@ import { needsHealthyDatastore } from '../plan/rollback-restore.ts'
 import type { NodeFacts } from '../protocol.ts'
 import type { NodeState } from '../state.ts'
 
+/** Returns what the quorum would be missing if the server went down, or null if the server can be spared. */
 export function whyNotSpared(view: StateAt, plan: Plan, node: NodeId): QuorumLack | null {
   const { state, now } = view
-  const answering = isLeader(state) ? livingVoters(state, plan, now) : plan.voters
-  const living = answering.filter((id) => isAlive(state, id, now))
+  const respondingVoters = isLeader(state) ? livingVoters(state, plan, now) : plan.voters
+  const liveVoters = respondingVoters.filter((id) => isAlive(state, id, now))
 
   const isServing = (id: NodeId): boolean =>
-    living.includes(id) && datastoreSeen(view, plan, id)?.healthy === true
+    liveVoters.includes(id) && datastoreSeen(view, plan, id)?.healthy === true
 
-  const isThere = needsHealthyDatastore(plan, node) ? isServing : (id: NodeId): boolean => living.includes(id)
+  const isAvailable = needsHealthyDatastore(plan, node)
+    ? isServing
+    : (id: NodeId): boolean => liveVoters.includes(id)
   return quorumLackWithout(nameOf(plan, node), {
-    voters: quorumMembersOf(plan, plan.voters, isThere),
+    voters: quorumMembersOf(plan, plan.voters, isAvailable),
     datastore: isDatastoreInternal(plan) ? quorumMembersOf(plan, plan.datastore.members, isServing) : null,
   })
 }
@@ -34,8 +37,10 @@ export function whyNotSpared(view: StateAt, plan: Plan, node: NodeId): QuorumLac
  */
 export function datastoreSeen({ state }: StateAt, plan: Plan, id: NodeId): NodeFacts['datastore'] {
   if (isLeader(state)) return factsOf(state, id)?.datastore ?? null
+
   const { datastore } = state.heartbeats.view
   if (datastore === null || !hasReported(state, id)) return null
+
   const name = nameOf(plan, id)
   return { ...datastore, healthy: datastore.members.some((member) => member.name === name && member.healthy) }
 }
@@ -52,10 +57,10 @@ export function hasReported({ id: self, heartbeats }: NodeState, id: NodeId): bo
 export function hasUncountedVoter(view: StateAt, plan: Plan): boolean {
   // Read etcd's member list from each server's own report. The leader's summary is one heartbeat older, and could miss
   // a member that has just joined.
-  const reported = plan.datastore.members.flatMap((id) => datastoreSeen(view, plan, id)?.members ?? [])
-  const voters = reported.filter(({ voter }) => voter).map(({ name }) => name)
+  const reportedMembers = plan.datastore.members.flatMap((id) => datastoreSeen(view, plan, id)?.members ?? [])
+  const voterNames = reportedMembers.filter(({ voter }) => voter).map(({ name }) => name)
   return plan.members.some(
     ({ id, name, role }) =>
-      role === 'server' && voters.includes(name) && !plan.datastore.members.includes(id),
+      role === 'server' && voterNames.includes(name) && !plan.datastore.members.includes(id),
   )
 }

@@ -5,8 +5,11 @@ import type { LockResult } from '../plan/causes.ts'
 /** The operation that the servers are asked to approve. For example, an approved drain does not allow a reboot. */
 export type LockStep = 'begin' | 'drain' | 'reboot' | 'rollback'
 
+/** Each `attempt` is the ID of a disruption lock. */
 export interface LockState {
+  /** When this node first saw the current disruption lock. */
   seen: { readonly attempt: number; readonly at: Millis } | null
+  /** The current round of requests for permits, with the servers that have approved so far. */
   asking: {
     readonly attempt: number
     readonly nonce: string

@@ -33,41 +33,46 @@ export const startAdmission = (now: Millis): AdmissionState => ({
  * The base interval of DHT lookups. Each costs peers a few hundred milliseconds, so the interval grows with the
  * cluster's size.
  */
-const LOOKUP_MS = 5_000
+const LOOKUP_INTERVAL_MS = 5_000
 
 export function tickAdmission(step: Step): void {
   const { state, now } = step
-  const certified = certifiedOf(state)
-  if (certified === null || !mayAsk(state)) return
+  const committed = certifiedOf(state)
+  if (committed === null || !mayRequestJoin(state)) return
+
   lookForServers(step)
   if (isMember(state) || now < state.admission.askAt) return
-  const own = state.gossip.records.get(state.id)
-  if (own === undefined) return
+  const localRecord = state.gossip.records.get(state.id)
+  if (localRecord === undefined) return
+
   state.admission.askAt = after(step, state.admission.returns ? RETURN_RETRY_MS : JOIN_RETRY_MS)
   const { leader } = state.replication
   const nextServer = connectedServer(state, state.admission.askNext)
   state.admission.askNext += 1
-  const asked = leader !== null && state.links.has(leader) ? leader : nextServer
-  if (asked === undefined) return
-  send(step, asked, { kind: 'join', era: certified.plan.era, record: own.signed })
+  const server = leader !== null && state.links.has(leader) ? leader : nextServer
+  if (server === undefined) return
+  send(step, server, { kind: 'join', era: committed.plan.era, record: localRecord.signed })
 }
 
 /**
  * Whether this node may send a join request. Normally any blocking problem prevents that. The exception is a server
  * that was removed for being unreachable, unless another machine is using its key.
  */
-const mayAsk = ({ blocked, admission, clones }: NodeState): boolean =>
+const mayRequestJoin = ({ blocked, admission, clones }: NodeState): boolean =>
   blocked === null || (admission.returns && clones.provenAt === null)
 
+/** Dials the servers and starts a DHT lookup if this node is connected to none of them. */
 function lookForServers(step: Step): void {
   const { state, now } = step
-  const certified = certifiedOf(state)
-  if (certified === null || now < state.admission.lookupAt) return
-  const voters = certified.plan.voters.filter((id) => id !== state.id)
+  const committed = certifiedOf(state)
+  if (committed === null || now < state.admission.lookupAt) return
+
+  const voters = committed.plan.voters.filter((id) => id !== state.id)
   if (voters.length === 0 || voters.some((id) => state.links.has(id))) return
-  state.admission.lookupAt = after(step, workShare(state, SHARED_WORK_FROM) * LOOKUP_MS)
-  for (const peer of voters) dialKnown(step, peer)
-  step.effects.push({ kind: 'lookup', era: certified.plan.era })
+
+  state.admission.lookupAt = after(step, workShare(state, SHARED_WORK_FROM) * LOOKUP_INTERVAL_MS)
+  for (const peer of voters) dialByRecord(step, peer)
+  step.effects.push({ kind: 'lookup', era: committed.plan.era })
 }
 
 export function handleJoin(step: Step, from: NodeId, message: MessageOf<'join'>): void {
@@ -80,37 +85,42 @@ export function handleJoin(step: Step, from: NodeId, message: MessageOf<'join'>)
     return
   }
 
-  const answer = (answered: MessageOf<'join.answer'>['state']): void =>
+  const sendAnswer = (joinState: MessageOf<'join.answer'>['state']): void =>
     send(step, from, {
       kind: 'join.answer',
       era: plan.era,
       leader: state.replication.leader,
-      state: answered,
+      state: joinState,
     })
 
   if (memberOf(plan, from) !== undefined) {
-    const certified = certifiedOf(state)
-    if (certified !== null) sharePlan(step, from, certified.index - 1)
+    const committed = certifiedOf(state)
+    if (committed !== null) sharePlan(step, from, committed.index - 1)
     return
   }
+
   if (!isLeader(state)) {
-    answer('elsewhere')
+    sendAnswer('elsewhere')
     return
   }
-  const isBack = departedOf(plan, from) !== undefined
-  if (isBack && !mayReturn(state, plan, from)) {
+
+  const isReturning = departedOf(plan, from) !== undefined
+  if (isReturning && !mayReturn(state, plan, from)) {
     notifyRemoved(step, from)
-  } else if (plan.settings.admission === 'approve' && !isBack) {
-    answer('pending')
+  } else if (plan.settings.admission === 'approve' && !isReturning) {
+    sendAnswer('pending')
   } else if (plan.members.length >= plan.settings.maxNodes) {
-    answer('full')
+    sendAnswer('full')
   } else {
-    const isKnown = isProposed(state, (what) => what.kind === 'admit' && what.record.record.id === from)
-    if (!isKnown && !isQueueFull(state)) {
+    const isAlreadyProposed = isProposed(
+      state,
+      (change) => change.kind === 'admit' && change.record.record.id === from,
+    )
+    if (!isAlreadyProposed && !isQueueFull(state)) {
       log(step, 'info', 'node.joining', { id: from, name: record.claim.name })
       propose(step, { kind: 'admit', record: message.record })
     }
-    answer('queued')
+    sendAnswer('queued')
   }
 }
 
@@ -124,6 +134,7 @@ export function handleJoinAnswer(step: Step, from: NodeId, message: MessageOf<'j
   const { state } = step
   const plan = planOf(state)
   if (plan === null || message.era !== plan.era || !plan.voters.includes(from)) return
+
   state.admission.answer = message.state
   const { leader } = message
   if (message.state !== 'elsewhere' || leader !== null) state.admission.ledAt = step.now
@@ -135,26 +146,29 @@ export function handleJoinAnswer(step: Step, from: NodeId, message: MessageOf<'j
   ) {
     return
   }
-  const own = state.gossip.records.get(state.id)
-  const isNew: boolean = !isMember(state)
-  if (own !== undefined && isNew && state.links.has(leader)) {
-    send(step, leader, { kind: 'join', era: message.era, record: own.signed })
-  } else if (isNew) {
-    dialKnown(step, leader)
+
+  const localRecord = state.gossip.records.get(state.id)
+  const isNewNode: boolean = !isMember(state)
+  if (localRecord !== undefined && isNewNode && state.links.has(leader)) {
+    send(step, leader, { kind: 'join', era: message.era, record: localRecord.signed })
+  } else if (isNewNode) {
+    dialByRecord(step, leader)
   }
 }
 
-function dialKnown(step: Step, peer: NodeId): void {
+function dialByRecord(step: Step, peer: NodeId): void {
   const addresses = recordOf(step.state, peer)?.addresses ?? []
   if (addresses.length > 0) step.effects.push({ kind: 'dial', peer, addresses })
 }
 
 export function admissionDeadlines(state: NodeState): Deadline[] {
-  if (certifiedOf(state) === null || !mayAsk(state)) return []
-  const lookup = { at: state.admission.lookupAt, why: 'looking for servers' }
-  const asks = isMember(state) ? [] : [{ at: state.admission.askAt, why: 'asking to join' }]
+  if (certifiedOf(state) === null || !mayRequestJoin(state)) return []
+
+  const lookupDeadline = { at: state.admission.lookupAt, why: 'looking for servers' }
+  const joinDeadlines = isMember(state) ? [] : [{ at: state.admission.askAt, why: 'asking to join' }]
+
   const plan = planOf(state)
-  const alone = plan?.voters.every((id) => id === state.id || !state.links.has(id)) ?? false
-  const others = plan?.voters.some((id) => id !== state.id) ?? false
-  return alone && others ? [lookup, ...asks] : asks
+  const hasNoServerLink = plan?.voters.every((id) => id === state.id || !state.links.has(id)) ?? false
+  const hasOtherServers = plan?.voters.some((id) => id !== state.id) ?? false
+  return hasNoServerLink && hasOtherServers ? [lookupDeadline, ...joinDeadlines] : joinDeadlines
 }

@@ -24,6 +24,7 @@ const hasDeparted = (state: NodeState, id: NodeId): boolean => {
 export function acceptsMessageFrom(step: Step, from: NodeId, message: Message): boolean {
   const isHarmless = message.kind === 'resign' || message.kind === 'genesis.pull'
   if (!hasDeparted(step.state, from) || isHarmless || asksForGeneration(step.state, message)) return true
+
   const plan = planOf(step.state)
   if (message.kind === 'join' && plan !== null && mayComeBack(plan, from)) return true
   notifyRemoved(step, from)
@@ -41,33 +42,42 @@ const asksForGeneration = (state: NodeState, message: Message): boolean =>
 
 export function notifyRemoved(step: Step, to: NodeId): void {
   const { state, now } = step
-  const certified = certifiedOf(state)
-  const { toldOut } = state.admission
-  if (certified === null || !hasDeparted(state, to) || now < (toldOut.get(to) ?? now)) return
-  toldOut.set(to, after(step, REMOVED_NOTIFY_MS))
-  send(step, to, { kind: 'plan.share', certified })
+  const committed = certifiedOf(state)
+  const { toldOut: nextNotificationAt } = state.admission
+  if (committed === null || !hasDeparted(state, to) || now < (nextNotificationAt.get(to) ?? now)) return
+
+  nextNotificationAt.set(to, after(step, REMOVED_NOTIFY_MS))
+  send(step, to, { kind: 'plan.share', certified: committed })
 }
 
-export function disconnectRevoked(step: Step, connected: NodeId | null = null): void {
+/** Tells the host layer to block the revoked nodes if the list has changed, or if one of them has just connected. */
+export function disconnectRevoked(step: Step, connectedPeer: NodeId | null = null): void {
   const { state } = step
   const plan = planOf(state)
   if (plan === null) return
   if (plan.departed.length === 0 && state.lastOrders.shunned === '') return
-  const peers = plan.departed.filter(({ why }) => why === 'revoked').map(({ id }) => id)
-  const text = peers.join()
-  if (text === state.lastOrders.shunned && (connected === null || !peers.includes(connected))) return
-  state.lastOrders.shunned = text
+
+  const revokedIds = plan.departed.filter(({ why: reason }) => reason === 'revoked').map(({ id }) => id)
+  const revokedText = revokedIds.join()
+  if (
+    revokedText === state.lastOrders.shunned &&
+    (connectedPeer === null || !revokedIds.includes(connectedPeer))
+  )
+    return
+
+  state.lastOrders.shunned = revokedText
   // Send the plan before disconnecting, so that the node learns that it was revoked.
-  const certified = certifiedOf(state)
-  for (const id of connected === null ? peers : []) {
-    if (certified !== null && state.links.has(id)) send(step, id, { kind: 'plan.share', certified })
+  const committed = certifiedOf(state)
+  for (const id of connectedPeer === null ? revokedIds : []) {
+    if (committed !== null && state.links.has(id))
+      send(step, id, { kind: 'plan.share', certified: committed })
   }
-  step.effects.push({ kind: 'shun', peers })
+  step.effects.push({ kind: 'shun', peers: revokedIds })
 }
 
 /**
  * Asks the leader to remove this agent before a reset, so that its old identity does not stay listed. The agent must
- * have run for DISCOVERY_MS without finding a clone, because resetting a copy must not remove the original.
+ * have run long enough without finding a clone, because resetting a copy must not remove the original.
  */
 export function askToLeave(step: Step): void {
   const { state, now } = step

@@ -15,51 +15,57 @@ import type { NodeState } from '../state.ts'
 import type { Downtime, DowntimeState, SavedDowntime } from './state.ts'
 
 /** Restores the saved downtime counters, unless they are too old or the wall clock (`wallMs`) was set back. */
-export function restoreDowntime(now: Millis, kept: SavedDowntime | null, wallMs: number): DowntimeState {
-  const awayMs = kept === null ? Number.NaN : wallMs - kept.at
+export function restoreDowntime(now: Millis, saved: SavedDowntime | null, wallMs: number): DowntimeState {
+  const awayMs = saved === null ? Number.NaN : wallMs - saved.at
   const isFresh = awayMs >= 0 && awayMs <= DOWNTIME_GAP_MAX_MS
-  const members = (isFresh ? (kept?.members ?? []) : []).map(
+  const members = (isFresh ? (saved?.members ?? []) : []).map(
     ({ id, ms, seq }) => [id, { since: millis(now - ms), seq }] as const,
   )
-  return { members: new Map(members), checkAt: now, saveAt: now, isKept: kept !== null }
+  return { members: new Map(members), checkAt: now, saveAt: now, isKept: saved !== null }
 }
 
 export function downtimeMs({ downtime }: NodeState, id: NodeId, now: Millis): number | null {
-  const known = downtime.members.get(id)
-  return known === undefined ? null : Math.max(0, now - known.since)
+  const counter = downtime.members.get(id)
+  return counter === undefined ? null : Math.max(0, now - counter.since)
 }
 
 export function trackDowntime(step: Step, plan: Plan): void {
   const { state, now } = step
-  const { downtime, heard } = state
+  const { downtime, heard: lastSeen } = state
   const { members } = downtime
   if (now < downtime.checkAt) return
+
   const missedMs = now - downtime.checkAt
   if (missedMs >= UNREACHABLE_AFTER_MS) excludeGap(members, missedMs + MEMBERSHIP_MS)
   downtime.checkAt = after(step, MEMBERSHIP_MS)
+
   for (const { id } of plan.members) {
     // Reset the member's downtime if it is alive, or if the whole cluster is shutting down or starting up again.
     if (isAlive(state, id, now) || state.shutdown !== null) {
       members.delete(id)
       continue
     }
-    const known = members.get(id)
+
+    const counter = members.get(id)
     const seq = recordOf(state, id)?.seq ?? 0
     // Reset the member's downtime if it has sent any message since it became unreachable. It was then up at least
     // briefly, even if this node never listed it as alive.
-    const isBroken = known === undefined || seq > known.seq || (heard.get(id) ?? known.since) > known.since
-    if (isBroken) members.set(id, { since: now, seq })
+    const shouldRestart =
+      counter === undefined || seq > counter.seq || (lastSeen.get(id) ?? counter.since) > counter.since
+    if (shouldRestart) members.set(id, { since: now, seq })
   }
+
   if (members.size > 0) {
-    const there = new Set(plan.members.map(({ id }) => id))
-    for (const id of members.keys()) if (!there.has(id)) members.delete(id)
+    const memberIds = new Set(plan.members.map(({ id }) => id))
+    for (const id of members.keys()) if (!memberIds.has(id)) members.delete(id)
   }
   saveCounters(step)
 }
 
-function excludeGap(members: Map<NodeId, Downtime>, ms: number): void {
-  if (ms > DOWNTIME_GAP_MAX_MS) members.clear()
-  for (const [id, { since, seq }] of members) members.set(id, { since: millis(since + ms), seq })
+/** Excludes a period in which this server could not observe its peers. A long gap discards the counters. */
+function excludeGap(members: Map<NodeId, Downtime>, gapMs: number): void {
+  if (gapMs > DOWNTIME_GAP_MAX_MS) members.clear()
+  for (const [id, { since, seq }] of members) members.set(id, { since: millis(since + gapMs), seq })
 }
 
 function saveCounters(step: Step): void {
@@ -67,8 +73,9 @@ function saveCounters(step: Step): void {
   const { downtime } = state
   const { members } = downtime
   if (now < downtime.saveAt || (members.size === 0 && !downtime.isKept)) return
+
   downtime.saveAt = after(step, DOWNTIME_SAVE_MS)
   downtime.isKept = members.size > 0
-  const kept = [...members].map(([id, { since, seq }]) => ({ id, ms: Math.round(now - since), seq }))
-  effects.push({ kind: 'downtime', downtime: { at: wallNow(step), members: kept } })
+  const counters = [...members].map(([id, { since, seq }]) => ({ id, ms: Math.round(now - since), seq }))
+  effects.push({ kind: 'downtime', downtime: { at: wallNow(step), members: counters } })
 }

@@ -14,9 +14,10 @@ export const MARK_FORGOTTEN = 'forgotten'
  * if the node left for any other reason.
  */
 export function resetMarkOf(plan: Plan, id: NodeId): string | null {
-  const left = departedOf(fromOldPlan(plan), id)
-  if (left?.why !== 'removed') return null
+  const departure = departedOf(fromOldPlan(plan), id)
+  if (departure?.why !== 'removed') return null
   return (
-    left.reset ?? (plan.history.some(({ node, by }) => node === id && by !== null) ? null : MARK_FORGOTTEN)
+    departure.reset ??
+    (plan.history.some(({ node, by }) => node === id && by !== null) ? null : MARK_FORGOTTEN)
   )
 }

@@ -25,41 +25,47 @@ export const NO_HARDWARE_IDS: HardwareIds = { board: null, networks: [], disks: 
  * @param hasNewFingerprint whether the DMI UUID or the machine ID has changed. An upgrade can change both, so matching
  *   hardware overrules them.
  */
-export function isOtherMachine(known: HardwareIds, found: HardwareIds, hasNewFingerprint = false): boolean {
-  const hasOtherDisks = areDisjoint(known.disks, found.disks)
-  const hasOtherNetworks = areDisjoint(known.networks, found.networks)
-  const hasKnownNetwork = isAnyFound(known.networks, found.networks)
-  if (known.board !== null && found.board !== null) {
+export function isOtherMachine(
+  stored: HardwareIds,
+  detected: HardwareIds,
+  hasNewFingerprint = false,
+): boolean {
+  const hasOtherDisks = areDisjoint(stored.disks, detected.disks)
+  const hasOtherNetworks = areDisjoint(stored.networks, detected.networks)
+  const hasKnownNetwork = isAnyFound(stored.networks, detected.networks)
+
+  if (stored.board !== null && detected.board !== null) {
     // Some boards of one model share a serial number, so it does not outweigh all other evidence.
-    if (known.board === found.board) {
-      const hasKnownPart = hasKnownNetwork || isAnyFound(known.disks, found.disks)
+    if (stored.board === detected.board) {
+      const hasKnownPart = hasKnownNetwork || isAnyFound(stored.disks, detected.disks)
       return hasNewFingerprint && !hasKnownPart && (hasOtherNetworks || hasOtherDisks)
     }
     // A firmware update can change the board's ID, but leaves every part in place.
-    return !areAllFound(known.networks, found.networks) || !areAllFound(known.disks, found.disks)
+    return !areAllFound(stored.networks, detected.networks) || !areAllFound(stored.disks, detected.disks)
   }
+
   if (!hasNewFingerprint) return hasOtherDisks && hasOtherNetworks
   // A matching disk alone proves nothing, because hypervisors copy its serial number.
   return hasOtherDisks || !hasKnownNetwork
 }
 
-const areAllFound = (known: readonly Digest[], found: readonly Digest[]): boolean =>
-  known.length > 0 && known.every((id) => found.includes(id))
+const areAllFound = (stored: readonly Digest[], detected: readonly Digest[]): boolean =>
+  stored.length > 0 && stored.every((id) => detected.includes(id))
 
-const isAnyFound = (known: readonly Digest[], found: readonly Digest[]): boolean =>
-  known.some((id) => found.includes(id))
+const isAnyFound = (stored: readonly Digest[], detected: readonly Digest[]): boolean =>
+  stored.some((id) => detected.includes(id))
 
-const areDisjoint = (known: readonly Digest[], found: readonly Digest[]): boolean =>
-  known.length > 0 && found.length > 0 && !isAnyFound(known, found)
+const areDisjoint = (stored: readonly Digest[], detected: readonly Digest[]): boolean =>
+  stored.length > 0 && detected.length > 0 && !isAnyFound(stored, detected)
 
 /**
  * Updates the stored hardware IDs. If no board, network or disk ID is found now, the stored IDs of that kind are kept,
  * because a driver may load late or an adapter may be unplugged.
  */
-export const renewedHardwareIds = (known: HardwareIds, found: HardwareIds): HardwareIds => ({
-  board: found.board ?? known.board,
-  networks: found.networks.length > 0 ? found.networks : known.networks,
-  disks: found.disks.length > 0 ? found.disks : known.disks,
+export const renewedHardwareIds = (stored: HardwareIds, detected: HardwareIds): HardwareIds => ({
+  board: detected.board ?? stored.board,
+  networks: detected.networks.length > 0 ? detected.networks : stored.networks,
+  disks: detected.disks.length > 0 ? detected.disks : stored.disks,
 })
 
 export const sameHardwareIds = (a: HardwareIds, b: HardwareIds): boolean =>

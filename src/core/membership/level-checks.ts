@@ -15,12 +15,18 @@ import type { NodeState } from '../state.ts'
 
 /** Rejects a format level if any member is known to run a release that is too old for it. */
 export function olderMembersError(state: NodeState, plan: Plan, level: number): CommandAnswer | null {
-  const supported = ({ id }: Member): number => recordOf(state, id)?.rules ?? level
+  const supportedLevel = ({ id }: Member): number => recordOf(state, id)?.rules ?? level
   // Name only the oldest members, because the others advertise a lower level while they work with them.
-  const lowest = Math.min(...plan.members.map(supported))
-  const older = plan.members.filter((member) => lowest < level && supported(member) === lowest)
-  if (older.length === 0) return null
-  return no(`muster on ${namesOf(older)} is too old for format level ${level}`, 'update muster there first')
+  const lowestLevel = Math.min(...plan.members.map(supportedLevel))
+  const olderMembers = plan.members.filter(
+    (member) => lowestLevel < level && supportedLevel(member) === lowestLevel,
+  )
+  if (olderMembers.length === 0) return null
+
+  return no(
+    `muster on ${namesOf(olderMembers)} is too old for format level ${level}`,
+    'update muster there first',
+  )
 }
 
 /**
@@ -28,14 +34,16 @@ export function olderMembersError(state: NodeState, plan: Plan, level: number): 
  * booted an OS image with an older muster release.
  */
 export function raiseError({ state, now }: Step, plan: Plan, level: number): CommandAnswer | null {
-  const unknown = plan.members.filter(
+  const unknownMembers = plan.members.filter(
     ({ id }) =>
       recordOf(state, id) === undefined ||
       (id !== state.id && (!isReporting(state, id, now) || factsOf(state, id) === undefined)),
   )
-  if (unknown.length === 0) return olderMembersError(state, plan, level) ?? stagedError(state, plan)
+  if (unknownMembers.length === 0)
+    return olderMembersError(state, plan, level) ?? stagedImageError(state, plan)
+
   return no(
-    `cannot raise the format level: the muster version on ${namesOf(unknown)} is unknown`,
+    `cannot raise the format level: the muster version on ${namesOf(unknownMembers)} is unknown`,
     'bring each machine back online, or remove it with `muster node remove NAME`; see `muster status`',
     true,
   )
@@ -45,14 +53,16 @@ export function raiseError({ state, now }: Step, plan: Plan, level: number): Com
  * Refuses to raise the format level while a new OS image is installed but not yet booted, because the muster release in
  * that image may not support the new level.
  */
-function stagedError(state: NodeState, { os, members }: Plan): CommandAnswer | null {
+function stagedImageError(state: NodeState, { os, members }: Plan): CommandAnswer | null {
   if (os === null || os.isBack || os.state === 'aborted') return null
-  const waiting = members.filter(
+
+  const stagedMembers = members.filter(
     ({ id }) => !os.moved.includes(id) && factsOf(state, id)?.os?.staged === os.number,
   )
-  if (waiting.length === 0) return null
+  if (stagedMembers.length === 0) return null
+
   return no(
-    `cannot raise the format level: a new OS image waits to be booted on ${namesOf(waiting)}`,
+    `cannot raise the format level: a new OS image waits to be booted on ${namesOf(stagedMembers)}`,
     'let that rollout finish, or end it with `muster rollout abort --os`',
     true,
   )
@@ -64,16 +74,18 @@ const namesOf = (members: readonly Member[]): string => joinNames(members.map(({
 export function olderSlotsError(state: NodeState, plan: Plan): CommandAnswer | null {
   const { os, raisedFrom } = plan
   if (os === null || raisedFrom === undefined) return null
-  const older = plan.members.filter(({ id }) => {
+
+  const olderMembers = plan.members.filter(({ id }) => {
     const slots = factsOf(state, id)?.os
     if (slots === undefined) return os.moved.includes(id)
     return (
       slots !== null && isImageOf(os.target, slots.digest) && (slots.levels?.fallback ?? 0) < levelOf(plan)
     )
   })
-  if (older.length === 0) return null
+  if (olderMembers.length === 0) return null
+
   return no(
-    `cannot roll back: the previous image of ${namesOf(older)} is not known to support format level ${levelOf(plan)}, which a machine needs to stay in the cluster`,
+    `cannot roll back: the previous image of ${namesOf(olderMembers)} is not known to support format level ${levelOf(plan)}, which a machine needs to stay in the cluster`,
     'rebuild the previous image with the current muster release, and install it with `muster upgrade`; if one of these machines is unreachable, bring it back first',
   )
 }

@@ -21,12 +21,12 @@ import { replaceDelayMs } from './server-replacement.ts'
 
 export function membershipProblems(state: NodeState, plan: Plan, now: Millis): HostProblem[] {
   return [
-    ...pendingNewcomers(state, plan, now),
-    ...lostServers(state, plan, now),
-    ...fewServers(state, plan, now),
-    ...longLock(state, plan, now),
-    ...unreachableInRollout(state, plan, now),
-    ...exposedSecrets(plan),
+    ...pendingApprovalProblems(state, plan, now),
+    ...lostServerProblems(state, plan, now),
+    ...fewServersProblems(state, plan, now),
+    ...longLockProblems(state, plan, now),
+    ...unreachableInRolloutProblems(state, plan, now),
+    ...exposedSecretsProblems(plan),
   ]
 }
 
@@ -41,60 +41,68 @@ export const newcomers = (
     .filter(({ id }) => departedOf(plan, id) === undefined)
     .map(({ id, claim }) => ({ id, name: claim.name }))
 
-function pendingNewcomers(state: NodeState, plan: Plan, now: Millis): HostProblem[] {
+function pendingApprovalProblems(state: NodeState, plan: Plan, now: Millis): HostProblem[] {
   if (plan.settings.admission === 'open') return []
-  const waiting = newcomers(state, plan, now)
-  if (waiting.length === 0) return []
-  const [first] = waiting
+  const pendingNodes = newcomers(state, plan, now)
+  if (pendingNodes.length === 0) return []
+
+  const [firstNode] = pendingNodes
   return [
     {
       code: 'node.pending',
       severity: 'info',
-      message: `${waiting.map(({ name }) => name).join(', ')} ${waiting.length === 1 ? 'waits' : 'wait'} for approval`,
-      hint: `run \`muster node approve ${first?.name}\` on a server (add --server if it may become a server)`,
+      message: `${pendingNodes.map(({ name }) => name).join(', ')} ${pendingNodes.length === 1 ? 'waits' : 'wait'} for approval`,
+      hint: `run \`muster node approve ${firstNode?.name}\` on a server (add --server if it may become a server)`,
     },
   ]
 }
 
-function lostServers(state: NodeState, plan: Plan, now: Millis): HostProblem[] {
+function lostServerProblems(state: NodeState, plan: Plan, now: Millis): HostProblem[] {
   const { leader } = state.replication
-  const down = plan.members.filter(({ id, role }) => role === 'server' && !isAlive(state, id, now))
-  if (leader === null || down.length === 0) return []
+  const downServers = plan.members.filter(({ id, role }) => role === 'server' && !isAlive(state, id, now))
+  if (leader === null || downServers.length === 0) return []
+
   const { replaceAfterMs } = plan.settings
-  const names = down.map(({ name }) => name).join(', ')
+  const names = downServers.map(({ name }) => name).join(', ')
   if (replaceAfterMs === 0) {
     const hint = 'bring the server back, or remove it with `muster node remove` and promote another node'
     return [
-      problem('server.not-replaced', `${names}: lost servers are not replaced (replace_after is 0)`, hint),
+      warningProblem(
+        'server.not-replaced',
+        `${names}: lost servers are not replaced (replace_after is 0)`,
+        hint,
+      ),
     ]
   }
-  if (hasSpare(state, plan, now)) return delayedReplacement(plan, names)
+
+  if (hasSpare(state, plan, now)) return delayedReplacementProblems(plan, names)
   const agent = plan.members.find(({ id, role }) => role === 'agent' && isAlive(state, id, now))
-  const spare =
+  const spareHint =
     agent === undefined
       ? 'add a machine that can take its place'
       : `make another node a spare: \`muster node approve ${agent.name} --server\``
   return [
-    problem(
+    warningProblem(
       'server.no-spare',
       `there is no spare machine to replace ${names}`,
-      `bring the server back, or ${spare}`,
+      `bring the server back, or ${spareHint}`,
     ),
   ]
 }
 
 /** Explains why replacing an unreachable server takes longer than `replace_after`. */
-function delayedReplacement(plan: Plan, names: string): HostProblem[] {
+function delayedReplacementProblems(plan: Plan, names: string): HostProblem[] {
   const delayMs = replaceDelayMs(plan)
   if (delayMs <= plan.settings.replaceAfterMs) return []
+
   const minutes = Math.round(delayMs / 60_000)
-  const text =
+  const delayText =
     minutes < 120 ? `${minutes} minute${minutes === 1 ? '' : 's'}` : `${Math.round(minutes / 60)} hours`
   return [
     {
       code: 'server.waited-for',
       severity: 'info',
-      message: `${names} will be replaced after ${text} of downtime at the earliest: muster waits longer than usual, because servers that it replaced earlier came back online`,
+      message: `${names} will be replaced after ${delayText} of downtime at the earliest: muster waits longer than usual, because servers that it replaced earlier came back online`,
       hint: 'if the server is permanently lost, run `muster node remove NAME`: another machine then replaces it at once',
     },
   ]
@@ -110,9 +118,10 @@ const sparesOf = (state: NodeState, { members, settings }: Plan, now: Millis): P
 const hasSpare = (state: NodeState, plan: Plan, now: Millis): boolean => sparesOf(state, plan, now).length > 0
 
 /** Reports a cluster with only one or two servers, which looks healthy but cannot tolerate a server failure. */
-function fewServers(state: NodeState, plan: Plan, now: Millis): HostProblem[] {
+function fewServersProblems(state: NodeState, plan: Plan, now: Millis): HostProblem[] {
   const servers = plan.members.filter(({ role }) => role === 'server')
   if (plan.act !== null) return []
+
   // Warn if the cluster should have more than its one server, but fewer than two agents can be promoted. muster
   // promotes agents in pairs, to keep the number of servers odd.
   const { members, settings } = plan
@@ -128,6 +137,7 @@ function fewServers(state: NodeState, plan: Plan, now: Millis): HostProblem[] {
       },
     ]
   }
+
   if (servers.length !== 2 || hasSpare(state, plan, now)) return []
   return [
     {
@@ -142,32 +152,35 @@ function fewServers(state: NodeState, plan: Plan, now: Millis): HostProblem[] {
   ]
 }
 
-function longLock(state: NodeState, plan: Plan, now: Millis): HostProblem[] {
-  const { act } = plan
-  const since = act === null ? null : lockSince(state, plan)
-  if (act === null || since === null) return []
+function longLockProblems(state: NodeState, plan: Plan, now: Millis): HostProblem[] {
+  const { act: lock } = plan
+  const since = lock === null ? null : lockSince(state, plan)
+  if (lock === null || since === null) return []
+
   const minutes = Math.floor((now - since) / 60_000)
-  if (act.kind !== 'remove' && now - since >= HOLDER_UNREACHABLE_MS && !isAlive(state, act.node, now)) {
-    return [unreachableHolder(nameOf(plan, act.node), act, minutes)]
+  if (lock.kind !== 'remove' && now - since >= HOLDER_UNREACHABLE_MS && !isAlive(state, lock.node, now)) {
+    return [unreachableHolderProblem(nameOf(plan, lock.node), lock, minutes)]
   }
+
   if (now - since < LOCK_LONG_MS) return []
   return [
-    problem(
+    warningProblem(
       'act.long',
-      `disruption lock ${act.attempt} (${lockWord(act.kind)} of ${nameOf(plan, act.node)}) has been held for ${minutes} minutes, and other disruptive operations are blocked`,
-      `check ${nameOf(plan, act.node)}; if the operation will never finish, run \`muster lock break ${act.attempt}\``,
+      `disruption lock ${lock.attempt} (${lockWord(lock.kind)} of ${nameOf(plan, lock.node)}) has been held for ${minutes} minutes, and other disruptive operations are blocked`,
+      `check ${nameOf(plan, lock.node)}; if the operation will never finish, run \`muster lock break ${lock.attempt}\``,
     ),
   ]
 }
 
-/** Reports agents that became unreachable during their OS upgrade. {@link longLock} reports the same for servers. */
-function unreachableInRollout(state: NodeState, plan: Plan, now: Millis): HostProblem[] {
-  return (plan.os?.under ?? []).flatMap(({ node, attempt }) => {
+/** Reports agents that became unreachable during their OS upgrade. {@link longLockProblems} covers servers. */
+function unreachableInRolloutProblems(state: NodeState, plan: Plan, now: Millis): HostProblem[] {
+  return (plan.os?.under ?? []).flatMap(({ node, attempt: lockId }) => {
     const ageMs = rolloutStepAgeMs(state, plan, node, now)
     if (ageMs < HOLDER_UNREACHABLE_MS || isAlive(state, node, now)) return []
+
     const name = nameOf(plan, node)
     const message = `${name} began its rollout step ${Math.floor(ageMs / 60_000)} minutes ago and is unreachable: other upgrades and changes of Kubernetes’ settings wait for it`
-    return [problem('act.ghost', message, breakLockHint(name, attempt))]
+    return [warningProblem('act.ghost', message, breakLockHint(name, lockId))]
   })
 }
 
@@ -176,43 +189,48 @@ function unreachableInRollout(state: NodeState, plan: Plan, now: Millis): HostPr
  * its oldest entry as a lower bound.
  */
 export function rolloutStepAgeMs(state: NodeState, { history }: Plan, node: NodeId, now: Millis): number {
-  const began = history.findLast((line) => line.cause === 'os-turn' && line.node === node) ?? history[0]
-  return Math.max(0, Math.round(now + state.wallOffsetMs - (began?.at ?? 0)))
+  const startEntry =
+    history.findLast((entry) => entry.cause === 'os-turn' && entry.node === node) ?? history[0]
+  return Math.max(0, Math.round(now + state.wallOffsetMs - (startEntry?.at ?? 0)))
 }
 
 /** Reports an unreachable lock holder. Only an operator can tell whether the machine will come back. */
-const unreachableHolder = (
+const unreachableHolderProblem = (
   holder: string,
-  { kind, attempt }: Pick<DisruptionLock, 'kind' | 'attempt'>,
+  { kind, attempt: lockId }: Pick<DisruptionLock, 'kind' | 'attempt'>,
   minutes: number,
 ): HostProblem =>
-  problem(
+  warningProblem(
     'act.ghost',
-    `${holder} has held disruption lock ${attempt} (${lockWord(kind)}) for ${minutes} minutes and is unreachable: other disruptive operations are blocked`,
-    breakLockHint(holder, attempt),
+    `${holder} has held disruption lock ${lockId} (${lockWord(kind)}) for ${minutes} minutes and is unreachable: other disruptive operations are blocked`,
+    breakLockHint(holder, lockId),
   )
 
-const breakLockHint = (holder: string, attempt: number): string =>
-  `bring ${holder} back; if it will never come back, make sure that it is off, then run \`muster lock break ${attempt}\``
+const breakLockHint = (holder: string, lockId: number): string =>
+  `bring ${holder} back; if it will never come back, make sure that it is off, then run \`muster lock break ${lockId}\``
 
 /** Returns when the disruption lock was taken: the time in the history, or when this node first saw it, if earlier. */
 export function lockSince(state: NodeState, plan: Plan): number | null {
-  const { act } = plan
-  if (act === null) return null
-  const at = lockLine(plan)?.at
-  const { seen } = state.acts
-  const seenAt = seen?.attempt === act.attempt ? seen.at : null
-  return at === undefined ? seenAt : Math.min(at - state.wallOffsetMs, seenAt ?? Number.POSITIVE_INFINITY)
+  const { act: lock } = plan
+  if (lock === null) return null
+
+  const takenAt = lockLine(plan)?.at
+  const { seen: firstSeen } = state.acts
+  const seenAt = firstSeen?.attempt === lock.attempt ? firstSeen.at : null
+  return takenAt === undefined
+    ? seenAt
+    : Math.min(takenAt - state.wallOffsetMs, seenAt ?? Number.POSITIVE_INFINITY)
 }
 
-export function lockLine({ act, history }: Plan): Plan['history'][number] | undefined {
-  if (act === null) return undefined
-  const causes = causesOf(act.kind)
-  return history.findLast(({ cause, node }) => causes.includes(cause) && node === act.node)
+/** Returns the history entry that records when the current disruption lock was taken. */
+export function lockLine({ act: lock, history }: Plan): Plan['history'][number] | undefined {
+  if (lock === null) return undefined
+  const changeNames = historyNamesOf(lock.kind)
+  return history.findLast(({ cause, node }) => changeNames.includes(cause) && node === lock.node)
 }
 
 /** Returns the names under which the history records that a lock was taken. */
-function causesOf(kind: LockKind): readonly string[] {
+function historyNamesOf(kind: LockKind): readonly string[] {
   switch (kind) {
     case 'remove':
       return ['remove', 'replace-dead', 'demote', 'revoked']
@@ -228,17 +246,18 @@ function causesOf(kind: LockKind): readonly string[] {
   }
 }
 
-function exposedSecrets(plan: Plan): HostProblem[] {
+function exposedSecretsProblems(plan: Plan): HostProblem[] {
   const { distribution } = plan.settings
-  const exposed = plan.departed.filter(({ why, server }) => why === 'revoked' && server)
-  if (exposed.length === 0) return []
-  const knowing = revokedWithSecrets(plan)
-  if (!exposed.some((left) => knowing.includes(left))) {
+  const revokedServers = plan.departed.filter(({ why: reason, server }) => reason === 'revoked' && server)
+  if (revokedServers.length === 0) return []
+
+  const withCurrentSecrets = revokedWithSecrets(plan)
+  if (!revokedServers.some((departed) => withCurrentSecrets.includes(departed))) {
     return [
       {
-        ...problem(
+        ...warningProblem(
           'secrets.exposed',
-          `${exposed.map(({ name }) => name).join(', ')} had the certificate authorities of ${distribution} when revoked, and may have copied them; all tokens have been rotated since`,
+          `${revokedServers.map(({ name }) => name).join(', ')} had the certificate authorities of ${distribution} when revoked, and may have copied them; all tokens have been rotated since`,
           'if that is a risk, create a new cluster and migrate your apps: muster cannot replace the certificate authorities',
         ),
         severity: 'info',
@@ -246,15 +265,15 @@ function exposedSecrets(plan: Plan): HostProblem[] {
     ]
   }
   return [
-    problem(
+    warningProblem(
       'secrets.exposed',
-      `${exposed.map(({ name }) => name).join(', ')} had the servers’ secrets when revoked, and may have copied them`,
+      `${revokedServers.map(({ name }) => name).join(', ')} had the servers’ secrets when revoked, and may have copied them`,
       'run `muster token rotate`; to replace the certificate authority too, create a new cluster',
     ),
   ]
 }
 
-const problem = (code: ProblemCode, message: string, hint: string): HostProblem => ({
+const warningProblem = (code: ProblemCode, message: string, hint: string): HostProblem => ({
   code,
   severity: 'warning',
   message,

@@ -54,18 +54,21 @@ export function serverSecretsOf(step: Step, plan: Plan): Secrets | null {
 export function sealServerSecret(step: Step, plan: Plan, member: Member): ServerSecrets | null {
   const secrets = serverSecretsOf(step, plan)
   if (secrets === null) return null
-  const sealed = sealedTo(step, member, secrets)
-  const copies = copiesFor(step, plan, member)
+
+  const sealed = sealForMember(step, member, secrets)
+  const copies = sealedSettingsFor(step, plan, member)
   return Object.keys(copies).length === 0 ? sealed : { ...sealed, copies }
 }
 
-function copiesFor(step: Step, plan: Plan, member: Member): NonNullable<ServerSecrets['copies']> {
+function sealedSettingsFor(step: Step, plan: Plan, member: Member): NonNullable<ServerSecrets['copies']> {
   const { crypto, state } = step
-  const own = plan.secrets.find(({ node }) => node === state.id)?.copies
+  const localCopies = plan.secrets.find(({ node }) => node === state.id)?.copies
   const copies: ServerSecrets['copies'] = {}
+
   for (const name of SEALED_NAMES) {
-    const copy = own?.[name]
+    const copy = localCopies?.[name]
     if (copy === undefined) continue
+
     const context = sealedContext(name, copy.id)
     // An unreadable setting is passed on as empty, because it must not block the replacement of a server.
     const value = crypto.open(context, copy.sealed) ?? new Uint8Array()
@@ -75,7 +78,7 @@ function copiesFor(step: Step, plan: Plan, member: Member): NonNullable<ServerSe
   return copies
 }
 
-function sealedTo(step: Step, { id, sealKey }: Member, secrets: Secrets): SealedSecret {
+function sealForMember(step: Step, { id, sealKey }: Member, secrets: Secrets): SealedSecret {
   const { crypto, state } = step
   const entropy = drawSecret(step, `servers ${id}`)
   return { node: id, sealed: crypto.seal(sealKey, serversContext(state), packSecrets(secrets), entropy) }
@@ -84,8 +87,11 @@ function sealedTo(step: Step, { id, sealKey }: Member, secrets: Secrets): Sealed
 export function rotatedSecrets(step: Step, plan: Plan): SealedSecret[] | null {
   const secrets = serverSecretsOf(step, plan)
   if (secrets === null) return null
-  const next: Secrets = { current: drawSecret(step, 'servers'), former: secrets.current }
-  return plan.members.filter(({ role }) => role === 'server').map((member) => sealedTo(step, member, next))
+
+  const nextSecrets: Secrets = { current: drawSecret(step, 'servers'), former: secrets.current }
+  return plan.members
+    .filter(({ role }) => role === 'server')
+    .map((member) => sealForMember(step, member, nextSecrets))
 }
 
 /** Derives the agent secret. It reveals neither the server secret nor the agent secret of another rotation. */
@@ -109,20 +115,22 @@ export function agentSecretsOf(
   const { agentGeneration } = plan
   if (isServer(plan, state.id)) {
     const secrets = serverSecretsOf(step, plan)
-    return secrets === null ? NOTHING : agentSecretsFrom(secrets, agentGeneration)
+    return secrets === null ? NO_SECRETS : agentSecretsFrom(secrets, agentGeneration)
   }
-  const kept = state.durable.agentSecret
-  if (kept === null) return NOTHING
-  const secrets = unpackSecrets(crypto.open(agentsContext(state, kept.generation), kept.sealed))
-  if (secrets === null || kept.generation === agentGeneration) return secrets ?? NOTHING
-  return kept.generation + 1 === agentGeneration ? { current: null, former: secrets.current } : NOTHING
+
+  const stored = state.durable.agentSecret
+  if (stored === null) return NO_SECRETS
+
+  const secrets = unpackSecrets(crypto.open(agentsContext(state, stored.generation), stored.sealed))
+  if (secrets === null || stored.generation === agentGeneration) return secrets ?? NO_SECRETS
+  return stored.generation + 1 === agentGeneration ? { current: null, former: secrets.current } : NO_SECRETS
 }
 
-const NOTHING = { current: null, former: null } as const
+const NO_SECRETS = { current: null, former: null } as const
 
 /** Derives the secret of the rotated network token. Returns null if it is unknown or there was no rotation. */
 function networkSecretOf(step: Step, plan: Plan): Uint8Array | null {
-  const { current } = plan.agentGeneration === 0 ? NOTHING : agentSecretsOf(step, plan)
+  const { current } = plan.agentGeneration === 0 ? NO_SECRETS : agentSecretsOf(step, plan)
   if (current === null) return null
   return hkdf(sha256, current, undefined, utf8ToBytes('muster network token'), SECRET_BYTES)
 }
@@ -136,17 +144,19 @@ export function passNetworkSecret(step: Step): void {
   const plan = planOf(state)
   const genesis = state.genesisId
   if (plan === null || genesis === null || plan.agentGeneration === 0) return
+
   const generation = plan.agentGeneration
-  const isKnown = hasNewest(state, plan)
-  const key = `${plan.era} ${generation} ${isKnown}`
-  if (state.lastOrders.network === key) return
-  state.lastOrders.network = key
+  const isKnown = hasNewestSecret(state, plan)
+  const rotationKey = `${plan.era} ${generation} ${isKnown}`
+  if (state.lastOrders.network === rotationKey) return
+
+  state.lastOrders.network = rotationKey
   const secret = isKnown ? networkSecretOf(step, plan) : null
-  const made = secret === null ? null : new Secret(secret)
-  step.effects.push({ kind: 'network-secret', generation, genesis, secret: made })
+  const wrappedSecret = secret === null ? null : new Secret(secret)
+  step.effects.push({ kind: 'network-secret', generation, genesis, secret: wrappedSecret })
 }
 
-function hasNewest(state: NodeState, plan: Plan): boolean {
+function hasNewestSecret(state: NodeState, plan: Plan): boolean {
   if (isServer(plan, state.id)) return plan.secrets.some(({ node }) => node === state.id)
   return state.durable.agentSecret?.generation === plan.agentGeneration
 }
@@ -158,7 +168,7 @@ export function lacksSecret(state: NodeState): boolean {
   // rotation. Return false if the cluster runs no Kubernetes and its token was never rotated.
   if (!isKubernetes(plan.settings.distribution) && plan.agentGeneration === 0) return false
   if (!isMember(state) || isServer(plan, state.id)) return false
-  return !hasNewest(state, plan)
+  return !hasNewestSecret(state, plan)
 }
 
 export function tickSecrets(step: Step): void {
@@ -166,23 +176,27 @@ export function tickSecrets(step: Step): void {
   const plan = planOf(state)
   const { secrets } = state
   if (plan === null || !lacksSecret(state) || now < secrets.askAt) return
+
   secrets.askAt = after(step, SECRET_RETRY_MS)
-  const asked = connectedServer(state, secrets.askNext)
+  const server = connectedServer(state, secrets.askNext)
   secrets.askNext += 1
-  if (asked === undefined) return
-  send(step, asked, { kind: 'secret.ask', era: plan.era, generation: plan.agentGeneration })
+
+  if (server === undefined) return
+  send(step, server, { kind: 'secret.ask', era: plan.era, generation: plan.agentGeneration })
 }
 
 export function handleSecretAsk(step: Step, from: NodeId, message: MessageOf<'secret.ask'>): void {
   const { state, crypto } = step
   const plan = planOf(state)
   if (plan === null || message.era !== plan.era || state.blocked !== null) return
+
   const member = memberOf(plan, from)
   const secrets = serverSecretsOf(step, plan)
   if (member === undefined || secrets === null || message.generation !== plan.agentGeneration) {
     log(step, 'debug', 'secret.refused', { to: from, member: member !== undefined })
     return
   }
+
   const { generation } = message
   const sealed = crypto.seal(
     member.sealKey,
@@ -196,14 +210,22 @@ export function handleSecretAsk(step: Step, from: NodeId, message: MessageOf<'se
 export function handleSecret(step: Step, from: NodeId, message: MessageOf<'secret'>): void {
   const { state, crypto } = step
   const plan = planOf(state)
-  const { era, generation, sealed } = message
-  if (plan === null || era !== plan.era || generation !== plan.agentGeneration || !lacksSecret(state)) return
+  const { era: generationId, generation, sealed } = message
+  if (
+    plan === null ||
+    generationId !== plan.era ||
+    generation !== plan.agentGeneration ||
+    !lacksSecret(state)
+  )
+    return
+
   const isReadable = unpackSecrets(crypto.open(agentsContext(state, generation), sealed)) !== null
   if (!plan.voters.includes(from) || !isReadable) {
     refuse(step, from, 'secret', 'not a server’s, or not sealed to this node')
     return
   }
-  persist(step, { agentSecret: { era, generation, sealed } })
+
+  persist(step, { agentSecret: { era: generationId, generation, sealed } })
   log(step, 'info', 'secret.received', { from, generation })
 }
 

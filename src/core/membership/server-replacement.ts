@@ -52,12 +52,14 @@ export const startMembership = (now: Millis): MembershipState => ({
 export function tickMembership(step: Step): void {
   const { state, now } = step
   const { membership } = state
-  const certified = certifiedOf(state)
+  const committed = certifiedOf(state)
   if (!isLeader(state)) membership.removal = null
-  if (certified === null) return
-  if (state.replication.leader !== null && isServer(certified.plan, state.id)) {
-    trackDowntime(step, certified.plan)
+  if (committed === null) return
+
+  if (state.replication.leader !== null && isServer(committed.plan, state.id)) {
+    trackDowntime(step, committed.plan)
   }
+
   if (!isLeader(state) || now < membership.checkAt) return
   membership.checkAt = after(step, MEMBERSHIP_MS)
   if (membership.term !== state.replication.leaderTerm) {
@@ -66,12 +68,14 @@ export function tickMembership(step: Step): void {
     membership.droppedSince.clear()
     membership.removal = null
   }
-  const { plan } = certified
-  watchDamaged(step, plan)
-  watchDropped(step, plan)
+
+  const { plan } = committed
+  trackDamagedServers(step, plan)
+  trackDroppedServers(step, plan)
+
   // A new Raft leader changes the membership only after its first commit, which proves that its plan is current.
-  if (certified.term !== membership.term || isProposed(state, ({ kind }) => kind !== 'admit')) return
-  if (handsOver(step, plan)) return
+  if (committed.term !== membership.term || isProposed(state, ({ kind }) => kind !== 'admit')) return
+  if (handOverIfOutsideDatastore(step, plan)) return
   if (plan.act === null) {
     membership.removal = null
     if (state.shutdown === null) reconcileServers(step, plan)
@@ -85,40 +89,44 @@ export function tickMembership(step: Step): void {
  * plan, after `muster recover` or an aborted join. The leader must be an etcd member to remove that server, and etcd
  * accepts no new member until then.
  */
-function handsOver(step: Step, plan: Plan): boolean {
+function handOverIfOutsideDatastore(step: Step, plan: Plan): boolean {
   const { state, now } = step
   const { members } = plan.datastore
   if (plan.act?.kind === 'remove' || members.includes(state.id)) return false
-  const isLeft = plan.departed.some(
+
+  const hasDepartedEtcdMember = plan.departed.some(
     ({ server, name }) =>
-      server && isListed(state, name) && !plan.members.some((other) => other.name === name),
+      server && isListedInEtcd(state, name) && !plan.members.some((other) => other.name === name),
   )
-  const successor = isLeft ? successorOf(state, plan, now, (id) => members.includes(id)) : null
+  const successor = hasDepartedEtcdMember ? successorOf(state, plan, now, (id) => members.includes(id)) : null
   if (successor === null) return false
+
   transferLeadership(step, successor)
   return true
 }
 
-function watchDamaged({ state, now }: Step, plan: Plan): void {
+function trackDamagedServers({ state, now }: Step, plan: Plan): void {
   const { damagedSince } = state.membership
-  const damaged = new Set(
-    servers(plan).flatMap(({ id }) => (factsOf(state, id)?.datastore?.damaged ? [id] : [])),
+  const damagedIds = new Set(
+    serversOf(plan).flatMap(({ id }) => (factsOf(state, id)?.datastore?.damaged ? [id] : [])),
   )
-  for (const id of damagedSince.keys()) if (!damaged.has(id)) damagedSince.delete(id)
-  for (const id of damaged) if (!damagedSince.has(id)) damagedSince.set(id, now)
+  for (const id of damagedSince.keys()) if (!damagedIds.has(id)) damagedSince.delete(id)
+  for (const id of damagedIds) if (!damagedSince.has(id)) damagedSince.set(id, now)
 }
 
 /**
  * Tracks servers that etcd has removed but muster still lists as etcd members, which happens if an operator interrupts
  * a demotion with `muster lock break`. Unless muster's list is corrected, such a server never rejoins etcd.
  */
-function watchDropped({ state, now }: Step, plan: Plan): void {
+function trackDroppedServers({ state, now }: Step, plan: Plan): void {
   const { droppedSince } = state.membership
   const { datastore } = state.heartbeats.view
-  const isKnown = isDatastoreInternal(plan) && datastore?.healthy === true && datastore.members.length > 0
+  const hasMemberList =
+    isDatastoreInternal(plan) && datastore?.healthy === true && datastore.members.length > 0
+
   for (const { id, name } of plan.members) {
-    const isIn = !isKnown || !plan.datastore.members.includes(id) || isListed(state, name)
-    if (isIn || !isAlive(state, id, now) || factsOf(state, id)?.datastore?.healthy === true) {
+    const isConsistent = !hasMemberList || !plan.datastore.members.includes(id) || isListedInEtcd(state, name)
+    if (isConsistent || !isAlive(state, id, now) || factsOf(state, id)?.datastore?.healthy === true) {
       droppedSince.delete(id)
     } else if (!droppedSince.has(id)) {
       droppedSince.set(id, now)
@@ -127,14 +135,16 @@ function watchDropped({ state, now }: Step, plan: Plan): void {
 }
 
 function reconcileServers(step: Step, plan: Plan): void {
-  const next = nextChange(step.state, plan, step.now)
-  if (next === null || next.kind === 'wait') return
-  if (next.kind !== 'promote') {
-    if (next.kind === 'remove') log(step, 'warn', 'server.removing', { node: next.node, why: next.why })
-    propose(step, next)
+  const change = nextChange(step.state, plan, step.now)
+  if (change === null || change.kind === 'wait') return
+
+  if (change.kind !== 'promote') {
+    if (change.kind === 'remove') log(step, 'warn', 'server.removing', { node: change.node, why: change.why })
+    propose(step, change)
     return
   }
-  const sealed = sealServerSecret(step, plan, next.spare)
+
+  const sealed = sealServerSecret(step, plan, change.spare)
   if (sealed === null) return
   step.state.membership.growingUntil = after(
     step,
@@ -148,36 +158,46 @@ type NextChange =
   | { readonly kind: 'promote'; readonly spare: Member }
   | { readonly kind: 'wait' }
 
+/** Chooses the most urgent change to the set of servers, or returns null if none is needed or possible. */
 function nextChange(state: NodeState, plan: Plan, now: Millis): NextChange | null {
-  const isOver = isGenerationFull(state)
-  const revoked = plan.departed.find(({ id, why }) => why === 'revoked' && isCounted(plan, id))
-  if (!isOver && revoked !== undefined) {
+  const hasReachedChangeLimit = isGenerationFull(state)
+  const revoked = plan.departed.find(({ id, why: reason }) => reason === 'revoked' && isCounted(plan, id))
+  if (!hasReachedChangeLimit && revoked !== undefined) {
     const isSafe = removalObstacle(state, plan, revoked.id, now) === null
     return isSafe ? { kind: 'remove', node: revoked.id, why: 'revoked' } : null
   }
+
   const dropped = nextDropped(state, plan, now)
   if (dropped !== null) return dropped
-  const heir = nameSuccessorOf(state, plan)
-  if (heir !== undefined) return { kind: 'rename', node: heir }
-  if (isOver) return null
+
+  const successor = nameSuccessorOf(state, plan)
+  if (successor !== undefined) return { kind: 'rename', node: successor }
+  if (hasReachedChangeLimit) return null
+
   const spares = eligibleSpares(state, plan, now)
   const spare = spares.find(({ id }) => isCaughtUp(state, id, now))
-  if (spare !== undefined && wantsAnother(plan, spares.length) && promotionError(state, plan, now) === null) {
+  if (
+    spare !== undefined &&
+    needsAnotherServer(plan, spares.length) &&
+    promotionError(state, plan, now) === null
+  ) {
     return { kind: 'promote', spare }
   }
+
   // If promoting an agent has just made the number of servers even, wait briefly so that a second promotion can make it
   // odd again.
-  if (servers(plan).length % 2 === 0 && now < state.membership.growingUntil) return { kind: 'wait' }
-  if (spares.length === 0 && !isMoreThanWanted(plan)) return null
-  const dead = deadServers(state, plan, now).map(({ id }) => ({
+  if (serversOf(plan).length % 2 === 0 && now < state.membership.growingUntil) return { kind: 'wait' }
+  if (spares.length === 0 && !hasTooManyServers(plan)) return null
+
+  const deadCandidates = deadServers(state, plan, now).map(({ id }) => ({
     id,
     obstacle: removalObstacle(state, plan, id, now),
   }))
-  const first = dead.find(({ obstacle }) => obstacle === null)
-  if (first !== undefined) return { kind: 'remove', node: first.id, why: 'dead' }
+  const removable = deadCandidates.find(({ obstacle }) => obstacle === null)
+  if (removable !== undefined) return { kind: 'remove', node: removable.id, why: 'dead' }
   // A dead server cannot be removed while etcd has a learner (a joining member). Wait until the learner is gone, and
   // start no other join, because its learner would block the removal again.
-  return dead.some(({ obstacle }) => obstacle?.isLearnerPending) ? { kind: 'wait' } : null
+  return deadCandidates.some(({ obstacle }) => obstacle?.isLearnerPending) ? { kind: 'wait' } : null
 }
 
 /**
@@ -185,38 +205,38 @@ function nextChange(state: NodeState, plan: Plan, now: Millis): NextChange | nul
  * the mismatch has lasted long enough to rule out an outdated report from etcd.
  */
 function nextDropped(state: NodeState, plan: Plan, now: Millis): NextChange | null {
-  const [first] = state.membership.droppedSince
-  if (first === undefined) return null
-  const [node, since] = first
+  const [firstEntry] = state.membership.droppedSince
+  if (firstEntry === undefined) return null
+  const [node, since] = firstEntry
   if (now - since < 2 * FACTS_REPEAT_MS || !plan.datastore.members.includes(node)) return { kind: 'wait' }
   return { kind: 'datastore-left', node, attempt: plan.acts }
 }
 
 /** Finds an agent to rename to a removed node's name: its designated replacement, or the same machine after a reset. */
 function nameSuccessorOf(state: NodeState, plan: Plan): NodeId | undefined {
-  for (const left of plan.departed) {
-    const heir = plan.members.find((member) => inheritsName(plan, member, left))
-    if (heir?.role !== 'agent') continue
-    const isFree = !plan.members.some((member) => member.name === left.name)
-    if (isFree && isNameFree(state, plan, left)) return heir.id
+  for (const departed of plan.departed) {
+    const successor = plan.members.find((member) => inheritsName(plan, member, departed))
+    if (successor?.role !== 'agent') continue
+    const isFree = !plan.members.some((member) => member.name === departed.name)
+    if (isFree && isNameFree(state, plan, departed)) return successor.id
   }
   return undefined
 }
 
 /** Describes the next membership change as a phrase that completes "waits for …". Null if there is none. */
 export function serversChange({ state, now }: Step, plan: Plan): string | null {
-  const next = nextChange(state, plan, now)
-  switch (next?.kind) {
+  const change = nextChange(state, plan, now)
+  switch (change?.kind) {
     case undefined:
       return null
     case 'remove':
-      return `${nameOf(plan, next.node)} to be removed`
+      return `${nameOf(plan, change.node)} to be removed`
     case 'promote':
-      return `${next.spare.name} to become a server`
+      return `${change.spare.name} to become a server`
     case 'rename':
-      return `${nameOf(plan, next.node)} to get its old name back`
+      return `${nameOf(plan, change.node)} to get its old name back`
     case 'datastore-left':
-      return `${nameOf(plan, next.node)} to join the datastore again`
+      return `${nameOf(plan, change.node)} to join the datastore again`
     case 'wait':
       return 'the servers to be complete again'
   }
@@ -224,14 +244,14 @@ export function serversChange({ state, now }: Step, plan: Plan): string | null {
 
 // --- failed servers and their replacements ---------------------------------------------------------------
 
-const servers = (plan: Plan): Member[] => plan.members.filter(({ role }) => role === 'server')
-const target = (plan: Plan): number => serverTarget(plan.settings.servers, plan.members.length)
-const isMoreThanWanted = (plan: Plan): boolean => servers(plan).length > target(plan)
+const serversOf = (plan: Plan): Member[] => plan.members.filter(({ role }) => role === 'server')
+const desiredServerCount = (plan: Plan): number => serverTarget(plan.settings.servers, plan.members.length)
+const hasTooManyServers = (plan: Plan): boolean => serversOf(plan).length > desiredServerCount(plan)
 
 /** Whether to promote an agent to server. An odd number of servers grows only if two agents can be promoted. */
-function wantsAnother(plan: Plan, spares: number): boolean {
-  const count = servers(plan).length
-  return count < target(plan) && spares >= (count % 2 === 1 ? 2 : 1)
+function needsAnotherServer(plan: Plan, spareCount: number): boolean {
+  const count = serversOf(plan).length
+  return count < desiredServerCount(plan) && spareCount >= (count % 2 === 1 ? 2 : 1)
 }
 
 /**
@@ -239,11 +259,12 @@ function wantsAnother(plan: Plan, spares: number): boolean {
  * Otherwise a site that powers servers off at night would replace them, and copy the datastore, every night.
  */
 export function replaceDelayMs({ settings: { replaceAfterMs }, history }: Plan): number {
-  const isReturn = (line: Plan['history'][number] | undefined): boolean => line?.cause === 'readmitted'
-  const returns = history.filter((line, i) => isReturn(line) && !isReturn(history[i - 1])).length
+  const isReturn = (entry: Plan['history'][number] | undefined): boolean => entry?.cause === 'readmitted'
+  const returnCount = history.filter((entry, i) => isReturn(entry) && !isReturn(history[i - 1])).length
+
   return Math.max(
     replaceAfterMs,
-    Math.min(replaceAfterMs * REPLACE_BACKOFF_FACTOR ** returns, REPLACE_BACKOFF_MAX_MS),
+    Math.min(replaceAfterMs * REPLACE_BACKOFF_FACTOR ** returnCount, REPLACE_BACKOFF_MAX_MS),
   )
 }
 
@@ -251,15 +272,17 @@ export function replaceDelayMs({ settings: { replaceAfterMs }, history }: Plan):
 export function deadServers(state: NodeState, plan: Plan, now: Millis): Member[] {
   const replaceAfterMs = replaceDelayMs(plan)
   // A new leader waits for fresh status reports before it declares a server dead, because its own data may be outdated.
-  const ledMs = now - (state.replication.leadership?.since ?? now)
-  if (replaceAfterMs === 0 || ledMs < FACTS_REPEAT_MS) return []
-  const healthy = new Set(
+  const leadershipMs = now - (state.replication.leadership?.since ?? now)
+  if (replaceAfterMs === 0 || leadershipMs < FACTS_REPEAT_MS) return []
+
+  const healthyNames = new Set(
     state.heartbeats.view.datastore?.members.filter((member) => member.healthy).map(({ name }) => name),
   )
-  return servers(plan).filter(({ id, name }) => {
-    const isCountedOn = plan.datastore.members.includes(id) && healthy.has(name)
+
+  return serversOf(plan).filter(({ id, name }) => {
+    const isHealthyInEtcd = plan.datastore.members.includes(id) && healthyNames.has(name)
     const damagedMs = now - (state.membership.damagedSince.get(id) ?? now)
-    return Math.max(downtimeMs(state, id, now) ?? 0, damagedMs) >= replaceAfterMs && !isCountedOn
+    return Math.max(downtimeMs(state, id, now) ?? 0, damagedMs) >= replaceAfterMs && !isHealthyInEtcd
   })
 }
 
@@ -275,6 +298,7 @@ export function eligibleSpares(state: NodeState, plan: Plan, now: Millis): Membe
       pendingName(plan, member.id) === null &&
       isReady(state, member.id, now),
   )
+
   return byFitness(
     agents.flatMap((member) => {
       const claim = recordOf(state, member.id)?.claim
@@ -304,10 +328,12 @@ const isReady = (state: NodeState, id: NodeId, now: Millis): boolean =>
  * the new server has signed it.
  */
 export function promotionError(state: NodeState, plan: Plan, now: Millis): string | null {
-  const { length } = plan.voters
-  if (length >= SERVERS_MAX) return `there are ${SERVERS_MAX} servers already`
-  const living = livingVoters(state, plan, now).length
-  if (length > 1 && !isMajorityOf(living, length + 1)) return `only ${living} of ${length} servers answer`
+  const { length: voterCount } = plan.voters
+  if (voterCount >= SERVERS_MAX) return `there are ${SERVERS_MAX} servers already`
+
+  const liveCount = livingVoters(state, plan, now).length
+  if (voterCount > 1 && !isMajorityOf(liveCount, voterCount + 1))
+    return `only ${liveCount} of ${voterCount} servers answer`
   const isFormed = plan.settings.distribution === 'none' || plan.datastore.clusterId !== null
   return isFormed ? null : 'there is no datastore yet'
 }
@@ -328,49 +354,56 @@ export function removalObstacle(
   now: Millis,
 ): RemovalObstacle | null {
   if (plan.voters.every((voter) => voter === id)) return { message: 'it is the only server' }
+
   // Only the leader has acknowledgements to count. Other nodes call this to predict the leader's answer.
-  const few = isLeader(state) ? lackOfVoters(state, plan, id, now) : null
+  const raftShortfall = isLeader(state) ? lackOfVoters(state, plan, id, now) : null
   // Also check that enough servers are still sending heartbeats, which reveals a failure seconds earlier than Raft.
-  const heard = quorumMembersOf(plan, plan.voters, (voter) => isAlive(state, voter, now))
-  const shortfall = few ?? quorumLackWithout(nameOf(plan, id), { voters: heard, datastore: null }, true)
+  const heartbeatVoters = quorumMembersOf(plan, plan.voters, (voter) => isAlive(state, voter, now))
+  const shortfall =
+    raftShortfall ?? quorumLackWithout(nameOf(plan, id), { voters: heartbeatVoters, datastore: null }, true)
   if (shortfall !== null) {
     return { message: `without it only ${shortfall.well} of ${shortfall.all} servers answer` }
   }
+
   const { datastore } = state.heartbeats.view
   // etcd may have made the server a voter before its join was aborted, and then need it to regain the quorum.
   if (plan.datastore.aborted.includes(id) && datastore?.healthy !== true) {
     return { message: 'the datastore is not healthy, and may need this server to finish joining' }
   }
+
   if (!plan.datastore.members.includes(id)) return null
   if (datastore === null || !datastore.healthy) return { message: 'the datastore is not healthy' }
+
   const name = nameOf(plan, id)
   if (datastore.members.some((member) => member.name !== name && !member.voter)) {
     return { message: 'another server is still joining the datastore', isLearnerPending: true }
   }
-  const members = datastore.members.map((member) => ({ name: member.name, isWell: member.healthy }))
-  const lack = quorumLackWithout(name, { voters: null, datastore: members }, true)
-  if (lack === null) return null
 
-  const isBack = (server: NodeId): boolean =>
+  const members = datastore.members.map((member) => ({ name: member.name, isWell: member.healthy }))
+  const datastoreShortfall = quorumLackWithout(name, { voters: null, datastore: members }, true)
+  if (datastoreShortfall === null) return null
+
+  const reportsHealthy = (server: NodeId): boolean =>
     isAlive(state, server, now) && factsOf(state, server)?.datastore?.healthy === true
 
-  const ownReports = quorumMembersOf(plan, plan.datastore.members, isBack)
+  const selfReportedMembers = quorumMembersOf(plan, plan.datastore.members, reportsHealthy)
   return {
-    message: `without it only ${lack.well} of ${lack.all} ${lack.among} are healthy`,
-    isRecovering: quorumLackWithout(name, { voters: null, datastore: ownReports }, true) === null,
+    message: `without it only ${datastoreShortfall.well} of ${datastoreShortfall.all} ${datastoreShortfall.among} are healthy`,
+    isRecovering: quorumLackWithout(name, { voters: null, datastore: selfReportedMembers }, true) === null,
   }
 }
 
 // --- removing a server -----------------------------------------------------------------------------------
 
-const isListed = (state: NodeState, name: string): boolean =>
+const isListedInEtcd = (state: NodeState, name: string): boolean =>
   state.heartbeats.view.datastore?.members.some((member) => member.name === name) ?? false
 
+/** Whether a former member's name is no longer in use in the plan's quorums, in etcd or in Kubernetes. */
 export const isNameFree = (
   state: NodeState,
   plan: Plan,
   { id, name }: Pick<Member, 'id' | 'name'>,
-): boolean => !isCounted(plan, id) && !isListed(state, name) && !isInKubernetes(state, plan, name)
+): boolean => !isCounted(plan, id) && !isListedInEtcd(state, name) && !isInKubernetes(state, plan, name)
 
 /** Whether a Node with this name may still exist. k3s reserves the name until the Node and its password are gone. */
 function isInKubernetes({ distribution }: NodeState, plan: Plan, name: string): boolean {
@@ -379,53 +412,69 @@ function isInKubernetes({ distribution }: NodeState, plan: Plan, name: string): 
 }
 
 /** Advances a server's removal. The server first leaves the datastore, and then loses its vote. */
-function driveRemoval(step: Step, plan: Plan, act: RemoveLock): void {
+function driveRemoval(step: Step, plan: Plan, lock: RemoveLock): void {
   const { state, now } = step
-  const isMember = (id: NodeId): boolean => plan.datastore.members.includes(id)
+  const isDatastoreMember = (id: NodeId): boolean => plan.datastore.members.includes(id)
   // Hand over leadership if this leader cannot do the removal: it is being removed itself, or is not an etcd member.
-  const successor = successorOf(state, plan, now, isMember(act.node) ? isMember : () => true)
-  if (act.node === state.id || (isMember(act.node) && !isMember(state.id) && successor !== null)) {
+  const successor = successorOf(
+    state,
+    plan,
+    now,
+    isDatastoreMember(lock.node) ? isDatastoreMember : () => true,
+  )
+  if (
+    lock.node === state.id ||
+    (isDatastoreMember(lock.node) && !isDatastoreMember(state.id) && successor !== null)
+  ) {
     transferLeadership(step, successor)
     return
   }
-  const removal = watchRemoval(step, plan, act)
-  if (shouldCancel(state, plan, act, removal, now)) {
-    log(step, 'warn', 'server.stays', { node: act.node, attempt: act.attempt })
-    propose(step, { kind: 'stay', node: act.node, attempt: act.attempt })
+
+  const removal = trackRemoval(step, plan, lock)
+  if (shouldCancel(state, plan, lock, removal, now)) {
+    log(step, 'warn', 'server.stays', { node: lock.node, attempt: lock.attempt })
+    propose(step, { kind: 'stay', node: lock.node, attempt: lock.attempt })
     return
   }
-  if (!isMember(act.node)) {
-    if (removal.unsafeSince === null) propose(step, { kind: 'left', node: act.node, attempt: act.attempt })
+
+  if (!isDatastoreMember(lock.node)) {
+    if (removal.unsafeSince === null) propose(step, { kind: 'left', node: lock.node, attempt: lock.attempt })
     return
   }
-  if (handsOverRemoval(step, plan, act, removal)) return
+
+  if (handOverStalledRemoval(step, plan, lock, removal)) return
   // Confirm that etcd has removed the server. Its absence from etcd's member list proves that only if an earlier list
   // included it, or if the list has had time to refresh. An old list may predate the server's join.
-  const isKnown = removal.wasListed || now - removal.since >= 2 * FACTS_REPEAT_MS
-  const isGone = state.heartbeats.view.datastore?.healthy === true && !isListed(state, nameOf(plan, act.node))
-  if (isKnown && isGone) propose(step, { kind: 'datastore-left', node: act.node, attempt: act.attempt })
+  const isListCurrent = removal.wasListed || now - removal.since >= 2 * FACTS_REPEAT_MS
+  const isGone =
+    state.heartbeats.view.datastore?.healthy === true && !isListedInEtcd(state, nameOf(plan, lock.node))
+  if (isListCurrent && isGone)
+    propose(step, { kind: 'datastore-left', node: lock.node, attempt: lock.attempt })
 }
 
 /**
  * Transfers leadership if a safe removal has stalled because the leader's own etcd member is down. Only the leader
  * removes members, and it needs its own member to do so. That member cannot rejoin or be replaced until the removal ends.
  */
-function handsOverRemoval(step: Step, plan: Plan, act: RemoveLock, removal: Removal): boolean {
+function handOverStalledRemoval(step: Step, plan: Plan, lock: RemoveLock, removal: Removal): boolean {
   const { state, now } = step
   const isOverdue = removal.unsafeSince === null && now - removal.since >= 2 * FACTS_REPEAT_MS
-  if (!isOverdue || !isListed(state, nameOf(plan, act.node)) || isServing(state, plan, state.id)) return false
+  if (!isOverdue || !isListedInEtcd(state, nameOf(plan, lock.node)) || isServing(state, plan, state.id))
+    return false
+
   const canRemove = (id: NodeId): boolean => plan.datastore.members.includes(id) && isServing(state, plan, id)
   const successor = successorOf(state, plan, now, canRemove)
   if (successor !== null) transferLeadership(step, successor)
   return successor !== null
 }
 
-function watchRemoval({ state, now }: Step, plan: Plan, { node, attempt }: RemoveLock): Removal {
+function trackRemoval({ state, now }: Step, plan: Plan, { node, attempt: lockId }: RemoveLock): Removal {
   const { membership } = state
-  const known = membership.removal?.attempt === attempt ? membership.removal : null
-  const removal = known ?? { attempt, since: now, wasListed: false, unsafeSince: null }
+  const tracked = membership.removal?.attempt === lockId ? membership.removal : null
+  const removal = tracked ?? { attempt: lockId, since: now, wasListed: false, unsafeSince: null }
   membership.removal = removal
-  if (isListed(state, nameOf(plan, node))) removal.wasListed = true
+
+  if (isListedInEtcd(state, nameOf(plan, node))) removal.wasListed = true
   const obstacle = removalObstacle(state, plan, node, now)
   if (obstacle === null || obstacle.isLearnerPending) removal.unsafeSince = null
   else removal.unsafeSince ??= now
@@ -436,17 +485,23 @@ function watchRemoval({ state, now }: Step, plan: Plan, { node, attempt }: Remov
  * Whether to cancel the removal of a healthy server, because another server has failed and the quorum now needs it
  * (rule 6 of docs/protocol.md). A removal that stayed pending would block the replacement of the failed server.
  */
-function shouldCancel(state: NodeState, plan: Plan, act: RemoveLock, removal: Removal, now: Millis): boolean {
+function shouldCancel(
+  state: NodeState,
+  plan: Plan,
+  lock: RemoveLock,
+  removal: Removal,
+  now: Millis,
+): boolean {
   const { unsafeSince } = removal
-  if (act.why === 'revoked' || unsafeSince === null || now - unsafeSince < REMOVAL_UNSAFE_MS) return false
-  if (!isAlive(state, act.node, now)) return false
-  return !plan.datastore.members.includes(act.node) || isServing(state, plan, act.node)
+  if (lock.why === 'revoked' || unsafeSince === null || now - unsafeSince < REMOVAL_UNSAFE_MS) return false
+  if (!isAlive(state, lock.node, now)) return false
+  return !plan.datastore.members.includes(lock.node) || isServing(state, plan, lock.node)
 }
 
 function isServing(state: NodeState, plan: Plan, id: NodeId): boolean {
   const name = nameOf(plan, id)
-  const listed = state.heartbeats.view.datastore?.members.find((member) => member.name === name)
-  return factsOf(state, id)?.datastore?.healthy === true && listed?.voter === true && listed.healthy
+  const etcdMember = state.heartbeats.view.datastore?.members.find((member) => member.name === name)
+  return factsOf(state, id)?.datastore?.healthy === true && etcdMember?.voter === true && etcdMember.healthy
 }
 
 /**
@@ -461,14 +516,14 @@ export function successorOf(
   state: NodeState,
   plan: Plan,
   now: Millis,
-  suits: (id: NodeId) => boolean,
+  isSuitable: (id: NodeId) => boolean,
 ): NodeId | null {
   const index = certifiedOf(state)?.index
   const candidates = livingVoters(state, plan, now).filter(
-    (id) => id !== state.id && isServer(plan, id) && !isLeaving(plan, id) && suits(id),
+    (id) => id !== state.id && isServer(plan, id) && !isLeaving(plan, id) && isSuitable(id),
   )
-  const current = candidates.filter((id) => state.heartbeats.indexes.get(id) === index)
-  return [...(current.length > 0 ? current : candidates)].sort(compareText)[0] ?? null
+  const upToDate = candidates.filter((id) => state.heartbeats.indexes.get(id) === index)
+  return [...(upToDate.length > 0 ? upToDate : candidates)].sort(compareText)[0] ?? null
 }
 
 export function membershipDeadlines(state: NodeState): Deadline[] {

@@ -13,32 +13,33 @@ const isSmall = (claim: Claim): boolean => lacksMemory(claim) || lacksCores(clai
 
 export function smallServerProblems(state: NodeState, plan: Plan, now: Millis): HostProblem[] {
   if (plan.settings.k3s === null) return []
+
   const machines = plan.members.flatMap((member) => {
     const claim = recordOf(state, member.id)?.claim
     return claim === undefined ? [] : [{ member, claim }]
   })
-  const small = machines.filter(({ member, claim }) => member.role === 'server' && isSmall(claim))
-  const [first] = small
-  if (first === undefined) return []
+  const smallServers = machines.filter(({ member, claim }) => member.role === 'server' && isSmall(claim))
+  const [firstSmall] = smallServers
+  if (firstSmall === undefined) return []
 
-  const larger = machines.find(
+  const largerAgent = machines.find(
     ({ member, claim }) =>
       member.role === 'agent' &&
       claim.serverPreference !== 'never' &&
       !isSmall(claim) &&
       isAlive(state, member.id, now),
   )
-  const sizes = small.map(({ member, claim }) => `${member.name} has ${sizeText(claim)}`)
+  const sizes = smallServers.map(({ member, claim }) => `${member.name} has ${sizeText(claim)}`)
   return [
     {
       code: 'servers.small',
       // A server with one core is only slow, but a server without enough memory stops answering.
-      severity: small.some(({ claim }) => lacksMemory(claim)) ? 'warning' : 'info',
+      severity: smallServers.some(({ claim }) => lacksMemory(claim)) ? 'warning' : 'info',
       message: `a Kubernetes server needs 2 cores and 2 GB of memory, but ${joinNames(sizes)}`,
       hint:
-        larger === undefined
+        largerAgent === undefined
           ? 'give the server more memory or cores, or replace it with a larger machine'
-          : `run \`muster node promote ${larger.member.name}\`, then \`muster node demote ${first.member.name}\``,
+          : `run \`muster node promote ${largerAgent.member.name}\`, then \`muster node demote ${firstSmall.member.name}\``,
     },
   ]
 }

@@ -53,6 +53,7 @@ export interface MembershipState {
    * so that a second promotion can first make the number odd.
    */
   growingUntil: Millis
+  /** Servers that report a damaged datastore, with the time when that was noticed. */
   readonly damagedSince: Map<NodeId, Millis>
   /** Servers that the plan lists as datastore members but etcd does not, with the time when that was noticed. */
   readonly droppedSince: Map<NodeId, Millis>

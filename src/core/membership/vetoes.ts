@@ -23,15 +23,16 @@ export interface Veto extends Explanation {
 }
 
 /** Returns how a command takes a machine out of the cluster, or null if the command cannot be vetoed. */
-export function departureKindOf(command: Command, why: string | null): Disruption['kind'] | null {
+export function departureKindOf(command: Command, reason: string | null): Disruption['kind'] | null {
   if (command.verb !== 'remove') return command.verb === 'replace' ? 'replace' : null
-  return (command.reset ?? markInReason(why)) === undefined ? 'remove' : 'erase'
+  return (command.reset ?? markInReason(reason)) === undefined ? 'remove' : 'erase'
 }
 
 /** Returns the error for a vetoed removal of a machine, or null if the removal may proceed. */
 export function departureRefusal(vetoes: readonly Veto[], allowUnchecked: boolean): CommandAnswer | null {
   const veto = vetoes.find(({ isUnknown }) => !isUnknown) ?? (allowUnchecked ? undefined : vetoes[0])
   if (veto === undefined) return null
+
   const override = veto.isUnknown ? '; or add --allow-unchecked, and accept that data may be lost' : ''
   return no(`${veto.message}; nothing was changed`, `${veto.hint}${override}`)
 }

@@ -11,8 +11,12 @@ export function addressProblems(state: NodeState, now: Millis): HostProblem[] {
   const plan = planOf(state)
   const address = plan?.settings.address
   if (plan === null || address === undefined || !isServer(plan, state.id)) return []
-  const { facts } = state.address
-  return [...(facts?.problems ?? []), ...(facts?.isLeased === true ? dhcpPoolNote(state, address, now) : [])]
+
+  const { facts: observed } = state.address
+  return [
+    ...(observed?.problems ?? []),
+    ...(observed?.isLeased === true ? dhcpPoolNote(state, address, now) : []),
+  ]
 }
 
 /**
@@ -22,13 +26,16 @@ export function addressProblems(state: NodeState, now: Millis): HostProblem[] {
 function dhcpPoolNote(state: NodeState, address: string, now: Millis): HostProblem[] {
   // An IPv6 address converts to NaN, so it never causes a note. That is intended: IPv6 addresses are not assigned
   // sequentially, so the neighbouring addresses say nothing about the DHCP pool.
-  const wanted = ipv4ToNumber(address)
-  const given = presentRecords(state, now).flatMap(({ claim }) => claim.lanAddress ?? [])
-  const below = given.filter((other) => ipv4ToNumber(other) < wanted)
-  const above = given.filter((other) => ipv4ToNumber(other) > wanted)
-  const low = nearest(below, wanted)
-  const high = nearest(above, wanted)
-  if (low === undefined || high === undefined || ipv4ToNumber(high) - ipv4ToNumber(low) > RANGE_MAX) return []
+  const sharedNumber = ipv4ToNumber(address)
+  const lanAddresses = presentRecords(state, now).flatMap(({ claim }) => claim.lanAddress ?? [])
+  const addressesBelow = lanAddresses.filter((lanAddress) => ipv4ToNumber(lanAddress) < sharedNumber)
+  const addressesAbove = lanAddresses.filter((lanAddress) => ipv4ToNumber(lanAddress) > sharedNumber)
+
+  const low = nearestAddress(addressesBelow, sharedNumber)
+  const high = nearestAddress(addressesAbove, sharedNumber)
+  if (low === undefined || high === undefined || ipv4ToNumber(high) - ipv4ToNumber(low) > DHCP_POOL_SIZE_MAX)
+    return []
+
   return [
     {
       code: 'address.dhcp',
@@ -40,7 +47,9 @@ function dhcpPoolNote(state: NodeState, address: string, now: Millis): HostProbl
 }
 
 /** Two addresses are assumed to be in the same DHCP pool only if they are at most a /24 apart. */
-const RANGE_MAX = 256
+const DHCP_POOL_SIZE_MAX = 256
 
-const nearest = (given: readonly string[], wanted: number): string | undefined =>
-  given.toSorted((a, b) => Math.abs(ipv4ToNumber(a) - wanted) - Math.abs(ipv4ToNumber(b) - wanted))[0]
+const nearestAddress = (lanAddresses: readonly string[], sharedNumber: number): string | undefined =>
+  lanAddresses.toSorted(
+    (a, b) => Math.abs(ipv4ToNumber(a) - sharedNumber) - Math.abs(ipv4ToNumber(b) - sharedNumber),
+  )[0]

@@ -1,12 +1,12 @@
 /**
- * Defines the order to power off the cluster (rule 15 of docs/protocol.md), and each machine's record of it. Servers
- * send the order to all members directly. It is not in the plan, because a UPS cannot wait for a quorum and a plan
+ * Defines the request to power off the cluster (rule 15 of docs/protocol.md), and each machine's record of it. Servers
+ * send the request to all members directly. It is not in the plan, because a UPS cannot wait for a quorum and a plan
  * survives the reboot.
  *
  *     none ─▶ going ══boot══▶ returning ─▶ over
  *               └──it stays on──▶┘
  *
- * Times are uptimes in milliseconds. An order carries the receiver's boot ID and a deadline in the receiver's uptime,
+ * Times are uptimes in milliseconds. A request carries the receiver's boot ID and a deadline in the receiver's uptime,
  * so it has no effect after a reboot, or on a machine that was frozen past the deadline.
  */
 import * as z from 'zod'
@@ -21,13 +21,13 @@ export const RETURN_MS = 10 * 60_000
 /**
  * The maximum number of request IDs stored for one cluster shutdown. In a power cut, each server may send a request.
  */
-const IDS_MAX = 16
+const REQUEST_IDS_MAX = 16
 
 export const stageSchema = z.enum(['announce', 'apps', 'agents', 'backup', 'servers', 'off'])
 export type ShutdownStage = z.infer<typeof stageSchema>
 
-export const hasReached = (stage: ShutdownStage, wanted: ShutdownStage): boolean =>
-  stageSchema.options.indexOf(stage) >= stageSchema.options.indexOf(wanted)
+export const hasReached = (stage: ShutdownStage, targetStage: ShutdownStage): boolean =>
+  stageSchema.options.indexOf(stage) >= stageSchema.options.indexOf(targetStage)
 
 export const WARNING_MAX = 300
 const warningSchema = z.string().max(WARNING_MAX).nullable()
@@ -37,7 +37,7 @@ export const warningsSchema = z.object({ apps: warningSchema, backup: warningSch
 export const timeoutSchema = z.number().int().min(SHUTDOWN_MIN_MS).max(SHUTDOWN_MAX_MS)
 
 export const shutdownOrderSchema = z.object({
-  ids: z.array(z.string().max(36)).max(IDS_MAX).readonly(),
+  ids: z.array(z.string().max(36)).max(REQUEST_IDS_MAX).readonly(),
   who: z.string().max(64),
   why: z.string().max(256).nullable(),
   boot: z.string().max(64),
@@ -75,33 +75,37 @@ export interface Uptime {
   readonly now: number
 }
 
-/** Merges a received shutdown request into this machine's shutdown state. `alive` lists the running members' IDs. */
+/** Merges a received shutdown request into this machine's shutdown state. `aliveIds` lists the running members. */
 export function takeOrder(
   record: ShutdownRecord | null,
-  order: ShutdownOrder,
+  request: ShutdownOrder,
   { boot, now }: Uptime,
-  alive: readonly string[],
+  aliveIds: readonly string[],
 ): ShutdownRecord | null {
-  if (order.boot !== boot || now >= order.until) return record
+  if (request.boot !== boot || now >= request.until) return record
+
   // Catch up with the sender's progress in the cluster shutdown, but stop short of powering off. A server must first
   // forward the shutdown request to the other machines.
-  const stage = order.stage === 'off' ? 'servers' : order.stage
-  const news = order.ids.filter((id) => record?.ids.includes(id) !== true)
+  const stage = request.stage === 'off' ? 'servers' : request.stage
+  const newIds = request.ids.filter((id) => record?.ids.includes(id) !== true)
   if (record?.phase !== 'going') {
-    return news.length === 0 ? record : { ...order, stage, phase: 'going', expected: alive, failure: null }
+    return newIds.length === 0
+      ? record
+      : { ...request, stage, phase: 'going', expected: aliveIds, failure: null }
   }
+
   // Only a new shutdown request may bring the power-off deadline forward. Each forwarded copy of a known request has a
   // slightly earlier deadline, so accepting copies would keep shortening the time.
-  const { until, timeoutMs } = news.length > 0 && order.until < record.until ? order : record
+  const { until, timeoutMs } = newIds.length > 0 && request.until < record.until ? request : record
   return {
     ...record,
     until,
     timeoutMs,
-    ids: [...record.ids, ...news].slice(0, IDS_MAX),
+    ids: [...record.ids, ...newIds].slice(0, REQUEST_IDS_MAX),
     stage: hasReached(record.stage, stage) ? record.stage : stage,
     remarks: {
-      apps: record.remarks.apps ?? order.remarks.apps,
-      backup: record.remarks.backup ?? order.remarks.backup,
+      apps: record.remarks.apps ?? request.remarks.apps,
+      backup: record.remarks.backup ?? request.remarks.backup,
     },
   }
 }
@@ -109,19 +113,22 @@ export function takeOrder(
 /** Updates this machine's shutdown phase after a reboot or an expired deadline. */
 export function recordAt(record: ShutdownRecord, { boot, now }: Uptime): ShutdownRecord {
   if (record.phase === 'over') return record
+
   if (record.boot !== boot) {
     // If the machine rebooted in the middle of a cluster shutdown, forget the IDs of the shutdown requests. Otherwise
     // it would ignore a repeated request as a duplicate, and stay powered on.
     const ids = record.stage === 'off' ? record.ids : []
     return { ...record, ids, phase: 'returning', boot, until: now + RETURN_MS, failure: null }
   }
+
   if (record.phase === 'returning') return now < record.until ? record : { ...record, phase: 'over' }
   if (now < record.until + OVERDUE_MS) return record
-  const why =
+
+  const failure =
     record.stage === 'off'
       ? 'it kept running after the power-off call'
       : 'it was frozen until it was too late'
-  return stayingOn(record, why, now)
+  return stayingOn(record, failure, now)
 }
 
 export const stayingOn = (record: ShutdownRecord, failure: string, now: number): ShutdownRecord => ({
