@@ -38,7 +38,7 @@ export const REPORTED_KEYS_MAX = 20
 export const NOWHERE: ConfigLocation = { file: null, line: null, key: null }
 
 export function locationText({ file, line, key }: ConfigLocation): string {
-  const position = file === null ? null : line === null ? file : `${file}:${line}`
+  const position = file === null || line === null ? file : `${file}:${line}`
   return [position, key].filter((part) => part !== null).join(': ')
 }
 

@@ -42,28 +42,7 @@ export function printableConfig(config: NodeConfig): string {
         ? {}
         : { ...settingsKeys(cluster.distribution, cluster.k3s, withoutSecrets), ...localK3sKeys(config) }),
     },
-    os: {
-      ...orNothing({ exec: config.os.exec, talos_node: config.os.talosNode }),
-      slots: config.os.slots,
-      keys: [...config.os.keys],
-      health: [...config.os.health.commands],
-      health_timeout: exactDurationText(config.os.health.timeoutMs),
-      drain_timeout: exactDurationText(config.os.drainTimeoutMs),
-      accept_downtime: config.os.acceptDowntime,
-      only_muster_reboots: config.os.onlyMusterReboots,
-      kubernetes: config.os.kubernetes,
-      registries: [...config.os.registries].map(
-        ([host, { mirror, username, passwords, caFile, isPlainHttp }]) =>
-          orNothing({
-            host,
-            mirror,
-            plain_http: isPlainHttp ?? null,
-            username,
-            password_file: passwords?.current?.values().next().value?.toString() ?? null,
-            ca_file: caFile,
-          }),
-      ),
-    },
+    os: osKeys(config),
     origin: orNothing({ ca_file: config.origin.caFile }),
     content: orNothing({ rate: config.contentRate === null ? null : `${config.contentRate / 1_000}kB/s` }),
     backups: backupKeys(config),
@@ -121,6 +100,28 @@ export function printablePlan(cluster: ClusterSettings): string {
   const muster = { ...otherKeys, distribution: Object.fromEntries(printableEntries) }
   return `${comments.join('\n')}\n${stringify({ muster }, { lineWidth: 0 })}`
 }
+
+const osKeys = ({ os }: NodeConfig): object => ({
+  ...orNothing({ exec: os.exec, talos_node: os.talosNode }),
+  slots: os.slots,
+  keys: [...os.keys],
+  health: [...os.health.commands],
+  health_timeout: exactDurationText(os.health.timeoutMs),
+  drain_timeout: exactDurationText(os.drainTimeoutMs),
+  accept_downtime: os.acceptDowntime,
+  only_muster_reboots: os.onlyMusterReboots,
+  kubernetes: os.kubernetes,
+  registries: [...os.registries].map(([host, { mirror, username, passwords, caFile, isPlainHttp }]) =>
+    orNothing({
+      host,
+      mirror,
+      plain_http: isPlainHttp ?? null,
+      username,
+      password_file: passwords?.current?.values().next().value?.toString() ?? null,
+      ca_file: caFile,
+    }),
+  ),
+})
 
 const backupKeys = ({
   backups: { schedule, usesDefault, isDrill, keep, folder, s3 },

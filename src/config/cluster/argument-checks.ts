@@ -140,9 +140,9 @@ function findReservedFlag(
 
   // Reject the kubelet flags that muster sets itself. This check is not repeated when k3s starts, so that existing
   // clusters with such a flag keep working.
-  if (kind === 'k3s' && flag?.name === 'kubelet-arg')
+  if (kind === 'k3s' && flag?.name === 'kubelet-arg') {
     return reservedOfKubelet(flag.value ?? nextArgument ?? '')
-
+  }
   const reason = flag === undefined ? null : reservedReason(kind, flag.name)
   return flag !== undefined && reason !== null
     ? { name: flag.name, why: reason }
@@ -157,8 +157,9 @@ export function flagValue(
   let lastOccurrence: { readonly value: string; readonly index: number } | null = null
   for (const [index, argument] of args.entries()) {
     if (argument === `--${flag}`) lastOccurrence = { value: args[index + 1] ?? '', index }
-    else if (argument.startsWith(`--${flag}=`))
+    else if (argument.startsWith(`--${flag}=`)) {
       lastOccurrence = { value: argument.slice(flag.length + 3), index }
+    }
   }
   return lastOccurrence
 }

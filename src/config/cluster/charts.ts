@@ -37,16 +37,12 @@ export function readChartEntry(
     }
   }
 
-  const [bytes, download] =
-    archive instanceof Uint8Array ? [archive, undefined] : [null, archive ?? undefined]
+  const bytes = archive instanceof Uint8Array ? archive : null
+  const download = archive instanceof Uint8Array || archive === null ? undefined : archive
   const isValid =
     archive === null
-      ? repo === undefined
-        ? /^oci:\/\/[\w.:/-]+$/.test(chart)
-        : repo.startsWith('https://') && /^\w[\w.-]*$/.test(chart)
-      : (bytes === null ? CHART_ARCHIVE.test(download?.url ?? '') : isGzip(bytes)) &&
-        repo === undefined &&
-        version === ''
+      ? isChartReference(chart, repo)
+      : isChartArchive(archive) && repo === undefined && version === ''
   if (!isValid || (checksum !== undefined && download === undefined)) {
     return {
       message: 'this is not a valid entry for a Helm chart',
@@ -66,3 +62,12 @@ export function readChartEntry(
   const chartInput = { source, download, values: values === undefined ? [] : [values] }
   return chartError(chartInput) ?? chartManifest(name, namespace, chartInput)
 }
+
+/** Whether the entry names a chart in an OCI registry, or a chart in an HTTPS repository. */
+function isChartReference(chart: string, repo: string | undefined): boolean {
+  if (repo === undefined) return /^oci:\/\/[\w.:/-]+$/.test(chart)
+  return repo.startsWith('https://') && /^\w[\w.-]*$/.test(chart)
+}
+
+const isChartArchive = (archive: Uint8Array | ChartDownload): boolean =>
+  archive instanceof Uint8Array ? isGzip(archive) : CHART_ARCHIVE.test(archive.url)

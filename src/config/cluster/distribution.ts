@@ -46,37 +46,20 @@ const taintError = (value: string): string | null =>
   isTaint(value) ? null : `must be ${TAINT_SYNTAX}, not ${shown(value)}`
 
 /** Expands the short form of a manifest entry: a path becomes `{file: …}`, and a URL becomes `{url: …}`. */
-export const manifestEntry = (value: unknown): unknown =>
-  typeof value !== 'string' || value.includes('\n')
-    ? value
-    : { [/^https?:\/\//.test(value) ? 'url' : 'file']: value }
+export function manifestEntry(value: unknown): unknown {
+  if (typeof value !== 'string' || value.includes('\n')) return value
+  return /^https?:\/\//.test(value) ? { url: value } : { file: value }
+}
 
 export function distributionKeys() {
-  const argument = z.preprocess(
-    (value) => (typeof value === 'string' ? withoutQuotes(value) : value),
-    checked('an argument such as --disable=traefik', argumentError),
-  )
-  const args = z
-    .array(argument, wants('a list of arguments'))
-    .max(ARGUMENT_COUNT_MAX, `has more than ${ARGUMENT_COUNT_MAX} items`)
-  const roleArguments = {
-    args,
-    env: texts('a string', variableError),
-    replace_args: trueOrFalse,
-    replace_env: trueOrFalse,
-  }
+  const roleArguments = roleArgumentKeys()
+  const kubevip = kubevipKeys()
 
-  /** A URL must not contain credentials, because it is stored in the plan, which every member can read. */
-  const url = checked('a URL', (value) => {
-    if (!/^https?:\/\//.test(value) || !URL.canParse(value)) return 'must begin with https:// or http://'
-    if (value.length > 1_024) return 'has more than 1024 characters'
-    const { username, password } = new URL(value)
-    return username === '' && password === '' ? null : 'must not contain a user name or password'
-  })
+  const url = publicUrlSchema()
   const checksum = text('a SHA-256 checksum, or a file of them')
   const binary = section({ url, checksum })
 
-  const ARCHITECTURES = { amd64: binary, arm64: binary, arm: binary }
+  const downloadsByArchitecture = { amd64: binary, arm64: binary, arm: binary }
 
   const image = item({
     url,
@@ -84,7 +67,79 @@ export function distributionKeys() {
     name: text('a name').regex(FILE_NAME_PATTERN, wants('the name of a file')),
   })
 
-  const manifest = z.preprocess(
+  const manifest = manifestSchema(url, checksum)
+  const rule = nodeRuleSchema()
+
+  const hook = text('a command').max(4_096, wants('a command'))
+  const hookList = z.array(hook, wants('a list of commands')).max(32, 'has more than 32 items')
+
+  const sections = {
+    agent: roleArguments,
+    kubevip,
+    hooks: { before: hookList, after: hookList },
+    download: downloadsByArchitecture,
+    ...Object.fromEntries(
+      Object.keys(downloadsByArchitecture).map((arch) => [`download.${arch}`, { url, checksum }]),
+    ),
+  }
+
+  const distribution = {
+    kind: oneOf(DISTRIBUTION_KINDS, 'k3s, k0s, etcd or none'),
+    version: checked('a release such as v1.33.10+k3s1', (value) =>
+      k3sVersion(value) === null
+        ? `must be a release such as v1.33.10+k3s1 or v1.36.1+k0s.0, not ${shown(value)}`
+        : null,
+    ),
+    bin: absolutePath,
+    bin_dir: absolutePath,
+    data_dir: absolutePath,
+    download: section(downloadsByArchitecture),
+    images: z.array(image, wants('a list of archives')).max(16, 'has more than 16 items'),
+    manifests: z.array(manifest, wants('a list of manifests')).max(32, 'has more than 32 items'),
+    ...roleArguments,
+    agent: section(roleArguments),
+    flannel: oneOf(['vxlan', 'host-gw', 'none'], 'vxlan, host-gw or none'),
+    registry: trueOrFalse,
+    external_db: checked('the URL of a datastore', externalDbError),
+    external_db_file: text('a path'),
+    kubevip: section(kubevip),
+    rules: z.array(rule, wants('a list of rules')).max(64, 'has more than 64 items'),
+    hooks: section(sections.hooks),
+  }
+
+  return { distribution, sections }
+}
+
+/** The keys that servers and agents each have for their arguments and environment. */
+function roleArgumentKeys() {
+  const argument = z.preprocess(
+    (value) => (typeof value === 'string' ? withoutQuotes(value) : value),
+    checked('an argument such as --disable=traefik', argumentError),
+  )
+  const args = z
+    .array(argument, wants('a list of arguments'))
+    .max(ARGUMENT_COUNT_MAX, `has more than ${ARGUMENT_COUNT_MAX} items`)
+
+  return {
+    args,
+    env: texts('a string', variableError),
+    replace_args: trueOrFalse,
+    replace_env: trueOrFalse,
+  }
+}
+
+/** A URL must not contain credentials, because it is stored in the plan, which every member can read. */
+function publicUrlSchema() {
+  return checked('a URL', (value) => {
+    if (!/^https?:\/\//.test(value) || !URL.canParse(value)) return 'must begin with https:// or http://'
+    if (value.length > 1_024) return 'has more than 1024 characters'
+    const { username, password } = new URL(value)
+    return username === '' && password === '' ? null : 'must not contain a user name or password'
+  })
+}
+
+function manifestSchema(url: z.ZodType<string, string>, checksum: z.ZodString) {
+  return z.preprocess(
     manifestEntry,
     item({
       url,
@@ -102,8 +157,10 @@ export function distributionKeys() {
       values: text('the text of a values file, written after `values: |`'),
     }),
   )
+}
 
-  const kubevip = {
+function kubevipKeys() {
+  return {
     eip: checked('an IP address', (value) =>
       ipaddr.isValid(value) ? null : `is not an IP address: ${shown(value)}`,
     ),
@@ -112,9 +169,13 @@ export function distributionKeys() {
     version: text('a version').max(64, wants('a version')),
     image: text('an image').max(256, wants('an image')),
   }
+}
 
+/** A rule that gives labels and taints to the nodes that it matches. */
+function nodeRuleSchema() {
   const glob = text('a name with * and ?').max(63, wants('a name with * and ?'))
-  const rule = item({
+
+  return item({
     names: z.array(glob, wants('a list of names')).min(1, 'is empty').max(64, 'has more than 64 items'),
     role: oneOf(['server', 'agent'], 'server or agent'),
     labels: texts('a string', labelError).superRefine((labels, context) => {
@@ -132,41 +193,4 @@ export function distributionKeys() {
       .array(checked('a taint', taintError), wants('a list of taints'))
       .max(32, 'has more than 32 items'),
   })
-
-  const hook = text('a command').max(4_096, wants('a command'))
-  const hookList = z.array(hook, wants('a list of commands')).max(32, 'has more than 32 items')
-
-  const sections = {
-    agent: roleArguments,
-    kubevip,
-    hooks: { before: hookList, after: hookList },
-    download: ARCHITECTURES,
-    ...Object.fromEntries(Object.keys(ARCHITECTURES).map((arch) => [`download.${arch}`, { url, checksum }])),
-  }
-
-  const distribution = {
-    kind: oneOf(DISTRIBUTION_KINDS, 'k3s, k0s, etcd or none'),
-    version: checked('a release such as v1.33.10+k3s1', (value) =>
-      k3sVersion(value) === null
-        ? `must be a release such as v1.33.10+k3s1 or v1.36.1+k0s.0, not ${shown(value)}`
-        : null,
-    ),
-    bin: absolutePath,
-    bin_dir: absolutePath,
-    data_dir: absolutePath,
-    download: section(ARCHITECTURES),
-    images: z.array(image, wants('a list of archives')).max(16, 'has more than 16 items'),
-    manifests: z.array(manifest, wants('a list of manifests')).max(32, 'has more than 32 items'),
-    ...roleArguments,
-    agent: section(roleArguments),
-    flannel: oneOf(['vxlan', 'host-gw', 'none'], 'vxlan, host-gw or none'),
-    registry: trueOrFalse,
-    external_db: checked('the URL of a datastore', externalDbError),
-    external_db_file: text('a path'),
-    kubevip: section(kubevip),
-    rules: z.array(rule, wants('a list of rules')).max(64, 'has more than 64 items'),
-    hooks: section(sections.hooks),
-  }
-
-  return { distribution, sections }
 }

@@ -71,9 +71,9 @@ function ingressWarnings(listen: readonly string[], { args }: K3sArguments): Hos
   const conflictingAddress = listen.find(
     (address) => listenError(address) === null && INGRESS_PORTS.has(portOf(parseAddress(address))),
   )
-  if (conflictingAddress === undefined || args.some((argument) => INGRESS_COMPONENTS.test(argument)))
+  if (conflictingAddress === undefined || args.some((argument) => INGRESS_COMPONENTS.test(argument))) {
     return []
-
+  }
   return [
     {
       code: 'listen.ingress',
@@ -335,45 +335,83 @@ export function readRules({ muster, errors }: KubernetesInputs): KubernetesSetti
   })
 }
 
+/** The address ranges of the pods or of the services. */
+interface KubernetesRanges {
+  readonly flag: string
+  readonly what: string
+  /** The location of the flag that sets the ranges, or null if the default of k3s applies. */
+  readonly location: ConfigLocation | null
+  readonly prefixes: readonly string[]
+}
+
+/** Checks the pod and service ranges of k3s, against each other and against the range of the mesh. */
 function checkRanges(
-  { muster, kairos, errors, bootstrapErrors }: KubernetesInputs,
+  inputs: KubernetesInputs,
   args: readonly string[],
   { mode, cidr }: { readonly mode: VpnMode; readonly cidr: string },
 ): void {
-  const hasMusterArgs = muster.values.distribution?.args !== undefined
-  const ranges = KUBERNETES_RANGES.map(({ flag, what, range }) => {
-    const flagOccurrence = flagValue(args, flag)
-    if (flagOccurrence === null) return { flag, what, place: null, ranges: [range] }
-    const location = hasMusterArgs
-      ? muster.place(`distribution.args.${flagOccurrence.index}`)
-      : kairos.place('k3s.args')
-    return { flag, what, place: location, ranges: flagOccurrence.value.split(',') }
-  })
-
-  for (const { flag, place: location, ranges: prefixes } of ranges) {
-    const invalidRange = prefixes.find((range) => !ipaddr.isValidCIDR(range.trim()))
-    if (invalidRange === undefined || location === null) continue
-    const message = `--${flag} must be a prefix such as 10.52.0.0/16, not ${shown(invalidRange)}`
-    errors.push({ ...location, message, hint: `write --${flag}=PREFIX` })
+  const ranges = readRanges(inputs, args)
+  const syntaxError = rangeSyntaxError(ranges)
+  if (syntaxError !== null) {
+    inputs.errors.push(syntaxError)
     return
   }
 
-  for (const { flag, place: location, ranges: prefixes } of ranges) {
+  checkIpv6Ranges(inputs, ranges, mode)
+  if (mode !== 'none') checkMeshOverlap(inputs, ranges, cidr)
+  checkPodServiceOverlap(inputs, ranges)
+}
+
+function readRanges({ muster, kairos }: KubernetesInputs, args: readonly string[]): KubernetesRanges[] {
+  const hasMusterArgs = muster.values.distribution?.args !== undefined
+
+  return KUBERNETES_RANGES.map(({ flag, what, range }) => {
+    const flagOccurrence = flagValue(args, flag)
+    if (flagOccurrence === null) return { flag, what, location: null, prefixes: [range] }
+
+    const location = hasMusterArgs
+      ? muster.place(`distribution.args.${flagOccurrence.index}`)
+      : kairos.place('k3s.args')
+    return { flag, what, location, prefixes: flagOccurrence.value.split(',') }
+  })
+}
+
+function rangeSyntaxError(ranges: readonly KubernetesRanges[]): ConfigIssue | null {
+  for (const { flag, location, prefixes } of ranges) {
+    const invalidRange = prefixes.find((range) => !ipaddr.isValidCIDR(range.trim()))
+    if (invalidRange === undefined || location === null) continue
+
+    const message = `--${flag} must be a prefix such as 10.52.0.0/16, not ${shown(invalidRange)}`
+    return { ...location, message, hint: `write --${flag}=PREFIX` }
+  }
+  return null
+}
+
+/** Rejects IPv6 ranges, unless there is no mesh and a flag has only IPv6 ranges. */
+function checkIpv6Ranges(
+  { bootstrapErrors }: KubernetesInputs,
+  ranges: readonly KubernetesRanges[],
+  mode: VpnMode,
+): void {
+  for (const { flag, location, prefixes } of ranges) {
     const ipv6Range = prefixes.find((range) => range.includes(':'))
-    if (
-      ipv6Range === undefined ||
-      location === null ||
-      (mode === 'none' && prefixes.every((range) => range.includes(':')))
-    ) {
-      continue
-    }
+    if (ipv6Range === undefined || location === null) continue
+    if (mode === 'none' && prefixes.every((range) => range.includes(':'))) continue
+
     const message = `--${flag} contains ${shown(ipv6Range)}, but muster gives k3s nodes only IPv4 addresses`
     bootstrapErrors.push({ ...location, message, hint: 'use only IPv4 ranges' })
   }
+}
 
-  for (const { what, place: location, ranges: prefixes } of mode === 'none' ? [] : ranges) {
+function checkMeshOverlap(
+  { muster, errors }: KubernetesInputs,
+  ranges: readonly KubernetesRanges[],
+  cidr: string,
+): void {
+  for (const { what, location, prefixes } of ranges) {
     const range = prefixes.find((candidate) => overlaps(candidate.trim(), cidr))
     if (range === undefined) continue
+
     const meshLocation = muster.place('vpn.cidr')
     errors.push({
       ...(location ?? (meshLocation.file === null ? { ...NOWHERE, key: 'muster.vpn.cidr' } : meshLocation)),
@@ -384,19 +422,23 @@ function checkRanges(
       hint: 'use another range: the mesh and the cluster must not share addresses',
     })
   }
+}
 
-  const [pods, services] = ranges
-  const location = services?.place ?? pods?.place ?? null
+function checkPodServiceOverlap(
+  { errors }: KubernetesInputs,
+  [pods, services]: readonly KubernetesRanges[],
+): void {
+  const location = services?.location ?? pods?.location ?? null
   if (pods === undefined || services === undefined || location === null) return
 
-  const sharedRange = pods.ranges.find((range) =>
-    services.ranges.some((other) => overlaps(range.trim(), other.trim())),
+  const sharedRange = pods.prefixes.find((range) =>
+    services.prefixes.some((other) => overlaps(range.trim(), other.trim())),
   )
   if (sharedRange === undefined) return
-  const message = `the ranges of pods and services overlap in ${sharedRange}`
+
   errors.push({
     ...location,
-    message,
+    message: `the ranges of pods and services overlap in ${sharedRange}`,
     hint: 'use two separate ranges, such as 10.52.0.0/16 and 10.53.0.0/16',
   })
 }

@@ -151,9 +151,9 @@ function readChart(
 
   const archive = item.file === undefined ? undefined : readManifestFile(item.file, location, inputs)
   if (archive === null) return null
-  if (archive !== undefined)
+  if (archive !== undefined) {
     recordAdvice(exposedFilesWarnings(extraValuesFiles(archive.bytes)), location, inputs)
-
+  }
   const text = readChartEntry(name, { ...item, values }, archive?.bytes ?? download, kind)
   if (typeof text !== 'string') return recordError(inputs.bootstrapErrors, location, text.message, text.hint)
 
@@ -177,8 +177,9 @@ function readLocalManifest(entry: NamedEntry, inputs: KubernetesInputs): Manifes
   if (plaintext === null) return null
 
   const reading = readManifest(plaintext, raw.source)
-  if (reading.kind === 'error')
+  if (reading.kind === 'error') {
     return recordError(inputs.bootstrapErrors, location, reading.message, reading.hint)
+  }
   recordAdvice(reading.warnings, location, inputs)
   recordAdvice(exposureWarnings(reading.text, decryptedSoFar(), raw.source), location, inputs)
 
@@ -221,8 +222,9 @@ function decrypt(
   inputs: KubernetesInputs,
 ): Buffer | null {
   const plaintext = plainContent(Buffer.from(bytes))
-  if ('hint' in plaintext)
+  if ('hint' in plaintext) {
     return recordError(inputs.bootstrapErrors, location, `${source} ${plaintext.message}`, plaintext.hint)
+  }
   return plaintext
 }
 

@@ -100,6 +100,9 @@ const worldReadableWarning = (file: string): HostProblem => ({
   hint: `chmod 600 ${file}`,
 })
 
+/** Records a warning. Its location is that of the token, unless another is passed. */
+type TokenWarn = (code: ProblemCode, message: string, hint: string, location?: ConfigLocation) => void
+
 /** Parses a muster or EdgeVPN token. @param kairos supplies the network name if the token has none */
 export function readToken(
   { text: rawText, place: location }: TokenText,
@@ -107,12 +110,7 @@ export function readToken(
   errors: ConfigIssue[],
   warnings: HostProblem[],
 ): ConfiguredToken | null {
-  const warn = (
-    code: ProblemCode,
-    message: string,
-    hint: string,
-    warningLocation: ConfigLocation = location,
-  ): void => {
+  const warn: TokenWarn = (code, message, hint, warningLocation = location) => {
     warnings.push({
       code,
       severity: 'warning',
@@ -123,39 +121,51 @@ export function readToken(
 
   const text = bareToken(rawText)
   const edgevpnToken = readEdgevpnToken(text)
-  if (edgevpnToken === null) {
-    try {
-      const token = parseToken(text)
-      if (isExample(token)) {
-        warn(
-          'config.weak-token',
-          'this token is copied from the examples, so it is publicly known',
-          NEW_TOKEN_HINT,
-        )
-      }
-      return { token, isForeign: false, former: [] }
-    } catch (error) {
-      if (!(error instanceof TokenError)) throw error
-      if (LONG_BASE64.test(text)) {
-        const message =
-          'the value is not a network token: EdgeVPN’s begin with b3Rw, and muster’s with muster1'
-        errors.push({ ...location, message, hint: 'copy the whole token again' })
-        return null
-      }
-      errors.push({
-        ...location,
-        message: `the value is not a network token: ${error.message}`,
-        hint: error.hint,
-      })
+  if (edgevpnToken === null) return readMusterToken(text, location, errors, warn)
+
+  warnAboutEdgevpnToken(edgevpnToken, warn)
+  return convertEdgevpnToken(edgevpnToken, rawText, kairos, warn)
+}
+
+function readMusterToken(
+  text: string,
+  location: ConfigLocation,
+  errors: ConfigIssue[],
+  warn: TokenWarn,
+): ConfiguredToken | null {
+  try {
+    const token = parseToken(text)
+    if (isExample(token)) {
+      warn(
+        'config.weak-token',
+        'this token is copied from the examples, so it is publicly known',
+        NEW_TOKEN_HINT,
+      )
+    }
+    return { token, isForeign: false, former: [] }
+  } catch (error) {
+    if (!(error instanceof TokenError)) throw error
+    if (LONG_BASE64.test(text)) {
+      const message = 'the value is not a network token: EdgeVPN’s begin with b3Rw, and muster’s with muster1'
+      errors.push({ ...location, message, hint: 'copy the whole token again' })
       return null
     }
+    errors.push({
+      ...location,
+      message: `the value is not a network token: ${error.message}`,
+      hint: error.hint,
+    })
+    return null
   }
+}
 
+function warnAboutEdgevpnToken(edgevpnToken: EdgevpnToken, warn: TokenWarn): void {
   warn(
     'config.edgevpn-token',
     'this is an EdgeVPN token: muster uses its secret, but cannot talk to nodes that run EdgeVPN',
     `use this token only for nodes that run muster, or ${NEW_TOKEN_HINT}`,
   )
+
   if (edgevpnToken.missing.length > 0) {
     const message = `parts of the token are missing (${edgevpnToken.missing.join(', ')}): it was cut off`
     warn(
@@ -164,6 +174,7 @@ export function readToken(
       'copy the whole token: this machine cannot join machines that have the complete token',
     )
   }
+
   if (edgevpnToken.isWeak) {
     warn(
       'config.weak-token',
@@ -171,7 +182,15 @@ export function readToken(
       NEW_TOKEN_HINT,
     )
   }
+}
 
+/** Derives a muster token from an EdgeVPN token and the Kairos network ID. */
+function convertEdgevpnToken(
+  edgevpnToken: EdgevpnToken,
+  rawText: string,
+  kairos: KairosReading | null,
+  warn: TokenWarn,
+): ConfiguredToken {
   const networkId = kairos?.draft.networkId ?? null
   const network = networkLabel(networkId ?? DEFAULT_NETWORK_NAME)
   if (networkId !== null && network !== networkId) {

@@ -63,53 +63,18 @@ export function readDiskConfig(
   const config = readConfigWithFiles(new Map())
   if (source === null || document === null) throw new ConfigError(errors)
 
-  const { file, isCloudConfig } = document
-  if (!isCloudConfig) {
-    const message = 'would be ignored by the machines: none of its first ten lines is #cloud-config'
-    errors.push({
-      ...NOWHERE,
-      file,
-      line: 1,
-      message,
-      hint: 'add #cloud-config as the first line of the file',
-    })
-  }
+  if (!document.isCloudConfig) errors.push(missingHeaderError(document.file))
 
   const review = reviewMachineConfig(document)
   const isEncrypted = review.config.disk_encryption !== undefined
-
-  const registryFiles = takeRegistryFiles(source.text, referencedFiles, config.os.registries)
-  const {
-    text,
-    files: manifestFiles,
-    taken: copiedManifestIndexes,
-  } = takeManifests(registryFiles.text, config.manifests)
-  const remainingFiles = referencedFiles
-    .filter((reference) => !registryFiles.taken.includes(reference))
-    .filter(
-      ({ at: keyPath }) =>
-        !isManifest(keyPath) || !copiedManifestIndexes.some((index) => index === keyPath[3]),
-    )
-  const secretFiles = remainingFiles.filter(({ at: keyPath }) => isEncrypted && !isTokenFile(keyPath))
-  const oemFiles = new Map([
-    ...manifestFiles,
-    ...registryFiles.files,
-    ...takeSecretFiles(secretFiles, review, errors),
-  ])
-  if (isEncrypted) errors.push(...plainPasswordErrors(review))
-
-  const uncopiedFiles = remainingFiles.filter(
-    (reference) => !secretFiles.includes(reference) || isAbsolute(reference.file),
+  const { text, oemFiles, uncopiedFiles } = collectOemFiles(
+    source.text,
+    referencedFiles,
+    config,
+    review,
+    errors,
   )
-  for (const { at: keyPath, file } of uncopiedFiles) {
-    if (!isTokenFile(keyPath) && isAbsolute(file)) continue
-    errors.push({
-      ...document.place(keyPath),
-      message:
-        'this key refers to a local file that is not copied into the disk image, so the machines cannot read it',
-      hint: hintForLocalFile(keyPath),
-    })
-  }
+  checkUncopiedFiles(uncopiedFiles, document, errors)
 
   if (config.settings.expect === 1 && config.token.pin === null && !isSingleMachine) {
     const message =
@@ -146,6 +111,70 @@ export function readDiskConfig(
   }
 }
 
+const missingHeaderError = (file: string): ConfigIssue => ({
+  ...NOWHERE,
+  file,
+  line: 1,
+  message: 'would be ignored by the machines: none of its first ten lines is #cloud-config',
+  hint: 'add #cloud-config as the first line of the file',
+})
+
+interface CollectedFiles extends Pick<DiskConfig, 'text' | 'oemFiles'> {
+  /** The references to files that are not copied into /oem. */
+  readonly uncopiedFiles: readonly NamedFile[]
+}
+
+/** Collects the local files that go into /oem, and rewrites their paths in the text of the cloud-config. */
+function collectOemFiles(
+  originalText: string,
+  referencedFiles: readonly NamedFile[],
+  config: NodeConfig,
+  review: MachineReview,
+  errors: ConfigIssue[],
+): CollectedFiles {
+  const registryFiles = takeRegistryFiles(originalText, referencedFiles, config.os.registries)
+  const manifests = takeManifests(registryFiles.text, config.manifests)
+
+  const isCopiedManifest = ({ at: keyPath }: NamedFile): boolean =>
+    isManifest(keyPath) && manifests.taken.some((index) => index === keyPath[3])
+
+  const remainingFiles = referencedFiles.filter(
+    (reference) => !registryFiles.taken.includes(reference) && !isCopiedManifest(reference),
+  )
+
+  // With disk encryption, the other files go into /oem too, because the OS image is not encrypted.
+  const isEncrypted = review.config.disk_encryption !== undefined
+  const secretFiles = remainingFiles.filter(({ at: keyPath }) => isEncrypted && !isTokenFile(keyPath))
+  const oemFiles = new Map([
+    ...manifests.files,
+    ...registryFiles.files,
+    ...takeSecretFiles(secretFiles, review, errors),
+  ])
+  if (isEncrypted) errors.push(...plainPasswordErrors(review))
+
+  const uncopiedFiles = remainingFiles.filter(
+    (reference) => !secretFiles.includes(reference) || isAbsolute(reference.file),
+  )
+  return { text: manifests.text, oemFiles, uncopiedFiles }
+}
+
+/** Rejects the token file and all relative paths, because those files would be missing on the machines. */
+function checkUncopiedFiles(
+  uncopiedFiles: readonly NamedFile[],
+  document: ConfigDocument,
+  errors: ConfigIssue[],
+): void {
+  for (const { at: keyPath, file } of uncopiedFiles) {
+    if (!isTokenFile(keyPath) && isAbsolute(file)) continue
+    errors.push({
+      ...document.place(keyPath),
+      message:
+        'this key refers to a local file that is not copied into the disk image, so the machines cannot read it',
+      hint: hintForLocalFile(keyPath),
+    })
+  }
+}
+
 function hintForLocalFile(keyPath: readonly PropertyKey[]): string {
   if (isTokenFile(keyPath)) return 'replace token_file with the token itself: `token: muster1…`'
   if (isManifest(keyPath)) return 'write the entry out in the list itself, without a YAML alias'
@@ -165,17 +194,18 @@ export function filesIn(
   keyPath: readonly PropertyKey[],
   fileKey = /(^|_)file$/,
 ): readonly NamedFile[] {
+  if (typeof value !== 'object' || value === null) return []
   // Skip `env` and `labels`. Their keys are user-defined, so a key that ends in `_file` is not a file reference there.
-  if (typeof value !== 'object' || value === null || keyPath.at(-1) === 'env' || keyPath.at(-1) === 'labels')
-    return []
+  if (keyPath.at(-1) === 'env' || keyPath.at(-1) === 'labels') return []
 
   const keys = Array.isArray(value) ? [...value.keys()] : Object.keys(value)
   return keys.flatMap((key): readonly NamedFile[] => {
     const child: unknown = Reflect.get(value, key)
     const expandedChild = keyPath.at(-1) === 'manifests' ? manifestEntry(child) : child
     const path = [...keyPath, key]
-    if (typeof expandedChild === 'string' && fileKey.test(String(key)))
+    if (typeof expandedChild === 'string' && fileKey.test(String(key))) {
       return [{ at: path, file: expandedChild }]
+    }
     return filesIn(expandedChild, path, fileKey)
   })
 }

@@ -33,9 +33,8 @@ export function takeManifests(originalText: string, manifests: readonly LocalMan
 
   for (const [index, item] of [...(isSeq(list) ? list.items : []).entries()].reverse()) {
     if (!(isMap(item) || isScalar(item)) || item.range == null) continue
-    const [file, configuredName] = isMap(item)
-      ? [item.get('file'), item.get('name')]
-      : [item.value, undefined]
+    const file = isMap(item) ? item.get('file') : item.value
+    const configuredName = isMap(item) ? item.get('name') : undefined
     if (typeof file !== 'string' || isAbsolute(file)) continue
 
     const name = manifestName(typeof configuredName === 'string' ? configuredName : basename(file))

@@ -13,17 +13,17 @@ export function withOperators(text: string, operators: readonly string[]): strin
 
   const operatorList = JSON.stringify(operators)
   const block = findPair(root, 'muster')
-  if (block === undefined)
+  if (block === undefined) {
     return insertPairs(text, root, [`muster: {remote: {}, operators: ${operatorList}}`])
-
+  }
   const { value: muster } = block
   if (!isMap(muster) || findPair(muster, '<<') !== undefined) return null
 
   const remotePairs = findPair(muster, 'remote') === undefined ? ['remote: {}'] : []
   const existingPair = findPair(muster, 'operators')
-  if (existingPair === undefined)
+  if (existingPair === undefined) {
     return insertPairs(text, muster, [...remotePairs, `operators: ${operatorList}`])
-
+  }
   const start = isNode(existingPair.key) ? existingPair.key.range?.[0] : undefined
   const end = isNode(existingPair.value) ? existingPair.value.range?.[1] : undefined
   if (start === undefined || end === undefined) return null

@@ -305,5 +305,7 @@ export const isOfK3s = (key: string): boolean =>
   /^(k3s|k3s-agent)\./.test(key) || key === 'p2p.auto.ha.external_db'
 
 function roundToServerTarget(requestedCount: number): 1 | 3 | 5 | 7 {
-  return requestedCount >= 7 ? 7 : requestedCount >= 5 ? 5 : requestedCount >= 3 ? 3 : 1
+  if (requestedCount >= 7) return 7
+  if (requestedCount >= 5) return 5
+  return requestedCount >= 3 ? 3 : 1
 }

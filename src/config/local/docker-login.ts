@@ -38,8 +38,9 @@ export function whyNoPassword(text: string, { registry, username }: Login): stri
   if (jsonOrNull(text) === null) return 'is not valid JSON'
 
   const noPasswordReason = `contains no password for the user ${username} at ${registry}`
-  if (/"(credHelpers|credsStore)"/.test(text))
+  if (/"(credHelpers|credsStore)"/.test(text)) {
     return `${noPasswordReason}, and muster runs no credential helpers`
+  }
   return text.includes('"identitytoken"')
     ? `${noPasswordReason}, and muster uses no identity tokens`
     : noPasswordReason

@@ -77,8 +77,9 @@ export function formatAt(webhook: string, hasKey: boolean): EventFormat {
 /** Returns the URL to post to. Discord accepts Slack's format only below the URL that its users copy. */
 export function endpointAt(webhook: string, format: EventFormat): string {
   const url = new URL(webhook)
-  if (format !== 'slack' || !DISCORD_HOST.test(url.hostname) || /\/slack\/?$/.test(url.pathname))
+  if (format !== 'slack' || !DISCORD_HOST.test(url.hostname) || /\/slack\/?$/.test(url.pathname)) {
     return webhook
+  }
   url.pathname = url.pathname.replace(/\/?$/, '/slack')
   return url.href
 }

@@ -127,8 +127,9 @@ export function updateUnencryptedCopy(root: string): void {
     [name, yamlFor({ users: [], ...previous, ...current })],
     clearRecord(root),
   ] as const) {
-    if (readPart(join(unencryptedDirectory, file), 0).toString() !== text)
+    if (readPart(join(unencryptedDirectory, file), 0).toString() !== text) {
       writeDurablySync(join(unencryptedDirectory, file), text)
+    }
   }
 }
 

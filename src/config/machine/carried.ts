@@ -154,9 +154,8 @@ export function carriedError(
   )
     return null
 
-  const [currentNetwork, newNetwork] = [CLOUD_CONFIG, IMAGE_SETTINGS_PATH].map(
-    (file) => readMachineFile(join(root, file), []).config.network,
-  )
+  const currentNetwork = readMachineFile(join(root, CLOUD_CONFIG), []).config.network
+  const newNetwork = readMachineFile(join(root, IMAGE_SETTINGS_PATH), []).config.network
   return isDeepStrictEqual(currentNetwork, newNetwork)
     ? null
     : 'with its new network it reaches no other machine'

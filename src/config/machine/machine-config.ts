@@ -238,8 +238,9 @@ export function reviewMachineConfig(document: ConfigDocument): MachineReview {
   const warnIgnored = (path: readonly PropertyKey[], reason: string) =>
     reportTo(warnings)(path, 'has no effect in muster’s image', reason)
 
-  for (const [key, reason] of IGNORED_CLOUD_KEYS)
+  for (const [key, reason] of IGNORED_CLOUD_KEYS) {
     if (document.topKeys().includes(key)) warnIgnored([key], reason)
+  }
   for (const key of ignoredKeys) warnIgnored([key], 'use `packages`, `write_files` or `runcmd` instead')
 
   const defaultIndex = [rawValues.users].flat().indexOf('default')

@@ -169,9 +169,9 @@ class Scanner {
     const spaces = this.#peek(SPACES_AND_COMMENTS)
     const isInFlow = this.#flowDepth > 0
     const tabOffset = isInFlow ? -1 : spaces.search(/(?<=\n)\t+[^\t\n]|(?<=\n)\t+$/)
-    if (tabOffset >= 0)
+    if (tabOffset >= 0) {
       this.#reject(this.#position + tabOffset, 'a tab at the start of a line', 'indent with spaces')
-
+    }
     // The `yaml` package is stricter about the indentation of comments, and about tabs between tokens.
     const uncommented = spaces.replace(/#[^\n]*|\uFEFF/g, '')
     const normalizedSpaces = uncommented.replace(/^[^\n]+/, (line) => line.replaceAll('\t', ' '))

@@ -49,30 +49,45 @@ export function readDocuments(
   const musterDocuments = documents.filter((document) =>
     document.topKeys().some((key) => KNOWN_BLOCKS.includes(key)),
   )
-  if (errors.length === errorCountBefore) {
-    if (explicitFiles.length > 0) {
-      for (const document of documents.filter((candidate) => !musterDocuments.includes(candidate))) {
-        errors.push(missingBlockError(document))
-      }
-    } else if (
-      !musterDocuments.some((document) => document.topKeys().some((key) => key === 'muster' || key === 'p2p'))
-    ) {
-      const overlookedErrors = overlookedFiles(root)
-      const isUnconfigured = musterDocuments.length === 0 && overlookedErrors.length === 0 && !hasToken
-      const readErrors: ConfigIssue[] = []
-      const userData = isUnconfigured ? userDataWithBlock(root, readErrors) : null
-      if (userData !== null) return [ConfigDocument.parse(userData, KNOWN_BLOCKS, errors) ?? []].flat()
-      const message = `no configuration found in ${defaultPlaces(root)}`
-      const hint =
-        overlookedErrors.length > 0
-          ? 'correct the files that muster ignores'
-          : `${SETUP_HINT}; for an example see ${inManual('config/minimal.yaml')}`
-      if (!hasToken || overlookedErrors.length > 0) {
-        errors.push({ ...NOWHERE, message, hint }, ...overlookedErrors, ...readErrors)
-      }
+  if (errors.length !== errorCountBefore) return musterDocuments
+
+  if (explicitFiles.length > 0) {
+    for (const document of documents.filter((candidate) => !musterDocuments.includes(candidate))) {
+      errors.push(missingBlockError(document))
     }
+    return musterDocuments
   }
 
+  const hasClusterBlock = musterDocuments.some((document) =>
+    document.topKeys().some((key) => key === 'muster' || key === 'p2p'),
+  )
+  return hasClusterBlock ? musterDocuments : fallBackToUserData(musterDocuments, root, hasToken, errors)
+}
+
+/**
+ * Handles a machine whose default files have no `muster:` or `p2p:` block. Returns cloud-init's user data if nothing
+ * else configures muster. Otherwise returns `musterDocuments`, and reports the missing configuration if it is required.
+ */
+function fallBackToUserData(
+  musterDocuments: ConfigDocument[],
+  root: string,
+  hasToken: boolean,
+  errors: ConfigIssue[],
+): ConfigDocument[] {
+  const overlookedErrors = overlookedFiles(root)
+  const isUnconfigured = musterDocuments.length === 0 && overlookedErrors.length === 0 && !hasToken
+  const readErrors: ConfigIssue[] = []
+  const userData = isUnconfigured ? userDataWithBlock(root, readErrors) : null
+  if (userData !== null) return [ConfigDocument.parse(userData, KNOWN_BLOCKS, errors) ?? []].flat()
+
+  const message = `no configuration found in ${defaultPlaces(root)}`
+  const hint =
+    overlookedErrors.length > 0
+      ? 'correct the files that muster ignores'
+      : `${SETUP_HINT}; for an example see ${inManual('config/minimal.yaml')}`
+  if (!hasToken || overlookedErrors.length > 0) {
+    errors.push({ ...NOWHERE, message, hint }, ...overlookedErrors, ...readErrors)
+  }
   return musterDocuments
 }
 

@@ -123,45 +123,11 @@ function buildKeys() {
   const events = eventKeys()
   const os = osKeys()
   const distribution = distributionKeys()
-
-  const vpn = {
-    mode: oneOf(VPN_MODES, 'wireguard or none'),
-    cidr: checked('an IPv4 prefix', cidrError),
-    interface: text('the name of an interface').regex(
-      INTERFACE_PATTERN,
-      wants('an interface name of 1 to 15 letters, digits, _, . and -'),
-    ),
-    port: whole(1, 65_535),
-    names: trueOrFalse,
-  }
-  const discovery = {
-    mdns: trueOrFalse,
-    dht: trueOrFalse,
-    peers: z
-      .array(checked('an address', peerError), wants('a list of addresses'))
-      .max(256, 'has more than 256 items'),
-    rendezvous: z
-      .array(checked('an address', rendezvousError), wants('a list of addresses'))
-      .max(32, 'has more than 32 items'),
-    rendezvous_protocol: checked('the name of a protocol', (value) =>
-      /^(\/[\w.-]+)+$/.test(value)
-        ? null
-        : `must be the name of a protocol, such as /ipfs/kad/1.0.0, not ${shown(value)}`,
-    ),
-  }
+  const vpn = vpnKeys()
+  const discovery = discoveryKeys()
   const origin = { ca_file: absolutePath }
   const content = { rate }
-  const listener = {
-    port: whole(0, 65_535),
-    listen: z
-      .array(
-        checked('an IP address', (value) =>
-          isIP(value) === 0 ? `must be an IP address of this machine, not ${shown(value)}` : null,
-        ),
-        wants('a list of IP addresses'),
-      )
-      .max(32, 'has more than 32 items'),
-  }
+  const listener = listenerKeys()
   const remote = {
     ...listener,
     rendezvous: z
@@ -230,6 +196,52 @@ function buildKeys() {
     ),
   }
   return { muster, sections, schema: section(muster) }
+}
+
+function vpnKeys() {
+  return {
+    mode: oneOf(VPN_MODES, 'wireguard or none'),
+    cidr: checked('an IPv4 prefix', cidrError),
+    interface: text('the name of an interface').regex(
+      INTERFACE_PATTERN,
+      wants('an interface name of 1 to 15 letters, digits, _, . and -'),
+    ),
+    port: whole(1, 65_535),
+    names: trueOrFalse,
+  }
+}
+
+function discoveryKeys() {
+  return {
+    mdns: trueOrFalse,
+    dht: trueOrFalse,
+    peers: z
+      .array(checked('an address', peerError), wants('a list of addresses'))
+      .max(256, 'has more than 256 items'),
+    rendezvous: z
+      .array(checked('an address', rendezvousError), wants('a list of addresses'))
+      .max(32, 'has more than 32 items'),
+    rendezvous_protocol: checked('the name of a protocol', (value) =>
+      /^(\/[\w.-]+)+$/.test(value)
+        ? null
+        : `must be the name of a protocol, such as /ipfs/kad/1.0.0, not ${shown(value)}`,
+    ),
+  }
+}
+
+/** The keys that the dashboard and the remote API have in common. */
+function listenerKeys() {
+  return {
+    port: whole(0, 65_535),
+    listen: z
+      .array(
+        checked('an IP address', (value) =>
+          isIP(value) === 0 ? `must be an IP address of this machine, not ${shown(value)}` : null,
+        ),
+        wants('a list of IP addresses'),
+      )
+      .max(32, 'has more than 32 items'),
+  }
 }
 
 export const musterSchema = () => getKeys().schema

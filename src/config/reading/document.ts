@@ -104,8 +104,9 @@ export class ConfigDocument {
           text.slice(error.pos[0]),
           isCloudConfig ? relevantKeys : null,
         )
-        if (areExtraDocumentsIgnorable)
+        if (areExtraDocumentsIgnorable) {
           return ConfigDocument.parse({ ...source, text: firstDocument }, relevantKeys, errors)
+        }
         return refuse(
           line,
           'contains more than one YAML document',

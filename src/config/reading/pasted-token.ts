@@ -13,9 +13,9 @@ const WRAPPED_LINES_MAX = 64
 
 export function bareToken(text: string): string {
   const literalToken = tokenAsWritten(text)
-  if (text.length > PASTED_LENGTH_MAX || readEdgevpnToken(literalToken)?.missing.length === 0)
+  if (text.length > PASTED_LENGTH_MAX || readEdgevpnToken(literalToken)?.missing.length === 0) {
     return literalToken
-
+  }
   // Undo the quoted-printable encoding of email, which ends each wrapped line with = and writes a real = as =3D.
   const decoded = tokenAsWritten(
     text

@@ -56,9 +56,9 @@ export function parseCloudConfig(file: string, text: string): CloudConfig {
   const isBroken =
     input.document.errors.length > 0 ||
     nodesIn(input.document).some((node) => PASTED_START.test(plainSource(node)))
-  if (isBroken && plainYaml(text) !== text)
+  if (isBroken && plainYaml(text) !== text) {
     input = { file, isPasted: true, ...parseLikePyYaml(plainYaml(text)) }
-
+  }
   const [error] = input.document.errors
   if (error === undefined) return input
 
@@ -121,8 +121,11 @@ function* lexTokens(text: string): Generator<Token> {
   }
 }
 
-const depthChange = (type: string): number =>
-  /^flow-(map|seq)-/.test(type) ? (type.endsWith('start') ? 1 : -1) : 0
+/** Returns 1 for an opening bracket, -1 for a closing bracket, and 0 for any other type of token. */
+function depthChange(type: string): number {
+  if (!/^flow-(map|seq)-/.test(type)) return 0
+  return type.endsWith('start') ? 1 : -1
+}
 
 /** Puts quoted and bracketed values on one line, because PyYAML lets them continue at any indentation. */
 function joinContinuations(original: string): string {
@@ -178,9 +181,9 @@ export function checkReadable(input: CloudConfig, nodes: readonly Node[]): void 
     }
     if (plainSource(node) === '=') reject(nodeOffset, 'a single `=`', quoteHint)
     if (!KNOWN_TAG.test(node.tag ?? '!')) reject(nodeOffset, 'an unknown YAML tag', quoteHint)
-    if (isAlias(node) && !anchors.has(node.source))
+    if (isAlias(node) && !anchors.has(node.source)) {
       reject(nodeOffset, 'a YAML alias without an anchor', quoteHint)
-
+    }
     if (node.anchor === undefined) continue
     if (anchors.has(node.anchor)) reject(nodeOffset, 'a repeated YAML anchor', 'rename the anchor')
     anchors.add(node.anchor)

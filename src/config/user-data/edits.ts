@@ -56,8 +56,9 @@ export function entryOf(
     })
 
   const [entry, duplicate] = entriesNamed(key)
-  if (duplicate)
+  if (duplicate) {
     refuse(input, duplicate.start, key, 'appears twice in the same map', 'combine both into one key')
+  }
   const mergedMaps = entriesNamed('<<').flatMap(({ value }) => (isSeq(value) ? value.items : [value]))
   return (
     entry ?? mergedMaps.flatMap((mergedMap) => entryOf(input, mergedMap, key, visitedMaps) ?? [])[0] ?? null
@@ -171,6 +172,16 @@ function expandAlias(input: CloudConfig, alias: Node, list: YAMLSeq, items: read
   return { start: startOf(alias), end: valueEnd(alias), text: copy }
 }
 
+/** Whether an alias of `list` can be replaced with a copy of the list's text. */
+function canCopyList({ text, document }: CloudConfig, map: YAMLMap, alias: Node, list: YAMLSeq): boolean {
+  const isAliasInMap = map.items.some((pair) => pair.value === alias)
+  const startsItsLine = text.slice(lineStart(text, startOf(list)), startOf(list)).trim() === ''
+  const hasCopyableLayout = list.flow === true || (map === document.contents && startsItsLine)
+  const hasInnerAnchors = nodesIn(list).some((node) => node !== list && node.anchor !== undefined)
+  return isAliasInMap && hasCopyableLayout && !hasInnerAnchors
+}
+
+/** Returns the edits that put `items` at the start of a list, without adding them to the aliases of that list. */
 function prependItems(input: CloudConfig, entry: Entry, items: readonly ListItem[]): TextSpan[] {
   const { text, document } = input
   const { key, start, value, written: writtenNode, map } = entry
@@ -179,14 +190,7 @@ function prependItems(input: CloudConfig, entry: Entry, items: readonly ListItem
     ? [writtenNode]
     : nodesIn(document).filter((node) => isAlias(node) && node.source === value.anchor)
   const copies = aliases.map((alias) => {
-    const canCopy =
-      isSeq(value) &&
-      map.items.some((pair) => pair.value === alias) &&
-      (value.flow ||
-        (map === document.contents &&
-          text.slice(lineStart(text, startOf(value)), startOf(value)).trim() === '')) &&
-      nodesIn(value).every((node) => node === value || node.anchor === undefined)
-    if (!canCopy) {
+    if (!isSeq(value) || !canCopyList(input, map, alias, value)) {
       refuse(
         input,
         start,

@@ -184,12 +184,19 @@ const DEFAULT_MODULES = {
   cloud_final_modules: ['scripts_per_instance'],
 }
 
-function needsBootCommand(input: CloudConfig, { map, start }: Entry): boolean {
-  const moduleName = (item: unknown): string =>
-    String(isSeq(item) ? item.get(0) : isMap(item) ? item.get('name') : item)
-      .replaceAll('-', '_')
-      .replace(/^cc_|\.py$/g, '')
+/** Returns the normalised name of a cloud-init module. A module list may give it as a string, a list or a map. */
+function moduleName(item: unknown): string {
+  let name = item
+  if (isSeq(item)) name = item.get(0)
+  else if (isMap(item)) name = item.get('name')
 
+  return String(name)
+    .replaceAll('-', '_')
+    .replace(/^cc_|\.py$/g, '')
+}
+
+/** Whether the user's module lists run no scripts after `write_files`, so that `bootcmd` must start the installation. */
+function needsBootCommand(input: CloudConfig, { map, start }: Entry): boolean {
   const modules = Object.entries(DEFAULT_MODULES).flatMap(([key, defaults]) => {
     const entry = entryOf(input, map, key)
     return entry === null ? defaults : listItems(input, entry).map(moduleName)
