@@ -41,13 +41,36 @@ export async function checkSystemRequirements(
   { program: binary, blocks, others: otherKeys, machineErrors, files }: SystemRequirements,
   arch: string = process.arch,
 ): Promise<readonly string[]> {
-  const hasFile = async (path: string): Promise<boolean> => (await findInode(image, path)) !== null
-  const isKairos = await hasFile('/etc/kairos-release')
+  const isKairos = await hasFile(image, '/etc/kairos-release')
+  await checkBootable(image, isKairos)
 
+  if (isKairos) await refuseOtherProvider(image, blocks)
+  const warnings = binary === null ? [] : await requireKubernetesBinary(image, binary, arch)
+  for (const path of files) {
+    if ((await hasFile(image, path)) && !path.startsWith(PERSISTENT_MOUNT)) continue
+    const reason = `the configuration refers to ${path}, but that file would be missing on the machines`
+    throw unusableImage(
+      reason,
+      `put the file into the image, but not into ${PERSISTENT_MOUNT}, because the machine’s data partition is mounted over that directory. To keep a registry’s password out of the image, write its path relative to the cloud-config`,
+    )
+  }
+
+  warnings.push(...(await contentFindings(filesInImage(image))).map(findingText))
+  warnings.push(...(await fileWarnings(filesInImage(image))))
+
+  if (otherKeys.length === 0 || isKairos) return warnings
+  return [...warnings, ...(await otherKeyWarnings(image, otherKeys, machineErrors))]
+}
+
+const hasFile = async (image: string, path: string): Promise<boolean> =>
+  (await findInode(image, path)) !== null
+
+/** Throws unless the image has no shared keys, can mount its slots, and starts muster at boot. */
+async function checkBootable(image: string, isKairos: boolean): Promise<void> {
   const sharedKeysProblem = await sharedKeys(filesInImage(image))
   if (sharedKeysProblem !== null) throw unusableImage(sharedKeysProblem.message, sharedKeysProblem.hint)
 
-  if (!isKairos && !(await hasFile(SLOTS_SCRIPT))) {
+  if (!isKairos && !(await hasFile(image, SLOTS_SCRIPT))) {
     const hint = `${FINISH_HINT}, use ${EXAMPLE_DOCKERFILE} as a template, or build from a Kairos image`
     throw unusableImage(
       'its initrd lacks muster’s script for mounting A/B slots, and would not find the root file system',
@@ -55,9 +78,9 @@ export async function checkSystemRequirements(
     )
   }
 
-  if (!(await hasFile('/usr/bin/muster'))) {
+  if (!(await hasFile(image, '/usr/bin/muster'))) {
     const hint = `install muster below /usr, as ${isKairos ? 'config/kairos/Dockerfile' : EXAMPLE_DOCKERFILE} does`
-    throw (await hasFile(`${PERSISTENT_MOUNT}bin/muster`))
+    throw (await hasFile(image, `${PERSISTENT_MOUNT}bin/muster`))
       ? unusableImage(
           `muster is installed in ${PERSISTENT_MOUNT}bin, which the machine’s data partition hides once it is mounted`,
           hint,
@@ -76,37 +99,25 @@ export async function checkSystemRequirements(
       'add `RUN systemctl enable muster` to the image’s Dockerfile',
     )
   }
+}
 
-  if (isKairos) await refuseOtherProvider(image, blocks)
-  const warnings = binary === null ? [] : await requireKubernetesBinary(image, binary, arch)
-  for (const path of files) {
-    if ((await hasFile(path)) && !path.startsWith(PERSISTENT_MOUNT)) continue
-    const reason = `the configuration refers to ${path}, but that file would be missing on the machines`
-    throw unusableImage(
-      reason,
-      `put the file into the image, but not into ${PERSISTENT_MOUNT}, because the machine’s data partition is mounted over that directory. To keep a registry’s password out of the image, write its path relative to the cloud-config`,
-    )
-  }
-
-  warnings.push(...(await contentFindings(filesInImage(image))).map(findingText))
-  warnings.push(...(await fileWarnings(filesInImage(image))))
-
-  if (otherKeys.length === 0 || isKairos) return warnings
-  if (await hasFile('/usr/lib/muster/cloud-config')) {
+/** Warns about the cloud-config keys that are not cluster settings, if this image would ignore or reject them. */
+async function otherKeyWarnings(
+  image: string,
+  otherKeys: readonly string[],
+  machineErrors: readonly string[],
+): Promise<string[]> {
+  if (await hasFile(image, '/usr/lib/muster/cloud-config')) {
     const buildOnlyKeys = otherKeys.filter((key) =>
       ['packages', 'image', 'install', 'grub_options'].includes(key),
     )
-    return [
-      ...warnings,
-      ...machineErrors,
-      ...buildOnlyKeys.map((key) => `only \`muster image build\` reads \`${key}:\``),
-    ]
+    return [...machineErrors, ...buildOnlyKeys.map((key) => `only \`muster image build\` reads \`${key}:\``)]
   }
 
-  const hint = (await hasFile('/usr/bin/cloud-init'))
+  const hint = (await hasFile(image, '/usr/bin/cloud-init'))
     ? 'the image’s cloud-init does not read /oem, so put these settings into /var/lib/cloud/seed/nocloud in the image'
     : 'build accounts and settings into the image'
-  return [...warnings, `nothing in this system reads ${otherKeys.join(', ')} from the cloud-config: ${hint}`]
+  return [`nothing in this system reads ${otherKeys.join(', ')} from the cloud-config: ${hint}`]
 }
 
 /** Rejects an image in which another Kairos provider acts on the cloud-config, because muster would not start. */

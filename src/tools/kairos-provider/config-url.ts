@@ -42,9 +42,9 @@ export async function withConfigUrl(
   const localConfig = readLocalFiles(root)
   const url = localConfig.config_url ?? merged.config_url
   const downloadedByKairos = difference(merged, localConfig)
-  if (hasClusterBlocks(downloadedByKairos))
+  if (hasClusterBlocks(downloadedByKairos)) {
     return { config: merged, fromUrl: { ...downloadedByKairos, config_url: url } }
-
+  }
   const usableCache = cached?.config_url === url ? cached : null
   if (usableCache === null && hasToken(merged)) return { config: merged, fromUrl: null }
 

@@ -127,8 +127,9 @@ async function startIfConfigured(blocks: CloudConfig, machine: ProviderMachine):
   const competingProvider = otherProvider(machine.root, blocks)
   if (!hasToken(blocks)) {
     const enabledDistribution = distributionIn(blocks)
-    if (enabledDistribution !== null && competingProvider === null)
+    if (enabledDistribution !== null && competingProvider === null) {
       return errorResponse(missingTokenMessage(enabledDistribution))
+    }
     return { ...EMPTY_RESPONSE, log: 'muster stays off: no `muster:` or `p2p:` with a token' }
   }
 

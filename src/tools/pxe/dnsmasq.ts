@@ -134,10 +134,9 @@ export function rangeBeside(address: string, netmask: string): readonly [string,
   const freeBelow = hostAddress - networkAddress - 1
   const freeAbove = networkAddress + subnetSize - 2 - hostAddress
 
-  const [first, last] =
-    freeAbove >= freeBelow
-      ? [hostAddress + 1, hostAddress + freeAbove]
-      : [networkAddress + 1, hostAddress - 1]
+  const isAbove = freeAbove >= freeBelow
+  const first = isAbove ? hostAddress + 1 : networkAddress + 1
+  const last = isAbove ? hostAddress + freeAbove : hostAddress - 1
   return [ipv4FromNumber(first), ipv4FromNumber(Math.min(last, first + LEASES_MAX - 1))]
 }
 

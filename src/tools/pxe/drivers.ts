@@ -49,8 +49,9 @@ export async function addDrivers(systemImage: string, root: string, kernel: stri
   )
   const selectedModules = new Set<string>()
   for (const [path, dependencies] of dependenciesByModule) {
-    if (INCLUDED_MODULES.test(path) && !EXCLUDED_MODULES.test(path))
+    if (INCLUDED_MODULES.test(path) && !EXCLUDED_MODULES.test(path)) {
       for (const modulePath of [path, ...dependencies]) selectedModules.add(modulePath)
+    }
   }
 
   await copyOut(

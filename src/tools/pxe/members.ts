@@ -51,9 +51,9 @@ export async function followMembers(token: Token, options: MemberCallbacks): Pro
       case 'digest': {
         const generation = message.era ?? message.genesis
         const index = message.plan?.index ?? 0
-        if (generation === null || (generation === newestDigest.era && index < newestDigest.index))
+        if (generation === null || (generation === newestDigest.era && index < newestDigest.index)) {
           return null
-
+        }
         // The request is repeated until it is answered, because a machine that has just booted may drop the connection.
         if (generation === newestDigest.era && index === newestDigest.index && isAnswered) return null
         isAnswered = false

@@ -160,8 +160,9 @@ async function followCluster(
   return followMembers(token, {
     onMuster: (ip, membership) => {
       const machine = machines.runsMuster(ip, membership, performance.now())
-      if (membership !== null)
+      if (membership !== null) {
         onMember({ ...membership, ip, isInstalledHere: machine?.isInstalledHere === true })
+      }
     },
     onCluster: (count) => {
       if (isComplete || count < (token.expect ?? Number.POSITIVE_INFINITY)) return

@@ -77,8 +77,9 @@ export class PortObserver {
     // Find the port discovery request that this WireGuard handshake belongs to. If no request came from the sender's
     // IP, search all requests, because carrier-grade NAT may use different IPs for TCP and UDP. All such senders share
     // one rate limit, so that they cannot flood the server.
-    const [limitKey, requests] =
-      clientRequests.length > 0 ? [client, clientRequests] : [UNKNOWN_CLIENT_KEY, [...this.#requests]]
+    const isKnownClient = clientRequests.length > 0
+    const limitKey = isKnownClient ? client : UNKNOWN_CLIENT_KEY
+    const requests = isKnownClient ? clientRequests : [...this.#requests]
 
     if (!this.#handshakeLimits.take(limitKey, now)) return
     requests.find(({ isMeant }) => isMeant(datagram))?.answer(endpointAt(address, port))

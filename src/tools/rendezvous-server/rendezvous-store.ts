@@ -48,11 +48,8 @@ export class RendezvousStore extends BoundedStore {
   }
 
   protected override roomOf(keyText: string): BoundedKeys | null {
-    return keyText.startsWith(PROVIDER_KEY_PREFIX)
-      ? this.#providers
-      : keyText.startsWith(PEER_KEY_PREFIX)
-        ? this.#peers
-        : null
+    if (keyText.startsWith(PROVIDER_KEY_PREFIX)) return this.#providers
+    return keyText.startsWith(PEER_KEY_PREFIX) ? this.#peers : null
   }
 }
 

@@ -51,106 +51,42 @@ interface RelayedPair {
   readonly quota: RelayQuota
 }
 
+/** Registers the relay's protocols on the node, and returns a function that stops the relay. */
 export async function serveRooms(
   node: Libp2p,
   listeners: readonly Multiaddr[],
-  { limits, quotas, refuse }: RelayPolicy,
+  policy: RelayPolicy,
 ): Promise<() => void> {
-  const members = new Map<string, GroupMember>()
-  const asked = new KeyedRateLimits(limits.maxRelayRate, Math.max(limits.maxRelayRate, REQUESTS_BURST))
-  const relayed = new Map<Stream, RelayedPair>()
-  const nameOf = ({ table, seat }: RoomPlace): string => `${table} ${seat}`
-
-  const memberOf = (connection: Connection): GroupMember | undefined =>
-    [...members.values()].find((member) => member.connection === connection)
-
-  const pairOf = (one: RoomPlace, other: RoomPlace): string => [nameOf(one), nameOf(other)].sort().join()
-
-  /** Returns the bandwidth quota for two machines, which their relayed stream and their relayed UDP traffic share. */
-  const quotaOf = (pair: string): RelayQuota => {
-    const quota = [...relayed.values()].find((each) => each.pair === pair)?.quota
-    if (quota === undefined) throw new Error('the two machines have no relayed stream')
-    return quota
-  }
-
-  const exceededBy = ({ table, client }: GroupMember): LimitName | null => {
-    const all = [...members.values()]
-    if (all.length >= limits.maxMachines) return 'maxMachines'
-    if (all.filter((member) => member.table === table).length >= limits.maxMachinesPerCluster) {
-      return 'maxMachinesPerCluster'
-    }
-    return all.filter((member) => member.client === client).length >= limits.maxMachinesPerAddress
-      ? 'maxMachinesPerAddress'
-      : null
-  }
-
-  const othersOf = ({ table, seat }: RoomPlace): readonly string[] =>
-    shuffled([...members.values()].filter((other) => other.table === table && other.seat !== seat))
-      .slice(0, OTHERS_MAX)
-      .map((other) => other.seat)
-
-  const serve = async (stream: Stream, connection: Connection): Promise<void> => {
-    const asked = new TypedStream(stream, RELAY_CODEC)
-    const timeout = (): AbortSignal => AbortSignal.timeout(SESSION_TIMEOUT_MS)
-    const place = roomPlaceSchema.parse(JSON.parse(await asked.receive(textSchema, timeout())))
-    const member: GroupMember = {
-      ...place,
-      connection,
-      client: rateLimitKey(ipOf(connection.remoteAddr) ?? ''),
-    }
-    // Replace any stale session of the same machine, whose previous connection a NAT may have dropped.
-    members.delete(nameOf(member))
-    const limit = exceededBy(member)
-    if (limit !== null) {
-      await asked.send(JSON.stringify({ others: null, limit: refuse(limit) }))
-      return await stream.close()
-    }
-    members.set(nameOf(member), member)
-    try {
-      for (;;) {
-        await asked.send(JSON.stringify({ others: othersOf(member) }))
-        await new Promise((resolve) => setTimeout(resolve, ANSWER_INTERVAL_MS))
-        await asked.receive(textSchema, timeout())
-      }
-    } finally {
-      if (members.get(nameOf(member)) === member) members.delete(nameOf(member))
-    }
-  }
-
-  const relay = async (stream: Stream, connection: Connection): Promise<void> => {
-    await relayStream(stream, (name): RelayTarget | 'absent' | `full ${string}` => {
-      const now = performance.now()
-      const from = memberOf(connection)
-      const to = from && members.get(nameOf({ table: from.table, seat: name }))
-      if (from === undefined || to === undefined || to === from) return 'absent'
-      const names = [...new Set([from.table, from.client, to.client])]
-      const limit = asked.take(from.client, now) ? quotas.exceeded(names) : 'maxRelayRate'
-      if (limit !== null) return `full ${refuse(limit)}`
-      const quota = quotas.take(names, now)
-      relayed.set(stream, { pair: pairOf(from, to), quota })
-      return {
-        to: to.connection,
-        from: from.seat,
-        share: quota,
-        ended: () => {
-          relayed.delete(stream)
-          quotas.giveBack(quota)
-        },
-      }
-    })
-  }
-
+  const groups = new RelayGroups(policy)
   await node.handle(
     ROOM_PROTOCOL,
-    (stream, connection) => serve(stream, connection).catch((error: Error) => stream.abort(error)),
+    (stream, connection) =>
+      groups.serveSession(stream, connection).catch((error: Error) => stream.abort(error)),
     { maxInboundStreams: 1 },
   )
-  await node.handle(RELAY_PROTOCOL, relay, { maxInboundStreams: RELAYED_MAX })
+  await node.handle(RELAY_PROTOCOL, (stream, connection) => groups.relay(stream, connection), {
+    maxInboundStreams: RELAYED_MAX,
+  })
 
+  const closeUdpSockets = await serveUdpRelay(node, listeners, groups)
+  const idleTimer = setInterval(() => groups.abortIdleStreams(), IDLE_CHECK_INTERVAL_MS)
+
+  return () => {
+    clearInterval(idleTimer)
+    closeUdpSockets()
+  }
+}
+
+/** Relays WireGuard traffic between members, and tells them their public ports. Returns a function that stops both. */
+async function serveUdpRelay(
+  node: Libp2p,
+  listeners: readonly Multiaddr[],
+  groups: RelayGroups,
+): Promise<() => void> {
   const udpRelay = new UdpRelay({
-    allowance: { share: quotaOf },
+    allowance: { share: (pair) => groups.quotaOf(pair) },
     perOwner: RELAYED_MAX,
-    isBlocked: (name) => !members.has(name),
+    isBlocked: (key) => !groups.hasMember(key),
     count: () => undefined,
   })
   const portObserver = new PortObserver()
@@ -160,38 +96,153 @@ export async function serveRooms(
     onStray: (datagram, from, now) => portObserver.saw(datagram, from, now),
   })
 
-  const ticket = async (stream: Stream, connection: Connection): Promise<void> => {
+  const serveTicket = async (stream: Stream, connection: Connection): Promise<void> => {
     await issueTicket(stream, await sockets.renew(), (seat) => {
-      const from = memberOf(connection)
+      const from = groups.memberOf(connection)
       if (from === undefined) return null
-      return udpRelay.issue(nameOf(from), nameOf({ table: from.table, seat }), performance.now())
+      return udpRelay.issue(memberKey(from), memberKey({ table: from.table, seat }), performance.now())
     })
   }
 
-  await node.handle(TICKET_REQUEST.protocol, ticket, streamLimits(TICKET_REQUEST))
-
   const servePort = async (stream: Stream, connection: Connection): Promise<void> => {
-    const member = memberOf(connection)
+    const member = groups.memberOf(connection)
     if (member === undefined || (await sockets.renew()) === null) {
       throw new Error('no session or no UDP socket')
     }
     await portObserver.serve(stream, member.client)
   }
 
+  await node.handle(TICKET_REQUEST.protocol, serveTicket, streamLimits(TICKET_REQUEST))
   await node.handle(
     PORT_PROTOCOL,
     (stream, connection) => servePort(stream, connection).catch((error: Error) => stream.abort(error)),
     { maxInboundStreams: 1 },
   )
+  return () => sockets.close()
+}
 
-  const idleTimer = setInterval(() => {
+/** Identifies a member. In the protocol, `table` is the ID of its group, and `seat` is its ID within that group. */
+const memberKey = ({ table, seat }: RoomPlace): string => `${table} ${seat}`
+
+const pairKey = (first: RoomPlace, second: RoomPlace): string =>
+  [memberKey(first), memberKey(second)].sort().join()
+
+/** Tracks the members of all relay groups, and the streams that are relayed between them. */
+class RelayGroups {
+  readonly #policy: RelayPolicy
+  readonly #members = new Map<string, GroupMember>()
+  readonly #relayedStreams = new Map<Stream, RelayedPair>()
+  /** Limits the rate of relay requests per client IP. */
+  readonly #requestLimits: KeyedRateLimits
+
+  constructor(policy: RelayPolicy) {
+    const { maxRelayRate } = policy.limits
+    this.#policy = policy
+    this.#requestLimits = new KeyedRateLimits(maxRelayRate, Math.max(maxRelayRate, REQUESTS_BURST))
+  }
+
+  hasMember(key: string): boolean {
+    return this.#members.has(key)
+  }
+
+  memberOf(connection: Connection): GroupMember | undefined {
+    return [...this.#members.values()].find((member) => member.connection === connection)
+  }
+
+  /** Returns the bandwidth quota for two machines, which their relayed stream and their relayed UDP traffic share. */
+  quotaOf(pair: string): RelayQuota {
+    const quota = [...this.#relayedStreams.values()].find((relayed) => relayed.pair === pair)?.quota
+    if (quota === undefined) throw new Error('the two machines have no relayed stream')
+    return quota
+  }
+
+  /** Keeps a machine in its group for as long as it sends keepalives, and answers each with the other members. */
+  async serveSession(stream: Stream, connection: Connection): Promise<void> {
+    const channel = new TypedStream(stream, RELAY_CODEC)
+    const timeout = (): AbortSignal => AbortSignal.timeout(SESSION_TIMEOUT_MS)
+    const joinRequest = roomPlaceSchema.parse(JSON.parse(await channel.receive(textSchema, timeout())))
+    const member: GroupMember = {
+      ...joinRequest,
+      connection,
+      client: rateLimitKey(ipOf(connection.remoteAddr) ?? ''),
+    }
+
+    // Replace any stale session of the same machine, whose previous connection a NAT may have dropped.
+    const key = memberKey(member)
+    this.#members.delete(key)
+    const limit = this.#limitExceededBy(member)
+    if (limit !== null) {
+      await channel.send(JSON.stringify({ others: null, limit: this.#policy.refuse(limit) }))
+      return await stream.close()
+    }
+
+    this.#members.set(key, member)
+    try {
+      for (;;) {
+        await channel.send(JSON.stringify({ others: this.#sampleOtherMembers(member) }))
+        await new Promise((resolve) => setTimeout(resolve, ANSWER_INTERVAL_MS))
+        await channel.receive(textSchema, timeout())
+      }
+    } finally {
+      if (this.#members.get(key) === member) this.#members.delete(key)
+    }
+  }
+
+  /** Relays a member's stream to the member of the same group that it names, if the limits allow that. */
+  async relay(stream: Stream, connection: Connection): Promise<void> {
+    const { quotas, refuse } = this.#policy
+
+    await relayStream(stream, (seat): RelayTarget | 'absent' | `full ${string}` => {
+      const now = performance.now()
+      const from = this.memberOf(connection)
+      const to = from && this.#members.get(memberKey({ table: from.table, seat }))
+      if (from === undefined || to === undefined || to === from) return 'absent'
+
+      const quotaNames = [...new Set([from.table, from.client, to.client])]
+      const limit = this.#requestLimits.take(from.client, now) ? quotas.exceeded(quotaNames) : 'maxRelayRate'
+      if (limit !== null) return `full ${refuse(limit)}`
+
+      const quota = quotas.take(quotaNames, now)
+      this.#relayedStreams.set(stream, { pair: pairKey(from, to), quota })
+      return {
+        to: to.connection,
+        from: from.seat,
+        share: quota,
+        ended: () => {
+          this.#relayedStreams.delete(stream)
+          quotas.giveBack(quota)
+        },
+      }
+    })
+  }
+
+  abortIdleStreams(): void {
     const idleSince = performance.now() - STREAM_IDLE_TIMEOUT_MS
-    for (const [stream, { quota }] of relayed) {
+    for (const [stream, { quota }] of this.#relayedStreams) {
       if (quota.passedAt < idleSince) stream.abort(new Error('the relayed stream is idle'))
     }
-  }, IDLE_CHECK_INTERVAL_MS)
-  return () => {
-    clearInterval(idleTimer)
-    sockets.close()
+  }
+
+  /** Returns the limit that admitting this machine would exceed, or null. */
+  #limitExceededBy({ table, client }: GroupMember): LimitName | null {
+    const { limits } = this.#policy
+    const members = [...this.#members.values()]
+    if (members.length >= limits.maxMachines) return 'maxMachines'
+
+    const groupSize = members.filter((member) => member.table === table).length
+    if (groupSize >= limits.maxMachinesPerCluster) return 'maxMachinesPerCluster'
+
+    const machinesAtAddress = members.filter((member) => member.client === client).length
+    return machinesAtAddress >= limits.maxMachinesPerAddress ? 'maxMachinesPerAddress' : null
+  }
+
+  /** Returns the IDs of a random selection of the other members of a machine's group. */
+  #sampleOtherMembers({ table, seat }: RoomPlace): readonly string[] {
+    const otherMembers = [...this.#members.values()].filter(
+      (other) => other.table === table && other.seat !== seat,
+    )
+    return shuffled(otherMembers)
+      .slice(0, OTHERS_MAX)
+      .map((other) => other.seat)
   }
 }

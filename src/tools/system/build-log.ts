@@ -48,14 +48,16 @@ export class BuildLog {
     if (downloadedPackage !== undefined) this.#countPackage('Get', 'downloading', downloadedPackage)
 
     const [, action, packageName = ''] = /^(Unpacking|Setting up) ([^\s:]+)/.exec(line) ?? []
-    if (action === 'Unpacking' || action === 'Setting up')
+    if (action === 'Unpacking' || action === 'Setting up') {
       this.#countPackage(action, action.toLowerCase(), packageName)
+    }
   }
 
   #countPackage(kind: 'Get' | 'Unpacking' | 'Setting up', activity: string, name: string): void {
     const doneCount = ++this.#doneCounts[kind]
-    if (doneCount <= this.#packageCount)
+    if (doneCount <= this.#packageCount) {
       this.#progress.onProgress(`${activity} ${doneCount} of ${this.#packageCount}: ${name}`)
+    }
   }
 
   failure(): [message: string, hint: string] {

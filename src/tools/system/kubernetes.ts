@@ -69,8 +69,9 @@ export async function kubernetesFor(
     const mismatchMessage = `${localPath} has SHA-256 ${localSha256}, which does not match the checksum for ${name}`
     const customBuildHint =
       'if the file is your own build, specify its version and checksum in distribution.version and distribution.download'
-    if (url === null)
+    if (url === null) {
       throw new ContentError('MUSTER_E_CONTENT_CHECKSUM', mismatchMessage, `${hint}; ${customBuildHint}`)
+    }
     onStep(`${mismatchMessage}, so it is not used; ${customBuildHint}`)
   }
   if (url === null) {
