@@ -40,7 +40,7 @@ export const statusMutants: readonly Mutant[] = [
     schedule: 'status-ready-without-the-mesh',
     file: 'status/problems.ts',
     from: '  const unreachable = plan.voters.filter((id) => !isAlive(state, id, now)).map(nameOf)',
-    to: '  const unreachable = plan.voters.filter((id) => !isAlive(state, id, now) && id === leader).map(nameOf)',
+    to: '  const unreachable = plan.voters.filter((id) => !isAlive(state, id, now) && id === state.replication.leader).map(nameOf)',
   },
   {
     name: 'status: missing machines are not reported',

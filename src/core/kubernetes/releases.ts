@@ -44,7 +44,8 @@ export function releasesWith(feature: ReleaseFeature, version: string | null): s
   const patch = Number(patchText)
   const listedMinors = Object.keys(minors).map(Number)
   const firstPatch = minors[minor]
-  if (firstPatch === undefined ? minor > Math.max(...listedMinors) : patch >= firstPatch) return null
+  const hasFeature = firstPatch === undefined ? minor > Math.max(...listedMinors) : patch >= firstPatch
+  if (hasFeature) return null
 
   const releaseNames = listedMinors.map((listedMinor) => `v1.${listedMinor}.${minors[listedMinor]}`)
   return `${releaseNames.join(', ')} and later`

@@ -44,33 +44,7 @@ export function change(crypto: Crypto, plan: Plan, planChange: Cause): Plan | Co
   const { what: details } = planChange
   if (levelNeeded(`cause.${details.kind}`, details) > levelOf(plan)) return null
 
-  const buildNextPlan: NextPlan = (changes, node, historyName = details.kind) => {
-    const historyEntry = {
-      index: planChange.index,
-      term: planChange.term,
-      cause: historyName,
-      node,
-      at: planChange.at,
-      by: historyAuthorField(details),
-    }
-    const { errand: commandRollout, ...changedPlan } = { ...plan, ...changes }
-
-    return {
-      ...changedPlan,
-      // Omit `errand` (the `muster run --all` rollout) if there is none. A plan with an undefined value cannot be
-      // hashed.
-      ...(commandRollout !== undefined && { errand: commandRollout }),
-      history: [
-        ...changedPlan.history,
-        {
-          ...historyEntry,
-          ...historyVersionField(plan, changedPlan),
-          ...historyAppFields(plan, changedPlan, details),
-        },
-      ].slice(-HISTORY_MAX),
-    }
-  }
-
+  const buildNextPlan = nextPlanBuilder(plan, planChange)
   switch (details.kind) {
     case 'lead':
       return plan.voters.includes(planChange.by) ? buildNextPlan({}, planChange.by) : null
@@ -145,6 +119,31 @@ export function change(crypto: Crypto, plan: Plan, planChange: Cause): Plan | Co
       return applyCommand(crypto, plan, details, planChange, buildNextPlan)
     default:
       return assertNever(details)
+  }
+}
+
+/** Returns the function with which a change's handler builds the next plan, including the change's history entry. */
+function nextPlanBuilder(plan: Plan, { what: details, index, term, at }: Cause): NextPlan {
+  return (changes, node, historyName = details.kind) => {
+    const { errand: commandRollout, ...changedPlan } = { ...plan, ...changes }
+    const historyEntry = {
+      index,
+      term,
+      cause: historyName,
+      node,
+      at,
+      by: historyAuthorField(details),
+      ...historyVersionField(plan, changedPlan),
+      ...historyAppFields(plan, changedPlan, details),
+    }
+
+    return {
+      ...changedPlan,
+      // Omit `errand` (the `muster run --all` rollout) if there is none. A plan with an undefined value cannot be
+      // hashed.
+      ...(commandRollout !== undefined && { errand: commandRollout }),
+      history: [...changedPlan.history, historyEntry].slice(-HISTORY_MAX),
+    }
   }
 }
 

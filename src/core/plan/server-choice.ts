@@ -7,7 +7,8 @@ const SERVER_COUNTS = [7, 5, 3, 1] as const
 
 export function serverTarget(target: ServerTarget, nodeCount: number): number {
   if (target !== 'auto') return target
-  return nodeCount < 3 ? 1 : nodeCount <= 6 ? 3 : 5
+  if (nodeCount < 3) return 1
+  return nodeCount <= 6 ? 3 : 5
 }
 
 const PREFERENCE_ORDER = { prefer: 0, neutral: 1, avoid: 2, never: 3 } as const

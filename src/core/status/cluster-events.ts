@@ -134,7 +134,7 @@ export function clusterEventsOf(
   const openEvents = reported?.standing ?? []
   const historyEvents = history
     .filter(({ index }) => index > processedIndex)
-    .flatMap((entry) => eventsOfEntry(entry, { status, history, before: openEvents }, raisedAt))
+    .flatMap((entry) => eventsOfEntry(entry, { status, history, openEvents }, raisedAt))
 
   const reportedRollouts = isFirstRun ? finishedRollouts.map(({ key }) => key) : reported.rollouts
   const rolloutEvents = finishedRollouts
@@ -144,9 +144,7 @@ export function clusterEventsOf(
   const conditions = currentConditions(status, wallMs)
   const newConditions = withinOpenEventLimit(
     openEvents,
-    conditions.filter(
-      ({ key, isOld: isDue }) => isDue && !openEvents.some((openEvent) => openEvent.key === key),
-    ),
+    conditions.filter(({ key, isDue }) => isDue && !openEvents.some((openEvent) => openEvent.key === key)),
   )
   const endedEvents = openEvents.filter(
     ({ key, isDoubtful }) =>
@@ -156,45 +154,56 @@ export function clusterEventsOf(
       !isStillStarting(key, status),
   )
 
+  const stillOpenEvents = openEvents.filter((openEvent) => !endedEvents.includes(openEvent))
+  const openedEvents = newConditions.map((condition) => toOpenEvent(condition, status))
+  const allReportedRollouts = new Set([...reportedRollouts, ...finishedRollouts.map(({ key }) => key)])
+
   return {
     told: {
       era: generation,
       index: Math.max(processedIndex, lastIndex),
-      rollouts: [...new Set([...reportedRollouts, ...finishedRollouts.map(({ key }) => key)])].slice(
-        -REPORTED_ROLLOUTS_MAX,
-      ),
-      standing: [
-        ...openEvents.filter((openEvent) => !endedEvents.includes(openEvent)),
-        ...newConditions.map(({ key, clusterEvent: { id, isShared }, about, since }) => {
-          const isDoubtful = isShared && status.cluster.leader === null
-          return { key, id, about, since, isDoubtful }
-        }),
-      ],
+      rollouts: [...allReportedRollouts].slice(-REPORTED_ROLLOUTS_MAX),
+      standing: [...stillOpenEvents, ...openedEvents],
     },
     events: [
       ...historyEvents,
       ...rolloutEvents,
-      ...mergeAgentEvents(
-        newConditions.map((condition) => ({
-          ...condition,
-          clusterEvent: { ...condition.clusterEvent, at: raisedAt },
-        })),
-        'are unreachable: they are off, asleep or disconnected',
-      ),
-      ...mergeAgentEvents(
-        endedEvents
-          .filter(({ key }) => !hasLeft(key, status))
-          .map((openEvent) => ({ ...openEvent, clusterEvent: resolvedEvent(openEvent, raisedAt) })),
-        'are back',
-      ),
-      ...endedEvents
-        .filter(({ key }) => hasLeft(key, status))
-        .map((openEvent) => departureEvent(openEvent, status, raisedAt)),
+      ...eventsOfNewConditions(newConditions, raisedAt),
+      ...eventsOfEndedAlerts(endedEvents, status, raisedAt),
     ].map(truncated),
     mistaken: endedEvents
       .filter(({ isDoubtful, since }) => isDoubtful && !wasLeaderless(since, history))
       .map(({ id }) => id),
   }
+}
+
+function toOpenEvent({ key, clusterEvent, about, since }: Condition, status: StatusDocument): OpenEvent {
+  const isDoubtful = clusterEvent.isShared && status.cluster.leader === null
+  return { key, id: clusterEvent.id, about, since, isDoubtful }
+}
+
+function eventsOfNewConditions(conditions: readonly Condition[], raisedAt: string): ClusterEvent[] {
+  const alerts = conditions.map((condition) => ({
+    ...condition,
+    clusterEvent: { ...condition.clusterEvent, at: raisedAt },
+  }))
+  return mergeAgentEvents(alerts, 'are unreachable: they are off, asleep or disconnected')
+}
+
+/** Returns the events for the alerts that were resolved, and then for those whose machine has left the cluster. */
+function eventsOfEndedAlerts(
+  endedEvents: readonly OpenEvent[],
+  status: StatusDocument,
+  raisedAt: string,
+): ClusterEvent[] {
+  const resolvedAlerts = endedEvents
+    .filter(({ key }) => !hasLeft(key, status))
+    .map((openEvent) => ({ ...openEvent, clusterEvent: resolvedEvent(openEvent, raisedAt) }))
+  const departureEvents = endedEvents
+    .filter(({ key }) => hasLeft(key, status))
+    .map((openEvent) => departureEvent(openEvent, status, raisedAt))
+
+  return [...mergeAgentEvents(resolvedAlerts, 'are back'), ...departureEvents]
 }
 
 /**
@@ -326,7 +335,7 @@ const HALTED_HINTS = {
 interface EventContext {
   readonly status: StatusDocument
   readonly history: readonly HistoryEntry[]
-  readonly before: readonly OpenEvent[]
+  readonly openEvents: readonly OpenEvent[]
 }
 
 function eventsOfEntry(entry: HistoryEntry, context: EventContext, at: string): ClusterEvent[] {
@@ -364,10 +373,7 @@ const PROMOTIONS = ['promote', 'promoted']
  * Whether a history entry promotes an agent to replace a removed or unreachable server. Returns false for muster's
  * automatic replacement of a dead server, which is reported by a separate event.
  */
-function isManualReplacement(
-  { index, cause }: HistoryEntry,
-  { history, before: openEvents }: EventContext,
-): boolean {
+function isManualReplacement({ index, cause }: HistoryEntry, { history, openEvents }: EventContext): boolean {
   if (!PROMOTIONS.includes(cause)) return false
   const serverChanges = ['remove', 'replace-dead', ...PROMOTIONS]
   const previousChange = history.findLast(
@@ -388,7 +394,7 @@ const BLACKOUT_MESSAGE =
  */
 function endsBlackout(
   { index, term, cause, at }: HistoryEntry,
-  { status, history, before: openEvents }: EventContext,
+  { status, history, openEvents }: EventContext,
 ): boolean {
   if (cause !== 'unguarded' || at === null || openEvents.some(({ key }) => key === 'quorum')) return false
 
@@ -409,75 +415,70 @@ function rolloutDoneEvent({ kind, target, command }: StatusRollout, id: string, 
   return { id, at, event: 'rollout.done', severity: 'info', message, hint: '', isShared: true }
 }
 
+/** A lasting state that raises an alert when it begins, and another event when it ends. */
 interface Condition {
   readonly key: string
   readonly about: string
   readonly since: string
-  readonly isOld: boolean
+  /** Whether the condition has lasted long enough to be reported. */
+  readonly isDue: boolean
   readonly clusterEvent: Omit<ClusterEvent, 'at'>
 }
 
 function currentConditions(status: StatusDocument, wallMs: number): Condition[] {
-  const { cluster, problems, self } = status
-  const isOlder = (since: string, durationMs: number): boolean =>
-    since <= new Date(wallMs - durationMs).toISOString()
-
-  const [noLeaderProblem] = problems.filter(({ code }) => code === 'leader.none')
-  const quorumConditions: Condition[] =
-    noLeaderProblem === undefined
-      ? []
-      : [
-          {
-            key: 'quorum',
-            about: 'the cluster has a leader again',
-            since: noLeaderProblem.since,
-            isOld: isOlder(noLeaderProblem.since, QUORUM_PATIENCE_MS),
-            clusterEvent: clusterEventOf(
-              noLeaderProblem,
-              'quorum.lost',
-              `${cluster.era}:quorum:${cluster.term}:${minuteOf(noLeaderProblem.since)}`,
-              true,
-            ),
-          },
-        ]
-
-  const reportableProblems = problems.filter(
-    ({ code, severity }) =>
-      (severity === 'error' && !CODES_WITH_DEDICATED_EVENT.has(code)) ||
-      DATA_AT_RISK.test(code) ||
-      code === 'config.file-unusable' ||
-      code === 'disk.filling' ||
-      code.startsWith('volume.set-aside.'),
-  )
-
   return [
-    ...quorumConditions,
-    ...unreachableMachines(status, isOlder),
-    ...reportableProblems.map((problem) => {
-      const { code, since, message, severity } = problem
-
-      // A disk can fill within minutes, and its two limits already keep the alert from flapping.
-      const isDue = code === 'disk.filling' ? severity !== 'info' : isOlder(since, PROBLEM_PATIENCE_MS)
-
-      // Give a cluster-wide problem the same event ID on all members, so that duplicates can be dropped. The ID needs
-      // the cluster generation (`era`), so until a cluster has formed, each machine reports separately.
-      if (cluster.era !== null && CLUSTER_WIDE_PATTERN.test(code)) {
-        const id = `${cluster.era}:${code}:${minuteOf(since)}`
-        const clusterEvent = clusterEventOf(problem, 'problem.appeared', id, true)
-        return { key: `cluster ${code}`, about: `${code} is over`, since, isOld: isDue, clusterEvent }
-      }
-
-      const details = { ...problem, message: `${self.name}: ${message}` }
-      const clusterEvent = clusterEventOf(details, 'problem.appeared', `${self.id}:${code}:${since}`, false)
-      return {
-        key: `problem ${code}`,
-        about: `${self.name}: ${code} is over`,
-        since,
-        isOld: isDue,
-        clusterEvent,
-      }
-    }),
+    ...quorumConditions(status, wallMs),
+    ...unreachableConditions(status, wallMs),
+    ...status.problems.filter(raisesEvent).map((problem) => problemCondition(problem, status, wallMs)),
   ]
+}
+
+const hasLasted = (since: string, durationMs: number, wallMs: number): boolean =>
+  since <= new Date(wallMs - durationMs).toISOString()
+
+function quorumConditions({ cluster, problems }: StatusDocument, wallMs: number): Condition[] {
+  const problem = problems.find(({ code }) => code === 'leader.none')
+  if (problem === undefined) return []
+
+  const eventId = `${cluster.era}:quorum:${cluster.term}:${minuteOf(problem.since)}`
+  return [
+    {
+      key: 'quorum',
+      about: 'the cluster has a leader again',
+      since: problem.since,
+      isDue: hasLasted(problem.since, QUORUM_PATIENCE_MS, wallMs),
+      clusterEvent: clusterEventOf(problem, 'quorum.lost', eventId, true),
+    },
+  ]
+}
+
+const raisesEvent = ({ code, severity }: StatusProblem): boolean =>
+  (severity === 'error' && !CODES_WITH_DEDICATED_EVENT.has(code)) ||
+  DATA_AT_RISK.test(code) ||
+  code === 'config.file-unusable' ||
+  code === 'disk.filling' ||
+  code.startsWith('volume.set-aside.')
+
+function problemCondition(
+  problem: StatusProblem,
+  { cluster, self }: StatusDocument,
+  wallMs: number,
+): Condition {
+  const { code, since, message, severity } = problem
+  // A disk can fill within minutes, and its two limits already keep the alert from flapping.
+  const isDue = code === 'disk.filling' ? severity !== 'info' : hasLasted(since, PROBLEM_PATIENCE_MS, wallMs)
+
+  // Give a cluster-wide problem the same event ID on all members, so that duplicates can be dropped. The ID needs
+  // the cluster generation (`era`), so until a cluster has formed, each machine reports separately.
+  if (cluster.era !== null && CLUSTER_WIDE_PATTERN.test(code)) {
+    const id = `${cluster.era}:${code}:${minuteOf(since)}`
+    const clusterEvent = clusterEventOf(problem, 'problem.appeared', id, true)
+    return { key: `cluster ${code}`, about: `${code} is over`, since, isDue, clusterEvent }
+  }
+
+  const details = { ...problem, message: `${self.name}: ${message}` }
+  const clusterEvent = clusterEventOf(details, 'problem.appeared', `${self.id}:${code}:${since}`, false)
+  return { key: `problem ${code}`, about: `${self.name}: ${code} is over`, since, isDue, clusterEvent }
 }
 
 /** Returns the names of the machines that may be down on purpose, for a rollout step or a guarded command. */
@@ -487,10 +488,7 @@ export const machinesInMaintenance = ({ act: lock, turns: agentSteps }: StatusDo
     return entry !== null && kind !== undefined && restartsHolder(kind) ? [entry.node] : []
   })
 
-function unreachableMachines(
-  status: StatusDocument,
-  isOlder: (since: string, durationMs: number) => boolean,
-): Condition[] {
+function unreachableConditions(status: StatusDocument, wallMs: number): Condition[] {
   const { nodes, problems, cluster } = status
   const inMaintenance = machinesInMaintenance(status)
 
@@ -501,30 +499,27 @@ function unreachableMachines(
       // quorum, when the status lists all unreachable servers in one `leader.none` problem instead.
       const problem = problems.find(({ code }) => code === `node.silent.${name}`)
       const since = problem?.since ?? null
-      const clusterEventId = `${cluster.era}:lost:${id}:${minuteOf(since ?? '')}`
+      const eventId = `${cluster.era}:lost:${id}:${minuteOf(since ?? '')}`
 
       const noDaemonProblem = problems.find(({ code }) => code === `node.no-daemon.${name}`)
       const details = noDaemonProblem ?? problem ?? { message: '', hint: '' }
+      const clusterEvent =
+        role === 'server'
+          ? clusterEventOf({ ...details, severity: 'error' }, 'server.lost', eventId, true)
+          : clusterEventOf(
+              noDaemonProblem ?? agentWarning(details.message),
+              'problem.appeared',
+              eventId,
+              true,
+            )
 
+      const delayMs = inMaintenance.includes(name) ? MAINTENANCE_EVENT_DELAY_MS : UNREACHABLE_EVENT_DELAY_MS
       return {
         key: `${role} ${id}`,
         about: `${name}${IS_BACK_SUFFIX}`,
         since: since ?? '',
-        isOld:
-          since !== null &&
-          isOlder(
-            since,
-            inMaintenance.includes(name) ? MAINTENANCE_EVENT_DELAY_MS : UNREACHABLE_EVENT_DELAY_MS,
-          ),
-        clusterEvent:
-          role === 'server'
-            ? clusterEventOf({ ...details, severity: 'error' }, 'server.lost', clusterEventId, true)
-            : clusterEventOf(
-                noDaemonProblem ?? agentWarning(details.message),
-                'problem.appeared',
-                clusterEventId,
-                true,
-              ),
+        isDue: since !== null && hasLasted(since, delayMs, wallMs),
+        clusterEvent,
       }
     })
 }

@@ -331,53 +331,55 @@ function reachabilityProblems(state: NodeState, now: Millis): HostProblem[] {
   // Report nothing while this machine runs its recovery OS. It ignores all messages, so every peer looks unreachable.
   if (plan === null || state.blocked?.code === 'boot.recovery') return []
 
-  const problems: HostProblem[] = []
-  const nameOf = (id: Plan['voters'][number]): string => memberOf(plan, id)?.name ?? id
   const { leader, leaderlessSince } = state.replication
   const isLeaderless = leaderlessSince !== null && now - leaderlessSince >= LEADERLESS_MS
   const isMember = memberOf(plan, state.id) !== undefined
-  const unreachable = plan.voters.filter((id) => !isAlive(state, id, now)).map(nameOf)
-  const isAlone = plan.members.every(({ id }) => id === state.id || !isAlive(state, id, now))
   // Decide whether this node can tell that the cluster has no leader. Members can, because heartbeats stop. A node that
   // is still joining gets no heartbeats, so it checks that no recent join response mentioned a leader.
   const canDetectLeaderless = isMember || now - state.admission.ledAt >= LEADERLESS_MS
-
   if (leader === null && isLeaderless && state.blocked === null && canDetectLeaderless) {
-    const quorumSize = majorityOf(plan.voters.length)
-    // If a majority of servers is reachable, an election should finish within seconds.
-    const isElecting = isMember && plan.voters.length - unreachable.length >= quorumSize
-    const isBriefElection = isElecting && now - leaderlessSince < ELECTING_MS
-    const reconnectHint = `; power on or reconnect the unreachable servers${isAlone ? ISOLATED_HINT : ''}; if most are permanently lost, run \`muster recover\`${olderMusterHint(plan)}`
-    const neededText =
-      plan.voters.length === 1 ? 'the only server is' : `${quorumSize} of ${plan.voters.length} servers are`
-    const unreachableText = `${unreachable.join(', ')} ${unreachable.length === 1 ? 'is' : 'are'}`
-    const memberHint = `running pods continue, but the shared address and cluster changes need a leader${unreachable.length === 0 ? '' : reconnectHint}`
-
-    problems.push({
-      code: 'leader.none',
-      severity: isBriefElection ? 'info' : 'error',
-      message:
-        unreachable.length === 0 || isBriefElection
-          ? 'no leader at the moment: the servers are electing one'
-          : `no leader: ${neededText} needed, but ${unreachableText} unreachable`,
-      hint: isMember
-        ? memberHint
-        : `power on or reconnect the unreachable servers: only they can admit this node. If most were wiped or are permanently lost, run \`muster recover\` on a remaining server, and then on each agent${olderMusterHint(plan)}`,
-    })
-  } else if (isMember && now - state.startedAt >= UNREACHABLE_AFTER_MS) {
-    const unreachableMembers = plan.members.filter(
-      ({ id }) => !isAlive(state, id, now) && !isInRecovery(state, id, now),
-    )
-    for (const member of unreachableMembers) {
-      problems.push({
-        code: `node.silent.${member.name}`,
-        severity: 'warning',
-        message: `${member.name} (${member.role}, ${member.address}) is unreachable`,
-        hint: 'check the machine’s power and network; it rejoins automatically. If the machine was moved to another site, configure `muster.discovery` on all machines',
-      })
-    }
+    return [noLeaderProblem(state, plan, now, now - leaderlessSince)]
   }
-  return problems
+
+  if (!isMember || now - state.startedAt < UNREACHABLE_AFTER_MS) return []
+  return plan.members
+    .filter(({ id }) => !isAlive(state, id, now) && !isInRecovery(state, id, now))
+    .map((member) => ({
+      code: `node.silent.${member.name}`,
+      severity: 'warning',
+      message: `${member.name} (${member.role}, ${member.address}) is unreachable`,
+      hint: 'check the machine’s power and network; it rejoins automatically. If the machine was moved to another site, configure `muster.discovery` on all machines',
+    }))
+}
+
+function noLeaderProblem(state: NodeState, plan: Plan, now: Millis, leaderlessMs: number): HostProblem {
+  const nameOf = (id: Plan['voters'][number]): string => memberOf(plan, id)?.name ?? id
+  const unreachable = plan.voters.filter((id) => !isAlive(state, id, now)).map(nameOf)
+  const isMember = memberOf(plan, state.id) !== undefined
+  const isAlone = plan.members.every(({ id }) => id === state.id || !isAlive(state, id, now))
+
+  // If a majority of servers is reachable, an election should finish within seconds.
+  const quorumSize = majorityOf(plan.voters.length)
+  const isElecting = isMember && plan.voters.length - unreachable.length >= quorumSize
+  const isBriefElection = isElecting && leaderlessMs < ELECTING_MS
+
+  const reconnectHint = `; power on or reconnect the unreachable servers${isAlone ? ISOLATED_HINT : ''}; if most are permanently lost, run \`muster recover\`${olderMusterHint(plan)}`
+  const neededText =
+    plan.voters.length === 1 ? 'the only server is' : `${quorumSize} of ${plan.voters.length} servers are`
+  const unreachableText = `${unreachable.join(', ')} ${unreachable.length === 1 ? 'is' : 'are'}`
+  const memberHint = `running pods continue, but the shared address and cluster changes need a leader${unreachable.length === 0 ? '' : reconnectHint}`
+
+  return {
+    code: 'leader.none',
+    severity: isBriefElection ? 'info' : 'error',
+    message:
+      unreachable.length === 0 || isBriefElection
+        ? 'no leader at the moment: the servers are electing one'
+        : `no leader: ${neededText} needed, but ${unreachableText} unreachable`,
+    hint: isMember
+      ? memberHint
+      : `power on or reconnect the unreachable servers: only they can admit this node. If most were wiped or are permanently lost, run \`muster recover\` on a remaining server, and then on each agent${olderMusterHint(plan)}`,
+  }
 }
 
 function pathProblems(state: NodeState, plan: Plan, now: Millis): HostProblem[] {

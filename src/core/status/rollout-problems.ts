@@ -11,6 +11,9 @@ import { settingsWayOut } from '../plan/revisions.ts'
 import { ROLLOUT_KINDS, type Rollout, type RolloutKind, rolloutOf } from '../plan/rollout.ts'
 import { appsAbandoned, appsAwaited, isAwaitedLong } from '../rollouts/apps-wait.ts'
 
+const HALTED_CODES = { settings: 'rollout.halted', image: 'os.halted', command: 'errand.halted' } as const
+const PAUSED_CODES = { settings: 'rollout.paused', image: 'os.paused', command: 'errand.paused' } as const
+
 export const rolloutProblems = (view: StateAt, plan: Plan): HostProblem[] =>
   ROLLOUT_KINDS.flatMap((kind) => {
     const rollout = rolloutOf(plan, kind)
@@ -43,7 +46,7 @@ function haltedProblem(
       ? `${rebootHint(nameOf(plan, lock.node), lock.attempt)}; then run`
       : 'fix that node and run'
   return {
-    code: kind === 'settings' ? 'rollout.halted' : kind === 'image' ? 'os.halted' : 'errand.halted',
+    code: HALTED_CODES[kind],
     severity: 'error',
     message: `the rollout of ${contentText(plan, kind)} is halted, and ${remainingCount} ${remainingCount === 1 ? 'node was' : 'nodes were'} not changed: ${reason ?? ''}`,
     hint: `${fix} ${resumeHint(plan, kind)}, or ${cancelHint(plan, kind)}`,
@@ -52,7 +55,7 @@ function haltedProblem(
 
 function pausedProblem(plan: Plan, { kind, reason }: Rollout, remainingCount: number): HostProblem {
   return {
-    code: kind === 'settings' ? 'rollout.paused' : kind === 'image' ? 'os.paused' : 'errand.paused',
+    code: PAUSED_CODES[kind],
     severity: 'info',
     message: `the rollout of ${contentText(plan, kind)} is paused, ${remainingCount} ${remainingCount === 1 ? 'node is' : 'nodes are'} left${reason === null ? '' : `: ${reason}`}`,
     hint: `${resumeHint(plan, kind)} continues the rollout`,

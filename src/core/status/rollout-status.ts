@@ -170,8 +170,7 @@ function waitText(view: StateAt, plan: Plan, strategy: RolloutStrategy, id: Node
     return `waits for ${imageRollout === null ? '`muster rollout resume`' : imageRolloutCommandText(plan, 'resume')}`
   }
 
-  const readinessText =
-    imageRollout === null ? '' : imageRollout.isBack ? 'can roll back, and ' : 'has the image, and '
+  const readinessText = imageReadinessText(imageRollout)
   const waitReason = waitsFor(view, plan, strategy, id)
   if (waitReason !== null) return `${readinessText}${waitReason}`
 
@@ -184,6 +183,11 @@ function waitText(view: StateAt, plan: Plan, strategy: RolloutStrategy, id: Node
   return nextNode === undefined || nextNode === id
     ? `${readinessText}is next`
     : `${readinessText}comes after ${nameOf(plan, nextNode)}`
+}
+
+function imageReadinessText(imageRollout: Plan['os']): string {
+  if (imageRollout === null) return ''
+  return imageRollout.isBack ? 'can roll back, and ' : 'has the image, and '
 }
 
 function lastSettingsRollout(plan: Plan): StatusRollout | null {

@@ -169,8 +169,13 @@ export const endGuardedCommand = (
   result: GuardedCommandResult,
   buildNextPlan: NextPlan,
 ): Plan => {
-  const historyName = result.fault !== undefined ? 'run-failed' : result.began ? 'ran' : 'returned'
+  const historyName = historyNameOf(result)
   return buildNextPlan({ act: null, ...rolloutAfterResult(plan, result) }, result.node, historyName)
+}
+
+function historyNameOf({ fault: error, began }: GuardedCommandResult): string {
+  if (error !== undefined) return 'run-failed'
+  return began ? 'ran' : 'returned'
 }
 
 /** Updates the command rollout with a machine's result. A machine that never started the command is retried. */

@@ -47,10 +47,14 @@ export function judgeApps(index: WorkloadIndex, wallMs: number): AppHealth[] {
     }
   }
 
-  const rank = (app: AppHealth): number => (isDown(app) ? 0 : isUp(app) ? 2 : 1)
   return [...apps]
     .map(([workload, app]) => ({ ...app, ...riskOf(workload, index, ingressGroups) }))
-    .sort((a, b) => rank(a) - rank(b))
+    .sort((a, b) => displayRank(a) - displayRank(b))
+}
+
+function displayRank(app: AppHealth): number {
+  if (isDown(app)) return 0
+  return isUp(app) ? 2 : 1
 }
 
 function healthFromPods(workload: Workload, index: WorkloadIndex, wallMs: number): AppHealth {
