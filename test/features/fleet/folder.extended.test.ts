@@ -64,6 +64,13 @@ it('`sites apply` refuses a renamed app whose old name stays at the site, and re
   expect(a.settings.k3s?.manifests).toMatchObject([{ name: 'till' }])
 })
 
+it('`sites apply` does not retire an app that still owns an object of one of the folder’s apps', async () => {
+  const { a, write, apply } = await setUp()
+  a.setApp('former', configMap('till'))
+  write('fleet.yaml', `${FLEET}retire: [former]`)
+  expect([await apply(), commandsOf(a)]).toEqual([exits(1, 'which the folder’s apps need'), ''])
+})
+
 it('groups and patterns give sites their inline settings and apps, in the order of the file', async () => {
   const { a, b, c, write, apply } = await setUp()
   for (const name of ['sign', '2048']) write(`${name}.yaml`, configMap(name))

@@ -91,3 +91,14 @@ it('a site at format level 17 removes a revoked key with a note, and records it 
   await apply()
   expect(b.commands.at(-1)).toMatchObject({ revoke: [stolen] })
 })
+
+it('a folder with an error removes a revoked key only after confirmation', async () => {
+  const { a, key, write, apply } = await setUp()
+  const leaver = newKey(a)
+  a.settings = { ...a.settings, operators: [key.id, leaver] }
+  write('fleet.yaml', `${FLEET.replace('till.yaml', 'missing.yaml')}revoked: [${leaver}]`)
+
+  expect([await apply('--json'), commandsOf(a)]).toEqual([exits(2, 'add --yes'), ''])
+  await apply()
+  expect(a.settings.operators).toEqual([key.id])
+})

@@ -83,6 +83,8 @@ class MemoryStore implements ObjectStore {
 
 export class ApiServerFake {
   readonly store = new MemoryStore()
+  /** Called before each request is handled. */
+  beforeRequest = async (_method: string, _path: string): Promise<void> => undefined
   readonly #server: Server
   readonly #watches = new Set<{ destroy(): unknown }>()
   readonly #ca: CertKeyPair
@@ -108,6 +110,7 @@ export class ApiServerFake {
       const { pathname: path, searchParams } = new URL(request.url ?? '/', 'https://server')
       if (searchParams.has('watch'))
         this.#watches.add(response.on('close', () => this.#watches.delete(response)))
+      await this.beforeRequest(request.method ?? '', path)
       await respond(response, await serveKubernetes(state, certified(request), request, path, body))
     })
   }

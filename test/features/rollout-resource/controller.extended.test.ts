@@ -179,6 +179,23 @@ describe('the Rollout controller', () => {
     expect(JSON.parse(text).metadata.annotations).toEqual(replaced ?? annotations)
   })
 
+  it('starts no upgrade for a Rollout that is deleted before its status is written, and handles the next one', async (test) => {
+    await using api = await ApiServerFake.start()
+    const deleted = Promise.withResolvers<unknown>()
+    api.beforeRequest = async (method, path) => {
+      if (method !== 'PUT' || path !== `${ROLLOUTS_PATH}/mistake/status`) return
+      deleted.resolve(await api.request('DELETE', `${ROLLOUTS_PATH}/mistake`))
+    }
+    const cluster = new Cluster()
+    serverOf(cluster, api, 'a', test)
+    await create(api, 'mistake')
+    await deleted.promise
+
+    await create(api, 'os')
+    await untilPhase(api, 'os', 'Running')
+    expect(cluster.orders).toMatchObject([{ by: { who: 'Kubernetes, Rollout os (1)' } }])
+  })
+
   it('refuses an OS image that has already failed in this cluster, until spec.resume is incremented', async (test) => {
     await using api = await ApiServerFake.start()
     const cluster = new Cluster()

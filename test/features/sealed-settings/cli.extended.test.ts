@@ -64,6 +64,14 @@ describe('`muster snapshot bucket`', () => {
     expect(lab().daemon.orders).toHaveLength(1)
   })
 
+  it('neither tests nor changes a bucket without a terminal or --yes', async () => {
+    await startCluster()
+    const { bucket, url, keys } = await s3()
+    const result = await muster(`snapshot bucket set ${url} --credentials ${keys} --region ${S3_REGION}`)
+    expect(result).toMatchObject({ code: 2, stderr: expect.stringContaining('--yes') })
+    expect([bucket.requests, lab().daemon.orders]).toEqual([[], []])
+  })
+
   it('names a wrong key, region, bucket or URL, and keeps the previous setting', async () => {
     const { server } = await startCluster()
     const { url, keys, set } = await s3()
