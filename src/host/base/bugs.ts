@@ -16,36 +16,38 @@ export interface Bugs {
  * as while somebody views the dashboard.
  */
 export const BUG_SHOWN_MS = 10 * 60_000
-const TEXT_MAX = 300
+const REASON_LENGTH_MAX = 300
 
 export function createBugs(log: WriteLog, withoutSecrets: (text: string) => string): Bugs {
-  const seen = new Map<string, { readonly problem: HostProblem; lastAt: number }>()
+  const bugsByPart = new Map<string, { readonly problem: HostProblem; lastAt: number }>()
 
-  const forgetOld = (): void => {
-    for (const [part, { lastAt }] of seen) if (performance.now() - lastAt >= BUG_SHOWN_MS) seen.delete(part)
+  const forgetExpiredBugs = (): void => {
+    for (const [part, { lastAt }] of bugsByPart)
+      if (performance.now() - lastAt >= BUG_SHOWN_MS) bugsByPart.delete(part)
   }
 
   return {
     note(part, error) {
-      forgetOld()
-      const known = seen.get(part)
-      if (known !== undefined) {
-        known.lastAt = performance.now()
+      forgetExpiredBugs()
+      const knownBug = bugsByPart.get(part)
+      if (knownBug !== undefined) {
+        knownBug.lastAt = performance.now()
         return
       }
-      const why = redactedText(withoutSecrets(errorText(error))).slice(0, TEXT_MAX)
+
+      const reason = redactedText(withoutSecrets(errorText(error))).slice(0, REASON_LENGTH_MAX)
       const problem: HostProblem = {
         code: `bug.${part}`,
         severity: 'warning',
-        message: `a bug in muster prevents it from showing part of its ${part.replace(/\.(.*)/, ' ($1)')}: ${why}`,
+        message: `a bug in muster prevents it from showing part of its ${part.replace(/\.(.*)/, ' ($1)')}: ${reason}`,
         hint: 'the cluster keeps running; please report this bug with the `bug.found` event from `muster logs`',
       }
-      seen.set(part, { problem, lastAt: performance.now() })
+      bugsByPart.set(part, { problem, lastAt: performance.now() })
       log('error', 'bug.found', { message: problem.message, stack: withoutSecrets(stackOf(error)) })
     },
     problems() {
-      forgetOld()
-      return [...seen.values()].map(({ problem }) => problem)
+      forgetExpiredBugs()
+      return [...bugsByPart.values()].map(({ problem }) => problem)
     },
   }
 }

@@ -7,16 +7,17 @@ import { readTextOrNull } from './files/read.ts'
 
 /** Returns the root of the hierarchy that has a controller, which is given by its name in cgroup v1. */
 export function cgroupRoot(controller: 'freezer' | 'cpuacct' | 'memory', root = '/'): string {
-  const unified = join(root, 'sys/fs/cgroup')
-  return existsSync(join(unified, controller)) ? join(unified, controller) : unified
+  const unifiedRoot = join(root, 'sys/fs/cgroup')
+  return existsSync(join(unifiedRoot, controller)) ? join(unifiedRoot, controller) : unifiedRoot
 }
 
 /** Matches a pod's cgroup: `kubepods/burstable/podUID`, or with systemd `kubepods-burstable-podUID.slice`. */
-const POD = /pod([0-9a-f_-]{32,36})(?:\.slice)?$/
+const POD_CGROUP = /pod([0-9a-f_-]{32,36})(?:\.slice)?$/
 /** The depth of the search for pod cgroups. It allows for a kubelet `--cgroup-root` of two levels. */
-const DEPTH_MAX = 5
+const SEARCH_DEPTH_MAX = 5
 
-export const podUidOf = (group: string): string | undefined => POD.exec(group)?.[1]?.replaceAll('_', '-')
+export const podUidOf = (group: string): string | undefined =>
+  POD_CGROUP.exec(group)?.[1]?.replaceAll('_', '-')
 
 /** A removed cgroup has no children. Any other error is thrown, because it could hide a pod that writes to a volume. */
 export async function childCgroups(group: string): Promise<string[]> {
@@ -28,9 +29,9 @@ export async function childCgroups(group: string): Promise<string[]> {
 }
 
 export async function podCgroups(group: string, depth = 0): Promise<string[]> {
-  if (POD.test(group)) return [group]
-  const below = depth === DEPTH_MAX ? [] : await childCgroups(group)
-  return (await Promise.all(below.map((each) => podCgroups(each, depth + 1)))).flat()
+  if (POD_CGROUP.test(group)) return [group]
+  const children = depth === SEARCH_DEPTH_MAX ? [] : await childCgroups(group)
+  return (await Promise.all(children.map((child) => podCgroups(child, depth + 1)))).flat()
 }
 
 /** Reads a number from a cgroup's file. Returns NaN if the cgroup has just been removed. */

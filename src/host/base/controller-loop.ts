@@ -28,9 +28,9 @@ export interface Controller {
 }
 
 export class ControllerLoop {
-  readonly #stopping = new AbortController()
-  #waking = new AbortController()
-  #failures = 0
+  readonly #stopController = new AbortController()
+  #wakeController = new AbortController()
+  #consecutiveFailures = 0
   readonly #ended: Promise<void>
 
   /** Starts the loop. The first reconcile pass runs asynchronously, once `controller` has resolved. */
@@ -39,43 +39,44 @@ export class ControllerLoop {
   }
 
   get stopped(): AbortSignal {
-    return this.#stopping.signal
+    return this.#stopController.signal
   }
 
   /** Starts the next reconcile pass now. If a pass is running, any number of calls cause exactly one more pass. */
   wake(): void {
-    this.#failures = 0
-    this.#waking.abort()
+    this.#consecutiveFailures = 0
+    this.#wakeController.abort()
   }
 
   /** Stops the loop. Resolves when the running pass has ended. */
   stop(): Promise<void> {
-    this.#stopping.abort()
+    this.#stopController.abort()
     this.wake()
     return this.#ended
   }
 
-  async #run(promised: Controller | Promise<Controller>): Promise<void> {
-    const controller = await promised
+  async #run(pendingController: Controller | Promise<Controller>): Promise<void> {
+    const controller = await pendingController
     while (!this.stopped.aborted) {
-      this.#waking = new AbortController()
-      const { signal } = this.#waking
-      const delayMs = await this.#pass(controller, signal)
+      this.#wakeController = new AbortController()
+      const { signal } = this.#wakeController
+      const delayMs = await this.#runPass(controller, signal)
+
       if (controller.isCoalesced) await coalescedSleep(delayMs, signal)
       else await sleep(delayMs, null, { signal }).catch(() => undefined)
     }
   }
 
-  async #pass(controller: Controller, woken: AbortSignal): Promise<number> {
+  async #runPass(controller: Controller, woken: AbortSignal): Promise<number> {
     try {
       const delayMs = await controller.reconcile(woken)
-      this.#failures = 0
+      this.#consecutiveFailures = 0
       return delayMs
     } catch (error) {
       if (controller.onError === undefined) throw error
       if (woken.aborted) return 0
-      this.#failures += 1
-      return await controller.onError(error, this.#failures)
+      this.#consecutiveFailures += 1
+      return await controller.onError(error, this.#consecutiveFailures)
     }
   }
 }

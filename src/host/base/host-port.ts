@@ -15,11 +15,14 @@ export interface Listener {
 
 export function parseHostPort(text: string, defaultPort: number): HostPort | null {
   if (isIPv6(text)) return { host: text, port: defaultPort }
-  const [, inBrackets, name, digits] = /^(?:\[([^\]]+)\]|([A-Za-z0-9._-]+))(?::(\d{1,5}))?$/.exec(text) ?? []
-  const host = inBrackets ?? name
-  const port = digits === undefined ? defaultPort : Number(digits)
-  const isHost = inBrackets === undefined || isIPv6(inBrackets)
-  return host !== undefined && isHost && port > 0 && port < 65_536 ? { host, port } : null
+
+  const [, bracketedHost, name, portText] =
+    /^(?:\[([^\]]+)\]|([A-Za-z0-9._-]+))(?::(\d{1,5}))?$/.exec(text) ?? []
+  const host = bracketedHost ?? name
+  const port = portText === undefined ? defaultPort : Number(portText)
+
+  const isValidHost = bracketedHost === undefined || isIPv6(bracketedHost)
+  return host !== undefined && isValidHost && port > 0 && port < 65_536 ? { host, port } : null
 }
 
 export const hostPortText = ({ host, port }: HostPort): string =>

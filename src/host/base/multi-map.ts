@@ -20,6 +20,9 @@ export class MultiMap<Value> {
   largest(): ReadonlySet<Value> {
     return this.#groups
       .values()
-      .reduce((most, group) => (group.size > most.size ? group : most), new Set<Value>())
+      .reduce(
+        (largestGroup, group) => (group.size > largestGroup.size ? group : largestGroup),
+        new Set<Value>(),
+      )
   }
 }

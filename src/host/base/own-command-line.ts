@@ -5,10 +5,11 @@
 import { readFileSync } from 'node:fs'
 
 export function ownCommandLine(): string[] {
-  const [node = process.execPath, ...words] = readFileSync('/proc/self/cmdline', 'utf8')
+  const [node = process.execPath, ...args] = readFileSync('/proc/self/cmdline', 'utf8')
     .split('\0')
     .slice(0, -1)
-  const own = words.slice(0, words.length - (process.argv.length - 2))
+  const argsBeforeCommand = args.slice(0, args.length - (process.argv.length - 2))
+
   // Replace a bare program name with an absolute path, because the new process may have a different PATH.
-  return [node.includes('/') ? node : process.execPath, ...own]
+  return [node.includes('/') ? node : process.execPath, ...argsBeforeCommand]
 }

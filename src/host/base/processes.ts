@@ -9,21 +9,21 @@ import { readTextOrNull } from './files/read.ts'
 export const listProcesses = async (): Promise<number[]> =>
   (await readdir('/proc')).filter((name) => /^\d+$/.test(name)).map(Number)
 
-export async function findProcess(isIt: (pid: number) => Promise<boolean>): Promise<number | null> {
-  return (await findProcesses(isIt).next()).value ?? null
+export async function findProcess(matches: (pid: number) => Promise<boolean>): Promise<number | null> {
+  return (await findProcesses(matches).next()).value ?? null
 }
 
 /**
- * Yields the PIDs of the processes that match `isIt`. Processes in other network namespaces are skipped, because they
+ * Yields the PIDs of the processes for which `matches` is true. Processes in other network namespaces are skipped: they
  * may belong to another container that shares our PID namespace.
  */
 export async function* findProcesses(
-  isIt: (pid: number) => Promise<boolean>,
+  matches: (pid: number) => Promise<boolean>,
 ): AsyncGenerator<number, undefined> {
-  const network = await readlink('/proc/self/ns/net')
+  const networkNamespace = await readlink('/proc/self/ns/net')
   for (const pid of await listProcesses()) {
-    if (!(await isIt(pid))) continue
-    if ((await readlink(`/proc/${pid}/ns/net`).catch(() => null)) === network) yield pid
+    if (!(await matches(pid))) continue
+    if ((await readlink(`/proc/${pid}/ns/net`).catch(() => null)) === networkNamespace) yield pid
   }
 }
 
@@ -35,11 +35,11 @@ export function signalIfThere(pid: number, signal: NodeJS.Signals): void {
   }
 }
 
-/** Whether a process runs a program from a directory with this name. The name must be unique, such as a checksum. */
+/** Whether a process runs a binary from a directory with this name. The name must be unique, such as a checksum. */
 export async function isInUse(directoryName: string): Promise<boolean> {
   const processes = await listProcesses()
-  const programs = await Promise.all(processes.map((pid) => readlink(`/proc/${pid}/exe`).catch(() => '')))
-  return programs.some((program) => program.includes(`/${directoryName}/`))
+  const binaries = await Promise.all(processes.map((pid) => readlink(`/proc/${pid}/exe`).catch(() => '')))
+  return binaries.some((binary) => binary.includes(`/${directoryName}/`))
 }
 
 export function commandLineOf(pid: number): string[] {
@@ -65,18 +65,19 @@ export function processStat(pid: number, root = '/'): string[] {
   return text.slice(text.lastIndexOf(')') + 2).split(' ')
 }
 
-/** Sends SIGTERM, and SIGKILL after `graceMs`. Then waits up to `killMs` for the process to exit. */
+/** Sends SIGTERM, and SIGKILL after `graceMs`. Then waits up to `killTimeoutMs` for the process to exit. */
 export async function endProcess(
   pid: number,
   isRunning: () => boolean,
   graceMs: number,
-  killMs = Number.POSITIVE_INFINITY,
+  killTimeoutMs = Number.POSITIVE_INFINITY,
 ): Promise<void> {
   const deadline = performance.now() + graceMs
   if (isRunning()) signalIfThere(pid, 'SIGTERM')
   while (isRunning() && performance.now() < deadline) await sleep(25)
+
   if (isRunning()) signalIfThere(pid, 'SIGKILL')
-  while (isRunning() && performance.now() < deadline + killMs) await sleep(25)
+  while (isRunning() && performance.now() < deadline + killTimeoutMs) await sleep(25)
 }
 
 /** Returns the PID and the start time in ticks since boot, such as `4711 90210`, or null if the process has exited. */
@@ -87,5 +88,6 @@ export function processIdentity(pid: number, root = '/'): string | null {
   return state === 'Z' || ticks === undefined ? null : `${pid} ${ticks}`
 }
 
-export const isProcessAlive = (process: string, root = '/'): boolean =>
-  processIdentity(Number(process.split(' ')[0]), root) === process
+/** Whether the process with this result of {@link processIdentity} still runs. A reused PID does not count. */
+export const isProcessAlive = (identity: string, root = '/'): boolean =>
+  processIdentity(Number(identity.split(' ')[0]), root) === identity

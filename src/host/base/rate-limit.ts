@@ -6,17 +6,18 @@ export class RateLimit {
   readonly #perSecond: number
   readonly #burst: number
   #tokens: number
-  #at: number
+  #refilledAt: number
 
   constructor(perSecond: number, burst: number, now: number) {
     this.#perSecond = perSecond
     this.#burst = burst
     this.#tokens = burst
-    this.#at = now
+    this.#refilledAt = now
   }
 
+  /** Takes tokens if the bucket has enough, and returns whether it did. */
   take(amount: number, now: number): boolean {
-    this.#fill(now)
+    this.#refill(now)
     if (this.#tokens < amount) return false
     this.#tokens -= amount
     return true
@@ -24,19 +25,19 @@ export class RateLimit {
 
   /** Takes tokens even if the balance goes negative. Returns the milliseconds until the balance is back at zero. */
   spend(amount: number, now: number): number {
-    this.#fill(now)
+    this.#refill(now)
     this.#tokens -= amount
     return this.#tokens >= 0 ? 0 : Math.ceil((-this.#tokens / this.#perSecond) * 1_000)
   }
 
   isFull(now: number): boolean {
-    this.#fill(now)
+    this.#refill(now)
     return this.#tokens >= this.#burst
   }
 
-  #fill(now: number): void {
-    this.#tokens = Math.min(this.#burst, this.#tokens + ((now - this.#at) / 1_000) * this.#perSecond)
-    this.#at = now
+  #refill(now: number): void {
+    this.#tokens = Math.min(this.#burst, this.#tokens + ((now - this.#refilledAt) / 1_000) * this.#perSecond)
+    this.#refilledAt = now
   }
 }
 
@@ -60,21 +61,22 @@ export const limitsOfPeer = (now: number): PeerLimits => ({
 /** Returns the key that identifies one home or office for rate limiting: its IPv4 address or IPv6 /64. */
 export function rateLimitKey(address: string): string {
   // Strip the IPv6 zone, because ipaddr.js throws on the hyphen in `fe80::1%br-lan`.
-  const plain = address.replace(/%.*/, '')
-  if (!ipaddr.isValid(plain)) return ''
-  const ip = ipaddr.process(plain)
+  const withoutZone = address.replace(/%.*/, '')
+  if (!ipaddr.isValid(withoutZone)) return ''
+  const ip = ipaddr.process(withoutZone)
   return ip.kind() === 'ipv6' ? ip.toByteArray().slice(0, 8).join() : ip.toString()
 }
 
 /** Widens an IPv6 key from {@link rateLimitKey} to its /48, which often belongs to one customer. IPv4 keys are kept. */
 export const networkOf = (key: string): string => key.split(',', 6).join()
 
-const KEYS_MAX = 4_096
+const TRACKED_KEYS_MAX = 4_096
 
+/** Keeps a separate token bucket for each sender. */
 export class KeyedRateLimits {
   readonly #perSecond: number
   readonly #burst: number
-  readonly #all = new Map<string, RateLimit>()
+  readonly #limitsByKey = new Map<string, RateLimit>()
 
   constructor(perSecond: number, burst: number) {
     this.#perSecond = perSecond
@@ -82,10 +84,10 @@ export class KeyedRateLimits {
   }
 
   take(key: string, now: number): boolean {
-    const budget = this.#all.get(key) ?? new RateLimit(this.#perSecond, this.#burst, now)
+    const limit = this.#limitsByKey.get(key) ?? new RateLimit(this.#perSecond, this.#burst, now)
     // Mark this sender's rate limiter as recently used. A full map evicts the least recently used entry, and evicting
     // an active sender would reset its limit.
-    setBounded(this.#all, key, budget, KEYS_MAX)
-    return budget.take(1, now)
+    setBounded(this.#limitsByKey, key, limit, TRACKED_KEYS_MAX)
+    return limit.take(1, now)
   }
 }

@@ -19,7 +19,7 @@ const SCRIPT = `while IFS= read -r word; do
   "$@" </dev/null; printf '\\000%s\\n' $?; printf '\\000' >&2; set --
 done`
 /** The shell's exit codes for a program that it could not start. */
-const NOT_STARTED = [126, 127]
+const NOT_STARTED_EXIT_CODES = [126, 127]
 
 type Environment = Readonly<Record<string, string | undefined>>
 
@@ -38,31 +38,37 @@ export class ResidentShell {
     const path = env.PATH?.split(delimiter)
       .map((directory) => resolve(directory, program))
       .find(existsSync)
-    const isPossible =
-      !this.#isBusy && path !== undefined && [path, ...args].every((word) => /^[ -~]+$/.test(word))
-    const shell = isPossible ? this.#shellWith(env) : null
-    const outcome = shell && (await this.#send(shell, `${[path, ...args].join('\n')}\n\n`, timeoutMs))
-    if (outcome !== null && !NOT_STARTED.includes(outcome.exitCode ?? 0)) return outcome
+
+    const canUseShell =
+      !this.#isBusy && path !== undefined && [path, ...args].every((arg) => /^[ -~]+$/.test(arg))
+    const shell = canUseShell ? this.#ensureShell(env) : null
+    const outcome = shell && (await this.#runInShell(shell, `${[path, ...args].join('\n')}\n\n`, timeoutMs))
+
+    if (outcome !== null && !NOT_STARTED_EXIT_CODES.includes(outcome.exitCode ?? 0)) return outcome
     return await runProgram(program, args, { env, isEnvWhole: true, timeoutMs, killSignal: 'SIGKILL' })
   }
 
-  #shellWith(env: Environment): ChildProcessWithoutNullStreams | null {
+  #ensureShell(env: Environment): ChildProcessWithoutNullStreams | null {
     if (this.#running !== null && isDeepStrictEqual(this.#running.env, env)) return this.#running.shell
+
     this.#running?.shell.stdin.end()
     this.#running = null
+
     try {
       // In its own process group, the shell can be killed together with a program that hangs.
       const shell = spawn('/bin/sh', ['-c', SCRIPT], { env, cwd: '/', detached: true })
 
-      const forget = (): void => {
+      const forgetShell = (): void => {
         if (this.#running?.shell === shell) this.#running = null
       }
 
-      shell.on('error', forget).on('exit', forget).unref()
+      shell.on('error', forgetShell).on('exit', forgetShell).unref()
       if (shell.pid === undefined) return null
+
       for (const pipe of shell.stdio) {
-        if (pipe instanceof Socket) pipe.setEncoding('utf8').on('error', forget).unref()
+        if (pipe instanceof Socket) pipe.setEncoding('utf8').on('error', forgetShell).unref()
       }
+
       this.#running = { shell, env }
       return shell
     } catch {
@@ -71,34 +77,37 @@ export class ResidentShell {
     }
   }
 
-  async #send(
+  async #runInShell(
     shell: ChildProcessWithoutNullStreams,
-    lines: string,
+    commandLines: string,
     timeoutMs: number,
   ): Promise<ProgramOutcome> {
-    const ended = Promise.withResolvers<ProgramOutcome>()
+    const completion = Promise.withResolvers<ProgramOutcome>()
     const output = { stdout: '', stderr: '' }
+
     for (const name of ['stdout', 'stderr'] as const) {
       shell[name].on('data', (text: string) => {
         output[name] += text
         const [stdout = '', code] = output.stdout.split('\0')
         if (code?.endsWith('\n') && output.stderr.endsWith('\0')) {
-          ended.resolve(outcomeOf(Number(code), stdout, output.stderr.slice(0, -1)))
+          completion.resolve(buildOutcome(Number(code), stdout, output.stderr.slice(0, -1)))
         }
       })
     }
 
     const onClose = (): void =>
-      ended.resolve(outcomeOf(null, '', 'the shell that ran the program was killed'))
+      completion.resolve(buildOutcome(null, '', 'the shell that ran the program was killed'))
 
     const timer = setTimeout(() => {
       this.#running = null
       if (shell.pid !== undefined) signalIfThere(-shell.pid, 'SIGKILL')
-      ended.resolve({ ...outcomeOf(null, '', 'no answer in time'), isTimedOut: true })
+      completion.resolve({ ...buildOutcome(null, '', 'no answer in time'), isTimedOut: true })
     }, timeoutMs)
+
     this.#isBusy = true
-    shell.once('close', onClose).stdin.write(lines)
-    const outcome = await ended.promise
+    shell.once('close', onClose).stdin.write(commandLines)
+    const outcome = await completion.promise
+
     clearTimeout(timer)
     shell.off('close', onClose)
     for (const pipe of [shell.stdout, shell.stderr]) pipe.removeAllListeners('data')
@@ -107,7 +116,7 @@ export class ResidentShell {
   }
 }
 
-const outcomeOf = (exitCode: number | null, stdout: string, stderr: string): ProgramOutcome => ({
+const buildOutcome = (exitCode: number | null, stdout: string, stderr: string): ProgramOutcome => ({
   ok: exitCode === 0,
   exitCode,
   stdout: stdout.replace(/\n$/, ''),

@@ -60,10 +60,11 @@ export async function runProgram(
 ): Promise<ProgramOutcome> {
   const { input, stdio, encoding = 'utf8' } = options
   const stdin = input === undefined ? { stdin: 'ignore' as const } : { input }
-  const streams = stdio === undefined ? stdin : redirect(stdio)
-  const child = execa(program, args, { ...execaOptions(options), ...streams, encoding })
+  const streams = stdio === undefined ? stdin : redirectStdio(stdio)
+
+  const child = execa(program, args, { ...buildExecaOptions(options), ...streams, encoding })
   dropOomProtection(child.pid)
-  return outcomeOf(program, await child, encoding)
+  return buildOutcome(program, await child, encoding)
 }
 
 /** Like `runProgram`, but blocks the process, so it is only for the CLI. `output` has the exact standard output. */
@@ -84,7 +85,7 @@ export function runProgramSync(
     encoding: 'latin1',
   } as const
   const result = execaSync(program, args, { ...options, input: Buffer.from(input) })
-  return { ...outcomeOf(program, result, 'latin1'), output: Buffer.from(result.stdout ?? '', 'latin1') }
+  return { ...buildOutcome(program, result, 'latin1'), output: Buffer.from(result.stdout ?? '', 'latin1') }
 }
 
 export interface StreamedProgram {
@@ -107,20 +108,21 @@ export function streamProgram(
   } = {},
 ): StreamedProgram {
   const child = execa(program, args, {
-    ...execaOptions(options),
+    ...buildExecaOptions(options),
     stdin: 'ignore',
     all: mergesStderr,
     buffer: { stdout: false, stderr: !mergesStderr },
   })
   dropOomProtection(child.pid)
+
   return {
     output: child.all ?? child.stdout,
-    ended: child.then((result) => outcomeOf(program, result, 'utf8')),
+    ended: child.then((result) => buildOutcome(program, result, 'utf8')),
     stop: () => void child.kill(),
   }
 }
 
-const execaOptions = (options: RunProgramOptions) =>
+const buildExecaOptions = (options: RunProgramOptions) =>
   ({
     reject: false,
     env: options.env ?? {},
@@ -136,11 +138,12 @@ const execaOptions = (options: RunProgramOptions) =>
     ...(options.signal && { cancelSignal: options.signal }),
   }) as const satisfies Options
 
-function redirect(stdio: NonNullable<RunProgramOptions['stdio']>) {
+function redirectStdio(stdio: NonNullable<RunProgramOptions['stdio']>) {
   const [stdin, stdout, stderr] = typeof stdio === 'string' ? [stdio, stdio, stdio] : stdio
   // The program inherits the file descriptors, and the caller closes the files.
   const keepOpen = { autoClose: false }
-  const writeTo = (to: Redirection) => (typeof to === 'string' ? to : to.createWriteStream(keepOpen))
+  const writeTo = (target: Redirection) =>
+    typeof target === 'string' ? target : target.createWriteStream(keepOpen)
   return {
     stdin: typeof stdin === 'string' ? stdin : stdin.createReadStream(keepOpen),
     stdout: writeTo(stdout),
@@ -148,7 +151,7 @@ function redirect(stdio: NonNullable<RunProgramOptions['stdio']>) {
   }
 }
 
-function outcomeOf(
+function buildOutcome(
   program: string,
   result: Pick<Result, 'failed' | 'exitCode' | 'stdout' | 'stderr' | 'timedOut' | 'code' | 'shortMessage'>,
   encoding: BufferEncoding,

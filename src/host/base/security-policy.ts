@@ -18,17 +18,21 @@ const SELINUX: PolicyDenial = { module: 'SELinux', logCommand: 'ausearch -m avc 
 const UPSTREAM_PROFILES = ['wg', 'tar', 'curl', 'dnsmasq']
 
 /** Returns the security module that probably caused `error` (the program's stderr or spawn error), or null. */
-export function likelyDenial(program: string, error: string, read = readOrNull): PolicyDenial | null {
+export function likelyDenial(program: string, error: string, readFile = readOrNull): PolicyDenial | null {
   const isAccessDenied = /Permission denied|EACCES/.test(error)
   if (!isAccessDenied && !error.includes('Operation not permitted')) return null
+
   // Blame AppArmor or SELinux only if running as root. For other users, file permissions are the more likely cause.
-  if (!/^Uid:\t\d+\t0\t/m.test(read('/proc/self/status') ?? '')) return null
-  if (read('/sys/fs/selinux/enforce') === '1') return isAccessDenied ? SELINUX : null
-  if (read('/sys/module/apparmor/parameters/enabled') !== 'Y') return null
+  if (!/^Uid:\t\d+\t0\t/m.test(readFile('/proc/self/status') ?? '')) return null
+
+  if (readFile('/sys/fs/selinux/enforce') === '1') return isAccessDenied ? SELINUX : null
+  if (readFile('/sys/module/apparmor/parameters/enabled') !== 'Y') return null
+
   const name = basename(program)
-  const profiles = read('/sys/kernel/security/apparmor/profiles')?.split('\n')
+  const profiles = readFile('/sys/kernel/security/apparmor/profiles')?.split('\n')
   if (profiles?.includes(`${name} (enforce)`)) return APPARMOR
-  const isMusterConfined = read('/proc/self/attr/current')?.endsWith('(enforce)') ?? false
+
+  const isMusterConfined = readFile('/proc/self/attr/current')?.endsWith('(enforce)') ?? false
   // Inside a container, the host's AppArmor profiles apply but cannot be listed. In that case, assume that the program
   // may be confined if AppArmor ships a profile for it.
   const mayBeConfined = profiles === undefined && UPSTREAM_PROFILES.includes(name)

@@ -4,9 +4,9 @@
  */
 import { setTimeout as sleep } from 'node:timers/promises'
 
-const ROUND_MS = 1_000
+const TICK_INTERVAL_MS = 1_000
 /** Periodic polls may run early, this soon after their last run, if the daemon is awake anyway. That saves a wakeup. */
-const EARLY_MS = 700
+const EARLY_TICK_AFTER_MS = 700
 
 interface Poll {
   readonly everyMs: number
@@ -16,33 +16,36 @@ interface Poll {
 
 const polls = new Set<Poll>()
 let timer: NodeJS.Timeout | undefined
-let roundAt = Number.NEGATIVE_INFINITY
+let lastTickAt = Number.NEGATIVE_INFINITY
 
-function round(): void {
+function tick(): void {
   clearTimeout(timer)
   timer = undefined
   if (polls.size === 0) return
-  roundAt = performance.now()
-  timer = setTimeout(round, ROUND_MS).unref()
+
+  lastTickAt = performance.now()
+  timer = setTimeout(tick, TICK_INTERVAL_MS).unref()
+
   for (const poll of [...polls]) {
-    if (roundAt < poll.dueAt - ROUND_MS / 2 || !polls.has(poll)) continue
-    poll.dueAt = nextAt(roundAt, poll.everyMs)
+    if (lastTickAt < poll.dueAt - TICK_INTERVAL_MS / 2 || !polls.has(poll)) continue
+    poll.dueAt = nextDueAt(lastTickAt, poll.everyMs)
     poll.take()
   }
 }
 
 /** Aligns the next due time to a multiple of the interval, so that polls with equal intervals run together. */
-const nextAt = (now: number, everyMs: number): number =>
-  everyMs <= ROUND_MS ? now : Math.round(now / everyMs + 1) * everyMs
+const nextDueAt = (now: number, intervalMs: number): number =>
+  intervalMs <= TICK_INTERVAL_MS ? now : Math.round(now / intervalMs + 1) * intervalMs
 
-/** Calls `take` roughly every `everyMs` (at least a second). Returns a function that cancels the poll. */
-export const pollEvery = (everyMs: number, take: () => void): (() => void) =>
-  add({ everyMs, take, dueAt: nextAt(performance.now(), everyMs) })
+/** Calls `callback` roughly every `intervalMs` (at least a second). Returns a function that cancels the poll. */
+export const pollEvery = (intervalMs: number, callback: () => void): (() => void) =>
+  addPoll({ everyMs: intervalMs, take: callback, dueAt: nextDueAt(performance.now(), intervalMs) })
 
-function add(poll: Poll): () => void {
+function addPoll(poll: Poll): () => void {
   polls.add(poll)
   // The timer need not keep the process alive, because the daemon's sockets do.
-  timer ??= setTimeout(round, ROUND_MS).unref()
+  timer ??= setTimeout(tick, TICK_INTERVAL_MS).unref()
+
   return () => {
     polls.delete(poll)
     if (polls.size > 0) return
@@ -54,23 +57,26 @@ function add(poll: Poll): () => void {
 /** Sleeps on the shared timer, with an accuracy of about half a second. Resolves early on abort. */
 export async function coalescedSleep(ms: number, signal: AbortSignal): Promise<void> {
   if (signal.aborted) return
-  if (ms < ROUND_MS) {
+  if (ms < TICK_INTERVAL_MS) {
     await sleep(ms, null, { signal }).catch(() => undefined)
     return
   }
+
   const { promise, resolve } = Promise.withResolvers<void>()
   const wake = (): void => resolve()
-  const end = add({ everyMs: ms, take: wake, dueAt: performance.now() + ms })
+  const cancelPoll = addPoll({ everyMs: ms, take: wake, dueAt: performance.now() + ms })
   signal.addEventListener('abort', wake)
+
   await promise
   signal.removeEventListener('abort', wake)
-  end()
+  cancelPoll()
 }
 
+/** Runs the polls that are nearly due. Call it when the daemon is awake anyway. */
 export function runDuePolls(): void {
-  if (performance.now() - roundAt < EARLY_MS) return
-  roundAt = performance.now()
+  if (performance.now() - lastTickAt < EARLY_TICK_AFTER_MS) return
+  lastTickAt = performance.now()
   // Run the periodic poll callbacks in a microtask, so that an exception in one of them is not thrown at this
   // function's caller.
-  queueMicrotask(round)
+  queueMicrotask(tick)
 }

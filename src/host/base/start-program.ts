@@ -46,22 +46,25 @@ export function startProgram(
 ): StartedProgram {
   const child = spawn(program, args, { ...options, stdio: [...stdio] })
   const pid = child.pid ?? null
+
   // Node creates no streams if this process is out of file descriptors.
   const pipe = child.stdio?.[stdio.indexOf('pipe')]
   const input = pipe instanceof Socket ? pipe.on('error', () => undefined) : null
+
   let exit: ProgramExit | null = null
   const ended = new Promise<ProgramExit>((resolve) => {
-    const end = (result: ProgramExit): void => {
+    const recordExit = (result: ProgramExit): void => {
       exit = result
       resolve(result)
     }
 
-    child.once('exit', (exitCode, signal) => end({ exitCode, signal, startError: null }))
+    child.once('exit', (exitCode, signal) => recordExit({ exitCode, signal, startError: null }))
     child.on('error', (startError) => {
       // An abort also emits an error, but the program then still has to exit.
-      if (pid === null) end({ exitCode: null, signal: null, startError })
+      if (pid === null) recordExit({ exitCode: null, signal: null, startError })
     })
   })
+
   return {
     pid,
     input,

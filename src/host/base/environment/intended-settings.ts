@@ -39,17 +39,20 @@ const UNUSABLE_PROXY = 'unusable proxy'
 /** Returns the last line for each variable that muster uses. */
 export function settingsIn(text: string, format: FileFormat): Setting[] {
   const settings = new Map<string, Setting>()
-  const strays: Setting[] = []
+  const straySettings: Setting[] = []
   const lines = text.split('\n')
+
   for (const [index, line] of lines.entries()) {
-    const [start = '', name = ''] = ASSIGNMENT.exec(line) ?? []
+    const [assignmentPrefix = '', name = ''] = ASSIGNMENT.exec(line) ?? []
     const isUsed = OUTBOUND_NAMES.includes(name) || (format === SERVICE_FILE && name.startsWith('MUSTER_'))
     if (isUsed) {
-      const written = withFollowingLines(lines, index).slice(start.length)
-      settings.set(name, { name, line: index + 1, ...readValue(name, written, format) })
+      const valueText = withFollowingLines(lines, index).slice(assignmentPrefix.length)
+      settings.set(name, { name, line: index + 1, ...readValue(name, valueText, format) })
     }
+
     const isOtherVariable = name !== '' && !/^[a-z]+_proxy$/i.test(name)
-    if (!isOtherVariable) strays.push(...strayProxies(isUsed ? line.slice(start.length) : line, index + 1))
+    if (!isOtherVariable)
+      straySettings.push(...findStrayProxies(isUsed ? line.slice(assignmentPrefix.length) : line, index + 1))
   }
 
   const isSet = (name: string): boolean =>
@@ -57,19 +60,19 @@ export function settingsIn(text: string, format: FileFormat): Setting[] {
 
   return [
     ...settings.values(),
-    ...strays.map((stray) => (isSet(stray.name) ? { ...stray, value: null } : stray)),
+    ...straySettings.map((stray) => (isSet(stray.name) ? { ...stray, value: null } : stray)),
   ]
 }
 
 /** An open quote or a backslash may continue a value, but never into the next assignment. */
-function withFollowingLines(lines: readonly string[], first: number): string {
-  let end = first + 1
+function withFollowingLines(lines: readonly string[], firstIndex: number): string {
+  let end = firstIndex + 1
   while (end < lines.length && !ASSIGNMENT.test(lines[end] ?? '')) end++
-  const code = lines.slice(first, end).filter((line) => !/^\s*(#|$)/.test(line))
+  const code = lines.slice(firstIndex, end).filter((line) => !/^\s*(#|$)/.test(line))
   return code.join('\n').replace(/\\\s*$/, '')
 }
 
-function strayProxies(text: string, line: number): Setting[] {
+function findStrayProxies(text: string, line: number): Setting[] {
   const code = text.replace(/(^\s*;|(^|\s)#).*/, '')
   return [...code.matchAll(STRAY_PROXY)].map(([, name = '']) => ({
     name: name.toLowerCase(),
@@ -82,36 +85,41 @@ function strayProxies(text: string, line: number): Setting[] {
   }))
 }
 
-function readValue(name: string, written: string, format: FileFormat): Pick<Setting, 'value' | 'flaw'> {
-  const [firstLine = ''] = written.split('\n', 1)
+function readValue(name: string, valueText: string, format: FileFormat): Pick<Setting, 'value' | 'flaw'> {
+  const [firstLine = ''] = valueText.split('\n', 1)
+
   // PAM cuts `http://anna:4711#Rose@proxy` down to the valid URL of another host. The whole URL is refused later.
   const isProxy = /^(https?|all)_proxy$/i.test(name)
   if (format === LOGIN_FILE && isProxy && /^[^\s#]+#\S*@/.test(firstLine)) {
     const message = `PAM takes the # in ${name} for the start of a comment`
     return { value: firstLine, flaw: { message, hint: 'write a # in a password as %23' } }
   }
+
   // systemd would keep a comment after the value, and PAM a closing quote that is followed by a space.
-  const code = written.replace(/[ \t]+(#.*)?$/gm, '')
+  const code = valueText.replace(/[ \t]+(#.*)?$/gm, '')
   const value = format.parse(`VALUE=${code}`).get('VALUE')?.trim() ?? ''
-  if (!PASTED.test(value)) return withoutReferences(name, value)
+  if (!TYPOGRAPHIC_CHARACTER.test(value)) return checkVariableReferences(name, value)
+
   const message = `${name} contains a typographic quotation mark or dash, or an invisible character`
   return { value, flaw: { message, hint: 'type the line again in a plain text editor' } }
 }
 
-const PASTED = /[\u00AB\u00AD\u00BB\u200B-\u201F\u2060]/
+const TYPOGRAPHIC_CHARACTER = /[\u00AB\u00AD\u00BB\u200B-\u201F\u2060]/
 
 /** A `$` in a password is usually just a character. */
-const REFERENCE = /\$[{(]|\$\w[^@]*$|[/:]\$[A-Z_]+[:@]/
+const VARIABLE_REFERENCE = /\$[{(]|\$\w[^@]*$|[/:]\$[A-Z_]+[:@]/
 
-function withoutReferences(name: string, value: string): Pick<Setting, 'value' | 'flaw'> {
+function checkVariableReferences(name: string, value: string): Pick<Setting, 'value' | 'flaw'> {
   const isList = name.toLowerCase() === 'no_proxy'
-  const hasReference = isList ? value.includes('$') : REFERENCE.test(value)
+  const hasReference = isList ? value.includes('$') : VARIABLE_REFERENCE.test(value)
   if (!hasReference) return { value, flaw: null }
+
   const flaw = {
     message: `${name} refers to another variable, but variables are not expanded in this file`,
     hint: 'write the value itself, and a $ in a password as %24',
   }
   if (!isList) return { value, flaw }
+
   const hosts = value.split(/[\s,]+/).filter((entry) => entry !== '' && !entry.includes('$'))
   return { value: hosts.length === 0 ? null : hosts.join(), flaw }
 }

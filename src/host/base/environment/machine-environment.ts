@@ -13,7 +13,7 @@ import { OUTBOUND_NAMES, outboundVariables, type Variables } from '../outbound/s
 import type { Assignments } from './file-syntax.ts'
 import { type FileFormat, type Flaw, LOGIN_FILE, SERVICE_FILE, settingsIn } from './intended-settings.ts'
 
-interface Place {
+interface SourceLocation {
   readonly file: string
   readonly line: number
 }
@@ -25,50 +25,59 @@ export interface MachineEnvironment {
   readonly service: Variables
   readonly warnings: readonly HostProblem[]
   /** Returns where a variable's value comes from, or null if only the process' environment has it. */
-  placeOf(name: string): Place | null
+  placeOf(name: string): SourceLocation | null
 }
 
 interface EnvironmentFile {
   /** The variables that PAM or systemd take from the file. */
   readonly exact: Assignments
   readonly outbound: Record<string, string>
-  readonly places: Map<string, Place>
+  readonly places: Map<string, SourceLocation>
   readonly warnings: HostProblem[]
 }
 
 export function machineEnvironment(env: Variables, root = '/'): MachineEnvironment {
-  const service = readEnvironmentFile(SERVICE_FILE, root)
-  const login = readEnvironmentFile(LOGIN_FILE, root)
-  const files = [service, login]
+  const serviceFile = readEnvironmentFile(SERVICE_FILE, root)
+  const loginFile = readEnvironmentFile(LOGIN_FILE, root)
+  const files = [serviceFile, loginFile]
+
   // A value that PAM or systemd copied from a file counts as that file's, so that a shell and the service agree.
   const isInherited = (name: string): boolean => files.some(({ exact }) => exact.get(name) === env[name])
-  const own = Object.fromEntries(Object.entries(env).filter(([name]) => !isInherited(name)))
-  const ofMuster = [...service.exact].filter(([name]) => name.startsWith('MUSTER_'))
+  const processVariables = Object.fromEntries(Object.entries(env).filter(([name]) => !isInherited(name)))
+  const musterVariables = [...serviceFile.exact].filter(([name]) => name.startsWith('MUSTER_'))
+
   return {
-    outbound: outboundVariables(own, service.outbound, login.outbound),
-    service: { ...Object.fromEntries(ofMuster), ...env },
-    warnings: [...service.warnings, ...login.warnings],
-    placeOf: (name) => (name in own ? null : (service.places.get(name) ?? login.places.get(name) ?? null)),
+    outbound: outboundVariables(processVariables, serviceFile.outbound, loginFile.outbound),
+    service: { ...Object.fromEntries(musterVariables), ...env },
+    warnings: [...serviceFile.warnings, ...loginFile.warnings],
+    placeOf: (name) =>
+      name in processVariables ? null : (serviceFile.places.get(name) ?? loginFile.places.get(name) ?? null),
   }
 }
 
 function readEnvironmentFile(format: FileFormat, root: string): EnvironmentFile {
   const path = join(root, format.path)
   const file: EnvironmentFile = { exact: new Map(), outbound: {}, places: new Map(), warnings: [] }
+
   let bytes: Buffer
   try {
     bytes = readFileSync(path)
   } catch (error) {
     if (errorCode(error) === 'ENOENT') return file
     const message = `${path}: the file cannot be read (${errorCode(error)}), so its settings are not used`
-    return { ...file, warnings: [warning(message, 'run muster as root, or repair the file')] }
+    return { ...file, warnings: [ignoredSettingWarning(message, 'run muster as root, or repair the file')] }
   }
+
   const exact = format.parse(bytes.toString())
   const settings = settingsIn(decodeText(bytes).text ?? bytes.toString('latin1'), format)
   for (const { name, value, line, flaw } of settings) {
     const isAsWritten = exact.get(name)?.trim() === value
-    const found = flaw ?? (isAsWritten ? null : misread(name, format.reader))
-    if (found !== null) file.warnings.push(warning(`${path}:${line}: ${found.message}`, found.hint))
+    const effectiveFlaw = flaw ?? (isAsWritten ? null : misreadFlaw(name, format.reader))
+    if (effectiveFlaw !== null)
+      file.warnings.push(
+        ignoredSettingWarning(`${path}:${line}: ${effectiveFlaw.message}`, effectiveFlaw.hint),
+      )
+
     if (value === null) continue
     if (OUTBOUND_NAMES.includes(name)) file.outbound[name] = value
     file.places.set(name, { file: path, line })
@@ -76,14 +85,14 @@ function readEnvironmentFile(format: FileFormat, root: string): EnvironmentFile 
   return { ...file, exact }
 }
 
-const warning = (message: string, hint: string): HostProblem => ({
+const ignoredSettingWarning = (message: string, hint: string): HostProblem => ({
   code: 'config.ignored',
   severity: 'warning',
   message,
   hint,
 })
 
-const misread = (name: string, reader: string): Flaw => ({
+const misreadFlaw = (name: string, reader: string): Flaw => ({
   message: OUTBOUND_NAMES.includes(name)
     ? `${reader} does not read ${name} as it is written, so other programs may not use the value that muster uses`
     : `${reader} and muster do not read ${name} as it is written`,

@@ -10,16 +10,17 @@ import { join } from 'node:path'
 /** This directory is a tmpfs, so files can be created in it even when the disk is full. */
 export const MEMORY = '/dev/shm'
 
+/** Creates an unlinked file that contains `text`. The file disappears when it is closed. */
 export async function anonymousFile(text = ''): Promise<FileHandle> {
   // Fall back to the temporary directory, because /dev/shm is missing, read-only or small in some containers.
-  return await createIn(MEMORY, text).catch(() => createIn(tmpdir(), text))
+  return await createFileIn(MEMORY, text).catch(() => createFileIn(tmpdir(), text))
 }
 
 /** Like `anonymousFile`, but never on a disk, so it suits secrets. */
-export const memoryFile = (text: string): Promise<FileHandle> => createIn(MEMORY, text)
+export const memoryFile = (text: string): Promise<FileHandle> => createFileIn(MEMORY, text)
 
-async function createIn(directory: string, text: string): Promise<FileHandle> {
-  const file = await openIn(directory)
+async function createFileIn(directory: string, text: string): Promise<FileHandle> {
+  const file = await openUnlinkedFile(directory)
   const bytes = Buffer.from(text)
 
   try {
@@ -36,7 +37,7 @@ async function createIn(directory: string, text: string): Promise<FileHandle> {
   }
 }
 
-async function openIn(directory: string): Promise<FileHandle> {
+async function openUnlinkedFile(directory: string): Promise<FileHandle> {
   const path = join(directory, `muster-${randomUUID()}`)
   // A child process may reopen this file as /dev/stderr, which gives it a second file offset. Append mode keeps writes
   // through the original descriptor from overwriting what was written through the second one.
@@ -45,9 +46,9 @@ async function openIn(directory: string): Promise<FileHandle> {
   return file
 }
 
-export async function readTail(file: FileHandle, max: number): Promise<string> {
+export async function readTail(file: FileHandle, maxBytes: number): Promise<string> {
   const { size } = await file.stat()
-  const bytes = Buffer.alloc(Math.min(size, max))
+  const bytes = Buffer.alloc(Math.min(size, maxBytes))
   const { bytesRead } = await file.read(bytes, 0, bytes.length, size - bytes.length)
   return bytes.toString('utf8', 0, bytesRead)
 }

@@ -22,13 +22,15 @@ export async function hashFile(
 ): Promise<Hash> {
   const hash = createHash(algorithm)
   const buffer = Buffer.allocUnsafe(CHUNK_BYTES)
-  for (let left = bytes; left > 0; ) {
+
+  for (let remainingBytes = bytes; remainingBytes > 0; ) {
     signal?.throwIfAborted()
-    const { bytesRead } = await file.read(buffer, 0, Math.min(left, CHUNK_BYTES))
+    const { bytesRead } = await file.read(buffer, 0, Math.min(remainingBytes, CHUNK_BYTES))
     if (bytesRead === 0) break
     hash.update(buffer.subarray(0, bytesRead))
-    left -= bytesRead
+    remainingBytes -= bytesRead
   }
+
   return hash
 }
 

@@ -13,10 +13,12 @@ export interface KnownDisk {
   readonly removal: string
 }
 
-const textOf = (path: string): string => readTextOrNull(path) ?? ''
+const readTextOrEmpty = (path: string): string => readTextOrNull(path) ?? ''
 
-export const readMounts = (root: string): Mount[] => parseMountInfo(textOf(join(root, 'proc/self/mountinfo')))
+export const readMounts = (root: string): Mount[] =>
+  parseMountInfo(readTextOrEmpty(join(root, 'proc/self/mountinfo')))
 
+/** Explains why no binary at `path` can run if its mount has the noexec option. Returns null otherwise. */
 export function noexecMountOf(path: string, root = '/'): Explanation | null {
   const mount = mountOf(readMounts(root), withoutLinks(path))
   if (!mount?.isNoexec) return null
@@ -27,15 +29,17 @@ export function noexecMountOf(path: string, root = '/'): Explanation | null {
 }
 
 export function declaredDisks(root: string): KnownDisk[] {
-  const inFstab = fstabMountPoints(textOf(join(root, 'etc/fstab'))).map((point) => ({
+  const fstabDisks = fstabMountPoints(readTextOrEmpty(join(root, 'etc/fstab'))).map((point) => ({
     point,
     removal: 'delete its line from /etc/fstab',
   }))
-  const inUnits = globSync(join(root, 'etc/systemd/system/*.{wants,requires}/*.mount')).map((unit) => ({
-    point: /^\s*Where\s*=(.*)/m.exec(textOf(unit))?.[1]?.trim() ?? '',
-    removal: 'disable its mount unit',
-  }))
-  return [...inFstab, ...inUnits]
+  const mountUnitDisks = globSync(join(root, 'etc/systemd/system/*.{wants,requires}/*.mount')).map(
+    (unit) => ({
+      point: /^\s*Where\s*=(.*)/m.exec(readTextOrEmpty(unit))?.[1]?.trim() ?? '',
+      removal: 'disable its mount unit',
+    }),
+  )
+  return [...fstabDisks, ...mountUnitDisks]
 }
 
 /**
@@ -47,12 +51,14 @@ export function unmountedDiskOf(
   root: string,
   disks: readonly KnownDisk[] = declaredDisks(root),
 ): KnownDisk | null {
-  const mounted = new Set(readMounts(root).map(({ point }) => point))
+  const mountedPoints = new Set(readMounts(root).map(({ point }) => point))
 
-  const isMissing = ({ point }: KnownDisk): boolean =>
-    point.startsWith('/') && point !== '/' && !mounted.has(point)
+  const isUnmounted = ({ point }: KnownDisk): boolean =>
+    point.startsWith('/') && point !== '/' && !mountedPoints.has(point)
 
   // Do not touch a mount point that is in use, because a hanging network share would block the process.
-  const resolved = disks.filter(isMissing).map((disk) => ({ ...disk, point: withoutLinks(disk.point) }))
-  return resolved.find((disk) => isMissing(disk) && isWithin(path, disk.point)) ?? null
+  const resolvedDisks = disks
+    .filter(isUnmounted)
+    .map((disk) => ({ ...disk, point: withoutLinks(disk.point) }))
+  return resolvedDisks.find((disk) => isUnmounted(disk) && isWithin(path, disk.point)) ?? null
 }

@@ -25,6 +25,7 @@ function checkGuards(path: string): void {
 export async function writeDurably(path: string, content: Uint8Array | string, mode = 0o600): Promise<void> {
   checkGuards(path)
   const temporary = temporaryPath(path)
+
   try {
     const file = await open(temporary, 'w', mode)
     try {
@@ -40,6 +41,7 @@ export async function writeDurably(path: string, content: Uint8Array | string, m
     await rm(temporary, { force: true }).catch(() => undefined)
     throw error
   }
+
   await syncDirectory(dirname(path))
 }
 
@@ -47,10 +49,10 @@ export function writeDurablySync(path: string, content: string, mode = 0o600): v
   checkGuards(path)
   const temporary = temporaryPath(path)
 
-  const synced = (what: string, flags: 'r' | 'w', before?: (file: number) => void): void => {
-    const file = openSync(what, flags, mode)
+  const openAndSync = (target: string, flags: 'r' | 'w', beforeSync?: (file: number) => void): void => {
+    const file = openSync(target, flags, mode)
     try {
-      before?.(file)
+      beforeSync?.(file)
       fsyncSync(file)
     } finally {
       closeSync(file)
@@ -58,7 +60,7 @@ export function writeDurablySync(path: string, content: string, mode = 0o600): v
   }
 
   try {
-    synced(temporary, 'w', (file) => writeFileSync(file, content))
+    openAndSync(temporary, 'w', (file) => writeFileSync(file, content))
     renameSync(temporary, path)
   } catch (error) {
     try {
@@ -68,14 +70,17 @@ export function writeDurablySync(path: string, content: string, mode = 0o600): v
     }
     throw error
   }
-  synced(dirname(path), 'r')
+
+  openAndSync(dirname(path), 'r')
 }
 
-export async function moveDurably(part: string, path: string): Promise<void> {
+/** Fsyncs a completely written file, renames it to `path`, and fsyncs the directory. */
+export async function moveDurably(sourcePath: string, path: string): Promise<void> {
   checkGuards(path)
-  const file = await open(part, 'r')
+  const file = await open(sourcePath, 'r')
   await file.sync().finally(() => file.close())
-  await rename(part, path)
+
+  await rename(sourcePath, path)
   await syncDirectory(dirname(path))
 }
 
@@ -101,11 +106,12 @@ export async function syncFiles(paths: readonly string[]): Promise<void> {
   for (const path of new Set([...paths, ...paths.map(dirname)])) await syncDirectory(path)
 }
 
+/** Fsyncs a directory with all files and directories below it. */
 export async function syncTree(path: string): Promise<void> {
   for (const entry of await readdir(path, { withFileTypes: true })) {
-    const inside = join(path, entry.name)
-    if (entry.isDirectory()) await syncTree(inside)
-    else if (entry.isFile()) await syncDirectory(inside)
+    const entryPath = join(path, entry.name)
+    if (entry.isDirectory()) await syncTree(entryPath)
+    else if (entry.isFile()) await syncDirectory(entryPath)
   }
   await syncDirectory(path)
 }
@@ -116,8 +122,10 @@ export async function syncTree(path: string): Promise<void> {
  */
 export async function makeDirectoryDurably(path: string, mode = 0o700): Promise<void> {
   if (await isDirectory(path)) return
+
   const parent = dirname(path)
   if (parent !== path && !(await exists(parent))) await makeDirectoryDurably(parent, mode)
+
   try {
     await mkdir(path, { mode })
   } catch (error) {
@@ -125,12 +133,13 @@ export async function makeDirectoryDurably(path: string, mode = 0o700): Promise<
     if (await isDirectory(path)) return
     throw error
   }
+
   await syncDirectory(parent)
 }
 
 const isDirectory = (path: string): Promise<boolean> =>
   stat(path).then(
-    (found) => found.isDirectory(),
+    (stats) => stats.isDirectory(),
     () => false,
   )
 

@@ -9,17 +9,20 @@ export interface EncryptionTool {
   readonly hint: string
 }
 
-const useSops = (command: string): string =>
+const switchToSopsHint = (command: string): string =>
   `decrypt it with \`${command}\`, and encrypt it with SOPS instead`
 
 export const GIT_CRYPT: EncryptionTool = {
   name: 'git-crypt',
   hint: 'run `git-crypt unlock` in the repository',
 }
-export const ANSIBLE_VAULT: EncryptionTool = { name: 'Ansible Vault', hint: useSops('ansible-vault decrypt') }
+export const ANSIBLE_VAULT: EncryptionTool = {
+  name: 'Ansible Vault',
+  hint: switchToSopsHint('ansible-vault decrypt'),
+}
 const OPENPGP: EncryptionTool = {
   name: 'OpenPGP (GnuPG, git-secret or BlackBox)',
-  hint: useSops('gpg --decrypt'),
+  hint: switchToSopsHint('gpg --decrypt'),
 }
 
 /** Each tool with the pattern that its files begin with. */
@@ -28,7 +31,7 @@ const SIGNATURES: readonly (readonly [start: RegExp, tool: EncryptionTool])[] = 
   [/^\$ANSIBLE_VAULT;/, ANSIBLE_VAULT],
   [
     /^(age-encryption\.org\/v1|-----BEGIN AGE ENCRYPTED FILE-----)/,
-    { name: 'age', hint: useSops('age --decrypt') },
+    { name: 'age', hint: switchToSopsHint('age --decrypt') },
   ],
   [/^-----BEGIN PGP MESSAGE-----/, OPENPGP],
   [
@@ -43,14 +46,15 @@ const SIGNATURES: readonly (readonly [start: RegExp, tool: EncryptionTool])[] = 
 
 /** The first byte of a binary OpenPGP message: the header of a packet with an encrypted session key (RFC 9580, 4.2). */
 const OPENPGP_HEADERS: readonly number[] = [0x84, 0x85, 0x8c, 0xc1, 0xc3]
-const START_BYTES = 256
+const HEADER_BYTES = 256
 
 /** Returns the tool other than SOPS that has encrypted the whole file, or null. */
 export function otherEncryption(bytes: Uint8Array): EncryptionTool | null {
-  const first = Buffer.from(bytes.subarray(0, START_BYTES))
-  const starts = [first.toString('latin1'), decodeText(first).text?.trimStart() ?? '']
-  const signed = SIGNATURES.find(([pattern]) => starts.some((start) => pattern.test(start)))
-  if (signed !== undefined) return signed[1]
+  const header = Buffer.from(bytes.subarray(0, HEADER_BYTES))
+  const headerTexts = [header.toString('latin1'), decodeText(header).text?.trimStart() ?? '']
+
+  const signature = SIGNATURES.find(([pattern]) => headerTexts.some((start) => pattern.test(start)))
+  if (signature !== undefined) return signature[1]
   return OPENPGP_HEADERS.includes(bytes[0] ?? 0) && !isUtf8(bytes) ? OPENPGP : null
 }
 
@@ -73,10 +77,12 @@ export function sopsParts(text: string): SopsPart[] {
   if (!text.includes('ENC[AES256_GCM,')) return [{ text, format: null, mac: null }]
   if (/^sops_mac=ENC\[/m.test(text)) return [{ text, format: 'dotenv', mac: null }]
   if (/^\[sops\]$/m.test(text) && /^mac *= *ENC\[/m.test(text)) return [{ text, format: 'ini', mac: null }]
+
   const parts: SopsPart[] = []
-  for (const part of text.split(BEFORE_SEPARATOR).map(documentPart)) {
-    const last = parts.at(-1)
-    if (last?.mac === part.mac) parts.splice(-1, 1, { ...last, text: last.text + part.text })
+  for (const part of text.split(BEFORE_SEPARATOR).map(classifyDocument)) {
+    const previousPart = parts.at(-1)
+    if (previousPart?.mac === part.mac)
+      parts.splice(-1, 1, { ...previousPart, text: previousPart.text + part.text })
     else parts.push(part)
   }
   return parts
@@ -88,18 +94,21 @@ export const hasSopsPart = (text: string): boolean => sopsParts(text).some(({ fo
 export const encryptionOf = (bytes: Uint8Array): string | null =>
   otherEncryption(bytes)?.name ?? (hasSopsPart(decodeText(bytes).text ?? '') ? 'SOPS' : null)
 
-function documentPart(text: string): SopsPart {
-  const plain = { text, format: null, mac: null }
+function classifyDocument(text: string): SopsPart {
+  const plainPart = { text, format: null, mac: null }
   const json = text.replace(/^---.*/, '')
   const value = jsonOrNull(json)
+
   if (isRecord(value)) {
     const { sops, ...content } = value
-    if (!isRecord(sops) || typeof sops.mac !== 'string' || content.kind === DECRYPTED_IN_CLUSTER) return plain
+    if (!isRecord(sops) || typeof sops.mac !== 'string' || content.kind === DECRYPTED_IN_CLUSTER)
+      return plainPart
     const isBinary = Object.keys(content).length === 1 && typeof content.data === 'string'
     return { text: json, format: isBinary ? 'binary' : 'json', mac: sops.mac }
   }
+
   const metadataStart = text.search(/^sops:/m)
   const mac = metadataStart < 0 ? undefined : YAML_MAC.exec(text.slice(metadataStart))?.[1]
   const kind = /^kind: +["']?(\w+)/m.exec(text)?.[1]
-  return mac === undefined || kind === DECRYPTED_IN_CLUSTER ? plain : { text, format: 'yaml', mac }
+  return mac === undefined || kind === DECRYPTED_IN_CLUSTER ? plainPart : { text, format: 'yaml', mac }
 }

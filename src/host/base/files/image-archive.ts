@@ -7,25 +7,27 @@ import { fullImageName } from '../../../core/status/apps/images.ts'
 import { tarEntries } from './tar.ts'
 
 /**
- * Maps the normalized path of each file to the result of `read`. A link gets the result of its target, because Docker
- * stores repeated layers as links. Links are resolved only within the archive.
+ * Maps the normalized path of each file to the result of `readFile`. A link gets the result of its target, because
+ * Docker stores repeated layers as links. Links are resolved only within the archive.
  */
 export async function readImageArchive<T>(
   bytes: Readable,
-  read: (file: ParsedTarEntry) => Promise<T>,
+  readFile: (file: ParsedTarEntry) => Promise<T>,
 ): Promise<Map<string, T>> {
   const files = new Map<string, T>()
   const links: [from: string, to: string][] = []
+
   for await (const entry of tarEntries(bytes)) {
     const { name, type = 'file', linkname = '' } = entry.header
     const path = posix.normalize(name)
     if (type === 'symlink') links.push([path, posix.join(posix.dirname(path), linkname)])
     if (type === 'link') links.push([path, posix.normalize(linkname)])
-    if (type === 'file') files.set(path, await read(entry))
+    if (type === 'file') files.set(path, await readFile(entry))
   }
-  for (const [from, to] of links) {
-    const target = files.get(to)
-    if (target !== undefined) files.set(from, target)
+
+  for (const [linkPath, targetPath] of links) {
+    const target = files.get(targetPath)
+    if (target !== undefined) files.set(linkPath, target)
   }
   return files
 }
@@ -70,6 +72,7 @@ export function imagesIn(files: ReadonlyMap<string, unknown>): { image: string; 
       })),
     )
   }
+
   const blobOf = ({ digest }: Descriptor): unknown => files.get(`blobs/${digest.replace(':', '/')}`)
 
   // Collect the image config of each platform that an OCI descriptor refers to. Skip platforms whose layers are
@@ -77,12 +80,13 @@ export function imagesIn(files: ReadonlyMap<string, unknown>): { image: string; 
   const configsOf = (descriptor: Descriptor, depth: number): unknown[] => {
     const manifest = manifestSchema.safeParse(blobOf(descriptor)).data
     if (manifest?.layers.every((layer) => blobOf(layer) !== undefined)) return [blobOf(manifest.config)]
-    const nested = depth < INDEX_DEPTH_MAX ? indexSchema.safeParse(blobOf(descriptor)).data : undefined
-    return nested?.manifests.flatMap((each) => configsOf(each, depth + 1)) ?? []
+
+    const nestedIndex = depth < INDEX_DEPTH_MAX ? indexSchema.safeParse(blobOf(descriptor)).data : undefined
+    return nestedIndex?.manifests.flatMap((child) => configsOf(child, depth + 1)) ?? []
   }
 
-  return indexSchema.parse(files.get('index.json')).manifests.map((each) => ({
-    image: each.annotations[CONTAINERD_NAME] ?? each.annotations[REF_NAME] ?? '',
-    configs: configsOf(each, 1),
+  return indexSchema.parse(files.get('index.json')).manifests.map((entry) => ({
+    image: entry.annotations[CONTAINERD_NAME] ?? entry.annotations[REF_NAME] ?? '',
+    configs: configsOf(entry, 1),
   }))
 }

@@ -15,6 +15,7 @@ export function jsonOrNull(text: string): unknown {
 export function readJsonFile<T>(path: string, schema: ZodType<T>): T | null {
   // Polls look for several files that are usually missing, and an exception costs more than this check.
   if (!existsSync(path)) return null
+
   try {
     return schema.parse(JSON.parse(readFileSync(path, 'utf8')))
   } catch {

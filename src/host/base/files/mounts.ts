@@ -11,6 +11,7 @@ export interface Mount {
   readonly root: string
   readonly isReadOnly: boolean
   readonly isNoexec: boolean
+  /** The upper directory of an overlay file system, or null for other mounts. */
   readonly upper: string | null
 }
 
@@ -18,15 +19,16 @@ export const isWithin = (path: string, directory: string): boolean =>
   `${path}/`.startsWith(join(directory, '/'))
 
 /** Resolves the symbolic links in a path, even if their targets are on a disk that is not mounted yet. */
-export function withoutLinks(given: string, linksLeft = 8): string {
-  const path = resolve(given)
-  if (path === '/' || linksLeft === 0) return path
-  const parent = withoutLinks(dirname(path), linksLeft)
-  const own = join(parent, basename(path))
+export function withoutLinks(inputPath: string, remainingLinks = 8): string {
+  const path = resolve(inputPath)
+  if (path === '/' || remainingLinks === 0) return path
+
+  const parent = withoutLinks(dirname(path), remainingLinks)
+  const pathInParent = join(parent, basename(path))
   try {
-    return withoutLinks(resolve(parent, readlinkSync(own)), linksLeft - 1)
+    return withoutLinks(resolve(parent, readlinkSync(pathInParent)), remainingLinks - 1)
   } catch {
-    return own
+    return pathInParent
   }
 }
 
@@ -36,41 +38,45 @@ export const fstabMountPoints = (text: string): string[] =>
     const [source = '', point = '', , options = ''] = line.trim().split(/\s+/)
     const isMounted =
       !source.startsWith('#') && point.startsWith('/') && !options.split(',').includes('noauto')
-    return isMounted ? [resolve(unescaped(point))] : []
+    return isMounted ? [resolve(decodeOctalEscapes(point))] : []
   })
 
 /** Finds the mount that contains `path`. If several share a mount point, the last one hides the others. */
 export function mountOf(mounts: readonly Mount[], path: string): Mount | null {
-  let found: Mount | null = null
+  let deepestMount: Mount | null = null
   for (const mount of mounts) {
-    if (isWithin(path, mount.point) && (found === null || mount.point.length >= found.point.length)) {
-      found = mount
+    if (
+      isWithin(path, mount.point) &&
+      (deepestMount === null || mount.point.length >= deepestMount.point.length)
+    ) {
+      deepestMount = mount
     }
   }
-  return found
+  return deepestMount
 }
 
 /** Parses lines of the form `36 35 98:0 /root /point options - type source super-options` (see proc(5)). */
 export const parseMountInfo = (text: string): Mount[] =>
   text.split('\n').flatMap((line) => {
-    const [before, after] = line.split(' - ')
-    const [, , , root, point, options = ''] = before?.split(' ') ?? []
-    const [type, source = '', superOptions = ''] = after?.split(' ') ?? []
+    const [mountFields, fileSystemFields] = line.split(' - ')
+    const [, , , root, point, options = ''] = mountFields?.split(' ') ?? []
+    const [type, source = '', superOptions = ''] = fileSystemFields?.split(' ') ?? []
     if (root === undefined || point === undefined || type === undefined) return []
+
     const upper = /(?:^|,)upperdir=([^,]+)/.exec(superOptions)?.[1] ?? null
     return [
       {
-        point: unescaped(point),
+        point: decodeOctalEscapes(point),
         type,
-        source: unescaped(source),
-        root: unescaped(root),
-        isReadOnly: [options, superOptions].some((all) => all.split(',').includes('ro')),
+        source: decodeOctalEscapes(source),
+        root: decodeOctalEscapes(root),
+        isReadOnly: [options, superOptions].some((optionList) => optionList.split(',').includes('ro')),
         isNoexec: options.split(',').includes('noexec'),
-        upper: upper === null ? null : unescaped(upper),
+        upper: upper === null ? null : decodeOctalEscapes(upper),
       },
     ]
   })
 
 /** Decodes the octal escapes that both tables use for whitespace and backslashes. */
-const unescaped = (text: string): string =>
+const decodeOctalEscapes = (text: string): string =>
   text.replaceAll(/\\([0-7]{3})/g, (_, digits: string) => String.fromCharCode(Number.parseInt(digits, 8)))

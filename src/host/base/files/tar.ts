@@ -4,14 +4,15 @@ import { createTarDecoder, type ParsedTarEntry } from 'modern-tar'
 
 export async function* tarEntries(bytes: Readable): AsyncGenerator<ParsedTarEntry, void, undefined> {
   const decoder = createTarDecoder({ strict: true })
-  const feeding = feed(bytes, decoder.writable.getWriter())
+  const feeding = feedParser(bytes, decoder.writable.getWriter())
   const reader = decoder.readable.getReader()
+
   try {
     for (;;) {
       const { value, done } = await reader.read()
       if (done) break
       yield value
-      if (!value.body.locked) await skip(value.body)
+      if (!value.body.locked) await skipBody(value.body)
     }
   } finally {
     bytes.destroy()
@@ -21,13 +22,13 @@ export async function* tarEntries(bytes: Readable): AsyncGenerator<ParsedTarEntr
 }
 
 /** Reads and discards a tar entry's body. Cancelling the stream instead could affect the next entry. */
-async function skip(body: ReadableStream<Uint8Array>): Promise<void> {
+async function skipBody(body: ReadableStream<Uint8Array>): Promise<void> {
   const reader = body.getReader()
   while (!(await reader.read()).done);
 }
 
 /** Writes an archive's bytes to the tar parser. An error is thrown to the code that reads the parsed entries. */
-async function feed(bytes: Readable, writer: WritableStreamDefaultWriter<Uint8Array>): Promise<void> {
+async function feedParser(bytes: Readable, writer: WritableStreamDefaultWriter<Uint8Array>): Promise<void> {
   try {
     for await (const chunk of bytes) {
       await writer.ready

@@ -5,7 +5,7 @@ import { join, resolve } from 'node:path'
 import { errorCode } from '../../../core/base/error-text.ts'
 import { HintedError } from '../../../core/base/hinted-error.ts'
 
-const STATES: Readonly<Record<string, string>> = {
+const ERROR_DESCRIPTIONS: Readonly<Record<string, string>> = {
   ENOENT: 'does not exist',
   ENOTDIR: 'is not a directory',
   EROFS: 'is read-only',
@@ -20,15 +20,15 @@ export class TemporaryDirectoryError extends HintedError<'MUSTER_E_FILE'> {
 
   /**
    * @param code the system's error code, such as ENOSPC
-   * @param fixed the directory, if TMPDIR does not choose it
+   * @param fixedDirectory the directory, if TMPDIR does not choose it
    */
-  constructor(code: string | null, fixed?: string) {
+  constructor(code: string | null, fixedDirectory?: string) {
     super(
       'MUSTER_E_FILE',
-      `the temporary directory ${fixed ?? tmpdir()} ${STATES[code ?? ''] ?? `cannot be used (${code})`}`,
-      fixed === undefined
+      `the temporary directory ${fixedDirectory ?? tmpdir()} ${ERROR_DESCRIPTIONS[code ?? ''] ?? `cannot be used (${code})`}`,
+      fixedDirectory === undefined
         ? 'set TMPDIR to a writable directory with free space'
-        : `make ${fixed} writable, with free space`,
+        : `make ${fixedDirectory} writable, with free space`,
     )
   }
 }

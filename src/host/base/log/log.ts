@@ -36,18 +36,21 @@ export interface Log {
 
 const LEVELS = ['debug', 'info', 'warn', 'error'] as const
 
-/** Parses MUSTER_LOG, a comma-separated format and level. Ignores unknown words so that the daemon still starts. */
+/** Parses MUSTER_LOG, a comma-separated format and level. Ignores unknown values so that the daemon still starts. */
 export function logOptions(setting: string | undefined, isTerminal: boolean): LogOptions {
-  const words = (setting ?? '').split(',').map((word) => word.trim().toLowerCase())
-  const isText = !words.includes('json') && (words.includes('text') || isTerminal)
-  return { format: isText ? 'text' : 'json', level: LEVELS.find((level) => words.includes(level)) ?? 'info' }
+  const options = (setting ?? '').split(',').map((option) => option.trim().toLowerCase())
+  const isText = !options.includes('json') && (options.includes('text') || isTerminal)
+  return {
+    format: isText ? 'text' : 'json',
+    level: LEVELS.find((level) => options.includes(level)) ?? 'info',
+  }
 }
 
 export function createLog(options: LogOptions, output: (line: string) => void = sinkTo(2)): Log {
   const sink = (line: string): void => output(escapeControls(line))
   const listeners = new Set<(event: LogEvent) => void>()
-  const least = LEVELS.indexOf(options.level)
-  const json = pino(
+  const minLevelIndex = LEVELS.indexOf(options.level)
+  const jsonLogger = pino(
     {
       level: options.level,
       base: null,
@@ -56,12 +59,15 @@ export function createLog(options: LogOptions, output: (line: string) => void = 
     },
     { write: sink },
   )
+
   return {
     write(level, event, fields = {}) {
-      if (LEVELS.indexOf(level) < least) return
+      if (LEVELS.indexOf(level) < minLevelIndex) return
+
       const entry: LogEvent = { at: new Date().toISOString(), level, event, fields: withoutSecrets(fields) }
-      if (options.format === 'json') json[level]({ at: entry.at, event, ...entry.fields })
-      else sink(readable(entry))
+      if (options.format === 'json') jsonLogger[level]({ at: entry.at, event, ...entry.fields })
+      else sink(formatTextLine(entry))
+
       for (const listener of listeners) listener(entry)
     },
     subscribe(listener) {
@@ -72,58 +78,62 @@ export function createLog(options: LogOptions, output: (line: string) => void = 
 }
 
 /** The size at which the daemon rotates its own log if stderr is a file, as under OpenRC. */
-const FILE_BYTES = 8 * 1024 * 1024
-const SIZE_CHECK_BYTES = 256 * 1024
+const ROTATE_AT_BYTES = 8 * 1024 * 1024
+const SIZE_CHECK_INTERVAL_BYTES = 256 * 1024
 /** How much log output is buffered while the disk is full. Further lines are dropped. */
-const BUFFER_BYTES = 256 * 1024
+const BUFFER_BYTES_MAX = 256 * 1024
 
 /** Returns a synchronous writer, so that a crash loses no log lines. Write errors are ignored. */
 export function sinkTo(descriptor: number): (line: string) => void {
-  const destination = pino.destination({ dest: descriptor, sync: true, maxLength: BUFFER_BYTES })
+  const destination = pino.destination({ dest: descriptor, sync: true, maxLength: BUFFER_BYTES_MAX })
   destination.on('error', () => undefined)
+
   const file = fileBehind(descriptor)
-  let uncheckedBytes = SIZE_CHECK_BYTES
+  let uncheckedBytes = SIZE_CHECK_INTERVAL_BYTES
+
   return (line) => {
     destination.write(line)
     uncheckedBytes += line.length
-    if (file === null || uncheckedBytes < SIZE_CHECK_BYTES) return
+    if (file === null || uncheckedBytes < SIZE_CHECK_INTERVAL_BYTES) return
+
     uncheckedBytes = 0
     try {
-      file.rotate(FILE_BYTES)
+      file.rotate(ROTATE_AT_BYTES)
     } catch {
       // The log file cannot be truncated, for example because it is append-only. Logging must go on.
     }
   }
 }
 
-const HIDDEN = '[secret]'
-const SECRET_NAME = /token|secret|passw|psk|private|seed|entropy/i
+const REDACTED = '[secret]'
+const SECRET_FIELD_NAME = /token|secret|passw|psk|private|seed|entropy/i
 /** Matches network tokens, libp2p swarm keys and PEM private keys. */
-const SECRET_SHAPE =
+const SECRET_VALUE =
   /muster1[1-9A-HJ-NP-Za-km-z]{20,}|\/key\/swarm\/psk\S*[\s\S]*|-----BEGIN [A-Z ]*PRIVATE KEY-----[\s\S]*/g
-const TEXT_MAX = 1_024
+const FIELD_LENGTH_MAX = 1_024
 
 function withoutSecrets(fields: Readonly<Record<string, LogFields[string] | Secret<unknown>>>): LogFields {
-  const shown: Record<string, LogFields[string]> = {}
+  const safeFields: Record<string, LogFields[string]> = {}
   for (const [name, value] of Object.entries(fields)) {
-    if (value instanceof Secret) shown[name] = HIDDEN
-    else if (typeof value !== 'string') shown[name] = value
-    else if (SECRET_NAME.test(name)) shown[name] = HIDDEN
-    else shown[name] = clipped(value.replace(SECRET_SHAPE, HIDDEN))
+    if (value instanceof Secret) safeFields[name] = REDACTED
+    else if (typeof value !== 'string') safeFields[name] = value
+    else if (SECRET_FIELD_NAME.test(name)) safeFields[name] = REDACTED
+    else safeFields[name] = truncate(value.replace(SECRET_VALUE, REDACTED))
   }
-  return shown
+  return safeFields
 }
 
-const clipped = (text: string): string => (text.length <= TEXT_MAX ? text : `${text.slice(0, TEXT_MAX)}…`)
+const truncate = (text: string): string =>
+  text.length <= FIELD_LENGTH_MAX ? text : `${text.slice(0, FIELD_LENGTH_MAX)}…`
 
-function readable(entry: LogEvent): string {
+function formatTextLine(entry: LogEvent): string {
   const time = entry.at.slice(11, 23)
-  const fields = Object.entries(entry.fields).map(([name, value]) => ` ${name}=${fieldText(value)}`)
+  const fields = Object.entries(entry.fields).map(([name, value]) => ` ${name}=${formatFieldValue(value)}`)
   return `${time} ${entry.level.padEnd(5)} ${entry.event}${fields.join('')}\n`
 }
 
 /** Formats a field's value, and quotes strings that are empty or contain spaces or control characters. */
-const fieldText = (value: LogFields[string]): string =>
+const formatFieldValue = (value: LogFields[string]): string =>
   typeof value === 'string' && !/^[\p{L}\p{N}\p{P}\p{S}]+$/u.test(value)
     ? JSON.stringify(value)
     : String(value)

@@ -44,25 +44,29 @@ export class OutputLog {
   rotate(maxBytes = LOG_MAX_BYTES): void {
     const size = this.size()
     if (size <= maxBytes) return
-    const before = `${this.path}.1`
+
+    const rotatedPath = `${this.path}.1`
     try {
       // Delete the previous rotated file first to free disk space.
-      rmSync(before, { force: true })
+      rmSync(rotatedPath, { force: true })
       const start = Math.max(0, size - LOG_MAX_BYTES)
-      const end = readPart(this.path, start)
-      writeFileSync(before, end, { mode: 0o600 })
+      const tailBytes = readPart(this.path, start)
+      writeFileSync(rotatedPath, tailBytes, { mode: 0o600 })
+
       // The program may have logged more lines, such as a fatal error, while its log was copied to the rotated file.
       // Read those lines too before the log is truncated.
-      const more = readPart(this.path, start + end.length)
+      const lateBytes = readPart(this.path, start + tailBytes.length)
       truncateSync(this.path)
-      appendFileSync(before, more)
+      appendFileSync(rotatedPath, lateBytes)
       return
     } catch {
       // Copying the log to the rotated file failed. Truncate the log anyway, because it may be what filled the disk.
     }
+
     truncateSync(this.path)
   }
 
+  /** Returns the end of the output that was written after `offset`, or after a rotation that has happened since. */
   tail(offset: number): string {
     const size = this.size()
     const start = Math.max(offset <= size ? offset : 0, size - LOG_TAIL_BYTES)

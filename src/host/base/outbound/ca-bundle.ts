@@ -13,7 +13,7 @@ import { pollEvery } from '../shared-timer.ts'
 import { CA_FILE_VARIABLES, type Variables } from './settings.ts'
 import { trustedPem } from './trusted-cas.ts'
 
-const REFRESH_MS = 60_000
+const REFRESH_INTERVAL_MS = 60_000
 
 /** Keeps the daemon's bundle current, so that a new or renewed CA needs no restart. Returns a function that stops. */
 export function maintainCaBundle(env: Variables & { ORIGIN_CA_BUNDLE: string }, log: WriteLog): () => void {
@@ -22,6 +22,7 @@ export function maintainCaBundle(env: Variables & { ORIGIN_CA_BUNDLE: string }, 
     // need a restart when the file is back.
     const isFileMissing = CA_FILE_VARIABLES.some((name) => env[name] && !readTextOrNull(env[name]))
     if (isFileMissing && existsSync(env.ORIGIN_CA_BUNDLE)) return
+
     const pem = trustedPem(env)
     try {
       if (readTextOrNull(env.ORIGIN_CA_BUNDLE) !== pem) writeDurablySync(env.ORIGIN_CA_BUNDLE, pem)
@@ -31,23 +32,23 @@ export function maintainCaBundle(env: Variables & { ORIGIN_CA_BUNDLE: string }, 
   }
 
   refresh()
-  return pollEvery(REFRESH_MS, refresh)
+  return pollEvery(REFRESH_INTERVAL_MS, refresh)
 }
 
 /** The temporary bundles of this process, by their content. */
-const temporary = new Map<string, string>()
+const temporaryBundles = new Map<string, string>()
 
 /** Returns the path of a bundle that exists as long as this process. */
 export function temporaryCaBundle(env: Variables): string {
   const pem = trustedPem(env)
-  const path = temporary.get(pem) ?? writeTemporary(pem)
-  temporary.set(pem, path)
+  const path = temporaryBundles.get(pem) ?? writeTemporaryBundle(pem)
+  temporaryBundles.set(pem, path)
   return path
 }
 
 /** The file is unlinked, so that not even a killed process leaves it behind. */
-function writeTemporary(pem: string): string {
-  let failure: unknown
+function writeTemporaryBundle(pem: string): string {
+  let lastError: unknown
   for (const directory of [MEMORY, tmpdir()]) {
     let descriptor: number | undefined
     try {
@@ -59,8 +60,9 @@ function writeTemporary(pem: string): string {
     } catch (error) {
       // A partial file keeps its space for as long as it is open.
       if (descriptor !== undefined) closeSync(descriptor)
-      failure = error
+      lastError = error
     }
   }
-  throw new TemporaryDirectoryError(errorCode(failure))
+
+  throw new TemporaryDirectoryError(errorCode(lastError))
 }

@@ -2,10 +2,10 @@
 import { errorCode } from '../../../core/base/error-text.ts'
 import { asError } from '../as-error.ts'
 
-const UNTRUSTED =
+const UNTRUSTED_CERTIFICATE =
   'the certificate is not signed by a trusted CA; add the CA to the system’s store, or name its PEM file in SSL_CERT_FILE'
 
-const REASONS: Readonly<Record<string, string>> = {
+const REASONS_BY_CODE: Readonly<Record<string, string>> = {
   ECONNREFUSED: 'connection refused',
   ECONNRESET: 'the connection broke',
   EHOSTUNREACH: 'no route to host',
@@ -14,11 +14,11 @@ const REASONS: Readonly<Record<string, string>> = {
   EAI_AGAIN: 'the name server does not answer',
   ETIMEDOUT: 'no answer',
   ABORT_ERR: 'no answer',
-  DEPTH_ZERO_SELF_SIGNED_CERT: UNTRUSTED,
-  SELF_SIGNED_CERT_IN_CHAIN: UNTRUSTED,
-  UNABLE_TO_GET_ISSUER_CERT: UNTRUSTED,
-  UNABLE_TO_GET_ISSUER_CERT_LOCALLY: UNTRUSTED,
-  UNABLE_TO_VERIFY_LEAF_SIGNATURE: UNTRUSTED,
+  DEPTH_ZERO_SELF_SIGNED_CERT: UNTRUSTED_CERTIFICATE,
+  SELF_SIGNED_CERT_IN_CHAIN: UNTRUSTED_CERTIFICATE,
+  UNABLE_TO_GET_ISSUER_CERT: UNTRUSTED_CERTIFICATE,
+  UNABLE_TO_GET_ISSUER_CERT_LOCALLY: UNTRUSTED_CERTIFICATE,
+  UNABLE_TO_VERIFY_LEAF_SIGNATURE: UNTRUSTED_CERTIFICATE,
 }
 
 /** Whether a server answered a TLS handshake in plain text. During a write, Node gives OpenSSL's reason only as text. */
@@ -30,5 +30,5 @@ export const isWithoutTls = (error: unknown): boolean =>
 export function reasonOf(error: Error): string {
   const cause = error instanceof AggregateError ? asError(error.errors[0]) : error
   if (isWithoutTls(cause)) return 'the port does not use TLS, so its URL must begin with http://'
-  return REASONS[errorCode(cause) ?? ''] ?? cause.message.slice(0, 240)
+  return REASONS_BY_CODE[errorCode(cause) ?? ''] ?? cause.message.slice(0, 240)
 }

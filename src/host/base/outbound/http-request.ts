@@ -17,7 +17,7 @@ import { trustedCas } from './trusted-cas.ts'
 
 const IDLE_TIMEOUT_MS = 30_000
 /** The connection timeout per IP address of a host. Node's default of 250 ms is too short for satellite links. */
-const ATTEMPT_MS = 2_000
+const CONNECT_ATTEMPT_TIMEOUT_MS = 2_000
 
 export interface OutboundOptions {
   /** A PEM file with additional trusted CAs. */
@@ -40,18 +40,20 @@ export async function sendRequest(
 ): Promise<IncomingMessage> {
   const agent = agentTo(url, options, request.signal)
   const headers = { 'user-agent': 'muster', ...request.headers }
+
   return await new Promise((resolve, reject) => {
-    const sent = (url.protocol === 'https:' ? requestHttps : requestHttp)(
+    const clientRequest = (url.protocol === 'https:' ? requestHttps : requestHttp)(
       url,
       { ...request, headers, agent },
       resolve,
     )
-    sent.setTimeout(IDLE_TIMEOUT_MS, () => sent.destroy(new Error('no answer')))
-    sent.on('error', (cause) => {
-      const route = cause instanceof ProxyError ? '' : viaProxy(url, options.env)
-      reject(new Error(`${reasonOf(cause)}${route && `; the request went${route}`}`, { cause }))
+
+    clientRequest.setTimeout(IDLE_TIMEOUT_MS, () => clientRequest.destroy(new Error('no answer')))
+    clientRequest.on('error', (cause) => {
+      const proxySuffix = cause instanceof ProxyError ? '' : viaProxy(url, options.env)
+      reject(new Error(`${reasonOf(cause)}${proxySuffix && `; the request went${proxySuffix}`}`, { cause }))
     })
-    sent.end(body)
+    clientRequest.end(body)
   })
 }
 
@@ -63,15 +65,18 @@ export function agentTo(
   keepAlive = false,
 ): HttpAgent {
   const proxy = proxyFor(url, env)
-  const options = { keepAlive, autoSelectFamilyAttemptTimeout: ATTEMPT_MS }
+  const options = { keepAlive, autoSelectFamilyAttemptTimeout: CONNECT_ATTEMPT_TIMEOUT_MS }
+
   if (url.protocol !== 'https:') {
     // With proxyEnv, Node sends the absolute URL and the proxy's credentials.
     const agent = new HttpAgent({ ...options, proxyEnv: { HTTP_PROXY: proxy?.url.href } })
     return proxy === null ? agent : withSockets(agent, () => connectToProxy(proxy, env, signal))
   }
+
   const secureContext = trustedCas(env, caFile)
   const agent = new HttpsAgent({ ...options, secureContext })
   if (proxy === null) return agent
+
   return withSockets(agent, async () => {
     const { host, port } = endpointOf(url)
     const socket = await openTunnel(proxy, { host, port }, env, signal)
@@ -80,12 +85,12 @@ export function agentTo(
 }
 
 /** Supplies an agent's sockets through `createConnection`, which is Node's extension point for that. */
-const withSockets = (agent: HttpAgent, open: () => Promise<Socket>): HttpAgent =>
+const withSockets = (agent: HttpAgent, openSocket: () => Promise<Socket>): HttpAgent =>
   Object.assign(agent, {
-    createConnection(_: unknown, done: (error: Error | null, socket?: Socket) => void): void {
-      open().then(
-        (socket) => done(null, socket),
-        (error: unknown) => done(asError(error)),
+    createConnection(_: unknown, callback: (error: Error | null, socket?: Socket) => void): void {
+      openSocket().then(
+        (socket) => callback(null, socket),
+        (error: unknown) => callback(asError(error)),
       )
     },
   })

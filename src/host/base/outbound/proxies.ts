@@ -40,16 +40,18 @@ export function viaProxy(target: URL, env: Variables): string {
   return proxy === null || proxy instanceof ProxyError ? '' : ` through ${proxy.name}`
 }
 
+/** Like `proxyFor`, but returns the error of an unusable setting instead of throwing it. */
 export function configuredProxy(target: URL, env: Variables): HttpProxy | ProxyError | null {
-  const variable = variableFor(target.protocol.slice(0, -1), env)
-  if (variable === undefined || exemptions(env).some((entry) => covers(entry, target))) return null
+  const variable = proxyVariableFor(target.protocol.slice(0, -1), env)
+  if (variable === undefined || noProxyEntries(env).some((entry) => matchesNoProxyEntry(entry, target)))
+    return null
   return readProxy(variable, env)
 }
 
 /** Returns the proxy variables that are in effect but unusable. */
 export function proxyErrors(env: Variables): Map<string, ProxyError> {
   const errors = new Map<string, ProxyError>()
-  for (const variable of SCHEMES.flatMap((scheme) => variableFor(scheme, env) ?? [])) {
+  for (const variable of SCHEMES.flatMap((scheme) => proxyVariableFor(scheme, env) ?? [])) {
     const proxy = readProxy(variable, env)
     if (proxy instanceof ProxyError) errors.set(variable, proxy)
   }
@@ -62,17 +64,18 @@ export function proxyErrors(env: Variables): Map<string, ProxyError> {
  */
 export function goVariables(env: Variables): Record<string, string> {
   const proxies = SCHEMES.map((scheme) => {
-    const variable = variableFor(scheme, env)
+    const variable = proxyVariableFor(scheme, env)
     // Go connects directly if a proxy URL is malformed. A host that cannot exist makes the connection fail instead.
     const url = variable && (parseProxyUrl(env[variable])?.href ?? 'http://malformed-proxy-setting.invalid')
     return [`${scheme.toUpperCase()}_PROXY`, url]
   })
-  const others = {
-    NO_PROXY: exemptions(env).join(),
+
+  const otherVariables = {
+    NO_PROXY: noProxyEntries(env).join(),
     SSL_CERT_FILE: env.ORIGIN_CA_BUNDLE,
     SSL_CERT_DIR: env.SSL_CERT_DIR,
   }
-  return Object.fromEntries([...proxies, ...Object.entries(others)].filter(([, value]) => value))
+  return Object.fromEntries([...proxies, ...Object.entries(otherVariables)].filter(([, value]) => value))
 }
 
 export const endpointOf = ({ hostname, port, protocol }: URL): HostPort => ({
@@ -81,7 +84,7 @@ export const endpointOf = ({ hostname, port, protocol }: URL): HostPort => ({
 })
 
 /** curl ignores HTTP_PROXY in upper case, to protect CGI scripts. muster accepts that spelling, as k3s does. */
-const variableFor = (scheme: string, env: Variables): string | undefined =>
+const proxyVariableFor = (scheme: string, env: Variables): string | undefined =>
   [`${scheme}_proxy`, 'all_proxy'].flatMap((name) => [name, name.toUpperCase()]).find((name) => env[name])
 
 function readProxy(variable: string, env: Variables): HttpProxy | ProxyError {
@@ -91,11 +94,13 @@ function readProxy(variable: string, env: Variables): HttpProxy | ProxyError {
       `${variable} is not a valid proxy URL: write http://HOST:PORT, and percent-encode special characters in a password`,
     )
   }
+
   if (url.protocol !== 'http:' && url.protocol !== 'https:') {
     return new ProxyError(
       `${variable} names a ${url.protocol}// proxy, but muster supports only http:// and https:// proxies`,
     )
   }
+
   return { url, name: `the proxy ${url.hostname}:${endpointOf(url).port} (${variable})` }
 }
 
@@ -103,29 +108,32 @@ function parseProxyUrl(text = ''): URL | null {
   const url = URL.parse(text.includes('://') ? text : `http://${text}`)
   // An @ after the host means that an unescaped /, ? or # in the password has ended the host early.
   if (url === null || `${url.pathname}${url.search}${url.hash}`.includes('@')) return null
+
   url.username = encodeURIComponent(percentDecoded(url.username))
   url.password = encodeURIComponent(percentDecoded(url.password))
   return url
 }
 
 /** Returns the entries of NO_PROXY. `.example.org` and `*.example.org` both become `example.org`. */
-const exemptions = (env: Variables): string[] =>
+const noProxyEntries = (env: Variables): string[] =>
   (env.no_proxy || env.NO_PROXY || '')
     .toLowerCase()
     .split(/[\s,]+/)
     .map((entry) => entry.replace(/^\*?\.|\.$/g, ''))
     .filter((entry) => entry !== '')
 
-function covers(entry: string, target: URL): boolean {
+function matchesNoProxyEntry(entry: string, target: URL): boolean {
   const { host, port } = endpointOf(target)
   if (entry === '*' || entry === host) return true
+
   if (ipaddr.isValidCIDR(entry)) {
     if (!ipaddr.isValid(host)) return false
     const address = ipaddr.process(host)
     const network = ipaddr.parseCIDR(entry)
     return address.kind() === network[0].kind() && address.match(network)
   }
-  const [, name = '', onlyPort = port] = /^\[?(.*?)\]?(?::(\d+))?$/.exec(entry) ?? []
-  if (Number(onlyPort) !== port) return false
-  return ipaddr.isValid(host) ? name === host : `.${host.replace(/\.$/, '')}`.endsWith(`.${name}`)
+
+  const [, entryHost = '', entryPort = port] = /^\[?(.*?)\]?(?::(\d+))?$/.exec(entry) ?? []
+  if (Number(entryPort) !== port) return false
+  return ipaddr.isValid(host) ? entryHost === host : `.${host.replace(/\.$/, '')}`.endsWith(`.${entryHost}`)
 }

@@ -12,12 +12,12 @@ import type { Variables } from './settings.ts'
 import { trustedCas } from './trusted-cas.ts'
 
 /** This timeout is shorter than the callers' own, so that a proxy that drops packets is named as the cause. */
-const CONNECT_MS = 8_000
-const TUNNEL_MS = 30_000
+const CONNECT_TIMEOUT_MS = 8_000
+const TUNNEL_TIMEOUT_MS = 30_000
 /** The timeout for a tunnel that replaces a direct connection. It expires before a request to the remote API does. */
-const FALLBACK_MS = 5_000
+const FALLBACK_TUNNEL_TIMEOUT_MS = 5_000
 
-const within = (ms: number, signal: AbortSignal): AbortSignal =>
+const withTimeout = (ms: number, signal: AbortSignal): AbortSignal =>
   AbortSignal.any([signal, AbortSignal.timeout(ms)])
 
 export async function connectToProxy(
@@ -25,15 +25,22 @@ export async function connectToProxy(
   env: Variables,
   signal: AbortSignal,
 ): Promise<Socket> {
-  const at = { ...endpointOf(url), noDelay: true }
+  const endpoint = { ...endpointOf(url), noDelay: true }
   const isSecure = url.protocol === 'https:'
   const socket = isSecure
-    ? connectTls({ ...at, servername: isIP(at.host) === 0 ? at.host : '', secureContext: trustedCas(env) })
-    : connect(at)
+    ? connectTls({
+        ...endpoint,
+        servername: isIP(endpoint.host) === 0 ? endpoint.host : '',
+        secureContext: trustedCas(env),
+      })
+    : connect(endpoint)
   // The socket's next user sees a later error as a closed socket.
   socket.on('error', () => undefined)
+
   try {
-    await once(socket, isSecure ? 'secureConnect' : 'connect', { signal: within(CONNECT_MS, signal) })
+    await once(socket, isSecure ? 'secureConnect' : 'connect', {
+      signal: withTimeout(CONNECT_TIMEOUT_MS, signal),
+    })
     return socket
   } catch (error) {
     socket.destroy()
@@ -49,21 +56,24 @@ export async function openTunnel(
   signal: AbortSignal,
 ): Promise<Socket> {
   const socket = await connectToProxy(proxy, env, signal)
+
   const host = hostPortText(target)
   const { username, password } = proxy.url
-  const login = Buffer.from(decodeURIComponent(`${username}:${password}`)).toString('base64')
+  const credentials = Buffer.from(decodeURIComponent(`${username}:${password}`)).toString('base64')
   const headers = {
     host,
     connection: 'keep-alive',
     'user-agent': 'muster',
-    ...((username || password) && { 'proxy-authorization': `Basic ${login}` }),
+    ...((username || password) && { 'proxy-authorization': `Basic ${credentials}` }),
   }
+
   try {
-    const sent = request({ createConnection: () => socket, method: 'CONNECT', path: host, headers })
-    sent.on('error', () => undefined).end()
-    const response = await once(sent, 'connect', { signal: within(TUNNEL_MS, signal) })
+    const connectRequest = request({ createConnection: () => socket, method: 'CONNECT', path: host, headers })
+    connectRequest.on('error', () => undefined).end()
+
+    const response = await once(connectRequest, 'connect', { signal: withTimeout(TUNNEL_TIMEOUT_MS, signal) })
     const [{ statusCode = 0 }, , head] = response as [IncomingMessage, Socket, Buffer]
-    if (statusCode >= 300) throw new Error(`${refusalOf(statusCode)} (HTTP status ${statusCode})`)
+    if (statusCode >= 300) throw new Error(`${describeRefusal(statusCode)} (HTTP status ${statusCode})`)
     if (head.length > 0) socket.unshift(head)
     return socket
   } catch (error) {
@@ -72,7 +82,7 @@ export async function openTunnel(
   }
 }
 
-function refusalOf(status: number): string {
+function describeRefusal(status: number): string {
   // tinyproxy responds to a wrong password with 401.
   if (status === 407 || status === 401) {
     return 'it requires a valid user name and password for Basic authentication'
@@ -80,7 +90,7 @@ function refusalOf(status: number): string {
   return status >= 500 ? 'it cannot reach that host' : 'it does not allow this client, host or port'
 }
 
-interface Fallback<T> {
+interface ProxyFallbackOptions<T> {
   readonly target: HostPort
   readonly env: Variables
   readonly signal: AbortSignal
@@ -96,29 +106,35 @@ interface Fallback<T> {
  * Connects directly, and falls back to the proxy for HTTPS. If both attempts fail, throws the error of the attempt
  * through the proxy. That error is a ProxyError unless the tunnel was opened.
  */
-export async function connectWithProxyFallback<T>(options: Fallback<T>): Promise<T> {
+export async function connectWithProxyFallback<T>(options: ProxyFallbackOptions<T>): Promise<T> {
   const { target, env } = options
   const url = URL.parse(`https://${hostPortText(target)}`)
   const proxy = url && configuredProxy(url, env)
   if (proxy === null) return await options.connect(null, options.signal)
-  const pending = new Set<AbortController>()
 
-  const attempt = async (start: (signal: AbortSignal) => Promise<T>): Promise<T> => {
-    const own = new AbortController()
-    pending.add(own)
-    const connection = await start(AbortSignal.any([options.signal, own.signal]))
-    if (own.signal.aborted) options.discard(connection)
-    own.signal.throwIfAborted()
-    for (const other of pending) if (other !== own) other.abort()
+  const pendingAttempts = new Set<AbortController>()
+
+  const runAttempt = async (start: (signal: AbortSignal) => Promise<T>): Promise<T> => {
+    const controller = new AbortController()
+    pendingAttempts.add(controller)
+    const connection = await start(AbortSignal.any([options.signal, controller.signal]))
+
+    if (controller.signal.aborted) options.discard(connection)
+    controller.signal.throwIfAborted()
+    for (const otherController of pendingAttempts) if (otherController !== controller) otherController.abort()
     return connection
   }
 
-  const direct = attempt((signal) => options.connect(null, signal))
-  const proxied = attempt(async (signal) => {
-    await Promise.race([direct, sleep(options.headStartMs, null, { signal })]).catch(() => undefined)
+  const directAttempt = runAttempt((signal) => options.connect(null, signal))
+  const proxiedAttempt = runAttempt(async (signal) => {
+    await Promise.race([directAttempt, sleep(options.headStartMs, null, { signal })]).catch(() => undefined)
     signal.throwIfAborted()
     if (proxy instanceof ProxyError) throw proxy
-    return await options.connect(await openTunnel(proxy, target, env, within(FALLBACK_MS, signal)), signal)
+    return await options.connect(
+      await openTunnel(proxy, target, env, withTimeout(FALLBACK_TUNNEL_TIMEOUT_MS, signal)),
+      signal,
+    )
   })
-  return await Promise.any([direct, proxied]).catch(() => proxied)
+
+  return await Promise.any([directAttempt, proxiedAttempt]).catch(() => proxiedAttempt)
 }

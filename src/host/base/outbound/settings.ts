@@ -16,9 +16,10 @@ export const OUTBOUND_NAMES: readonly string[] = SETTINGS.flat()
 /** Takes each setting from the first source that has it. An empty value therefore overrides the later sources. */
 export function outboundVariables(...sources: readonly Variables[]): Record<string, string> {
   return Object.fromEntries(
-    SETTINGS.flatMap((names) => {
-      const source = sources.find((each) => names.some((name) => each[name] !== undefined)) ?? {}
-      return names.flatMap((name) => (source[name] ? [[name, source[name]]] : []))
+    SETTINGS.flatMap((spellings) => {
+      const source =
+        sources.find((variables) => spellings.some((name) => variables[name] !== undefined)) ?? {}
+      return spellings.flatMap((name) => (source[name] ? [[name, source[name]]] : []))
     }),
   )
 }

@@ -18,19 +18,23 @@ const DEFAULT_FILE = '/etc/ssl/cert.pem'
 const DEFAULT_DIRECTORY = '/etc/ssl/certs'
 
 /** The last results are cached, because reading and parsing the certificates takes tens of milliseconds. */
-let collected: { readonly versions: string; readonly pem: string } | null = null
-let cached: { readonly pem: string; readonly context: SecureContext } | null = null
+let cachedPem: { readonly versions: string; readonly pem: string } | null = null
+let cachedContext: { readonly pem: string; readonly context: SecureContext } | null = null
 
 /** Reads the files on each call, so that a new or renewed CA needs no restart. @throws if a named file is unusable */
 export function trustedCas(env: Variables, caFile: string | null = null): SecureContext {
   if (caFile) checkCaFile(caFile, 'ca_file')
   for (const name of CA_FILE_VARIABLES) if (env[name]) checkCaFile(env[name], name)
+
   const pem = trustedPem(env, caFile)
   // Like curl, accept an intermediate CA as a trust anchor.
-  if (cached?.pem !== pem) {
-    cached = { pem, context: createSecureContext({ ca: certificatesIn(pem), allowPartialTrustChain: true }) }
+  if (cachedContext?.pem !== pem) {
+    cachedContext = {
+      pem,
+      context: createSecureContext({ ca: certificatesIn(pem), allowPartialTrustChain: true }),
+    }
   }
-  return cached.context
+  return cachedContext.context
 }
 
 /**
@@ -38,17 +42,20 @@ export function trustedCas(env: Variables, caFile: string | null = null): Secure
  * used, because Node reads them only once.
  */
 export function trustedPem(env: Variables, caFile: string | null = null): string {
-  const named = [caFile, ...CA_FILE_VARIABLES.map((name) => env[name]), env.NODE_EXTRA_CA_CERTS]
-  const inDirectories = (env.SSL_CERT_DIR ?? DEFAULT_DIRECTORY)
+  const configuredFiles = [caFile, ...CA_FILE_VARIABLES.map((name) => env[name]), env.NODE_EXTRA_CA_CERTS]
+  const directoryFiles = (env.SSL_CERT_DIR ?? DEFAULT_DIRECTORY)
     .split(delimiter)
     .flatMap((directory) => readDirectoryOrEmpty(directory).map((name) => join(directory, name)))
-  const paths = [...named, ...SYSTEM_BUNDLES, DEFAULT_FILE, ...inDirectories].flatMap((path) => path || [])
+  const paths = [...configuredFiles, ...SYSTEM_BUNDLES, DEFAULT_FILE, ...directoryFiles].flatMap(
+    (path) => path || [],
+  )
+
   const versions = paths.map((path) => `${path} ${emptyOnError(fileVersion, path)}`).join('\n')
-  if (collected?.versions !== versions) {
+  if (cachedPem?.versions !== versions) {
     const texts = [...paths.map((path) => emptyOnError(readText, path)), ...getCACertificates('bundled')]
-    collected = { versions, pem: `${[...new Set(texts.flatMap(certificatesIn))].join('\n')}\n` }
+    cachedPem = { versions, pem: `${[...new Set(texts.flatMap(certificatesIn))].join('\n')}\n` }
   }
-  return collected.pem
+  return cachedPem.pem
 }
 
 function emptyOnError(read: (path: string) => string, path: string): string {

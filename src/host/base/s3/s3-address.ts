@@ -12,11 +12,11 @@ export interface BucketAddress {
 }
 
 /** Matches AWS S3 host names such as `s3.eu-central-1.amazonaws.com`, with an optional bucket in front. */
-const AWS =
+const AWS_HOST =
   /^(?:(?<bucket>.+)\.)?(?<host>s3(?:-fips)?(?:\.dualstack)?(?:[.-](?<region>[a-z]{2}(?:-[a-z]+)+-\d+))?\.amazonaws\.com(?:\.cn)?)$/
 
 /** Matches S3 bucket names that are a single DNS label, and are therefore safe to put into a host name. */
-const LABEL = /^[a-z\d][a-z\d-]{1,61}[a-z\d]$/
+const DNS_LABEL = /^[a-z\d][a-z\d-]{1,61}[a-z\d]$/
 
 /**
  * Returns the buckets that an S3 URL may refer to, most likely first. Outside AWS, `https://a.example/b/c` can mean
@@ -24,31 +24,45 @@ const LABEL = /^[a-z\d][a-z\d-]{1,61}[a-z\d]$/
  */
 export function possibleBuckets(address: string): BucketAddress[] {
   const { protocol, hostname, port, pathname } = new URL(address)
-  const parts = pathname
+  const pathSegments = pathname
     .split('/')
-    .filter((part) => part !== '')
+    .filter((segment) => segment !== '')
     .map(decodeURIComponent)
 
-  const at = (host: string, bucket: string, below: readonly string[], isByHost: boolean): BucketAddress => ({
+  const buildAddress = (
+    host: string,
+    bucket: string,
+    prefixSegments: readonly string[],
+    isByHost: boolean,
+  ): BucketAddress => ({
     endpoint: `${protocol}//${host}${port === '' ? '' : `:${port}`}`,
     bucket,
-    prefix: below.map((part) => `${part}/`).join(''),
+    prefix: prefixSegments.map((segment) => `${segment}/`).join(''),
     isByHost,
   })
 
-  const aws = AWS.exec(hostname)?.groups
-  if (aws?.bucket !== undefined) return [at(aws.host ?? '', aws.bucket, parts, true)]
-  const [bucket, ...below] = parts
-  const [first = '', ...domain] = hostname.split('.')
-  const isPathOnly = aws !== undefined || ipaddr.isValid(hostname.replace(/^\[|\]$/g, ''))
-  const inHost =
-    !isPathOnly && LABEL.test(first) && domain.length > 0 ? [at(domain.join('.'), first, parts, true)] : []
+  const awsMatch = AWS_HOST.exec(hostname)?.groups
+  if (awsMatch?.bucket !== undefined)
+    return [buildAddress(awsMatch.host ?? '', awsMatch.bucket, pathSegments, true)]
+
+  const [bucket, ...prefixSegments] = pathSegments
+  const [firstLabel = '', ...domain] = hostname.split('.')
+  const isPathOnly = awsMatch !== undefined || ipaddr.isValid(hostname.replace(/^\[|\]$/g, ''))
+  const bucketInHost =
+    !isPathOnly && DNS_LABEL.test(firstLabel) && domain.length > 0
+      ? [buildAddress(domain.join('.'), firstLabel, pathSegments, true)]
+      : []
+
   // If the S3 URL has no path, the bucket can only be in the host name, as in `bucket.region.example.com`. A host name
   // with fewer than four labels is assumed to contain no bucket.
-  if (bucket === undefined) return domain.length > 2 ? inHost : []
-  const byPath = at(hostname, bucket, below, false)
-  return [byPath, ...(!isPathOnly && LABEL.test(bucket) ? [{ ...byPath, isByHost: true }] : []), ...inHost]
+  if (bucket === undefined) return domain.length > 2 ? bucketInHost : []
+  const pathStyle = buildAddress(hostname, bucket, prefixSegments, false)
+  return [
+    pathStyle,
+    ...(!isPathOnly && DNS_LABEL.test(bucket) ? [{ ...pathStyle, isByHost: true }] : []),
+    ...bucketInHost,
+  ]
 }
 
 export const regionIn = (address: string): string | null =>
-  AWS.exec(new URL(address).hostname)?.groups?.region ?? null
+  AWS_HOST.exec(new URL(address).hostname)?.groups?.region ?? null

@@ -13,19 +13,19 @@ export interface S3Keys {
   readonly sessionToken: string | null
 }
 
-const BYTES_MAX = 256 * 1024
+const FILE_BYTES_MAX = 256 * 1024
 
 /** An AWS profile's settings by normalised name, such as `accesskeyid`, because each tool spells names differently. */
-type Values = ReadonlyMap<string, string>
+type ProfileValues = ReadonlyMap<string, string>
 interface Profile {
   readonly name: string | null
-  readonly values: Values
+  readonly values: ProfileValues
 }
 
 /** Reads the S3 keys without caching, because users rotate them. Errors never quote the file's content. */
-export const readKeys = (path: string): S3Keys => parseKeys(textOf(path), path).keys
+export const readKeys = (path: string): S3Keys => parseKeys(readKeysText(path), path).keys
 
-export const keysWarning = (path: string): string | null => parseKeys(textOf(path), path).warning
+export const keysWarning = (path: string): string | null => parseKeys(readKeysText(path), path).warning
 
 /** Only AWS' temporary keys have IDs that begin with ASIA. */
 export const isTemporary = ({ id, sessionToken }: S3Keys): boolean =>
@@ -41,70 +41,82 @@ interface ParsedKeys {
   readonly warning: string | null
 }
 
-/** @param wanted the profile to use if the file has it. Otherwise the first profile with keys is used. */
-export function parseKeys(text: string, path: string, wanted?: string): ParsedKeys {
-  const all = parseJson(text) ?? parseCsv(text) ?? parseAssignments(text)
-  const withKeys = all.filter(({ values }) => keysOf(values) !== null)
-  const isNamed = wanted !== undefined && wanted !== 'default'
-  // A default profile often has only a region, and must not hide the file's keys.
-  const chosen = (isNamed ? all : withKeys).findLast(({ name }) => name === wanted)
-  if (isNamed && chosen === undefined && withKeys.length > 1) {
-    throw new Error(`${path} lacks the profile ${wanted}, which AWS_PROFILE names`)
-  }
-  const { name, keys } = chosen
-    ? firstWithKeys([chosen], `the profile ${wanted} of ${path}`)
-    : firstWithKeys(all, path)
+/** @param desiredProfile the profile to use if the file has it. Otherwise the first profile with keys is used. */
+export function parseKeys(text: string, path: string, desiredProfile?: string): ParsedKeys {
+  const profiles = parseJson(text) ?? parseCsv(text) ?? parseAssignments(text)
+  const profilesWithKeys = profiles.filter(({ values }) => keysOf(values) !== null)
+  const isNamed = desiredProfile !== undefined && desiredProfile !== 'default'
 
-  const result = (warning: string | null): ParsedKeys => ({ keys, profile: name, warning })
-  if (isTemporary(keys) && keys.sessionToken === null) {
-    return result(`${path} has a key that AWS accepts only with its aws_session_token, which is missing`)
+  // A default profile often has only a region, and must not hide the file's keys.
+  const chosenProfile = (isNamed ? profiles : profilesWithKeys).findLast(
+    ({ name }) => name === desiredProfile,
+  )
+  if (isNamed && chosenProfile === undefined && profilesWithKeys.length > 1) {
+    throw new Error(`${path} lacks the profile ${desiredProfile}, which AWS_PROFILE names`)
   }
-  if (chosen !== undefined || name === null) return result(null)
-  if (isNamed) return result(`${path} lacks the profile ${wanted}, so muster uses its only key: ${name}`)
-  if (withKeys.length === 1 || name === 'default') return result(null)
-  return result(`${path} has the keys of ${withKeys.length} profiles, and muster uses the first: ${name}`)
+
+  const { name, keys } = chosenProfile
+    ? firstProfileWithKeys([chosenProfile], `the profile ${desiredProfile} of ${path}`)
+    : firstProfileWithKeys(profiles, path)
+
+  const resultWith = (warning: string | null): ParsedKeys => ({ keys, profile: name, warning })
+  if (isTemporary(keys) && keys.sessionToken === null) {
+    return resultWith(`${path} has a key that AWS accepts only with its aws_session_token, which is missing`)
+  }
+
+  if (chosenProfile !== undefined || name === null) return resultWith(null)
+  if (isNamed)
+    return resultWith(`${path} lacks the profile ${desiredProfile}, so muster uses its only key: ${name}`)
+  if (profilesWithKeys.length === 1 || name === 'default') return resultWith(null)
+  return resultWith(
+    `${path} has the keys of ${profilesWithKeys.length} profiles, and muster uses the first: ${name}`,
+  )
 }
 
-function textOf(path: string): string {
-  const { text } = decodeText(bytesOf(path))
+function readKeysText(path: string): string {
+  const { text } = decodeText(readKeysFile(path))
   if (text === null) throw new Error(`${path} is not a text file`)
   return text
 }
 
-function bytesOf(path: string): Buffer {
+function readKeysFile(path: string): Buffer {
   try {
-    const found = statSync(path)
-    if (found.isFile() && found.size <= BYTES_MAX) return readFileSync(path)
+    const stats = statSync(path)
+    if (stats.isFile() && stats.size <= FILE_BYTES_MAX) return readFileSync(path)
   } catch (error) {
     throw new Error(`the S3 keys cannot be read: ${errorText(error)}`, { cause: error })
   }
   throw new Error(`${path} is not an S3 credentials file`)
 }
 
-function keysOf(values: Values): S3Keys | null {
+function keysOf(values: ProfileValues): S3Keys | null {
   const id = values.get('accesskeyid')
   const secret = values.get('secretaccesskey')
   if (id === undefined || secret === undefined) return null
   return { id, secret, sessionToken: values.get('sessiontoken') ?? null }
 }
 
-function firstWithKeys(profiles: readonly Profile[], path: string): { name: string | null; keys: S3Keys } {
+function firstProfileWithKeys(
+  profiles: readonly Profile[],
+  path: string,
+): { name: string | null; keys: S3Keys } {
   for (const { name, values } of profiles) {
     const keys = keysOf(values)
     if (keys !== null) return { name, keys }
   }
 
-  const has = (pattern: RegExp): boolean =>
+  const hasSetting = (pattern: RegExp): boolean =>
     profiles.some(({ values }) => [...values.keys()].some((name) => pattern.test(name)))
 
-  if (has(/^(sso|rolearn|credentialprocess|loginsession)/)) {
+  if (hasSetting(/^(sso|rolearn|credentialprocess|loginsession)/)) {
     throw new Error(
       `${path} configures SSO, a role or a credential process, but muster needs a static access key`,
     )
   }
-  const lacking = has(/^accesskeyid$/) ? [] : ['aws_access_key_id']
-  if (!has(/^secretaccesskey$/)) lacking.push('aws_secret_access_key')
-  throw new Error(`${path} lacks ${lacking.join(' and ')}`)
+
+  const missingNames = hasSetting(/^accesskeyid$/) ? [] : ['aws_access_key_id']
+  if (!hasSetting(/^secretaccesskey$/)) missingNames.push('aws_secret_access_key')
+  throw new Error(`${path} lacks ${missingNames.join(' and ')}`)
 }
 
 const normaliseName = (name: string): string =>
@@ -116,10 +128,13 @@ const normaliseName = (name: string): string =>
 /** Parses JSON credentials, either at the top level or under `Credentials` or `AccessKey`. */
 function parseJson(text: string): Profile[] | null {
   if (!/^\s*\{/.test(text)) return null
+
   try {
-    const whole = JSON.parse(text)
+    const document = JSON.parse(text)
     // Some tools write a null or empty SessionToken for a permanent key.
-    const values = Object.entries(whole.Credentials ?? whole.AccessKey ?? whole).filter(([, value]) => value)
+    const values = Object.entries(document.Credentials ?? document.AccessKey ?? document).filter(
+      ([, value]) => value,
+    )
     return [
       { name: null, values: new Map(values.map(([name, value]) => [normaliseName(name), String(value)])) },
     ]
@@ -128,18 +143,19 @@ function parseJson(text: string): Profile[] | null {
   }
 }
 
-const SEPARATOR = /[,;\t]/
+const CSV_SEPARATOR = /[,;\t]/
 
 /** Parses CSV with the header `Access key ID,Secret access key`. Spreadsheets may use semicolons or tabs. */
 function parseCsv(text: string): Profile[] | null {
   const lines = text.split(/\r?\n/)
-  const start = lines.findIndex((line) => {
-    const names = line.split(SEPARATOR).map(normaliseName)
+  const headerIndex = lines.findIndex((line) => {
+    const names = line.split(CSV_SEPARATOR).map(normaliseName)
     return names.length > 1 && names.includes('accesskeyid')
   })
-  const delimiter = SEPARATOR.exec(lines[start] ?? '')?.[0]
+  const delimiter = CSV_SEPARATOR.exec(lines[headerIndex] ?? '')?.[0]
   if (delimiter === undefined) return null
-  const [row = {}] = parse<Record<string, string>>(lines.slice(start).join('\n'), {
+
+  const [row = {}] = parse<Record<string, string>>(lines.slice(headerIndex).join('\n'), {
     delimiter,
     columns: (names: string[]) => names.map(normaliseName),
     to: 1,
@@ -154,7 +170,7 @@ function parseCsv(text: string): Profile[] | null {
 }
 
 /** Matches `name = value`, `NAME: value`, `export NAME="value"` and the equivalents in Windows shells. */
-const LINE = /^\s*(?:(?:export|set -gx|set)\s+|\$env:)?([\w-]+)(?:\s*[=:]\s*|\s+)(.*)$/i
+const ASSIGNMENT = /^\s*(?:(?:export|set -gx|set)\s+|\$env:)?([\w-]+)(?:\s*[=:]\s*|\s+)(.*)$/i
 
 /** Matches `export NAME OTHER_NAME`, which assigns nothing. */
 const BARE_EXPORT = /^\s*export\s[^=]*$/
@@ -164,12 +180,15 @@ function parseAssignments(text: string): Profile[] {
   const profiles: { name: string | null; values: Map<string, string> }[] = [{ name: null, values: new Map() }]
   for (const line of text.split('\n')) {
     if (BARE_EXPORT.test(line)) continue
+
     const section = /^\s*\[\s*(?:profile\s+)?(.*?)\s*\]/.exec(line)?.[1]
     if (section !== undefined) profiles.push({ name: section, values: new Map() })
-    const [, name = '', rawValue = ''] = section === undefined ? (LINE.exec(line) ?? []) : []
+
+    const [, name = '', rawValue = ''] = section === undefined ? (ASSIGNMENT.exec(line) ?? []) : []
     const value = unquoted(rawValue)
     const { values } = profiles.at(-1) ?? { values: new Map() }
-    if (name === 'unset') for (const each of rawValue.split(/\s+/)) values.delete(normaliseName(each))
+    if (name === 'unset')
+      for (const unsetName of rawValue.split(/\s+/)) values.delete(normaliseName(unsetName))
     else if (value === '') values.delete(normaliseName(name))
     else values.set(normaliseName(name), value)
   }

@@ -1,4 +1,4 @@
-/** Words installation hints for this machine's package manager. */
+/** Builds installation hints for this machine's package manager. */
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
 import { readTextOrNull } from '../files/read.ts'
@@ -14,7 +14,7 @@ interface PackageManager {
 }
 
 const SUSE_NAMES = { 'etcd-server': 'etcd', 'etcd-client': 'etcdctl', iptables: 'iptables-backend-nft' }
-const MANAGERS: readonly PackageManager[] = [
+const PACKAGE_MANAGERS: readonly PackageManager[] = [
   { ids: /debian|ubuntu/, install: 'apt-get install', names: {} },
   {
     ids: /rhel|fedora|centos/,
@@ -43,8 +43,9 @@ export function distributionIds(root: string): string {
 /** @param packages the names of the packages in Debian */
 export function installHint(packages: readonly string[], root = '/'): string {
   const ids = distributionIds(root)
-  const manager = MANAGERS.find((each) => each.ids.test(ids))
+  const manager = PACKAGE_MANAGERS.find((candidate) => candidate.ids.test(ids))
   const names = packages.map((name) => manager?.names[name] ?? name)
+
   if (IMAGE_MARKERS.some((path) => existsSync(join(root, path)))) {
     return `add ${names.join(', ')} to the OS image`
   }
